@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/test/subject"
 )
@@ -120,6 +122,41 @@ func TestMembersShareATopic(t *testing.T) {
 		t.Run(balancer.ProtocolName(), func(t *testing.T) { shareTopic(t, kgo.Balancers(balancer)) })
 	}
 	t.Run("server", func(t *testing.T) { shareTopic(t, brokerAssigns...) })
+}
+
+// TestHandoverNeedsNoHeartbeat: a cooperative member gets what another gives up for it without having to ask whether there is a rebalance.
+func TestHandoverNeedsNoHeartbeat(t *testing.T) {
+	subject.OnlyOurs(t)
+	address := subject.Address(t)
+	topic := subject.Topic(t, address, 2)
+	for member := range 2 {
+		sent, assigned := new(heartbeats), make(chan int32, 1)
+		first := sync.OnceFunc(func() { assigned <- sent.Load() })
+		c := franzClient(t, address, kgo.ConsumerGroup("handover-"+topic), kgo.ConsumeTopics(topic), kgo.Balancers(kgo.CooperativeStickyBalancer()),
+			kgo.WithHooks(sent), kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) {
+				if len(got[topic]) > 0 {
+					first()
+				}
+			}))
+		defer c.Close()
+		select {
+		case n := <-assigned:
+			if n > 0 {
+				t.Errorf("member %d has a partition after %d heartbeats", member, n)
+			}
+		case <-time.After(time.Minute):
+			t.Fatalf("member %d gets no partition", member)
+		}
+	}
+}
+
+// heartbeats counts those that a client sends.
+type heartbeats struct{ atomic.Int32 }
+
+func (h *heartbeats) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if kmsg.Key(key) == kmsg.Heartbeat {
+		h.Add(1)
+	}
 }
 
 // brokerAssigns has franz-go speak the consumer protocol (KIP-848).

@@ -31,6 +31,7 @@ type classic struct {
 	// held is the leader's assignment while it waits for clients that are about to join, until heldUntil; see holdOrAssign.
 	held      []kmsg.SyncGroupRequestGroupAssignment
 	heldUntil time.Time // zero: none waits
+	handover  handover
 
 	idle []idle // partitions that nobody has since the last rebalance, for the journal
 }
@@ -72,6 +73,7 @@ func (c *classic) due(sooner func(time.Time)) {
 	sooner(c.joinBy)
 	sooner(c.syncBy)
 	sooner(c.heldUntil)
+	sooner(c.handover.until)
 	for _, m := range c.members {
 		if !m.waits() || m.fresh {
 			sooner(m.expires)

@@ -229,10 +229,13 @@ func (t round) rebalanceOrGoOn() {
 		return
 	}
 	for _, m := range t.members {
+		if m.syncing != rsm.NoTicket {
+			m.alive(t.now) // it could not speak while it waited
+		}
 		t.answerSync(m, moldau.RebalanceInProgress)
 		m.owing = false
 	}
-	t.syncBy, t.held, t.heldUntil = time.Time{}, nil, time.Time{}
+	t.syncBy, t.held, t.heldUntil, t.handover = time.Time{}, nil, time.Time{}, handover{}
 	t.initial = t.state == Empty
 	t.state = Preparing
 	t.joinBy = t.now.Add(t.rebalanceTimeout())

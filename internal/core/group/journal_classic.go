@@ -64,8 +64,8 @@ func (t round) settle(assignment func(*member) []byte) {
 	}
 }
 
-// owners reads who has what; nil where that cannot be read. Nothing but the journal looks at what members tell each other: to
-// the group it is their own affair (G-6).
+// owners reads who has what; nil where that cannot be read. What members tell each other is looked at for the journal and to see
+// a handover coming; it is passed on as it is, whatever it says (G-6).
 func (t round) owners(assignment func(*member) []byte) owners {
 	if t.protocolType != consumerType {
 		return nil

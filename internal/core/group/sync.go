@@ -36,16 +36,13 @@ func (t round) syncMember(to rsm.Ticket, req *kmsg.SyncGroupRequest) moldau.Code
 	switch t.state {
 	case Preparing:
 		return moldau.RebalanceInProgress
-	case Stable:
-		t.synced(m)
-		m.alive(t.now)
-		t.reply(to, t.assigned(m.assignment))
-		return moldau.None
-	case Completing:
+	case Completing, Stable:
 		t.answerSync(m, moldau.RebalanceInProgress) // a request that the client has given up
 		m.syncing = to
 		t.synced(m)
-		if m.id == t.leader {
+		if t.state == Stable {
+			t.tellAssignment(m, m.assignment)
+		} else if m.id == t.leader {
 			t.holdOrAssign(req.GroupAssignment)
 		}
 		return moldau.None
@@ -82,21 +79,24 @@ func (t round) assign(list []kmsg.SyncGroupRequestGroupAssignment) {
 		assignments[a.MemberID] = a.MemberAssignment
 	}
 	t.held, t.heldUntil = nil, time.Time{}
-	t.settle(func(m *member) []byte { return assignments[m.id] })
+	assignment := func(m *member) []byte { return assignments[m.id] }
+	t.settle(assignment)
 	t.store(assignments)
+	t.handover = t.handoverOf(assignment)
 	for _, m := range t.members {
-		if m.syncing == rsm.NoTicket {
-			continue
-		}
-		m.alive(t.now)
-		t.reply(m.syncing, t.assigned(assignments[m.id]))
-		m.syncing = rsm.NoTicket
+		t.tellAssignment(m, assignment(m))
 	}
 }
 
-func (t round) assigned(assignment []byte) *kmsg.SyncGroupResponse {
+// tellAssignment answers the SyncGroup of a member, if one waits, and not for a handover.
+func (t round) tellAssignment(m *member, assignment []byte) {
+	if m.syncing == rsm.NoTicket || t.handover.unassigned[m] {
+		return
+	}
+	m.alive(t.now)
 	kind, protocol := t.protocolType, t.protocol // see joined
-	return &kmsg.SyncGroupResponse{ProtocolType: &kind, Protocol: &protocol, MemberAssignment: assignment}
+	t.reply(m.syncing, &kmsg.SyncGroupResponse{ProtocolType: &kind, Protocol: &protocol, MemberAssignment: assignment})
+	m.syncing = rsm.NoTicket
 }
 
 func (t round) answerSync(m *member, code moldau.Code) {
@@ -185,7 +185,7 @@ func (t round) awaitOneLess() {
 }
 
 // expire does what is due: members that were not heard of, ids that nobody came back with, the ends of joining, of holding an
-// assignment and of waiting for SyncGroup.
+// assignment, of a handover and of waiting for SyncGroup.
 func (t round) expire() {
 	if t.headless() {
 		t.lead()
@@ -215,6 +215,12 @@ func (t round) expire() {
 	}
 	if !t.heldUntil.IsZero() && !t.now.Before(t.heldUntil) {
 		t.assign(t.held)
+	}
+	if !t.handover.until.IsZero() && !t.now.Before(t.handover.until) {
+		t.handover = handover{}
+		for _, m := range t.members {
+			t.tellAssignment(m, m.assignment)
+		}
 	}
 	if !t.syncBy.IsZero() && !t.now.Before(t.syncBy) {
 		t.syncBy = time.Time{}

@@ -5,6 +5,8 @@ package api
 // Behaviour: the leader of a generation brings the assignment, and every member hears its part once that is on the log
 // (G-5).
 // Version notes: v3 static members (KIP-345); v5 names the protocol, which must be the group's (KIP-559).
+// Differs from Apache: where cooperative consumers are to give partitions up, a member that has none and gets none waits for them, 3 seconds
+// at most, and hears REBALANCE_IN_PROGRESS here and not with its next heartbeat.
 
 import (
 	"bytes"
