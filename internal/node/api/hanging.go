@@ -31,8 +31,11 @@ func (b *Broker) AbortHanging(before time.Time) {
 // AbortLeft aborts the transactions that were open in partitions of this broker when it began to lead them, and that no transactional id has. It is
 // for a start after a loss of power: none of their producers goes on (txn.Transactions.Doubt), so there is nothing to wait for. It reports whether
 // there were any, that is whether to come again.
+//
+// Producers do go on where the directory of their coordinator was closed cleanly and another one was not. So who is heard of while the
+// coordinators are asked is left alone, as in AbortHanging: the marker would end his next transaction.
 func (b *Broker) AbortLeft() (left bool) {
-	return b.abortUnknown(time.Time{}, (*partition.Partition).LeftOpen)
+	return b.abortUnknown(b.Env.Clock.Now(), (*partition.Partition).LeftOpen)
 }
 
 // abortUnknown aborts those of the transactions that list finds in partitions which no transactional id has, unless their producers were heard of

@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/record"
 )
@@ -101,5 +102,57 @@ func TestWhoMayKnowOfATransactionIsAsked(t *testing.T) {
 		x.Transactions.Lead(state)
 		synctest.Wait()
 		x.look("a record of a coordinator cannot be read", 0)
+	})
+}
+
+// TestNextTransactionIsNotTakenForOneLeftOpen: a producer of version 1 ends what was open at the start, and begins the next transaction while a
+// coordinator is still being asked. Nobody has doubted it: the directory of its coordinator was closed cleanly, and another one was not.
+func TestNextTransactionIsNotTakenForOneLeftOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		x := newTransactional(t)
+		x.want("init", x.init(rsm.NoProducer()), moldau.None)
+		write := func(value string) {
+			x.want("join", x.join(3, 0)[0], moldau.None)
+			x.want(value, x.send(0, value, 11), moldau.None)
+		}
+		write("a")
+		var withheld *txn.Markers
+		x.withhold = func(m *txn.Markers) bool { withheld = m; return true }
+		x.want("end", x.end(true, 3), moldau.None)
+		synctest.Wait()
+		x.withhold = nil
+		p, self := x.Partitions.Get(x.Image().Topic("t").ID, 0), []moldau.BrokerID{1}
+		if err := p.Lead(partition.Leadership{Self: 1, Epoch: p.Epoch() + 1, Replicas: self, InSync: self}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+
+		own, _ := x.coordinatorPartition(moldau.TransactionTopic, "x")
+		other, ownGoesOn, otherGoesOn := 1-own%2, make(chan struct{}), make(chan struct{})
+		x.occupy(other, func(*txn.Transactions, time.Time) txn.Output { <-otherGoesOn; return txn.Output{} })
+		x.occupy(own, func(s *txn.Transactions, now time.Time) txn.Output {
+			<-ownGoesOn
+			return s.Marked(now, rsm.NoTicket, withheld, withheld.Partitions)
+		})
+		go x.AbortLeft() // ends when both have gone on
+		synctest.Wait()
+		x.WriteMarkers(own, 0, withheld)
+		close(ownGoesOn)
+		write("b")
+		close(otherGoesOn)
+		synctest.Wait()
+		x.want("end", x.end(true, 3), moldau.None)
+		synctest.Wait()
+		if values, _ := x.read(0); !slices.Equal(values, []string{"a", "b"}) {
+			t.Errorf("committed is %q", values)
+		}
+	})
+}
+
+// occupy has the loop of a partition of __transaction_state run fn.
+func (x *transactionalClient) occupy(index int32, fn func(*txn.Transactions, time.Time) txn.Output) {
+	x.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
+		Decide: func(s *txn.Transactions, now time.Time, _ rsm.Ticket) txn.Output { return fn(s, now) },
+		Done:   func(any, error) {},
 	})
 }
