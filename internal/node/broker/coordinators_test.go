@@ -224,3 +224,41 @@ func member(t *testing.T, cl *kgo.Client, session time.Duration) (beat func() mo
 		return moldau.Code(r.(*kmsg.HeartbeatResponse).ErrorCode)
 	}
 }
+
+// TestPowerLossIsNotForgottenWhileTransactionsAreOffline: the first start after it does not get at the log of transactions, which has lost that a
+// partition has joined. After the next one the client must not be told that a commit without that partition is done.
+func TestPowerLossIsNotForgottenWhileTransactionsAreOffline(t *testing.T) {
+	const state = "/data/__transaction_state-0"
+	for name, missing := range map[string]string{"its directory is away": state, "its segment is away": state + "/00000000000000000000.log"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			disk, _ := crowded(t)
+			b, stop := startOnDisk(t, disk, "first")
+			create(t, client(t, b), "orders", 1)
+			create(t, client(t, b), "copies", 1)
+			c := copier{client(t, b, kgo.TransactionalID("copier")), t}
+			c.copy("first", 1)
+			if err := errors.Join(partition0(t, b, moldau.TransactionTopic).Flush(), c.BeginTransaction()); err != nil {
+				t.Fatal(err)
+			}
+			b.storage.saveRecoveryPoints()
+			produce(t, c.Client, "copies", "second")
+			address, after := b.Info().Bootstrap, disk.Crash(memfs.None, 1)
+			stop()
+
+			if err := after.Rename(missing, "/away"); err != nil {
+				t.Fatal(err)
+			}
+			b, stop = startOnDisk(t, after, "second")
+			await(t, "all logs were looked at", b.storage.dirs[0].settled.Load)
+			stop()
+			if err := after.Rename("/away", missing); err != nil {
+				t.Fatal(err)
+			}
+			startOnDisk(t, after, "second", "listeners=PLAINTEXT://"+address)
+			if c.end(2) {
+				t.Error("the place behind a copy that was lost is committed")
+			}
+		})
+	}
+}

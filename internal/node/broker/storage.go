@@ -94,6 +94,11 @@ type logDir struct {
 // lostPower reports whether the last life ended with the operating system, or may have.
 func (d *logDir) lostPower() bool { return d.formatted && !d.clean && d.outage != commitlog.Killed }
 
+// doubts reports whether p is a log of transactions in d whose end a loss of power may have taken.
+func (d *logDir) doubts(p *partition.Partition) bool {
+	return d.lostPower() && p.Name.Topic == moldau.TransactionTopic && p.Home() == d.home
+}
+
 // openDir takes a directory for this broker. What it holds is read only after its clean marker was taken away: a crash
 // while loading must not look like a clean stop (KAFKA-10471).
 func (s *storage) openDir(path string) (*logDir, error) {
@@ -422,6 +427,11 @@ func (s *storage) settle(d *logDir) {
 	if d.unsettled.Add(-1) > 0 || s.stopping.Load() || d.settled.Swap(true) {
 		return
 	}
+	for _, p := range s.partitions.All() {
+		if d.doubts(p) && (!p.Online() || p.Damage() != nil) {
+			return // the start after the repair is to know of the loss
+		}
+	}
 	if err := d.SettleBoot(s.env.BootID()); err != nil {
 		s.logger.Error("the end of a recovery could not be noted", "directory", d.path, "error", err)
 	}
@@ -449,16 +459,13 @@ func (s *storage) openLog(d *logDir, p *partition.Partition, clean bool) error {
 	if err != nil {
 		return err
 	}
-	damage, doubted := log.Damage(), p.Name.Topic == moldau.TransactionTopic && d.lostPower()
+	damage := log.Damage()
 	if damage != nil {
 		s.reportDamage(p.Name.String(), damage)
 	} else {
 		s.report(p.Name.String(), d.path, log.Recovery())
 	}
-	switch {
-	case doubted && damage != nil:
-		d.unsettled.Add(1) // the start after the repair is to know of the loss
-	case doubted:
+	if damage == nil && d.doubts(p) {
 		err = s.doubtTransactions(p, log)
 	}
 	if err == nil {
