@@ -61,6 +61,8 @@ func (t *turn) endAndBump(to rsm.Ticket, q *End) {
 		t.hold(to, refused(moldau.ConcurrentTransactions), func(t *turn) { t.endAndBump(to, q) })
 	case t.state != Empty && t.unaware(q.Producer):
 		t.endAgain(to, q)
+	case t.unaware(q.Producer) && q.Producer.ID != t.producer.ID && !q.Commit:
+		t.reply(to, Granted{Producer: t.producer}) // the abort that has made a stray somebody new
 	case t.stray(q.Producer) && q.Commit:
 		t.reply(to, refused(moldau.TransactionAbortable))
 	case t.stray(q.Producer):
@@ -89,6 +91,7 @@ func (t *turn) endAgain(to rsm.Ticket, q *End) {
 			return
 		}
 		p = rsm.Producer{ID: q.Fresh}
+		t.was, t.became = q.Producer, p
 		t.store(func(x *txn) { x.producer, x.previous = p, t.producer.ID })
 	}
 	t.reply(to, Granted{Producer: p})

@@ -194,7 +194,7 @@ func (x *txn) replay(v *kmsg.TxnMetadataValue) {
 	case x.state == Empty || x.version < bumping:
 	case x.producer.Epoch > 0:
 		x.was, x.became = rsm.Producer{ID: x.producer.ID, Epoch: x.producer.Epoch - 1}, x.producer
-	default:
+	case x.became != x.producer: // else it is known who he was
 		x.was, x.became = rsm.Producer{ID: x.previous, Epoch: epochLast}, x.producer
 	}
 }
