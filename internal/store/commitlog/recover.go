@@ -231,7 +231,7 @@ func (r *recoverer) recoverSegments() error {
 			}
 			continue
 		case last && r.clean:
-			err := s.resume(&r.scanner)
+			err := errors.Join(s.resume(&r.scanner), r.resumePoints.checkAborted(s))
 			if err == nil {
 				continue
 			}

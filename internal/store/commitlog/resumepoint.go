@@ -152,7 +152,7 @@ func (l *Log) addResumeSection(p *ResumePoint) error {
 // the recovery point has passed it, whatever stands there by then. Nor can it where the entries of s are others, as after a change of
 // index.interval.bytes.
 func (l *Log) keepResumePoints(found *resumption, s *segment) error {
-	if found == nil || found.base != s.base || found.next > s.next ||
+	if found == nil || found.base != s.base || found.next > s.next || found.checkAborted(s) != nil ||
 		!beginsWith(s.offsets.mem.Load(), found.offsets) || !beginsWith(s.times.mem.Load(), found.times) {
 		return l.forgetResumePoints()
 	}
@@ -298,6 +298,18 @@ func (r *resumption) fits(s *segment, sc *scanner, now time.Time) (ok bool, err 
 		next = h.LastOffset() + 1
 		sc.skip(h.Size())
 	}
+}
+
+// checkAborted returns an error where the transaction index of s lacks some of what r, which may be nil, tells of.
+func (r *resumption) checkAborted(s *segment) error {
+	if r == nil || len(r.aborted) == 0 {
+		return nil
+	}
+	aborted, err := s.loadAborted()
+	if err == nil && len(aborted) < len(r.aborted) {
+		return fmt.Errorf("its transaction index has %d entries, and had %d", len(aborted), len(r.aborted))
+	}
+	return err
 }
 
 // put makes s what a scan up to r would have made of it.

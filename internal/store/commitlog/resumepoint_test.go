@@ -158,3 +158,19 @@ func TestResumePointAndAnotherInterval(t *testing.T) {
 		})
 	}
 }
+
+// TestResumePointAfterTheTransactionIndexIsLost: the file tells of more aborted transactions than a clean start finds, which builds their index anew.
+func TestResumePointAfterTheTransactionIndexIsLost(t *testing.T) {
+	w, pick, _ := resumeWorld(t, 1)
+	do(t, w.log.Close())
+	do(t, w.fs.Remove("/data/pageviews-0/00000000000000000000.txnindex"))
+	do(t, w.begin(true))
+	do(t, w.append(pick))
+	if p := w.log.ResumePoint(1); p != nil {
+		do(t, w.log.SaveResumePoint(p))
+	}
+	do(t, w.flush(nil))
+	do(t, w.checkpoint())
+	do(t, w.crash(memfs.All, 0))
+	do(t, w.check(pick))
+}
