@@ -129,10 +129,8 @@ func (r *recoverer) run() error {
 	default:
 		l.recoveryPoint.Store(int64(min(r.point, end)))
 	}
-	if r.resumeFile {
-		if err := l.keepResumePoints(r.resumePoints, r.segs[len(r.segs)-1]); err != nil {
-			return err
-		}
+	if err := r.settleResumePoints(); err != nil {
+		return err
 	}
 	l.noteOpen()
 	if l.RecoveryPoint() == end {
@@ -283,6 +281,19 @@ func (r *recoverer) findResumption() error {
 		r.resumePoints = nil
 	}
 	return err
+}
+
+// settleResumePoints keeps or removes them. Those that may tell of what a loss of power took are gone durably before anything is appended: another
+// loss could bring them back, beside other batches that end where they say.
+func (r *recoverer) settleResumePoints() error {
+	if !r.resumeFile {
+		return nil
+	}
+	err := r.l.keepResumePoints(r.resumePoints, r.segs[len(r.segs)-1])
+	if err != nil || r.l.resumed.Load() != nil || r.clean || r.outage == Killed {
+		return err
+	}
+	return r.l.fsys.SyncDir(r.l.dir)
 }
 
 // crcFrom is the offset from which batches have to prove themselves.

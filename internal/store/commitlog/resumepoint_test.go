@@ -174,3 +174,30 @@ func TestResumePointAfterTheTransactionIndexIsLost(t *testing.T) {
 	do(t, w.crash(memfs.All, 0))
 	do(t, w.check(pick))
 }
+
+// TestResumePointThatComesBack: a start has removed one that told of what a loss of power took. Another producer writes the same records again, and
+// a second loss keeps these, and the name of the file.
+func TestResumePointThatComesBack(t *testing.T) {
+	w := newWorld(DefaultConfig())
+	do(t, w.begin(false))
+	by := func(producer int) chooser {
+		return func(label string, _ int) int { return map[string]int{"producer": producer}[label] }
+	}
+	do(t, w.append(by(1)))
+	do(t, w.log.SaveResumePoint(w.log.ResumePoint(1)))
+	do(t, w.flush(nil))
+	do(t, w.checkpoint())
+	do(t, w.append(by(1)))
+	do(t, w.log.SaveResumePoint(w.log.ResumePoint(1)))
+	f, err := w.fs.Open(resumeFile)
+	do(t, err)
+	do(t, f.Sync()) // as the system may at any time
+	do(t, f.Close())
+	do(t, w.crash(memfs.None, 0))
+	do(t, w.append(by(2)))
+	do(t, w.crash(memfs.Content, 0))
+	do(t, w.flush(nil))
+	do(t, w.checkpoint())
+	do(t, w.crash(memfs.All, 0))
+	do(t, w.check(by(0)))
+}
