@@ -173,8 +173,8 @@ func (s *scrub) note(p *partition.Partition, res commitlog.Scrubbed) {
 	s.mu.Unlock()
 	for _, d := range res.Damage {
 		if !slices.ContainsFunc(before, func(f found) bool { return f.damage == d }) {
-			s.b.logger.Error("a sealed segment is damaged: records in it cannot be read", "partition", p.Name.String(), "offset", int64(d.Offset),
-				"file", d.File, "byte", d.Byte, "reason", d.Reason, "next", "bring the file back from a copy, or stop the broker and run: moldau log repair "+logDirOf(p, d))
+			s.b.logger.Error("a sealed segment is damaged: consumers are served up to the damage", "partition", p.Name.String(), "offset", int64(d.Offset),
+				"file", d.File, "byte", d.Byte, "reason", d.Reason, "next", "stop the broker, and bring the file back from a copy or run: moldau log repair "+logDirOf(p, d))
 		}
 	}
 	if len(before) != len(res.Damage) {

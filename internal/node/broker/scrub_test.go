@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/partition"
 )
 
 // eventually waits until ok holds.
@@ -93,6 +94,29 @@ func TestScrubFindsDamage(t *testing.T) {
 	eventually(t, "the mended segment is read", func() bool { return source{b}.Scrubs().Bytes >= 1_000_000 })
 	if d := (source{b}).Scrubs().Damage; len(d) > 0 {
 		t.Errorf("after it was mended: %v", d)
+	}
+}
+
+// What the scrub has found damaged is sent to nobody, and all around it is.
+func TestDamageThatIsKnownIsNotServed(t *testing.T) {
+	dir := t.TempDir()
+	b, stop := start(t, dir, "log.segment.bytes=1048576")
+	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	create(t, c, "t", 1)
+	for range 4 {
+		produce(t, c, "t", strings.Repeat("x", 300_000))
+	}
+	stop()
+	flip(t, filepath.Join(dir, "t-0", "00000000000000000000.log"), 400_000)
+	b, _ = start(t, dir, "moldau.scrub.bytes.per.second=1000000000")
+	eventually(t, "the damage is found", func() bool { return len(source{b}.Scrubs().Damage) > 0 })
+	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
+	for at, want := range []moldau.Code{moldau.None, moldau.KafkaStorageError, moldau.None} {
+		r := p.Read(partition.ReadRequest{At: moldau.Offset(at), MaxBytes: 1 << 20, Epoch: moldau.NoEpoch, LastRead: moldau.NoEpoch})
+		if r.Code != want || want == moldau.None && (r.Region.Len/300_000 != 1 || int(r.Region.Next) != at+1) {
+			t.Errorf("at offset %d: %v, and %d bytes up to offset %d; want %v", at, r.Code, r.Region.Len, r.Region.Next, want)
+		}
+		r.Region.Release()
 	}
 }
 

@@ -92,6 +92,9 @@ func (p *Partition) readFrom(log *commitlog.Log, r ReadRequest) (ReadResult, err
 		return res, nil
 	}
 	region, err := log.Read(r.At, r.MaxBytes, upTo, r.WholeBatch)
+	if err == nil {
+		region, err = region.Sound()
+	}
 	switch {
 	case errors.Is(err, commitlog.ErrOutOfRange):
 		return Refused(moldau.OffsetOutOfRange), nil // the start moved past it meanwhile

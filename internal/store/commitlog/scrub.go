@@ -35,27 +35,53 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (Scrubbed, bool, error) {
 		if err != nil {
 			return res, true, err
 		}
-		res.Damage, err = scrubFile(in, f, s, res.Bytes)
+		bad, err := scrubFile(in, f, s, res.Bytes)
 		if !slices.Contains(l.view.Load().segs, s) {
-			res.Damage = nil // deleted or compacted meanwhile: what was read may be another file
+			bad = nil // deleted or compacted meanwhile: what was read may be another file
+		}
+		if err == nil {
+			s.corrupt.Store(&bad)
+		}
+		for _, st := range bad {
+			res.Damage = append(res.Damage, Damage{Offset: st.Offset, File: s.path + logExt, Byte: st.From, Reason: st.Reason, Behind: st.Next >= 0})
 		}
 		return res, true, errors.Join(err, f.Close())
 	}
 	return Scrubbed{}, false, nil
 }
 
-func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []Damage, err error) {
+func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []Stretch, err error) {
 	there, err := f.Size()
 	if err != nil {
 		return nil, err
 	}
 	bad := func(st Stretch) error {
-		found = append(found, Damage{Offset: st.Offset, File: s.path + logExt, Byte: st.From, Reason: st.Reason, Behind: st.Next >= 0})
+		found = append(found, st)
 		return nil
 	}
 	next, _, err := in.Segment(env.Cold(f), min(there, size), s.base, moldau.NoEpoch, func(int64, record.Batch) error { return nil }, bad)
 	if err == nil && there < size {
-		err = bad(Stretch{From: there, Offset: next, Next: -1, Reason: fmt.Sprintf("the file has %d bytes, it had %d", there, size)})
+		err = bad(Stretch{From: there, To: size, Offset: next, Next: -1, Reason: fmt.Sprintf("the file has %d bytes, it had %d", there, size)})
 	}
 	return found, err
+}
+
+// Sound is r up to the first bytes that Scrub has found damaged, with the reference of r. Regions are sent unread, and not every client
+// checks CRCs: librdkafka does not by default.
+// Errors: ErrDamaged where r begins with such bytes; r is released then.
+func (r Region) Sound() (Region, error) {
+	if r.seg == nil || r.seg.corrupt.Load() == nil {
+		return r, nil
+	}
+	for _, st := range *r.seg.corrupt.Load() {
+		switch {
+		case st.To <= r.Pos || st.From >= r.Pos+int64(r.Len):
+		case st.From > r.Pos:
+			r.Len, r.Next = int(st.From-r.Pos), st.Offset
+		default:
+			r.Release()
+			return Region{}, inSegment(r.seg, st.From, fmt.Errorf("%w: %s", ErrDamaged, st.Reason))
+		}
+	}
+	return r, nil
 }
