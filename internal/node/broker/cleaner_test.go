@@ -61,3 +61,16 @@ func TestCompactedTopicKeepsTheLastOfEachKey(t *testing.T) {
 		t.Errorf("the last values are %v", last)
 	}
 }
+
+// max.compaction.lag.ms holds also where no record comes any more that would close the segment (KIP-354).
+func TestIdleTopicIsCompactedInTime(t *testing.T) {
+	b, _ := start(t, t.TempDir(), "log.cleanup.policy=compact", "log.cleaner.max.compaction.lag.ms=50", "log.cleaner.backoff.ms=10",
+		"log.retention.check.interval.ms=10", "log.flush.interval.ms=10")
+	c := client(t, b)
+	create(t, c, "t", 1)
+	key := []byte("customer")
+	if err := c.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Key: key, Value: []byte("secret")}, &kgo.Record{Topic: "t", Key: key}).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the record before the tombstone is dropped", func() bool { return b.cleaner.told().RecordsDropped == 1 })
+}

@@ -31,7 +31,7 @@ var topicKeys = []row{
 	{"local.retention.ms", TypeLong, "-2", atLeast(-2), clusterWide, inert,
 		"Time that a tiered segment stays on local disk, in milliseconds; -2 follows retention.ms."},
 	{"max.compaction.lag.ms", TypeLong, "9223372036854775807", atLeast(1), clusterWide, effect,
-		"Longest time that a record may stay uncompacted, in milliseconds."},
+		"Longest time that a record may stay uncompacted, in milliseconds; where no more records come, up to log.retention.check.interval.ms longer."},
 	{"max.message.bytes", TypeInt, "1048588", atLeast(0), clusterWide, effect,
 		"Largest batch that the topic takes, in bytes and after compression."},
 	{"message.timestamp.after.max.ms", TypeLong, "3600000", atLeast(0), clusterWide, effect,

@@ -47,13 +47,16 @@ type Retained struct {
 
 // Retain deletes the oldest segments as far as retention.ms, retention.bytes and the log's start say, never one that
 // reaches above highWatermark. Where all may go, the active one too, an empty segment follows. Their files go with the
-// next Sweep. L-50 to L-53.
+// next Sweep. L-50 to L-53. It also seals an active segment that is overdue for compaction.
 func (l *Log) Retain(now time.Time, highWatermark moldau.Offset) (Retained, error) {
 	if err := l.usable(); err != nil {
 		return Retained{Start: l.Start()}, err
 	}
 	l.rest()
 	res, err := l.retain(now, highWatermark)
+	if err == nil {
+		err = l.sealOverdue(now)
+	}
 	if err != nil {
 		return res, l.refuse(fmt.Errorf("delete old segments of log %v: %w", l.partition, err))
 	}
