@@ -218,7 +218,7 @@ func (p *Partition) LeftOpen() []commitlog.OpenTransaction {
 
 // openTransactions lists the open transactions that count. Where none is open it costs next to nothing.
 func (p *Partition) openTransactions(counts func(commitlog.OpenTransaction) bool) (open []commitlog.OpenTransaction) {
-	if p.Stable() == p.HighWatermark() {
+	if log := p.Log(); log == nil || p.Stable() == log.End() {
 		return nil
 	}
 	_ = p.Locked(func(log *commitlog.Log) error { // an offline partition has none

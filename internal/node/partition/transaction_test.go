@@ -205,3 +205,16 @@ func TestEntriesAreBounded(t *testing.T) {
 		t.Errorf("%d producers have leave, the limit is %d", n, entriesMax)
 	}
 }
+
+// A transaction is open before it is synced, too: who looks once, after a loss of power, is not to miss it.
+func TestOpenTransactionAboveTheHighWatermark(t *testing.T) {
+	h := transactional{leading(t, durable())}
+	b := inTransaction(t, 0, 0)
+	if _, _, err := h.AppendWith(Leave{Guard: h.enter(b, true)}, b, false, nil, 0); err != nil {
+		t.Fatal(err)
+	}
+	h.lead(h.Epoch() + 1)
+	if open := h.LeftOpen(); len(open) != 1 || h.HighWatermark() != 0 {
+		t.Errorf("open are %v, with the high watermark at %d", open, h.HighWatermark())
+	}
+}
