@@ -57,7 +57,7 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needs [2]bo
 	left.keep()
 	right.keep()
 	merge := b.add(processorNode, "KTABLE-MERGE-", o)
-	kept := &store{name: o.store, changelog: !o.noLog, timed: true}
+	kept := &store{name: o.store, changelog: !o.noLog, timed: true, behind: lineage(slices.Concat(left.readStores(), right.readStores()))}
 	if o.store == "" {
 		kept.name = merge.name + "-STATE-STORE"
 	}

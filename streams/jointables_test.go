@@ -202,6 +202,12 @@ func TestJoinedWithItself(t *testing.T) {
 		"a join": {216, func(views, orders Table[string, int64]) Table[string, int64] {
 			return JoinTables(JoinTables(views, orders, product), views, product)
 		}},
+		"one with a store": {36, func(views, _ Table[string, int64]) Table[string, int64] {
+			return JoinTables(views, MapTable(views, func(n int64) int64 { return n }, Store("same")), product)
+		}},
+		"a join with a store": {216, func(views, orders Table[string, int64]) Table[string, int64] {
+			return JoinTables(JoinTables(views, orders, product, Store("both")), views, product)
+		}},
 		"behind a map": {72, func(views, _ Table[string, int64]) Table[string, int64] {
 			return MapTable(JoinTables(views, views, product), func(n int64) int64 { return 2 * n })
 		}},

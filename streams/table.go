@@ -33,6 +33,7 @@ type store struct {
 	segment   moldau.Timestamp                    // how much time lies together, in stores of spans
 	due       func(dst, key, value []byte) []byte // appends when a row is due, in stores with an agenda
 	headers   []Header                            // of what the changelog gets
+	behind    []*store                            // those of the tables that its own is made of, however far
 	mistake   string                              // that was made when it was declared
 }
 
