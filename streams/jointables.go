@@ -68,6 +68,10 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needs [2]bo
 	to.named(o.store)
 	left.askSent() // both sides may change in one commit, and each is joined with what the other has told
 	right.askSent()
+	if related(left.readStores(), right.readStores()) {
+		left.askOlds(true) // to tell a row that goes from one that was not there
+		right.askOlds(true)
+	}
 	for _, s := range left.readStores() {
 		if s.segment > 0 && slices.Contains(right.readStores(), s) {
 			s.each = true // each side finds in the other what the same change has made of it
@@ -98,6 +102,7 @@ func joinSide[K, V, W, O any](of Table[K, V], in Table[K, W], merge *node, name 
 	n := of.b.addNamed(processorNode, name)
 	in.readBy(n)
 	connect(n, merge)
+	together, exact := related(of.readStores(), in.readStores()), of.exactOlds()
 	of.out.to(n, func(t *run.Task) func(*Record[K, Change[V]]) {
 		rows, next, out := in.reader(t), send(t), new(Record[K, Change[O]])
 		return func(r *Record[K, Change[V]]) {
@@ -106,7 +111,15 @@ func joinSide[K, V, W, O any](of Table[K, V], in Table[K, W], merge *node, name 
 				t.Fail(name, err)
 				return
 			}
-			if !other.ok && (needs || !r.Value.New.ok && !r.Value.Old.ok) {
+			switch {
+			case other.ok:
+			case r.Value.New.ok:
+				if needs {
+					return
+				}
+			case needs && !together: // else the other row may have gone with the same change, and neither side would tell
+				return
+			case exact && !r.Value.Old.ok:
 				return
 			}
 			*out = Record[K, Change[O]]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers}

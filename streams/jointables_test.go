@@ -237,3 +237,31 @@ func sums[K any](t Table[K, int64]) Table[string, int64] {
 	return GroupTable(t, func(_ K, n int64) (string, int64) { return "sum", n }).Reduce(
 		func(sum, n int64) int64 { return sum + n }, func(sum, n int64) int64 { return sum - n })
 }
+
+// TestRowOfSelfJoinGoes: a row that one change takes from both sides of a join goes there too, and in what is made of it. (S-77)
+func TestRowOfSelfJoinGoes(t *testing.T) {
+	t.Parallel()
+	type table = Table[string, string]
+	both := func(l, r string) string { return l + r }
+	either := func(l, r Opt[string]) string { return l.value + r.value }
+	for name, join := range map[string]func(in, other table) table{
+		"inner": func(in, _ table) table { return JoinTables(in, in, both) },
+		"behind a filter": func(in, _ table) table {
+			return OuterJoinTables(in, in, either).Filter(func(_, v string) bool { return v == "xx" })
+		},
+		"behind a join": func(in, other table) table { return OuterJoinTables(JoinTables(in, in, both), other, either) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := NewBuilder()
+			join(sourceOf(b, "in").ToTable(), sourceOf(b, "other").ToTable()).Changes().To("out")
+			s := newBench(t, b, 1, "in", "other", "out")
+			for _, r := range []string{"a=x@1", "b=x@2", "a=-@3"} {
+				s.send("in", 0, parse(r))
+				s.turn()
+			}
+			if got := last(s.read("out")); len(got) != 1 || got["b"] != "xx" {
+				t.Errorf("the rows are %v, want that of b", got)
+			}
+		})
+	}
+}

@@ -63,14 +63,17 @@ func (t Table[K, V]) keepRows() {
 // readers tell the first time what has come of both: so it remembers its rows.
 func (t Table[K, V]) askExactOlds() {
 	t.askOlds(true)
-	switch d := t.derivation; {
-	case d == nil || !d.twice:
-	case d.windows:
+	switch {
+	case t.exactOlds():
+	case t.derivation.windows:
 		t.b.fail("a table of windows that is joined with one made of it cannot be grouped by other keys: make the two aggregations apart")
 	default:
 		t.keepRows()
 	}
 }
+
+// exactOlds reports whether what changes say that they replace is what was sent on. Else a row may go of which they say that it was not there.
+func (t Table[K, V]) exactOlds() bool { return t.derivation == nil || !t.derivation.twice }
 
 // askOlds has changes tell what they replace. Where that takes to keep a table that is not kept yet, it happens only with force. (S-12)
 func (t Table[K, V]) askOlds(force bool) bool {

@@ -56,7 +56,7 @@ func remap[K, V, W any](t Table[K, V], prefix string, values serde.Serde[W], fil
 	}
 	to.prompt = t.askPrompt
 	t.out.to(n, func(task *run.Task) func(*Record[K, Change[V]]) {
-		next, out := to.relay(task, filter && asked), new(Record[K, Change[W]])
+		next, out := to.relay(task, filter && asked && (to.kept() || t.exactOlds())), new(Record[K, Change[W]])
 		olds := asked && !to.kept()
 		return func(r *Record[K, Change[V]]) {
 			*out = Record[K, Change[W]]{Key: r.Key, Value: Change[W]{New: through(r.Key, r.Value.New)}, Timestamp: r.Timestamp, Headers: r.Headers}
