@@ -265,3 +265,18 @@ func TestRowOfSelfJoinGoes(t *testing.T) {
 		})
 	}
 }
+
+// TestSessionOfSelfJoinGoes: a session that has grown is not left in the join by the times that it had. (S-44, S-77)
+func TestSessionOfSelfJoinGoes(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	counts := CountSessions(sourceOf(b, "in").GroupByKey(), Session(time.Second))
+	LeftJoinTables(counts, counts, func(l int64, r Opt[int64]) string { return fmt.Sprint(l, r.value) }).Changes().To("out")
+	s := newBench(t, b, 1, "in", "out")
+	s.send("in", 0, parse("a=x@1"))
+	s.send("in", 0, parse("a=x@2"))
+	s.turn()
+	if got := last(s.read("out")); len(got) != 1 || got[string(appendSpan([]byte("a"), 1, 2))] != "2 2" {
+		t.Errorf("the rows are %q, want the session from 1 to 2", got)
+	}
+}

@@ -28,7 +28,7 @@ func (s *spans[K, V]) get(key Windowed[K], sent bool) (value Opt[V], at moldau.T
 	if at = key.End; s.times.timed {
 		at = one.time
 	}
-	if sent && s.held && (!one.told || one.old.ok) {
+	if sent && !s.final && (!one.told || one.old.ok) {
 		return one.old, at, nil
 	}
 	return Some(one.value), at, nil

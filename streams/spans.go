@@ -316,14 +316,16 @@ func (s *spans[K, V]) tell(one *span[K, V]) {
 	if s.times.timed {
 		at = one.time
 	}
-	s.send(Windowed[K]{one.of.key, one.start, one.end}, Change[V]{New: Some(one.value), Old: one.old}, at)
-	one.told, one.old = true, None[V]()
+	change := Change[V]{New: Some(one.value), Old: one.old}
+	one.told, one.old = true, None[V]() // first, since whoever gets the change may look for the span
+	s.send(Windowed[K]{one.of.key, one.start, one.end}, change, at)
 }
 
 // takeBack sends on that there is nothing more from start to end.
 func (s *spans[K, V]) takeBack(one *span[K, V], start, end moldau.Timestamp) {
-	s.send(Windowed[K]{one.of.key, start, end}, Change[V]{Old: one.old}, end)
+	change := Change[V]{Old: one.old}
 	one.told, one.old = false, None[V]()
+	s.send(Windowed[K]{one.of.key, start, end}, change, end)
 }
 
 // close sends on the final spans that are closed, in the order of their ends and keys. It comes before anything is made of the record that has
