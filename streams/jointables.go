@@ -13,7 +13,7 @@ import (
 // nothing in the join. Where both are made of one table of sessions or sliding windows, that sends on each change at once, as with EmitEach.
 //
 // SuppressUntilClose behind the join sends on each row once, when both sides have had their last word. With EmitFinal on the tables themselves a row may
-// first come with what the other side has by then.
+// first come with what the other side has by then, and GroupTable does not take the join.
 func JoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(L, R) O, opts ...Option) Table[K, O] {
 	return joinTables(left, right, [2]bool{true, true}, func(l Opt[L], r Opt[R]) Opt[O] {
 		if !l.ok || !r.ok {

@@ -58,7 +58,8 @@ func ranged[K, V any](r reader[K, V], low, high K, yield func(Row[K, V], error) 
 type derivation[K, V any] struct {
 	stores  []*store
 	windows bool            // they are made of tables of windows, and cannot be kept in another store as these are
-	twice   bool            // a table is joined with one that is made of it
+	twice   bool            // a join finds a change in a table before it is told of it: both sides are made of one, or one is final
+	final   bool            // readers find rows that are not sent on yet, as with EmitFinal
 	ask     func(sent bool) // is called for whoever will read the table, and for what
 	open    func(*run.Task) reader[K, V]
 }
@@ -122,7 +123,7 @@ func (s *rows[K, V]) all(yield func(Row[K, V], error) bool) { s.each("", "", yie
 
 // mapped is how a table has its rows whose values f makes of another's.
 func mapped[K, V, W any](of *derivation[K, V], f func(K, Opt[V]) Opt[W]) *derivation[K, W] {
-	return &derivation[K, W]{stores: of.stores, windows: of.windows, twice: of.twice, ask: of.ask, open: func(task *run.Task) reader[K, W] {
+	return &derivation[K, W]{stores: of.stores, windows: of.windows, twice: of.twice, final: of.final, ask: of.ask, open: func(task *run.Task) reader[K, W] {
 		return mappedReader[K, V, W]{of.open(task), f}
 	}}
 }
@@ -164,7 +165,7 @@ func (m mappedReader[K, V, W]) through(yield func(Row[K, W], error) bool) func(R
 // joined is how a join of two tables has its rows.
 func joined[K, L, R, O any](left *derivation[K, L], right *derivation[K, R], keys serde.Serde[K], f func(Opt[L], Opt[R]) Opt[O]) *derivation[K, O] {
 	windows := left.windows || right.windows
-	twice := left.twice || right.twice || related(left.stores, right.stores)
+	twice := left.twice || right.twice || left.final || right.final || related(left.stores, right.stores)
 	return &derivation[K, O]{stores: slices.Concat(left.stores, right.stores), windows: windows, twice: twice,
 		ask: func(sent bool) {
 			left.ask(sent)

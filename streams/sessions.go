@@ -58,9 +58,10 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w Sessions, prefix strin
 	}
 	kept.keepWindows(b, w.gap+w.grace, o)
 	t := newTable(b, n, SessionKeys(inner), values, kept)
-	t.derivation = &derivation[Windowed[K], A]{stores: []*store{kept}, windows: true, ask: kept.askWindows, open: func(task *run.Task) reader[Windowed[K], A] {
-		return spansIn[K, A](task, kept)
-	}}
+	t.derivation = &derivation[Windowed[K], A]{stores: []*store{kept}, windows: true, final: o.final, ask: kept.askWindows,
+		open: func(task *run.Task) reader[Windowed[K], A] {
+			return spansIn[K, A](task, kept)
+		}}
 	need(b, t.values, "values")
 	grace := w.gap + w.grace
 	n.grace, n.open = &grace, grace

@@ -66,9 +66,10 @@ func suppress[K, V any](t Table[K, V], wait, holds moldau.Timestamp, end func(K)
 	keys, values := need(b, t.keys, "keys"), need(b, t.values, "values")
 	to := newTable(b, n, keys, values, &store{name: name + "-STATE-STORE", changelog: !o.noLog, timed: true})
 	of := t.derive()
-	to.derivation = &derivation[K, V]{stores: append([]*store{kept}, of.stores...), windows: of.windows, twice: of.twice, ask: of.ask, open: func(task *run.Task) reader[K, V] {
-		return suppressedReader[K, V]{suppressedIn[K, V](task, kept), of.open(task)}
-	}}
+	to.derivation = &derivation[K, V]{stores: append([]*store{kept}, of.stores...), windows: of.windows, twice: of.twice, final: of.final,
+		ask: of.ask, open: func(task *run.Task) reader[K, V] {
+			return suppressedReader[K, V]{suppressedIn[K, V](task, kept), of.open(task)}
+		}}
 	t.askOlds(true)
 	to.olds, to.prompt = func(bool) bool { return true }, func() {} // it is there to hold back
 	t.out.to(n, func(task *run.Task) func(*Record[K, Change[V]]) {

@@ -66,7 +66,8 @@ func (t Table[K, V]) askExactOlds() {
 	switch {
 	case t.exactOlds():
 	case t.derivation.windows:
-		t.b.fail("a table of windows that is joined with one made of it cannot be grouped by other keys: make the two aggregations apart")
+		t.b.fail("a table of windows that is joined with one made of it cannot be grouped by other keys, nor one that is joined after EmitFinal: " +
+			"make the two aggregations apart, without EmitFinal; SuppressUntilClose behind the join sends on each row once")
 	default:
 		t.keepRows()
 	}

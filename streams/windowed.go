@@ -39,12 +39,13 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	}
 	w.plan(b, n, kept, o)
 	t := newTable[Windowed[K], A](b, n, windowKeys[K]{inner, w.size}, values, kept)
-	t.derivation = &derivation[Windowed[K], A]{stores: []*store{kept}, windows: true, ask: kept.askWindows, open: func(task *run.Task) reader[Windowed[K], A] {
-		if w.advance > 0 {
-			return windowsIn[K, A](task, kept)
-		}
-		return spansIn[K, A](task, kept)
-	}}
+	t.derivation = &derivation[Windowed[K], A]{stores: []*store{kept}, windows: true, final: o.final, ask: kept.askWindows,
+		open: func(task *run.Task) reader[Windowed[K], A] {
+			if w.advance > 0 {
+				return windowsIn[K, A](task, kept)
+			}
+			return spansIn[K, A](task, kept)
+		}}
 	need(b, t.values, "values")
 	a.run(kept, func(task *run.Task) func(*Record[K, V]) {
 		open := openWindowed[K, V, A]

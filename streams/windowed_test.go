@@ -340,6 +340,10 @@ func TestWindowMistakes(t *testing.T) {
 			counts := CountWindows(g, Tumbling(time.Minute))
 			sums(JoinTables(counts, counts, func(l, r int64) int64 { return l * r }))
 		},
+		"nor one that is joined after EmitFinal": func(_ *Builder, g Grouped[string, string]) {
+			minute := Tumbling(time.Minute)
+			sums(JoinTables(CountWindows(g, minute, EmitFinal()), CountWindows(g, minute), func(l, r int64) int64 { return l * r }))
+		},
 		"SuppressUntilClose is for tables of windows that close": func(_ *Builder, g Grouped[string, string]) {
 			perMinute := CountWindows(g, Tumbling(time.Minute)).Changes()
 			counts := Map(perMinute, func(w Windowed[string], n int64) (string, int64) { return w.Key, n })
