@@ -2,6 +2,7 @@ package streams
 
 import (
 	"errors"
+	"iter"
 	"math"
 	"time"
 
@@ -68,7 +69,7 @@ func suppress[K, V any](t Table[K, V], wait, holds moldau.Timestamp, end func(K)
 	of := t.derive()
 	to.derivation = &derivation[K, V]{stores: append([]*store{kept}, of.stores...), windows: of.windows, twice: of.twice, final: of.final,
 		ask: of.ask, open: func(task *run.Task) reader[K, V] {
-			return suppressedReader[K, V]{suppressedIn[K, V](task, kept), of.open(task)}
+			return suppressedReader[K, V]{suppressedIn[K, V](task, kept), of.open(task), of.windows}
 		}}
 	t.askOlds(true)
 	to.olds, to.prompt = func(bool) bool { return true }, func() {} // it is there to hold back
@@ -111,10 +112,11 @@ func suppressedIn[K, V any](task *run.Task, s *store) *suppressed[K, V] {
 	return run.Once(task, s, func() *suppressed[K, V] { return new(suppressed[K, V]) })
 }
 
-// suppressedReader has the rows of a suppressed table of windows: those of the table behind it, but for what is held back.
+// suppressedReader has the rows of a suppressed table: those of the table behind it, but for what is held back.
 type suppressedReader[K, V any] struct {
-	held *suppressed[K, V]
-	of   reader[K, V]
+	held    *suppressed[K, V]
+	of      reader[K, V]
+	windows bool // its rows do not come in the order of their keys' bytes
 }
 
 func (r suppressedReader[K, V]) get(key K, _ bool) (value Opt[V], at moldau.Timestamp, err error) {
@@ -129,14 +131,31 @@ func (r suppressedReader[K, V]) get(key K, _ bool) (value Opt[V], at moldau.Time
 	return r.of.get(key, true)
 }
 
-func (r suppressedReader[K, V]) all(yield func(Row[K, V], error) bool) { r.of.all(r.sent(yield)) }
+func (r suppressedReader[K, V]) all(yield func(Row[K, V], error) bool) {
+	r.union(r.of.all, r.held.rows.all, r.sent(yield))
+}
 
 func (r suppressedReader[K, V]) between(key K, from, to moldau.Timestamp, yield func(Row[K, V], error) bool) {
 	windowsBetween(r.of, key, from, to, r.sent(yield))
 }
 
 func (r suppressedReader[K, V]) ranged(low, high K, yield func(Row[K, V], error) bool) {
-	ranged(r.of, low, high, r.sent(yield))
+	if r.windows {
+		ranged(r.of, low, high, yield) // says that there are none
+		return
+	}
+	r.union(func(yield func(Row[K, V], error) bool) { ranged(r.of, low, high, yield) },
+		func(yield func(Row[K, heldRow], error) bool) { r.held.rows.ranged(low, high, yield) }, r.sent(yield))
+}
+
+// union yields each key of rows and of held once: a row that has gone behind is there for as long as that is held back.
+func (r suppressedReader[K, V]) union(rows iter.Seq2[Row[K, V], error], held iter.Seq2[Row[K, heldRow], error], yield func(Row[K, V], error) bool) {
+	both := joinedReader[K, V, heldRow, V]{r.of, &r.held.rows, func(v Opt[V], _ Opt[heldRow]) Opt[V] { return Some(v.value) }}
+	if r.windows {
+		both.join(rows, held, yield)
+		return
+	}
+	orderedReader[K, V, heldRow, V]{both, r.held.rows.keys}.merge(rows, held, yield)
 }
 
 // sent yields rows as they were last sent on.

@@ -192,3 +192,29 @@ func TestViewOfJoinedTables(t *testing.T) {
 		t.Errorf("got %s, want twice %s", got, want)
 	}
 }
+
+// TestViewOfHeldDeletion: a row whose deletion is held back is among all rows and in ranges, as it is found by its key. (S-57)
+func TestViewOfHeldDeletion(t *testing.T) {
+	t.Parallel()
+	got := listSuppressed(t, func(rows Table[string, string]) Table[string, string] { return rows })
+	if want := "x=axbxcx@30 b=bxcx@30"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// listSuppressed lists a table that has sent on the rows a, b and c, and holds back that b goes, c changes and d comes: all of it, and from b on.
+func listSuppressed(t *testing.T, derive func(Table[string, string]) Table[string, string]) string {
+	t.Helper()
+	b := NewBuilder()
+	held := derive(sourceOf(b, "rows").ToTable()).Suppress(10 * time.Millisecond)
+	Process(sourceOf(b, "in"), func() Processor[string, string, string, string] { return &lister{table: held} }, Uses(held)).To("out")
+	s := newBench(t, b, 1, "in", "out", "rows")
+	for r := range strings.FieldsSeq("a=x@1 b=x@1 c=x@1 d=x@20 b=-@21 c=y@21") {
+		s.send("rows", 0, parse(r))
+		s.turn()
+	}
+	s.send("in", 0, parse("x=all@30"))
+	s.send("in", 0, parse("b=z@30"))
+	s.turn()
+	return s.outputs("out")
+}
