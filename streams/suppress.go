@@ -68,7 +68,13 @@ func suppress[K, V any](t Table[K, V], wait, holds moldau.Timestamp, end func(K)
 	to := newTable(b, n, keys, values, &store{name: name + "-STATE-STORE", changelog: !o.noLog, timed: true})
 	of := t.derive()
 	to.derivation = &derivation[K, V]{stores: append([]*store{kept}, of.stores...), windows: of.windows, twice: of.twice, final: of.final,
-		ask: of.ask, open: func(task *run.Task) reader[K, V] {
+		ask: func(sent bool) {
+			of.ask(sent)
+			if !of.windows { // which have no store to remember their rows in
+				t.askExactOlds() // readers find what the changes that are held back replace
+			}
+		},
+		open: func(task *run.Task) reader[K, V] {
 			return suppressedReader[K, V]{suppressedIn[K, V](task, kept), of.open(task), of.windows}
 		}}
 	t.askOlds(true)

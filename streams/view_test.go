@@ -202,6 +202,17 @@ func TestViewOfHeldDeletion(t *testing.T) {
 	}
 }
 
+// TestViewOfHeldSelfJoin: while a change is held back its row is as it was sent on, and not half of what is to come. (S-57)
+func TestViewOfHeldSelfJoin(t *testing.T) {
+	t.Parallel()
+	got := listSuppressed(t, func(rows Table[string, string]) Table[string, string] {
+		return OuterJoinTables(rows, rows, func(l, r Opt[string]) string { return l.value + r.value })
+	})
+	if want := "x=axxbxxcxx@30 b=bxxcxx@30"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 // listSuppressed lists a table that has sent on the rows a, b and c, and holds back that b goes, c changes and d comes: all of it, and from b on.
 func listSuppressed(t *testing.T, derive func(Table[string, string]) Table[string, string]) string {
 	t.Helper()
