@@ -73,6 +73,15 @@ func (cl *client) hangingTxns(ctx context.Context, topics []string, before time.
 	if len(open) == 0 {
 		return []openTxn{}, nil
 	}
+	known, err := cl.txnsOfProducers(ctx, open...)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(open, func(o openTxn) bool { return slices.ContainsFunc(known, o.partOf) }), nil
+}
+
+// txnsOfProducers is what the coordinators know of the producers of open.
+func (cl *client) txnsOfProducers(ctx context.Context, open ...openTxn) ([]describedTxn, error) {
 	var producers []int64
 	for _, o := range open {
 		producers = append(producers, o.Producer)
@@ -81,26 +90,23 @@ func (cl *client) hangingTxns(ctx context.Context, topics []string, before time.
 	if err != nil {
 		return nil, explain(err, "", "")
 	}
-	known, err := cl.describeTxns(ctx, listed.TransactionalIDs())
-	if err != nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(open, func(o openTxn) bool {
-		return slices.ContainsFunc(known, func(d describedTxn) bool {
-			return d.Producer == o.Producer && slices.Contains(d.Partitions, txnPartition{o.Topic, o.Partition})
-		})
-	}), nil
+	return cl.describeTxns(ctx, listed.TransactionalIDs())
+}
+
+func (o openTxn) partOf(d describedTxn) bool {
+	return d.Producer == o.Producer && slices.Contains(d.Partitions, txnPartition{o.Topic, o.Partition})
 }
 
 func newTxnAbort(c *cli) *cobra.Command {
 	var producer int64
+	var force bool
 	cmd := &cobra.Command{
 		Use:   "abort TOPIC PARTITION",
 		Short: "Abort a transaction that hangs in a partition",
 		Long: `Abort a transaction that hangs in a partition, by a marker in that partition alone.
 
-It is for what "moldau txn find-hanging" finds. A transaction that its coordinator knows of ends by itself, at the latest with its
-time-out; a marker of somebody else tears it.`,
+It is for what "moldau txn find-hanging" finds. A transaction that its coordinator knows of is refused: the marker would tear it, and
+its commit would succeed without this part. All of it is aborted at its time-out, or as soon as a producer starts with its transactional id.`,
 		Example: `  moldau txn abort orders 3
   moldau txn abort orders 3 --producer 4017`,
 		Args:              takes(2, 2),
@@ -115,7 +121,7 @@ time-out; a marker of somebody else tears it.`,
 				return err
 			}
 			defer cl.Close()
-			o, err := cl.abortTxn(cmd.Context(), args[0], int32(partition), producer)
+			o, err := cl.abortTxn(cmd.Context(), args[0], int32(partition), producer, force)
 			if err != nil {
 				return err
 			}
@@ -125,11 +131,12 @@ time-out; a marker of somebody else tears it.`,
 		},
 	}
 	cmd.Flags().Int64Var(&producer, "producer", -1, "the producer id whose transaction it is, where several are open")
+	cmd.Flags().BoolVar(&force, "force", false, "do not ask the coordinators, and tear the transaction if it does not hang")
 	return cmd
 }
 
-// abortTxn aborts the one transaction that is open in a partition, or that of a producer.
-func (cl *client) abortTxn(ctx context.Context, topic string, partition int32, producer int64) (openTxn, error) {
+// abortTxn aborts the one transaction that is open in a partition, or that of a producer; without force only if it hangs.
+func (cl *client) abortTxn(ctx context.Context, topic string, partition int32, producer int64, force bool) (openTxn, error) {
 	set := kadm.TopicsSet{}
 	set.Add(topic, partition)
 	open, err := cl.openTxns(ctx, set)
@@ -144,6 +151,11 @@ func (cl *client) abortTxn(ctx context.Context, topic string, partition int32, p
 		return openTxn{}, usagef("%d transactions are open in %s/%d: say which with --producer; the first is that of producer %d", len(open), topic, partition, open[0].Producer)
 	}
 	o := open[0]
+	if !force {
+		if err := cl.checkHanging(ctx, o); err != nil {
+			return openTxn{}, err
+		}
+	}
 	responses, err := cl.admin.WriteTxnMarkers(ctx, kadm.TxnMarkers{
 		ProducerID: o.Producer, ProducerEpoch: o.Epoch, CoordinatorEpoch: max(o.CoordinatorEpoch, 0), Topics: set,
 	})
@@ -153,4 +165,26 @@ func (cl *client) abortTxn(ctx context.Context, topic string, partition int32, p
 	errs := []error{}
 	responses.EachPartition(func(p kadm.TxnMarkersPartitionResponse) { errs = append(errs, explain(p.Err, topic, "")) })
 	return o, errors.Join(errs...)
+}
+
+// checkHanging returns an error unless o hangs.
+func (cl *client) checkHanging(ctx context.Context, o openTxn) error {
+	known, err := cl.txnsOfProducers(ctx, o)
+	if err != nil {
+		return &failure{what: fmt.Sprintf("whether the transaction hangs is not known: %v", err), try: "try again; --force does not ask, and may tear it", err: err}
+	}
+	what := fmt.Sprintf("the transaction of producer %d in %s/%d does not hang", o.Producer, o.Topic, o.Partition)
+	if i := slices.IndexFunc(known, o.partOf); i >= 0 {
+		d := known[i]
+		return &failure{
+			what: fmt.Sprintf("%s: its coordinator knows it as %s (%s), and would commit it without this part", what, d.ID, d.State),
+			try:  fmt.Sprintf("to end all of it, start a producer with that transactional id, or wait for its time-out of %s; --force tears it", inSeconds(d.TimeoutSeconds)),
+		}
+	}
+	// A sees the transaction open; B commits it; A hears that no coordinator has it; B begins the next, which A's marker would tear.
+	open, err := cl.openTxns(ctx, kadm.TopicsSet{o.Topic: {o.Partition: {}}})
+	if err == nil && !slices.ContainsFunc(open, func(still openTxn) bool { return still.Start == o.Start }) {
+		return &failure{what: what + ": it has ended meanwhile", try: "see what hangs: moldau txn find-hanging"}
+	}
+	return err
 }

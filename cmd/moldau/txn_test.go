@@ -2,6 +2,8 @@ package main
 
 import (
 	"encoding/json"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -45,11 +47,14 @@ func TestLifeOfATransaction(t *testing.T) {
 	if r := s.run("", "txn", "abort", topic, "0"); r.code != exitFailed || !strings.Contains(r.stderr, "no such transaction") {
 		t.Errorf("abort where nothing is open: %d %s", r.code, r.stderr)
 	}
+	if r := s.run("", "txn", "abort", topic, "1"); r.code != exitFailed || !strings.Contains(r.stderr, id) || !strings.Contains(r.stderr, "--force") {
+		t.Errorf("abort of what its coordinator knows of: %d %s", r.code, r.stderr)
+	}
 	if err := cl.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
 		t.Fatal(err)
 	}
 	begin()
-	if got := s.ok("", "txn", "abort", topic, "1"); !strings.Contains(got, "is aborted") {
+	if got := s.ok("", "txn", "abort", topic, "1", "--force"); !strings.Contains(got, "is aborted") {
 		t.Errorf("abort:\n%s", got)
 	}
 	if r := s.run("", "txn", "abort", topic, "1"); r.code != exitFailed {
@@ -99,4 +104,41 @@ func TestLastRecordsOfTransactions(t *testing.T) {
 	if got := s.ok("", "consume", topic, "--from", "-2", "--until", "end", "--isolation", "read_uncommitted"); got != "f\ng\n" {
 		t.Errorf("the last two of all: %q", got)
 	}
+}
+
+// A transaction that no coordinator knows of is aborted without --force.
+func TestAbortOfWhatHangs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts brokers")
+	}
+	dir := t.TempDir()
+	s, stop := serving(t, dir)
+	s.ok("", "topic", "create", "orders")
+	s.ok("a", "produce", "orders")
+	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.TransactionalID("lost"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	if err := cl.BeginTransaction(); err != nil {
+		t.Fatal(err)
+	}
+	if err := cl.ProduceSync(t.Context(), &kgo.Record{Topic: "orders"}).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	stop()
+	other := t.TempDir() // of a broker that gets the segment, and has never heard of the transactional id
+	s, stop = serving(t, other)
+	s.ok("", "topic", "create", "orders")
+	s.ok("a", "produce", "orders")
+	stop()
+	const segment = "orders-0/00000000000000000000.log"
+	if err := os.Rename(filepath.Join(dir, segment), filepath.Join(other, segment)); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Remove(filepath.Join(other, ".kafka_cleanshutdown")); err != nil {
+		t.Fatal(err)
+	}
+	s, _ = serving(t, other)
+	s.ok("", "txn", "abort", "orders", "0")
 }
