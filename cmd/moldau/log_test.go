@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -206,6 +207,20 @@ func TestLogRefusesABrokersDirectory(t *testing.T) {
 	} {
 		if r := s.run("", c.args...); r.code != c.code {
 			t.Errorf("%v: exit code %d, want %d: %s", c.args, r.code, c.code, r.stderr)
+		}
+	}
+}
+
+// A directory is not a sound partition for having a file that ends in .log, or for standing in a log directory.
+func TestAnyDirectoryIsNotASoundLog(t *testing.T) {
+	s, root := stopped(t)
+	for _, parent := range []string{t.TempDir(), root} {
+		dir := filepath.Join(parent, "notes")
+		if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, "broker.log"), nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if r := s.run("", "log", "verify", dir); r.code != exitFailed || !strings.Contains(r.stderr, "neither a log directory") {
+			t.Errorf("%s: %d %s%s", dir, r.code, r.stdout, r.stderr)
 		}
 	}
 }

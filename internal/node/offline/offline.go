@@ -9,10 +9,10 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
-	"strings"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // Names in a log directory that the tools know beside those of the commit log.
@@ -59,7 +59,9 @@ func Find(fsys env.FS, path, boot string) (*Place, error) {
 		}
 	}
 	p.Partition = !p.File && p.Root != path
-	if p.Partition && p.Root == "" && !isLog(fsys, path) {
+	_, named := partitionOf(path)
+	expected := p.Root != "" && (named || filepath.Base(path) == metadataDir) // a log even if it has lost all its files
+	if p.Partition && !expected && !isLog(fsys, path) {
 		return nil, fmt.Errorf("%s is neither a log directory (it has no %s) nor a partition's (it has no segments)", path, metaName)
 	}
 	if p.Root == "" {
@@ -100,7 +102,7 @@ func isLog(fsys env.FS, dir string) bool {
 		return false
 	}
 	for _, e := range entries {
-		if strings.HasSuffix(e.Name(), ".log") || e.Name() == "partition.metadata" || e.Name() == "leader-epoch-checkpoint" {
+		if _, ext, _ := commitlog.BaseOf(e.Name()); ext == ".log" || e.Name() == "partition.metadata" || e.Name() == "leader-epoch-checkpoint" {
 			return true
 		}
 	}
