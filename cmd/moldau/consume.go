@@ -35,6 +35,7 @@ func newConsume(c *cli) *cobra.Command {
 --from and --until are a place in each partition: start, end, an offset (42), the last few (-10), after
 the first few (+10), the first record of a time or later (@2026-01-01, @2026-01-01T15:04:05Z,
 @1767225600000) or of a while ago (@-1h, @-7d). --until end is the end as it is when the command starts.
+Where a partition is damaged before --until, the command says so and the exit code is 1.
 
 With --group the topics' partitions are shared out among the members of the group, and what was printed is
 committed: the next time the group goes on behind it. --from then counts only where nothing was committed yet.
@@ -103,8 +104,9 @@ type consumption struct {
 	level   int8
 	max     int64 // 0 for no limit
 	printed int64
-	next    offsets // the offset after the last one seen, of each partition that is read
-	until   offsets // where each partition ends; nil when following
+	next    offsets            // the offset after the last one seen, of each partition that is read
+	until   offsets            // where each partition ends; nil when following
+	toEnd   map[string][]int32 // the partitions of which until is the end that the broker told
 	out     *bufio.Writer
 	write   func(dst []byte, r *kgo.Record) ([]byte, error)
 	line    []byte // reused
@@ -194,6 +196,9 @@ func (co *consumption) begin(ctx context.Context, from place, until *place) erro
 	if until != nil {
 		if co.until, err = co.client.resolve(ctx, *until, partitions, b); err != nil {
 			return err
+		}
+		if until.kind != placeOffset {
+			co.toEnd = b.atEnd(co.until)
 		}
 	}
 	co.client.AddConsumePartitions(co.next.consumable())
@@ -291,7 +296,10 @@ func (co *consumption) run(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	if co.max > 0 && co.printed >= co.max {
+		return nil
+	}
+	return co.client.checkEnds(ctx, co.toEnd)
 }
 
 // finished reports whether everything that was asked for has been printed.

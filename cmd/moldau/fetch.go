@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -88,6 +90,13 @@ func shown(rp *kmsg.FetchResponseTopicPartition, topic string, at int64, level i
 	}
 	opts := kgo.ProcessFetchPartitionOpts{Offset: at, IsolationLevel: isolation, Topic: topic, Partition: rp.Partition}
 	fetched, next := kgo.ProcessFetchPartition(opts, rp, kgo.DefaultDecompressor(), nil)
+	if errors.Is(fetched.Err, kerr.KafkaStorageError) { // retriable by the protocol, but damage stays until a person comes
+		return nil, at, &failure{
+			what: fmt.Sprintf("partition %d of %s cannot be read at offset %d: its log is damaged, or its disk fails (KAFKA_STORAGE_ERROR)", rp.Partition, topic, at),
+			try:  "look into the broker's log; stop the broker and see what is damaged with: moldau log verify DIR",
+			err:  fetched.Err,
+		}
+	}
 	if kerr.IsRetriable(fetched.Err) {
 		return nil, at, nil
 	}
@@ -95,4 +104,21 @@ func shown(rp *kmsg.FetchResponseTopicPartition, topic string, at int64, level i
 		return nil, at, explain(fetched.Err, topic, "")
 	}
 	return fetched.Records, next, nil
+}
+
+// checkEnds returns an error for each of partitions whose end is only the end of what can be read. ListOffsets does not tell the two
+// apart; a Fetch there does. ADR 0006.
+func (cl *client) checkEnds(ctx context.Context, partitions map[string][]int32) error {
+	ends, err := cl.listOffsets(ctx, partitions, timestampLatest, readUncommitted) // a transaction's marker may lie behind the damage
+	errs := []error{err}
+	for _, topic := range sortedKeys(ends) {
+		for _, p := range sortedKeys(ends[topic]) {
+			_, _, err := cl.recordsAt(ctx, topic, p, ends[topic][p], readUncommitted)
+			errs = append(errs, err)
+			if err != nil && !errors.Is(err, kerr.KafkaStorageError) {
+				return errors.Join(errs...) // a broker that is gone is not waited for once for each partition
+			}
+		}
+	}
+	return errors.Join(errs...)
 }

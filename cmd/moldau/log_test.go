@@ -224,3 +224,36 @@ func TestAnyDirectoryIsNotASoundLog(t *testing.T) {
 		}
 	}
 }
+
+// gapped is a broker whose topic orders has lost the second of three segments, after group g had read them all.
+func gapped(t *testing.T) shell {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("starts a broker twice")
+	}
+	dir := t.TempDir()
+	s, stop := serving(t, dir)
+	s.ok("", "topic", "create", "orders", "-c", "segment.bytes=1048576")
+	for range 3 {
+		s.ok(strings.Repeat("a", 600<<10), "produce", "orders", "--compression", "none")
+	}
+	s.ok("", "group", "seek", "g", "--to", "end", "--topic", "orders")
+	stop()
+	if err := os.Remove(filepath.Join(dir, "orders-0", "00000000000000000001.log")); err != nil {
+		t.Fatal(err)
+	}
+	s, _ = serving(t, dir)
+	return s
+}
+
+func TestConsumeDoesNotTakeDamageForTheEnd(t *testing.T) {
+	s := gapped(t)
+	for _, until := range []string{"end", "@2100-01-01", "3"} {
+		r := s.run("", "consume", "orders", "--until", until, "-f", "%o")
+		if r.code != exitFailed || r.stdout != "0" || !strings.Contains(r.stderr, "partition 0 of orders cannot be read at offset 1") {
+			t.Fatalf("until %s: %d %q %s", until, r.code, r.stdout, r.stderr)
+		}
+	}
+	s.ok("", "consume", "orders", "--until", "1")
+	s.ok("", "consume", "orders", "--until", "end", "--max", "1")
+}

@@ -235,6 +235,19 @@ func (b bounds) check(o offsets, try string) error {
 	return nil
 }
 
+// atEnd lists the partitions whose offset is their end.
+func (b bounds) atEnd(o offsets) map[string][]int32 {
+	list := make(map[string][]int32)
+	for topic, partitions := range o {
+		for p, offset := range partitions {
+			if offset == b.end[topic][p] {
+				list[topic] = append(list[topic], p)
+			}
+		}
+	}
+	return list
+}
+
 // consumable is the form in which kgo takes offsets to consume from.
 func (o offsets) consumable() map[string]map[int32]kgo.Offset {
 	out := make(map[string]map[int32]kgo.Offset, len(o))
