@@ -56,7 +56,7 @@ func newGroupDescribe(c *cli) *cobra.Command {
 		Long: `Show how far groups are, and who is in them.
 
 LAG is the number of records between the committed offset and the end of the partition, and how long the
-first of them has been there.`,
+first of them has been there. It is not known where the offset is beyond the end, as in a damaged partition.`,
 		Example: `  moldau group describe billing
   moldau group describe billing -o json`,
 		Args:              takes(1, many),
@@ -168,13 +168,18 @@ func (a assignments) add(topic string, partition int32, member string) {
 
 // lag is the records that are left, of the partitions of which that is known.
 func (g *describedGroup) lag() string {
-	unknown := int64(0)
+	var unknown, beyond int64
 	for _, p := range g.Partitions {
 		if p.Lag == nil {
 			unknown++
 		}
+		if p.beyondEnd() {
+			beyond++
+		}
 	}
 	switch {
+	case beyond > 0:
+		return "unknown, the offset is beyond the end in " + plural(beyond, "partition") + ": records may be lost or damaged, look into the broker's log"
 	case unknown == 0:
 		return plural(g.LagRecords, "record")
 	case unknown == int64(len(g.Partitions)):
@@ -205,8 +210,8 @@ func (cl *client) measureLag(ctx context.Context, g *describedGroup, assigned as
 			if r, ok := responses.Lookup(topic, p); ok && r.Err == nil && r.At >= 0 {
 				at.Offset = &r.At
 			}
-			if at.Offset != nil && at.End != nil {
-				lag := max(*at.End-*at.Offset, 0)
+			if at.Offset != nil && at.End != nil && !at.beyondEnd() {
+				lag := *at.End - *at.Offset
 				at.Lag = &lag
 				g.LagRecords += lag
 				at.LagSeconds = cl.lagSeconds(ctx, at, *at.Offset, now)
@@ -243,6 +248,10 @@ func (cl *client) lagSeconds(ctx context.Context, at groupPartition, next int64,
 	}
 	seconds = max(now.Sub(record.Timestamp).Seconds(), 0)
 	return &seconds
+}
+
+func (p groupPartition) beyondEnd() bool {
+	return p.Offset != nil && p.End != nil && *p.Offset > *p.End
 }
 
 func (p groupPartition) lagTime() string {

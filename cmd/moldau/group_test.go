@@ -174,3 +174,13 @@ func TestGroupUsage(t *testing.T) {
 		}
 	}
 }
+
+func TestOffsetBeyondTheEndIsNoLagOfZero(t *testing.T) {
+	s := gapped(t)
+	if p := s.describeGroup("g").Partitions[0]; p.Lag != nil {
+		t.Errorf("offset %d, end %d, lag %d", *p.Offset, *p.End, *p.Lag)
+	}
+	if got := s.ok("", "group", "describe", "g"); !strings.Contains(got, "beyond the end in 1 partition") {
+		t.Errorf("described:\n%s", got)
+	}
+}
