@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -34,6 +37,10 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	if o.isolation == "read_committed" {
 		level = kgo.ReadCommitted()
 	}
+	// A member that died of SIGPIPE would keep its partitions until its session ends. With the signal caught, the write fails instead.
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipe)
 	cl, err := c.connect(ctx, kgo.ConsumerGroup(o.group), kgo.ConsumeTopics(topics...), kgo.ConsumeResetOffset(reset),
 		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(level))
 	if err != nil {
@@ -93,6 +100,9 @@ func (m *membership) run(ctx context.Context) error {
 			return ctx.Err() // what was printed is committed
 		}
 		err := m.print(fetches)
+		if errors.Is(err, syscall.EPIPE) {
+			return nil // the reader has seen enough; how much of these records is not known, so none is committed
+		}
 		if err == nil {
 			err = errors.Join(m.commit(ctx, fetches.Records()), m.unread(fetches))
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -182,5 +183,34 @@ func TestOffsetBeyondTheEndIsNoLagOfZero(t *testing.T) {
 	}
 	if got := s.ok("", "group", "describe", "g"); !strings.Contains(got, "beyond the end in 1 partition") {
 		t.Errorf("described:\n%s", got)
+	}
+}
+
+// TestMemberWhoseReaderHasGone: moldau consume -g | head. It takes a process, since only its standard output raises SIGPIPE.
+func TestMemberWhoseReaderHasGone(t *testing.T) {
+	if name := os.Getenv("MOLDAU_TEST_MEMBER_OF"); name != "" {
+		os.Args = []string{"moldau", "consume", name, "--group", name}
+		main()
+	}
+	if testing.Short() {
+		t.Skip("waits for a rebalance")
+	}
+	s, topic := brokerShell(t)
+	s.ok("", "topic", "create", topic)
+	s.ok("a\n", "produce", topic)
+	s.ok("", "group", "seek", topic, "--to", "start", "--topic", topic)
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Close()
+	defer w.Close()
+	member := exec.CommandContext(t.Context(), os.Args[0], "-test.run="+t.Name())
+	member.Env, member.Stdout = append(s.env, "MOLDAU_TEST_MEMBER_OF="+topic), w
+	if err := member.Run(); err != nil {
+		t.Errorf("the member ends with %v", err)
+	}
+	if g := s.describeGroup(topic); g.State != "Empty" || g.LagRecords != 1 {
+		t.Errorf("after the member has ended: %+v", g)
 	}
 }
