@@ -40,6 +40,7 @@ Where a partition is damaged before --until, the command says so and the exit co
 With --group the topics' partitions are shared out among the members of the group, and what was printed is
 committed: the next time the group goes on behind it. --from then counts only where nothing was committed yet.
 What a pipe has taken counts as printed, read or not: to take a few records use --max, not head.
+--until and --partition do not go with --group: a member does not stop at the end, only at --max or an interrupt.
 
 -f says what to print of a record:
 ` + formatHelp,
