@@ -257,3 +257,14 @@ func TestConsumeDoesNotTakeDamageForTheEnd(t *testing.T) {
 	s.ok("", "consume", "orders", "--until", "1")
 	s.ok("", "consume", "orders", "--until", "end", "--max", "1")
 }
+
+// What retention has deleted waits for file.delete.delay.ms, and a clean stop does not wait with it.
+func TestDeletedSegmentsAreNoFinding(t *testing.T) {
+	s, dir := stopped(t)
+	if err := os.WriteFile(filepath.Join(dir, "orders-0", "00000000000000000000.log.1.deleted"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out := s.ok("", "log", "verify", dir); !strings.Contains(out, "all is sound") {
+		t.Error(out)
+	}
+}

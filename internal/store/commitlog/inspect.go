@@ -263,10 +263,11 @@ func ReadProperties(fsys env.FS, dir string) (map[string]string, error) {
 	return parseProperties(string(b)), nil
 }
 
-// leftovers are the files that a start clears away.
+// leftovers are the files of work that did not end, which a start clears away. Those of deleted segments are not among them: they
+// wait for file.delete.delay.ms in any log with retention.
 func leftovers(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		for _, ext := range [...]string{deletedExt, cleanedExt, tmpExt, swapExt} {
+		for _, ext := range [...]string{cleanedExt, tmpExt, swapExt} {
 			if strings.HasSuffix(name, ext) {
 				return false
 			}

@@ -300,7 +300,7 @@ func (v *verifier) beside(names []string) {
 		}
 	}
 	for _, name := range leftovers(names) {
-		v.about(Leftover, filepath.Join(v.o.Dir, name), "a deletion, a replacement or a compaction that did not end; the next start deals with it")
+		v.about(Leftover, filepath.Join(v.o.Dir, name), "a replacement or a compaction that did not end")
 	}
 }
 
