@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -78,6 +79,11 @@ health (moldau.http.listener). Out of the box only the broker's own machine reac
 			var j groupJournal
 			if err := json.Unmarshal(raw, &j); err != nil {
 				return fmt.Errorf("the journal cannot be read: %w", err)
+			}
+			if len(j.Rebalances) == 0 { // which the coordinator says of any name
+				if _, err := cl.describeGroup(cmd.Context(), args[0], c.now()); errors.Is(err, kerr.GroupIDNotFound) {
+					return err
+				}
 			}
 			return c.print(raw, func(w io.Writer) { j.write(w, args[0]) })
 		},

@@ -214,3 +214,15 @@ func TestMemberWhoseReaderHasGone(t *testing.T) {
 		t.Errorf("after the member has ended: %+v", g)
 	}
 }
+
+func TestJournalOfNoGroup(t *testing.T) {
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+ownBroker(t))
+	if r := s.run("", "group", "journal", "g"); r.code != exitFailed || !strings.Contains(r.stderr, "there is no group g") {
+		t.Errorf("%d %s%s", r.code, r.stdout, r.stderr)
+	}
+	s.ok("", "topic", "create", "orders")
+	s.ok("", "group", "seek", "g", "--to", "start", "--topic", "orders")
+	if got := s.ok("", "group", "journal", "g"); !strings.Contains(got, "has not rebalanced") {
+		t.Errorf("of a group that only has offsets: %s", got)
+	}
+}
