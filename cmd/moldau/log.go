@@ -12,15 +12,16 @@ import (
 
 // newLog is the commands that look at log directories from outside, and mend them.
 func newLog(c *cli) *cobra.Command {
-	cmd := newGroup("log", "Look at what is on the disk, check it, and mend it, while no broker runs on it",
+	cmd := newGroup("log", "Look at what is on the disk, check it, and mend it",
 		`  moldau log verify moldau-data
   moldau log dump moldau-data/orders-0 --records
   moldau log repair moldau-data --leave-out`,
 		newLogDump(c), newLogVerify(c), newLogRepair(c))
-	cmd.Long = `Look at what is on the disk, check it, and mend it, while no broker runs on it.
+	cmd.Long = `Look at what is on the disk, check it, and mend it.
 
-DIR is a log directory, the directory of one partition in it, or a copy of either. All three refuse
-a directory that a broker holds; dump and verify change nothing, and read directories of Apache Kafka too.`
+DIR is a log directory, the directory of one partition in it, or a copy of either. verify and repair refuse
+a directory that a broker holds, dump only on Windows. dump and verify change nothing, and read
+directories of Apache Kafka too.`
 	return cmd
 }
 

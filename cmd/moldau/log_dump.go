@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"strconv"
 	"strings"
 	"time"
@@ -36,6 +37,10 @@ With -o json each line is one JSON object; that of a file comes before those of 
 		Args: takes(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			place, err := find(env.ReadOnlyOS{}, args[0])
+			if errors.Is(err, env.ErrLocked) && runtime.GOOS != "windows" { // there the broker could not rename a file that is being read
+				fmt.Fprintf(c.stderr, "moldau: %s is in use: what is written or deleted meanwhile may look damaged, and indexes may be behind\n", args[0])
+				place, err = offline.Locate(env.ReadOnlyOS{}, args[0])
+			}
 			if err != nil {
 				return err
 			}

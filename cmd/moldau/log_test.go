@@ -185,11 +185,21 @@ func TestLogDump(t *testing.T) {
 	}
 }
 
+func TestLogDumpBesideABroker(t *testing.T) {
+	dir := t.TempDir()
+	s, _ := serving(t, dir)
+	s.ok("", "topic", "create", "orders")
+	s.ok("a\n", "produce", "orders")
+	if r := s.run("", "log", "dump", dir, "--records"); r.code != exitDone || !strings.Contains(r.stdout, `value "a"`) || !strings.Contains(r.stderr, "is in use") {
+		t.Errorf("%d %s%s", r.code, r.stdout, r.stderr)
+	}
+}
+
 // A directory that a broker holds is left alone.
 func TestLogRefusesABrokersDirectory(t *testing.T) {
 	dir := t.TempDir()
 	s, stop := serving(t, dir)
-	for _, args := range [][]string{{"log", "verify", dir}, {"log", "dump", filepath.Join(dir, "moldau-metadata")}, {"log", "repair", dir, "--cut", "--apply"}} {
+	for _, args := range [][]string{{"log", "verify", dir}, {"log", "verify", filepath.Join(dir, "moldau-metadata")}, {"log", "repair", dir, "--cut", "--apply"}} {
 		if r := s.run("", args...); r.code != exitFailed || !strings.Contains(r.stderr, "stop the broker") {
 			t.Errorf("%v: %d %s", args, r.code, r.stderr)
 		}

@@ -1,6 +1,7 @@
 // Package offline looks at log directories that no broker holds, and mends them: what the commands below moldau log do.
 //
-// It reads with the functions with which a broker reads, so that what it says is what a start would find.
+// It reads with the functions with which a broker reads, so that what it says is what a start would find. A dump alone may be
+// made beside a broker.
 package offline
 
 import (
@@ -43,12 +44,32 @@ type Place struct {
 // boot is the life of the operating system (env.Env.BootID), by which a kill is told from a loss of power.
 // Errors: env.ErrLocked while a broker holds it.
 func Find(fsys env.FS, path, boot string) (*Place, error) {
+	p, err := Locate(fsys, path)
+	if err != nil {
+		return nil, err
+	}
+	p.boot = boot
+	if p.Root == "" {
+		return p, nil
+	}
+	p.lock, err = fsys.Lock(filepath.Join(p.Root, lockName))
+	switch {
+	case errors.Is(err, env.ErrLocked):
+		return nil, fmt.Errorf("log directory %s is in use: %w", p.Root, err)
+	case err != nil && !errors.Is(err, fs.ErrNotExist): // a directory that no broker has opened has no lock
+		return nil, fmt.Errorf("lock log directory %s: %w", p.Root, err)
+	}
+	return p, nil
+}
+
+// Locate is Find without the lock. The place is good for Dump alone, which shows each file by itself and compares none with another.
+func Locate(fsys env.FS, path string) (*Place, error) {
 	path = filepath.Clean(path)
 	info, err := fsys.Stat(path)
 	if err != nil {
 		return nil, err
 	}
-	p := &Place{Path: path, File: !info.IsDir(), fsys: fsys, boot: boot}
+	p := &Place{Path: path, File: !info.IsDir(), fsys: fsys}
 	dir := path
 	if p.File {
 		dir = filepath.Dir(path)
@@ -63,16 +84,6 @@ func Find(fsys env.FS, path, boot string) (*Place, error) {
 	expected := p.Root != "" && (named || filepath.Base(path) == metadataDir) // a log even if it has lost all its files
 	if p.Partition && !expected && !isLog(fsys, path) {
 		return nil, fmt.Errorf("%s is neither a log directory (it has no %s) nor a partition's (it has no segments)", path, metaName)
-	}
-	if p.Root == "" {
-		return p, nil
-	}
-	p.lock, err = fsys.Lock(filepath.Join(p.Root, lockName))
-	switch {
-	case errors.Is(err, env.ErrLocked):
-		return nil, fmt.Errorf("log directory %s is in use: %w", p.Root, err)
-	case err != nil && !errors.Is(err, fs.ErrNotExist): // a directory that no broker has opened has no lock
-		return nil, fmt.Errorf("lock log directory %s: %w", p.Root, err)
 	}
 	return p, nil
 }
