@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"io/fs"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
@@ -27,6 +28,12 @@ directories of Apache Kafka too.`
 
 // find takes the place that path names.
 func find(fsys env.FS, path string) (*offline.Place, error) {
+	if filepath.Clean(path) == "." { // it tells neither the partition nor the log directory above, which has the lock
+		var err error
+		if path, err = filepath.Abs(path); err != nil {
+			return nil, err
+		}
+	}
 	p, err := offline.Find(fsys, path, env.Real().BootID())
 	switch {
 	case errors.Is(err, env.ErrLocked):

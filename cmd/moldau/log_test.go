@@ -278,3 +278,12 @@ func TestDeletedSegmentsAreNoFinding(t *testing.T) {
 		t.Error(out)
 	}
 }
+
+func TestRepairFromWithinAPartitionMindsTheBroker(t *testing.T) {
+	dir := t.TempDir()
+	s, _ := serving(t, dir)
+	t.Chdir(filepath.Join(dir, "moldau-metadata"))
+	if r := s.run("", "log", "repair", ".", "--cut", "--apply"); r.code != exitFailed || !strings.Contains(r.stderr, "stop the broker") {
+		t.Errorf("%d %s%s", r.code, r.stdout, r.stderr)
+	}
+}
