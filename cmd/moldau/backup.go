@@ -34,6 +34,7 @@ type createdBackup struct {
 	Copied     int64            `json:"copied"`
 	Shared     int64            `json:"shared"`
 	Missing    []backup.Missing `json:"missing"`
+	Damaged    []string         `json:"damaged"`
 }
 
 func newBackupCreate(c *cli) *cobra.Command {
@@ -87,7 +88,7 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	if err != nil {
 		return err
 	}
-	out := createdBackup{made.ID, made.ClusterID, made.NodeID, len(made.Partitions), made.Bytes(), made.Copied, made.Shared, made.Missing}
+	out := createdBackup{made.ID, made.ClusterID, made.NodeID, len(made.Partitions), made.Bytes(), made.Copied, made.Shared, made.Missing, made.Damaged()}
 	err = c.print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "backup %s of node %d of cluster %s: %s, %s; %s copied, %s shared with the one before\n", out.ID, out.NodeID, out.ClusterID,
 			plural(int64(out.Partitions), "partition"), byteSize(float64(out.Bytes)), byteSize(float64(out.Copied)), byteSize(float64(out.Shared)))
@@ -95,24 +96,41 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	if len(out.Missing) > 0 {
 		err = errors.Join(err, incomplete(out.ID, out.Missing))
 	}
-	return err
+	return errors.Join(err, damagedIn(made.Manifest, "stop the broker, run 'moldau log repair' on them, and take another; the rest of this one is good"))
 }
 
 // incomplete tells of partitions that a backup has not.
 func incomplete(id string, missing []backup.Missing) error {
-	const shown = 10
 	var list []string
-	for _, m := range missing[:min(len(missing), shown)] {
+	for _, m := range missing {
 		list = append(list, fmt.Sprintf("%s-%d: %s", m.Topic, m.Partition, m.Why))
 	}
-	if more := len(missing) - shown; more > 0 {
-		list = append(list, fmt.Sprintf("and %d more", more))
-	}
 	return &failure{
-		what: fmt.Sprintf("backup %s lacks %s:\n  %s", id, plural(int64(len(missing)), "partition"), strings.Join(list, "\n  ")),
-		try:  "mend what is wrong with them (curl -s localhost:9644/healthz) and take another; the rest of this one is good",
+		what: fmt.Sprintf("backup %s lacks %s:\n  %s", id, plural(int64(len(missing)), "partition"), firstOf(list)),
+		try:  "mend what is wrong with them (see the broker's log) and take another; the rest of this one is good",
 		err:  backup.ErrIncomplete,
 	}
+}
+
+// damagedIn tells of partitions that a backup has with their damage; nil where there are none.
+func damagedIn(m *backup.Manifest, try string) error {
+	list := m.Damaged()
+	if len(list) == 0 {
+		return nil
+	}
+	return &failure{
+		what: fmt.Sprintf("backup %s has %s, copied byte for byte:\n  %s", m.ID, plural(int64(len(list)), "damaged partition"), firstOf(list)),
+		try:  try,
+	}
+}
+
+// firstOf indents the first lines of a list, and counts the rest.
+func firstOf(list []string) string {
+	const shown = 10
+	if more := len(list) - shown; more > 0 {
+		list = append(list[:shown:shown], fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(list, "\n  ")
 }
 
 // listedBackup is a line of `backup list`.
@@ -123,6 +141,7 @@ type listedBackup struct {
 	NodeID     int32     `json:"node_id"`
 	Partitions int       `json:"partitions"`
 	Missing    int       `json:"missing"`
+	Damaged    int       `json:"damaged"`
 	Bytes      int64     `json:"bytes"`
 }
 
@@ -146,15 +165,15 @@ func newBackupList(c *cli) *cobra.Command {
 					broken = append(broken, err)
 					continue
 				}
-				list = append(list, listedBackup{id, time.UnixMilli(m.CreatedMs).UTC(), m.ClusterID, m.NodeID, len(m.Partitions), len(m.Missing), m.Bytes()})
+				list = append(list, listedBackup{id, time.UnixMilli(m.CreatedMs).UTC(), m.ClusterID, m.NodeID, len(m.Partitions), len(m.Missing), len(m.Damaged()), m.Bytes()})
 			}
 			err = c.print(list, func(w io.Writer) {
 				var rows [][]string
 				for _, b := range list {
 					rows = append(rows, []string{b.ID, b.Created.Format(time.RFC3339), b.ClusterID, strconv.Itoa(int(b.NodeID)),
-						strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), byteSize(float64(b.Bytes))})
+						strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), strconv.Itoa(b.Damaged), byteSize(float64(b.Bytes))})
 				}
-				table(w, []string{"BACKUP", "TAKEN", "CLUSTER", "NODE", "PARTITIONS", "MISSING", "BYTES"}, rows)
+				table(w, []string{"BACKUP", "TAKEN", "CLUSTER", "NODE", "PARTITIONS", "MISSING", "DAMAGED", "BYTES"}, rows)
 			})
 			return errors.Join(append([]error{err}, broken...)...)
 		},
@@ -167,6 +186,7 @@ type verifiedBackup struct {
 	Bytes    int64            `json:"bytes"`
 	Problems []backup.Problem `json:"problems"`
 	Missing  []backup.Missing `json:"missing"`
+	Damaged  []string         `json:"damaged"`
 }
 
 func newBackupVerify(c *cli) *cobra.Command {
@@ -189,7 +209,7 @@ the checksums of the manifest. The exit code is 1 where something is not as it w
 			if err != nil {
 				return err
 			}
-			err = c.print(verifiedBackup{m.ID, m.Bytes(), problems, m.Missing}, func(w io.Writer) {
+			err = c.print(verifiedBackup{m.ID, m.Bytes(), problems, m.Missing, m.Damaged()}, func(w io.Writer) {
 				for _, p := range problems {
 					fmt.Fprintf(w, "%s: %s\n", p.File, p.What)
 				}
@@ -201,7 +221,7 @@ the checksums of the manifest. The exit code is 1 where something is not as it w
 			if len(m.Missing) > 0 {
 				err = errors.Join(err, incomplete(m.ID, m.Missing))
 			}
-			return err
+			return errors.Join(err, damagedIn(m, "take an earlier backup of the list, or run 'moldau log repair' on them after a restore"))
 		},
 	}
 }
@@ -221,6 +241,7 @@ type restoredBackup struct {
 	Partitions int              `json:"partitions"`
 	Bytes      int64            `json:"bytes"`
 	Missing    []backup.Missing `json:"missing"`
+	Damaged    []string         `json:"damaged"`
 	Open       []string         `json:"open_transactions"` // known once it is restored
 }
 
@@ -272,8 +293,8 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 	if err != nil {
 		return err
 	}
-	out := restoredBackup{m.ID, o.To, dryRun, len(m.Partitions), m.Bytes(), m.Missing, slices.Sorted(slices.Values(open))}
-	return c.print(out, func(w io.Writer) {
+	out := restoredBackup{m.ID, o.To, dryRun, len(m.Partitions), m.Bytes(), m.Missing, m.Damaged(), slices.Sorted(slices.Values(open))}
+	err = c.print(out, func(w io.Writer) {
 		what := fmt.Sprintf("backup %s of node %d of cluster %s, %s, %s", m.ID, m.NodeID, m.ClusterID,
 			plural(int64(out.Partitions), "partition"), byteSize(float64(out.Bytes)))
 		if dryRun {
@@ -283,4 +304,5 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 		writeOpen(w, out.Open)
 		fmt.Fprintf(w, "restored %s, to %s\nstart it with: %s\n", what, o.To, startCommand(c.program, o.To, m.NodeID))
 	})
+	return errors.Join(err, damagedIn(m, fmt.Sprintf("before the broker starts, run 'moldau log repair' on them in %s; the rest is good", o.To)))
 }

@@ -47,3 +47,22 @@ func TestBackupCommands(t *testing.T) {
 		t.Errorf("a damaged backup: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
 }
+
+func TestBackupOfDamageIsNoSuccess(t *testing.T) {
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+ownBroker(t))
+	repo, from := t.TempDir(), t.TempDir()
+	s.ok("", "topic", "create", "orders", "-p", "1")
+	s.ok("a\n", "produce", "orders")
+	s.ok("", "backup", "create", repo)
+	s.ok("", "backup", "restore", repo, "--to", from)
+	if err := os.Truncate(filepath.Join(from, "orders-0", "00000000000000000000.log"), 30); err != nil {
+		t.Fatal(err)
+	}
+	for _, args := range [][]string{
+		{"backup", "create", repo, "--from", from}, {"backup", "verify", repo}, {"backup", "restore", repo, "--to", t.TempDir()},
+	} {
+		if r := s.run("", args...); r.code != exitFailed || !strings.Contains(r.stderr, "1 damaged partition") {
+			t.Errorf("%s: exit code %d, %s", args[1], r.code, r.stderr)
+		}
+	}
+}

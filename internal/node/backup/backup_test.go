@@ -305,15 +305,12 @@ func TestSegmentsThatChangeMeanwhile(t *testing.T) {
 				t.Error(err)
 			}
 		}, 10},
-		"compaction": {func(w *world) { w.rewrite(first, func(b []byte) []byte { return b[:len(b)/10] }) }, 0},
+		"compaction": {func(w *world) { w.rewrite(first, func(b []byte) []byte { return b[len(b)/10*9:] }) }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			w.create("orders", 1, "segment.bytes", "1048576")
 			w.write("orders", 0, 0, 25)
-			if err := w.node.Stop(); err != nil {
-				t.Fatal(err)
-			}
 			opened := 0
 			w.fs.Hook = func(op memfs.Op) error {
 				if op.Kind == "open" && op.Name == second {

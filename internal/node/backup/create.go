@@ -60,7 +60,7 @@ type Created struct {
 const askTries = 10
 
 // Create takes a backup. It is complete once Create returns without an error, which tells of partitions that could not be
-// taken in Missing; until then, and where it is cut short, it bears a name that says so.
+// taken in Missing, and of damaged ones in Damaged; until then, and where it is cut short, it bears a name that says so.
 //
 // Each partition is taken up to the high watermark that the broker told: all that was acknowledged before is in it, and what
 // it holds was there together at that moment. Where From are the directories of a broker that has stopped, all is taken.
@@ -102,6 +102,8 @@ type taking struct {
 	dir      string          // of the backup, while it is made
 	before   string          // of the backup before
 	reuse    map[string]File // the files of the backup before that may be shared, by topic id and name
+
+	starts, recoveryPoints map[moldau.TopicPartition]moldau.Offset // as checkpointed
 
 	started        time.Time
 	copied, shared int64
@@ -275,9 +277,10 @@ func (t *taking) known() bool {
 	return true
 }
 
-// find notes where the logs are.
+// find notes where the logs are, and what the checkpoints say of them.
 func (t *taking) find() error {
 	t.found = make(map[moldau.TopicPartition]commitlog.PartitionDir)
+	t.starts, t.recoveryPoints = make(map[moldau.TopicPartition]moldau.Offset), make(map[moldau.TopicPartition]moldau.Offset)
 	for _, d := range t.sources {
 		parts, err := d.Partitions()
 		if err != nil {
@@ -289,21 +292,20 @@ func (t *taking) find() error {
 				t.found[p.Partition] = p
 			}
 		}
-		if !t.offline {
-			continue
-		}
-		starts, err := d.ReadCheckpoint(commitlog.LogStarts)
-		if err != nil {
+		if err := errors.Join(raise(t.starts, d, commitlog.LogStarts), raise(t.recoveryPoints, d, commitlog.RecoveryPoints)); err != nil {
 			return err
-		}
-		if t.live.Starts == nil {
-			t.live.Starts = make(map[moldau.TopicPartition]moldau.Offset)
-		}
-		for tp, o := range starts {
-			t.live.Starts[tp] = max(t.live.Starts[tp], o)
 		}
 	}
 	return nil
+}
+
+// raise raises offsets to those of a checkpoint of d.
+func raise(offsets map[moldau.TopicPartition]moldau.Offset, d *commitlog.Directory, c commitlog.Checkpoint) error {
+	saved, err := d.ReadCheckpoint(c)
+	for tp, o := range saved {
+		offsets[tp] = max(offsets[tp], o)
+	}
+	return err
 }
 
 // readBefore finds the newest backup of the same broker, whose sealed segments need not be copied again.
@@ -402,7 +404,7 @@ func (t *taking) finish() error {
 // bounds are the offsets between which a partition is taken. Of a broker that has stopped all is taken that is whole.
 func (t *taking) bounds(tp moldau.TopicPartition) (start, end moldau.Offset, err error) {
 	if t.offline {
-		return t.live.Starts[tp], math.MaxInt64, nil
+		return t.starts[tp], math.MaxInt64, nil
 	}
 	if why, failed := t.live.Failed[tp]; failed {
 		return 0, 0, errors.New(why)

@@ -127,8 +127,8 @@ func (w *world) backup(o Options) Created {
 	if err != nil {
 		w.Fatal(err)
 	}
-	if len(made.Missing) > 0 {
-		w.Fatalf("missing: %+v", made.Missing)
+	if len(made.Missing)+len(made.Damaged()) > 0 {
+		w.Fatalf("missing: %+v, damaged: %q", made.Missing, made.Damaged())
 	}
 	return made
 }

@@ -54,6 +54,8 @@ type Partition struct {
 	Start     moldau.Offset `json:"start"`
 	End       moldau.Offset `json:"end"`
 	Files     []File        `json:"files"`
+	// Damage says what is wrong with a log whose files were copied as they were. End is then how far it should reach at least.
+	Damage string `json:"damage,omitempty"`
 }
 
 // File is a file of a backup, by its name from the backup's directory.
@@ -69,6 +71,8 @@ type File struct {
 type Source struct {
 	Bytes      int64 `json:"bytes"`
 	ModifiedNs int64 `json:"modified_ns"`
+	// End is where the next segment began. A segment that is shared is not read, so that nothing else shows a gap behind it.
+	End moldau.Offset `json:"end"`
 }
 
 // Missing is a partition that is not in the backup.
@@ -82,6 +86,17 @@ type Missing struct {
 // name is that of the partition's directory.
 func (p Partition) name() moldau.TopicPartition {
 	return moldau.TopicPartition{Topic: p.Topic, Partition: p.Partition}
+}
+
+// Damaged tells of each partition that was damaged when it was taken, for a person to read.
+func (m *Manifest) Damaged() []string {
+	lines := []string{}
+	for _, p := range m.Partitions {
+		if p.Damage != "" {
+			lines = append(lines, fmt.Sprintf("%v: %s", p.name(), p.Damage))
+		}
+	}
+	return lines
 }
 
 // Bytes is the size of all files.

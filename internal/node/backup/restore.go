@@ -53,7 +53,7 @@ func (m *Manifest) Check(o RestoreOptions) error {
 }
 
 // Restore makes a log directory of the backup, on which a broker starts as after a clean stop. Every file is compared with its
-// checksum, and every log is recovered from its beginning and must reach the end that it had. A restore that was cut short
+// checksum, and every log but the Damaged is recovered from its beginning and must reach the end that it had. A restore that was cut short
 // leaves a directory that no broker takes, and is run again.
 func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
 	if err := m.Check(o); err != nil {
@@ -174,6 +174,12 @@ func (r *restoring) partition(ctx context.Context, p Partition) error {
 	id, err := moldau.ParseUUID(p.TopicID)
 	if err != nil {
 		return err
+	}
+	if p.Damage != "" { // it is for the broker to judge, by the same checkpoints, and for a person to repair
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.mu.logs[tp] = broker.FoundLog{TopicID: id, RecoveryPoint: p.End, HighWatermark: p.End, Start: p.Start}
+		return nil
 	}
 	// There are no indexes, and so every segment is read. What a checkpoint would call synced is: offsets may be missing where
 	// the log was compacted.

@@ -50,10 +50,7 @@ func inRepo(err error) error {
 // partition takes one log. All its segments are opened at one moment, so that it does not matter what compaction and retention make
 // of them while they are copied.
 func (t *taking) partition(ctx context.Context, tp moldau.TopicPartition, id moldau.TopicID) (p Partition, err error) {
-	start, end, err := t.bounds(tp)
-	if err != nil {
-		return p, err
-	}
+	damage := &damageError{}
 	to := filepath.Join(t.dir, tp.String())
 	for try := range takeTries {
 		if try > 0 {
@@ -69,9 +66,10 @@ func (t *taking) partition(ctx context.Context, tp moldau.TopicPartition, id mol
 		}
 		l := logCopy{
 			t: t, tp: tp, from: t.found[tp].Dir, to: to,
-			p: Partition{Topic: tp.Topic, Partition: tp.Partition, TopicID: id.String(), Start: start, End: end, Files: []File{}},
+			p: Partition{Topic: tp.Topic, Partition: tp.Partition, TopicID: id.String(), Files: []File{}, Damage: damage.what},
 		}
-		if err = l.copy(ctx); !errors.Is(err, errChanged) && !errors.Is(err, fs.ErrNotExist) {
+		if err = l.copy(ctx); !errors.As(err, &damage) && !errors.Is(err, errChanged) && !errors.Is(err, fs.ErrNotExist) {
+			slices.SortFunc(l.p.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
 			return l.p, errors.Join(err, inRepo(t.fsys.SyncDir(to)))
 		}
 	}
@@ -87,7 +85,16 @@ type logCopy struct {
 	next     moldau.Offset // behind the last batch copied
 }
 
-func (l *logCopy) copy(ctx context.Context) error {
+func (l *logCopy) copy(ctx context.Context) (err error) {
+	if l.p.Damage != "" {
+		return l.asItIs(ctx)
+	}
+	if err := l.noted(); err != nil {
+		return err
+	}
+	if l.p.Start, l.p.End, err = l.t.bounds(l.tp); err != nil {
+		return err
+	}
 	if l.from == "" {
 		return l.absent()
 	}
@@ -106,8 +113,12 @@ func (l *logCopy) copy(ctx context.Context) error {
 		return err
 	}
 	for i, f := range held.segments {
-		sealed := i+1 < len(held.segments)
-		if err := l.segment(ctx, f, held.files[i], sealed && held.segments[i+1].Base <= l.p.End); err != nil {
+		if i+1 < len(held.segments) {
+			err = l.sealed(ctx, f, held.files[i], held.segments[i+1].Base)
+		} else {
+			err = l.write(f, nil, func(w *segmentWriter) error { return l.batches(ctx, held.files[i], f, false, w) })
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -115,13 +126,15 @@ func (l *logCopy) copy(ctx context.Context) error {
 		return err
 	}
 	if l.t.offline {
+		if err := l.checkEnds(held.segments[0]); err != nil {
+			return err
+		}
 		l.p.End = l.next
 	}
 	if l.next < l.p.End {
 		return fmt.Errorf("%w: it ends at offset %d, below its high watermark %d", errChanged, l.next, l.p.End)
 	}
 	l.p.Start = min(max(l.p.Start, held.segments[0].Base), l.p.End)
-	slices.SortFunc(l.p.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
 	return nil
 }
 
@@ -197,7 +210,7 @@ func (l *logCopy) sameTopic() error {
 // absent is a log without files: one that was never written.
 func (l *logCopy) absent() error {
 	if l.t.offline {
-		l.p.End = l.p.Start
+		l.p.End = max(l.p.Start, l.t.recoveryPoints[l.tp])
 	}
 	if l.p.Start != l.p.End {
 		return fmt.Errorf("it has no files, and reaches from offset %d to %d", l.p.Start, l.p.End)
@@ -232,27 +245,30 @@ func (l *logCopy) list() (segments, snapshots []commitlog.LogFile, later bool, e
 	return segments, snapshots, later, nil
 }
 
-// segment takes one segment: whole and shared with the backup before where it can be, or as far as the end.
-func (l *logCopy) segment(ctx context.Context, f commitlog.LogFile, in env.File, whole bool) error {
-	name := l.tp.String() + "/" + f.Name
-	source := &Source{f.Info.Size(), f.Info.ModTime().UnixNano()}
-	if old, ok := l.t.reuse[l.p.TopicID+" "+name]; ok && whole && *old.Source == *source && l.share(f, old) {
+// sealed takes a whole segment, which is to reach end, the base of the next: shared with the backup before where it can be.
+func (l *logCopy) sealed(ctx context.Context, f commitlog.LogFile, in env.File, end moldau.Offset) error {
+	source := &Source{f.Info.Size(), f.Info.ModTime().UnixNano(), end}
+	if old, ok := l.t.reuse[l.p.TopicID+" "+l.tp.String()+"/"+f.Name]; ok && *old.Source == *source && l.share(f, old) {
 		return nil
 	}
+	err := l.write(f, source, func(w *segmentWriter) error { return l.batches(ctx, in, f, true, w) })
+	if err == nil && l.next != end {
+		return damagef("segment %s ends at offset %d, and the next one begins at %d", filepath.Join(l.from, f.Name), l.next, end)
+	}
+	return err
+}
+
+// write makes the file of a segment of what fill writes. One without a source is shared with no later backup.
+func (l *logCopy) write(f commitlog.LogFile, source *Source, fill func(*segmentWriter) error) error {
 	out, err := l.t.fsys.Create(filepath.Join(l.to, f.Name))
 	if err != nil {
 		return inRepo(err)
 	}
 	w := &segmentWriter{out: out, sum: sha256.New()}
-	err = l.batches(ctx, in, f, whole, w)
-	if err = errors.Join(err, w.close()); err != nil {
+	if err := errors.Join(fill(w), w.close()); err != nil {
 		return err
 	}
-	file := File{Name: name, Bytes: w.at, SHA256: hex.EncodeToString(w.sum.Sum(nil))}
-	if whole {
-		file.Source = source
-	}
-	l.p.Files = append(l.p.Files, file)
+	l.p.Files = append(l.p.Files, File{l.tp.String() + "/" + f.Name, w.at, hex.EncodeToString(w.sum.Sum(nil)), source})
 	return nil
 }
 
@@ -282,7 +298,7 @@ func (l *logCopy) batches(ctx context.Context, in env.File, f commitlog.LogFile,
 	}
 	_, err = commitlog.Walk(in, 0, size, func(_ int64, b record.Batch) error {
 		if b.BaseOffset() < l.next {
-			return fmt.Errorf("%w: offset %d stands behind %d", errChanged, b.BaseOffset(), l.next)
+			return damagef("segment %s: offset %d stands behind %d", filepath.Join(l.from, f.Name), b.BaseOffset(), l.next)
 		}
 		if !whole && b.LastOffset() >= l.p.End {
 			return errEnough
@@ -299,19 +315,22 @@ func (l *logCopy) batches(ctx context.Context, in env.File, f commitlog.LogFile,
 		}
 		return nil
 	})
-	if errors.Is(err, errEnough) || l.t.offline && !whole && errors.Is(err, commitlog.ErrTorn) {
-		err = nil
+	switch path := filepath.Join(l.from, f.Name); {
+	case err == nil, errors.Is(err, errEnough):
+		return nil
+	case !errors.Is(err, commitlog.ErrTorn):
+		return fmt.Errorf("segment %s: %w", path, err)
+	case l.t.offline && !whole:
+		return l.checkTail()
+	default:
+		return damagef("segment %s: %v", path, err)
 	}
-	if err != nil && !errors.Is(err, errChanged) {
-		err = fmt.Errorf("segment %s: %w", filepath.Join(l.from, f.Name), err)
-	}
-	return err
 }
 
 // small copies what is beside the segments: where leader epochs began, and what was known of producers where segments begin.
 // A snapshot that retention has taken meanwhile was of a segment that is gone.
-func (l *logCopy) small(snapshots []commitlog.LogFile) error {
-	names := []string{commitlog.EpochsName}
+func (l *logCopy) small(snapshots []commitlog.LogFile, more ...string) error {
+	names := append([]string{commitlog.EpochsName}, more...)
 	for _, f := range snapshots {
 		names = append(names, f.Name)
 	}

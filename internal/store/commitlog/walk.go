@@ -1,10 +1,12 @@
 package commitlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -62,11 +64,25 @@ const (
 	SnapshotExt = snapshotExt
 )
 
-// EpochsName and TopicIDName are the files of a partition's directory beside those of its segments.
+// EpochsName, TopicIDName and DamageName are the files of a partition's directory beside those of its segments.
 const (
 	EpochsName  = epochsName
 	TopicIDName = metadataName
+	DamageName  = damageName
 )
+
+// NotedDamage tells where a start has found the log in dir damaged, without what to do about it; "" where none has.
+func NotedDamage(fsys env.FS, dir string) (string, error) {
+	b, err := env.ReadFile(fsys, filepath.Join(dir, damageName), 1<<16)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	where, _, _ := strings.Cut(strings.TrimSpace(string(b)), "; ")
+	return cmp.Or(where, ErrDamaged.Error()), nil
+}
 
 // LogFiles lists the files of segments in a partition's directory, by offset and then by extension. Files that are on
 // their way out or not yet in place are not listed, nor is one that goes while the directory is read.
