@@ -59,8 +59,9 @@ func (a *asker) logDirs(ctx context.Context) ([]string, error) {
 	return dirs, nil
 }
 
-// live asks for offsets first and for the metadata's end after: see backup.Live. What groups have committed is bounded before
-// the topics that it is about, so that no group is restored ahead of its topic.
+// live asks for offsets first and for the metadata's end after: see backup.Live. All ends are asked for in one request with those of
+// __transaction_state, which makes them one cut. A broker without that topic makes none: there what groups have committed is bounded
+// before the topics that it is about, so that no group is restored ahead of its topic.
 func (a *asker) live(ctx context.Context) (backup.Live, error) {
 	live := backup.Live{
 		Starts: make(map[moldau.TopicPartition]moldau.Offset), Ends: make(map[moldau.TopicPartition]moldau.Offset),
@@ -83,15 +84,18 @@ func (a *asker) live(ctx context.Context) (backup.Live, error) {
 			others = append(others, name)
 		}
 	}
+	if meta.Topics.Has(moldau.TransactionTopic) {
+		internal, others = nil, meta.Topics.Names()
+	}
 	for _, names := range [][]string{internal, others} {
 		if len(names) == 0 {
 			continue // none named is all of them
 		}
-		ends, err := cl.admin.ListEndOffsets(ctx, names...)
+		starts, err := cl.admin.ListStartOffsets(ctx, names...) // first: what is deleted after the cut may be unread in it
 		if err != nil {
 			return live, explain(err, "", "")
 		}
-		starts, err := cl.admin.ListStartOffsets(ctx, names...)
+		ends, err := cl.admin.ListEndOffsets(ctx, names...)
 		if err != nil {
 			return live, explain(err, "", "")
 		}

@@ -7,7 +7,10 @@ package api
 // the tiered part (v9, KIP-1005), -6 start of what waits to be tiered (v11, KIP-1023). No match is offset -1 without an
 // error, and so is a record that the reader cannot have yet. Without tiers the local start is the start, and nothing is tiered or waits to be. While a new leader's high watermark is
 // below where its log began, the end is not known yet: OFFSET_NOT_AVAILABLE, before v5 LEADER_NOT_AVAILABLE.
+// High watermarks that are asked for together with those of __transaction_state are one cut, in which transactions are whole (ADR 0021). Where
+// there is none in time that topic is answered with REQUEST_TIMED_OUT.
 // Version notes: v4 leader epochs; v10 time-out for remote look-ups.
+// Differs from Apache: there the ends are never one cut.
 
 import (
 	"time"
@@ -51,6 +54,7 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 		}
 	}
 	deadline := c.Arrived.Add(b.Config.RequestTimeout)
+	ends, inTime := b.cut(c, im, req, deadline)
 	for _, t := range req.Topics {
 		out := kmsg.NewListOffsetsResponseTopic()
 		out.Topic = t.Topic
@@ -62,12 +66,17 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 				p = offsetsError(rp.Partition, moldau.TopicAuthorizationFailed)
 			case seen[slot{t.Topic, rp.Partition}] > 1:
 				p = offsetsError(rp.Partition, moldau.InvalidRequest)
+			case !inTime && t.Topic == moldau.TransactionTopic:
+				p = offsetsError(rp.Partition, moldau.RequestTimedOut)
 			default:
 				part, code := b.lookup(im.Topic(t.Topic), rp.Partition)
 				if code == moldau.None {
 					p = b.offsetFor(c, part, rp, req.IsolationLevel == 1, c.Version, deadline)
 				} else {
 					p = offsetsError(rp.Partition, code)
+				}
+				if end, ok := ends[part]; ok && p.ErrorCode == int16(moldau.None) {
+					p.Offset = int64(end)
 				}
 			}
 			out.Partitions = append(out.Partitions, p)

@@ -98,12 +98,13 @@ type Broker struct {
 	sessions  *sessions
 	producers producerIDs
 	asked     asked
+	markers   *markerGate
 	hanging   atomic.Int64 // see HangingAborted
 }
 
 // New returns a Broker.
 func New(opt Options) *Broker {
-	b := &Broker{Options: opt}
+	b := &Broker{Options: opt, markers: newMarkerGate()}
 	b.sessions = newSessions(opt.Config.FetchSessions)
 	b.bind(routes[:])
 	return b

@@ -16,6 +16,10 @@ import (
 // WriteMarkers does the effect txn.Markers of the machine of a partition of __transaction_state that is led at epoch: it writes
 // the markers and tells the machine which of them are committed. It does not block.
 func (b *Broker) WriteMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
+	b.markers.enter(func() { b.writeMarkers(index, epoch, m) })
+}
+
+func (b *Broker) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
 	b.mark(coordinator.Marker{
 		Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), Bumped: m.Version >= bumping,
 	}, m.Partitions, func(codes []moldau.Code) {
@@ -54,7 +58,9 @@ func (b *Broker) tellMarked(index int32, m *txn.Markers, written []moldau.TopicP
 		Done: func(_ any, err error) {
 			if errors.Is(err, coordinator.ErrNotTaken) {
 				b.Env.Clock.AfterFunc(markedAgain, func() { b.tellMarked(index, m, written) })
+				return
 			}
+			b.markers.leave() // not sooner: a cut that has the markers has the record that they are written
 		},
 	})
 }

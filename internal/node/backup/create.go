@@ -1,6 +1,6 @@
 // Package backup takes the data of a broker into a repository, checks what is there, and makes a log directory of it again.
 //
-// It reads the directories beside the broker, which neither waits nor knows: sealed segments do not change, and of the active
+// It reads the directories beside the broker, which does not wait for the copy: sealed segments do not change, and of the active
 // one all below the high watermark stays as it is. How far each partition reaches the broker is asked once, by the
 // protocol that every client speaks; see Live. docs/adr/0008-backup-beside-the-broker.md tells why.
 package backup

@@ -117,7 +117,7 @@ func (r *restoring) all(ctx context.Context) error {
 	}
 	return broker.Found(r.o.Env, r.o.Logger, r.dir, broker.Founding{
 		Records: recs, Logs: r.mu.logs, Lost: lost,
-		// Partitions were taken one after another. What that makes of transactions is mended as after a loss of power.
+		// Clients may have done more than the backup has. Their transactions are ended as after a loss of power.
 		Clean: false,
 	})
 }

@@ -1,0 +1,188 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/test/subject"
+)
+
+// copiers is how many groups copy the input at a time, each record to every partition of the output in one transaction.
+const copiers = 4
+
+// TestTransactionsAreWhole: in a backup that was taken beside consume-transform-produce, each partition of the output has
+// committed just those records that the group has committed of the input.
+func TestTransactionsAreWhole(t *testing.T) {
+	if testing.Short() {
+		t.Skip("restores several backups")
+	}
+	subject.OnlyOurs(t)
+	for _, version := range []int{1, 2} {
+		t.Run(fmt.Sprint("version ", version), func(t *testing.T) {
+			b := subject.Start(t, t.TempDir(), "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3", "group.initial.rebalance.delay.ms=0")
+			if version == 1 {
+				b.OldTransactions(t)
+			}
+			in, out := subject.Topic(t, b.Address, 1), subject.Topic(t, b.Address, partitions)
+			input := make([]*kgo.Record, 50_000)
+			for i := range input {
+				input[i] = &kgo.Record{Topic: in}
+			}
+			if err := connect(t, b.Address).ProduceSync(t.Context(), input...).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+			ctx, stop := context.WithCancel(t.Context())
+			var begun, running sync.WaitGroup
+			begun.Add(copiers)
+			for i := range copiers {
+				running.Go(func() { // ends with ctx
+					committed := sync.OnceFunc(begun.Done)
+					defer committed()
+					if err := copyRecords(ctx, b.Address, fmt.Sprint(i), in, out, committed); ctx.Err() == nil {
+						t.Errorf("copier %d: %v", i, err)
+					}
+				})
+			}
+			begun.Wait()
+			repos := make([]string, 4)
+			for i := range repos {
+				repos[i] = t.TempDir()
+				if _, errs, code := subject.Command(t, "backup", "create", repos[i], "-b", b.Address); code != 0 {
+					t.Errorf("create: exit code %d\n%s", code, errs)
+				}
+			}
+			checkCuts(t, b.Address, out)
+			stop()
+			running.Wait()
+			for _, repo := range repos {
+				checkCopies(t, repo, in, out)
+			}
+		})
+	}
+}
+
+func connect(t *testing.T, address string, opts ...kgo.Opt) *kgo.Client {
+	t.Helper()
+	c, err := kgo.NewClient(append(opts, kgo.SeedBrokers(address), kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return c
+}
+
+// copyRecords is the copier whose group, transactional id and keys are name, until ctx is done.
+func copyRecords(ctx context.Context, address, name, in, out string, committed func()) error {
+	s, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(address), kgo.TransactionalID(name), kgo.ConsumerGroup(name), kgo.ConsumeTopics(in),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	for {
+		fetches := s.PollRecords(ctx, 1)
+		if err := fetches.Err(); err != nil {
+			return err
+		}
+		if err := s.Begin(); err != nil {
+			return err
+		}
+		var copies []*kgo.Record
+		for p := range int32(partitions * fetches.NumRecords()) {
+			copies = append(copies, &kgo.Record{Topic: out, Partition: p, Key: []byte(name)})
+		}
+		if err := s.ProduceSync(ctx, copies...).FirstErr(); err != nil {
+			return err
+		}
+		if _, err := s.End(ctx, kgo.TryCommit); err != nil {
+			return err
+		}
+		committed()
+	}
+}
+
+// checkCuts asks for the ends as a backup does, often enough to meet markers on their way: each partition has as many below its end.
+func checkCuts(t *testing.T, address, out string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	c := connect(t, address, kgo.ConsumeTopics(out), kgo.KeepControlRecords())
+	var markers [partitions][]int64
+	var next [partitions]int64
+	for range 5000 {
+		ends, err := kadm.NewClient(c).ListEndOffsets(ctx, out, "__transaction_state")
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		var below [partitions]int
+		for p, end := range ends[out] {
+			for next[p] < end.Offset && ctx.Err() == nil {
+				c.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
+					if next[r.Partition] = r.Offset + 1; r.Attrs.IsControl() {
+						markers[r.Partition] = append(markers[r.Partition], r.Offset)
+					}
+				})
+			}
+			below[p], _ = slices.BinarySearch(markers[p], end.Offset)
+		}
+		if slices.Min(below[:]) != slices.Max(below[:]) {
+			t.Errorf("the partitions have %v markers below their ends", below)
+			return
+		}
+	}
+}
+
+// checkCopies restores a backup, and compares what each copier has read with what it has written.
+func checkCopies(t *testing.T, repo, in, out string) {
+	t.Helper()
+	to := filepath.Join(t.TempDir(), "restored")
+	if _, errs, code := subject.Command(t, "backup", "restore", repo, "--to", to); code != 0 {
+		t.Fatalf("restore: exit code %d\n%s", code, errs)
+	}
+	b := subject.Start(t, to)
+	defer b.Stop(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	c := connect(t, b.Address, kgo.ConsumeTopics(out), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(50*time.Millisecond))
+	var written [partitions]map[string]int64
+	for p := range written { // a last record, which is read once all that was open has ended
+		written[p] = make(map[string]int64)
+		if err := c.ProduceSync(ctx, &kgo.Record{Topic: out, Partition: int32(p), Key: []byte("last")}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for p := range written {
+		for written[p]["last"] == 0 {
+			fetches := c.PollFetches(ctx)
+			if err := fetches.Err(); err != nil {
+				t.Fatal(err)
+			}
+			fetches.EachRecord(func(r *kgo.Record) { written[r.Partition][string(r.Key)]++ })
+		}
+	}
+	for i := range copiers {
+		name := fmt.Sprint(i)
+		offsets, err := kadm.NewClient(c).FetchOffsets(kadm.RequireStable(ctx), name)
+		for ctx.Err() == nil && (err != nil || offsets.Error() != nil) { // its marker is on the way
+			offsets, err = kadm.NewClient(c).FetchOffsets(kadm.RequireStable(ctx), name)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		read, _ := offsets.Lookup(in, 0)
+		for p := range written {
+			if written[p][name] != read.At {
+				t.Errorf("copier %s has read %d records, and written %d to partition %d", name, read.At, written[p][name], p)
+			}
+		}
+	}
+}
