@@ -301,7 +301,7 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 			fmt.Fprintf(w, "would restore %s, to %s; nothing was changed\n", what, o.To)
 			return
 		}
-		writeOpen(w, out.Open)
+		writeOpen(w, out.Open, "the broker ends them when it starts; their clients are told to abort, and go on")
 		fmt.Fprintf(w, "restored %s, to %s\nstart it with: %s\n", what, o.To, startCommand(c.program, o.To, m.NodeID))
 	})
 	return errors.Join(err, damagedIn(m, fmt.Sprintf("before the broker starts, run 'moldau log repair' on them in %s; the rest is good", o.To)))

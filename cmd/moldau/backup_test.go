@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 func TestBackupCommands(t *testing.T) {
@@ -64,5 +66,29 @@ func TestBackupOfDamageIsNoSuccess(t *testing.T) {
 		if r := s.run("", args...); r.code != exitFailed || !strings.Contains(r.stderr, "1 damaged partition") {
 			t.Errorf("%s: exit code %d, %s", args[1], r.code, r.stderr)
 		}
+	}
+}
+
+func TestRestoreTellsWhenTransactionsEnd(t *testing.T) {
+	if testing.Short() {
+		t.Skip("copies the partitions of __transaction_state twice")
+	}
+	address, repo := ownBroker(t), t.TempDir()
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+address)
+	s.ok("", "topic", "create", "orders")
+	cl, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("teller"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	if err := cl.BeginTransaction(); err != nil {
+		t.Fatal(err)
+	}
+	if err := cl.ProduceSync(t.Context(), &kgo.Record{Topic: "orders"}).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	s.ok("", "backup", "create", repo)
+	if out := s.ok("", "backup", "restore", repo, "--to", t.TempDir()); !strings.Contains(out, "ends them when it starts") {
+		t.Errorf("restored: %s", out)
 	}
 }

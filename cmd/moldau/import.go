@@ -144,17 +144,17 @@ func writeImported(w io.Writer, r importer.Report) {
 	for _, line := range r.Damaged {
 		fmt.Fprintln(w, "damaged:", line)
 	}
-	writeOpen(w, r.Open)
+	writeOpen(w, r.Open, "read_committed stops there until their time is up; the broker aborts those that it knows nothing of, after 20 to 25 minutes with the default settings: moldau txn find-hanging")
 	fmt.Fprintf(w, "brought %s, %s, to %s\n", plural(int64(r.Partitions), "partition"), byteSize(float64(r.Bytes)), r.To)
 }
 
-// writeOpen tells of transactions that are open in what was brought.
-func writeOpen(w io.Writer, transactions []string) {
+// writeOpen tells of transactions that are open in what was brought, and what becomes of them.
+func writeOpen(w io.Writer, transactions []string, outcome string) {
 	for _, line := range transactions {
 		fmt.Fprintln(w, "open transaction:", line)
 	}
 	if len(transactions) > 0 {
-		fmt.Fprintln(w, "read_committed stops there until their time is up; the broker aborts those that it knows nothing of, after 20 to 25 minutes with the default settings: moldau txn find-hanging")
+		fmt.Fprintln(w, outcome)
 	}
 }
 

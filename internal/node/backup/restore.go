@@ -52,7 +52,7 @@ func (m *Manifest) Check(o RestoreOptions) error {
 	return commitlog.CheckFill(o.Env.FS, o.To)
 }
 
-// Restore makes a log directory of the backup, on which a broker starts as after a clean stop. Every file is compared with its
+// Restore makes a log directory of the backup, on which a broker starts as after a loss of power. Every file is compared with its
 // checksum, and every log but the Damaged is recovered from its beginning and must reach the end that it had. A restore that was cut short
 // leaves a directory that no broker takes, and is run again.
 func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {

@@ -466,7 +466,7 @@ func (b *Broker) serve() error {
 		return err
 	}
 	if b.served && !b.clean {
-		b.logger.Warn("the last stop was not clean: logs are recovered before they serve, see /readyz", "partitions", b.partitions.Len())
+		b.logger.Warn("the last stop was not clean, or this is the first start after a restore: logs are recovered before they serve, see /readyz", "partitions", b.partitions.Len())
 	}
 	b.every(ctx, &tasks, "checkpoint high watermarks", b.config.HWCheckpointInterval, func() {
 		b.storage.checkpoint(highWatermarks)

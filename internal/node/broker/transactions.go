@@ -54,7 +54,7 @@ func (s *storage) doubtTransactions(p *partition.Partition, log *commitlog.Log) 
 	now := s.env.Clock.Now()
 	doubted := m.Doubt(now, p.Settings().FlushMessages == 1)
 	if len(doubted) > 0 {
-		s.logger.Info("the loss of power may have taken what clients with transactions did last: they are told to abort, and go on",
+		s.logger.Info("a loss of power or a restore from a backup may have taken what clients with transactions did last: they are told to abort, and go on",
 			"partition", p.Name.String(), "transactional ids", len(doubted))
 	}
 	for records := range slices.Chunk(doubted, doubtedTogether) {
