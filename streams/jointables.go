@@ -57,18 +57,19 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needs [2]bo
 	left.keep()
 	right.keep()
 	merge := b.add(processorNode, "KTABLE-MERGE-", o)
-	kept := &store{name: o.store, changelog: !o.noLog, timed: true, behind: lineage(slices.Concat(left.readStores(), right.readStores()))}
+	kept := &store{name: o.store, changelog: !o.noLog, timed: true}
 	if o.store == "" {
 		kept.name = merge.name + "-STATE-STORE"
 	}
 	to := newTable[K, O](b, merge, left.keys, nil, kept)
-	if of := joined(left.derive(), right.derive(), left.keys, f); o.store == "" || of.windows {
+	together := related(left.out.node, right.out.node, nil)
+	if of := joined(left.derive(), right.derive(), left.keys, together, f); o.store == "" || of.windows {
 		to.derivation = of
 	}
 	to.named(o.store)
 	left.askSent() // both sides may change in one commit, and each is joined with what the other has told
 	right.askSent()
-	if related(left.readStores(), right.readStores()) {
+	if together {
 		left.askOlds(true) // to tell a row that goes from one that was not there
 		right.askOlds(true)
 	}
@@ -102,7 +103,7 @@ func joinSide[K, V, W, O any](of Table[K, V], in Table[K, W], merge *node, name 
 	n := of.b.addNamed(processorNode, name)
 	in.readBy(n)
 	connect(n, merge)
-	together, exact := related(of.readStores(), in.readStores()), of.exactOlds()
+	together, exact := related(of.out.node, in.out.node, nil), of.exactOlds()
 	of.out.to(n, func(t *run.Task) func(*Record[K, Change[V]]) {
 		rows, next, out := in.reader(t), send(t), new(Record[K, Change[O]])
 		return func(r *Record[K, Change[V]]) {

@@ -205,6 +205,9 @@ func TestJoinedWithItself(t *testing.T) {
 		"one with a store": {36, func(views, _ Table[string, int64]) Table[string, int64] {
 			return JoinTables(views, MapTable(views, func(n int64) int64 { return n }, Store("same")), product)
 		}},
+		"one of its changes": {36, func(views, _ Table[string, int64]) Table[string, int64] {
+			return JoinTables(views, views.Changes().ToTable(EmitEach()), product)
+		}},
 		"a join with a store": {216, func(views, orders Table[string, int64]) Table[string, int64] {
 			return JoinTables(JoinTables(views, orders, product, Store("both")), views, product)
 		}},

@@ -2,6 +2,7 @@ package streams
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/moldau/moldau"
 )
@@ -22,6 +23,7 @@ type node struct {
 	holds      moldau.Timestamp  // so much older than its time may be what it sends on
 	joined     []*node           // what the records are joined with, beside those of the parents
 	source     *source
+	table      bool // it sends on the changes of one
 	global     bool // it is part of a global table, and of no task
 	nullKeys   bool // of a source: its topic has records without a key too, for joins that want them
 	at         int  // in the order of building
@@ -31,6 +33,25 @@ type node struct {
 func connect(from, to *node) {
 	from.children = append(from.children, to)
 	to.parents = append(to.parents, from)
+}
+
+// related reports whether one change of a table may reach two nodes, on ways that do not lead through except, which may be nil.
+func related(a, b, except *node) bool {
+	others := b.lineage(except)
+	return slices.ContainsFunc(a.lineage(except), func(n *node) bool { return n.table && slices.Contains(others, n) })
+}
+
+// lineage is a node and those whose records reach it without a topic between, and not through except.
+func (n *node) lineage(except *node) []*node {
+	all := []*node{n}
+	for i := 0; i < len(all); i++ {
+		for _, from := range all[i].parents {
+			if from != except && !slices.Contains(all, from) {
+				all = append(all, from)
+			}
+		}
+	}
+	return all
 }
 
 type kind int

@@ -162,10 +162,10 @@ func (m mappedReader[K, V, W]) through(yield func(Row[K, W], error) bool) func(R
 	}
 }
 
-// joined is how a join of two tables has its rows.
-func joined[K, L, R, O any](left *derivation[K, L], right *derivation[K, R], keys serde.Serde[K], f func(Opt[L], Opt[R]) Opt[O]) *derivation[K, O] {
+// joined is how a join of two tables has its rows. together says that one change may reach both.
+func joined[K, L, R, O any](left *derivation[K, L], right *derivation[K, R], keys serde.Serde[K], together bool, f func(Opt[L], Opt[R]) Opt[O]) *derivation[K, O] {
 	windows := left.windows || right.windows
-	twice := left.twice || right.twice || left.final || right.final || related(left.stores, right.stores)
+	twice := left.twice || right.twice || left.final || right.final || together
 	return &derivation[K, O]{stores: slices.Concat(left.stores, right.stores), windows: windows, twice: twice,
 		ask: func(sent bool) {
 			left.ask(sent)
@@ -178,21 +178,6 @@ func joined[K, L, R, O any](left *derivation[K, L], right *derivation[K, R], key
 			}
 			return orderedReader[K, L, R, O]{r, keys}
 		}}
-}
-
-// related reports whether one change may reach two tables, of which these are the stores.
-func related(left, right []*store) bool {
-	right = lineage(right)
-	return slices.ContainsFunc(lineage(left), func(s *store) bool { return slices.Contains(right, s) })
-}
-
-// lineage are some stores, and those behind them.
-func lineage(stores []*store) []*store {
-	all := slices.Clone(stores)
-	for _, s := range stores {
-		all = append(all, s.behind...)
-	}
-	return all
 }
 
 type joinedReader[K, L, R, O any] struct {

@@ -33,11 +33,11 @@ type store struct {
 	segment   moldau.Timestamp                    // how much time lies together, in stores of spans
 	due       func(dst, key, value []byte) []byte // appends when a row is due, in stores with an agenda
 	headers   []Header                            // of what the changelog gets
-	behind    []*store                            // those of the tables that its own is made of, however far
 	mistake   string                              // that was made when it was declared
 }
 
 func newTable[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], s *store) Table[K, V] {
+	n.table = true
 	return Table[K, V]{b: b, out: &flow[K, Change[V]]{node: n}, keys: known(b, keys), values: known(b, values), store: s}
 }
 

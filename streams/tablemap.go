@@ -34,7 +34,7 @@ func MapTableWithKey[K, V, W any](t Table[K, V], f func(K, V) W, opts ...Option)
 func remap[K, V, W any](t Table[K, V], prefix string, values serde.Serde[W], filter bool, f func(K, V) Opt[W], opts []Option) Table[K, W] {
 	o := t.b.read(naming|storing|logging, opts)
 	n := t.b.add(processorNode, prefix, o)
-	kept := &store{name: o.store, changelog: !o.noLog, timed: true, behind: lineage(t.readStores())}
+	kept := &store{name: o.store, changelog: !o.noLog, timed: true}
 	if o.store == "" {
 		kept.name = n.name + "-STATE-STORE"
 	}
