@@ -27,7 +27,6 @@ func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(
 		prefix = "KSTREAM-LEFTJOIN-"
 	}
 	n := b.add(processorNode, prefix, o)
-	t.giveTo(b, n)
 	to := derive[K, R](b, n, s.keys, nil, s.moved)
 	s.out.to(n, func(task *run.Task) func(*Record[K, V]) {
 		rows, next, out := t.reader(task), to.out.open(task), new(Record[K, R])
@@ -56,6 +55,7 @@ func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(
 			}
 		}
 	})
+	t.giveTo(b, n)
 	return to
 }
 

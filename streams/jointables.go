@@ -101,7 +101,6 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needs [2]bo
 func joinSide[K, V, W, O any](of Table[K, V], in Table[K, W], merge *node, name string, needs bool, asked *bool, f func(Opt[V], Opt[W]) Opt[O],
 	send func(*run.Task) func(*Record[K, Change[O]])) {
 	n := of.b.addNamed(processorNode, name)
-	in.readBy(n)
 	connect(n, merge)
 	together, exact := related(of.out.node, in.out.node, nil), of.exactOlds()
 	of.out.to(n, func(t *run.Task) func(*Record[K, Change[V]]) {
@@ -134,4 +133,5 @@ func joinSide[K, V, W, O any](of Table[K, V], in Table[K, W], merge *node, name 
 			next(out)
 		}
 	})
+	in.readBy(n)
 }

@@ -86,7 +86,7 @@ func (c *Context[K, V]) Every(d time.Duration, f func(at time.Time) error) *Time
 
 // Process hands the records to processors, which supply makes: one for each task. Their keys may change.
 func Process[K, V, L, W any](s Stream[K, V], supply func() Processor[K, V, L, W], opts ...Option) Stream[L, W] {
-	n := s.processor("KSTREAM-PROCESSOR-", opts)
+	n, give := s.processor("KSTREAM-PROCESSOR-", opts)
 	to := derive[L, W](s.b, n, nil, nil, true)
 	s.out.to(n, func(t *run.Task) func(*Record[K, V]) {
 		c := &Context[L, W]{task: t, node: n, next: to.out.open(t)}
@@ -97,13 +97,14 @@ func Process[K, V, L, W any](s Stream[K, V], supply func() Processor[K, V, L, W]
 			}
 		}
 	})
+	give()
 	return to
 }
 
 // ProcessValues is Process for processors that leave each record its key: what they send on has that of the record that they were given,
 // whatever they say, and so stays in its place. (S-23)
 func ProcessValues[K, V, W any](s Stream[K, V], supply func() Processor[K, V, K, W], opts ...Option) Stream[K, W] {
-	n := s.processor("KSTREAM-PROCESSVALUES-", opts)
+	n, give := s.processor("KSTREAM-PROCESSVALUES-", opts)
 	to := derive[K, W](s.b, n, s.keys, nil, s.moved)
 	s.out.to(n, func(t *run.Task) func(*Record[K, V]) {
 		c := &Context[K, W]{task: t, node: n, next: to.out.open(t), fixed: true}
@@ -115,17 +116,20 @@ func ProcessValues[K, V, W any](s Stream[K, V], supply func() Processor[K, V, K,
 			}
 		}
 	})
+	give()
 	return to
 }
 
 // processor adds a node with the stores that it uses.
-func (s Stream[K, V]) processor(prefix string, opts []Option) *node {
+// give hands it its stores, once it is connected: tables ask where the records of their readers come from.
+func (s Stream[K, V]) processor(prefix string, opts []Option) (_ *node, give func()) {
 	o := s.b.read(naming|using, opts)
 	n := s.b.add(processorNode, prefix, o)
-	for _, used := range o.uses {
-		used.giveTo(s.b, n)
+	return n, func() {
+		for _, used := range o.uses {
+			used.giveTo(s.b, n)
+		}
 	}
-	return n
 }
 
 // begin makes a processor and calls Init, where it has that. Once this has gone well, Close is called at the end.

@@ -78,11 +78,16 @@ func (t Table[K, V]) derive() *derivation[K, V] {
 	}}
 }
 
-// readBy lets an operator read the table, and has what it is filled from partitioned as that operator's records are.
+// readBy lets an operator read the table, and has what it is filled from partitioned as that operator's records are. n has its parents by now.
 func (t Table[K, V]) readBy(n *node) {
 	t.keep()
 	n.stores = append(n.stores, t.readStores()...)
 	n.joined = append(n.joined, t.out.node)
+	for _, s := range t.readStores() {
+		if s.onRead != nil {
+			s.onRead(n)
+		}
+	}
 }
 
 // readStores are the stores that have the table's rows.

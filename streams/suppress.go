@@ -13,12 +13,15 @@ import (
 
 // Suppress holds changes back until time has moved on by d since the first one of a key, and then sends on the last. With AtMost the oldest go
 // earlier when there are too many. (S-56)
+//
+// Joins and processors find the rows as they were sent on. That takes a store more where they get changes of the same table on another way too, or where t
+// is made of a self join. Tables of windows have no such store: Build refuses to have them read then, and behind EmitFinal.
 func (t Table[K, V]) Suppress(d time.Duration, opts ...Option) Table[K, V] {
 	return suppress(t, milliseconds(d), milliseconds(d), nil, t.b.read(naming|bounding|logging, opts))
 }
 
 // SuppressUntilClose holds the changes of windows back until they are closed, and sends on each row once, as EmitFinal does without a second
-// store. A row that is gone by then was never there. (S-55)
+// store. A row that is gone by then was never there. It is read as Suppress says. (S-55)
 func SuppressUntilClose[K, V any](t Table[Windowed[K], V], opts ...Option) Table[Windowed[K], V] {
 	o := t.b.read(naming|logging, opts)
 	grace, open := t.out.node.closing()
@@ -66,17 +69,7 @@ func suppress[K, V any](t Table[K, V], wait, holds moldau.Timestamp, end func(K)
 	b.keep(n, kept)
 	keys, values := need(b, t.keys, "keys"), need(b, t.values, "values")
 	to := newTable(b, n, keys, values, &store{name: name + "-STATE-STORE", changelog: !o.noLog, timed: true})
-	of := t.derive()
-	to.derivation = &derivation[K, V]{stores: append([]*store{kept}, of.stores...), windows: of.windows, twice: of.twice, final: of.final,
-		ask: func(sent bool) {
-			of.ask(sent)
-			if !of.windows { // which have no store to remember their rows in
-				t.askExactOlds() // readers find what the changes that are held back replace
-			}
-		},
-		open: func(task *run.Task) reader[K, V] {
-			return suppressedReader[K, V]{suppressedIn[K, V](task, kept), of.open(task), of.windows}
-		}}
+	to.derivation = heldBack(t, to, kept)
 	t.askOlds(true)
 	to.olds, to.prompt = func(bool) bool { return true }, func() {} // it is there to hold back
 	t.out.to(n, func(task *run.Task) func(*Record[K, Change[V]]) {
@@ -95,6 +88,29 @@ func suppress[K, V any](t Table[K, V], wait, holds moldau.Timestamp, end func(K)
 		}
 	})
 	return to
+}
+
+// heldBack is how the table to has its rows, which holds back the changes of t in a store: they are those of t, but for what is held. That is right
+// only if it is told of each change, and of what that replaces, before a reader can find it in t. Else it keeps the rows that it has sent on.
+func heldBack[K, V any](t, to Table[K, V], held *store) *derivation[K, V] {
+	of := t.derive()
+	held.onRead = func(by *node) {
+		switch {
+		case !of.twice && !of.final && !related(by, t.out.node, to.out.node):
+		case of.windows: // nothing would take them out of such a store
+			t.b.fail("a suppressed table of windows cannot be read by what is made of the same table, nor behind a self join or EmitFinal: " +
+				"put SuppressUntilClose behind the join and read the table before it, or keep its rows for ever by Changes and ToTable")
+		default:
+			to.keepRows()
+		}
+	}
+	return &derivation[K, V]{stores: append([]*store{held}, of.stores...), windows: of.windows, twice: of.twice, final: of.final, ask: of.ask,
+		open: func(task *run.Task) reader[K, V] {
+			if to.kept() {
+				return to.rows(task)
+			}
+			return suppressedReader[K, V]{suppressedIn[K, V](task, held), of.open(task), of.windows}
+		}}
 }
 
 // suppressed are the changes that are held back in a task.

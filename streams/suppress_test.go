@@ -89,3 +89,20 @@ func TestSuppressUntilClose(t *testing.T) {
 		t.Errorf("%q came out", have)
 	}
 }
+
+// TestHeldValueIsNotFoundEarly: nor by those whom the change reaches before it reaches Suppress. (S-57)
+func TestHeldValueIsNotFoundEarly(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	rows := sourceOf(b, "in").ToTable()
+	same, changes := MapTable(rows, func(v string) string { return v }), rows.Changes()
+	both := func(l, r string) string { return l + r }
+	JoinTables(same, rows.Suppress(time.Second), both).Changes().To("out")
+	JoinTable(changes, rows.Suppress(time.Second), both).To("out")
+	s := newBench(t, b, 1, "in", "out")
+	s.send("in", 0, parse("a=x@1"))
+	s.turn()
+	if got := s.outputs("out"); got != "" {
+		t.Errorf("got %s, want nothing yet", got)
+	}
+}

@@ -33,6 +33,7 @@ type store struct {
 	segment   moldau.Timestamp                    // how much time lies together, in stores of spans
 	due       func(dst, key, value []byte) []byte // appends when a row is due, in stores with an agenda
 	headers   []Header                            // of what the changelog gets
+	onRead    func(by *node)                      // is told of each operator that reads it as a part of a table; may be nil
 	mistake   string                              // that was made when it was declared
 }
 

@@ -344,6 +344,15 @@ func TestWindowMistakes(t *testing.T) {
 			minute := Tumbling(time.Minute)
 			sums(JoinTables(CountWindows(g, minute, EmitFinal()), CountWindows(g, minute), func(l, r int64) int64 { return l * r }))
 		},
+		"cannot be read by what is made of the same table": func(_ *Builder, g Grouped[string, string]) {
+			counts := CountWindows(g, Tumbling(time.Minute), Retain(time.Hour))
+			JoinTables(counts, SuppressUntilClose(counts), func(l, r int64) int64 { return l * r })
+		},
+		"nor behind a self join": func(_ *Builder, g Grouped[string, string]) {
+			counts := CountWindows(g, Tumbling(time.Minute))
+			held := JoinTables(counts, counts, func(l, r int64) int64 { return l * r }).Suppress(time.Second)
+			JoinTable(CountWindows(g, Tumbling(time.Minute)).Changes(), held, func(l, r int64) int64 { return l * r })
+		},
 		"SuppressUntilClose is for tables of windows that close": func(_ *Builder, g Grouped[string, string]) {
 			perMinute := CountWindows(g, Tumbling(time.Minute)).Changes()
 			counts := Map(perMinute, func(w Windowed[string], n int64) (string, int64) { return w.Key, n })
