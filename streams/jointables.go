@@ -13,7 +13,7 @@ import (
 // nothing in the join. Where both are made of one table of sessions or sliding windows, that sends on each change at once, as with EmitEach.
 //
 // SuppressUntilClose behind the join sends on each row once, when both sides have had their last word. With EmitFinal on the tables themselves a row may
-// first come with what the other side has by then, and GroupTable does not take the join.
+// first come with what the other side has by then, and GroupTable does not take the join. Build refuses such a side if it is filtered or has sessions.
 func JoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(L, R) O, opts ...Option) Table[K, O] {
 	return joinTables(left, right, [2]bool{true, true}, func(l Opt[L], r Opt[R]) Opt[O] {
 		if !l.ok || !r.ok {
@@ -54,6 +54,8 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needs [2]bo
 	if l, r := hasSessions(left.keys), hasSessions(right.keys); l.ok && r.ok && l != r {
 		b.fail("a table of windows is joined with one of sessions, whose times are others: make the same windows or sessions of both")
 	}
+	checkSide(left)
+	checkSide(right)
 	left.keep()
 	right.keep()
 	merge := b.add(processorNode, "KTABLE-MERGE-", o)
@@ -95,6 +97,14 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needs [2]bo
 	joinSide(left, right, merge, b.number("KTABLE-JOINTHIS-"), needs[0], &asked, f, send)
 	joinSide(right, left, merge, b.number("KTABLE-JOINOTHER-"), needs[1], &asked, func(r Opt[R], l Opt[L]) Opt[O] { return f(l, r) }, send)
 	return to
+}
+
+// checkSide refuses a side of a join that would leave it with wrong rows.
+func checkSide[K, V any](of Table[K, V]) {
+	if of.derive().fleeting {
+		of.b.fail("a table with EmitFinal cannot be joined if it is filtered or has sessions, since the join would keep open rows that are never sent on: " +
+			"leave out EmitFinal, and put SuppressUntilClose behind the join")
+	}
 }
 
 // joinSide makes changes of a join of those of one table, for which it reads the other one.

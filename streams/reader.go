@@ -56,12 +56,13 @@ func ranged[K, V any](r reader[K, V], low, high K, yield func(Row[K, V], error) 
 // derivation is how a table has its rows that does not keep them in rows of its own. Tables of windows have them in the store of their aggregation, and
 // tables that are made of others, and have no store that is named, make them of those whenever they are asked. (S-63)
 type derivation[K, V any] struct {
-	stores  []*store
-	windows bool            // they are made of tables of windows, and cannot be kept in another store as these are
-	twice   bool            // a join finds a change in a table before it is told of it: both sides are made of one, or one is final
-	final   bool            // readers find rows that are not sent on yet, as with EmitFinal
-	ask     func(sent bool) // is called for whoever will read the table, and for what
-	open    func(*run.Task) reader[K, V]
+	stores   []*store
+	windows  bool            // they are made of tables of windows, and cannot be kept in another store as these are
+	twice    bool            // a join finds a change in a table before it is told of it: both sides are made of one, or one is final
+	final    bool            // readers find rows that are not sent on yet, as with EmitFinal
+	fleeting bool            // and such a row may go without a word: a session grows, or a filter no longer takes it
+	ask      func(sent bool) // is called for whoever will read the table, and for what
+	open     func(*run.Task) reader[K, V]
 }
 
 // derive is how another table has its rows that makes them of t's.
@@ -128,9 +129,10 @@ func (s *rows[K, V]) all(yield func(Row[K, V], error) bool) { s.each("", "", yie
 
 // mapped is how a table has its rows whose values f makes of another's.
 func mapped[K, V, W any](of *derivation[K, V], f func(K, Opt[V]) Opt[W]) *derivation[K, W] {
-	return &derivation[K, W]{stores: of.stores, windows: of.windows, twice: of.twice, final: of.final, ask: of.ask, open: func(task *run.Task) reader[K, W] {
-		return mappedReader[K, V, W]{of.open(task), f}
-	}}
+	return &derivation[K, W]{stores: of.stores, windows: of.windows, twice: of.twice, final: of.final, fleeting: of.fleeting, ask: of.ask,
+		open: func(task *run.Task) reader[K, W] {
+			return mappedReader[K, V, W]{of.open(task), f}
+		}}
 }
 
 type mappedReader[K, V, W any] struct {
@@ -171,7 +173,7 @@ func (m mappedReader[K, V, W]) through(yield func(Row[K, W], error) bool) func(R
 func joined[K, L, R, O any](left *derivation[K, L], right *derivation[K, R], keys serde.Serde[K], together bool, f func(Opt[L], Opt[R]) Opt[O]) *derivation[K, O] {
 	windows := left.windows || right.windows
 	twice := left.twice || right.twice || left.final || right.final || together
-	return &derivation[K, O]{stores: slices.Concat(left.stores, right.stores), windows: windows, twice: twice,
+	return &derivation[K, O]{stores: slices.Concat(left.stores, right.stores), windows: windows, twice: twice, final: left.final || right.final,
 		ask: func(sent bool) {
 			left.ask(sent)
 			right.ask(sent)

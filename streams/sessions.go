@@ -58,7 +58,7 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w Sessions, prefix strin
 	}
 	kept.keepWindows(b, w.gap+w.grace, o)
 	t := newTable(b, n, SessionKeys(inner), values, kept)
-	t.derivation = &derivation[Windowed[K], A]{stores: []*store{kept}, windows: true, final: o.final, ask: kept.askWindows,
+	t.derivation = &derivation[Windowed[K], A]{stores: []*store{kept}, windows: true, final: o.final, fleeting: o.final, ask: kept.askWindows,
 		open: func(task *run.Task) reader[Windowed[K], A] {
 			return spansIn[K, A](task, kept)
 		}}

@@ -47,6 +47,7 @@ func remap[K, V, W any](t Table[K, V], prefix string, values serde.Serde[W], fil
 	to := newTable(t.b, n, t.keys, values, kept)
 	if of := t.derive(); o.store == "" || of.windows {
 		to.derivation = mapped(of, through)
+		to.derivation.fleeting = of.fleeting || filter && of.final
 	}
 	asked := filter && t.askOlds(false) // for what a change replaces
 	to.named(o.store)

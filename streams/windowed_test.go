@@ -353,6 +353,13 @@ func TestWindowMistakes(t *testing.T) {
 			held := JoinTables(counts, counts, func(l, r int64) int64 { return l * r }).Suppress(time.Second)
 			JoinTable(CountWindows(g, Tumbling(time.Minute)).Changes(), held, func(l, r int64) int64 { return l * r })
 		},
+		"cannot be joined if it is filtered": func(_ *Builder, g Grouped[string, string]) {
+			odd := CountWindows(g, Tumbling(time.Minute), EmitFinal()).Filter(func(_ Windowed[string], n int64) bool { return n%2 == 1 })
+			JoinTables(CountWindows(g, Tumbling(time.Minute)), odd, func(l, r int64) int64 { return l * r })
+		},
+		"or has sessions": func(_ *Builder, g Grouped[string, string]) {
+			JoinTables(CountSessions(g, Session(time.Minute), EmitFinal()), CountSessions(g, Session(time.Minute)), func(l, r int64) int64 { return l * r })
+		},
 		"SuppressUntilClose is for tables of windows that close": func(_ *Builder, g Grouped[string, string]) {
 			perMinute := CountWindows(g, Tumbling(time.Minute)).Changes()
 			counts := Map(perMinute, func(w Windowed[string], n int64) (string, int64) { return w.Key, n })
