@@ -14,6 +14,8 @@ import (
 //
 // SuppressUntilClose behind the join sends on each row once, when both sides have had their last word. With EmitFinal on the tables themselves a row may
 // first come with what the other side has by then, and GroupTable does not take the join. Build refuses such a side if it is filtered or has sessions.
+// What a side holds back, so or by suppressing, comes with a later record, however late that is: Build asks for Retain on the other side, and a pause
+// that is longer than that loses the match.
 func JoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(L, R) O, opts ...Option) Table[K, O] {
 	return joinTables(left, right, [2]bool{true, true}, func(l Opt[L], r Opt[R]) Opt[O] {
 		if !l.ok || !r.ok {
@@ -54,8 +56,8 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needs [2]bo
 	if l, r := hasSessions(left.keys), hasSessions(right.keys); l.ok && r.ok && l != r {
 		b.fail("a table of windows is joined with one of sessions, whose times are others: make the same windows or sessions of both")
 	}
-	checkSide(left)
-	checkSide(right)
+	checkSide(left, right)
+	checkSide(right, left)
 	left.keep()
 	right.keep()
 	merge := b.add(processorNode, "KTABLE-MERGE-", o)
@@ -100,7 +102,11 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needs [2]bo
 }
 
 // checkSide refuses a side of a join that would leave it with wrong rows.
-func checkSide[K, V any](of Table[K, V]) {
+func checkSide[K, V, W any](of Table[K, V], other Table[K, W]) {
+	if of.out.node.delayed() && slices.ContainsFunc(other.readStores(), func(s *store) bool { return s.open > 0 && s.retain == 0 }) {
+		of.b.fail("a table that holds windows back is joined with one that may have forgotten them when they come: hold nothing back before, " +
+			"and put SuppressUntilClose behind the join; or have the other table Retain its windows beyond the longest pause between records")
+	}
 	if of.derive().fleeting {
 		of.b.fail("a table with EmitFinal cannot be joined if it is filtered or has sessions, since the join would keep open rows that are never sent on: " +
 			"leave out EmitFinal, and put SuppressUntilClose behind the join")

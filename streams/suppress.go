@@ -4,6 +4,7 @@ import (
 	"errors"
 	"iter"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -50,6 +51,11 @@ func (n *node) closing() (grace, open moldau.Timestamp) {
 		grace, open = max(grace, g), max(open, o)
 	}
 	return grace, open
+}
+
+// delayed reports whether windows wait for a later record on their way from their aggregation to a node.
+func (n *node) delayed() bool {
+	return n.holds > 0 || n.grace == nil && slices.ContainsFunc(n.parents, (*node).delayed)
 }
 
 // suppress sends on a change once time is wait beyond that of its row: what end says, or the time of the first change. By then the change may be

@@ -360,6 +360,9 @@ func TestWindowMistakes(t *testing.T) {
 		"or has sessions": func(_ *Builder, g Grouped[string, string]) {
 			JoinTables(CountSessions(g, Session(time.Minute), EmitFinal()), CountSessions(g, Session(time.Minute)), func(l, r int64) int64 { return l * r })
 		},
+		"may have forgotten them when they come": func(_ *Builder, g Grouped[string, string]) {
+			JoinTables(SuppressUntilClose(CountWindows(g, Tumbling(time.Minute))), CountWindows(g, Tumbling(time.Minute)), func(l, r int64) int64 { return l * r })
+		},
 		"SuppressUntilClose is for tables of windows that close": func(_ *Builder, g Grouped[string, string]) {
 			perMinute := CountWindows(g, Tumbling(time.Minute)).Changes()
 			counts := Map(perMinute, func(w Windowed[string], n int64) (string, int64) { return w.Key, n })
