@@ -267,19 +267,23 @@ func (j joinedReader[K, L, R, O]) all(yield func(Row[K, O], error) bool) {
 }
 
 func (j joinedReader[K, L, R, O]) between(key K, from, to moldau.Timestamp, yield func(Row[K, O], error) bool) {
-	var found []Row[K, O]
-	var failed error
-	j.join(func(yield func(Row[K, L], error) bool) { windowsBetween(j.left, key, from, to, yield) },
-		func(yield func(Row[K, R], error) bool) { windowsBetween(j.right, key, from, to, yield) },
-		func(row Row[K, O], err error) bool {
-			found, failed = append(found, row), err
-			return err == nil
-		})
-	if failed != nil {
-		yield(Row[K, O]{}, failed)
-		return
+	byStart(func(yield func(Row[K, O], error) bool) {
+		j.join(func(yield func(Row[K, L], error) bool) { windowsBetween(j.left, key, from, to, yield) },
+			func(yield func(Row[K, R], error) bool) { windowsBetween(j.right, key, from, to, yield) }, yield)
+	}, yield)
+}
+
+// byStart yields windows in the order of their starts, or the first error.
+func byStart[K, V any](windows iter.Seq2[Row[K, V], error], yield func(Row[K, V], error) bool) {
+	var found []Row[K, V]
+	for row, err := range windows {
+		if err != nil {
+			yield(Row[K, V]{}, err)
+			return
+		}
+		found = append(found, row)
 	}
-	slices.SortStableFunc(found, func(a, b Row[K, O]) int { return cmp.Compare(startOf(a.Key), startOf(b.Key)) })
+	slices.SortStableFunc(found, func(a, b Row[K, V]) int { return cmp.Compare(startOf(a.Key), startOf(b.Key)) })
 	for _, row := range found {
 		if !yield(row, nil) {
 			return

@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"encoding/binary"
 	"errors"
 	"iter"
 	"math"
@@ -164,7 +165,10 @@ func (r suppressedReader[K, V]) all(yield func(Row[K, V], error) bool) {
 }
 
 func (r suppressedReader[K, V]) between(key K, from, to moldau.Timestamp, yield func(Row[K, V], error) bool) {
-	windowsBetween(r.of, key, from, to, r.sent(yield))
+	byStart(func(yield func(Row[K, V], error) bool) {
+		r.union(func(yield func(Row[K, V], error) bool) { windowsBetween(r.of, key, from, to, yield) },
+			func(yield func(Row[K, heldRow], error) bool) { r.held.between(key, from, to, yield) }, yield)
+	}, r.sent(yield))
 }
 
 func (r suppressedReader[K, V]) ranged(low, high K, yield func(Row[K, V], error) bool) {
@@ -195,6 +199,38 @@ func (r suppressedReader[K, V]) sent(yield func(Row[K, V], error) bool) func(Row
 		}
 		return err == nil && !value.ok || yield(Row[K, V]{row.Key, value.value}, err)
 	}
+}
+
+// between yields what is held of the windows that a windowReader would yield, in any order. Their keys are the inner one with times behind it.
+func (s *suppressed[K, V]) between(key K, from, to moldau.Timestamp, yield func(Row[K, heldRow], error) bool) {
+	sessions := hasSessions(s.rows.keys)
+	if !sessions.ok {
+		return // the table behind says that it has no windows
+	}
+	b, err := s.rows.keys.Append(nil, key)
+	if err != nil {
+		yield(Row[K, heldRow]{}, err)
+		return
+	}
+	size, times := len(b), 8 // the start
+	if sessions.value {
+		times = sessionTimes.size
+	}
+	inner := string(b[:size-times])
+	s.rows.each(inner, inner+"\x80", func(row Row[K, heldRow], err error) bool { // no time is below zero
+		if err == nil {
+			b, err = s.rows.keys.Append(b[:0], row.Key)
+		}
+		if err != nil {
+			yield(row, err)
+			return false
+		}
+		if len(b) != size { // of a key that only begins so
+			return true
+		}
+		last := moldau.Timestamp(binary.BigEndian.Uint64(b[len(inner):])) // the start of a window, the end of a session
+		return last < from || startOf(row.Key) > to || yield(row, nil)
+	})
 }
 
 func (s *suppressed[K, V]) begin() (err error) {

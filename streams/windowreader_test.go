@@ -410,3 +410,27 @@ func TestWindowsBesideTheirChanges(t *testing.T) {
 		t.Errorf("there is\n%q, want\n%q", got, want)
 	}
 }
+
+// TestWindowsOfHeldDeletion: a window whose deletion is held back is among those of its key, as it is among all. (S-57)
+func TestWindowsOfHeldDeletion(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	g := sourceOf(b, "in").GroupByKey()
+	single := func(_ Windowed[string], n int64) bool { return n == 1 }
+	tables := map[string]Table[Windowed[string], int64]{
+		"windows":  CountWindows(g, Tumbling(millis(100))).Filter(single).Suppress(millis(10)),
+		"sessions": CountSessions(g, Session(millis(100))).Filter(single).Suppress(millis(10)),
+	}
+	Process(sourceOf(b, "ask"), func() Processor[string, string, string, string] { return &windowViewer{tables: tables} },
+		Uses(tables["windows"], tables["sessions"])).To("out")
+	s := newBench(t, b, 1, "in", "ask", "out")
+	for _, r := range []string{"0=x@1", "1=x@20", "0=x@21"} {
+		s.send("in", 0, parse(r))
+		s.turn()
+	}
+	s.send("ask", 0, parse("k=x@22"))
+	s.turn()
+	if got, want := last(s.read("out"))["windows"], fmt.Sprint(map[Windowed[string]]int64{{"0", 0, 100}: 1}); got != want {
+		t.Errorf("the windows are %s, want %s", got, want)
+	}
+}
