@@ -23,7 +23,8 @@ func (t Table[K, V]) Suppress(d time.Duration, opts ...Option) Table[K, V] {
 }
 
 // SuppressUntilClose holds the changes of windows back until they are closed, and sends on each row once, as EmitFinal does without a second
-// store. A row that is gone by then was never there. It is read as Suppress says. (S-55)
+// store. A row that is gone by then was never there. What changes or goes later still, behind a join or Suppress, is sent on
+// at once. The table is read as Suppress says. (S-55)
 func SuppressUntilClose[K, V any](t Table[Windowed[K], V], opts ...Option) Table[Windowed[K], V] {
 	o := t.b.read(naming|logging, opts)
 	grace, open := t.out.node.closing()
@@ -59,6 +60,11 @@ func (n *node) delayed() bool {
 	return n.holds > 0 || n.grace == nil && slices.ContainsFunc(n.parents, (*node).delayed)
 }
 
+// uneven reports whether changes of a window may come to a node after later ones have closed it: they were held back, or come on several ways.
+func (n *node) uneven() bool {
+	return n.grace == nil && (n.holds > 0 || len(n.parents) > 1 || slices.ContainsFunc(n.parents, (*node).uneven))
+}
+
 // suppress sends on a change once time is wait beyond that of its row: what end says, or the time of the first change. By then the change may be
 // as old as holds.
 func suppress[K, V any](t Table[K, V], wait, holds moldau.Timestamp, end func(K) moldau.Timestamp, o *options) Table[K, V] {
@@ -82,7 +88,8 @@ func suppress[K, V any](t Table[K, V], wait, holds moldau.Timestamp, end func(K)
 	t.out.to(n, func(task *run.Task) func(*Record[K, Change[V]]) {
 		s := suppressedIn[K, V](task, kept)
 		*s = suppressed[K, V]{rows: newRows(task.Store(storeName), keys, heldRows{}, false), agenda: openAgenda(task.Store(storeName), ""),
-			values: values, wait: wait, end: end, most: o.most, streamTime: task.Clock(n.at, n.name, storeName, 0), task: task, node: n.name, next: to.relay(task, false)}
+			values: values, wait: wait, end: end, uneven: end != nil && t.out.node.uneven(), exact: t.exactOlds(), most: o.most,
+			streamTime: task.Clock(n.at, n.name, storeName, 0), task: task, node: n.name, next: to.relay(task, false)}
 		task.Keep(n.at, s.rows.store, s)
 		if err := s.begin(); err != nil {
 			task.Fail(n.name, err)
@@ -127,6 +134,8 @@ type suppressed[K, V any] struct {
 	values     serde.Serde[V]
 	wait       moldau.Timestamp
 	end        func(K) moldau.Timestamp // nil where the first change counts
+	uneven     bool                     // it waits for windows to close, which may change after that
+	exact      bool                     // a change that replaces nothing is of a row that was not there
 	most       int                      // rows; 0 for no bound
 	count      int                      // of the rows, where they are bounded
 	streamTime *run.Clock               // the highest of the changes (S-5)
@@ -257,6 +266,10 @@ func (s *suppressed[K, V]) take(r *Record[K, Change[V]]) error {
 	row, err := s.rows.find(r.Key)
 	if err != nil {
 		return err
+	}
+	if s.uneven && !row.has && now == nil && (old != nil || !s.exact) && s.end(r.Key) <= s.streamTime.Now()-s.wait {
+		s.send(r.Key, heldRow{prior: old, time: r.Timestamp}) // it goes after it was sent on
+		return s.release()
 	}
 	held := &row.value
 	if !row.has {

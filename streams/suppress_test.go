@@ -106,3 +106,24 @@ func TestHeldValueIsNotFoundEarly(t *testing.T) {
 		t.Errorf("got %s, want nothing yet", got)
 	}
 }
+
+// TestRowGoesAfterClose: a row that was sent on as closed does not stay when the side of a join that was behind takes it away. (S-55)
+func TestRowGoesAfterClose(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	count := func(topic string) Table[Windowed[string], int64] {
+		return CountWindows(sourceOf(b, topic).GroupByKey(), Tumbling(millis(10)), Retain(time.Hour))
+	}
+	rights := LeftJoinTables(count("left"), SuppressUntilClose(count("right")), func(_ int64, r Opt[int64]) int64 { return r.value })
+	SuppressUntilClose(rights.Filter(func(_ Windowed[string], n int64) bool { return n == 0 })).Changes().To("out")
+	s := newBench(t, b, 1, "left", "right", "out")
+	for _, r := range []string{"a=x@1", "b=x@20"} {
+		for _, topic := range []string{"left", "right"} {
+			s.send(topic, 0, parse(r))
+			s.turn()
+		}
+	}
+	if got := last(s.read("out")); len(got) != 0 {
+		t.Errorf("the rows are %q, want none", got)
+	}
+}
