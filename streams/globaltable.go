@@ -15,7 +15,7 @@ type GlobalTable[K, V any] struct {
 
 // GlobalTableSource reads a topic as a table that each process has as a whole. What the topic has when a process starts is there before the first
 // record is joined; what comes later is there soon after, whatever the times of the records say. The topic is the table's changelog too, and rows
-// are found by the bytes of their keys. (S-66)
+// are found by the bytes of their keys. A key has to stay in its partition: of records in several, the one that is read last counts. (S-66)
 func GlobalTableSource[K, V any](b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...Option) GlobalTable[K, V] {
 	o := b.read(naming|storing, opts)
 	source, table, name := b.tableSource(topic, o)
