@@ -5,16 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"maps"
+	"slices"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/streams/state/disk"
 )
 
-// keptCounts are those that counters have on their disks: of each partition what the one has that was the last to commit it. Keys of the engine are
-// those of streams/internal/run.
-func keptCounts(t *testing.T, counters ...*counter) map[string]int64 {
+// checkStores compares each store that counters have on their disks with the fold of its changelog, as far as the store says that it has got: so also
+// what is left of a task that went elsewhere. Of each partition one has all. (E2)
+func checkStores(t *testing.T, address string, of topics, counters ...*counter) {
 	t.Helper()
-	counts := make(map[string]int64)
 	var engines []*disk.Engine
 	for _, c := range counters {
 		e, err := disk.Open(c.state, disk.Options{})
@@ -24,33 +27,89 @@ func keptCounts(t *testing.T, counters ...*counter) map[string]int64 {
 		defer e.Close()
 		engines = append(engines, e)
 	}
-	changelog := fnv.New64a()
-	fmt.Fprint(changelog, application, "-counts-changelog")
-	for p := range uint32(partitions) {
-		store := binary.BigEndian.AppendUint32(changelog.Sum(nil), p)
-		var latest *disk.Engine
-		var position uint64
-		for _, e := range engines {
-			at, found, err := e.Get(append([]byte("s"), store...), nil)
-			if err != nil {
-				t.Fatal(err)
+	for _, s := range storesOf(t, of) {
+		changes := make([][]*kgo.Record, partitions)
+		for _, r := range readAll(t, address, s.changelog, 1) {
+			changes[r.Partition] = append(changes[r.Partition], r)
+		}
+		for p, records := range changes {
+			whole := false
+			for i, e := range engines {
+				has, end := s.kept(t, e, p)
+				if said := s.fold(records, end); !maps.Equal(has, said) {
+					t.Errorf("%s-%d has %d rows before offset %d, and the %d of counter %d are not the same", s.changelog, p, len(said), end, len(has), i)
+				}
+				whole = whole || len(records) > 0 && end > records[len(records)-1].Offset
 			}
-			if found && binary.BigEndian.Uint64(at) >= position {
-				latest, position = e, binary.BigEndian.Uint64(at)
+			if !whole {
+				t.Errorf("nobody has all %d records of %s-%d", len(records), s.changelog, p)
 			}
-		}
-		if latest == nil {
-			t.Fatalf("nobody has partition %d", p)
-		}
-		prefix := append([]byte("r"), store...)
-		rows := latest.Scan(prefix, append(prefix[:len(prefix):len(prefix)], 0xff), false)
-		for rows.Next() {
-			value := rows.Value()
-			counts[string(rows.Key()[len(prefix):])] = int64(binary.BigEndian.Uint64(value[len(value)-8:])) // behind the time
-		}
-		if err := errors.Join(rows.Err(), rows.Close()); err != nil {
-			t.Fatal(err)
 		}
 	}
-	return counts
+}
+
+// store says how the rows of a changelog lie in an engine, where streams/internal/run has put them.
+type store struct {
+	changelog        string
+	timesBytes       int // at the end of a key
+	segmented, timed bool
+}
+
+func storesOf(t *testing.T, of topics) (all []store) {
+	topology, err := of.topology()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, sub := range topology.Plan().Subs {
+		for _, s := range sub.Stores {
+			all = append(all, store{application + "-" + s.Name + "-changelog", s.Times, s.Segment > 0, s.Timed})
+		}
+	}
+	return all
+}
+
+// fold makes rows of the records before an offset. No window of a counter is ever over, so none is left out.
+func (s store) fold(records []*kgo.Record, end int64) map[string]string {
+	rows := make(map[string]string)
+	for _, r := range records {
+		switch key := string(r.Key); {
+		case r.Offset >= end:
+		case r.Value == nil:
+			delete(rows, key)
+		case s.timed:
+			rows[key] = string(binary.BigEndian.AppendUint64(nil, uint64(r.Timestamp.UnixMilli()))) + string(r.Value)
+		default:
+			rows[key] = string(r.Value)
+		}
+	}
+	return rows
+}
+
+// kept are the rows that an engine has of a partition, by the keys of the changelog, and the offset behind them.
+func (s store) kept(t *testing.T, e *disk.Engine, partition int) (has map[string]string, end int64) {
+	name := fnv.New64a()
+	fmt.Fprint(name, s.changelog)
+	prefix := func(space byte, p int) []byte {
+		return binary.BigEndian.AppendUint32(name.Sum([]byte{space}), uint32(p))
+	}
+	at, found, err := e.Get(prefix('s', partition), nil)
+	if found {
+		end = int64(binary.BigEndian.Uint64(at))
+	}
+	has = make(map[string]string)
+	low := prefix('r', partition)
+	rows := e.Scan(low, prefix('r', partition+1), false)
+	for rows.Next() {
+		key := rows.Key()[len(low):]
+		if s.segmented {
+			key = key[8:]
+		} else {
+			key = slices.Concat(key[s.timesBytes:], key[:s.timesBytes])
+		}
+		has[string(key)] = string(rows.Value())
+	}
+	if err := errors.Join(err, rows.Err(), rows.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return has, end
 }

@@ -4,22 +4,19 @@ package streams
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	ossignal "os/signal"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/streams"
-	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state/disk"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -31,8 +28,8 @@ const counterOf = "MOLDAU_TEST_COUNTER"
 func TestMain(m *testing.M) {
 	var err error
 	switch words := strings.Fields(os.Getenv(counterOf)); len(words) {
-	case 7:
-		err = countForEver(words[0], words[1], topics{words[2], words[3], words[4], words[5], words[6]})
+	case 9:
+		err = countForEver(words[0], words[1], topics{words[2], words[3], words[4], words[5], words[6], words[7], words[8]})
 	case 4:
 		err = countMinutes(words[0], words[1], words[2], words[3])
 	default:
@@ -52,24 +49,9 @@ const (
 	lateMax     = 2 * time.Hour // more than that
 )
 
-// topics are those of a counter. Lines have words; each has a mark, with its key and a time of its own.
-type topics struct{ lines, marks, counts, minutes, pairs string }
-
-func newTopics(t *testing.T, address string) topics {
-	made := func() string { return subject.Topic(t, address, partitions) }
-	return topics{made(), made(), made(), made(), made()}
-}
-
-// countForEver counts words, and words in each minute, and joins lines with their marks.
+// countForEver runs the topology of a counter, until SIGTERM.
 func countForEver(address, state string, of topics) error {
-	b := streams.NewBuilder()
-	lines := streams.Source(b, of.lines, serde.String, serde.String)
-	words := streams.GroupBy(streams.FlatMapValues(lines, strings.FieldsSeq), func(_, w string) string { return w })
-	words.Count(streams.Store("counts")).Changes().To(of.counts)
-	streams.CountWindows(words, streams.Tumbling(time.Minute, streams.Grace(lateMax)), streams.Store("minutes")).Changes().To(of.minutes)
-	marks := streams.Source(b, of.marks, serde.String, serde.String)
-	streams.Join(lines, marks, streams.Within(lateMax), func(_, mark string) string { return mark }).To(of.pairs)
-	topology, err := b.Build()
+	topology, err := of.topology()
 	if err != nil {
 		return err
 	}
@@ -81,7 +63,9 @@ func countForEver(address, state string, of topics) error {
 	if err != nil {
 		return err
 	}
-	return app.Run(context.Background())
+	ctx, stop := ossignal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	return app.Run(ctx)
 }
 
 // counter is a process that counts, started again whenever it was killed.
@@ -94,7 +78,7 @@ type counter struct {
 }
 
 func startCounter(t *testing.T, address string, of topics) *counter {
-	return startProcess(t, address, t.TempDir(), of.lines, of.marks, of.counts, of.minutes, of.pairs)
+	return startProcess(t, address, t.TempDir(), of.lines, of.marks, of.counts, of.minutes, of.pairs, of.looked, of.rows)
 }
 
 // startProcess is told what counterOf is to say.
@@ -126,6 +110,12 @@ func (c *counter) kill() {
 	_ = c.command.Wait()
 }
 
+// end stops the process in good order, so that its disk has the last commit.
+func (c *counter) end() {
+	signal(c.t, c.command.Process, syscall.SIGTERM)
+	_ = c.command.Wait() // a counter never ends with 0
+}
+
 // broker is Moldau or Apache Kafka.
 type broker interface {
 	Kill()
@@ -134,7 +124,8 @@ type broker interface {
 
 // TestKills: words are counted while counters and the broker are killed in turn, and one counter is frozen until the other has taken over. Each
 // word's committed count only rises, and in the end all are those of a plain count over the same lines, which come in any order of their times: in
-// the outputs, in the changelog and in the stores on the disks. Each line has met its mark once. (E1, E2)
+// the outputs and in the changelogs. Each line has met its mark, in joins of streams and of tables, and each store on the disks is the fold of its
+// changelog. (E1, E2)
 func TestKills(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it kills brokers")
@@ -162,21 +153,12 @@ func killAll(t *testing.T, address string, b broker, faults ...fault) {
 	of := newTopics(t, address)
 	counters := []*counter{startCounter(t, address, of), startCounter(t, address, of)}
 	r := newReader(t, address, of.counts)
-	minutes := make(map[string]int64)
-	pairs := make(map[string]int)
 	rounds := len(faults) + 2
-	write := func(round int) {
-		lines := fill(t, address, of.lines, round, rounds)
-		mark(t, address, of.marks, lines)
-		for _, line := range lines {
-			pairs[string(line.Key)] = 1
-		}
-		countWords(minutes, lines)
-	}
-	write(0)
+	all := &batch{t: t, address: address, of: of, rounds: rounds}
+	all.write(0)
 	for i, fault := range faults {
 		r.until(distinct * each * (2*i + 1) / (2 * rounds)) // about half of what is new
-		write(i + 1)
+		all.write(i + 1)
 		switch c := counters[i%2]; fault {
 		case killCounter:
 			c.kill()
@@ -195,81 +177,12 @@ func killAll(t *testing.T, address string, b broker, faults ...fault) {
 			signal(t, c.command.Process, syscall.SIGCONT)
 		}
 	}
-	write(rounds - 1)
-	want := make(map[string]int64)
-	for i := range distinct {
-		want[word(i)] = each
-	}
-	r.until(distinct * each)
-	if !maps.Equal(r.counts, want) {
-		t.Errorf("the counts are %v", r.counts)
-	}
-	for topic, want := range map[string]map[string]int64{application + "-counts-changelog": want, of.minutes: minutes, application + "-minutes-changelog": inStore(minutes)} {
-		r := newReader(t, address, topic)
-		r.until(distinct * each)
-		if !maps.Equal(r.counts, want) {
-			t.Errorf("%s has %d counts, and some are not what they should be: %v", topic, len(r.counts), r.counts)
-		}
-	}
-	if met := readPairs(t, address, of.pairs, len(pairs)); !maps.Equal(met, pairs) {
-		t.Errorf("%d of %d lines have met their mark, and some more than once: %v", len(met), len(pairs), met)
-	}
+	all.write(rounds - 1)
+	all.check(application)
 	for _, c := range counters {
-		c.kill()
+		c.end()
 	}
-	if kept := keptCounts(t, counters...); !maps.Equal(kept, want) {
-		t.Errorf("the stores have %d counts, and some are not what they should be: %v", len(kept), kept)
-	}
-}
-
-// countWords counts those of lines by their minute, with the keys of an output.
-func countWords(minutes map[string]int64, lines []*kgo.Record) {
-	for _, line := range lines {
-		for _, w := range strings.Fields(string(line.Value)) {
-			minutes[string(binary.BigEndian.AppendUint64([]byte(w), uint64(line.Timestamp.Truncate(time.Minute).UnixMilli())))]++
-		}
-	}
-}
-
-// inStore are windows as the changelog has them: with four bytes more behind the key.
-func inStore(windows map[string]int64) map[string]int64 {
-	all := make(map[string]int64)
-	for key, n := range windows {
-		all[key+"\x00\x00\x00\x00"] = n
-	}
-	return all
-}
-
-// readPairs tells how often each key is there, from when on so many are: up to the last stable offset.
-func readPairs(t *testing.T, address, topic string, n int) map[string]int {
-	t.Helper()
-	r := newReader(t, address, topic, kgo.KeepControlRecords())
-	met, next := make(map[string]int), make(map[int32]int64)
-	read := func(more func() bool) {
-		for deadline := time.Now().Add(time.Minute); more(); {
-			if time.Now().After(deadline) {
-				t.Errorf("%s: nothing more comes", topic)
-				return
-			}
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			r.client.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
-				if next[rec.Partition] = rec.Offset + 1; !rec.Attrs.IsControl() {
-					met[string(rec.Key)]++
-				}
-			})
-			cancel()
-		}
-	}
-	read(func() bool { return len(met) < n })
-	ends, err := kadm.NewClient(r.client).ListCommittedOffsets(t.Context(), topic)
-	if err = errors.Join(err, ends.Error()); err != nil {
-		t.Fatal(err)
-	}
-	read(func() (more bool) {
-		ends.Each(func(end kadm.ListedOffset) { more = more || next[end.Partition] < end.Offset })
-		return more
-	})
-	return met
+	checkStores(t, address, of, counters...)
 }
 
 func signal(t *testing.T, p *os.Process, s syscall.Signal) {
@@ -307,10 +220,12 @@ func mark(t *testing.T, address, topic string, lines []*kgo.Record) {
 	r := rand.New(rand.NewPCG(2, uint64(len(lines))))
 	marks := make([]*kgo.Record, len(lines))
 	for to, from := range r.Perm(len(lines)) {
-		marks[to] = &kgo.Record{Topic: topic, Key: lines[from].Key, Value: []byte("mark"), Timestamp: anyTime(r)}
+		marks[to] = &kgo.Record{Topic: topic, Key: lines[from].Key, Value: []byte(markOf(lines[from])), Timestamp: anyTime(r)}
 	}
 	produce(t, address, marks)
 }
+
+func markOf(line *kgo.Record) string { return "mark of " + string(line.Key) }
 
 func anyTime(r *rand.Rand) time.Time {
 	return time.Now().Add(-spread - time.Duration(r.Int64N(int64(spread)))).Truncate(time.Millisecond)

@@ -2,18 +2,16 @@ package streams
 
 import (
 	"context"
-	"maps"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/moldau/moldau/streams"
-	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/test/subject"
 )
 
 // worker is an application within the test.
 type worker struct {
+	app   *streams.App
 	stop  context.CancelFunc
 	ended chan error
 }
@@ -25,7 +23,7 @@ func startWorker(t *testing.T, topology *streams.Topology, config streams.Config
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	w := &worker{stop, make(chan error, 1)}
+	w := &worker{app, stop, make(chan error, 1)}
 	go func() { w.ended <- app.Run(ctx) }() // ends with ctx, at the latest in end
 	t.Cleanup(stop)
 	return w
@@ -45,8 +43,8 @@ func (w *worker) end(t *testing.T) {
 	}
 }
 
-// TestScale goes from one process to four and back while words come in. Whoever stops gives its tasks up at once: nobody waits for the end of a
-// session, which is longer than the test. (E1)
+// TestScale goes from one process to four and back while words are counted, also by the minute, and lines are joined. Whoever stops gives its tasks up at
+// once: nobody waits for the end of a session, which is longer than the test. (E1)
 func TestScale(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for rebalances")
@@ -55,19 +53,16 @@ func TestScale(t *testing.T) {
 }
 
 func scale(t *testing.T, address string) {
-	from, to := subject.Topic(t, address, partitions), subject.Topic(t, address, partitions)
-	b := streams.NewBuilder()
-	lines := streams.Source(b, from, serde.String, serde.String)
-	words := streams.FlatMapValues(lines, strings.FieldsSeq)
-	streams.GroupBy(words, func(_, w string) string { return w }).Count(streams.Store("counts")).Changes().To(to)
-	topology, err := b.Build()
+	of := newTopics(t, address)
+	topology, err := of.topology()
 	if err != nil {
 		t.Fatal(err)
 	}
-	config := streams.Config{ApplicationID: "scale-" + from, Brokers: []string{address}, SessionTimeout: 5 * time.Minute, Workers: 2}
-	r := newReader(t, address, to)
+	config := streams.Config{ApplicationID: "scale-" + of.lines, Brokers: []string{address}, SessionTimeout: 5 * time.Minute, Workers: 2}
+	r := newReader(t, address, of.counts)
 	var workers []*worker
 	const rounds = 8
+	all := &batch{t: t, address: address, of: of, rounds: rounds}
 	for i := range rounds {
 		if i < 4 {
 			workers = append(workers, startWorker(t, topology, config))
@@ -75,15 +70,26 @@ func scale(t *testing.T, address string) {
 			workers[0].end(t)
 			workers = workers[1:]
 		}
-		fill(t, address, from, i, rounds)
+		if i == 3 { // else the first could do all before the others have joined
+			awaitTasks(t, workers)
+		}
+		all.write(i)
 		r.until(distinct * (each * (i + 1) / rounds))
 	}
+	all.check(config.ApplicationID)
 	workers[0].end(t)
-	want := make(map[string]int64)
-	for i := range distinct {
-		want[word(i)] = each
-	}
-	if !maps.Equal(r.counts, want) {
-		t.Errorf("the counts are %v", r.counts)
+}
+
+// awaitTasks waits until each works on some task.
+func awaitTasks(t *testing.T, workers []*worker) {
+	t.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for _, w := range workers {
+		for s := w.app.Status(); !s.Ready || len(s.Running) == 0; s = w.app.Status() {
+			if time.Now().After(deadline) {
+				t.Fatalf("a process does not get to work: %+v", s)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
 	}
 }
