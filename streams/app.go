@@ -56,6 +56,7 @@ type Config struct {
 	State          state.Engine
 	CommitEvery    time.Duration // default 100 ms; it is sooner where the stores have more changes than CacheBytes allows for
 	SessionTimeout time.Duration // a process that is not heard of for so long loses its tasks; default 10 s
+	DrainTimeout   time.Duration // how long the last commit is tried once the context of Run has ended; default 10 s
 	// Returns says that a process which ends in good order comes back soon. Its tasks wait for it as for one that was killed, instead of being
 	// restored elsewhere. SessionTimeout is to be longer than a restart then.
 	Returns    bool
@@ -83,8 +84,8 @@ func New(t *Topology, c Config) (*App, error) {
 	if c.ApplicationID == "" || len(c.Brokers) == 0 {
 		return nil, errors.New("an application needs an ApplicationID and at least one of the Brokers")
 	}
-	if c.CommitEvery < 0 || c.SessionTimeout < 0 || c.Workers < 0 || c.Replication < 0 {
-		return nil, errors.New("CommitEvery, SessionTimeout, Workers and Replication may be left out, and not be negative")
+	if c.CommitEvery < 0 || c.SessionTimeout < 0 || c.DrainTimeout < 0 || c.Workers < 0 || c.Replication < 0 {
+		return nil, errors.New("CommitEvery, SessionTimeout, DrainTimeout, Workers and Replication may be left out, and not be negative")
 	}
 	if t == nil {
 		return nil, errors.New("an application needs a topology, and Build has made none: its error says why")
@@ -103,8 +104,8 @@ func New(t *Topology, c Config) (*App, error) {
 	return &App{topology: t, config: c}, nil
 }
 
-// Run does the work until ctx ends; then it commits, and others take over. A broker that is away is waited for, and the log says so. An
-// error is one that does not pass by itself.
+// Run does the work until ctx ends; then it drains: it finishes the records in hand and commits, within DrainTimeout, and others take over.
+// A broker that is away is waited for, and the log says so. An error is one that does not pass by itself.
 func (a *App) Run(ctx context.Context) error {
 	c := a.config
 	brokers, err := kafka.Dial(ctx, append([]kgo.Opt{kgo.SeedBrokers(c.Brokers...), kgo.ClientID(c.ApplicationID), kgo.WithLogger(newClientLog(c.Log))}, c.Client...)...)
@@ -128,6 +129,7 @@ func (a *App) Run(ctx context.Context) error {
 		CommitEvery:   c.CommitEvery,
 		ExactlyOnce:   c.Guarantee == ExactlyOnce,
 		Session:       c.SessionTimeout,
+		Drain:         c.DrainTimeout,
 		Rebalance:     30 * time.Second,
 		Compression:   record.Compression{Codec: codec},
 		Replicas:      c.Replication,

@@ -30,6 +30,7 @@ type Config struct {
 	ExactlyOnce   bool
 	Session       time.Duration
 	Rebalance     time.Duration
+	Drain         time.Duration // how long workers may take for their last commit; 0 for drainTimeout
 	Compression   record.Compression
 	Replicas      int16 // of internal topics; 0 for as many as brokers give them by default
 	Engine        state.Engine
@@ -67,6 +68,7 @@ type Instance struct {
 		matched   map[string]*regexp.Regexp // topics that a pattern matches, and which
 		added     map[string]int32          // the first partition that was added while this process was there
 		described map[string]cluster.Description
+		draining  bool
 		joined    bool     // the group has given this process its tasks:
 		given     []TaskID // open, or to be opened
 	}
@@ -93,7 +95,7 @@ func (i *Instance) note(what string, err error) {
 	}
 }
 
-// Run works until ctx ends, commits, and leaves the group. An error is one that a person has to look at.
+// Run works until ctx ends, drains, and leaves the group. An error is one that a person has to look at.
 func (i *Instance) Run(ctx context.Context) error {
 	err := i.prepare(ctx)
 	if err == nil {
@@ -108,7 +110,8 @@ func (i *Instance) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The loops of the group and the reader end with ctx; the workers commit first, for which their requests must still go through.
+	// Reading ends with ctx. The workers commit then, for which their requests must still go through, and the process must still be a member of
+	// the newest generation of its group.
 	working, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer end(nil)
 	i.ctx = working
@@ -126,17 +129,14 @@ func (i *Instance) Run(ctx context.Context) error {
 			stop(err)
 		}
 	}
-	loops.Go(func() { fail(i.reader.run(ctx)) })   // ends with ctx
-	loops.Go(func() { fail(i.group.run(ctx)) })    // ends with ctx
-	loops.Go(func() { fail(i.surveyor.run(ctx)) }) // ends with ctx
+	loops.Go(func() { fail(i.reader.run(ctx)) })    // ends with ctx
+	loops.Go(func() { fail(i.group.run(working)) }) // ends after the workers
+	loops.Go(func() { fail(i.surveyor.run(ctx)) })  // ends with ctx
 	for _, w := range i.workers {
 		workers.Go(func() { fail(w.run(ctx.Done())) }) // ends after ctx, with a last commit
 	}
 	<-ctx.Done()
-	i.share(false, nil)
-	timer := time.AfterFunc(stopTimeout, func() { end(nil) })
-	defer timer.Stop()
-	workers.Wait()
+	i.drain(&workers, func() { end(nil) })
 	end(nil)
 	loops.Wait()
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
@@ -157,8 +157,21 @@ func (i *Instance) transactionalID(worker int) string {
 	return fmt.Sprintf("%s/%s-%d", i.config.Application, i.config.Process, worker) // no application's id has a slash
 }
 
-// stopTimeout is how long workers may take for their last commit.
-const stopTimeout = 10 * time.Second
+// drainTimeout is Config.Drain where nothing else is said.
+const drainTimeout = 10 * time.Second
+
+// drain waits for the last commits of the workers, and has their requests given up when the time for that is over.
+func (i *Instance) drain(workers *sync.WaitGroup, giveUp func()) {
+	i.mu.Lock()
+	i.mu.draining, i.mu.joined, i.mu.given = true, false, nil
+	i.mu.Unlock()
+	timeout := cmp.Or(i.config.Drain, drainTimeout)
+	timer := time.AfterFunc(timeout, giveUp)
+	workers.Wait()
+	if !timer.Stop() {
+		i.note(fmt.Sprintf("this process has not drained within %v: whoever has its tasks next goes on from the last commit", timeout), context.DeadlineExceeded)
+	}
+}
 
 // inputs are the partitions that tasks read.
 func (i *Instance) inputs(tasks []TaskID) (all []moldau.TopicPartition) {

@@ -32,7 +32,9 @@ func (i *Instance) Status() (s Status) {
 func (i *Instance) share(joined bool, tasks []TaskID) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.mu.joined, i.mu.given = joined, tasks
+	if !i.mu.draining {
+		i.mu.joined, i.mu.given = joined, tasks
+	}
 }
 
 // tasks are those that records are read for.
