@@ -9,7 +9,7 @@ import (
 )
 
 // open makes the chains of a task whose stores are restored, and its inputs from where the group has committed them.
-func (w *Worker) open(t *Task) error {
+func (w *Worker) open(t *Task, bounds boundsTable) error {
 	for _, s := range t.stores {
 		s.batch = &w.batch
 		if s.spec.Changelog {
@@ -38,9 +38,7 @@ func (w *Worker) open(t *Task) error {
 			t.inputs = append(t.inputs, &Input{Topic: p.Topic, Partition: p.Partition, source: source, intake: intake, ahead: intake.Ahead(), queue: newQueue(p, t.ID)})
 		}
 	}
-	if err := w.seek(t); err != nil {
-		return err
-	}
+	w.seek(t, bounds)
 	t.noteNames()
 	for _, in := range t.inputs {
 		w.instance.reader.add(in.queue, w)
@@ -70,24 +68,13 @@ func (t *Task) close() error {
 }
 
 // seek puts the inputs where the group has committed them, or where their source says.
-func (w *Worker) seek(t *Task) error {
-	partitions := make([]moldau.TopicPartition, len(t.inputs))
-	for i, in := range t.inputs {
-		partitions[i] = in.queue.TopicPartition
-	}
-	var bounds []cluster.Bounds
-	err := w.instance.persist(w.ctx, func() (err error) {
-		bounds, err = w.instance.cluster.Bounds(w.ctx, partitions)
-		return err
-	})
-	if err != nil {
-		return err
-	}
+func (w *Worker) seek(t *Task, all boundsTable) {
 	mixed := false
-	for i, in := range t.inputs {
-		from := cluster.At(in.queue.TopicPartition, bounds[i].Start)
+	for _, in := range t.inputs {
+		bounds := all[in.queue.TopicPartition]
+		from := cluster.At(in.queue.TopicPartition, bounds.Start)
 		if in.source.Latest && !w.instance.isNew(in.queue.TopicPartition) {
-			from.Offset = bounds[i].End
+			from.Offset = bounds.End
 		}
 		in.time = moldau.NoTimestamp
 		begins := true
@@ -103,10 +90,9 @@ func (w *Worker) seek(t *Task) error {
 		in.queue.committed.Store(int64(from.Offset))
 		in.queue.time.Store(int64(in.time))
 		t.StreamTime = max(t.StreamTime, in.time)
-		mixed = mixed || in.source.Internal && from.Offset < bounds[i].High
+		mixed = mixed || in.source.Internal && from.Offset < bounds.High
 	}
 	if mixed { // perhaps: others may have written there, who have gone
 		t.hold()
 	}
-	return nil
 }

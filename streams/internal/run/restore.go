@@ -30,8 +30,13 @@ func (w *Worker) restore(ids []TaskID) *restoring {
 	go func() { // ends with the last task, with an error, or with ctx
 		defer w.rouse()
 		defer close(r.tasks)
+		left, err := w.instance.inherit(ctx, ids)
+		if err != nil {
+			r.err = err
+			return
+		}
 		for _, id := range ids {
-			t, err := w.prepare(ctx, id, now)
+			t, err := w.prepare(ctx, id, left, now)
 			if err != nil {
 				r.err = err
 				return
@@ -55,48 +60,61 @@ func (r *restoring) halt() {
 
 // admit opens the tasks that are restored by now.
 func (w *Worker) admit() error {
-	for w.restoring != nil {
-		select {
-		case t, more := <-w.restoring.tasks:
-			if !more {
-				err := w.restoring.err
-				w.restoring.cancel()
-				w.restoring = nil
-				return err
-			}
-			w.tasks, w.keepers = append(w.tasks, t), nil // whatever happens, it is closed with the others
-			if err := w.open(t); err != nil {
-				return err
-			}
-		default:
-			return nil
+	tasks, err := w.restored()
+	if err != nil || len(tasks) == 0 {
+		return err
+	}
+	var inputs []moldau.TopicPartition
+	for _, t := range tasks {
+		for _, o := range t.committed {
+			inputs = append(inputs, o.TopicPartition)
+		}
+	}
+	bounds, err := w.instance.bounds(w.ctx, inputs) // only now: much may have been written and deleted during a restore
+	if err != nil {
+		return err
+	}
+	for _, t := range tasks {
+		w.tasks, w.keepers = append(w.tasks, t), nil // whatever happens, it is closed with the others
+		if err := w.open(t, bounds); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
+// restored takes the tasks that wait to be opened.
+func (w *Worker) restored() (tasks []*Task, err error) {
+	for w.restoring != nil {
+		select {
+		case t, more := <-w.restoring.tasks:
+			if more {
+				tasks = append(tasks, t)
+				continue
+			}
+			w.restoring.cancel()
+			w.restoring, err = nil, w.restoring.err
+		default:
+			return tasks, nil
+		}
+	}
+	return tasks, err
+}
+
 // prepare makes a task and restores its stores.
-//
-// The offsets come first. A transaction of the task's last owner may be ending right now, and the group, the changelogs and the outputs
-// learn of that one by one. Once the offsets say that it is committed, its records are in the changelogs, though perhaps not to be read
-// yet; so restore reads on until nothing there is undecided. The other way round the store could lack what the offsets have.
-func (w *Worker) prepare(ctx context.Context, id TaskID, now moldau.Timestamp) (*Task, error) {
+func (w *Worker) prepare(ctx context.Context, id TaskID, left legacy, now moldau.Timestamp) (*Task, error) {
 	t := &Task{ID: id, worker: w, sub: &w.instance.plan.Subs[id.Sub], StreamTime: moldau.NoTimestamp, made: make(map[any]any),
 		notes: make(map[string]*moldau.Timestamp), due: never, alarmed: never, until: never, watermark: never, mixed: never}
-	err := w.instance.persist(ctx, func() (err error) {
-		t.committed, err = w.instance.cluster.Offsets(ctx, w.instance.config.Application, w.instance.inputs([]TaskID{id}))
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	for _, o := range t.committed {
-		parseNote(o.Note, t.adjust)
+	for _, p := range w.instance.inputs([]TaskID{id}) {
+		if o, ok := left.offsets[p]; ok {
+			t.committed = append(t.committed, o)
+			parseNote(o.Note, t.adjust)
+		}
 	}
 	for _, spec := range t.sub.Stores {
 		s := newStore(w.instance, spec, id.Partition)
 		s.worker = w
-		if err := s.catchUp(ctx, moldau.TopicPartition{Topic: w.instance.changelog(spec.Name), Partition: id.Partition}, now); err != nil {
+		if err := s.catchUp(ctx, moldau.TopicPartition{Topic: w.instance.changelog(spec.Name), Partition: id.Partition}, left.changelogs, now); err != nil {
 			return nil, fmt.Errorf("restore store %s of task %v: %w", spec.Name, id, err)
 		}
 		if !spec.Changelog {
@@ -134,36 +152,31 @@ func (t *Task) remembers() error {
 const progressEvery = 5 * time.Second
 
 // catchUp reads the rest of a store's changelog into the engine. now is before anything is asked.
-func (s *Store) catchUp(ctx context.Context, changelog moldau.TopicPartition, now moldau.Timestamp) error {
+func (s *Store) catchUp(ctx context.Context, changelog moldau.TopicPartition, bounds boundsTable, now moldau.Timestamp) error {
 	if err := s.load(); err != nil || !s.spec.Changelog {
 		return err
 	}
 	s.batch = &state.Batch{}
 	for {
-		err := s.follow(ctx, changelog, now)
-		if cluster.CodeOf(err) == moldau.OffsetOutOfRange { // what was to come next has been deleted meanwhile
-			continue
+		err := s.follow(ctx, bounds[changelog], now)
+		if cluster.CodeOf(err) != moldau.OffsetOutOfRange {
+			return errors.Join(err, s.findLatest())
 		}
-		return errors.Join(err, s.findLatest())
+		// What was to come next has been deleted meanwhile.
+		if bounds, err = s.instance.bounds(ctx, []moldau.TopicPartition{changelog}); err != nil {
+			return err
+		}
 	}
 }
 
-// follow reads the changelog from where the store is, or from its start.
-func (s *Store) follow(ctx context.Context, changelog moldau.TopicPartition, now moldau.Timestamp) error {
-	c := s.instance.cluster
-	var bounds []cluster.Bounds
-	err := s.instance.persist(ctx, func() (err error) {
-		bounds, err = c.Bounds(ctx, []moldau.TopicPartition{changelog})
-		return err
-	})
-	if err != nil {
-		return err
-	}
+// follow reads a changelog from where the store is, or from its start.
+func (s *Store) follow(ctx context.Context, bounds cluster.Bounds, now moldau.Timestamp) error {
+	changelog := bounds.TopicPartition
 	log, err := s.instance.describe(ctx, changelog.Topic)
 	if err != nil {
 		return err
 	}
-	if why := s.outdated(bounds[0], log, now); why != "" {
+	if why := s.outdated(bounds, log, now); why != "" {
 		s.instance.note(fmt.Sprintf("store %s is made anew from its changelog %v: %s", s.spec.Name, changelog, why), nil)
 		s.clear()
 		if err := s.flush(ctx); err != nil {
@@ -185,11 +198,11 @@ func (s *Store) follow(ctx context.Context, changelog moldau.TopicPartition, now
 	s.batch.Reset() // what was read before the changelog had to be begun anew
 	left := s.instance.meter.leftOf(changelog)
 	defer left.Store(0)
-	for at := max(s.position, bounds[0].Start); at < bounds[0].High; {
-		left.Store(int64(bounds[0].High - at))
+	for at := max(s.position, bounds.Start); at < bounds.High; {
+		left.Store(int64(bounds.High - at))
 		if time.Since(told) > progressEvery {
 			told = time.Now()
-			s.instance.note(fmt.Sprintf("store %s reads its changelog %v: %d of %d are left", s.spec.Name, changelog, bounds[0].High-at, bounds[0].High), nil)
+			s.instance.note(fmt.Sprintf("store %s reads its changelog %v: %d of %d are left", s.spec.Name, changelog, bounds.High-at, bounds.High), nil)
 		}
 		if asked == nil {
 			asked = s.ask(ctx, cluster.At(changelog, at))
@@ -206,7 +219,7 @@ func (s *Store) follow(ctx context.Context, changelog moldau.TopicPartition, now
 			}
 			continue
 		}
-		if next < bounds[0].High {
+		if next < bounds.High {
 			asked = s.ask(ctx, cluster.At(changelog, next))
 		}
 		for _, b := range batches {
@@ -216,7 +229,7 @@ func (s *Store) follow(ctx context.Context, changelog moldau.TopicPartition, now
 			s.instance.meter.restored.Add(int64(b.Count()))
 		}
 		at = next
-		if at >= bounds[0].High {
+		if at >= bounds.High {
 			s.current = now
 		} else if s.batch.Size() < restoreBytes {
 			continue
