@@ -27,7 +27,7 @@ const usage = `compaction measures the rate at which Moldau compacts a topic, an
 
 A topic is filled with -keys different keys, and a quarter of them once more; then it is compacted as a whole, by
 several rounds where its keys do not fit into the memory for them. A producer of another topic goes on at -rate,
-in turns without a compaction and beside one.
+in turns without a compaction and beside one, from its beginning to its end.
 
 Usage:
   compaction [flags]
@@ -115,7 +115,7 @@ func (r *runner) wholeTopic(ctx context.Context, f *subject.Figures) error {
 	if err := r.release(ctx, "whole"); err != nil {
 		return err
 	}
-	if err := r.awaitClean(ctx, before.passes, func() error {
+	if err := r.awaitClean(ctx, before.passes, 20*time.Millisecond, func() error {
 		now, err := r.b.Memory()
 		highest = max(highest, now)
 		return err
@@ -219,29 +219,28 @@ func (r *runner) release(ctx context.Context, topic string) error {
 }
 
 // awaitClean waits until passes have been made, and nothing is left for another.
-func (r *runner) awaitClean(ctx context.Context, before float64, meanwhile func() error) error {
+func (r *runner) awaitClean(ctx context.Context, before float64, every time.Duration, meanwhile func() error) error {
 	for ctx.Err() == nil {
-		passes, err := r.b.Metric("moldau_cleaner_passes_total")
-		if err != nil {
+		if clean, err := r.clean(before); clean || err != nil {
 			return err
-		}
-		underway, err := r.b.Metric("moldau_cleaner_passes_underway")
-		if err != nil {
-			return err
-		}
-		dirty, err := r.b.Metric("moldau_cleaner_dirty_bytes")
-		if err != nil {
-			return err
-		}
-		if passes > before && underway == 0 && dirty == 0 {
-			return nil
 		}
 		if err := meanwhile(); err != nil {
 			return err
 		}
-		time.Sleep(20 * time.Millisecond)
+		time.Sleep(every)
 	}
 	return ctx.Err()
+}
+
+func (r *runner) clean(passesBefore float64) (bool, error) {
+	if passes, err := r.b.Metric("moldau_cleaner_passes_total"); err != nil || passes <= passesBefore {
+		return false, err
+	}
+	if underway, err := r.b.Metric("moldau_cleaner_passes_underway"); err != nil || underway > 0 {
+		return false, err
+	}
+	dirty, err := r.b.Metric("moldau_cleaner_dirty_bytes")
+	return dirty == 0, err
 }
 
 // besideKeys is the size of a topic that is compacted beside a producer: some seconds of work.
@@ -257,8 +256,8 @@ func (r *runner) beside(ctx context.Context, f *subject.Figures) error {
 	if err != nil {
 		return err
 	}
-	produce := func(d time.Duration) (float64, error) {
-		report, err := c.Produce(ctx, load.ProduceSpec{Topic: "beside", Batch: batch, InFlight: 5, Acks: -1, Duration: d, Rate: float64(r.o.rate)})
+	produce := func(d time.Duration, stop <-chan struct{}) (float64, error) {
+		report, err := c.Produce(ctx, load.ProduceSpec{Topic: "beside", Batch: batch, InFlight: 5, Acks: -1, Duration: d, Stop: stop, Rate: float64(r.o.rate)})
 		return float64(report.Latency.Quantile(0.99)) / float64(time.Millisecond), err
 	}
 	var alone, beside []float64
@@ -269,7 +268,7 @@ func (r *runner) beside(ctx context.Context, f *subject.Figures) error {
 			return err
 		}
 		time.Sleep(2 * time.Second) // until it idles
-		p99, err := produce(4 * time.Second)
+		p99, err := produce(4*time.Second, nil)
 		if err != nil {
 			return err
 		}
@@ -281,13 +280,18 @@ func (r *runner) beside(ctx context.Context, f *subject.Figures) error {
 		if err := r.release(ctx, topic); err != nil {
 			return err
 		}
-		if p99, err = produce(2 * time.Second); err != nil { // shorter than the compaction
+		var waited error
+		clean := make(chan struct{})
+		go func() { // ends with the compaction, or with ctx
+			defer close(clean)
+			waited = r.awaitClean(ctx, before.passes, time.Second, func() error { return nil }) // seldom: the producer notices that too
+		}()
+		p99, err = produce(time.Hour, clean)
+		<-clean
+		if err := errors.Join(err, waited); err != nil {
 			return err
 		}
 		beside = append(beside, p99)
-		if err := r.awaitClean(ctx, before.passes, func() error { return nil }); err != nil {
-			return err
-		}
 		if _, err := r.admin.DeleteTopics(ctx, topic); err != nil {
 			return err
 		}

@@ -26,6 +26,7 @@ type ProduceSpec struct {
 	Idempotent bool
 	Requests   int64
 	Duration   time.Duration
+	Stop       <-chan struct{} // ends the run sooner once it is closed; may be nil
 	// Rate in records a second makes the loop open: requests leave by the clock. 0 means as fast as answers come.
 	Rate  float64
 	Meter *Meter
@@ -139,6 +140,11 @@ func (p *producer) encode(version int16, partitions []int32) frame {
 
 // take reports whether there is another request to send.
 func (p *producer) take() bool {
+	select {
+	case <-p.spec.Stop:
+		return false
+	default:
+	}
 	if p.spec.Duration > 0 && time.Since(p.pace.start) >= p.spec.Duration {
 		return false
 	}
