@@ -173,10 +173,18 @@ func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.
 		return commitlog.Compacted{}, partition.ErrOffline
 	}
 	threads := int64(max(o.Threads, 1))
+	clock := b.env.Clock
+	polite := &courtesy{clock: clock, yieldProcessor: env.YieldProcessor, requests: b.server.Metrics().Transfers, since: clock.Now()}
 	done, err := p.Compact(commitlog.CompactionOptions{
-		Limit: limit, Now: b.env.Clock.Now(), MapBytes: o.MapBytes / threads, MapLoad: o.MapLoad,
-		BufferBytes: int(int64(o.BufferBytes) / threads / 2), Secret: c.secret,
-	}, c.courteous(ctx))
+		Limit: limit, Now: clock.Now(), MapBytes: o.MapBytes / threads, MapLoad: o.MapLoad,
+		BufferBytes: int(int64(o.BufferBytes) / threads / 2), Secret: c.secret, Yield: polite.yield,
+	}, func(moved int64) error {
+		if err := polite.rest(ctx); err != nil {
+			return err
+		}
+		defer polite.lap() // to wait for the throttle is no work
+		return c.pace.wait(ctx, clock, moved)
+	})
 	if err == nil && done.End <= done.From {
 		return done, errNotDurable // a full volume could not be synced, perhaps: at once it would be chosen for nothing again
 	}
@@ -184,31 +192,6 @@ func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.
 		b.storage.checkpoint(firstDirty) // told there, and tried again before the next pass
 	}
 	return done, err
-}
-
-// restMax bounds a rest.
-const restMax = 10 * time.Millisecond
-
-// courteous returns what a pass calls after each step. It keeps to log.cleaner.io.max.bytes.per.second, and rests for as long as a step
-// took while clients produce or fetch: on two cores a pass at full speed made the p99 of a producer 9 times as long, and one with
-// rests 2 to 4 times (ADR 0013).
-func (c *cleaner) courteous(ctx context.Context) func(bytes int64) error {
-	clock, metrics := c.b.env.Clock, c.b.server.Metrics()
-	served, since := metrics.Transfers(), clock.Now()
-	return func(n int64) error {
-		worked := clock.Now().Sub(since)
-		if err := c.pace.wait(ctx, clock, n); err != nil {
-			return err
-		}
-		if now := metrics.Transfers(); now != served {
-			served = now
-			if err := env.Sleep(ctx, clock, min(worked, restMax)); err != nil {
-				return err
-			}
-		}
-		since = clock.Now()
-		return nil
-	}
 }
 
 // told is what the status pages tell of the cleaner.

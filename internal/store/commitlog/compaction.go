@@ -28,6 +28,8 @@ type CompactionOptions struct {
 	BufferBytes int
 	// Secret keys the hashes of keys. Whoever does not know it cannot make two keys that are taken for one.
 	Secret [keySecretLen]byte
+	// Yield, unless nil, is called within a step after each tenth of a millisecond of work or so: a large batch takes ten times that.
+	Yield func()
 }
 
 // Compacted tells what a pass has done.
@@ -79,6 +81,7 @@ type Compaction struct {
 	out    *rewrite
 	missed bool  // a group was given up
 	moved  int64 // bytes since the step began
+	looked int   // records so far, of both parts
 	end    moldau.Offset
 	// settled is the first dirty offset before the pass. A start takes it that a transaction which began below it has ended, so
 	// that markers below may go: the state of producers may come from a snapshot that was taken before they did.
@@ -99,6 +102,12 @@ const bufferMin = 16 << 10
 // finely. A batch is never divided.
 const stepBytes = 32 << 10
 
+// CompactionOptions.Yield is called after so many records were looked at, or bytes moved.
+const (
+	yieldRecords = 128
+	yieldBytes   = 64 << 10
+)
+
 // BeginCompaction begins a pass over what Dirt finds; nil where that is nothing. It is to be serialized with other changes of the
 // log. The caller calls Step, and Commit where that says so, until it is done, or Abandon.
 // Errors: ErrClosed, ErrPoisoned, ErrDamaged; files that cannot be read.
@@ -111,6 +120,9 @@ func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 		return nil, err
 	}
 	o.BufferBytes = max(o.BufferBytes, bufferMin)
+	if o.Yield == nil {
+		o.Yield = func() {}
+	}
 	c := &Compaction{
 		l: l, o: o, cfg: *l.cfg.Load(), dirt: dirt, end: dirt.To, cuts: l.cuts.Load(), settled: l.FirstDirty(), sieve: record.NewSieve(&l.pools.codecs),
 		ends: make(map[moldau.ProducerID]lastBatch, len(l.producers.byID)),
@@ -258,6 +270,7 @@ func (c *Compaction) whole(s *segment) (record.Batch, error) {
 	if err == nil {
 		b, err = c.sc.whole(b)
 	}
+	c.handled(b)
 	if err == nil && !b.CRCValid() {
 		err = torn{fmt.Sprintf("the CRC of the batch at offset %d is wrong", b.BaseOffset())}
 	}
@@ -292,6 +305,7 @@ func (c *Compaction) note(b record.Batch) (full bool, err error) {
 	}
 	err = c.sieve.Each(b, openLimit(b), func(it record.Item) bool {
 		c.done.KeysRead++
+		c.looks()
 		if it.Key == nil || it.Offset < c.dirt.From {
 			return true
 		}
@@ -304,6 +318,20 @@ func (c *Compaction) note(b record.Batch) (full bool, err error) {
 		return false, nil // it stays as it is, and so do older records with its keys
 	}
 	return full, damaged(err)
+}
+
+// looks counts a record that is looked at.
+func (c *Compaction) looks() {
+	if c.looked++; c.looked%yieldRecords == 0 {
+		c.o.Yield()
+	}
+}
+
+// handled is told of a batch that was read or built.
+func (c *Compaction) handled(b record.Batch) {
+	if len(b) >= yieldBytes {
+		c.o.Yield()
+	}
 }
 
 // openLimit is how large the records of a batch that is in the log may be when decompressed.
@@ -346,7 +374,7 @@ func (c *Compaction) beginGroup() error {
 		return err
 	}
 	c.group, c.left, c.at = c.left[:n], c.left[n:], 0
-	c.out = newRewrite(c.l, c.group, c.o.BufferBytes)
+	c.out = newRewrite(c.l, c.group, c.o.BufferBytes, c.o.Yield)
 	c.txns.index = nil
 	c.stage = c.copySome
 	return nil
@@ -417,6 +445,7 @@ func (c *Compaction) copySome() (Stage, error) {
 		if len(kept) > len(b) && c.out.size+int64(len(kept))+s.size-c.sc.pos > math.MaxInt32 {
 			kept = b // a delete horizon can make a batch larger, and positions have 32 bits
 		}
+		c.handled(kept)
 		if err := c.out.add(kept, b); err != nil {
 			return Working, c.l.refuse(undone(err, nothing))
 		}
@@ -460,6 +489,7 @@ func (c *Compaction) sift(b record.Batch) (record.Batch, error) {
 	if !discard {
 		var err error
 		sifted, err = c.sieve.Sift(b, openLimit(b), c.horizon(), marker, func(it record.Item) bool {
+			c.looks()
 			return b.IsControl() || c.stays(b, it)
 		})
 		if errors.Is(err, record.ErrTooLarge) {

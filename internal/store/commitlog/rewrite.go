@@ -23,7 +23,8 @@ type rewrite struct {
 	written int64 // of these, in the file
 	synced  int64
 	buf     []byte
-	buffer  int // how many bytes are written at once
+	buffer  int // how many bytes are gathered before they are written
+	yield   func()
 	aborted []Aborted
 
 	pinned bool
@@ -33,8 +34,8 @@ type rewrite struct {
 // rewriteSync is after how many bytes the file is synced: what a sync has to write back keeps those of the partitions waiting.
 const rewriteSync = 16 << 20
 
-func newRewrite(l *Log, old []*segment, buffer int) *rewrite {
-	w := &rewrite{l: l, old: old, buffer: buffer, seg: newSegment(l.fsys, l.dir, old[0].base)}
+func newRewrite(l *Log, old []*segment, buffer int, yield func()) *rewrite {
+	w := &rewrite{l: l, old: old, buffer: buffer, yield: yield, seg: newSegment(l.fsys, l.dir, old[0].base)}
 	w.seg.clearIndexes()
 	for _, s := range old {
 		w.seg.createdMs = max(w.seg.createdMs, s.createdMs)
@@ -64,7 +65,10 @@ func (w *rewrite) add(kept, was record.Batch) error {
 	if len(w.buf) < w.buffer {
 		return nil
 	}
-	return w.flush()
+	if whole := len(w.buf) - int(w.size%yieldBytes); whole > 0 {
+		return w.flush(whole) // pieces that are aligned cost the page cache less
+	}
+	return w.flush(len(w.buf))
 }
 
 // create makes the file, with the batches before that have stayed what they were.
@@ -89,21 +93,26 @@ func (w *rewrite) create() error {
 		if n, err := w.old[0].file.ReadAt(w.buf, w.written); n < len(w.buf) {
 			return fmt.Errorf("read segment %d at byte %d: %w", w.seg.base, w.written, err)
 		}
-		if err := w.flush(); err != nil {
+		if err := w.flush(len(w.buf)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// flush writes what is buffered.
-func (w *rewrite) flush() error {
-	if _, err := w.seg.file.WriteAt(w.buf, w.written); err != nil {
-		return fmt.Errorf("write segment %d: %w", w.seg.base, err)
+// flush writes the first n bytes of what is buffered.
+func (w *rewrite) flush(n int) error {
+	for piece := range slices.Chunk(w.buf[:n], yieldBytes) {
+		w.yield()
+		if _, err := w.seg.file.WriteAt(piece, w.written); err != nil {
+			return fmt.Errorf("write segment %d: %w", w.seg.base, err)
+		}
+		w.written += int64(len(piece))
 	}
-	w.written += int64(len(w.buf))
-	w.buf = w.buf[:0]
+	w.buf = append(w.buf[:0], w.buf[n:]...)
+	w.yield()
 	if w.written-w.synced < rewriteSync {
+		w.seg.writeBack() // or the sync would keep the processor for all of it at once
 		return nil
 	}
 	w.synced = w.written
@@ -117,7 +126,7 @@ func (w *rewrite) finish() error {
 			return err
 		}
 	}
-	if err := w.flush(); err != nil {
+	if err := w.flush(len(w.buf)); err != nil {
 		return err
 	}
 	if err := w.seg.file.Sync(); err != nil {
