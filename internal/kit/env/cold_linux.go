@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io"
 	"os"
+	"runtime"
+	"strconv"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -56,7 +58,7 @@ func (c *coldFile) ReadAt(p []byte, off int64) (int, error) {
 		return c.file.ReadAt(p, off)
 	}
 	if need := len(p) + 2*coldAlign; len(c.buf) < need {
-		c.buf = coldBuffer(need)
+		c.buf = aligned(need, coldAlign)
 	}
 	b, err := readDirect(int(c.file.Fd()), c.buf, off, len(p))
 	if errors.Is(err, unix.EINVAL) { // taken by fcntl and not by the file system
@@ -67,7 +69,7 @@ func (c *coldFile) ReadAt(p []byte, off int64) (int, error) {
 	return copy(p, b), err
 }
 
-// readDirect reads n bytes at off by means of buf, which coldBuffer has made of n and twice coldAlign bytes, and returns them.
+// readDirect reads n bytes at off by means of buf, which is aligned and has n and twice coldAlign bytes, and returns them.
 // Fewer come with io.EOF.
 func readDirect(fd int, buf []byte, off int64, n int) ([]byte, error) {
 	from := off &^ (coldAlign - 1)
@@ -93,11 +95,46 @@ func readDirect(fd int, buf []byte, off int64, n int) ([]byte, error) {
 	return b[skip : skip+n], nil
 }
 
-// coldBuffer returns n bytes of memory that begin at a multiple of coldAlign.
-func coldBuffer(n int) []byte {
-	b := make([]byte, n+coldAlign)
-	at := -int(uintptr(unsafe.Pointer(&b[0]))) & (coldAlign - 1)
+// aligned returns n bytes of memory that begin at a multiple of to, a power of two.
+func aligned(n, to int) []byte {
+	b := make([]byte, n+to)
+	at := -int(uintptr(unsafe.Pointer(&b[0]))) & (to - 1)
 	return b[at : at+n]
+}
+
+// hugePage is the size of one on common processors.
+const hugePage = 2 << 20
+
+// ColdBuffer is memory into which files are read past the page cache while others read them through it. Its zero value is ready, and takes
+// 2 MiB when it is first used: one huge page if the system has one, so that the device gets one piece to fill and not 512.
+type ColdBuffer struct{ page []byte }
+
+// Load returns the n bytes at off of f, or the first of them if it has no room for all. They are valid until the next call.
+// Errors: io.EOF where the file ends before; others also where the file system cannot do it, or no descriptor is left.
+func (c *ColdBuffer) Load(f File, off int64, n int) (b []byte, err error) {
+	of, ok := osFile(f)
+	if !ok {
+		return nil, errors.ErrUnsupported
+	}
+	if c.page == nil {
+		c.page = aligned(hugePage, hugePage)
+		_ = unix.Madvise(c.page, unix.MADV_HUGEPAGE) // a hint
+		_ = unix.Madvise(c.page, unix.MADV_DONTNEED) // the heap may have had small pages there
+	}
+	// A goroutine that the network has woken runs on the thread that was watching the network. If that waits for the disk nobody watches, and
+	// all connections wait with it; this has the runtime wake another.
+	runtime.Gosched()
+	err = withDescriptor(of.File, "read past the page cache", func(shared int) error {
+		// O_DIRECT holds for all who use a descriptor, and the file's name may be another's by now.
+		fd, err := unix.Open("/proc/self/fd/"+strconv.Itoa(shared), unix.O_RDONLY|unix.O_DIRECT|unix.O_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(fd)
+		b, err = readDirect(fd, c.page, off, min(n, hugePage-2*coldAlign))
+		return err
+	})
+	return b, err
 }
 
 // Resident reports whether at least half of the n bytes at off of f are in the page cache, and true where that cannot be told: before
@@ -112,13 +149,4 @@ func Resident(f File, off int64, n int) bool {
 		return unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off), Len: uint64(n)}, &found, 0)
 	})
 	return err != nil || 2*found.Cache*uint64(os.Getpagesize()) >= uint64(n)
-}
-
-// Drop takes the n bytes at off of f out of the page cache, as far as they are whole pages that are on the disk.
-func Drop(f File, off int64, n int) {
-	of, ok := osFile(f)
-	if !ok {
-		return
-	}
-	_ = withDescriptor(of.File, "drop", func(fd int) error { return unix.Fadvise(fd, off, int64(n), unix.FADV_DONTNEED) }) // a hint
 }

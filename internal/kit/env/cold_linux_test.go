@@ -93,7 +93,7 @@ func TestColdReadLeavesThePageCache(t *testing.T) {
 }
 
 // What was dropped is not in the page cache, and what else is there stays.
-func TestDropLeavesTheRest(t *testing.T) {
+func TestResident(t *testing.T) {
 	const size, half = 8 << 20, 4 << 20
 	f, err := env.OS{}.Create(filepath.Join(t.TempDir(), "f"))
 	if err != nil {
@@ -110,7 +110,9 @@ func TestDropLeavesTheRest(t *testing.T) {
 	if !env.Resident(f, 0, size) {
 		t.Error("what was written is not in the page cache")
 	}
-	env.Drop(f, 0, half)
+	if err := unix.Fadvise(fd, 0, half, unix.FADV_DONTNEED); err != nil {
+		t.Fatal(err)
+	}
 	if cached(t, fd, 0, half) > 0 {
 		t.Skip("the file system of the temporary directory keeps what it has")
 	}

@@ -1,74 +1,67 @@
 package server
 
 import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// A reader of old data leaves nothing in the page cache that it brought there; one that comes soon after it does, since others may want
-// that too. What was there before stays in any case.
+// A reader of old data brings nothing into the page cache; one that comes soon after it does, since others may want that too.
 func TestCatchingUpLeavesThePageCache(t *testing.T) {
-	const (
-		step   = 1 << 20
-		steps  = 96
-		size   = steps * step
-		looked = size - sendBehindMax - readAheadMax // behind that the kernel may have read on
-		reads  = steps - sendBehindMax/step
-	)
+	const step, steps = 3_000_001, 3 // more than a buffer takes, and aligned to nothing
+	content := make([]byte, step*steps)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
 	f, err := env.OS{}.Create(filepath.Join(t.TempDir(), "segment"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if _, err := f.WriteAt(make([]byte, size), 0); err != nil {
+	_, err = f.WriteAt(content, 0)
+	if err = errors.Join(err, f.Sync(), os.Remove(f.Name())); err != nil { // as retention may while it is read
 		t.Fatal(err)
 	}
-	if err := f.Sync(); err != nil {
-		t.Fatal(err)
-	}
-	var traces *env.Traces
-	read := func() {
+	regions := make(chan Region, 1)
+	h := overTCP(t, routes{wire.Fetch: {Handle: func(*Call) Pending {
+		return Now(func(r *Reply) { r.SpliceAt(len(r.Buf), <-regions) })
+	}}}, nil)
+	nc := h.dial()
+	read := func(who string, traces *env.Traces, cached bool) {
 		t.Helper()
-		at := 0
-		h := overTCP(t, routes{wire.Fetch: {Handle: func(*Call) Pending {
-			return Now(func(r *Reply) {
-				r.SpliceAt(len(r.Buf), Region{File: f, Pos: int64(at), Len: step, Traces: traces, Release: func() {}})
-			})
-		}}}, nil)
-		nc := h.dial()
-		for i := range reads {
-			at = i * step
-			send(t, nc, request(wire.Fetch, int32(i), nil))
-			expect(t, nc, int32(i))
+		for at := 0; at < len(content); at += step {
+			regions <- Region{File: f, Pos: int64(at), Len: step, Traces: traces, Release: func() {}}
+			send(t, nc, request(wire.Fetch, 1, nil))
+			if _, got := response(t, nc); !bytes.HasSuffix(got, content[at:at+step]) {
+				t.Fatalf("%s gets other bytes than those at %d", who, at)
+			}
 		}
-		nc.Close()
-		h.Close()
-	}
-	traces = new(env.Traces)
-	read()
-	if !env.Resident(f, 0, size) {
-		t.Error("what was in the page cache before is gone")
-	}
-	env.Drop(f, 0, size)
-	if env.Resident(f, 0, size) {
-		t.Skip("the file system of the temporary directory keeps what it has")
-	}
-	// To drop a page is a hint, and on a busy machine the kernel may keep some: then a reader takes the others for wanted.
-	for tries := 1; ; tries++ {
-		if read(); !env.Resident(f, 0, looked) {
-			break
+		if env.Resident(f, 0, len(content)) != cached {
+			t.Errorf("after %s the file is in the page cache: %t", who, !cached)
 		}
-		if tries == 5 {
-			t.Fatal("what the reader has left behind is in the page cache, five times")
+	}
+	evict := func() {
+		t.Helper()
+		if err := unix.Fadvise(int(f.(env.OSFile).Fd()), 0, 0, unix.FADV_DONTNEED); err != nil || env.Resident(f, 0, len(content)) {
+			t.Skip("the file system of the temporary directory keeps what it has", err)
 		}
-		traces = new(env.Traces)
-		env.Drop(f, 0, size)
 	}
-	read() // soon after
-	if !env.Resident(f, 0, looked) {
-		t.Error("what two have asked for is not in the page cache")
+	evict()
+	traces := new(env.Traces)
+	read("the first reader", traces, false)
+	read("one soon after", traces, true)
+	read("one much later", new(env.Traces), true)
+	if n := h.Metrics().ColdBytesOut.Load(); n != int64(len(content)) {
+		t.Errorf("%d bytes went past the page cache, and the first reader had %d", n, len(content))
 	}
+	evict()
+	for h.coldBuffers.get() != nil { // as clients that take nothing would
+	}
+	read("one who finds no buffer", new(env.Traces), true)
 }

@@ -39,6 +39,8 @@ type conn struct {
 	waiting atomic.Int32 // responses in the queue or in the writer's hands
 	writing sync.WaitGroup
 
+	stint stint // touched by whoever sends
+
 	usedAt     atomic.Int64 // Unix nanoseconds of the last request or response
 	mutedUntil atomic.Int64 // Unix nanoseconds before which no further request is served; 0 for none
 	arrival    patience     // with the rest of a request

@@ -29,7 +29,8 @@ type Metrics struct {
 	Parked              atomic.Int64 // responses that wait now; at most ParkedMax for each connection
 	Panics              atomic.Int64
 	BytesOut            atomic.Int64
-	ColdBytesOut        atomic.Int64 // of them, what was taken out of the page cache behind the reader
+	ColdBytesOut        atomic.Int64 // of them, what went past the page cache
+	ColdBuffers         atomic.Int64 // in use for that now; at most ColdBuffersMax
 
 	requests [keysMax]RequestMetrics
 	clients  func() []Clients

@@ -100,6 +100,8 @@ type Server struct {
 	limits  atomic.Pointer[ConnectionLimits]
 	metrics Metrics
 
+	coldBuffers coldBuffers
+
 	ctx    context.Context
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
@@ -117,6 +119,7 @@ type Server struct {
 func New(opt Options) *Server {
 	s := &Server{opt: opt}
 	s.metrics.clients = s.countClients
+	s.coldBuffers.used = &s.metrics.ColdBuffers
 	s.Limit(opt.Limits.ConnectionLimits)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.mu.conns = make(map[*conn]struct{})
