@@ -75,7 +75,7 @@ func (s *scrub) run(ctx context.Context) {
 	for _, p := range bad {
 		for _, part := range s.partitions(place{partition: p.partition}) {
 			if part.Name == p.partition {
-				s.segment(ctx, part, p.base)
+				s.segment(ctx, part, p.base, s.count) // at full speed: until then consumers get what is damaged
 			}
 		}
 	}
@@ -107,7 +107,7 @@ func (s *scrub) round(ctx context.Context, from place) {
 			base = from.base
 		}
 		for ctx.Err() == nil {
-			next, ok := s.segment(ctx, p, base)
+			next, ok := s.segment(ctx, p, base, s.wait)
 			if !ok {
 				break
 			}
@@ -120,8 +120,8 @@ func (s *scrub) round(ctx context.Context, from place) {
 	}
 }
 
-// segment looks at the first sealed segment of p from base on, and returns the place behind it.
-func (s *scrub) segment(ctx context.Context, p *partition.Partition, base moldau.Offset) (next moldau.Offset, ok bool) {
+// segment looks at the first sealed segment of p from base on, and returns the place behind it. read is told of bytes that were read.
+func (s *scrub) segment(ctx context.Context, p *partition.Partition, base moldau.Offset, read func(context.Context, int64) error) (next moldau.Offset, ok bool) {
 	select {
 	case <-p.Settled():
 	case <-ctx.Done():
@@ -130,7 +130,7 @@ func (s *scrub) segment(ctx context.Context, p *partition.Partition, base moldau
 	if log == nil {
 		return 0, false
 	}
-	res, ok, err := log.Scrub(&commitlog.Inspector{Read: func(n int64) error { return s.wait(ctx, n) }}, base)
+	res, ok, err := log.Scrub(&commitlog.Inspector{Read: func(n int64) error { return read(ctx, n) }}, base)
 	switch {
 	case !ok || ctx.Err() != nil:
 		return 0, false
@@ -143,7 +143,13 @@ func (s *scrub) segment(ctx context.Context, p *partition.Partition, base moldau
 	return res.Base + 1, true
 }
 
-// wait is told of bytes that were read, and takes as long as they may take.
+// count is told of bytes that were read.
+func (s *scrub) count(ctx context.Context, n int64) error {
+	s.done.Add(n)
+	return ctx.Err()
+}
+
+// wait is count, and takes as long as they may take.
 func (s *scrub) wait(ctx context.Context, n int64) error {
 	s.done.Add(n)
 	if s.pending += n; s.pending < scrubPiece {

@@ -93,7 +93,7 @@ func (p *Partition) readFrom(log *commitlog.Log, r ReadRequest) (ReadResult, err
 	}
 	region, err := log.Read(r.At, r.MaxBytes, upTo, r.WholeBatch)
 	if err == nil {
-		region, err = region.Sound()
+		region, err = region.UpToDamage()
 	}
 	switch {
 	case errors.Is(err, commitlog.ErrOutOfRange):

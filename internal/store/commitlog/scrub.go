@@ -39,8 +39,8 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (Scrubbed, bool, error) {
 		if !slices.Contains(l.view.Load().segs, s) {
 			bad = nil // deleted or compacted meanwhile: what was read may be another file
 		}
-		if err == nil {
-			s.corrupt.Store(&bad)
+		if err == nil || s.damaged.Load() == nil || len(bad) > len(*s.damaged.Load()) { // a look that was cut short clears nothing
+			s.damaged.Store(&bad)
 		}
 		for _, st := range bad {
 			res.Damage = append(res.Damage, Damage{Offset: st.Offset, File: s.path + logExt, Byte: st.From, Reason: st.Reason, Behind: st.Next >= 0})
@@ -66,14 +66,14 @@ func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []Stret
 	return found, err
 }
 
-// Sound is r up to the first bytes that Scrub has found damaged, with the reference of r. Regions are sent unread, and not every client
+// UpToDamage is r up to the first bytes that Scrub has found damaged, with the reference of r. Regions are sent unread, and not every client
 // checks CRCs: librdkafka does not by default.
 // Errors: ErrDamaged where r begins with such bytes; r is released then.
-func (r Region) Sound() (Region, error) {
-	if r.seg == nil || r.seg.corrupt.Load() == nil {
+func (r Region) UpToDamage() (Region, error) {
+	if r.seg == nil || r.seg.damaged.Load() == nil {
 		return r, nil
 	}
-	for _, st := range *r.seg.corrupt.Load() {
+	for _, st := range *r.seg.damaged.Load() {
 		switch {
 		case st.To <= r.Pos || st.From >= r.Pos+int64(r.Len):
 		case st.From > r.Pos:

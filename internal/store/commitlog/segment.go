@@ -50,7 +50,7 @@ type segment struct {
 	aborted atomic.Pointer[[]Aborted] // nil until loaded
 
 	traces  atomic.Pointer[env.Traces] // of reads of old data; nil: there were none
-	corrupt atomic.Pointer[[]Stretch]  // what the last Scrub has found, in order; nil: there was no Scrub
+	damaged atomic.Pointer[[]Stretch]  // what the last Scrub has found, in order; nil: there was no Scrub
 
 	maxTimestamp atomic.Int64 // highest record timestamp, or timestampNotLoaded
 	oldest       atomic.Int64 // that of the first batch of a sealed segment, or timestampNotLoaded
