@@ -65,7 +65,7 @@ func TestCompactedTopicKeepsTheLastOfEachKey(t *testing.T) {
 // max.compaction.lag.ms holds also where no record comes any more that would close the segment (KIP-354).
 func TestIdleTopicIsCompactedInTime(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "log.cleanup.policy=compact", "log.cleaner.max.compaction.lag.ms=50", "log.cleaner.backoff.ms=10",
-		"log.retention.check.interval.ms=10", "log.flush.interval.ms=10")
+		"log.retention.check.interval.ms=10")
 	c := client(t, b)
 	create(t, c, "t", 1)
 	key := []byte("customer")

@@ -49,6 +49,9 @@ func (p *Partition) Retain(now time.Time) (commitlog.Retained, error) {
 		return commitlog.Retained{}, nil
 	}
 	res, err := log.Retain(now, p.HighWatermark())
+	if res.Sealed {
+		p.expectFlushLocked(0)
+	}
 	var n news
 	switch {
 	case commitlog.Transient(err):

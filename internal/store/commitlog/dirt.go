@@ -34,15 +34,11 @@ func (d Dirt) Overdue(now time.Time, maxLagMs int64) bool {
 	return d.Oldest > 0 && now.UnixMilli()-int64(d.Oldest) > maxLagMs
 }
 
-// sealOverdue rolls where the active segment, which no pass reaches, begins with a record older than max.compaction.lag.ms. An append would
-// (L-41), but the last one may have been the tombstone that is to erase something in time (KIP-354).
-func (l *Log) sealOverdue(now time.Time) error {
+// activeOverdue reports whether the active segment, which no pass reaches, begins with a record older than max.compaction.lag.ms. An append would
+// seal it (L-41), but the last one may have been the tombstone that is to erase something in time (KIP-354).
+func (l *Log) activeOverdue(now time.Time) bool {
 	cfg, v := l.cfg.Load(), l.view.Load()
-	end := v.tail.end()
-	if !cfg.CompactEnabled || end.pos == 0 || !(Dirt{Oldest: v.active().firstTimestamp}).Overdue(now, cfg.MaxCompactionLagMs) {
-		return nil
-	}
-	return l.roll(end.next, now)
+	return cfg.CompactEnabled && v.tail.end().pos > 0 && Dirt{Oldest: v.active().firstTimestamp}.Overdue(now, cfg.MaxCompactionLagMs)
 }
 
 // FirstDirty is the offset from which on no pass has compacted the log, for the caller to checkpoint. It may be called from any

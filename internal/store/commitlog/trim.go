@@ -43,6 +43,8 @@ type Retained struct {
 	// Future is the time of a record that keeps the oldest segment for it has not come yet, although the segment itself is older than
 	// retention.ms (L-51). It is told once for each segment; else it is 0.
 	Future moldau.Timestamp
+	// Sealed says that the active segment was sealed for a compaction, which waits for the next flush.
+	Sealed bool
 }
 
 // Retain deletes the oldest segments as far as retention.ms, retention.bytes and the log's start say, never one that
@@ -54,11 +56,14 @@ func (l *Log) Retain(now time.Time, highWatermark moldau.Offset) (Retained, erro
 	}
 	l.rest()
 	res, err := l.retain(now, highWatermark)
-	if err == nil {
-		err = l.sealOverdue(now)
-	}
 	if err != nil {
 		return res, l.refuse(fmt.Errorf("delete old segments of log %v: %w", l.partition, err))
+	}
+	if res.Sealed = l.activeOverdue(now); !res.Sealed {
+		return res, nil
+	}
+	if err := l.roll(l.End(), now); err != nil {
+		return res, l.refuse(fmt.Errorf("seal the active segment of log %v: %w", l.partition, err))
 	}
 	return res, nil
 }
