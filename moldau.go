@@ -152,6 +152,9 @@ const (
 	MetadataTopic    = "__cluster_metadata"
 )
 
+// BackupClientID is the client id to which a broker tells the ends of partitions as one cut (ADR 0021).
+const BackupClientID = "moldau-backup"
+
 // IsInternalTopic reports whether name is one of the topics that only coordinators write.
 func IsInternalTopic(name string) bool {
 	return name == OffsetsTopic || name == TransactionTopic || name == ShareTopic || name == MetadataTopic

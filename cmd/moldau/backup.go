@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/backup"
 )
@@ -102,12 +103,16 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 // incomplete tells of partitions that a backup has not.
 func incomplete(id string, missing []backup.Missing) error {
 	var list []string
+	rest := "the rest of this one is good"
 	for _, m := range missing {
+		if m.Topic == moldau.TransactionTopic {
+			rest = "in the rest of this one the last transactions may be committed in part"
+		}
 		list = append(list, fmt.Sprintf("%s-%d: %s", m.Topic, m.Partition, m.Why))
 	}
 	return &failure{
 		what: fmt.Sprintf("backup %s lacks %s:\n  %s", id, plural(int64(len(missing)), "partition"), firstOf(list)),
-		try:  "mend what is wrong with them (see the broker's log) and take another; the rest of this one is good",
+		try:  "mend what is wrong with them (see the broker's log) and take another; " + rest,
 		err:  backup.ErrIncomplete,
 	}
 }

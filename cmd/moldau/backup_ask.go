@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
@@ -24,7 +25,7 @@ type asker struct {
 func (a *asker) client(ctx context.Context) (*client, error) {
 	var err error
 	if a.cl == nil {
-		a.cl, err = a.c.connect(ctx)
+		a.cl, err = a.c.connect(ctx, kgo.ClientID(moldau.BackupClientID))
 	}
 	return a.cl, err
 }
@@ -59,9 +60,7 @@ func (a *asker) logDirs(ctx context.Context) ([]string, error) {
 	return dirs, nil
 }
 
-// live asks for offsets first and for the metadata's end after: see backup.Live. All ends are asked for in one request with those of
-// __transaction_state, which makes them one cut. A broker without that topic makes none: there what groups have committed is bounded
-// before the topics that it is about, so that no group is restored ahead of its topic.
+// live asks for offsets first and for the metadata's end after: see backup.Live.
 func (a *asker) live(ctx context.Context) (backup.Live, error) {
 	live := backup.Live{
 		Starts: make(map[moldau.TopicPartition]moldau.Offset), Ends: make(map[moldau.TopicPartition]moldau.Offset),
@@ -76,26 +75,12 @@ func (a *asker) live(ctx context.Context) (backup.Live, error) {
 		return live, explain(err, "", "")
 	}
 	live.ClusterID = meta.Cluster
-	var internal, others []string
-	for _, name := range meta.Topics.Names() {
-		if moldau.IsInternalTopic(name) {
-			internal = append(internal, name)
-		} else {
-			others = append(others, name)
-		}
-	}
-	if meta.Topics.Has(moldau.TransactionTopic) {
-		internal, others = nil, meta.Topics.Names()
-	}
-	for _, names := range [][]string{internal, others} {
-		if len(names) == 0 {
-			continue // none named is all of them
-		}
+	if names := meta.Topics.Names(); len(names) > 0 {
 		starts, err := cl.admin.ListStartOffsets(ctx, names...) // first: what is deleted after the cut may be unread in it
 		if err != nil {
 			return live, explain(err, "", "")
 		}
-		ends, err := cl.admin.ListEndOffsets(ctx, names...)
+		ends, err := cl.cut(ctx, names)
 		if err != nil {
 			return live, explain(err, "", "")
 		}
@@ -104,6 +89,19 @@ func (a *asker) live(ctx context.Context) (backup.Live, error) {
 	}
 	live.MetadataEnd, err = cl.metadataEnd(ctx)
 	return live, err
+}
+
+// cutAttempts is how often a broker is asked for a cut; it tries for a second each time.
+const cutAttempts = 5
+
+// cut asks for all ends in one request, which makes them one cut (ADR 0021).
+func (cl *client) cut(ctx context.Context, topics []string) (ends kadm.ListedOffsets, err error) {
+	for range cutAttempts {
+		if ends, err = cl.admin.ListEndOffsets(ctx, topics...); !errors.Is(ends[moldau.TransactionTopic][0].Err, kerr.RequestTimedOut) {
+			break
+		}
+	}
+	return ends, err
 }
 
 // note sorts what was answered into offsets and failures. Of a topic that is gone by now nothing is noted.

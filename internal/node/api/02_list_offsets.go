@@ -7,8 +7,8 @@ package api
 // the tiered part (v9, KIP-1005), -6 start of what waits to be tiered (v11, KIP-1023). No match is offset -1 without an
 // error, and so is a record that the reader cannot have yet. Without tiers the local start is the start, and nothing is tiered or waits to be. While a new leader's high watermark is
 // below where its log began, the end is not known yet: OFFSET_NOT_AVAILABLE, before v5 LEADER_NOT_AVAILABLE.
-// High watermarks that are asked for together with those of __transaction_state are one cut, in which transactions are whole (ADR 0021). Where
-// there is none in time that topic is answered with REQUEST_TIMED_OUT.
+// High watermarks that the client moldau-backup asks for are one cut, in which transactions are whole (ADR 0021). Where
+// there is none in time __transaction_state is answered with REQUEST_TIMED_OUT.
 // Version notes: v4 leader epochs; v10 time-out for remote look-ups.
 // Differs from Apache: there the ends are never one cut.
 
@@ -54,7 +54,7 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 		}
 	}
 	deadline := c.Arrived.Add(b.Config.RequestTimeout)
-	ends, inTime := b.cut(c, im, req, deadline)
+	ends, whole := b.cut(c, im, req, deadline)
 	for _, t := range req.Topics {
 		out := kmsg.NewListOffsetsResponseTopic()
 		out.Topic = t.Topic
@@ -66,7 +66,7 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 				p = offsetsError(rp.Partition, moldau.TopicAuthorizationFailed)
 			case seen[slot{t.Topic, rp.Partition}] > 1:
 				p = offsetsError(rp.Partition, moldau.InvalidRequest)
-			case !inTime && t.Topic == moldau.TransactionTopic:
+			case !whole && t.Topic == moldau.TransactionTopic:
 				p = offsetsError(rp.Partition, moldau.RequestTimedOut)
 			default:
 				part, code := b.lookup(im.Topic(t.Topic), rp.Partition)

@@ -17,14 +17,13 @@ import (
 // cutWaitMax is how long a cut waits for markers that are under way, and so how long it holds others back.
 const cutWaitMax = time.Second
 
-// cut returns the high watermarks that req asks for such that no transaction is committed below some of them and not below the
-// others (ADR 0021), where it asks for those of __transaction_state together with others; else nil. ok is false where they could
-// not be had in time.
+// cut returns the high watermarks that a backup asks for, such that no transaction is committed below some of them and not below the
+// others (ADR 0021); nil for other requests. whole is false where markers under way did not end in time, so that one may be.
 //
-// They are read while each transaction has all its markers or none. Records are appended meanwhile, so what tells of others is
-// read before them: a commit that is decided has all its records, and no group is ahead of its topic.
-func (b *Broker) cut(c *server.Call, im *metadata.Image, req *kmsg.ListOffsetsRequest, deadline time.Time) (ends map[*partition.Partition]moldau.Offset, ok bool) {
-	if !asksForCut(req) || !b.allowedTopic(c, access.Describe, moldau.TransactionTopic) {
+// Appends go on meanwhile, so the order matters: transactions first, then the offsets of groups, then the rest. Whatever a record refers to is
+// then below its own end.
+func (b *Broker) cut(c *server.Call, im *metadata.Image, req *kmsg.ListOffsetsRequest, deadline time.Time) (ends map[*partition.Partition]moldau.Offset, whole bool) {
+	if c.ClientID != moldau.BackupClientID || req.IsolationLevel != 0 || !b.allowedTopic(c, access.Describe, moldau.TransactionTopic) {
 		return nil, true
 	}
 	var transactions, groups, others []*partition.Partition
@@ -32,8 +31,7 @@ func (b *Broker) cut(c *server.Call, im *metadata.Image, req *kmsg.ListOffsetsRe
 		for _, rp := range t.Partitions {
 			switch p, code := b.lookup(im.Topic(t.Topic), rp.Partition); {
 			case code != moldau.None || rp.Timestamp != latestTimestamp:
-			case !b.settled(c, p, deadline):
-				return nil, false
+			case !b.settled(c, p, deadline): // it is answered with an error
 			case t.Topic == moldau.TransactionTopic:
 				transactions = append(transactions, p)
 			case t.Topic == moldau.OffsetsTopic:
@@ -45,19 +43,18 @@ func (b *Broker) cut(c *server.Call, im *metadata.Image, req *kmsg.ListOffsetsRe
 	}
 	ordered := slices.Concat(transactions, groups, others)
 	ends = make(map[*partition.Partition]moldau.Offset, len(ordered))
-	timer := b.Env.Clock.NewTimer(cutWaitMax)
-	defer timer.Stop()
-	return ends, b.markers.between(timer.C(), func() {
+	read := func() {
 		for _, p := range ordered {
 			ends[p] = p.HighWatermark()
 		}
-	})
-}
-
-func asksForCut(req *kmsg.ListOffsetsRequest) bool {
-	return req.IsolationLevel == 0 && len(req.Topics) > 1 && slices.ContainsFunc(req.Topics, func(t kmsg.ListOffsetsRequestTopic) bool {
-		return t.Topic == moldau.TransactionTopic && len(t.Partitions) > 0 && t.Partitions[0].Timestamp == latestTimestamp
-	})
+	}
+	timer := b.Env.Clock.NewTimer(cutWaitMax)
+	defer timer.Stop()
+	if len(transactions) > 0 && b.markers.between(timer.C(), read) {
+		return ends, true
+	}
+	read()
+	return ends, len(transactions) == 0
 }
 
 // markerGate makes moments at which no transaction's markers are under way. Those who write markers never block at it.
