@@ -106,6 +106,10 @@ func (g *Group) join(ctx context.Context, tasks []TaskID) ([]TaskID, error) {
 	if err != nil {
 		return nil, err
 	}
+	if request.Member.ID == "" { // it is in no generation yet, and may have to join again, or to leave, before it is
+		request.Member.ID = joined.Member.ID
+		g.become(request.Member)
+	}
 	var assignments map[string][]moldau.TopicPartition
 	g.instance.grow(ctx)
 	g.leads = joined.Leader

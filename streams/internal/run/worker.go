@@ -85,7 +85,7 @@ func (w *Worker) run(stop <-chan struct{}) error {
 		}
 		select {
 		case <-stop:
-			return errors.Join(w.commit(), w.drop())
+			return w.drain()
 		default:
 		}
 		if busy {
@@ -98,6 +98,16 @@ func (w *Worker) run(stop <-chan struct{}) error {
 		case <-stop:
 		}
 	}
+}
+
+// drain commits a last time. What the group or a broker does not let it commit is done again by whoever comes next.
+func (w *Worker) drain() error {
+	err := w.commit()
+	if err != nil && w.ctx.Err() == nil && abortable(err) {
+		w.instance.note("the last commit was refused", err)
+		err = nil
+	}
+	return errors.Join(err, w.drop())
 }
 
 // turn does what there is to do now, and tells whether there may be more.
@@ -236,11 +246,11 @@ func (w *Worker) drop() (failed error) {
 
 // recoverFrom goes back to the last commit where an error allows to go on from there, and returns it where not.
 func (w *Worker) recoverFrom(err error) error {
-	if w.ctx.Err() != nil {
-		return w.ctx.Err()
-	}
 	if failed := w.drop(); failed != nil {
 		return errors.Join(err, failed)
+	}
+	if w.ctx.Err() != nil {
+		return w.ctx.Err()
 	}
 	if by := (*spoiled)(nil); errors.As(err, &by) {
 		w.instance.meter.reverts.Add(1)
