@@ -9,7 +9,7 @@ import (
 // handoverWait is how long members that have nothing to read wait for others to give partitions up: what a heartbeat would take by default.
 const handoverWait = 3 * time.Second
 
-// handover is a generation of cooperative consumers that another is sure to follow (KIP-429): a partition that is to move is taken from its
+// handover is a generation of cooperative consumers that another is expected to follow (KIP-429): a partition that is to move is taken from its
 // reader in one generation, and given to the next reader in the one after.
 //
 //	A reads two partitions, and B joins. The leader assigns one of them to A, and nothing to B.

@@ -88,7 +88,7 @@ func (t round) assign(list []kmsg.SyncGroupRequestGroupAssignment) {
 	}
 }
 
-// tellAssignment answers the SyncGroup of a member, if one waits, and not for a handover.
+// tellAssignment answers the SyncGroup of m that waits, unless a handover holds it back.
 func (t round) tellAssignment(m *member, assignment []byte) {
 	if m.syncing == rsm.NoTicket || t.handover.unassigned[m] {
 		return

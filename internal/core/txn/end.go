@@ -62,7 +62,7 @@ func (t *turn) endAndBump(to rsm.Ticket, q *End) {
 	case t.state != Empty && t.unaware(q.Producer):
 		t.endAgain(to, q)
 	case t.unaware(q.Producer) && q.Producer.ID != t.producer.ID && !q.Commit:
-		t.reply(to, Granted{Producer: t.producer}) // the abort that has made a stray somebody new
+		t.reply(to, Granted{Producer: t.producer}) // a retry of the abort that gave this client a new producer id
 	case t.stray(q.Producer) && q.Commit:
 		t.reply(to, refused(moldau.TransactionAbortable))
 	case t.stray(q.Producer):

@@ -102,7 +102,7 @@ func (w *Worker) restored() (tasks []*Task, err error) {
 }
 
 // prepare makes a task and restores its stores.
-func (w *Worker) prepare(ctx context.Context, id TaskID, left legacy, now moldau.Timestamp) (*Task, error) {
+func (w *Worker) prepare(ctx context.Context, id TaskID, left inheritance, now moldau.Timestamp) (*Task, error) {
 	t := &Task{ID: id, worker: w, sub: &w.instance.plan.Subs[id.Sub], StreamTime: moldau.NoTimestamp, made: make(map[any]any),
 		notes: make(map[string]*moldau.Timestamp), due: never, alarmed: never, until: never, watermark: never, mixed: never}
 	for _, p := range w.instance.inputs([]TaskID{id}) {

@@ -7,8 +7,8 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// legacy is what the last owners of some tasks have left in the cluster.
-type legacy struct {
+// inheritance is what the last owners of some tasks have left in the cluster.
+type inheritance struct {
 	offsets    map[moldau.TopicPartition]cluster.Offset // of the inputs
 	changelogs boundsTable
 }
@@ -18,16 +18,16 @@ type legacy struct {
 // The offsets come first. A transaction of the task's last owner may be ending right now, and the group, the changelogs and the outputs
 // learn of that one by one. Once the offsets say that it is committed, its records are in the changelogs, though perhaps not to be read
 // yet; so restore reads on until nothing there is undecided. The other way round the store could lack what the offsets have.
-func (i *Instance) inherit(ctx context.Context, tasks []TaskID) (legacy, error) {
+func (i *Instance) inherit(ctx context.Context, tasks []TaskID) (inheritance, error) {
 	var offsets []cluster.Offset
 	err := i.persist(ctx, func() (err error) {
 		offsets, err = i.cluster.Offsets(ctx, i.config.Application, i.inputs(tasks))
 		return err
 	})
 	if err != nil {
-		return legacy{}, err
+		return inheritance{}, err
 	}
-	left := legacy{offsets: make(map[moldau.TopicPartition]cluster.Offset)}
+	left := inheritance{offsets: make(map[moldau.TopicPartition]cluster.Offset)}
 	for _, o := range offsets {
 		left.offsets[o.TopicPartition] = o
 	}
