@@ -22,6 +22,7 @@ type Groups struct {
 	byID    map[string]*group
 	open    map[moldau.ProducerID][]string // the groups in which a transaction has offsets
 	wakeups rsm.Wakeups[*group]
+	lookups lookups
 	expiry  time.Time       // of offsets is looked for then
 	cluster *metadata.Image // the newest that was seen; an empty one after a load
 }
@@ -126,7 +127,7 @@ func (s *Groups) Tick(now time.Time) Output {
 
 // step runs fn on a group and sees to what has to hold afterwards.
 func (s *Groups) step(g *group, now time.Time, fn func(*turn)) Output {
-	t := &turn{cfg: &s.cfg, paceOf: s.paceOf, cluster: s.cluster, group: g, now: now, out: Output{After: g.last}}
+	t := &turn{cfg: &s.cfg, paceOf: s.paceOf, cluster: s.cluster, lookups: &s.lookups, group: g, now: now, out: Output{After: g.last}}
 	fn(t)
 	t.watch()
 	if g.exists() {
@@ -158,6 +159,7 @@ type turn struct {
 	cfg     *config.Groups
 	paceOf  Pace
 	cluster *metadata.Image
+	lookups *lookups
 	now     time.Time
 	out     Output
 	// For the journal of a group of consumers: what it becomes in this turn, nil where nothing was noted, and who is given up.

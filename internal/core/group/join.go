@@ -74,6 +74,7 @@ func (j *join) run(unique string) moldau.Code {
 	if j.req.MemberID != "" {
 		return j.known()
 	}
+	j.lookups.arrive(j.now, j.id)
 	prefix := j.client.ID
 	if j.req.InstanceID != nil {
 		prefix = *j.req.InstanceID

@@ -35,7 +35,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts in testdata pr
 //	commit … by=PRODUCER                          within the transaction of a producer
 //	end PRODUCER commit|abort                     the marker of a transaction
 //	fetch GROUP [stable=yes, member=, epoch=] [TOPIC-PARTITION…], forget GROUP TOPIC-PARTITION…, drop TOPIC [ago=]
-//	describe GROUP, list [STATE…], delete GROUP
+//	describe GROUP, list [STATE…], delete GROUP, lookup GROUP
 //	topic NAME PARTITIONS                         makes a topic, or one of another size; 0: it is deleted
 //	beat GROUP MEMBER EPOCH [KEY=VALUE…]          ConsumerGroupHeartbeat; keys: topics, like (an expression), has, as, client,
 //	                                              assignor, rebalance
@@ -219,6 +219,9 @@ func (s *stage) request(w words, to rsm.Ticket) Output {
 			req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: m, MemberAssignment: w.assignment(a)})
 		}
 		return s.m.Sync(s.now, to, req)
+	case "lookup":
+		s.m.LookedUp(s.now, to, group)
+		return Output{After: noOffset}
 	case "heartbeat":
 		req := kmsg.NewPtrHeartbeatRequest()
 		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.list[2], int32(w.number(w.list[3])), w.instance()

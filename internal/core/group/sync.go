@@ -61,11 +61,12 @@ func (t round) synced(m *member) {
 // holdMax is how long an assignment waits for clients that are about to join.
 const holdMax = 100 * time.Millisecond
 
-// holdOrAssign takes the leader's assignment. A client that was given an id since the generation began is about to join with it: members that had
-// their assignment by then would hear of the next rebalance from a heartbeat, seconds later, and all others would wait for them. So they
-// wait for the client, and once it joins are told at once to do so again. One that does not come holds up nobody for long (KIP-394).
+// holdOrAssign takes the leader's assignment. A client that has just asked for the coordinator, or was given an id since the generation began
+// (KIP-394), is about to join: members that had their assignment by then would hear of the next rebalance from a heartbeat, seconds later, and all
+// others would wait for them. So they wait for the client, and once it joins are told at once to do so again. One that does not come holds up
+// nobody for long.
 func (t round) holdOrAssign(list []kmsg.SyncGroupRequestGroupAssignment) {
-	if !t.awaits() {
+	if !t.awaits() && t.lookups.find(t.now, t.id) < 0 {
 		t.assign(list)
 		return
 	}

@@ -20,7 +20,9 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -39,6 +41,9 @@ func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest
 	resp := kmsg.NewPtrFindCoordinatorResponse()
 	name := b.wantedTopic(c, req)
 	if name == "" || b.Metadata.Image().Topic(name) != nil {
+		if name == moldau.OffsetsTopic && len(req.CoordinatorKeys) == 1 { // who asks for many is a tool
+			b.expectMember(req.CoordinatorKeys[0])
+		}
 		b.fillCoordinators(c, req, resp)
 		return answer(resp, c.Version)
 	}
@@ -49,6 +54,11 @@ func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest
 		b.awaitOpen([]string{name}, deadline, closed)
 		b.fillCoordinators(&caller, req, resp)
 	})
+}
+
+// expectMember tells the coordinator of a group, if that is here, that a client may be about to join. It does not wait.
+func (b *Broker) expectMember(id string) {
+	askGroup(b, id, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output { return g.LookedUp(now, to, id) }, func(struct{}, moldau.Code) {})
 }
 
 // wantedTopic is the internal topic of the coordinators that are asked for, where the caller may know of one of them.

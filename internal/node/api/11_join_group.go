@@ -7,8 +7,8 @@ package api
 // v9 a leader that comes back may be told that the assignment stands (KIP-814). Versions 0 and 1 are served for old
 // clients.
 // Differs from Apache: an empty group waits for group.initial.rebalance.delay.ms from the last member that came on, and not for one or two
-// times that from the first; and an assignment is held back for a client that was given an id and is about to join.
-// Members that join again wait a second for such a client, and not until its session is over.
+// times that from the first; and an assignment is held back, 100 ms at most, for a client that has just asked for the coordinator or was given an id.
+// Members that join again wait a second for one with an id, and not until its session is over.
 
 import (
 	"bytes"
