@@ -114,7 +114,7 @@ func checkCuts(t *testing.T, address, out string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	c := connect(t, address, kgo.ConsumeTopics(out), kgo.KeepControlRecords())
+	c := connect(t, address, kgo.ConsumeTopics(out), kgo.KeepControlRecords(), kgo.ClientID("moldau-backup"))
 	var markers [partitions][]int64
 	var next [partitions]int64
 	for range 5000 {
