@@ -104,6 +104,7 @@ func (s *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
 		t.out.Loose = true
 		codes := make([]moldau.Code, len(c.Offsets))
 		t.out.Records = slices.Grow(t.out.Records, len(c.Offsets))
+		records, values := make([]Committed, len(c.Offsets)), make([]kmsg.OffsetCommitValue, len(c.Offsets)) // not two allocations for each
 		refusal := t.membership().mayCommit(t, c)
 		for i, o := range c.Offsets {
 			switch {
@@ -112,21 +113,23 @@ func (s *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
 			case len(o.Metadata) > t.cfg.OffsetMetadataBytesMax:
 				codes[i] = moldau.OffsetMetadataTooLarge
 			default:
-				t.record(&Committed{ID: t.id, At: o.At, Value: t.value(c, o)})
+				values[i] = t.value(c, o)
+				records[i] = Committed{ID: t.id, At: o.At, Value: &values[i]}
+				t.record(&records[i])
 			}
 		}
 		t.reply(to, codes)
 	})
 }
 
-func (t *turn) value(c *Commit, o CommitOffset) *kmsg.OffsetCommitValue {
+func (t *turn) value(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
 	v := kmsg.NewOffsetCommitValue()
 	v.Version = offsetValueVersion
 	v.Offset, v.LeaderEpoch, v.Metadata, v.CommitTimestamp = int64(o.Next), int32(o.Epoch), o.Metadata, t.now.UnixMilli()
 	if c.Retention >= 0 {
 		v.Version, v.LeaderEpoch, v.ExpireTimestamp = offsetExpiryVersion, -1, t.now.Add(c.Retention).UnixMilli()
 	}
-	return &v
+	return v
 }
 
 // mayCommit takes a commit for a sign of life. Which offsets there are makes no difference.

@@ -16,8 +16,7 @@ import (
 type Record interface {
 	// Group is whose record it is.
 	Group() string
-	key() []byte
-	value() []byte
+	rsm.Record // as Kafka writes it (C-2)
 }
 
 // Stored is a generation of a classic group with its members, or without any; a nil Value ends the group.
@@ -74,8 +73,11 @@ func (c *Committed) Group() string { return c.ID }
 // Group implements Record: it concerns all in which the transaction has offsets.
 func (e *Ended) Group() string { return "" }
 
-func (e *Ended) key() []byte   { return nil }
-func (e *Ended) value() []byte { return nil }
+// AppendKey implements rsm.Record.
+func (e *Ended) AppendKey(dst []byte) []byte { return dst }
+
+// AppendValue implements rsm.Record.
+func (e *Ended) AppendValue(dst []byte) []byte { return dst }
 
 // Within makes r part of the transaction of by.
 func Within(r Record, by rsm.Producer) Record {
@@ -90,41 +92,44 @@ func Within(r Record, by rsm.Producer) Record {
 // Marker is the end of the transaction of by.
 func Marker(by rsm.Producer, commit bool) Record { return &Ended{by, commit} }
 
-func (s *Stored) key() []byte {
+// AppendKey implements rsm.Record.
+func (s *Stored) AppendKey(dst []byte) []byte {
 	k := kmsg.GroupMetadataKey{Version: groupKeyVersion, Group: s.ID}
-	return k.AppendTo(nil)
+	return k.AppendTo(dst)
 }
 
-func (s *Stored) value() []byte {
+// AppendValue implements rsm.Record.
+func (s *Stored) AppendValue(dst []byte) []byte {
 	if s.Value == nil {
-		return nil
+		return dst
 	}
-	return s.Value.AppendTo(nil)
+	return s.Value.AppendTo(dst)
 }
 
-func (k *Kept) key() []byte { return schema.AppendGroupKey(nil, k.Kind, k.ID, k.Name) }
+// AppendKey implements rsm.Record.
+func (k *Kept) AppendKey(dst []byte) []byte { return schema.AppendGroupKey(dst, k.Kind, k.ID, k.Name) }
 
-func (k *Kept) value() []byte {
+// AppendValue implements rsm.Record.
+func (k *Kept) AppendValue(dst []byte) []byte {
 	if k.Value == nil {
-		return nil
+		return dst
 	}
-	return schema.AppendGroupValue(nil, k.Value)
+	return schema.AppendGroupValue(dst, k.Value)
 }
 
-func (c *Committed) key() []byte {
+// AppendKey implements rsm.Record.
+func (c *Committed) AppendKey(dst []byte) []byte {
 	k := kmsg.OffsetCommitKey{Version: offsetKeyVersion, Group: c.ID, Topic: c.At.Topic, Partition: c.At.Partition}
-	return k.AppendTo(make([]byte, 0, 16+len(c.ID)+len(c.At.Topic)))
+	return k.AppendTo(dst)
 }
 
-func (c *Committed) value() []byte {
+// AppendValue implements rsm.Record.
+func (c *Committed) AppendValue(dst []byte) []byte {
 	if c.Value == nil {
-		return nil
+		return dst
 	}
-	return c.Value.AppendTo(make([]byte, 0, 32+len(c.Value.Metadata)))
+	return c.Value.AppendTo(dst)
 }
-
-// Encode returns the key and the value of r as __consumer_offsets has them; a nil value is a tombstone (C-2).
-func Encode(r Record) (key, value []byte) { return r.key(), r.value() }
 
 // Decode reads a record of __consumer_offsets; what it keeps is its own. known is false for a key of a kind that this
 // package does not know, which is no error: other kinds of groups write some. Of what cannot be read nothing is known either, so that an

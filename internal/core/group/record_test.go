@@ -3,6 +3,8 @@ package group
 import (
 	"bytes"
 	"testing"
+
+	"github.com/moldau/moldau/internal/core/rsm"
 )
 
 // FuzzDecode reads any key and value; what is understood is written back as it was, in the versions that we write.
@@ -22,12 +24,12 @@ func FuzzDecode(f *testing.F) {
 		if r == nil {
 			return
 		}
-		again, known, err := Decode(Encode(r))
+		again, known, err := Decode(rsm.Encode(r))
 		if err != nil || !known {
 			t.Fatalf("what was written cannot be read: %v", err)
 		}
-		key, value = Encode(r)
-		if k, v := Encode(again); !bytes.Equal(k, key) || !bytes.Equal(v, value) {
+		key, value = rsm.Encode(r)
+		if k, v := rsm.Encode(again); !bytes.Equal(k, key) || !bytes.Equal(v, value) {
 			t.Fatalf("written twice as %x %x and %x %x", key, value, k, v)
 		}
 	})

@@ -325,7 +325,7 @@ func (s *stage) wait(text string) string {
 func (s *stage) take(o Output) string {
 	var out strings.Builder
 	for _, r := range o.Records {
-		key, value := Encode(r)
+		key, value := rsm.Encode(r)
 		back, known, err := Decode(key, value)
 		if err != nil || !known {
 			s.t.Fatalf("record %+v cannot be read back: %v", r, err)
@@ -406,7 +406,9 @@ func (s *stage) compactedTo(i, end int) bool {
 }
 
 // sameKey reports whether a record replaces another one in the log.
-func sameKey(a, b Record) bool { return len(b.key()) > 0 && bytes.Equal(a.key(), b.key()) }
+func sameKey(a, b Record) bool {
+	return len(b.AppendKey(nil)) > 0 && bytes.Equal(a.AppendKey(nil), b.AppendKey(nil))
+}
 
 // stable is the first record of a transaction that is open, or the end.
 func (s *stage) stable() int {
@@ -437,7 +439,7 @@ func (s *stage) compare() {
 	s.compareWith(s.load(s.compacted))
 	s.compareWith(s.load(func(i int) bool { return s.compactedTo(i, s.stable()/2) }))
 	s.compareWith(s.load(func(i int) bool { // and once tombstones are gone too
-		_, value := Encode(s.log[i])
+		_, value := rsm.Encode(s.log[i])
 		return s.compacted(i) && (value != nil || i >= s.stable() || s.log[i].Group() == "")
 	}))
 	s.compareWith(s.load(func(i int) bool { return i < s.stable()/2 || s.compacted(i) })) // a pass came to its end while the load was half way

@@ -37,6 +37,17 @@ type Producer struct {
 // NoProducer is nobody's producer.
 func NoProducer() Producer { return Producer{moldau.NoProducer, -1} }
 
+// Record is what a machine has written down, as a key and a value of its log.
+type Record interface {
+	// AppendKey appends the key to dst.
+	AppendKey(dst []byte) []byte
+	// AppendValue appends the value to dst; a tombstone appends nothing.
+	AppendValue(dst []byte) []byte
+}
+
+// Encode returns the key and the value of r; that of a tombstone is nil.
+func Encode(r Record) (key, value []byte) { return r.AppendKey(nil), r.AppendValue(nil) }
+
 // Output is what a step of a machine leads to. None of it is seen by anybody before the records are committed.
 type Output[R any] struct {
 	Records []R

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Record is a record of __transaction_state: all of a transactional id; a nil Value forgets it.
+// Record is a record of __transaction_state: all of a transactional id, as Kafka writes it (C-2); a nil Value forgets it.
 type Record struct {
 	ID    string
 	Value *kmsg.TxnMetadataValue
@@ -20,14 +20,18 @@ const (
 	valueVersion = 1
 )
 
-// Encode returns the key and the value of r as __transaction_state has them; a nil value is a tombstone (C-2).
-func Encode(r Record) (key, value []byte) {
+// AppendKey implements rsm.Record.
+func (r Record) AppendKey(dst []byte) []byte {
 	k := kmsg.TxnMetadataKey{Version: keyVersion, TransactionalID: r.ID}
-	key = k.AppendTo(nil)
-	if r.Value != nil {
-		value = r.Value.AppendTo(nil)
+	return k.AppendTo(dst)
+}
+
+// AppendValue implements rsm.Record.
+func (r Record) AppendValue(dst []byte) []byte {
+	if r.Value == nil {
+		return dst
 	}
-	return key, value
+	return r.Value.AppendTo(dst)
 }
 
 // Decode reads a record of __transaction_state; what it keeps is its own. known is false for a key of another version, which

@@ -16,7 +16,7 @@ func TestRecordBytes(t *testing.T) {
 	x.producer, x.previous, x.next, x.timeout = rsm.Producer{ID: 7, Epoch: 3}, 7, 9, time.Minute
 	x.state, x.version, x.started = PrepareCommit, 2, time.UnixMilli(5)
 	x.partitions = []moldau.TopicPartition{{Topic: "t", Partition: 0}, {Topic: "t", Partition: 1}, {Topic: "u", Partition: 2}}
-	key, value := Encode(Record{"x", x.value(time.UnixMilli(6))})
+	key, value := rsm.Encode(Record{"x", x.value(time.UnixMilli(6))})
 	if got, want := hex.EncodeToString(key), "0000"+"000178"; got != want {
 		t.Errorf("key %s, want %s", got, want)
 	}
@@ -37,7 +37,7 @@ func TestRecordBytes(t *testing.T) {
 func TestUnreadableValue(t *testing.T) {
 	x := newTxn("x")
 	x.producer, x.state = rsm.Producer{ID: 7}, Ongoing
-	key, value := Encode(Record{"x", x.value(time.UnixMilli(1))})
+	key, value := rsm.Encode(Record{"x", x.value(time.UnixMilli(1))})
 	unknown := bytes.Clone(value)
 	unknown[16] = 100 // the state
 	for _, v := range [][]byte{value[:10], unknown} {
@@ -51,7 +51,7 @@ func TestUnreadableValue(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	x := newTxn("x")
 	x.producer, x.state, x.partitions = rsm.Producer{ID: 7}, Ongoing, []moldau.TopicPartition{{Topic: "t"}}
-	key, value := Encode(Record{"x", x.value(time.UnixMilli(1))})
+	key, value := rsm.Encode(Record{"x", x.value(time.UnixMilli(1))})
 	f.Add(key, value)
 	f.Add(key, []byte(nil))
 	f.Add([]byte("\x00\x01\x00\x01x"), []byte("of another kind"))
@@ -60,12 +60,12 @@ func FuzzDecode(f *testing.F) {
 		if !known || err != nil {
 			return
 		}
-		again, known, err := Decode(Encode(r))
+		again, known, err := Decode(rsm.Encode(r))
 		if err != nil || !known {
 			t.Fatalf("what was written cannot be read: %v", err)
 		}
-		key, value = Encode(r)
-		if k, v := Encode(again); !bytes.Equal(k, key) || !bytes.Equal(v, value) {
+		key, value = rsm.Encode(r)
+		if k, v := rsm.Encode(again); !bytes.Equal(k, key) || !bytes.Equal(v, value) {
 			t.Fatalf("written twice as %x %x and %x %x", key, value, k, v)
 		}
 		New(Config{}).Replay(0, r)

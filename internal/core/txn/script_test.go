@@ -219,7 +219,7 @@ func (s *stage) wait(d time.Duration) string {
 func (s *stage) take(o Output) string {
 	var out strings.Builder
 	for _, r := range o.Records {
-		back, known, err := Decode(Encode(r))
+		back, known, err := Decode(rsm.Encode(r))
 		if err != nil || !known {
 			s.t.Fatalf("record %+v cannot be read back: %v", r, err)
 		}

@@ -89,7 +89,7 @@ func TestWhoMayKnowOfATransactionIsAsked(t *testing.T) {
 		x.Transactions.Resign(1)
 		x.look("a coordinator is away", 0)
 		end := state.Log().End()
-		key, _ := txn.Encode(txn.Record{ID: "y"})
+		key, _ := rsm.Encode(txn.Record{ID: "y"})
 		b := record.NewBuilder(end)
 		b.Add(record.Record{Key: key, Value: []byte("of no version")})
 		batch, err := b.Build(nil)

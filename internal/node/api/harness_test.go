@@ -95,11 +95,11 @@ func newHarness(t testing.TB) *harness {
 		return config.Group{SessionTimeout: time.Hour, HeartbeatInterval: 5 * time.Second}
 	}
 	groups := coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
-		Name: "groups", New: func() *group.Groups { return group.New(settings, pace) }, Encode: group.Encode, Decode: group.Decode,
+		Name: "groups", New: func() *group.Groups { return group.New(settings, pace) }, Decode: group.Decode,
 		Within: group.Within, Marker: group.Marker, Effect: func(int32, moldau.LeaderEpoch, any) {}, // the journal is the broker's
 	}, coordinator.Options{Env: e, Logger: logger, Loops: 2})
 	transactions := coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
-		Name: "transactions", Encode: txn.Encode, Decode: txn.Decode,
+		Name: "transactions", Decode: txn.Decode,
 		New: func() *txn.Transactions {
 			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: time.Hour, Hold: 5 * time.Second})
 		},

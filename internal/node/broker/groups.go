@@ -20,7 +20,7 @@ import (
 // newGroups makes the coordinator of groups; it coordinates nothing before partitions of __consumer_offsets are led.
 func (b *Broker) newGroups() *api.GroupCoordinator {
 	return coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
-		Name: "group coordinator", New: func() *group.Groups { return group.New(b.config.Groups, b.paceOfGroup) }, Encode: group.Encode, Decode: group.Decode,
+		Name: "group coordinator", New: func() *group.Groups { return group.New(b.config.Groups, b.paceOfGroup) }, Decode: group.Decode,
 		Remedy: "the groups go on from what they had committed before; moldau group describe shows from where, and moldau group seek changes it",
 		Within: group.Within, Marker: group.Marker, Unheard: (*group.Groups).Loaded, Codec: record.Codec(b.config.Groups.OffsetsCodec),
 		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) { b.journal.add(effect.(group.Rebalance)) },

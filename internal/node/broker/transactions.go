@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
@@ -36,7 +37,7 @@ func (b *Broker) newTransactions() *api.TransactionCoordinator {
 
 func transactionKind(settings txn.Config) coordinator.Kind[*txn.Transactions, txn.Record] {
 	return coordinator.Kind[*txn.Transactions, txn.Record]{
-		Name: "transaction coordinator", New: func() *txn.Transactions { return txn.New(settings) }, Encode: txn.Encode, Decode: txn.Decode,
+		Name: "transaction coordinator", New: func() *txn.Transactions { return txn.New(settings) }, Decode: txn.Decode,
 		Remedy: "their transactional ids begin anew; moldau txn find-hanging shows where a transaction of theirs is open, and how to end it",
 	}
 }
@@ -60,7 +61,7 @@ func (s *storage) doubtTransactions(p *partition.Partition, log *commitlog.Log) 
 	for records := range slices.Chunk(doubted, doubtedTogether) {
 		b := record.NewBuilder(0)
 		for _, r := range records {
-			key, value := txn.Encode(r)
+			key, value := rsm.Encode(r)
 			b.Add(record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: key, Value: value})
 		}
 		batch, err := b.Build(nil)

@@ -11,7 +11,7 @@ import (
 )
 
 // own is a batch that stands alone, since it belongs to a producer: records of a transaction, or its marker.
-type own[R any] struct {
+type own[R rsm.Record] struct {
 	batch   record.Batch
 	leave   partition.Leave
 	records []R // as they are replayed from the batch's first offset on
@@ -24,7 +24,7 @@ func (s *shard[M, R]) within(by rsm.Producer, guard partition.Guard, out rsm.Out
 	b := s.builder(s.next)
 	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = by.ID, by.Epoch, 0, true // the sequence is as Kafka has it: it says nothing
 	for _, r := range out.Records {
-		key, value := s.kind.Encode(r)
+		key, value := rsm.Encode(r)
 		b.Add(record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: key, Value: value})
 		o.records = append(o.records, s.kind.Within(r, by))
 	}

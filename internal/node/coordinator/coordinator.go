@@ -36,13 +36,11 @@ var (
 )
 
 // Kind is the type of machine that a coordinator runs, and how its records are written.
-type Kind[M rsm.Machine[R], R any] struct {
+type Kind[M rsm.Machine[R], R rsm.Record] struct {
 	// Name is for logs and names of goroutines.
 	Name string
 	// New returns a machine before anything was replayed.
 	New func() M
-	// Encode returns the key and value of a record; a nil value is a tombstone.
-	Encode func(R) (key, value []byte)
 	// Decode reads a record; false where it is of a kind that is not known here, which is no error. One that cannot be read keeps no other
 	// from being served: with an error r takes its place where known is true, and else it is passed over.
 	Decode func(key, value []byte) (r R, known bool, err error)
@@ -67,7 +65,7 @@ type Options struct {
 }
 
 // Coordinator runs the machines of the partitions that this broker leads. All methods are safe for concurrent use.
-type Coordinator[M rsm.Machine[R], R any] struct {
+type Coordinator[M rsm.Machine[R], R rsm.Record] struct {
 	kind  Kind[M, R]
 	opt   Options
 	loops []*loop[M, R]
@@ -87,7 +85,7 @@ type Coordinator[M rsm.Machine[R], R any] struct {
 const loadsMax = 2
 
 // New starts a coordinator without partitions. Its owner ends it with Stop.
-func New[M rsm.Machine[R], R any](kind Kind[M, R], opt Options) *Coordinator[M, R] {
+func New[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], opt Options) *Coordinator[M, R] {
 	c := &Coordinator[M, R]{kind: kind, opt: opt, loads: make(chan struct{}, loadsMax), stopping: make(chan struct{})}
 	for range max(opt.Loops, 1) {
 		l := newLoop(c)
@@ -126,7 +124,7 @@ func (c *Coordinator[M, R]) Resign(partition int32) {
 }
 
 // Command is something that a machine is to decide.
-type Command[M rsm.Machine[R], R any] struct {
+type Command[M rsm.Machine[R], R rsm.Record] struct {
 	// Decide runs on the machine's loop. A ticket that is in none of the replies that ever come is answered when the machine
 	// goes.
 	Decide func(m M, now time.Time, to rsm.Ticket) rsm.Output[R]

@@ -28,6 +28,7 @@ func (l *loop[M, R]) putOff(partition int32, w *waiter, why error, again func())
 		return
 	}
 	l.early = append(l.early, early{partition, l.now().Add(earlyWait), w, again})
+	l.alarm.by(l.early[0].until)
 }
 
 // takeEarly gives the machine of a partition what has waited for it, or where there is none tells that.
@@ -51,5 +52,8 @@ func (l *loop[M, R]) refuseEarly(now time.Time) {
 	for len(l.early) > 0 && !now.Before(l.early[0].until) {
 		l.early[0].tell(nil, ErrLoading)
 		l.early = slices.Delete(l.early, 0, 1)
+	}
+	if len(l.early) > 0 {
+		l.alarm.by(l.early[0].until)
 	}
 }

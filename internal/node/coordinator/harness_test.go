@@ -35,6 +35,10 @@ type register struct {
 
 type pair struct{ name, value string }
 
+func (p pair) AppendKey(dst []byte) []byte { return append(dst, p.name...) }
+
+func (p pair) AppendValue(dst []byte) []byte { return append(dst, p.value...) }
+
 func newRegister() *register { return &register{values: map[string]string{}, at: -1} }
 
 func (r *register) Replay(at moldau.Offset, p pair) { r.values[p.name], r.at = p.value, at }
@@ -128,7 +132,6 @@ func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 			}
 			return newRegister()
 		},
-		Encode: func(p pair) (key, value []byte) { return []byte(p.name), []byte(p.value) },
 		Decode: func(key, value []byte) (pair, bool, error) {
 			if h.decodes != nil {
 				h.decodes()

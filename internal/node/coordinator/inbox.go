@@ -11,7 +11,7 @@ import (
 const inboxMax = 10_000
 
 // inbox is what a loop has not yet looked at.
-type inbox[M rsm.Machine[R], R any] struct {
+type inbox[M rsm.Machine[R], R rsm.Record] struct {
 	wake chan struct{} // one slot
 
 	mu struct {
@@ -21,7 +21,7 @@ type inbox[M rsm.Machine[R], R any] struct {
 	}
 }
 
-func newInbox[M rsm.Machine[R], R any]() *inbox[M, R] {
+func newInbox[M rsm.Machine[R], R rsm.Record]() *inbox[M, R] {
 	return &inbox[M, R]{wake: make(chan struct{}, 1)}
 }
 

@@ -1,33 +1,37 @@
 package coordinator
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
-	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
 // loop is the goroutine of several machines.
-type loop[M rsm.Machine[R], R any] struct {
+type loop[M rsm.Machine[R], R rsm.Record] struct {
 	c       *Coordinator[M, R]
 	inbox   *inbox[M, R]
 	tickets tickets
+	encoder encoder[R]
+	alarm   alarm
 	shards  map[int32]*shard[M, R] // touched by the loop only
 	touched []*shard[M, R]         // in this round
 	early   []early                // ascending by until
 	waits   atomic.Int64           // how many they were at the end of the last round
 }
 
-func newLoop[M rsm.Machine[R], R any](c *Coordinator[M, R]) *loop[M, R] {
+func newLoop[M rsm.Machine[R], R rsm.Record](c *Coordinator[M, R]) *loop[M, R] {
+	in := newInbox[M, R]()
 	return &loop[M, R]{
-		c: c, inbox: newInbox[M, R](), shards: map[int32]*shard[M, R]{},
+		c: c, inbox: in, alarm: alarm{clock: c.opt.Env.Clock, ring: in.signal}, shards: map[int32]*shard[M, R]{},
 		tickets: tickets{holders: map[rsm.Ticket]holder{}},
 	}
 }
@@ -36,9 +40,8 @@ func (l *loop[M, R]) now() time.Time { return l.c.opt.Env.Clock.Now() }
 
 // run takes what waits, lets the machines do what is due, and appends what came of it, until the inbox is closed.
 func (l *loop[M, R]) run() {
-	timer := l.c.opt.Env.Clock.NewTimer(time.Hour)
-	defer timer.Stop()
-	for {
+	defer l.alarm.stop()
+	for range l.inbox.wake {
 		jobs, closed := l.inbox.take()
 		if closed {
 			clear(l.shards)
@@ -57,70 +60,12 @@ func (l *loop[M, R]) run() {
 		l.tick()
 		l.flush()
 		l.waits.Store(int64(len(l.early)))
-		if l.inbox.waiting() > 0 {
-			continue
-		}
-		rearm(timer, l.untilDue())
-		select {
-		case <-l.inbox.wake:
-		case <-timer.C():
-		}
 	}
 }
 
-// rearm sets a timer that may have fired.
-func rearm(t env.Timer, d time.Duration) {
-	if !t.Stop() {
-		select {
-		case <-t.C():
-		default:
-		}
-	}
-	t.Reset(d)
-}
-
-// untilDue is how long the loop may sleep.
-func (l *loop[M, R]) untilDue() time.Duration {
-	wait := time.Hour
-	now := l.now()
-	if len(l.early) > 0 {
-		wait = max(l.early[0].until.Sub(now), 0)
-	}
-	for _, s := range l.shards {
-		if at, ok := s.due(now); ok {
-			wait = min(wait, max(at.Sub(now), 0))
-		}
-	}
-	return wait
-}
-
-// ticksMax is how much that is due one machine does before others have their turn.
-const ticksMax = 1000
-
-// tick has the machines do what is due, which mostly is nothing.
-func (l *loop[M, R]) tick() {
-	now := l.now()
-	l.refuseEarly(now)
-	isDue := func(s *shard[M, R]) bool { at, ok := s.due(now); return ok && !now.Before(at) }
-	for _, s := range l.sorted(isDue) {
-		if !s.again.IsZero() {
-			l.append(s)
-		}
-		for n := 0; n < ticksMax && s.again.IsZero() && isDue(s); n++ {
-			l.take(s, rsm.NoTicket, s.machine.Tick(now))
-		}
-	}
-}
-
-// sorted lists the shards that are wanted, by partition.
-func (l *loop[M, R]) sorted(wanted func(*shard[M, R]) bool) (list []*shard[M, R]) {
-	for _, s := range l.shards {
-		if wanted(s) {
-			list = append(list, s)
-		}
-	}
-	slices.SortFunc(list, func(a, b *shard[M, R]) int { return int(a.p.Name.Partition) - int(b.p.Name.Partition) })
-	return list
+// sorted lists the shards by partition.
+func (l *loop[M, R]) sorted() []*shard[M, R] {
+	return slices.SortedFunc(maps.Values(l.shards), func(a, b *shard[M, R]) int { return cmp.Compare(a.p.Name.Partition, b.p.Name.Partition) })
 }
 
 // decide runs a command.
@@ -130,6 +75,7 @@ func (l *loop[M, R]) decide(partition int32, w *waiter, cmd *Command[M, R]) {
 		l.putOff(partition, w, err, func() { l.decide(partition, w, cmd) })
 		return
 	}
+	l.touch(s)
 	to := l.tickets.issue(partition, w)
 	out := cmd.Decide(s.machine, l.now(), to)
 	if cmd.Within == nil || len(out.Records) == 0 {
@@ -163,6 +109,7 @@ func (l *loop[M, R]) mark(partition int32, w *waiter, m Marker) {
 		l.putOff(partition, w, err, func() { l.mark(partition, w, m) })
 		return
 	}
+	l.touch(s)
 	to := l.tickets.issue(partition, w)
 	l.apart(s, to, func() (own[R], error) { return s.marker(m, to, l.now()), nil })
 }
@@ -198,7 +145,8 @@ func (l *loop[M, R]) apart(s *shard[M, R], to rsm.Ticket, build func() (own[R], 
 
 // take replays what a machine has decided and gathers it for the next append. to is who asked for it, if anybody did.
 func (l *loop[M, R]) take(s *shard[M, R], to rsm.Ticket, out rsm.Output[R]) {
-	size, limit := s.encode(out, l.now()), s.limit()
+	encoded, size := l.encoder.encode(out.Records, l.now())
+	limit := s.limit()
 	if half := len(out.Records) / 2; to != rsm.NoTicket && record.HeaderLen+size > limit && out.Loose && half > 0 {
 		l.take(s, to, rsm.Output[R]{Records: out.Records[:half], Loose: true, After: out.After})
 		if out.Records = out.Records[half:]; s.active { // else who waits was told
@@ -215,12 +163,7 @@ func (l *loop[M, R]) take(s *shard[M, R], to rsm.Ticket, out rsm.Output[R]) {
 			return // and who waits was told
 		}
 	}
-	if !s.gather(out) {
-		return
-	}
-	if !slices.Contains(l.touched, s) {
-		l.touched = append(l.touched, s)
-	}
+	s.gather(out, encoded)
 	if s.batch.Size() >= batchFull {
 		l.append(s)
 	}
@@ -234,10 +177,18 @@ func (l *loop[M, R]) refuse(to rsm.Ticket, replies []rsm.Reply, why error) {
 	}
 }
 
-// flush appends what was gathered in this round, and releases what is committed.
+// touch notes that a machine takes a step in this round.
+func (l *loop[M, R]) touch(s *shard[M, R]) {
+	if !slices.Contains(l.touched, s) {
+		l.touched = append(l.touched, s)
+	}
+}
+
+// flush appends what was gathered in this round, releases what is committed, and sets the alarm for deadlines that have come nearer.
 func (l *loop[M, R]) flush() {
 	for _, s := range l.touched {
 		l.append(s)
+		l.expect(s)
 	}
 	clear(l.touched)
 	l.touched = l.touched[:0]
@@ -290,14 +241,14 @@ func (l *loop[M, R]) goOn(s *shard[M, R]) {
 
 // release tells replies, and does effects, whose records are committed.
 func (l *loop[M, R]) release(s *shard[M, R]) {
-	for _, h := range s.released() {
+	s.release(func(h held) {
 		for _, r := range h.replies {
 			l.tickets.answer(r.To, r.Response)
 		}
 		for _, e := range h.effects {
 			l.c.kind.Effect(s.p.Name.Partition, s.epoch, e)
 		}
-	}
+	})
 }
 
 // drop gives up a machine whose log has failed to take what it decided, and loads it anew.
@@ -346,6 +297,7 @@ func (l *loop[M, R]) loaded(s *shard[M, R], m M, end moldau.Offset, err error) {
 	}
 	l.tellUnreadable(s)
 	s.begin(m, end, l.now())
+	l.expect(s)
 	l.takeEarly(index)
 }
 
@@ -371,7 +323,7 @@ func (l *loop[M, R]) resign(partition int32) {
 }
 
 func (l *loop[M, R]) each(fn func(int32, M)) (loading int) {
-	for _, s := range l.sorted(func(*shard[M, R]) bool { return true }) {
+	for _, s := range l.sorted() {
 		switch {
 		case s.active:
 			fn(s.p.Name.Partition, s.machine)

@@ -18,7 +18,7 @@ import (
 const batchFull = 256 << 10
 
 // shard is a partition of the internal topic with its machine.
-type shard[M rsm.Machine[R], R any] struct {
+type shard[M rsm.Machine[R], R rsm.Record] struct {
 	kind    Kind[M, R]
 	p       *partition.Partition
 	epoch   moldau.LeaderEpoch // at which the partition is led
@@ -27,7 +27,6 @@ type shard[M rsm.Machine[R], R any] struct {
 	failed  bool // it could not be loaded
 
 	// Records that are replayed and not appended yet; the first gets offset next.
-	encoded []record.Record // of the step that is being taken
 	batch   *record.Builder
 	next    moldau.Offset
 	held    []held // replies of these records
@@ -48,7 +47,7 @@ type held struct {
 	effects []any
 }
 
-func newShard[M rsm.Machine[R], R any](kind Kind[M, R], p *partition.Partition) *shard[M, R] {
+func newShard[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], p *partition.Partition) *shard[M, R] {
 	return &shard[M, R]{kind: kind, p: p, epoch: p.Epoch()}
 }
 
@@ -74,51 +73,35 @@ func (s *shard[M, R]) takes() bool { return s.again.IsZero() && s.p.Takes() }
 // refusedPause is how long what is due, or was refused for a while, waits where the partition takes nothing, before it is tried again.
 const refusedPause = time.Second
 
-// due is when the machine wants to do something by itself, or to append again what was refused; false: never, as things stand.
-func (s *shard[M, R]) due(now time.Time) (time.Time, bool) {
-	if !s.active {
+// deadline is when the machine wants to do something by itself, or to append again what was refused; false: never, as things stand.
+func (s *shard[M, R]) deadline() (time.Time, bool) {
+	switch {
+	case !s.active:
 		return time.Time{}, false
-	}
-	if !s.again.IsZero() {
+	case !s.again.IsZero():
 		return s.again, true
 	}
-	at, ok := s.machine.Deadline()
-	if ok && !s.p.Takes() {
-		at = now.Add(refusedPause)
-	}
-	return at, ok
+	return s.machine.Deadline()
 }
 
-// encode encodes the records of a step into s.encoded, and returns how much they take in a batch at most.
-func (s *shard[M, R]) encode(out rsm.Output[R], now time.Time) (size int) {
-	s.encoded = s.encoded[:0]
-	for _, r := range out.Records {
-		key, value := s.kind.Encode(r)
-		size += recordOverhead + len(key) + len(value)
-		s.encoded = append(s.encoded, record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: key, Value: value})
-	}
-	return size
+// due reports whether the deadline has come.
+func (s *shard[M, R]) due(now time.Time) bool {
+	at, ok := s.deadline()
+	return ok && !now.Before(at)
 }
 
-// recordOverhead is what a record without headers takes at most beside key and value.
-const recordOverhead = 40
-
-// gather replays the records of a step, which were encoded, at the offsets that they are going to have. It reports whether there
-// is anything to append or to release.
-func (s *shard[M, R]) gather(out rsm.Output[R]) bool {
+// gather adds the encoded records of a step to the batch, and replays them at the offsets that they are going to have.
+func (s *shard[M, R]) gather(out rsm.Output[R], encoded []record.Record) {
 	end := out.After + 1
 	for i, r := range out.Records {
 		at := s.next + moldau.Offset(s.batch.Count())
-		s.batch.Add(s.encoded[i])
+		s.batch.Add(encoded[i])
 		s.machine.Replay(at, r)
 		end = at + 1
 	}
-	clear(s.encoded)
-	tells := len(out.Replies) > 0 || len(out.Effects) > 0
-	if tells {
+	if len(out.Replies) > 0 || len(out.Effects) > 0 {
 		s.held = append(s.held, held{end, out.Replies, out.Effects})
 	}
-	return len(out.Records) > 0 || tells
 }
 
 // append writes what was gathered.
@@ -150,7 +133,7 @@ func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, leave partition.Leave
 }
 
 // committed is a partition.Waiter that has the loop look again.
-type committed[M rsm.Machine[R], R any] struct {
+type committed[M rsm.Machine[R], R rsm.Record] struct {
 	l *loop[M, R]
 	s *shard[M, R]
 }
@@ -169,20 +152,19 @@ func (c committed[M, R]) Committed(_ int, code moldau.Code) {
 	})
 }
 
-// released takes out the replies that may be told, and the effects that may be done.
-func (s *shard[M, R]) released() (list []held) {
+// release takes out the replies that may be told, and the effects that may be done, and gives them to tell.
+func (s *shard[M, R]) release(tell func(held)) {
 	hw := s.p.HighWatermark()
 	kept := s.waiting[:0]
 	for _, h := range s.waiting {
 		if h.end <= hw || plant.Has(plant.CoordinatorTellsEarly) {
-			list = append(list, h)
+			tell(h)
 		} else {
 			kept = append(kept, h)
 		}
 	}
 	clear(s.waiting[len(kept):])
 	s.waiting = kept
-	return list
 }
 
 // load reads the log into a new machine and returns it with the offset at which the log ends.
@@ -222,7 +204,7 @@ func (s *shard[M, R]) load(places chan struct{}, stopping <-chan struct{}) (m M,
 }
 
 // Read reads a log that nobody leads yet into a new machine. What cannot be read is told by who coordinates it.
-func Read[M rsm.Machine[R], R any](kind Kind[M, R], log *commitlog.Log) (M, error) {
+func Read[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], log *commitlog.Log) (M, error) {
 	s := &shard[M, R]{kind: kind}
 	m, _, err := s.read(log)
 	return m, err

@@ -1,0 +1,39 @@
+package coordinator
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// recordOverhead is what a record without headers takes at most beside key and value.
+const recordOverhead = 40
+
+// encoder makes records of a log of those of a machine, in memory that it uses again.
+type encoder[R rsm.Record] struct {
+	records []record.Record
+	bytes   []byte // their keys and values
+}
+
+// encode returns the records of a step, which are borrowed until the next call, and how many bytes they take in a batch at most.
+func (e *encoder[R]) encode(step []R, now time.Time) (records []record.Record, size int) {
+	records, bytes := e.records[:0], e.bytes[:0]
+	for _, r := range step {
+		key := len(bytes)
+		bytes = r.AppendKey(bytes)
+		value := len(bytes)
+		bytes = r.AppendValue(bytes)
+		encoded := record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: bytes[key:value]}
+		if len(bytes) > value {
+			encoded.Value = bytes[value:]
+		}
+		records = append(records, encoded)
+	}
+	size = len(bytes) + len(records)*recordOverhead
+	if e.records, e.bytes = records, bytes; size > batchFull {
+		*e = encoder[R]{} // so large a step is rare
+	}
+	return records, size
+}
