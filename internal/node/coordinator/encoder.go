@@ -11,10 +11,11 @@ import (
 // recordOverhead is what a record without headers takes at most beside key and value.
 const recordOverhead = 40
 
-// encoder makes records of a log of those of a machine, in memory that it uses again.
+// encoder makes the records and batches of a log from the records of a machine, in memory that it uses again.
 type encoder[R rsm.Record] struct {
 	records []record.Record
 	bytes   []byte // their keys and values
+	batch   record.Batch
 }
 
 // encode returns the records of a step, which are borrowed until the next call, and how many bytes they take in a batch at most.
@@ -36,4 +37,13 @@ func (e *encoder[R]) encode(step []R, now time.Time) (records []record.Record, s
 		*e = encoder[R]{} // so large a step is rare
 	}
 	return records, size
+}
+
+// build returns the batch that b has gathered, which is borrowed until the next call.
+func (e *encoder[R]) build(b *record.Builder, codecs *record.Codecs) (record.Batch, error) {
+	batch, err := b.BuildIn(e.batch, codecs)
+	if len(batch) <= batchFull {
+		e.batch = batch
+	}
+	return batch, err
 }

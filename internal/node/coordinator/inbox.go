@@ -61,12 +61,12 @@ func (in *inbox[M, R]) signal() {
 	}
 }
 
-// take returns what waits, and whether the inbox was closed.
-func (in *inbox[M, R]) take() (jobs []func(*loop[M, R]), closed bool) {
+// take returns what waits, and whether the inbox was closed. done is what it returned before, whose memory is used again.
+func (in *inbox[M, R]) take(done []func(*loop[M, R])) (jobs []func(*loop[M, R]), closed bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	jobs = in.mu.jobs
-	in.mu.jobs = nil
+	in.mu.jobs = done[:0]
 	return jobs, in.mu.closed
 }
 

@@ -41,9 +41,10 @@ func (l *loop[M, R]) now() time.Time { return l.c.opt.Env.Clock.Now() }
 // run takes what waits, lets the machines do what is due, and appends what came of it, until the inbox is closed.
 func (l *loop[M, R]) run() {
 	defer l.alarm.stop()
+	var jobs []func(*loop[M, R])
 	for range l.inbox.wake {
-		jobs, closed := l.inbox.take()
-		if closed {
+		var closed bool
+		if jobs, closed = l.inbox.take(jobs); closed {
 			clear(l.shards)
 			l.tickets.voidAll(ErrNotCoordinator)
 			for _, e := range l.early {
@@ -57,6 +58,7 @@ func (l *loop[M, R]) run() {
 		for _, job := range jobs {
 			job(l)
 		}
+		clear(jobs)
 		l.tick()
 		l.flush()
 		l.waits.Store(int64(len(l.early)))
@@ -200,13 +202,13 @@ func (l *loop[M, R]) append(s *shard[M, R]) {
 		return // given up in this round
 	}
 	switch err := s.append(l); {
-	case passes(err):
-		l.stall(s, err)
-	case err != nil:
-		l.drop(s, err)
-	default:
+	case err == nil:
 		l.goOn(s)
 		l.release(s)
+	case passes(err):
+		l.stall(s, err)
+	default:
+		l.drop(s, err)
 	}
 }
 

@@ -113,7 +113,7 @@ func (s *shard[M, R]) append(l *loop[M, R]) error {
 	if count == 0 {
 		return nil
 	}
-	b, err := s.batch.Build(&s.codecs)
+	b, err := l.encoder.build(s.batch, &s.codecs)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,9 @@ func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, leave partition.Leave
 	if code != moldau.None {
 		return fmt.Errorf("append to %v: %w", s.p.Name, &Refusal{code, err})
 	}
-	must.True(at.Base == s.next, "the coordinator of %v wrote at offset %d, and had reckoned with %d", s.p.Name, at.Base, s.next)
+	if at.Base != s.next { // boxing the arguments costs an allocation each
+		must.True(false, "the coordinator of %v wrote at offset %d, and had reckoned with %d", s.p.Name, at.Base, s.next)
+	}
 	s.next = at.Last + 1
 	s.batch.Reset(s.next)
 	return nil

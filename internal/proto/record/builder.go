@@ -104,7 +104,10 @@ func (b *Builder) SizeWith(r Record) int {
 
 // Build makes the batch in memory of its own, so that the builder may be Reset and used again.
 // c compresses; it may be nil for an uncompressed batch. Errors: no records, more than a batch can hold, as of Compress.
-func (b *Builder) Build(c *Codecs) (Batch, error) {
+func (b *Builder) Build(c *Codecs) (Batch, error) { return b.BuildIn(nil, c) }
+
+// BuildIn is Build that overwrites mem, such as the batch before, where its capacity is enough.
+func (b *Builder) BuildIn(mem []byte, c *Codecs) (Batch, error) {
 	if b.count == 0 {
 		return nil, fmt.Errorf("a batch needs at least one record")
 	}
@@ -135,7 +138,7 @@ func (b *Builder) Build(c *Codecs) (Batch, error) {
 	if b.Control {
 		how = Compression{} // L-7
 	}
-	out, err := Batch(h).withPayload(c, how, b.records)
+	out, err := Batch(h).withPayload(mem, c, how, b.records)
 	if err != nil {
 		return nil, fmt.Errorf("build a batch of %d records at offset %d: %w", b.count, b.BaseOffset, err)
 	}

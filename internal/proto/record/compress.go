@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/s2"
@@ -170,20 +171,20 @@ func (b Batch) Recompress(c *Codecs, how Compression, limit int) (Batch, error) 
 		}
 		plain = *buf
 	}
-	out, err := b.withPayload(c, how, plain)
+	out, err := b.withPayload(nil, c, how, plain)
 	if err != nil {
 		return nil, fmt.Errorf("recompress %v: %w", b, err)
 	}
 	return out, nil
 }
 
-// withPayload is a new batch with the header of b and the given encoded records, compressed.
-func (b Batch) withPayload(c *Codecs, how Compression, plain []byte) (Batch, error) {
+// withPayload is a new batch with the header of b and the given encoded records, compressed; in mem, if it fits there.
+func (b Batch) withPayload(mem []byte, c *Codecs, how Compression, plain []byte) (Batch, error) {
 	room := len(plain)
 	if how.Codec != Uncompressed {
 		room = len(plain)/2 + 64
 	}
-	out, err := c.Compress(append(make([]byte, 0, HeaderLen+room), b[:HeaderLen]...), how, plain)
+	out, err := c.Compress(append(slices.Grow(mem[:0], HeaderLen+room), b[:HeaderLen]...), how, plain)
 	if err != nil {
 		return nil, err
 	}

@@ -221,7 +221,7 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Refusal) {
 	if target.Codec == b.Codec() {
 		return b, nil
 	}
-	out, err := b.withPayload(p.Codecs, target, plain)
+	out, err := b.withPayload(nil, p.Codecs, target, plain)
 	if err != nil {
 		return nil, refuse(moldau.UnknownServerError, "compress the record batch with %v: %v", target.Codec, err)
 	}
