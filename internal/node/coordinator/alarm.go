@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau/internal/core/rsm"
@@ -15,7 +14,6 @@ type alarm struct {
 	ring  func()
 	timer env.Timer // nil: it is not set
 	at    time.Time
-	rang  atomic.Bool
 }
 
 // by has the alarm ring at that time at the latest.
@@ -25,23 +23,11 @@ func (a *alarm) by(at time.Time) {
 	}
 	a.stop()
 	a.at = at
-	a.timer = a.clock.AfterFunc(min(at.Sub(a.clock.Now()), sleepMax), func() {
-		a.rang.Store(true)
-		a.ring()
-	})
+	a.timer = a.clock.AfterFunc(min(at.Sub(a.clock.Now()), sleepMax), a.ring)
 }
 
 // sleepMax bounds how late a deadline is seen that was read from a log, where the time of day is set forward.
 const sleepMax = time.Minute
-
-// heard reports whether the alarm has rung. It is not set any more then.
-func (a *alarm) heard() bool {
-	if !a.rang.Swap(false) {
-		return false
-	}
-	a.stop()
-	return true
-}
 
 func (a *alarm) stop() {
 	if a.timer != nil {
@@ -60,11 +46,9 @@ func (l *loop[M, R]) expect(s *shard[M, R]) {
 // ticksMax is how much that is due one machine does before others have their turn.
 const ticksMax = 1000
 
-// tick has the machines do what is due, once the alarm has rung.
+// tick has the machines do what is due, when the alarm has rung, and sets it anew.
 func (l *loop[M, R]) tick() {
-	if !l.alarm.heard() {
-		return
-	}
+	l.alarm.stop()
 	now := l.now()
 	l.refuseEarly(now)
 	for _, s := range l.sorted() {

@@ -1,7 +1,7 @@
 // Package coordinator runs replicated machines (core/rsm) over the partitions of an internal topic that this broker
 // leads: it loads them, hands them commands, appends what they decide, and releases their replies once that is committed.
 //
-// A machine belongs to a loop, a goroutine that is the only one to touch it, and the only one to append to its partition.
+// A machine belongs to a loop, which is the only one to touch it, and the only one to append to its partition.
 // What waits in a loop's inbox becomes one batch. There is no way back: where an append fails, the machine is dropped and
 // loaded again from what the log has. A full disk is no failure: what was decided waits until there is room.
 package coordinator
@@ -136,6 +136,9 @@ type Command[M rsm.Machine[R], R rsm.Record] struct {
 	Guard  partition.Guard
 	// Own: the command is not a client's, and there is always room for it.
 	Own bool
+	// Inline: where the loop is idle, Do itself decides and appends, and wakes no other goroutine (ADR 0022). It is for a caller that holds no
+	// lock, and would do nothing but wait.
+	Inline bool
 }
 
 // Refusal is why a partition did not take records. Of a transaction's, and of a marker, it touched no machine.
@@ -151,18 +154,21 @@ func (r *Refusal) Unwrap() error { return r.Err }
 // Do hands a command to the machine of a partition. Once cancel was called, Done is not called any more; the command may
 // take effect all the same.
 func (c *Coordinator[M, R]) Do(partition int32, cmd Command[M, R]) (cancel func()) {
-	w := &waiter{done: cmd.Done}
-	in, job := c.loopOf(partition).inbox, func(l *loop[M, R]) { l.decide(partition, w, &cmd) }
+	l, w := c.loopOf(partition), &waiter{done: cmd.Done}
+	if cmd.Inline && l.runHere(partition, w, &cmd) {
+		return w.cancel
+	}
+	job := func(l *loop[M, R]) { l.decide(partition, w, &cmd) }
 	var err error
 	if !cmd.Own {
-		err = in.put(job)
-	} else if !in.putAlways(job) {
+		err = l.inbox.put(job)
+	} else if !l.inbox.putAlways(job) {
 		err = ErrNotCoordinator
 	}
 	if err != nil {
 		w.tell(nil, err)
 	}
-	return func() { w.told.Store(true) }
+	return w.cancel
 }
 
 // Marker ends a transaction in the log of a machine (L-27).

@@ -19,7 +19,8 @@ type encoder[R rsm.Record] struct {
 }
 
 // encode returns the records of a step, which are borrowed until the next call, and how many bytes they take in a batch at most.
-func (e *encoder[R]) encode(step []R, now time.Time) (records []record.Record, size int) {
+// It stops once that is more than room: each key has the name of its group, so a small request can be gigabytes of them.
+func (e *encoder[R]) encode(step []R, now time.Time, room int) (records []record.Record, size int) {
 	records, bytes := e.records[:0], e.bytes[:0]
 	for _, r := range step {
 		key := len(bytes)
@@ -31,8 +32,10 @@ func (e *encoder[R]) encode(step []R, now time.Time) (records []record.Record, s
 			encoded.Value = bytes[value:]
 		}
 		records = append(records, encoded)
+		if size = len(bytes) + len(records)*recordOverhead; size > room {
+			break
+		}
 	}
-	size = len(bytes) + len(records)*recordOverhead
 	if e.records, e.bytes = records, bytes; size > batchFull {
 		*e = encoder[R]{} // so large a step is rare
 	}

@@ -10,13 +10,14 @@ import (
 // inboxMax is how many commands may wait for one loop.
 const inboxMax = 10_000
 
-// inbox is what a loop has not yet looked at.
+// inbox is what a loop has not yet looked at. It sees to it that there is one round at a time: each begins with take or enter, and ends with leave.
 type inbox[M rsm.Machine[R], R rsm.Record] struct {
 	wake chan struct{} // one slot
 
 	mu struct {
 		sync.Mutex
 		jobs   []func(*loop[M, R])
+		busy   bool // a round is under way
 		closed bool
 	}
 }
@@ -28,46 +29,64 @@ func newInbox[M rsm.Machine[R], R rsm.Record]() *inbox[M, R] {
 // put adds a job of a client.
 func (in *inbox[M, R]) put(job func(*loop[M, R])) error {
 	in.mu.Lock()
+	defer in.unlockAndWake()
 	switch {
 	case in.mu.closed:
-		in.mu.Unlock()
 		return ErrNotCoordinator
 	case len(in.mu.jobs) >= inboxMax:
-		in.mu.Unlock()
 		return fmt.Errorf("%w: %d commands wait", ErrBusy, inboxMax)
 	}
 	in.mu.jobs = append(in.mu.jobs, job)
-	in.mu.Unlock()
-	in.signal()
 	return nil
 }
 
 // putAlways adds a job of our own, for which there is always room; false after the close.
 func (in *inbox[M, R]) putAlways(job func(*loop[M, R])) bool {
 	in.mu.Lock()
-	closed := in.mu.closed
-	if !closed {
+	defer in.unlockAndWake()
+	if !in.mu.closed {
 		in.mu.jobs = append(in.mu.jobs, job)
 	}
-	in.mu.Unlock()
-	in.signal()
-	return !closed
+	return !in.mu.closed
 }
 
-func (in *inbox[M, R]) signal() {
-	select {
-	case in.wake <- struct{}{}:
-	default:
-	}
-}
-
-// take returns what waits, and whether the inbox was closed. done is what it returned before, whose memory is used again.
+// take waits until the loop's goroutine has something to do, and begins a round with it. It tells whether the inbox was closed.
+// done is what it returned before, whose memory is used again.
 func (in *inbox[M, R]) take(done []func(*loop[M, R])) (jobs []func(*loop[M, R]), closed bool) {
+	clear(done)
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	jobs = in.mu.jobs
-	in.mu.jobs = done[:0]
+	for !in.dueLocked() {
+		in.mu.Unlock()
+		<-in.wake
+		in.mu.Lock()
+	}
+	jobs, in.mu.jobs, in.mu.busy = in.mu.jobs, done[:0], true
 	return jobs, in.mu.closed
+}
+
+// enter begins a round on another goroutine than the loop's; false where that would have to wait, or would overtake something.
+func (in *inbox[M, R]) enter() bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.mu.busy || in.dueLocked() {
+		return false
+	}
+	in.mu.busy = true
+	return true
+}
+
+// leave ends a round.
+func (in *inbox[M, R]) leave() {
+	in.mu.Lock()
+	defer in.unlockAndWake()
+	in.mu.busy = false
+}
+
+func (in *inbox[M, R]) close() {
+	in.mu.Lock()
+	defer in.unlockAndWake()
+	in.mu.closed = true
 }
 
 func (in *inbox[M, R]) waiting() int {
@@ -76,9 +95,17 @@ func (in *inbox[M, R]) waiting() int {
 	return len(in.mu.jobs)
 }
 
-func (in *inbox[M, R]) close() {
-	in.mu.Lock()
-	in.mu.closed = true
+// dueLocked reports whether the loop's goroutine is to begin a round.
+func (in *inbox[M, R]) dueLocked() bool { return !in.mu.busy && (len(in.mu.jobs) > 0 || in.mu.closed) }
+
+// unlockAndWake ends a change, and wakes the loop's goroutine if it is due.
+func (in *inbox[M, R]) unlockAndWake() {
+	due := in.dueLocked()
 	in.mu.Unlock()
-	in.signal()
+	if due {
+		select {
+		case in.wake <- struct{}{}:
+		default:
+		}
+	}
 }

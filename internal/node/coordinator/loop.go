@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -15,54 +16,68 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// loop is the goroutine of several machines.
+// loop runs several machines in rounds: commands, and then one append for each machine that has decided something. All but the inbox and
+// waits is touched within a round only.
 type loop[M rsm.Machine[R], R rsm.Record] struct {
 	c       *Coordinator[M, R]
 	inbox   *inbox[M, R]
 	tickets tickets
 	encoder encoder[R]
 	alarm   alarm
-	shards  map[int32]*shard[M, R] // touched by the loop only
-	touched []*shard[M, R]         // in this round
-	early   []early                // ascending by until
-	waits   atomic.Int64           // how many they were at the end of the last round
+	shards  map[int32]*shard[M, R]
+	touched []*shard[M, R] // in this round
+	early   []early        // ascending by until
+	waits   atomic.Int64   // how many they were at the end of the last round
 }
 
 func newLoop[M rsm.Machine[R], R rsm.Record](c *Coordinator[M, R]) *loop[M, R] {
 	in := newInbox[M, R]()
 	return &loop[M, R]{
-		c: c, inbox: in, alarm: alarm{clock: c.opt.Env.Clock, ring: in.signal}, shards: map[int32]*shard[M, R]{},
+		c: c, inbox: in, alarm: alarm{clock: c.opt.Env.Clock, ring: func() { in.putAlways((*loop[M, R]).tick) }}, shards: map[int32]*shard[M, R]{},
 		tickets: tickets{holders: map[rsm.Ticket]holder{}},
 	}
 }
 
 func (l *loop[M, R]) now() time.Time { return l.c.opt.Env.Clock.Now() }
 
-// run takes what waits, lets the machines do what is due, and appends what came of it, until the inbox is closed.
+// run does what waits, round after round, until the inbox is closed.
 func (l *loop[M, R]) run() {
-	defer l.alarm.stop()
-	var jobs []func(*loop[M, R])
-	for range l.inbox.wake {
-		var closed bool
-		if jobs, closed = l.inbox.take(jobs); closed {
-			clear(l.shards)
-			l.tickets.voidAll(ErrNotCoordinator)
-			for _, e := range l.early {
-				e.again()
-			}
-			for _, job := range jobs {
-				job(l) // there is no shard any more: who asks is told so
-			}
-			return
-		}
+	jobs, closed := l.inbox.take(nil)
+	for ; !closed; jobs, closed = l.inbox.take(jobs) {
 		for _, job := range jobs {
 			job(l)
 		}
-		clear(jobs)
-		l.tick()
 		l.flush()
-		l.waits.Store(int64(len(l.early)))
+		l.inbox.leave()
 	}
+	clear(l.shards)
+	l.tickets.voidAll(ErrNotCoordinator)
+	for _, e := range l.early {
+		e.again()
+	}
+	for _, job := range jobs {
+		job(l) // there is no shard any more: who asks is told so
+	}
+	l.alarm.stop()
+}
+
+// errPanicked is why a machine is dropped that was left in the middle of a step.
+var errPanicked = errors.New("a command has panicked")
+
+// runHere is a round of one command on the goroutine of who gives it; false where the loop has other things to do.
+func (l *loop[M, R]) runHere(partition int32, w *waiter, cmd *Command[M, R]) (ran bool) {
+	if !l.inbox.enter() {
+		return false
+	}
+	defer l.inbox.leave()
+	defer func() {
+		if !ran && l.shards[partition] != nil { // a connection survives a panic, and half a step must not
+			l.drop(l.shards[partition], errPanicked)
+		}
+	}()
+	l.decide(partition, w, cmd)
+	l.flush()
+	return true
 }
 
 // sorted lists the shards by partition.
@@ -147,17 +162,20 @@ func (l *loop[M, R]) apart(s *shard[M, R], to rsm.Ticket, build func() (own[R], 
 
 // take replays what a machine has decided and gathers it for the next append. to is who asked for it, if anybody did.
 func (l *loop[M, R]) take(s *shard[M, R], to rsm.Ticket, out rsm.Output[R]) {
-	encoded, size := l.encoder.encode(out.Records, l.now())
-	limit := s.limit()
-	if half := len(out.Records) / 2; to != rsm.NoTicket && record.HeaderLen+size > limit && out.Loose && half > 0 {
+	limit, room := s.limit(), math.MaxInt // what a machine does by itself cannot be refused
+	if to != rsm.NoTicket {
+		room = limit - record.HeaderLen
+	}
+	encoded, size := l.encoder.encode(out.Records, l.now(), room)
+	if half := len(out.Records) / 2; size > room && out.Loose && half > 0 {
 		l.take(s, to, rsm.Output[R]{Records: out.Records[:half], Loose: true, After: out.After})
 		if out.Records = out.Records[half:]; s.active { // else who waits was told
 			l.take(s, to, out)
 		}
 		return
 	}
-	if to != rsm.NoTicket && record.HeaderLen+size > limit {
-		l.refuse(to, out.Replies, &Refusal{moldau.MessageTooLarge, fmt.Errorf("records of %d bytes, and max.message.bytes is %d", size, limit)})
+	if size > room {
+		l.refuse(to, out.Replies, &Refusal{moldau.MessageTooLarge, fmt.Errorf("records of %d bytes or more, and max.message.bytes is %d", size, limit)})
 		return
 	}
 	if s.batch.Count() > 0 && s.batch.Size()+size > limit {
@@ -194,6 +212,7 @@ func (l *loop[M, R]) flush() {
 	}
 	clear(l.touched)
 	l.touched = l.touched[:0]
+	l.waits.Store(int64(len(l.early)))
 }
 
 // append writes the gathered records of a shard as one batch.
@@ -253,14 +272,14 @@ func (l *loop[M, R]) release(s *shard[M, R]) {
 	})
 }
 
-// drop gives up a machine whose log has failed to take what it decided, and loads it anew.
+// drop gives up a machine that may differ from its log, and loads it anew.
 func (l *loop[M, R]) drop(s *shard[M, R], why error) {
 	if l.shards[s.p.Name.Partition] != s {
 		return
 	}
 	s.active = false
 	delete(l.shards, s.p.Name.Partition)
-	l.c.opt.Logger.Warn("a coordinator is loaded again: its log did not take a record", "partition", s.p.Name.String(), "error", why)
+	l.c.opt.Logger.Warn("a coordinator is loaded again: its log may lack what it has decided", "partition", s.p.Name.String(), "error", why)
 	l.tickets.void(s.p.Name.Partition, ErrNotTaken)
 	l.lead(s.p)
 }

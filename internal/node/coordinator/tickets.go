@@ -18,6 +18,8 @@ func (w *waiter) tell(response any, err error) {
 	}
 }
 
+func (w *waiter) cancel() { w.told.Store(true) }
+
 // tickets is who waits for replies of a loop's machines.
 type tickets struct {
 	last    rsm.Ticket
