@@ -8,119 +8,134 @@ package api
 // consumers (KIP-848, G-27); v10 topic ids.
 
 import (
+	"cmp"
+	"math"
 	"slices"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-func offsetCommit(b *Broker, c *server.Call, req *kmsg.OffsetCommitRequest) server.Pending {
-	k := &committing{b: b, call: c, im: b.Metadata.Image(), resp: kmsg.NewPtrOffsetCommitResponse()}
-	k.commit = group.Commit{
-		Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation, Version: c.Version, Retention: -1,
+func (b *Broker) offsetCommit(c *server.Call) server.Pending {
+	req, err := wire.DecodeOffsetCommit(c.Version, c.Body, decodeBudget(len(c.Body)))
+	if err != nil {
+		return server.HangUp(err)
 	}
-	if c.Version <= 4 && req.RetentionTimeMillis >= 0 {
-		k.commit.Retention = time.Duration(req.RetentionTimeMillis) * time.Millisecond
-	}
+	k := &committing{req: req, im: b.Metadata.Image(), commit: commitOf(&req)}
 	refusal := b.groupAccess(c, access.Read, req.Group)
 	for _, t := range req.Topics {
-		k.topic(t, refusal)
+		topic, code := b.committedTopic(c, k.im, t)
+		k.add(topic, t, cmp.Or(refusal, code))
 	}
-	if len(k.commit.Offsets) == 0 {
-		return answer(k.resp, c.Version)
+	index, code := b.coordinatorPartition(moldau.OffsetsTopic, req.Group)
+	if code != moldau.None || len(k.commit.Offsets) == 0 {
+		k.refuse(code)
+		return server.Now(k.write)
 	}
-	return inquire(1, func(_ int, done func()) func() {
-		return askGroup(b, req.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			return g.CommitOffsets(now, to, &k.commit)
-		}, func(codes []moldau.Code, code moldau.Code) {
-			k.tell(codes, code)
-			done()
-		})
-	}).respond(c, func() kmsg.Response { return k.resp })
+	k.ready = make(chan struct{})
+	cancel := b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{Decide: k.decide, Done: k.done, Inline: true})
+	select {
+	case <-k.ready:
+		return server.Now(k.write)
+	default:
+		return server.Later(k.ready, k.write, cancel)
+	}
 }
 
-// committing is an OffsetCommit on its way: what the coordinator is asked, and where its answers go.
-type committing struct {
-	b      *Broker
-	call   *server.Call
-	im     *metadata.Image
-	resp   *kmsg.OffsetCommitResponse
-	commit group.Commit
-	places [][2]int // of each offset: topic and partition in the response
+// commitOf is what a request says beside its offsets.
+func commitOf(req *wire.OffsetCommitRequest) group.Commit {
+	commit := group.Commit{Group: req.Group, Member: req.Member, Instance: req.Instance, Generation: req.Generation, Version: req.Version, Retention: -1}
+	if req.RetentionMs >= 0 {
+		commit.Retention = time.Duration(min(req.RetentionMs, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
+	}
+	return commit
 }
 
-// topic takes in the positions of one topic. refusal, if there is one, is the answer to all of them.
-func (k *committing) topic(t kmsg.OffsetCommitRequestTopic, refusal moldau.Code) {
-	out := kmsg.NewOffsetCommitResponseTopic()
-	out.Topic, out.TopicID = t.Topic, t.TopicID
-	topic, code := k.resolve(t)
-	if refusal != moldau.None {
-		code = refusal
-	}
-	n := len(t.Partitions)
-	out.Partitions = slices.Grow(out.Partitions, n)
-	k.commit.Offsets, k.places = slices.Grow(k.commit.Offsets, n), slices.Grow(k.places, n)
-	for _, p := range t.Partitions {
-		rp := kmsg.NewOffsetCommitResponseTopicPartition()
-		rp.Partition, rp.ErrorCode = p.Partition, int16(code)
-		switch {
-		case code != moldau.None:
-		case p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
-			rp.ErrorCode = int16(moldau.UnknownTopicOrPartition)
-		default:
-			o := group.CommitOffset{
-				At: moldau.TopicPartition{Topic: topic.Name, Partition: p.Partition}, Topic: topic.ID,
-				Next: moldau.Offset(p.Offset), Epoch: moldau.LeaderEpoch(p.LeaderEpoch),
-			}
-			if p.Metadata != nil {
-				o.Metadata = *p.Metadata
-			}
-			k.commit.Offsets = append(k.commit.Offsets, o)
-			k.places = append(k.places, [2]int{len(k.resp.Topics), len(out.Partitions)})
+// committedTopic finds a topic of the request, or why the caller commits nothing in it.
+func (b *Broker) committedTopic(c *server.Call, im *metadata.Image, t wire.OffsetCommitTopic) (*metadata.Topic, moldau.Code) {
+	name := t.Name
+	topic := im.Topic(name)
+	if c.Version >= 10 {
+		if topic = im.TopicByID(t.ID); topic == nil {
+			return nil, moldau.UnknownTopicID
 		}
-		out.Partitions = append(out.Partitions, rp)
-	}
-	k.resp.Topics = append(k.resp.Topics, out)
-}
-
-func (k *committing) resolve(t kmsg.OffsetCommitRequestTopic) (*metadata.Topic, moldau.Code) {
-	topic := k.im.Topic(t.Topic)
-	unknown := moldau.UnknownTopicOrPartition
-	if k.call.Version >= 10 {
-		topic, unknown = k.im.TopicByID(t.TopicID), moldau.UnknownTopicID
-	}
-	name := t.Topic
-	if topic != nil {
 		name = topic.Name
 	}
 	switch {
-	case topic == nil && k.call.Version >= 10:
-		return nil, unknown
-	case !k.b.allowedTopic(k.call, access.Read, name):
+	case !b.allowedTopic(c, access.Read, name):
 		return nil, moldau.TopicAuthorizationFailed
 	case topic == nil:
-		return nil, unknown
+		return nil, moldau.UnknownTopicOrPartition
 	}
 	return topic, moldau.None
 }
 
-// tell puts the coordinator's answers into the response.
-func (k *committing) tell(codes []moldau.Code, code moldau.Code) {
+// committing is an OffsetCommit on its way: what the coordinator is asked, and where its answers go.
+type committing struct {
+	req    wire.OffsetCommitRequest // until the coordinator has answered, just the partitions that are in commit have no code
+	im     *metadata.Image
+	commit group.Commit
+	ready  chan struct{} // closed when the coordinator has answered
+}
+
+// add takes in the positions of one topic. refusal, if there is one, is the answer to all of them.
+func (k *committing) add(topic *metadata.Topic, t wire.OffsetCommitTopic, refusal moldau.Code) {
+	k.commit.Offsets = slices.Grow(k.commit.Offsets, len(t.Partitions))
+	for i, p := range t.Partitions {
+		switch {
+		case refusal != moldau.None:
+			t.Partitions[i].Code = refusal
+		case p.Index < 0 || int(p.Index) >= len(topic.Partitions):
+			t.Partitions[i].Code = moldau.UnknownTopicOrPartition
+		default:
+			k.commit.Offsets = append(k.commit.Offsets, group.CommitOffset{
+				At: moldau.TopicPartition{Topic: topic.Name, Partition: p.Index}, Topic: topic.ID,
+				Next: p.Next, Epoch: p.Epoch, Metadata: p.Metadata,
+			})
+		}
+	}
+}
+
+func (k *committing) decide(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+	g.See(now, k.im)
+	return g.CommitOffsets(now, to, &k.commit)
+}
+
+// done takes the answer of the coordinator.
+func (k *committing) done(response any, err error) {
+	defer close(k.ready)
+	if err != nil {
+		k.refuse(coordinatorCode(err))
+		return
+	}
+	answers := response.([]moldau.Code)
+	for p := range k.req.Partitions() {
+		if p.Code == moldau.None {
+			p.Code, answers = answers[0], answers[1:]
+		}
+	}
+}
+
+// refuse answers with code where there is no answer yet.
+func (k *committing) refuse(code moldau.Code) {
 	if code == moldau.UnknownServerError {
 		code = moldau.InvalidCommitOffsetSize // that is what it means here: more than a batch can hold
 	}
-	for i, at := range k.places {
-		if code == moldau.None {
-			k.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(codes[i])
-		} else {
-			k.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(code)
-		}
+	for p := range k.req.Partitions() {
+		p.Code = cmp.Or(p.Code, code)
+	}
+}
+
+func (k *committing) write(r *server.Reply) {
+	r.Buf = k.req.AppendResponse(r.Buf, 0)
+	for p := range k.req.Partitions() {
+		r.Outcome(p.Code)
 	}
 }

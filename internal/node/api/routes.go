@@ -32,7 +32,7 @@ var routes = [...]Route{
 	{wire.Fetch, wire.Range{Min: 4, Max: 18}, 4, onBroker, true, (*Broker).fetch},
 	{wire.ListOffsets, wire.Range{Min: 1, Max: 11}, 1, onBroker, false, deferred(listOffsets)},
 	{wire.Metadata, wire.Range{Min: 0, Max: 13}, 0, onBroker, false, deferred(describeMetadata)},
-	{wire.OffsetCommit, wire.Range{Min: 2, Max: 10}, 2, onBroker, false, deferred(offsetCommit)},
+	{wire.OffsetCommit, wire.Range{Min: 2, Max: 10}, 2, onBroker, false, (*Broker).offsetCommit},
 	{wire.OffsetFetch, wire.Range{Min: 1, Max: 10}, 1, onBroker, false, deferred(offsetFetch)},
 	{wire.FindCoordinator, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, deferred(findCoordinator)},
 	{wire.JoinGroup, wire.Range{Min: 0, Max: 9}, 0, onBroker, false, deferred(joinGroup)},

@@ -68,8 +68,8 @@ func (w *walk) err(key Key) error {
 		kind = ErrBudget
 	}
 	slices.Reverse(w.path)
-	return fmt.Errorf("%w: %s v%d: %s at byte %d of the body: %s", kind, key, w.version, strings.Join(w.path, "."), w.at,
-		w.why)
+	where := strings.TrimSpace(strings.Join(w.path, ".") + " at byte")
+	return fmt.Errorf("%w: %s v%d: %s %d of the body: %s", kind, key, w.version, where, w.at, w.why)
 }
 
 // charge takes size bytes from the budget.

@@ -1,0 +1,61 @@
+package api
+
+import (
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// commitRequest has a group without members commit in partitions of the topic t.
+func commitRequest(id string, partitions ...int32) *kmsg.OffsetCommitRequest {
+	req := kmsg.NewPtrOffsetCommitRequest()
+	req.Version, req.Group, req.Topics = 9, id, []kmsg.OffsetCommitRequestTopic{{Topic: "t"}}
+	for _, p := range partitions {
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: 1})
+	}
+	return req
+}
+
+// G-9
+func TestOffsetCommitAnswersEachPartition(t *testing.T) {
+	h := newHarness(t)
+	h.createTopic("t", 3)
+	h.findGroup("g")
+	req := commitRequest("g", 7, 0, -1, 1, 2)
+	req.Topics[0].Partitions[3].Metadata = kmsg.StringPtr(strings.Repeat("m", 5000))
+	var got []moldau.Code
+	eachCode(call[*kmsg.OffsetCommitResponse](h, req, 9), func(code moldau.Code) { got = append(got, code) })
+	want := []moldau.Code{moldau.UnknownTopicOrPartition, moldau.None, moldau.UnknownTopicOrPartition, moldau.OffsetMetadataTooLarge, moldau.None}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestOffsetsForEverDoNotExpireAtOnce(t *testing.T) {
+	for _, ms := range []int64{math.MaxInt64, 1 << 62} {
+		if got := commitOf(&wire.OffsetCommitRequest{RetentionMs: ms}).Retention; got < 100*365*24*time.Hour {
+			t.Errorf("a retention time of %d ms is %v", ms, got)
+		}
+	}
+}
+
+func TestOffsetCommitAllocations(t *testing.T) {
+	h := newHarness(t)
+	h.createTopic("t", 10)
+	h.findGroup("g")
+	req := commitRequest("g", 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+	if n := testing.AllocsPerRun(200, func() {
+		if _, err := h.start(req).Await(nil); err != nil {
+			t.Fatal(err)
+		}
+	}); n > 45 { // many are the harness's own; one for each offset would be too many
+		t.Errorf("%v allocations for a commit of ten offsets", n)
+	}
+}
