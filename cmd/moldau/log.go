@@ -34,7 +34,7 @@ func find(fsys env.FS, path string) (*offline.Place, error) {
 			return nil, err
 		}
 	}
-	p, err := offline.Find(fsys, path, env.Real().BootID())
+	p, err := offline.Find(fsys, inLogDir(fsys, path), env.Real().BootID())
 	switch {
 	case errors.Is(err, env.ErrLocked):
 		return nil, &failure{what: err.Error(), try: "stop the broker, or copy the directory and look at the copy", err: err}
@@ -42,4 +42,18 @@ func find(fsys env.FS, path string) (*offline.Place, error) {
 		return nil, &failure{what: err.Error(), try: "the directory that log.dirs names; moldau-data where nothing was configured", err: err}
 	}
 	return p, err
+}
+
+// inLogDir follows the symbolic links in a path that leads into a log directory and does not show it, so that its lock is not missed.
+func inLogDir(fsys env.FS, path string) string {
+	shows := func(path string) bool {
+		p, err := offline.Locate(fsys, path)
+		return err == nil && p.Root != ""
+	}
+	if abs, err := filepath.Abs(path); err == nil && !shows(path) {
+		if target, err := filepath.EvalSymlinks(abs); err == nil && shows(target) {
+			return target
+		}
+	}
+	return path
 }

@@ -199,7 +199,15 @@ func TestLogDumpBesideABroker(t *testing.T) {
 func TestLogRefusesABrokersDirectory(t *testing.T) {
 	dir := t.TempDir()
 	s, stop := serving(t, dir)
-	for _, args := range [][]string{{"log", "verify", dir}, {"log", "verify", filepath.Join(dir, "moldau-metadata")}, {"log", "repair", dir, "--cut", "--apply"}} {
+	link := filepath.Join(t.TempDir(), "link")
+	if err := os.Symlink(filepath.Join(dir, "moldau-metadata"), link); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(link)
+	for _, args := range [][]string{
+		{"log", "verify", dir}, {"log", "verify", filepath.Join(dir, "moldau-metadata")}, {"log", "repair", dir, "--cut", "--apply"},
+		{"log", "repair", link, "--cut", "--apply"}, {"log", "verify", "."}, {"log", "verify", "00000000000000000000.log"},
+	} {
 		if r := s.run("", args...); r.code != exitFailed || !strings.Contains(r.stderr, "stop the broker") {
 			t.Errorf("%v: %d %s", args, r.code, r.stderr)
 		}
