@@ -93,10 +93,14 @@ const (
 // abortLeft ends the transactions that a loss of power has left open, as soon as all logs are there.
 func (b *Broker) abortLeft(ctx context.Context) {
 	unsettled := func(d *logDir) bool { return !d.settled.Load() }
-	for pause := leftPause; env.Sleep(ctx, b.env.Clock, pause) == nil; pause = min(2*pause, leftPauseMax) {
-		if !slices.ContainsFunc(b.storage.dirs, unsettled) && !b.api.AbortLeft() {
+	for pause := leftPause; env.Sleep(ctx, b.env.Clock, pause) == nil; {
+		if slices.ContainsFunc(b.storage.dirs, unsettled) {
+			continue // and the pause stays short: once the logs are there, the next start knows of no loss
+		}
+		if !b.api.AbortLeft() {
 			return
 		}
+		pause = min(2*pause, leftPauseMax)
 	}
 }
 
