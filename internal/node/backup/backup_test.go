@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -336,6 +337,22 @@ func TestSegmentsThatChangeMeanwhile(t *testing.T) {
 			}
 			w.restored(made.Manifest, "/restored")
 		})
+	}
+}
+
+// A compaction drops what newer records supersede, which the backup has not, before the partition has its turn.
+func TestKeysAreNotLostToALaterCompaction(t *testing.T) {
+	w := newWorld(t)
+	w.create("a", 1)
+	w.create("b", 1, "segment.bytes", "1048576", "cleanup.policy", "compact", "min.compaction.lag.ms", "3600000")
+	w.write("b", 0, 0, 25)
+	o := w.options()
+	compact := sync.OnceFunc(func() {
+		w.rewrite("/data/b-0/00000000000000000000.log", func(b []byte) []byte { return b[len(b)/10*9:] })
+	})
+	o.Progress = func(int, int, int64) { compact() }
+	if got := w.numbers(w.restored(w.backup(o).Manifest, "/restored"), "b", 0); len(got) != 25 {
+		t.Errorf("of 25 records the backup has %v", got)
 	}
 }
 

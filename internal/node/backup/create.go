@@ -70,7 +70,7 @@ func Create(ctx context.Context, o Options) (Created, error) {
 			return Created{}, fmt.Errorf("the repository %s and the log directory %s lie in each other: name a directory elsewhere, best on another disk", o.Repo, dir)
 		}
 	}
-	t := &taking{o: o, fsys: o.Env.FS, reuse: make(map[string]File)}
+	t := &taking{o: o, fsys: o.Env.FS, reuse: make(map[string]File), ahead: make(map[moldau.TopicPartition]held)}
 	if err := t.begin(); err != nil {
 		return Created{}, err
 	}
@@ -98,20 +98,24 @@ type taking struct {
 	offline  bool // no broker runs on the sources; they are locked
 	image    *metadata.Image
 	found    map[moldau.TopicPartition]commitlog.PartitionDir
+	ahead    map[moldau.TopicPartition]held // segments that were opened before the turn of their log
 	manifest Manifest
 	dir      string          // of the backup, while it is made
 	before   string          // of the backup before
 	reuse    map[string]File // the files of the backup before that may be shared, by topic id and name
 
-	starts, recoveryPoints map[moldau.TopicPartition]moldau.Offset // as checkpointed
+	starts, recoveryPoints, firstDirty map[moldau.TopicPartition]moldau.Offset // as checkpointed
 
 	started        time.Time
 	copied, shared int64
 	done, told     int // partitions, and MiB copied when the progress was told
 }
 
-// end gives the locks back. A lock that cannot be given back goes with the process.
+// end gives the files and locks back. A lock that cannot be given back goes with the process.
 func (t *taking) end() {
+	for _, h := range t.ahead {
+		h.release()
+	}
 	for _, l := range slices.Backward(t.locks) {
 		_ = l.Close()
 	}
@@ -216,6 +220,9 @@ func (t *taking) look(ctx context.Context) error {
 	if err := t.find(); err != nil {
 		return err
 	}
+	if err := t.holdCompacted(ctx); err != nil {
+		return err
+	}
 	return t.readBefore()
 }
 
@@ -281,6 +288,7 @@ func (t *taking) known() bool {
 func (t *taking) find() error {
 	t.found = make(map[moldau.TopicPartition]commitlog.PartitionDir)
 	t.starts, t.recoveryPoints = make(map[moldau.TopicPartition]moldau.Offset), make(map[moldau.TopicPartition]moldau.Offset)
+	t.firstDirty = make(map[moldau.TopicPartition]moldau.Offset)
 	for _, d := range t.sources {
 		parts, err := d.Partitions()
 		if err != nil {
@@ -292,6 +300,7 @@ func (t *taking) find() error {
 				t.found[p.Partition] = p
 			}
 		}
+		_ = raise(t.firstDirty, d, commitlog.FirstDirty) // a hint, for whose lack no backup is to fail
 		if err := errors.Join(raise(t.starts, d, commitlog.LogStarts), raise(t.recoveryPoints, d, commitlog.RecoveryPoints)); err != nil {
 			return err
 		}

@@ -81,7 +81,7 @@ func (w *world) write(topic string, partition int32, from, n int) {
 	w.Helper()
 	for i := from; i < from+n; i++ {
 		value := append(strconv.AppendInt(nil, int64(i), 10), ' ')
-		r := &kgo.Record{Topic: topic, Partition: partition, Value: append(value, make([]byte, 100_000)...)}
+		r := &kgo.Record{Topic: topic, Partition: partition, Key: []byte("k"), Value: append(value, make([]byte, 100_000)...)}
 		if err := w.cl.ProduceSync(w.Context(), r).FirstErr(); err != nil {
 			w.Fatal(err)
 		}

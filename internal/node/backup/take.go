@@ -98,7 +98,7 @@ func (l *logCopy) copy(ctx context.Context) (err error) {
 	if l.from == "" {
 		return l.absent()
 	}
-	held, err := l.hold()
+	held, err := l.holdInTurn()
 	defer held.release()
 	if err != nil {
 		return err
@@ -138,58 +138,6 @@ func (l *logCopy) copy(ctx context.Context) (err error) {
 	return nil
 }
 
-// held is what a log had at one moment. Its segments are open, and so stay what they are.
-type held struct {
-	segments, snapshots []commitlog.LogFile
-	files               []env.File // of the segments
-	later               bool       // there are segments behind those
-}
-
-func (h *held) release() {
-	for _, f := range h.files {
-		_ = f.Close() // it was only read
-	}
-}
-
-// hold opens the segments. They are of one moment where the log has the same ones before and after that.
-func (l *logCopy) hold() (h held, err error) {
-	h.segments, h.snapshots, h.later, err = l.list()
-	for _, f := range h.segments {
-		if err != nil {
-			break
-		}
-		var file env.File
-		if file, err = l.t.fsys.OpenRead(filepath.Join(l.from, f.Name)); err == nil {
-			h.files = append(h.files, file)
-		}
-	}
-	if env.TooManyFiles(err) {
-		return h, fmt.Errorf("its %d segments cannot be open at the same time; raise the limit of this process (ulimit -n): %w", len(h.segments), err)
-	}
-	if err != nil {
-		return h, err
-	}
-	again, _, _, err := l.list()
-	if err == nil && !h.same(again) {
-		err = errChanged
-	}
-	return h, err
-}
-
-// same reports whether segments are those of h: none has gone or was replaced, though the active one may have grown.
-func (h *held) same(now []commitlog.LogFile) bool {
-	if len(now) != len(h.segments) {
-		return false
-	}
-	for i, a := range h.segments {
-		b, active := now[i], i == len(now)-1 && !h.later
-		if a.Base != b.Base || !active && (a.Info.Size() != b.Info.Size() || !a.Info.ModTime().Equal(b.Info.ModTime())) {
-			return false
-		}
-	}
-	return true
-}
-
 // sameTopic returns an error where the log is not in its place any more: its topic was deleted, and another of the same name may have
 // come, or it has moved to another directory.
 func (l *logCopy) sameTopic() error {
@@ -216,33 +164,6 @@ func (l *logCopy) absent() error {
 		return fmt.Errorf("it has no files, and reaches from offset %d to %d", l.p.Start, l.p.End)
 	}
 	return nil
-}
-
-// list names the segments that begin below the end or at it, and the snapshots of producers at their beginnings. later says
-// that there are segments behind those. While a compacted segment is put in place, neither it nor those before it have their names.
-func (l *logCopy) list() (segments, snapshots []commitlog.LogFile, later bool, err error) {
-	swapping, err := commitlog.Swapping(l.t.fsys, l.from)
-	if err == nil && swapping {
-		err = errChanged
-	}
-	if err != nil {
-		return nil, nil, false, err
-	}
-	files, err := commitlog.LogFiles(l.t.fsys, l.from)
-	if err != nil {
-		return nil, nil, false, err
-	}
-	for _, f := range files {
-		switch {
-		case f.Base > l.p.End:
-			later = later || f.Ext == commitlog.SegmentExt
-		case f.Ext == commitlog.SegmentExt:
-			segments = append(segments, f)
-		case f.Ext == commitlog.SnapshotExt:
-			snapshots = append(snapshots, f)
-		}
-	}
-	return segments, snapshots, later, nil
 }
 
 // sealed takes a whole segment, which is to reach end, the base of the next: shared with the backup before where it can be.
