@@ -2,6 +2,7 @@ package partition
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -39,17 +40,31 @@ func (p *Partition) Append(b record.Batch, all bool, w Waiter, index int) (Appen
 
 // AppendWith is Append with leave for what not everybody may do.
 func (p *Partition) AppendWith(leave Leave, b record.Batch, all bool, w Waiter, index int) (Appended, moldau.Code, error) {
-	p.mu.Lock()
-	res, n, code, err := p.appendLocked(leave, b, all)
-	if res.Parked = res.Parked && w != nil; res.Parked {
-		p.mu.waiting.add(waiter{res.Last + 1, w, index})
-	}
-	p.mu.Unlock()
+	res, n, code, err := p.appendAndPark(leave, b, all, w, index)
 	if err != nil && code == moldau.KafkaStorageError && n.readable != 0 { // this very append has taken it offline
 		p.flusher.logger.Error("append failed: the partition is offline", "partition", p.Name.String(), "error", err)
 	}
 	p.tell(n)
 	return res, code, err
+}
+
+// appendAndPark is the part of an append that holds the mutex. A connection survives a panic in it, so the partition is left offline, and not locked.
+func (p *Partition) appendAndPark(leave Leave, b record.Batch, all bool, w Waiter, index int) (Appended, news, moldau.Code, error) {
+	p.mu.Lock()
+	defer func() {
+		if broken := recover(); broken != nil {
+			n := p.failLocked(fmt.Errorf("an append has panicked: %v", broken))
+			p.mu.Unlock()
+			p.tell(n)
+			panic(broken)
+		}
+		p.mu.Unlock()
+	}()
+	res, n, code, err := p.appendLocked(leave, b, all)
+	if res.Parked = res.Parked && w != nil; res.Parked {
+		p.mu.waiting.add(waiter{res.Last + 1, w, index})
+	}
+	return res, n, code, err
 }
 
 // Takes reports whether an append with acks=all would be taken now, as far as the partition itself is concerned.

@@ -614,3 +614,15 @@ func TestHotPathAllocations(t *testing.T) {
 		t.Errorf("%v allocations for a read", n)
 	}
 }
+
+func TestPanicLeavesNoPartitionLocked(t *testing.T) {
+	h := newHarness(t, Settings{MinInSync: 1})
+	h.lead(1, 1)
+	h.open()
+	defer func() {
+		if recover() == nil || h.Takes() || h.Online() {
+			t.Error("a broken invariant did not stop the partition")
+		}
+	}()
+	h.append(append(h.batch(1, 10), "no batch ends so"...), true, nil, 0)
+}
