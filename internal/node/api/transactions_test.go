@@ -9,7 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -40,7 +39,7 @@ func (x *transactionalClient) find(kinds ...int8) {
 			x.t.Fatalf("the coordinator of kind %d is %+v", kind, r.Coordinators[0])
 		}
 	}
-	for x.Groups.Each(func(int32, *group.Groups) {})+x.Transactions.Each(func(int32, *txn.Transactions) {}) > 0 {
+	for x.Groups.Stats().Loading+x.Transactions.Stats().Loading > 0 {
 	}
 }
 

@@ -171,7 +171,7 @@ func TestCoordinatorsOutlastAFullDisk(t *testing.T) {
 	if code := beat(); code != moldau.CoordinatorNotAvailable {
 		t.Errorf("the member hears %v", code)
 	}
-	await(t, "appends are tried again", func() bool { return b.groups.Refused() > 2 && b.transactions.Refused() > 2 })
+	await(t, "appends are tried again", func() bool { return b.groups.Stats().Refused > 2 && b.transactions.Stats().Refused > 2 })
 	if page := httpGet(t, "http://"+b.Info().HTTP+"/metrics"); strings.Contains(page, "moldau_group_appends_refused_total 0") || strings.Contains(page, "moldau_transaction_appends_refused_total 0") {
 		t.Error("metrics tell nothing of it")
 	}

@@ -35,7 +35,8 @@ func (b *Broker) paceOfGroup(im *metadata.Image, id string) config.Group {
 // Groups implements status.Source.
 func (s source) Groups() status.Groups {
 	g := status.Groups{ByState: make(map[group.State]int), Consumers: make(map[group.State]int)}
-	g.Loading = s.b.groups.Each(func(_ int32, m *group.Groups) {
+	g.Coordinator = s.b.groups.Stats()
+	s.b.groups.Each(func(_ int32, m *group.Groups) {
 		c := m.Count()
 		for state, n := range c.ByState {
 			g.ByState[state] += n
@@ -44,11 +45,7 @@ func (s source) Groups() status.Groups {
 			g.Consumers[state] += n
 		}
 		g.Offsets += c.Offsets
-		g.Active++
 	})
-	g.Waiting, g.Limit = s.b.groups.Waiting()
-	g.Early, g.EarlyLimit = s.b.groups.Early()
-	g.Unreadable, g.Refused = s.b.groups.Unreadable(), s.b.groups.Refused()
 	g.Rebalances = s.b.journal.sums()
 	return g
 }

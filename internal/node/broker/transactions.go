@@ -107,17 +107,14 @@ func (b *Broker) abortLeft(ctx context.Context) {
 // Transactions implements status.Source.
 func (s source) Transactions() status.Transactions {
 	t := status.Transactions{ByState: make(map[txn.State]int)}
-	t.Loading = s.b.transactions.Each(func(_ int32, m *txn.Transactions) {
+	t.Coordinator = s.b.transactions.Stats()
+	s.b.transactions.Each(func(_ int32, m *txn.Transactions) {
 		c := m.Count()
 		for state, n := range c.ByState {
 			t.ByState[state] += n
 		}
 		t.Held += c.Held
-		t.Active++
 	})
-	t.Waiting, t.Limit = s.b.transactions.Waiting()
-	t.Early, t.EarlyLimit = s.b.transactions.Early()
-	t.Unreadable, t.Refused = s.b.transactions.Unreadable(), s.b.transactions.Refused()
 	before := s.b.env.Clock.Now().Add(-s.b.config.Transactions.TimeoutMax - lateAfter)
 	for _, p := range s.b.partitions.All() {
 		if len(p.LateTransactions(before)) > 0 {

@@ -77,8 +77,6 @@ type Coordinator[M rsm.Machine[R], R rsm.Record] struct {
 	loads chan struct{}
 	// unreadable is how many records loads could not read since the start.
 	unreadable atomic.Int64
-	// refused is how many appends were refused for a reason that passes.
-	refused atomic.Int64
 }
 
 // loadsMax is how many logs a coordinator reads at a time.
@@ -125,10 +123,10 @@ func (c *Coordinator[M, R]) Resign(partition int32) {
 
 // Command is something that a machine is to decide.
 type Command[M rsm.Machine[R], R rsm.Record] struct {
-	// Decide runs on the machine's loop. A ticket that is in none of the replies that ever come is answered when the machine
-	// goes.
+	// Decide runs in a round of the machine's loop. A ticket that is in none of the replies that ever come is answered when the
+	// machine goes.
 	Decide func(m M, now time.Time, to rsm.Ticket) rsm.Output[R]
-	// Done is called once, on the loop or by Do itself, with the response or why there is none. It does not block.
+	// Done is called once, on whatever goroutine, with the response or why there is none. It does not block.
 	Done func(response any, err error)
 	// Within is whose transaction the records belong to, and Guard the leave to begin it there; nil: they belong to none. What the
 	// partition does not take ends in a *Refusal.
@@ -191,47 +189,4 @@ func (c *Coordinator[M, R]) Mark(partition int32, m Marker, done func(error)) {
 	if !c.loopOf(partition).inbox.putAlways(func(l *loop[M, R]) { l.mark(partition, w, m) }) {
 		w.tell(nil, ErrNotCoordinator)
 	}
-}
-
-// Each runs a function on every machine that is active, for lists and metrics: fn is called on the machines' loops, one
-// call at a time for each loop. It returns when all are done, with the number of partitions whose machine is loading.
-func (c *Coordinator[M, R]) Each(fn func(partition int32, m M)) (loading int) {
-	var mu sync.Mutex
-	var done sync.WaitGroup
-	for _, l := range c.loops {
-		done.Add(1)
-		ok := l.inbox.putAlways(func(l *loop[M, R]) {
-			defer done.Done()
-			mu.Lock()
-			defer mu.Unlock()
-			loading += l.each(fn)
-		})
-		if !ok {
-			done.Done()
-		}
-	}
-	done.Wait()
-	return loading
-}
-
-// Unreadable is how many records could not be read since the start, each time that they were to be loaded.
-func (c *Coordinator[M, R]) Unreadable() int { return int(c.unreadable.Load()) }
-
-// Refused is how many appends were refused since the start for a reason that passes, such as a full disk.
-func (c *Coordinator[M, R]) Refused() int { return int(c.refused.Load()) }
-
-// Waiting is the number of commands in the inboxes, and how many there may be.
-func (c *Coordinator[M, R]) Waiting() (n, limit int) {
-	for _, l := range c.loops {
-		n += l.inbox.waiting()
-	}
-	return n, inboxMax * len(c.loops)
-}
-
-// Early is the number of commands that wait for their machines to be loaded, and how many there may be.
-func (c *Coordinator[M, R]) Early() (n, limit int) {
-	for _, l := range c.loops {
-		n += int(l.waits.Load())
-	}
-	return n, earlyMax * len(c.loops)
 }

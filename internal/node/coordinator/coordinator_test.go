@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -71,7 +72,7 @@ func TestCommandsWaitForALoad(t *testing.T) {
 	read, _ := h.start(get("a"))
 	_, cancel := h.start(set("a", "by nobody"))
 	cancel()
-	for n := 0; n != 3; n, _ = h.Early() { // until the loop has put them off
+	for h.Stats().Early != 3 { // until the loop has put them off
 	}
 	close(h.hold)
 	if o := <-written; o.err != nil {
@@ -186,9 +187,33 @@ func TestFailedAppend(t *testing.T) {
 	if o := <-waiting; !errors.Is(o.err, coordinator.ErrNotTaken) {
 		t.Errorf("who waited for the lost machine was told %v", o)
 	}
+	if o := h.do(get("a")); !errors.Is(o.err, coordinator.ErrNotLoaded) {
+		t.Errorf("after a load from a partition that is offline: %v", o)
+	}
+	if s := h.Stats(); s.Reloads != 1 || s.Failed != 1 || s.Active != 0 {
+		t.Errorf("%+v", s)
+	}
 	h.failOn("")
 	h.lead(false) // as after a restart
 	h.expect(get("a"), "1")
+}
+
+func TestRepliesBeforeADiskThatHangsAreBounded(t *testing.T) {
+	whenIdle(t, true, func(t *testing.T, h *harness) {
+		limit := h.Stats().UncommittedMax
+		h.start(set("a", "1"))
+		for range limit - 1 {
+			h.start(get("a"))
+		}
+		synctest.Wait()
+		if o := h.do(get("a")); !errors.Is(o.err, coordinator.ErrBusy) || h.Stats().Uncommitted != limit {
+			t.Errorf("got %v with %+v", o, h.Stats())
+		}
+		if err := h.p.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		h.expect(get("a"), "1")
+	})
 }
 
 // TestRefusalTouchesNoMachine: where the partition takes nothing, the machine is not asked.
@@ -374,9 +399,8 @@ func TestManyClients(t *testing.T) {
 		h.do(get("a"))
 	}
 	clients.Wait()
-	seen := 0
-	if loading := h.Each(func(int32, *register) { seen++ }); loading+seen != 1 {
-		t.Errorf("%d machines, %d loading", seen, loading)
+	if s := h.Stats(); s.Active+s.Loading != 1 {
+		t.Errorf("%d machines, %d loading", s.Active, s.Loading)
 	}
 }
 

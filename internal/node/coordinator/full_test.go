@@ -41,8 +41,8 @@ func TestFullDisk(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait() // an append is due at this very moment
-		if n := h.failures(); asked != 1 || n < 50 || n > 100 || h.Refused() != n {
-			t.Errorf("in a minute the machine was asked %d times, and %d appends were tried, of which %d are told", asked, n, h.Refused())
+		if n := h.failures(); asked != 1 || n < 50 || n > 100 || h.Stats().Refused != n {
+			t.Errorf("in a minute the machine was asked %d times, and %d appends were tried, of which %d are told", asked, n, h.Stats().Refused)
 		}
 		if len(h.effects) > 0 {
 			t.Errorf("%s, and there is no record of it", <-h.effects)

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -16,8 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// loop runs several machines in rounds: commands, and then one append for each machine that has decided something. All but the inbox and
-// waits is touched within a round only.
+// loop runs several machines in rounds: commands, and then one append for each machine that has decided something. All but the inbox
+// is touched within a round only.
 type loop[M rsm.Machine[R], R rsm.Record] struct {
 	c       *Coordinator[M, R]
 	inbox   *inbox[M, R]
@@ -27,7 +26,10 @@ type loop[M rsm.Machine[R], R rsm.Record] struct {
 	shards  map[int32]*shard[M, R]
 	touched []*shard[M, R] // in this round
 	early   []early        // ascending by until
-	waits   atomic.Int64   // how many they were at the end of the last round
+
+	// For rsm.Stats.
+	reloads, refused int
+	loadTimeMax      time.Duration
 }
 
 func newLoop[M rsm.Machine[R], R rsm.Record](c *Coordinator[M, R]) *loop[M, R] {
@@ -65,18 +67,20 @@ func (l *loop[M, R]) run() {
 var errPanicked = errors.New("a command has panicked")
 
 // runHere is a round of one command on the goroutine of who gives it; false where the loop has other things to do.
-func (l *loop[M, R]) runHere(partition int32, w *waiter, cmd *Command[M, R]) (ran bool) {
+func (l *loop[M, R]) runHere(partition int32, w *waiter, cmd *Command[M, R]) bool {
 	if !l.inbox.enter() {
 		return false
 	}
 	defer l.inbox.leave()
+	whole := false
 	defer func() {
-		if !ran && l.shards[partition] != nil { // a connection survives a panic, and half a step must not
+		if !whole && l.shards[partition] != nil { // a connection survives a panic, and half a step must not
 			l.drop(l.shards[partition], errPanicked)
 		}
 	}()
 	l.decide(partition, w, cmd)
 	l.flush()
+	whole = true
 	return true
 }
 
@@ -90,6 +94,10 @@ func (l *loop[M, R]) decide(partition int32, w *waiter, cmd *Command[M, R]) {
 	s, err := l.ready(partition)
 	if err != nil {
 		l.putOff(partition, w, err, func() { l.decide(partition, w, cmd) })
+		return
+	}
+	if len(s.waiting) >= uncommittedMax && !cmd.Own {
+		w.tell(nil, fmt.Errorf("%w: %d replies wait for the commit of their records", ErrBusy, len(s.waiting)))
 		return
 	}
 	l.touch(s)
@@ -151,7 +159,7 @@ func (l *loop[M, R]) apart(s *shard[M, R], to rsm.Ticket, build func() (own[R], 
 	}
 	switch err := s.appendApart(l, o); {
 	case passes(err):
-		l.c.refused.Add(1)
+		l.refused++
 		l.refuse(to, o.held.replies, err)
 	case err != nil:
 		l.drop(s, err)
@@ -212,7 +220,6 @@ func (l *loop[M, R]) flush() {
 	}
 	clear(l.touched)
 	l.touched = l.touched[:0]
-	l.waits.Store(int64(len(l.early)))
 }
 
 // append writes the gathered records of a shard as one batch.
@@ -243,7 +250,7 @@ func (l *loop[M, R]) stall(s *shard[M, R], why error) {
 	if s.again.IsZero() {
 		l.c.opt.Logger.Warn("a coordinator stands still: its log does not take records; it goes on by itself", "partition", s.p.Name.String(), "error", why)
 	}
-	l.c.refused.Add(1)
+	l.refused++
 	s.again = l.now().Add(refusedPause)
 	l.tickets.void(s.p.Name.Partition, ErrNotTaken)
 }
@@ -281,6 +288,7 @@ func (l *loop[M, R]) drop(s *shard[M, R], why error) {
 	delete(l.shards, s.p.Name.Partition)
 	l.c.opt.Logger.Warn("a coordinator is loaded again: its log may lack what it has decided", "partition", s.p.Name.String(), "error", why)
 	l.tickets.void(s.p.Name.Partition, ErrNotTaken)
+	l.reloads++
 	l.lead(s.p)
 }
 
@@ -299,13 +307,18 @@ func (l *loop[M, R]) lead(p *partition.Partition) {
 	l.c.ended.Add(1)
 	l.c.opt.Env.Go("load "+l.c.kind.Name, func() { // ends when the log was read, or with Stop
 		defer l.c.ended.Done()
-		m, end, err := s.load(l.c.loads, l.c.stopping)
-		l.inbox.putAlways(func(l *loop[M, R]) { l.loaded(s, m, end, err) })
+		ld, begun := &loader[M, R]{kind: l.c.kind}, l.now()
+		m, end, err := ld.load(p, l.c.loads, l.c.stopping)
+		took := l.now().Sub(begun)
+		l.inbox.putAlways(func(l *loop[M, R]) {
+			l.loadTimeMax = max(l.loadTimeMax, took)
+			l.loaded(s, ld, m, end, err)
+		})
 	})
 }
 
 // loaded puts a machine to work.
-func (l *loop[M, R]) loaded(s *shard[M, R], m M, end moldau.Offset, err error) {
+func (l *loop[M, R]) loaded(s *shard[M, R], ld *loader[M, R], m M, end moldau.Offset, err error) {
 	index := s.p.Name.Partition
 	if l.shards[index] != s {
 		return // led anew meanwhile, or not any more
@@ -316,20 +329,20 @@ func (l *loop[M, R]) loaded(s *shard[M, R], m M, end moldau.Offset, err error) {
 		l.takeEarly(index)
 		return
 	}
-	l.tellUnreadable(s)
+	l.tellUnreadable(s, ld)
 	s.begin(m, end, l.now())
 	l.expect(s)
 	l.takeEarly(index)
 }
 
 // tellUnreadable tells of records that a load could not read.
-func (l *loop[M, R]) tellUnreadable(s *shard[M, R]) {
-	if s.unreadable == 0 {
+func (l *loop[M, R]) tellUnreadable(s *shard[M, R], ld *loader[M, R]) {
+	if ld.unreadable == 0 {
 		return
 	}
-	l.c.unreadable.Add(int64(s.unreadable))
+	l.c.unreadable.Add(int64(ld.unreadable))
 	l.c.opt.Logger.Error("records cannot be read, and what they said is lost: "+l.c.kind.Remedy, "partition", s.p.Name.String(),
-		"records", s.unreadable, "first", errors.Join(s.causes...))
+		"records", ld.unreadable, "first", errors.Join(ld.causes...))
 }
 
 func (l *loop[M, R]) resign(partition int32) {
@@ -341,16 +354,4 @@ func (l *loop[M, R]) resign(partition int32) {
 	delete(l.shards, partition)
 	l.tickets.void(partition, ErrNotCoordinator)
 	l.takeEarly(partition)
-}
-
-func (l *loop[M, R]) each(fn func(int32, M)) (loading int) {
-	for _, s := range l.sorted() {
-		switch {
-		case s.active:
-			fn(s.p.Name.Partition, s.machine)
-		case !s.failed:
-			loading++
-		}
-	}
-	return loading
 }

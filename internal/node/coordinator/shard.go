@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -11,11 +10,13 @@ import (
 	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/record"
-	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // batchFull is the size from which a batch is appended before the round ends.
 const batchFull = 256 << 10
+
+// uncommittedMax is how many steps of a machine may wait for their commit before clients are refused: those who give up on a disk that hangs come again.
+const uncommittedMax = 10_000
 
 // shard is a partition of the internal topic with its machine.
 type shard[M rsm.Machine[R], R rsm.Record] struct {
@@ -34,10 +35,6 @@ type shard[M rsm.Machine[R], R rsm.Record] struct {
 	codecs  record.Codecs
 	// again is when an append that was refused for a while is tried again; zero: none was.
 	again time.Time
-
-	// Records that the load could not read, and why the first of them.
-	unreadable int
-	causes     []error
 }
 
 // held is replies and effects that wait until all below end is committed.
@@ -167,132 +164,4 @@ func (s *shard[M, R]) release(tell func(held)) {
 	}
 	clear(s.waiting[len(kept):])
 	s.waiting = kept
-}
-
-// load reads the log into a new machine and returns it with the offset at which the log ends.
-//
-// places bounds how many are read at a time. Errors: ErrNotCoordinator once stopping is closed; the damage of a log that has some. What was
-// said last may stand behind that: how far a group has read, or that a transaction is committed.
-func (s *shard[M, R]) load(places chan struct{}, stopping <-chan struct{}) (m M, end moldau.Offset, err error) {
-	select {
-	case <-s.p.Settled():
-	case <-stopping:
-		return m, 0, ErrNotCoordinator
-	}
-	select {
-	case <-s.p.Writable(): // the loop that is going to append does not wait
-	case <-stopping:
-		return m, 0, ErrNotCoordinator
-	}
-	select {
-	case places <- struct{}{}:
-	case <-stopping:
-		return m, 0, ErrNotCoordinator
-	}
-	defer func() { <-places }()
-	log := s.p.Log()
-	if log == nil {
-		return m, 0, fmt.Errorf("partition %v: %w", s.p.Name, partition.ErrOffline)
-	}
-	if m, end, err = s.read(log); err != nil {
-		return m, 0, err
-	}
-	if s.p.HighWatermark() < end {
-		// What the machine does first builds upon these records, and nobody would tell the loop that they are committed. Where this fails,
-		// the partition is offline, or its flusher tries again.
-		_ = s.p.Flush()
-	}
-	return m, end, nil
-}
-
-// Read reads a log that nobody leads yet into a new machine. What cannot be read is told by who coordinates it.
-func Read[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], log *commitlog.Log) (M, error) {
-	s := &shard[M, R]{kind: kind}
-	m, _, err := s.read(log)
-	return m, err
-}
-
-// read reads the log into a new machine.
-func (s *shard[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err error) {
-	if damage := log.Damage(); damage != nil {
-		return m, 0, damage
-	}
-	m = s.kind.New()
-	var buf []byte
-	at, end := log.Start(), log.End()
-	for at < end {
-		region, err := log.Read(at, loadBytes, end, true)
-		if err != nil {
-			return m, 0, err
-		}
-		if region.Len == 0 {
-			break // compaction has emptied the end
-		}
-		buf, err = region.Append(buf[:0])
-		at = region.Next
-		region.Release()
-		if err == nil {
-			err = s.replay(m, buf)
-		}
-		if err != nil {
-			return m, 0, err
-		}
-	}
-	return m, end, nil
-}
-
-// openedMax is how large a compressed batch may become: as large as it is, for nobody but a coordinator writes there.
-const openedMax = math.MaxInt32
-
-// loadBytes is how much of a log is read at a time.
-const loadBytes = 1 << 20
-
-// causesMax is how many unreadable records of a load are told one by one.
-const causesMax = 5
-
-// passOver notes what cannot be read.
-func (s *shard[M, R]) passOver(why error) {
-	if s.unreadable++; s.unreadable <= causesMax {
-		s.causes = append(s.causes, why)
-	}
-}
-
-// replay takes in the records of whole batches. What cannot be read costs what it said, and not all that is in the partition: Apache Kafka
-// serves no group of it then, and of transactional ids those that stand before it.
-func (s *shard[M, R]) replay(m M, batches []byte) error {
-	for len(batches) > 0 {
-		b, rest, err := record.Split(batches)
-		if err != nil {
-			return err
-		}
-		batches = rest
-		if !b.CRCValid() { // a start does not look at what was synced before
-			s.passOver(fmt.Errorf("batch at offset %d: its checksum is wrong", b.BaseOffset()))
-			continue
-		}
-		by := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
-		if b.IsControl() {
-			if marker, err := b.Marker(); err == nil && s.kind.Marker != nil { // other control records end no transaction
-				m.Replay(b.LastOffset(), s.kind.Marker(by, marker.Commit))
-			}
-			continue
-		}
-		for r, err := range b.Records(&s.codecs, openedMax) {
-			if err != nil {
-				s.passOver(fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err))
-				break
-			}
-			rec, known, err := s.kind.Decode(r.Key, r.Value)
-			if err != nil {
-				s.passOver(fmt.Errorf("record at offset %d: %w", r.Offset, err))
-			}
-			if known && b.IsTransactional() && s.kind.Within != nil {
-				rec = s.kind.Within(rec, by)
-			}
-			if known {
-				m.Replay(r.Offset, rec)
-			}
-		}
-	}
-	return nil
 }

@@ -3,6 +3,7 @@ package status
 import (
 	"strings"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 )
 
@@ -35,15 +36,6 @@ func (s *scrape) groups() {
 	for _, state := range [...]group.State{group.Empty, group.Assigning, group.Reconciling, group.Stable, group.Dead} {
 		s.gauge(counts+"consumer_group_count", "Groups of the consumer protocol by state", g.Consumers[state], "state", strings.ToLower(string(state)))
 	}
-	const partitions = "kafka_server_group_coordinator_metrics_num_partitions"
-	s.gauge(partitions, "Partitions of __consumer_offsets by the state of their coordinator", g.Active, "state", "active")
-	s.gauge(partitions, "Partitions of __consumer_offsets by the state of their coordinator", g.Loading, "state", "loading")
-	s.gauge("moldau_group_commands_waiting", "Requests that wait for the group coordinator", g.Waiting)
-	s.gauge("moldau_group_commands_limit", "Requests that may wait for the group coordinator", g.Limit)
-	s.gauge("moldau_group_commands_early", "Requests that wait for their groups to be loaded", g.Early)
-	s.gauge("moldau_group_commands_early_limit", "Requests that may wait for their groups to be loaded; more are told to come again", g.EarlyLimit)
-	s.gauge("moldau_group_records_unreadable", "Records of __consumer_offsets that could not be read since the start: the log says which, and what to do", g.Unreadable)
-	s.Counter("moldau_group_appends_refused_total",
-		"Appends to __consumer_offsets that found no room on the disk: they are tried again, and the groups stand still meanwhile", int64(g.Refused))
+	s.coordinator("group", counts+"num_partitions", moldau.OffsetsTopic, g.Coordinator)
 	s.rebalances(g.Rebalances)
 }

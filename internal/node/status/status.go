@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -77,30 +78,20 @@ type Reading struct {
 
 // Groups is the groups that a broker coordinates, and how near their coordinator is to its limits.
 type Groups struct {
-	ByState           map[group.State]int // classic groups
-	Consumers         map[group.State]int // groups whose members speak the consumer protocol
-	Offsets           int                 // committed
-	Active            int                 // partitions of __consumer_offsets whose groups are served
-	Loading           int                 // partitions of __consumer_offsets that are being read
-	Unreadable        int                 // records in them that loads could not read
-	Refused           int                 // appends to them that found no room
-	Waiting, Limit    int                 // commands
-	Early, EarlyLimit int                 // commands that wait for groups to be loaded
-	Rebalances        Rebalances
+	ByState     map[group.State]int // classic groups
+	Consumers   map[group.State]int // groups whose members speak the consumer protocol
+	Offsets     int                 // committed
+	Coordinator rsm.Stats
+	Rebalances  Rebalances
 }
 
 // Transactions is the transactional ids that a broker coordinates, and how near their coordinator is to its limits.
 type Transactions struct {
-	ByState           map[txn.State]int
-	Held              int // requests that wait for the markers of the transaction before theirs
-	Late              int // partitions with a transaction that is open for longer than any may be
-	Aborted           int // transactions that no transactional id had
-	Active            int // partitions of __transaction_state whose transactional ids are served
-	Loading           int // partitions of __transaction_state that are being read
-	Unreadable        int // records in them that loads could not read
-	Refused           int // appends to them that found no room
-	Waiting, Limit    int // commands
-	Early, EarlyLimit int // commands that wait for transactional ids to be loaded
+	ByState     map[txn.State]int
+	Held        int // requests that wait for the markers of the transaction before theirs
+	Late        int // partitions with a transaction that is open for longer than any may be
+	Aborted     int // transactions that no transactional id had
+	Coordinator rsm.Stats
 }
 
 // Source is what the pages tell of. Its methods are called from any goroutine, at any time, also while the broker starts

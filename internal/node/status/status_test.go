@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
@@ -67,13 +68,14 @@ func (s *source) Files() filecache.Stats {
 	return filecache.Stats{Open: 6, Limit: 512, Opens: 20, Evictions: 14}
 }
 func (s *source) Transactions() Transactions {
-	return Transactions{ByState: map[txn.State]int{txn.Ongoing: 2, txn.PrepareCommit: 1}, Held: 1, Late: 2, Aborted: 3, Active: 50, Unreadable: 4, Refused: 8, Waiting: 3, Limit: 10, Early: 7, EarlyLimit: 11}
+	return Transactions{ByState: map[txn.State]int{txn.Ongoing: 2, txn.PrepareCommit: 1}, Held: 1, Late: 2, Aborted: 3,
+		Coordinator: rsm.Stats{Active: 50, Unreadable: 4, Refused: 8, Waiting: 3, WaitingMax: 10, Early: 7, EarlyMax: 11}}
 }
 
 func (s *source) Groups() Groups {
-	return Groups{ByState: map[group.State]int{group.Stable: 3, group.Empty: 1}, Consumers: map[group.State]int{group.Reconciling: 2}, Offsets: 12, Active: 49, Loading: 1, Unreadable: 5, Refused: 9, Waiting: 2, Limit: 10,
-		Early: 6, EarlyLimit: 12,
-		Rebalances: Rebalances{ByCause: map[group.Cause]int64{group.CauseJoin: 4}, Took: 3 * time.Second, Moved: 6, Stopped: 12 * time.Second}}
+	return Groups{ByState: map[group.State]int{group.Stable: 3, group.Empty: 1}, Consumers: map[group.State]int{group.Reconciling: 2}, Offsets: 12,
+		Coordinator: rsm.Stats{Active: 47, Failed: 2, Loading: 1, Unreadable: 5, Refused: 9, Waiting: 2, WaitingMax: 10, Early: 6, EarlyMax: 12},
+		Rebalances:  Rebalances{ByCause: map[group.Cause]int64{group.CauseJoin: 4}, Took: 3 * time.Second, Moved: 6, Stopped: 12 * time.Second}}
 }
 func (s *source) FetchSessions() (count, partitions int, evictions int64) {
 	return 3, 40, 5
@@ -222,6 +224,7 @@ func TestMetrics(t *testing.T) {
 		`kafka_coordinator_group_groupmetadatamanager_numgroups`:                           "6",
 		`kafka_server_group_coordinator_metrics_consumer_group_count{state="reconciling"}`: "2",
 		`kafka_coordinator_group_groupmetadatamanager_numgroupsstable`:                     "3",
+		`kafka_server_group_coordinator_metrics_num_partitions{state="failed"}`:            "2",
 		`kafka_coordinator_group_groupmetadatamanager_numoffsets`:                          "12",
 		`kafka_server_group_coordinator_metrics_num_partitions{state="loading"}`:           "1",
 		`moldau_transactional_ids{state="Ongoing"}`:                                        "2",
