@@ -34,8 +34,11 @@ func (b *Broker) offsetCommit(c *server.Call) server.Pending {
 		topic, code := b.committedTopic(c, k.im, t)
 		k.add(topic, t, cmp.Or(refusal, code))
 	}
+	if len(k.commit.Offsets) == 0 {
+		return server.Now(k.write)
+	}
 	index, code := b.coordinatorPartition(moldau.OffsetsTopic, req.Group)
-	if code != moldau.None || len(k.commit.Offsets) == 0 {
+	if code != moldau.None {
 		k.refuse(code)
 		return server.Now(k.write)
 	}
@@ -79,7 +82,7 @@ func (b *Broker) committedTopic(c *server.Call, im *metadata.Image, t wire.Offse
 
 // committing is an OffsetCommit on its way: what the coordinator is asked, and where its answers go.
 type committing struct {
-	req    wire.OffsetCommitRequest // until the coordinator has answered, just the partitions that are in commit have no code
+	req    wire.OffsetCommitRequest // its partitions without a code are those of commit, in the same order
 	im     *metadata.Image
 	commit group.Commit
 	ready  chan struct{} // closed when the coordinator has answered

@@ -23,20 +23,21 @@ type encoder[R rsm.Record] struct {
 func (e *encoder[R]) encode(step []R, now time.Time, room int) (records []record.Record, size int) {
 	records, bytes := e.records[:0], e.bytes[:0]
 	for _, r := range step {
-		key := len(bytes)
+		keyAt := len(bytes)
 		bytes = r.AppendKey(bytes)
-		value := len(bytes)
+		valueAt := len(bytes)
 		bytes = r.AppendValue(bytes)
-		encoded := record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: bytes[key:value]}
-		if len(bytes) > value {
-			encoded.Value = bytes[value:]
+		encoded := record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: bytes[keyAt:valueAt]}
+		if len(bytes) > valueAt {
+			encoded.Value = bytes[valueAt:]
 		}
 		records = append(records, encoded)
 		if size = len(bytes) + len(records)*recordOverhead; size > room {
 			break
 		}
 	}
-	if e.records, e.bytes = records, bytes; size > batchFull {
+	e.records, e.bytes = records, bytes
+	if size > batchFull {
 		*e = encoder[R]{} // so large a step is rare
 	}
 	return records, size

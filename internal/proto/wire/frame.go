@@ -1,10 +1,9 @@
 // Package wire turns the bytes of Kafka's protocol into values and back: frames, headers, the table of keys and
 // versions, checked decoding of every request, and views of Produce and Fetch that copy nothing.
 //
-// The structs of all other messages are franz-go's kmsg. kmsg trusts its input as a client may; Decode is the way in
-// for bytes from strangers. Whatever is read here may be hostile: every length is checked before it is used, no more
-// memory is taken than the caller allows, and a message that makes no sense is an error that names the field and the
-// byte.
+// OffsetCommit has a decoder of its own too; the structs of all other messages are franz-go's kmsg. kmsg trusts its input as a
+// client may; Decode is the way to it for bytes from strangers. Whatever is read here may be hostile: every length is checked before
+// it is used, no more memory is taken than the caller allows, and a message that makes no sense is an error that names the byte.
 package wire
 
 import (

@@ -41,7 +41,8 @@ type OffsetCommitPartition struct {
 	Code     moldau.Code        // what the response tells of it
 }
 
-// DecodeOffsetCommit is Decode for an OffsetCommit of one of OffsetCommitVersions, with the same errors. Its lists are charged to the budget.
+// DecodeOffsetCommit reads the body of a request of one of OffsetCommitVersions. budget is how many bytes its lists may take; its strings take
+// no more than the body. Errors: ErrUnknownVersion, ErrMalformed, ErrBudget.
 func DecodeOffsetCommit(version int16, body []byte, budget int64) (OffsetCommitRequest, error) {
 	if !OffsetCommitVersions.Contains(version) {
 		return OffsetCommitRequest{}, fmt.Errorf("%w: %s v%d, served are %d to %d", ErrUnknownVersion, OffsetCommit, version,
