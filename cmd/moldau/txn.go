@@ -14,6 +14,7 @@ import (
 func newTransaction(c *cli) *cobra.Command {
 	return newGroup("txn", "List, describe and end transactions", `  moldau txn list --state Ongoing
   moldau txn describe billing-1
+  moldau txn abort billing-1
   moldau txn find-hanging
   moldau txn abort orders 3 --producer 4017`,
 		newTxnList(c), newTxnDescribe(c), newTxnFindHanging(c), newTxnAbort(c))

@@ -101,17 +101,27 @@ func newTxnAbort(c *cli) *cobra.Command {
 	var producer int64
 	var force bool
 	cmd := &cobra.Command{
-		Use:   "abort TOPIC PARTITION",
-		Short: "Abort a transaction that hangs in a partition",
-		Long: `Abort a transaction that hangs in a partition, by a marker in that partition alone.
+		Use:   "abort {ID | TOPIC PARTITION}",
+		Short: "Abort the open transaction of a transactional id, or one that hangs in a partition",
+		Long: `Abort the open transaction of a transactional id, or one that hangs in a partition.
 
-It is for what "moldau txn find-hanging" finds. A transaction that its coordinator knows of is refused: the marker would tear it, and
-its commit would succeed without this part. All of it is aborted at its time-out, or as soon as a producer starts with its transactional id.`,
-		Example: `  moldau txn abort orders 3
+With an ID all of the transaction is aborted, its offsets of groups too, and its producer is fenced, as if another had started with
+that id. A commit that reaches the coordinator first stands. An id that is unknown, or has nothing open, is an error and is left alone.
+
+With TOPIC and PARTITION a marker is written to that partition alone. It is for what "moldau txn find-hanging" finds. A transaction
+that its coordinator knows of is refused: the marker would tear it, and its commit would succeed without this part.`,
+		Example: `  moldau txn abort billing-1
+  moldau txn abort orders 3
   moldau txn abort orders 3 --producer 4017`,
-		Args:              takes(2, 2),
+		Args:              takes(1, 2),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 {
+				if force || cmd.Flags().Changed("producer") {
+					return usagef("--producer and --force go with TOPIC PARTITION, not with a transactional id")
+				}
+				return c.abortWhole(cmd.Context(), args[0])
+			}
 			partition, err := strconv.ParseInt(args[1], 10, 32)
 			if err != nil || partition < 0 {
 				return usagef("%q is not the number of a partition", args[1])
@@ -178,7 +188,7 @@ func (cl *client) checkHanging(ctx context.Context, o openTxn) error {
 		d := known[i]
 		return &failure{
 			what: fmt.Sprintf("%s: its coordinator knows it as %s (%s), and would commit it without this part", what, d.ID, d.State),
-			try:  fmt.Sprintf("to end all of it, start a producer with that transactional id, or wait for its time-out of %s; --force tears it", inSeconds(d.TimeoutSeconds)),
+			try:  fmt.Sprintf("end all of it with: moldau txn abort %s, or wait for its time-out of %s; --force tears it", d.ID, inSeconds(d.TimeoutSeconds)),
 		}
 	}
 	// A sees the transaction open; B commits it; A hears that no coordinator has it; B begins the next, which A's marker would tear.

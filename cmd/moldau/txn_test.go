@@ -142,3 +142,55 @@ func TestAbortOfWhatHangs(t *testing.T) {
 	s, _ = serving(t, other)
 	s.ok("", "txn", "abort", "orders", "0")
 }
+
+// transacting returns a producer, whose transactional id is the topic's name, with a transaction that has value in each of partitions.
+func (s shell) transacting(topic, value string, partitions ...int32) *kgo.Client {
+	s.t.Helper()
+	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.TransactionalID(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(cl.Close)
+	if err := cl.BeginTransaction(); err != nil {
+		s.t.Fatal(err)
+	}
+	for _, p := range partitions {
+		if err := cl.ProduceSync(s.t.Context(), &kgo.Record{Topic: topic, Partition: p, Value: []byte(value)}).FirstErr(); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	return cl
+}
+
+func TestAbortByTransactionalID(t *testing.T) {
+	s, name := brokerShell(t)
+	for range 2 { // the first does not create it
+		if r := s.run("", "txn", "abort", name); r.code != exitFailed || !strings.Contains(r.stderr, "there is no transactional id") {
+			t.Errorf("an unknown id: %d %s", r.code, r.stderr)
+		}
+	}
+	s.ok("", "topic", "create", name, "-p", "2")
+	producer := s.transacting(name, "aborted", 0, 1)
+	s.ok("behind", "produce", name, "-p", "1")
+	if r := s.run("", "txn", "abort", name, "--force"); r.code != exitUsage {
+		t.Errorf("with a flag that is for a partition: %d %s", r.code, r.stderr)
+	}
+	before := s.describeTxn(name)
+	var aborted abortedTxn
+	if err := json.Unmarshal([]byte(s.ok("", "txn", "abort", name, "-o", "json")), &aborted); err != nil || len(aborted.Partitions) != 2 {
+		t.Errorf("aborted %+v, %v", aborted, err)
+	}
+	if err := producer.EndTransaction(t.Context(), kgo.TryCommit); err == nil {
+		t.Error("the producer is not fenced")
+	}
+	if got := s.ok("", "consume", name, "--until", "end"); got != "behind\n" {
+		t.Errorf("read %q", got)
+	}
+	epoch := s.describeTxn(name).Epoch
+	if r := s.run("", "txn", "abort", name); r.code != exitFailed || !strings.Contains(r.stderr, "no open transaction") {
+		t.Errorf("again: %d %s", r.code, r.stderr)
+	}
+	if d := s.describeTxn(name); d.Epoch != epoch || d.TimeoutSeconds != before.TimeoutSeconds {
+		t.Errorf("%+v, want epoch %d and the time-out of %+v", d, epoch, before)
+	}
+}
