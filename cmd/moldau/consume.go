@@ -40,7 +40,8 @@ Where a partition is damaged before --until, the command says so and the exit co
 With --group the topics' partitions are shared out among the members of the group, and what was printed is
 committed: the next time the group goes on behind it. --from then counts only where nothing was committed yet.
 What a pipe has taken counts as printed, read or not: to take a few records use --max, not head.
---until and --partition do not go with --group: a member does not stop at the end, only at --max or an interrupt.
+With --until a member ends once its own partitions are printed up to there; those that the group gives to other
+members are left to them. --partition does not go with --group.
 
 -f says what to print of a record:
 ` + formatHelp,
@@ -48,7 +49,8 @@ What a pipe has taken counts as printed, read or not: to take a few records use 
   moldau consume orders --from -10 -f '%t %p %o %k %v\n'
   moldau consume orders --from @-1h --until end -o json
   moldau consume orders --partition 0,2-4 --from end --max 100
-  moldau consume orders --group billing`,
+  moldau consume orders --group billing
+  moldau consume orders --group billing --until end`,
 		Args:              takes(1, many),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -98,6 +100,17 @@ func parsePartitions(list []string) ([]int32, error) {
 	return slices.Compact(partitions), nil
 }
 
+// parseUntil reads the flag --until; nil stands for following.
+func parseUntil(s string, now time.Time) (until *place, err error) {
+	if s != "" {
+		until = new(place)
+		if *until, err = parsePlace(s, now); err != nil {
+			return nil, usagef("--until: %v", err)
+		}
+	}
+	return until, nil
+}
+
 // consumption is what one run of `consume` reads, and how far it is.
 type consumption struct {
 	client  *client
@@ -119,13 +132,9 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 	if err != nil {
 		return usagef("--from: %v", err)
 	}
-	var until *place
-	if o.until != "" {
-		at, err := parsePlace(o.until, c.now())
-		if err != nil {
-			return usagef("--until: %v", err)
-		}
-		until = &at
+	until, err := parseUntil(o.until, c.now())
+	if err != nil {
+		return err
 	}
 	chosen, err := parsePartitions(o.partitions)
 	if err != nil {

@@ -18,8 +18,8 @@ const leavePatience = 5 * time.Second
 
 // consumeGroup prints the records that a member of a group is given, and commits them once they are printed.
 func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []string) error {
-	if o.until != "" || len(o.partitions) > 0 {
-		return usagef("--group leaves the partitions and their ends to the group: --until and --partition go without it")
+	if len(o.partitions) > 0 {
+		return usagef("--group leaves the partitions to the group: --partition goes without it")
 	}
 	from, err := parsePlace(o.from, c.now())
 	if err != nil {
@@ -29,28 +29,44 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	if err != nil {
 		return usagef("--from: %v", err)
 	}
+	until, err := parseUntil(o.until, c.now())
+	if err != nil {
+		return err
+	}
 	write, err := c.recordWriter(o.format)
 	if err != nil {
 		return err
 	}
-	level := kgo.ReadUncommitted()
+	level, isolation := readUncommitted, kgo.ReadUncommitted()
 	if o.isolation == "read_committed" {
-		level = kgo.ReadCommitted()
+		level, isolation = readCommitted, kgo.ReadCommitted()
 	}
 	// A member that died of SIGPIPE would keep its partitions until its session ends. With the signal caught, the write fails instead.
 	brokenPipe := make(chan os.Signal, 1)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
-	cl, err := c.connect(ctx, kgo.ConsumerGroup(o.group), kgo.ConsumeTopics(topics...), kgo.ConsumeResetOffset(reset),
-		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(level))
+	m := &membership{group: o.group, max: o.max, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
+	opts := []kgo.Opt{
+		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(isolation),
+	}
+	if until != nil {
+		m.drain = &drain{group: o.group, level: level, reset: reset}
+		opts = append(opts, kgo.AdjustFetchOffsetsFn(m.drain.pin), kgo.FetchMaxWait(drainPatience))
+	}
+	if m.client, err = c.connect(ctx, opts...); err != nil {
+		return interrupted(ctx, err)
+	}
+	defer m.client.leave()
+	details, err := m.client.topicDetails(ctx, topics...)
+	if err == nil && m.drain != nil {
+		err = m.drain.begin(ctx, m.client, details, from, *until)
+	}
 	if err != nil {
 		return interrupted(ctx, err)
 	}
-	defer cl.leave()
-	if _, err := cl.topicDetails(ctx, topics...); err != nil {
-		return interrupted(ctx, err)
+	if !m.drained() { // who has nothing to read spares the group two rebalances
+		m.client.AddConsumeTopics(topics...)
 	}
-	m := &membership{client: cl, group: o.group, max: o.max, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
 	return interrupted(ctx, m.run(ctx))
 }
 
@@ -84,6 +100,7 @@ type membership struct {
 	group   string
 	max     int64 // 0 for no limit
 	printed int64
+	drain   *drain // nil when following
 	out     *bufio.Writer
 	write   func(dst []byte, r *kgo.Record) ([]byte, error)
 	line    []byte // reused
@@ -91,22 +108,24 @@ type membership struct {
 
 func (m *membership) run(ctx context.Context) error {
 	for m.max == 0 || m.printed < m.max {
-		limit := 10_000
-		if m.max > 0 {
-			limit = int(min(m.max-m.printed, int64(limit)))
+		if m.drained() {
+			return m.client.checkEnds(ctx, m.drain.toEnd)
 		}
-		fetches := m.client.PollRecords(ctx, limit)
+		records, unread := m.poll(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err() // what was printed is committed
 		}
-		err := m.print(fetches)
+		err := m.print(records)
 		if errors.Is(err, syscall.EPIPE) {
 			return nil // the reader has seen enough; how much of these records is not known, so none is committed
 		}
 		if err == nil {
-			err = errors.Join(m.commit(ctx, fetches.Records()), m.unread(fetches))
+			err = errors.Join(m.commit(ctx, records), unread)
 		}
 		m.client.AllowRebalance()
+		if err == nil && m.drain != nil && len(records) == 0 {
+			err = m.drain.look(ctx, m.client)
+		}
 		if err != nil {
 			return err
 		}
@@ -114,9 +133,29 @@ func (m *membership) run(ctx context.Context) error {
 	return nil
 }
 
-func (m *membership) print(fetches kgo.Fetches) error {
-	for it := fetches.RecordIter(); !it.Done(); {
-		r := it.Next()
+func (m *membership) drained() bool { return m.drain != nil && len(m.drain.until) == 0 }
+
+// poll returns the next records to print, and beside them what could not be read. Rebalances wait from then on.
+func (m *membership) poll(ctx context.Context) ([]*kgo.Record, error) {
+	limit := 10_000
+	if m.max > 0 {
+		limit = int(min(m.max-m.printed, int64(limit)))
+	}
+	if m.drain == nil {
+		fetches := m.client.PollRecords(ctx, limit)
+		return fetches.Records(), m.unread(fetches)
+	}
+	ctx, cancel := context.WithTimeout(ctx, drainPatience)
+	defer cancel()
+	fetches := m.client.PollRecords(ctx, limit)
+	if errors.Is(fetches.Err0(), context.DeadlineExceeded) && fetches.NumRecords() == 0 {
+		return nil, nil
+	}
+	return m.drain.take(m.client, fetches), m.unread(fetches)
+}
+
+func (m *membership) print(records []*kgo.Record) error {
+	for _, r := range records {
 		var err error
 		if m.line, err = m.write(m.line[:0], r); err != nil {
 			return fmt.Errorf("record %d of partition %d of %s: %w", r.Offset, r.Partition, r.Topic, err)

@@ -92,13 +92,22 @@ first of them has been there. It is not known where the offset is beyond the end
 }
 
 func (cl *client) describeGroup(ctx context.Context, name string, now time.Time) (describedGroup, error) {
+	g, assigned, err := cl.describeMembers(ctx, name)
+	if err == nil {
+		err = cl.measureLag(ctx, &g, assigned, now)
+	}
+	return g, err
+}
+
+// describeMembers describes a group without its lag, and says who has which partition.
+func (cl *client) describeMembers(ctx context.Context, name string) (describedGroup, assignments, error) {
 	described, err := cl.admin.DescribeGroups(ctx, name)
 	d := described[name]
 	if err == nil && (d.State == "Dead" || errors.Is(d.Err, kerr.GroupIDNotFound)) {
-		return cl.describeConsumers(ctx, name, now)
+		return cl.describeConsumers(ctx, name)
 	}
 	if err = cmp.Or(err, d.Err); err != nil {
-		return describedGroup{}, groupError(name, err)
+		return describedGroup{}, nil, groupError(name, err)
 	}
 	g := describedGroup{
 		Name: name, State: d.State, Type: "classic", ProtocolType: d.ProtocolType, Protocol: d.Protocol, Coordinator: d.Coordinator.NodeID,
@@ -120,19 +129,18 @@ func (cl *client) describeGroup(ctx context.Context, name string, now time.Time)
 		}
 		g.Members = append(g.Members, member)
 	}
-	err = cl.measureLag(ctx, &g, assigned, now)
-	return g, err
+	return g, assigned, nil
 }
 
 // describeConsumers describes a group in which the broker assigns (KIP-848). Older brokers know none.
-func (cl *client) describeConsumers(ctx context.Context, name string, now time.Time) (describedGroup, error) {
+func (cl *client) describeConsumers(ctx context.Context, name string) (describedGroup, assignments, error) {
 	described, err := cl.admin.DescribeConsumerGroups(ctx, name)
 	d, known := described[name]
 	if !known || errors.Is(d.Err, kerr.GroupIDNotFound) {
-		return describedGroup{}, &failure{what: fmt.Sprintf("there is no group %s", name), try: "see what there is: moldau group list", err: kerr.GroupIDNotFound}
+		return describedGroup{}, nil, &failure{what: fmt.Sprintf("there is no group %s", name), try: "see what there is: moldau group list", err: kerr.GroupIDNotFound}
 	}
 	if err = cmp.Or(err, d.Err); err != nil {
-		return describedGroup{}, groupError(name, err)
+		return describedGroup{}, nil, groupError(name, err)
 	}
 	g := describedGroup{
 		Name: name, State: d.State, Type: "consumer", ProtocolType: "consumer", Protocol: d.AssignorName, Coordinator: d.Coordinator.NodeID,
@@ -152,8 +160,7 @@ func (cl *client) describeConsumers(ctx context.Context, name string, now time.T
 		}
 		g.Members = append(g.Members, member)
 	}
-	err = cl.measureLag(ctx, &g, assigned, now)
-	return g, err
+	return g, assigned, nil
 }
 
 // assignments is the members that have partitions, by topic and partition.

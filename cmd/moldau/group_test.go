@@ -161,7 +161,8 @@ func TestGroupUsage(t *testing.T) {
 		{"group", "seek", "g", "--to", "start", "--file", "x"},
 		{"group", "seek", "g", "--file", "x", "--topic", "t"},
 		{"group", "seek", "g", "--to", "somewhere"},
-		{"consume", "t", "--group", "g", "--until", "end"},
+		{"consume", "t", "--group", "g", "--until", "somewhere"},
+		{"consume", "t", "--group", "g", "--partition", "0"},
 		{"consume", "t", "--group", "g", "--from", "42"},
 	} {
 		if r := s.run("", args...); r.code != exitUsage {
