@@ -47,8 +47,9 @@ func TestMemberDrainsOnlyItsShare(t *testing.T) {
 		other            kgo.GroupBalancer
 		partitions, want string
 	}{
-		"none": {kgo.CooperativeStickyBalancer(), "1", ""},
-		"half": {kgo.CooperativeStickyBalancer(), "2", "a\n"},
+		"none":  {kgo.CooperativeStickyBalancer(), "1", ""},
+		"eager": {kgo.RangeBalancer(), "2", "a\n"},
+		"half":  {kgo.CooperativeStickyBalancer(), "2", "a\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

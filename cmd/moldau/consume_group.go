@@ -48,6 +48,8 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	m := &membership{group: o.group, max: o.max, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
 	opts := []kgo.Opt{
 		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(isolation),
+		// Members must have an assignor in common: librdkafka and kafka-python bring the last two.
+		kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer(), kgo.RoundRobinBalancer()),
 	}
 	if until != nil {
 		m.drain = &drain{group: o.group, level: level, reset: reset}
