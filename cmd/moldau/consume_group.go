@@ -50,10 +50,11 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(isolation),
 		// Members must have an assignor in common: librdkafka and kafka-python bring the last two.
 		kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer(), kgo.RoundRobinBalancer()),
+		kgo.FetchMaxWait(250 * time.Millisecond), // a partition that is ready later waits for the fetch of the idle ones
 	}
 	if until != nil {
 		m.drain = &drain{group: o.group, level: level, reset: reset}
-		opts = append(opts, kgo.AdjustFetchOffsetsFn(m.drain.pin), kgo.FetchMaxWait(drainPatience))
+		opts = append(opts, kgo.AdjustFetchOffsetsFn(m.drain.pin))
 	}
 	if m.client, err = c.connect(ctx, opts...); err != nil {
 		return interrupted(ctx, err)
