@@ -60,6 +60,9 @@ members are left to them. --partition does not go with --group.
 			if o.max < 0 {
 				return usagef("--max must be at least 0; 0 is no limit")
 			}
+			if o.group == "" && cmd.Flags().Changed("group") {
+				return usagef("--group is empty: name a group, or leave the flag out")
+			}
 			if o.group != "" {
 				return c.consumeGroup(cmd.Context(), o, args)
 			}

@@ -161,6 +161,7 @@ func TestGroupUsage(t *testing.T) {
 		{"group", "seek", "g", "--to", "start", "--file", "x"},
 		{"group", "seek", "g", "--file", "x", "--topic", "t"},
 		{"group", "seek", "g", "--to", "somewhere"},
+		{"consume", "t", "--group", ""},
 		{"consume", "t", "--group", "g", "--until", "somewhere"},
 		{"consume", "t", "--group", "g", "--partition", "0"},
 		{"consume", "t", "--group", "g", "--from", "42"},
