@@ -126,17 +126,14 @@ func (cl *client) commit(ctx context.Context, group string, at offsets) error {
 func (cl *client) sought(ctx context.Context, to place, topics []string, before offsets) (offsets, error) {
 	partitions := make(map[string][]int32)
 	if len(topics) == 0 {
-		for topic := range before {
-			partitions[topic] = sortedKeys(before[topic])
-		}
-	} else {
-		details, err := cl.topicDetails(ctx, topics...)
-		if err != nil {
-			return nil, err
-		}
-		for _, topic := range topics {
-			partitions[topic] = details[topic].Partitions.Numbers()
-		}
+		topics = sortedKeys(before)
+	}
+	details, err := cl.topicDetails(ctx, topics...)
+	if err != nil {
+		return nil, err
+	}
+	for _, topic := range topics {
+		partitions[topic] = details[topic].Partitions.Numbers()
 	}
 	b, err := cl.bounds(ctx, partitions, readUncommitted)
 	if err != nil {

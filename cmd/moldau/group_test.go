@@ -228,3 +228,20 @@ func TestJournalOfNoGroup(t *testing.T) {
 		t.Errorf("of a group that only has offsets: %s", got)
 	}
 }
+
+// halfCommitted makes a topic with a record in the second of two partitions, and a group of its name with an offset in the first alone.
+func halfCommitted(t *testing.T) (shell, string) {
+	s, name := brokerShell(t)
+	s.ok("", "topic", "create", name, "-p", "2")
+	s.ok("a", "produce", name, "-p", "1")
+	s.ok(name+",0,0", "group", "seek", name, "--file", "-")
+	return s, name
+}
+
+func TestSeekLeavesNoPartitionOut(t *testing.T) {
+	s, name := halfCommitted(t)
+	s.ok("", "group", "seek", name, "--to", "end")
+	if got := s.ok("", "group", "offsets", name); !strings.Contains(got, name+",1,1") {
+		t.Errorf("offsets:\n%s", got)
+	}
+}
