@@ -56,7 +56,8 @@ func newGroupDescribe(c *cli) *cobra.Command {
 		Long: `Show how far groups are, and who is in them.
 
 LAG is the number of records between the committed offset and the end of the partition, and how long the
-first of them has been there. It is not known where the offset is beyond the end, as in a damaged partition.`,
+first of them has been there. It is not known where the offset is beyond the end, as in a damaged partition,
+or where nothing is committed. Markers of transactions and aborted records count, though nobody is shown them.`,
 		Example: `  moldau group describe billing
   moldau group describe billing -o json`,
 		Args:              takes(1, many),
@@ -71,6 +72,9 @@ first of them has been there. It is not known where the offset is beyond the end
 			var errs []error
 			for _, name := range args {
 				g, err := cl.describeGroup(cmd.Context(), name, c.now())
+				if err == nil {
+					err = cl.addUnread(cmd.Context(), &g)
+				}
 				if err != nil {
 					errs = append(errs, err)
 					continue
@@ -226,6 +230,37 @@ func (cl *client) measureLag(ctx context.Context, g *describedGroup, assigned as
 			g.Partitions = append(g.Partitions, at)
 		}
 	}
+	return nil
+}
+
+// addUnread adds the partitions of the group's topics that have neither a commit nor a member: without them the lag would pass for all of it.
+func (cl *client) addUnread(ctx context.Context, g *describedGroup) error {
+	var shown kadm.TopicsSet
+	for _, p := range g.Partitions {
+		shown.Add(p.Topic, p.Partition)
+	}
+	if len(shown) == 0 {
+		return nil // the client would ask for all topics
+	}
+	details, err := cl.admin.ListTopicsWithInternal(ctx, shown.Topics()...)
+	if err != nil {
+		return groupError(g.Name, err)
+	}
+	unread := make(map[string][]int32)
+	details.EachPartition(func(p kadm.PartitionDetail) {
+		if !shown.Lookup(p.Topic, p.Partition) {
+			unread[p.Topic] = append(unread[p.Topic], p.Partition)
+		}
+	})
+	ends, _ := cl.listOffsets(ctx, unread, timestampLatest, readUncommitted) // an end that is not told is shown as unknown
+	for topic, partitions := range unread {
+		for _, p := range partitions {
+			g.Partitions = append(g.Partitions, groupPartition{Topic: topic, Partition: p, End: ends.lookup(topic, p)})
+		}
+	}
+	slices.SortFunc(g.Partitions, func(a, b groupPartition) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
 	return nil
 }
 

@@ -245,3 +245,10 @@ func TestSeekLeavesNoPartitionOut(t *testing.T) {
 		t.Errorf("offsets:\n%s", got)
 	}
 }
+
+func TestLagHidesNoUnreadPartition(t *testing.T) {
+	s, name := halfCommitted(t)
+	if got := s.ok("", "group", "describe", name); !strings.Contains(got, "not counting 1 partition") {
+		t.Errorf("described:\n%s", got)
+	}
+}
