@@ -153,6 +153,9 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 		}
 		var partitions kadm.TopicsSet
 		for _, topic := range topics {
+			if len(committed[topic]) == 0 {
+				errs = append(errs, &failure{what: fmt.Sprintf("group %s has no offsets in %s", name, topic), try: "see which it has: moldau group offsets " + name})
+			}
 			for p := range committed[topic] {
 				partitions.Add(topic, p)
 			}

@@ -252,3 +252,10 @@ func TestLagHidesNoUnreadPartition(t *testing.T) {
 		t.Errorf("described:\n%s", got)
 	}
 }
+
+func TestDeleteOfOffsetsThatAreNotThere(t *testing.T) {
+	s, name := halfCommitted(t)
+	if r := s.run("", "group", "delete", name, "--topic", "typo"); r.code != exitFailed || !strings.Contains(r.stderr, "no offsets in typo") {
+		t.Errorf("%d %s", r.code, r.stderr)
+	}
+}
