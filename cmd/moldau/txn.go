@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -51,6 +52,10 @@ func newTxnList(c *cli) *cobra.Command {
 				txns = append(txns, listedTxn{t.TxnID, t.State, t.ProducerID, t.Coordinator})
 			}
 			return c.print(txns, func(w io.Writer) {
+				if len(txns) == 0 && len(states) > 0 {
+					fmt.Fprintln(w, "no transactional id is", strings.Join(states, " or "))
+					return
+				}
 				if len(txns) == 0 {
 					fmt.Fprintln(w, "no transactional ids")
 					return

@@ -147,6 +147,13 @@ that its coordinator knows of is refused: the marker would tear it, and its comm
 
 // abortTxn aborts the one transaction that is open in a partition, or that of a producer; without force only if it hangs.
 func (cl *client) abortTxn(ctx context.Context, topic string, partition int32, producer int64, force bool) (openTxn, error) {
+	details, err := cl.topicDetails(ctx, topic)
+	if err != nil {
+		return openTxn{}, err
+	}
+	if _, ok := details[topic].Partitions[partition]; !ok {
+		return openTxn{}, &failure{what: fmt.Sprintf("topic %s has no partition %d", topic, partition), try: "moldau topic describe " + topic}
+	}
 	set := kadm.TopicsSet{}
 	set.Add(topic, partition)
 	open, err := cl.openTxns(ctx, set)

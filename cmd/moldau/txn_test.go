@@ -60,6 +60,12 @@ func TestLifeOfATransaction(t *testing.T) {
 	if r := s.run("", "txn", "abort", topic, "1"); r.code != exitFailed {
 		t.Errorf("abort again: %d %s", r.code, r.stderr)
 	}
+	if r := s.run("", "txn", "abort", topic, "9"); r.code != exitFailed || !strings.Contains(r.stderr, topic+" has no partition 9") {
+		t.Errorf("abort in a partition that is not there: %d %s", r.code, r.stderr)
+	}
+	if got := s.ok("", "txn", "list", "--state", "Dead"); got != "no transactional id is Dead\n" {
+		t.Errorf("listed %q", got)
+	}
 	if r := s.run("", "txn", "describe", "nobody"); r.code != exitFailed || !strings.Contains(r.stderr, "nobody") {
 		t.Errorf("an id that nobody has: %d %s", r.code, r.stderr)
 	}
