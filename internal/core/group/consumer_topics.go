@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"hash/fnv"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -77,26 +76,15 @@ func hashTopics(topics *metadata.Image, names []string) int64 {
 	return int64(hash.Sum64() | 1)
 }
 
-// compile reads an expression as members send it: RE2, and the whole of a name has to match (G-26).
-func compile(expression string) (*regexp.Regexp, *refusal) {
-	if len(expression) > TextMax {
-		return nil, refuse(moldau.InvalidRegularExpression, "a regular expression of %d characters is longer than %d", len(expression), TextMax)
-	}
-	if _, err := regexp.Compile(expression); err != nil {
-		return nil, refuse(moldau.InvalidRegularExpression, "%v", err)
-	}
-	return regexp.MustCompile(`\A(?:` + expression + `)\z`), nil
-}
-
 // resolve finds the topics that an expression matches and that may be told of.
 func (d *draft) resolve(expression string, may func(topic string) bool) *refusal {
-	matches, no := compile(expression)
-	if no != nil {
-		return no
+	matches, err := Compile(expression)
+	if err != nil {
+		return refuse(moldau.InvalidRegularExpression, "%v", err)
 	}
 	found := &schema.RegularExpression{AsOf: d.cluster.Offset(), At: moldau.Timestamp(d.now.UnixMilli())}
 	for t := range d.cluster.Topics() {
-		if matches.MatchString(t.Name) && may(t.Name) {
+		if matches(t.Name) && may(t.Name) {
 			found.Topics = append(found.Topics, t.Name)
 		}
 	}

@@ -7,7 +7,6 @@ package api
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
@@ -81,11 +81,11 @@ func transactionFilter(req *kmsg.ListTransactionsRequest, resp *kmsg.ListTransac
 	}
 	f.States = req.StateFilters
 	if pattern := req.TransactionalIDPattern; pattern != nil && *pattern != "" {
-		re, err := regexp.Compile("^(?:" + *pattern + ")$")
+		matches, err := group.Compile(*pattern)
 		if err != nil {
 			return nil, false
 		}
-		f.Matches = re.MatchString
+		f.Matches = matches
 	}
 	return f, true
 }

@@ -1,0 +1,27 @@
+package group
+
+import (
+	"strings"
+	"testing"
+)
+
+// Requests that no usual client sends, or not in this order.
+
+// story plays commands on a new stage with a topic t, and wants the last of them to print a text.
+func story(t *testing.T, want string, commands ...string) {
+	t.Helper()
+	s, got := newStage(t), ""
+	for _, c := range append([]string{"set delay=0s", "topic t 1"}, commands...) {
+		got = s.run(c)
+	}
+	if !strings.Contains(got, want) {
+		t.Errorf("want %q in\n%.500s", want, got)
+	}
+}
+
+// G-26
+func TestExpressionsMatchWholeNamesAndDoNotPanic(t *testing.T) {
+	for expression, want := range map[string]string{`\Qt`: "[t]", `t|tt`: "[t tt]", `^t+?`: "[t tt]", `a`: "[]", `.*?`: "[at t tt]"} {
+		story(t, "matches "+want, "topic tt 1", "topic at 1", "beat g a 0 like="+expression)
+	}
+}
