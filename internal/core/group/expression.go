@@ -3,15 +3,24 @@ package group
 import (
 	"fmt"
 	"regexp"
+	"regexp/syntax"
 )
+
+// unrolledMax bounds an expression whose repetitions are written out, as they are when it is compiled. The bound of package regexp lets
+// one take seconds and hundreds of megabytes, while all groups of a loop wait.
+const unrolledMax = 4 * TextMax
 
 // Compile reads a regular expression as clients send it: RE2, and the whole of a name has to match (G-26).
 func Compile(expression string) (matches func(name string) bool, err error) {
 	if len(expression) > TextMax {
 		return nil, fmt.Errorf("a regular expression of %d characters is longer than %d", len(expression), TextMax)
 	}
-	if _, err := regexp.Compile(expression); err != nil {
+	tree, err := syntax.Parse(expression, syntax.Perl)
+	if err != nil {
 		return nil, err
+	}
+	if unrolled(tree) > unrolledMax {
+		return nil, fmt.Errorf("with its repetitions written out the regular expression is longer than %d; use * or + for {n,m}", unrolledMax)
 	}
 	re, err := regexp.Compile(`\A(?:` + expression + `)\z`)
 	if err != nil {
@@ -21,4 +30,19 @@ func Compile(expression string) (matches func(name string) bool, err error) {
 		return nil, err
 	}
 	return re.MatchString, nil
+}
+
+// unrolled is about how many instructions an expression is compiled to.
+func unrolled(re *syntax.Regexp) int {
+	n := 0
+	for _, sub := range re.Sub {
+		n += unrolled(sub)
+	}
+	if re.Op == syntax.OpLiteral {
+		return len(re.Rune)
+	}
+	if re.Op == syntax.OpRepeat {
+		return n * max(re.Min, re.Max, 1)
+	}
+	return n + 1
 }

@@ -25,3 +25,9 @@ func TestExpressionsMatchWholeNamesAndDoNotPanic(t *testing.T) {
 		story(t, "matches "+want, "topic tt 1", "topic at 1", "beat g a 0 like="+expression)
 	}
 }
+
+func TestHugeExpressionIsRefused(t *testing.T) {
+	story(t, "INVALID_REGULAR_EXPRESSION", "beat g a 0 like="+strings.Repeat(".{1000}", 200))
+	story(t, "INVALID_REGULAR_EXPRESSION", "beat g a 0 like=("+strings.Repeat("t", 200)+"){1000,}")
+	story(t, "matches [t]", "beat g a 0 like=[a-z]{1,249}")
+}
