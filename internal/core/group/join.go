@@ -19,6 +19,8 @@ const (
 	// freshSession is how long a member that joined for the first time is kept while it waits. It does not know its id
 	// yet, and so can neither send a heartbeat nor leave.
 	freshSession = 5 * time.Minute
+	// absentPause is the least time between two looks at a group of which nobody has joined: a rebalance time-out may be zero.
+	absentPause = time.Second
 )
 
 // Join is JoinGroup (G-1 to G-4). unique makes the id of a new member one that no other has.
@@ -278,7 +280,7 @@ func (t round) complete() {
 		}
 	}
 	if !t.elect() {
-		t.joinBy = t.now.Add(t.rebalanceTimeout()) // only static members, and none is back yet
+		t.joinBy = t.now.Add(max(t.rebalanceTimeout(), absentPause)) // only static members, and none is back yet
 		t.initial = false
 		return
 	}

@@ -31,3 +31,7 @@ func TestHugeExpressionIsRefused(t *testing.T) {
 	story(t, "INVALID_REGULAR_EXPRESSION", "beat g a 0 like=("+strings.Repeat("t", 200)+"){1000,}")
 	story(t, "matches [t]", "beat g a 0 like=[a-z]{1,249}")
 }
+
+func TestNoRebalanceTimeoutIsNoBusyLoop(t *testing.T) {
+	story(t, "g Empty", "join g - as=x rebalance=0s range:a", "sync g x-1 1", "join g - v=3 rebalance=0s range:b", "leave g c-2", "wait 1m", "list")
+}
