@@ -38,10 +38,13 @@ type protocol struct {
 	metadata []byte
 }
 
+// protocolsOf is what a JoinGroup offers; of several with one name the first.
 func protocolsOf(req *kmsg.JoinGroupRequest) []protocol {
-	list := make([]protocol, len(req.Protocols))
-	for i, p := range req.Protocols {
-		list[i] = protocol{p.Name, p.Metadata}
+	list, seen := make([]protocol, 0, len(req.Protocols)), map[string]bool{}
+	for _, p := range req.Protocols {
+		if !seen[p.Name] {
+			list, seen[p.Name] = append(list, protocol{p.Name, p.Metadata}), true
+		}
 	}
 	return list
 }

@@ -35,3 +35,9 @@ func TestHugeExpressionIsRefused(t *testing.T) {
 func TestNoRebalanceTimeoutIsNoBusyLoop(t *testing.T) {
 	story(t, "g Empty", "join g - as=x rebalance=0s range:a", "sync g x-1 1", "join g - v=3 rebalance=0s range:b", "leave g c-2", "wait 1m", "list")
 }
+
+// G-3
+func TestProtocolOfferedTwiceCountsOnce(t *testing.T) {
+	story(t, "generation 1 range as c-1, led by c-1 c-1:a", "join g - v=3 range:a range:b")
+	story(t, "generation 2 range", "join g - v=3 range:a", "join g - v=3 range:b range:b", "join g c-1 range:a")
+}
