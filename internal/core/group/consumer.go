@@ -134,6 +134,9 @@ func (g *group) replayKept(r *Kept) {
 	if g.consumers == nil {
 		g.consumers = newConsumers()
 	}
+	if r.Kind == schema.ConsumerMemberKind && r.Value == nil {
+		delete(g.patience, r.Name) // not in the draft, which may yet be refused
+	}
 	if g.consumers.replay(r); !g.consumers.exists() {
 		g.consumers = nil
 	}

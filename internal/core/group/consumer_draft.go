@@ -83,7 +83,6 @@ func (d *draft) part(leaving []*consumer) {
 
 // remove takes out a member and the expression that nobody else subscribes by.
 func (d *draft) remove(m *consumer) {
-	delete(d.patience, m.id)
 	d.note(schema.CurrentAssignmentKind, m.id, nil)
 	d.note(schema.TargetAssignmentKind, m.id, nil)
 	d.note(schema.ConsumerMemberKind, m.id, nil)

@@ -41,3 +41,8 @@ func TestProtocolOfferedTwiceCountsOnce(t *testing.T) {
 	story(t, "generation 1 range as c-1, led by c-1 c-1:a", "join g - v=3 range:a range:b")
 	story(t, "generation 2 range", "join g - v=3 range:a", "join g - v=3 range:b range:b", "join g c-1 range:a")
 }
+
+func TestRefusedSuccessorLeavesNoMemberForEver(t *testing.T) {
+	story(t, "g Empty", "beat g a 0 as=x topics=t", "beat g a -2 as=x", "beat g b 0 as=x like=(", "wait 1m", "list")
+	story(t, "g Empty", "beat g a 0 as=x topics=t", "join g - as=x range:junk", "wait 1m", "list")
+}
