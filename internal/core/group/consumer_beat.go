@@ -132,13 +132,19 @@ func (d *draft) admit(id string, req *kmsg.ConsumerGroupHeartbeatRequest) *refus
 	return refuse(moldau.FencedMemberEpoch, "the member is in epoch %d, not %d: it has to give up all partitions and to join again", m.epoch, req.MemberEpoch)
 }
 
-// replace gives the place of a static member to its next incarnation.
+// replace gives the place of a static member to its next incarnation. If that is a member already, it gives up the place that it had.
 func (d *draft) replace(old *consumer, id string) {
+	had := d.c.members[id]
 	d.remove(old)
 	said := *old.ConsumerMember
 	d.note(schema.ConsumerMemberKind, id, &said)
 	d.note(schema.TargetAssignmentKind, id, old.wanted.value())
 	d.note(schema.CurrentAssignmentKind, id, &schema.CurrentAssignment{State: old.state, Assigned: old.assigned.value()})
+	if had != nil {
+		d.dropExpression(deref(had.Expression))
+		d.renew(true)
+		d.looked = noOffset // the request may yet be refused, and this epoch with it
+	}
 }
 
 // within reports whether what a member says to have is part of what it has; false where it says nothing.

@@ -46,3 +46,12 @@ func TestRefusedSuccessorLeavesNoMemberForEver(t *testing.T) {
 	story(t, "g Empty", "beat g a 0 as=x topics=t", "beat g a -2 as=x", "beat g b 0 as=x like=(", "wait 1m", "list")
 	story(t, "g Empty", "beat g a 0 as=x topics=t", "join g - as=x range:junk", "wait 1m", "list")
 }
+
+func TestMemberThatTakesAnInstanceLeavesNoExpression(t *testing.T) {
+	story(t, "GROUP_ID_NOT_FOUND", "beat g a 0 as=x topics=t", "beat g a -2 as=x", "beat g b 0 like=t", "beat g b 0 as=x topics=t",
+		"beat g b -1", "delete g", "look g")
+}
+
+func TestMemberThatTakesAnInstanceLeavesNoPartition(t *testing.T) {
+	story(t, "has t-0", "beat g b 0 topics=t", "beat g a 0 as=x topics=t", "beat g a -2 as=x", "beat g b 0 as=x topics=t")
+}
