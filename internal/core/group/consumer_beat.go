@@ -228,7 +228,6 @@ func (d *draft) refreshExpressions(may func(string) bool) {
 		at := time.UnixMilli(int64(e.At))
 		newer := e.AsOf < d.cluster.NewestTopic() && !d.now.Before(at.Add(expressionPause))
 		if newer || !d.now.Before(at.Add(d.cfg.Consumers.ExpressionRefresh)) {
-			d.looked = noOffset // the group's topics may be others
 			d.resolve(expression, may)
 		}
 	}

@@ -89,6 +89,7 @@ func (d *draft) resolve(expression string, may func(topic string) bool) *refusal
 		}
 	}
 	d.note(schema.RegularExpressionKind, expression, found)
+	d.looked = noOffset // the group's topics may be others
 	return nil
 }
 

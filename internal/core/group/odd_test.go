@@ -55,3 +55,8 @@ func TestMemberThatTakesAnInstanceLeavesNoExpression(t *testing.T) {
 func TestMemberThatTakesAnInstanceLeavesNoPartition(t *testing.T) {
 	story(t, "has t-0", "beat g b 0 topics=t", "beat g a 0 as=x topics=t", "beat g a -2 as=x", "beat g b 0 as=x topics=t")
 }
+
+// G-26
+func TestStaticMemberGetsTopicMadeWhileItWasAway(t *testing.T) {
+	story(t, "has new-0", "beat g a 0 as=x like=new", "beat g b 0 topics=t", "beat g a -2 as=x", "topic new 1", "beat g b 3", "beat g c 0 as=x like=new")
+}
