@@ -116,7 +116,7 @@ func (j *join) room() bool {
 // known is a JoinGroup with the id of a member.
 func (j *join) known() moldau.Code {
 	id := j.req.MemberID
-	if j.breakPromise(id) {
+	if j.req.InstanceID == nil && j.breakPromise(id) { // static members are promised none
 		j.enter(id)
 		return moldau.None
 	}

@@ -60,3 +60,7 @@ func TestMemberThatTakesAnInstanceLeavesNoPartition(t *testing.T) {
 func TestStaticMemberGetsTopicMadeWhileItWasAway(t *testing.T) {
 	story(t, "has new-0", "beat g a 0 as=x like=new", "beat g b 0 topics=t", "beat g a -2 as=x", "topic new 1", "beat g b 3", "beat g c 0 as=x like=new")
 }
+
+func TestPromisedIDDoesNotDoubleAnInstance(t *testing.T) {
+	story(t, "FENCED_INSTANCE_ID", "join g - as=x range:a", "join g - range:b", "join g c-2 as=x range:b")
+}
