@@ -64,3 +64,17 @@ func TestStaticMemberGetsTopicMadeWhileItWasAway(t *testing.T) {
 func TestPromisedIDDoesNotDoubleAnInstance(t *testing.T) {
 	story(t, "FENCED_INSTANCE_ID", "join g - as=x range:a", "join g - range:b", "join g c-2 as=x range:b")
 }
+
+func TestOffsetNamedTwiceIsDeletedOnce(t *testing.T) {
+	story(t, "2 forget\n+ g t-0 forgotten\n2 ← NONE [NONE NONE]", "commit g - -1 t-0=1", "forget g t-0 t-0")
+}
+
+func TestSmallCommitDoesNotFillTheDisk(t *testing.T) {
+	for _, within := range []bool{false, true} {
+		s := newStage(t)
+		out := s.m.CommitOffsets(s.now, 1, &Commit{Group: strings.Repeat("g", TextMax), Generation: -1, Within: within, Offsets: make([]CommitOffset, 1000)})
+		if told := s.tellReply(out.Replies[0].Response); len(out.Records) > 0 || !strings.Contains(told, "INVALID_COMMIT_OFFSET_SIZE") {
+			t.Errorf("%d records, and the answer %.50s", len(out.Records), told)
+		}
+	}
+}

@@ -98,6 +98,21 @@ type CommitOffset struct {
 	Metadata string
 }
 
+// namesBytesMax bounds the names in the records of one commit. A request has those of group and topic once and each record has them
+// again, so that a megabyte could become gigabytes. It is enough for 100,000 partitions with 160 characters.
+const namesBytesMax = 16 << 20
+
+// checkSize refuses a commit whose records would be out of all proportion.
+func (c *Commit) checkSize() moldau.Code {
+	size := 0
+	for i := range c.Offsets {
+		if size += len(c.Group) + len(c.Offsets[i].At.Topic); size > namesBytesMax {
+			return moldau.InvalidCommitOffsetSize
+		}
+	}
+	return moldau.None
+}
+
 // CommitOffsets takes positions. The reply is a code for each, a []moldau.Code (G-8, G-9).
 func (s *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
 	return s.step(s.find(c.Group), now, func(t *turn) {
@@ -105,7 +120,7 @@ func (s *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
 		codes := make([]moldau.Code, len(c.Offsets))
 		t.out.Records = slices.Grow(t.out.Records, len(c.Offsets))
 		records, values := make([]Committed, len(c.Offsets)), make([]kmsg.OffsetCommitValue, len(c.Offsets)) // not two allocations for each
-		refusal := t.membership().mayCommit(t, c)
+		refusal := cmp.Or(t.membership().mayCommit(t, c), c.checkSize())
 		for i, o := range c.Offsets {
 			switch {
 			case refusal != moldau.None:
@@ -235,11 +250,12 @@ func (s *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partitio
 			return
 		}
 		t.out.Loose = true
-		codes := make([]moldau.Code, len(partitions))
+		codes, gone := make([]moldau.Code, len(partitions)), map[moldau.TopicPartition]bool{}
 		for i, at := range partitions {
 			if _, known := t.offsets.byPartition[at]; !all || slices.Contains(subscribed, at.Topic) {
 				codes[i] = moldau.GroupSubscribedToTopic
-			} else if known || t.offsets.unstable(at) {
+			} else if !gone[at] && (known || t.offsets.unstable(at)) {
+				gone[at] = true
 				t.record(&Committed{ID: t.id, At: at})
 			}
 		}
