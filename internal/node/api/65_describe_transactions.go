@@ -4,6 +4,7 @@ package api
 //
 // Behaviour: the state of transactional ids with their producer and partitions; while markers are being written the partitions
 // that lack one. Topics that the caller may not describe are left out (T-14, KIP-664).
+// Differs from Apache: a request that names one id more than 16 times ends the connection.
 
 import (
 	"slices"
@@ -19,6 +20,9 @@ import (
 )
 
 func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransactionsRequest) server.Pending {
+	if repeats(slices.Values(req.TransactionalIDs)) {
+		return server.HangUp(errRepeats)
+	}
 	resp := kmsg.NewPtrDescribeTransactionsResponse()
 	resp.TransactionStates = make([]kmsg.DescribeTransactionsResponseTransactionState, len(req.TransactionalIDs))
 	caller := *c // what is asked of the authorizer after the handler has returned

@@ -5,8 +5,10 @@ package api
 // Behaviour: groups of consumers with their members: what each has, and what it is to have (G-30). A classic group is not found.
 // Version notes: v1 tells which protocol a member speaks.
 // Differs from Apache: the assignment of an empty group is of the group's epoch, as it is in versions after 4.3.1 (KAFKA-20442).
+// A request that names one group more than 16 times ends the connection.
 
 import (
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -19,6 +21,9 @@ import (
 )
 
 func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDescribeRequest) server.Pending {
+	if repeats(slices.Values(req.Groups)) {
+		return server.HangUp(errRepeats)
+	}
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
 	resp.Groups = make([]kmsg.ConsumerGroupDescribeResponseGroup, len(req.Groups))
 	caller := *c // what is asked of the authorizer after the handler has returned
