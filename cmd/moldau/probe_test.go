@@ -94,9 +94,7 @@ func TestProbe(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := free.Close(); err != nil {
-		t.Fatal(err)
-	}
+	defer free.Close() // before the cases run, and after their servers have taken other ports
 	for name, c := range map[string]struct{ address, want string }{
 		"a broker":           {fakeServer(t, kafka(kmsg.Produce, kmsg.Metadata)), ""},
 		"a controller":       {fakeServer(t, kafka(kmsg.Fetch, kmsg.Vote)), "is a listener for controllers"},
