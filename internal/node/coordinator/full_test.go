@@ -2,6 +2,8 @@ package coordinator_test
 
 import (
 	"errors"
+	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -88,4 +90,21 @@ func TestFullDiskInATransaction(t *testing.T) {
 	}
 	h.expect(get("a"), "2 of {7 0}")
 	h.expect(get("ended"), "{7 1} true")
+}
+
+// TestFullDiskPilesUpNoBatch: of records that go into several batches, those behind the one that finds no room are not taken.
+func TestFullDiskPilesUpNoBatch(t *testing.T) {
+	whenIdle(t, false, func(t *testing.T, h *harness) {
+		h.failWith("write", syscall.ENOSPC)
+		o := h.do(func(r *register, _ time.Time, to rsm.Ticket) rsm.Output[pair] {
+			records := slices.Repeat([]pair{{"a", strings.Repeat("x", 600<<10)}}, 4)
+			return rsm.Output[pair]{After: r.at, Loose: true, Records: records, Replies: []rsm.Reply{{To: to}}}
+		})
+		synctest.Wait()
+		h.failOn("")
+		time.Sleep(time.Minute)
+		if !errors.Is(o.err, coordinator.ErrNotTaken) || h.p.HighWatermark() != 1 {
+			t.Errorf("%v, and then %d records were written", o.err, h.p.HighWatermark())
+		}
+	})
 }

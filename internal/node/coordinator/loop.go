@@ -177,7 +177,8 @@ func (l *loop[M, R]) take(s *shard[M, R], to rsm.Ticket, out rsm.Output[R]) {
 	encoded, size := l.encoder.encode(out.Records, l.now(), room)
 	if half := len(out.Records) / 2; size > room && out.Loose && half > 0 {
 		l.take(s, to, rsm.Output[R]{Records: out.Records[:half], Loose: true, After: out.After})
-		if out.Records = out.Records[half:]; s.active { // else who waits was told
+		if s.active && s.again.IsZero() { // else who waits was told
+			out.Records = out.Records[half:]
 			l.take(s, to, out)
 		}
 		return
