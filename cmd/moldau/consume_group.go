@@ -174,7 +174,11 @@ func (m *membership) print(records []*kgo.Record) error {
 // unread is what went wrong with the first partition that could not be read.
 func (m *membership) unread(fetches kgo.Fetches) (failed error) {
 	fetches.EachError(func(topic string, partition int32, err error) {
-		if failed == nil {
+		switch {
+		case failed != nil:
+		case topic == "":
+			failed = groupError(m.group, err)
+		default:
 			at := m.position(topic, partition)
 			failed = unreadable(topic, partition, at, err, fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition, m.group))
 		}
