@@ -137,6 +137,9 @@ func newHarness(t testing.TB) *harness {
 		return recs
 	})
 	t.Cleanup(func() {
+		if groups.Stats().Reloads+transactions.Stats().Reloads > 0 {
+			t.Error("a machine has panicked, or its log has failed")
+		}
 		transactions.Stop()
 		groups.Stop()
 		for _, p := range h.Partitions.All() {

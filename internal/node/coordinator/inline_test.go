@@ -60,19 +60,19 @@ func TestInlineOvertakesNothing(t *testing.T) {
 	})
 }
 
-func TestInlinePanicLeavesNoHalfStep(t *testing.T) {
+func TestPanicLeavesNoHalfStep(t *testing.T) {
+	buggy := func(r *register, _ time.Time, _ rsm.Ticket) rsm.Output[pair] {
+		r.values["a"] = "half"
+		panic("a bug")
+	}
 	whenIdle(t, false, func(t *testing.T, h *harness) {
 		h.inline(set("a", "whole"))
-		defer func() {
-			if recover() == nil {
-				t.Error("the caller heard nothing of the panic")
+		for _, o := range []outcome{<-h.inline(buggy), h.do(buggy)} {
+			if !errors.Is(o.err, coordinator.ErrNotTaken) {
+				t.Errorf("got %+v", o)
 			}
-			h.expect(get("a"), "whole")
-		}()
-		h.inline(func(r *register, _ time.Time, _ rsm.Ticket) rsm.Output[pair] {
-			r.values["a"] = "half"
-			panic("a bug")
-		})
+		}
+		h.expect(get("a"), "whole")
 	})
 }
 

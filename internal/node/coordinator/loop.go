@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -63,24 +64,14 @@ func (l *loop[M, R]) run() {
 	l.alarm.stop()
 }
 
-// errPanicked is why a machine is dropped that was left in the middle of a step.
-var errPanicked = errors.New("a command has panicked")
-
 // runHere is a round of one command on the goroutine of who gives it; false where the loop has other things to do.
 func (l *loop[M, R]) runHere(partition int32, w *waiter, cmd *Command[M, R]) bool {
 	if !l.inbox.enter() {
 		return false
 	}
 	defer l.inbox.leave()
-	whole := false
-	defer func() {
-		if !whole && l.shards[partition] != nil { // a connection survives a panic, and half a step must not
-			l.drop(l.shards[partition], errPanicked)
-		}
-	}()
 	l.decide(partition, w, cmd)
 	l.flush()
-	whole = true
 	return true
 }
 
@@ -102,6 +93,7 @@ func (l *loop[M, R]) decide(partition int32, w *waiter, cmd *Command[M, R]) {
 	}
 	l.touch(s)
 	to := l.tickets.issue(partition, w)
+	defer l.contain(s)
 	out := cmd.Decide(s.machine, l.now(), to)
 	if cmd.Within == nil || len(out.Records) == 0 {
 		l.take(s, to, out)
@@ -228,6 +220,7 @@ func (l *loop[M, R]) append(s *shard[M, R]) {
 	if !s.active {
 		return // given up in this round
 	}
+	defer l.contain(s)
 	switch err := s.append(l); {
 	case err == nil:
 		l.goOn(s)
@@ -278,6 +271,15 @@ func (l *loop[M, R]) release(s *shard[M, R]) {
 			l.c.kind.Effect(s.p.Name.Partition, s.epoch, e)
 		}
 	})
+}
+
+// contain is deferred where a client can lead a machine to a bug of ours. A panic then costs neither the broker nor other machines, and leaves
+// no half of a step.
+func (l *loop[M, R]) contain(s *shard[M, R]) {
+	if broken := recover(); broken != nil {
+		l.c.opt.Logger.Error("a coordinator panicked; please report it", "partition", s.p.Name.String(), "panic", fmt.Sprint(broken), "stack", string(debug.Stack()))
+		l.drop(s, fmt.Errorf("panic: %v", broken))
+	}
 }
 
 // drop gives up a machine that may differ from its log, and loads it anew.
