@@ -73,6 +73,13 @@ func (c *copier) kill() {
 	<-c.ended
 }
 
+func (c *copier) signal(s os.Signal) {
+	c.t.Helper()
+	if err := c.command.Process.Signal(s); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
 // revive starts the copier where it has given up, as a person would.
 func (c *copier) revive() {
 	select {

@@ -3,25 +3,25 @@ package transactions
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os/exec"
 	"strconv"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
 )
 
-// words is what is counted: each of so many words so often.
-const (
-	words    = 40
-	eachWord = 150
-)
+// words is how many different ones are written at a time: enough for some to be counted in each partition.
+const words = 40
 
-// TestKafkaStreams: Apache Kafka Streams counts words exactly once while it and the broker are killed. The counts that are
-// committed rise, each word's from one record to the next, and come to what a plain count gives.
+// TestKafkaStreams: Apache Kafka Streams counts words exactly once while it and the broker are killed, each time with counts in an open
+// transaction and with words that it has yet to read. The committed counts of a word rise one by one, to what a plain count gives.
 func TestKafkaStreams(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it kills brokers")
@@ -36,7 +36,6 @@ func TestKafkaStreams(t *testing.T) {
 	}
 	b := subject.Start(t, t.TempDir())
 	from, to := subject.Topic(t, b.Address, partitions), subject.Topic(t, b.Address, partitions)
-	fillWords(t, b.Address, from)
 	c := &copier{t: t, words: []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classes + ":" + classPath, "WordCount",
 		b.Address, from, to, t.TempDir()}}
 	c.start()
@@ -47,70 +46,93 @@ func TestKafkaStreams(t *testing.T) {
 			t.Logf("the counter has said:\n%s", said[max(0, len(said)-6000):])
 		}
 	})
-	r := newCounts(t, b.Address, to)
-	const kills = 4
-	for i := range kills {
-		r.until((i+1)*words*eachWord/(kills+2), c.revive)
+	r := newCounts(t, b.Address, from, to)
+	r.write("word")
+	for i := range 4 {
+		r.catchUp(c.revive)
+		r.stopInTransaction(c)
+		r.write("word")
 		if i%2 == 0 {
 			c.kill()
 			c.start()
 		} else {
 			b.Kill()
 			b.Restart(t)
+			c.signal(syscall.SIGCONT)
 		}
 	}
-	r.until(words*eachWord, c.revive)
-	for word, n := range r.counts {
-		if n != eachWord {
-			t.Errorf("%s is counted %d times, and is there %d times", word, n, eachWord)
-		}
-	}
+	// These go behind the others from each partition to each: once they are counted, no count of those is on its way any more.
+	r.write("last")
+	r.catchUp(c.revive)
 }
 
-func fillWords(t *testing.T, address, topic string) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+// counts is how often each word was written, and what is committed of its count.
+type counts struct {
+	t                *testing.T
+	from, to         string
+	writer, reader   *kgo.Client
+	written, counted map[string]int
+}
+
+func newCounts(t *testing.T, address, from, to string) *counts {
+	writer, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(20*time.Millisecond))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer client.Close()
+	t.Cleanup(writer.Close)
+	return &counts{t: t, from: from, to: to, writer: writer, reader: newReader(t, nil, address, to).client, written: map[string]int{}, counted: map[string]int{}}
+}
+
+// write sends each word of a stem to each partition.
+func (r *counts) write(stem string) {
 	var list []*kgo.Record
-	for i := range words * eachWord {
-		list = append(list, &kgo.Record{Topic: topic, Partition: int32(i % partitions), Value: fmt.Append(nil, "word-", i%words)})
+	for i := range words * partitions {
+		word := fmt.Sprint(stem, "-", i/partitions)
+		list = append(list, &kgo.Record{Topic: r.from, Partition: int32(i % partitions), Value: []byte(word)})
+		r.written[word]++
 	}
-	if err := client.ProduceSync(t.Context(), list...).FirstErr(); err != nil {
-		t.Fatal(err)
+	if err := r.writer.ProduceSync(r.t.Context(), list...).FirstErr(); err != nil {
+		r.t.Fatal(err)
 	}
 }
 
-// counts is what is committed of the counts.
-type counts struct {
-	t      *testing.T
-	client *kgo.Client
-	counts map[string]int
-	total  int
-}
-
-func newCounts(t *testing.T, address, topic string) *counts {
-	return &counts{t: t, client: newReader(t, nil, address, topic).client, counts: map[string]int{}}
-}
-
-// until reads until n words are counted. alive is called again and again meanwhile.
-func (r *counts) until(n int, alive func()) {
+// stopInTransaction gives the counter work until it is found with counts that are not committed, and leaves it stopped there.
+func (r *counts) stopInTransaction(c *copier) {
 	r.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); r.total < n; {
+	pace := time.Tick(20 * time.Millisecond)
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-pace {
+		r.write("word")
+		c.signal(syscall.SIGSTOP)
+		all, err := kadm.NewClient(r.writer).DescribeTransactions(r.t.Context())
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		for _, d := range all {
+			if d.State == "Ongoing" && len(d.Topics[r.to]) > 0 {
+				return
+			}
+		}
+		c.signal(syscall.SIGCONT)
+	}
+	r.t.Fatal("the counter is never found in a transaction")
+}
+
+// catchUp reads until all that was written is counted. alive is called again and again meanwhile.
+func (r *counts) catchUp(alive func()) {
+	r.t.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); !maps.Equal(r.counted, r.written); {
 		if time.Now().After(deadline) {
-			r.t.Fatalf("%d of %d words are counted, and nothing more comes", r.total, n)
+			r.t.Fatalf("nothing more comes:\ncounted %v\nwritten %v", r.counted, r.written)
 		}
 		alive()
 		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
-		r.client.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
+		r.reader.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
 			word := string(rec.Key)
 			count, err := strconv.Atoi(string(rec.Value))
-			if err != nil || count <= r.counts[word] {
-				r.t.Fatalf("the count of %s goes from %d to %q", word, r.counts[word], rec.Value)
+			if err != nil || count != r.counted[word]+1 || count > r.written[word] {
+				r.t.Fatalf("the count of %s goes from %d to %q, and it is there %d times", word, r.counted[word], rec.Value, r.written[word])
 			}
-			r.total += count - r.counts[word]
-			r.counts[word] = count
+			r.counted[word] = count
 		})
 		cancel()
 	}

@@ -20,6 +20,9 @@ public class WordCount {
         config.put("default.value.serde", Serdes.StringSerde.class);
         config.put("consumer.group.instance.id", "counter");
         config.put("consumer.max.poll.records", "50");
+        // Each count is sent, and at once: else a transaction has counts only in the moment of its commit.
+        config.put("statestore.cache.max.bytes", "0");
+        config.put("producer.linger.ms", "0");
         var builder = new StreamsBuilder();
         builder.<String, String>stream(args[1]).groupBy((k, word) -> word).count()
             .toStream().mapValues(n -> Long.toString(n)).to(args[2]);
