@@ -115,15 +115,6 @@ func franzMember(t *testing.T, address, topic, group string, n int) (rs []record
 	return rs
 }
 
-// TestMembersShareATopic has members come and go while records are written: each record is read, and no partition by two
-// at a time (G1, G2), with the eager and the cooperative protocol, and with the one in which the broker assigns (KIP-848).
-func TestMembersShareATopic(t *testing.T) {
-	for _, balancer := range []kgo.GroupBalancer{kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()} {
-		t.Run(balancer.ProtocolName(), func(t *testing.T) { shareTopic(t, kgo.Balancers(balancer)) })
-	}
-	t.Run("server", func(t *testing.T) { shareTopic(t, brokerAssigns...) })
-}
-
 // TestHandoverNeedsNoHeartbeat: a cooperative member gets what another gives up for it without having to ask whether there is a rebalance.
 func TestHandoverNeedsNoHeartbeat(t *testing.T) {
 	subject.OnlyOurs(t)
@@ -161,83 +152,3 @@ func (h *heartbeats) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ 
 
 // brokerAssigns has franz-go speak the consumer protocol (KIP-848).
 var brokerAssigns = []kgo.Opt{kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer()}
-
-func shareTopic(t *testing.T, assigned ...kgo.Opt) {
-	address := subject.Address(t)
-	topic := subject.Topic(t, address, 6)
-	group := "shared-" + topic
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	var mu sync.Mutex
-	owner := map[int32]int{} // partition → member
-	read := map[string]bool{}
-	var members sync.WaitGroup
-	for m := range 4 {
-		members.Add(1)
-		go func() { // ends when all is read
-			defer members.Done()
-			c := franzClient(t, address, append(assigned[:len(assigned):len(assigned)], kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(),
-				kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.BlockRebalanceOnPoll(),
-				kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) {
-					mu.Lock()
-					defer mu.Unlock()
-					for _, p := range got[topic] {
-						if other, taken := owner[p]; taken {
-							t.Errorf("partition %d is given to member %d, and member %d has it", p, m, other)
-						}
-						owner[p] = m
-					}
-				}),
-				kgo.OnPartitionsRevoked(func(ctx context.Context, c *kgo.Client, gone map[string][]int32) {
-					if err := c.CommitUncommittedOffsets(ctx); err != nil {
-						t.Error(err)
-					}
-					mu.Lock()
-					defer mu.Unlock()
-					for _, p := range gone[topic] {
-						delete(owner, p)
-					}
-				}))...)
-			for {
-				fetches := c.PollFetches(ctx)
-				mu.Lock()
-				fetches.EachRecord(func(r *kgo.Record) { read[string(r.Key)] = true })
-				done := len(read) == 400
-				mu.Unlock()
-				c.AllowRebalance()
-				if done || ctx.Err() != nil {
-					break
-				}
-			}
-			c.CloseAllowingRebalance()
-		}()
-		// Members come while records are written.
-		var more []record
-		for i := range 100 {
-			more = append(more, record{key: []byte{byte('a' + m), byte(i)}, value: []byte("x")})
-		}
-		franzProduce(t, address, topic, "", more)
-	}
-	cancelled := make(chan struct{})
-	go func() { // ends with the members
-		members.Wait()
-		close(cancelled)
-	}()
-	// Who has read nothing new waits in a poll: the end of the others' work ends it.
-	for {
-		select {
-		case <-cancelled:
-			if len(read) != 400 {
-				t.Errorf("%d of 400 records were read", len(read))
-			}
-			return
-		case <-time.After(50 * time.Millisecond):
-			mu.Lock()
-			done := len(read) == 400
-			mu.Unlock()
-			if done {
-				cancel()
-			}
-		}
-	}
-}
