@@ -81,12 +81,19 @@ func killAgainAndAgain(t *testing.T, b *subject.Broker, kills int, beside func(c
 	var running sync.WaitGroup
 	running.Go(func() { h.run(ctx, client) }) // ends with ctx
 	running.Go(func() { beside(ctx, topic) }) // likewise
+	bounds := func() {
+		if err := h.NoteBounds(ctx, b.Address, topic); err != nil {
+			t.Error(err)
+		}
+	}
 	epoch := int32(-1)
 	for kill := range kills {
 		await(t, b, h, h.acked.Load()+500+random.Int64N(3000))
 		time.Sleep(time.Duration(random.IntN(20)) * time.Millisecond)
+		bounds()
 		b.Kill()
 		b.Restart(t)
+		bounds()
 		epoch = risen(t, b.Address, topic, epoch)
 		if kill%5 == 4 {
 			t.Logf("%d kills, %d records acknowledged", kill+1, h.acked.Load())

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -118,6 +119,22 @@ func (h *History) noteHeaders(at Place, batches []byte) (next int64, err error) 
 	return next, nil
 }
 
+// NoteBounds notes where the partitions of topics end now. A broker that has just started is asked until it knows.
+func (h *History) NoteBounds(ctx context.Context, address string, topics ...string) error {
+	client, err := kgo.NewClient(kgo.SeedBrokers(address))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for {
+		if _, err := h.noteBounds(ctx, kadm.NewClient(client), topics); !kerr.IsRetriable(err) || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
 // noteBounds returns the last stable offset of each partition that has records.
 func (h *History) noteBounds(ctx context.Context, admin *kadm.Client, topics []string) (map[Place]int64, error) {
 	from := Now()
@@ -128,6 +145,9 @@ func (h *History) noteBounds(ctx context.Context, admin *kadm.Client, topics []s
 	ends, err := admin.ListEndOffsets(ctx, topics...)
 	if err != nil {
 		return nil, err
+	}
+	if err := errors.Join(stable.Error(), ends.Error()); err != nil {
+		return nil, fmt.Errorf("bounds of %q: %w", topics, err)
 	}
 	left := map[Place]int64{}
 	ends.Each(func(end kadm.ListedOffset) {

@@ -270,9 +270,16 @@ func copyUnder(t *testing.T, b *subject.Broker, times int, program command, aliv
 			t.Fatal(err)
 		}
 	}
+	bounds := func() {
+		if err := h.NoteBounds(t.Context(), b.Address, from, to); err != nil {
+			t.Fatal(err)
+		}
+	}
 	for i := range times {
 		r.until((i+1)*partitions*records/(times+2), func() { alive(c) })
+		bounds()
 		happens(i, c)
+		bounds()
 		position()
 	}
 	r.until(partitions*records, func() { alive(c) })
