@@ -27,6 +27,7 @@ const (
 	Read     Kind = "read"     // a consumer of committed records was given one: Place, Value
 	Assign   Kind = "assign"   // a member of a group was given a partition: Group, Place
 	Revoke   Kind = "revoke"   // it gives the partition back: Group, Place; Result is Unknown where it had lost it before
+	Rewind   Kind = "rewind"   // it goes back to what is committed, of its own accord: Place
 	Commit   Kind = "commit"   // a group's position in a partition was committed: Group, Generation, Place, Result; Txn
 	Position Kind = "position" // a group's position was asked for, and waited for transactions; -1 for none: Group, Place
 	Log      Kind = "log"      // a record that consumers of committed records find when all is over: Place, Value, Of

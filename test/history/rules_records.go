@@ -1,6 +1,9 @@
 package history
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 var recordRules = []Rule{
 	{"R1", "whoever reads an offset reads the same", func(s *seen, complain complain) {
@@ -107,10 +110,13 @@ func (s *seen) eachReader(fn func(before, e *Event)) {
 		client string
 		of     Place
 	}
-	given := map[reader][]int64{} // when it was given the partition, ascending
-	for _, e := range s.all[Assign] {
+	given := map[reader][]int64{} // when it was given the partition or went back in it, ascending
+	for _, e := range slices.Concat(s.all[Assign], s.all[Rewind]) {
 		k := reader{e.Client, e.partition()}
 		given[k] = append(given[k], e.To)
+	}
+	for _, times := range given {
+		slices.Sort(times)
 	}
 	last := map[reader]*Event{}
 	for _, e := range s.all[Read] {

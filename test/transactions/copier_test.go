@@ -2,10 +2,12 @@ package transactions
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/test/history"
@@ -17,6 +19,7 @@ type recorded struct {
 	name    string
 	session *kgo.GroupTransactSession
 	n       int // of its transaction
+	stops   *stops
 }
 
 // memberships are the two ways to be in the group. In the classic one who comes after a kill takes the place of who was killed at once;
@@ -28,7 +31,7 @@ var memberships = map[string][]kgo.Opt{
 
 // copyForEver copies in transactions of some records. Only an error that the client cannot go on after ends it.
 func copyForEver(address, from, to, dir, membership string) error {
-	c := &recorded{name: fmt.Sprint("copier-", os.Getpid())}
+	c := &recorded{name: fmt.Sprint("copier-", os.Getpid()), stops: &stops{last: moment(os.Getenv(zombieAt))}}
 	file, err := os.Create(filepath.Join(dir, c.name))
 	if err != nil {
 		return err
@@ -36,13 +39,13 @@ func copyForEver(address, from, to, dir, membership string) error {
 	c.History = history.New(file)
 	c.session, err = kgo.NewGroupTransactSession(append(memberships[membership], kgo.SeedBrokers(address), kgo.TransactionalID("copier"), kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(from), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.RequireStableFetchOffsets(), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.Dialer(c.stops.dial), kgo.RequireStableFetchOffsets(), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.OnPartitionsAssigned(c.partitions(history.Assign, history.OK)), kgo.OnPartitionsRevoked(c.partitions(history.Revoke, history.OK)),
 		kgo.OnPartitionsLost(c.partitions(history.Revoke, history.Unknown)))...)
 	if err != nil {
 		return err
 	}
-	defer c.session.Close()
+	// The session is never closed: a zombie would note that it gives back partitions which it has long lost.
 	ctx := context.Background()
 	began := history.Now()
 	if _, _, err := c.session.Client().ProducerID(ctx); err != nil {
@@ -51,6 +54,9 @@ func copyForEver(address, from, to, dir, membership string) error {
 	c.Note(history.Event{Kind: history.Begin, Client: c.name, From: began, ID: "copier", Result: history.OK})
 	for {
 		fetches := c.session.PollRecords(ctx, 100)
+		if err := fetches.Err(); errors.Is(err, kerr.FencedInstanceID) {
+			return err
+		}
 		if fetches.NumRecords() == 0 {
 			continue
 		}
@@ -80,7 +86,15 @@ func (c *recorded) copy(ctx context.Context, list []*kgo.Record, to string) erro
 	_, generation := c.session.Client().GroupMetadata()
 	next := map[history.Place]int64{} // by partition
 	produced := kgo.AbortingFirstErrPromise(c.session.Client())
-	for _, r := range list {
+	c.stops.transaction.Store(int32(c.n))
+	c.stops.pass(beforeRecords)
+	for i, r := range list {
+		if i == len(list)/2 && c.stops.due(amidRecords) {
+			if err := c.session.Client().Flush(ctx); err != nil {
+				return err
+			}
+			c.stops.pass(amidRecords)
+		}
 		at := history.Place{Topic: r.Topic, Partition: r.Partition}
 		next[at] = r.Offset + 1
 		at.Offset = r.Offset
@@ -112,8 +126,8 @@ func (c *recorded) copy(ctx context.Context, list []*kgo.Record, to string) erro
 	end.Abort, end.Result = !committed, history.OK
 	c.Note(end)
 	for _, e := range commits {
-		if !committed { // it goes back to what is committed
-			e.Kind = history.Assign
+		if !committed {
+			e.Kind = history.Rewind
 		}
 		e.Result = history.OK
 		c.Note(e)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -44,6 +45,7 @@ type copier struct {
 	t       *testing.T
 	words   []string // the command
 	env     string
+	out     io.Writer // for what it prints; may be nil
 	command *exec.Cmd
 	ended   chan struct{}
 
@@ -54,7 +56,7 @@ func (c *copier) start() {
 	c.t.Helper()
 	c.command = exec.Command(c.words[0], c.words[1:]...)
 	c.command.Env = append(os.Environ(), c.env)
-	c.command.Stderr = &c.complaint
+	c.command.Stdout, c.command.Stderr = c.out, &c.complaint
 	if err := c.command.Start(); err != nil {
 		c.t.Fatal(err)
 	}
@@ -92,9 +94,9 @@ func (c *copier) revive() {
 // reader reads what is committed while it comes.
 type reader struct {
 	*history.History
-	t      *testing.T
-	client *kgo.Client
-	total  int
+	t       *testing.T
+	client  *kgo.Client
+	reached [partitions]int // in each partition, how many originals there are up to that of the last copy
 }
 
 func newReader(t *testing.T, h *history.History, address, topic string) *reader {
@@ -107,18 +109,30 @@ func newReader(t *testing.T, h *history.History, address, topic string) *reader 
 	return &reader{History: h, t: t, client: client}
 }
 
-// until reads until n records are there. alive is called again and again meanwhile.
+func (r *reader) total() (n int) {
+	for _, reached := range r.reached {
+		n += reached
+	}
+	return n
+}
+
+// until reads until the copies have come n records far; whether some are missing or there twice is for the rules to say.
+// alive is called again and again meanwhile.
 func (r *reader) until(n int, alive func()) {
 	r.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); r.total < n; {
+	for deadline := time.Now().Add(2 * time.Minute); r.total() < n; {
 		if time.Now().After(deadline) {
-			r.t.Fatalf("%d of %d records are committed, and nothing more comes", r.total, n)
+			r.t.Fatalf("%d of %d records are committed, and nothing more comes", r.total(), n)
 		}
 		alive()
 		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
 		r.client.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
 			r.Note(history.Event{Kind: history.Read, Client: "reader", Place: placeOf(rec), Value: string(rec.Value)})
-			r.total++
+			var p, i int
+			if _, err := fmt.Sscanf(original(string(rec.Value)), "%d/%d", &p, &i); err != nil {
+				r.t.Fatalf("%q is no copy: %v", rec.Value, err)
+			}
+			r.reached[p] = i + 1
 		})
 		cancel()
 	}
