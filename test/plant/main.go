@@ -91,11 +91,14 @@ func parse(text string) (bugs []bug) {
 
 var failed = regexp.MustCompile(`(?m)^--- FAIL: (\S+)`)
 
+// choose, with the name of a bug behind it, has the linker plant that.
+const choose = "-X github.com/moldau/moldau/internal/kit/plant.planted="
+
 // catch plants b and returns the test that has failed first.
 func catch(dir string, b bug, allowed time.Duration) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), allowed)
 	defer cancel()
-	args := []string{"test", "-tags", "plant", "-ldflags", "-X github.com/moldau/moldau/internal/kit/plant.planted=" + b.name,
+	args := []string{"test", "-tags", "plant", "-ldflags", choose + b.name,
 		"-count=1", "-failfast", "-run", b.tests, "./" + b.pkg}
 	if usesRapid(ctx, dir, b.pkg) {
 		args = append(args, "-rapid.nofailfile") // what it finds here is no case to be kept

@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"testing"
 	"time"
 )
@@ -16,6 +17,25 @@ func TestEveryPlantedBugIsCaught(t *testing.T) {
 	}
 	if err := run(2*time.Minute, nil); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestHistoryShowsAPlantedBug: the rules of test/history find a bug of a real broker in what real clients have noted. A copier is fenced when
+// its offsets are sent and its EndTxn is not; where those count, the next one skips records.
+func TestHistoryShowsAPlantedBug(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds moldau")
+	}
+	path := filepath.Join(t.TempDir(), "moldau")
+	build := exec.Command("go", "build", "-tags", "plant", "-ldflags", choose+"aborted-offsets-count", "-o", path, "./cmd/moldau")
+	build.Dir = "../.."
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	test := exec.Command("go", "test", "-count=1", "-run", "^TestZombies$/^version_2$", "../transactions")
+	test.Env = append(os.Environ(), "MOLDAU_TEST_BINARY="+path, "MOLDAU_TEST_BOOTSTRAP=")
+	if out, err := test.CombinedOutput(); err == nil || !regexp.MustCompile(`T5 \(.*\): not copied`).Match(out) {
+		t.Errorf("T5 misses no record (%v):\n%s", err, out)
 	}
 }
 
