@@ -101,7 +101,8 @@ type reader struct {
 
 func newReader(t *testing.T, h *history.History, address, topic string) *reader {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.MetadataMinAge(50*time.Millisecond)) // else it waits up to 5 seconds to learn of the leader epoch of a broker that has started
 	if err != nil {
 		t.Fatal(err)
 	}

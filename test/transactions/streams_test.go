@@ -34,7 +34,7 @@ func TestKafkaStreams(t *testing.T) {
 	if out, err := exec.Command("javac", "-d", classes, "-cp", classPath, "testdata/WordCount.java").CombinedOutput(); err != nil {
 		t.Fatalf("javac: %v\n%s", err, out)
 	}
-	b := subject.Start(t, t.TempDir())
+	b := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0")
 	from, to := subject.Topic(t, b.Address, partitions), subject.Topic(t, b.Address, partitions)
 	c := &copier{t: t, words: []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classes + ":" + classPath, "WordCount",
 		b.Address, from, to, t.TempDir()}}
