@@ -67,6 +67,7 @@ type stage struct {
 	cfg     config.Groups
 	m       *Groups
 	log     []Record
+	keys    []string // of the records in log; a marker has none
 	now     time.Time
 	tickets rsm.Ticket
 	ids     int
@@ -365,7 +366,7 @@ func (s *stage) checkTold() {
 // replay takes a record into the machine, and into the log as it would be read back.
 func (s *stage) replay(r, back Record) {
 	s.m.Replay(moldau.Offset(len(s.log)), r)
-	s.log = append(s.log, back)
+	s.log, s.keys = append(s.log, back), append(s.keys, string(back.AppendKey(nil)))
 }
 
 // loaded is a machine that was loaded from the log.
@@ -394,7 +395,7 @@ func (s *stage) compactedTo(i, end int) bool {
 	}
 	c, ok := s.log[i].(*Committed)
 	if !ok {
-		return !slices.ContainsFunc(s.log[i+1:end], func(r Record) bool { return sameKey(r, s.log[i]) })
+		return s.keys[i] == "" || !slices.Contains(s.keys[i+1:end], s.keys[i])
 	}
 	aborted := func(c *Committed, i int) bool { return c.Within != nil && !s.ending(c.Within.ID, i).Commit }
 	for j, r := range s.log[i+1 : end] {
@@ -403,11 +404,6 @@ func (s *stage) compactedTo(i, end int) bool {
 		}
 	}
 	return !aborted(c, i)
-}
-
-// sameKey reports whether a record replaces another one in the log.
-func sameKey(a, b Record) bool {
-	return len(b.AppendKey(nil)) > 0 && bytes.Equal(a.AppendKey(nil), b.AppendKey(nil))
 }
 
 // stable is the first record of a transaction that is open, or the end.
