@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -39,6 +40,13 @@ type walker struct {
 type spot struct {
 	topic     moldau.TopicID
 	partition int32
+}
+
+// reads lists what the member has, in an order that the seed repeats: a classic member's is written down where it is another one.
+func (m *walker) reads() []spot {
+	return slices.SortedFunc(maps.Keys(m.has), func(a, b spot) int {
+		return cmp.Or(compareTopics(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
+	})
 }
 
 // TestConsumerWalk: a member only reads partitions that the group knows it to have, so that no two ever read one (G1, KAFKA-16147); the machine
@@ -138,7 +146,7 @@ func (w *consumerWalk) speak(m *walker, lost bool) {
 	req.Group, req.MemberID, req.MemberEpoch = "g", m.id, m.epoch
 	if m.epoch == 0 || m.news || w.rand.IntN(5) == 0 {
 		req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
-		for at := range m.has {
+		for _, at := range m.reads() {
 			req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: at.topic, Partitions: []int32{at.partition}})
 		}
 		req.RebalanceTimeoutMillis, req.SubscribedTopicNames = 30_000, m.topics
@@ -203,7 +211,7 @@ func (w *consumerWalk) speakClassic(m *walker, lost bool) {
 func (w *consumerWalk) join(m *walker, lost bool) {
 	said := kmsg.NewConsumerMemberMetadata()
 	said.Version, said.Topics = 1, m.topics
-	for at := range m.has {
+	for _, at := range m.reads() {
 		if t := w.cluster.TopicByID(at.topic); t != nil {
 			said.OwnedPartitions = append(said.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: t.Name, Partitions: []int32{at.partition}})
 		}
