@@ -81,24 +81,6 @@ func (w *classicWalk) disturb() {
 	}
 }
 
-// send is ask, but while things go wrong the coordinator may be lost with what it has just decided, written down or not, and an answer may
-// not arrive.
-func (w *classicWalk) send(wrong bool, decide func(to rsm.Ticket) Output) any {
-	if !wrong || w.rand.IntN(20) > 0 {
-		answer := w.ask(decide)
-		if wrong && w.rand.IntN(15) == 0 {
-			return nil
-		}
-		return answer
-	}
-	w.tickets++
-	if out := decide(w.tickets); w.rand.IntN(2) == 0 {
-		w.take(out)
-	}
-	w.m = w.loaded()
-	return nil
-}
-
 // speak has a member do what it would do next.
 func (w *classicWalk) speak(r *reader, wrong bool) {
 	switch {

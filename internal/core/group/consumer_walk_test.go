@@ -104,7 +104,7 @@ func (w *consumerWalk) step() {
 		w.topic("u", 0)
 		w.topic("u", 1+w.rand.IntN(3))
 	default:
-		w.speak(m, w.rand.IntN(10) == 0)
+		w.speak(m, true)
 	}
 	w.check()
 }
@@ -124,9 +124,7 @@ func (w *consumerWalk) pass(d time.Duration) {
 
 // ask returns the answer to what a member has sent, nil where there is none yet.
 func (w *consumerWalk) ask(decide func(to rsm.Ticket) Output) any {
-	w.tickets++
-	w.m.See(w.now, w.cluster)
-	o := decide(w.tickets)
+	o := w.decided(decide)
 	w.take(o)
 	for _, r := range o.Replies {
 		if r.To == w.tickets {
@@ -136,10 +134,38 @@ func (w *consumerWalk) ask(decide func(to rsm.Ticket) Output) any {
 	return nil
 }
 
-// speak has a member send what it would send next. lost: it never hears the answer.
-func (w *consumerWalk) speak(m *walker, lost bool) {
+// send is ask, but while things go wrong the coordinator may be lost with what it has just decided, written down or not, and an answer may
+// not arrive.
+func (w *consumerWalk) send(wrong bool, decide func(to rsm.Ticket) Output) any {
+	if wrong && w.rand.IntN(20) == 0 {
+		w.lose(w.decided(decide), w.rand.IntN(2) == 0)
+		return nil
+	}
+	answer := w.ask(decide)
+	if wrong && w.rand.IntN(15) == 0 {
+		return nil
+	}
+	return answer
+}
+
+func (w *consumerWalk) decided(decide func(to rsm.Ticket) Output) Output {
+	w.tickets++
+	w.m.See(w.now, w.cluster)
+	return decide(w.tickets)
+}
+
+// lose loses the coordinator before it has told anybody of o, and loads the next one.
+func (w *consumerWalk) lose(o Output, written bool) {
+	if written {
+		w.take(o)
+	}
+	w.m = w.loaded()
+}
+
+// speak has a member send what it would send next.
+func (w *consumerWalk) speak(m *walker, wrong bool) {
 	if m.classic {
-		w.speakClassic(m, lost)
+		w.speakClassic(m, wrong)
 		return
 	}
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
@@ -151,10 +177,10 @@ func (w *consumerWalk) speak(m *walker, lost bool) {
 		}
 		req.RebalanceTimeoutMillis, req.SubscribedTopicNames = 30_000, m.topics
 	}
-	r := w.ask(func(to rsm.Ticket) Output {
+	r, _ := w.send(wrong, func(to rsm.Ticket) Output {
 		return w.m.Beat(w.now, to, &Beat{Request: req, Client: Client{"c", "/host"}, May: func(string) bool { return true }})
 	}).(*kmsg.ConsumerGroupHeartbeatResponse)
-	if lost {
+	if r == nil {
 		m.news = true
 		return
 	}
@@ -179,20 +205,22 @@ func (w *consumerWalk) speak(m *walker, lost bool) {
 }
 
 // speakClassic has a classic member send what it would send next; it gives up at once what it is not told to have.
-func (w *consumerWalk) speakClassic(m *walker, lost bool) {
+func (w *consumerWalk) speakClassic(m *walker, wrong bool) {
 	if m.epoch > 0 && m.synced {
 		req := &kmsg.HeartbeatRequest{Group: "g", MemberID: m.id, Generation: m.epoch}
-		r := w.ask(func(to rsm.Ticket) Output { return w.m.Heartbeat(w.now, to, req) }).(*kmsg.HeartbeatResponse)
-		w.react(m, r.ErrorCode, lost)
+		r, _ := w.send(wrong, func(to rsm.Ticket) Output { return w.m.Heartbeat(w.now, to, req) }).(*kmsg.HeartbeatResponse)
+		if r != nil {
+			w.react(m, r.ErrorCode)
+		}
 		return
 	}
 	if m.epoch > 0 {
 		req := &kmsg.SyncGroupRequest{Group: "g", MemberID: m.id, Generation: m.epoch}
-		r, _ := w.ask(func(to rsm.Ticket) Output { return w.m.Sync(w.now, to, req) }).(*kmsg.SyncGroupResponse)
+		r, _ := w.send(wrong, func(to rsm.Ticket) Output { return w.m.Sync(w.now, to, req) }).(*kmsg.SyncGroupResponse)
 		if r == nil {
 			return // it waits for a leader, and asks again
 		}
-		if w.react(m, r.ErrorCode, lost); r.ErrorCode != 0 || lost {
+		if w.react(m, r.ErrorCode); r.ErrorCode != 0 {
 			return
 		}
 		m.synced, m.has = true, map[spot]bool{}
@@ -205,10 +233,10 @@ func (w *consumerWalk) speakClassic(m *walker, lost bool) {
 		}
 		return
 	}
-	w.join(m, lost)
+	w.join(m, wrong)
 }
 
-func (w *consumerWalk) join(m *walker, lost bool) {
+func (w *consumerWalk) join(m *walker, wrong bool) {
 	said := kmsg.NewConsumerMemberMetadata()
 	said.Version, said.Topics = 1, m.topics
 	for _, at := range m.reads() {
@@ -223,22 +251,19 @@ func (w *consumerWalk) join(m *walker, lost bool) {
 	if m.epoch < 0 {
 		req.MemberID = ""
 	}
-	r, _ := w.ask(func(to rsm.Ticket) Output {
+	r, _ := w.send(wrong, func(to rsm.Ticket) Output {
 		return w.m.Join(w.now, to, Client{"c", "/host"}, req, fmt.Sprint(w.tickets))
 	}).(*kmsg.JoinGroupResponse)
 	if r == nil {
 		return // it waits for the others, and asks again
 	}
-	if w.react(m, r.ErrorCode, lost); r.ErrorCode == 0 && !lost {
+	if w.react(m, r.ErrorCode); r.ErrorCode == 0 {
 		m.id, m.epoch, m.synced = r.MemberID, r.Generation, false
 	}
 }
 
 // react is what a classic member makes of an error: it joins again, with nothing and as somebody new where it was given up.
-func (w *consumerWalk) react(m *walker, code int16, lost bool) {
-	if lost {
-		return
-	}
+func (w *consumerWalk) react(m *walker, code int16) {
 	switch moldau.Code(code) {
 	case moldau.None:
 	case moldau.RebalanceInProgress:
@@ -252,14 +277,14 @@ func (w *consumerWalk) react(m *walker, code int16, lost bool) {
 
 func (w *consumerWalk) leave(m *walker) {
 	if m.classic {
-		w.ask(func(to rsm.Ticket) Output {
+		w.send(true, func(to rsm.Ticket) Output {
 			return w.m.Leave(w.now, to, &kmsg.LeaveGroupRequest{Group: "g", MemberID: m.id})
 		})
 		return
 	}
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	req.Group, req.MemberID, req.MemberEpoch = "g", m.id, -1
-	w.ask(func(to rsm.Ticket) Output { return w.m.Beat(w.now, to, &Beat{Request: req}) })
+	w.send(true, func(to rsm.Ticket) Output { return w.m.Beat(w.now, to, &Beat{Request: req}) })
 }
 
 // check sees that nobody reads what the group does not know it to have.
