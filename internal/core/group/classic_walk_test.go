@@ -42,18 +42,22 @@ const classicPartitions = 5
 // what the next reader goes on from (O1, O2), the machine is what a load finds (O4), and once nothing goes wrong any more all partitions have a
 // reader (G2; KAFKA-9752, KAFKA-12890) and the group comes to rest (KAFKA-14382, KAFKA-13406).
 func TestClassicWalk(t *testing.T) {
-	walks(t, func(t rapid.TB, seed uint64) {
-		w := &classicWalk{
-			consumerWalk: consumerWalk{stage: newStage(t), rand: rand.New(rand.NewPCG(seed, 2))},
-			given:        map[string]string{}, position: make([]int, classicPartitions),
-		}
-		w.cfg.InitialDelay, w.rarely = time.Duration(seed%2)*3*time.Second, 40
-		w.m = w.loaded()
-		for range 400 {
-			w.disturb()
-		}
-		w.settle()
-	})
+	walks(t, func(t rapid.TB, seed uint64) { walkClassic(t, course{seed: seed, rarely: 40}) })
+}
+
+func walkClassic(t rapid.TB, c course) (appends int) {
+	w := &classicWalk{
+		consumerWalk: consumerWalk{stage: newStage(t), rand: rand.New(rand.NewPCG(c.seed, 2)), course: c},
+		given:        map[string]string{}, position: make([]int, classicPartitions),
+	}
+	w.cfg.InitialDelay, w.rarely = time.Duration(c.seed%2)*3*time.Second, c.rarely
+	w.m = w.loaded()
+	for range 400 {
+		w.disturb()
+	}
+	appends = w.appends
+	w.settle()
+	return appends
 }
 
 func (w *classicWalk) disturb() {

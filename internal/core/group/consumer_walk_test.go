@@ -23,6 +23,8 @@ type consumerWalk struct {
 	rand    *rand.Rand
 	members []*walker
 	made    int
+	course  course
+	appends int
 }
 
 // walker is a member as it sees itself.
@@ -54,18 +56,22 @@ func (m *walker) reads() []spot {
 // group waits for no assignment (KAFKA-20442); and once nothing goes wrong any more all partitions have a reader (G2), and the group comes to
 // rest (KAFKA-14382, KAFKA-13406).
 func TestConsumerWalk(t *testing.T) {
-	walks(t, func(t rapid.TB, seed uint64) {
-		w := &consumerWalk{stage: newStage(t), rand: rand.New(rand.NewPCG(seed, 1))}
-		w.cfg.InitialDelay, w.rarely = 0, 25
-		w.pace.AssignmentInterval = time.Duration(seed%3) * 500 * time.Millisecond
-		w.m = w.loaded()
-		w.topic("t", 5)
-		w.topic("u", 2)
-		for range 150 {
-			w.step()
-		}
-		w.settle()
-	})
+	walks(t, func(t rapid.TB, seed uint64) { walkConsumers(t, course{seed: seed, rarely: 25}) })
+}
+
+func walkConsumers(t rapid.TB, c course) (appends int) {
+	w := &consumerWalk{stage: newStage(t), rand: rand.New(rand.NewPCG(c.seed, 1)), course: c}
+	w.cfg.InitialDelay, w.rarely = 0, c.rarely
+	w.pace.AssignmentInterval = time.Duration(c.seed%3) * 500 * time.Millisecond
+	w.m = w.loaded()
+	w.topic("t", 5)
+	w.topic("u", 2)
+	for range 150 {
+		w.step()
+	}
+	appends = w.appends
+	w.settle()
+	return appends
 }
 
 // walks tries a walk with many seeds; `make soak` tries new ones.
@@ -118,14 +124,16 @@ func (w *consumerWalk) pass(d time.Duration) {
 			return
 		}
 		w.now = later(w.now, at)
-		w.take(w.m.Tick(w.now))
+		w.survives(w.m.Tick(w.now))
 	}
 }
 
 // ask returns the answer to what a member has sent, nil where there is none yet.
 func (w *consumerWalk) ask(decide func(to rsm.Ticket) Output) any {
 	o := w.decided(decide)
-	w.take(o)
+	if !w.survives(o) {
+		return nil
+	}
 	for _, r := range o.Replies {
 		if r.To == w.tickets {
 			return r.Response
@@ -152,6 +160,18 @@ func (w *consumerWalk) decided(decide func(to rsm.Ticket) Output) Output {
 	w.tickets++
 	w.m.See(w.now, w.cluster)
 	return decide(w.tickets)
+}
+
+// survives takes o, unless its append is the one at which the course has the coordinator crash.
+func (w *consumerWalk) survives(o Output) bool {
+	if len(o.Records) > 0 {
+		if w.appends++; w.appends == w.course.crashAt {
+			w.lose(o, w.course.written)
+			return false
+		}
+	}
+	w.take(o)
+	return true
 }
 
 // lose loses the coordinator before it has told anybody of o, and loads the next one.

@@ -147,10 +147,10 @@ func (c *copier) copy() {
 		})
 	}, func(f group.Fetched) {
 		from := max(int(f.Offsets[0].Next), 0)
-		switch to := min(from+1+c.rand.IntN(4), inputRecords); {
+		switch to := min(from+1+c.rand.IntN(4), c.course.records); {
 		case f.Codes[0] != moldau.None:
 			c.later(c.copy)
-		case from == inputRecords:
+		case from == c.course.records:
 			c.tell("%s is done", c.name)
 		default:
 			c.send(from, to, from)

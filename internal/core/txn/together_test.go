@@ -20,9 +20,8 @@ import (
 )
 
 const (
-	inputs       = 2 // partitions that are copied, each under a transactional id of its own
-	outputs      = 3
-	inputRecords = 40
+	inputs  = 2 // partitions that are copied, each under a transactional id of its own
+	outputs = 3
 )
 
 // TestCopiesTogether: copiers fight for each input while requests, markers and coordinators are lost, late and doubled. In the end each
@@ -38,31 +37,36 @@ func TestCopiesTogether(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		w := newWorld(t, rapid.Uint64().Draw(t, "seed"))
-		for input := range int32(inputs) {
-			w.spawn(input)
-		}
-		w.after(w.upTo(2*time.Minute), w.losePower)
-		done := func() bool {
-			for input := range int32(inputs) {
-				if w.position(input) < inputRecords {
-					return false
-				}
-			}
-			return true
-		}
-		w.run(time.Hour, done)
-		w.calm = true
-		if !w.run(time.Hour, done) {
-			w.fail("the copies do not come to an end")
-		}
-		w.run(5*time.Minute, func() bool { return false }) // time-outs, markers, requests that come late
-		w.check()
+		copyTogether(t, course{seed: rapid.Uint64().Draw(t, "seed"), records: 40, rarely: 20})
 	})
 }
 
-func newWorld(t *rapid.T, seed uint64) *world {
-	w := &world{t: t, rand: rand.New(rand.NewPCG(seed, 0)), now: time.Unix(1_000_000, 0), offsets: newPartition(moldau.OffsetsTopic, 0), fresh: 100}
+func copyTogether(t rapid.TB, c course) (appends int) {
+	w := newWorld(t, c)
+	for input := range int32(inputs) {
+		w.spawn(input)
+	}
+	w.after(w.upTo(2*time.Minute), w.losePower)
+	done := func() bool {
+		for input := range int32(inputs) {
+			if w.position(input) < w.course.records {
+				return false
+			}
+		}
+		return true
+	}
+	w.run(time.Hour, done)
+	w.calm = true
+	if !w.run(time.Hour, done) {
+		w.fail("the copies do not come to an end")
+	}
+	w.run(5*time.Minute, func() bool { return false }) // time-outs, markers, requests that come late
+	w.check()
+	return w.appends
+}
+
+func newWorld(t rapid.TB, c course) *world {
+	w := &world{t: t, course: c, rand: rand.New(rand.NewPCG(c.seed, 0)), now: time.Unix(1_000_000, 0), offsets: newPartition(moldau.OffsetsTopic, 0), fresh: 100}
 	for i := range int32(outputs) {
 		w.outputs = append(w.outputs, newPartition("out", i))
 	}
@@ -119,8 +123,8 @@ func (w *world) check() {
 			copied[v], last[way] = true, n
 		}
 	}
-	if len(copied) != inputs*inputRecords {
-		w.fail("T5: %d of %d records are copied", len(copied), inputs*inputRecords)
+	if len(copied) != inputs*w.course.records {
+		w.fail("T5: %d of %d records are copied", len(copied), inputs*w.course.records)
 	}
 	if states := w.describeTransactions(w.txns.m); strings.Contains(states, "Prepare") || strings.Contains(states, "Ongoing") {
 		w.fail("T6: a transaction hangs:\n%s", states)

@@ -19,12 +19,15 @@ import (
 // world is the coordinators of transactions and of groups, the partitions that they write markers to, and clients, without any
 // goroutine: all that takes time is an event, and a seed decides what is late, lost or doubled, and who dies when.
 type world struct {
-	t     *rapid.T
+	t     rapid.TB
 	rand  *rand.Rand
 	now   time.Time
 	queue queue
 	order int  // of events at one time
 	calm  bool // nothing goes wrong any more
+
+	course  course
+	appends int // of both coordinators
 
 	txns    *coordinator[*txn.Transactions, txn.Record]
 	groups  *coordinator[*group.Groups, group.Record]
@@ -159,8 +162,8 @@ func (c *coordinator[M, R]) do(decide func(m M, to rsm.Ticket) rsm.Output[R], do
 
 // take appends what was decided, and tells of it once that is committed. The append may fail, and nobody knows what it has left.
 func (c *coordinator[M, R]) take(out rsm.Output[R]) {
-	lost := len(out.Records) > 0 && c.unlucky(60)
-	if lost && c.unlucky(2) {
+	lost, written := c.fate(out)
+	if !written {
 		c.load()
 		return
 	}
@@ -175,7 +178,7 @@ func (c *coordinator[M, R]) take(out rsm.Output[R]) {
 		c.load()
 		return
 	}
-	if len(out.Records) > 0 && c.rand.IntN(20) == 0 {
+	if rarely := c.course.rarely; rarely == 0 || len(out.Records) > 0 && c.appends%rarely == 0 {
 		if live, back := c.describe(c.m), c.describe(c.replayed()); live != back {
 			c.fail("O4: the %s is\n%s\nand from its log\n%s", c.name, live, back)
 		}
@@ -193,6 +196,18 @@ func (c *coordinator[M, R]) take(out rsm.Output[R]) {
 		}
 	})
 	c.rearm()
+}
+
+// fate tells whether the coordinator is lost at the append of out, and whether the log has its records.
+func (c *coordinator[M, R]) fate(out rsm.Output[R]) (lost, written bool) {
+	if len(out.Records) == 0 {
+		return false, true
+	}
+	if c.appends++; c.appends == c.course.crashAt {
+		return true, c.course.written
+	}
+	lost = c.unlucky(60)
+	return lost, !lost || c.unlucky(2)
 }
 
 func (c *coordinator[M, R]) answer(to rsm.Ticket, response any) {
