@@ -41,9 +41,33 @@ func (d *draft) fromClassic() *refusal {
 		d.note(schema.CurrentAssignmentKind, m.id, current)
 		d.wait(m.id, func(p *patience) { p.expires = d.now.Add(m.sessionTimeout) })
 	}
+	for _, m := range members {
+		d.awaitRevocation(d.c.members[m.id])
+	}
 	d.note(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: before.generation})
 	d.note(schema.ConsumerGroupKind, "", &schema.ConsumerGroup{Epoch: before.generation})
 	return nil
+}
+
+// awaitRevocation has a member of a classic group give up what it had when it last joined, and what nobody was assigned. A cooperative
+// leader takes a partition from A by assigning it to nobody (KIP-429); A reads on until it hears of that, and says so by joining again. B,
+// who makes the group one of consumers meanwhile, must not get the partition before (G1).
+func (d *draft) awaitRevocation(m *consumer) {
+	_, owned, _ := consumerOf(m.Classic, Client{}) // it was read before
+	revoking := held{}
+	for _, t := range owned {
+		topic := d.cluster.Topic(t.Topic)
+		for _, p := range t.Partitions {
+			if topic != nil && p >= 0 && int(p) < len(topic.Partitions) && d.c.holders[topic.ID][p] == "" {
+				revoking.put(topic.ID, p, m.epoch)
+			}
+		}
+	}
+	if len(revoking) > 0 {
+		d.note(schema.CurrentAssignmentKind, m.id, &schema.CurrentAssignment{
+			Epoch: m.epoch, Previous: m.previous, State: schema.MemberRevoking, Assigned: m.assigned.value(), Revoking: revoking.value(),
+		})
+	}
 }
 
 // dropClassic ends the classic group. Who waits for others joins again, and finds one of consumers.
