@@ -109,10 +109,26 @@ func (w *consumerWalk) step() {
 	case 5:
 		w.topic("u", 0)
 		w.topic("u", 1+w.rand.IntN(3))
+	case 6:
+		w.stall(m)
 	default:
 		w.speak(m, true)
 	}
 	w.check()
+}
+
+// stall has a member say nothing for longer than its session, while the others go on. Chance alone seldom does: each load begins all sessions anew.
+func (w *consumerWalk) stall(silent *walker) {
+	for range 3 {
+		for _, m := range w.members {
+			if m != silent {
+				w.speak(m, false)
+				w.check()
+			}
+		}
+		w.pass(16 * time.Second)
+		w.check()
+	}
 }
 
 // pass lets time pass.
@@ -287,7 +303,7 @@ func (w *consumerWalk) react(m *walker, code int16) {
 	switch moldau.Code(code) {
 	case moldau.None:
 	case moldau.RebalanceInProgress:
-		m.epoch = 0
+		m.epoch, m.synced = 0, false
 	case moldau.UnknownMemberID, moldau.IllegalGeneration:
 		m.epoch, m.has = -1, map[spot]bool{}
 	default:
