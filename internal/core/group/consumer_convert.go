@@ -78,7 +78,7 @@ func (d *draft) dropClassic() {
 		r.answerSync(m, moldau.RebalanceInProgress)
 	}
 	r.promised = nil
-	if r.exists() {
+	if r.exists() || r.state == Preparing { // the initial delay goes on when all have left
 		d.record(&Stored{ID: d.id})
 	}
 }

@@ -78,3 +78,9 @@ func TestSmallCommitDoesNotFillTheDisk(t *testing.T) {
 		}
 	}
 }
+
+// G-29
+func TestAbandonedFirstRebalanceLeavesNoSecondGroup(t *testing.T) {
+	story(t, "GROUP_ID_NOT_FOUND", "set delay=3s", "commit g - -1 t-0=1", "join g - as=x range:a", "leave g - as=x", "beat g a 0 topics=t",
+		"wait 1m", "delete g", "describe g")
+}
