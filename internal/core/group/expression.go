@@ -10,10 +10,19 @@ import (
 // one take seconds and hundreds of megabytes, while all groups of a loop wait.
 const unrolledMax = 4 * TextMax
 
+// wideMax bounds the classes and ranges beyond ASCII. Where case does not matter the parser visits each of their characters, which takes
+// milliseconds for one; so they are counted in the text, before it runs.
+const wideMax = 16
+
+var wide = regexp.MustCompile(`\\[pP]|-\\x\{|-[^[:ascii:]]`)
+
 // Compile reads a regular expression as clients send it: RE2, and the whole of a name has to match (G-26).
 func Compile(expression string) (matches func(name string) bool, err error) {
 	if len(expression) > TextMax {
 		return nil, fmt.Errorf("a regular expression of %d characters is longer than %d", len(expression), TextMax)
+	}
+	if len(wide.FindAllStringIndex(expression, wideMax+1)) > wideMax {
+		return nil, fmt.Errorf("the regular expression has more than %d classes or ranges beyond ASCII; use . for them", wideMax)
 	}
 	tree, err := syntax.Parse(expression, syntax.Perl)
 	if err != nil {

@@ -84,3 +84,10 @@ func TestAbandonedFirstRebalanceLeavesNoSecondGroup(t *testing.T) {
 	story(t, "GROUP_ID_NOT_FOUND", "set delay=3s", "commit g - -1 t-0=1", "join g - as=x range:a", "leave g - as=x", "beat g a 0 topics=t",
 		"wait 1m", "delete g", "describe g")
 }
+
+func TestExpressionThatTakesSecondsToReadIsRefused(t *testing.T) {
+	for _, class := range []string{`[B-\x{1E942}]`, "[B-\U0001E942]", `\p{Lu}`} {
+		story(t, "INVALID_REGULAR_EXPRESSION", "beat g a 0 like=(?i)"+strings.Repeat(class, 20))
+		story(t, "matches [t]", "beat g a 0 like=(?i)"+class)
+	}
+}
