@@ -7,7 +7,8 @@ package api
 // Version notes: v2 PRODUCER_FENCED, before that INVALID_PRODUCER_EPOCH; v4 several transactions, and whether partitions have
 // joined, for brokers (KIP-890): TRANSACTION_ABORTABLE where not.
 // Differs from Apache: while the markers of the transaction before are being written the answer waits up to 5 s for them; Apache
-// Kafka tells CONCURRENT_TRANSACTIONS at once, and clients ask again after a pause (T-9).
+// Kafka tells CONCURRENT_TRANSACTIONS at once, and clients ask again after a pause (T-9). Of the internal topics only that of the offsets
+// joins, from v4 on.
 
 import (
 	"time"
@@ -73,7 +74,10 @@ func (b *Broker) newJoining(c *server.Call, im *metadata.Image, req *kmsg.AddPar
 	}
 	for _, t := range req.Topics {
 		topic := im.Topic(t.Topic)
-		allowed := c.Version >= 4 || !moldau.IsInternalTopic(t.Topic) && b.allowedTopic(c, access.Write, t.Topic)
+		allowed := c.Version >= 4 && t.Topic == moldau.OffsetsTopic // no other internal topic takes a marker
+		if !moldau.IsInternalTopic(t.Topic) {
+			allowed = c.Version >= 4 || b.allowedTopic(c, access.Write, t.Topic)
+		}
 		for _, index := range t.Partitions {
 			at := moldau.TopicPartition{Topic: t.Topic, Partition: index}
 			switch {

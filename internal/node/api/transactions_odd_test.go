@@ -1,0 +1,27 @@
+package api
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+)
+
+// Requests that no usual client sends.
+
+// T-4
+func TestPartitionThatTakesNoMarkerDoesNotJoin(t *testing.T) {
+	x := newTransactional(t)
+	x.want("init", x.init(rsm.NoProducer()), moldau.None)
+	for topic, want := range map[string]moldau.Code{moldau.TransactionTopic: moldau.TopicAuthorizationFailed, moldau.OffsetsTopic: moldau.None} {
+		req := kmsg.NewPtrAddPartitionsToTxnRequest()
+		req.Transactions = []kmsg.AddPartitionsToTxnRequestTransaction{{
+			TransactionalID: "x", ProducerID: int64(x.ID), Topics: []kmsg.AddPartitionsToTxnRequestTransactionTopic{{Topic: topic, Partitions: []int32{0}}},
+		}}
+		r := call[*kmsg.AddPartitionsToTxnResponse](x.harness, req, 4)
+		x.want(topic, moldau.Code(r.Transactions[0].Topics[0].Partitions[0].ErrorCode), want)
+	}
+	x.want("the next producer", x.init(rsm.NoProducer()), moldau.None)
+}
