@@ -51,10 +51,13 @@ func (p *production) joinTransaction(c *server.Call) {
 	p.joining = p.joining[:0]
 }
 
+// joinWaitMin is how long the coordinator has at least. The time-out of a Produce is meant for replication, and may be zero.
+const joinWaitMin = time.Second
+
 // askToJoin asks the coordinator, and waits as long as the client does.
 func (p *production) askToJoin(c *server.Call, add *txn.Add) ([]moldau.Code, moldau.Code) {
 	late := make(chan struct{})
-	timer := p.b.Env.Clock.AfterFunc(p.deadline.Sub(p.b.Env.Clock.Now()), func() { close(late) })
+	timer := p.b.Env.Clock.AfterFunc(max(p.deadline.Sub(p.b.Env.Clock.Now()), joinWaitMin), func() { close(late) })
 	defer timer.Stop()
 	return awaitTransaction[[]moldau.Code](p.b, add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
 		return s.AddPartitions(now, to, add)

@@ -25,3 +25,16 @@ func TestPartitionThatTakesNoMarkerDoesNotJoin(t *testing.T) {
 	}
 	x.want("the next producer", x.init(rsm.NoProducer()), moldau.None)
 }
+
+// L-23
+func TestProduceWithoutTimeoutBeginsATransaction(t *testing.T) {
+	x := newTransactional(t)
+	x.produce("t", 0, "makes the files")
+	x.want("init", x.init(rsm.NoProducer()), moldau.None)
+	for range 20 {
+		req := produceRequest("t", 0, -1, x.batch(0, "a"))
+		req.TransactionID, req.TimeoutMillis = kmsg.StringPtr("x"), 0
+		x.want("produce", moldau.Code(call[*kmsg.ProduceResponse](x.harness, req, 12).Topics[0].Partitions[0].ErrorCode), moldau.None)
+		x.want("end", x.end(true, 5), moldau.None)
+	}
+}
