@@ -5,6 +5,7 @@ package api
 // Behaviour: ends transactions in partitions, for coordinators on other brokers and for operators with a transaction that nobody
 // ends (T-14). A coordinator epoch below the newest that the partition has seen is TRANSACTION_COORDINATOR_FENCED (L-27).
 // Version notes: v2 says whether the marker's epoch was raised above that of the transaction (KIP-890).
+// Differs from Apache: a negative producer id or epoch is INVALID_REQUEST; Apache Kafka refuses -1 alone, as UNKNOWN_SERVER_ERROR.
 
 import (
 	"slices"
@@ -29,18 +30,24 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 	return inquire(len(req.Markers), func(i int, done func()) func() {
 		m := &req.Markers[i]
 		resp.Markers = append(resp.Markers, kmsg.WriteTxnMarkersResponseMarker{ProducerID: m.ProducerID})
+		refusal := moldau.None
+		if !allowed {
+			refusal = moldau.ClusterAuthorizationFailed
+		} else if m.ProducerID < 0 || m.ProducerEpoch < 0 {
+			refusal = moldau.InvalidRequest
+		}
 		var partitions []moldau.TopicPartition
 		var outs []*int16
 		for _, t := range m.Topics {
 			out := kmsg.WriteTxnMarkersResponseMarkerTopic{Topic: t.Topic, Partitions: make([]kmsg.WriteTxnMarkersResponseMarkerTopicPartition, len(t.Partitions))}
 			for j, index := range t.Partitions {
 				partitions = append(partitions, moldau.TopicPartition{Topic: t.Topic, Partition: index})
-				out.Partitions[j].Partition, out.Partitions[j].ErrorCode = index, int16(moldau.ClusterAuthorizationFailed)
+				out.Partitions[j].Partition, out.Partitions[j].ErrorCode = index, int16(refusal)
 				outs = append(outs, &out.Partitions[j].ErrorCode)
 			}
 			resp.Markers[i].Topics = append(resp.Markers[i].Topics, out)
 		}
-		if !allowed {
+		if refusal != moldau.None {
 			done()
 			return nil
 		}

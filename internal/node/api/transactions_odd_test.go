@@ -38,3 +38,13 @@ func TestProduceWithoutTimeoutBeginsATransaction(t *testing.T) {
 		x.want("end", x.end(true, 5), moldau.None)
 	}
 }
+
+// L-27
+func TestMarkerOfNobodyIsNotWritten(t *testing.T) {
+	x := newTransactional(t)
+	for _, m := range []kmsg.WriteTxnMarkersRequestMarker{{ProducerID: -1}, {ProducerEpoch: -1}} {
+		m.Topics = []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}}
+		r := call[*kmsg.WriteTxnMarkersResponse](x.harness, &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{m}}, 1)
+		x.want("marker", moldau.Code(r.Markers[0].Topics[0].Partitions[0].ErrorCode), moldau.InvalidRequest)
+	}
+}
