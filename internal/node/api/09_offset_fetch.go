@@ -161,7 +161,7 @@ func (f *fetchingOffsets) topic(t kmsg.OffsetFetchRequestGroupTopic) {
 	}
 	for _, index := range t.Partitions {
 		if code == moldau.None {
-			f.fetch.Partitions = append(f.fetch.Partitions, moldau.TopicPartition{Topic: name, Partition: index})
+			f.fetch.Partitions = append(f.fetch.Partitions, partitionKey(name, index))
 			f.places = append(f.places, [2]int{len(f.out.Topics), len(out.Partitions)})
 		}
 		out.Partitions = append(out.Partitions, noOffsetOf(index, code))

@@ -66,3 +66,18 @@ func TestLongTopicNameIsNotReadForEachPartition(t *testing.T) {
 	x.want("the long one", moldau.Code(r.Topics[0].Partitions[0].ErrorCode), moldau.UnknownTopicOrPartition)
 	x.want("the other", moldau.Code(r.Topics[1].Partitions[0].ErrorCode), moldau.OperationNotAttempted)
 }
+
+func TestLongTopicNameDoesNotHoldUpGroups(t *testing.T) {
+	x := newTransactional(t)
+	x.want("init", x.init(rsm.NoProducer()), moldau.None)
+	x.want("offsets", x.commit(7, 5), moldau.None)
+	topic := kmsg.OffsetFetchRequestTopic{Topic: strings.Repeat("t", 8<<20)}
+	for index := range int32(50_000) {
+		topic.Partitions = append(topic.Partitions, index)
+	}
+	began := time.Now()
+	r := call[*kmsg.OffsetFetchResponse](x.harness, &kmsg.OffsetFetchRequest{Group: "g", RequireStable: true, Topics: []kmsg.OffsetFetchRequestTopic{topic}}, 7)
+	if took, told := time.Since(began), r.Topics[0].Topic; took > 5*time.Second || told != topic.Topic {
+		t.Errorf("the answer took %v, and has a name of %d characters", took, len(told))
+	}
+}
