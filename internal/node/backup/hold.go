@@ -111,7 +111,7 @@ func (t *taking) holdCompacted(ctx context.Context) error {
 			}
 			l := logCopy{t: t, tp: tp, from: t.found[tp].Dir, p: Partition{End: end}}
 			if err := l.holdAhead(ctx); env.TooManyFiles(err) { // what else is wrong with a log is told in its turn
-				return fmt.Errorf("%v, beside %d other compacted partitions: %w", tp, len(t.ahead), err)
+				return fmt.Errorf("only %d compacted partitions can be open at the same time; raise the limit of this process (ulimit -n): %w", len(t.ahead), err)
 			}
 		}
 	}
