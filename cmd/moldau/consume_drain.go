@@ -18,7 +18,8 @@ const drainPatience = 200 * time.Millisecond
 type drain struct {
 	group      string
 	level      int8
-	reset      kgo.Offset // what the client makes of --from
+	timeout    time.Duration // for the coordinator, at the beginning
+	reset      kgo.Offset    // what the client makes of --from
 	partitions map[string][]int32
 	from       offsets            // where partitions without a commit begin; never changed once the member joins
 	until      offsets            // the ends that are not reached yet
@@ -44,7 +45,11 @@ func (d *drain) begin(ctx context.Context, cl *client, topics kadm.TopicDetails,
 	if until.kind != placeOffset {
 		d.toEnd = b.atEnd(d.until)
 	}
-	return d.look(ctx, cl)
+	for begun := time.Now(); ; time.Sleep(retryPause) { // the first group of a cluster waits for its coordinator to be made
+		if err := d.look(ctx, cl); !kerr.IsRetriable(err) || time.Since(begun) > d.timeout {
+			return err
+		}
+	}
 }
 
 // pin has partitions without a commit begin where --from was when the command started: the last ten of the moment at which

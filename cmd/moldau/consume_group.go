@@ -53,7 +53,7 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 		kgo.FetchMaxWait(250 * time.Millisecond), // a partition that is ready later waits for the fetch of the idle ones
 	}
 	if until != nil {
-		m.drain = &drain{group: o.group, level: level, reset: reset}
+		m.drain = &drain{group: o.group, level: level, timeout: c.timeout, reset: reset}
 		opts = append(opts, kgo.AdjustFetchOffsetsFn(m.drain.pin))
 	}
 	if m.client, err = c.connect(ctx, opts...); err != nil {
