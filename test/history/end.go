@@ -109,7 +109,15 @@ func (h *History) noteHeaders(at Place, batches []byte) (next int64, err error) 
 		}
 		at.Offset, next, batches = b.FirstOffset, b.FirstOffset+int64(b.LastOffsetDelta)+1, batches[size:]
 		if b.ProducerID >= 0 {
-			stamp := &Stamp{b.ProducerID, b.ProducerEpoch, b.FirstSequence, b.Attributes&control != 0}
+			stamp := &Stamp{ID: b.ProducerID, Epoch: b.ProducerEpoch, Sequence: b.FirstSequence, Marker: b.Attributes&control != 0}
+			if stamp.Marker {
+				var r kmsg.Record
+				var m kmsg.EndTxnMarker
+				if r.ReadFrom(b.Records) != nil || m.ReadFrom(r.Value) != nil {
+					return 0, fmt.Errorf("the marker at %v cannot be read: %x", at, b.Records)
+				}
+				stamp.CoordinatorEpoch = m.CoordinatorEpoch
+			}
 			h.Note(Event{Kind: Batch, Client: "end", Place: at, Until: next, Producer: stamp})
 		}
 	}

@@ -84,6 +84,8 @@ type Stamp struct {
 	Epoch    int16 `json:"epoch"`
 	Sequence int32 `json:"sequence"` // of the first record
 	Marker   bool  `json:"marker,omitempty"`
+	// CoordinatorEpoch is of who wrote the marker.
+	CoordinatorEpoch int32 `json:"coordinator_epoch,omitempty"`
 }
 
 func (e *Event) String() string {

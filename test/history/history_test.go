@@ -103,6 +103,7 @@ var planted = []struct {
 	{"T5", "the group would read a record again", func(s *story) { s.add(Event{Kind: Position, Group: "g", Place: Place{"in", 0, 2}}) }},
 	{"T6", "a transaction is open for ever", func(s *story) { s.add(Event{Kind: Bounds, Place: Place{"out", 0, 7}, Until: 9}) }},
 	{"T7", "an epoch goes back", func(s *story) { s.batch(5).Producer.Epoch = 0 }},
+	{"T7", "an older coordinator writes a marker", func(s *story) { s.batch(4).Producer.CoordinatorEpoch = 1 }},
 	{"T7", "a batch is missing", func(s *story) { s.batch(5).Producer.Sequence = 2 }},
 	{"O1", "a commit is forgotten", func(s *story) { s.add(Event{Kind: Position, Group: "g", Place: Place{"in", 0, -1}}) }},
 	{"O1", "an older commit is back", func(s *story) { s.add(Event{Kind: Position, Group: "g", Place: Place{"in", 0, 2}}) }},

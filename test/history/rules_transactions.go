@@ -109,7 +109,7 @@ var transactionRules = []Rule{
 			id int64
 			to Place
 		}
-		last, data := map[writer]*Event{}, map[writer]*Event{} // data: the last that is no marker
+		last, marker, data := map[writer]*Event{}, map[writer]*Event{}, map[writer]*Event{} // data: the last that is no marker
 		for _, e := range s.all[Batch] {
 			w := writer{e.Producer.ID, e.partition()}
 			if before := last[w]; before != nil && e.Producer.Epoch < before.Producer.Epoch {
@@ -117,6 +117,10 @@ var transactionRules = []Rule{
 			}
 			last[w] = e
 			if e.Producer.Marker {
+				if before := marker[w]; before != nil && e.Producer.CoordinatorEpoch < before.Producer.CoordinatorEpoch {
+					complain("the epoch of its coordinator goes back", before, e)
+				}
+				marker[w] = e
 				continue
 			}
 			want := int32(0) // where an epoch begins
