@@ -43,16 +43,17 @@ func TestKeysAreSortedAndUnique(t *testing.T) {
 	}
 }
 
-// ours are the broker keys that differ from Kafka's on purpose.
+// ours are the keys that differ from Kafka's on purpose.
 var ours = map[string]string{
 	"log.dirs": "no data under /tmp", "log.dir": "no data under /tmp", "listeners": "not open to the network by default",
 	"process.roles": "required by Kafka", "node.id": "required by Kafka", "controller.listener.names": "required by Kafka",
+	"streams.assignor.name":       "Kafka defines no default, but describes the first of group.streams.assignors",
 	"socket.receive.buffer.bytes": "the system's own tuning took an eighth off the CPU per GB produced; a fixed send buffer helps as in Kafka",
 }
 
-// TestTablesAgreeWithKafka compares the tables with what a running Apache Kafka 4.3.1 has (contract section 9).
+// TestTablesAgreeWithKafka compares the tables with what a running Apache Kafka 4.4.0 has (contract section 9).
 func TestTablesAgreeWithKafka(t *testing.T) {
-	file, err := os.Open("testdata/kafka-4.3.1.tsv")
+	file, err := os.Open("testdata/kafka-4.4.0.tsv")
 	if err != nil {
 		t.Fatal(err)
 	}

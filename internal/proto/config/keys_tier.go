@@ -2,6 +2,10 @@ package config
 
 // tierKeys are the broker keys of remote storage.
 var tierKeys = []row{
+	{"log.remote.copy.lag.bytes", TypeLong, "-1", atLeast(-1), clusterWide, inert,
+		"Bytes of newer data after which a segment may be copied to remote storage; -1 follows log.local.retention.bytes."},
+	{"log.remote.copy.lag.ms", TypeLong, "0", atLeast(-1), clusterWide, inert,
+		"Age at which a segment may be copied to remote storage, in milliseconds; -1 follows log.local.retention.ms."},
 	{"remote.fetch.max.wait.ms", TypeInt, "500", atLeast(1), clusterWide, inert,
 		"Longest time that a fetch waits for remote storage, in milliseconds."},
 	{"remote.list.offsets.request.timeout.ms", TypeLong, "30000", atLeast(1), clusterWide, inert,

@@ -169,6 +169,12 @@ var (
 		}
 		return nil
 	}}
+	deadLetterTopic = rule{"not an internal topic", func(_ Type, value string) error {
+		if strings.HasPrefix(value, "__") {
+			return errors.New("must not start with two underscores")
+		}
+		return nil
+	}}
 	gzipLevel = rule{"-1 or 1 to 9", func(_ Type, value string) error {
 		if n, err := strconv.Atoi(value); err != nil || n != -1 && (n < 1 || n > 9) {
 			return errors.New("must be -1 or 1 to 9")

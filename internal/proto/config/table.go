@@ -99,6 +99,8 @@ var topicSynonyms = map[string]string{
 	"min.compaction.lag.ms":           "log.cleaner.min.compaction.lag.ms",
 	"min.insync.replicas":             "min.insync.replicas",
 	"preallocate":                     "log.preallocate",
+	"remote.copy.lag.bytes":           "log.remote.copy.lag.bytes",
+	"remote.copy.lag.ms":              "log.remote.copy.lag.ms",
 	"retention.bytes":                 "log.retention.bytes",
 	"retention.ms":                    "log.retention.ms",
 	"segment.bytes":                   "log.segment.bytes",
@@ -109,7 +111,8 @@ var topicSynonyms = map[string]string{
 }
 
 // groupKeysAlone are the group keys without a broker key behind them.
-var groupKeysAlone = []string{"share.auto.offset.reset", "share.isolation.level", "share.renew.acknowledge.enable"}
+var groupKeysAlone = []string{"share.auto.offset.reset", "share.isolation.level", "share.renew.acknowledge.enable",
+	"errors.deadletterqueue.copy.record.enable", "errors.deadletterqueue.topic.name"}
 
 // synonyms returns the broker keys that decide for a key, in order of precedence. A broker key's own family includes it.
 func synonyms(scope Scope, name string) []Synonym {
@@ -123,6 +126,9 @@ func synonyms(scope Scope, name string) []Synonym {
 	case ScopeGroup:
 		if slices.Contains(groupKeysAlone, name) {
 			return nil
+		}
+		if name == "streams.assignor.name" {
+			return []Synonym{{"group.streams.assignors", 1}}
 		}
 		name = "group." + name
 	case ScopeClientMetrics:
