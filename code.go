@@ -5,7 +5,7 @@ import "strconv"
 // Code is an outcome on the wire: 0 for success, else one of Kafka's error codes. Its names are Kafka's.
 type Code int16
 
-// The codes of Apache Kafka 4.3 (W-15).
+// The codes of Apache Kafka 4.4 (W-15).
 const (
 	UnknownServerError                     Code = -1
 	None                                   Code = 0

@@ -23,7 +23,7 @@ func newImport(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "import DIR...",
 		Short: "Take over the data of a stopped Apache Kafka",
-		Long: `Take over the log directories of a node of Apache Kafka 4.3 (KRaft) that has stopped: its
+		Long: `Take over the log directories of a node of Apache Kafka 4.3 or 4.4 (KRaft) that has stopped: its
 topics with their ids and configurations, and the partitions' logs with every offset,
 leader epoch and producer. DIR is each of its log.dirs; the directory of --to is made.
 

@@ -1,6 +1,8 @@
 package compare
 
 import (
+	"fmt"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -23,10 +25,10 @@ func tellCluster(r *run) {
 }
 
 func tellApiVersions(r *run) {
-	good := &kmsg.ApiVersionsRequest{ClientSoftwareName: "compare", ClientSoftwareVersion: "1.0"}
+	good := &kmsg.ApiVersionsRequest{ClientSoftwareName: "compare", ClientSoftwareVersion: "1.0", NodeID: -1}
 	r.all("api versions", good)
 	// The answer to a version that nobody has comes in the encoding of version 0.
-	for _, v := range []int16{5, 99} {
+	for _, v := range []int16{6, 99} {
 		if err := r.conn.send(v, good); err != nil {
 			r.Fatal(err)
 		}
@@ -38,10 +40,35 @@ func tellApiVersions(r *run) {
 	}
 	for _, names := range [][2]string{{"", "1"}, {"a", ""}, {"-a", "1"}, {"a-", "1"}, {"a", ".1"}, {"a", "1."}, {"a b", "1"}, {"a_b", "1"},
 		{"a..b", "1--2"}, {"ä", "1"}} {
-		req := &kmsg.ApiVersionsRequest{ClientSoftwareName: names[0], ClientSoftwareVersion: names[1]}
-		r.all("api versions for software "+names[0]+" version "+names[1], req, 3, 4)
+		req := &kmsg.ApiVersionsRequest{ClientSoftwareName: names[0], ClientSoftwareVersion: names[1], NodeID: -1}
+		r.all("api versions for software "+names[0]+" version "+names[1], req, 3, 4, 5)
 	}
 	r.all("api versions, no names before they existed", &kmsg.ApiVersionsRequest{}, 0, 1, 2)
+	checkExpectedBroker(r)
+}
+
+// checkExpectedBroker sends the cluster id and node id that the client expects (KIP-1242).
+func checkExpectedBroker(r *run) {
+	for _, c := range []struct {
+		name     string
+		software string
+		cluster  *string
+		node     int32
+	}{
+		{"this broker", "compare", &r.known.cluster, 1},
+		{"another node", "compare", &r.known.cluster, 2},
+		{"a negative node", "compare", &r.known.cluster, -2},
+		{"another cluster", "compare", ptr("other"), 1},
+		{"an empty cluster id", "compare", ptr(""), 1},
+		{"a cluster id only", "compare", &r.known.cluster, -1},
+		{"a node id only", "compare", nil, 1},
+		{"a negative node id only", "compare", nil, -2},
+		{"another cluster, with an invalid software name", "-", ptr("other"), 1},
+	} {
+		r.all("api versions expecting "+c.name, &kmsg.ApiVersionsRequest{
+			ClientSoftwareName: c.software, ClientSoftwareVersion: "1.0", ClusterID: c.cluster, NodeID: c.node,
+		}, 5)
+	}
 }
 
 // tellUnserved asks in versions, and for keys, that are gone or have not come yet (W-4).
@@ -114,6 +141,11 @@ func tellFeatures(r *run) {
 	update("remove metadata.version", nil, one("metadata.version", 0, 2))
 	update("update one feature twice", nil, one("metadata.version", 25, 1), one("metadata.version", 26, 1))
 	update("update an unknown feature and a known one", later, one("no.such.feature", 1, 1), one("share.version", 1, 1))
+	for level := range int16(4) {
+		for kind := range int8(3) {
+			update(fmt.Sprintf("set transaction.version to %d with type %d", level, kind+1), later, one("transaction.version", level, kind+1))
+		}
+	}
 	update("update an empty name", nil, one("", 1, 1))
 	update("update nothing", nil)
 	update("update kraft.version beyond what is known", later, one("kraft.version", 9, 1))

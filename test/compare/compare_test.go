@@ -36,6 +36,7 @@ var setups = []setup{
 	{"kafka", []string{"group.initial.rebalance.delay.ms=0"}, scripts},
 	{"kafka-forbidding", forbidding, []script{{"forbidding", tellForbidding}}},
 	{"kafka-consumers", []string{"group.initial.rebalance.delay.ms=0", "group.consumer.assignment.interval.ms=0"}, []script{{"consumers", tellConsumers}}},
+	{"kafka-downgrade", nil, []script{{"downgrade", downgradeTransactions}}},
 	{"kafka-moves", []string{"log.dirs=<dir>,<dir>" + secondDir}, []script{{"moves", tellMoves}}},
 }
 

@@ -190,11 +190,11 @@ func (c consumers) lateCommits() {
 	c.quiet(1, beatOf(id, "b", 0))
 	c.quiet(1, beatOf(id, "a", 2))
 	c.ask("late commits: the first has given up half", 1, beatOf(id, "a", 2, c.having(0, 1)))
-	x := transactions{run: c.run}
+	x := transactions{c.run, writer{c.run, map[string][16]byte{"grouped": c.topic}}}
 	x.awaitCoordinator()
 	p := x.begin(id)
 	for _, partitions := range [][]int32{{0}, {2}, {0, 2}} {
-		req, within := c.commitOf(id, "a", 2, 0, 5), commitOf(id, id, p, 2, "grouped", 0)
+		req, within := c.commitOf(id, "a", 2, 0, 5), x.commitOf(id, id, p, 2, "grouped", 0)
 		within.MemberID = "a"
 		one, oneWithin := req.Topics[0].Partitions[0], within.Topics[0].Partitions[0]
 		req.Topics[0].Partitions, within.Topics[0].Partitions = nil, nil
@@ -204,7 +204,7 @@ func (c consumers) lateCommits() {
 			within.Topics[0].Partitions = append(within.Topics[0].Partitions, oneWithin)
 		}
 		c.all(fmt.Sprint("late commits: of ", partitions), req, 9, 10)
-		c.all(fmt.Sprint("late commits: within a transaction, of ", partitions), within, 5)
+		c.all(fmt.Sprint("late commits: within a transaction, of ", partitions), within, 5, 6)
 	}
 	c.ask("late commits: offsets", 9, c.fetchOf(id))
 	c.quiet(5, endOf(id, p, false))

@@ -35,12 +35,14 @@ const (
 // intended is the list of all of them. One that does not show any more fails the test.
 var intended = []difference{
 	// What is not there yet.
-	{kmsg.ApiVersions, "", `ApiKeys\[(3[01689]|40|49|51|64|67|7[6-9]|8[013-9]|9[0-2])\]`, "", "nothing",
-		"share and streams groups, access control, quotas, credentials and tokens are not served yet, and what is not served is not advertised"},
+	{kmsg.ApiVersions, "", `ApiKeys\[(3[01689]|40|49|51|64|67|7[6-9]|8[013-9]|9[0-4])\]`, "", "nothing",
+		"share and streams groups, access control, quotas, credentials, tokens and separate controllers are not served yet, and what is not served is not advertised"},
 	{kmsg.ApiVersions, "", `FinalizedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
 		"these stay at level 0 until what they switch on is there (X-58)"},
 	{kmsg.ApiVersions, "", `SupportedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
 		"a feature that cannot be switched on is not supported"},
+	{kmsg.CreateTopics, "", `.*\[max\.decompressed\.message\.bytes\]`, "", "nothing", "this key is not supported yet"},
+	{kmsg.DescribeConfigs, "", `.*\[max\.decompressed\.message\.bytes\]`, "", "nothing", "this key is not supported yet"},
 	{kmsg.FindCoordinator, "coordinators: coordinator (of type (group|transaction)|without a type|of an empty group)",
 		`(Coordinators\[.*\]\.)?(NodeID|Host|Port|ErrorCode)`, "", "", "Kafka tells the first to ask to come again, and makes the topic meanwhile; here they are answered when it is there"},
 	{kmsg.DescribeTransactions, "transactions: describe in the transaction", `.*\.Partitions`, `\[2,0\]`, `\[0,2\]`, "by number; Kafka has them in the order of a hash"},
@@ -82,6 +84,16 @@ var intended = []difference{
 	{kmsg.Metadata, "metadata: by id and by name", `Topics\[meta-b\].*`, "nothing", "", "Kafka drops the names of a request that has an id"},
 
 	{kmsg.AlterReplicaLogDirs, "moves: of no partition", `Topics\[m\]`, "nothing", "", aMap},
+
+	// Features.
+	{kmsg.UpdateFeatures, "cluster: set transaction.version .*", `Results.*\.ErrorMessage`, "<text>", unset,
+		"Kafka sends the message NONE for a successful update in version 1"},
+
+	// Sequences in transactions (L-23).
+	{kmsg.Produce, "transactions: (late-duplicate|wrong-epoch): next batch in order", `.*\.(ErrorCode|BaseOffset)`, "45|-1", "-|[12]",
+		"Kafka still waits for the sequence of an unrelated batch that it rejected; this batch leaves no gap, so Moldau accepts it"},
+	{kmsg.Produce, "transactions: late-duplicate: duplicate after the commit", `.*\.(ErrorCode|BaseOffset|LogStartOffset)`, "120|-1|-", "-|0",
+		"Moldau recognizes a duplicate before it verifies the transaction, and returns the offset of the original"},
 
 	// The quorum.
 	{kmsg.DescribeQuorum, "cluster: describe the quorum", `.*\.ReplicaDirectoryID`, "", "",

@@ -151,7 +151,7 @@ func (g groups) lives() {
 	g.all("heartbeat in an empty group", &kmsg.HeartbeatRequest{Group: "lively", MemberID: member, Generation: generation})
 	g.all("sync in an empty group", syncOf("lively", member, generation, nil))
 	g.all("join an empty group with an old id", joinOf("lively", member))
-	g.ask("delete", 2, &kmsg.DeleteGroupsRequest{Groups: []string{"lively"}})
+	g.ask("delete", 3, &kmsg.DeleteGroupsRequest{Groups: []string{"lively"}})
 	g.all("offsets of a group that was deleted", g.fetchOf("lively"))
 	for _, v := range versions(kmsg.LeaveGroup) {
 		id := fmt.Sprint("left-", v)

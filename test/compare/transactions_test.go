@@ -33,6 +33,7 @@ func tellTransactions(r *run) {
 	x.members()
 	x.markers()
 	x.looks()
+	x.sequences()
 }
 
 // awaitCoordinator waits until transactional ids are served.
@@ -259,30 +260,40 @@ func (x transactions) latest(when string) {
 	}
 }
 
-func commitOf(id, group string, p producer, generation int32, topic string, partition int32) *kmsg.TxnOffsetCommitRequest {
+func (x transactions) commitOf(id, group string, p producer, generation int32, topic string, partition int32) *kmsg.TxnOffsetCommitRequest {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch, req.Generation = id, group, p.id, p.epoch, generation
 	o := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	o.Partition, o.Offset, o.Metadata = partition, 5, ptr("note")
-	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{o}}}
+	topicID, ok := x.w.ids[topic]
+	if !ok {
+		topicID = absentID
+	}
+	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, TopicID: topicID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{o}}}
 	return req
 }
 
 func (x transactions) groupOffsets() {
 	id := "committing"
 	p := x.begin(id)
-	x.all("offsets outside of a transaction", commitOf(id, "xg", p, -1, "x", 0), 0, 1, 2, 3, 4)
-	x.all("offsets for an unknown id", commitOf("unheard-of", "xg", p, -1, "x", 0))
-	x.all("offsets for an id without a name", commitOf("", "xg", p, -1, "x", 0))
-	x.all("offsets for a group without a name", commitOf(id, "", p, -1, "x", 0))
-	x.all("offsets as another producer", commitOf(id, "xg", producer{p.id + 5000, 0}, -1, "x", 0))
-	x.all("offsets with a later epoch", commitOf(id, "xg", p.next(), -1, "x", 0))
-	x.all("offsets in an unknown topic", commitOf(id, "xg", p, -1, "unheard-of", 0))
-	x.all("offsets in an unknown partition", commitOf(id, "xg", p, -1, "x", 9))
+	x.all("offsets outside of a transaction", x.commitOf(id, "xg", p, -1, "x", 0), 0, 1, 2, 3, 4)
+	x.all("offsets for an unknown id", x.commitOf("unheard-of", "xg", p, -1, "x", 0))
+	x.all("offsets for an id without a name", x.commitOf("", "xg", p, -1, "x", 0))
+	x.all("offsets for a group without a name", x.commitOf(id, "", p, -1, "x", 0))
+	x.all("offsets as another producer", x.commitOf(id, "xg", producer{p.id + 5000, 0}, -1, "x", 0))
+	x.all("offsets with a later epoch", x.commitOf(id, "xg", p.next(), -1, "x", 0))
+	x.all("offsets in an unknown topic", x.commitOf(id, "xg", p, -1, "unheard-of", 0))
+	x.all("offsets in an unknown partition", x.commitOf(id, "xg", p, -1, "x", 9))
 	x.quiet(3, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: "xg"})
-	x.all("offsets", commitOf(id, "xg", p, -1, "x", 0))
-	x.all("offsets of a generation that is not there", commitOf(id, "xg", p, 3, "x", 0), 3, 4, 5)
-	x.all("offsets of a group that is not there", commitOf(id, "xg-other", p, 3, "x", 0), 3, 5)
+	x.all("offsets", x.commitOf(id, "xg", p, -1, "x", 0))
+	mixed := x.commitOf(id, "xg", p, -1, "x", 0)
+	mixed.Topics = append(mixed.Topics, x.commitOf(id, "xg", p, -1, "unheard-of", 0).Topics...)
+	x.all("offsets in a known and an unknown topic", mixed, 5, 6)
+	zero := x.commitOf(id, "xg", p, -1, "x", 0)
+	zero.Topics[0].TopicID = [16]byte{}
+	x.all("offsets with a zero topic id", zero, 6)
+	x.all("offsets of a generation that is not there", x.commitOf(id, "xg", p, 3, "x", 0), 3, 4, 5, 6)
+	x.all("offsets of a group that is not there", x.commitOf(id, "xg-other", p, 3, "x", 0), 3, 5, 6)
 	fetch := func(when string) {
 		x.each("fetch offsets "+when, func(v int16) kmsg.Request {
 			req := kmsg.NewPtrOffsetFetchRequest()
@@ -298,12 +309,12 @@ func (x transactions) groupOffsets() {
 	x.all("commit the offsets", endOf(id, p, true), 5)
 	x.settled(id)
 	fetch("after the commit")
-	x.all("offsets of the next transaction, not announced", commitOf(id, "xg", p.next(), -1, "x", 1), 5)
+	x.all("offsets of the next transaction, not announced", x.commitOf(id, "xg", p.next(), -1, "x", 1), 6)
 	fetch("in the next transaction")
 	x.all("abort the offsets", endOf(id, p.next(), false), 5)
 	x.settled(id)
 	fetch("after the abort")
-	x.all("offsets with the epoch before", commitOf(id, "xg", p, -1, "x", 0), 3, 4, 5)
+	x.all("offsets with the epoch before", x.commitOf(id, "xg", p, -1, "x", 0), 3, 4, 5, 6)
 }
 
 // members commit within a transaction as what they are to their group, which is of either type.
@@ -320,15 +331,15 @@ func (x transactions) members() {
 	}{{"xg-classic", member, generation}, {"xg-consumers", "m", joined.MemberEpoch}} {
 		x.quiet(3, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: of.group})
 		say := func(step, member string, generation int32, vs ...int16) {
-			req := commitOf(id, of.group, p, generation, "x", 0)
+			req := x.commitOf(id, of.group, p, generation, "x", 0)
 			req.MemberID = member
 			x.all(fmt.Sprintf("offsets for %s of %s", of.group, step), req, vs...)
 		}
-		say("its member", of.member, of.generation, 3, 4, 5)
-		say("its member as it was before", of.member, of.generation-1, 3, 4, 5)
-		say("its member as it will be", of.member, of.generation+1, 3, 4, 5)
-		say("its member without a generation", of.member, -1, 3, 4, 5)
-		say("a stranger", "stranger", of.generation, 3, 4, 5)
+		say("its member", of.member, of.generation, 3, 4, 5, 6)
+		say("its member as it was before", of.member, of.generation-1, 3, 4, 5, 6)
+		say("its member as it will be", of.member, of.generation+1, 3, 4, 5, 6)
+		say("its member without a generation", of.member, -1, 3, 4, 5, 6)
+		say("a stranger", "stranger", of.generation, 3, 4, 5, 6)
 		say("nobody", "", -1)
 	}
 	x.quiet(4, endOf(id, p, false))

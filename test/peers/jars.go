@@ -17,7 +17,7 @@ import (
 )
 
 // Version is that of Apache Kafka. It stands in pom.xml too, which a test compares.
-const Version = "4.3.1"
+const Version = "4.4.0"
 
 //go:embed pom.xml
 var pom []byte

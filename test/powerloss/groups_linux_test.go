@@ -126,11 +126,15 @@ func commitWithin(ctx context.Context, cl *kgo.Client, at int64) error {
 	if err != nil {
 		return err
 	}
+	topics, err := kadm.NewClient(cl).ListTopics(ctx, transfersTopic)
+	if err != nil {
+		return err
+	}
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = "teller", tellersGroup, id, epoch
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = at
-	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: transfersTopic, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
+	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{TopicID: topics[transfersTopic].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
 	answer, err := req.RequestWith(ctx, cl)
 	if err != nil {
 		return err

@@ -127,6 +127,7 @@ func TestX6EveryVersionOfEveryReleaseIsAnswered(t *testing.T) {
 	keys := advertised(c)
 	for _, release := range []*kversion.Versions{
 		kversion.V2_4_0(), kversion.V2_8_0(), kversion.V3_0_0(), kversion.V3_5_0(), kversion.V3_9_0(), kversion.V4_0_0(), kversion.V4_3_0(),
+		kversion.V4_4_0(),
 	} {
 		release.EachMaxKeyVersion(func(key, highest int16) {
 			k, ok := keys[key]

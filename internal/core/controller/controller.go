@@ -4,7 +4,7 @@
 // A command changes nothing. Its caller appends the records as one batch, applies them and releases the response when
 // they are committed; a response without records may leave at once. The Image given is the head, with all that the
 // controller has decided before. Requests arrive authorised: what the caller refused it takes out before and puts into
-// the response after. Codes are those of Apache Kafka 4.3.1 for the same request; messages are our own words.
+// the response after. Codes are those of Apache Kafka 4.4.0 for the same request; messages are our own words.
 package controller
 
 import (

@@ -12,8 +12,8 @@ import (
 const (
 	// MetadataVersionFeature is the feature that a cluster always has finalised.
 	MetadataVersionFeature = "metadata.version"
-	// MetadataVersion is the level of a new cluster: 4.3-IV0, which Apache Kafka 4.3.1 gives a new cluster too.
-	MetadataVersion = 30
+	// MetadataVersion is the level of a new cluster: 4.4-IV2, which Apache Kafka 4.4.0 gives a new cluster too.
+	MetadataVersion = 33
 	// kraftVersionFeature is told by the quorum, not by a record: its voters always have directory ids here, level 1.
 	kraftVersionFeature = "kraft.version"
 	kraftVersion        = 1
@@ -47,11 +47,11 @@ func Bootstrap() []schema.Record {
 	}
 }
 
-// Upgrade finalises what a cluster that began with an older program has not heard of. A level that somebody has chosen stays;
-// nobody can choose 0, see checkLevel.
+// Upgrade finalises what a cluster that began with an older program has not heard of. A level that somebody has chosen stays,
+// including level 0.
 func Upgrade(im *metadata.Image) (recs []schema.Record) {
 	for _, r := range Bootstrap() {
-		if f, ok := r.(*schema.FeatureLevel); ok && im.Feature(f.Name) == 0 {
+		if f, ok := r.(*schema.FeatureLevel); ok && !im.HasFeatureLevel(f.Name) {
 			recs = append(recs, f)
 		}
 	}
@@ -129,7 +129,7 @@ func checkLevel(im *metadata.Image, feature string, level, want int16, kind int8
 		return bad("%s is %d; going down to %d needs one of the downgrade types", feature, level, want)
 	case want > level && kind != upgrade:
 		return bad("%s is %d; going up to %d needs the upgrade type 1", feature, level, want)
-	case want < level && (feature != transactionVersionFeature || want == 0):
+	case want < level && feature != transactionVersionFeature:
 		return bad("%s cannot go down from %d to %d: it would lose metadata", feature, level, want)
 	}
 	for b := range im.Brokers() {

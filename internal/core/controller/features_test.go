@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -9,16 +10,23 @@ import (
 
 // TestUpgrade: a cluster of an older program gets the features that it has not heard of, and one that has chosen keeps its choice.
 func TestUpgrade(t *testing.T) {
-	old, _ := metadata.Empty().Apply(1, 1, []schema.Record{&schema.FeatureLevel{Name: MetadataVersionFeature, Level: MetadataVersion}})
+	old, _ := metadata.Empty().Apply(1, 1, []schema.Record{&schema.FeatureLevel{Name: MetadataVersionFeature, Level: 30}})
 	recs := Upgrade(old)
 	upgraded, _ := old.Apply(2, 1, recs)
-	for _, f := range []schema.FeatureLevel{{Name: transactionVersionFeature, Level: transactionVersion}, {Name: groupVersionFeature, Level: groupVersion}} {
+	for _, f := range []schema.FeatureLevel{
+		{Name: transactionVersionFeature, Level: transactionVersion},
+		{Name: groupVersionFeature, Level: groupVersion},
+		{Name: MetadataVersionFeature, Level: 30}, // unchanged, so that the older program can still start
+	} {
 		if level := upgraded.Feature(f.Name); level != f.Level {
 			t.Errorf("%s is %d after the upgrade", f.Name, level)
 		}
 	}
-	chosen, _ := upgraded.Apply(3, 1, []schema.Record{&schema.FeatureLevel{Name: transactionVersionFeature, Level: 1}})
-	if recs := Upgrade(chosen); len(recs) > 0 {
-		t.Errorf("an upgrade of what was chosen: %v", recs)
+	for _, level := range []int16{0, 1} {
+		chosen, _ := upgraded.Apply(3, 1, []schema.Record{&schema.FeatureLevel{Name: transactionVersionFeature, Level: level}})
+		restored, _ := metadata.Empty().Apply(3, 1, slices.Collect(chosen.Records()))
+		if recs := append(Upgrade(chosen), Upgrade(restored)...); len(recs) > 0 {
+			t.Errorf("a start upgrades the chosen level %d: %v", level, recs)
+		}
 	}
 }

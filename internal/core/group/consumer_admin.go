@@ -48,8 +48,8 @@ func (c *consumers) checkCommit(of *Commit, o CommitOffset) moldau.Code {
 	if has && of.Generation < m.epoch && of.Generation >= since {
 		return moldau.None
 	}
-	if of.Within {
-		return moldau.IllegalGeneration // the only word of these two that transactional producers know
+	if !of.acceptsGroupErrors() {
+		return moldau.IllegalGeneration
 	}
 	return m.stale()
 }

@@ -89,6 +89,15 @@ type Commit struct {
 	Offsets       []CommitOffset
 }
 
+// acceptsGroupErrors reports whether the client understands GROUP_ID_NOT_FOUND and
+// STALE_MEMBER_EPOCH. Older clients get ILLEGAL_GENERATION instead.
+func (c *Commit) acceptsGroupErrors() bool {
+	if c.Within {
+		return c.Version >= 6
+	}
+	return c.Version >= 9
+}
+
 // CommitOffset is one position in a Commit.
 type CommitOffset struct {
 	At       moldau.TopicPartition
@@ -151,17 +160,17 @@ func (t *turn) value(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
 func (c *classic) mayCommit(t *turn, of *Commit) moldau.Code { return t.round().checkCommit(of) }
 
 func (t round) checkCommit(c *Commit) moldau.Code {
-	if c.Within {
-		return t.checkCommitWithin(c)
-	}
 	if !t.group.exists() {
 		switch {
 		case c.Generation < 0:
 			return moldau.None // a group of offsets alone begins
-		case c.Version >= 9:
+		case c.acceptsGroupErrors():
 			return moldau.GroupIDNotFound
 		}
 		return moldau.IllegalGeneration
+	}
+	if c.Within {
+		return t.checkCommitWithin(c)
 	}
 	if c.Generation < 0 && t.state == Empty {
 		return moldau.None

@@ -287,7 +287,11 @@ func (s *stage) join(w words, to rsm.Ticket) Output {
 }
 
 func (s *stage) commit(w words, to rsm.Ticket) Output {
-	c := &Commit{Group: w.list[1], Member: memberID(w.list[2]), Generation: int32(w.number(w.list[3])), Version: int16(w.int("v", 9)), Retention: -1, Within: s.by != nil}
+	version := int64(9) // of OffsetCommit
+	if s.by != nil {
+		version = 5 // of TxnOffsetCommit
+	}
+	c := &Commit{Group: w.list[1], Member: memberID(w.list[2]), Generation: int32(w.number(w.list[3])), Version: int16(w.int("v", version)), Retention: -1, Within: s.by != nil}
 	if _, ok := w.keys["keep"]; ok {
 		c.Retention = time.Duration(w.millis("keep", 0)) * time.Millisecond
 	}

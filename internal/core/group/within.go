@@ -94,9 +94,6 @@ func (o *offsets) all() []moldau.TopicPartition {
 // the group but its name. It is no sign of life, and a rebalance under way is no reason to refuse: who has the partitions of
 // the generation may finish with them.
 func (t round) checkCommitWithin(c *Commit) moldau.Code {
-	if !t.group.exists() && c.Generation >= 0 {
-		return moldau.IllegalGeneration
-	}
 	if c.Generation < 0 && (t.state == Empty || c.Member == "" && c.Instance == nil) {
 		return moldau.None
 	}

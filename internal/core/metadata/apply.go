@@ -57,11 +57,7 @@ func (e *edit) apply(r schema.Record) {
 	case *schema.Config:
 		e.setConfig(Resource{r.ResourceType, r.ResourceName}, r.Name, r.Value)
 	case *schema.FeatureLevel:
-		if r.Level > 0 {
-			e.im.features = e.im.features.set(r.Name, r.Level)
-		} else {
-			e.im.features = e.im.features.remove(r.Name)
-		}
+		e.im.features = e.im.features.set(r.Name, max(r.Level, 0))
 	case *schema.ProducerIDs:
 		e.im.nextProducerID = max(e.im.nextProducerID, r.Next)
 	}

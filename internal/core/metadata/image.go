@@ -221,8 +221,24 @@ func (im *Image) Feature(name string) int16 {
 	return level
 }
 
-// Features walks the finalised features and their levels in the order of their names.
-func (im *Image) Features() iter.Seq2[string, int16] { return im.features.all() }
+// HasFeatureLevel reports whether a record has set the level of the feature. It distinguishes a
+// feature that an operator has disabled from one that is newer than the cluster.
+func (im *Image) HasFeatureLevel(name string) bool {
+	_, ok := im.features.get(name)
+	return ok
+}
+
+// Features walks the finalised features and their levels in the order of their names. It skips
+// features at level 0, which are disabled.
+func (im *Image) Features() iter.Seq2[string, int16] {
+	return func(yield func(string, int16) bool) {
+		for name, level := range im.features.all() {
+			if level > 0 && !yield(name, level) {
+				return
+			}
+		}
+	}
+}
 
 // NextProducerID is the first producer id that no broker was given.
 func (im *Image) NextProducerID() moldau.ProducerID { return im.nextProducerID }

@@ -83,10 +83,7 @@ func (m *model) apply(r schema.Record) {
 			m.configs[key] = *r.Value
 		}
 	case *schema.FeatureLevel:
-		delete(m.features, r.Name)
-		if r.Level > 0 {
-			m.features[r.Name] = r.Level
-		}
+		m.features[r.Name] = max(r.Level, 0)
 	case *schema.ProducerIDs:
 		m.next = max(m.next, r.Next)
 	}

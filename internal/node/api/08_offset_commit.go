@@ -31,7 +31,7 @@ func (b *Broker) offsetCommit(c *server.Call) server.Pending {
 	k := &committing{req: req, im: b.Metadata.Image(), commit: commitOf(&req)}
 	refusal := b.groupAccess(c, access.Read, req.Group)
 	for _, t := range req.Topics {
-		topic, code := b.committedTopic(c, k.im, t)
+		topic, code := b.committedTopic(c, k.im, t.Name, t.ID, c.Version >= 10)
 		k.add(topic, t, cmp.Or(refusal, code))
 	}
 	if len(k.commit.Offsets) == 0 {
@@ -62,11 +62,10 @@ func commitOf(req *wire.OffsetCommitRequest) group.Commit {
 }
 
 // committedTopic finds a topic of the request, or why the caller commits nothing in it.
-func (b *Broker) committedTopic(c *server.Call, im *metadata.Image, t wire.OffsetCommitTopic) (*metadata.Topic, moldau.Code) {
-	name := t.Name
+func (b *Broker) committedTopic(c *server.Call, im *metadata.Image, name string, id moldau.TopicID, byID bool) (*metadata.Topic, moldau.Code) {
 	topic := im.Topic(name)
-	if c.Version >= 10 {
-		if topic = im.TopicByID(t.ID); topic == nil {
+	if byID {
+		if topic = im.TopicByID(id); topic == nil {
 			return nil, moldau.UnknownTopicID
 		}
 		name = topic.Name

@@ -1,11 +1,12 @@
 package api
 
-// ApiVersions (key 18), versions 0–4
+// ApiVersions (key 18), versions 0–5
 //
 // Behaviour: what is served and in which versions, derived from the routes; supported and finalized features. A version
 // that is not known is answered in the encoding of v0 with UNSUPPORTED_VERSION and the range of this key (W-30, X-1, X-2).
 // Version notes: v3 client software name and version, checked (W-31, KIP-511); features in tags (KIP-584); v4 lists
-// features whose minimum is 0 (W-32).
+// features whose minimum is 0 (W-32); v5 names the cluster and node that the client expects, and
+// a mismatch returns REBOOTSTRAP_REQUIRED (W-35, KIP-1242).
 
 import (
 	"fmt"
@@ -31,8 +32,8 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 		return server.HangUp(fmt.Errorf("malformed ApiVersions request, version %d: %w", c.Version, err))
 	}
 	if q := req.(*kmsg.ApiVersionsRequest); c.Version >= 3 {
-		if !isSoftwareName(q.ClientSoftwareName) || !isSoftwareName(q.ClientSoftwareVersion) {
-			resp.ErrorCode = int16(moldau.InvalidRequest)
+		if code := b.checkAPIVersionsRequest(q); code != moldau.None {
+			resp.ErrorCode = int16(code)
 			return answer(resp, c.Version)
 		}
 		c.Introduce(q.ClientSoftwareName, q.ClientSoftwareVersion)
@@ -48,6 +49,19 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 		b.addFeatures(resp, c.Version)
 	}
 	return answer(resp, c.Version)
+}
+
+// checkAPIVersionsRequest validates the client's software name and version, and checks that the
+// client has reached the broker that it expects. Before v5 a request has no expectation.
+func (b *Broker) checkAPIVersionsRequest(req *kmsg.ApiVersionsRequest) moldau.Code {
+	hasCluster, hasNode := req.ClusterID != nil, req.NodeID != int32(moldau.NoBroker)
+	switch {
+	case !isSoftwareName(req.ClientSoftwareName), !isSoftwareName(req.ClientSoftwareVersion), hasCluster != hasNode:
+		return moldau.InvalidRequest
+	case hasCluster && (*req.ClusterID != b.Config.ClusterID || req.NodeID != int32(b.Config.Self)):
+		return moldau.RebootstrapRequired
+	}
+	return moldau.None
 }
 
 func (b *Broker) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {

@@ -1,15 +1,17 @@
 package api
 
-// TxnOffsetCommit (key 28), versions 0–5
+// TxnOffsetCommit (key 28), versions 0–6
 //
 // Behaviour: positions of a group that count with the commit of a transaction; until then OffsetFetch can be told to wait for
 // them (T-10, T-11).
 // Version notes: v3 members of groups, whose generation has to be the current one (KIP-447); v4 TRANSACTION_ABORTABLE; v5 the
-// offsets join the transaction without an AddOffsetsToTxn before (KIP-890).
+// offsets join the transaction without an AddOffsetsToTxn before (KIP-890); v6 topic ids, and
+// GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH instead of ILLEGAL_GENERATION (KIP-1319).
 // Differs from Apache: waits for the markers of the transaction before, as AddPartitionsToTxn does. Before v5 a producer that is not known any more is told
 // to abort, by codes after which its client goes on.
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -41,11 +43,8 @@ func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest
 	}
 	im := b.Metadata.Image()
 	for _, t := range req.Topics {
-		code := refusal
-		if code == moldau.None && !b.allowedTopic(c, access.Read, t.Topic) {
-			code = moldau.TopicAuthorizationFailed
-		}
-		k.topic(im.Topic(t.Topic), t, code)
+		topic, code := b.committedTopic(c, im, t.Topic, t.TopicID, c.Version >= 6)
+		k.topic(topic, t, cmp.Or(refusal, code))
 	}
 	if len(k.commit.Offsets) == 0 {
 		return answer(k.resp, c.Version)
@@ -73,13 +72,13 @@ type committingWithin struct {
 // topic takes in the positions of one topic. refusal, if there is one, is the answer to all of them.
 func (k *committingWithin) topic(topic *metadata.Topic, t kmsg.TxnOffsetCommitRequestTopic, refusal moldau.Code) {
 	out := kmsg.NewTxnOffsetCommitResponseTopic()
-	out.Topic = t.Topic
+	out.Topic, out.TopicID = t.Topic, t.TopicID
 	for _, p := range t.Partitions {
 		rp := kmsg.NewTxnOffsetCommitResponseTopicPartition()
 		rp.Partition, rp.ErrorCode = p.Partition, int16(refusal)
 		switch {
 		case refusal != moldau.None:
-		case topic == nil || p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
+		case p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
 			rp.ErrorCode = int16(moldau.UnknownTopicOrPartition)
 		default:
 			o := group.CommitOffset{

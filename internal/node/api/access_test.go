@@ -268,7 +268,7 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 	}
 }
 
-// TestNoRouteWithoutAdvertisedRange: what ApiVersions tells is what Apache Kafka 4.3.1 tells for the keys that are served.
+// TestNoRouteWithoutAdvertisedRange: what ApiVersions tells is what Apache Kafka 4.4.0 tells for the keys that are served.
 func TestRoutesAreThoseOfKafka(t *testing.T) {
 	last := wire.Key(-1)
 	for _, r := range Routes() {

@@ -128,7 +128,7 @@ func (x *transactionalClient) commit(next int64, version int16, change ...func(*
 	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch, req.Generation = "x", "g", int64(x.ID), int16(x.Epoch), -1
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = next
-	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
+	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", TopicID: x.Image().Topic("t").ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
 	for _, fn := range change {
 		fn(req)
 	}
@@ -293,7 +293,7 @@ func TestOffsetsWithinTransactions(t *testing.T) {
 }
 
 // TestOffsetsOfAMemberThatIsBehind: a producer knows ILLEGAL_GENERATION, aborts and goes on. It takes STALE_MEMBER_EPOCH, which consumers are
-// told, for its end (T-11).
+// told, for its end (T-11). Producers that send version 6 know both.
 func TestOffsetsOfAMemberThatIsBehind(t *testing.T) {
 	x := newTransactional(t)
 	x.want("init", x.init(rsm.NoProducer()), moldau.None)
@@ -307,6 +307,8 @@ func TestOffsetsOfAMemberThatIsBehind(t *testing.T) {
 		got := x.commit(5, 5, func(r *kmsg.TxnOffsetCommitRequest) { r.MemberID, r.Generation = c.member, c.epoch })
 		x.want(c.member+"'s offsets", got, c.want)
 	}
+	got := x.commit(5, 6, func(r *kmsg.TxnOffsetCommitRequest) { r.MemberID, r.Generation = "m", joined.MemberEpoch-1 })
+	x.want("offsets with a stale epoch in version 6", got, moldau.StaleMemberEpoch)
 }
 
 // TestFencing (T-3, T4): who begins anew with the id ends the transaction of who had it.

@@ -233,11 +233,15 @@ func (c copier) place(at int64) error {
 	}
 	add := kmsg.NewPtrAddOffsetsToTxnRequest()
 	add.TransactionalID, add.ProducerID, add.ProducerEpoch, add.Group = "copier", id, epoch, "readers"
+	topics, err := kadm.NewClient(c.Client).ListTopics(c.t.Context(), "orders")
+	if err != nil {
+		return err
+	}
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Group = add.TransactionalID, id, epoch, add.Group
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = at
-	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "orders", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
+	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "orders", TopicID: topics["orders"].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
 	if c.old() {
 		if r, err := add.RequestWith(c.t.Context(), c); err != nil || r.ErrorCode != 0 {
 			return errors.Join(err, kerr.ErrorForCode(r.ErrorCode))

@@ -161,7 +161,7 @@ func (c *cluster) readBatch(b record.Batch, from moldau.Offset) error {
 		}
 		rec, err := schema.DecodeApache(r.Value)
 		if err != nil {
-			return fmt.Errorf("record at offset %d: %w; this directory may be of a newer Apache Kafka than 4.3", r.Offset, err)
+			return fmt.Errorf("record at offset %d: %w; this directory may be of a newer Apache Kafka than 4.4", r.Offset, err)
 		}
 		c.take(rec)
 	}

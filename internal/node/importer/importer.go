@@ -1,4 +1,4 @@
-// Package importer makes a log directory of ours from those of Apache Kafka (4.3, KRaft), whose node has stopped.
+// Package importer makes a log directory of ours from those of Apache Kafka (4.3 or 4.4, KRaft), whose node has stopped.
 //
 // Apache's directories are read and never changed: partitions are copied, or sealed segments are given a second name.
 // The target is marked as unfinished until all is there and every log has been opened once; an import that was cut short is

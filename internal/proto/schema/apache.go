@@ -22,6 +22,7 @@ const (
 	RemoveDelegationTokenType Type = 26
 	registerControllerType    Type = 27
 	clearELRType              Type = 28
+	unregisterControllerType  Type = 29
 )
 
 // foreign are the types beside kinds that DecodeApache knows. Decode refuses them: a metadata log of ours never has one, and
@@ -40,6 +41,7 @@ var foreign = map[Type]func() Record{
 	RemoveDelegationTokenType: func() Record { return new(RemoveDelegationToken) },
 	registerControllerType:    func() Record { return new(NoOp) }, // where a controller listens: told anew by each start
 	clearELRType:              func() Record { return new(NoOp) }, // a single replica has no other to be eligible
+	unregisterControllerType:  func() Record { return new(NoOp) }, // registrations of controllers are not imported
 }
 
 // DecodeApache is Decode for a record that Apache Kafka wrote: it knows those too that are never written here. Of these only

@@ -24,6 +24,7 @@ func TestApacheRecords(t *testing.T) {
 		"end":          Boundary(EndTransactionType),
 		"abort":        Boundary(AbortTransactionType),
 		"controller":   &NoOp{},
+		"unregister":   &NoOp{},
 		"clear-elr":    &NoOp{},
 		"zk":           &NoOp{},
 	}

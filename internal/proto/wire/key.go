@@ -3,7 +3,7 @@ package wire
 import "strconv"
 
 // Key names a request of the protocol, as the first two bytes of its header do. Its constants are all keys of Apache
-// Kafka 4.3 and those that kmsg knows beyond. Keys 4 to 7 belonged to the controller of ZooKeeper's days: they are no
+// Kafka 4.4. Keys 4 to 7 belonged to the controller of ZooKeeper's days: they are no
 // longer served by anybody and are unknown here too.
 type Key int16
 
@@ -124,9 +124,9 @@ const (
 )
 
 // keyFacts tells what is fixed about each key: its name, the first version with compact strings and tagged fields
-// (KIP-482), the versions that Apache Kafka 4.3.1 advertises and where. Produce is advertised from 0 though served from
+// (KIP-482), the versions that Apache Kafka 4.4.0 advertises and where. Produce is advertised from 0 though served from
 // 3, since librdkafka before 2.8 otherwise forgets compression and idempotence (X-3, KAFKA-18659). Version 6 of
-// InitProducerId is in 4.3.1's source, but unstable.
+// InitProducerId is in 4.4.0's source, but unstable.
 var keyFacts = [...]struct {
 	name          string
 	flexibleSince int16
@@ -147,7 +147,7 @@ var keyFacts = [...]struct {
 	DescribeGroups:                        {"DescribeGroups", 5, Range{0, 6}, OnBroker},
 	ListGroups:                            {"ListGroups", 3, Range{0, 5}, OnBroker},
 	SaslHandshake:                         {"SaslHandshake", neverFlexible, Range{0, 1}, OnBroker | OnController},
-	ApiVersions:                           {"ApiVersions", 3, Range{0, 4}, OnBroker | OnController},
+	ApiVersions:                           {"ApiVersions", 3, Range{0, 5}, OnBroker | OnController},
 	CreateTopics:                          {"CreateTopics", 5, Range{2, 7}, OnBroker | OnController},
 	DeleteTopics:                          {"DeleteTopics", 4, Range{1, 6}, OnBroker | OnController},
 	DeleteRecords:                         {"DeleteRecords", 2, Range{0, 2}, OnBroker},
@@ -157,7 +157,7 @@ var keyFacts = [...]struct {
 	AddOffsetsToTxn:                       {"AddOffsetsToTxn", 3, Range{0, 4}, OnBroker},
 	EndTxn:                                {"EndTxn", 3, Range{0, 5}, OnBroker},
 	WriteTxnMarkers:                       {"WriteTxnMarkers", 1, Range{1, 2}, OnBroker},
-	TxnOffsetCommit:                       {"TxnOffsetCommit", 3, Range{0, 5}, OnBroker},
+	TxnOffsetCommit:                       {"TxnOffsetCommit", 3, Range{0, 6}, OnBroker},
 	DescribeAcls:                          {"DescribeAcls", 2, Range{1, 3}, OnBroker | OnController},
 	CreateAcls:                            {"CreateAcls", 2, Range{1, 3}, OnBroker | OnController},
 	DeleteAcls:                            {"DeleteAcls", 2, Range{1, 3}, OnBroker | OnController},
@@ -171,7 +171,7 @@ var keyFacts = [...]struct {
 	RenewDelegationToken:                  {"RenewDelegationToken", 2, Range{1, 2}, OnBroker | OnController},
 	ExpireDelegationToken:                 {"ExpireDelegationToken", 2, Range{1, 2}, OnBroker | OnController},
 	DescribeDelegationToken:               {"DescribeDelegationToken", 2, Range{1, 3}, OnBroker | OnController},
-	DeleteGroups:                          {"DeleteGroups", 2, Range{0, 2}, OnBroker},
+	DeleteGroups:                          {"DeleteGroups", 2, Range{0, 3}, OnBroker},
 	ElectLeaders:                          {"ElectLeaders", 2, Range{0, 2}, OnBroker | OnController},
 	IncrementalAlterConfigs:               {"IncrementalAlterConfigs", 1, Range{0, 1}, OnBroker | OnController},
 	AlterPartitionReassignments:           {"AlterPartitionReassignments", 0, Range{0, 1}, OnBroker | OnController},
@@ -217,13 +217,13 @@ var keyFacts = [...]struct {
 	WriteShareGroupState:                  {"WriteShareGroupState", 0, Range{0, 1}, OnBroker},
 	DeleteShareGroupState:                 {"DeleteShareGroupState", 0, Range{0, 0}, OnBroker},
 	ReadShareGroupStateSummary:            {"ReadShareGroupStateSummary", 0, Range{0, 1}, OnBroker},
-	StreamsGroupHeartbeat:                 {"StreamsGroupHeartbeat", 0, Range{0, 0}, OnBroker},
-	StreamsGroupDescribe:                  {"StreamsGroupDescribe", 0, Range{0, 0}, OnBroker},
+	StreamsGroupHeartbeat:                 {"StreamsGroupHeartbeat", 0, Range{0, 1}, OnBroker},
+	StreamsGroupDescribe:                  {"StreamsGroupDescribe", 0, Range{0, 1}, OnBroker},
 	DescribeShareGroupOffsets:             {"DescribeShareGroupOffsets", 0, Range{0, 1}, OnBroker},
 	AlterShareGroupOffsets:                {"AlterShareGroupOffsets", 0, Range{0, 0}, OnBroker},
 	DeleteShareGroupOffsets:               {"DeleteShareGroupOffsets", 0, Range{0, 0}, OnBroker},
-	StreamsGroupTopologyDescriptionUpdate: {"StreamsGroupTopologyDescriptionUpdate", 0, Range{0, -1}, 0},
-	UnregisterController:                  {"UnregisterController", 0, Range{0, -1}, 0},
+	StreamsGroupTopologyDescriptionUpdate: {"StreamsGroupTopologyDescriptionUpdate", 0, Range{0, 0}, OnBroker},
+	UnregisterController:                  {"UnregisterController", 0, Range{0, 0}, OnBroker | OnController},
 }
 
 // Keys returns all known keys in ascending order.
@@ -254,7 +254,7 @@ func (k Key) Flexible(version int16) bool {
 	return k.Known() && version >= keyFacts[k].flexibleSince
 }
 
-// Apache is the range of versions that Apache Kafka 4.3.1 advertises for the key; it is empty for a newer key. What a
+// Apache is the range of versions that Apache Kafka 4.4.0 advertises for the key; it is empty for an unknown key. What a
 // listener of ours serves is the router's decision.
 func (k Key) Apache() Range {
 	if !k.Known() {
@@ -263,7 +263,7 @@ func (k Key) Apache() Range {
 	return keyFacts[k].apache
 }
 
-// Listeners is where Apache Kafka 4.3.1 serves the key. Two broker keys, GetTelemetrySubscriptions and PushTelemetry,
+// Listeners is where Apache Kafka 4.4.0 serves the key. Two broker keys, GetTelemetrySubscriptions and PushTelemetry,
 // are advertised only where a receiver of telemetry is configured.
 func (k Key) Listeners() Listeners {
 	if !k.Known() {

@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// testdata/api-versions-4.3.1.txt is what kafka-broker-api-versions prints of a running 4.3.1: key, name, range.
+// testdata/api-versions-4.4.0.txt is what kafka-broker-api-versions prints of a running 4.4.0: key, name, range.
 func TestAdvertisedVersionsAreThoseOfApache(t *testing.T) {
-	f, err := os.Open("testdata/api-versions-4.3.1.txt")
+	f, err := os.Open("testdata/api-versions-4.4.0.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -81,6 +81,7 @@ func versions(transaction int) *kversion.Versions {
 	v.SetMaxKeyVersion(int16(wire.Fetch), 13)
 	v.SetMaxKeyVersion(int16(wire.Produce), 12)
 	v.SetMaxKeyVersion(int16(wire.AddPartitionsToTxn), 3)
+	v.SetMaxKeyVersion(int16(wire.TxnOffsetCommit), 5)
 	if transaction < 2 {
 		v.SetMaxKeyVersion(int16(wire.Produce), 11)
 		v.SetMaxKeyVersion(int16(wire.TxnOffsetCommit), 4)
