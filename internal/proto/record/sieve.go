@@ -75,7 +75,7 @@ func (s *Sieve) Sift(b Batch, limit int, horizon moldau.Timestamp, markers bool,
 	s.runs = s.runs[:0]
 	scan, it := scanner{bytes: plain}, item{}
 	var sifted Sifted
-	highest, tombstones := int64(math.MinInt64), false
+	highest, tombstones := moldau.Timestamp(math.MinInt64), false
 	for i := range b.Count() {
 		from := scan.at
 		if err := scan.next(&it); err != nil {
@@ -85,7 +85,8 @@ func (s *Sieve) Sift(b Batch, limit int, horizon moldau.Timestamp, markers bool,
 			continue
 		}
 		sifted.Kept++
-		highest = max(highest, it.timestampDelta)
+		// Compare timestamps, not deltas: a delta from a very late delete horizon may have wrapped.
+		highest = max(highest, b.BaseTimestamp()+moldau.Timestamp(it.timestampDelta))
 		tombstones = tombstones || it.value == nil
 		if n := len(s.runs); n > 0 && s.runs[n-1].to == from {
 			s.runs[n-1].to = scan.at
@@ -122,8 +123,8 @@ func (s *Sieve) open(b Batch, limit int) ([]byte, error) {
 	return s.plain, nil
 }
 
-// rebuild makes a batch like b of the kept records, whose highest timestamp delta is known.
-func (s *Sieve) rebuild(b Batch, plain []byte, count int, highest int64, horizon moldau.Timestamp, stamp bool) (Batch, error) {
+// rebuild makes a batch like b of the kept records, whose highest timestamp is known.
+func (s *Sieve) rebuild(b Batch, plain []byte, count int, highest, horizon moldau.Timestamp, stamp bool) (Batch, error) {
 	s.kept = s.kept[:0]
 	for _, r := range s.runs {
 		if !stamp {
@@ -144,7 +145,7 @@ func (s *Sieve) rebuild(b Batch, plain []byte, count int, highest int64, horizon
 	binary.BigEndian.PutUint32(batch[lengthAt:], uint32(len(out)-Overhead))
 	binary.BigEndian.PutUint32(batch[countAt:], uint32(count))
 	if !b.IsLogAppendTime() {
-		batch.setMaxTimestamp(b.BaseTimestamp() + moldau.Timestamp(highest))
+		batch.setMaxTimestamp(highest)
 	}
 	if stamp {
 		binary.BigEndian.PutUint16(batch[attributesAt:], uint16(b.attributes()|deleteHorizonBit))

@@ -2,6 +2,7 @@ package record
 
 import (
 	"bytes"
+	"math"
 	"testing"
 
 	"github.com/moldau/moldau"
@@ -50,6 +51,23 @@ func TestSieve(t *testing.T) {
 		}
 		if e := s.Empty(again); len(e) != HeaderLen || !e.CRCValid() || e.Count() != 0 || e.LastOffset() != 78 || e.HasDeleteHorizon() || e.Codec() != Uncompressed {
 			t.Errorf("%v: %v", codec, e)
+		}
+	}
+}
+
+// With delete.retention.ms at its maximum, the deltas of negative timestamps wrap. A later
+// compaction must still find the batch's highest timestamp, which retention depends on.
+func TestSieveWithLatestDeleteHorizon(t *testing.T) {
+	s := NewSieve(new(Codecs))
+	b := build(t, Compression{}, Record{Timestamp: 1000, Key: []byte("a")}, Record{Timestamp: -2, Key: []byte("b")},
+		Record{Timestamp: 5, Key: []byte("c")})
+	for _, end := range []moldau.Offset{3, 2} {
+		got, err := s.Sift(b, testLimit, math.MaxInt64, false, func(it Item) bool { return it.Offset < end })
+		if err != nil {
+			t.Fatal(err)
+		}
+		if b = bytes.Clone(got.Batch); b.MaxTimestamp() != 1000 {
+			t.Errorf("with %d records the max timestamp is %d, want 1000", end, b.MaxTimestamp())
 		}
 	}
 }

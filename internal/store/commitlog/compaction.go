@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/plant"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -541,8 +542,7 @@ func (c *Compaction) passed(b record.Batch) bool {
 
 // horizon is the delete horizon of tombstones that this pass sees for the first time.
 func (c *Compaction) horizon() moldau.Timestamp {
-	now := c.o.Now.UnixMilli()
-	return moldau.Timestamp(now + min(c.cfg.DeleteRetentionMs, math.MaxInt64-now))
+	return moldau.Timestamp(saturate.Add(c.o.Now.UnixMilli(), c.cfg.DeleteRetentionMs))
 }
 
 // needed reports whether a batch has to stay, without records if need be (L-64): the last of a producer, for its state; the last of

@@ -53,10 +53,18 @@ func (c Config) bounded() Config {
 	return c
 }
 
+// rollMs is the age at which the active segment rolls, before jitter.
+func (c Config) rollMs() int64 {
+	if c.CompactEnabled {
+		return min(c.SegmentMs, c.MaxCompactionLagMs) // the active segment cannot be compacted
+	}
+	return c.SegmentMs
+}
+
 // jitter is how much earlier than segment.ms the segment rolls, so that partitions that were created together do not
 // roll together. It is a function of the segment's name: the same after a restart, and in every run of a test.
 func (c Config) jitter(tp moldau.TopicPartition, base moldau.Offset) int64 {
-	limit := min(c.SegmentJitterMs, c.SegmentMs)
+	limit := min(c.SegmentJitterMs, c.rollMs())
 	if limit <= 0 {
 		return 0
 	}

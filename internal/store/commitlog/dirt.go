@@ -98,6 +98,9 @@ func (l *Log) dirtOf(v *view, now time.Time, limit moldau.Offset) (Dirt, error) 
 			if err != nil {
 				return d, err
 			}
+			if youngest < 0 {
+				youngest = moldau.Timestamp(s.modifiedMs)
+			}
 			cleanable = int64(youngest) <= now.UnixMilli()-cfg.MinCompactionLagMs
 		}
 		if cleanable = cleanable && s.next <= limit; cleanable {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/plant"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // graveyard is what is on its way out of a log: segments that the view has lost and whose files have their names yet,
@@ -184,7 +185,7 @@ func (l *Log) renameFiles(s *segment) error {
 	if err := s.keep(); err != nil {
 		return unopened(err)
 	}
-	g, due := l.graveyard(), l.now().Add(time.Duration(l.cfg.Load().FileDeleteDelayMs)*time.Millisecond)
+	g, due := l.graveyard(), l.now().Add(saturate.Millis(l.cfg.Load().FileDeleteDelayMs))
 	for _, ext := range [...]string{logExt, indexExt, timeExt, txnExt} {
 		g.buried++
 		to := fmt.Sprintf("%s%s.%d%s", s.path, ext, g.buried, deletedExt)

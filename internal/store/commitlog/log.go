@@ -149,6 +149,7 @@ func (l *Log) append(b record.Batch, end boundary) (Appended, error) {
 	if err := l.write(s, b, end.pos); err != nil {
 		return Appended{}, l.refuse(fmt.Errorf("append to log %v at offset %d: %w", l.partition, end.next, err))
 	}
+	s.modifiedMs = now.UnixMilli()
 	s.indexed(b, end.pos, l.cfg.Load().IndexIntervalBytes)
 	if epoch >= 0 && epoch != epochs.latest() {
 		l.setEpochs(epochs.assign(epoch, b.BaseOffset()))
@@ -226,16 +227,12 @@ func (l *Log) mustRoll(v *view, end boundary, b record.Batch, now time.Time) boo
 		return false
 	}
 	cfg := l.cfg.Load()
-	segmentMs := cfg.SegmentMs
-	if cfg.CompactEnabled {
-		segmentMs = min(segmentMs, cfg.MaxCompactionLagMs) // the active segment cannot be compacted
-	}
 	waited := now.UnixMilli() - s.createdMs
 	if s.firstTimestamp >= 0 && b.MaxTimestamp() >= 0 {
 		waited = int64(b.MaxTimestamp() - s.firstTimestamp)
 	}
 	return end.pos+int64(len(b)) > cfg.SegmentBytes ||
-		waited > segmentMs-cfg.jitter(l.partition, s.base) ||
+		waited > cfg.rollMs()-cfg.jitter(l.partition, s.base) ||
 		s.full(cfg.IndexBytesMax)
 }
 

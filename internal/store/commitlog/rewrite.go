@@ -39,6 +39,7 @@ func newRewrite(l *Log, old []*segment, buffer int, yield func()) *rewrite {
 	w.seg.clearIndexes()
 	for _, s := range old {
 		w.seg.createdMs = max(w.seg.createdMs, s.createdMs)
+		w.seg.modifiedMs = max(w.seg.modifiedMs, s.modifiedMs)
 	}
 	return w
 }

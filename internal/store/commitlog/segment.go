@@ -59,6 +59,10 @@ type segment struct {
 	next moldau.Offset
 	size int64
 
+	// modifiedMs is the time of the last append. It stands in for the highest record timestamp if
+	// no record has one. Only the owner of the log uses it until the segment is sealed.
+	modifiedMs int64
+
 	// Only the owner of the log uses what follows.
 	createdMs      int64            // when the file came to be, or its modification time at opening
 	firstTimestamp moldau.Timestamp // max timestamp of the first batch; NoTimestamp while empty
@@ -99,6 +103,7 @@ func (s *segment) create(now time.Time) error {
 		return fmt.Errorf("create segment %d: %w", s.base, err)
 	}
 	s.createdMs = now.UnixMilli()
+	s.modifiedMs = s.createdMs
 	return nil
 }
 
@@ -112,6 +117,7 @@ func openSegment(fsys *filecache.FS, dir string, base moldau.Offset) (*segment, 
 	}
 	s.size = info.Size()
 	s.createdMs = info.ModTime().UnixMilli()
+	s.modifiedMs = s.createdMs
 	return s, nil
 }
 

@@ -137,7 +137,7 @@ func (c *Config) expired(s *segment, now time.Time) (bool, error) {
 		return false, err
 	}
 	if ts < 0 {
-		ts = moldau.Timestamp(s.createdMs)
+		ts = moldau.Timestamp(s.modifiedMs)
 	}
 	return now.UnixMilli()-int64(ts) > c.RetentionMs, nil
 }
@@ -214,14 +214,21 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 
 // pointBack moves the recovery point back to an offset, durably, where it is above. The caller holds flushing, so that it stays there.
 func (l *Log) pointBack(to moldau.Offset, checkpoint func() error) error {
-	if l.RecoveryPoint() <= to {
+	before := l.RecoveryPoint()
+	if before <= to {
 		return nil
 	}
 	l.recoveryPoint.Store(int64(to))
 	if checkpoint == nil || plant.Has(plant.CutBeforePoint) {
 		return nil
 	}
-	return checkpoint()
+	err := checkpoint()
+	if err != nil {
+		// The checkpoint may still hold the old value, so a retry must write it again. The old
+		// value is still correct, because nothing has been truncated.
+		l.recoveryPoint.Store(int64(before))
+	}
+	return err
 }
 
 // TruncateFullyAndStartAt removes everything and begins anew at offset at. It is durable when it returns. Where the next start
@@ -361,7 +368,7 @@ func (l *Log) forget(s *segment) error {
 // shorten makes an active segment of the first size bytes of old, in the same file.
 func (l *Log) shorten(old *segment, size int64) (*segment, error) {
 	s := newSegment(l.fsys, l.dir, old.base)
-	s.createdMs, s.size = old.createdMs, size
+	s.createdMs, s.modifiedMs, s.size = old.createdMs, old.modifiedMs, size
 	s.clearIndexes()
 	sc := new(scanner)
 	for sc.reset(s.file, 0, size); sc.pos < size; {

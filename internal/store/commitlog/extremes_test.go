@@ -1,0 +1,116 @@
+package commitlog_test
+
+import (
+	"math"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	. "github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// timedLog is a log with a clock that the test sets.
+type timedLog struct {
+	*Log
+	t   *testing.T
+	now time.Time
+}
+
+func openTimed(t *testing.T, configure func(*Config)) *timedLog {
+	l := &timedLog{t: t, now: time.Now()}
+	o := options(t)
+	o.Now = func() time.Time { return l.now }
+	configure(&o.Config)
+	l.Log = open(t, o)
+	t.Cleanup(func() { must(t, l.Close()) })
+	return l
+}
+
+// add appends a batch of one record.
+func (l *timedLog) add(timestamp moldau.Timestamp) {
+	l.t.Helper()
+	builder := record.NewBuilder(l.End())
+	builder.Add(record.Record{Timestamp: timestamp, Key: []byte("key"), Value: []byte("value")})
+	batch, err := builder.Build(nil)
+	must(l.t, err)
+	_, err = l.AppendAs(batch)
+	must(l.t, err)
+}
+
+func (l *timedLog) retain() Retained {
+	l.t.Helper()
+	r, err := l.Retain(l.now, l.End())
+	must(l.t, err)
+	return r
+}
+
+// A segment without valid timestamps expires retention.ms after its last write, not after its
+// creation (L-50).
+func TestRetentionWithoutTimestamps(t *testing.T) {
+	for _, timestamp := range []moldau.Timestamp{moldau.NoTimestamp, -2, math.MinInt64} {
+		l := openTimed(t, func(c *Config) { c.RetentionMs = time.Hour.Milliseconds() })
+		l.add(timestamp)
+		l.now = l.now.Add(2 * time.Hour)
+		l.add(timestamp)
+		if r := l.retain(); r.Segments != 0 {
+			t.Errorf("timestamp %d: retention deleted a record that was just written: %+v", timestamp, r)
+			continue
+		}
+		l.now = l.now.Add(2 * time.Hour)
+		if r := l.retain(); r.ByTime != 1 {
+			t.Errorf("timestamp %d: retention kept an expired segment: %+v", timestamp, r)
+		}
+	}
+}
+
+func TestMinCompactionLagWithoutTimestamps(t *testing.T) {
+	l := openTimed(t, func(c *Config) {
+		c.CompactEnabled, c.MinCompactionLagMs, c.SegmentBytes = true, time.Hour.Milliseconds(), 1
+	})
+	l.add(moldau.NoTimestamp)
+	l.add(moldau.NoTimestamp)
+	_, err := l.Flush()
+	must(t, err)
+	for _, want := range []moldau.Offset{0, 1} {
+		if d, err := l.Dirt(l.now, l.End()); err != nil || d.To != want {
+			t.Errorf("the log is cleanable up to offset %d, want %d: %v", d.To, want, err)
+		}
+		l.now = l.now.Add(2 * time.Hour)
+	}
+}
+
+func TestLargestLimitsKeepExtremeTimestamps(t *testing.T) {
+	l := openTimed(t, func(c *Config) {
+		c.RetentionMs, c.RetentionBytes, c.SegmentMs, c.SegmentBytes = math.MaxInt64, math.MaxInt64, math.MaxInt64, 1
+	})
+	for _, timestamp := range []moldau.Timestamp{math.MinInt64, 0, math.MaxInt64, 1} {
+		l.add(timestamp)
+	}
+	if r := l.retain(); r.Segments != 0 {
+		t.Errorf("retention deleted segments: %+v", r)
+	}
+}
+
+// Jitter must stay below the effective roll time, or every append would roll a segment.
+func TestLargestJitterWithMaxCompactionLag(t *testing.T) {
+	l := openTimed(t, func(c *Config) {
+		c.CompactEnabled, c.MaxCompactionLagMs, c.SegmentMs, c.SegmentJitterMs = true, 60_000, math.MaxInt64, math.MaxInt64
+	})
+	for range 3 {
+		l.add(1000)
+	}
+	if logs, err := filepath.Glob(filepath.Join(l.Dir(), "*.log")); err != nil || len(logs) != 1 {
+		t.Errorf("got the segments %v, want one: %v", logs, err)
+	}
+}
+
+func TestLargestFileDeleteDelay(t *testing.T) {
+	l := openTimed(t, func(c *Config) { c.RetentionMs, c.FileDeleteDelayMs = 1, math.MaxInt64 })
+	l.add(0)
+	must(t, l.Sweep(l.now, l.retain().Start))
+	if kept, err := filepath.Glob(filepath.Join(l.Dir(), "*.deleted")); err != nil || len(kept) == 0 {
+		t.Errorf("the files of the deleted segment were removed at once: %v", err)
+	}
+}
