@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // Windows are spans of event time, each of them an aggregate of its own: see Tumbling, Hopping, Sliding and Unlimited.
@@ -71,7 +72,7 @@ func Session(gap time.Duration, opts ...WindowOption) Sessions {
 
 func milliseconds(d time.Duration) moldau.Timestamp { return moldau.Timestamp(d.Milliseconds()) }
 
-func duration(ms moldau.Timestamp) time.Duration { return time.Duration(ms) * time.Millisecond }
+func duration(ms moldau.Timestamp) time.Duration { return saturate.Millis(ms) }
 
 // graceOf is the grace that options name, and what is wrong with it.
 func graceOf(opts []WindowOption) (grace moldau.Timestamp, mistake string) {

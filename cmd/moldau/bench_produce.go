@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 func newBenchProduce(c *cli) *cobra.Command {
@@ -155,12 +157,12 @@ func (l *load) send(ctx context.Context, client int) {
 	random := rand.New(rand.NewPCG(uint64(client), 1))
 	var interval time.Duration
 	if l.o.rate > 0 {
-		interval = time.Duration(float64(time.Second) / l.o.rate * float64(len(l.clients)))
+		interval = saturate.Seconds(float64(len(l.clients)) / l.o.rate)
 	}
 	for n := 0; ctx.Err() == nil; n++ {
 		due := time.Now()
 		if interval > 0 {
-			due = l.start.Add(interval*time.Duration(n) + interval*time.Duration(client)/time.Duration(len(l.clients)))
+			due = l.start.Add(saturate.Mul(int64(n), interval)).Add(interval / time.Duration(len(l.clients)) * time.Duration(client))
 			sleepUntil(due)
 		}
 		counted := !due.Before(l.counting)

@@ -14,6 +14,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // describedGroup is what `group describe` shows of a group.
@@ -300,7 +302,7 @@ func (p groupPartition) lagTime() string {
 	if p.LagSeconds == nil {
 		return "-"
 	}
-	return time.Duration(*p.LagSeconds * float64(time.Second)).Round(time.Millisecond).String()
+	return saturate.Seconds(*p.LagSeconds).Round(time.Millisecond).String()
 }
 
 func (g describedGroup) write(w io.Writer) {

@@ -16,6 +16,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // groupJournal is the rebalances of a group, the oldest first, as its coordinator tells them over HTTP. What -o json prints is the
@@ -249,5 +251,5 @@ func (m journalMember) name() string {
 }
 
 func inSeconds(s float64) string {
-	return time.Duration(s * float64(time.Second)).Round(time.Millisecond).String()
+	return saturate.Seconds(s).Round(time.Millisecond).String()
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // Timestamps of ListOffsets with a meaning of their own.
@@ -56,7 +58,8 @@ func parsePlace(s string, now time.Time) (place, error) {
 		if err != nil {
 			return place{}, err
 		}
-		return place{placeTime, t.UnixMilli()}, nil
+		// ListOffsets gives negative timestamps special meanings, such as the end of the log.
+		return place{placeTime, max(t.UnixMilli(), 0)}, nil
 	}
 	digits := strings.TrimLeft(s, "+-")
 	n, err := strconv.ParseInt(digits, 10, 64)
@@ -107,7 +110,7 @@ func parseDuration(s string) (time.Duration, bool) {
 	for suffix, unit := range map[string]time.Duration{"d": day, "w": 7 * day} {
 		if digits, ok := strings.CutSuffix(s, suffix); ok {
 			n, err := strconv.ParseInt(digits, 10, 32)
-			return time.Duration(n) * unit, err == nil && n > -100_000 && n < 100_000
+			return saturate.Mul(n, unit), err == nil
 		}
 	}
 	return 0, false

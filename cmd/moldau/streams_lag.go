@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // streamsLag is what `streams lag` shows of an application.
@@ -159,7 +161,7 @@ func (cl *client) streamsLag(ctx context.Context, a *application) (streamsLag, e
 }
 
 func (l streamsLag) write(w io.Writer) {
-	longest := time.Duration(l.LagSeconds * float64(time.Second)).Round(time.Millisecond)
+	longest := saturate.Seconds(l.LagSeconds).Round(time.Millisecond)
 	fields(w, "application", l.Name, "lag", fmt.Sprintf("%s, %v", plural(l.Lag, "record"), longest))
 	if len(l.Partitions) > 0 {
 		fmt.Fprintln(w)

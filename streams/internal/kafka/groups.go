@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -82,7 +83,7 @@ func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Join
 	for {
 		r := kmsg.NewPtrJoinGroupRequest()
 		r.Group, r.MemberID, r.InstanceID, r.ProtocolType = j.Group, j.ID, nullable(j.Instance), protocolType
-		r.SessionTimeoutMillis, r.RebalanceTimeoutMillis = int32(j.Session.Milliseconds()), int32(j.Rebalance.Milliseconds())
+		r.SessionTimeoutMillis, r.RebalanceTimeoutMillis = saturate.Int32Millis(j.Session), saturate.Int32Millis(j.Rebalance)
 		protocol := kmsg.NewJoinGroupRequestProtocol()
 		protocol.Name, protocol.Metadata = j.Member.Protocol, subscription(j)
 		r.Protocols = append(r.Protocols, protocol)

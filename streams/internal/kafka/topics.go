@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -106,7 +107,7 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 			if err != nil {
 				return d, fmt.Errorf("%s of topic %s: %w", key, topic, err)
 			}
-			d.Tombstones = time.Duration(ms) * time.Millisecond
+			d.Tombstones = saturate.Millis(ms)
 		}
 	}
 	return d, nil

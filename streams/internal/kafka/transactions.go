@@ -8,13 +8,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
 // InitProducer gets a producer id and epoch, and fences whoever had the transactional id.
 func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, timeout time.Duration) (cluster.Identity, error) {
 	r := kmsg.NewPtrInitProducerIDRequest()
-	r.TransactionalID, r.TransactionTimeoutMillis = nullable(transactionalID), int32(timeout.Milliseconds())
+	r.TransactionalID, r.TransactionTimeoutMillis = nullable(transactionalID), saturate.Int32Millis(timeout)
 	r.ProducerID, r.ProducerEpoch = -1, -1
 	answer, err := request[*kmsg.InitProducerIDResponse](ctx, c, r)
 	if err != nil {

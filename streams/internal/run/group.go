@@ -162,7 +162,7 @@ func (g *Group) outgrown(ctx context.Context, now time.Time) bool {
 // beat sends heartbeats until one is answered with something else than that all is well. Where tasks were revoked it returns nil as soon as they
 // are given up, and else once there are more to share.
 func (g *Group) beat(ctx context.Context, revoked bool) error {
-	every := time.NewTicker(min(g.instance.config.Session/10, beatMax))
+	every := time.NewTicker(min(max(g.instance.config.Session/10, time.Millisecond), beatMax))
 	defer every.Stop()
 	for !revoked || !g.instance.settled() {
 		select {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -16,7 +17,7 @@ func (s *Store) outdated(log cluster.Bounds, now cluster.Description, at moldau.
 	if s.instance.config.ExactlyOnce {
 		marker = 1
 	}
-	age := time.Duration(at-s.current) * time.Millisecond
+	age := saturate.Millis(at - s.current)
 	switch {
 	case s.position == 0:
 		return ""

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // Timer calls a function again and again, until it is stopped.
@@ -59,11 +60,11 @@ func (t *Task) arm() {
 func (t *Task) fire(clock bool, now moldau.Timestamp) error {
 	for i := 0; i < len(t.timers); i++ { // a timer may set others
 		one := t.timers[i]
-		if one.clock != clock || one.next > now {
+		if one.clock != clock || one.next > now || one.next == never {
 			continue
 		}
 		t.rang = t.rang || clock
-		one.next += (now-one.next)/one.every*one.every + one.every
+		one.next = saturate.Add(now-(now-one.next)%one.every, one.every)
 		if err := t.call(one.node, one.f, now); err != nil {
 			return err
 		}

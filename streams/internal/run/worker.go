@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/state"
 )
@@ -180,7 +181,7 @@ func (w *Worker) applyAssignment() error {
 	}
 	if w.restoring == nil && len(w.tasks) < len(wanted) {
 		if !w.started {
-			if err := w.instance.persist(w.ctx, func() error { return w.producer.begin(w.instance.config.CommitEvery + commitTimeout) }); err != nil {
+			if err := w.instance.persist(w.ctx, func() error { return w.producer.begin(saturate.Add(w.instance.config.CommitEvery, commitTimeout)) }); err != nil {
 				return err
 			}
 			w.started = true
