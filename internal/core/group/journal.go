@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // Cause is why a group rebalances.
@@ -157,7 +158,7 @@ func (u *unrest) end(now time.Time, after owners) Rebalance {
 	for _, i := range u.idle {
 		s := Stop{i.who, i.partitions, now.Sub(i.since)}
 		e.Stops = append(e.Stops, s)
-		e.Stopped += s.For * time.Duration(s.Partitions)
+		e.Stopped = saturate.Add(e.Stopped, saturate.Mul(int64(s.For), time.Duration(s.Partitions)))
 	}
 	slices.SortStableFunc(e.Stops, func(a, b Stop) int { return cmp.Compare(b.For, a.For) })
 	e.Stops = e.Stops[:min(len(e.Stops), stopsMax)]

@@ -9,7 +9,6 @@ package api
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -56,7 +56,7 @@ func (b *Broker) offsetCommit(c *server.Call) server.Pending {
 func commitOf(req *wire.OffsetCommitRequest) group.Commit {
 	commit := group.Commit{Group: req.Group, Member: req.Member, Instance: req.Instance, Generation: req.Generation, Version: req.Version, Retention: -1}
 	if req.RetentionMs >= 0 {
-		commit.Retention = time.Duration(min(req.RetentionMs, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
+		commit.Retention = saturate.Millis(req.RetentionMs)
 	}
 	return commit
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
@@ -72,7 +73,7 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 func transactionFilter(req *kmsg.ListTransactionsRequest, resp *kmsg.ListTransactionsResponse) (*txn.Filter, bool) {
 	f := &txn.Filter{Producers: req.ProducerIDFilters, Longer: -1}
 	if req.Version >= 1 && req.DurationFilterMillis >= 0 {
-		f.Longer = time.Duration(req.DurationFilterMillis) * time.Millisecond
+		f.Longer = saturate.Millis(req.DurationFilterMillis)
 	}
 	for _, state := range req.StateFilters {
 		if !slices.Contains(kmsg.TransactionStateStrings(), state) {

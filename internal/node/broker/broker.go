@@ -323,6 +323,9 @@ func connectionLimits(c *config.Broker) server.ConnectionLimits {
 		Connections: unlimited(c.MaxConnections), ConnectionsPerIP: unlimited(c.MaxConnectionsPerIP),
 		ConnectionRate: unlimited(c.MaxConnectionCreationRate), ConnectionsOf: make(map[string]int),
 	}
+	if c.MaxConnectionsPerIP == 0 {
+		l.ConnectionsPerIP = -1
+	}
 	for address, n := range c.MaxConnectionsPerIPByHost {
 		l.ConnectionsOf[address] = int(n)
 	}

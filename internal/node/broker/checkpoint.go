@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -269,7 +270,7 @@ func (b *Broker) retain() {
 	for _, p := range b.partitions.All() {
 		due := now
 		if p.Home().Space().Level >= partition.Throttled { // what is deleted is removed at once: readers hold their files open
-			due = now.Add(time.Duration(p.Settings().Log.FileDeleteDelayMs) * time.Millisecond)
+			due = now.Add(saturate.Millis(p.Settings().Log.FileDeleteDelayMs))
 		}
 		if err := p.Sweep(due, b.storage.saved(logStarts, p)); err != nil {
 			b.logger.Error("the files of deleted segments could not be removed", "partition", p.Name.String(), "error", err)

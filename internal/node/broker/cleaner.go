@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -99,7 +100,7 @@ func (c *cleaner) choose(o config.Cleaner) *partition.Partition {
 		ratio, overdue := d.Ratio(), d.Overdue(now, s.Log.MaxCompactionLagMs)
 		c.mu.status.DirtyRatioMax = max(c.mu.status.DirtyRatioMax, ratio)
 		if overdue {
-			delay = max(delay, now.Sub(time.UnixMilli(int64(d.Oldest)))-time.Duration(s.Log.MaxCompactionLagMs)*time.Millisecond)
+			delay = max(delay, now.Sub(time.UnixMilli(int64(d.Oldest)))-saturate.Millis(s.Log.MaxCompactionLagMs))
 		}
 		if (overdue || ratio > s.DirtyRatioMin) && (best == nil || ratio > highest) {
 			best, highest = p, ratio
@@ -176,7 +177,7 @@ func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.
 	clock := b.env.Clock
 	polite := &courtesy{clock: clock, yieldProcessor: env.YieldProcessor, requests: b.server.Metrics().Transfers, since: clock.Now()}
 	done, err := p.Compact(commitlog.CompactionOptions{
-		Limit: limit, Now: clock.Now(), MapBytes: o.MapBytes / threads, MapLoad: o.MapLoad,
+		Limit: limit, Now: clock.Now(), MapBytes: min(o.MapBytes/threads, math.MaxInt32), MapLoad: o.MapLoad,
 		BufferBytes: int(int64(o.BufferBytes) / threads / 2), Secret: c.secret, Yield: polite.yield,
 	}, func(moved int64) error {
 		if err := polite.rest(ctx); err != nil {

@@ -210,7 +210,8 @@ func (b *Broker) settings(im *metadata.Image, topic string, live *config.Broker)
 		FlushMessages: t.FlushMessages, FlushMs: t.FlushMs,
 		DeleteAllowed: !t.CleanupPolicy.Has(config.CleanupCompact) || t.CleanupPolicy.Has(config.CleanupDelete),
 		Checks: record.Policy{
-			MessageBytesMax: int(t.MaxMessageBytes), SegmentBytesMax: int(t.SegmentBytes),
+			MessageBytesMax:      max(int(t.MaxMessageBytes), 1), // a Policy reads 0 as no limit
+			SegmentBytesMax:      int(t.SegmentBytes),
 			LogAppendTime:        t.TimestampType == config.LogAppendTime,
 			TimestampBeforeMaxMs: t.TimestampBeforeMaxMs, TimestampAfterMaxMs: t.TimestampAfterMaxMs,
 			Compacted: t.CleanupPolicy.Has(config.CleanupCompact), OpenBytesMax: int(min(b.config.DecompressedMaxBytes, math.MaxInt32)),

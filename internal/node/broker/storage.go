@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -548,7 +549,7 @@ func (s *storage) removeFiles(d *logDir, p *partition.Partition) {
 	renamed, err := d.DeletePartition(p.Name, moldau.NewUUID(s.env.Rand))
 	d.manifest.Unlock()
 	if renamed != "" {
-		delay := time.Duration(p.Settings().Log.FileDeleteDelayMs) * time.Millisecond
+		delay := saturate.Millis(p.Settings().Log.FileDeleteDelayMs)
 		if d.home.Space().Level >= partition.Throttled {
 			delay = 0
 		}

@@ -3,6 +3,8 @@ package partition
 import (
 	"fmt"
 	"time"
+
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // Level is how near a volume is to being full, and what is done about it.
@@ -40,12 +42,12 @@ func ReserveOf(total int64) int64 {
 // next is the space after another measure. A level is entered below its bound and left a quarter above it, so that it does not
 // flutter where retention and producers are in balance.
 func (s Space) next(total, free, reserve int64) Space {
-	bounds := [...]int64{Scarce: max(4*reserve, min(total/10, scarceMax)), Throttled: 2 * reserve, Refusing: reserve}
+	bounds := [...]int64{Scarce: max(saturate.Mul(reserve, int64(4)), min(total/10, scarceMax)), Throttled: saturate.Mul(reserve, int64(2)), Refusing: reserve}
 	n := Space{Total: total, Free: free, Reserve: reserve}
 	for level := Refusing; level > Ample; level-- {
 		bound := bounds[level]
 		if s.Level >= level {
-			bound += bound / 4
+			bound = saturate.Add(bound, bound/4)
 		}
 		if free < bound {
 			n.Level = level
@@ -53,7 +55,7 @@ func (s Space) next(total, free, reserve int64) Space {
 		}
 	}
 	if n.Level >= Throttled {
-		gone := min(max(2*reserve-free, 0), reserve)
+		gone := min(max(bounds[Throttled]-free, 0), reserve)
 		n.Delay = time.Duration(float64(delayMax) * float64(gone) / float64(reserve))
 	}
 	return n

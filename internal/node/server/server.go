@@ -54,7 +54,7 @@ type Limits struct {
 // ConnectionLimits bounds connections. They can change while the server runs. Zero means no limit.
 type ConnectionLimits struct {
 	Connections      int            // max.connections
-	ConnectionsPerIP int            // max.connections.per.ip
+	ConnectionsPerIP int            // max.connections.per.ip; negative rejects every address that is not in ConnectionsOf
 	ConnectionsOf    map[string]int // by address, before the one for all: max.connections.per.ip.overrides; 0 refuses it
 	ConnectionRate   int            // max.connection.creation.rate, a second
 }
@@ -64,7 +64,7 @@ func (l *ConnectionLimits) of(ip string) (limit int, limited bool) {
 	if n, ok := l.ConnectionsOf[ip]; ok {
 		return n, true
 	}
-	return l.ConnectionsPerIP, l.ConnectionsPerIP > 0
+	return max(l.ConnectionsPerIP, 0), l.ConnectionsPerIP != 0
 }
 
 // Router finds the handler of a request.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // Broker is the configuration of one node, typed and checked as a whole. Sizes are bytes.
@@ -113,6 +114,15 @@ type Cleaner struct {
 	Backoff        time.Duration
 }
 
+const (
+	// segmentBytesMin is the minimum of segment.bytes. The keys for internal topics accept less,
+	// but such a topic could not be created.
+	segmentBytesMin = 1 << 20
+	// fetchBytesMax limits the records in a fetch response, so that the response's size, including
+	// its headers, fits in the 32-bit length prefix.
+	fetchBytesMax = 1 << 30
+)
+
 // ResolveBroker reads the configuration of a broker out of the static values (Settings.Static). The error names everything
 // that is wrong by itself or in combination; the Broker is of no use then. Names that are no key are not looked at.
 func ResolveBroker(static map[string]string) (Broker, error) {
@@ -213,11 +223,11 @@ func (r *reader) topics(b *Broker) {
 
 func (r *reader) groups(b *Broker) {
 	b.Groups = Groups{
-		Loops:             r.i32("group.coordinator.threads"),
+		Loops:             r.threads("group.coordinator.threads"),
 		SessionTimeoutMin: r.ms("group.min.session.timeout.ms"), SessionTimeoutMax: r.ms("group.max.session.timeout.ms"),
 		InitialDelay: r.ms("group.initial.rebalance.delay.ms"), MembersMax: int(r.i32("group.max.size")),
 		OffsetMetadataBytesMax: min(int(r.i32("offset.metadata.max.bytes")), math.MaxInt16),
-		OffsetRetention:        time.Duration(r.i32("offsets.retention.minutes")) * time.Minute,
+		OffsetRetention:        saturate.Mul(r.i64("offsets.retention.minutes"), time.Minute),
 		OffsetRetentionCheck:   r.ms("offsets.retention.check.interval.ms"),
 		OffsetsCodec:           r.i32("offsets.topic.compression.codec"),
 		Consumers:              r.consumers(),
@@ -236,7 +246,7 @@ func (r *reader) groups(b *Broker) {
 
 // internalTopic reads the keys behind prefix. minISR names the key for the in-sync replicas, or is empty.
 func (r *reader) internalTopic(prefix, minISR string) InternalTopic {
-	t := InternalTopic{NumPartitions: r.i32(prefix + "num.partitions"), SegmentBytes: r.i32(prefix + "segment.bytes")}
+	t := InternalTopic{NumPartitions: r.i32(prefix + "num.partitions"), SegmentBytes: max(r.i32(prefix+"segment.bytes"), segmentBytesMin)}
 	if r.isSet(prefix + "replication.factor") {
 		t.ReplicationFactor = r.replicationFactor(prefix + "replication.factor")
 	}
@@ -260,7 +270,7 @@ func (r *reader) requests(b *Broker) {
 	b.MessageMaxBytes = r.i32("message.max.bytes")
 	b.ScrubBytesPerSecond = r.i64("moldau.scrub.bytes.per.second")
 	b.DecompressedMaxBytes = r.i64("moldau.max.record.bytes.decompressed")
-	b.FetchMaxBytes = r.i32("fetch.max.bytes")
+	b.FetchMaxBytes = min(r.i32("fetch.max.bytes"), fetchBytesMax)
 	b.FetchSessionSlots = r.i32("max.incremental.fetch.session.cache.slots")
 	b.MaxRequestPartitionSizeLimit = r.i32("max.request.partition.size.limit")
 	b.RequestTimeout = r.ms("request.timeout.ms")
@@ -291,6 +301,9 @@ func (r *reader) connections(b *Broker) {
 		r.fail("max.connections.per.ip.overrides: %w", err)
 	}
 	b.MaxConnectionsPerIPByHost = overrides
+	if b.MaxConnectionsPerIP == 0 && len(overrides) == 0 {
+		r.fail("max.connections.per.ip=0 rejects every client; list the allowed addresses in max.connections.per.ip.overrides")
+	}
 }
 
 func (r *reader) cleaner(b *Broker) {
@@ -298,6 +311,9 @@ func (r *reader) cleaner(b *Broker) {
 	c.Enabled, c.Threads = r.boolean("log.cleaner.enable"), r.i32("log.cleaner.threads")
 	c.MapBytes, c.MapLoad = r.i64("log.cleaner.dedupe.buffer.size"), r.float("log.cleaner.io.buffer.load.factor")
 	c.BufferBytes, c.BytesPerSecond = r.i32("log.cleaner.io.buffer.size"), r.float("log.cleaner.io.max.bytes.per.second")
+	if c.BytesPerSecond < 0 {
+		c.BytesPerSecond = math.MaxFloat64
+	}
 	c.Backoff = r.ms("log.cleaner.backoff.ms")
 	if c.MapBytes/int64(max(c.Threads, 1)) <= 1<<20 {
 		r.fail("log.cleaner.dedupe.buffer.size=%d is not more than 1 MiB for each of log.cleaner.threads=%d: next to no keys fit", c.MapBytes, c.Threads)
@@ -310,7 +326,7 @@ func (r *reader) background(b *Broker) {
 	b.StartOffsetCheckpointInterval = r.ms("log.flush.start.offset.checkpoint.interval.ms")
 	b.ProducerExpiryCheckInterval = r.ms("producer.id.expiration.check.interval.ms")
 	b.HWCheckpointInterval = r.ms("replica.high.watermark.checkpoint.interval.ms")
-	b.RecoveryThreadsPerDir = r.i32("num.recovery.threads.per.data.dir")
+	b.RecoveryThreadsPerDir = r.threads("num.recovery.threads.per.data.dir")
 	b.ProducerIDExpiration = r.ms("producer.id.expiration.ms")
 	b.HTTPListener = r.get("moldau.http.listener")
 	b.LogFormat, b.LogLevel = r.get("moldau.log.format"), r.get("moldau.log.level")

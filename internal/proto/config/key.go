@@ -7,6 +7,7 @@ package config
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -158,6 +159,11 @@ func Lookup(scope Scope, name string) (*Key, bool) {
 // Keys returns the keys of scope that DescribeConfigs lists, sorted by name. The slice is the caller's.
 func Keys(scope Scope) []*Key {
 	return slices.Clone(tables[scope].listed)
+}
+
+// AllKeys returns every key of scope, including the hidden ones, sorted by name.
+func AllKeys(scope Scope) []*Key {
+	return slices.SortedFunc(maps.Values(tables[scope].byName), func(a, b *Key) int { return strings.Compare(a.Name, b.Name) })
 }
 
 // Unknown returns a key for a name that scope does not know but a broker stores (C-33): sensitive and read-only.

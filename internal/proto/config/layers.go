@@ -1,8 +1,9 @@
 package config
 
 import (
-	"math"
 	"strconv"
+
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // Source says which layer a value comes from. The values are those of DescribeConfigs (C-31).
@@ -197,8 +198,6 @@ func (s Synonym) convert(v string) string {
 		return v
 	case n < 0:
 		return "-1"
-	case n > math.MaxInt64/s.Scale:
-		return strconv.FormatInt(math.MaxInt64, 10)
 	}
-	return strconv.FormatInt(n*s.Scale, 10)
+	return strconv.FormatInt(saturate.Mul(n, s.Scale), 10)
 }

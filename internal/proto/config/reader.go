@@ -3,11 +3,11 @@ package config
 import (
 	"errors"
 	"fmt"
-	"math"
 	"strconv"
 	"time"
 
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // A reader takes typed values of one scope out of layers and remembers what was wrong with them.
@@ -66,10 +66,11 @@ func (r *reader) float(name string) float64 {
 func (r *reader) list(name string) []string { return splitList(r.get(name)) }
 
 // ms reads milliseconds. What a Duration cannot hold becomes the longest one, negative values stay negative.
-func (r *reader) ms(name string) time.Duration {
-	n := r.i64(name)
-	if n > math.MaxInt64/int64(time.Millisecond) {
-		return math.MaxInt64
-	}
-	return time.Duration(max(n, -1)) * time.Millisecond
-}
+func (r *reader) ms(name string) time.Duration { return saturate.Millis(r.i64(name)) }
+
+// threadsMax limits the keys that count threads. Each thread is a goroutine that starts with the
+// broker, so an unlimited count would exhaust the memory.
+const threadsMax = 256
+
+// threads reads a number of threads.
+func (r *reader) threads(name string) int32 { return min(r.i32(name), threadsMax) }
