@@ -189,7 +189,8 @@ type workload struct {
 // so the count reveals a busy loop.
 type countingClock struct {
 	env.Clock
-	reads atomic.Int64
+	reads      atomic.Int64
+	zeroSleeps atomic.Int64 // timers that fire at once
 }
 
 func (c *countingClock) Now() time.Time {
@@ -199,6 +200,9 @@ func (c *countingClock) Now() time.Time {
 
 func (c *countingClock) NewTimer(d time.Duration) env.Timer {
 	c.reads.Add(1)
+	if d <= 0 {
+		c.zeroSleeps.Add(1)
+	}
 	return c.Clock.NewTimer(d)
 }
 
@@ -482,10 +486,15 @@ func (w *workload) awaitOffsetCheck() error {
 
 // verifyIdle samples the broker's activity. Tasks with a period of 1 ms read the clock a few times
 // per millisecond, a busy loop thousands of times. A slow machine only lowers the rate.
+// A loop with expensive iterations has a low rate too, but it keeps sleeping for no time.
 func (w *workload) verifyIdle() error {
-	const readsPerMillisecondMax, backgroundReadsMax = 100, 1000
+	const readsPerMillisecondMax, backgroundReadsMax, zeroSleepsMax = 100, 1000, 2
 	begin, before := time.Now(), w.clock.reads.Load()
+	w.clock.zeroSleeps.Store(0)
 	<-time.After(5 * time.Millisecond)
+	if n := w.clock.zeroSleeps.Load(); n > zeroSleepsMax {
+		return fmt.Errorf("the idle broker started %d timers without a delay", n)
+	}
 	reads := w.clock.reads.Load() - before
 	if took := time.Since(begin); reads > backgroundReadsMax+readsPerMillisecondMax*took.Milliseconds() {
 		return fmt.Errorf("the idle broker read the clock %d times in %v", reads, took)
