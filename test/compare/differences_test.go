@@ -52,7 +52,6 @@ var intended = []difference{
 	{kmsg.ConsumerGroupHeartbeat, "consumers: .*", "HeartbeatIntervalMillis", "5000", "100", "who waits for partitions, or has to give some up, is asked to come again soon"},
 	{kmsg.ConsumerGroupHeartbeat, "consumers: expressions: one that matches nothing", "MemberEpoch", "1", "2", "a group that is there has an epoch on record"},
 	{kmsg.ConsumerGroupDescribe, "consumers: expressions: described", ".*Epoch", "1", "2", "a group that is there has an epoch on record"},
-	{kmsg.ConsumerGroupDescribe, "consumers: alone: described when empty", `.*\.AssignmentEpoch`, "4", "5", "nobody is to have anything, which is as true in the newest epoch (KAFKA-20442)"},
 	{kmsg.DescribeGroups, "consumers: migrates: a classic group", `.*\.MemberAssignment`, "31 bytes", "10 bytes",
 		"a group that becomes a classic one tells what its members have; Kafka tells what they were to have, which others may still read"},
 

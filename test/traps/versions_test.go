@@ -48,14 +48,14 @@ func tooNew(version uint16, correlation uint32) []byte {
 
 // librdkafka up to 1.6 chokes on a null array of keys in the answer to an ApiVersions that is too new.
 func TestX1UnknownApiVersionsVersionGetsV0WithItsOwnRange(t *testing.T) {
-	for _, version := range []uint16{5, 99, 0x7fff, 0xffff, 0x8000} { // the last two are below 0
+	for _, version := range []uint16{6, 99, 0x7fff, 0xffff, 0x8000} { // the last two are below 0
 		c := shared(t)
 		c.write(tooNew(version, 77))
 		want := []byte{
 			0, 0, 0, 77, // correlation id, and no tags: header v0
 			0, unsupportedVersion,
 			0, 0, 0, 1, // one key
-			0, 18, 0, 0, 0, 4,
+			0, 18, 0, 0, 0, 5,
 		}
 		if got := c.frame(); !bytes.Equal(got, want) {
 			t.Errorf("ApiVersions v%d is answered\n%x, want\n%x", int16(version), got, want)

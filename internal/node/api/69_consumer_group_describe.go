@@ -4,8 +4,7 @@ package api
 //
 // Behaviour: groups of consumers with their members: what each has, and what it is to have (G-30). A classic group is not found.
 // Version notes: v1 tells which protocol a member speaks.
-// Differs from Apache: the assignment of an empty group is of the group's epoch, as it is in versions after 4.3.1 (KAFKA-20442).
-// A request that names one group more than 16 times ends the connection.
+// Differs from Apache: a request that names one group more than 16 times ends the connection.
 
 import (
 	"slices"
