@@ -1,5 +1,5 @@
 // Package judge holds the library to Apache Kafka Streams, by tests alone. testdata has plans: topologies and their input in a few words, and
-// what Kafka Streams 4.3.1 made of them in its TopologyTestDriver. Each plan is built with the library, run by streamtest, and must come to the
+// what Kafka Streams 4.4.0 made of them in its TopologyTestDriver. Each plan is built with the library, run by streamtest, and must come to the
 // same: output, stores and description. Where we mean to differ stands in differences_test.go, and how: of generated plans what comes of them is in
 // testdata/ours, where `go test -run TestPlans$ -rewrite` writes it. Plans with operators that the library does not have yet are counted and listed
 // (go test -v). `go test ./judge -record` in test asks Kafka Streams anew.
