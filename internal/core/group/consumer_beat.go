@@ -18,6 +18,7 @@ type Beat struct {
 	Request *kmsg.ConsumerGroupHeartbeatRequest
 	Client  Client
 	May     func(topic string) bool // be told of a topic
+	Regex   *RegexResult            // for the request's expression; nil if there is none, or matching it takes long
 	Unique  string                  // the id of a member that brings none
 }
 
@@ -34,8 +35,6 @@ const (
 	hurryForEach = 2 * time.Millisecond
 	// seldomAlone is how long after a change the next one is likely.
 	seldomAlone = 2 * time.Second
-	// expressionPause is between two looks for the topics that an expression matches. Kafka's is 10 seconds.
-	expressionPause = time.Second
 )
 
 // Beat is ConsumerGroupHeartbeat: a consumer joins, says what it has and hears what it is to have, or leaves (G-20 to G-26).
@@ -83,6 +82,7 @@ func (d *draft) beat(b *Beat) (*kmsg.ConsumerGroupHeartbeatResponse, *refusal) {
 	before := d.c.members[id].assigned
 	d.reconcile(id, saidToHave(req.Topics), changed)
 	d.wait(id, func(p *patience) { p.expires = d.now.Add(d.pace().SessionTimeout) })
+	d.requestStaleRegexes(d.c.members[id], b.May)
 	return d.tell(d.c.members[id], before, b), nil
 }
 
@@ -135,7 +135,7 @@ func (d *draft) admit(id string, req *kmsg.ConsumerGroupHeartbeatRequest) *refus
 // replace gives the place of a static member to its next incarnation. If that is a member already, it gives up the place that it had.
 func (d *draft) replace(old *consumer, id string) {
 	had := d.c.members[id]
-	d.remove(old)
+	d.removeRecords(old) // the successor inherits the expression, so its result stays
 	said := *old.ConsumerMember
 	d.note(schema.ConsumerMemberKind, id, &said)
 	d.note(schema.TargetAssignmentKind, id, old.wanted.value())
@@ -191,11 +191,13 @@ func (d *draft) hear(id string, b *Beat) (changed bool, no *refusal) {
 	if req.SubscribedTopicNames != nil {
 		said.Topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
 	}
-	return d.take(id, before, &said, b.May)
+	changed = d.take(id, before, &said)
+	topicsChanged, no := d.acceptRegex(b.Regex)
+	return changed || topicsChanged, no
 }
 
 // take notes what a member says where it is news, and looks after expressions.
-func (d *draft) take(id string, before, said *schema.ConsumerMember, may func(string) bool) (changed bool, no *refusal) {
+func (d *draft) take(id string, before, said *schema.ConsumerMember) (changed bool) {
 	if d.c.members[id] == nil || !reflect.DeepEqual(before, said) {
 		d.note(schema.ConsumerMemberKind, id, said)
 	}
@@ -203,33 +205,12 @@ func (d *draft) take(id string, before, said *schema.ConsumerMember, may func(st
 	if old != now {
 		d.dropExpression(old)
 	}
-	if now != "" && d.c.expressions[now] == nil {
-		if no := d.resolve(now, may); no != nil {
-			return false, no
-		}
-	}
-	if now != "" {
-		d.refreshExpressions(may)
-	}
-	return old != now || !slices.Equal(before.Topics, said.Topics), nil
+	return old != now || !slices.Equal(before.Topics, said.Topics)
 }
 
 func update(into **string, said *string) {
 	if said != nil {
 		*into = said
-	}
-}
-
-// refreshExpressions looks again which topics match where some were made since, and after a long time in any case, for what may be
-// told changes too. All expressions of the group have their turn, so that one epoch follows.
-func (d *draft) refreshExpressions(may func(string) bool) {
-	for _, expression := range slices.Sorted(maps.Keys(d.c.expressions)) {
-		e := d.c.expressions[expression]
-		at := time.UnixMilli(int64(e.At))
-		newer := e.AsOf < d.cluster.NewestTopic() && !d.now.Before(at.Add(expressionPause))
-		if newer || !d.now.Before(at.Add(d.cfg.Consumers.ExpressionRefresh)) {
-			d.resolve(expression, may)
-		}
 	}
 }
 
@@ -292,7 +273,8 @@ func (d *draft) tell(m *consumer, before held, b *Beat) *kmsg.ConsumerGroupHeart
 // members seldom come alone, and the next one needs what the others have.
 func (d *draft) interval(m *consumer) time.Duration {
 	pace := d.pace()
-	if made := time.UnixMilli(int64(d.c.target.MadeAt)); m.settled(d.c.epoch) && !d.now.Before(made.Add(seldomAlone)) {
+	made := time.UnixMilli(int64(d.c.target.MadeAt))
+	if m.settled(d.c.epoch) && !d.isRegexStale(deref(m.Expression)) && !d.now.Before(made.Add(seldomAlone)) {
 		return pace.HeartbeatInterval
 	}
 	return min(pace.HeartbeatInterval, max(hurryMin, time.Duration(len(d.c.members))*hurryForEach))

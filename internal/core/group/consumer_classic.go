@@ -134,7 +134,7 @@ func (d *draft) enter(id string, client Client, req *kmsg.JoinGroupRequest) (*km
 	if said.Instance == nil {
 		said.Instance = before.Instance // what a member leaves out is as it said before
 	}
-	changed, _ := d.take(id, before, said, nil) // there is no expression to look after
+	changed := d.take(id, before, said)
 	d.renew(changed || !d.c.stored)
 	if d.c.target.Epoch < d.c.epoch {
 		d.assign() // due or not: who is told of an old epoch joins again at once, and again

@@ -83,16 +83,20 @@ func (d *draft) part(leaving []*consumer) {
 
 // remove takes out a member and the expression that nobody else subscribes by.
 func (d *draft) remove(m *consumer) {
+	d.removeRecords(m)
+	d.dropExpression(deref(m.Expression))
+}
+
+// removeRecords writes the tombstones of a member.
+func (d *draft) removeRecords(m *consumer) {
 	d.note(schema.CurrentAssignmentKind, m.id, nil)
 	d.note(schema.TargetAssignmentKind, m.id, nil)
 	d.note(schema.ConsumerMemberKind, m.id, nil)
-	d.dropExpression(deref(m.Expression))
 }
 
 // dropExpression forgets an expression that nobody subscribes by any more.
 func (d *draft) dropExpression(expression string) {
-	uses := func(m *consumer) bool { return deref(m.Expression) == expression }
-	if d.c.expressions[expression] != nil && d.c.count(uses) == 0 {
+	if d.c.expressions[expression] != nil && !d.c.hasRegexSubscriber(expression) {
 		d.note(schema.RegularExpressionKind, expression, nil)
 	}
 }

@@ -3,6 +3,7 @@ package group
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -72,8 +73,29 @@ func (s *stage) beat(w words, to rsm.Ticket) Output {
 		req.RebalanceTimeoutMillis = w.millis("rebalance", time.Minute)
 	}
 	s.ids++
-	may := func(topic string) bool { return !strings.HasPrefix(topic, "secret") }
-	return s.m.Beat(s.now, to, &Beat{Request: req, Client: Client{"c", "/host"}, May: may, Unique: "made-" + strconv.Itoa(s.ids)})
+	b := &Beat{Request: req, Client: Client{"c", "/host"}, May: canDescribe, Unique: "made-" + strconv.Itoa(s.ids)}
+	if expression := deref(req.SubscribedTopicRegex); expression != "" && w.keys["slow"] == "" {
+		b.Regex = s.match(expression)
+	}
+	return s.m.Beat(s.now, to, b)
+}
+
+func canDescribe(topic string) bool { return !strings.HasPrefix(topic, "secret") }
+
+// match resolves an expression in place of the broker.
+func (s *stage) match(expression string) *RegexResult {
+	r := &RegexResult{Expression: expression, AsOf: s.cluster.Offset()}
+	re, err := regexp.Compile(expression)
+	if r.Err = err; err != nil {
+		return r
+	}
+	re.Longest()
+	for t := range s.cluster.Topics() {
+		if re.FindString(t.Name) == t.Name && canDescribe(t.Name) {
+			r.Topics = append(r.Topics, t.Name)
+		}
+	}
+	return r
 }
 
 // subscription is what a classic consumer says in a protocol, where the text begins with an at sign.

@@ -76,23 +76,6 @@ func hashTopics(topics *metadata.Image, names []string) int64 {
 	return int64(hash.Sum64() | 1)
 }
 
-// resolve finds the topics that an expression matches and that may be told of.
-func (d *draft) resolve(expression string, may func(topic string) bool) *refusal {
-	matches, err := Compile(expression)
-	if err != nil {
-		return refuse(moldau.InvalidRegularExpression, "%v", err)
-	}
-	found := &schema.RegularExpression{AsOf: d.cluster.Offset(), At: moldau.Timestamp(d.now.UnixMilli())}
-	for t := range d.cluster.Topics() {
-		if matches(t.Name) && may(t.Name) {
-			found.Topics = append(found.Topics, t.Name)
-		}
-	}
-	d.note(schema.RegularExpressionKind, expression, found)
-	d.looked = noOffset // the group's topics may be others
-	return nil
-}
-
 // assign reckons anew what the members are to have.
 func (d *draft) assign() {
 	members := d.c.sorted()

@@ -19,19 +19,6 @@ func story(t *testing.T, want string, commands ...string) {
 	}
 }
 
-// G-26
-func TestExpressionsMatchWholeNamesAndDoNotPanic(t *testing.T) {
-	for expression, want := range map[string]string{`\Qt`: "[t]", `t|tt`: "[t tt]", `^t+?`: "[t tt]", `a`: "[]", `.*?`: "[at t tt]"} {
-		story(t, "matches "+want, "topic tt 1", "topic at 1", "beat g a 0 like="+expression)
-	}
-}
-
-func TestHugeExpressionIsRefused(t *testing.T) {
-	story(t, "INVALID_REGULAR_EXPRESSION", "beat g a 0 like="+strings.Repeat(".{1000}", 200))
-	story(t, "INVALID_REGULAR_EXPRESSION", "beat g a 0 like=("+strings.Repeat("t", 200)+"){1000,}")
-	story(t, "matches [t]", "beat g a 0 like=[a-z]{1,249}")
-}
-
 func TestNoRebalanceTimeoutIsNoBusyLoop(t *testing.T) {
 	story(t, "g Empty", "join g - as=x rebalance=0s range:a", "sync g x-1 1", "join g - v=3 rebalance=0s range:b", "leave g c-2", "wait 1m", "list")
 }
@@ -83,11 +70,4 @@ func TestSmallCommitDoesNotFillTheDisk(t *testing.T) {
 func TestAbandonedFirstRebalanceLeavesNoSecondGroup(t *testing.T) {
 	story(t, "GROUP_ID_NOT_FOUND", "set delay=3s", "commit g - -1 t-0=1", "join g - as=x range:a", "leave g - as=x", "beat g a 0 topics=t",
 		"wait 1m", "delete g", "describe g")
-}
-
-func TestExpressionThatTakesSecondsToReadIsRefused(t *testing.T) {
-	for _, class := range []string{`[B-\x{1E942}]`, "[B-\U0001E942]", `\p{Lu}`} {
-		story(t, "INVALID_REGULAR_EXPRESSION", "beat g a 0 like=(?i)"+strings.Repeat(class, 20))
-		story(t, "matches [t]", "beat g a 0 like=(?i)"+class)
-	}
 }

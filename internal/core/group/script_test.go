@@ -37,6 +37,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts in testdata pr
 //	fetch GROUP [stable=yes, member=, epoch=] [TOPIC-PARTITION…], forget GROUP TOPIC-PARTITION…, drop TOPIC [ago=]
 //	describe GROUP, list [STATE…], delete GROUP, lookup GROUP
 //	topic NAME PARTITIONS                         makes a topic, or one of another size; 0: it is deleted
+//	resolved GROUP EXPRESSION                     a background resolution finishes; slow=1 in beat leaves the expression to it
 //	beat GROUP MEMBER EPOCH [KEY=VALUE…]          ConsumerGroupHeartbeat; keys: topics, like (an expression), has, as, client,
 //	                                              assignor, rebalance
 //	look GROUP                                    ConsumerGroupDescribe
@@ -165,7 +166,7 @@ func (w words) partition(text string) moldau.TopicPartition {
 }
 
 func (s *stage) run(command string) string {
-	w := s.parse(command, "topics", "like", "has", "assignor", "pause", "policy", "as", "client", "v", "session", "rebalance", "type", "keep", "delay", "size", "retention", "check", "by", "stable", "member", "epoch", "ago")
+	w := s.parse(command, "topics", "like", "has", "assignor", "pause", "policy", "as", "client", "v", "session", "rebalance", "type", "keep", "delay", "size", "retention", "check", "by", "stable", "member", "epoch", "ago", "slow")
 	name := w.list[0]
 	switch name {
 	case "set":
@@ -212,6 +213,8 @@ func (s *stage) request(w words, to rsm.Ticket) Output {
 	switch group := w.list[min(1, len(w.list)-1)]; w.list[0] {
 	case "join":
 		return s.join(w, to)
+	case "resolved":
+		return s.m.UpdateRegex(s.now, to, group, s.match(w.list[2]))
 	case "sync":
 		req := kmsg.NewPtrSyncGroupRequest()
 		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.list[2], int32(w.number(w.list[3])), w.instance()
@@ -345,6 +348,10 @@ func (s *stage) take(o Output) string {
 		s.t.Errorf("replies wait for offset %d of a log of %d records", o.After, len(s.log))
 	}
 	for _, e := range o.Effects {
+		if stale, ok := e.(*StaleRegex); ok {
+			fmt.Fprintf(&out, "! %s resolve %q\n", stale.Group, stale.Expression)
+			continue
+		}
 		s.journal = append(s.journal, e.(Rebalance))
 	}
 	for _, r := range o.Replies {
@@ -513,6 +520,8 @@ func (s *stage) tellRecord(r Record) string {
 
 func (s *stage) tellReply(response any) string {
 	switch r := response.(type) {
+	case bool:
+		return fmt.Sprint(r)
 	case *kmsg.ConsumerGroupHeartbeatResponse:
 		return s.tellBeat(r)
 	case kmsg.ConsumerGroupDescribeResponseGroup:

@@ -109,7 +109,7 @@ func (u *unruly) classicRequest() string {
 
 func (u *unruly) consumerRequest() string {
 	id, epoch, as := u.somebody()
-	wants := u.pick("topics=t", "topics=t,u", "topics=", "like=.*", `like=\Qt`, "like=(", "like=")
+	wants := u.pick("topics=t", "topics=t,u", "topics=", "like=.*", `like=\Qt`, "like=(", "like=", "like=.* slow=1")
 	switch n := u.dice.IntN(8); {
 	case n < 3:
 		return fmt.Sprintf("beat g %s 0 %s %s %s %s", id, as, wants, u.timeout(), u.pick("", "assignor=range"))
@@ -125,6 +125,7 @@ func (u *unruly) consumerRequest() string {
 func (u *unruly) event() string {
 	id, epoch, _ := u.somebody()
 	return u.pick("wait 200ms", "wait 2s", "wait 7s", "wait 40s", "topic t 0", "topic t 5", "delete g", "look g", "describe g", "forget g t-0",
+		"resolved g .*", `resolved g \Qt`,
 		fmt.Sprintf("commit g %s %d t-0=1", id, epoch))
 }
 

@@ -41,8 +41,7 @@ func (t *turn) describe() kmsg.DescribeTransactionsResponseTransactionState {
 type Filter struct {
 	States    []string
 	Producers []int64
-	Longer    time.Duration        // than this a transaction is open; negative: all pass
-	Matches   func(id string) bool // nil: all pass
+	Longer    time.Duration // than this a transaction is open; negative: all pass
 }
 
 // List lists transactional ids. The reply is a []kmsg.ListTransactionsResponseTransactionState (T-14).
@@ -65,8 +64,7 @@ func (s *Transactions) List(now time.Time, to rsm.Ticket, f *Filter) Output {
 func (f *Filter) passes(x *txn, now time.Time) bool {
 	return (len(f.States) == 0 || slices.Contains(f.States, x.state.String())) &&
 		(len(f.Producers) == 0 || slices.Contains(f.Producers, int64(x.producer.ID))) &&
-		(f.Longer < 0 || now.Sub(x.started) > f.Longer) &&
-		(f.Matches == nil || f.Matches(x.id))
+		(f.Longer < 0 || now.Sub(x.started) > f.Longer)
 }
 
 // Participant is a partition in which a producer has a transaction open.

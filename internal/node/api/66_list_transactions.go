@@ -14,7 +14,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
-	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/saturate"
@@ -24,16 +23,12 @@ import (
 
 func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsRequest) server.Pending {
 	resp := kmsg.NewPtrListTransactionsResponse()
-	filter, ok := transactionFilter(req, resp)
-	if !ok {
-		resp.ErrorCode = int16(moldau.InvalidRegularExpression)
-		return answer(resp, c.Version)
-	}
+	filter := transactionFilter(req, resp)
 	mine, partitions := b.ledPartitions(moldau.TransactionTopic)
 	lists := make([][]kmsg.ListTransactionsResponseTransactionState, len(mine))
 	codes := make([]moldau.Code, len(mine))
 	caller := *c // what is asked of the authorizer after the handler has returned
-	return inquire(len(mine), func(i int, done func()) func() {
+	q := inquire(len(mine), func(i int, done func()) func() {
 		return b.Transactions.Do(mine[i], coordinator.Command[*txn.Transactions, txn.Record]{
 			Decide: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output { return s.List(now, to, filter) },
 			Done: func(response any, err error) {
@@ -45,7 +40,11 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 				done()
 			},
 		})
-	}).respond(c, func() kmsg.Response {
+	})
+	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
+		if !q.wait(closed) {
+			return resp
+		}
 		for i, list := range lists {
 			if codes[i] != moldau.None && codes[i] != moldau.NotCoordinator {
 				resp.ErrorCode = int16(codes[i])
@@ -62,6 +61,9 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 		slices.SortFunc(resp.TransactionStates, func(a, b kmsg.ListTransactionsResponseTransactionState) int {
 			return cmp.Compare(a.TransactionalID, b.TransactionalID)
 		})
+		if pattern := req.TransactionalIDPattern; pattern != nil && *pattern != "" {
+			b.filterTransactionalIDs(resp, *pattern, closed)
+		}
 		if resp.ErrorCode != 0 {
 			resp.TransactionStates = nil
 		}
@@ -69,8 +71,8 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 	})
 }
 
-// transactionFilter reads the filters; states that do not exist are told in the response. false: the expression is none.
-func transactionFilter(req *kmsg.ListTransactionsRequest, resp *kmsg.ListTransactionsResponse) (*txn.Filter, bool) {
+// transactionFilter reads the filters; states that do not exist are told in the response.
+func transactionFilter(req *kmsg.ListTransactionsRequest, resp *kmsg.ListTransactionsResponse) *txn.Filter {
 	f := &txn.Filter{Producers: req.ProducerIDFilters, Longer: -1}
 	if req.Version >= 1 && req.DurationFilterMillis >= 0 {
 		f.Longer = saturate.Millis(req.DurationFilterMillis)
@@ -81,12 +83,22 @@ func transactionFilter(req *kmsg.ListTransactionsRequest, resp *kmsg.ListTransac
 		}
 	}
 	f.States = req.StateFilters
-	if pattern := req.TransactionalIDPattern; pattern != nil && *pattern != "" {
-		matches, err := group.Compile(*pattern)
-		if err != nil {
-			return nil, false
-		}
-		f.Matches = matches
+	return f
+}
+
+// filterTransactionalIDs keeps the entries of resp, which are sorted by id, that match the pattern.
+func (b *Broker) filterTransactionalIDs(resp *kmsg.ListTransactionsResponse, pattern string, closed <-chan struct{}) {
+	ids := make([]string, len(resp.TransactionStates))
+	for i, x := range resp.TransactionStates {
+		ids[i] = x.TransactionalID
 	}
-	return f, true
+	matched, err := b.regexes.matchAll(pattern, ids, closed)
+	if err != nil { // after errRegexCanceled the response is not sent
+		resp.ErrorCode = int16(moldau.InvalidRegularExpression)
+		return
+	}
+	resp.TransactionStates = slices.DeleteFunc(resp.TransactionStates, func(x kmsg.ListTransactionsResponseTransactionState) bool {
+		_, found := slices.BinarySearch(matched, x.TransactionalID)
+		return !found
+	})
 }

@@ -7,8 +7,9 @@ package api
 // UNSUPPORTED_VERSION. A classic group whose members are consumers becomes a group of consumers (G-29).
 // Version notes: v1 members bring an id of their own (KIP-1082), and may subscribe by a regular expression.
 // Differs from Apache: who waits for partitions, or for others to give them up, is asked to come again soon, not after the
-// heartbeat interval. A new expression is resolved at once, and new topics are found after a second, not after ten. A static member
-// that was fenced may join again as itself.
+// heartbeat interval. A new expression is resolved in the same heartbeat, unless matching takes
+// longer than 100 ms; then it is resolved in the background. New topics are found after a second,
+// not after ten. A static member that was fenced may join again as itself.
 
 import (
 	"slices"
@@ -51,8 +52,21 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 		Request: req, Client: clientOf(c), Unique: b.NewUUID().String(),
 		May: func(topic string) bool { return b.allowedTopic(&caller, access.Describe, topic) },
 	}
-	return askForGroup(b, c, req.Group, refuse, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.Beat(now, to, beat)
+	decide := func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output { return g.Beat(now, to, beat) }
+	if req.SubscribedTopicRegex == nil || *req.SubscribedTopicRegex == "" || req.MemberEpoch < group.JoinEpoch {
+		return askForGroup(b, c, req.Group, refuse, decide)
+	}
+	// The response must say whether the expression is valid, so the first time slice runs here.
+	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
+		var err error
+		if beat.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, beat.May), closed); err != nil {
+			return refuse(moldau.CoordinatorNotAvailable)
+		}
+		q, response := inquireGroup(b, req.Group, refuse, decide)
+		if !q.wait(closed) {
+			return refuse(moldau.CoordinatorNotAvailable)
+		}
+		return response()
 	})
 }
 

@@ -100,11 +100,15 @@ type Broker struct {
 	asked     asked
 	markers   *markerGate
 	hanging   atomic.Int64 // see HangingAborted
+
+	regexes     *regexLanes
+	resolutions *regexResolutions
 }
 
 // New returns a Broker.
 func New(opt Options) *Broker {
 	b := &Broker{Options: opt, markers: newMarkerGate()}
+	b.regexes, b.resolutions = newRegexLanes(opt.Env.Clock), newRegexResolutions()
 	b.sessions = newSessions(opt.Config.FetchSessions)
 	b.bind(routes[:])
 	return b

@@ -105,11 +105,35 @@ func (q *inquiry) respond(c *server.Call, write func() kmsg.Response) server.Pen
 		resp := write()
 		resp.SetVersion(version)
 		encode(r, resp)
-	}, func() {
-		for _, cancel := range q.cancels {
-			cancel()
-		}
-	})
+	}, q.cancel)
+}
+
+// wait reports whether all questions were answered before closed was closed.
+func (q *inquiry) wait(closed <-chan struct{}) bool {
+	select {
+	case <-q.ready:
+		return true
+	case <-closed:
+		q.cancel()
+		return false
+	}
+}
+
+func (q *inquiry) cancel() {
+	for _, cancel := range q.cancels {
+		cancel()
+	}
+}
+
+// respondAfter responds with the result of work, which runs on a goroutine of the connection and
+// may block. work must return soon after closed is closed; its result is then discarded.
+func respondAfter(c *server.Call, work func(closed <-chan struct{}) kmsg.Response) server.Pending {
+	version := c.Version
+	var resp kmsg.Response
+	return server.Poll(func(closed <-chan struct{}) { resp = work(closed) }, func(r *server.Reply) {
+		resp.SetVersion(version)
+		encode(r, resp)
+	}, nil)
 }
 
 // askGroup has the coordinator of a group decide. told gets the response, or the code that says why there is none.
@@ -154,6 +178,12 @@ func groupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, refuse 
 
 // askForGroup is groupRequest for a request that was looked at.
 func askForGroup[T kmsg.Response](b *Broker, c *server.Call, id string, refuse func(moldau.Code) T, decide decideGroup) server.Pending {
+	q, response := inquireGroup(b, id, refuse, decide)
+	return q.respond(c, response)
+}
+
+// inquireGroup sends a command to a group's coordinator. response is valid once q is answered.
+func inquireGroup[T kmsg.Response](b *Broker, id string, refuse func(moldau.Code) T, decide decideGroup) (q *inquiry, response func() kmsg.Response) {
 	var resp T
 	return inquire(1, func(_ int, done func()) func() {
 		return askGroup(b, id, decide, func(r T, code moldau.Code) {
@@ -162,7 +192,7 @@ func askForGroup[T kmsg.Response](b *Broker, c *server.Call, id string, refuse f
 			}
 			done()
 		})
-	}).respond(c, func() kmsg.Response { return resp })
+	}), func() kmsg.Response { return resp }
 }
 
 func (b *Broker) groupAccess(c *server.Call, op access.Operation, id string) moldau.Code {

@@ -96,7 +96,12 @@ func newHarness(t testing.TB) *harness {
 	}
 	groups := coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
 		Name: "groups", New: func() *group.Groups { return group.New(settings, pace) }, Decode: group.Decode,
-		Within: group.Within, Marker: group.Marker, Effect: func(int32, moldau.LeaderEpoch, any) {}, // the journal is the broker's
+		Within: group.Within, Marker: group.Marker,
+		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) {
+			if stale, ok := effect.(*group.StaleRegex); ok { // the journal is the broker's
+				h.ResolveRegex(stale)
+			}
+		},
 	}, coordinator.Options{Env: e, Logger: logger, Loops: 2})
 	transactions := coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transactions", Decode: txn.Decode,
@@ -142,6 +147,7 @@ func newHarness(t testing.TB) *harness {
 		}
 		transactions.Stop()
 		groups.Stop()
+		h.StopRegexResolutions()
 		for _, p := range h.Partitions.All() {
 			if log := p.Gone(); log != nil {
 				_ = log.Close()

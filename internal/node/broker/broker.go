@@ -281,6 +281,7 @@ func (b *Broker) bind(authorizer access.Authorizer) error {
 			RequestTimeout: b.config.RequestTimeout,
 		},
 	})
+	b.onStop(b.api.StopRegexResolutions) // after the coordinators, which serve stops
 	b.server = server.New(server.Options{Env: b.env, Logger: b.logger, Router: b.api, Limits: b.limits()})
 	b.onStop(b.server.Close) // where the start fails; closing twice is closing once
 	for _, l := range b.config.Listeners {

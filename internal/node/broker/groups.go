@@ -23,7 +23,14 @@ func (b *Broker) newGroups() *api.GroupCoordinator {
 		Name: "group coordinator", New: func() *group.Groups { return group.New(b.config.Groups, b.paceOfGroup) }, Decode: group.Decode,
 		Remedy: "the groups go on from what they had committed before; moldau group describe shows from where, and moldau group seek changes it",
 		Within: group.Within, Marker: group.Marker, Unheard: (*group.Groups).Loaded, Codec: record.Codec(b.config.Groups.OffsetsCodec),
-		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) { b.journal.add(effect.(group.Rebalance)) },
+		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) {
+			switch e := effect.(type) {
+			case group.Rebalance:
+				b.journal.add(e)
+			case *group.StaleRegex:
+				b.api.ResolveRegex(e)
+			}
+		},
 	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})
 }
 
@@ -47,6 +54,7 @@ func (s source) Groups() status.Groups {
 		g.Offsets += c.Offsets
 	})
 	g.Rebalances = s.b.journal.sums()
+	g.PendingRegexes = s.b.api.PendingRegexResolutions()
 	return g
 }
 

@@ -21,6 +21,7 @@ func (s *scrape) groups() {
 	const prefix = "kafka_coordinator_group_groupmetadatamanager_"
 	s.gauge(prefix+"numgroups", "Groups that this broker coordinates", total)
 	s.gauge(prefix+"numoffsets", "Offsets that they have committed", g.Offsets)
+	s.gauge("moldau_group_regex_resolutions_pending", "Regex subscriptions that are being resolved in the background, running or waiting", g.PendingRegexes)
 	for _, state := range [...]struct {
 		group.State
 		name string

@@ -83,6 +83,8 @@ type Groups struct {
 	Offsets     int                 // committed
 	Coordinator rsm.Stats
 	Rebalances  Rebalances
+
+	PendingRegexes int // regex subscriptions that are being resolved in the background
 }
 
 // Transactions is the transactional ids that a broker coordinates, and how near their coordinator is to its limits.

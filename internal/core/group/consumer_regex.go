@@ -1,0 +1,123 @@
+package group
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// The state machine never compiles or matches a regular expression, because that can take seconds.
+// It stores the matching topics, and receives them in two ways (G-26):
+//
+//  1. A heartbeat that contains an expression usually brings the result along (Beat.Regex).
+//  2. A heartbeat that finds a result missing or outdated emits a StaleRegex effect. The broker
+//     matches in the background and calls UpdateRegex.
+//
+// Every such heartbeat repeats the effect, so the machine keeps no state about running resolutions
+// and needs no recovery after a coordinator load. An unresolved expression matches no topics.
+
+// regexRefreshMin is the minimum time between two resolutions that new topics cause. Kafka's is 10
+// seconds.
+const regexRefreshMin = time.Second
+
+// StaleRegex is the effect that requests the resolution of a regex subscription.
+type StaleRegex struct {
+	Group, Expression string
+	CanDescribe       func(topic string) bool // of the heartbeat that caused the request
+}
+
+// RegexResult is the outcome of matching an expression against the topics of the cluster.
+type RegexResult struct {
+	Expression string
+	Topics     []string      // sorted, and only those that the member may describe
+	AsOf       moldau.Offset // of the metadata image that was matched
+	Err        error         // why the expression is invalid
+}
+
+// UpdateRegex stores the result of a background resolution, and bumps the group epoch if the topics
+// changed. The reply is a bool: false if no member subscribes to the expression any more.
+func (s *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexResult) Output {
+	return s.step(s.find(id), now, func(t *turn) {
+		d := t.draft()
+		subscribed := d.c.hasRegexSubscriber(r.Expression)
+		if subscribed {
+			d.renew(d.storeRegex(r))
+		}
+		t.reply(to, subscribed)
+	})
+}
+
+// HasRegexSubscriber replies with a bool: whether a member of the group subscribes to the expression.
+func (s *Groups) HasRegexSubscriber(to rsm.Ticket, id, expression string) Output {
+	c := s.find(id).consumers
+	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: c != nil && c.hasRegexSubscriber(expression)}}}
+}
+
+func (c *consumers) hasRegexSubscriber(expression string) bool {
+	return c.count(func(m *consumer) bool { return deref(m.Expression) == expression }) > 0
+}
+
+// acceptRegex stores the result that came with a heartbeat, unless the group has a current one. It
+// reports whether the matching topics changed.
+func (d *draft) acceptRegex(r *RegexResult) (changed bool, no *refusal) {
+	if r == nil {
+		return false, nil
+	}
+	stored := d.c.expressions[r.Expression]
+	switch {
+	case stored == nil && r.Err != nil:
+		return false, refuse(moldau.InvalidRegularExpression, "%v", r.Err)
+	case stored == nil || stored.AsOf < min(r.AsOf, d.cluster.NewestTopic()):
+		return d.storeRegex(r), nil
+	}
+	return false, nil
+}
+
+// storeRegex writes a result and reports whether the matching topics changed. An expression that
+// does not compile keeps its topics; it can only come from data imported from Apache Kafka.
+func (d *draft) storeRegex(r *RegexResult) (changed bool) {
+	var before []string
+	if stored := d.c.expressions[r.Expression]; stored != nil {
+		before = stored.Topics
+	}
+	next := &schema.RegularExpression{Topics: r.Topics, AsOf: r.AsOf, At: moldau.Timestamp(d.now.UnixMilli())}
+	if r.Err != nil {
+		next.Topics = before
+	}
+	d.note(schema.RegularExpressionKind, r.Expression, next)
+	return !slices.Equal(before, next.Topics)
+}
+
+// requestStaleRegexes requests the resolution of m's expression if it has no result, and of every
+// outdated expression of the group, so that one assignment usually covers a new topic.
+func (d *draft) requestStaleRegexes(m *consumer, canDescribe func(string) bool) {
+	own := deref(m.Expression)
+	if own == "" {
+		return
+	}
+	expressions := slices.Sorted(maps.Keys(d.c.expressions))
+	if d.c.expressions[own] == nil {
+		expressions = append(expressions, own)
+	}
+	for _, expression := range expressions {
+		if d.isRegexStale(expression) {
+			d.out.Effects = append(d.out.Effects, &StaleRegex{d.id, expression, canDescribe})
+		}
+	}
+}
+
+// isRegexStale reports whether an expression has no result, or one that predates a topic. Results
+// also expire after a while, because permissions can change.
+func (d *draft) isRegexStale(expression string) bool {
+	e := d.c.expressions[expression]
+	if e == nil {
+		return expression != ""
+	}
+	at := time.UnixMilli(int64(e.At))
+	newTopics := e.AsOf < d.cluster.NewestTopic() && !d.now.Before(at.Add(regexRefreshMin))
+	return newTopics || !d.now.Before(at.Add(d.cfg.Consumers.ExpressionRefresh))
+}

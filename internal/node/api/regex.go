@@ -1,0 +1,154 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"regexp/syntax"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/group"
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+// A regular expression from a client can take seconds to parse and to match, so it never runs on a
+// coordinator loop. It runs in time slices, and each slice occupies a slot in one of two lanes. The
+// first slice of a short expression uses the fast lane, and is enough for an ordinary expression.
+// Every other slice uses the slow lane. Expensive expressions therefore share one core, and an
+// ordinary expression does not wait for them to finish.
+const (
+	regexFastSlots = 2
+	regexSlowSlots = 1
+	regexSlice     = 100 * time.Millisecond
+
+	// Parsing and matching one name cannot be interrupted, so the fast lane limits both.
+	fastRegexBytes       = 4 << 10
+	fastRegexWideClasses = 16
+	fastRegexSteps       = 1 << 22 // instructions times the length of the name
+
+	// regexInstructionsMax limits memory. Package regexp accepts short expressions whose counted
+	// repetitions compile to hundreds of megabytes.
+	regexInstructionsMax = 4 * group.TextMax
+)
+
+// wideClass finds classes and ranges beyond ASCII. In a case-insensitive expression the parser
+// visits each of their characters, which takes milliseconds per class.
+var wideClass = regexp.MustCompile(`\\[pP]|-\\x\{|-[^[:ascii:]]`)
+
+// errRegexCanceled means that a match was abandoned while it waited for a slot.
+var errRegexCanceled = errors.New("regular expression match canceled")
+
+// regexLanes limits how many regular expressions run at once. Slots are granted in arrival order.
+type regexLanes struct {
+	clock      env.Clock
+	fast, slow chan struct{}
+}
+
+func newRegexLanes(clock env.Clock) *regexLanes {
+	return &regexLanes{clock, make(chan struct{}, regexFastSlots), make(chan struct{}, regexSlowSlots)}
+}
+
+// regexMatch is the progress of matching one expression against a list of names. It does not hold
+// the compiled program between slices, so the lanes also limit the memory of compiled programs.
+type regexMatch struct {
+	expression string
+	remaining  []string
+	matched    []string
+	slow       bool // the next slice uses the slow lane
+}
+
+func newRegexMatch(expression string, names []string) *regexMatch {
+	slow := len(expression) > fastRegexBytes ||
+		len(wideClass.FindAllStringIndex(expression, fastRegexWideClasses+1)) > fastRegexWideClasses
+	return &regexMatch{expression: expression, remaining: names, slow: slow}
+}
+
+func (m *regexMatch) isComplete() bool { return len(m.remaining) == 0 }
+
+// runSlice waits for a slot, compiles the expression and matches names for one time slice. It
+// returns errRegexCanceled if cancel is closed first. Any other error is an invalid expression.
+func (l *regexLanes) runSlice(m *regexMatch, cancel <-chan struct{}) error {
+	lane, fast := l.slow, !m.slow
+	if fast {
+		lane = l.fast
+	}
+	select {
+	case <-cancel: // checked first because the select below chooses at random
+		return errRegexCanceled
+	default:
+	}
+	select {
+	case lane <- struct{}{}:
+	case <-cancel:
+		return errRegexCanceled
+	}
+	defer func() { <-lane }()
+	m.slow = true
+
+	start := l.clock.Now()
+	re, instructions, err := compileRegex(m.expression)
+	if err != nil {
+		return err
+	}
+	// Matching for as long as compiling took keeps recompilation below half of the total time.
+	compiled := l.clock.Now()
+	end := compiled.Add(max(regexSlice, compiled.Sub(start)))
+	for !m.isComplete() {
+		name := m.remaining[0]
+		if fast && int64(instructions)*int64(len(name)) > fastRegexSteps {
+			break
+		}
+		if m.remaining = m.remaining[1:]; re.MatchString(name) {
+			m.matched = append(m.matched, name)
+		}
+		if !l.clock.Now().Before(end) {
+			break
+		}
+	}
+	return nil
+}
+
+// matchAll returns the names that match the expression. It returns the errors of runSlice.
+func (l *regexLanes) matchAll(expression string, names []string, cancel <-chan struct{}) ([]string, error) {
+	m := newRegexMatch(expression, names)
+	for {
+		if err := l.runSlice(m, cancel); err != nil || m.isComplete() {
+			return m.matched, err
+		}
+	}
+}
+
+// compileRegex compiles an RE2 expression that must match a whole name (G-26). It also returns the
+// approximate size of the program.
+func compileRegex(expression string) (re *regexp.Regexp, instructions int, err error) {
+	if len(expression) > group.TextMax {
+		return nil, 0, fmt.Errorf("the regular expression has %d bytes, and the limit is %d", len(expression), group.TextMax)
+	}
+	tree, err := syntax.Parse(expression, syntax.Perl)
+	if err != nil {
+		return nil, 0, err
+	}
+	if instructions = countInstructions(tree); instructions > regexInstructionsMax {
+		return nil, 0, fmt.Errorf("the regular expression compiles to more than %d instructions; use * or + instead of {n,m}", regexInstructionsMax)
+	}
+	re, err = regexp.Compile(`\A(?:` + expression + `)\z`)
+	if err != nil {
+		re, err = regexp.Compile(`\A(?:` + expression + `\E)\z`) // an unclosed \Q quotes the rest
+	}
+	return re, instructions, err
+}
+
+// countInstructions estimates the size of the compiled program, in which repetitions are expanded.
+func countInstructions(re *syntax.Regexp) int {
+	n := 0
+	for _, sub := range re.Sub {
+		n += countInstructions(sub)
+	}
+	if re.Op == syntax.OpLiteral {
+		return len(re.Rune)
+	}
+	if re.Op == syntax.OpRepeat {
+		return n * max(re.Min, re.Max, 1)
+	}
+	return n + 1
+}

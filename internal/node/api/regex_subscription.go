@@ -1,0 +1,156 @@
+package api
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/group"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/coordinator"
+)
+
+// regexRejectedBackoff is the pause before a regex is resolved again after the coordinator's log
+// rejected the result, for example because the list of topics exceeds max.message.bytes.
+const regexRejectedBackoff = 10 * time.Second
+
+// regexResolutions tracks the regex subscriptions that are being resolved in the background. There
+// is at most one resolution per group and expression, so the members of the groups bound them.
+type regexResolutions struct {
+	stop     chan struct{}
+	stopOnce sync.Once
+	running  sync.WaitGroup
+	mu       struct {
+		sync.Mutex
+		pending map[regexSubscription]bool
+	}
+}
+
+type regexSubscription struct{ group, expression string }
+
+func newRegexResolutions() *regexResolutions {
+	r := &regexResolutions{stop: make(chan struct{})}
+	r.mu.pending = map[regexSubscription]bool{}
+	return r
+}
+
+// ResolveRegex carries out an effect of the group coordinator: it matches an expression against the
+// topics in the background and passes the result to the group. It does not block, and does nothing
+// if the same resolution is already running. A failed resolution is not retried here, because the
+// group requests it again with the next heartbeat.
+func (b *Broker) ResolveRegex(stale *group.StaleRegex) {
+	r, key := b.resolutions, regexSubscription{stale.Group, stale.Expression}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.pending[key] {
+		return
+	}
+	r.mu.pending[key] = true
+	r.running.Add(1)
+	b.Env.Go("regex resolution", func() { // ends with StopRegexResolutions at the latest
+		defer r.running.Done()
+		b.resolveRegex(stale)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.mu.pending, key)
+	})
+}
+
+// StopRegexResolutions cancels the background resolutions and waits for their current time slices.
+// The group coordinator must be stopped first. It may be called more than once.
+func (b *Broker) StopRegexResolutions() {
+	b.resolutions.stopOnce.Do(func() { close(b.resolutions.stop) })
+	b.resolutions.running.Wait()
+}
+
+// PendingRegexResolutions returns the number of background resolutions, running or waiting.
+func (b *Broker) PendingRegexResolutions() int {
+	b.resolutions.mu.Lock()
+	defer b.resolutions.mu.Unlock()
+	return len(b.resolutions.mu.pending)
+}
+
+func (b *Broker) resolveRegex(stale *group.StaleRegex) {
+	m := b.newTopicMatch(stale.Expression, stale.CanDescribe)
+	result, err := b.matchTopics(m, b.resolutions.stop)
+	for err == nil && result == nil {
+		subscribed, _ := b.awaitGroup(stale.Group, func(g *group.Groups, _ time.Time, to rsm.Ticket) group.Output {
+			return g.HasRegexSubscriber(to, stale.Group, stale.Expression)
+		})
+		if !subscribed {
+			return
+		}
+		result, err = b.matchTopics(m, b.resolutions.stop)
+	}
+	if err != nil {
+		return
+	}
+	if result.Err != nil {
+		b.Logger.Warn("cannot compile a stored regex subscription; it matches no new topics", "group", stale.Group, "error", result.Err)
+	}
+	_, err = b.awaitGroup(stale.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+		return g.UpdateRegex(now, to, stale.Group, result)
+	})
+	if _, rejected := errors.AsType[*coordinator.Refusal](err); rejected {
+		b.Logger.Warn("cannot store the topics of a regex subscription; retrying", "group", stale.Group, "error", err)
+		waitOrStop(b.Env.Clock, regexRejectedBackoff, b.resolutions.stop)
+	}
+}
+
+// topicMatch matches an expression against the topics of one metadata image.
+type topicMatch struct {
+	*regexMatch
+	asOf        moldau.Offset
+	canDescribe func(topic string) bool
+}
+
+func (b *Broker) newTopicMatch(expression string, canDescribe func(topic string) bool) topicMatch {
+	im := b.Metadata.Image()
+	names := make([]string, 0, im.TopicCount())
+	for t := range im.Topics() {
+		names = append(names, t.Name)
+	}
+	return topicMatch{newRegexMatch(expression, names), im.Offset(), canDescribe}
+}
+
+// matchTopics runs one time slice of m. The result is nil if m needs more slices. The only error is
+// errRegexCanceled; an invalid expression is a result.
+func (b *Broker) matchTopics(m topicMatch, cancel <-chan struct{}) (*group.RegexResult, error) {
+	err := b.regexes.runSlice(m.regexMatch, cancel)
+	switch {
+	case errors.Is(err, errRegexCanceled):
+		return nil, err
+	case err == nil && !m.isComplete():
+		return nil, nil
+	}
+	topics := slices.DeleteFunc(m.matched, func(topic string) bool { return !m.canDescribe(topic) })
+	return &group.RegexResult{Expression: m.expression, Topics: topics, AsOf: m.asOf, Err: err}, nil
+}
+
+// awaitGroup runs a command that replies with a bool, and waits for the reply.
+func (b *Broker) awaitGroup(id string, decide decideGroup) (reply bool, err error) {
+	index, code := b.coordinatorPartition(moldau.OffsetsTopic, id)
+	if code != moldau.None {
+		return false, coordinator.ErrNotCoordinator
+	}
+	done := make(chan struct{})
+	b.askPartition(index, decide, func(response any, failure error) {
+		reply, _ = response.(bool)
+		err = failure
+		close(done)
+	})
+	<-done // the coordinator also replies when it stops
+	return reply, err
+}
+
+func waitOrStop(clock env.Clock, d time.Duration, stop <-chan struct{}) {
+	timer := clock.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C():
+	case <-stop:
+	}
+}
