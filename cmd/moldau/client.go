@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // defaultAddress is where the tools look for a broker when nobody says otherwise.
@@ -190,4 +191,14 @@ func (cl *client) topicDetails(ctx context.Context, names ...string) (kadm.Topic
 		}
 	}
 	return details, errors.Join(errs...)
+}
+
+// retryingBroker sends requests to one broker and retries them if the connection fails, which
+// kgo.Broker.Request does not. Connections also fail on a healthy broker: the client closes one when
+// it cancels a request on it, such as the pending fetch of a partition that is no longer consumed.
+type retryingBroker struct{ broker *kgo.Broker }
+
+// Request implements kmsg.Requestor.
+func (b retryingBroker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	return b.broker.RetriableRequest(ctx, req)
 }

@@ -100,6 +100,10 @@ var sentences = map[moldau.Code]sentence{
 // unknownBroker is the text of the client's error for a broker id that the metadata does not have; it is not exported.
 const unknownBroker = "unknown broker"
 
+// connectionDied starts an unexported error of the client. Its text promises a retry, but a command
+// only sees it after the last retry.
+const connectionDied = "the broker connection has died"
+
 // explain puts err into words for a person. topic is the one concerned; message is what the broker itself said, if it
 // did. Errors that already are for a person, and nil, come back as they are.
 func explain(err error, topic, message string) error {
@@ -112,6 +116,9 @@ func explain(err error, topic, message string) error {
 	}
 	if err.Error() == unknownBroker {
 		return &failure{what: "the cluster has no such broker", try: "see which it has: moldau cluster info", err: err}
+	}
+	if strings.HasPrefix(err.Error(), connectionDied) {
+		return &failure{what: "the connection closed before the broker responded", try: "check the broker with: moldau cluster info", err: err}
 	}
 	var ke *kerr.Error
 	if !errors.As(err, &ke) {

@@ -67,7 +67,7 @@ func (cl *client) recordsAt(ctx context.Context, topic string, partition int32, 
 	p.Partition, p.FetchOffset, p.PartitionMaxBytes = partition, at, 1<<20
 	t.Partitions = append(t.Partitions, p)
 	req.Topics = append(req.Topics, t)
-	resp, err := req.RequestWith(ctx, cl.Broker(int(leader)))
+	resp, err := req.RequestWith(ctx, retryingBroker{cl.Broker(int(leader))})
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
