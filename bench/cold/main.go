@@ -81,7 +81,7 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	o.Float64Var(&o.rate, "rate", 1000, "records a second through the tail")
 	o.Float64Var(&o.pace, "pace", 250, "MB a second of a reader that leaves the processor idle")
 	o.IntVar(&o.seconds, "seconds", 5, "how long the tail is measured alone, before each time that it is measured beside a reader")
-	o.DurationVar(&o.warmup, "warmup", 10*time.Second, "how long the tail runs before all that, so that Java has compiled what it needs")
+	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
 	if code, ok := o.Read(args, stdout, stderr, "-seconds too, -gib, -rate and -pace are above 0",
 		func() bool { return o.gib > 0 && o.rate > 0 && o.pace > 0 && o.seconds >= 1 }); !ok {
 		return nil, code

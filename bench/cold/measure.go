@@ -90,8 +90,7 @@ func (b *bench) prepare(ctx context.Context, s *subject.Subject) error {
 	if _, err := s.Cluster.Produce(ctx, load.ProduceSpec{Topic: coldTopic, Batch: batch, InFlight: 5, Acks: -1, Requests: requests}); err != nil {
 		return err
 	}
-	b.tell("warming %s up", s.Name)
-	if _, err := b.tail(ctx, s, b.warmup, nil); err != nil {
+	if err := b.warmUp(ctx, s); err != nil {
 		return err
 	}
 	settle()
@@ -100,6 +99,22 @@ func (b *bench) prepare(ctx context.Context, s *subject.Subject) error {
 		err = b.cool(ctx, files)
 	}
 	return err
+}
+
+// warmUp runs the tail until the broker's CPU time per record is stable.
+func (b *bench) warmUp(ctx context.Context, s *subject.Subject) error {
+	round := func(d time.Duration) (float64, error) {
+		before, err := s.CPUTime()
+		if err != nil {
+			return 0, err
+		}
+		if _, err := b.tail(ctx, s, d, nil); err != nil {
+			return 0, err
+		}
+		after, err := s.CPUTime()
+		return (after - before).Seconds() * 1e6 / (b.rate * (d + ignored).Seconds()), err
+	}
+	return b.result.Warmups.Run(s, subject.WarmupSpec{Workload: "the tail", Unit: "CPU per record (µs)", Limit: b.warmup, Progress: b.progress, Round: round})
 }
 
 // segments are the files of the cold topic in the order of their offsets; the last one is the active segment.

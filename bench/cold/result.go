@@ -50,6 +50,8 @@ type result struct {
 	Reps     int      `json:"repetitions"`
 	Subjects []string `json:"subjects"`
 	Rows     []*row   `json:"rows"`
+
+	Warmups subject.Warmups `json:"kafka_warmups"`
 }
 
 func newResult(o *options) *result {
@@ -115,6 +117,7 @@ func (r *result) Failed() bool {
 func (r *result) WriteTable(out io.Writer) error {
 	fmt.Fprintf(out, "%d CPUs, %s, Kafka's heap %s; a tail of %g records a second beside readers of %g GiB; medians of %d\n\n",
 		r.CPUs, r.Platform, r.Heap, r.Rate, r.GiB, r.Reps)
+	r.Warmups.Write(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "metric\t%s\tbar\n", strings.Join(r.Subjects, "\t"))
 	for _, x := range r.Rows {

@@ -23,6 +23,20 @@ func TestBarsName(t *testing.T) {
 	}
 }
 
+// TestBatchesCompressLikeText guards against records that make decompression unrealistically cheap.
+func TestBatchesCompressLikeText(t *testing.T) {
+	for _, codec := range []string{"lz4", "zstd"} {
+		b, err := kibibytes(codec)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ratio := float64(b.Plain) / float64(len(b.Bytes))
+		if t.Logf("%s: %d records, ratio %.1f", codec, b.Records, ratio); ratio < 2 || ratio > 10 {
+			t.Errorf("%s compresses %d bytes to %d", codec, b.Plain, len(b.Bytes))
+		}
+	}
+}
+
 func TestVerdicts(t *testing.T) {
 	r := &result{Subjects: []string{"moldau", "kafka", "floor"}, Reps: 3}
 	sample := func(metric, subject string, values ...float64) {

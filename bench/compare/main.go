@@ -58,11 +58,11 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	for _, w := range workloads {
 		help += fmt.Sprintf("  %-12s %s\n", w.name, w.title)
 	}
-	o := &options{Flags: subject.NewFlags("compare", help, "moldau,kafka,floor", "a first impression: one repetition, 256 MiB, short durations")}
+	o := &options{Flags: subject.NewFlags("compare", help, "moldau,kafka,floor", "a first impression: one repetition, 256 MiB, short durations, Kafka not warm")}
 	o.StringVar(&o.workloads, "workloads", "", "only those whose names begin with one of these, comma separated")
 	o.IntVar(&o.mib, "mib", 1024, "how much each produce workload writes, before compression")
 	o.IntVar(&o.seconds, "seconds", 6, "how long the workloads run that have a duration")
-	o.DurationVar(&o.warmup, "warmup", 5*time.Second, "how long each workload runs before it is measured, so that Java has compiled what it needs")
+	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
 	if code, ok := o.Read(args, stdout, stderr, "-mib too, -seconds at 2", func() bool { return o.mib >= 1 && o.seconds >= 2 }); !ok {
 		return nil, code
 	}
@@ -106,6 +106,14 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	begun := time.Now()
 	runs, done := len(chosen)*o.Reps*len(subjects), 0
 	for _, w := range chosen {
+		for _, s := range subjects {
+			if !w.suits(s) {
+				continue
+			}
+			if err := w.warmUp(ctx, s, o, r, progress); err != nil {
+				return nil, fmt.Errorf("%s on %s: %w", w.name, s.Name, err)
+			}
+		}
 		for rep := range o.Reps {
 			for i := range subjects {
 				s := subjects[(i+rep)%len(subjects)]
@@ -113,7 +121,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 					runs--
 					continue
 				}
-				m, err := w.measure(ctx, s, o, rep)
+				m, err := w.measure(ctx, s, o, fmt.Sprintf("%s-%d", w.name, rep), 0)
 				if err != nil {
 					return nil, fmt.Errorf("%s on %s: %w", w.name, s.Name, err)
 				}

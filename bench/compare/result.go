@@ -26,7 +26,7 @@ const memory = "memory"
 var bars = []bar{
 	{"produce", "CPU per GB", "kafka", 0.35}, {"produce", "CPU per GB", "floor", 1.5}, {"produce", "rate", "kafka", 1.5},
 	{"produce-6", "CPU per GB", "kafka", 0.35}, {"produce-6", "CPU per GB", "floor", 1.5}, {"produce-6", "rate", "kafka", 1.5},
-	{"produce-lz4", "CPU per GB", "kafka", 0.4}, {"produce-zstd", "CPU per GB", "kafka", 0.4},
+	{"produce-lz4", "CPU per GB", "kafka", 0.6}, {"produce-zstd", "CPU per GB", "kafka", 0.9},
 	{"fetch", "CPU per GB", "kafka", 1.1}, {"fetch", "CPU per GB", "floor", 1.3},
 	{"acks-50", "CPU per record", "kafka", 0.5},
 	{"synced-50", "rate", "kafka", 10}, {"synced-50-200", "rate", "kafka", 5},
@@ -34,7 +34,7 @@ var bars = []bar{
 	{"e2e-20000", "p50", "kafka", 0.5}, {"e2e-20000", "p99", "kafka", 0.5},
 	{"txn-1", "p50", "kafka", 0.1}, {"txn-20", "rate", "kafka", 5}, {"txn-20", "CPU per transaction", "kafka", 0.3},
 	{"synced-txn-20", "rate", "kafka", 5}, {"synced-txn-20", "CPU per transaction", "kafka", 0.3},
-	{memory, "peak", "kafka", 0.25},
+	{memory, "peak", "kafka", 0.1},
 }
 
 // row is one metric of one workload for all subjects.
@@ -64,6 +64,8 @@ type result struct {
 	Reps     int      `json:"repetitions"`
 	Subjects []string `json:"subjects"`
 	Rows     []*row   `json:"rows"`
+
+	Warmups subject.Warmups `json:"kafka_warmups"`
 }
 
 func newResult(o *options, subjects []*subject.Subject) *result {
@@ -126,7 +128,9 @@ func (r *result) Failed() bool {
 
 // WriteTable prints medians, what Moldau's are in proportion to the others', and the bars.
 func (r *result) WriteTable(out io.Writer) error {
-	fmt.Fprintf(out, "%d CPUs, %s, Kafka's heap %s, medians of %d\n\n", r.CPUs, r.Platform, r.Heap, r.Reps)
+	fmt.Fprintf(out, "%d CPUs, %s, Kafka's heap %s, medians of %d\n", r.CPUs, r.Platform, r.Heap, r.Reps)
+	fmt.Fprint(out, "GB and MB are 10^9 and 10^6 bytes of record batches before compression\n\n")
+	r.Warmups.Write(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "workload\tmetric\t%s\tto kafka\tto floor\tbars\n", strings.Join(r.Subjects, "\t"))
 	last := ""

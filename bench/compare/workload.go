@@ -4,6 +4,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldau/moldau/bench/load"
@@ -63,7 +67,7 @@ var (
 var workloads = []workload{
 	{"produce", "1 KiB records in 64 KiB batches, acks=all, one partition", []metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "none", false}},
 	{"produce-6", "the same to six partitions from two clients", []metric{cpuPerGB, megabytes, p50, p99}, produceLoad{6, 2, "none", false}},
-	{"produce-lz4", "the same to one partition with lz4 (GB as before compression)", []metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "lz4", false}},
+	{"produce-lz4", "the same to one partition with lz4; the records are a web access log", []metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "lz4", false}},
 	{"produce-zstd", "the same with zstd", []metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "zstd", false}},
 	{"fetch", "one partition read by one client, 1 MiB a response", []metric{cpuPerGB, megabytes}, fetchLoad{}},
 	{"acks-50", "50 clients that each wait for every 100-byte record's ack, acks=all", []metric{cpuPerRecord, records, p50, p99}, acksLoad{50, 1, false}},
@@ -88,10 +92,36 @@ func (m *measurement) String() string {
 		m.Latency.Quantile(0.5).Round(time.Microsecond), m.Latency.Quantile(0.99).Round(time.Microsecond))
 }
 
-// measure runs the workload once on s; before the first repetition it warms s up.
-func (w workload) measure(ctx context.Context, s *subject.Subject, o *options, rep int) (*measurement, error) {
-	topic := fmt.Sprintf("%s-%d", w.name, rep)
-	partitions, config := 1, map[string]string{"retention.ms": "-1"} // nothing but the load
+// warmUp warms s up for the workload and adds the outcome to r.
+func (w workload) warmUp(ctx context.Context, s *subject.Subject, o *options, r *result, progress io.Writer) error {
+	cost := w.metrics[slices.IndexFunc(w.metrics, func(m metric) bool { return strings.HasPrefix(m.name, "CPU per") })]
+	_, bySize := w.spec.(produceLoad)
+	runs := 0
+	round := func(d time.Duration) (float64, error) {
+		end := time.Now().Add(d)
+		if bySize {
+			d = 0 // Producing for a duration would write many GB, so the measured run is repeated.
+		}
+		var total measurement
+		for more := true; more; more = bySize && time.Now().Before(end) {
+			runs++
+			m, err := w.measure(ctx, s, o, fmt.Sprintf("%s-warmup-%d", w.name, runs), d)
+			if err != nil {
+				return 0, err
+			}
+			total.cpu += m.cpu
+			total.Bytes += m.Bytes
+			total.Records += m.Records
+		}
+		return cost.of(&total), nil
+	}
+	unit := fmt.Sprintf("%s (%s)", cost.name, cost.unit)
+	return r.Warmups.Run(s, subject.WarmupSpec{Workload: w.name, Unit: unit, Limit: o.warmup, Progress: progress, Round: round})
+}
+
+// measure runs the workload once on a new topic of s: for d, or as the options say if d is 0.
+func (w workload) measure(ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration) (*measurement, error) {
+	partitions, config := 1, map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"} // nothing but the load
 	switch l := w.spec.(type) {
 	case produceLoad:
 		partitions = l.partitions
@@ -108,17 +138,12 @@ func (w workload) measure(ctx context.Context, s *subject.Subject, o *options, r
 	if err != nil {
 		return nil, err
 	}
-	if rep == 0 && o.warmup > 0 {
-		if _, err := run(o.warmup); err != nil {
-			return nil, fmt.Errorf("warm up: %w", err)
-		}
-	}
 	settle()
 	before, err := s.CPUTime()
 	if err != nil {
 		return nil, err
 	}
-	report, err := run(0)
+	report, err := run(d)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +151,28 @@ func (w workload) measure(ctx context.Context, s *subject.Subject, o *options, r
 	if err != nil {
 		return nil, err
 	}
-	return &measurement{*report, after - before}, s.Cluster.DeleteTopic(ctx, topic)
+	if err := s.Cluster.DeleteTopic(ctx, topic); err != nil {
+		return nil, err
+	}
+	return &measurement{*report, after - before}, awaitDeletion(ctx, s, topic)
+}
+
+// awaitDeletion waits until s has removed the segments of a deleted topic. Brokers do that in the
+// background, and the CPU time would be charged to the next run.
+func awaitDeletion(ctx context.Context, s *subject.Subject, topic string) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	for {
+		segments, err := filepath.Glob(filepath.Join(s.Dir, "data", topic+"-*", "*.log*"))
+		if err != nil || len(segments) == 0 {
+			return err
+		}
+		select {
+		case <-time.After(50 * time.Millisecond):
+		case <-ctx.Done():
+			return fmt.Errorf("wait for the removal of %s: %w", segments[0], ctx.Err())
+		}
+	}
 }
 
 // suits reports whether s can be measured by the workload: the floor syncs nothing and knows no transactions.

@@ -35,6 +35,7 @@ type options struct {
 	members, groups int
 	rate            float64
 	delay, duration time.Duration
+	warmup          time.Duration
 }
 
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
@@ -47,12 +48,13 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o.IntVar(&o.groups, "groups", 10_000, "groups that commit offsets in 10 partitions each")
 	o.Float64Var(&o.rate, "rate", 10_000, "commits a second of all groups; a broker that cannot keep up is measured at what it can")
 	o.DurationVar(&o.duration, "duration", 10*time.Second, "how long the groups commit")
+	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
 	if code, ok := o.Read(args, stdout, stderr, "other numbers are above 0",
 		func() bool { return o.members >= 1 && o.groups >= 1 && o.rate > 0 && o.duration > 0 && o.delay >= 0 }); !ok {
 		return code
 	}
 	if o.Quick {
-		o.Reps, o.duration = 1, min(o.duration, 3*time.Second)
+		o.Reps, o.duration, o.warmup = 1, min(o.duration, 3*time.Second), min(o.warmup, 3*time.Second)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -71,6 +73,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	defer os.RemoveAll(dir)
 	delay := fmt.Sprintf("group.initial.rebalance.delay.ms=%d", o.delay.Milliseconds())
 	var subjects []*subject.Subject
+	var warmups subject.Warmups
 	for _, name := range strings.Split(o.Only, ",") {
 		s, err := subject.Start(ctx, name, subject.Options{Moldau: o.Moldau, Heap: o.Heap, Settings: []string{delay}}, dir)
 		if err != nil {
@@ -78,6 +81,9 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		}
 		defer s.Stop()
 		subjects = append(subjects, s)
+		if err := warmUpCommits(ctx, s, o, &warmups, progress); err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
 	}
 	joined := func(protocol string) *row {
 		return &row{Metric: fmt.Sprintf("%d members join, %s protocol", o.members, protocol), Unit: "s", Bar: half}
@@ -103,7 +109,11 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 					note(r, took.Seconds())
 				}
 			}
-			report, used, err := commit(ctx, s, o, rep)
+			topic := fmt.Sprintf("commits-%d", rep)
+			if err := s.Cluster.CreateTopic(ctx, topic, 10, nil); err != nil {
+				return nil, fmt.Errorf("%s: commits: %w", s.Name, err)
+			}
+			report, used, err := commit(ctx, s, o, topic, o.duration)
 			if err != nil {
 				return nil, fmt.Errorf("%s: commits: %w", s.Name, err)
 			}
@@ -112,20 +122,32 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 			note(latency, report.Latency.Quantile(0.99).Seconds()*1e3)
 		}
 	}
-	return &result{Reps: o.Reps, Subjects: strings.Split(o.Only, ","), Rows: []*row{classic, consumer, rate, cpu, latency}}, nil
+	return &result{Reps: o.Reps, Subjects: strings.Split(o.Only, ","), Rows: []*row{classic, consumer, rate, cpu, latency}, Warmups: warmups}, nil
+}
+
+// warmUpCommits has the groups commit until the broker's CPU time per commit is stable.
+func warmUpCommits(ctx context.Context, s *subject.Subject, o *options, warmups *subject.Warmups, progress io.Writer) error {
+	const topic = "commits-warmup" // one for all rounds, so that the number of stored offsets is constant
+	if err := s.Cluster.CreateTopic(ctx, topic, 10, nil); err != nil {
+		return err
+	}
+	round := func(d time.Duration) (float64, error) {
+		report, used, err := commit(ctx, s, o, topic, d)
+		if err != nil {
+			return 0, err
+		}
+		return used.Seconds() * 1e6 / float64(report.Requests), nil
+	}
+	return warmups.Run(s, subject.WarmupSpec{Workload: "commits", Unit: "CPU per commit (µs)", Limit: o.warmup, Progress: progress, Round: round})
 }
 
 // commit has the groups commit, and tells what that took of the broker's CPU.
-func commit(ctx context.Context, s *subject.Subject, o *options, rep int) (*load.Report, time.Duration, error) {
-	topic := fmt.Sprintf("commits-%d", rep)
-	if err := s.Cluster.CreateTopic(ctx, topic, 10, nil); err != nil {
-		return nil, 0, err
-	}
+func commit(ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration) (*load.Report, time.Duration, error) {
 	before, err := s.CPUTime()
 	if err != nil {
 		return nil, 0, err
 	}
-	r, err := s.Cluster.Commit(ctx, load.CommitSpec{Topic: topic, Groups: o.groups, Partitions: 10, Clients: 16, Rate: o.rate, Duration: o.duration})
+	r, err := s.Cluster.Commit(ctx, load.CommitSpec{Topic: topic, Groups: o.groups, Partitions: 10, Clients: 16, Rate: o.rate, Duration: d})
 	if err != nil {
 		return nil, 0, err
 	}
@@ -162,10 +184,13 @@ type result struct {
 	Reps     int      `json:"repetitions"`
 	Subjects []string `json:"subjects"`
 	Rows     []*row   `json:"rows"`
+
+	Warmups subject.Warmups `json:"kafka_warmups"`
 }
 
 // WriteTable prints the medians, what Moldau's are in proportion to Kafka's, and the bars.
 func (r *result) WriteTable(out io.Writer) error {
+	r.Warmups.Write(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "median of %d\t%s\tto kafka\tbar\n", r.Reps, strings.Join(r.Subjects, "\t"))
 	for _, x := range r.Rows {

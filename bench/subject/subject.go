@@ -62,7 +62,7 @@ func Start(ctx context.Context, name string, o Options, dir string) (*Subject, e
 		if err != nil {
 			return nil, err
 		}
-		s.command = exec.Command(binary, "-dir", dir, "-port", port, "-heap", o.Heap, "log.segment.delete.delay.ms=1000")
+		s.command = exec.Command(binary, "-dir", dir, "-port", port, "-heap", o.Heap, "log.segment.delete.delay.ms=1000", "log.initial.task.delay.ms=1000")
 		s.command.Args = append(s.command.Args, o.Settings...)
 	case "floor":
 		binary, err := Build(filepath.Join(dir, "floor"), ".", "./bench/floor")
