@@ -11,9 +11,9 @@ import (
 // TestApacheKafka: applications on Apache Kafka go from one process to four and back, and survive it when one is frozen until another has taken over,
 // and when one is killed. (E1, E2)
 //
-// The broker is not killed in the midst of transactions, since Kafka 4.3.1 does not survive that: where it dies between the decision to commit and the
-// markers, it may note the transaction as complete when it starts, and write none. Its partitions stay undecided then, and its offsets are forgotten.
-// On Moldau TestKills does it.
+// The broker is not killed during transactions, because Kafka does not write the marker of a
+// partition that has no leader (findings/kafka-skips-markers-of-leaderless-partition.sh). TestKills
+// covers broker kills on Moldau.
 func TestApacheKafka(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it runs Java")
