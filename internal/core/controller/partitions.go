@@ -21,7 +21,7 @@ func CreatePartitions(im *metadata.Image, req *kmsg.CreatePartitionsRequest, env
 		}
 		made, no := addPartitions(im, place, &t, env)
 		if slices.ContainsFunc(req.Topics[i+1:], func(o kmsg.CreatePartitionsRequestTopic) bool { return o.Topic == t.Topic }) {
-			made, no = nil, refuse(moldau.InvalidRequest, "the topic %q is in the request more than once", t.Topic)
+			made, no = nil, refuse(moldau.InvalidRequest, "the topic %.260q is in the request more than once", t.Topic)
 		}
 		recs = append(recs, made...)
 		rt := kmsg.NewCreatePartitionsResponseTopic()

@@ -64,9 +64,6 @@ func (d *draft) beat(b *Beat) (*kmsg.ConsumerGroupHeartbeatResponse, *refusal) {
 	if id == "" {
 		id = b.Unique
 	}
-	if n := max(len(id), len(deref(req.InstanceID))); n > TextMax {
-		return nil, refuse(moldau.InvalidRequest, "an id of %d characters is longer than %d", n, TextMax)
-	}
 	if most := d.cfg.Consumers.MembersMax; len(d.c.members) >= most && d.c.members[id] == nil {
 		return nil, refuse(moldau.GroupMaxSizeReached, "the group has %d members, as many as it may have", most)
 	}

@@ -33,8 +33,8 @@ func (s *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGrou
 	if session < s.cfg.SessionTimeoutMin || session > s.cfg.SessionTimeoutMax {
 		return refuse(moldau.InvalidSessionTimeout)
 	}
-	tooLong := func(p kmsg.JoinGroupRequestProtocol) bool { return len(p.Name) > TextMax }
-	if len(req.ProtocolType) > TextMax || max(len(deref(req.InstanceID)), len(c.ID))+len("-")+len(unique) > TextMax || slices.ContainsFunc(req.Protocols, tooLong) {
+	// The generated member id is longer than the string from the request that it starts with.
+	if max(len(deref(req.InstanceID)), len(c.ID))+len("-")+len(unique) > TextMax {
 		return refuse(moldau.InvalidRequest)
 	}
 	return s.step(s.find(req.Group), now, func(t *turn) { t.membership().join(t, to, c, req, unique) })

@@ -159,9 +159,12 @@ func (f *fetchingOffsets) topic(t kmsg.OffsetFetchRequestGroupTopic) {
 	if code == moldau.None && !f.b.allowedTopic(f.call, access.Describe, name) {
 		code = moldau.TopicAuthorizationFailed
 	}
+	// An illegal name has no offsets. It can be 32 KiB long, and the coordinator would hash it once
+	// per partition while other groups wait.
+	lookUp := code == moldau.None && moldau.CheckTopicName(name) == nil
 	for _, index := range t.Partitions {
-		if code == moldau.None {
-			f.fetch.Partitions = append(f.fetch.Partitions, partitionKey(name, index))
+		if lookUp {
+			f.fetch.Partitions = append(f.fetch.Partitions, moldau.TopicPartition{Topic: name, Partition: index})
 			f.places = append(f.places, [2]int{len(f.out.Topics), len(out.Partitions)})
 		}
 		out.Partitions = append(out.Partitions, noOffsetOf(index, code))

@@ -79,7 +79,7 @@ func (b *Broker) newJoining(c *server.Call, im *metadata.Image, req *kmsg.AddPar
 			allowed = c.Version >= 4 || b.allowedTopic(c, access.Write, t.Topic)
 		}
 		for _, index := range t.Partitions {
-			at := partitionKey(t.Topic, index)
+			at := moldau.TopicPartition{Topic: t.Topic, Partition: index}
 			switch {
 			case !allowed:
 				j.codes[at] = moldau.TopicAuthorizationFailed
@@ -94,12 +94,6 @@ func (b *Broker) newJoining(c *server.Call, im *metadata.Image, req *kmsg.AddPar
 		j.code = moldau.OperationNotAttempted
 	}
 	return j
-}
-
-// partitionKey is a partition that a request names. A name that is too long for any topic stays so, but is not megabytes to hash for each
-// partition.
-func partitionKey(topic string, index int32) moldau.TopicPartition {
-	return moldau.TopicPartition{Topic: topic[:min(len(topic), moldau.TopicNameMax+1)], Partition: index}
 }
 
 func (j *joining) ask(b *Broker, done func()) (cancel func()) {
@@ -124,7 +118,7 @@ func (j *joining) fill(resp *kmsg.AddPartitionsToTxnResponse, version int16) {
 	for _, t := range j.req.Topics {
 		topic := kmsg.AddPartitionsToTxnResponseTransactionTopic{Topic: t.Topic}
 		for _, index := range t.Partitions {
-			code, ok := j.codes[partitionKey(t.Topic, index)]
+			code, ok := j.codes[moldau.TopicPartition{Topic: t.Topic, Partition: index}]
 			if !ok {
 				code = j.code
 			}

@@ -36,7 +36,7 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 		set := make(map[moldau.TopicPartition]bool)
 		for _, t := range req.Topics {
 			for _, p := range t.Partitions {
-				set[partitionKey(t.Topic, p)] = true
+				set[moldau.TopicPartition{Topic: t.Topic, Partition: p}] = true
 			}
 		}
 		wanted = func(tp moldau.TopicPartition) bool { return set[tp] }

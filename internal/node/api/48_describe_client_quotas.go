@@ -33,7 +33,7 @@ func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuo
 			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), text("the entity type %q stands twice in the filter", f.EntityType)
 			return resp
 		case f.EntityType != "user" && f.EntityType != "client-id" && f.EntityType != "ip":
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.UnsupportedVersion), text("unknown entity type %q", f.EntityType)
+			resp.ErrorCode, resp.ErrorMessage = int16(moldau.UnsupportedVersion), text("unknown entity type %.100q", f.EntityType)
 			return resp
 		case f.MatchType < exactly || f.MatchType > any:
 			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), text("unknown match type %d", f.MatchType)

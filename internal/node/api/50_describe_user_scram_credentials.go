@@ -30,10 +30,10 @@ func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeU
 		r.User = u.Name
 		if times[u.Name] > 1 {
 			r.ErrorCode = int16(moldau.DuplicateResource)
-			r.ErrorMessage = text("the user %q stands twice in the request", u.Name)
+			r.ErrorMessage = text("the user %.100q stands twice in the request", u.Name)
 		} else {
 			r.ErrorCode = int16(moldau.ResourceNotFound)
-			r.ErrorMessage = text("the user %q has no SCRAM credentials", u.Name)
+			r.ErrorMessage = text("the user %.100q has no SCRAM credentials", u.Name)
 		}
 		times[u.Name] = 0
 		resp.Results = append(resp.Results, r)

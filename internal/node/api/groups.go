@@ -25,13 +25,6 @@ type decideGroup func(*group.Groups, time.Time, rsm.Ticket) group.Output
 
 // coordinatorPartition is the partition of an internal topic that holds a key, where this broker coordinates it.
 func (b *Broker) coordinatorPartition(name, key string) (int32, moldau.Code) {
-	switch {
-	case len(key) <= group.TextMax:
-	case name == moldau.OffsetsTopic:
-		return 0, moldau.InvalidGroupID
-	default:
-		return 0, moldau.InvalidRequest
-	}
 	topic := b.Metadata.Image().Topic(name)
 	if topic == nil {
 		return 0, moldau.CoordinatorNotAvailable

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // findGroup makes __consumer_offsets and expects this broker to coordinate the group.
@@ -287,44 +289,34 @@ func TestMisplacedGroups(t *testing.T) {
 	}
 }
 
-// TestTextsFitIntoRecords: an id that no record can hold is refused. Cut off, it would keep the coordinator from being loaded ever again, and
-// all other groups of its partition with it.
+// TestTextsFitIntoRecords checks that no string reaches a coordinator that its records cannot hold.
+// A truncated string would prevent the coordinator from loading its partition again.
 func TestTextsFitIntoRecords(t *testing.T) {
 	h := newTransactional(t).harness
-	long := strings.Repeat("x", 1<<15)
-	join := func(change func(*kmsg.JoinGroupRequest)) func() int16 {
-		req := kmsg.NewPtrJoinGroupRequest()
-		req.Group, req.InstanceID, req.ProtocolType, req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = "g", kmsg.StringPtr("i"), "consumer", 10_000, 10_000
-		req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
-		change(req)
-		return func() int16 {
-			return retry(h, req, 9, func(r *kmsg.JoinGroupResponse) int16 { return r.ErrorCode }).ErrorCode
+	longest := strings.Repeat("x", group.TextMax)
+	tooLong := longest + "x"
+	for _, req := range []kmsg.Request{
+		&kmsg.OffsetCommitRequest{Version: 9, Group: tooLong},
+		&kmsg.JoinGroupRequest{Version: 9, Group: tooLong},
+		&kmsg.JoinGroupRequest{Version: 9, Group: "g", ProtocolType: tooLong},
+		&kmsg.JoinGroupRequest{Version: 9, Group: "g", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: tooLong}}},
+		&kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "c", MemberID: tooLong},
+		&kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "c", MemberID: "m", InstanceID: &tooLong},
+		&kmsg.InitProducerIDRequest{Version: 5, TransactionalID: &tooLong},
+	} {
+		if _, err := h.start(req).Await(t.Context().Done()); !errors.Is(err, wire.ErrMalformed) {
+			t.Errorf("%T with a string of %d bytes: %v, want %v", req, len(tooLong), err, wire.ErrMalformed)
 		}
 	}
-	for _, c := range []struct {
-		name string
-		send func() int16
-		want moldau.Code
-	}{
-		{"a group of offsets", func() int16 { return int16(h.commitOffset(long, "", -1, "t", 0, 5, 9)) }, moldau.InvalidGroupID},
-		{"a classic group", join(func(r *kmsg.JoinGroupRequest) { r.Group = long }), moldau.InvalidGroupID},
-		{"an instance", join(func(r *kmsg.JoinGroupRequest) { r.InstanceID = &long }), moldau.InvalidRequest},
-		{"a type of protocol", join(func(r *kmsg.JoinGroupRequest) { r.ProtocolType = long }), moldau.InvalidRequest},
-		{"a protocol", join(func(r *kmsg.JoinGroupRequest) { r.Protocols[0].Name = long }), moldau.InvalidRequest},
-		{"a group of consumers", func() int16 { return h.beat(long, "m", 0, nil).ErrorCode }, moldau.InvalidGroupID},
-		{"a consumer", func() int16 { return h.beat("c", long, 0, nil).ErrorCode }, moldau.InvalidRequest},
-		{"the instance of a consumer", func() int16 {
-			return h.beat("c", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID = &long }).ErrorCode
-		}, moldau.InvalidRequest},
-		{"a transactional id", func() int16 {
-			req := kmsg.NewPtrInitProducerIDRequest()
-			req.TransactionalID, req.TransactionTimeoutMillis = &long, 10_000
-			return retry(h, req, 5, func(r *kmsg.InitProducerIDResponse) int16 { return r.ErrorCode }).ErrorCode
-		}, moldau.InvalidRequest},
-	} {
-		if got := moldau.Code(c.send()); got != c.want {
-			t.Errorf("%s: %v, want %v", c.name, got, c.want)
-		}
+	if code := h.commitOffset(longest, "", -1, "t", 0, 5, 9); code != moldau.None {
+		t.Errorf("commit with the longest group id: %v", code)
+	}
+	join := kmsg.NewPtrJoinGroupRequest()
+	join.Group, join.InstanceID, join.ProtocolType, join.SessionTimeoutMillis = "g", &longest, "consumer", 10_000
+	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
+	resp := retry(h, join, 9, func(r *kmsg.JoinGroupResponse) int16 { return r.ErrorCode })
+	if code := moldau.Code(resp.ErrorCode); code != moldau.InvalidRequest {
+		t.Errorf("join with an instance id that makes the member id too long: %v", code)
 	}
 }
 

@@ -1,9 +1,7 @@
 package api
 
 import (
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -48,36 +46,5 @@ func TestMarkerOfNobodyIsNotWritten(t *testing.T) {
 		m.Topics = []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}}
 		r := call[*kmsg.WriteTxnMarkersResponse](x.harness, &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{m}}, 1)
 		x.want("marker", moldau.Code(r.Markers[0].Topics[0].Partitions[0].ErrorCode), moldau.InvalidRequest)
-	}
-}
-
-func TestLongTopicNameIsNotReadForEachPartition(t *testing.T) {
-	x := newTransactional(t)
-	topic := kmsg.AddPartitionsToTxnRequestTopic{Topic: strings.Repeat("t", 4<<20)}
-	for index := range int32(50_000) {
-		topic.Partitions = append(topic.Partitions, index)
-	}
-	req := &kmsg.AddPartitionsToTxnRequest{TransactionalID: "x", Topics: []kmsg.AddPartitionsToTxnRequestTopic{topic, {Topic: "t", Partitions: []int32{0}}}}
-	began := time.Now()
-	r := call[*kmsg.AddPartitionsToTxnResponse](x.harness, req, 3)
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("the answer took %v", took)
-	}
-	x.want("the long one", moldau.Code(r.Topics[0].Partitions[0].ErrorCode), moldau.UnknownTopicOrPartition)
-	x.want("the other", moldau.Code(r.Topics[1].Partitions[0].ErrorCode), moldau.OperationNotAttempted)
-}
-
-func TestLongTopicNameDoesNotHoldUpGroups(t *testing.T) {
-	x := newTransactional(t)
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
-	x.want("offsets", x.commit(7, 5), moldau.None)
-	topic := kmsg.OffsetFetchRequestTopic{Topic: strings.Repeat("t", 8<<20)}
-	for index := range int32(50_000) {
-		topic.Partitions = append(topic.Partitions, index)
-	}
-	began := time.Now()
-	r := call[*kmsg.OffsetFetchResponse](x.harness, &kmsg.OffsetFetchRequest{Group: "g", RequireStable: true, Topics: []kmsg.OffsetFetchRequestTopic{topic}}, 7)
-	if took, told := time.Since(began), r.Topics[0].Topic; took > 5*time.Second || told != topic.Topic {
-		t.Errorf("the answer took %v, and has a name of %d characters", took, len(told))
 	}
 }

@@ -184,7 +184,11 @@ var badFrames = []struct {
 	// Strings that no topic or group is called.
 	{"topic name that is not UTF-8", framed(Metadata, 1, int32(1), int16(2), "\xc3\x28"), nil},
 	{"topic name of 32767 bytes", framed(Metadata, 1, int32(1), int16(32767), strings.Repeat("t", 32767)), nil},
-	{"topic name of 64 KiB", framed(Metadata, 9, "\x02", uv(65537), strings.Repeat("t", 65536), "\x00\x01\x00\x00\x00"), nil},
+	{"compact string of 32767 bytes", framed(Metadata, 9, "\x02", uv(32768), strings.Repeat("t", 32767), "\x00\x01\x00\x00\x00"), nil},
+	{"compact string of 32768 bytes", framed(Metadata, 9, "\x02", uv(32769), strings.Repeat("t", 32768), "\x00\x01\x00\x00\x00"), ErrMalformed},
+	{"compact string of 32768 bytes in a list", framed(DescribeGroups, 5, "\x02", uv(32769), strings.Repeat("g", 32768), "\x00\x00"), ErrMalformed},
+	{"transactional id of 32768 bytes in Produce", framed(Produce, 9, uv(32769), strings.Repeat("x", 32768), int16(1), int32(0), "\x01\x00"), ErrMalformed},
+	{"rack of 32768 bytes in Fetch", framed(Fetch, 12, make([]byte, 25), "\x01\x01", uv(32769), strings.Repeat("r", 32768), "\x00"), ErrMalformed},
 	{"topic name with NUL", framed(Metadata, 1, int32(1), int16(3), "a\x00b"), nil},
 	{"topic called ..", framed(Metadata, 1, int32(1), int16(2), ".."), nil},
 

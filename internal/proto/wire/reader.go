@@ -141,12 +141,19 @@ func (r *reader) count() int {
 	return int(n) - 1
 }
 
-// stringLen takes the length of a string, which classic versions keep in 16 bits; -1 is null.
+// stringLen takes the length of a string; -1 is null. Classic versions keep it in 16 bits. Compact
+// strings have the same limit, as in Apache Kafka, so every string of a request fits into a record
+// of an internal topic and into a response of any version.
 func (r *reader) stringLen() int {
 	if !r.flexible {
 		return int(r.int16())
 	}
-	return r.count()
+	n := r.count()
+	if n > math.MaxInt16 {
+		r.fail("string of %d bytes exceeds the limit of %d", n, math.MaxInt16)
+		return 0
+	}
+	return n
 }
 
 // sized takes n bytes; n of -1 is null, which is nil and an error unless nullable. Of length 0 it is never nil.
