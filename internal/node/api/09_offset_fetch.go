@@ -5,10 +5,9 @@ package api
 // Behaviour: the positions of groups. A group or partition without one has offset -1 and no error.
 // Version notes: v2 null topics mean all; v7 UNSTABLE_OFFSET_COMMIT where an open transaction may replace the position, for who
 // asks for that (KIP-447); v8 several groups; v9 member epochs (KIP-848, G-27), which mean nothing to classic groups; v10 topic ids.
-// Differs from Apache: a request that names one group, or one of its offsets, more than 16 times ends the connection.
+// Differs from Apache: a group or partition that a request repeats is returned once.
 
 import (
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -35,9 +34,7 @@ func offsetFetch(b *Broker, c *server.Call, req *kmsg.OffsetFetchRequest) server
 		}
 		req.Groups = []kmsg.OffsetFetchRequestGroup{one}
 	}
-	if repeatsOffsets(req.Groups) {
-		return server.HangUp(errRepeats)
-	}
+	req.Groups = distinctOffsets(req.Groups)
 	im := b.Metadata.Image()
 	answers := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
 	return inquire(len(req.Groups), func(i int, done func()) func() {
@@ -46,31 +43,28 @@ func offsetFetch(b *Broker, c *server.Call, req *kmsg.OffsetFetchRequest) server
 	}).respond(c, func() kmsg.Response { return offsetFetchResponse(req.Version, answers) })
 }
 
-// repeatsOffsets is repeats for groups and for their offsets.
-func repeatsOffsets(groups []kmsg.OffsetFetchRequestGroup) bool {
+// distinctOffsets removes the partitions that a request repeats for a group, and repeated requests
+// for all offsets of a group.
+func distinctOffsets(groups []kmsg.OffsetFetchRequestGroup) []kmsg.OffsetFetchRequestGroup {
 	type topic struct {
 		name string
 		id   moldau.TopicID
 	}
-	asked, names := map[string]map[topic][]int32{}, make([]string, len(groups))
-	for i, g := range groups {
-		if names[i] = g.Group; asked[g.Group] == nil {
-			asked[g.Group] = map[topic][]int32{}
+	complete, partial := set[string]{}, map[string]requested[topic, int32]{}
+	return filter(groups, func(g *kmsg.OffsetFetchRequestGroup) bool {
+		if g.Topics == nil {
+			return complete.add(g.Group)
 		}
-		topics := asked[g.Group]
-		for _, t := range g.Topics {
-			key := topic{t.Topic, t.TopicID}
-			topics[key] = append(topics[key], t.Partitions...)
+		seen, found := partial[g.Group]
+		if !found {
+			seen = requested[topic, int32]{}
+			partial[g.Group] = seen
 		}
-	}
-	for _, topics := range asked {
-		for _, partitions := range topics {
-			if repeats(slices.Values(partitions)) {
-				return true
-			}
-		}
-	}
-	return repeats(slices.Values(names))
+		g.Topics = filter(g.Topics, func(t *kmsg.OffsetFetchRequestGroupTopic) bool {
+			return !seen.dropRepeats(topic{t.Topic, t.TopicID}, &t.Partitions)
+		})
+		return !found || len(g.Topics) > 0
+	})
 }
 
 // offsetFetchResponse is the response in the shape of its version.

@@ -5,10 +5,9 @@ package api
 // Behaviour: classic groups with their members; what members said and were assigned only while the group is stable. A
 // group that is not there is Dead without an error, from v6 on with GROUP_ID_NOT_FOUND.
 // Version notes: v3 authorized operations; v4 instance ids (KIP-345); v6 messages (KIP-1043).
-// Differs from Apache: a request that names one group more than 16 times ends the connection.
+// Differs from Apache: a group that a request repeats is described once.
 
 import (
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -21,9 +20,7 @@ import (
 )
 
 func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) server.Pending {
-	if repeats(slices.Values(req.Groups)) {
-		return server.HangUp(errRepeats)
-	}
+	req.Groups = distinct(req.Groups)
 	resp := kmsg.NewPtrDescribeGroupsResponse()
 	resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, len(req.Groups))
 	version := c.Version

@@ -4,6 +4,7 @@ package api
 //
 // Behaviour: every key of a topic, broker, group or client-metrics resource with value, source and synonyms (C-30, C-31).
 // Version notes: v3 types and documentation (KIP-569).
+// Differs from Apache: a resource or key that a request repeats is described once.
 
 import (
 	"slices"
@@ -19,7 +20,7 @@ import (
 
 func describeConfigs(b *Broker, c *server.Call, req *kmsg.DescribeConfigsRequest) kmsg.Response {
 	var refused []kmsg.DescribeConfigsResponseResource
-	req.Resources = slices.DeleteFunc(req.Resources, func(r kmsg.DescribeConfigsRequestResource) bool {
+	req.Resources = slices.DeleteFunc(distinctConfigs(req.Resources), func(r kmsg.DescribeConfigsRequestResource) bool {
 		code := b.configAccess(c, access.DescribeConfigs, schema.ResourceType(r.ResourceType), r.ResourceName)
 		if code == moldau.None {
 			return false
@@ -33,4 +34,21 @@ func describeConfigs(b *Broker, c *server.Call, req *kmsg.DescribeConfigsRequest
 	resp := controller.DescribeConfigs(b.Metadata.Image(), req, b.command(), nil)
 	resp.Resources = append(resp.Resources, refused...)
 	return resp
+}
+
+// distinctConfigs removes the keys that a request repeats for a resource, and repeated requests for
+// all keys of a resource.
+func distinctConfigs(resources []kmsg.DescribeConfigsRequestResource) []kmsg.DescribeConfigsRequestResource {
+	type resource struct {
+		kind kmsg.ConfigResourceType
+		name string
+	}
+	complete, partial := set[resource]{}, requested[resource, string]{}
+	return filter(resources, func(r *kmsg.DescribeConfigsRequestResource) bool {
+		id := resource{r.ResourceType, r.ResourceName}
+		if len(r.ConfigNames) == 0 {
+			return complete.add(id)
+		}
+		return !partial.dropRepeats(id, &r.ConfigNames)
+	})
 }

@@ -3,6 +3,7 @@ package api
 // DescribeProducers (key 61), version 0
 //
 // Behaviour: the idempotent and transactional producers that a partition remembers (KIP-664, T-14).
+// Differs from Apache: a partition that a request repeats is described once.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -17,7 +18,11 @@ import (
 func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeProducersResponse()
 	im := b.Metadata.Image()
+	seen := requested[string, int32]{}
 	for _, t := range req.Topics {
+		if seen.dropRepeats(t.Topic, &t.Partitions) {
+			continue
+		}
 		out := kmsg.NewDescribeProducersResponseTopic()
 		out.Topic = t.Topic
 		allowed := b.allowedTopic(c, access.Read, t.Topic)
@@ -33,7 +38,7 @@ func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersReq
 				p.ActiveProducers, code = b.producersOf(im.Topic(t.Topic), index)
 			}
 			if p.ErrorCode = int16(code); code != moldau.None {
-				p.ErrorMessage = text("no producers of partition %d of topic %q: %s", index, t.Topic, code)
+				p.ErrorMessage = text("cannot describe the producers of partition %d: %s", index, code)
 			}
 			out.Partitions = append(out.Partitions, p)
 		}

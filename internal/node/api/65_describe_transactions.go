@@ -4,7 +4,7 @@ package api
 //
 // Behaviour: the state of transactional ids with their producer and partitions; while markers are being written the partitions
 // that lack one. Topics that the caller may not describe are left out (T-14, KIP-664).
-// Differs from Apache: a request that names one id more than 16 times ends the connection.
+// Differs from Apache: an id that a request repeats is described once.
 
 import (
 	"slices"
@@ -20,9 +20,7 @@ import (
 )
 
 func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransactionsRequest) server.Pending {
-	if repeats(slices.Values(req.TransactionalIDs)) {
-		return server.HangUp(errRepeats)
-	}
+	req.TransactionalIDs = distinct(req.TransactionalIDs)
 	resp := kmsg.NewPtrDescribeTransactionsResponse()
 	resp.TransactionStates = make([]kmsg.DescribeTransactionsResponseTransactionState, len(req.TransactionalIDs))
 	caller := *c // what is asked of the authorizer after the handler has returned

@@ -4,10 +4,9 @@ package api
 //
 // Behaviour: groups of consumers with their members: what each has, and what it is to have (G-30). A classic group is not found.
 // Version notes: v1 tells which protocol a member speaks.
-// Differs from Apache: a request that names one group more than 16 times ends the connection.
+// Differs from Apache: a group that a request repeats is described once.
 
 import (
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -20,9 +19,7 @@ import (
 )
 
 func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDescribeRequest) server.Pending {
-	if repeats(slices.Values(req.Groups)) {
-		return server.HangUp(errRepeats)
-	}
+	req.Groups = distinct(req.Groups)
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
 	resp.Groups = make([]kmsg.ConsumerGroupDescribeResponseGroup, len(req.Groups))
 	caller := *c // what is asked of the authorizer after the handler has returned

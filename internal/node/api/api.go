@@ -149,7 +149,9 @@ func deferred[Q kmsg.Request](h func(*Broker, *server.Call, Q) server.Pending) h
 }
 
 // decodeBudget is how many bytes of memory a request body of n bytes may become when decoded.
-func decodeBudget(n int) int64 { return 64<<10 + 16*int64(n) }
+// Only a long list of nearly empty entries grows more than 16 times. The constant term admits such
+// a list in any request of up to 100 KiB.
+func decodeBudget(n int) int64 { return 8<<20 + 16*int64(n) }
 
 // answer is a response that is complete.
 func answer(resp kmsg.Response, version int16) server.Pending {

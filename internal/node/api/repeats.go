@@ -1,23 +1,52 @@
 package api
 
-import (
-	"errors"
-	"iter"
-)
+import "slices"
 
-// repeatsMax is how often a request may ask a coordinator for the same. Each time costs it a few bytes and the answer up to megabytes, so
-// that without a bound a small request takes all memory.
-const repeatsMax = 16
+// A request can name the same group, partition or resource many times. Each repetition costs the
+// client a few bytes, while its entry in the response can take megabytes. Handlers that describe
+// such state therefore drop repetitions first, which bounds a response by the size of the request
+// plus the size of the state.
 
-var errRepeats = errors.New("the request names one group, offset or transactional id over and over; name each once")
+// set holds the values that a request has named so far.
+type set[T comparable] map[T]struct{}
 
-// repeats reports whether something is asked for more than repeatsMax times.
-func repeats[K comparable](asked iter.Seq[K]) bool {
-	times := map[K]int{}
-	for k := range asked {
-		if times[k]++; times[k] > repeatsMax {
-			return true
+// add inserts v and reports whether it is new.
+func (s set[T]) add(v T) bool {
+	_, found := s[v]
+	s[v] = struct{}{}
+	return !found
+}
+
+// distinct removes repeated values from list in place and keeps the order of the others.
+func distinct[T comparable](list []T) []T {
+	seen := set[T]{}
+	return slices.DeleteFunc(list, func(v T) bool { return !seen.add(v) })
+}
+
+// requested holds, for each owner such as a topic, the items that a request has named so far, such
+// as partitions.
+type requested[Owner, Item comparable] map[Owner]set[Item]
+
+// dropRepeats removes from *items, in place, what was named for the owner before. It reports
+// whether the whole entry is a repetition: the owner was named before and no item is left.
+func (r requested[Owner, Item]) dropRepeats(owner Owner, items *[]Item) (repeated bool) {
+	seen, found := r[owner]
+	if !found {
+		seen = set[Item]{}
+		r[owner] = seen
+	}
+	*items = slices.DeleteFunc(*items, func(item Item) bool { return !seen.add(item) })
+	return found && len(*items) == 0
+}
+
+// filter keeps the elements for which keep returns true, in place. Unlike the predicate of
+// slices.DeleteFunc, keep may modify the element.
+func filter[T any](list []T, keep func(*T) bool) []T {
+	kept := list[:0]
+	for i := range list {
+		if keep(&list[i]) {
+			kept = append(kept, list[i])
 		}
 	}
-	return false
+	return kept
 }
