@@ -32,6 +32,8 @@ const (
 	isolation = "any isolation but read committed reads everything; Kafka fails inside on one that it does not know"
 )
 
+const oldVersions = "the versions that Kafka 4.0 removed (KIP-896) are served, unless they need a conversion of records"
+
 // intended is the list of all of them. One that does not show any more fails the test.
 var intended = []difference{
 	// What is not there yet.
@@ -54,6 +56,14 @@ var intended = []difference{
 	{kmsg.ConsumerGroupDescribe, "consumers: expressions: described", ".*Epoch", "1", "2", "a group that is there has an epoch on record"},
 	{kmsg.DescribeGroups, "consumers: migrates: a classic group", `.*\.MemberAssignment`, "31 bytes", "10 bytes",
 		"a group that becomes a classic one tells what its members have; Kafka tells what they were to have, which others may still read"},
+
+	// Old request versions.
+	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|32|34|35|41)\]\.MinVersion`, "1|2", unset, oldVersions},
+	{kmsg.ListOffsets, "cluster: a version that is not served", "Connection", "closed", unset, oldVersions},
+	{kmsg.CreateTopics, "cluster: a version that is not served", "Connection", "closed", unset, oldVersions},
+	{kmsg.DeleteTopics, "cluster: a version that is not served", "Connection", "closed", unset, oldVersions},
+	{kmsg.DescribeConfigs, "cluster: a version that is not served", "Connection", "closed", unset, oldVersions},
+	{kmsg.OffsetForLeaderEpoch, "cluster: a version that is not served", "Connection", "closed", unset, oldVersions},
 
 	// Where Kafka fails inside.
 	{kmsg.DescribeACLs, "cluster: acls of unknown types", "Connection|ErrorCode", "", "", closing},

@@ -3,6 +3,9 @@ package group
 import (
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
 )
 
 // Requests that no usual client sends, or not in this order.
@@ -54,6 +57,17 @@ func TestPromisedIDDoesNotDoubleAnInstance(t *testing.T) {
 
 func TestOffsetNamedTwiceIsDeletedOnce(t *testing.T) {
 	story(t, "2 forget\n+ g t-0 forgotten\n2 ← NONE [NONE NONE]", "commit g - -1 t-0=1", "forget g t-0 t-0")
+}
+
+func TestCommitTimestampOfTheClient(t *testing.T) {
+	s := newStage(t)
+	now, hour := moldau.Timestamp(s.now.UnixMilli()), moldau.Timestamp(time.Hour.Milliseconds())
+	for given, want := range map[moldau.Timestamp]moldau.Timestamp{now - hour: now - hour, now + hour: now, moldau.NoTimestamp: now, 0: now} {
+		out := s.m.CommitOffsets(s.now, 1, &Commit{Group: "g", Generation: -1, Version: 1, Retention: -1, Offsets: []CommitOffset{{Timestamp: given}}})
+		if got := out.Records[len(out.Records)-1].(*Committed).Value.CommitTimestamp; got != int64(want) {
+			t.Errorf("the timestamp %d is stored as %d, want %d", given, got, want)
+		}
+	}
 }
 
 func TestSmallCommitDoesNotFillTheDisk(t *testing.T) {

@@ -105,6 +105,8 @@ type CommitOffset struct {
 	Next     moldau.Offset
 	Epoch    moldau.LeaderEpoch
 	Metadata string
+	// Timestamp is the commit time that the client gave (OffsetCommit v1). It is unset unless positive.
+	Timestamp moldau.Timestamp
 }
 
 // namesBytesMax bounds the names in the records of one commit. A request has those of group and topic once and each record has them
@@ -150,6 +152,11 @@ func (t *turn) value(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
 	v := kmsg.NewOffsetCommitValue()
 	v.Version = offsetValueVersion
 	v.Offset, v.LeaderEpoch, v.Metadata, v.CommitTimestamp = int64(o.Next), int32(o.Epoch), o.Metadata, t.now.UnixMilli()
+	if o.Timestamp > 0 {
+		// An offset with a future timestamp would look newer than the deletion of its topic and
+		// survive it; see sweepOffsets.
+		v.CommitTimestamp = min(v.CommitTimestamp, int64(o.Timestamp))
+	}
 	if c.Retention >= 0 {
 		v.Version, v.LeaderEpoch, v.ExpireTimestamp = offsetExpiryVersion, -1, t.now.Add(c.Retention).UnixMilli()
 	}

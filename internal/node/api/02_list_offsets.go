@@ -1,6 +1,6 @@
 package api
 
-// ListOffsets (key 2), versions 1–11
+// ListOffsets (key 2), versions 0–11
 //
 // Behaviour: the offset for a timestamp, or for a special one: -1 end (high watermark, last stable offset for
 // read_committed), -2 start, -3 record with the highest timestamp (v7, KIP-734), -4 local start (v8, KIP-405), -5 end of
@@ -9,10 +9,14 @@ package api
 // below where its log began, the end is not known yet: OFFSET_NOT_AVAILABLE, before v5 LEADER_NOT_AVAILABLE.
 // High watermarks that the client moldau-backup asks for are one cut, in which transactions are whole (ADR 0021). Where
 // there is none in time __transaction_state is answered with REQUEST_TIMED_OUT.
-// Version notes: v4 leader epochs; v10 time-out for remote look-ups.
+// Version notes: v0 returns up to max_num_offsets segment boundaries before the timestamp, newest
+// first, and judges a segment by its record timestamps (Kafka used the file's modification time);
+// v4 leader epochs; v10 time-out for remote look-ups.
 // Differs from Apache: there the ends are never one cut.
 
 import (
+	"math"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -36,7 +40,7 @@ const (
 
 // sinceVersion is the version that brought each of them.
 var sinceVersion = map[int64]int16{
-	latestTimestamp: 1, earliestTimestamp: 1, maxTimestamp: 7, earliestLocalTimestamp: 8, latestTieredTimestamp: 9,
+	latestTimestamp: 0, earliestTimestamp: 0, maxTimestamp: 7, earliestLocalTimestamp: 8, latestTieredTimestamp: 9,
 	earliestPendingUpload: 11,
 }
 
@@ -110,7 +114,17 @@ func (b *Broker) offsetFor(c *server.Call, p *partition.Partition, req kmsg.List
 	if code := p.CheckEpoch(moldau.LeaderEpoch(req.CurrentLeaderEpoch)); code != moldau.None {
 		return offsetsError(req.Partition, code)
 	}
-	stamp, found, err := findOffset(p, log, req.Timestamp, committed)
+	out := offsetsError(req.Partition, moldau.None)
+	var (
+		stamp commitlog.Stamp
+		found bool
+		err   error
+	)
+	if version == 0 {
+		out.OldStyleOffsets, err = offsetsBefore(log, p.HighWatermark(), req, c.Arrived)
+	} else {
+		stamp, found, err = findOffset(p, log, req.Timestamp, committed)
+	}
 	if err != nil {
 		b.Logger.Error("cannot look up an offset by time", "partition", p.Name.String(), "timestamp", req.Timestamp, "error", err)
 		return offsetsError(req.Partition, moldau.KafkaStorageError)
@@ -122,7 +136,6 @@ func (b *Broker) offsetFor(c *server.Call, p *partition.Partition, req kmsg.List
 		}
 		return offsetsError(req.Partition, code)
 	}
-	out := offsetsError(req.Partition, moldau.None)
 	if found {
 		out.Offset, out.Timestamp, out.LeaderEpoch = int64(stamp.Offset), int64(stamp.Timestamp), int32(stamp.Epoch)
 	}
@@ -151,4 +164,37 @@ func findOffset(p *partition.Partition, log *commitlog.Log, timestamp int64, com
 	default:
 		return log.OffsetForTimestamp(moldau.Timestamp(timestamp), end)
 	}
+}
+
+// offsetsBefore answers ListOffsets v0. The candidates are the first offset of each segment and end,
+// the high watermark. A segment qualifies if no record up to its end is newer than the timestamp,
+// so a consumer that starts at a returned offset misses no newer record. end has the time now.
+func offsetsBefore(log *commitlog.Log, end moldau.Offset, req kmsg.ListOffsetsRequestTopicPartition, now time.Time) ([]int64, error) {
+	start, limit := log.Start(), max(int(req.MaxNumOffsets), 0)
+	timestamp := moldau.Timestamp(req.Timestamp)
+	switch timestamp {
+	case earliestTimestamp:
+		return []int64{int64(start)}[:min(1, limit)], nil
+	case latestTimestamp:
+		timestamp = math.MaxInt64
+	}
+	var newer commitlog.Stamp
+	var hasNewer bool
+	if timestamp < math.MaxInt64 {
+		var err error
+		if newer, hasNewer, err = log.OffsetForTimestamp(timestamp+1, end); err != nil {
+			return nil, err
+		}
+	}
+	var offsets []int64
+	if !hasNewer && int64(timestamp) >= now.UnixMilli() {
+		offsets = append(offsets, int64(end))
+	}
+	for _, s := range slices.Backward(log.Segments()) {
+		if s.Base < end && (!hasNewer || s.Next <= newer.Offset) {
+			offsets = append(offsets, int64(max(s.Base, start)))
+		}
+	}
+	offsets = slices.Compact(offsets)
+	return offsets[:min(len(offsets), limit)], nil
 }

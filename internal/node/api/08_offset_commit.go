@@ -1,10 +1,13 @@
 package api
 
-// OffsetCommit (key 8), versions 2–10
+// OffsetCommit (key 8), versions 0–10
 //
 // Behaviour: a group's positions are written to __consumer_offsets before the answer (G-8, G-9). A client without a group
 // membership may commit for a group that nobody is in.
-// Version notes: v2 to v4 may bring a retention time of their own; v6 leader epochs; v7 static members; v9 members of groups of
+// Version notes: v0 names no member, and its offsets are stored with those of later versions (Kafka
+// kept them in ZooKeeper); v1 may bring the commit time from which retention counts, and a time
+// that is in the future or not positive means now;
+// v2 to v4 may bring a retention time of their own; v6 leader epochs; v7 static members; v9 members of groups of
 // consumers (KIP-848, G-27); v10 topic ids.
 
 import (
@@ -36,6 +39,9 @@ func (b *Broker) offsetCommit(c *server.Call) server.Pending {
 	}
 	if len(k.commit.Offsets) == 0 {
 		return server.Now(k.write)
+	}
+	if c.Version == 0 {
+		b.ensureOffsetsTopic(c)
 	}
 	index, code := b.coordinatorPartition(moldau.OffsetsTopic, req.Group)
 	if code != moldau.None {
@@ -99,7 +105,7 @@ func (k *committing) add(topic *metadata.Topic, t wire.OffsetCommitTopic, refusa
 		default:
 			k.commit.Offsets = append(k.commit.Offsets, group.CommitOffset{
 				At: moldau.TopicPartition{Topic: topic.Name, Partition: p.Index}, Topic: topic.ID,
-				Next: p.Next, Epoch: p.Epoch, Metadata: p.Metadata,
+				Next: p.Next, Epoch: p.Epoch, Metadata: p.Metadata, Timestamp: p.Timestamp,
 			})
 		}
 	}

@@ -1,13 +1,15 @@
 package api
 
-// OffsetFetch (key 9), versions 1–10
+// OffsetFetch (key 9), versions 0–10
 //
 // Behaviour: the positions of groups. A group or partition without one has offset -1 and no error.
-// Version notes: v2 null topics mean all; v7 UNSTABLE_OFFSET_COMMIT where an open transaction may replace the position, for who
+// Version notes: v0 reads the same offsets as v1 (Kafka read them from ZooKeeper);
+// v2 null topics mean all; v7 UNSTABLE_OFFSET_COMMIT where an open transaction may replace the position, for who
 // asks for that (KIP-447); v8 several groups; v9 member epochs (KIP-848, G-27), which mean nothing to classic groups; v10 topic ids.
 // Differs from Apache: a group or partition that a request repeats is returned once.
 
 import (
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -37,8 +39,12 @@ func offsetFetch(b *Broker, c *server.Call, req *kmsg.OffsetFetchRequest) server
 	req.Groups = distinctOffsets(req.Groups)
 	im := b.Metadata.Image()
 	answers := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
+	var visible func(topic string) bool // shared by the groups, since it holds every topic
+	if slices.ContainsFunc(req.Groups, func(g kmsg.OffsetFetchRequestGroup) bool { return g.Topics == nil }) {
+		visible = b.visibleTopics(c, im)
+	}
 	return inquire(len(req.Groups), func(i int, done func()) func() {
-		f := &fetchingOffsets{b: b, call: c, im: im, req: &req.Groups[i], out: &answers[i], version: c.Version, stable: c.Version >= 7 && req.RequireStable}
+		f := &fetchingOffsets{b: b, call: c, im: im, visible: visible, req: &req.Groups[i], out: &answers[i], version: c.Version, stable: c.Version >= 7 && req.RequireStable}
 		return f.ask(done)
 	}).respond(c, func() kmsg.Response { return offsetFetchResponse(req.Version, answers) })
 }
@@ -111,10 +117,10 @@ func (f *fetchingOffsets) ask(done func()) (cancel func()) {
 		done()
 		return nil
 	}
-	f.fetch = group.Fetch{Group: f.req.Group, All: f.req.Topics == nil, Stable: f.stable, Member: f.req.MemberID, Epoch: f.req.MemberEpoch}
-	if f.fetch.All {
-		f.visible = f.b.visibleTopics(f.call, f.im)
+	if f.version == 0 {
+		f.b.ensureOffsetsTopic(f.call)
 	}
+	f.fetch = group.Fetch{Group: f.req.Group, All: f.req.Topics == nil, Stable: f.stable, Member: f.req.MemberID, Epoch: f.req.MemberEpoch}
 	for _, t := range f.req.Topics {
 		f.topic(t)
 	}

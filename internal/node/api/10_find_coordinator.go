@@ -56,6 +56,20 @@ func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest
 	})
 }
 
+// ensureOffsetsTopic creates __consumer_offsets if it does not exist. Clients of OffsetCommit v0 and
+// OffsetFetch v0 never send the FindCoordinator request that normally creates it. After a failure
+// the topic is still missing, and the caller responds that the coordinator is not available.
+func (b *Broker) ensureOffsetsTopic(c *server.Call) {
+	if b.Metadata.Image().Topic(moldau.OffsetsTopic) != nil {
+		return
+	}
+	closed := c.Waits()
+	create := func(head *metadata.Image) []schema.Record { return b.internalTopic(head, moldau.OffsetsTopic) }
+	if b.changeNow(closed, create) == nil {
+		b.awaitOpen([]string{moldau.OffsetsTopic}, c.Arrived.Add(openWait), closed)
+	}
+}
+
 // expectMember tells the coordinator of a group, if that is here, that a client may be about to join. It does not wait.
 func (b *Broker) expectMember(id string) {
 	askGroup(b, id, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output { return g.LookedUp(now, to, id) }, func(struct{}, moldau.Code) {})

@@ -1,6 +1,6 @@
 package api
 
-// DeleteTopics (key 20), versions 1–6
+// DeleteTopics (key 20), versions 0–6
 //
 // Behaviour: by name, from v6 by name or id. Answered once the metadata is gone; the data goes after file.delete.delay.ms.
 // Version notes: v5 error messages; v6 topic ids (KIP-516).

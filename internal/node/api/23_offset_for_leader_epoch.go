@@ -1,10 +1,11 @@
 package api
 
-// OffsetForLeaderEpoch (key 23), versions 2–4
+// OffsetForLeaderEpoch (key 23), versions 0–4
 //
 // Behaviour: where a leader epoch ended in this log, for clients that look for a lost tail (KIP-320). The current epoch
 // ends where the log does. An older one is answered with the largest known epoch that is not above it, one before all
 // known with itself and the start of the oldest; a future epoch is -1/-1.
+// Version notes: v1 returns the epoch; v2 checks the current leader epoch of the client.
 
 import (
 	"time"

@@ -1,6 +1,6 @@
 package api
 
-// WriteTxnMarkers (key 27), versions 1–2
+// WriteTxnMarkers (key 27), versions 0–2
 //
 // Behaviour: ends transactions in partitions, for coordinators on other brokers and for operators with a transaction that nobody
 // ends (T-14). A coordinator epoch below the newest that the partition has seen is TRANSACTION_COORDINATOR_FENCED (L-27).

@@ -1,6 +1,6 @@
 package api
 
-// DescribeAcls (key 29), versions 1–3
+// DescribeAcls (key 29), versions 0–3
 //
 // Behaviour: SECURITY_DISABLED, as no authorizer is configured (S-33).
 

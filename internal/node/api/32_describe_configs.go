@@ -1,9 +1,10 @@
 package api
 
-// DescribeConfigs (key 32), versions 1–4
+// DescribeConfigs (key 32), versions 0–4
 //
 // Behaviour: every key of a topic, broker, group or client-metrics resource with value, source and synonyms (C-30, C-31).
-// Version notes: v3 types and documentation (KIP-569).
+// Version notes: v0 has no sources or synonyms, and is_default is set where the source would be
+// DEFAULT_CONFIG; v3 types and documentation (KIP-569).
 // Differs from Apache: a resource or key that a request repeats is described once.
 
 import (

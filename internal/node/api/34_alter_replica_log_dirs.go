@@ -1,10 +1,10 @@
 package api
 
-// AlterReplicaLogDirs (key 34), versions 1–2
+// AlterReplicaLogDirs (key 34), versions 0–2
 //
 // Behaviour: has replicas of this broker moved to other log directories. The answer comes before the moves are done;
 // DescribeLogDirs shows their copies as future replicas. To name the directory where a replica is ends a move that is under way.
-// Version notes: v1 and v2 differ in encoding only.
+// Version notes: all versions have the same fields.
 // Differs from Apache: one replica is copied at a time. A move that a stop has interrupted begins anew.
 
 import (

@@ -1,6 +1,6 @@
 package api
 
-// DescribeLogDirs (key 35), versions 1–5
+// DescribeLogDirs (key 35), versions 0–5
 //
 // Behaviour: each log directory with the size of each partition asked for (null: all).
 // Version notes: v3 top-level error; v4 size and free space of the volume (KIP-827); v5 cordoned directories (KIP-1066),

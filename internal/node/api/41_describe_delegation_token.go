@@ -1,6 +1,6 @@
 package api
 
-// DescribeDelegationToken (key 41), versions 1–3
+// DescribeDelegationToken (key 41), versions 0–3
 //
 // Behaviour: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, as tokens need a connection that was authenticated by SASL or mutual
 // TLS (S-20), and there is none yet.

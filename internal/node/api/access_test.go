@@ -268,7 +268,8 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 	}
 }
 
-// TestNoRouteWithoutAdvertisedRange: what ApiVersions tells is what Apache Kafka 4.4.0 tells for the keys that are served.
+// TestRoutesAreThoseOfKafka checks that each route advertises the versions of Apache Kafka and,
+// except for Fetch, the older ones that Kafka 4.0 removed.
 func TestRoutesAreThoseOfKafka(t *testing.T) {
 	last := wire.Key(-1)
 	for _, r := range Routes() {
@@ -276,8 +277,12 @@ func TestRoutesAreThoseOfKafka(t *testing.T) {
 			t.Errorf("%s is out of order", r.Key)
 		}
 		last = r.Key
-		if r.Advertised != r.Key.Apache() {
-			t.Errorf("%s is advertised as %v, Apache Kafka says %v", r.Key, r.Advertised, r.Key.Apache())
+		want := r.Key.Apache()
+		if r.Key != wire.Fetch {
+			want.Min = 0
+		}
+		if r.Advertised != want {
+			t.Errorf("%s is advertised as %v, want %v", r.Key, r.Advertised, want)
 		}
 	}
 }

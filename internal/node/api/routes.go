@@ -27,13 +27,16 @@ type Route struct {
 }
 
 // routes is the protocol's table of contents: what is served, in which versions, where. ApiVersions is derived from it.
+//
+// The versions that Kafka 4.0 removed (KIP-896) are served too, except for those of Produce and
+// Fetch, which carry the message formats v0 and v1.
 var routes = [...]Route{
 	{wire.Produce, wire.Range{Min: 0, Max: 13}, 3, onBroker, true, (*Broker).produce},
 	{wire.Fetch, wire.Range{Min: 4, Max: 18}, 4, onBroker, true, (*Broker).fetch},
-	{wire.ListOffsets, wire.Range{Min: 1, Max: 11}, 1, onBroker, false, deferred(listOffsets)},
+	{wire.ListOffsets, wire.Range{Min: 0, Max: 11}, 0, onBroker, false, deferred(listOffsets)},
 	{wire.Metadata, wire.Range{Min: 0, Max: 13}, 0, onBroker, false, deferred(describeMetadata)},
-	{wire.OffsetCommit, wire.Range{Min: 2, Max: 10}, 2, onBroker, false, (*Broker).offsetCommit},
-	{wire.OffsetFetch, wire.Range{Min: 1, Max: 10}, 1, onBroker, false, deferred(offsetFetch)},
+	{wire.OffsetCommit, wire.Range{Min: 0, Max: 10}, 0, onBroker, false, (*Broker).offsetCommit},
+	{wire.OffsetFetch, wire.Range{Min: 0, Max: 10}, 0, onBroker, false, deferred(offsetFetch)},
 	{wire.FindCoordinator, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, deferred(findCoordinator)},
 	{wire.JoinGroup, wire.Range{Min: 0, Max: 9}, 0, onBroker, false, deferred(joinGroup)},
 	{wire.Heartbeat, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, deferred(heartbeat)},
@@ -43,23 +46,23 @@ var routes = [...]Route{
 	{wire.ListGroups, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, deferred(listGroups)},
 	{wire.SaslHandshake, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, typed(saslHandshake)},
 	{wire.ApiVersions, wire.Range{Min: 0, Max: 5}, 0, onBoth, false, apiVersions},
-	{wire.CreateTopics, wire.Range{Min: 2, Max: 7}, 2, onBoth, false, deferred(createTopics)},
-	{wire.DeleteTopics, wire.Range{Min: 1, Max: 6}, 1, onBoth, false, deferred(deleteTopics)},
+	{wire.CreateTopics, wire.Range{Min: 0, Max: 7}, 0, onBoth, false, deferred(createTopics)},
+	{wire.DeleteTopics, wire.Range{Min: 0, Max: 6}, 0, onBoth, false, deferred(deleteTopics)},
 	{wire.DeleteRecords, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, deferred(deleteRecords)},
 	{wire.InitProducerID, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, deferred(initProducerID)},
-	{wire.OffsetForLeaderEpoch, wire.Range{Min: 2, Max: 4}, 2, onBroker, false, typed(offsetForLeaderEpoch)},
+	{wire.OffsetForLeaderEpoch, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, typed(offsetForLeaderEpoch)},
 	{wire.AddPartitionsToTxn, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, deferred(addPartitionsToTxn)},
 	{wire.AddOffsetsToTxn, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, deferred(addOffsetsToTxn)},
 	{wire.EndTxn, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, deferred(endTxn)},
-	{wire.WriteTxnMarkers, wire.Range{Min: 1, Max: 2}, 1, onBroker, false, deferred(writeTxnMarkers)},
+	{wire.WriteTxnMarkers, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, deferred(writeTxnMarkers)},
 	{wire.TxnOffsetCommit, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, deferred(txnOffsetCommit)},
-	{wire.DescribeAcls, wire.Range{Min: 1, Max: 3}, 1, onBoth, false, typed(describeACLs)},
-	{wire.DescribeConfigs, wire.Range{Min: 1, Max: 4}, 1, onBoth, false, typed(describeConfigs)},
+	{wire.DescribeAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, typed(describeACLs)},
+	{wire.DescribeConfigs, wire.Range{Min: 0, Max: 4}, 0, onBoth, false, typed(describeConfigs)},
 	{wire.AlterConfigs, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, deferred(alterConfigs)},
-	{wire.AlterReplicaLogDirs, wire.Range{Min: 1, Max: 2}, 1, onBroker, false, typed(alterReplicaLogDirs)},
-	{wire.DescribeLogDirs, wire.Range{Min: 1, Max: 5}, 1, onBroker, false, typed(describeLogDirs)},
+	{wire.AlterReplicaLogDirs, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, typed(alterReplicaLogDirs)},
+	{wire.DescribeLogDirs, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, typed(describeLogDirs)},
 	{wire.CreatePartitions, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, deferred(createPartitions)},
-	{wire.DescribeDelegationToken, wire.Range{Min: 1, Max: 3}, 1, onBoth, false, typed(describeDelegationToken)},
+	{wire.DescribeDelegationToken, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, typed(describeDelegationToken)},
 	{wire.DeleteGroups, wire.Range{Min: 0, Max: 3}, 0, onBroker, false, deferred(deleteGroups)},
 	{wire.ElectLeaders, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, deferred(electLeaders)},
 	{wire.IncrementalAlterConfigs, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, deferred(incrementalAlterConfigs)},
@@ -107,7 +110,7 @@ func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 	}
 	// ApiVersions answers a version that it does not know with those that it does (W-30).
 	if (version < r.ServedFrom || version > r.Advertised.Max) && key != wire.ApiVersions {
-		return server.Route{}, fmt.Errorf("%s version %d is not served, versions %d to %d are", key, version, r.ServedFrom, r.Advertised.Max)
+		return server.Route{}, &server.UnsupportedVersionError{Key: key, Version: version, Served: wire.Range{Min: r.ServedFrom, Max: r.Advertised.Max}}
 	}
 	return b.served[key], nil
 }

@@ -101,6 +101,10 @@ func (c *conn) serve() {
 	buffers.put(c.in)
 	if why := c.hangsFor; why != nil {
 		c.srv.metrics.ConnectionsFailed.Add(1)
+		if unsupported, ok := errors.AsType[*UnsupportedVersionError](why); ok {
+			c.logUnsupportedVersion(unsupported)
+			return
+		}
 		c.srv.opt.Logger.Warn("connection closed", "listener", c.listener.Name, "remote", c.nc.RemoteAddr().String(),
 			"client", c.call.ClientID, "reason", why.Error())
 	}
@@ -145,15 +149,15 @@ func (c *conn) handle(f *Frame) error {
 	if err != nil {
 		return fmt.Errorf("malformed request header: %w", err)
 	}
-	route, err := c.srv.opt.Router.Route(head.Key, head.Version, c.listener.Kind)
-	if err != nil {
-		return err
-	}
 	call := &c.call
 	call.Key, call.Version, call.Arrived, call.Body, call.Frame = head.Key, head.Version, now, body, f
 	if string(c.clientID) != string(head.ClientID) {
 		c.clientID = append(c.clientID[:0], head.ClientID...)
 		call.ClientID = string(c.clientID)
+	}
+	route, err := c.srv.opt.Router.Route(head.Key, head.Version, c.listener.Kind)
+	if err != nil {
+		return err
 	}
 	p := parked{key: head.Key, version: head.Version, correlation: head.CorrelationID, size: len(f.bytes), arrived: now, held: c.held}
 	c.held = 0

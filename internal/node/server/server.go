@@ -100,7 +100,8 @@ type Server struct {
 	limits  atomic.Pointer[ConnectionLimits]
 	metrics Metrics
 
-	coldBuffers coldBuffers
+	coldBuffers      coldBuffers
+	rejectedVersions rejectedVersions
 
 	ctx    context.Context
 	cancel context.CancelFunc

@@ -11,7 +11,7 @@ import (
 )
 
 // OffsetCommitVersions is what DecodeOffsetCommit knows.
-var OffsetCommitVersions = Range{2, 10}
+var OffsetCommitVersions = Range{0, 10}
 
 // OffsetCommitRequest is an OffsetCommit (key 8) with room for its answers. Every consumer sends it all the time, and so it is
 // read in one pass, where Decode takes two. It keeps nothing of the frame.
@@ -21,7 +21,7 @@ type OffsetCommitRequest struct {
 	Group       string
 	Member      string
 	Instance    *string // of a static member, from version 7 on
-	RetentionMs int64   // up to version 4; -1: as the broker has it
+	RetentionMs int64   // versions 2 to 4; -1: as the broker has it
 	Topics      []OffsetCommitTopic
 }
 
@@ -34,11 +34,12 @@ type OffsetCommitTopic struct {
 
 // OffsetCommitPartition is the position of a group in one partition.
 type OffsetCommitPartition struct {
-	Index    int32
-	Epoch    moldau.LeaderEpoch // NoEpoch before version 6
-	Next     moldau.Offset      // the record that the group reads next
-	Metadata string             // empty for null too
-	Code     moldau.Code        // what the response tells of it
+	Index     int32
+	Epoch     moldau.LeaderEpoch // NoEpoch before version 6
+	Next      moldau.Offset      // the record that the group reads next
+	Timestamp moldau.Timestamp   // of the commit, in version 1 only; otherwise NoTimestamp
+	Metadata  string             // empty for null too
+	Code      moldau.Code        // what the response tells of it
 }
 
 // DecodeOffsetCommit reads the body of a request of one of OffsetCommitVersions. budget is how many bytes its lists may take; its strings take
@@ -49,13 +50,16 @@ func DecodeOffsetCommit(version int16, body []byte, budget int64) (OffsetCommitR
 			OffsetCommitVersions.Min, OffsetCommitVersions.Max)
 	}
 	w := walk{reader: reader{src: body, flexible: OffsetCommit.Flexible(version)}, version: version, budget: budget}
-	q := OffsetCommitRequest{Version: version, Group: string(w.string()), Generation: w.int32(), Member: string(w.string()), RetentionMs: -1}
+	q := OffsetCommitRequest{Version: version, Group: string(w.string()), Generation: -1, RetentionMs: -1}
+	if version >= 1 {
+		q.Generation, q.Member = w.int32(), string(w.string())
+	}
 	if version >= 7 {
 		if instance := w.nullableString(); instance != nil {
 			q.Instance = kmsg.StringPtr(string(instance))
 		}
 	}
-	if version <= 4 {
+	if version >= 2 && version <= 4 {
 		q.RetentionMs = w.int64()
 	}
 	q.Topics = makeArray[OffsetCommitTopic](&w)
@@ -86,7 +90,10 @@ func (t *OffsetCommitTopic) read(w *walk) {
 	t.Partitions = makeArray[OffsetCommitPartition](w)
 	for i := 0; i < len(t.Partitions) && w.ok(); i++ {
 		p := &t.Partitions[i]
-		p.Index, p.Next, p.Epoch = w.int32(), moldau.Offset(w.int64()), moldau.NoEpoch
+		p.Index, p.Next, p.Epoch, p.Timestamp = w.int32(), moldau.Offset(w.int64()), moldau.NoEpoch, moldau.NoTimestamp
+		if w.version == 1 {
+			p.Timestamp = moldau.Timestamp(w.int64())
+		}
 		if w.version >= 6 {
 			p.Epoch = moldau.LeaderEpoch(w.int32())
 		}

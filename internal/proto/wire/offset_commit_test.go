@@ -34,7 +34,7 @@ func checkOffsetCommit(t *testing.T, version int16, body []byte) {
 		out := kmsg.OffsetCommitResponseTopic{Topic: topic.Topic, TopicID: topic.TopicID}
 		for _, p := range topic.Partitions {
 			in.Partitions = append(in.Partitions, OffsetCommitPartition{
-				p.Partition, moldau.LeaderEpoch(p.LeaderEpoch), moldau.Offset(p.Offset), deref(p.Metadata), moldau.Code(p.Offset),
+				p.Partition, moldau.LeaderEpoch(p.LeaderEpoch), moldau.Offset(p.Offset), moldau.Timestamp(p.Timestamp), deref(p.Metadata), moldau.Code(p.Offset),
 			})
 			out.Partitions = append(out.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: int16(p.Offset)})
 		}
