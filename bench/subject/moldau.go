@@ -64,7 +64,9 @@ func serve(binary, address, dir string, settings []string) (*exec.Cmd, error) {
 	}
 	c := exec.Command(binary, args...)
 	// Without MOLDAU_*, which would be taken for configuration.
-	c.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool { return strings.HasPrefix(kv, "MOLDAU_") })
+	c.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool {
+		return strings.HasPrefix(kv, "MOLDAU_") || strings.HasPrefix(kv, "KAFKA_") || strings.HasPrefix(kv, "CLUSTER_ID=")
+	})
 	return c, nil
 }
 

@@ -94,10 +94,11 @@ func parseConfigChanges(sets, deletes []string) ([]configChange, error) {
 }
 
 func newConfig(c *cli) *cobra.Command {
-	return newGroup("config", "Show, set and explain configurations", `  moldau config describe broker 1
+	return newGroup("config", "Show, set, check and explain configurations", `  moldau config describe broker 1
   moldau config set topic orders retention.ms=3600000
+  moldau config check --config server.properties
   moldau config docs retention.ms`,
-		newConfigDescribe(c), newConfigSet(c), alone(newConfigDocs(c)))
+		newConfigDescribe(c), newConfigSet(c), alone(newConfigCheck(c)), alone(newConfigDocs(c)))
 }
 
 // parseResource reads the words TYPE [NAME].

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -22,52 +22,35 @@ import (
 
 // newServe runs a broker.
 func newServe(c *cli) *cobra.Command {
-	var file string
-	var set []string
+	var flags configFlags
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a broker",
 		Long: `Run a broker. No configuration is needed: data goes to ./moldau-data, clients connect
 to 127.0.0.1:9092, and http://127.0.0.1:9644 serves /metrics, /healthz and /readyz.
 
-Settings bear Apache Kafka's names and come, in this order of precedence, from --set,
-from the environment (MOLDAU_LOG_RETENTION_MS for log.retention.ms), from the file of
---config, from the defaults. 'moldau config docs' prints every key.`,
+Settings have Apache Kafka's names. In order of precedence they come from --set, from
+MOLDAU_* variables (MOLDAU_LOG_RETENTION_MS for log.retention.ms), from the KAFKA_*
+variables of Kafka's container image, from the file of --config, and from the defaults.
+'moldau config check' validates them, and 'moldau config docs' prints every key.`,
 		Example: `  moldau serve
   moldau serve --config server.properties
   moldau serve --set listeners=PLAINTEXT://127.0.0.1:19092 --set log.dirs=/var/lib/moldau`,
 		Args: takes(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			settings, err := c.settings(file, set)
+			sources, err := flags.sources(c.env)
 			if err != nil {
-				return err
+				return usagef("%v", err)
+			}
+			settings, err := config.Load(sources)
+			if err != nil {
+				return usagef("%v", err)
 			}
 			return portTaken(c.serve(cmd.Context(), settings, func(b *broker.Broker) { c.printReady(b.Info()) }))
 		},
 	}
-	cmd.Flags().StringVar(&file, "config", "", "properties file with Kafka's key names")
-	cmd.Flags().StringArrayVar(&set, "set", nil, "one setting, key=value; may be repeated")
+	flags.register(cmd)
 	return cmd
-}
-
-// settings merges file, environment and flags. What is wrong in them is an error of usage.
-func (c *cli) settings(file string, set []string) (*config.Settings, error) {
-	var fromFile []config.Setting
-	if file != "" {
-		f, err := os.Open(file)
-		if err != nil {
-			return nil, usagef("cannot read the configuration: %v", err)
-		}
-		fromFile, err = config.ParseProperties(file, f)
-		if err := errors.Join(err, f.Close()); err != nil {
-			return nil, usagef("%v", err)
-		}
-	}
-	settings, err := config.Merge(fromFile, c.env, set)
-	if err != nil {
-		return nil, usagef("%v", err)
-	}
-	return settings, nil
 }
 
 // serve runs a broker until ctx is done.
@@ -77,7 +60,7 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 		return usagef("%v", err)
 	}
 	logger := newLogger(c.stderr, resolved.LogFormat, resolved.LogLevel)
-	for _, w := range settings.Warnings() {
+	for _, w := range slices.Concat(settings.UnknownKeys(), settings.Warnings()) {
 		logger.Warn(w)
 	}
 	c.tuneMemory()

@@ -205,9 +205,11 @@ func (b *Broker) run() error {
 	return fmt.Errorf("moldau has not opened its port in %v:\n%s", startTimeout, b.log.tail())
 }
 
-// environment is ours without MOLDAU_*, which the broker would take for its configuration.
+// environment is ours without the variables that the broker would take for its configuration.
 func environment() []string {
-	return slices.DeleteFunc(os.Environ(), func(kv string) bool { return strings.HasPrefix(kv, "MOLDAU_") })
+	return slices.DeleteFunc(os.Environ(), func(kv string) bool {
+		return strings.HasPrefix(kv, "MOLDAU_") || strings.HasPrefix(kv, "KAFKA_") || strings.HasPrefix(kv, "CLUSTER_ID=")
+	})
 }
 
 func (b *Broker) kill() {

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -37,7 +38,10 @@ var boundKeys = []string{"listeners", "listener.security.protocol.map"}
 func (a *alteration) checkBrokerEntries() *refusal {
 	perBroker := a.res.Name != ""
 	for _, name := range slices.Sorted(slices.Values(a.set)) {
-		k, prefixed, ok := brokerKey(name)
+		if err := cmp.Or(config.CheckProtection(name, a.after[name]), a.env.Config.CheckListenerLimit(name)); err != nil {
+			return refuse(moldau.InvalidRequest, "%v", err)
+		}
+		k, prefixed, ok := config.LookupBroker(name)
 		if !ok {
 			continue
 		}
@@ -62,26 +66,6 @@ func (a *alteration) checkBrokerEntries() *refusal {
 		return refuse(moldau.InvalidRequest, "%v", err)
 	}
 	return nil
-}
-
-// brokerKey finds the key behind a name that may bear the prefix of a listener, and within it that of a SASL mechanism
-// (C-34).
-func brokerKey(name string) (k *config.Key, prefixed, ok bool) {
-	rest, prefixed := strings.CutPrefix(name, "listener.name.")
-	if !prefixed {
-		k, ok = config.Lookup(config.ScopeBroker, name)
-		return k, false, ok
-	}
-	for range 2 {
-		_, rest, ok = strings.Cut(rest, ".")
-		if !ok {
-			return nil, true, false
-		}
-		if k, ok = config.Lookup(config.ScopeBroker, rest); ok {
-			return k, true, true
-		}
-	}
-	return nil, true, false
 }
 
 // threadKeys are sizes of thread pools, which change by a factor of two at most in one step (C-33).

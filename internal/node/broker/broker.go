@@ -180,7 +180,9 @@ func (b *Broker) openStorage() error {
 			return err
 		}
 	}
-	b.identify(opened)
+	if err := b.identify(opened); err != nil {
+		return err
+	}
 	for _, d := range opened {
 		err := b.takeDir(d)
 		if err == nil {
@@ -206,15 +208,22 @@ func (b *Broker) doWithout(path string, why error) error {
 }
 
 // identify finds the cluster that the directories belong to. In a set of new directories a new cluster begins.
-func (b *Broker) identify(opened []*logDir) {
-	b.identity = commitlog.Identity{NodeID: b.config.NodeID}
+func (b *Broker) identify(opened []*logDir) error {
+	b.identity = commitlog.Identity{NodeID: b.config.NodeID, ClusterID: b.config.ClusterID}
 	for _, d := range opened {
 		if id, ok := d.Identity(); ok {
+			if b.config.ClusterID != "" && b.config.ClusterID != id.ClusterID {
+				return fmt.Errorf("%w: log directory %s belongs to cluster %s, but CLUSTER_ID or moldau.cluster.id is %s: correct or unset it",
+					commitlog.ErrForeign, d.path, id.ClusterID, b.config.ClusterID)
+			}
 			b.identity.ClusterID, b.served = id.ClusterID, true
-			return
+			return nil
 		}
 	}
-	b.identity.ClusterID = moldau.NewUUID(b.env.Rand).String()
+	if b.identity.ClusterID == "" {
+		b.identity.ClusterID = moldau.NewUUID(b.env.Rand).String()
+	}
+	return nil
 }
 
 // takeDir makes a new directory a member of the cluster, or checks that an old one is, and reads what it holds.
@@ -323,12 +332,22 @@ func connectionLimits(c *config.Broker) server.ConnectionLimits {
 	l := server.ConnectionLimits{
 		Connections: unlimited(c.MaxConnections), ConnectionsPerIP: unlimited(c.MaxConnectionsPerIP),
 		ConnectionRate: unlimited(c.MaxConnectionCreationRate), ConnectionsOf: make(map[string]int),
+		ListenerConnections: make(map[string]int), ListenerConnectionRate: make(map[string]int),
+	}
+	if c.MaxConnectionsPerIP == 0 {
+		l.ConnectionsPerIP = -1
 	}
 	if c.MaxConnectionsPerIP == 0 {
 		l.ConnectionsPerIP = -1
 	}
 	for address, n := range c.MaxConnectionsPerIPByHost {
 		l.ConnectionsOf[address] = int(n)
+	}
+	for name, n := range c.ListenerMaxConnections {
+		l.ListenerConnections[name] = int(n)
+	}
+	for name, n := range c.ListenerConnectionCreationRate {
+		l.ListenerConnectionRate[name] = unlimited(n)
 	}
 	return l
 }

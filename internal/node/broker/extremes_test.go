@@ -46,6 +46,8 @@ var extremeOutcomes = map[string]extremeOutcome{
 	"offsets.topic.compression.codec min":   {fails: "choose 0 (none)"},
 	"offsets.topic.compression.codec max":   {fails: "choose 0 (none)"},
 	"log.cleaner.dedupe.buffer.size min":    {fails: "1 MiB for each"},
+	"max.connections min":                   {fails: "would lock out every client"},
+	"max.connection.creation.rate min":      {fails: "would lock out every client"},
 	"log.cleaner.threads min":               {staticOnly: true},
 	"log.cleaner.threads max":               {with: "log.cleaner.dedupe.buffer.size=9223372036854775807", staticOnly: true},
 	"num.recovery.threads.per.data.dir max": {staticOnly: true},

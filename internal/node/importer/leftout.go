@@ -107,6 +107,14 @@ func (c *cluster) configs(r metadata.Resource) (taken map[string]string, left []
 
 func refuseConfig(scope config.Scope, name, value string) string {
 	k, ok := config.Lookup(scope, name)
+	if scope == config.ScopeBroker {
+		if err := config.CheckProtection(name, value); err != nil {
+			return err.Error()
+		}
+		if config.IsListenerLimit(name) {
+			k, _, ok = config.LookupBroker(name)
+		}
+	}
 	switch {
 	case !ok:
 		return "this version does not know the key"

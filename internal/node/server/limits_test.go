@@ -281,6 +281,57 @@ func TestConnectionsMax(t *testing.T) {
 	})
 }
 
+// At a listener's own limit, a new client waits until a connection ends or the limit rises (W-10).
+func TestListenerConnectionLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		limit := func(n int) ConnectionLimits {
+			return ConnectionLimits{ListenerConnections: map[string]int{"PLAINTEXT": n, "OTHER": 0}}
+		}
+		h := overPipes(t, routes{wire.Metadata: {Handle: echo}}, func(o *Options) { o.Limits.ConnectionLimits = limit(2) })
+		expectAccepted := func(want int) {
+			t.Helper()
+			synctest.Wait()
+			if got := int(h.Metrics().ConnectionsAccepted.Load()); got != want {
+				t.Fatalf("%d connections were accepted, want %d", got, want)
+			}
+		}
+		first, second, third := h.dial(), h.dial(), h.dial()
+		expectAccepted(2)
+		first.Close()
+		expectAccepted(3)
+		fourth := h.dial()
+		expectAccepted(3)
+		h.Limit(limit(3))
+		expectAccepted(4)
+		for _, nc := range []net.Conn{second, third, fourth} {
+			send(t, nc, request(wire.Metadata, 1, nil))
+			expect(t, nc, 1)
+		}
+		waiting := h.dial()
+		expectAccepted(4)
+		h.Close()
+		expectClosed(t, waiting)
+	})
+}
+
+func TestListenerConnectionRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := overPipes(t, routes{wire.Metadata: {Handle: echo}}, func(o *Options) {
+			o.Limits.ConnectionRate, o.Limits.ListenerConnectionRate = 100, map[string]int{"PLAINTEXT": 2}
+		})
+		start := time.Now()
+		for range 10 {
+			nc := h.dial()
+			send(t, nc, request(wire.Metadata, 1, nil))
+			expect(t, nc, 1)
+		}
+		if took := time.Since(start); took != 4*time.Second { // the first second's worth is a burst
+			t.Errorf("10 connections at 2 per second took %v, want 4s", took)
+		}
+		h.Close()
+	})
+}
+
 // TestEvictionTakesAnotherEachTime: of a burst, while those who were told to go are still there.
 func TestEvictionTakesAnotherEachTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -57,6 +57,11 @@ type ConnectionLimits struct {
 	ConnectionsPerIP int            // max.connections.per.ip; negative rejects every address that is not in ConnectionsOf
 	ConnectionsOf    map[string]int // by address, before the one for all: max.connections.per.ip.overrides; 0 refuses it
 	ConnectionRate   int            // max.connection.creation.rate, a second
+
+	// ListenerConnections limits the connections of single listeners, by name; 0 allows none.
+	ListenerConnections map[string]int
+	// ListenerConnectionRate limits the new connections per second of single listeners, by name.
+	ListenerConnectionRate map[string]int
 }
 
 // of returns how many connections an address may have, and whether there is a limit.
@@ -113,7 +118,12 @@ type Server struct {
 		conns     map[*conn]struct{}
 		perIP     map[string]int
 		closed    bool
+
+		perListener map[string]int // open connections
+		pace        pacer          // of the new connections of all listeners
 	}
+	// slotFreed is signaled, with mu held, when a listener at its limit may be able to continue.
+	slotFreed sync.Cond
 }
 
 // New returns a server without listeners.
@@ -121,6 +131,8 @@ func New(opt Options) *Server {
 	s := &Server{opt: opt}
 	s.metrics.clients = s.countClients
 	s.coldBuffers.used = &s.metrics.ColdBuffers
+	s.slotFreed.L = &s.mu
+	s.mu.perListener = make(map[string]int)
 	s.Limit(opt.Limits.ConnectionLimits)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.mu.conns = make(map[*conn]struct{})
@@ -131,7 +143,12 @@ func New(opt Options) *Server {
 
 // Limit changes what bounds connections. Those that are open stay; over a smaller max.connections the next that comes takes
 // the place of as many as it needs.
-func (s *Server) Limit(l ConnectionLimits) { s.limits.Store(&l) }
+func (s *Server) Limit(l ConnectionLimits) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.limits.Store(&l)
+	s.slotFreed.Broadcast()
+}
 
 // spawn starts a task that Close waits for.
 func (s *Server) spawn(name string, fn func()) {
@@ -193,6 +210,7 @@ func (s *Server) Close() {
 	s.cancel()
 	s.mu.Lock()
 	s.mu.closed = true
+	s.slotFreed.Broadcast()
 	conns := slices.Collect(maps.Keys(s.mu.conns))
 	s.mu.Unlock()
 	for _, c := range conns {
@@ -227,12 +245,38 @@ func (s *Server) accept(ln net.Listener, l Listener) {
 			}
 			continue
 		}
-		pace.rate = s.limits.Load().ConnectionRate
-		if d := pace.next(s.opt.Env.Clock.Now()); d > 0 && env.Sleep(s.ctx, s.opt.Env.Clock, d) != nil {
+		if d := s.connectionDelay(l, &pace); d > 0 && env.Sleep(s.ctx, s.opt.Env.Clock, d) != nil {
 			_ = nc.Close()
 			return
 		}
+		s.waitForSlot(l)
 		s.admit(nc, l)
+	}
+}
+
+// connectionDelay returns how long a new connection must wait to stay within the creation rates of
+// the broker and of its listener.
+func (s *Server) connectionDelay(l Listener, listenerPace *pacer) time.Duration {
+	limits, now := s.limits.Load(), s.opt.Env.Clock.Now()
+	listenerPace.rate = limits.ListenerConnectionRate[l.Name]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.pace.rate = limits.ConnectionRate
+	return max(s.mu.pace.next(now), listenerPace.next(now))
+}
+
+// waitForSlot blocks while the listener is at its own connection limit and the server is open
+// (W-10). Further clients wait in the listen backlog. Only the listener's accept loop adds
+// connections to it, so the slot is still free when that loop calls admit.
+func (s *Server) waitForSlot(l Listener) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for !s.mu.closed {
+		limit, limited := s.limits.Load().ListenerConnections[l.Name]
+		if !limited || s.mu.perListener[l.Name] < limit {
+			return
+		}
+		s.slotFreed.Wait()
 	}
 }
 
@@ -266,6 +310,7 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 	}
 	s.mu.conns[c] = struct{}{}
 	s.mu.perIP[ip]++
+	s.mu.perListener[l.Name]++
 	s.tasks.Add(1)
 	s.mu.Unlock()
 	for _, victim := range victims {
@@ -295,6 +340,8 @@ func (s *Server) forget(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.mu.conns, c)
+	s.mu.perListener[c.listener.Name]--
+	s.slotFreed.Broadcast()
 	if s.mu.perIP[c.ip]--; s.mu.perIP[c.ip] == 0 {
 		delete(s.mu.perIP, c.ip)
 	}

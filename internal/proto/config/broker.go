@@ -16,6 +16,8 @@ type Broker struct {
 	Roles  []string // broker and controller, in the order given
 	Rack   string   // empty: none
 
+	ClusterID string // empty: the id in the log directories, or a random one for a new cluster
+
 	Listeners               []Listener // for clients and brokers, at least one
 	ControllerListeners     []Listener // for the controller's keys; may be empty on a single node
 	AdvertisedListeners     []Listener // what clients may be told. Host "": the machine's name; Port 0: the bound port
@@ -58,6 +60,10 @@ type Broker struct {
 	MaxConnectionCreationRate int32            // a second
 	SocketSendBufferBytes     int32            // -1: the operating system's choice
 	SocketReceiveBufferBytes  int32            // -1: the operating system's choice
+
+	// The limits of single listeners, by name. They apply in addition to the broker-wide limits.
+	ListenerMaxConnections         map[string]int32
+	ListenerConnectionCreationRate map[string]int32
 
 	Cleaner Cleaner
 
@@ -149,7 +155,7 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.connections(&b)
 	r.background(&b)
 	r.cleaner(&b)
-	r.access()
+	r.checkProtections(&b)
 	if _, err := ResolveTopic(l); err != nil {
 		r.fail("defaults of topics: %w", err)
 	}
@@ -163,7 +169,7 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 func (r *reader) checkEach() {
 	for _, layer := range r.layers.brokerLayers() {
 		for _, name := range slices.Sorted(maps.Keys(layer.values)) {
-			if k, ok := Lookup(ScopeBroker, name); ok {
+			if k, _, ok := LookupBroker(name); ok {
 				if err := k.Check(layer.values[name]); err != nil {
 					r.fail("%w", err)
 				}
@@ -175,6 +181,7 @@ func (r *reader) checkEach() {
 // identity settles node.id against broker.id and what the node is.
 func (r *reader) identity(b *Broker) {
 	b.NodeID, b.Roles, b.Rack = moldau.BrokerID(r.i32("node.id")), r.list("process.roles"), r.get("broker.rack")
+	b.ClusterID = r.get(clusterIDKey)
 	if id := moldau.BrokerID(r.i32("broker.id")); id >= 0 {
 		switch {
 		case !r.isSet("node.id"):
@@ -304,6 +311,8 @@ func (r *reader) connections(b *Broker) {
 	if b.MaxConnectionsPerIP == 0 && len(overrides) == 0 {
 		r.fail("max.connections.per.ip=0 rejects every client; list the allowed addresses in max.connections.per.ip.overrides")
 	}
+	b.ListenerMaxConnections = r.listenerLimits(b, maxConnectionsKey)
+	b.ListenerConnectionCreationRate = r.listenerLimits(b, connectionRateKey)
 }
 
 func (r *reader) cleaner(b *Broker) {
@@ -330,14 +339,4 @@ func (r *reader) background(b *Broker) {
 	b.ProducerIDExpiration = r.ms("producer.id.expiration.ms")
 	b.HTTPListener = r.get("moldau.http.listener")
 	b.LogFormat, b.LogLevel = r.get("moldau.log.format"), r.get("moldau.log.level")
-}
-
-// access refuses what would look like protection and is none.
-func (r *reader) access() {
-	if class := r.get("authorizer.class.name"); class != "" {
-		r.fail("authorizer.class.name=%s is not supported yet: access rules would not be enforced; leave it out and keep the broker in a trusted network", class)
-	}
-	if protocol := r.get("security.inter.broker.protocol"); protocol != PLAINTEXT {
-		r.fail("security.inter.broker.protocol=%s is not supported yet (TLS and SASL come later); use PLAINTEXT", protocol)
-	}
 }

@@ -1,7 +1,7 @@
 // Package config knows every configuration key once: Kafka's name and type, the default, the range, where and when it may
 // be set, which other keys stand in for it, one line of documentation, and whether it has an effect here.
 //
-// Files, environment and flags become Settings (Merge); Settings and the dynamic values of the cluster become Layers; Layers
+// Files, environment and flags become Settings (Load); Settings and the dynamic values of the cluster become Layers; Layers
 // answer DescribeConfigs (Effective) and resolve into the typed Broker and Topic that the rest of the program reads.
 package config
 

@@ -169,6 +169,12 @@ var (
 		}
 		return nil
 	}}
+	clusterID = rule{"up to 255 letters, digits and -_.+/=", func(_ Type, value string) error {
+		if !clusterIDPattern.MatchString(value) {
+			return errors.New("must consist of up to 255 letters, digits and -_.+/=")
+		}
+		return nil
+	}}
 	deadLetterTopic = rule{"not an internal topic", func(_ Type, value string) error {
 		if strings.HasPrefix(value, "__") {
 			return errors.New("must not start with two underscores")
@@ -216,6 +222,8 @@ var (
 	offsetReset       = rule{"latest, earliest or by_duration:PnDTnHnMnS", checkOffsetReset}
 	clientMatch       = rule{"property=expression, …", checkClientMatch}
 )
+
+var clusterIDPattern = regexp.MustCompile(`^[-\w.+/=]{0,255}$`)
 
 // splitHostPort splits host:port, with an IPv6 host in brackets. The host may be empty.
 func splitHostPort(address string) (host string, port int32, err error) {

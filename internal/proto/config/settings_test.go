@@ -1,6 +1,7 @@
 package config
 
 import (
+	"slices"
 	"strings"
 	"testing"
 )
@@ -45,7 +46,7 @@ func TestMergePrecedence(t *testing.T) {
 }
 
 func TestMergeErrors(t *testing.T) {
-	_, err := Merge(
+	s, err := Merge(
 		parse(t, "\nlog.retntion.ms=1\nretention.ms=5\nnum.partitions=0\nssl.key.password=topsecret\n"),
 		[]string{"MOLDAU_NUM_PARTITION=1"},
 		[]string{"zookeeper.connect=a", "listeners", "log4j.x=1", "xyzzy=topsecret"})
@@ -53,10 +54,7 @@ func TestMergeErrors(t *testing.T) {
 		t.Fatal("no error")
 	}
 	for _, want := range []string{
-		`server.properties:2: unknown key "log.retntion.ms"; did you mean log.retention.ms?`,
-		`server.properties:3: unknown key "retention.ms"; did you mean log.retention.ms?`,
 		`server.properties:4: num.partitions="0": must be at least 1`,
-		`environment MOLDAU_NUM_PARTITION: unknown key "num.partition"; did you mean num.partitions?`,
 		`flag --set: zookeeper.connect no longer exists`,
 		`flag --set: "listeners" is not of the form key=value`,
 		`flag --set: unknown key "log4j.x"`,
@@ -65,6 +63,14 @@ func TestMergeErrors(t *testing.T) {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error lacks %q:\n%v", want, err)
 		}
+	}
+	unknown := []string{
+		`server.properties:2: unknown key "log.retntion.ms"; did you mean log.retention.ms?`,
+		`environment MOLDAU_NUM_PARTITION: unknown key "num.partition"; did you mean num.partitions?`,
+		`server.properties:3: unknown key "retention.ms"; did you mean log.retention.ms?`,
+	}
+	if got := s.UnknownKeys(); !slices.Equal(got, unknown) || strings.Contains(err.Error(), "did you mean") {
+		t.Errorf("unknown keys: %q, want %q and no error for them:\n%v", got, unknown, err)
 	}
 	if strings.Contains(err.Error(), "topsecret") {
 		t.Errorf("the error shows a value of an unknown key or a password:\n%v", err)
@@ -79,14 +85,14 @@ func TestMergeWarnings(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{
-		"server.properties:1: zookeeper.connect no longer exists",
 		"server.properties:2: inter.broker.protocol.version no longer exists",
-		"server.properties:3: listener.name.x.ssl.key.password belongs to",
+		"server.properties:3: listener.name.x.ssl.key.password has no effect here",
 		"server.properties:4: log4j.root belongs to",
 		"server.properties:5: metrics.foo belongs to",
-		"server.properties:9: super.users belongs to",
 		"server.properties:7: num.io.threads has no effect here",
+		"server.properties:9: super.users belongs to",
 		"server.properties:8: unstable.api.versions.enable has no effect here",
+		"server.properties:1: zookeeper.connect no longer exists",
 		"server.properties:10: offsets.topic.replication.factor=3 needs as many brokers, and there is one: groups do not work",
 	}
 	got := s.Warnings()

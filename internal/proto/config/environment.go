@@ -1,0 +1,108 @@
+package config
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const clusterIDKey = "moldau.cluster.id"
+
+var (
+	// serviceLink matches the variables that Kubernetes defines in every pod for each Service of
+	// the namespace, except for NAME_PORT, which is recognized by its value.
+	serviceLink = regexp.MustCompile(`_SERVICE_(HOST|PORT(_\w+)?)$|_PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?$`)
+	serviceURL  = regexp.MustCompile(`^(tcp|udp|sctp)://`)
+
+	// launcherVariable matches the variables that configure Kafka's JVM, logging and scripts.
+	launcherVariable = regexp.MustCompile(`^KAFKA_(VERSION|HOME|DEBUG|(\w+_)?OPTS|JMX_\w+|(TOOLS_)?LOG4J_\w+)$`)
+
+	// toolVariables configure the command-line tools, not the broker.
+	toolVariables = []string{"MOLDAU_BOOTSTRAP", "MOLDAU_CONTEXT", "MOLDAU_CONFIG", "MOLDAU_CONFIG_DIR"}
+)
+
+// environmentSettings returns the broker settings in environ (NAME=value, as from os.Environ).
+func (l *loader) environmentSettings(environ []string) []Setting {
+	var settings []Setting
+	for _, pair := range environ {
+		variable, value, ok := strings.Cut(pair, "=")
+		if !ok || isServiceLink(variable, value) || launcherVariable.MatchString(variable) ||
+			slices.Contains(toolVariables, variable) {
+			continue
+		}
+		s := Setting{Value: value, From: FromKafkaEnvironment, Variable: variable}
+		switch {
+		case variable == "CLUSTER_ID", variable == "KAFKA_KRAFT_CLUSTER_ID":
+			s.Key = clusterIDKey
+		case strings.HasPrefix(variable, "KAFKA_"):
+			// Bitnami's image puts CFG_ in front of the key. No key of Kafka starts with "cfg".
+			s.Key = strings.TrimPrefix(keyOfVariable(strings.TrimPrefix(variable, "KAFKA_")), "cfg.")
+			// The images copy the value into a properties file, where a backslash is an escape.
+			var err error
+			if s.Value, err = unescape(value); err != nil {
+				l.errs = append(l.errs, fmt.Errorf(`%s: an escape is not of the form \uXXXX`, s.Where()))
+				continue
+			}
+			if s.Key == "listeners" && s.Value == "" {
+				continue // the images treat this as unset
+			}
+		case strings.HasPrefix(variable, "MOLDAU_"):
+			s.Key, s.From = keyOfVariable(strings.TrimPrefix(variable, "MOLDAU_")), FromEnvironment
+			if _, known := Lookup(ScopeBroker, "moldau."+s.Key); known {
+				s.Key = "moldau." + s.Key
+			}
+		default:
+			continue
+		}
+		settings = append(settings, s)
+	}
+	return settings
+}
+
+func isServiceLink(variable, value string) bool {
+	return serviceLink.MatchString(variable) || strings.HasSuffix(variable, "_PORT") && serviceURL.MatchString(value)
+}
+
+// keyOfVariable converts a variable name without its prefix to a key, as Apache Kafka's container
+// image does: three underscores become a dash, two an underscore and one a dot.
+func keyOfVariable(name string) string {
+	return strings.NewReplacer("___", "-", "__", "_", "_", ".").Replace(strings.ToLower(name))
+}
+
+// deriveListeners follows Kafka's container images: if KAFKA_ADVERTISED_LISTENERS is set and
+// listeners is not, the broker listens on the advertised ports of every interface.
+func (l *loader) deriveListeners() {
+	advertised, ok := l.byKey["advertised.listeners"]
+	if _, set := l.byKey["listeners"]; set || !ok {
+		return
+	}
+	if advertised.From != FromKafkaEnvironment {
+		l.warn("%s: advertised.listeners is set and listeners is not, so the broker listens on 127.0.0.1 only", advertised.Where())
+		return
+	}
+	listeners, err := parseEndpoints(advertised.Value)
+	if err != nil || len(listeners) == 0 {
+		return // ResolveBroker reports what is wrong with advertised.listeners
+	}
+	addresses := make([]string, len(listeners))
+	for i, listener := range listeners {
+		listener.Host = "0.0.0.0"
+		addresses[i] = listener.String()
+	}
+	l.byKey["listeners"] = Setting{
+		Key: "listeners", Value: strings.Join(addresses, ","), From: advertised.From, Variable: advertised.Variable,
+	}
+	l.warn("%s: listeners is not set, so the broker listens on the advertised ports of every interface", advertised.Where())
+}
+
+// warnOfDefaultLogDir warns about a container whose volume is probably mounted at the default
+// directory of its previous image. The data would be lost when the container is removed.
+func (l *loader) warnOfDefaultLogDir() {
+	_, hasDirs := l.byKey["log.dirs"]
+	_, hasDir := l.byKey["log.dir"]
+	fromImage := slices.ContainsFunc(l.All(), func(s Setting) bool { return s.From == FromKafkaEnvironment })
+	if fromImage && !hasDirs && !hasDir {
+		l.warn("log.dirs is not set, so data goes to ./moldau-data and not to the default directory of a Kafka image; set KAFKA_LOG_DIRS to a volume")
+	}
+}

@@ -1,0 +1,78 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// listenerPrefix starts a key that applies to one listener: listener.name.NAME.KEY, or
+// listener.name.NAME.MECHANISM.KEY for SASL. NAME is in lower case (C-34).
+const listenerPrefix = "listener.name."
+
+// The keys that have an effect with a listener prefix.
+const (
+	maxConnectionsKey = "max.connections"
+	connectionRateKey = "max.connection.creation.rate"
+)
+
+// LookupBroker finds the broker key for a name that may have a listener prefix.
+func LookupBroker(name string) (k *Key, prefixed, ok bool) {
+	k, ok = Lookup(ScopeBroker, baseName(name))
+	return k, strings.HasPrefix(name, listenerPrefix), ok
+}
+
+// baseName removes the listener prefix from a known key. Other names are returned unchanged.
+func baseName(name string) string {
+	rest, ok := strings.CutPrefix(name, listenerPrefix)
+	for ok {
+		if _, rest, ok = strings.Cut(rest, "."); ok {
+			if _, known := Lookup(ScopeBroker, rest); known {
+				return rest
+			}
+		}
+	}
+	return name
+}
+
+// IsListenerLimit reports whether name is a connection limit of one listener.
+func IsListenerLimit(name string) bool {
+	base := baseName(name)
+	return base != name && (base == maxConnectionsKey || base == connectionRateKey)
+}
+
+func (l Listener) prefixed(key string) string {
+	return listenerPrefix + strings.ToLower(l.Name) + "." + key
+}
+
+// CheckListenerLimit returns an error if name is a connection limit for a listener that b does
+// not have. Such a limit is usually misspelled, and the intended listener would have none.
+func (b *Broker) CheckListenerLimit(name string) error {
+	if !IsListenerLimit(name) {
+		return nil
+	}
+	var valid []string
+	for _, l := range slices.Concat(b.Listeners, b.ControllerListeners) {
+		valid = append(valid, l.prefixed(baseName(name)))
+	}
+	if slices.Contains(valid, name) {
+		return nil
+	}
+	return fmt.Errorf("%s names no listener, so the limit would not be enforced; use one of: %s", clip(name), strings.Join(valid, ", "))
+}
+
+// listenerLimits returns the value of a limit by listener name, for the listeners that set it.
+func (r *reader) listenerLimits(b *Broker, key string) map[string]int32 {
+	limits := make(map[string]int32)
+	for _, l := range slices.Concat(b.Listeners, b.ControllerListeners) {
+		for _, layer := range r.layers.brokerLayers() {
+			if value, ok := layer.values[l.prefixed(key)]; ok {
+				n, _ := strconv.ParseInt(strings.TrimSpace(value), 10, 32) // checkEach has checked it
+				limits[l.Name] = int32(n)
+				break
+			}
+		}
+	}
+	return limits
+}

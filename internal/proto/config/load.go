@@ -1,0 +1,183 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Sources are the inputs of a broker's static configuration.
+type Sources struct {
+	File    []Setting // from ParseProperties
+	Environ []string  // NAME=value, as from os.Environ
+	Flags   []string  // key=value, the arguments of --set
+	Files   Files     // for config providers; if nil, placeholders cannot refer to files
+}
+
+// Load combines the sources, resolves placeholders and checks each value by itself; ResolveBroker
+// checks how the values fit together. Origin gives the precedence of the sources, and within a
+// source the last setting of a key wins. A value that is overridden is not checked.
+//
+// The error joins all problems, each with its location. The Settings are returned even then, with
+// the valid settings and the warnings, for display only.
+func Load(src Sources) (*Settings, error) {
+	l := loader{Settings: &Settings{byKey: make(map[string]Setting)}}
+	all := slices.Concat(src.File, l.environmentSettings(src.Environ), l.flagSettings(src.Flags))
+	slices.SortStableFunc(all, func(a, b Setting) int { return cmp.Compare(a.From, b.From) })
+	for _, s := range all {
+		if before, ok := l.byKey[s.Key]; ok && before.From == s.From && before.Value != s.Value {
+			l.warn("%s: %s was set before (%s); this one counts", s.Where(), s.Key, before.Where())
+		}
+		l.byKey[s.Key] = s
+	}
+	providers := l.takeProviders(src)
+	for _, s := range l.All() {
+		delete(l.byKey, s.Key)
+		l.add(s, providers)
+	}
+	l.deriveListeners()
+	l.warnOfDefaultLogDir()
+	l.warnOfReplicationFactors()
+	return l.Settings, errors.Join(l.errs...)
+}
+
+// Merge is Load for a configuration that a program assembles and that refers to no files.
+func Merge(file []Setting, environ, flags []string) (*Settings, error) {
+	return Load(Sources{File: file, Environ: environ, Flags: flags})
+}
+
+// A loader collects the settings, warnings and errors of Load.
+type loader struct {
+	*Settings
+	errs []error
+}
+
+func (l *loader) warn(format string, args ...any) {
+	l.warnings = append(l.warnings, fmt.Sprintf(format, args...))
+}
+
+// report records a problem with s as an error if it is fatal, and as a warning otherwise.
+func (l *loader) report(s Setting, fatal bool, format string, args ...any) {
+	err := fmt.Errorf("%s: %w", s.Where(), fmt.Errorf(format, args...))
+	if fatal {
+		l.errs = append(l.errs, err)
+	} else {
+		l.warn("%v", err)
+	}
+}
+
+func (l *loader) flagSettings(flags []string) []Setting {
+	var settings []Setting
+	for _, flag := range flags {
+		key, value, ok := strings.Cut(flag, "=")
+		s := Setting{Key: strings.TrimSpace(key), Value: value, From: FromFlag}
+		if !ok || s.Key == "" {
+			l.report(s, true, "%q is not of the form key=value", clip(flag))
+			continue
+		}
+		settings = append(settings, s)
+	}
+	return settings
+}
+
+// add resolves and checks s, and keeps it if it is a valid setting of a known key.
+func (l *loader) add(s Setting, providers providers) {
+	k, prefixed, known := LookupBroker(s.Key)
+	if !known {
+		l.reportUnknown(s)
+		return
+	}
+	_, isProtection := missingProtections[k.Name]
+	ignored := !isProtection && (!k.Effect || prefixed && !IsListenerLimit(s.Key))
+	if ignored {
+		l.report(s, false, "%s has no effect here", s.Key)
+	}
+	if placeholder.MatchString(s.Value) {
+		resolved, err := providers.resolve(s.Value)
+		if err != nil {
+			// The value of an ignored key is not needed. This includes all passwords, whose text
+			// may only look like a placeholder and must not be quoted.
+			if !ignored {
+				l.report(s, true, "%s: %w", s.Key, err)
+			}
+			return
+		}
+		s.Template, s.Value = s.Value, resolved
+	}
+	switch err := k.Check(s.Value); {
+	case err == nil:
+		l.byKey[s.Key] = s
+	case s.Template != "": // err quotes the resolved value, which may be a secret
+		l.report(s, true, "%s=%s resolves to an invalid value; see `moldau config docs %s`", s.Key, s.Shown(), k.Name)
+	default:
+		l.report(s, true, "%w", err)
+	}
+}
+
+// removedKeys are keys of older Kafka versions. A trailing dot stands for all keys with that prefix.
+var removedKeys = []string{"message.format.version", "message.downconversion.enable", "log.message.format.version",
+	"log.message.downconversion.enable", "log.message.timestamp.difference.max.ms", "offsets.commit.required.acks",
+	"delegation.token.master.key", "zookeeper.", "inter.broker.protocol.version", "leader.imbalance.per.broker.percentage",
+	"control.plane.listener.name", "broker.id.generation.enable", "reserved.broker.max.id", "password.encoder.",
+	"controlled.shutdown.max.retries", "controlled.shutdown.retry.backoff.ms", "auto.include.jmx.reporter",
+	"quota.producer.default", "quota.consumer.default", "port", "host.name", "advertised.port", "advertised.host.name"}
+
+// pluginPrefixes start the keys of Java plug-ins and of Kafka distributions, which cannot be listed.
+var pluginPrefixes = []string{"log4j", "jmx.", "metrics.", "kafka.metrics.", "rsm.config.", "rlmm.config.",
+	"client.quota.callback.", "confluent.", "cruise.control.", "super.users", "allow.everyone.if.no.acl.found"}
+
+// reportUnknown reports a setting whose key does not exist. Files and environments are shared with
+// other programs and other versions of Kafka, so an unknown key there does not stop the broker.
+func (l *loader) reportUnknown(s Setting) {
+	isRemoved := slices.ContainsFunc(removedKeys, func(r string) bool {
+		return s.Key == r || strings.HasSuffix(r, ".") && strings.HasPrefix(s.Key, r)
+	})
+	isPlugin := slices.ContainsFunc(pluginPrefixes, func(p string) bool { return strings.HasPrefix(s.Key, p) })
+	isFlag := s.From == FromFlag
+	switch err := CheckProtection(s.Key, s.Value); {
+	case err != nil:
+		l.report(s, true, "%w", err)
+	case isRemoved:
+		l.report(s, isFlag, "%s no longer exists in Kafka 4 and has no effect", s.Key)
+	case isPlugin && !isFlag:
+		l.report(s, false, "%s belongs to a Java plug-in and has no effect", s.Key)
+	case isFlag:
+		l.report(s, true, "%s", describeUnknown(s.Key))
+	default:
+		l.unknown = append(l.unknown, s.Where()+": "+describeUnknown(s.Key))
+	}
+}
+
+func describeUnknown(key string) string {
+	return fmt.Sprintf("unknown key %q; %s", clip(key), suggestion(key))
+}
+
+func suggestion(key string) string {
+	if strings.HasPrefix(key, providerPrefix) {
+		return "config.providers does not list this provider, or the provider has no such parameter"
+	}
+	prefix := ""
+	if rest, ok := strings.CutPrefix(key, listenerPrefix); ok {
+		listener, rest, _ := strings.Cut(rest, ".")
+		prefix, key = listenerPrefix+clip(listener)+".", rest
+	}
+	if near := Nearest(ScopeBroker, key); near != "" {
+		return fmt.Sprintf("did you mean %s%s?", prefix, near)
+	}
+	return "`moldau config docs` lists all keys"
+}
+
+// warnOfReplicationFactors warns about replication factors that a single broker cannot satisfy.
+func (l *loader) warnOfReplicationFactors() {
+	for _, f := range [...]struct{ key, consequence string }{
+		{"default.replication.factor", "topics are made only with a replication factor of their own"},
+		{"offsets.topic.replication.factor", "groups do not work unless __consumer_offsets is there already"},
+		{"transaction.state.log.replication.factor", "transactions do not work unless __transaction_state is there already"},
+	} {
+		if s, ok := l.byKey[f.key]; ok && strings.TrimSpace(s.Value) != "1" {
+			l.report(s, false, "%s=%s needs as many brokers, and there is one: %s; set it to 1", s.Key, s.Shown(), f.consequence)
+		}
+	}
+}

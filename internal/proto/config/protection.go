@@ -1,0 +1,60 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// A protection is a restriction that Kafka enforces and this broker does not.
+type protection struct {
+	off         []string // the values, besides the empty one, that do not request it
+	consequence string   // of ignoring the request
+}
+
+// missingProtections are the keys that request a protection that this broker does not provide.
+// Ignoring one would leave a broker more open than its operator believes, so it is an error. TLS
+// and SASL are requested by the protocol of a listener, which withProtocols checks.
+var missingProtections = map[string]protection{
+	"authorizer.class.name":          {nil, "access rules would not be enforced"},
+	"create.topic.policy.class.name": {nil, "topics would be created without the policy's approval"},
+	"alter.config.policy.class.name": {nil, "configurations would be changed without the policy's approval"},
+	"client.quota.callback.class":    {nil, "client quotas would not be enforced"},
+	"quota.producer.default":         {[]string{"9223372036854775807"}, "client quotas would not be enforced"},
+	"quota.consumer.default":         {[]string{"9223372036854775807"}, "client quotas would not be enforced"},
+	"cordoned.log.dirs":              {nil, "new partitions would still be placed in these directories"},
+	"ssl.client.auth":                {[]string{"none", "requested"}, "clients would connect without a certificate"},
+	"security.inter.broker.protocol": {[]string{PLAINTEXT}, "connections would be neither encrypted nor authenticated"},
+	"principal.builder.class": {
+		[]string{"org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"},
+		"every client would be accepted as anonymous",
+	},
+}
+
+// CheckProtection returns an error if setting the broker key name to value requests a protection
+// that this broker does not provide. name may have a listener prefix.
+func CheckProtection(name, value string) error {
+	base, value := baseName(name), strings.TrimSpace(value)
+	if n, err := strconv.Atoi(value); err == nil && n == 0 && (name == maxConnectionsKey || base == connectionRateKey) {
+		return fmt.Errorf("%s=0 is not supported: it would lock out every client; set a positive limit or remove the key", name)
+	}
+	p, ok := missingProtections[base]
+	if !ok || value == "" || slices.Contains(p.off, value) {
+		return nil
+	}
+	return fmt.Errorf("%s requests a protection that is not supported yet: %s; remove the key to run without it", name, p.consequence)
+}
+
+// checkProtections checks the static values. Dynamic values are checked when they are set.
+func (r *reader) checkProtections(b *Broker) {
+	for _, name := range slices.Sorted(maps.Keys(r.layers.Static)) {
+		if err := CheckProtection(name, r.layers.Static[name]); err != nil {
+			r.fail("%w", err)
+		}
+		if err := b.CheckListenerLimit(name); err != nil {
+			r.fail("%w", err)
+		}
+	}
+}

@@ -1,0 +1,215 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Files gives the file and directory config providers access to the file system.
+type Files interface {
+	Open(path string) (io.ReadCloser, error)
+	// RealPath returns the absolute form of an existing path, with symbolic links resolved.
+	RealPath(path string) (string, error)
+}
+
+// The config providers that ship with Kafka (KIP-297, KIP-421, KIP-632, KIP-887).
+const (
+	envProvider       = "org.apache.kafka.common.config.provider.EnvVarConfigProvider"
+	fileProvider      = "org.apache.kafka.common.config.provider.FileConfigProvider"
+	directoryProvider = "org.apache.kafka.common.config.provider.DirectoryConfigProvider"
+)
+
+const providerPrefix = "config.providers."
+
+// placeholder matches ${provider:key} and ${provider:path:key}. It also matches ${NAME}, which no
+// provider resolves, so that a variable that a template failed to expand is reported.
+var placeholder = regexp.MustCompile(`\$\{[^}]*\}`)
+
+// A provider returns the value of a placeholder. Its errors never contain a value.
+type provider func(path, key string) (string, error)
+
+// providers are the configured providers by name.
+type providers map[string]provider
+
+// resolve replaces the placeholders in value. Replacements are not searched for placeholders.
+// Kafka keeps a placeholder that it cannot resolve as literal text; here that is an error.
+func (p providers) resolve(value string) (string, error) {
+	var errs []error
+	resolved := placeholder.ReplaceAllStringFunc(value, func(text string) string {
+		replacement, err := p.lookup(text[2 : len(text)-1])
+		if err != nil {
+			errs = append(errs, fmt.Errorf("cannot resolve %s: %w", clip(text), err))
+		}
+		return replacement
+	})
+	if len(errs) > 0 {
+		return "", errs[0]
+	}
+	return resolved, nil
+}
+
+func (p providers) lookup(reference string) (string, error) {
+	name, rest, ok := strings.Cut(reference, ":")
+	if !ok {
+		return "", errors.New("a placeholder has the form ${provider:key} or ${provider:path:key}")
+	}
+	get, ok := p[name]
+	if !ok {
+		return "", fmt.Errorf("config.providers does not list %q", clip(name))
+	}
+	if path, key, ok := strings.Cut(rest, ":"); ok {
+		return get(path, key)
+	}
+	return get("", rest)
+}
+
+// takeProviders creates the providers that config.providers lists and removes their settings from
+// the loader. A provider that cannot be created fails only the placeholders that use it.
+func (l *loader) takeProviders(src Sources) providers {
+	all := make(providers)
+	for _, name := range unique(splitList(l.byKey["config.providers"].Value)) {
+		take := func(suffix string) (string, bool) {
+			s, ok := l.byKey[providerPrefix+name+"."+suffix]
+			delete(l.byKey, providerPrefix+name+"."+suffix)
+			return strings.TrimSpace(s.Value), ok
+		}
+		var err error
+		switch class, _ := take("class"); class {
+		case envProvider:
+			pattern, ok := take("param.allowlist.pattern")
+			if !ok {
+				pattern = ".*"
+			}
+			all[name], err = newEnvProvider(src.Environ, pattern)
+		case fileProvider:
+			allowed, _ := take("param.allowed.paths")
+			all[name] = providerFiles{src.Files, splitList(allowed)}.property
+		case directoryProvider:
+			allowed, _ := take("param.allowed.paths")
+			all[name] = providerFiles{src.Files, splitList(allowed)}.content
+		case "":
+			err = fmt.Errorf("%s%s.class is not set", providerPrefix, name)
+		default:
+			err = fmt.Errorf("class %s is not supported; use Kafka's EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider", clip(class))
+			for _, s := range l.All() {
+				if param, ok := strings.CutPrefix(s.Key, providerPrefix+name+".param."); ok {
+					take("param." + param)
+				}
+			}
+		}
+		if err != nil {
+			l.warn("%s: config provider %s cannot be used: %v", l.byKey["config.providers"].Where(), name, err)
+			all[name] = func(string, string) (string, error) { return "", err }
+		}
+	}
+	return all
+}
+
+// newEnvProvider returns a provider of the variables whose whole name matches pattern.
+func newEnvProvider(environ []string, pattern string) (provider, error) {
+	allowed, err := regexp.Compile("^(?:" + pattern + ")$")
+	if err != nil {
+		return nil, fmt.Errorf("allowlist.pattern: %w", err)
+	}
+	return func(path, key string) (string, error) {
+		if path != "" {
+			return "", errors.New("the environment provider takes a variable name only, without a path or a default")
+		}
+		if !allowed.MatchString(key) {
+			return "", errors.New("the variable does not match the provider's allowlist.pattern")
+		}
+		for _, pair := range slices.Backward(environ) {
+			if value, ok := strings.CutPrefix(pair, key+"="); ok {
+				return value, nil
+			}
+		}
+		return "", errors.New("the variable is not set")
+	}, nil
+}
+
+// providerFiles is the part of the file system that a file or directory provider may read.
+type providerFiles struct {
+	files   Files
+	allowed []string // allowed.paths; empty allows every path
+}
+
+// property returns the value of key in the properties file at path.
+func (p providerFiles) property(path, key string) (string, error) {
+	path, err := p.checkAllowed(path)
+	if err != nil {
+		return "", err
+	}
+	content, err := p.read(path)
+	if err != nil {
+		return "", err
+	}
+	settings, err := ParseProperties(path, strings.NewReader(content))
+	if err != nil { // the parser's error may quote a secret
+		return "", fmt.Errorf("%s is not a valid properties file", path)
+	}
+	for _, s := range slices.Backward(settings) {
+		if s.Key == key {
+			return s.Value, nil
+		}
+	}
+	return "", errors.New("the file does not have this key")
+}
+
+// content returns the content of the file called name in dir.
+func (p providerFiles) content(dir, name string) (string, error) {
+	dir, err := p.checkAllowed(dir)
+	if err != nil {
+		return "", err
+	}
+	if !filepath.IsLocal(name) || filepath.Base(name) != name {
+		return "", errors.New("the key must be the name of a file directly in the directory")
+	}
+	return p.read(filepath.Join(dir, name))
+}
+
+// checkAllowed returns the real form of path if that is within one of the allowed paths.
+func (p providerFiles) checkAllowed(path string) (string, error) {
+	switch {
+	case path == "":
+		return "", errors.New("this provider needs a placeholder of the form ${provider:path:key}")
+	case p.files == nil:
+		return "", errors.New("this command does not read files")
+	}
+	path, err := p.files.RealPath(path)
+	if err != nil || len(p.allowed) == 0 {
+		return path, err
+	}
+	for _, root := range p.allowed {
+		if !filepath.IsAbs(root) {
+			return "", fmt.Errorf("allowed.paths: %q is not absolute", root)
+		}
+		root, err := p.files.RealPath(root)
+		if err != nil {
+			continue // nothing can be within a path that does not exist
+		}
+		if rel, err := filepath.Rel(root, path); err == nil && filepath.IsLocal(rel) {
+			return path, nil
+		}
+	}
+	return "", fmt.Errorf("%s is outside the provider's allowed.paths", path)
+}
+
+func (p providerFiles) read(path string) (string, error) {
+	f, err := p.files.Open(path)
+	if err != nil {
+		return "", err
+	}
+	content, err := io.ReadAll(io.LimitReader(f, propertiesBytesMax+1))
+	if err := errors.Join(err, f.Close()); err != nil {
+		return "", err
+	}
+	if len(content) > propertiesBytesMax {
+		return "", fmt.Errorf("%s is larger than %d MiB", path, propertiesBytesMax>>20)
+	}
+	return string(content), nil
+}
