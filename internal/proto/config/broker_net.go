@@ -144,7 +144,7 @@ func (r *reader) quorum(b *Broker) {
 		switch {
 		case v.id != b.NodeID:
 			r.fail("%s names node %d, and this is node %d: a quorum of several nodes is not supported yet; without the key the broker is one by itself", votersKey, v.id, b.NodeID)
-		case i > 0:
+		case slices.ContainsFunc(all[:i], func(o voter) bool { return o.id == v.id }):
 			r.fail("%s names node %d twice", votersKey, v.id)
 		}
 	}

@@ -156,6 +156,15 @@ func TestResolveBrokerCombinations(t *testing.T) {
 	}
 }
 
+func TestSeveralVotersAreNotReportedAsDuplicates(t *testing.T) {
+	for voters, duplicate := range map[string]bool{"2@a:1,1@b:1": false, "1@a:1,1@b:1": true} {
+		_, err := ResolveBroker(map[string]string{"controller.quorum.voters": voters})
+		if err == nil || strings.Contains(err.Error(), "twice") != duplicate {
+			t.Errorf("%s: %v", voters, err)
+		}
+	}
+}
+
 func TestResolveBrokerValues(t *testing.T) {
 	b, err := ResolveBrokerLayers(Layers{
 		Broker:  map[string]string{"message.max.bytes": "3"},
