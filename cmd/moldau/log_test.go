@@ -134,6 +134,9 @@ func TestLogRepair(t *testing.T) {
 		if out := s.ok("", "log", "verify", dir); !strings.Contains(out, "all is sound") {
 			t.Errorf("after the repair: %s", out)
 		}
+		if _, err := os.Stat(filepath.Join(dir, "moldau.synced")); !os.IsNotExist(err) {
+			t.Errorf("the repair dropped records and kept the list of synced topics: %v", err)
+		}
 		s, stop := serving(t, dir)
 		s.ok("more\n", "produce", "orders")
 		got := s.ok("", "consume", "orders", "--from", "start", "--until", "end", "-f", "%v\n")

@@ -3,7 +3,6 @@ package peers
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 )
 
@@ -27,15 +26,7 @@ func StreamsClassPath() (string, error) {
 	}
 	dir, err := Once("streams-test-"+Version, func(dir string) error {
 		fmt.Fprintf(os.Stderr, "fetching Apache Kafka Streams %s from Maven Central into %s (once, 95 MB)\n", Version, dir)
-		if err := os.WriteFile(filepath.Join(dir, "pom.xml"), []byte(streamsPOM), 0o644); err != nil {
-			return err
-		}
-		mvn := exec.Command("mvn", "-B", "-q", "dependency:copy-dependencies", "-DoutputDirectory="+dir)
-		mvn.Dir = dir
-		if out, err := mvn.CombinedOutput(); err != nil {
-			return fmt.Errorf("mvn: %w\n%s", err, out)
-		}
-		return nil
+		return copyDependencies(streamsPOM, dir)
 	})
 	if err != nil {
 		return "", fmt.Errorf("get Apache Kafka Streams %s: %w", Version, err)

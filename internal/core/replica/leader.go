@@ -30,6 +30,7 @@ type Leader struct {
 	cfg           Config
 	end           moldau.Offset // of the own log
 	durable       moldau.Offset // what of the own log is synced
+	syncEnd       moldau.Offset // the high watermark follows durable until that has reached syncEnd
 	highWatermark moldau.Offset
 	followers     []follower // by id
 }
@@ -103,6 +104,10 @@ func (l *Leader) minInSync() int { return min(l.cfg.MinInSync, len(l.cfg.Replica
 // Durable reports whether acknowledged means synced.
 func (l *Leader) Durable() bool { return l.cfg.Durable }
 
+// RequireSync keeps the high watermark below end until the leader's log is synced that far. Call it
+// before Appended.
+func (l *Leader) RequireSync(end moldau.Offset) { l.syncEnd = max(l.syncEnd, end) }
+
 // Appended tells that the own log now ends at end.
 func (l *Leader) Appended(end moldau.Offset) Output {
 	must.True(end >= l.end, "the log's end went back from %d to %d during a leadership", l.end, end)
@@ -164,7 +169,7 @@ func (l *Leader) advance() Output {
 		return Output{}
 	}
 	low := l.end
-	if l.cfg.Durable {
+	if l.cfg.Durable || l.durable < l.syncEnd {
 		low = l.durable
 	}
 	for _, f := range l.followers {

@@ -72,6 +72,10 @@ func (t *turn) verify(partitions []moldau.TopicPartition) []moldau.Code {
 
 // enter takes the partitions into the transaction, which begins with the first of them.
 func (t *turn) enter(q *Add) {
+	// A version 1 client uses the epoch of a committed transaction again. If a crash removed this
+	// record, the commit of the new transaction would look like a retry, and markers of the old one
+	// could commit a part of the new one.
+	t.out.Sync = t.state == CompleteCommit && t.version < bumping
 	t.store(func(x *txn) {
 		if x.state != Ongoing {
 			x.started, x.partitions = t.now, nil

@@ -36,6 +36,11 @@ func (s *Transactions) EndTransaction(now time.Time, to rsm.Ticket, q *End) Outp
 // endAtEpoch is EndTxn of a client that keeps its epoch (T-5).
 func (t *turn) endAtEpoch(to rsm.Ticket, q *End) {
 	switch code := t.repeated(q.Commit); {
+	case q.Commit && t.version >= bumping && t.isCommitted() && t.unaware(q.Producer):
+		// Flink commits with EndTxn v5, and repeats the commit with v4 when it restores a checkpoint.
+		t.endAgain(to, q)
+	case q.Commit && t.version < bumping && t.confirmsCommit() && t.stray(q.Producer) && q.Producer == t.producer:
+		t.endAgain(to, q)
 	case q.Producer.ID != t.producer.ID, t.stray(q.Producer) && (q.Commit || q.Renews):
 		t.reply(to, refused(moldau.InvalidProducerIDMapping))
 	case t.stray(q.Producer):
@@ -85,7 +90,12 @@ func (t *turn) endAgain(to rsm.Ticket, q *End) {
 		t.reply(to, refused(code))
 		return
 	}
-	if p.Epoch > epochLast || t.doubted() { // a time-out had no other id to go on with
+	if q.Commit && !t.confirmsCommit() {
+		t.reply(to, refused(moldau.InvalidTxnState))
+		return
+	}
+	// A repeated commit changes nothing, so that it can be repeated again after any restart.
+	if !q.Commit && (p.Epoch > epochLast || t.doubted()) { // a time-out had no other id to go on with
 		if q.Fresh == moldau.NoProducer {
 			t.reply(to, needsFresh())
 			return

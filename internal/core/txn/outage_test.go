@@ -26,12 +26,16 @@ func (w *world) losePower() {
 	}
 	log := w.txns.log
 	lost := min(w.rand.IntN(lostMax), len(log))
+	for lost > 0 && log[len(log)-lost].at < w.txns.synced {
+		lost--
+	}
 	w.tell("power is lost, and %d records with it", lost)
 	w.txns.log = slices.Clone(log[:len(log)-lost])
-	for _, r := range w.txns.replayed().Doubt(w.now, false) {
+	for _, r := range w.txns.replayed().Recover(w.now, &txn.DataLoss{}).Records {
 		w.txns.log = append(w.txns.log, logged[txn.Record]{w.txns.next, r})
 		w.txns.next++
 	}
+	w.txns.synced = w.txns.next
 	w.groups.load()
 	w.txns.load()
 	var left []leftOpen

@@ -31,7 +31,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts in testdata pr
 //	known PRODUCER PARTITION…                  who has the producer in a transaction with each partition
 //	wait DURATION                              time passes, and what is due is done
 //	reload                                     the machine is lost and loaded again
-//	outage                                     the same, after a loss of power
+//	outage [intact=1] [restored=1] [LOST…]     the same, after a machine crash; see parseDataLoss
 //	exhaust ID                                 its epochs are used up but for the last
 //
 // A request prints the number of its ticket; what is told to whom stands behind "N ←", records behind "+", effects behind
@@ -87,7 +87,7 @@ func (s *stage) run(command string) string {
 		return s.wait(duration(s.t, words[1]))
 	case "outage":
 		s.m = s.loaded()
-		return s.take(Output{Records: s.m.Doubt(s.now, keys["durable"] != ""), After: noOffset}) + s.wait(0)
+		return s.take(s.m.Recover(s.now, s.parseDataLoss(words[1:], keys))) + s.wait(0)
 	case "reload":
 		s.m = s.loaded()
 		return s.wait(0)
@@ -164,6 +164,33 @@ func (s *stage) request(words []string, keys map[string]string, to rsm.Ticket) O
 	return Output{}
 }
 
+// parseDataLoss reads the partitions that are not intact: PARTITION is empty, PARTITION:offline cannot
+// be read, and PARTITION:PRODUCER/EPOCH:HOW knows one producer, whose transaction is "open", was
+// "ended" just now, or ended "earlier".
+func (s *stage) parseDataLoss(words []string, keys map[string]string) *DataLoss {
+	loss := &DataLoss{
+		StateIntact: keys["intact"] != "", Restored: keys["restored"] != "", ProducerExpiration: 24 * time.Hour,
+		Partitions: map[moldau.TopicPartition]map[moldau.ProducerID]ProducerState{},
+	}
+	for _, word := range words {
+		parts := strings.Split(word, ":")
+		producers := map[moldau.ProducerID]ProducerState{}
+		switch len(parts) {
+		case 2:
+			producers = nil
+		case 3:
+			p := producer(s.t, parts[1])
+			state := ProducerState{Epoch: p.Epoch, Open: parts[2] == "open"}
+			if parts[2] != "earlier" {
+				state.Timestamp = s.now
+			}
+			producers[p.ID] = state
+		}
+		loss.Partitions[partitions(s.t, parts[:1])[0]] = producers
+	}
+	return loss
+}
+
 func duration(t rapid.TB, text string) time.Duration {
 	d, err := time.ParseDuration(text)
 	if err != nil {
@@ -228,6 +255,9 @@ func (s *stage) take(o Output) string {
 		out.WriteString("+ " + tellRecord(r) + "\n")
 		s.checkEpoch(r)
 	}
+	if o.Sync && len(o.Effects) == 0 {
+		out.WriteString("synced\n")
+	}
 	if o.After >= moldau.Offset(len(s.log)) {
 		s.t.Errorf("replies wait for offset %d of a log of %d records", o.After, len(s.log))
 	}
@@ -235,7 +265,10 @@ func (s *stage) take(o Output) string {
 		fmt.Fprintf(&out, "%d ← %s\n", r.To, tellReply(r.Response))
 	}
 	for _, e := range o.Effects {
-		m := e.(*Markers)
+		m, ok := e.(*Markers)
+		if !ok {
+			continue
+		}
 		s.asked[m.ID] = m
 		fmt.Fprintf(&out, "! %s %d/%d commit=%t v%d %v\n", m.ID, m.Producer.ID, m.Producer.Epoch, m.Commit, m.Version, m.Partitions)
 	}

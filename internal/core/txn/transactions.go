@@ -17,7 +17,7 @@ type Config struct {
 	Hold time.Duration
 }
 
-// Output is what a step of Transactions leads to. Its effects are Markers.
+// Output is what a step of Transactions leads to. Its effects are *Markers and Recovered.
 type Output = rsm.Output[Record]
 
 // Transactions is the transactional ids of one partition of __transaction_state. It is an rsm.Machine.

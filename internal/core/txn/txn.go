@@ -59,6 +59,9 @@ type txn struct {
 	// became is the current producer.
 	was, became rsm.Producer
 
+	// commit is known from the PrepareCommit record, until compaction removes that record.
+	commit commit
+
 	// While in a Prepare state.
 	unmarked []moldau.TopicPartition // whose markers are not known to be written
 	sending  bool                    // the markers are being written
@@ -90,7 +93,7 @@ func (x *txn) preparing() bool { return x.state == PrepareCommit || x.state == P
 
 func (x *txn) exhausted() bool { return x.producer.Epoch >= epochLast }
 
-// doubted reports whether the newest record may not tell the last of the transactional id (Transactions.Doubt). Nobody goes on as its producer: that
+// doubted reports whether the newest record may not tell the last of the transactional id (Transactions.Recover). Nobody goes on as its producer: that
 // may have a transaction of which nothing is known here.
 func (x *txn) doubted() bool { return x.stored && x.previous == moldau.NoProducer }
 
@@ -187,6 +190,11 @@ func (x *txn) replay(v *kmsg.TxnMetadataValue) {
 	x.unmarked, x.sending, x.attempts, x.markAt = nil, false, 0, time.Time{}
 	if x.preparing() {
 		x.unmarked = slices.Clone(x.partitions)
+	}
+	if x.state == PrepareCommit {
+		x.commit = commit{x.producer, x.version >= bumping, x.partitions}
+	} else if x.state != CompleteCommit {
+		x.commit = commit{}
 	}
 	switch {
 	case x.state == Ongoing:

@@ -113,7 +113,8 @@ type coordinator[M rsm.Machine[R], R any] struct {
 	m       M
 	log     []logged[R]
 	next    moldau.Offset
-	life    int32 // how often it was loaded
+	synced  moldau.Offset // a power loss keeps the records below it
+	life    int32         // how often it was loaded
 	tickets rsm.Ticket
 	waiting map[rsm.Ticket]func(any, bool)
 	alarm   time.Time // an event is there for the machine's deadline; zero: none
@@ -173,6 +174,9 @@ func (c *coordinator[M, R]) take(out rsm.Output[R]) {
 			c.m.Replay(c.next, r)
 		}
 		c.next++
+	}
+	if out.Sync {
+		c.synced = c.next
 	}
 	if lost {
 		c.load()

@@ -189,7 +189,7 @@ var needs = map[wire.Key]struct {
 	}, []access.Action{{Operation: access.Write, Resource: access.TransactionalID, Name: "x"}}},
 	wire.WriteTxnMarkers: {func() kmsg.Request {
 		r := kmsg.NewPtrWriteTxnMarkersRequest()
-		r.Markers = []kmsg.WriteTxnMarkersRequestMarker{{Topics: []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}}}}
+		r.Markers = []kmsg.WriteTxnMarkersRequestMarker{{Committed: true, Topics: []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}}}}
 		return r
 	}, append(clusterAction(access.Alter), clusterAction(access.ClusterAction)...)},
 	wire.TxnOffsetCommit: {func() kmsg.Request {

@@ -29,11 +29,11 @@ func (b *Broker) AbortHanging(before time.Time) {
 }
 
 // AbortLeft aborts the transactions that were open in partitions of this broker when it began to lead them, and that no transactional id has. It is
-// for a start after a loss of power: none of their producers goes on (txn.Transactions.Doubt), so there is nothing to wait for. It reports whether
+// for a start after a loss of power: their producers were fenced (txn.Transactions.Recover), so there is nothing to wait for. It reports whether
 // there were any, that is whether to come again.
 //
-// Producers do go on where the directory of their coordinator was closed cleanly and another one was not. So who is heard of while the
-// coordinators are asked is left alone, as in AbortHanging: the marker would end his next transaction.
+// A producer that lost nothing is not fenced. If it writes while the coordinators are asked, it is left
+// alone, as in AbortHanging: the marker would end its next transaction.
 func (b *Broker) AbortLeft() (left bool) {
 	return b.abortUnknown(b.Env.Clock.Now(), (*partition.Partition).LeftOpen)
 }

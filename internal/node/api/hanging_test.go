@@ -17,6 +17,7 @@ import (
 // newUnverified is a client of a broker that lets one of version 1 write what no coordinator knows of.
 func newUnverified(t *testing.T) *transactionalClient {
 	x := &transactionalClient{harness: newHarness(t), Producer: rsm.NoProducer()}
+	x.runFlusher()
 	usual := x.settings
 	x.settings = func(topic string) *partition.Settings {
 		s := usual(topic)
@@ -106,7 +107,7 @@ func TestWhoMayKnowOfATransactionIsAsked(t *testing.T) {
 }
 
 // TestNextTransactionIsNotTakenForOneLeftOpen: a producer of version 1 ends what was open at the start, and begins the next transaction while a
-// coordinator is still being asked. Nobody has doubted it: the directory of its coordinator was closed cleanly, and another one was not.
+// coordinator is still being asked. It was not fenced, because it lost nothing.
 func TestNextTransactionIsNotTakenForOneLeftOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTransactional(t)

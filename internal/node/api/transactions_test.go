@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -23,10 +24,19 @@ type transactionalClient struct {
 
 func newTransactional(t *testing.T) *transactionalClient {
 	h := newHarness(t)
+	h.runFlusher()
 	h.createTopic("t", 2)
 	x := &transactionalClient{harness: h, Producer: rsm.NoProducer()}
 	x.find(txnCoordinator, groupCoordinator)
 	return x
+}
+
+// runFlusher runs the flusher until the test ends: some records and markers wait for a sync.
+func (h *harness) runFlusher() {
+	stop := make(chan struct{})
+	var flusher sync.WaitGroup
+	flusher.Go(func() { h.flusher.Run(stop, func() {}) })
+	h.t.Cleanup(func() { close(stop); flusher.Wait() })
 }
 
 // find has the coordinators' topics made, and waits until they are loaded.
@@ -411,6 +421,7 @@ func TestHeldRequestsEnd(t *testing.T) {
 // whose topic nobody may have needed yet.
 func TestOffsetsOfTheFirstGroup(t *testing.T) {
 	x := &transactionalClient{harness: newHarness(t), Producer: rsm.NoProducer()}
+	x.runFlusher()
 	x.createTopic("t", 1)
 	x.find(txnCoordinator)
 	x.want("init", x.init(rsm.NoProducer()), moldau.None)

@@ -68,6 +68,10 @@ type Broker struct {
 	partitions *partition.Table
 	// synced are the topics that wait for the disk: while there are some, groups and transactions do too. The quorum's loop has it.
 	synced map[string]bool
+	// syncedTopics, crash and atStart, the metadata as of the start, serve recovery from a machine crash.
+	syncedTopics *syncedTopics
+	crash        *crashRecovery
+	atStart      *metadata.Image
 
 	cleaner      *cleaner
 	groups       *api.GroupCoordinator
@@ -128,6 +132,7 @@ func Start(opt Options) (*Broker, error) {
 		return nil, err
 	}
 	b.cleaner = newCleaner(b)
+	b.crash = newCrashRecovery()
 	authorizer := opt.Authorizer
 	if authorizer == nil {
 		authorizer = access.Open{}
@@ -467,6 +472,8 @@ func (b *Broker) registration() *kmsg.BrokerRegistrationRequest {
 // serve opens the logs in the background and the ports at once.
 func (b *Broker) serve() error {
 	b.opensLogs = true
+	b.atStart = b.cluster.Image()
+	b.syncedTopics = newSyncedTopics(b.storage, b.atStart)
 	b.storage.start(int(b.config.RecoveryThreadsPerDir))
 	b.onStop(b.closeLogs)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -513,13 +520,11 @@ func (b *Broker) serve() error {
 	}
 	b.every(ctx, &tasks, "producer expiry", b.config.ProducerExpiryCheckInterval, b.expireProducers)
 	b.every(ctx, &tasks, "hanging transactions", b.lateMargin(), b.abortHanging)
-	if slices.ContainsFunc(b.storage.dirs, (*logDir).lostPower) {
-		tasks.Add(1)
-		b.env.Go("transactions left open", func() { // ends with ctx
-			defer tasks.Done()
-			b.abortLeft(ctx)
-		})
-	}
+	tasks.Add(1)
+	b.env.Go("crash recovery", func() { // ends with ctx
+		defer tasks.Done()
+		b.recoverFromCrash(ctx)
+	})
 	tasks.Add(1)
 	b.env.Go("move replicas", func() { // ends with ctx
 		defer tasks.Done()
@@ -553,7 +558,8 @@ func (b *Broker) closeLogs() {
 	b.storage.checkpoint(recoveryPoints)
 	b.storage.checkpoint(logStarts)
 	for _, d := range b.storage.dirs {
-		if dirty[d.home] || d.home.Failure() != nil {
+		// A clean marker would hide a machine crash from the next start while producers are not fenced.
+		if dirty[d.home] || d.home.Failure() != nil || d.lostPower() && !b.storage.recovered.Load() {
 			continue
 		}
 		if err := d.WriteCleanMarker(b.epoch); err != nil {

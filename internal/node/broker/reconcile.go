@@ -21,6 +21,8 @@ import (
 // removed in the background, and only a directory that another topic of the same name has left behind is renamed here.
 func (b *Broker) reconcile(delta *metadata.Delta) {
 	c := change{b: b, im: delta.New, settings: make(map[string]*partition.Settings), arrivals: make(map[*logDir]*arrival)}
+	b.syncedTopics.mu.Lock()
+	defer b.syncedTopics.mu.Unlock()
 	synced := len(b.synced) > 0
 	for _, step := range delta.Steps(b.config.NodeID) {
 		switch s := step.(type) {
@@ -38,6 +40,7 @@ func (b *Broker) reconcile(delta *metadata.Delta) {
 			}
 			b.stats.fold(s.Topic)
 			delete(b.synced, s.Topic)
+			b.syncedTopics.forgetLocked(s.TopicID)
 		case metadata.Reconfigure:
 			c.reconfigure(s.Resource)
 		}
@@ -45,6 +48,7 @@ func (b *Broker) reconcile(delta *metadata.Delta) {
 	if len(b.synced) > 0 != synced {
 		c.reconfigureInternal()
 	}
+	b.syncedTopics.saveLocked()
 	for dir, a := range c.arrivals {
 		b.storage.open(dir, a)
 	}
@@ -98,7 +102,6 @@ func (c *change) settingsOf(topic string) *partition.Settings {
 		return s
 	}
 	s := c.b.settings(c.im, topic, c.broker())
-	c.settings[topic] = s
 	switch {
 	case moldau.IsInternalTopic(topic):
 		if len(c.b.synced) > 0 && c.im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})["flush.messages"] == "" {
@@ -109,6 +112,10 @@ func (c *change) settingsOf(topic string) *partition.Settings {
 	default:
 		delete(c.b.synced, topic)
 	}
+	if t := c.im.Topic(topic); t != nil {
+		s = c.b.syncedTopics.configureLocked(t.ID, s)
+	}
+	c.settings[topic] = s
 	return s
 }
 

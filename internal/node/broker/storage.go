@@ -44,6 +44,7 @@ type storage struct {
 
 	firstLook sync.Once // at the metadata
 	recovery  recovery
+	recovered atomic.Bool // the directories no longer need to remember a machine crash
 
 	stopping atomic.Bool
 	running  sync.WaitGroup
@@ -65,6 +66,9 @@ type logDir struct {
 	outage    commitlog.Outage
 	unsettled atomic.Int64
 	settled   atomic.Bool
+	opened    chan struct{} // closed when settled is set
+	// syncedAtStart is the list of synced topics that the start found; nil if there was none.
+	syncedAtStart map[moldau.TopicID]bool
 	// What the checkpoint files hold stands in the partitions (Partition.Saved), and of those that have not come yet in
 	// unclaimed; stale has a bit for each file that may tell of somebody else, such as a partition that was deleted. All guarded
 	// by storage.checkpoints.
@@ -95,15 +99,11 @@ type logDir struct {
 // lostPower reports whether the last life ended with the operating system, or may have.
 func (d *logDir) lostPower() bool { return d.formatted && !d.clean && d.outage != commitlog.Killed }
 
-// doubts reports whether p is a log of transactions in d whose end a loss of power may have taken.
-func (d *logDir) doubts(p *partition.Partition) bool {
-	return d.lostPower() && p.Name.Topic == moldau.TransactionTopic && p.Home() == d.home
-}
-
 // openDir takes a directory for this broker. What it holds is read only after its clean marker was taken away: a crash
 // while loading must not look like a clean stop (KAFKA-10471).
 func (s *storage) openDir(path string) (*logDir, error) {
 	d := &logDir{path: path, home: partition.NewDirectory(path), stale: make(map[moldau.TopicPartition]uint8)}
+	d.opened = make(chan struct{})
 	d.undecided = make(map[moldau.TopicPartition]commitlog.Move)
 	d.home.Create = func(p *partition.Partition) { d.workerOf(p.Name).add(task{create: p}) }
 	d.fs = s.files.On(env.Watch(s.env.FS, func(err error) { // one for all its logs
@@ -145,6 +145,9 @@ func (d *logDir) load() (err error) {
 		return err
 	}
 	if d.moves, err = d.ReadMoves(); err != nil {
+		return err
+	}
+	if d.syncedAtStart, err = d.ReadSyncedTopics(); err != nil {
 		return err
 	}
 	parts, err := d.Partitions()
@@ -423,18 +426,10 @@ func (s *storage) openOne(d *logDir, a *arrival, p *partition.Partition, clean b
 	s.settle(d)
 }
 
-// settle counts a log that was opened. With the last of them the lives before this one have nothing left to say.
+// settle counts a log that was opened, and closes d.opened after the last one.
 func (s *storage) settle(d *logDir) {
-	if d.unsettled.Add(-1) > 0 || s.stopping.Load() || d.settled.Swap(true) {
-		return
-	}
-	for _, p := range s.partitions.All() {
-		if d.doubts(p) && (!p.Online() || p.Damage() != nil) {
-			return // the start after the repair is to know of the loss
-		}
-	}
-	if err := d.SettleBoot(s.env.BootID()); err != nil {
-		s.logger.Error("the end of a recovery could not be noted", "directory", d.path, "error", err)
+	if d.unsettled.Add(-1) == 0 && !s.stopping.Load() && !d.settled.Swap(true) {
+		close(d.opened)
 	}
 }
 
@@ -466,13 +461,7 @@ func (s *storage) openLog(d *logDir, p *partition.Partition, clean bool) error {
 	} else {
 		s.report(p.Name.String(), d.path, log.Recovery())
 	}
-	if damage == nil && d.doubts(p) {
-		err = s.doubtTransactions(p, log)
-	}
-	if err == nil {
-		err = p.Opened(log, max(saved[highWatermarks], 0))
-	}
-	if err != nil {
+	if err := p.Opened(log, max(saved[highWatermarks], 0)); err != nil {
 		s.close(p.Name, log)
 		return err
 	}

@@ -51,6 +51,9 @@ type Kind[M rsm.Machine[R], R rsm.Record] struct {
 	Marker func(by rsm.Producer, commit bool) R
 	// Effect does an effect of the machine of a partition that is led at epoch; nil where there are none. It does not block.
 	Effect func(partition int32, epoch moldau.LeaderEpoch, effect any)
+	// Prepare, if set, is called after the log of p was read, and may block until stopping is closed.
+	// The command that it returns, if any, runs before any other. It cannot be rejected.
+	Prepare func(p *partition.Partition, stopping <-chan struct{}) func(m M, now time.Time) rsm.Output[R]
 	// Unheard tells a machine that nobody could reach it for a while, so that it gives up none for being silent; nil where it would not.
 	Unheard func(m M, now time.Time)
 	// Codec is how batches are compressed.
@@ -180,7 +183,9 @@ type Marker struct {
 
 // Leave is what a partition is to know of the marker.
 func (m Marker) Leave() partition.Leave {
-	return partition.Leave{Coordinated: true, Bumped: m.Bumped, SilentSince: m.SilentSince}
+	// If a crash removed an abort marker that keeps the epoch, the marker of the producer's next
+	// commit could make the aborted records visible.
+	return partition.Leave{Coordinated: true, Bumped: m.Bumped, Sync: !m.Commit && !m.Bumped, SilentSince: m.SilentSince}
 }
 
 // Mark writes a marker to a partition. done is called once, as the Done of a command, with nil once it is committed.

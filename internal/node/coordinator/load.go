@@ -3,6 +3,7 @@ package coordinator
 import (
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
@@ -15,6 +16,8 @@ import (
 type loader[M rsm.Machine[R], R rsm.Record] struct {
 	kind   Kind[M, R]
 	codecs record.Codecs
+	// first is the command that Kind.Prepare returned.
+	first func(M, time.Time) rsm.Output[R]
 	// Records that it could not read, and why the first of them.
 	unreadable int
 	causes     []error
@@ -56,11 +59,17 @@ func (ld *loader[M, R]) load(p *partition.Partition, places chan struct{}, stopp
 	return m, end, nil
 }
 
-// Read reads a log that nobody leads yet into a new machine. What cannot be read is told by who coordinates it.
-func Read[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], log *commitlog.Log) (M, error) {
-	ld := &loader[M, R]{kind: kind}
-	m, _, err := ld.read(log)
-	return m, err
+// prepare calls Kind.Prepare. Errors: ErrNotCoordinator once stopping is closed.
+func (ld *loader[M, R]) prepare(p *partition.Partition, stopping <-chan struct{}) error {
+	if ld.kind.Prepare != nil {
+		ld.first = ld.kind.Prepare(p, stopping)
+	}
+	select {
+	case <-stopping:
+		return ErrNotCoordinator
+	default:
+		return nil
+	}
 }
 
 // read reads the log into a new machine.

@@ -168,7 +168,7 @@ func (l *loop[M, R]) take(s *shard[M, R], to rsm.Ticket, out rsm.Output[R]) {
 	}
 	encoded, size := l.encoder.encode(out.Records, l.now(), room)
 	if half := len(out.Records) / 2; size > room && out.Loose && half > 0 {
-		l.take(s, to, rsm.Output[R]{Records: out.Records[:half], Loose: true, After: out.After})
+		l.take(s, to, rsm.Output[R]{Records: out.Records[:half], Loose: true, Sync: out.Sync, After: out.After})
 		if s.active && s.again.IsZero() { // else who waits was told
 			out.Records = out.Records[half:]
 			l.take(s, to, out)
@@ -313,6 +313,9 @@ func (l *loop[M, R]) lead(p *partition.Partition) {
 		ld, begun := &loader[M, R]{kind: l.c.kind}, l.now()
 		m, end, err := ld.load(p, l.c.loads, l.c.stopping)
 		took := l.now().Sub(begun)
+		if err == nil {
+			err = ld.prepare(p, l.c.stopping)
+		}
 		l.inbox.putAlways(func(l *loop[M, R]) {
 			l.loadTimeMax = max(l.loadTimeMax, took)
 			l.loaded(s, ld, m, end, err)
@@ -334,8 +337,25 @@ func (l *loop[M, R]) loaded(s *shard[M, R], ld *loader[M, R], m M, end moldau.Of
 	}
 	l.tellUnreadable(s, ld)
 	s.begin(m, end, l.now())
+	if ld.first != nil {
+		l.runFirst(s, ld.first)
+	}
 	l.expect(s)
 	l.takeEarly(index)
+}
+
+// runFirst runs the command that precedes all others. Its records are gathered one by one, so that
+// they are split into batches of a valid size.
+func (l *loop[M, R]) runFirst(s *shard[M, R], command func(M, time.Time) rsm.Output[R]) {
+	l.touch(s)
+	defer l.contain(s)
+	out := command(s.machine, l.now())
+	for ; len(out.Records) > 1 && s.active; out.Records = out.Records[1:] {
+		l.take(s, rsm.NoTicket, rsm.Output[R]{Records: out.Records[:1], Sync: out.Sync})
+	}
+	if s.active {
+		l.take(s, rsm.NoTicket, out)
+	}
 }
 
 // tellUnreadable tells of records that a load could not read.

@@ -29,6 +29,7 @@ type shard[M rsm.Machine[R], R rsm.Record] struct {
 
 	// Records that are replayed and not appended yet; the first gets offset next.
 	batch   *record.Builder
+	sync    bool // a step in the batch has Output.Sync
 	next    moldau.Offset
 	held    []held // replies of these records
 	waiting []held // replies whose records are appended and not yet known to be committed
@@ -94,7 +95,7 @@ func (s *shard[M, R]) gather(out rsm.Output[R], encoded []record.Record) {
 		at := s.next + moldau.Offset(s.batch.Count())
 		s.batch.Add(encoded[i])
 		s.machine.Replay(at, r)
-		end = at + 1
+		end, s.sync = at+1, s.sync || out.Sync
 	}
 	if len(out.Replies) > 0 || len(out.Effects) > 0 {
 		s.held = append(s.held, held{end, out.Replies, out.Effects})
@@ -114,7 +115,7 @@ func (s *shard[M, R]) append(l *loop[M, R]) error {
 	if err != nil {
 		return err
 	}
-	return s.write(l, b, partition.Leave{})
+	return s.write(l, b, partition.Leave{Sync: s.sync})
 }
 
 // write appends a batch at the end of the log. What it waits for is told to the loop. Errors: a *Refusal.
@@ -126,7 +127,7 @@ func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, leave partition.Leave
 	if at.Base != s.next { // boxing the arguments costs an allocation each
 		must.True(false, "the coordinator of %v wrote at offset %d, and had reckoned with %d", s.p.Name, at.Base, s.next)
 	}
-	s.next = at.Last + 1
+	s.next, s.sync = at.Last+1, false
 	s.batch.Reset(s.next)
 	return nil
 }

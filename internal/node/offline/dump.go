@@ -215,7 +215,7 @@ func (d *dumper) kindOf(path string) (string, func(string) error) {
 		return "leader epochs", d.epochs
 	case name == metaName:
 		return "identity of the log directory", d.properties
-	case name == "partition.metadata", name == bootName, name == cleanName, name == "moldau.damaged":
+	case name == "partition.metadata", name == bootName, name == commitlog.SyncedTopicsName, name == cleanName, name == "moldau.damaged":
 		return strings.TrimPrefix(name, "."), d.text
 	case slices.Contains([]commitlog.Checkpoint{commitlog.RecoveryPoints, commitlog.HighWatermarks, commitlog.LogStarts, commitlog.FirstDirty}, commitlog.Checkpoint(name)):
 		return "offset checkpoint", d.offsets

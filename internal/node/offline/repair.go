@@ -91,11 +91,12 @@ func (p *Place) planTopicID(plan *commitlog.Mending, f commitlog.Finding, r *Rep
 // verified and planned anew.
 func (r *Repair) Do() error {
 	if len(r.Logs) > 0 && r.place.Root != "" { // what was mended is to be looked at, not believed
-		err := r.place.fsys.Remove(filepath.Join(r.place.Root, cleanName))
-		if err == nil {
-			err = r.place.fsys.SyncDir(r.place.Root)
+		if err := r.removeFromRoot(cleanName); err != nil {
+			return err
 		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	}
+	if r.Lost > 0 && r.place.Root != "" { // acknowledged records go, whatever flush.messages was
+		if err := r.removeFromRoot(commitlog.SyncedTopicsName); err != nil {
 			return err
 		}
 	}
@@ -130,4 +131,16 @@ func setOffset(fsys env.FS, root string, c commitlog.Checkpoint, tp moldau.Topic
 	}
 	m[tp] = to
 	return commitlog.WriteOffsets(fsys, root, c, m)
+}
+
+// removeFromRoot durably removes a file of the log directory, if it exists.
+func (r *Repair) removeFromRoot(name string) error {
+	err := r.place.fsys.Remove(filepath.Join(r.place.Root, name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return r.place.fsys.SyncDir(r.place.Root)
 }

@@ -99,6 +99,10 @@ func (p *Partition) appendLocked(leave Leave, b record.Batch, all bool) (Appende
 	var n news
 	if fresh {
 		before := p.HighWatermark()
+		if leave.Sync {
+			leader.RequireSync(res.Last + 1)
+			p.flusher.mark(p)
+		}
 		leader.Appended(res.Last + 1)
 		if n = p.advanceLocked(); n.readable != 0 && before == res.Base {
 			n.readable = len(b)
@@ -179,6 +183,18 @@ func (p *Partition) Flush() error {
 	}
 	_, err := log.Flush()
 	return p.flushed(log, err)
+}
+
+// FlushIfDirty is Flush, unless everything is synced already. It returns ErrOffline if the log is not
+// open, so that nil means that all earlier appends are on disk.
+func (p *Partition) FlushIfDirty() error {
+	switch log := p.Log(); {
+	case log == nil:
+		return ErrOffline
+	case log.RecoveryPoint() >= log.End():
+		return nil
+	}
+	return p.Flush()
 }
 
 // flushed tells the partition how a flush of its log has ended.

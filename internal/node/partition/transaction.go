@@ -33,6 +33,8 @@ type Leave struct {
 	Coordinated bool
 	// Bumped: a marker is of a transaction whose end has raised the epoch (KIP-890).
 	Bumped bool
+	// Sync: the batch is committed only once it is on disk, whatever flush.messages says.
+	Sync bool
 	// SilentSince, where it is not zero: a marker ends a transaction that is open at its epoch and whose producer was not heard of since
 	// then, and no other.
 	SilentSince time.Time

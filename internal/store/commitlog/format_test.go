@@ -394,6 +394,7 @@ func TestFormatOfDirectories(t *testing.T) {
 			return dir.Claim(Identity{ClusterID: moldau.UUID{1}.String(), NodeID: 7, DirectoryID: moldau.DirectoryID{2}})
 		},
 		func() error { return dir.WriteCleanMarker(12) },
+		func() error { return dir.WriteSyncedTopics(map[moldau.TopicID]bool{{9}: true}) },
 		func() error {
 			return dir.WriteCheckpoint(RecoveryPoints, map[moldau.TopicPartition]moldau.Offset{orders(0): 40, orders(1): 7})
 		},
@@ -414,6 +415,7 @@ func TestFormatOfDirectories(t *testing.T) {
 	d["offset checkpoint"].expectText(t, fsys, "/d/"+string(RecoveryPoints), true)
 	d[movesName].expectText(t, fsys, "/d/"+movesName, true)
 	d[bootName].expectText(t, fsys, "/d/"+bootName, true)
+	d[SyncedTopicsName].expectText(t, fsys, "/d/"+SyncedTopicsName, true)
 	filled, err := FillDirectory(fsys, "/filled", "moldau import /var/lib/kafka --to /var/lib/moldau")
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,145 @@
+package txn
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+)
+
+// DataLoss describes what a machine crash may have removed from the logs. A log is intact if it
+// certainly holds every record that was acknowledged.
+type DataLoss struct {
+	// StateIntact reports that this partition of __transaction_state is intact.
+	StateIntact bool
+	// Restored reports that even records written with Output.Sync may be missing from it, as after
+	// a restore from a backup or a repair.
+	Restored bool
+	// Partitions holds the other partitions that are not intact, with the producer state that
+	// recovery found in each. The state is nil for a partition that cannot be read.
+	Partitions map[moldau.TopicPartition]map[moldau.ProducerID]ProducerState
+	// ProducerExpiration is the time after which a partition forgets an idle producer.
+	ProducerExpiration time.Duration
+}
+
+// ProducerState is what a partition knows about one producer.
+type ProducerState struct {
+	Epoch     moldau.ProducerEpoch
+	Open      bool      // a transaction has records and no marker
+	Timestamp time.Time // of the last batch or marker
+}
+
+// Recovered is the effect that follows the records of Recover once they are synced.
+type Recovered struct {
+	Fenced int // number of transactional ids
+}
+
+// Recover fences the producers that may have lost acknowledged writes in a machine crash. It must
+// be the first command after the load, and may be repeated after another crash. See ADR 0019.
+//
+// A fenced producer's open transaction is aborted, and the producer continues under a new producer
+// id. Without that, an incomplete transaction could be committed:
+//
+//  1. A producer writes to a partition. The crash removes the records, or the state record that
+//     added the partition to the transaction.
+//  2. The producer continues, and commits.
+//  3. The commit is acknowledged without these records.
+//
+// A decision to commit always stands, and its markers are still written.
+func (s *Transactions) Recover(now time.Time, loss *DataLoss) Output {
+	out := Output{After: noOffset, Sync: true}
+	open, unreadable := loss.openProducers()
+	for _, x := range s.sorted() {
+		commitLost := x.confirmsCommit() && loss.affectsCommit(x, now)
+		// An earlier transaction that lost its marker would become part of the producer's next one.
+		// That is not a reason to abort an intact transaction unless such a transaction is known.
+		markerLost := open[x.producer.ID] || unreadable && x.state != Ongoing
+		affected := !loss.StateIntact || markerLost || slices.ContainsFunc(x.partitions, loss.affects)
+		if !commitLost && (!affected || x.doubted() && x.state != Ongoing) {
+			continue
+		}
+		after := *x
+		after.previous = moldau.NoProducer
+		switch {
+		case x.state == Ongoing:
+			after.state, after.version, after.next = PrepareAbort, 0, moldau.NoProducer
+		case commitLost:
+			after.started = time.Time{} // see confirmsCommit
+			after.partitions = slices.DeleteFunc(slices.Clone(x.partitions), func(at moldau.TopicPartition) bool {
+				// A commit marker would end an older transaction there, which may have been aborted.
+				p := loss.Partitions[at][x.producer.ID]
+				return p.Open && p.Epoch < x.commit.dataEpoch()
+			})
+		}
+		out.Records = append(out.Records, Record{x.id, after.value(now)})
+	}
+	out.Effects = []any{Recovered{Fenced: len(out.Records)}}
+	return out
+}
+
+func (l *DataLoss) affects(at moldau.TopicPartition) bool {
+	_, ok := l.Partitions[at]
+	return ok
+}
+
+// openProducers returns the producers that have an open transaction in a partition that is not
+// intact, and whether some such partition cannot be read.
+func (l *DataLoss) openProducers() (open map[moldau.ProducerID]bool, unreadable bool) {
+	open = map[moldau.ProducerID]bool{}
+	for _, producers := range l.Partitions { // order does not matter: the result is a set
+		unreadable = unreadable || producers == nil
+		for id, p := range producers { // order does not matter: the result is a set
+			if p.Open {
+				open[id] = true
+			}
+		}
+	}
+	return open, unreadable
+}
+
+// affectsCommit reports whether success could be the wrong response to a repeated commit of x.
+func (l *DataLoss) affectsCommit(x *txn, now time.Time) bool {
+	if l.Restored && x.version < bumping {
+		return true // the request may be for a later transaction at the same epoch; see enter
+	}
+	return slices.ContainsFunc(x.commit.partitions, func(at moldau.TopicPartition) bool {
+		producers := l.Partitions[at]
+		if producers == nil {
+			return false
+		}
+		p, ok := producers[x.commit.marker.ID]
+		switch {
+		case !ok:
+			return now.Sub(x.started) < l.ProducerExpiration
+		case p.Open && p.Epoch == x.commit.dataEpoch():
+			return x.state == CompleteCommit // the marker was lost, and is not written again
+		case p.Epoch == x.commit.marker.Epoch && !x.commit.bumped:
+			return p.Timestamp.Before(x.started) // the last marker is that of an earlier transaction
+		}
+		return p.Epoch < x.commit.marker.Epoch
+	})
+}
+
+// commit describes the markers of a committed transaction.
+type commit struct {
+	marker     rsm.Producer
+	bumped     bool // the markers have a higher epoch than the records
+	partitions []moldau.TopicPartition
+}
+
+// dataEpoch is the producer epoch of the transaction's records.
+func (c commit) dataEpoch() moldau.ProducerEpoch {
+	if c.bumped {
+		return c.marker.Epoch - 1
+	}
+	return c.marker.Epoch
+}
+
+// confirmsCommit reports whether the last transaction was committed and a repeated commit may be
+// told so. Recover withdraws the confirmation by removing the start time from the record.
+func (x *txn) confirmsCommit() bool {
+	return x.isCommitted() && !(x.doubted() && x.started.IsZero())
+}
+
+func (x *txn) isCommitted() bool { return x.state == PrepareCommit || x.state == CompleteCommit }

@@ -1,0 +1,145 @@
+package broker
+
+import (
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/partition"
+)
+
+// syncedTopics maintains the list of synced topics in each log directory (moldau.synced).
+//
+// The invariant is that every acknowledged record of a listed topic is on disk. A topic is therefore
+// added only after flush.messages=1 has taken effect and its logs were flushed, and it is removed
+// before any other value takes effect. The configuration alone cannot tell this after a crash,
+// because it may have changed just before the crash, or between the crash and the start.
+type syncedTopics struct {
+	logger     *slog.Logger
+	dirs       []*logDir
+	partitions *partition.Table
+
+	// mu is held for the whole of a metadata change, so that settings and lists change together.
+	mu struct {
+		sync.Mutex
+		listed map[*logDir]map[moldau.TopicID]bool // the content of the files; nil if absent
+		stale  map[*logDir]bool                    // the last write failed
+		wanted map[moldau.TopicID]bool             // the topics with flush.messages=1
+		// postponed holds the settings of listed topics that are to stop syncing. They take effect
+		// when the topic has been removed from the lists.
+		postponed map[moldau.TopicID]*partition.Settings
+		// recovering is the metadata as of the start, until recovery has finished. Its topics are not
+		// added before then: a second crash would hide that they lost records in the first.
+		recovering *metadata.Image
+	}
+}
+
+func newSyncedTopics(s *storage, atStart *metadata.Image) *syncedTopics {
+	t := &syncedTopics{logger: s.logger, dirs: s.dirs, partitions: s.partitions}
+	t.mu.listed = make(map[*logDir]map[moldau.TopicID]bool)
+	t.mu.stale = make(map[*logDir]bool)
+	t.mu.wanted = make(map[moldau.TopicID]bool)
+	t.mu.postponed = make(map[moldau.TopicID]*partition.Settings)
+	t.mu.recovering = atStart
+	for _, d := range s.dirs {
+		t.mu.listed[d] = d.syncedAtStart
+	}
+	return t
+}
+
+// configureLocked records the new settings of a topic and returns those that its partitions may use
+// now.
+func (t *syncedTopics) configureLocked(id moldau.TopicID, s *partition.Settings) *partition.Settings {
+	t.forgetLocked(id)
+	if s.FlushMessages == 1 {
+		t.mu.wanted[id] = true
+		return s
+	}
+	if !t.isListedLocked(id) {
+		return s
+	}
+	t.mu.postponed[id] = s
+	synced := *s
+	synced.FlushMessages = 1
+	return &synced
+}
+
+// forgetLocked drops what configureLocked recorded for a topic.
+func (t *syncedTopics) forgetLocked(id moldau.TopicID) {
+	delete(t.mu.wanted, id)
+	delete(t.mu.postponed, id)
+}
+
+// isListedLocked ignores failed directories, whose partitions acknowledge nothing more.
+func (t *syncedTopics) isListedLocked(id moldau.TopicID) bool {
+	return slices.ContainsFunc(t.dirs, func(d *logDir) bool { return t.mu.listed[d][id] && d.home.Failure() == nil })
+}
+
+// finishRecovery allows the topics that existed at the start to be listed.
+func (t *syncedTopics) finishRecovery() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.recovering = nil
+	t.saveLocked()
+}
+
+// saveLocked brings the lists up to date and applies the settings that waited for that. What fails
+// is retried by the next call.
+func (t *syncedTopics) saveLocked() {
+	for _, d := range t.dirs {
+		old := t.mu.listed[d]
+		// The absence of the file is itself information that recovery needs; see dataLoss.
+		if d.home.Failure() != nil || old == nil && d.lostPower() && t.mu.recovering != nil {
+			continue
+		}
+		next := t.flushUnlistedLocked(old)
+		if old != nil && !t.mu.stale[d] && maps.Equal(old, next) {
+			continue
+		}
+		err := d.WriteSyncedTopics(next)
+		if t.mu.stale[d] = err != nil; err != nil {
+			t.logger.Warn("cannot update the list of synced topics; listed topics keep flush.messages=1 until the next metadata change",
+				"directory", d.path, "error", err)
+			// The file may have either content. Keep syncing the topics of both.
+			maps.Copy(next, old)
+		}
+		t.mu.listed[d] = next
+	}
+	t.applyPostponedLocked()
+}
+
+// flushUnlistedLocked flushes the wanted topics that are missing from listed, and returns the wanted
+// topics that satisfy the invariant.
+func (t *syncedTopics) flushUnlistedLocked(listed map[moldau.TopicID]bool) map[moldau.TopicID]bool {
+	next, missing := maps.Clone(t.mu.wanted), false
+	for id := range next {
+		missing = missing || !listed[id]
+	}
+	if !missing {
+		return next
+	}
+	for _, p := range t.partitions.All() {
+		if !next[p.ID] || listed[p.ID] {
+			continue
+		}
+		if t.mu.recovering != nil && t.mu.recovering.TopicByID(p.ID) != nil || p.FlushIfDirty() != nil {
+			delete(next, p.ID)
+		}
+	}
+	return next
+}
+
+func (t *syncedTopics) applyPostponedLocked() {
+	if len(t.mu.postponed) == 0 {
+		return
+	}
+	for _, p := range t.partitions.All() {
+		if s := t.mu.postponed[p.ID]; s != nil && !t.isListedLocked(p.ID) {
+			p.Reconfigure(s)
+		}
+	}
+	maps.DeleteFunc(t.mu.postponed, func(id moldau.TopicID, _ *partition.Settings) bool { return !t.isListedLocked(id) })
+}
