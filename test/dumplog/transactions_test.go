@@ -52,6 +52,6 @@ func TestTransactionState(t *testing.T) {
 		}
 	}
 	read("__transaction_state-0", "--transaction-log-decoder", `"transactionalId":"dumped"`, `"transactionPartitions":[{"topic":"`+topic+`","partitionIds":[0]}]`,
-		`"transactionStatus":2`, `"transactionStatus":4`, `"clientTransactionVersion":2`)
+		`"transactionStatus":"PrepareCommit"`, `"transactionStatus":"CompleteCommit"`, `"clientTransactionVersion":2`)
 	read(topic+"-0", "--print-data-log", "endTxnMarker: COMMIT coordinatorEpoch: 0", "isTransactional: true")
 }
