@@ -25,7 +25,7 @@ var classes = map[string]string{
 	"kafka-console-producer":    "org.apache.kafka.tools.ConsoleProducer",
 	"kafka-console-consumer":    "org.apache.kafka.tools.consumer.ConsoleConsumer",
 	"kafka-acls":                "org.apache.kafka.tools.AclCommand",
-	"kafka-configs":             "kafka.admin.ConfigCommand",
+	"kafka-configs":             "org.apache.kafka.tools.ConfigCommand",
 	"kafka-producer-perf-test":  "org.apache.kafka.tools.ProducerPerformance",
 	"kafka-get-offsets":         "org.apache.kafka.tools.GetOffsetShell",
 	"kafka-log-dirs":            "org.apache.kafka.tools.LogDirsCommand",
