@@ -101,6 +101,8 @@ var grants = []grant{
 		"Raft's own messages are the only protobuf here, and those of programs that have some"},
 	{"github.com/klauspost/compress", []string{"internal/proto/record"},
 		"batches are opened in one place"},
+	{"github.com/golang/snappy", []string{"internal/proto/record"},
+		"batches are decompressed in one place"},
 	{"github.com/pierrec/lz4/v4", []string{"internal/proto/record"},
 		"batches are opened in one place"},
 	{"github.com/spf13/cobra", []string{"cmd"},

@@ -24,7 +24,7 @@ func (c choosy) Produce(ctx context.Context, id string, batches []cluster.Batch)
 	var at []int
 	for i, b := range batches {
 		n := int32(0)
-		for r := range b.Records.Records(nil, 1<<20) {
+		for r := range b.Records.Records(nil) {
 			if string(r.Value) == "bad" && b.Topic != "dead" && answers[i].Refused == nil {
 				answers[i].Code, answers[i].Refused = moldau.InvalidRecord, []cluster.RefusedRecord{{Index: n, Why: "it is bad"}}
 			}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"strconv"
 	"strings"
@@ -103,6 +104,7 @@ func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
 		kgo.MetadataMinAge(retryPause),
 		kgo.DisableClientMetrics(),
+		kgo.MaxDecompressBatchBytes(math.MaxInt32), // the default is less than a broker accepts
 		kgo.WithHooks(warn),
 	}
 	cl, err := kgo.NewClient(append(common, opts...)...)

@@ -22,8 +22,8 @@ func newLogVerify(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify DIR",
 		Short: "Check every batch, and indexes, checkpoints and the manifest against what is there",
-		Long: `Check every batch (CRC, offsets, leader epochs), the indexes against the batches, the checkpoints against the
-logs, the manifest against the directories, and the metadata log. Nothing is changed.
+		Long: `Check every batch (CRC, offsets, leader epochs, records), the indexes against the batches, the checkpoints
+against the logs, the manifest against the directories, and the metadata log. Nothing is changed.
 
 The exit code is 0 where all is sound, 1 where something is found that a start would not set right in silence.`,
 		Example: `  moldau log verify moldau-data

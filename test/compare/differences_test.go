@@ -131,8 +131,6 @@ var intended = []difference{
 	{kmsg.Produce, "produce: a producer without an epoch", "", "", "", "for Kafka the first such batch goes in, and the next is a duplicate of it; here a producer id needs an epoch to count"},
 	{kmsg.Produce, "produce: log append time set by the client(, gzip,)? to p-mess", "", "", "",
 		"the log sets this attribute where the topic wants it; Kafka refuses it from clients on topics with log append time alone"},
-	{kmsg.Produce, "produce: .* with .* to p-sealed", `.*\.(ErrorCode|BaseOffset)`, "-1|87", "",
-		"a compressed batch that can be stored as it came is not opened: what is inside is the readers' and costs most of a broker's time (L-4)"},
 	{kmsg.Produce, "(idempotence: .*|transactions: produce again)", `.*\.LogAppendTime`, "170000000000[0-2]", unset,
 		"Kafka tells the timestamp of a duplicate as if it were log append time, and clients take it for that of their records"},
 	{kmsg.Fetch, "produce: stored in p-odd", `.*\.RecordBatches\[(19|2[0-6])\]\.(Payload|Holds)`, "", "",

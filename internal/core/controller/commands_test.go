@@ -174,7 +174,7 @@ func TestTopicConfigurationIsWhole(t *testing.T) {
 			t.Errorf("%+v", e)
 		}
 	}
-	if !slices.IsSorted(names) || len(names) != 36 || !slices.Contains(names, "cleanup.policy") || !slices.Contains(names, "min.insync.replicas") {
+	if !slices.IsSorted(names) || len(names) != 37 || !slices.Contains(names, "cleanup.policy") || !slices.Contains(names, "min.insync.replicas") {
 		t.Errorf("%d keys: %v", len(names), names)
 	}
 }

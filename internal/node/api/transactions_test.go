@@ -191,7 +191,7 @@ func (x *transactionalClient) read(index int32) (values []string, stable int64) 
 		if aborted && int64(b.BaseOffset()) >= first {
 			continue
 		}
-		for rec, err := range b.Records(&x.codecs, 1<<20) {
+		for rec, err := range b.Records(&x.codecs) {
 			if err != nil {
 				x.t.Fatal(err)
 			}

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"sync"
 	"time"
@@ -28,8 +29,10 @@ type cleaner struct {
 		sync.Mutex
 		underway map[*partition.Partition]bool
 		failed   map[*partition.Partition]error // uncleanable until the next start
-		status   status.Cleaner
-		last     time.Time
+		// unreadable holds what the last pass over each partition could not decode.
+		unreadable map[*partition.Partition]*commitlog.UnreadableBatch
+		status     status.Cleaner
+		last       time.Time
 	}
 }
 
@@ -38,6 +41,7 @@ func newCleaner(b *Broker) *cleaner {
 	b.env.Rand(c.secret[:])
 	c.mu.underway = make(map[*partition.Partition]bool)
 	c.mu.failed = make(map[*partition.Partition]error)
+	c.mu.unreadable = make(map[*partition.Partition]*commitlog.UnreadableBatch)
 	c.mu.last = b.env.Clock.Now()
 	return c
 }
@@ -127,6 +131,9 @@ func (c *cleaner) pass(ctx context.Context, p *partition.Partition, o config.Cle
 	s.BytesRead += done.BytesRead
 	s.BytesWritten += done.BytesWritten
 	s.RecordsDropped += done.RecordsDropped
+	if err == nil || done.Unreadable != nil {
+		c.noteUnreadableLocked(p, done.Unreadable)
+	}
 	if err == nil {
 		s.Passes++
 		s.TookLast, s.MapFillLast = took, done.MapFill
@@ -140,7 +147,7 @@ func (c *cleaner) pass(ctx context.Context, p *partition.Partition, o config.Cle
 	switch {
 	case ctx.Err() != nil || p.IsGone() || errors.Is(err, partition.ErrNotCompacted) || errors.Is(err, commitlog.ErrTruncated):
 	case errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrClosed): // or it has moved to another directory
-	case commitlog.Transient(err) || errors.Is(err, errNotDurable):
+	case isRetriableCompaction(err):
 		c.b.logger.Warn("a log could not be compacted now; it is tried again", "partition", p.Name.String(), "error", err)
 		c.mu.failed[p] = err // for a backoff: it would be chosen again at once
 		c.b.env.Clock.AfterFunc(max(o.Backoff, time.Second), func() {
@@ -152,6 +159,23 @@ func (c *cleaner) pass(ctx context.Context, p *partition.Partition, o config.Cle
 		c.mu.failed[p] = err
 		c.b.logger.Error("a log cannot be compacted, and is left alone until the next start", "partition", p.Name.String(), "error", err)
 	}
+}
+
+func isRetriableCompaction(err error) bool {
+	return commitlog.Transient(err) || errors.Is(err, errNotDurable)
+}
+
+// noteUnreadableLocked records the first unreadable batch of p, or nil, and logs each batch once.
+func (c *cleaner) noteUnreadableLocked(p *partition.Partition, batch *commitlog.UnreadableBatch) {
+	if batch == nil {
+		delete(c.mu.unreadable, p)
+		return
+	}
+	if known := c.mu.unreadable[p]; known == nil || known.Base != batch.Base {
+		c.b.logger.Error("compaction found an unreadable batch and keeps all later tombstones; see moldau log verify",
+			"partition", p.Name.String(), "offset", int64(batch.Base), "error", batch.Err)
+	}
+	c.mu.unreadable[p] = batch
 }
 
 // errNotDurable: what a pass relies on could not be synced or checkpointed.
@@ -204,12 +228,23 @@ func (c *cleaner) told() status.Cleaner {
 	s.SinceLast = s.Now.Sub(c.mu.last)
 	s.Underway = len(c.mu.underway)
 	s.Uncleanable = make(map[*partition.Partition]error, len(c.mu.failed))
+	s.Incomplete = make(map[*partition.Partition]error)
 	for p, err := range c.mu.failed {
 		if p.IsGone() {
 			delete(c.mu.failed, p)
 			continue
 		}
 		s.Uncleanable[p] = err
+		if !isRetriableCompaction(err) {
+			s.Incomplete[p] = err
+		}
+	}
+	for p, batch := range c.mu.unreadable {
+		if log := p.Log(); p.IsGone() || log != nil && log.Start() > batch.Last {
+			delete(c.mu.unreadable, p)
+		} else if s.Incomplete[p] == nil {
+			s.Incomplete[p] = fmt.Errorf("tombstones after offset %d are kept: %w", batch.Base, batch.Err)
+		}
 	}
 	return s
 }

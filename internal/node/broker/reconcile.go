@@ -2,7 +2,6 @@ package broker
 
 import (
 	"maps"
-	"math"
 	"strconv"
 	"sync"
 
@@ -221,7 +220,7 @@ func (b *Broker) settings(im *metadata.Image, topic string, live *config.Broker)
 			SegmentBytesMax:      int(t.SegmentBytes),
 			LogAppendTime:        t.TimestampType == config.LogAppendTime,
 			TimestampBeforeMaxMs: t.TimestampBeforeMaxMs, TimestampAfterMaxMs: t.TimestampAfterMaxMs,
-			Compacted: t.CleanupPolicy.Has(config.CleanupCompact), OpenBytesMax: int(min(b.config.DecompressedMaxBytes, math.MaxInt32)),
+			Compacted: t.CleanupPolicy.Has(config.CleanupCompact), RecordBytesMax: t.MaxDecompressedBytes,
 			Codecs: &b.codecs,
 		},
 	}

@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -101,9 +100,6 @@ func (ld *loader[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err er
 	return m, end, nil
 }
 
-// openedMax is how large a compressed batch may become: as large as it is, for nobody but a coordinator writes there.
-const openedMax = math.MaxInt32
-
 // loadBytes is how much of a log is read at a time.
 const loadBytes = 1 << 20
 
@@ -137,7 +133,7 @@ func (ld *loader[M, R]) replay(m M, batches []byte) error {
 			}
 			continue
 		}
-		for r, err := range b.Records(&ld.codecs, openedMax) {
+		for r, err := range b.Records(&ld.codecs) {
 			if err != nil {
 				ld.passOver(fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err))
 				break

@@ -24,11 +24,10 @@ const (
 	quorumState      = "quorum-state"
 )
 
-// recordsBytesMax bounds what the records of one batch of metadata may take.
-const recordsBytesMax = 256 << 20
-
 // cluster is what the metadata log of Apache Kafka's controllers amounts to.
 type cluster struct {
+	codecs record.Codecs
+
 	image   *metadata.Image
 	brokers map[moldau.BrokerID]bool // registered
 	end     moldau.Offset            // behind the last record
@@ -149,7 +148,7 @@ func (c *cluster) readBatch(b record.Batch, from moldau.Offset) error {
 	if b.LastOffset() < from {
 		return nil
 	}
-	for r, err := range b.Records(nil, recordsBytesMax) {
+	for r, err := range b.Records(&c.codecs) {
 		switch {
 		case err != nil:
 			return err

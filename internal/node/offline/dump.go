@@ -266,11 +266,8 @@ func batchItem(pos int64, b record.Batch) BatchItem {
 	}
 }
 
-// openedMax bounds what a batch may become when it is decompressed for a dump.
-const openedMax = 1 << 30
-
 func (d *dumper) records(b record.Batch) error {
-	for r, err := range b.Records(&d.codecs, openedMax) {
+	for r, err := range b.Records(&d.codecs) {
 		if err != nil {
 			return d.emit(BadItem{-1, -1, b.BaseOffset(), b.LastOffset() + 1, "its records cannot be read: " + err.Error()})
 		}

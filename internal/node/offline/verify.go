@@ -221,7 +221,7 @@ func (p *Place) readOffsets(dir string, c commitlog.Checkpoint) (map[moldau.Topi
 
 // log looks at one log.
 func (v *verification) log(dir string) error {
-	o := commitlog.VerifyOptions{FS: v.fsys, Dir: dir, Clean: v.report.Clean, Read: v.read}
+	o := commitlog.VerifyOptions{FS: v.fsys, Dir: dir, Clean: v.report.Clean, Records: true, Read: v.read}
 	if v.Root != "" {
 		o.Outage = commitlog.LastOutage(v.fsys, v.Root, v.boot)
 	}
@@ -304,6 +304,8 @@ func Advice(k commitlog.Kind, dir string) string {
 		return "bring the file back from a copy"
 	case k == commitlog.BadTopicID:
 		return "moldau log repair writes it anew from the manifest"
+	case k == commitlog.BadMaxTimestamp:
+		return "moldau log repair corrects the batch headers"
 	case k == BadCheckpoint:
 		return "remove the file: the next start then reads more of the logs"
 	case k.Harmless():

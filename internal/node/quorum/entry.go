@@ -35,7 +35,7 @@ func DurableAt(b record.Batch) moldau.Offset {
 	if b.Codec() != record.Uncompressed {
 		return 0
 	}
-	for r, err := range b.Records(nil, len(b)) {
+	for r, err := range b.Records(nil) {
 		if err != nil {
 			return 0
 		}
@@ -83,7 +83,7 @@ func decodeEntry(b record.Batch, at moldau.Offset) (*pb.Entry, error) {
 	case b.Count() != 1 || b.Codec() != record.Uncompressed || b.LeaderEpoch() < 0:
 		return nil, fmt.Errorf("the batch at offset %d is none of Raft's: %d records, codec %v, epoch %d", at, b.Count(), b.Codec(), b.LeaderEpoch())
 	}
-	for r, err := range b.Records(nil, len(b)) {
+	for r, err := range b.Records(nil) {
 		if err != nil {
 			return nil, err
 		}

@@ -172,7 +172,7 @@ func TestFormatOfEntries(t *testing.T) {
 		synctest.Wait()
 		for i, kind := range []string{"records", "records", "voters"} {
 			b := c.logs[1].batches[i]
-			for entry, err := range b.Records(nil, len(b)) {
+			for entry, err := range b.Records(nil) {
 				if err != nil {
 					t.Fatal(err)
 				}

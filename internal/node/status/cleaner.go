@@ -22,6 +22,8 @@ type Cleaner struct {
 	DirtyRatioMax  float64       // of the logs that wait
 	DelayMax       time.Duration // by which the log that is most overdue is late
 	Uncleanable    map[*partition.Partition]error
+	// Incomplete holds the partitions that cannot be fully compacted until an operator intervenes.
+	Incomplete map[*partition.Partition]error
 }
 
 // cleaner writes LogCleaner and LogCleanerManager (L-66).

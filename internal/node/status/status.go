@@ -268,6 +268,8 @@ func complaints(src Source) (all []string) {
 		return nil
 	})...)
 	all = append(all, named(rows, "damaged", (*partition.Partition).Damage)...)
+	incomplete := src.Cleaner().Incomplete
+	all = append(all, named(rows, "not fully compacted", func(p *partition.Partition) error { return incomplete[p] })...)
 	for i, d := range src.Scrubs().Damage {
 		if i == namesMax {
 			all = append(all, fmt.Sprintf("and %d more places in sealed segments are damaged", len(src.Scrubs().Damage)-i))

@@ -47,7 +47,6 @@ type Broker struct {
 	RequestMemoryBytes           int64 // of the requests that one listener holds, at least SocketRequestMaxBytes
 	MessageMaxBytes              int32 // of one batch where the topic does not say
 	ScrubBytesPerSecond          int64 // of each log directory; 0: none
-	DecompressedMaxBytes         int64 // of one batch that must be opened
 	FetchMaxBytes                int32 // of one answer
 	FetchSessionSlots            int32
 	MaxRequestPartitionSizeLimit int32         // partitions in one DescribeTopicPartitions
@@ -276,7 +275,6 @@ func (r *reader) requests(b *Broker) {
 	b.SocketRequestMaxBytes = r.i32("socket.request.max.bytes")
 	b.MessageMaxBytes = r.i32("message.max.bytes")
 	b.ScrubBytesPerSecond = r.i64("moldau.scrub.bytes.per.second")
-	b.DecompressedMaxBytes = r.i64("moldau.max.record.bytes.decompressed")
 	b.FetchMaxBytes = min(r.i32("fetch.max.bytes"), fetchBytesMax)
 	b.FetchSessionSlots = r.i32("max.incremental.fetch.session.cache.slots")
 	b.MaxRequestPartitionSizeLimit = r.i32("max.request.partition.size.limit")

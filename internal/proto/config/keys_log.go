@@ -98,6 +98,8 @@ var logKeys = []row{
 		"Size at which a segment is closed and a new one begun."},
 	{"log.segment.delete.delay.ms", TypeLong, "60000", atLeast(0), clusterWide, effect,
 		"Time between the removal of a segment from the log and that of its file, in milliseconds."},
+	{"max.decompressed.message.bytes", TypeInt, "2147483639", between(1, 2147483639), clusterWide, effect,
+		"Largest record that a producer may send in a compressed batch, in bytes after decompression; stored records are not affected."},
 	{"message.max.bytes", TypeInt, "1048588", atLeast(0), clusterWide, effect,
 		"Largest batch that a topic takes, in bytes and after compression."},
 	{"metadata.log.dir", TypeString, null, anything, static, effect,

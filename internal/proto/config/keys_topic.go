@@ -34,6 +34,8 @@ var topicKeys = []row{
 		"Time that a tiered segment stays on local disk, in milliseconds; -2 follows retention.ms."},
 	{"max.compaction.lag.ms", TypeLong, "9223372036854775807", atLeast(1), clusterWide, effect,
 		"Longest time that a record may stay uncompacted, in milliseconds; where no more records come, up to log.retention.check.interval.ms longer."},
+	{"max.decompressed.message.bytes", TypeInt, "2147483639", between(1, 2147483639), clusterWide, effect,
+		"Largest record that a producer may send in a compressed batch, in bytes after decompression; stored records are not affected."},
 	{"max.message.bytes", TypeInt, "1048588", atLeast(0), clusterWide, effect,
 		"Largest batch that the topic takes, in bytes and after compression."},
 	{"message.timestamp.after.max.ms", TypeLong, "3600000", atLeast(0), clusterWide, effect,

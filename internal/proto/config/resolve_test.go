@@ -13,7 +13,7 @@ func TestResolveTopic(t *testing.T) {
 	got, err := ResolveTopic(Layers{})
 	want := Topic{CleanupPolicy: CleanupDelete, CompressionType: "producer", CompressionGzipLevel: -1, CompressionLZ4Level: 9,
 		CompressionZstdLevel: 3, DeleteRetentionMs: 86400000, FileDeleteDelayMs: 60000, FlushMessages: math.MaxInt64, FlushMs: math.MaxInt64,
-		IndexIntervalBytes: 4096, MaxMessageBytes: 1048588, MaxCompactionLagMs: math.MaxInt64, MinCleanableDirtyRatio: 0.5, MinInSyncReplicas: 1,
+		IndexIntervalBytes: 4096, MaxDecompressedBytes: 2147483639, MaxMessageBytes: 1048588, MaxCompactionLagMs: math.MaxInt64, MinCleanableDirtyRatio: 0.5, MinInSyncReplicas: 1,
 		TimestampBeforeMaxMs: math.MaxInt64, TimestampAfterMaxMs: 3600000, RetentionMs: 604800000, RetentionBytes: -1, SegmentBytes: 1 << 30,
 		SegmentMs: 604800000, SegmentIndexBytes: 10485760}
 	if err != nil || got != want {

@@ -41,6 +41,7 @@ type Topic struct {
 	FlushMessages          int64 // 1: acknowledge nothing that is not on disk
 	FlushMs                int64
 	IndexIntervalBytes     int32
+	MaxDecompressedBytes   int32 // of a record in a compressed batch
 	MaxMessageBytes        int32 // of a batch, after compression
 	MaxCompactionLagMs     int64
 	MinCompactionLagMs     int64
@@ -73,6 +74,7 @@ func ResolveTopic(l Layers) (Topic, error) {
 		FlushMessages:          r.i64("flush.messages"),
 		FlushMs:                r.i64("flush.ms"),
 		IndexIntervalBytes:     r.i32("index.interval.bytes"),
+		MaxDecompressedBytes:   r.i32("max.decompressed.message.bytes"),
 		MaxMessageBytes:        r.i32("max.message.bytes"),
 		MaxCompactionLagMs:     r.i64("max.compaction.lag.ms"),
 		MinCompactionLagMs:     r.i64("min.compaction.lag.ms"),

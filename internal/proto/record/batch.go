@@ -153,6 +153,12 @@ func (b Batch) SetLogAppendTime(at moldau.Timestamp) {
 	b.stampCRC()
 }
 
+// SetMaxTimestamp corrects the max timestamp in the header, and stamps a new CRC.
+func (b Batch) SetMaxTimestamp(at moldau.Timestamp) {
+	b.setMaxTimestamp(at)
+	b.stampCRC()
+}
+
 // setCodec stamps the codec of the records; the CRC has to follow.
 func (b Batch) setCodec(c Codec) {
 	binary.BigEndian.PutUint16(b[attributesAt:], uint16(b.attributes()&^codecMask|int16(c)))

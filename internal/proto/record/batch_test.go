@@ -54,9 +54,9 @@ func build(t testing.TB, how Compression, records ...Record) Batch {
 }
 
 // collect reads all records of b into memory of their own.
-func collect(b Batch, c *Codecs, limit int) ([]Record, error) {
+func collect(b Batch, c *Codecs) ([]Record, error) {
 	var records []Record
-	for r, err := range b.Records(c, limit) {
+	for r, err := range b.Records(c) {
 		if err != nil {
 			return records, err
 		}
@@ -208,7 +208,7 @@ func TestStamps(t *testing.T) {
 		if !b.CRCValid() || !b.IsLogAppendTime() || !bytes.Equal(payload, b.payload()) {
 			t.Errorf("%v: log append time broke %v", codec, b)
 		}
-		records, err := collect(b, new(Codecs), testLimit)
+		records, err := collect(b, new(Codecs))
 		if err != nil {
 			t.Fatal(err)
 		}

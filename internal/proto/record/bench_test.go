@@ -36,29 +36,19 @@ var shapes = []struct {
 }
 
 func BenchmarkValidate(b *testing.B) {
-	for _, opened := range []bool{false, true} {
-		for _, s := range shapes {
-			name := s.name
-			if opened {
-				if s.codec == Uncompressed {
-					continue
+	for _, s := range shapes {
+		b.Run(s.name, func(b *testing.B) {
+			batch := fill(b, s.codec, s.bytes)
+			p := lenient()
+			b.SetBytes(int64(len(batch)))
+			b.ReportAllocs()
+			for b.Loop() {
+				if _, refusal := Validate(batch, testNow, 9, p); refusal != nil {
+					b.Fatal(refusal)
 				}
-				name += "/opened"
 			}
-			b.Run(name, func(b *testing.B) {
-				batch := fill(b, s.codec, s.bytes)
-				p := lenient()
-				p.Compacted = opened
-				b.SetBytes(int64(len(batch)))
-				b.ReportAllocs()
-				for b.Loop() {
-					if _, refusal := Validate(batch, testNow, 9, p); refusal != nil {
-						b.Fatal(refusal)
-					}
-				}
-				b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(batch.Count()), "ns/record")
-			})
-		}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(batch.Count()), "ns/record")
+		})
 	}
 }
 
@@ -78,10 +68,11 @@ func BenchmarkWalk(b *testing.B) {
 	for _, s := range shapes[:2] {
 		b.Run(s.name, func(b *testing.B) {
 			batch := fill(b, Uncompressed, s.bytes)
-			bounds := lenient().bounds(testNow)
+			p := lenient()
+			bounds := p.bounds(testNow)
 			for b.Loop() {
 				w := walk{bounds: bounds, base: batch.BaseTimestamp()}
-				if err := w.all(batch.payload(), batch.Count()); err != nil {
+				if _, err := p.walkRecords(batch, &w); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -96,7 +87,7 @@ func BenchmarkRecords(b *testing.B) {
 			batch, c := fill(b, s.codec, s.bytes), new(Codecs)
 			b.ReportAllocs()
 			for b.Loop() {
-				for _, err := range batch.Records(c, testLimit) {
+				for _, err := range batch.Records(c) {
 					if err != nil {
 						b.Fatal(err)
 					}

@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"encoding/binary"
 	"errors"
+	"io"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -59,12 +60,12 @@ func TestCompressAtEveryLevel(t *testing.T) {
 				if err != nil || !bytes.HasPrefix(packed, []byte("before")) {
 					t.Fatalf("%s, %v level %d: %v", name, codec, level, err)
 				}
-				out, err := c.Decompress([]byte("front"), codec, packed[6:], len(in))
+				out, err := c.Decompress([]byte("front"), codec, packed[6:], int64(len(in)))
 				if err != nil || string(out) != "front"+string(in) {
 					t.Fatalf("%s, %v level %d: %d bytes of %d come back, %v", name, codec, level, len(out)-5, len(in), err)
 				}
 				if len(in) > 1 {
-					out, err := c.Decompress([]byte("front"), codec, packed[6:], len(in)-1)
+					out, err := c.Decompress([]byte("front"), codec, packed[6:], int64(len(in)-1))
 					if !errors.Is(err, ErrTooLarge) || string(out) != "front" {
 						t.Fatalf("%s, %v level %d: one byte less than needed gives %d bytes, %v", name, codec, level, len(out), err)
 					}
@@ -112,6 +113,13 @@ func text(n int) []byte {
 		b = append(append(b, words[frequent.Uint64()]...), ' ')
 	}
 	return b
+}
+
+func writeAndClose(w io.WriteCloser, src []byte) error {
+	if _, err := w.Write(src); err != nil {
+		return err
+	}
+	return w.Close()
 }
 
 // Frames as other clients write them.
@@ -166,20 +174,20 @@ func TestForeignFrames(t *testing.T) {
 		{"a stream with a window of 64 MiB", Zstd, stream(zstd.WithWindowSize(64 << 20))},
 		{"a stream without checksum", Zstd, stream(zstd.WithEncoderCRC(false))},
 	} {
-		out, err := new(Codecs).Decompress(nil, f.codec, f.bytes, len(in))
+		out, err := new(Codecs).Decompress(nil, f.codec, f.bytes, int64(len(in)))
 		if err != nil || !bytes.Equal(out, in) {
 			t.Errorf("%v, %s: %d of %d bytes, %v", f.codec, f.name, len(out), len(in), err)
 		}
 	}
 	skippable := append([]byte{0x5a, 0x2a, 0x4d, 0x18, 3, 0, 0, 0, 'a', 'b', 'c'}, stream()...)
-	if out, err := new(Codecs).Decompress(nil, Zstd, skippable, len(in)); err != nil || !bytes.Equal(out, in) {
+	if out, err := new(Codecs).Decompress(nil, Zstd, skippable, int64(len(in))); err != nil || !bytes.Equal(out, in) {
 		t.Errorf("behind a skippable frame of zstd: %d of %d bytes, %v", len(out), len(in), err)
 	}
-	if _, err := new(Codecs).Decompress(nil, Zstd, skippable[:9], len(in)); err == nil {
+	if _, err := new(Codecs).Decompress(nil, Zstd, skippable[:9], int64(len(in))); err == nil {
 		t.Error("a skippable frame that is cut off is accepted")
 	}
 	two := append(stream(), stream()...)
-	if out, err := new(Codecs).Decompress(nil, Zstd, two, 2*len(in)); err != nil || len(out) != 2*len(in) {
+	if out, err := new(Codecs).Decompress(nil, Zstd, two, int64(2*len(in))); err != nil || len(out) != 2*len(in) {
 		t.Errorf("two zstd frames: %d of %d bytes, %v", len(out), 2*len(in), err)
 	}
 }
@@ -234,15 +242,15 @@ func TestBombs(t *testing.T) {
 		if err == nil || len(out) != 0 {
 			t.Errorf("%s: %d bytes become %d, %v", name, len(bomb.bytes), len(out), err)
 		}
-		// Twice the limit for doubling, and up to 4 MiB for an lz4 block, tables and the like.
-		if used := after.TotalAlloc - before.TotalAlloc; used > 2*limit+6<<20 {
+		// Twice the limit for doubling, and up to 8 MiB for a zstd window, tables and the like.
+		if used := after.TotalAlloc - before.TotalAlloc; used > 2*limit+10<<20 {
 			t.Errorf("%s: %d bytes were allocated for a limit of %d", name, used, limit)
 		}
 		b := kmsgBatch(bomb.codec, 3, testNow, testNow, bomb.bytes)
-		if got, err := collect(b, c, limit); err == nil || len(got) != 0 {
+		if got, err := collect(b, c); err == nil || len(got) != 0 {
 			t.Errorf("%s: read %d records, %v", name, len(got), err)
 		}
-		p := Policy{Compacted: true, OpenBytesMax: limit, Codecs: c, TimestampAfterMaxMs: 1}
+		p := Policy{Compacted: true, RecordBytesMax: limit, Codecs: c, TimestampAfterMaxMs: 1}
 		if _, refusal := Validate(b, testNow, 9, &p); refusal == nil {
 			t.Errorf("%s: was accepted", name)
 		}
@@ -259,14 +267,14 @@ func TestDamagedFrames(t *testing.T) {
 		}
 		for n := 1; n < len(packed); n += 13 {
 			// lz4 and xerial may end at a block, zstd and gzip may not.
-			if out, err := c.Decompress(nil, codec, packed[:n], len(in)); err == nil && bytes.Equal(out, in) && n < len(packed)-8 {
+			if out, err := c.Decompress(nil, codec, packed[:n], int64(len(in))); err == nil && bytes.Equal(out, in) && n < len(packed)-8 {
 				t.Errorf("%v: the first %d of %d bytes are enough", codec, n, len(packed))
 			}
 			damaged := slices.Clone(packed)
 			damaged[n] ^= 0x55
-			_, _ = c.Decompress(nil, codec, damaged, len(in))
+			_, _ = c.Decompress(nil, codec, damaged, int64(len(in)))
 		}
-		if out, err := c.Decompress(nil, codec, packed, len(in)); err != nil || !bytes.Equal(out, in) {
+		if out, err := c.Decompress(nil, codec, packed, int64(len(in))); err != nil || !bytes.Equal(out, in) {
 			t.Errorf("%v: the decompressor did not recover: %v", codec, err)
 		}
 	}
@@ -284,7 +292,7 @@ func TestCodecsConcurrently(t *testing.T) {
 				if err != nil {
 					t.Error(err)
 				}
-				if out, err := c.Decompress(nil, codec, packed, len(in)); err != nil || !bytes.Equal(out, in) {
+				if out, err := c.Decompress(nil, codec, packed, int64(len(in))); err != nil || !bytes.Equal(out, in) {
 					t.Errorf("%v: %v", codec, err)
 				}
 			}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"sync"
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/s2"
@@ -36,100 +37,134 @@ func (c *Codecs) Compress(dst []byte, how Compression, src []byte) ([]byte, erro
 	switch how.Codec {
 	case Uncompressed:
 		return append(dst, src...), nil
-	case Gzip:
-		return c.gzip(dst, how.Level, src)
 	case Snappy:
 		return appendXerial(dst, src), nil
-	case LZ4:
-		return c.lz4(dst, how.Level, src)
 	case Zstd:
-		return c.zstd(dst, how.Level, src)
+		w, pool, err := c.zstdWriter(how.Level)
+		if err != nil {
+			return dst, err
+		}
+		defer pool.Put(w)
+		return w.EncodeAll(src, dst), nil
 	}
-	return dst, ErrCodec
+	out := bytes.NewBuffer(dst)
+	err := c.compressTo(out, how, func(w io.Writer) error {
+		_, err := w.Write(src)
+		return err
+	})
+	if err != nil {
+		return dst, err
+	}
+	return out.Bytes(), nil
 }
 
-func (c *Codecs) gzip(dst []byte, level int, src []byte) ([]byte, error) {
+// streamWriter is the interface that the compressors of gzip, LZ4 and zstd share.
+type streamWriter interface {
+	io.WriteCloser
+	Reset(io.Writer)
+}
+
+// compressTo compresses everything that write writes into one frame, and writes that to out.
+func (c *Codecs) compressTo(out io.Writer, how Compression, write func(io.Writer) error) error {
+	var w streamWriter
+	var pool *sync.Pool
+	var err error
+	switch how.Codec {
+	case Uncompressed:
+		return write(out)
+	case Snappy:
+		if _, err := out.Write(appendXerial(nil, nil)); err != nil {
+			return err
+		}
+		return write(&xerialWriter{out: out})
+	case Gzip:
+		w, pool, err = c.gzipWriter(how.Level)
+	case LZ4:
+		w, pool, err = c.lz4Writer(how.Level)
+	case Zstd:
+		w, pool, err = c.zstdWriter(how.Level)
+	default:
+		err = ErrCodec
+	}
+	if err != nil {
+		return err
+	}
+	w.Reset(out)
+	if err := write(w); err != nil {
+		return err
+	}
+	if err := w.Close(); err != nil {
+		return err
+	}
+	w.Reset(nil)
+	pool.Put(w)
+	return nil
+}
+
+func (c *Codecs) gzipWriter(level int) (*gzip.Writer, *sync.Pool, error) {
 	if level == gzip.DefaultCompression || level == 0 {
 		level = 6 // zlib's own default
 	}
 	if level < gzip.BestSpeed || level > gzip.BestCompression {
-		return dst, fmt.Errorf("gzip has no level %d: choose -1 (default) or 1 to 9", level)
+		return nil, nil, fmt.Errorf("gzip has no level %d: choose -1 (default) or 1 to 9", level)
 	}
-	out := bytes.NewBuffer(dst)
 	pool := &c.gzipWriters[level]
-	w, ok := pool.Get().(*gzip.Writer)
-	if ok {
-		w.Reset(out)
-	} else {
-		var err error
-		if w, err = gzip.NewWriterLevel(out, level); err != nil {
-			return dst, err
-		}
+	if w, ok := pool.Get().(*gzip.Writer); ok {
+		return w, pool, nil
 	}
-	if err := writeAndClose(w, src); err != nil {
-		return dst, err
-	}
-	w.Reset(nil)
-	pool.Put(w)
-	return out.Bytes(), nil
+	w, err := gzip.NewWriterLevel(nil, level)
+	return w, pool, err
 }
 
-func (c *Codecs) lz4(dst []byte, level int, src []byte) ([]byte, error) {
+func (c *Codecs) lz4Writer(level int) (*lz4.Writer, *sync.Pool, error) {
 	if level < 0 || level > 17 {
-		return dst, fmt.Errorf("lz4 has no level %d: choose 1 to 17", level)
+		return nil, nil, fmt.Errorf("lz4 has no level %d: choose 1 to 17", level)
 	}
 	depth := lz4.Fast
 	if level != 0 && level != lz4DefaultLevel {
 		depth = 1 << (8 + min(level, 9)) // pierrec's levels are bits: Level1 is 1<<9, and nine is its last
 	}
-	out := bytes.NewBuffer(dst)
 	w, ok := c.lz4Writers.Get().(*lz4.Writer)
 	if !ok {
 		w = lz4.NewWriter(nil)
 	}
-	w.Reset(out)
 	// As Kafka's own clients write it: blocks of 64 KiB that stand alone, no checksums (the batch has a better one).
 	err := w.Apply(lz4.BlockSizeOption(lz4.Block64Kb), lz4.ChecksumOption(false), lz4.CompressionLevelOption(depth))
-	if err != nil {
-		return dst, err
-	}
-	if err := writeAndClose(w, src); err != nil {
-		return dst, err
-	}
-	w.Reset(nil)
-	c.lz4Writers.Put(w)
-	return out.Bytes(), nil
+	return w, &c.lz4Writers, err
 }
 
-func writeAndClose(w io.WriteCloser, src []byte) error {
-	if _, err := w.Write(src); err != nil {
-		return err
-	}
-	return w.Close()
-}
-
-func (c *Codecs) zstd(dst []byte, level int, src []byte) ([]byte, error) {
+func (c *Codecs) zstdWriter(level int) (*zstd.Encoder, *sync.Pool, error) {
 	if level < -131072 || level > 22 {
-		return dst, fmt.Errorf("zstd has no level %d: choose -131072 to 22", level)
+		return nil, nil, fmt.Errorf("zstd has no level %d: choose -131072 to 22", level)
 	}
 	if level == 0 {
 		level = 3 // as in zstd itself
 	}
 	speed := zstd.EncoderLevelFromZstd(level)
 	pool := &c.zstdWriters[speed]
-	w, ok := pool.Get().(*zstd.Encoder)
-	if !ok {
-		var err error
-		w, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(speed), zstd.WithEncoderConcurrency(1),
-			zstd.WithEncoderCRC(false), zstd.WithWindowSize(zstdEncodeWindowMax), zstd.WithLowerEncoderMem(true),
-			zstd.WithZeroFrames(true))
-		if err != nil {
-			return dst, err
+	if w, ok := pool.Get().(*zstd.Encoder); ok {
+		return w, pool, nil
+	}
+	w, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(speed), zstd.WithEncoderConcurrency(1),
+		zstd.WithEncoderCRC(false), zstd.WithWindowSize(zstdEncodeWindowMax), zstd.WithLowerEncoderMem(true),
+		zstd.WithZeroFrames(true))
+	return w, pool, err
+}
+
+// xerialWriter writes snappy blocks with the framing of snappy-java, without its header.
+type xerialWriter struct {
+	out   io.Writer
+	block []byte
+}
+
+func (w *xerialWriter) Write(p []byte) (int, error) {
+	for piece := range slices.Chunk(p, snappyBlockLen) {
+		w.block = appendXerialBlocks(w.block[:0], piece)
+		if _, err := w.out.Write(w.block); err != nil {
+			return 0, err
 		}
 	}
-	dst = w.EncodeAll(src, dst)
-	pool.Put(w)
-	return dst, nil
+	return len(p), nil
 }
 
 // appendXerial writes the framing of snappy-java, which every client reads.
@@ -137,6 +172,10 @@ func appendXerial(dst, src []byte) []byte {
 	dst = append(dst, xerialMagic...)
 	dst = binary.BigEndian.AppendUint32(dst, 1) // version
 	dst = binary.BigEndian.AppendUint32(dst, 1) // the oldest version that can read it
+	return appendXerialBlocks(dst, src)
+}
+
+func appendXerialBlocks(dst, src []byte) []byte {
 	for len(src) > 0 {
 		n := min(len(src), snappyBlockLen)
 		lengthAt := len(dst)
@@ -151,31 +190,6 @@ func appendXerial(dst, src []byte) []byte {
 		src = src[n:]
 	}
 	return dst
-}
-
-// Recompress makes a batch of the same records under another codec (L-7). Offsets, timestamps, producer fields and the
-// encoding of each record stay as they are; length, codec and CRC change. The result is a new piece of memory, or b
-// itself if it bears the codec already or is a control batch, which is never compressed.
-// limit: the most that the records may take uncompressed. Errors: as of Decompress and Compress.
-func (b Batch) Recompress(c *Codecs, how Compression, limit int) (Batch, error) {
-	if b.Codec() == how.Codec || b.IsControl() {
-		return b, nil
-	}
-	plain := b.payload()
-	if b.Codec() != Uncompressed {
-		buf := c.buffer()
-		defer c.release(buf)
-		var err error
-		if *buf, err = c.Decompress(*buf, b.Codec(), plain, limit); err != nil {
-			return nil, fmt.Errorf("recompress %v: %w", b, err)
-		}
-		plain = *buf
-	}
-	out, err := b.withPayload(nil, c, how, plain)
-	if err != nil {
-		return nil, fmt.Errorf("recompress %v: %w", b, err)
-	}
-	return out, nil
 }
 
 // withPayload is a new batch with the header of b and the given encoded records, compressed; in mem, if it fits there.

@@ -2,6 +2,10 @@ package record
 
 import "fmt"
 
+// cursorBytesMax bounds the decompressed size of a batch in a Cursor. It admits every batch that
+// produce accepts, even after compaction has lengthened the timestamp delta of each record.
+const cursorBytesMax = 3 * MaxDecompressedBytes
+
 // Cursor walks the records of one batch at the pace of its caller, who may hold several at once to merge batches. The zero
 // value stands at the end of an empty batch. It is reused from batch to batch.
 type Cursor struct {
@@ -13,12 +17,12 @@ type Cursor struct {
 }
 
 // Open puts the cursor before the first record of b, which is borrowed until the next Open, and decompresses it if need be.
-// limit: the most bytes that the records may take uncompressed. The CRC is not checked here.
-func (c *Cursor) Open(codecs *Codecs, b Batch, limit int) error {
+// The CRC is not checked here.
+func (c *Cursor) Open(codecs *Codecs, b Batch) error {
 	payload := b.payload()
 	if b.Codec() != Uncompressed {
 		var err error
-		if c.plain, err = codecs.Decompress(c.plain[:0], b.Codec(), payload, limit); err != nil {
+		if c.plain, err = codecs.Decompress(c.plain[:0], b.Codec(), payload, cursorBytesMax); err != nil {
 			c.batch, c.at = nil, 0
 			return fmt.Errorf("read %v: %w", b, err)
 		}

@@ -27,14 +27,14 @@ func TestCursor(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := c.Open(&codecs, batch, 1<<20); err != nil {
+		if err := c.Open(&codecs, batch); err != nil {
 			t.Fatal(err)
 		}
 		keys := c.Keys(nil)
 		if len(keys) != 50 || string(keys[49]) != "" || string(keys[48]) != "key 48" {
 			t.Errorf("%v: the keys are %q", codec, keys)
 		}
-		for want, err := range batch.Records(&codecs, 1<<20) {
+		for want, err := range batch.Records(&codecs) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -65,7 +65,7 @@ func TestCursorCut(t *testing.T) {
 	}
 	var c Cursor
 	var r Record
-	if err := c.Open(nil, batch[:len(batch)-2], 1<<20); err != nil {
+	if err := c.Open(nil, batch[:len(batch)-2]); err != nil {
 		t.Fatal(err)
 	}
 	if more, err := c.Next(&r); !more || err != nil {

@@ -1,12 +1,18 @@
 package record
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
 
 	"github.com/moldau/moldau"
 )
+
+// ErrUnreadable reports a stored batch whose records cannot be decoded. Produce rejects such
+// batches, but a log that an earlier version wrote may contain them.
+var ErrUnreadable = errors.New("unreadable batch")
 
 // Record is one record of a batch. Its bytes are borrowed from the batch or from the buffer it was decompressed into.
 type Record struct {
@@ -28,37 +34,87 @@ func (r Record) Clone() Record {
 
 // Records iterates over the records of b, decompressing it if need be. A record and what it points to are valid until the
 // next one is asked for: clone what you keep.
-// limit: the most bytes that the records may take uncompressed; memory stays within about twice that.
-// An error comes with an empty record and ends the iteration: the codec, a record's encoding or the count of records is
-// wrong, or ErrTooLarge. The CRC is not checked here. The batch of a marker is iterated like any other.
-func (b Batch) Records(c *Codecs, limit int) iter.Seq2[Record, error] {
+// The batch is decompressed as a stream, and only the current record is held in memory.
+// An error comes with an empty record and ends the iteration: the codec, a record's encoding or the
+// count of records is wrong. The CRC is not checked here. A marker is iterated like any other batch.
+func (b Batch) Records(c *Codecs) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
-		plain := b.payload()
-		if b.Codec() != Uncompressed {
-			buf := c.buffer()
-			defer c.release(buf)
-			var err error
-			if *buf, err = c.Decompress(*buf, b.Codec(), plain, limit); err != nil {
-				yield(Record{}, fmt.Errorf("read %v: %w", b, err))
-				return
-			}
-			plain = *buf
-		}
-		scan := scanner{bytes: plain, headers: true}
-		var it item
-		for i := range b.Count() {
-			if err := scan.next(&it); err != nil {
-				yield(Record{}, fmt.Errorf("read %v: record %d: %w", b, i, err))
-				return
-			}
-			if !yield(b.record(&it), nil) {
-				return
-			}
-		}
-		if scan.more() {
-			yield(Record{}, fmt.Errorf("read %v: %w", b, errTrailing))
+		err := b.forEach(c, true, func(it item) bool { return yield(b.record(&it), nil) })
+		if err != nil {
+			yield(Record{}, err)
 		}
 	}
+}
+
+// FindTimestamp returns the offset and timestamp of the first record of b whose timestamp is at
+// least ts and whose offset is in [from, end). It uses bounded memory, and may wait for other
+// callers that share c. It returns ErrUnreadable if the records cannot be decoded.
+func (b Batch) FindTimestamp(c *Codecs, ts moldau.Timestamp, from, end moldau.Offset) (found Record, ok bool, err error) {
+	if b.Codec() != Uncompressed {
+		defer c.admit(b).release()
+	}
+	err = b.forEach(c, false, func(it item) bool {
+		if r := b.record(&it); r.Timestamp >= ts && r.Offset >= from && r.Offset < end {
+			found, ok = Record{Offset: r.Offset, Timestamp: r.Timestamp}, true
+		}
+		return !ok
+	})
+	return found, ok, err
+}
+
+// CheckRecords decodes the records of a stored batch in bounded memory and returns the max
+// timestamp that its header should have. It returns ErrUnreadable if they cannot be decoded, or if
+// their offsets do not increase within the batch's range.
+func (b Batch) CheckRecords(c *Codecs) (moldau.Timestamp, error) {
+	highest := moldau.NoTimestamp
+	err := b.forEachOrdered(c, func(r Record) { highest = max(highest, r.Timestamp) })
+	if b.Count() == 0 || highest == max(b.MaxTimestamp(), moldau.NoTimestamp) {
+		highest = b.MaxTimestamp()
+	}
+	return highest, err
+}
+
+// forEachOrdered skims the records of b, and fails at one whose offset is out of order or range.
+func (b Batch) forEachOrdered(c *Codecs, fn func(Record)) error {
+	var disorder error
+	previous := int32(-1)
+	err := b.forEach(c, false, func(it item) bool {
+		if it.offsetDelta <= previous || it.offsetDelta > b.LastOffsetDelta() {
+			disorder = fmt.Errorf("%w: %v: offset delta %d is out of order or range", ErrUnreadable, b, it.offsetDelta)
+			return false
+		}
+		previous = it.offsetDelta
+		fn(b.record(&it))
+		return true
+	})
+	return cmp.Or(err, disorder)
+}
+
+// forEach calls fn for each record of b until it returns false. Unless whole is set, the records
+// are only skimmed; see stream.skim.
+func (b Batch) forEach(c *Codecs, whole bool, fn func(item) bool) error {
+	var s stream
+	s.open(c, b, false)
+	defer s.close()
+	var it item
+	for i := range b.Count() {
+		var err error
+		if whole {
+			err = s.read(&it)
+		} else {
+			err = s.skim(&it)
+		}
+		if err != nil {
+			return fmt.Errorf("%w: %v: record %d: %w", ErrUnreadable, b, i, err)
+		}
+		if !fn(it) {
+			return nil
+		}
+	}
+	if err := s.end(); err != nil {
+		return fmt.Errorf("%w: %v: %w", ErrUnreadable, b, err)
+	}
+	return nil
 }
 
 // record is what it stands for in b: deltas made absolute.

@@ -28,7 +28,7 @@ func TestReadFranz(t *testing.T) {
 		}
 		payload, _ := compress.Compress(new(bytes.Buffer), plain)
 		b := kmsgBatch(codec, len(records), testNow, testNow+199, payload)
-		got, err := collect(b, new(Codecs), testLimit)
+		got, err := collect(b, new(Codecs))
 		if err == nil {
 			err = sameRecords(got, records)
 		}
@@ -36,7 +36,7 @@ func TestReadFranz(t *testing.T) {
 			t.Errorf("%v: %v", codec, err)
 		}
 	}
-	got, err := collect(kmsgBatch(Uncompressed, len(records), testNow, testNow+199, plain), nil, 0)
+	got, err := collect(kmsgBatch(Uncompressed, len(records), testNow, testNow+199, plain), nil)
 	if err == nil {
 		err = sameRecords(got, records)
 	}
@@ -63,14 +63,14 @@ func TestReadJava(t *testing.T) {
 		if err != nil || len(rest) != 0 || !b.CRCValid() || b.Codec() != codec {
 			t.Fatalf("%v: %v, %d bytes left, %v", codec, b, len(rest), err)
 		}
-		got, err := collect(b, new(Codecs), testLimit)
+		got, err := collect(b, new(Codecs))
 		if err == nil {
 			err = sameRecords(got, want)
 		}
 		if err != nil {
 			t.Errorf("%v: %v", codec, err)
 		}
-		back, err := b.Recompress(new(Codecs), Compression{}, testLimit)
+		back, err := recompress(b, new(Codecs), Compression{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -116,12 +116,12 @@ func TestRecordErrors(t *testing.T) {
 		{"bytes left over", record(0, 0, 0, 1, 1, 0, 0), 1, "fields end before"},
 	} {
 		b := kmsgBatch(Uncompressed, c.count, testNow, testNow, c.payload)
-		if _, err := collect(b, new(Codecs), testLimit); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := collect(b, new(Codecs)); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want an error with %q", c.name, err, c.want)
 		}
 	}
 	b := kmsgBatch(Uncompressed, 1, testNow, testNow, record(0, 0, 0, 5, 7, 0))
-	if got, err := collect(b, nil, 0); err != nil || got[0].Key != nil || got[0].Value != nil {
+	if got, err := collect(b, nil); err != nil || got[0].Key != nil || got[0].Value != nil {
 		t.Errorf("any negative length is null: %v, %v", got, err)
 	}
 }
@@ -133,7 +133,7 @@ func TestRecordsAllocations(t *testing.T) {
 	for _, codec := range allCodecs {
 		b := build(t, Compression{Codec: codec}, sample(1000)...)
 		n := testing.AllocsPerRun(50, func() {
-			for r, err := range b.Records(c, testLimit) {
+			for r, err := range b.Records(c) {
 				if err != nil || r.Offset == 990 {
 					break
 				}
@@ -194,7 +194,7 @@ func TestRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := b.Recompress(c, Compression{Codec: rapid.SampledFrom(allCodecs).Draw(t, "to")}, testLimit)
+		again, err := recompress(b, c, Compression{Codec: rapid.SampledFrom(allCodecs).Draw(t, "to")})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -202,7 +202,7 @@ func TestRoundTrip(t *testing.T) {
 			if first, rest, err := Split(b); err != nil || len(rest) != 0 || !first.CRCValid() {
 				t.Fatalf("%v: %d bytes left, %v", first, len(rest), err)
 			}
-			ours, err := collect(b, c, testLimit)
+			ours, err := collect(b, c)
 			if err == nil {
 				err = sameRecords(ours, records)
 			}
@@ -221,7 +221,7 @@ func TestRoundTrip(t *testing.T) {
 }
 
 // FuzzRecords reads a payload of hostile bytes under each codec, beside franz-go. What we read without an error, it reads
-// as well, and the same; memory and output stay within the limit.
+// as well, and the same.
 func FuzzRecords(f *testing.F) {
 	c := new(Codecs)
 	for _, codec := range allCodecs {
@@ -233,19 +233,11 @@ func FuzzRecords(f *testing.F) {
 	f.Add(int8(Snappy), int32(1), []byte{0xff, 0xff, 0xff, 0xff, 0x0f})
 	f.Add(int8(5), int32(1), []byte{})
 	f.Fuzz(func(t *testing.T, codec int8, count int32, payload []byte) {
-		const limit = 1 << 20
 		b := kmsgBatch(Codec(codec&codecMask), 1, testNow, testNow, payload)
 		put32(countAt, count)(b)
 		put32(lastOffsetDeltaAt, count-1)(b)
 		b.stampCRC()
-		ours, err := collect(b, c, limit)
-		total := 0
-		for _, r := range ours {
-			total += len(r.Key) + len(r.Value)
-		}
-		if total > max(limit, len(payload)) {
-			t.Fatalf("%d bytes came out, more than the limit", total)
-		}
+		ours, err := collect(b, c)
 		if err != nil || count <= 0 {
 			return
 		}

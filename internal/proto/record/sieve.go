@@ -3,7 +3,6 @@ package record
 import (
 	"encoding/binary"
 	"fmt"
-	"math"
 
 	"github.com/moldau/moldau"
 )
@@ -12,19 +11,15 @@ import (
 // that nothing is allocated for a record. KIP-534.
 type Sieve struct {
 	codecs *Codecs
-	plain  []byte // decompressed records of the batch at hand
-	kept   []byte // encoded records that stay
-	out    []byte // the batch that was made last
-	runs   []run  // records that stay, neighbours together
+	kept   []uint64 // a bit for each record of the current batch
+	out    []byte   // the batch that was made last
 }
-
-// run is a stretch of encoded records.
-type run struct{ from, to int }
 
 // NewSieve makes a sieve that compresses and decompresses with c.
 func NewSieve(c *Codecs) *Sieve { return &Sieve{codecs: c} }
 
 // Item is a record as a Sieve shows it. The key is borrowed until the next one; nil is null.
+// A very long key is shortened in a way that preserves equality between keys.
 type Item struct {
 	Offset    moldau.Offset
 	Key       []byte
@@ -39,135 +34,85 @@ type Sifted struct {
 	Kept  int
 }
 
-// Each shows every record of b to fn, until fn returns false.
-// limit: the most that the records may take decompressed. Errors: as of Records.
-func (s *Sieve) Each(b Batch, limit int, fn func(Item) bool) error {
-	plain, err := s.open(b, limit)
-	if err != nil {
+// Each shows every record of b to fn, until fn returns false. It returns ErrUnreadable, without
+// having called fn, if any part of b is unreadable: such a batch must not supersede other records.
+func (s *Sieve) Each(b Batch, fn func(Item) bool) error {
+	if _, err := b.CheckRecords(s.codecs); err != nil {
 		return err
 	}
-	scan, it := scanner{bytes: plain}, item{}
-	for i := range b.Count() {
-		if err := scan.next(&it); err != nil {
-			return fmt.Errorf("read %v: record %d: %w", b, i, err)
-		}
-		if !fn(Item{b.BaseOffset() + moldau.Offset(it.offsetDelta), it.key, it.value == nil}) {
-			return nil
-		}
-	}
-	if scan.more() {
-		return fmt.Errorf("read %v: %w", b, errTrailing)
-	}
-	return nil
+	return b.forEach(s.codecs, false, func(it item) bool {
+		return fn(Item{b.BaseOffset() + moldau.Offset(it.offsetDelta), it.key, it.value == nil})
+	})
 }
 
-// Sift keeps the records of b that keep asks for. Offsets stay what they are, and so do base and last offset of the batch, its
-// producer, its leader epoch and its codec.
+// SiftOptions control Sift.
+type SiftOptions struct {
+	// Horizon is the delete horizon for a batch that has none and keeps a tombstone. It becomes the
+	// base timestamp (L-62). NoTimestamp sets no horizon.
+	Horizon moldau.Timestamp
+	// Marker gives the batch the horizon even if it has no tombstone.
+	Marker bool
+	// MaxBytes limits the size of a rewritten batch, which can be larger than the original.
+	MaxBytes int
+}
+
+// Sift keeps the records of b that keep asks for. It preserves their offsets and timestamps, and
+// the offset range, producer, leader epoch and codec of the batch. It corrects a wrong max
+// timestamp. The batch is read as a stream, once to select the records and once to copy them.
 //
-// A batch without a delete horizon whose kept records have a tombstone among them, or are a marker where markers is set, gets
-// horizon: it becomes the base timestamp, from which the records' deltas count from then on (L-62).
-// limit: as of Each. Errors: as of Each and of Codecs.Compress.
-func (s *Sieve) Sift(b Batch, limit int, horizon moldau.Timestamp, markers bool, keep func(Item) bool) (Sifted, error) {
-	plain, err := s.open(b, limit)
+// Sift returns ErrUnreadable if b is unreadable, and ErrTooLarge if the result exceeds o.MaxBytes.
+func (s *Sieve) Sift(b Batch, o SiftOptions, keep func(Item) bool) (Sifted, error) {
+	var sifted Sifted
+	s.kept = s.kept[:0]
+	seen, highest, tombstones := 0, moldau.NoTimestamp, false
+	err := b.forEachOrdered(s.codecs, func(r Record) {
+		if seen%64 == 0 {
+			s.kept = append(s.kept, 0)
+		}
+		if keep(Item{r.Offset, r.Key, r.Value == nil}) {
+			s.kept[seen/64] |= 1 << (seen % 64)
+			sifted.Kept++
+			highest = max(highest, r.Timestamp)
+			tombstones = tombstones || r.Value == nil
+		}
+		seen++
+	})
 	if err != nil {
 		return Sifted{}, err
 	}
-	s.runs = s.runs[:0]
-	scan, it := scanner{bytes: plain}, item{}
-	var sifted Sifted
-	highest, tombstones := moldau.Timestamp(math.MinInt64), false
-	for i := range b.Count() {
-		from := scan.at
-		if err := scan.next(&it); err != nil {
-			return Sifted{}, fmt.Errorf("read %v: record %d: %w", b, i, err)
-		}
-		if !keep(Item{b.BaseOffset() + moldau.Offset(it.offsetDelta), it.key, it.value == nil}) {
-			continue
-		}
-		sifted.Kept++
-		// Compare timestamps, not deltas: a delta from a very late delete horizon may have wrapped.
-		highest = max(highest, b.BaseTimestamp()+moldau.Timestamp(it.timestampDelta))
-		tombstones = tombstones || it.value == nil
-		if n := len(s.runs); n > 0 && s.runs[n-1].to == from {
-			s.runs[n-1].to = scan.at
-		} else {
-			s.runs = append(s.runs, run{from, scan.at})
-		}
-	}
-	if scan.more() {
-		return Sifted{}, fmt.Errorf("read %v: %w", b, errTrailing)
-	}
-	stamp := (tombstones || markers) && !b.HasDeleteHorizon()
+	stamp := (tombstones || o.Marker) && !b.HasDeleteHorizon() && o.Horizon != moldau.NoTimestamp
 	switch {
 	case sifted.Kept == 0:
 		return sifted, nil
-	case sifted.Kept == int(b.Count()) && !stamp:
+	case sifted.Kept == seen && !stamp && highest == max(b.MaxTimestamp(), moldau.NoTimestamp):
 		sifted.Batch = b
 		return sifted, nil
 	}
-	if sifted.Batch, err = s.rebuild(b, plain, sifted.Kept, highest, horizon, stamp); err != nil {
+	if sifted.Batch, err = s.rebuild(b, o, highest, stamp); err != nil {
 		return Sifted{}, fmt.Errorf("rebuild %v: %w", b, err)
 	}
 	return sifted, nil
 }
 
-// open returns the encoded records of b.
-func (s *Sieve) open(b Batch, limit int) ([]byte, error) {
-	if b.Codec() == Uncompressed {
-		return b.payload(), nil
-	}
-	var err error
-	if s.plain, err = s.codecs.Decompress(s.plain[:0], b.Codec(), b.payload(), limit); err != nil {
-		return nil, fmt.Errorf("read %v: %w", b, err)
-	}
-	return s.plain, nil
-}
-
 // rebuild makes a batch like b of the kept records, whose highest timestamp is known.
-func (s *Sieve) rebuild(b Batch, plain []byte, count int, highest, horizon moldau.Timestamp, stamp bool) (Batch, error) {
-	s.kept = s.kept[:0]
-	for _, r := range s.runs {
-		if !stamp {
-			s.kept = append(s.kept, plain[r.from:r.to]...)
-			continue
+func (s *Sieve) rebuild(b Batch, o SiftOptions, highest moldau.Timestamp, stamp bool) (Batch, error) {
+	batch, err := b.rewrite(s.out, s.codecs, Compression{Codec: b.Codec()}, o.MaxBytes, func(i int32, h *recordHead) bool {
+		if stamp {
+			h.timestampDelta += int64(b.BaseTimestamp() - o.Horizon)
 		}
-		s.rebase(plain[r.from:r.to], int64(b.BaseTimestamp()-horizon))
-	}
-	out, err := s.codecs.Compress(append(s.out[:0], b[:HeaderLen]...), Compression{Codec: b.Codec()}, s.kept)
+		return s.kept[i/64]&(1<<(i%64)) != 0
+	})
 	if err != nil {
 		return nil, err
 	}
-	s.out = out
-	if len(out)-Overhead > math.MaxInt32 {
-		return nil, fmt.Errorf("a batch of %d bytes does not fit its length field", len(out))
-	}
-	batch := Batch(out)
-	binary.BigEndian.PutUint32(batch[lengthAt:], uint32(len(out)-Overhead))
-	binary.BigEndian.PutUint32(batch[countAt:], uint32(count))
-	if !b.IsLogAppendTime() {
-		batch.setMaxTimestamp(highest)
-	}
+	s.out = batch
+	batch.setMaxTimestamp(highest)
 	if stamp {
 		binary.BigEndian.PutUint16(batch[attributesAt:], uint16(b.attributes()|deleteHorizonBit))
-		binary.BigEndian.PutUint64(batch[baseTimestampAt:], uint64(horizon))
+		binary.BigEndian.PutUint64(batch[baseTimestampAt:], uint64(o.Horizon))
 	}
 	batch.stampCRC()
 	return batch, nil
-}
-
-// rebase copies encoded records with their timestamp deltas raised by more.
-func (s *Sieve) rebase(records []byte, more int64) {
-	for at := 0; at < len(records); {
-		length, body := varint(records, at)
-		end := body + int(length)
-		delta, rest := varlong(records, body+1)
-		changed := delta + more
-		s.kept = appendVarint(s.kept, int64(1+varintLen(changed)+end-rest))
-		s.kept = append(s.kept, records[body])
-		s.kept = appendVarint(s.kept, changed)
-		s.kept = append(s.kept, records[rest:end]...)
-		at = end
-	}
 }
 
 // Empty makes the batch that is left of b without its records: it keeps what its producer's state and the end of the log are

@@ -22,7 +22,7 @@ func TestSieve(t *testing.T) {
 		b.SetBaseOffset(70)
 		was := bytes.Clone(b)
 		read := func(b Batch) (list []Record) {
-			for r, err := range b.Records(c, testLimit) {
+			for r, err := range b.Records(c) {
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -32,7 +32,7 @@ func TestSieve(t *testing.T) {
 		}
 		all := read(b)
 		const horizon = moldau.Timestamp(1 << 42)
-		got, err := s.Sift(b, testLimit, horizon, false, func(it Item) bool { return it.Offset%2 == 0 })
+		got, err := s.Sift(b, SiftOptions{Horizon: horizon, MaxBytes: testLimit}, func(it Item) bool { return it.Offset%2 == 0 })
 		if err != nil || got.Kept != 5 || !got.Batch.CRCValid() || got.Batch.LastOffset() != 78 || got.Batch.Codec() != codec ||
 			!got.Batch.HasDeleteHorizon() || got.Batch.BaseTimestamp() != horizon || !bytes.Equal(b, was) {
 			t.Fatalf("%v: %v %v", codec, got.Batch, err)
@@ -43,10 +43,10 @@ func TestSieve(t *testing.T) {
 				t.Errorf("%v: record %d is %+v, was %+v", codec, i, r, w)
 			}
 		}
-		if same, err := s.Sift(again, testLimit, horizon+5, false, func(Item) bool { return true }); err != nil || &same.Batch[0] != &again[0] {
+		if same, err := s.Sift(again, SiftOptions{Horizon: horizon + 5, MaxBytes: testLimit}, func(Item) bool { return true }); err != nil || &same.Batch[0] != &again[0] {
 			t.Errorf("%v: a batch that loses nothing and has a horizon is rebuilt: %v", codec, err)
 		}
-		if none, err := s.Sift(b, testLimit, horizon, false, func(Item) bool { return false }); err != nil || none.Kept != 0 || none.Batch != nil {
+		if none, err := s.Sift(b, SiftOptions{Horizon: horizon, MaxBytes: testLimit}, func(Item) bool { return false }); err != nil || none.Kept != 0 || none.Batch != nil {
 			t.Errorf("%v: %+v %v", codec, none, err)
 		}
 		if e := s.Empty(again); len(e) != HeaderLen || !e.CRCValid() || e.Count() != 0 || e.LastOffset() != 78 || e.HasDeleteHorizon() || e.Codec() != Uncompressed {
@@ -62,7 +62,7 @@ func TestSieveWithLatestDeleteHorizon(t *testing.T) {
 	b := build(t, Compression{}, Record{Timestamp: 1000, Key: []byte("a")}, Record{Timestamp: -2, Key: []byte("b")},
 		Record{Timestamp: 5, Key: []byte("c")})
 	for _, end := range []moldau.Offset{3, 2} {
-		got, err := s.Sift(b, testLimit, math.MaxInt64, false, func(it Item) bool { return it.Offset < end })
+		got, err := s.Sift(b, SiftOptions{Horizon: math.MaxInt64, MaxBytes: testLimit}, func(it Item) bool { return it.Offset < end })
 		if err != nil {
 			t.Fatal(err)
 		}

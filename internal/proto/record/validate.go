@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -26,20 +27,11 @@ type Policy struct {
 	Compacted bool
 	// Compression is compression.type where that is not "producer": batches of another codec are recompressed to it.
 	Compression *Compression
-	// OpenBytesMax is the most that the records of one batch may take when decompressed. 0: OpenLimit decides.
-	OpenBytesMax int
+	// RecordBytesMax is max.decompressed.message.bytes: the largest record of a compressed batch,
+	// not counting its length field. It applies only to produce, never to stored batches. 0: no limit.
+	RecordBytesMax int32
 	// Codecs decompress and compress; never nil.
 	Codecs *Codecs
-}
-
-// openFloor is the decompressed size that OpenLimit allows in any case. Producers fill a batch until its estimated
-// compressed size is reached, so that a batch of a megabyte may well hold twenty.
-const openFloor = 32 << 20
-
-// OpenLimit is the usual bound for the decompressed records of a batch: ten times its size, or twice max.message.bytes,
-// or 32 MiB, whichever is most.
-func OpenLimit(batchBytes, messageBytesMax int) int {
-	return max(10*batchBytes, 2*messageBytesMax, openFloor)
 }
 
 // zstdSince is the version of Produce that may carry zstd (KIP-110).
@@ -65,9 +57,6 @@ func Validate(records []byte, now moldau.Timestamp, produceVersion int16, p *Pol
 	}
 	batch, refusal = p.checkRecords(batch, now)
 	if refusal != nil {
-		return nil, refusal
-	}
-	if refusal := p.checkSize(batch); refusal != nil {
 		return nil, refusal
 	}
 	if p.SegmentBytesMax > 0 && len(batch) > p.SegmentBytesMax {
@@ -180,95 +169,64 @@ func (p *Policy) checkSize(b Batch) *Refusal {
 	return nil
 }
 
-// checkRecords walks the records where it has to and returns the batch that is to be stored.
+// checkRecords validates every record and returns the batch that is to be stored (L-4).
 func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Refusal) {
 	target := Compression{Codec: b.Codec()}
-	if p.Compression != nil && p.Compression.Codec != b.Codec() {
+	if p.Compression != nil {
 		target = *p.Compression
 	}
-	bounds := p.bounds(now)
-	plain := b.payload()
-	if b.Codec() != Uncompressed {
-		if !p.mustOpen(b, target.Codec, bounds) {
-			return b, nil
-		}
-		limit := p.OpenBytesMax
-		if limit <= 0 {
-			limit = OpenLimit(len(b), p.MessageBytesMax)
-		}
-		buf := p.Codecs.buffer()
-		defer p.Codecs.release(buf)
-		var err error
-		if *buf, err = p.Codecs.Decompress(*buf, b.Codec(), plain, limit); err != nil {
-			return nil, refuseOpening(b, limit, err)
-		}
-		plain = *buf
+	if b.Codec() != Uncompressed || target.Codec != Uncompressed {
+		defer p.Codecs.admit(b).release()
 	}
-	w := walk{bounds: bounds, base: b.BaseTimestamp(), keyed: p.Compacted}
-	if err := w.all(plain, b.Count()); err != nil {
+	w := walk{bounds: p.bounds(now), base: b.BaseTimestamp(), keyed: p.Compacted}
+	reencode, err := p.walkRecords(b, &w)
+	switch {
+	case errors.Is(err, ErrTooLarge): // producers split the batch on this code
+		return nil, refuse(moldau.MessageTooLarge, "the record batch of %d bytes takes more than %d when decompressed",
+			len(b), MaxDecompressedBytes)
+	case err != nil:
 		return nil, refuse(moldau.InvalidRecord, "record %d of %d: %v", w.count, b.Count(), err)
-	}
-	if w.failed > 0 {
+	case w.failed > 0:
 		return nil, w.refusal()
 	}
 	if !p.LogAppendTime && w.max != b.MaxTimestamp() {
-		b.setMaxTimestamp(w.max)
-		b.stampCRC()
+		b.SetMaxTimestamp(w.max)
 	}
-	if !w.inOrder {
-		return b.renumbered(p.Codecs, target, plain)
-	}
-	if target.Codec == b.Codec() {
+	if w.inOrder && target.Codec == b.Codec() && !reencode {
 		return b, nil
 	}
-	out, err := b.withPayload(nil, p.Codecs, target, plain)
-	if err != nil {
+	return p.reencode(b, target)
+}
+
+// walkRecords runs w over the records of b, and reports whether the frame has to be encoded again
+// so that every consumer can read it.
+func (p *Policy) walkRecords(b Batch, w *walk) (reencode bool, err error) {
+	var s stream
+	s.open(p.Codecs, b, true)
+	defer s.close()
+	if b.Codec() == Uncompressed {
+		return false, w.all(&s, b.Count())
+	}
+	s.budget, s.recordBytesMax = MaxDecompressedBytes, cmp.Or(p.RecordBytesMax, MaxDecompressedBytes)
+	err = w.all(&s, b.Count())
+	return s.source.reencode, err
+}
+
+// reencode returns b in a new frame of the target codec, with offset deltas from 0 to n-1.
+func (p *Policy) reencode(b Batch, target Compression) (Batch, *Refusal) {
+	limit := cmp.Or(p.MessageBytesMax, math.MaxInt32)
+	out, err := b.rewrite(make([]byte, 0, len(b)), p.Codecs, target, limit, func(i int32, h *recordHead) bool {
+		h.offsetDelta = i
+		return true
+	})
+	switch {
+	case errors.Is(err, ErrTooLarge):
+		return nil, refuse(moldau.MessageTooLarge,
+			"with compression %v the record batch is larger than the topic accepts (max.message.bytes=%d)", target.Codec, limit)
+	case err != nil:
 		return nil, refuse(moldau.UnknownServerError, "compress the record batch with %v: %v", target.Codec, err)
 	}
-	return out, nil
-}
-
-// mustOpen decides whether a compressed batch has to be decompressed (L-4). A time out of bounds in the header is a
-// reason: the records that fail have to be named, or the header lies and has to be set right. More records than bytes
-// are another: hardly any batch is like that, and a false count would eat the offsets of the partition.
-func (p *Policy) mustOpen(b Batch, target Codec, bounds bounds) bool {
-	if p.Compacted || target != b.Codec() || int(b.Count()) > len(b.payload()) {
-		return true
-	}
-	if p.LogAppendTime {
-		return false
-	}
-	return b.MaxTimestamp() < b.BaseTimestamp() || !bounds.hold(b.BaseTimestamp()) || !bounds.hold(b.MaxTimestamp())
-}
-
-// refuseOpening answers for a batch that cannot be decompressed. Too large is a code on which producers split the batch
-// and try again; the others are no use trying again.
-func refuseOpening(b Batch, limit int, err error) *Refusal {
-	if errors.Is(err, ErrTooLarge) {
-		return refuse(moldau.MessageTooLarge, "the record batch of %d bytes takes more than %d when decompressed (%v)", len(b), limit, b.Codec())
-	}
-	return refuse(moldau.InvalidRecord, "the records of the batch cannot be read: %v", err)
-}
-
-// renumbered is b with offset deltas 0 to n-1. Old clients count them otherwise; Apache Kafka sets them right too.
-func (b Batch) renumbered(c *Codecs, how Compression, plain []byte) (Batch, *Refusal) {
-	build := NewBuilder(b.BaseOffset())
-	build.ProducerID, build.ProducerEpoch, build.BaseSequence = b.ProducerID(), b.ProducerEpoch(), b.BaseSequence()
-	build.LeaderEpoch = b.LeaderEpoch()
-	build.Transactional = b.IsTransactional()
-	build.Compression = how
-	scan := scanner{bytes: plain, headers: true}
-	var it item
-	for range b.Count() {
-		if err := scan.next(&it); err != nil {
-			return nil, refuse(moldau.InvalidRecord, "renumber the records of the batch: %v", err)
-		}
-		build.Add(b.record(&it))
-	}
-	out, err := build.Build(c)
-	if err != nil {
-		return nil, refuse(moldau.UnknownServerError, "renumber the records of the batch: %v", err)
-	}
+	out.stampCRC()
 	return out, nil
 }
 
@@ -291,7 +249,7 @@ func (in bounds) hold(at moldau.Timestamp) bool {
 	return at >= in.first && at <= in.last || at == moldau.NoTimestamp
 }
 
-// walk is one pass over uncompressed records.
+// walk is one pass over the records of a batch.
 type walk struct {
 	bounds bounds
 	base   moldau.Timestamp
@@ -310,14 +268,13 @@ const failuresMax = 1000
 
 // all walks count records, after which no byte may be left. An error is about the encoding; records that break a rule of
 // the topic are gathered in failures. It allocates nothing unless there are such records.
-func (w *walk) all(plain []byte, count int32) error {
+func (w *walk) all(s *stream, count int32) error {
 	w.inOrder = true
 	w.max = moldau.NoTimestamp
-	scan := scanner{bytes: plain}
 	var it item
 	for i := range count {
 		w.count = i
-		if err := scan.next(&it); err != nil {
+		if err := s.skim(&it); err != nil {
 			return err
 		}
 		at := w.base + moldau.Timestamp(it.timestampDelta)
@@ -327,10 +284,7 @@ func (w *walk) all(plain []byte, count int32) error {
 			w.fail(i, at, it.key)
 		}
 	}
-	if scan.more() {
-		return errTrailing
-	}
-	return nil
+	return s.end()
 }
 
 // fail notes that record i breaks a rule; a missing key comes before a wrong time.

@@ -3,6 +3,7 @@ package record
 import (
 	"bytes"
 	"math"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +15,12 @@ import (
 
 func lenient() *Policy {
 	return &Policy{TimestampBeforeMaxMs: math.MaxInt64, TimestampAfterMaxMs: 3_600_000, Codecs: new(Codecs)}
+}
+
+// raceEnabled reports whether the race detector is on, under which sync.Pool drops items at random.
+func raceEnabled() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
 // A good batch is accepted where it lies, and nothing is allocated, however many records it has.
@@ -29,7 +36,7 @@ func TestValidateInPlace(t *testing.T) {
 		if &got[0] != &b[0] || !bytes.Equal(b, before) {
 			t.Errorf("%v: a good batch was copied or changed", codec)
 		}
-		if n := testing.AllocsPerRun(100, func() { _, _ = Validate(b, testNow, 9, p) }); n != 0 {
+		if n := testing.AllocsPerRun(100, func() { _, _ = Validate(b, testNow, 9, p) }); n != 0 && !raceEnabled() {
 			t.Errorf("%v: Validate allocates %v times", codec, n)
 		}
 	}
@@ -50,7 +57,7 @@ func TestValidateCorrectsMaxTimestamp(t *testing.T) {
 	}
 }
 
-// An unopened batch may not claim more records than it has bytes: its count would eat offsets.
+// A count that is too high would consume offsets that no record has.
 func TestValidateFalseCount(t *testing.T) {
 	b := build(t, Compression{Codec: Zstd}, sample(10)...)
 	b = edit(edit(b, put32(countAt, math.MaxInt32)), put32(lastOffsetDeltaAt, math.MaxInt32-1))
@@ -85,32 +92,6 @@ func TestValidateFailingRecords(t *testing.T) {
 	}
 }
 
-// A batch whose decompressed records pass the limit gets the code on which producers split and retry.
-func TestValidateOpenLimit(t *testing.T) {
-	for _, codec := range allCodecs[1:] {
-		b := build(t, Compression{Codec: codec}, Record{Timestamp: testNow, Key: []byte("k"), Value: make([]byte, 100_000)})
-		p := lenient()
-		p.Compacted = true // so that the batch is opened
-		p.OpenBytesMax = 100_000
-		if _, refusal := Validate(b, testNow, 9, p); refusal == nil || refusal.Code != moldau.MessageTooLarge {
-			t.Errorf("%v: %v", codec, refusal)
-		}
-		p.OpenBytesMax = 100_100
-		if _, refusal := Validate(b, testNow, 9, p); refusal != nil {
-			t.Errorf("%v: %v", codec, refusal)
-		}
-	}
-	if got := OpenLimit(1000, 1048588); got != 32<<20 {
-		t.Errorf("OpenLimit for a small batch: %d", got)
-	}
-	if got := OpenLimit(10<<20, 1048588); got != 100<<20 {
-		t.Errorf("OpenLimit for a large batch: %d", got)
-	}
-	if got := OpenLimit(1000, 100<<20); got != 200<<20 {
-		t.Errorf("OpenLimit for a large topic: %d", got)
-	}
-}
-
 // A level that the codec does not have is our configuration's fault, not the producer's.
 func TestValidateBadLevel(t *testing.T) {
 	p := lenient()
@@ -126,7 +107,7 @@ func TestValidateKeepsRecords(t *testing.T) {
 	c := new(Codecs)
 	rapid.Check(t, func(t *rapid.T) {
 		records := arbitraryRecords(t)
-		for i := range records { // a compacted topic has every batch opened, and asks for keys
+		for i := range records { // a compacted topic requires keys
 			if records[i].Key == nil {
 				records[i].Key = []byte{}
 			}
@@ -156,7 +137,7 @@ func TestValidateKeepsRecords(t *testing.T) {
 		if refusal != nil {
 			t.Fatal(refusal)
 		}
-		got, err := collect(b, c, testLimit)
+		got, err := collect(b, c)
 		if err == nil {
 			err = sameRecords(got, records)
 		}
@@ -194,7 +175,7 @@ func FuzzValidate(f *testing.F) {
 			b.stampCRC()
 		}
 		p := &Policy{MessageBytesMax: 1 << 20, SegmentBytesMax: 1 << 20, LogAppendTime: appendTime, Compacted: compacted,
-			TimestampBeforeMaxMs: 1 << 41, TimestampAfterMaxMs: 3_600_000, OpenBytesMax: 1 << 20, Codecs: c}
+			TimestampBeforeMaxMs: 1 << 41, TimestampAfterMaxMs: 3_600_000, RecordBytesMax: 1 << 20, Codecs: c}
 		if target >= 0 && Codec(target).Known() {
 			p.Compression = &Compression{Codec: Codec(target)}
 		}
@@ -215,10 +196,7 @@ func FuzzValidate(f *testing.F) {
 			b.IsLogAppendTime() || p.Compression != nil && b.Codec() != p.Compression.Codec {
 			t.Fatalf("accepted %v", b)
 		}
-		if b.Codec() != Uncompressed && !compacted {
-			return // not opened
-		}
-		records, err := collect(b, c, 1<<20)
+		records, err := collect(b, c)
 		if err != nil || len(records) != int(b.Count()) {
 			t.Fatalf("accepted %v: %v", b, err)
 		}

@@ -27,14 +27,12 @@ var differences = map[string]string{
 	"greatest length":                   "87 as for any batch that is cut off, where Apache's size overflows: UNKNOWN_SERVER_ERROR",
 	"unknown codec 5":                   "87, where Apache fails with UNKNOWN_SERVER_ERROR",
 	"unknown codec 7":                   "87, where Apache fails with UNKNOWN_SERVER_ERROR",
-	"lz4 garbage":                       "not opened (L-4), where Apache fails with UNKNOWN_SERVER_ERROR",
+	"lz4 garbage":                       "87, where Apache fails with UNKNOWN_SERVER_ERROR",
 	"lz4 garbage, compacted":            "87, where Apache fails with UNKNOWN_SERVER_ERROR",
 	"zstd garbage, compacted":           "87, where Apache fails with UNKNOWN_SERVER_ERROR",
 	"gzip garbage, compacted":           "87, where Apache fails with UNKNOWN_SERVER_ERROR",
 	"snappy garbage, compacted":         "87, where Apache fails with UNKNOWN_SERVER_ERROR",
-	"lz4 with a count too high":         "not opened (L-4)",
-	"lz4 with a max timestamp too low":  "not opened (L-4)",
-	"lz4 with deltas from 5":            "not opened (L-4), where Apache fails with UNKNOWN_SERVER_ERROR",
+	"lz4 with deltas from 5":            "renumbered, where Apache tries and fails with UNKNOWN_SERVER_ERROR",
 	"lz4 with deltas from 5, compacted": "renumbered, where Apache tries and fails with UNKNOWN_SERVER_ERROR",
 	"deltas from 5":                     "renumbered, where Apache stores the offsets that the records claim",
 	"deltas all 0":                      "renumbered, where Apache stores the offsets that the records claim",
@@ -256,7 +254,7 @@ func stored(t testing.TB, b Batch) string {
 	if !b.CRCValid() {
 		t.Errorf("stored %v with a wrong CRC", b)
 	}
-	plain, err := b.Recompress(new(Codecs), Compression{}, testLimit)
+	plain, err := recompress(b, new(Codecs), Compression{})
 	if err != nil {
 		return "0 " + hex.EncodeToString(b)
 	}

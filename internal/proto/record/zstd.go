@@ -1,114 +1,107 @@
 package record
 
 import (
+	"fmt"
 	"io"
 
 	"github.com/klauspost/compress/zstd"
 )
 
-// zstdWindowMax bounds the window that a zstd frame may ask for: 128 MiB is the most that zstd's own command line accepts
-// without being asked. No memory is set aside for a window here, see unzstd.
+// zstdWindowMax is the largest window that libzstd's streaming decoder, and so the Java client,
+// accepts.
 const zstdWindowMax = 128 << 20
 
-// zstdBlockMax is the most that one block of a zstd frame decompresses to (RFC 8878, section 3.1.1.2.4).
+// zstdBlockMax is the most that one block decompresses to (RFC 8878, section 3.1.1.2.4).
 const zstdBlockMax = 128 << 10
 
-// unzstd appends the frames in src to dst. They are decoded into one piece where the output itself is the window, so that
-// a frame that asks for a huge window costs nothing.
-func (c *Codecs) unzstd(dst, src []byte, limit int) ([]byte, error) {
-	bound, err := zstdBound(src, limit)
+// zstdOneShotMax is the content size up to which frames are always decoded in one call.
+const zstdOneShotMax = 2 << 20
+
+// zstdSlack is spare capacity that lets the decoder use its fast copy loops up to the last byte.
+const zstdSlack = 64
+
+// beginZstd chooses between decoding in one call, where the output serves as the window, and
+// streaming, which allocates the window that the frame declares. A small batch from a compressor
+// with a large window therefore costs only its content size.
+func (d *decompressor) beginZstd() error {
+	content, window, err := measureZstd(d.src)
 	if err != nil {
-		return dst, err
+		return err
 	}
-	d, ok := c.zstdReaders.Get().(*zstd.Decoder)
-	if !ok {
-		d, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
+	if d.zstd == nil {
+		d.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
 			zstd.WithDecoderMaxWindow(zstdWindowMax), zstd.WithDecodeAllCapLimit(true))
 		if err != nil {
-			return dst, err
+			return err
 		}
 	}
-	defer c.zstdReaders.Put(d)
-	// One block more than the limit: a frame that fails for want of room has passed the limit by then.
-	start, room := len(dst), min(bound, limit+zstdBlockMax)
-	if cap(dst)-start < room {
-		dst = grow(dst, room)
+	if content <= max(window, zstdOneShotMax) {
+		d.buffer(int(content) + zstdSlack)
+		return nil
 	}
-	out, err := d.DecodeAll(src, dst[start:start:start+room])
-	switch {
-	case len(out) > limit:
-		return dst, ErrTooLarge
-	case err != nil:
-		return dst, err
-	}
-	return dst[:start+len(out)], nil
+	d.source.Reset(d.src)
+	d.reader = d.zstd
+	return d.zstd.Reset(&d.source)
 }
 
-// zstdBound is the most that the frames in src can decompress to, by the headers of their frames and blocks alone.
-// Errors: ErrTooLarge if they claim more than limit on top of what compressed blocks hold, a frame that is cut off.
-func zstdBound(src []byte, limit int) (int, error) {
-	bound, least := 0, 0
+func (d *decompressor) decodeAllZstd() ([]byte, error) {
+	src := d.src
+	d.src = nil
+	return d.zstd.DecodeAll(src, d.buf[:0])
+}
+
+// measureZstd returns an upper bound of the decompressed size of the frames in src, and their
+// largest window. It reads only frame and block headers.
+func measureZstd(src []byte) (content, window int64, err error) {
 	for len(src) > 0 {
 		var h zstd.Header
 		if err := h.Decode(src); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
-		if h.Skippable {
-			if int64(h.SkippableSize) > int64(len(src)-h.HeaderSize) {
-				return 0, io.ErrUnexpectedEOF
+		size := int64(h.HeaderSize) + int64(h.SkippableSize)
+		if !h.Skippable {
+			if h.SingleSegment {
+				h.WindowSize = h.FrameContentSize
 			}
-			src = src[h.HeaderSize+int(h.SkippableSize):]
-			continue
-		}
-		most, certain, size, err := zstdBlocks(src[h.HeaderSize:])
-		if err != nil {
-			return 0, err
-		}
-		if h.HasFCS {
-			if h.FrameContentSize > uint64(limit) {
-				return 0, ErrTooLarge
+			if h.WindowSize > zstdWindowMax {
+				return 0, 0, fmt.Errorf("the frame needs a window of %d bytes, and the Java client accepts %d",
+					h.WindowSize, zstdWindowMax)
 			}
-			most = min(most, int(h.FrameContentSize))
+			most, blockBytes := measureZstdBlocks(src[h.HeaderSize:])
+			if h.HasFCS && h.FrameContentSize < uint64(most) {
+				most = int64(h.FrameContentSize)
+			}
+			content, window, size = content+most, max(window, int64(h.WindowSize)), size+blockBytes
+			if h.HasCheckSum {
+				size += 4
+			}
 		}
-		bound, least = min(bound+most, decompressMax+zstdBlockMax), least+certain
-		if least > limit {
-			return 0, ErrTooLarge
-		}
-		size += h.HeaderSize
-		if h.HasCheckSum {
-			size += 4
-		}
-		if size > len(src) {
-			return 0, io.ErrUnexpectedEOF
+		if size > int64(len(src)) {
+			return 0, 0, io.ErrUnexpectedEOF
 		}
 		src = src[size:]
 	}
-	return bound, nil
+	return content, window, nil
 }
 
-// zstdBlocks adds up the blocks of one frame: the most that they can decompress to, what of it is certain, and the bytes
-// that they take.
-func zstdBlocks(src []byte) (most, certain, size int, err error) {
+// measureZstdBlocks returns the most that the blocks of one frame can decompress to, and their
+// encoded size. The size exceeds len(src) if the frame is truncated.
+func measureZstdBlocks(src []byte) (content, size int64) {
 	for last := false; !last; {
-		if len(src)-size < 3 {
-			return 0, 0, 0, io.ErrUnexpectedEOF
+		if size += 3; size > int64(len(src)) {
+			break
 		}
-		header := int(src[size]) | int(src[size+1])<<8 | int(src[size+2])<<16
-		size += 3
+		header := int64(src[size-3]) | int64(src[size-2])<<8 | int64(src[size-1])<<16
 		last = header&1 != 0
 		length := header >> 3
 		switch header >> 1 & 3 {
-		case 0: // stored
-			most, certain, size = most+length, certain+length, size+length
-		case 1: // one byte, repeated
-			most, certain, size = most+length, certain+length, size+1
-		default: // compressed; the reserved type fails when decoded
-			most, size = most+zstdBlockMax, size+length
+		case 0: // raw
+			content, size = content+length, size+length
+		case 1: // one repeated byte
+			content, size = content+length, size+1
+		default: // compressed; the decoder rejects the reserved type
+			content, size = content+zstdBlockMax, size+length
 		}
-		if certain > decompressMax {
-			return 0, 0, 0, ErrTooLarge
-		}
-		most = min(most, decompressMax+zstdBlockMax)
 	}
-	return most, certain, size, nil
+	return content, size
 }

@@ -42,6 +42,15 @@ type Compacted struct {
 	GivenUp                     int // segments that are as they were, since retention has taken away others beside them
 	KeysRead                    int64
 	MapFill                     float64 // how full the map was, of what it may be
+	// Unreadable is the first batch whose records could not be decoded, or nil. Such a batch is
+	// copied unchanged, and no later tombstone is removed.
+	Unreadable *UnreadableBatch
+}
+
+// UnreadableBatch describes a batch with a valid CRC whose records cannot be decoded.
+type UnreadableBatch struct {
+	Base, Last moldau.Offset
+	Err        error
 }
 
 // Stage says what a Compaction wants next.
@@ -80,10 +89,14 @@ type Compaction struct {
 	at     int        // index of the segment being read: of segs at first, of group later
 	left   []*segment // behind group
 	out    *rewrite
+	unread int64 // bytes of the group from the current batch on
 	missed bool  // a group was given up
 	moved  int64 // bytes since the step began
 	looked int   // records so far, of both parts
 	end    moldau.Offset
+	// keepTombstones is set once the pass has left records in place without looking at them. Any
+	// later tombstone may delete one of them, and removing it would resurrect the key.
+	keepTombstones bool
 	// settled is the first dirty offset before the pass. A start takes it that a transaction which began below it has ended, so
 	// that markers below may go: the state of producers may come from a snapshot that was taken before they did.
 	settled moldau.Offset
@@ -304,7 +317,7 @@ func (c *Compaction) note(b record.Batch) (full bool, err error) {
 	if c.txns.data(b) {
 		return false, nil
 	}
-	err = c.sieve.Each(b, openLimit(b), func(it record.Item) bool {
+	err = c.sieve.Each(b, func(it record.Item) bool {
 		c.done.KeysRead++
 		c.looks()
 		if it.Key == nil || it.Offset < c.dirt.From {
@@ -315,10 +328,10 @@ func (c *Compaction) note(b record.Batch) (full bool, err error) {
 		}
 		return !full
 	})
-	if errors.Is(err, record.ErrTooLarge) {
-		return false, nil // it stays as it is, and so do older records with its keys
+	if errors.Is(err, record.ErrUnreadable) {
+		return false, nil // it supersedes nothing; sift reports it
 	}
-	return full, damaged(err)
+	return full, err
 }
 
 // looks counts a record that is looked at.
@@ -333,17 +346,6 @@ func (c *Compaction) handled(b record.Batch) {
 	if len(b) >= yieldBytes {
 		c.o.Yield()
 	}
-}
-
-// openLimit is how large the records of a batch that is in the log may be when decompressed.
-func openLimit(b record.Batch) int { return record.OpenLimit(len(b), len(b)) }
-
-// damaged makes the error of records that cannot be read one of damage.
-func damaged(err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("%w: %w", ErrDamaged, err)
 }
 
 // beginCopy goes over to the second part, which begins at the start of the log.
@@ -376,6 +378,10 @@ func (c *Compaction) beginGroup() error {
 	}
 	c.group, c.left, c.at = c.left[:n], c.left[n:], 0
 	c.out = newRewrite(c.l, c.group, c.o.BufferBytes, c.o.Yield)
+	c.unread = 0
+	for _, s := range c.group {
+		c.unread += s.size
+	}
 	c.txns.index = nil
 	c.stage = c.copySome
 	return nil
@@ -441,23 +447,21 @@ func (c *Compaction) copySome() (Stage, error) {
 		s := c.reading
 		kept, err := c.sift(b)
 		if err != nil {
-			return Working, inSegment(s, c.sc.pos, damaged(err))
-		}
-		if len(kept) > len(b) && c.out.size+int64(len(kept))+s.size-c.sc.pos > math.MaxInt32 {
-			kept = b // a delete horizon can make a batch larger, and positions have 32 bits
+			return Working, inSegment(s, c.sc.pos, err)
 		}
 		c.handled(kept)
 		if err := c.out.add(kept, b); err != nil {
 			return Working, c.l.refuse(undone(err, nothing))
 		}
 		c.moved += int64(len(kept))
+		c.unread -= int64(len(b))
 		c.sc.skip(b.Size())
 	}
 	return Working, nil
 }
 
-// giveUp leaves a group as it is, of which retention has taken a part away meanwhile. What it should have lost stays until its keys
-// are written again or retention comes to it; only where it reaches into the dirty part another pass is needed.
+// giveUp leaves a group unchanged because retention has deleted a part of it during the pass. The
+// dirty part stays dirty, so that the next pass removes the superseded records of the group.
 func (c *Compaction) giveUp() error {
 	c.out.discard()
 	c.out = nil
@@ -468,7 +472,7 @@ func (c *Compaction) giveUp() error {
 
 func (c *Compaction) gaveUp() {
 	c.done.GivenUp += len(c.group)
-	c.missed = c.missed || c.group[len(c.group)-1].next > c.dirt.From
+	c.missed, c.keepTombstones = true, true
 }
 
 // sift returns what stays of b: b itself where nothing changes, nil where nothing stays.
@@ -489,11 +493,12 @@ func (c *Compaction) sift(b record.Batch) (record.Batch, error) {
 	var sifted record.Sifted
 	if !discard {
 		var err error
-		sifted, err = c.sieve.Sift(b, openLimit(b), c.horizon(), marker, func(it record.Item) bool {
-			c.looks()
-			return b.IsControl() || c.stays(b, it)
-		})
-		if errors.Is(err, record.ErrTooLarge) {
+		sifted, err = c.filter(b, marker)
+		if errors.Is(err, record.ErrUnreadable) {
+			c.keepTombstones = true
+			if c.done.Unreadable == nil {
+				c.done.Unreadable = &UnreadableBatch{b.BaseOffset(), b.LastOffset(), err}
+			}
 			return b, nil
 		}
 		if err != nil {
@@ -505,6 +510,24 @@ func (c *Compaction) sift(b record.Batch) (record.Batch, error) {
 		return c.sieve.Empty(b), nil
 	}
 	return sifted.Batch, nil
+}
+
+// filter removes the superseded records of b. The result can be larger than b, because of a delete
+// horizon or a weaker compressor, and positions in a segment have 32 bits. If it does not fit, the
+// horizon is left out; if it still does not fit, the pass fails instead of keeping the records.
+func (c *Compaction) filter(b record.Batch, marker bool) (record.Sifted, error) {
+	unread := c.unread - int64(len(b))
+	o := record.SiftOptions{Horizon: c.horizon(), Marker: marker, MaxBytes: int(math.MaxInt32 - c.out.size - unread)}
+	keep := func(it record.Item) bool {
+		c.looks()
+		return b.IsControl() || c.stays(b, it)
+	}
+	sifted, err := c.sieve.Sift(b, o, keep)
+	if errors.Is(err, record.ErrTooLarge) {
+		o.Horizon = moldau.NoTimestamp
+		return c.sieve.Sift(b, o, keep)
+	}
+	return sifted, err
 }
 
 // judge tells whether all records of b go, since they were aborted, or since they are a marker of a transaction that has no data
@@ -530,7 +553,7 @@ func (c *Compaction) stays(b record.Batch, it record.Item) bool {
 	case it.Offset < c.keys.last(it.Key):
 		return false
 	case it.Tombstone && b.HasDeleteHorizon():
-		return !c.passed(b)
+		return c.keepTombstones || !c.passed(b)
 	}
 	return true
 }

@@ -212,7 +212,7 @@ func (w *world) record(pick chooser, ts moldau.Timestamp) record.Record {
 
 // facts reads the records of a batch.
 func facts(c *record.Codecs, b record.Batch) (list []fact, err error) {
-	for r, err := range b.Records(c, 1<<20) {
+	for r, err := range b.Records(c) {
 		if err != nil {
 			return nil, err
 		}

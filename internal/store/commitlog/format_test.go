@@ -131,7 +131,7 @@ func TestFormatOfLogs(t *testing.T) {
 		"producer id": int64(77), "producer epoch": int64(5), "base sequence": int64(9), "count": int64(2),
 	}, "crc")
 	marker := record.BuildMarker(7, 1, 2, 3, record.Marker{Commit: true, CoordinatorEpoch: 6})
-	for r, err := range marker.Records(nil, len(marker)) {
+	for r, err := range marker.Records(nil) {
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -101,7 +101,7 @@ func PlanMending(fsys env.FS, report LogReport, choice Choice) *Mending {
 	default:
 		m.plan.Undecided = true
 	}
-	m.rebuild(other)
+	m.rebuild(other, len(lost) == 0)
 	if !m.plan.Undecided {
 		m.forgetNote()
 	}
@@ -300,8 +300,8 @@ func (m *mender) free(name string) (string, error) {
 	}
 }
 
-// rebuild plans to build anew what can be.
-func (m *mender) rebuild(findings []Finding) {
+// rebuild plans to build anew what can be. intact says that no records are lost.
+func (m *mender) rebuild(findings []Finding, intact bool) {
 	var segments []string
 	aborted := false
 	for _, f := range findings {
@@ -313,6 +313,10 @@ func (m *mender) rebuild(findings []Finding) {
 				segments = append(segments, file)
 				m.step(func() error { return rebuildIndexes(m.fsys, file) }, "build the indexes of segment %s anew", filepath.Base(file))
 			}
+		case BadMaxTimestamp:
+			if intact { // otherwise the next repair does it
+				m.step(func() error { return m.correctMaxTimestamps(f.File) }, "correct the max timestamps in segment %s", name)
+			}
 		case BadAborted:
 			if !aborted {
 				aborted = true
@@ -322,6 +326,41 @@ func (m *mender) rebuild(findings []Finding) {
 			m.step(func() error { return m.rename(name) }, "take out %s; the next start builds it anew from the batches", name)
 		}
 	}
+}
+
+// correctMaxTimestamps replaces a segment by a copy in which the header of each batch has the
+// highest timestamp of its records, and rebuilds the indexes.
+func (m *mender) correctMaxTimestamps(file string) error {
+	old, err := m.fsys.Open(file)
+	if err != nil {
+		return err
+	}
+	defer old.Close()
+	size, err := old.Size()
+	if err != nil {
+		return err
+	}
+	var codecs record.Codecs
+	w := newCopier(m.fsys, m.dir, filepath.Base(file))
+	base, _, _ := parseName(filepath.Base(file))
+	copied := int64(0)
+	_, _, err = new(Inspector).Segment(old, size, base, moldau.NoEpoch, func(pos int64, b record.Batch) error {
+		highest, err := b.CheckRecords(&codecs)
+		if err != nil || highest == b.MaxTimestamp() {
+			return err
+		}
+		corrected := slices.Clone(b)
+		corrected.SetMaxTimestamp(highest)
+		w.copy(old, copied, pos)
+		w.write(corrected)
+		copied = pos + int64(len(b))
+		return nil
+	}, func(Stretch) error { return nil }) // a torn tail is copied; the next start truncates it
+	w.copy(old, copied, size)
+	if err := errors.Join(err, w.finish(err == nil)); err != nil {
+		return err
+	}
+	return rebuildIndexes(m.fsys, file)
 }
 
 // rebuildAborted writes the transaction indexes of all segments anew.

@@ -177,17 +177,16 @@ func (l *Log) searchBatch(s *segment, pos int64, h record.Batch, ts moldau.Times
 	if n, err := s.file.ReadAt(b, pos); n < len(b) {
 		return Stamp{}, false, fmt.Errorf("read segment %d at byte %d: %w", s.base, pos, err)
 	}
-	for r, err := range b.Records(&l.pools.codecs, record.OpenLimit(len(b), len(b))) {
-		if errors.Is(err, record.ErrTooLarge) {
-			// Too big to open. Its base is never behind the record that was asked for.
-			return Stamp{max(b.BaseOffset(), from), b.MaxTimestamp(), b.LeaderEpoch()}, true, nil
-		}
-		if err != nil {
-			return Stamp{}, false, fmt.Errorf("segment %d at byte %d: %w", s.base, pos, err)
-		}
-		if r.Timestamp >= ts && r.Offset >= from && r.Offset < upTo {
-			return Stamp{r.Offset, r.Timestamp, b.LeaderEpoch()}, true, nil
-		}
+	r, ok, err := b.FindTimestamp(&l.pools.codecs, ts, from, upTo)
+	switch {
+	case err == nil && !ok:
+		return Stamp{}, false, nil
+	case err == nil:
+		return Stamp{r.Offset, r.Timestamp, b.LeaderEpoch()}, true, nil
+	case !b.CRCValid():
+		return Stamp{}, false, fmt.Errorf("segment %d at byte %d: %w", s.base, pos, err)
 	}
-	return Stamp{}, false, nil
+	// The batch was stored like this. Its first offset is the answer that skips no record.
+	first := max(b.BaseOffset(), from)
+	return Stamp{first, b.MaxTimestamp(), b.LeaderEpoch()}, first < upTo && first <= b.LastOffset(), nil
 }

@@ -23,6 +23,11 @@ const (
 	MissingEnd  Kind = "missing end"  // the log ends before its recovery point
 	MissingHead Kind = "missing head" // the log begins behind its checkpointed start
 	Gap         Kind = "gap"          // a segment ends before the next one begins
+	// Unreadable is a batch with a valid CRC whose records cannot be decoded.
+	Unreadable Kind = "unreadable batch"
+
+	// BadMaxTimestamp is a segment with batches whose header misstates the highest timestamp.
+	BadMaxTimestamp Kind = "max timestamp"
 
 	BadIndex    Kind = "index"             // of offsets or of times
 	BadAborted  Kind = "transaction index" //
@@ -35,7 +40,9 @@ const (
 )
 
 // Lost reports whether findings of this kind mean records that are lost or cannot be read.
-func (k Kind) Lost() bool { return k == BadBytes || k == MissingEnd || k == MissingHead || k == Gap }
+func (k Kind) Lost() bool {
+	return k == BadBytes || k == MissingEnd || k == MissingHead || k == Gap || k == Unreadable
+}
 
 // Harmless reports whether a start deals with it without a word.
 func (k Kind) Harmless() bool { return k == TornTail || k == Leftover }
@@ -84,6 +91,8 @@ type VerifyOptions struct {
 	Outage Outage
 	// DurableAt is as in Options.
 	DurableAt func(record.Batch) moldau.Offset
+	// Records also decodes the records of every batch, to find Unreadable and BadMaxTimestamp.
+	Records bool
 	// Read, where not nil, is told of bytes that were read; its error ends the look.
 	Read func(n int64) error
 }
@@ -129,6 +138,7 @@ type verifier struct {
 	noted     bool // a start has found the log damaged
 	misled    bool // the epochs were found to differ from a batch's
 	aborted   abortedCheck
+	codecs    record.Codecs
 }
 
 func (v *verifier) add(f Finding) { v.report.Findings = append(v.report.Findings, f) }
@@ -149,6 +159,7 @@ func (v *verifier) segment(s SegmentFile, next moldau.Offset) error {
 	defer f.Close()
 	last := next == math.MaxInt64
 	var bad []Stretch
+	misdated := 0
 	check := newIndexCheck(v.o.FS, s)
 	v.aborted.markers = nil
 	end, epoch, err := v.in.Segment(f, s.Size, s.Base, v.epoch, func(pos int64, b record.Batch) error {
@@ -158,10 +169,16 @@ func (v *verifier) segment(s SegmentFile, next moldau.Offset) error {
 		check.batch(pos, b)
 		v.aborted.batch(b)
 		v.checkEpoch(b)
+		if v.o.Records && !v.checkRecords(s, pos, b) {
+			misdated++
+		}
 		return nil
 	}, func(st Stretch) error { bad = append(bad, st); v.aborted.lose(); return nil })
 	if err != nil {
 		return err
+	}
+	if misdated > 0 {
+		v.about(BadMaxTimestamp, s.Path, "%d batches have a wrong max timestamp, which misleads retention and timestamp lookups", misdated)
 	}
 	v.epoch, v.end = epoch, end
 	v.report.End = max(v.report.End, end)
@@ -190,6 +207,16 @@ func (v *verifier) segment(s SegmentFile, next moldau.Offset) error {
 		v.indexes(s, check)
 	}
 	return nil
+}
+
+// checkRecords adds a finding if b is unreadable. It returns false if b is readable and its max
+// timestamp is wrong.
+func (v *verifier) checkRecords(s SegmentFile, pos int64, b record.Batch) bool {
+	highest, err := b.CheckRecords(&v.codecs)
+	if err != nil {
+		v.add(Finding{Unreadable, s.Path, pos, pos + int64(len(b)), b.BaseOffset(), b.LastOffset() + 1, err.Error(), b.LeaderEpoch()})
+	}
+	return err != nil || highest == b.MaxTimestamp()
 }
 
 // kindOf tells a write that the outage has torn, which the next start cuts off, from damage.

@@ -7,9 +7,6 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// decompressedMax bounds what a batch may take once it is decompressed.
-const decompressedMax = 256 << 20
-
 // Input is a partition that a task reads, with the record that is next.
 type Input struct {
 	Topic     string
@@ -50,7 +47,7 @@ func (t *Task) load(in *Input) error {
 				return nil
 			}
 			in.from, in.epoch = from.Offset, from.Epoch
-			if err := in.cursor.Open(&in.codecs, b, decompressedMax); err != nil {
+			if err := in.cursor.Open(&in.codecs, b); err != nil {
 				return fmt.Errorf("task %v: %w", t.ID, err)
 			}
 			if in.ahead != nil {

@@ -39,7 +39,7 @@ func (o *Outlet) divide(b record.Batch, complaints []cluster.RefusedRecord, why 
 	var rest []record.Record
 	var bad []refused
 	at := int32(0)
-	for r, err := range b.Records(&codecs, decompressedMax) {
+	for r, err := range b.Records(&codecs) {
 		if err != nil {
 			return err
 		}

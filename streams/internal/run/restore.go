@@ -282,7 +282,7 @@ func (s *Store) flush(ctx context.Context) error { return s.instance.keep(ctx, s
 
 // readBatch gives take the records of a batch from an offset on.
 func readBatch(cursor *record.Cursor, codecs *record.Codecs, b record.Batch, from moldau.Offset, take func(*record.Record) error) error {
-	if err := cursor.Open(codecs, b, decompressedMax); err != nil {
+	if err := cursor.Open(codecs, b); err != nil {
 		return err
 	}
 	var r record.Record

@@ -3,7 +3,6 @@ package memory
 import (
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -154,7 +153,7 @@ func (p *partition) compact() error {
 		if b.IsControl() || p.isAborted(b) {
 			continue
 		}
-		if err := cursor.Open(&codecs, b, math.MaxInt32); err != nil {
+		if err := cursor.Open(&codecs, b); err != nil {
 			return err
 		}
 		for {

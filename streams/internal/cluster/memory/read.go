@@ -1,8 +1,6 @@
 package memory
 
 import (
-	"math"
-
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 )
@@ -30,7 +28,7 @@ func (c *Cluster) EachCommitted(of moldau.TopicPartition, from moldau.Offset, f 
 		if b.BaseOffset() >= next || b.IsControl() || p.isAborted(b) {
 			continue
 		}
-		for r, err := range b.Records(&codecs, math.MaxInt32) {
+		for r, err := range b.Records(&codecs) {
 			if err == nil && r.Offset >= from {
 				err = f(&r)
 			}

@@ -1,0 +1,191 @@
+package record
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/golang/snappy"
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/zstd"
+)
+
+// chunkBytes is the size of the chunks of a codec that has no blocks of its own.
+const chunkBytes = 64 << 10
+
+// decompressor returns the payload of a batch as a sequence of decompressed chunks. Its memory use
+// depends on the block or window size of the frame, not on the decompressed size; see
+// decompressionMemory.
+type decompressor struct {
+	codec Codec
+	src   []byte // the input that has not been consumed
+	// strict rejects LZ4 and snappy frames that can be decoded here but not by every mainstream
+	// consumer. It is set for produced batches, and not for stored ones.
+	strict bool
+	// reencode is set if the frame is valid, but a mainstream consumer would read only part of it.
+	reencode bool
+
+	buf    []byte
+	key    []byte       // scratch memory of stream.readKey
+	source bytes.Reader // src, for the decoders that need an io.Reader
+	reader io.Reader    // the gzip or zstd decoder while it streams
+	gzip   gzip.Reader
+	zstd   *zstd.Decoder
+	lz4    lz4Frame
+	xerial bool
+	large  bool // its buffers are too large for the pool
+}
+
+// decompressionMemory returns the size in bytes of the buffer or window that a decompressor needs
+// for src. It reads only frame and block headers. For invalid input the result is still an upper
+// bound, because the decompressor fails where this function stops.
+func decompressionMemory(codec Codec, src []byte) int {
+	most := 0
+	switch codec {
+	case Snappy:
+		if !bytes.HasPrefix(src, xerialMagic) {
+			most, _ = snappyDecodedLen(src)
+			break
+		}
+		for src = src[min(len(src), xerialHeaderLen):]; len(src) > 0; {
+			var block []byte
+			block, src, _ = splitXerialBlock(src)
+			n, _ := snappyDecodedLen(block)
+			most = max(most, n)
+		}
+	case LZ4:
+		most = lz4BlockMax
+	case Zstd:
+		content, window, _ := measureZstd(src)
+		most = int(min(content, max(window, zstdOneShotMax)))
+	}
+	return most
+}
+
+// reset starts to decompress src, which is borrowed until release.
+func (d *decompressor) reset(codec Codec, src []byte, strict bool) (err error) {
+	d.codec, d.src, d.strict, d.reencode = codec, src, strict, false
+	switch codec {
+	case Gzip:
+		d.source.Reset(src)
+		d.reader = &d.gzip
+		return d.beginGzipMember()
+	case Snappy:
+		return d.beginSnappy()
+	case LZ4:
+		d.src, err = d.lz4.begin(src, strict)
+		return err
+	case Zstd:
+		return d.beginZstd()
+	}
+	return ErrCodec
+}
+
+// release drops the references to the input.
+func (d *decompressor) release() {
+	if d.codec == Zstd && d.reader != nil {
+		_ = d.zstd.Reset(nil) // fails only after Close
+	}
+	d.src, d.reader = nil, nil
+	d.source.Reset(nil)
+}
+
+// next returns the next chunk, which may be empty and is valid until the next call. It returns
+// io.EOF once all input has been consumed and every checksum has matched.
+func (d *decompressor) next() ([]byte, error) {
+	switch {
+	case d.codec == LZ4:
+		return d.nextLZ4Block()
+	case d.reader != nil:
+		return d.readChunk()
+	case len(d.src) == 0:
+		return nil, io.EOF
+	case d.codec == Snappy:
+		return d.nextSnappyBlock()
+	}
+	return d.decodeAllZstd()
+}
+
+// buffer returns n bytes of scratch memory. Its content is not preserved when it grows.
+func (d *decompressor) buffer(n int) []byte {
+	if cap(d.buf) < n {
+		d.buf = make([]byte, max(n, min(2*cap(d.buf), pooledBytesMax)))
+	}
+	return d.buf[:n]
+}
+
+func (d *decompressor) readChunk() ([]byte, error) {
+	buf := d.buffer(chunkBytes)
+	n, err := d.reader.Read(buf)
+	switch {
+	case err != io.EOF:
+		return buf[:n], err
+	case d.codec == Gzip && d.source.Len() > 0:
+		d.reencode = true // librdkafka stops after the first member
+		return buf[:n], d.beginGzipMember()
+	case n > 0:
+		return buf[:n], nil // the decoder returns io.EOF again
+	}
+	return nil, io.EOF
+}
+
+func (d *decompressor) beginGzipMember() error {
+	err := d.gzip.Reset(&d.source)
+	if err == io.EOF {
+		return io.ErrUnexpectedEOF
+	}
+	d.gzip.Multistream(false)
+	return err
+}
+
+func (d *decompressor) beginSnappy() error {
+	if d.xerial = bytes.HasPrefix(d.src, xerialMagic); !d.xerial {
+		return nil
+	}
+	if len(d.src) < xerialHeaderLen {
+		return io.ErrUnexpectedEOF
+	}
+	if version := int32(binary.BigEndian.Uint32(d.src[len(xerialMagic):])); d.strict && version < 1 {
+		return fmt.Errorf("the Java client cannot read xerial framing of version %d", version)
+	}
+	d.src = d.src[xerialHeaderLen:]
+	return nil
+}
+
+func (d *decompressor) nextSnappyBlock() (chunk []byte, err error) {
+	block := d.src
+	d.src = nil
+	if d.xerial {
+		if block, d.src, err = splitXerialBlock(block); err != nil {
+			return nil, err
+		}
+	}
+	n, err := snappyDecodedLen(block)
+	if err != nil {
+		return nil, err
+	}
+	// The s2 package would also accept its own extensions, which other snappy decoders reject.
+	return snappy.Decode(d.buffer(n), block)
+}
+
+func splitXerialBlock(src []byte) (block, rest []byte, err error) {
+	if len(src) < 4 || int64(binary.BigEndian.Uint32(src)) > int64(len(src)-4) {
+		return nil, nil, io.ErrUnexpectedEOF
+	}
+	end := 4 + int(binary.BigEndian.Uint32(src))
+	return src[4:end], src[end:], nil
+}
+
+var errSnappyLength = errors.New("a block declares more bytes than it can hold")
+
+// snappyDecodedLen returns the length that a block declares, if the block can be that long. The
+// densest element of the format encodes 64 bytes in 3.
+func snappyDecodedLen(block []byte) (int, error) {
+	n, err := snappy.DecodedLen(block)
+	if err == nil && (n/64 > len(block)/3 || n > MaxDecompressedBytes) {
+		return 0, errSnappyLength
+	}
+	return n, err
+}

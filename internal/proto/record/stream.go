@@ -1,0 +1,256 @@
+package record
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+)
+
+// inlineBytesMax is the longest key that skim returns unchanged.
+const inlineBytesMax = 64 << 10
+
+var errRecordTooLarge = errors.New("it is larger than max.decompressed.message.bytes")
+
+// stream reads the records of a batch while it decompresses them, one chunk at a time. A record
+// that lies within a chunk is parsed in place by the scanner. Other records are parsed field by
+// field, so that memory use does not depend on the size of a record.
+type stream struct {
+	scanner // the current chunk
+
+	codecs *Codecs
+	source *decompressor // nil if the batch is not compressed
+
+	recordBytesMax int32 // the largest record, not counting its length field
+	budget         int64 // how many more bytes may be decompressed
+	left           int   // unread bytes of the current record
+	scratch        []byte
+	err            error // the first error; every later read returns zero values
+}
+
+// open starts to read the records of b. The caller must call close. An error is reported by the
+// first read. See decompressor for strict.
+func (s *stream) open(c *Codecs, b Batch, strict bool) {
+	*s = stream{codecs: c, recordBytesMax: math.MaxInt32, budget: math.MaxInt64}
+	if b.Codec() == Uncompressed {
+		s.bytes = b.payload()
+		return
+	}
+	s.source = c.decompressor(b.Codec(), b.payload())
+	if err := s.source.reset(b.Codec(), b.payload(), strict); err != nil {
+		s.fail(fmt.Errorf("decompress %v: %w", b.Codec(), err))
+	}
+}
+
+func (s *stream) close() {
+	if s.source != nil {
+		s.codecs.releaseDecompressor(s.source)
+	}
+	*s = stream{}
+}
+
+func (s *stream) fail(err error) {
+	if s.err == nil {
+		s.err, s.bytes, s.at = err, nil, 0
+	}
+}
+
+// fill reports whether there is an unread byte, and decompresses more input if necessary.
+func (s *stream) fill() bool {
+	for !s.more() {
+		if s.source == nil || s.err != nil {
+			return false
+		}
+		chunk, err := s.source.next()
+		s.bytes, s.at = chunk, 0
+		s.budget -= int64(len(chunk))
+		switch {
+		case err == io.EOF:
+			return false
+		case err != nil:
+			s.fail(fmt.Errorf("decompress %v: %w", s.source.codec, err))
+		case s.budget < 0:
+			s.fail(ErrTooLarge)
+		}
+	}
+	return true
+}
+
+// end checks that the payload ends after the last record, and that its checksums match.
+func (s *stream) end() error {
+	if s.fill() {
+		s.fail(errTrailing)
+	}
+	return s.err
+}
+
+// inChunk reports whether the next record lies within the chunk and has at most n bytes.
+func (s *stream) inChunk(n int32) bool {
+	length, at := varint(s.bytes, s.at)
+	return at >= 0 && length <= n && int(length) <= len(s.bytes)-at
+}
+
+// read decodes the next record into it. It buffers a record that spans chunks.
+func (s *stream) read(it *item) error {
+	s.headers = true
+	if s.inChunk(math.MaxInt32) {
+		return s.next(it)
+	}
+	s.beginRecord()
+	s.scratch = appendVarint(s.scratch[:0], int64(s.left))
+	for s.left > 0 && s.err == nil {
+		s.scratch = append(s.scratch, s.take(s.left)...)
+	}
+	if s.err != nil {
+		return s.err
+	}
+	whole := scanner{bytes: s.scratch, headers: true}
+	return whole.next(it)
+}
+
+// skim checks the next record and decodes its deltas and its key into it, in bounded memory. Of the
+// value, only whether it is nil is meaningful. A key longer than inlineBytesMax is replaced by its
+// first inlineBytesMax bytes and the SHA-256 of the rest, which preserves equality between keys.
+func (s *stream) skim(it *item) error {
+	if s.inChunk(min(s.recordBytesMax, inlineBytesMax)) {
+		return s.next(it)
+	}
+	head := s.readHead()
+	it.timestampDelta, it.offsetDelta = head.timestampDelta, head.offsetDelta
+	it.key, it.value = nil, nil
+	if n := s.fieldLen(errField); n >= 0 {
+		it.key = s.readKey(n)
+	}
+	if n := s.fieldLen(errField); n >= 0 {
+		it.value = []byte{}
+		s.copyTo(io.Discard, n)
+	}
+	headers := s.varint()
+	if headers < 0 {
+		s.fail(errHeader)
+	}
+	for ; headers > 0 && s.err == nil; headers-- {
+		n := s.fieldLen(errHeader)
+		if n < 0 {
+			s.fail(errHeader)
+		}
+		s.copyTo(io.Discard, n)
+		s.copyTo(io.Discard, s.fieldLen(errHeader))
+	}
+	if s.left > 0 {
+		s.fail(errLeftOver)
+	}
+	return s.err
+}
+
+// recordHead holds the fields of a record that precede its key.
+type recordHead struct {
+	attributes     byte
+	timestampDelta int64
+	offsetDelta    int32
+}
+
+// readHead begins the next record and reads up to its key.
+func (s *stream) readHead() recordHead {
+	var h recordHead
+	s.beginRecord()
+	if p := s.take(1); len(p) > 0 {
+		h.attributes = p[0]
+	}
+	u := s.uvarint(10)
+	h.timestampDelta = int64(u>>1) ^ -int64(u&1)
+	h.offsetDelta = s.varint()
+	return h
+}
+
+// beginRecord reads the length of the next record into s.left.
+func (s *stream) beginRecord() {
+	if !s.fill() {
+		s.fail(errNoRecords)
+	}
+	s.left = math.MaxInt32
+	length := s.varint()
+	s.left = int(max(length, 0))
+	switch {
+	case length < 1:
+		s.fail(errBodyCut)
+	case length > s.recordBytesMax:
+		s.fail(fmt.Errorf("%w: %d > %d", errRecordTooLarge, length, s.recordBytesMax))
+	}
+}
+
+// fieldLen reads the length of a nullable field, and fails with err if it exceeds the record.
+func (s *stream) fieldLen(err error) int {
+	n := int(s.varint())
+	if n > s.left {
+		s.fail(err)
+	}
+	return n
+}
+
+func (s *stream) readKey(n int) []byte {
+	if s.source == nil && n <= inlineBytesMax && n <= len(s.bytes)-s.at && s.more() {
+		return s.take(n) // the only chunk stays valid
+	}
+	buf := &s.scratch
+	if s.source != nil {
+		buf = &s.source.key // pooled
+	}
+	inline := min(n, inlineBytesMax)
+	key := slices.Grow((*buf)[:0], inline+1) // an empty key must not be nil
+	for len(key) < inline && s.err == nil {
+		key = append(key, s.take(inline-len(key))...)
+	}
+	if n > inline {
+		digest := sha256.New()
+		s.copyTo(digest, n-inline)
+		key = digest.Sum(key)
+	}
+	*buf = key
+	return key
+}
+
+// take consumes and returns between 1 and n bytes of the current record.
+func (s *stream) take(n int) []byte {
+	if !s.fill() {
+		s.fail(errBodyCut)
+		return nil
+	}
+	p := s.bytes[s.at:][:min(n, len(s.bytes)-s.at)]
+	s.at += len(p)
+	s.left -= len(p)
+	return p
+}
+
+// copyTo writes the next n bytes of the current record to w.
+func (s *stream) copyTo(w io.Writer, n int) {
+	for n > 0 && s.err == nil {
+		p := s.take(n)
+		n -= len(p)
+		if _, err := w.Write(p); err != nil {
+			s.fail(err)
+		}
+	}
+}
+
+func (s *stream) varint() int32 {
+	u := uint32(s.uvarint(5))
+	return int32(u>>1) ^ -int32(u&1)
+}
+
+func (s *stream) uvarint(maxLen int) uint64 {
+	var u uint64
+	for i := 0; i < maxLen && s.left > 0 && s.fill(); i++ {
+		c := s.bytes[s.at]
+		s.at++
+		s.left--
+		u |= uint64(c&0x7f) << (7 * i)
+		if c < 0x80 {
+			return u
+		}
+	}
+	s.fail(errVarint)
+	return 0
+}

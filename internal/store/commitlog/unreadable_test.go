@@ -1,0 +1,171 @@
+package commitlog_test
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	. "github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// store appends one batch without validating it. change, unless nil, may alter the batch.
+func (w *world) store(t *testing.T, codec record.Codec, change func(record.Batch), records ...record.Record) {
+	t.Helper()
+	b := record.NewBuilder(w.log.End())
+	b.Compression.Codec, b.LeaderEpoch = codec, w.epoch
+	for _, r := range records {
+		b.Add(r)
+	}
+	batch, err := b.Build(w.codecs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if change != nil {
+		change(batch)
+		batch.SetMaxTimestamp(batch.MaxTimestamp()) // stamps the CRC
+	}
+	if _, err := w.log.AppendAs(batch); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// compactTwice runs two passes, so that the second can remove the tombstones that the first saw.
+func (w *world) compactTwice(t *testing.T) (done Compacted) {
+	t.Helper()
+	for range 2 {
+		for range 2 { // each of them starts a segment
+			w.store(t, record.Uncompressed, nil, record.Record{Key: []byte("filler"), Value: make([]byte, 900_000)})
+		}
+		if err := w.sync(false); err != nil {
+			t.Fatal(err)
+		}
+		w.now = w.now.Add(time.Hour)
+		c, err := w.log.BeginCompaction(CompactionOptions{Limit: w.log.End(), Now: w.now, MapBytes: 1 << 20, MapLoad: 0.9})
+		for stage := Working; err == nil && stage != Done; {
+			if _, stage, err = c.Step(); err == nil && stage == Ready {
+				err = c.Commit()
+			}
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		done = c.Done()
+		c.Abandon()
+	}
+	return done
+}
+
+// storedOffsets returns the offsets of the records in readable batches, except fillers.
+func (w *world) storedOffsets(t *testing.T) (offsets []moldau.Offset) {
+	t.Helper()
+	segments, _, err := SegmentFiles(w.fs, w.opt.Dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range segments {
+		f, err := w.fs.Open(s.Path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = Walk(f, 0, s.Size, func(_ int64, b record.Batch) error {
+			if _, err := b.CheckRecords(w.codecs); err == nil {
+				for r := range b.Records(w.codecs) {
+					if string(r.Key) != "filler" {
+						offsets = append(offsets, r.Offset)
+					}
+				}
+			}
+			return nil
+		})
+		if err != nil || f.Close() != nil {
+			t.Fatal(err)
+		}
+	}
+	return offsets
+}
+
+func keyValue(key string, value []byte) record.Record {
+	return record.Record{Timestamp: 500, Key: []byte(key), Value: value}
+}
+
+func TestCompactionOfHighlyCompressedBatch(t *testing.T) {
+	w := compactedWorld(t, 1<<20)
+	value := make([]byte, 20<<20)
+	w.store(t, record.Zstd, nil, keyValue("a", value), keyValue("b", value), keyValue("c", value))
+	if st, ok, err := w.log.OffsetForTimestamp(500, math.MaxInt64); !ok || err != nil || st.Offset != 0 {
+		t.Errorf("lookup: %v, %t, %v", st, ok, err)
+	}
+	w.store(t, record.Zstd, nil, keyValue("a", nil), keyValue("c", nil))
+	if done, got := w.compactTwice(t), w.storedOffsets(t); done.Unreadable != nil || !slices.Equal(got, []moldau.Offset{1}) {
+		t.Errorf("offsets %v remain, unreadable: %v", got, done.Unreadable)
+	}
+}
+
+// An unreadable batch supersedes nothing, keeps later tombstones and does not stop the pass.
+func TestCompactionOfUnreadableBatch(t *testing.T) {
+	for name, c := range map[string]struct {
+		codec  record.Codec
+		change func(record.Batch)
+	}{
+		"corrupt frame": {record.Gzip, func(b record.Batch) { b[len(b)-5]++ }},
+		"wrong count":   {record.LZ4, func(b record.Batch) { binary.BigEndian.PutUint32(b[57:], 1) }},
+		"wrong offset":  {record.Uncompressed, func(b record.Batch) { b[record.HeaderLen+3] = 100 }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := compactedWorld(t, 1<<20)
+			v := []byte("v")
+			w.store(t, record.Uncompressed, nil, keyValue("a", v), keyValue("early", nil))
+			w.store(t, c.codec, c.change, keyValue("a", v), keyValue("b", v))
+			w.store(t, record.Uncompressed, nil, keyValue("b", nil), keyValue("c", v), keyValue("c", v))
+			done := w.compactTwice(t)
+			if got := w.storedOffsets(t); !slices.Equal(got, []moldau.Offset{0, 4, 6}) {
+				t.Errorf("offsets %v remain", got)
+			}
+			if done.Unreadable == nil || done.Unreadable.Base != 2 {
+				t.Errorf("reported %v", done.Unreadable)
+			}
+		})
+	}
+}
+
+func TestLookupInUnreadableBatch(t *testing.T) {
+	w := compactedWorld(t, 1<<20)
+	w.store(t, record.Uncompressed, nil, record.Record{Timestamp: 100})
+	w.store(t, record.Zstd, func(b record.Batch) { b[record.HeaderLen]++ }, record.Record{Timestamp: 200}, record.Record{Timestamp: 300})
+	if st, ok, err := w.log.OffsetForTimestamp(250, math.MaxInt64); !ok || err != nil || st.Offset != 1 {
+		t.Errorf("got %v, %t, %v", st, ok, err)
+	}
+}
+
+// Verify finds what produce used to accept, and repair removes or corrects it.
+func TestRepairOfUnvalidatedBatches(t *testing.T) {
+	w := compactedWorld(t, 1<<20)
+	w.store(t, record.Gzip, func(b record.Batch) { b.SetMaxTimestamp(100) }, record.Record{Timestamp: 100}, record.Record{Timestamp: 900})
+	w.store(t, record.Zstd, func(b record.Batch) { b[record.HeaderLen]++ }, record.Record{Timestamp: 200})
+	if err := w.log.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range [][]Kind{{Unreadable, BadMaxTimestamp}, {BadMaxTimestamp}, nil} {
+		report, err := Verify(VerifyOptions{FS: w.fs, Dir: w.opt.Dir, Clean: true, Records: true})
+		var got []Kind
+		for _, f := range report.Findings {
+			got = append(got, f.Kind)
+		}
+		if err != nil || !slices.Equal(got, want) {
+			t.Fatalf("found %v, want %v: %v", report.Findings, want, err)
+		}
+		if err := PlanMending(w.fs, report, LeaveOut).Do(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := w.begin(false); err != nil {
+		t.Fatal(err)
+	}
+	if st, ok, err := w.log.OffsetForTimestamp(800, math.MaxInt64); !ok || err != nil || st.Offset != 1 {
+		t.Errorf("lookup after the repair: %v, %t, %v", st, ok, err)
+	}
+}
