@@ -43,8 +43,6 @@ var intended = []difference{
 		"these stay at level 0 until what they switch on is there (X-58)"},
 	{kmsg.ApiVersions, "", `SupportedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
 		"a feature that cannot be switched on is not supported"},
-	{kmsg.CreateTopics, "", `.*\[max\.decompressed\.message\.bytes\]`, "", "nothing", "this key is not supported yet"},
-	{kmsg.DescribeConfigs, "", `.*\[max\.decompressed\.message\.bytes\]`, "", "nothing", "this key is not supported yet"},
 	{kmsg.FindCoordinator, "coordinators: coordinator (of type (group|transaction)|without a type|of an empty group)",
 		`(Coordinators\[.*\]\.)?(NodeID|Host|Port|ErrorCode)`, "", "", "Kafka tells the first to ask to come again, and makes the topic meanwhile; here they are answered when it is there"},
 	{kmsg.DescribeTransactions, "transactions: describe in the transaction", `.*\.Partitions`, `\[2,0\]`, `\[0,2\]`, "by number; Kafka has them in the order of a hash"},
