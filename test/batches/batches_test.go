@@ -47,19 +47,19 @@ func TestGeneratedBatches(t *testing.T) {
 	for i, c := range []struct {
 		name   string
 		config []string
-		// rewrites says that Kafka rewrites every batch that is not in this codec.
-		rewrites int16
+		// compresses is set if the topic compresses uncompressed batches.
+		compresses bool
 	}{
-		{"default", nil, -1},
-		{"compacted", []string{"cleanup.policy=compact", "min.compaction.lag.ms=" + strconv.Itoa(1e12)}, -1},
-		{"recent", []string{"message.timestamp.before.max.ms=" + strconv.Itoa(24*hourMs)}, -1},
-		{"append-time", []string{"message.timestamp.type=LogAppendTime"}, -1},
-		{"record-limit", []string{"max.decompressed.message.bytes=" + strconv.Itoa(recordLimit)}, -1},
-		{"to-uncompressed", []string{"compression.type=uncompressed"}, 0},
-		{"to-gzip", []string{"compression.type=gzip"}, 1},
-		{"to-snappy", []string{"compression.type=snappy"}, 2},
-		{"to-lz4", []string{"compression.type=lz4"}, 3},
-		{"to-zstd", []string{"compression.type=zstd"}, 4},
+		{"default", nil, false},
+		{"compacted", []string{"cleanup.policy=compact", "min.compaction.lag.ms=" + strconv.Itoa(1e12)}, false},
+		{"recent", []string{"message.timestamp.before.max.ms=" + strconv.Itoa(24*hourMs)}, false},
+		{"append-time", []string{"message.timestamp.type=LogAppendTime"}, false},
+		{"record-limit", []string{"max.decompressed.message.bytes=" + strconv.Itoa(recordLimit)}, false},
+		{"to-uncompressed", []string{"compression.type=uncompressed"}, false},
+		{"to-gzip", []string{"compression.type=gzip"}, true},
+		{"to-snappy", []string{"compression.type=snappy"}, true},
+		{"to-lz4", []string{"compression.type=lz4"}, true},
+		{"to-zstd", []string{"compression.type=zstd"}, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			config := append(c.config, "retention.ms=-1", "max.message.bytes=4000000")
@@ -67,10 +67,10 @@ func TestGeneratedBatches(t *testing.T) {
 			g := generator{rand.New(rand.NewPCG(*seed, uint64(i))), time.Now().UnixMilli()}
 			var stored []batch
 			for n := range *rounds * len(variants) {
-				// Moldau always corrects offset deltas. Kafka does so only when it changes the codec;
-				// otherwise it rejects a compressed batch and stores an uncompressed one as it is.
+				// Wrong offset deltas are left out for batches that stay uncompressed: Kafka stores
+				// them as they are, and Moldau corrects them.
 				frame := variants[n%len(variants)]
-				b := g.batch(frame, c.rewrites >= 0 && c.rewrites != frame.codec)
+				b := g.batch(frame, frame.codec != 0 || c.compresses)
 				want, got := kafka.produce(b), moldau.produce(b)
 				if got != want {
 					t.Fatalf("seed %d, batch %d (%s):\nMoldau: %+v\n Kafka: %+v", *seed, n, b.description, got, want)

@@ -43,7 +43,7 @@ func pick[T any](g generator, choices ...T) T { return choices[g.IntN(len(choice
 
 func (g generator) batch(frame frame, allowMisnumbered bool) batch {
 	count := pick(g, 1, 1, 2, 3, 5, 64, 65, 300)
-	b := batch{timestamps: g.timestamps(count), misnumbered: allowMisnumbered && g.IntN(2) == 0}
+	b := batch{timestamps: g.timestamps(count), misnumbered: allowMisnumbered && g.IntN(6) == 0}
 	base := pick(g, b.timestamps[0], b.timestamps[0], b.timestamps[count-1], 0, g.now+100*hourMs)
 	highest := slices.Max(b.timestamps)
 	claimedMax := pick(g, highest, highest, b.timestamps[count-1], -1, highest-1, math.MaxInt64)

@@ -74,7 +74,7 @@ var intended = []difference{
 	{kmsg.Fetch, "fetch: with an unknown isolation", "", "", "", isolation},
 	{kmsg.Fetch, "fetch: (several with )?negative bytes", "", "", "", "a negative limit is none at all for Kafka, which fails on it; here it is 0"},
 	{kmsg.Produce, "produce: (an unknown codec|all codec bits|records that are no records)", `.*\.ErrorCode`, "-1", "87", unknown},
-	{kmsg.Produce, "produce: .* with (garbage|no bytes|half of its bytes) to .*", `.*\.ErrorCode`, "-1", "87", unknown},
+	{kmsg.Produce, "produce: .* with (garbage|no bytes|half of its bytes|gaps in its offsets) to .*", `.*\.ErrorCode`, "-1", "87", unknown},
 
 	// Topics.
 	{kmsg.CreateTopics, "create topics: time-out of 0", `.*\.ErrorCode`, "7", "36",

@@ -10,7 +10,7 @@ package api
 // TRANSACTION_ABORTABLE; v12 partitions join the transaction with their first batch (KIP-890); v13 topic ids (KIP-516).
 // Differs from Apache: a transaction that begins while the markers of the one before are being written waits for them, up to 5 s, not
 // 0.1 s (T-9). Clients never write to internal topics (L-11). A compressed batch that a mainstream consumer
-// cannot read gets INVALID_RECORD, wrong offset deltas are corrected, and 2 GiB decompressed is MESSAGE_TOO_LARGE (L-4).
+// cannot read gets INVALID_RECORD, and one above 2 GiB when decompressed gets MESSAGE_TOO_LARGE (L-4).
 // On a disk that is nearly full the answer tells to wait; on a full one it is
 // NOT_ENOUGH_REPLICAS, which every client retries, with a message (v8) that says which directory and what to do.
 

@@ -188,6 +188,8 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Refusal) {
 		return nil, refuse(moldau.InvalidRecord, "record %d of %d: %v", w.count, b.Count(), err)
 	case w.failed > 0:
 		return nil, w.refusal()
+	case !w.inOrder && b.Codec() != Uncompressed && b.Codec() == target.Codec: // as in Apache Kafka
+		return nil, refuse(moldau.InvalidRecord, "the offset deltas of the compressed records do not run from 0 to %d", b.Count()-1)
 	}
 	if !p.LogAppendTime && w.max != b.MaxTimestamp() {
 		b.SetMaxTimestamp(w.max)

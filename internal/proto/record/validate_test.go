@@ -134,8 +134,10 @@ func TestValidateKeepsRecords(t *testing.T) {
 			codec = p.Compression.Codec
 		}
 		b, refusal := Validate(sent, testNow, 9, p)
-		if refusal != nil {
-			t.Fatal(refusal)
+		if invalid := deltas != "in order" && codec != Uncompressed && codec == sent.Codec(); invalid != (refusal != nil) {
+			t.Fatalf("deltas %s, %v to %v: %v", deltas, sent.Codec(), codec, refusal)
+		} else if invalid {
+			return
 		}
 		got, err := collect(b, c)
 		if err == nil {
