@@ -133,7 +133,6 @@ var intended = []difference{
 		"Kafka tells the timestamp of a duplicate as if it were log append time, and clients take it for that of their records"},
 	{kmsg.Fetch, "produce: stored in p-odd", `.*\.RecordBatches\[(19|2[0-6])\]\.(Payload|Holds)`, "", "",
 		"records numbered with gaps or backwards are numbered anew; Kafka stores them, and consumers see offsets beyond the batch or twice"},
-	{kmsg.Fetch, "produce: stored in p", `.*\.MaxTime`, "-1", "-2", "the highest of two times of -2"},
 	{kmsg.Fetch, "produce: stored in p-(gzip|snappy|lz4|zstd)|forbidding: stored", `.*\.(Bytes|Payload)`, "", "", "each broker's own compressors"},
 	{kmsg.DescribeLogDirs, "log dirs: of all", `.*\[p-(gzip|snappy|lz4|zstd|mess|sealed|odd)\].*`, "", "",
 		"each broker's own compressors, and what one of them refuses"},
