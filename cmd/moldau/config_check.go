@@ -57,15 +57,18 @@ func checkConfig(flags *configFlags, env environ) configReport {
 		return report
 	}
 	settings, err := config.Load(sources)
-	if err == nil { // otherwise a dropped setting could cause misleading follow-up errors
+	report.Warnings = append(report.Warnings, settings.Warnings()...)
+	if err == nil {
 		_, err = config.ResolveBroker(settings.Static())
+	} else { // a dropped setting could cause misleading follow-up errors
+		report.Warnings = append(report.Warnings,
+			"listeners, protections and combinations of settings were not checked; correct the errors and run the check again")
 	}
 	report.Errors = append(report.Errors, settings.UnknownKeys()...)
 	report.addErrors(err)
 	for _, s := range settings.All() {
 		report.Settings = append(report.Settings, checkedSetting{s.Key, s.Shown(), s.Where()})
 	}
-	report.Warnings = append(report.Warnings, settings.Warnings()...)
 	report.Valid = len(report.Errors) == 0
 	return report
 }

@@ -117,6 +117,15 @@ func TestConfigCheck(t *testing.T) {
 	}
 }
 
+func TestConfigCheckSaysWhatItSkipped(t *testing.T) {
+	for partitions, skipped := range map[string]bool{"3": false, "three": true} {
+		r := newShell(t, "KAFKA_AUTHORIZER_CLASS_NAME=a.B", "KAFKA_NUM_PARTITIONS="+partitions).run("", "config", "check")
+		if r.code != exitFailed || strings.Contains(r.stdout, "were not checked") != skipped {
+			t.Errorf("num.partitions=%s: %+v", partitions, r)
+		}
+	}
+}
+
 // cancelOnWrite ends a broker as soon as it prints that it is ready.
 type cancelOnWrite struct {
 	strings.Builder

@@ -110,7 +110,8 @@ func (r *reader) advertised(b *Broker) {
 		b.AdvertisedListeners = slices.Clone(b.Listeners)
 		return
 	}
-	for _, l := range r.endpoints(key) {
+	listed := r.endpoints(key)
+	for _, l := range listed {
 		sameName := func(o Listener) bool { return o.Name == l.Name }
 		at, inControllers := slices.IndexFunc(b.Listeners, sameName), slices.IndexFunc(b.ControllerListeners, sameName)
 		switch {
@@ -128,7 +129,7 @@ func (r *reader) advertised(b *Broker) {
 			r.fail("%s: %s is not among listeners: %s", key, l.Name, describe(b.Listeners))
 		}
 	}
-	if b.InterBrokerListener != "" && !has(b.AdvertisedListeners, b.InterBrokerListener) {
+	if b.InterBrokerListener != "" && !has(listed, b.InterBrokerListener) {
 		r.fail("%s does not have %s, the listener between brokers; add it", key, b.InterBrokerListener)
 	}
 }

@@ -172,11 +172,14 @@ func Unknown(scope Scope, name string) *Key {
 }
 
 // Nearest returns the known key of scope that is most like name, or "" when none is. A topic's key among those of a broker
-// leads to the broker key that holds its default.
+// leads to the broker key that holds its default, and cluster.id leads to moldau.cluster.id.
 func Nearest(scope Scope, name string) string {
 	if scope == ScopeBroker {
 		if k, ok := Lookup(ScopeTopic, name); ok && len(k.Synonyms) > 0 {
 			return k.Synonyms[0].Name
+		}
+		if k, ok := Lookup(ScopeBroker, "moldau."+name); ok {
+			return k.Name
 		}
 	}
 	name = strings.ToLower(name)

@@ -121,6 +121,23 @@ func TestDeployments(t *testing.T) {
 	}
 }
 
+func TestUnknownKeySuggestsMoldauKey(t *testing.T) {
+	_, s, err := resolve(t, "http.listener=:9644", "KAFKA_CLUSTER_ID=a")
+	got := strings.Join(s.UnknownKeys(), "\n")
+	if err != nil || !strings.Contains(got, "did you mean moldau.cluster.id?") || !strings.Contains(got, "did you mean moldau.http.listener?") {
+		t.Errorf("unknown keys %q, error %v", got, err)
+	}
+}
+
+func TestInvalidAdvertisedListenerIsNotReportedAsMissing(t *testing.T) {
+	for _, address := range []string{"0.0.0.0:9092", "kafka:0"} {
+		_, _, err := resolve(t, "advertised.listeners=PLAINTEXT://"+address, "")
+		if err == nil || strings.Contains(err.Error(), "does not have PLAINTEXT") {
+			t.Errorf("%s: %v", address, err)
+		}
+	}
+}
+
 func TestMissingProtectionsStopTheStart(t *testing.T) {
 	for _, setting := range []string{
 		"authorizer.class.name=a.B", "create.topic.policy.class.name=a.B", "alter.config.policy.class.name=a.B",
