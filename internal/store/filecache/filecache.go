@@ -163,6 +163,12 @@ func (s *FS) Open(name string) (f env.File, err error) {
 	return f, err
 }
 
+// OpenRead implements env.FS.
+func (s *FS) OpenRead(name string) (f env.File, err error) {
+	err = s.retry(func() error { f, err = s.FS.OpenRead(name); return err })
+	return f, err
+}
+
 // ReadDir implements env.FS.
 func (s *FS) ReadDir(dir string) (list []fs.DirEntry, err error) {
 	err = s.retry(func() error { list, err = s.FS.ReadDir(dir); return err })

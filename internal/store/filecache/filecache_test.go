@@ -192,6 +192,20 @@ func TestTooManyFiles(t *testing.T) {
 	}
 }
 
+func TestReadFileEvictsWhenOutOfDescriptors(t *testing.T) {
+	fsys := memfs.New()
+	c, list := files(t, fsys, 0, 2)
+	fsys.Hook = func(op memfs.Op) error {
+		if op.Kind == "open" && c.cache.Stats().Open == len(list) {
+			return &fs.PathError{Op: op.Kind, Path: op.Name, Err: syscall.EMFILE}
+		}
+		return nil
+	}
+	if b, err := env.ReadFile(c, "/1", 1); err != nil || string(b) != "\x01" {
+		t.Errorf("read %q, %v", b, err)
+	}
+}
+
 // TestTogether uses a few files of a small cache from many goroutines, while their owners end them one after another.
 func TestTogether(t *testing.T) {
 	fsys := memfs.New()
