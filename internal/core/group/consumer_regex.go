@@ -44,11 +44,18 @@ func (s *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexRe
 	return s.step(s.find(id), now, func(t *turn) {
 		d := t.draft()
 		subscribed := d.c.hasRegexSubscriber(r.Expression)
-		if subscribed {
+		if subscribed && !d.hasNewerRegex(r) {
 			d.renew(d.storeRegex(r))
 		}
 		t.reply(to, subscribed)
 	})
+}
+
+// hasNewerRegex reports whether a heartbeat has stored a result for later metadata while r was being
+// matched. An offset beyond the current metadata comes from an import and does not count.
+func (d *draft) hasNewerRegex(r *RegexResult) bool {
+	stored := d.c.expressions[r.Expression]
+	return stored != nil && r.AsOf < stored.AsOf && stored.AsOf <= d.cluster.Offset()
 }
 
 // HasRegexSubscriber replies with a bool: whether a member of the group subscribes to the expression.

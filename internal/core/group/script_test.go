@@ -166,7 +166,7 @@ func (w words) partition(text string) moldau.TopicPartition {
 }
 
 func (s *stage) run(command string) string {
-	w := s.parse(command, "topics", "like", "has", "assignor", "pause", "policy", "as", "client", "v", "session", "rebalance", "type", "keep", "delay", "size", "retention", "check", "by", "stable", "member", "epoch", "ago", "slow")
+	w := s.parse(command, "topics", "like", "has", "assignor", "pause", "policy", "as", "client", "v", "session", "rebalance", "type", "keep", "delay", "size", "retention", "check", "by", "stable", "member", "epoch", "ago", "slow", "asof")
 	name := w.list[0]
 	switch name {
 	case "set":
@@ -214,7 +214,11 @@ func (s *stage) request(w words, to rsm.Ticket) Output {
 	case "join":
 		return s.join(w, to)
 	case "resolved":
-		return s.m.UpdateRegex(s.now, to, group, s.match(w.list[2]))
+		r := s.match(w.list[2])
+		if asOf := w.keys["asof"]; asOf != "" { // the result of another metadata image
+			r.AsOf, r.Topics = moldau.Offset(w.number(asOf)), strings.Split(w.keys["topics"], ",")
+		}
+		return s.m.UpdateRegex(s.now, to, group, r)
 	case "sync":
 		req := kmsg.NewPtrSyncGroupRequest()
 		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.list[2], int32(w.number(w.list[3])), w.instance()
