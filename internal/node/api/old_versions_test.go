@@ -95,6 +95,28 @@ func TestOffsetCommitV1StoresItsTimestamp(t *testing.T) {
 	}
 }
 
+// A commit time in the future or not positive means now.
+func TestOffsetCommitV1WithExtremeTimestamps(t *testing.T) {
+	h := newHarness(t)
+	h.createTopic("t", 1)
+	h.findGroup("g")
+	for _, timestamp := range []int64{math.MinInt64, -2, -1, 0, time.Now().Add(time.Hour).UnixMilli(), math.MaxInt64} {
+		req := &kmsg.OffsetCommitRequest{Group: "g", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+			{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 5, Timestamp: timestamp}}},
+		}}
+		before := time.Now().Add(-time.Minute)
+		retry(h, req, 1, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
+		fetched := make(chan group.Fetched, 1)
+		askGroup(h.Broker, "g", func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+			return g.FetchOffsets(now, to, &group.Fetch{Group: "g", All: true})
+		}, func(r group.Fetched, _ moldau.Code) { fetched <- r })
+		got := (<-fetched).Offsets
+		if len(got) != 1 || got[0].At.Before(before) || got[0].At.After(time.Now().Add(time.Minute)) {
+			t.Errorf("timestamp %d: stored %+v, want one offset that was committed now", timestamp, got)
+		}
+	}
+}
+
 func TestListOffsetsV0(t *testing.T) {
 	h := newHarness(t)
 	usual := h.settings
