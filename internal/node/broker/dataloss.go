@@ -167,5 +167,11 @@ func (s *storage) forgetCrash() bool {
 	return forgotten
 }
 
+// moveHidesCrash reports whether p would look intact in the directory to, although it may have lost
+// records in a crash whose recovery has not finished.
+func (s *storage) moveHidesCrash(p *partition.Partition, to *logDir) bool {
+	return !s.recovered.Load() && s.dirOf(p.Home()).lostPower() && !to.lostPower()
+}
+
 // lostPower reports whether any log directory may have lost unsynced writes before this start.
 func (s *storage) lostPower() bool { return slices.ContainsFunc(s.dirs, (*logDir).lostPower) }

@@ -315,3 +315,36 @@ func TestCleanStopDuringRecoveryRemembersTheCrash(t *testing.T) {
 	c.restartOn(disk.Crash(memfs.All, 1))
 	c.wantRejected()
 }
+
+// TestReplicaMoveDuringRecoveryDoesNotHideTheCrash asks to move a log that lost records to a new
+// directory, which knows of no crash, while a full disk keeps the coordinator from fencing.
+func TestReplicaMoveDuringRecoveryDoesNotHideTheCrash(t *testing.T) {
+	const dirs = "log.dirs=/data,/new"
+	c := newCrashTest(t, kversion.Stable())
+	c.begin("orders")
+	disk := c.disk.Crash(memfs.None, 1)
+	c.check(disk.MkdirAll("/new"))
+	disk.Hook = func(op memfs.Op) error {
+		if op.Kind == "write" && op.Name == "/data/__transaction_state-0/00000000000000000000.log" {
+			return syscall.ENOSPC
+		}
+		return nil
+	}
+	move := func() bool {
+		p := partition0(t, c.b, "orders")
+		accepted := c.b.moveReplica(p, "/new") == moldau.None
+		await(t, "the move has ended", func() bool { return c.b.moves.oldest() == nil })
+		return accepted && p.Home() == c.b.storage.dirs[1].home
+	}
+	c.restartOn(disk, dirs)
+	<-c.b.crash.assessed
+	move()
+	c.stop()
+	c.restartOn(disk.Crash(memfs.All, 1), dirs)
+	c.wantRejected()
+
+	await(t, "the recovery has finished", c.b.storage.recovered.Load)
+	if !move() {
+		t.Error("the replica was not moved after the recovery")
+	}
+}

@@ -63,6 +63,8 @@ func (b *Broker) moveReplica(p *partition.Partition, path string) moldau.Code {
 		return moldau.KafkaStorageError
 	case len(commitlog.FutureName(p.Name, moldau.UUID{})) > commitlog.FileNameMax:
 		return moldau.InvalidTopicException
+	case b.storage.moveHidesCrash(p, b.storage.dirs[i]):
+		return moldau.ReplicaNotAvailable
 	}
 	b.moves.ask(p, b.storage.dirs[i], b.env.Clock.Now())
 	return moldau.None
