@@ -170,6 +170,8 @@ func TestProducersComeBackAfterAPowerLoss(t *testing.T) {
 	for _, value := range []string{"second", "third"} {
 		transfer(t, b, value)
 	}
+	// EndTxn responds before the marker is written, and a transaction that loses it is aborted.
+	read(t, b, "transfers", 3, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	flush("transfers")
 	after := disk.Crash(memfs.None, 1)
 	stop()
