@@ -414,7 +414,11 @@ func (l *Log) copyPrefix(old *segment, n int64) (*filecache.File, error) {
 	buf := make([]byte, min(n, copyBuffer))
 	for at := int64(0); at < n && err == nil; at += int64(len(buf)) {
 		buf = buf[:min(n-at, int64(len(buf)))]
-		if _, err = old.file.ReadAt(buf, at); err == nil || errors.Is(err, io.EOF) {
+		var got []byte
+		if got, err = readSome(old.file, buf, at); err == nil && len(got) < len(buf) {
+			err = fmt.Errorf("read segment %d at byte %d: %w", old.base, at, io.ErrUnexpectedEOF)
+		}
+		if err == nil {
 			_, err = f.WriteAt(buf, at)
 		}
 	}
