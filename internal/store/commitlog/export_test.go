@@ -19,3 +19,6 @@ func (l *Log) Batches() ([]record.Batch, error) {
 	}
 	return all, nil
 }
+
+// SetUnreadBytes makes the rest of the current segment group appear to take n bytes.
+func (c *Compaction) SetUnreadBytes(n int64) { c.unread = n }
