@@ -17,7 +17,7 @@ import (
 // loggers are the levels of the broker's loggers by name. A request with a resource of an unknown type fails as a whole.
 func DescribeConfigs(im *metadata.Image, req *kmsg.DescribeConfigsRequest, env Env, loggers map[string]string) *kmsg.DescribeConfigsResponse {
 	resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
-	d := description{im: im, env: env, loggers: loggers, synonyms: req.IncludeSynonyms, docs: req.IncludeDocumentation && req.Version >= 3}
+	d := &description{im: im, env: env, loggers: loggers, synonyms: req.IncludeSynonyms, docs: req.IncludeDocumentation && req.Version >= 3}
 	var unknown *refusal
 	for _, r := range req.Resources {
 		if d.entries(resource(r.ResourceType, r.ResourceName)) == nil {
@@ -45,10 +45,21 @@ type description struct {
 	env            Env
 	loggers        map[string]string
 	synonyms, docs bool
+	only           []string // the requested keys of the current resource; empty means all
+	unconfigured   int      // resources so far that need not exist and have no configuration
+}
+
+// maxUnconfiguredResources limits how many groups and client metrics subscriptions without a
+// configuration one request may describe. Each costs the client a few bytes and the broker
+// kilobytes, and every name is valid.
+const maxUnconfiguredResources = 10_000
+
+func (d *description) isRequested(key string) bool {
+	return len(d.only) == 0 || slices.Contains(d.only, key)
 }
 
 // entries is how to describe a resource of res's type, nil where there is no such type.
-func (d description) entries(res metadata.Resource) func(metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
+func (d *description) entries(res metadata.Resource) func(metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
 	switch res.Type {
 	case schema.TopicResource:
 		return d.topic
@@ -63,15 +74,12 @@ func (d description) entries(res metadata.Resource) func(metadata.Resource) ([]k
 }
 
 // describe is the configuration of one resource, as far as only asks for it: all where that is empty.
-func (d description) describe(res metadata.Resource, only []string) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
-	entries, no := d.entries(res)(res)
-	if len(only) > 0 {
-		entries = slices.DeleteFunc(entries, func(e kmsg.DescribeConfigsResponseResourceConfig) bool { return !slices.Contains(only, e.Name) })
-	}
-	return entries, no
+func (d *description) describe(res metadata.Resource, only []string) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
+	d.only = only
+	return d.entries(res)(res)
 }
 
-func (d description) topic(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
+func (d *description) topic(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
 	if no := checkTopic(d.im, res.Name, moldau.InvalidTopicException); no != nil {
 		return nil, no
 	}
@@ -79,24 +87,31 @@ func (d description) topic(res metadata.Resource) ([]kmsg.DescribeConfigsRespons
 }
 
 // named describes a resource that need not exist: without entries of its own it has the defaults.
-func (d description) named(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
+func (d *description) named(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
 	scope := config.Scope(res.Type)
 	if res.Name == "" {
 		return nil, refuse(moldau.InvalidRequest, "the %s resource has no name", scope)
 	}
+	if d.im.Config(res) == nil {
+		if d.unconfigured++; d.unconfigured > maxUnconfiguredResources {
+			return nil, refuse(moldau.InvalidRequest, "more than %d unconfigured resources; split the request", maxUnconfiguredResources)
+		}
+	}
 	return d.keys(scope, topicLayers(d.im, d.env, d.im.Config(res))), nil
 }
 
-func (d description) keys(scope config.Scope, layers config.Layers) []kmsg.DescribeConfigsResponseResourceConfig {
+func (d *description) keys(scope config.Scope, layers config.Layers) []kmsg.DescribeConfigsResponseResourceConfig {
 	var entries []kmsg.DescribeConfigsResponseResourceConfig
 	for _, k := range config.Keys(scope) {
-		entries = append(entries, d.entry(k, layers.Effective(k)))
+		if d.isRequested(k.Name) {
+			entries = append(entries, d.entry(k, layers.Effective(k)))
+		}
 	}
 	return entries
 }
 
 // broker describes a broker with its static keys and what was set on it or on all, or without a name only the latter.
-func (d description) broker(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
+func (d *description) broker(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
 	if no := checkBroker(d.env, res.Name); no != nil {
 		return nil, no
 	}
@@ -124,6 +139,7 @@ func (d description) broker(res metadata.Resource) ([]kmsg.DescribeConfigsRespon
 			keys = append(keys, k)
 		}
 	}
+	keys = slices.DeleteFunc(keys, func(k *config.Key) bool { return !d.isRequested(k.Name) })
 	slices.SortFunc(keys, func(a, b *config.Key) int { return strings.Compare(a.Name, b.Name) })
 	var entries []kmsg.DescribeConfigsResponseResourceConfig
 	for _, k := range keys {
@@ -136,7 +152,7 @@ func (d description) broker(res metadata.Resource) ([]kmsg.DescribeConfigsRespon
 	return entries, nil
 }
 
-func (d description) logger(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
+func (d *description) logger(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
 	if res.Name == "" {
 		return nil, refuse(moldau.InvalidRequest, "the loggers of which broker? The resource has no name")
 	}
@@ -145,6 +161,9 @@ func (d description) logger(res metadata.Resource) ([]kmsg.DescribeConfigsRespon
 	}
 	var entries []kmsg.DescribeConfigsResponseResourceConfig
 	for _, name := range slices.Sorted(maps.Keys(d.loggers)) {
+		if !d.isRequested(name) {
+			continue
+		}
 		level := d.loggers[name]
 		e := kmsg.NewDescribeConfigsResponseResourceConfig()
 		e.Name, e.Value, e.Source = name, &level, kmsg.ConfigSourceDynamicBrokerLoggerConfig
@@ -156,7 +175,7 @@ func (d description) logger(res metadata.Resource) ([]kmsg.DescribeConfigsRespon
 	return entries, nil
 }
 
-func (d description) entry(k *config.Key, e config.Entry) kmsg.DescribeConfigsResponseResourceConfig {
+func (d *description) entry(k *config.Key, e config.Entry) kmsg.DescribeConfigsResponseResourceConfig {
 	c := kmsg.NewDescribeConfigsResponseResourceConfig()
 	c.Name, c.ReadOnly, c.IsSensitive = k.Name, k.ReadOnly(), k.Sensitive()
 	c.Source, c.ConfigType, c.IsDefault = kmsg.ConfigSource(e.Source), kmsg.ConfigType(k.Type), e.Source == config.SourceDefault

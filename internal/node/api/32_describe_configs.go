@@ -5,7 +5,9 @@ package api
 // Behaviour: every key of a topic, broker, group or client-metrics resource with value, source and synonyms (C-30, C-31).
 // Version notes: v0 has no sources or synonyms, and is_default is set where the source would be
 // DEFAULT_CONFIG; v3 types and documentation (KIP-569).
-// Differs from Apache: a resource or key that a request repeats is described once.
+// Differs from Apache: a resource or key that a request repeats is described once. A request describes
+// at most 10,000 groups and client-metrics resources that have no configuration; further ones get
+// INVALID_REQUEST.
 
 import (
 	"slices"

@@ -1,0 +1,46 @@
+package controller
+
+import (
+	"strconv"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Any name is a valid group, so the state of the broker does not limit the size of the response.
+func TestDescribeConfigsLimitsUnconfiguredResources(t *testing.T) {
+	im, env := oneBroker(t)
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for i := range 10_002 {
+		kind := []schema.ResourceType{schema.GroupResource, schema.ClientMetricsResource}[i%2]
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceType(kind), ResourceName: strconv.Itoa(i),
+		})
+	}
+	for i, r := range DescribeConfigs(im, req, env, nil).Resources {
+		want := moldau.None
+		if i >= 10_000 {
+			want = moldau.InvalidRequest
+		}
+		if moldau.Code(r.ErrorCode) != want || (len(r.Configs) > 0) != (want == moldau.None) {
+			t.Fatalf("resource %d has error code %d and %d entries, want %v", i, r.ErrorCode, len(r.Configs), want)
+		}
+	}
+}
+
+// A request can name a resource once for each key, so the response must not hold the other keys.
+func TestDescribeConfigsRetainsOnlyRequestedKeys(t *testing.T) {
+	im, env := oneBroker(t)
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	req.Resources = []kmsg.DescribeConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeBroker,
+		ResourceName: strconv.Itoa(int(env.Config.NodeID)),
+		ConfigNames:  []string{"num.partitions"},
+	}}
+	if got := DescribeConfigs(im, req, env, nil).Resources[0].Configs; len(got) != 1 || cap(got) > 2 {
+		t.Errorf("got %d entries in an array of %d, want 1", len(got), cap(got))
+	}
+}
