@@ -49,6 +49,9 @@ type matcher[K, A, B, O any] struct {
 // still matches others, and does not wait. So no record is sent on both as matched and as unmatched. (S-70)
 func (s *matcher[K, A, B, O]) take(r *Record[K, A]) error {
 	at := r.Timestamp
+	if err := checkEventTime(at); err != nil {
+		return err
+	}
 	closed := s.closed.Pass(at)
 	late := false
 	if s.now != nil {

@@ -102,6 +102,9 @@ type sessions[K, V, A any] struct {
 // take makes one session of a record and those that are within the gap, unless that ended so long ago that it is closed. (S-44)
 func (a *sessions[K, V, A]) take(r *Record[K, V]) error {
 	at := r.Timestamp
+	if err := checkEventTime(at); err != nil {
+		return err
+	}
 	closed := a.closed.Pass(at)
 	if err := a.close(); err != nil {
 		return err

@@ -43,6 +43,9 @@ func openSliding[K, V, A any](task *run.Task, t Table[Windowed[K], A], w Windows
 // take adds a record to the windows that have its time, and makes those that are there because of it.
 func (a *sliding[K, V, A]) take(r *Record[K, V]) error {
 	at := r.Timestamp
+	if err := checkEventTime(at); err != nil {
+		return err
+	}
 	closed := a.closed.Pass(at)
 	if err := a.close(); err != nil {
 		return err

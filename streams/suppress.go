@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/streams/internal/run"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -254,6 +255,9 @@ func (s *suppressed[K, V]) begin() (err error) {
 
 // take puts a change into the place of the one before of its key, and sends on what has waited for long enough or is too much.
 func (s *suppressed[K, V]) take(r *Record[K, Change[V]]) error {
+	if err := checkEventTime(r.Timestamp); err != nil {
+		return err
+	}
 	s.streamTime.Pass(r.Timestamp)
 	old, err := s.encode(r.Value.Old)
 	if err != nil {
@@ -292,7 +296,7 @@ func (s *suppressed[K, V]) take(r *Record[K, Change[V]]) error {
 // release sends on what is due, and the first rows where there are too many.
 func (s *suppressed[K, V]) release() error {
 	for {
-		limit := dueAt(s.streamTime.Now() - s.wait + 1)
+		limit := dueAt(saturate.Add(s.streamTime.Now(), 1-s.wait))
 		if s.most > 0 && s.count > s.most {
 			limit = dueAt(math.MaxInt64)
 		}

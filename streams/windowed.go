@@ -132,6 +132,9 @@ func openWindowed[K, V, A any](task *run.Task, t Table[Windowed[K], A], w Window
 
 // take adds a record to its windows, in the order of their starts (S-41), but for those that are closed (S-40).
 func (a *windowed[K, V, A]) take(r *Record[K, V]) (err error) {
+	if err := checkEventTime(r.Timestamp); err != nil {
+		return err
+	}
 	if a.rows.key, err = a.rows.keys.Append(a.rows.key[:0], r.Key); err != nil {
 		return err
 	}
