@@ -21,7 +21,7 @@ const chunkBytes = 64 << 10
 type decompressor struct {
 	codec Codec
 	src   []byte // the input that has not been consumed
-	// strict rejects LZ4 and snappy frames that can be decoded here but not by every mainstream
+	// strict rejects frames that can be decoded here but not by every mainstream
 	// consumer. It is set for produced batches, and not for stored ones.
 	strict bool
 	// reencode is set if the frame is valid, but a mainstream consumer would read only part of it.
@@ -49,7 +49,7 @@ func decompressionMemory(codec Codec, src []byte) int {
 			most, _ = snappyDecodedLen(src)
 			break
 		}
-		for src = src[min(len(src), xerialHeaderLen):]; len(src) > 0; {
+		for src = skipXerialHeaders(src); len(src) > 0; src = skipXerialHeaders(src) {
 			var block []byte
 			block, src, _ = splitXerialBlock(src)
 			n, _ := snappyDecodedLen(block)
@@ -122,13 +122,20 @@ func (d *decompressor) readChunk() ([]byte, error) {
 	switch {
 	case err != io.EOF:
 		return buf[:n], err
-	case d.codec == Gzip && d.source.Len() > 0:
+	case d.codec == Gzip && d.hasGzipMember():
 		d.reencode = true // librdkafka stops after the first member
 		return buf[:n], d.beginGzipMember()
 	case n > 0:
 		return buf[:n], nil // the decoder returns io.EOF again
 	}
 	return nil, io.EOF
+}
+
+// hasGzipMember reports whether the input after a member has to be another member. The Java client
+// ignores trailing bytes that do not start like one, so Apache Kafka stores such batches.
+func (d *decompressor) hasGzipMember() bool {
+	rest := d.src[len(d.src)-d.source.Len():]
+	return d.strict && len(rest) > 0 || bytes.HasPrefix(rest, []byte{0x1f, 0x8b})
 }
 
 func (d *decompressor) beginGzipMember() error {
@@ -150,7 +157,9 @@ func (d *decompressor) beginSnappy() error {
 	if version := int32(binary.BigEndian.Uint32(d.src[len(xerialMagic):])); d.strict && version < 1 {
 		return fmt.Errorf("the Java client cannot read xerial framing of version %d", version)
 	}
-	d.src = d.src[xerialHeaderLen:]
+	if d.src = d.src[xerialHeaderLen:]; !d.strict {
+		d.src = skipXerialHeaders(d.src)
+	}
 	return nil
 }
 
@@ -161,6 +170,9 @@ func (d *decompressor) nextSnappyBlock() (chunk []byte, err error) {
 		if block, d.src, err = splitXerialBlock(block); err != nil {
 			return nil, err
 		}
+		if !d.strict {
+			d.src = skipXerialHeaders(d.src)
+		}
 	}
 	n, err := snappyDecodedLen(block)
 	if err != nil {
@@ -168,6 +180,15 @@ func (d *decompressor) nextSnappyBlock() (chunk []byte, err error) {
 	}
 	// The s2 package would also accept its own extensions, which other snappy decoders reject.
 	return snappy.Decode(d.buffer(n), block)
+}
+
+// skipXerialHeaders removes stream headers from the start of src. The Java client reads
+// concatenated streams, so Apache Kafka stores batches that have a header between two blocks.
+func skipXerialHeaders(src []byte) []byte {
+	for len(src) >= xerialHeaderLen && bytes.HasPrefix(src, xerialMagic) {
+		src = src[xerialHeaderLen:]
+	}
+	return src
 }
 
 func splitXerialBlock(src []byte) (block, rest []byte, err error) {

@@ -80,7 +80,7 @@ func TestFrameVariants(t *testing.T) {
 		{"lz4 that ends in a match", LZ4, handmadeLZ4(independent, lz4Block(0, slices.Concat([]byte{byte(len(head)<<4 | 5)}, head, []byte{1, 0, 0x10, 0}))), onlyStored},
 		{"gzip in two members", Gzip, append(compressed(t, Gzip, head), compressed(t, Gzip, plain[len(head):])...), reencoded},
 		{"gzip with a reserved flag", Gzip, flip(compressed(t, Gzip, plain), 3, 0x80), unreadable},
-		{"gzip with trailing bytes", Gzip, append(compressed(t, Gzip, plain), 0), unreadable},
+		{"gzip with trailing bytes", Gzip, append(compressed(t, Gzip, plain), 0), onlyStored},
 		{"gzip checksum", Gzip, flip(compressed(t, Gzip, plain), -5, 1), unreadable},
 		{"raw snappy", Snappy, s2.EncodeSnappy(nil, plain), accepted},
 		{"snappy with an S2 repeat", Snappy, slices.Concat([]byte{byte(len(plain)), byte(len(head)-1) << 2}, head, []byte{0x05, 1, 0x05, 0}), unreadable},
