@@ -11,25 +11,25 @@ import (
 
 // Builder gathers the operators of a topology. Mistakes are kept until Build, which tells them all with the line of each.
 type Builder struct {
-	nodes     []*node
-	names     map[string]bool
-	stores    map[string]*store
-	topics    map[string]*node // that are read, with their sources
-	joins     map[*node]any    // the Stream behind the topic by which a node's records come to joins
-	numbers   int
-	generated map[string]bool // the names that number has made
-	json      bool
-	errs      []error
+	nodes            []*node
+	names            map[string]bool
+	stores           map[string]*storeSpec
+	topics           map[string]*node // that are read, with their sources
+	joinRepartitions map[*node]any    // the Stream behind the topic by which a node's records come to joins
+	nextNameIndex    int
+	generated        map[string]bool // the names that number has made
+	defaultJSON      bool
+	errs             []error
 }
 
 // NewBuilder begins a topology.
 func NewBuilder() *Builder {
-	return &Builder{names: make(map[string]bool), stores: make(map[string]*store), topics: make(map[string]*node), joins: make(map[*node]any), generated: make(map[string]bool)}
+	return &Builder{names: make(map[string]bool), stores: make(map[string]*storeSpec), topics: make(map[string]*node), joinRepartitions: make(map[*node]any), generated: make(map[string]bool)}
 }
 
 // UseJSON has types without a serde of their own written as JSON, where none is named from here on. It returns b.
 func (b *Builder) UseJSON() *Builder {
-	b.json = true
+	b.defaultJSON = true
 	return b
 }
 
@@ -44,24 +44,24 @@ func (b *Builder) Build() (*Topology, error) {
 	return newTopology(b.nodes, b.generated), nil
 }
 
-// fail keeps a mistake, with the line outside of this package where it was made, once.
-func (b *Builder) fail(format string, args ...any) {
-	const here = "github.com/moldau/moldau/streams."
+// addError keeps a mistake, with the line outside of this package where it was made, once.
+func (b *Builder) addError(format string, args ...any) {
+	const pkgPrefix = "github.com/moldau/moldau/streams."
 	var callers [16]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
-	where := ""
+	position := ""
 	for {
 		f, more := frames.Next()
-		if !strings.HasPrefix(f.Function, here) || strings.HasSuffix(f.File, "_test.go") {
-			where = fmt.Sprintf("%s:%d: ", filepath.Base(f.File), f.Line)
+		if !strings.HasPrefix(f.Function, pkgPrefix) || strings.HasSuffix(f.File, "_test.go") {
+			position = fmt.Sprintf("%s:%d: ", filepath.Base(f.File), f.Line)
 			break
 		}
 		if !more {
 			break
 		}
 	}
-	mistake := fmt.Errorf(where+format, args...)
-	if !slices.ContainsFunc(b.errs, func(err error) bool { return err.Error() == mistake.Error() }) {
-		b.errs = append(b.errs, mistake)
+	buildErr := fmt.Errorf(position+format, args...)
+	if !slices.ContainsFunc(b.errs, func(err error) bool { return err.Error() == buildErr.Error() }) {
+		b.errs = append(b.errs, buildErr)
 	}
 }

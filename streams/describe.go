@@ -13,14 +13,14 @@ import (
 func (t *Topology) Describe() string {
 	var out strings.Builder
 	out.WriteString("Topologies:\n ") // the first line below is further to the right than the others
-	sizes, before, after := t.order()
+	sizes, predecessors, successors := t.describeOrder()
 	for i, nodes := range t.subs {
-		fmt.Fprintf(&out, "  Sub-topology: %d%s\n", i, ofGlobal[nodes[0].global])
+		fmt.Fprintf(&out, "  Sub-topology: %d%s\n", i, globalSuffix[nodes[0].global])
 		sorted := slices.SortedFunc(slices.Values(nodes), func(a, b *node) int {
 			return cmp.Or(sizes[b]-sizes[a], strings.Compare(a.name, b.name))
 		})
 		for _, n := range sorted {
-			n.describe(&out, before[n], after[n])
+			n.describe(&out, predecessors[n], successors[n])
 		}
 		if !nodes[0].global {
 			out.WriteString("\n")
@@ -29,13 +29,13 @@ func (t *Topology) Describe() string {
 	return out.String()
 }
 
-// ofGlobal stands behind the number of a sub-topology that has a global table.
-var ofGlobal = map[bool]string{true: " for global store (will not generate tasks)"}
+// globalSuffix stands behind the number of a sub-topology that has a global table.
+var globalSuffix = map[bool]string{true: " for global store (will not generate tasks)"}
 
-// order is how nodes are sorted: those with more behind them first, then by name. Kafka Streams sorts the neighbours of a node as it comes
+// describeOrder is how nodes are sorted: those with more behind them first, then by name. Kafka Streams sorts the neighbours of a node as it comes
 // by them in a Java HashMap, when it does not know yet all that is behind them; so do we.
-func (t *Topology) order() (sizes map[*node]int, before, after map[*node][]*node) {
-	sizes, before, after = make(map[*node]int), make(map[*node][]*node), make(map[*node][]*node)
+func (t *Topology) describeOrder() (sizes map[*node]int, predecessors, successors map[*node][]*node) {
+	sizes, predecessors, successors = make(map[*node]int), make(map[*node][]*node), make(map[*node][]*node)
 	for _, n := range t.nodes {
 		sizes[n] = 1
 	}
@@ -54,38 +54,38 @@ func (t *Topology) order() (sizes map[*node]int, before, after map[*node][]*node
 	var grow func(n *node, by int)
 	grow = func(n *node, by int) {
 		sizes[n] += by
-		for _, p := range before[n] {
+		for _, p := range predecessors[n] {
 			grow(p, by)
 		}
 	}
 	for _, nodes := range t.subs {
-		for _, n := range hashed(nodes, func(n *node) string { return n.name }) {
+		for _, n := range javaHashOrder(nodes, func(n *node) string { return n.name }) {
 			for _, p := range n.parents {
-				before[n], after[p] = insert(before[n], p), insert(after[p], n)
+				predecessors[n], successors[p] = insert(predecessors[n], p), insert(successors[p], n)
 				grow(p, sizes[n])
 			}
 		}
 	}
-	return sizes, before, after
+	return sizes, predecessors, successors
 }
 
-// hashed sorts nodes or stores as a Java HashMap does that has them by their names.
-func hashed[T any](all []T, name func(T) string) []T {
+// javaHashOrder sorts nodes or stores as a Java HashMap does that has them by their names.
+func javaHashOrder[T any](items []T, name func(T) string) []T {
 	buckets := uint32(16)
-	for len(all) > int(buckets)*3/4 {
+	for len(items) > int(buckets)*3/4 {
 		buckets *= 2
 	}
-	bucket := func(one T) uint32 {
+	bucket := func(item T) uint32 {
 		var h uint32
-		for _, c := range utf16.Encode([]rune(name(one))) {
+		for _, c := range utf16.Encode([]rune(name(item))) {
 			h = 31*h + uint32(c)
 		}
 		return (h ^ h>>16) & (buckets - 1)
 	}
-	return slices.SortedStableFunc(slices.Values(all), func(a, b T) int { return cmp.Compare(bucket(a), bucket(b)) })
+	return slices.SortedStableFunc(slices.Values(items), func(a, b T) int { return cmp.Compare(bucket(a), bucket(b)) })
 }
 
-func (n *node) describe(out *strings.Builder, before, after []*node) {
+func (n *node) describe(out *strings.Builder, predecessors, successors []*node) {
 	switch n.kind {
 	case sourceNode:
 		topics := "[" + n.topic + "]"
@@ -101,20 +101,20 @@ func (n *node) describe(out *strings.Builder, before, after []*node) {
 		fmt.Fprintf(out, "    Sink: %s (%s)\n", n.name, to)
 	default:
 		stores := make([]string, len(n.stores))
-		for i, s := range hashed(n.stores, func(s *store) string { return s.name }) {
+		for i, s := range javaHashOrder(n.stores, func(s *storeSpec) string { return s.name }) {
 			stores[i] = s.name
 		}
 		fmt.Fprintf(out, "    Processor: %s (stores: [%s])\n", n.name, strings.Join(stores, ", "))
 	}
 	if n.kind != sinkNode {
-		fmt.Fprintf(out, "      --> %s\n", names(after))
+		fmt.Fprintf(out, "      --> %s\n", joinNodeNames(successors))
 	}
 	if n.kind != sourceNode {
-		fmt.Fprintf(out, "      <-- %s\n", names(before))
+		fmt.Fprintf(out, "      <-- %s\n", joinNodeNames(predecessors))
 	}
 }
 
-func names(nodes []*node) string {
+func joinNodeNames(nodes []*node) string {
 	if len(nodes) == 0 {
 		return "none"
 	}

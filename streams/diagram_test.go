@@ -5,7 +5,7 @@ import "testing"
 func TestDiagrams(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	described["word count"](b)
+	describedTopologies["word count"](b)
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)

@@ -4,7 +4,7 @@
 //	b := streams.NewBuilder()
 //	lines := streams.Source(b, "lines", serde.String, serde.String)
 //	words := streams.FlatMapValues(lines, strings.FieldsSeq)
-//	counts := streams.GroupBy(words, func(_, word string) string { return word }).Count(streams.Store("counts"))
+//	counts := streams.GroupBy(words, func(_, word string) string { return word }).Count(streams.Materialized("counts"))
 //	counts.Changes().To("word-counts")
 //	topology, err := b.Build()
 //	…
@@ -56,6 +56,6 @@ package streams
 // nothing, locks nothing and asks no clock. It does not change the record that it gets, and sends on one of its own, which it uses again.
 // What goes wrong is told to run.Task.Fail.
 //
-// An operator that keeps something has a store in the plan (Builder.keep) and a run.Keeper in the task, which writes what has changed when
+// An operator that keeps something has a store in the plan (Builder.addStore) and a run.StoreCache in the task, which writes what has changed when
 // the task commits and needs no way back: after a failure tasks are opened anew from what is committed. rows is the keeper of tables; a
 // Table's changes flow as Record[K, Change[V]].

@@ -13,47 +13,47 @@ import (
 	"github.com/moldau/moldau/streams/internal/run"
 )
 
-// rebalancing is a cluster that takes no commit from a process which has yet to join the next generation.
-type rebalancing struct{ shared }
+// rebalancingCluster is a cluster that takes no commit from a process which has yet to join the next generation.
+type rebalancingCluster struct{ twoMemberCluster }
 
-func (c *rebalancing) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
-	if c.news.Load() != 0 {
-		return cluster.Refused(moldau.IllegalGeneration, "commit")
+func (c *rebalancingCluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
+	if c.heartbeatCode.Load() != 0 {
+		return cluster.ErrorFor(moldau.IllegalGeneration, "commit")
 	}
-	return c.shared.CommitOffsets(ctx, t, by, offsets)
+	return c.twoMemberCluster.CommitOffsets(ctx, t, by, offsets)
 }
 
 // TestDrain: a process that is stopped with a record in hand commits it, also while tasks are shared anew. Where it cannot, it ends in time and says so.
 func TestDrain(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		meanwhile func(*rebalancing)
-		drains    bool
+		duringShutdown func(*rebalancingCluster)
+		drains         bool
 	}{
-		"calm":           {func(*rebalancing) {}, true},
-		"rebalance":      {func(c *rebalancing) { c.news.Store(int32(moldau.RebalanceInProgress)) }, true},
-		"no coordinator": {func(c *rebalancing) { c.busy.Store(true) }, false},
+		"calm":           {func(*rebalancingCluster) {}, true},
+		"rebalance":      {func(c *rebalancingCluster) { c.heartbeatCode.Store(int32(moldau.RebalanceInProgress)) }, true},
+		"no coordinator": {func(c *rebalancingCluster) { c.loading.Store(true) }, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := &rebalancing{}
+			c := &rebalancingCluster{}
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
 			b := NewBuilder()
-			sourceOf(b, "in").Peek(func(string, string) {
+			stringSource(b, "in").Peek(func(string, string) {
 				stop()
-				test.meanwhile(c)
-			}).GroupByKey().Count().Changes().To("out")
-			s := newBench(t, b, 2, "in", "out")
+				test.duringShutdown(c)
+			}).GroupByKey().Count().ToStream().To("out")
+			s := newTestApp(t, b, 2, "in", "out")
 			s.kill()
-			s.send("in", 1, parse("a=x@1"))
+			s.send("in", 1, parseRecord("a=x@1"))
 			c.Cluster = s.cluster
 			config := s.config
-			config.Workers, config.Session, config.Drain = 2, time.Second, time.Second
+			config.Workers, config.SessionTimeout, config.DrainTimeout = 2, time.Second, time.Second
 			var warned atomic.Bool
-			config.Note = func(what string, _ error) { warned.CompareAndSwap(false, strings.Contains(what, "not drained")) }
-			begun := time.Now()
-			if err := run.New(c, s.plan, config).Run(ctx); err != nil || time.Since(begun) > 2*config.Drain {
-				t.Errorf("%s: it ends after %v with %v", name, time.Since(begun), err)
+			config.Log = func(msg string, _ error) { warned.CompareAndSwap(false, strings.Contains(msg, "not drained")) }
+			start := time.Now()
+			if err := run.New(c, s.plan, config).Run(ctx); err != nil || time.Since(start) > 2*config.DrainTimeout {
+				t.Errorf("%s: it ends after %v with %v", name, time.Since(start), err)
 			}
 			if n := len(s.read("out")); (n == 1) != test.drains || warned.Load() == test.drains {
 				t.Errorf("%s: %d records are committed; it has warned: %t", name, n, warned.Load())

@@ -17,7 +17,7 @@ import (
 func TestTimestampsNearTheLimit(t *testing.T) {
 	type input = streams.Stream[string, string]
 	toOutput := func(counts streams.Table[streams.Windowed[string], int64]) {
-		streams.Map(counts.Changes(), func(w streams.Windowed[string], _ int64) (string, string) {
+		streams.Map(counts.ToStream(), func(w streams.Windowed[string], _ int64) (string, string) {
 			if w.End < w.Start {
 				t.Errorf("the window from %d ends at %d", w.Start, w.End)
 			}
@@ -33,7 +33,7 @@ func TestTimestampsNearTheLimit(t *testing.T) {
 		"sliding":   count(streams.Sliding(forever, streams.Grace(forever))),
 		"unlimited": count(streams.Unlimited(time.UnixMilli(1))),
 		"session":   func(in input) { toOutput(streams.CountSessions(in.GroupByKey(), streams.Session(forever))) },
-		"suppress":  func(in input) { in.ToTable().Suppress(0).Changes().To("out") },
+		"suppress":  func(in input) { in.ToTable().Suppress(0).ToStream().To("out") },
 		"join": func(in input) {
 			streams.Join(in, in.Filter(func(_, _ string) bool { return true }), streams.Within(forever), func(l, _ string) string { return l }).To("out")
 		},

@@ -15,7 +15,7 @@ type Failure struct {
 
 	// Refused: brokers do not take the record, which is too large for its topic, say. It was to be written to Topic, and has no Offset yet. What
 	// else was done with the records that it was made of stays done.
-	Refused bool
+	Rejected bool
 
 	// The record, as it was read. All are zero where none was at hand: in a timer, and behind what held a change back until the commit, or until
 	// its time was over (EmitFinal, Suppress, unmatched records of a join). Bytes and headers are borrowed: clone what you keep.
@@ -32,41 +32,43 @@ func (f Failure) String() string {
 	switch {
 	case f.Topic == "":
 		return fmt.Sprintf("%s: %v", f.Operator, f.Err)
-	case f.Refused:
+	case f.Rejected:
 		return fmt.Sprintf("%s, a record for %s-%d: %v", f.Operator, f.Topic, f.Partition, f.Err)
 	}
 	return fmt.Sprintf("%s at offset %d of %s-%d: %v", f.Operator, f.Offset, f.Topic, f.Partition, f.Err)
 }
 
-// Reaction says what becomes of the record. What operators before the failing one did with it stays done, but for what a store cannot keep, which the
+// FailureAction says what becomes of the record. What operators before the failing one did with it stays done, but for what a store cannot keep, which the
 // commit notices: of such a record nothing stays.
-type Reaction struct{ chosen run.Reaction }
+type FailureAction struct{ action run.FailureAction }
 
-// Stop ends the application with the error. It is what happens where Config.OnFailure says nothing.
-func Stop() Reaction { return Reaction{} }
+// Fail ends the application with the error. It is what happens where Config.OnFailure says nothing.
+func Fail() FailureAction { return FailureAction{} }
 
-// Skip goes on with the next record.
-func Skip() Reaction { return Reaction{run.Reaction{Skip: true}} }
+// Continue goes on with the next record.
+func Continue() FailureAction { return FailureAction{run.FailureAction{Skip: true}} }
 
 // DeadLetter puts the record into a topic, as it was read, with headers that tell what went wrong and where, and goes on with the next
 // one. It is there exactly once, as all output is. The topic must exist. Where no record was at hand it is as Skip.
-func DeadLetter(topic string) Reaction { return Reaction{run.Reaction{Skip: true, DeadLetter: topic}} }
+func DeadLetter(topic string) FailureAction {
+	return FailureAction{run.FailureAction{Skip: true, DeadLetter: topic}}
+}
 
-// onFailure is f as the runtime takes it.
-func onFailure(f func(Failure) Reaction) func(run.Failure) run.Reaction {
+// adaptFailureHandler is f as the runtime takes it.
+func adaptFailureHandler(f func(Failure) FailureAction) func(run.Failure) run.FailureAction {
 	if f == nil {
 		return nil
 	}
-	return func(r run.Failure) run.Reaction {
-		told := Failure{Err: r.Err, Operator: r.Node}
+	return func(r run.Failure) run.FailureAction {
+		failure := Failure{Err: r.Err, Operator: r.Node}
 		if r.In != nil {
-			told.Topic, told.Partition, told.Offset = r.In.Topic, r.In.Partition, r.In.Offset
+			failure.Topic, failure.Partition, failure.Offset = r.In.Topic, r.In.Partition, r.In.Offset
 		} else if r.Raw != nil {
-			told.Refused, told.Topic, told.Partition, told.Offset = true, r.To.Topic, r.To.Partition, -1
+			failure.Rejected, failure.Topic, failure.Partition, failure.Offset = true, r.To.Topic, r.To.Partition, -1
 		}
 		if r.Raw != nil {
-			told.Key, told.Value, told.Timestamp, told.Headers = r.Raw.Key, r.Raw.Value, r.Raw.Timestamp, r.Raw.Headers
+			failure.Key, failure.Value, failure.Timestamp, failure.Headers = r.Raw.Key, r.Raw.Value, r.Raw.Timestamp, r.Raw.Headers
 		}
-		return f(told).chosen
+		return f(failure).action
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// picky panics at a value, and returns an error for another.
-func picky(b *Builder) {
+// addFailingOperators panics at a value, and returns an error for another.
+func addFailingOperators(b *Builder) {
 	numbers := Source(b, "in", serde.String, serde.Int64)
 	good := MapValues(numbers, func(n int64) int64 {
 		if n == 13 {
@@ -20,12 +20,12 @@ func picky(b *Builder) {
 		}
 		return n
 	})
-	Process(good, func() Processor[string, int64, string, int64] { return refuser{} }).To("out")
+	Process(good, func() Processor[string, int64, string, int64] { return rejectingProcessor{} }).To("out")
 }
 
-type refuser struct{}
+type rejectingProcessor struct{}
 
-func (refuser) Process(c *Context[string, int64], r Record[string, int64]) error {
+func (rejectingProcessor) Process(c *ProcessorContext[string, int64], r Record[string, int64]) error {
 	if r.Value == 14 {
 		return errors.New("too much")
 	}
@@ -33,7 +33,7 @@ func (refuser) Process(c *Context[string, int64], r Record[string, int64]) error
 	return nil
 }
 
-func number(n int64) []byte {
+func encodeInt64(n int64) []byte {
 	b, _ := serde.Int64.Append(nil, n) // never fails
 	return b
 }
@@ -43,127 +43,127 @@ func number(n int64) []byte {
 func TestDeadLetters(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	picky(b)
-	s := newBench(t, b, 1, "in", "out", "dead")
-	s.config.OnFailure = onFailure(func(f Failure) Reaction {
+	addFailingOperators(b)
+	s := newTestApp(t, b, 1, "in", "out", "dead")
+	s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
 		if f.Offset == 4 {
-			return Skip()
+			return Continue()
 		}
 		return DeadLetter("dead")
 	})
 	s.restart()
-	for _, v := range [][]byte{number(1), []byte("short"), number(13), number(14), []byte("skipped"), number(2), []byte("short again")} {
+	for _, v := range [][]byte{encodeInt64(1), []byte("short"), encodeInt64(13), encodeInt64(14), []byte("skipped"), encodeInt64(2), []byte("short again")} {
 		s.send("in", 0, record.Record{Key: []byte("k"), Value: v})
-		s.turn()
+		s.processAll()
 	}
 	s.restart()
-	s.turn()
+	s.processAll()
 	if out := s.read("out"); len(out) != 2 {
 		t.Errorf("%d records came out, want 2", len(out))
 	}
-	var letters []string
+	var deadLetters []string
 	for _, r := range s.read("dead") {
-		said := make(map[string]string)
+		headers := make(map[string]string)
 		for _, h := range r.Headers {
-			said[strings.TrimPrefix(string(h.Key), "__streams.errors.")] = string(h.Value)
+			headers[strings.TrimPrefix(string(h.Key), "__streams.errors.")] = string(h.Value)
 		}
-		message, _, _ := strings.Cut(said["message"], "\n")
-		letters = append(letters, fmt.Sprintf("%s/%s/%s %s: %s", said["topic"], said["partition"], said["offset"], said["exception"], message))
-		if strings.Contains(message, "panic") != strings.Contains(said["stacktrace"], "picky") {
-			t.Errorf("%s has the stack %q", message, said["stacktrace"])
+		message, _, _ := strings.Cut(headers["message"], "\n")
+		deadLetters = append(deadLetters, fmt.Sprintf("%s/%s/%s %s: %s", headers["topic"], headers["partition"], headers["offset"], headers["exception"], message))
+		if strings.Contains(message, "panic") != strings.Contains(headers["stacktrace"], "picky") {
+			t.Errorf("%s has the stack %q", message, headers["stacktrace"])
 		}
 	}
 	want := `in/0/1 *errors.errorString: the value is not what its serde reads: int64 of 5 bytes, want 8
 in/0/2 *run.panicked: panic: unlucky
 in/0/3 *errors.errorString: too much
 in/0/6 *errors.errorString: the value is not what its serde reads: int64 of 11 bytes, want 8`
-	if got := strings.Join(letters, "\n"); got != want {
+	if got := strings.Join(deadLetters, "\n"); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
 
-// TestFailureTellsRecord: who decides sees the whole record, whether it cannot be processed or is refused. (S-104)
-func TestFailureTellsRecord(t *testing.T) {
+// TestFailureIncludesRecord: who decides sees the whole record, whether it cannot be processed or is refused. (S-104)
+func TestFailureIncludesRecord(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	sourceOf(b, "in").Peek(func(_, v string) {
+	stringSource(b, "in").Peek(func(_, v string) {
 		if v == "worse" {
 			panic("unlucky")
 		}
 	}).To("out")
-	s := newBench(t, b, 1, "in", "out")
-	var told, sentences []string
-	s.config.OnFailure = onFailure(func(f Failure) Reaction {
-		told = append(told, fmt.Sprintf("%s %d %s=%s@%d %s", f.Topic, f.Offset, f.Key, f.Value, f.Timestamp, f.Headers))
-		sentences = append(sentences, f.String())
-		return Skip()
+	s := newTestApp(t, b, 1, "in", "out")
+	var failures, descriptions []string
+	s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
+		failures = append(failures, fmt.Sprintf("%s %d %s=%s@%d %s", f.Topic, f.Offset, f.Key, f.Value, f.Timestamp, f.Headers))
+		descriptions = append(descriptions, f.String())
+		return Continue()
 	})
-	s.beginWith(choosy{s.cluster})
-	for _, one := range []string{"a=worse@5", "b=bad@7"} {
-		r := parse(one)
+	s.restartWith(rejectingCluster{s.cluster})
+	for _, input := range []string{"a=worse@5", "b=bad@7"} {
+		r := parseRecord(input)
 		r.Headers = []Header{{Key: []byte("from"), Value: r.Key}}
 		s.send("in", 0, r)
 	}
-	s.turn()
-	if got, want := strings.Join(told, ", "), "in 0 a=worse@5 [{from a}], out -1 b=bad@7 [{from b}]"; got != want {
+	s.processAll()
+	if got, want := strings.Join(failures, ", "), "in 0 a=worse@5 [{from a}], out -1 b=bad@7 [{from b}]"; got != want {
 		t.Errorf("told %s, want %s", got, want)
 	}
-	if !strings.Contains(sentences[0], " at offset 0 of in-0: ") || !strings.Contains(sentences[1], "a record for out-0: ") {
-		t.Errorf("in words: %q", sentences)
+	if !strings.Contains(descriptions[0], " at offset 0 of in-0: ") || !strings.Contains(descriptions[1], "a record for out-0: ") {
+		t.Errorf("in words: %q", descriptions)
 	}
 }
 
-// TestStop: without a word about failures they end the application, and tell where.
-func TestStop(t *testing.T) {
+// TestFailureStopsByDefault: without a word about failures they end the application, and tell where.
+func TestFailureStopsByDefault(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	picky(b)
-	s := newBench(t, b, 1, "in", "out")
-	s.send("in", 0, record.Record{Key: []byte("k"), Value: number(14)})
-	err := s.app.Turn(s.now)
+	addFailingOperators(b)
+	s := newTestApp(t, b, 1, "in", "out")
+	s.send("in", 0, record.Record{Key: []byte("k"), Value: encodeInt64(14)})
+	err := s.app.RunUntilIdle(s.now)
 	if err == nil || !strings.Contains(err.Error(), "task 0_0, KSTREAM-PROCESSOR-0000000002 at offset 0 of in-0: too much (`moldau consume in --partition 0 --from 0 --max 1` shows it") {
 		t.Errorf("the application goes on, or says %v", err)
 	}
 }
 
-// TestFailureBehindTable: what tables send on with a commit is judged change by change, as records are.
-func TestFailureBehindTable(t *testing.T) {
+// TestFailureDownstreamOfTable: what tables send on with a commit is judged change by change, as records are.
+func TestFailureDownstreamOfTable(t *testing.T) {
 	t.Parallel()
-	for name, of := range map[string]func(Stream[string, string]) Stream[string, string]{
+	for name, build := range map[string]func(Stream[string, string]) Stream[string, string]{
 		"a table": func(in Stream[string, string]) Stream[string, string] {
-			return in.GroupByKey().Reduce(latest).Changes()
+			return in.GroupByKey().Reduce(keepLatest).ToStream()
 		},
 		"windows": func(in Stream[string, string]) Stream[string, string] {
-			return inner(ReduceWindows(in.GroupByKey(), Tumbling(time.Minute), latest).Changes())
+			return unwindow(ReduceWindows(in.GroupByKey(), Tumbling(time.Minute), keepLatest).ToStream())
 		},
 		"sessions": func(in Stream[string, string]) Stream[string, string] {
-			return inner(ReduceSessions(in.GroupByKey(), Session(time.Minute), latest).Changes())
+			return unwindow(ReduceSessions(in.GroupByKey(), Session(time.Minute), keepLatest).ToStream())
 		},
 	} {
 		b := NewBuilder()
-		of(sourceOf(b, "in")).Peek(func(_, v string) {
+		build(stringSource(b, "in")).Peek(func(_, v string) {
 			if v == "bad" {
 				panic("unlucky")
 			}
 		}).To("out")
-		s := newBench(t, b, 1, "in", "out")
-		for _, one := range []string{"a=x@1", "b=bad@1", "c=x@1"} {
-			s.send("in", 0, parse(one))
+		s := newTestApp(t, b, 1, "in", "out")
+		for _, input := range []string{"a=x@1", "b=bad@1", "c=x@1"} {
+			s.send("in", 0, parseRecord(input))
 		}
-		if err := s.app.Turn(s.now); err == nil || !strings.Contains(err.Error(), "panic: unlucky") {
+		if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "panic: unlucky") {
 			t.Errorf("behind %s a panic gives %v", name, err)
 		}
-		s.config.OnFailure = onFailure(func(Failure) Reaction { return Skip() })
+		s.config.OnFailure = adaptFailureHandler(func(Failure) FailureAction { return Continue() })
 		s.restart()
-		s.turn()
+		s.processAll()
 		if out := s.read("out"); len(out) != 2 {
 			t.Errorf("behind %s %d changes come out, want the 2 that are good", name, len(out))
 		}
 	}
 }
 
-// inner has records under the keys that windows are of.
-func inner(s Stream[Windowed[string], string]) Stream[string, string] {
+// unwindow has records under the keys that windows are of.
+func unwindow(s Stream[Windowed[string], string]) Stream[string, string] {
 	return Map(s, func(k Windowed[string], v string) (string, string) { return k.Key, v }).WithSerdes(serde.String, serde.String)
 }
 
@@ -175,14 +175,14 @@ func concat(sum, next string) string {
 	return sum + next
 }
 
-// TestFailureLeavesOthers: with a record that is put aside nothing else is lost, and what falls due while it is processed is judged by itself: a
+// TestFailureIsIsolated: with a record that is put aside nothing else is lost, and what falls due while it is processed is judged by itself: a
 // change that fails costs neither the record at hand nor the changes behind it. (S-16, S-53, S-70)
-func TestFailureLeavesOthers(t *testing.T) {
+func TestFailureIsIsolated(t *testing.T) {
 	t.Parallel()
 	empty := func() string { return "" }
 	add := func(_, v, sum string) string { return concat(sum, v) }
 	merge := func(_, a, b string) string { return a + b }
-	refuse := func(s Stream[string, string]) Stream[string, string] {
+	panicOnBad := func(s Stream[string, string]) Stream[string, string] {
 		return MapValues(s, func(v string) string { return concat("", v) }).WithSerdes(serde.String, serde.String)
 	}
 	tens := Tumbling(10 * time.Millisecond)
@@ -193,34 +193,34 @@ func TestFailureLeavesOthers(t *testing.T) {
 		out, dead string
 	}{
 		"the record that closes windows": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return inner(AggregateWindows(in.GroupByKey(), tens, serde.String, empty, add, EmitFinal()).Changes())
+			return unwindow(AggregateWindows(in.GroupByKey(), tens, serde.String, empty, add, EmitFinal()).ToStream())
 		}, "a=1@1 b=2@1 c=3@1 x=bad@15 x=good@16 x=end@50", "a=1 b=2 c=3 x=good", "x=bad"},
 		"the record that closes sliding windows": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return inner(AggregateWindows(in.GroupByKey(), Sliding(10*time.Millisecond), serde.String, empty, add, EmitFinal()).Changes())
+			return unwindow(AggregateWindows(in.GroupByKey(), Sliding(10*time.Millisecond), serde.String, empty, add, EmitFinal()).ToStream())
 		}, "a=1@10 b=2@10 x=bad@30 x=good@31 x=end@50", "a=1 b=2 x=good", "x=bad"},
 		"behind windows": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return refuse(inner(ReduceWindows(in.GroupByKey(), tens, latest, EmitFinal()).Changes()))
+			return panicOnBad(unwindow(ReduceWindows(in.GroupByKey(), tens, keepLatest, EmitFinal()).ToStream()))
 		}, "a=bad@1 b=2@1 c=3@1 x=good@15 x=end@50", "b=2 c=3 x=good", ""},
 		"behind sessions": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return refuse(inner(ReduceSessions(in.GroupByKey(), Session(10*time.Millisecond), latest, EmitFinal()).Changes()))
+			return panicOnBad(unwindow(ReduceSessions(in.GroupByKey(), Session(10*time.Millisecond), keepLatest, EmitFinal()).ToStream()))
 		}, "a=bad@1 b=2@1 c=3@1 x=good@25 x=end@50", "b=2 c=3 x=good", ""},
 		"behind Suppress": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return refuse(in.GroupByKey().Reduce(latest, EmitEach()).Suppress(10 * time.Millisecond).Changes())
+			return panicOnBad(in.GroupByKey().Reduce(keepLatest, EmitEach()).Suppress(10 * time.Millisecond).ToStream())
 		}, "a=bad@1 b=2@2 x=good@15 y=end@50", "b=2 x=good", ""},
 		"between sessions": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return inner(AggregateSessions(in.GroupByKey(), gap, serde.String, empty, add, merge).Changes())
+			return unwindow(AggregateSessions(in.GroupByKey(), gap, serde.String, empty, add, merge).ToStream())
 		}, "k=A@100 k=B@116 k=bad@108", "k=A k=B", "k=bad"},
 		"between sessions, each change": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return inner(AggregateSessions(in.GroupByKey(), gap, serde.String, empty, add, merge, EmitEach()).Changes())
+			return unwindow(AggregateSessions(in.GroupByKey(), gap, serde.String, empty, add, merge, EmitEach()).ToStream())
 		}, "k=A@100 k=B@116 k=bad@108", "k=A k=B", "k=bad"},
 		"first of a sliding window": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return inner(AggregateWindows(in.GroupByKey(), Sliding(10*time.Millisecond), serde.String, empty, add).Changes())
+			return unwindow(AggregateWindows(in.GroupByKey(), Sliding(10*time.Millisecond), serde.String, empty, add).ToStream())
 		}, "k=bad@100", "", "k=bad"},
 		"first of a key": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return Aggregate(in.GroupByKey(), serde.String, empty, add).Changes()
+			return Aggregate(in.GroupByKey(), serde.String, empty, add).ToStream()
 		}, "k=bad@1 j=1@1", "j=1", "k=bad"},
 		"first of a key in a window": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return inner(AggregateWindows(in.GroupByKey(), tens, serde.String, empty, add).Changes())
+			return unwindow(AggregateWindows(in.GroupByKey(), tens, serde.String, empty, add).ToStream())
 		}, "k=bad@1 j=1@1", "j=1", "k=bad"},
 		"a pair": {func(left, right Stream[string, string]) Stream[string, string] {
 			return LeftJoin(left, right, Within(10*time.Millisecond), func(l string, r Opt[string]) string { return concat(l, r.value) }).WithSerdes(serde.String, serde.String)
@@ -230,17 +230,17 @@ func TestFailureLeavesOthers(t *testing.T) {
 		}, "k=bad@100 j=1@100 g=good@200 x=end@300", "j=1 g=good", ""},
 	} {
 		b := NewBuilder()
-		c.build(sourceOf(b, "in"), sourceOf(b, "right")).To("out")
-		s := newBench(t, b, 1, "in", "right", "out", "dead")
-		s.config.OnFailure = onFailure(func(Failure) Reaction { return DeadLetter("dead") })
+		c.build(stringSource(b, "in"), stringSource(b, "right")).To("out")
+		s := newTestApp(t, b, 1, "in", "right", "out", "dead")
+		s.config.OnFailure = adaptFailureHandler(func(Failure) FailureAction { return DeadLetter("dead") })
 		s.restart()
-		for one := range strings.FieldsSeq(c.in) {
+		for input := range strings.FieldsSeq(c.in) {
 			topic := "in"
-			if one[0] == '>' {
-				topic, one = "right", one[1:]
+			if input[0] == '>' {
+				topic, input = "right", input[1:]
 			}
-			s.send(topic, 0, parse(one))
-			s.turn()
+			s.send(topic, 0, parseRecord(input))
+			s.processAll()
 		}
 		for topic, want := range map[string]string{"out": c.out, "dead": c.dead} {
 			var got []string
@@ -254,18 +254,18 @@ func TestFailureLeavesOthers(t *testing.T) {
 	}
 }
 
-// TestStopBeforeNext: a change that fails when its time is over ends the application before the next record is processed, and not with the commit.
-func TestStopBeforeNext(t *testing.T) {
+// TestDeferredFailureStopsBeforeNextRecord: a change that fails when its time is over ends the application before the next record is processed, and not with the commit.
+func TestDeferredFailureStopsBeforeNextRecord(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	seen := 0
-	in := sourceOf(b, "in").Peek(func(_, _ string) { seen++ })
-	ReduceWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), latest, EmitFinal()).Changes().Peek(func(Windowed[string], string) { panic("unlucky") })
-	s := newBench(t, b, 1, "in")
-	for _, one := range []string{"a=1@1", "a=2@15", "a=3@16"} {
-		s.send("in", 0, parse(one))
+	in := stringSource(b, "in").Peek(func(_, _ string) { seen++ })
+	ReduceWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), keepLatest, EmitFinal()).ToStream().Peek(func(Windowed[string], string) { panic("unlucky") })
+	s := newTestApp(t, b, 1, "in")
+	for _, input := range []string{"a=1@1", "a=2@15", "a=3@16"} {
+		s.send("in", 0, parseRecord(input))
 	}
-	if err := s.app.Turn(s.now); err == nil || !strings.Contains(err.Error(), "panic: unlucky") || !strings.Contains(err.Error(), "can go on without") || seen != 2 {
+	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "panic: unlucky") || !strings.Contains(err.Error(), "can go on without") || seen != 2 {
 		t.Errorf("after %d records it says %v", seen, err)
 	}
 }

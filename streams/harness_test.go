@@ -17,11 +17,11 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// bench runs a topology against a cluster in memory, turned by hand.
-type bench struct {
+// testApp runs a topology against a cluster in memory, turned by hand.
+type testApp struct {
 	t       *testing.T
 	cluster *memory.Cluster
-	as      cluster.Cluster // what the process sees of it
+	client  cluster.Cluster // what the process sees of it
 	plan    *run.Plan
 	config  run.Config
 	app     *run.Instance
@@ -38,21 +38,21 @@ type openedStore struct {
 
 const application = "app"
 
-// newBench makes the topics, with so many partitions each, and starts the topology.
-func newBench(t *testing.T, b *Builder, partitions int32, topics ...string) *bench {
+// newTestApp makes the topics, with so many partitions each, and starts the topology.
+func newTestApp(t *testing.T, b *Builder, partitions int32, topics ...string) *testApp {
 	t.Helper()
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &bench{t: t, cluster: memory.New(), plan: topology.Plan(), now: time.UnixMilli(1_000_000), opened: new(sync.Map)}
-	s.as, s.cluster.Now = s.cluster, func() time.Time { return s.now }
-	s.config = run.Config{Application: application, Process: "p", CommitEvery: time.Hour, ExactlyOnce: true, Engine: state.NewMemory(), CacheBytes: 1 << 30,
-		Note: func(what string, err error) { t.Log(what, err) }}
+	s := &testApp{t: t, cluster: memory.New(), plan: topology.Plan(), now: time.UnixMilli(1_000_000), opened: new(sync.Map)}
+	s.client, s.cluster.Now = s.cluster, func() time.Time { return s.now }
+	s.config = run.Config{Application: application, InstanceID: "p", CommitInterval: time.Hour, ExactlyOnce: true, Engine: state.NewMemory(), CacheBytes: 1 << 30,
+		Log: func(msg string, err error) { t.Log(msg, err) }}
 	for i := range s.plan.Subs {
 		sub := &s.plan.Subs[i]
 		open := sub.Open
-		sub.Open = func(task *run.Task) []func() run.Intake {
+		sub.Open = func(task *run.Task) []func() run.SourceHandler {
 			for _, spec := range sub.Stores {
 				if spec.Changelog {
 					s.opened.Store(moldau.TopicPartition{Topic: application + "-" + spec.Name + "-changelog", Partition: task.ID.Partition}, openedStore{spec, task.Store(spec.Name)})
@@ -71,37 +71,37 @@ func newBench(t *testing.T, b *Builder, partitions int32, topics ...string) *ben
 }
 
 // restart is what a process does that was killed: it begins with what its engine has.
-func (s *bench) restart() {
+func (s *testApp) restart() {
 	s.t.Helper()
 	ctx, kill := context.WithCancel(s.t.Context())
-	s.app, s.kill = run.New(s.as, s.plan, s.config), kill
-	if err := s.app.Begin(ctx); err != nil {
+	s.app, s.kill = run.New(s.client, s.plan, s.config), kill
+	if err := s.app.StartManual(ctx); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-// failAt answers the request of a number by do, until stop is called. What is restored asks beside the worker, and may do so a little longer than
+// failRequest answers the request of a number by do, until stop is called. What is restored asks beside the worker, and may do so a little longer than
 // a turn.
-func (s *bench) failAt(at int, do func(request string, done bool) error) (stop func()) {
+func (s *testApp) failRequest(index int, inject func(request string, done bool) error) (stop func()) {
 	var mu sync.Mutex
 	n := 0
 	s.cluster.Fail = func(request string, done bool) error {
 		mu.Lock()
 		defer mu.Unlock()
-		if n++; n != at+1 {
+		if n++; n != index+1 {
 			return nil
 		}
-		return do(request, done)
+		return inject(request, done)
 	}
 	return func() {
 		mu.Lock()
 		defer mu.Unlock()
-		n = at + 1
+		n = index + 1
 	}
 }
 
 // send puts a record into a partition.
-func (s *bench) send(topic string, partition int32, r record.Record) {
+func (s *testApp) send(topic string, partition int32, r record.Record) {
 	s.t.Helper()
 	b := record.NewBuilder(0)
 	b.Add(r)
@@ -109,22 +109,22 @@ func (s *bench) send(topic string, partition int32, r record.Record) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	answers, err := s.cluster.Produce(context.Background(), "", []cluster.Batch{{TopicPartition: moldau.TopicPartition{Topic: topic, Partition: partition}, Records: batch}})
-	if err != nil || answers[0].Code != moldau.None {
-		s.t.Fatal(err, answers)
+	responses, err := s.cluster.Produce(context.Background(), "", []cluster.Batch{{TopicPartition: moldau.TopicPartition{Topic: topic, Partition: partition}, Records: batch}})
+	if err != nil || responses[0].Code != moldau.None {
+		s.t.Fatal(err, responses)
 	}
 }
 
-// turn processes everything and commits.
-func (s *bench) turn() {
+// processAll processes everything and commits.
+func (s *testApp) processAll() {
 	s.t.Helper()
-	if err := s.app.Turn(s.now); err != nil {
+	if err := s.app.RunUntilIdle(s.now); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
 // checkStores compares the rows that the engine has with what the changelogs say. (E2)
-func (s *bench) checkStores() {
+func (s *testApp) checkStores() {
 	s.t.Helper()
 	s.opened.Range(func(changelog, store any) bool {
 		s.checkStore(changelog.(moldau.TopicPartition), store.(openedStore))
@@ -133,39 +133,39 @@ func (s *bench) checkStores() {
 }
 
 // checkStore does so with one. Of rows with times the engine lacks the first ones, which are over.
-func (s *bench) checkStore(changelog moldau.TopicPartition, store openedStore) {
+func (s *testApp) checkStore(changelog moldau.TopicPartition, store openedStore) {
 	s.t.Helper()
 	records, _, err := s.cluster.Committed(changelog, 0)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	said, has, first := make(map[string]string), make(map[string]string), strings.Repeat("\xff", store.Times)
+	logged, stored, oldest := make(map[string]string), make(map[string]string), strings.Repeat("\xff", store.TimeSuffixLen)
 	row := func(value []byte, at moldau.Timestamp) string {
-		if !store.Timed {
+		if !store.Timestamped {
 			at = 0
 		}
 		return fmt.Sprintf("%q@%d", value, at)
 	}
-	times := func(key []byte) string { return string(key[len(key)-store.Times:]) }
+	times := func(key []byte) string { return string(key[len(key)-store.TimeSuffixLen:]) }
 	err = store.Each(nil, nil, func(key, value []byte, at moldau.Timestamp) (bool, error) {
-		has[string(key)], first = row(value, at), min(first, times(key))
+		stored[string(key)], oldest = row(value, at), min(oldest, times(key))
 		return true, nil
 	})
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	for _, r := range records {
-		if delete(said, string(r.Key)); r.Value != nil && times(r.Key) >= first {
-			said[string(r.Key)] = row(r.Value, r.Timestamp)
+		if delete(logged, string(r.Key)); r.Value != nil && times(r.Key) >= oldest {
+			logged[string(r.Key)] = row(r.Value, r.Timestamp)
 		}
 	}
-	if !maps.Equal(has, said) {
-		s.t.Fatalf("%v says %v, and the engine has %v", changelog, said, has)
+	if !maps.Equal(stored, logged) {
+		s.t.Fatalf("%v says %v, and the engine has %v", changelog, logged, stored)
 	}
 }
 
 // read gives the committed records of a topic, partition by partition.
-func (s *bench) read(topic string) (all []record.Record) {
+func (s *testApp) read(topic string) (all []record.Record) {
 	s.t.Helper()
 	counts, err := s.cluster.Partitions(context.Background(), []string{topic})
 	if err != nil {
@@ -181,8 +181,8 @@ func (s *bench) read(topic string) (all []record.Record) {
 	return all
 }
 
-// last is the last value of each key.
-func last(records []record.Record) map[string]string {
+// latestValues is the last value of each key.
+func latestValues(records []record.Record) map[string]string {
 	values := make(map[string]string)
 	for _, r := range records {
 		if r.Value == nil {

@@ -22,12 +22,12 @@ func (a *App) Metrics() []Metric {
 		return nil
 	}
 	all := i.Metrics()
-	told := make([]Metric, len(all))
+	metrics := make([]Metric, len(all))
 	for n, m := range all {
 		m.Labels = append(m.Labels, [2]string{"application", a.config.ApplicationID})
-		told[n] = Metric(m)
+		metrics[n] = Metric(m)
 	}
-	return told
+	return metrics
 }
 
 // WriteMetrics writes the metrics in the text format that Prometheus reads:
@@ -41,7 +41,7 @@ func (a *App) WriteMetrics(w io.Writer) error {
 			labels = append(labels, l[0], l[1])
 		}
 		if m.Counter {
-			out.Total(m.Name, m.Help, m.Value, labels...)
+			out.FloatCounter(m.Name, m.Help, m.Value, labels...)
 		} else {
 			out.Gauge(m.Name, m.Help, m.Value, labels...)
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// told are the metrics of an instance: name without its beginning, and the values of the labels.
-func (s *bench) told() map[string]float64 {
+// metrics are the metrics of an instance: name without its beginning, and the values of the labels.
+func (s *testApp) metrics() map[string]float64 {
 	all := make(map[string]float64)
 	for _, m := range s.app.Metrics() {
 		name := strings.TrimPrefix(m.Name, "moldau_streams_")
@@ -27,16 +27,16 @@ func (s *bench) told() map[string]float64 {
 	return all
 }
 
-func (s *bench) expect(want map[string]float64) {
+func (s *testApp) expectMetrics(want map[string]float64) {
 	s.t.Helper()
-	told := s.told()
+	metrics := s.metrics()
 	for name, value := range want {
-		if got, ok := told[name]; got != value || !ok {
+		if got, ok := metrics[name]; got != value || !ok {
 			s.t.Errorf("%s is %v (%t), want %v", name, got, ok, value)
 		}
 	}
 	if s.t.Failed() {
-		s.t.Log(told)
+		s.t.Log(metrics)
 	}
 }
 
@@ -44,15 +44,15 @@ func (s *bench) expect(want map[string]float64) {
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	in := sourceOf(b, "in").Peek(func(_, v string) {
+	in := stringSource(b, "in").Peek(func(_, v string) {
 		if v == "bad" {
 			panic("bad")
 		}
 	}, Named("look"))
-	CountWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), Store("w"), Named("count"))
+	CountWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), Materialized("w"), Named("count"))
 	in.To("out")
-	s := newBench(t, b, 2, "in", "out")
-	s.config.OnFailure = func(run.Failure) run.Reaction { return run.Reaction{Skip: true} }
+	s := newTestApp(t, b, 2, "in", "out")
+	s.config.OnFailure = func(run.Failure) run.FailureAction { return run.FailureAction{Skip: true} }
 	var paused atomic.Bool
 	s.config.Paused = &paused
 	s.restart()
@@ -68,8 +68,8 @@ func TestMetrics(t *testing.T) {
 	send("a", "late", 6)
 	send("", "no key", 26)
 	send("b", "bad", 27)
-	s.turn()
-	s.expect(map[string]float64{
+	s.processAll()
+	s.expectMetrics(map[string]float64{
 		"tasks": 2, "records_total 0_1": 5, "lag_records in 1 0_1": 0, "lag_records in 0 0_0": 0, "input_time_seconds in 1 0_1": 0.027,
 		"written_records_total out": 4, "written_records_total app-w-changelog": 2, "commits_total": 1, "reverts_total": 0,
 		"dropped_records_total count late": 1, "dropped_records_total count null key": 1, "dropped_records_total a function failed": 1,
@@ -77,69 +77,69 @@ func TestMetrics(t *testing.T) {
 
 	paused.Store(true)
 	send("a", "x", 30)
-	s.turn()
-	s.expect(map[string]float64{"lag_records in 1 0_1": 1, "records_total 0_1": 5})
+	s.processAll()
+	s.expectMetrics(map[string]float64{"lag_records in 1 0_1": 1, "records_total 0_1": 5})
 	paused.Store(false)
-	s.turn()
-	s.expect(map[string]float64{"lag_records in 1 0_1": 0, "records_total 0_1": 6})
+	s.processAll()
+	s.expectMetrics(map[string]float64{"lag_records in 1 0_1": 0, "records_total 0_1": 6})
 
 	s.config.Engine = state.NewMemory()
 	s.restart()
-	s.turn()
-	s.expect(map[string]float64{"restored_records_total": 3, "rebalances_total": 1})
-	if s.told()["state_bytes"] == 0 {
+	s.processAll()
+	s.expectMetrics(map[string]float64{"restored_records_total": 3, "rebalances_total": 1})
+	if s.metrics()["state_bytes"] == 0 {
 		t.Error("the state takes nothing")
 	}
 }
 
-// TestMetricsOfJoins: an inner join with a table tells how many records found no row there.
-func TestMetricsOfJoins(t *testing.T) {
+// TestJoinMetrics: an inner join with a table tells how many records found no row there.
+func TestJoinMetrics(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	in, both := sourceOf(b, "in"), func(v, row string) string { return v + row }
-	JoinTable(in, sourceOf(b, "rows").ToTable(), both, Named("inner")).To("out")
-	LeftJoinTable(in, sourceOf(b, "others").ToTable(), func(v string, _ Opt[string]) string { return v }, Named("left")).To("out")
-	JoinGlobal(in, GlobalTableSource(b, "everywhere", serde.String, serde.String), itself, both, Named("global")).To("out")
-	s := newBench(t, b, 1, "in", "rows", "others", "everywhere", "out")
+	in, both := stringSource(b, "in"), func(v, row string) string { return v + row }
+	JoinTable(in, stringSource(b, "rows").ToTable(), both, Named("inner")).To("out")
+	LeftJoinTable(in, stringSource(b, "others").ToTable(), func(v string, _ Opt[string]) string { return v }, Named("left")).To("out")
+	JoinGlobal(in, GlobalTableSource(b, "everywhere", serde.String, serde.String), valueAsKey, both, Named("global")).To("out")
+	s := newTestApp(t, b, 1, "in", "rows", "others", "everywhere", "out")
 	s.send("rows", 0, record.Record{Key: []byte("a"), Value: []byte("x")})
 	s.send("everywhere", 0, record.Record{Key: []byte("v"), Value: []byte("x")})
 	for _, r := range []record.Record{{Key: []byte("a"), Value: []byte("v")}, {Key: []byte("b"), Value: []byte("v")}, {Key: []byte("c"), Value: []byte("w")}, {Value: []byte("w")}} {
 		r.Timestamp = 1
 		s.send("in", 0, r)
 	}
-	s.turn()
-	s.expect(map[string]float64{
+	s.processAll()
+	s.expectMetrics(map[string]float64{
 		"dropped_records_total inner no row": 2, "dropped_records_total inner null key": 1, "dropped_records_total left no row": 0,
 		"dropped_records_total global no row": 2, "written_records_total out": 1 + 4 + 2,
 	})
 }
 
-// TestLateIsToldOnce: an operator that leaves out late records, or those that find no row, says so with the first one, and what to do.
-func TestLateIsToldOnce(t *testing.T) {
+// TestDroppedRecordsAreLoggedOnce: an operator that leaves out late records, or those that find no row, says so with the first one, and what to do.
+func TestDroppedRecordsAreLoggedOnce(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	records := sourceOf(b, "in")
+	records := stringSource(b, "in")
 	in := records.GroupByKey()
 	CountWindows(in, Tumbling(10*time.Millisecond), Named("windows"))
 	CountWindows(in, Sliding(10*time.Millisecond), Named("sliding"))
 	CountSessions(in, Session(10*time.Millisecond), Named("sessions"))
-	JoinTable(records, sourceOf(b, "rows").ToTable(), func(v, row string) string { return v + row }, Named("table"))
-	s := newBench(t, b, 1, "in", "rows")
-	var told []string
-	s.config.Note = func(what string, err error) {
+	JoinTable(records, stringSource(b, "rows").ToTable(), func(v, row string) string { return v + row }, Named("table"))
+	s := newTestApp(t, b, 1, "in", "rows")
+	var logs []string
+	s.config.Log = func(msg string, err error) {
 		if err != nil {
-			told = append(told, what+": "+err.Error())
+			logs = append(logs, msg+": "+err.Error())
 		}
 	}
 	s.restart()
 	for _, at := range []moldau.Timestamp{5, 100, 6, 7} {
 		s.send("in", 0, record.Record{Key: []byte("a"), Value: []byte("v"), Timestamp: at})
 	}
-	s.turn()
-	s.expect(map[string]float64{"dropped_records_total windows late": 2, "dropped_records_total sliding late": 2, "dropped_records_total sessions late": 2})
-	slices.Sort(told)
-	if len(told) != 4 || !strings.Contains(told[0], "operator sessions ") || !strings.Contains(told[1], "operator sliding ") ||
-		!strings.Contains(told[2], "operator table leaves out records that find no row") || !strings.Contains(told[3], "streams.Grace") {
-		t.Errorf("told:\n%s", strings.Join(told, "\n"))
+	s.processAll()
+	s.expectMetrics(map[string]float64{"dropped_records_total windows late": 2, "dropped_records_total sliding late": 2, "dropped_records_total sessions late": 2})
+	slices.Sort(logs)
+	if len(logs) != 4 || !strings.Contains(logs[0], "operator sessions ") || !strings.Contains(logs[1], "operator sliding ") ||
+		!strings.Contains(logs[2], "operator table leaves out records that find no row") || !strings.Contains(logs[3], "streams.Grace") {
+		t.Errorf("told:\n%s", strings.Join(logs, "\n"))
 	}
 }

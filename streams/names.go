@@ -8,20 +8,20 @@ import (
 	"github.com/moldau/moldau/streams/internal/run"
 )
 
-// numbered are the names with numbers that the stores of a sub-topology have, and the topics of the topology's own that it reads, each with what it
+// numberedNames are the names with numbers that the stores of a sub-topology have, and the topics of the topology's own that it reads, each with what it
 // stands for. (S-94)
-func (t *Topology) numbered(sub []*node) (names []run.Name) {
+func (t *Topology) numberedNames(sub []*node) (names []run.Name) {
 	add := func(n *node, name string) {
-		generated := run.Generated(name)
-		if generated == "" || slices.ContainsFunc(names, func(one run.Name) bool { return one.Name == name }) {
+		generated := run.GeneratedPrefix(name)
+		if generated == "" || slices.ContainsFunc(names, func(other run.Name) bool { return other.Name == name }) {
 			return
 		}
-		one := run.Name{Name: name, Given: !t.generated[generated]}
-		one.From = hash(strings.Join(t.reach(n, sourceNode, func(n *node) []*node { return n.parents }), "\n"))
-		for _, topic := range t.reach(n, sinkNode, func(n *node) []*node { return n.children }) {
-			one.To |= 1 << (hash(topic) % 32)
+		entry := run.Name{Name: name, Explicit: !t.generated[generated]}
+		entry.From = hash(strings.Join(t.reachableTopics(n, sourceNode, func(n *node) []*node { return n.parents }), "\n"))
+		for _, topic := range t.reachableTopics(n, sinkNode, func(n *node) []*node { return n.children }) {
+			entry.To |= 1 << (hash(topic) % 32)
 		}
-		names = append(names, one)
+		names = append(names, entry)
 	}
 	for _, n := range sub {
 		if n.kind == sourceNode && n.internal {
@@ -40,8 +40,8 @@ func hash(s string) uint32 {
 	return h.Sum32()
 }
 
-// reach are the topics of others that one comes to from a node, through those that are the topology's own.
-func (t *Topology) reach(from *node, end kind, next func(*node) []*node) (topics []string) {
+// reachableTopics are the topics of others that one comes to from a node, through those that are the topology's own.
+func (t *Topology) reachableTopics(from *node, end nodeKind, next func(*node) []*node) (topics []string) {
 	seen := make(map[*node]bool)
 	var walk func(*node)
 	walk = func(n *node) {

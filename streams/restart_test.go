@@ -18,49 +18,49 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// slowLogs is a cluster that takes long for each batch of a changelog, and looks at what is told meanwhile.
-type slowLogs struct {
+// slowChangelogCluster is a cluster that takes long for each batch of a changelog, and looks at what is told meanwhile.
+type slowChangelogCluster struct {
 	*memory.Cluster
-	look func()
+	onFetch func()
 }
 
-func (c slowLogs) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (c slowChangelogCluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	fetched, err := c.Cluster.Fetch(ctx, from, wait)
 	if err != nil || !strings.HasSuffix(from[0].Topic, "-changelog") {
 		return fetched, err
 	}
 	<-time.After(6 * time.Second)
-	c.look()
+	c.onFetch()
 	first, _, err := record.Split(fetched[0].Records)
 	fetched[0].Records = first
 	return fetched, err
 }
 
-// TestRestoreIsTold (S-112): how much is left of a changelog is told while a task waits for it, and in the log where that takes long.
-func TestRestoreIsTold(t *testing.T) {
+// TestRestoreProgressIsReported (S-112): how much is left of a changelog is told while a task waits for it, and in the log where that takes long.
+func TestRestoreProgressIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := NewBuilder()
-		sourceOf(b, "in").GroupByKey().Count(Store("counts"))
-		s := newBench(t, b, 1, "in")
+		stringSource(b, "in").GroupByKey().Count(Materialized("counts"))
+		s := newTestApp(t, b, 1, "in")
 		for range 2 {
-			s.send("in", 0, parse("a=x@1"))
-			s.turn()
+			s.send("in", 0, parseRecord("a=x@1"))
+			s.processAll()
 		}
-		const left = "restore_remaining_records app-counts-changelog 0"
+		const remainingMetric = "restore_remaining_records app-counts-changelog 0"
 		var metrics []float64
 		var log []string
-		s.config.Engine, s.config.Note = state.NewMemory(), func(what string, _ error) {
-			if strings.HasPrefix(what, "store ") {
-				log = append(log, what)
+		s.config.Engine, s.config.Log = state.NewMemory(), func(msg string, _ error) {
+			if strings.HasPrefix(msg, "store ") {
+				log = append(log, msg)
 			}
 		}
-		s.beginWith(slowLogs{s.cluster, func() { metrics = append(metrics, s.told()[left]) }})
-		s.turn()
+		s.restartWith(slowChangelogCluster{s.cluster, func() { metrics = append(metrics, s.metrics()[remainingMetric]) }})
+		s.processAll()
 		if want := []float64{4, 3, 2, 1}; !slices.Equal(metrics, want) { // a record and a marker for each commit
 			t.Errorf("the metric said that %v are left, want %v", metrics, want)
 		}
-		if _, ok := s.told()[left]; ok {
+		if _, ok := s.metrics()[remainingMetric]; ok {
 			t.Error("the metric stays when all is read")
 		}
 		var want []string
@@ -79,15 +79,15 @@ func TestFewerWorkers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := NewBuilder()
-		sourceOf(b, "in").To("out")
-		s := newBench(t, b, 2, "in", "out")
+		stringSource(b, "in").To("out")
+		s := newTestApp(t, b, 2, "in", "out")
 		s.kill()
-		s.send("in", 0, parse("a=x@1"))
-		s.send("in", 1, parse("b=x@1"))
-		config, silent := s.config, true
-		config.CommitEvery, config.Session = time.Millisecond, time.Minute
+		s.send("in", 0, parseRecord("a=x@1"))
+		s.send("in", 1, parseRecord("b=x@1"))
+		config, dropEndTxn := s.config, true
+		config.CommitInterval, config.SessionTimeout = time.Millisecond, time.Minute
 		s.cluster.Fail = func(request string, _ bool) error {
-			if request != "EndTxn" || !silent {
+			if request != "EndTxn" || !dropEndTxn {
 				return nil
 			}
 			<-time.After(time.Minute) // by then the process has gone
@@ -95,21 +95,21 @@ func TestFewerWorkers(t *testing.T) {
 		}
 		for _, workers := range []int{2, 1} {
 			var err error
-			if config.Process, config.FormerWorkers, err = run.Identify(config.Engine, workers, func([]byte) {}); err != nil {
+			if config.InstanceID, config.PreviousWorkers, err = run.LoadIdentity(config.Engine, workers, func([]byte) {}); err != nil {
 				t.Fatal(err)
 			}
 			config.Workers = workers
 			ctx, stop := context.WithTimeout(t.Context(), time.Second)
-			err = run.New(&shared{Cluster: s.cluster}, s.plan, config).Run(ctx)
+			err = run.New(&twoMemberCluster{Cluster: s.cluster}, s.plan, config).Run(ctx)
 			stop()
-			bounds, failed := s.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: "out"}}) // where both keys belong
-			if err != nil || failed != nil {
-				t.Fatal(err, failed)
+			bounds, boundsErr := s.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: "out"}}) // where both keys belong
+			if err != nil || boundsErr != nil {
+				t.Fatal(err, boundsErr)
 			}
-			if open := bounds[0].End < bounds[0].High; open != silent {
-				t.Errorf("after a run of %d workers the output can be read up to %d of %d", workers, bounds[0].End, bounds[0].High)
+			if open := bounds[0].LastStable < bounds[0].HighWatermark; open != dropEndTxn {
+				t.Errorf("after a run of %d workers the output can be read up to %d of %d", workers, bounds[0].LastStable, bounds[0].HighWatermark)
 			}
-			silent = false
+			dropEndTxn = false
 		}
 		if out := s.read("out"); len(out) != 2 {
 			t.Errorf("%d records came out, want 2", len(out))

@@ -11,10 +11,10 @@ import (
 // second sub-topology.
 type Status struct {
 	// Ready: the process has joined the others and works on every task that it was given. It may have been given none.
-	Ready     bool
-	Running   []string
-	Restoring []string // are given too, and wait for their stores
-	Left      int64    // records of the changelogs that are being read for them
+	Ready            bool
+	Running          []string
+	Restoring        []string // are given too, and wait for their stores
+	RemainingRecords int64    // records of the changelogs that are being read for them
 }
 
 // Status is how the process stands now. But during Run it is the zero Status.
@@ -24,7 +24,7 @@ func (a *App) Status() Status {
 		return Status{}
 	}
 	s := i.Status()
-	return Status{Ready: s.Joined && len(s.Restoring) == 0, Running: taskNames(s.Running), Restoring: taskNames(s.Restoring), Left: s.Left}
+	return Status{Ready: s.Joined && len(s.Restoring) == 0, Running: taskNames(s.Running), Restoring: taskNames(s.Restoring), RemainingRecords: s.RemainingRecords}
 }
 
 func taskNames(tasks []run.TaskID) (names []string) {
@@ -34,23 +34,23 @@ func taskNames(tasks []run.TaskID) (names []string) {
 	return names
 }
 
-// statusEvery is how often is looked whether the Status has changed. So nothing that works has to tell of it, or waits for who is told.
-const statusEvery = 100 * time.Millisecond
+// statusPollInterval is how often is looked whether the Status has changed. So nothing that works has to tell of it, or waits for who is told.
+const statusPollInterval = 100 * time.Millisecond
 
-// watch tells OnStatus of changes. The last one is that Run has ended.
-func (a *App) watch(ended <-chan struct{}) {
-	tick := time.NewTicker(statusEvery)
+// watchStatus tells OnStatus of changes. The last one is that Run has ended.
+func (a *App) watchStatus(done <-chan struct{}) {
+	tick := time.NewTicker(statusPollInterval)
 	defer tick.Stop()
-	var told Status
+	var reported Status
 	for more := true; more; {
 		select {
-		case <-ended:
+		case <-done:
 			more = false
 		case <-tick.C:
 		}
-		if now := a.Status(); !reflect.DeepEqual(now, told) {
-			told = now
-			a.config.OnStatus(now)
+		if current := a.Status(); !reflect.DeepEqual(current, reported) {
+			reported = current
+			a.config.OnStatus(current)
 		}
 	}
 }

@@ -13,20 +13,20 @@ import (
 func TestStatus(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	sourceOf(b, "in").GroupByKey().Count(Store("counts"))
-	s := newBench(t, b, 2, "in")
+	stringSource(b, "in").GroupByKey().Count(Materialized("counts"))
+	s := newTestApp(t, b, 2, "in")
 	for _, r := range []string{"a=x@1", "b=x@2", "c=x@3"} {
-		s.send("in", 1, parse(r))
+		s.send("in", 1, parseRecord(r))
 	}
-	told := make(chan Status, 100)
-	a := &App{config: Config{OnStatus: func(s Status) { told <- s }}}
-	ended := make(chan struct{})
-	go a.watch(ended) // ends with ended
+	statuses := make(chan Status, 100)
+	a := &App{config: Config{OnStatus: func(s Status) { statuses <- s }}}
+	done := make(chan struct{})
+	go a.watchStatus(done) // ends with ended
 	expect := func(want Status) {
 		t.Helper()
 		for {
 			select {
-			case got := <-told:
+			case got := <-statuses:
 				if reflect.DeepEqual(got, want) {
 					return
 				}
@@ -38,22 +38,22 @@ func TestStatus(t *testing.T) {
 	both := []string{"0_0", "0_1"}
 	a.instance.Store(s.app)
 	expect(Status{Restoring: both})
-	s.turn()
+	s.processAll()
 	expect(Status{Ready: true, Running: both})
 
 	s.config.Engine = state.NewMemory()
 	s.restart()
 	a.instance.Store(s.app)
-	var left atomic.Int64 // at its most, as seen while the changelogs are read
+	var maxRemaining atomic.Int64 // at its most, as seen while the changelogs are read
 	s.cluster.Fail = func(request string, _ bool) error {
-		left.Store(max(left.Load(), a.Status().Left))
+		maxRemaining.Store(max(maxRemaining.Load(), a.Status().RemainingRecords))
 		return nil
 	}
-	s.turn()
-	if left.Load() < 3 {
-		t.Errorf("3 records are restored, and %d were left", left.Load())
+	s.processAll()
+	if maxRemaining.Load() < 3 {
+		t.Errorf("3 records are restored, and %d were left", maxRemaining.Load())
 	}
 	a.instance.Store(nil)
-	close(ended)
+	close(done)
 	expect(Status{})
 }

@@ -16,106 +16,108 @@ import (
 // They follow the time of the records. A timer is called before a record of its time or a later one is processed, and so waits for one to
 // come; those that follow the clock do not.
 type Timers[K any] struct {
-	store *store
-	keys  serde.Serde[K]
-	clock bool
+	store     *storeSpec
+	keys      serde.Serde[K]
+	wallClock bool
 }
 
 // NewTimers declares timers.
 func NewTimers[K any](name string, keys serde.Serde[K]) Timers[K] {
-	return Timers[K]{store: &store{name: name, changelog: true, timers: true, due: timerDue}, keys: keys}
+	return Timers[K]{store: &storeSpec{name: name, changelog: true, timers: true, appendExpiryKey: appendTimerExpiryKey}, keys: keys}
 }
 
-// ByClock are the same timers, which follow the clock.
-func (t Timers[K]) ByClock() Timers[K] {
-	t.clock = true
+// WallClock are the same timers, which follow the clock.
+func (t Timers[K]) WallClock() Timers[K] {
+	t.wallClock = true
 	return t
 }
 
-func (t Timers[K]) giveTo(b *Builder, n *node) { b.keep(n, t.store) }
+func (t Timers[K]) connectTo(b *Builder, n *node) { b.addStore(n, t.store) }
 
-// In are the timers as a processor's task has them. f is called with the key and the time of each that is due, which is over by then and may
+// Open are the timers as a processor's task has them. f is called with the key and the time of each that is due, which is over by then and may
 // be set again.
-func (t Timers[K]) In(c AnyContext, f func(key K, at time.Time) error) *KeyTimers[K] {
-	task, n, ok := t.store.usedBy(c)
+func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *TimersHandle[K] {
+	task, n, ok := t.store.resolve(c)
 	if !ok {
 		return nil
 	}
-	k := &KeyTimers[K]{values: Values[K, int64]{task: task, rows: openRows(task, t.store, t.keys, serde.Int64, n.at)}, f: f}
-	k.agenda = run.Once(task, timersOf{t.store}, func() *agenda {
-		a := openAgenda(k.values.rows.store, "")
-		task.Keep(n.at, a.store, timerKeeper{&a})
+	k := &TimersHandle[K]{deadlines: KeyValueHandle[K, int64]{task: task, cache: openEntryCache(task, t.store, t.keys, serde.Int64, n.index)}, f: f}
+	k.expiry = run.Once(task, timerIndexKey{t.store}, func() *expiryIndex {
+		a := openExpiryIndex(k.deadlines.cache.store, "")
+		task.RegisterCache(n.index, a.store, timerIndexCommitter{&a})
 		return &a
 	})
-	k.alarm = task.NewAlarm(n.name, t.clock, k.call)
-	if err := k.wind(); err != nil {
+	k.alarm = task.NewAlarm(n.name, t.wallClock, k.fireExpired)
+	if err := k.resetAlarm(); err != nil {
 		task.Fail(n.name, err)
 	}
 	return k
 }
 
-// timersOf names the agenda of a store in a task.
-type timersOf struct{ *store }
+// timerIndexKey names the agenda of a store in a task.
+type timerIndexKey struct{ *storeSpec }
 
-// KeyTimers are the timers of a task.
-type KeyTimers[K any] struct {
-	values Values[K, int64] // when each key is due, in milliseconds
-	agenda *agenda          // the same times, and the keys
-	alarm  *run.Alarm       // at the first of them
-	f      func(K, time.Time) error
+// TimersHandle are the timers of a task.
+type TimersHandle[K any] struct {
+	deadlines KeyValueHandle[K, int64] // when each key is due, in milliseconds
+	expiry    *expiryIndex             // the same times, and the keys
+	alarm     *run.Alarm               // at the first of them
+	f         func(K, time.Time) error
 }
 
-// timerDue is when a row is due, and its key.
-func timerDue(dst, key, value []byte) []byte { return append(append(dst, value...), key...) }
+// appendTimerExpiryKey is when a row is due, and its key.
+func appendTimerExpiryKey(dst, key, value []byte) []byte {
+	return append(append(dst, value...), key...)
+}
 
 // Set has the key's timer call at a time, instead of the one that was set before.
-func (t *KeyTimers[K]) Set(key K, at time.Time) error {
-	if err := t.values.Put(key, at.UnixMilli()); err != nil {
+func (t *TimersHandle[K]) Set(key K, at time.Time) error {
+	if err := t.deadlines.Put(key, at.UnixMilli()); err != nil {
 		return err
 	}
-	row, err := t.values.rows.find(key)
+	row, err := t.deadlines.cache.find(key)
 	if err != nil {
 		return err
 	}
-	t.agenda.add(dueAt(moldau.Timestamp(row.value)) + row.bytes)
-	return t.wind()
+	t.expiry.add(expiryPrefix(moldau.Timestamp(row.value)) + row.rawKey)
+	return t.resetAlarm()
 }
 
-// Stop ends the key's timer, if it has one.
-func (t *KeyTimers[K]) Stop(key K) error { return t.values.Delete(key) }
+// Cancel ends the key's timer, if it has one.
+func (t *TimersHandle[K]) Cancel(key K) error { return t.deadlines.Delete(key) }
 
-// wind sets the alarm to the first time that there is.
-func (t *KeyTimers[K]) wind() error {
-	due, ok, err := t.agenda.first()
+// resetAlarm sets the alarm to the first time that there is.
+func (t *TimersHandle[K]) resetAlarm() error {
+	expiryKey, ok, err := t.expiry.peek()
 	if ok {
-		t.alarm.Set(timeOfDue(due))
+		t.alarm.Set(expiryTime(expiryKey))
 	}
 	return err
 }
 
-func (t *KeyTimers[K]) call(now moldau.Timestamp) (err error) {
+func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 	defer func() { // also where a function fails, which is not to silence the others
-		if e := t.wind(); err == nil {
+		if e := t.resetAlarm(); err == nil {
 			err = e
 		}
 	}()
-	for limit := dueAt(now + 1); ; {
-		due, ok, err := t.agenda.next(limit)
+	for limit := expiryPrefix(now + 1); ; {
+		expiryKey, ok, err := t.expiry.popBefore(limit)
 		if err != nil {
 			return err
 		}
 		if !ok {
 			return nil
 		}
-		row, err := t.values.rows.lookupBytes([]byte(due[8:]))
+		row, err := t.deadlines.cache.lookupBytes([]byte(expiryKey[8:]))
 		if err != nil {
 			return err
 		}
-		if !row.has || dueAt(moldau.Timestamp(row.value)) != due[:8] { // it was stopped, or set to another time
+		if !row.present || expiryPrefix(moldau.Timestamp(row.value)) != expiryKey[:8] { // it was stopped, or set to another time
 			continue
 		}
 		key, at := row.key, row.value
-		if err := t.Stop(key); err != nil {
+		if err := t.Cancel(key); err != nil {
 			return err
 		}
 		if err := t.f(key, time.UnixMilli(at)); err != nil {
@@ -124,12 +126,12 @@ func (t *KeyTimers[K]) call(now moldau.Timestamp) (err error) {
 	}
 }
 
-// timerKeeper has the agenda committed beside the rows.
-type timerKeeper struct{ *agenda }
+// timerIndexCommitter has the agenda committed beside the rows.
+type timerIndexCommitter struct{ *expiryIndex }
 
-func (timerKeeper) Emit() {}
+func (timerIndexCommitter) Emit() {}
 
-func (k timerKeeper) Save() error {
-	k.agenda.Save()
+func (k timerIndexCommitter) Save() error {
+	k.expiryIndex.Save()
 	return nil
 }

@@ -12,26 +12,26 @@ import (
 
 var deadlines = NewTimers("deadlines", serde.String)
 
-// patient wants a second record of a key within 10 ms, or on the clock within a minute, and complains where none comes.
-type patient struct {
-	deadlines *KeyTimers[string]
+// timeoutProcessor wants a second record of a key within 10 ms, or on the clock within a minute, and complains where none comes.
+type timeoutProcessor struct {
+	deadlines *TimersHandle[string]
 	timers    Timers[string]
 	wait      time.Duration
 }
 
-func (p *patient) Init(c *Context[string, string]) error {
-	p.deadlines = p.timers.In(c, func(key string, at time.Time) error {
+func (p *timeoutProcessor) Init(c *ProcessorContext[string, string]) error {
+	p.deadlines = p.timers.Open(c, func(key string, at time.Time) error {
 		c.Forward(Record[string, string]{Key: key, Value: fmt.Sprint("late/", c.StreamTime().UnixMilli()), Timestamp: timestamp(at)})
 		return nil
 	})
 	return nil
 }
 
-func (p *patient) Process(c *Context[string, string], r Record[string, string]) error {
+func (p *timeoutProcessor) Process(c *ProcessorContext[string, string], r Record[string, string]) error {
 	c.Forward(r)
 	switch r.Value {
 	case "stop":
-		return p.deadlines.Stop(r.Key)
+		return p.deadlines.Cancel(r.Key)
 	case "clock":
 		return p.deadlines.Set(r.Key, c.Now().Add(p.wait))
 	}
@@ -43,11 +43,11 @@ func (p *patient) Process(c *Context[string, string], r Record[string, string]) 
 func TestTimers(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	patients := func() Processor[string, string, string, string] {
-		return &patient{timers: deadlines, wait: 10 * time.Millisecond}
+	supplier := func() Processor[string, string, string, string] {
+		return &timeoutProcessor{timers: deadlines, wait: 10 * time.Millisecond}
 	}
-	Process(sourceOf(b, "in"), patients, Uses(deadlines)).To("out")
-	s := newBench(t, b, 1, "in", "out")
+	Process(stringSource(b, "in"), supplier, WithStores(deadlines)).To("out")
+	s := newTestApp(t, b, 1, "in", "out")
 	for _, c := range []struct{ in, out string }{
 		{"a=x@1 b=x@2", "a=x@1 b=x@2"},
 		{"c=x@11", "a=late/11@11 c=x@11"},
@@ -58,13 +58,13 @@ func TestTimers(t *testing.T) {
 		{"c=x@60", "b=late/60@42 a=late/60@43 c=x@60"},
 	} {
 		before := len(s.read("out"))
-		for one := range strings.FieldsSeq(c.in) {
-			s.send("in", 0, parse(one))
+		for input := range strings.FieldsSeq(c.in) {
+			s.send("in", 0, parseRecord(input))
 		}
-		s.turn()
+		s.processAll()
 		var out []string
 		for _, r := range s.read("out")[before:] {
-			out = append(out, written(r))
+			out = append(out, formatRecord(r))
 		}
 		if got := strings.Join(out, " "); got != c.out {
 			t.Errorf("%s gives\n%s, want\n%s", c.in, got, c.out)
@@ -73,17 +73,17 @@ func TestTimers(t *testing.T) {
 	}
 }
 
-func TestTimersByClock(t *testing.T) {
+func TestWallClockTimers(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	patients := func() Processor[string, string, string, string] {
-		return &patient{timers: deadlines.ByClock(), wait: time.Minute}
+	supplier := func() Processor[string, string, string, string] {
+		return &timeoutProcessor{timers: deadlines.WallClock(), wait: time.Minute}
 	}
-	Process(sourceOf(b, "in"), patients, Uses(deadlines)).To("out")
-	s := newBench(t, b, 1, "in", "out")
-	s.send("in", 0, parse("a=clock@1"))
+	Process(stringSource(b, "in"), supplier, WithStores(deadlines)).To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	s.send("in", 0, parseRecord("a=clock@1"))
 	for _, want := range []int{1, 1, 2, 2} {
-		s.turn()
+		s.processAll()
 		if out := s.read("out"); len(out) != want {
 			t.Fatalf("at %v there are %v, want %d", s.now, out, want)
 		}
@@ -96,29 +96,31 @@ func TestTimersByClock(t *testing.T) {
 func TestTimerPanics(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	Process(sourceOf(b, "in"), func() Processor[string, string, string, string] { return panics{} }).To("out")
-	s := newBench(t, b, 1, "in", "out")
-	s.turn()
+	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return panickingPunctuator{} }).To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	s.processAll()
 	s.now = s.now.Add(time.Minute)
-	if err := s.app.Turn(s.now); err == nil || !strings.Contains(err.Error(), "panic: ouch") {
+	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "panic: ouch") {
 		t.Errorf("a timer that panics: %v", err)
 	}
 }
 
-type panics struct{}
+type panickingPunctuator struct{}
 
-func (panics) Init(c *Context[string, string]) error {
-	c.Every(time.Second, func(time.Time) error { panic("ouch") })
+func (panickingPunctuator) Init(c *ProcessorContext[string, string]) error {
+	c.ScheduleWallClock(time.Second, func(time.Time) error { panic("ouch") })
 	return nil
 }
 
-func (panics) Process(*Context[string, string], Record[string, string]) error { return nil }
+func (panickingPunctuator) Process(*ProcessorContext[string, string], Record[string, string]) error {
+	return nil
+}
 
-// grumpy has a timer for each key at the time of its record, whose function fails for some.
-type grumpy struct{ deadlines *KeyTimers[string] }
+// failingTimerProcessor has a timer for each key at the time of its record, whose function fails for some.
+type failingTimerProcessor struct{ deadlines *TimersHandle[string] }
 
-func (p *grumpy) Init(c *Context[string, string]) error {
-	p.deadlines = deadlines.In(c, func(key string, at time.Time) error {
+func (p *failingTimerProcessor) Init(c *ProcessorContext[string, string]) error {
+	p.deadlines = deadlines.Open(c, func(key string, at time.Time) error {
 		switch key {
 		case "error":
 			return errors.New("not now")
@@ -131,7 +133,7 @@ func (p *grumpy) Init(c *Context[string, string]) error {
 	return nil
 }
 
-func (p *grumpy) Process(c *Context[string, string], r Record[string, string]) error {
+func (p *failingTimerProcessor) Process(c *ProcessorContext[string, string], r Record[string, string]) error {
 	c.Forward(r)
 	return p.deadlines.Set(r.Key, r.Time().Add(10*time.Millisecond))
 }
@@ -140,21 +142,21 @@ func (p *grumpy) Process(c *Context[string, string], r Record[string, string]) e
 func TestTimerFails(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	Process(sourceOf(b, "in"), func() Processor[string, string, string, string] { return &grumpy{} }, Uses(deadlines)).To("out")
-	s := newBench(t, b, 1, "in", "out")
+	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return &failingTimerProcessor{} }, WithStores(deadlines)).To("out")
+	s := newTestApp(t, b, 1, "in", "out")
 	var failures []string
-	s.config.OnFailure = onFailure(func(f Failure) Reaction {
+	s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
 		failures = append(failures, f.Operator+f.Topic)
-		return Skip()
+		return Continue()
 	})
 	s.restart()
-	for _, one := range []string{"error=x@1", "panic=x@2", "a=x@3", "b=x@4", "c=x@20"} {
-		s.send("in", 0, parse(one))
+	for _, input := range []string{"error=x@1", "panic=x@2", "a=x@3", "b=x@4", "c=x@20"} {
+		s.send("in", 0, parseRecord(input))
 	}
-	s.turn()
+	s.processAll()
 	var out []string
 	for _, r := range s.read("out")[4:] {
-		out = append(out, written(r))
+		out = append(out, formatRecord(r))
 	}
 	if got := strings.Join(out, " "); got != "a=called@13 b=called@14 c=x@20" {
 		t.Errorf("%s comes out after two timers have failed", got)
@@ -164,15 +166,15 @@ func TestTimerFails(t *testing.T) {
 	}
 }
 
-// TestTimerOfValues: what ProcessValues sends on needs a record's key. In a timer that is called before a record there is none.
-func TestTimerOfValues(t *testing.T) {
+// TestProcessValuesCannotForwardFromTimer: what ProcessValues sends on needs a record's key. In a timer that is called before a record there is none.
+func TestProcessValuesCannotForwardFromTimer(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	ProcessValues(sourceOf(b, "in"), func() Processor[string, string, string, string] { return &grumpy{} }, Uses(deadlines)).To("out")
-	s := newBench(t, b, 1, "in", "out")
-	s.send("in", 0, parse("a=x@1"))
-	s.send("in", 0, parse("b=x@20"))
-	if err := s.app.Turn(s.now); err == nil || !strings.Contains(err.Error(), "use Process to do so") {
+	ProcessValues(stringSource(b, "in"), func() Processor[string, string, string, string] { return &failingTimerProcessor{} }, WithStores(deadlines)).To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	s.send("in", 0, parseRecord("a=x@1"))
+	s.send("in", 0, parseRecord("b=x@20"))
+	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "use Process to do so") {
 		t.Errorf("a value is sent on without a record: %v", err)
 	}
 }

@@ -20,45 +20,45 @@ type Topology struct {
 // They are numbered in the order of building, as in Kafka Streams. (S-96)
 func newTopology(nodes []*node, generated map[string]bool) *Topology {
 	t := &Topology{nodes: nodes, generated: generated}
-	in := make(map[*node]int)
-	var spread func(n *node)
-	spread = func(n *node) {
-		if _, ok := in[n]; ok {
+	subOf := make(map[*node]int)
+	var visit func(n *node)
+	visit = func(n *node) {
+		if _, ok := subOf[n]; ok {
 			return
 		}
-		in[n] = len(t.subs) - 1
-		for _, near := range slices.Concat(n.parents, n.children) {
-			spread(near)
+		subOf[n] = len(t.subs) - 1
+		for _, neighbor := range slices.Concat(n.parents, n.children) {
+			visit(neighbor)
 		}
 		for _, other := range nodes {
-			if slices.ContainsFunc(other.stores, func(s *store) bool { return slices.Contains(n.stores, s) }) {
-				spread(other)
+			if slices.ContainsFunc(other.stores, func(s *storeSpec) bool { return slices.Contains(n.stores, s) }) {
+				visit(other)
 			}
 		}
 	}
 	for _, n := range nodes {
-		if _, ok := in[n]; !ok && n.kind == sourceNode {
+		if _, ok := subOf[n]; !ok && n.kind == sourceNode {
 			t.subs = append(t.subs, nil)
-			spread(n)
+			visit(n)
 		}
 	}
 	for _, n := range nodes {
-		if at, ok := in[n]; ok {
+		if at, ok := subOf[n]; ok {
 			t.subs[at] = append(t.subs[at], n)
 		}
 	}
-	t.plan = t.planned()
+	t.plan = t.buildPlan()
 	return t
 }
 
 // plan is embedded so that package streamtest gets it by Plan, and users of a Topology do not see it.
 type plan = run.Plan
 
-func (t *Topology) planned() *run.Plan {
+func (t *Topology) buildPlan() *run.Plan {
 	plan := &run.Plan{}
 	for _, nodes := range t.subs {
-		sub := run.Sub{Feeds: make(map[string]moldau.Timestamp)} // of a global table it has no tasks
-		held := make(map[*node]moldau.Timestamp)
+		sub := run.Subtopology{RepartitionSinks: make(map[string]moldau.Timestamp)} // of a global table it has no tasks
+		delay := make(map[*node]moldau.Timestamp)
 		var sources []*source
 		for _, n := range nodes {
 			if n.global {
@@ -68,29 +68,29 @@ func (t *Topology) planned() *run.Plan {
 				continue
 			}
 			for _, from := range n.parents { // which are there before it
-				held[n] = max(held[n], held[from]+n.holds)
+				delay[n] = max(delay[n], delay[from]+n.maxDelay)
 			}
 			if n.kind == sourceNode {
 				sub.Sources = append(sub.Sources, run.Source{Topic: n.topic, Pattern: n.source.pattern, Internal: n.internal, Partitions: n.partitions, Latest: n.source.latest})
 				sources = append(sources, n.source)
 			}
 			if n.kind == sinkNode && n.internal {
-				sub.Feeds[n.topic] = max(sub.Feeds[n.topic], held[n])
+				sub.RepartitionSinks[n.topic] = max(sub.RepartitionSinks[n.topic], delay[n])
 			}
 			if n.kind == sinkNode && n.topic == "" {
-				sub.Chooses = true
+				sub.HasDynamicSink = true
 			} else if n.kind == sinkNode && !n.internal {
-				sub.Writes = append(sub.Writes, n.topic)
+				sub.Sinks = append(sub.Sinks, n.topic)
 			}
 			for _, s := range n.stores {
-				if !slices.ContainsFunc(sub.Stores, func(one run.StoreSpec) bool { return one.Name == s.name }) {
-					sub.Stores = append(sub.Stores, run.StoreSpec{Name: s.name, Changelog: s.changelog, Timed: s.timed, Times: s.times, Segment: s.segment, Due: s.due, Headers: s.headers})
+				if !slices.ContainsFunc(sub.Stores, func(spec run.StoreSpec) bool { return spec.Name == s.name }) {
+					sub.Stores = append(sub.Stores, run.StoreSpec{Name: s.name, Changelog: s.changelog, Timestamped: s.timestamped, TimeSuffixLen: s.keySuffixSize, SegmentInterval: s.segmentInterval, AppendExpiryKey: s.appendExpiryKey, Headers: s.headers})
 				}
 			}
 		}
-		sub.Together, sub.Names = together(nodes), t.numbered(nodes)
-		sub.Open = func(task *run.Task) []func() run.Intake {
-			heads := make([]func() run.Intake, len(sources))
+		sub.CopartitionGroups, sub.Names = copartitionGroups(nodes), t.numberedNames(nodes)
+		sub.Open = func(task *run.Task) []func() run.SourceHandler {
+			heads := make([]func() run.SourceHandler, len(sources))
 			for i, s := range sources {
 				heads[i] = s.open(task)
 			}
@@ -98,33 +98,33 @@ func (t *Topology) planned() *run.Plan {
 		}
 		plan.Subs = append(plan.Subs, sub)
 	}
-	t.keepStep(plan)
+	t.markTimeAligned(plan)
 	return plan
 }
 
-// keepStep finds the sub-topologies whose tasks are to go on in step: those in front of others where the order of times counts.
-func (t *Topology) keepStep(plan *run.Plan) {
+// markTimeAligned finds the sub-topologies whose tasks are to go on in step: those in front of others where the order of times counts.
+func (t *Topology) markTimeAligned(plan *run.Plan) {
 	ordered := make([]bool, len(t.subs))
 	for i, nodes := range t.subs {
 		ordered[i] = slices.ContainsFunc(nodes, func(n *node) bool {
-			return len(n.joined) > 0 || slices.ContainsFunc(n.stores, func(s *store) bool { return s.times > 0 || s.timers })
+			return len(n.joinedWith) > 0 || slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.keySuffixSize > 0 || s.timers })
 		})
 	}
-	for more := true; more; {
-		more = false
+	for changed := true; changed; {
+		changed = false
 		for i := range plan.Subs {
 			from := &plan.Subs[i]
 			for j, to := range plan.Subs {
-				if !from.InStep && (ordered[j] || to.InStep) && slices.ContainsFunc(to.Sources, from.Fills) {
-					from.InStep, more = true, true
+				if !from.TimeAligned && (ordered[j] || to.TimeAligned) && slices.ContainsFunc(to.Sources, from.WritesTo) {
+					from.TimeAligned, changed = true, true
 				}
 			}
 		}
 	}
 }
 
-// together groups the sources among nodes whose records meet in joins, by their index among the sources. (S-92)
-func together(nodes []*node) (groups [][]int) {
+// copartitionGroups groups the sources among nodes whose records meet in joins, by their index among the sources. (S-92)
+func copartitionGroups(nodes []*node) (groups [][]int) {
 	var sources []*node
 	for _, n := range nodes {
 		if n.kind == sourceNode {
@@ -132,22 +132,22 @@ func together(nodes []*node) (groups [][]int) {
 		}
 	}
 	for _, n := range nodes {
-		if len(n.joined) == 0 {
+		if len(n.joinedWith) == 0 {
 			continue
 		}
 		group := make(map[int]bool)
-		var up func(*node)
-		up = func(n *node) {
+		var addSources func(*node)
+		addSources = func(n *node) {
 			if at := slices.Index(sources, n); at >= 0 {
 				group[at] = true
 			}
 			for _, p := range n.parents {
-				up(p)
+				addSources(p)
 			}
 		}
-		up(n)
-		for _, other := range n.joined {
-			up(other)
+		addSources(n)
+		for _, other := range n.joinedWith {
+			addSources(other)
 		}
 		groups = slices.DeleteFunc(groups, func(other []int) bool { // one that shares a source is part of it
 			if !slices.ContainsFunc(other, func(at int) bool { return group[at] }) {

@@ -18,13 +18,13 @@ func TestSharedStore(t *testing.T) {
 	t.Parallel()
 	for _, shared := range []bool{false, true} {
 		b := NewBuilder()
-		stores := []KeyValue[string, string]{NewKeyValue("one", serde.String, serde.String), NewKeyValue("two", serde.String, serde.String)}
+		stores := []KeyValueStore[string, string]{NewKeyValueStore("one", serde.String, serde.String), NewKeyValueStore("two", serde.String, serde.String)}
 		want := 2
 		if shared {
 			stores[1], want = stores[0], 1
 		}
 		for i, topic := range []string{"a", "b"} {
-			Process(sourceOf(b, topic), func() Processor[string, string, string, string] { return nothing{} }, Uses(stores[i]))
+			Process(stringSource(b, topic), func() Processor[string, string, string, string] { return noopProcessor{} }, WithStores(stores[i]))
 		}
 		topology, err := b.Build()
 		if err != nil {
@@ -36,43 +36,43 @@ func TestSharedStore(t *testing.T) {
 	}
 }
 
-// asked is a cluster that remembers what topics were to be like.
-type asked struct {
+// topicRecordingCluster is a cluster that remembers what topics were to be like.
+type topicRecordingCluster struct {
 	*memory.Cluster
 	topics map[string]cluster.Topic
 }
 
-func (c asked) CreateTopics(ctx context.Context, topics []cluster.Topic) error {
+func (c topicRecordingCluster) CreateTopics(ctx context.Context, topics []cluster.Topic) error {
 	for _, t := range topics {
 		c.topics[t.Name] = t
 	}
 	return c.Cluster.CreateTopics(ctx, topics)
 }
 
-// TestOwnTopics (S-48, S-93, S-95, S-99): changelogs of windows forget nothing by the clock (J10) and can be cut off; others
+// TestInternalTopicConfigs (S-48, S-93, S-95, S-99): changelogs of windows forget nothing by the clock (J10) and can be cut off; others
 // keep the last of each key; and repartition topics keep all that was not read.
-func TestOwnTopics(t *testing.T) {
+func TestInternalTopicConfigs(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	g := GroupBy(sourceOf(b, "in"), itself, Named("words"))
+	g := GroupBy(stringSource(b, "in"), valueAsKey, Named("words"))
 	grace := Grace(2 * time.Hour)
-	g.Count(Store("rows"))
-	CountWindows(g, Tumbling(time.Hour, grace), Store("windows"))
-	CountWindows(g, Sliding(time.Hour, grace), Store("sliding"))
-	CountSessions(g, Session(time.Hour, grace), Store("sessions"))
-	Join(sourceOf(b, "left"), sourceOf(b, "right"), Between(time.Hour, 3*time.Hour, grace), latest, Store("join"))
+	g.Count(Materialized("rows"))
+	CountWindows(g, Tumbling(time.Hour, grace), Materialized("windows"))
+	CountWindows(g, Sliding(time.Hour, grace), Materialized("sliding"))
+	CountSessions(g, Session(time.Hour, grace), Materialized("sessions"))
+	Join(stringSource(b, "left"), stringSource(b, "right"), Between(time.Hour, 3*time.Hour, grace), keepLatest, Materialized("join"))
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := asked{memory.New(), make(map[string]cluster.Topic)}
+	c := topicRecordingCluster{memory.New(), make(map[string]cluster.Topic)}
 	for _, name := range []string{"in", "left", "right"} {
 		if err := c.CreateTopics(t.Context(), []cluster.Topic{{Name: name, Partitions: 3}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	config := run.Config{Application: application, Process: "p", ExactlyOnce: true, Engine: state.NewMemory()}
-	if err := run.New(c, topology.Plan(), config).Begin(t.Context()); err != nil {
+	config := run.Config{Application: application, InstanceID: "p", ExactlyOnce: true, Engine: state.NewMemory()}
+	if err := run.New(c, topology.Plan(), config).StartManual(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	const windowed = "compact,delete"
@@ -92,53 +92,53 @@ func TestOwnTopics(t *testing.T) {
 	}
 }
 
-// TestUnusedTopicsAreTold: who takes a store out is told which changelog nobody uses any more, and what has a store go on with it. Topics of other
+// TestUnusedChangelogIsLogged: who takes a store out is told which changelog nobody uses any more, and what has a store go on with it. Topics of other
 // applications, and those that are in use, are not spoken of.
-func TestUnusedTopicsAreTold(t *testing.T) {
+func TestUnusedChangelogIsLogged(t *testing.T) {
 	t.Parallel()
 	counts := func(count bool, opts ...Option) *Builder {
 		b := NewBuilder()
-		in := sourceOf(b, "in")
+		in := stringSource(b, "in")
 		if !count {
 			in.To("app-own-changelog")
 			return b
 		}
-		in.GroupByKey().Count(opts...).Changes().To("app-own-changelog") // which a user has named so
+		in.GroupByKey().Count(opts...).ToStream().To("app-own-changelog") // which a user has named so
 		return b
 	}
-	s := newBench(t, counts(true), 1, "in", "app-own-changelog", "app-too-rows-changelog", "apple-changelog")
+	s := newTestApp(t, counts(true), 1, "in", "app-own-changelog", "app-too-rows-changelog", "apple-changelog")
 	if _, err := s.cluster.Join(t.Context(), cluster.JoinRequest{Member: cluster.Member{Group: "app-too"}}); err != nil {
 		t.Fatal(err)
 	}
-	s.send("in", 0, parse("a=x@1"))
-	s.turn()
-	var told []string
-	s.config.Note = func(what string, err error) {
+	s.send("in", 0, parseRecord("a=x@1"))
+	s.processAll()
+	var logs []string
+	s.config.Log = func(msg string, err error) {
 		if err != nil {
-			told = append(told, what+": "+err.Error())
+			logs = append(logs, msg+": "+err.Error())
 		}
 	}
-	change := func(b *Builder) {
+	redeploy := func(b *Builder) {
 		t.Helper()
 		topology, err := b.Build()
 		if err != nil {
 			t.Fatal(err)
 		}
 		s.kill()
-		s.plan, s.config.Engine, told = topology.Plan(), state.NewMemory(), nil
+		s.plan, s.config.Engine, logs = topology.Plan(), state.NewMemory(), nil
 		s.restart()
 	}
-	if change(counts(true)); len(told) != 0 {
-		t.Errorf("all is in use, and told is %q", told)
+	if redeploy(counts(true)); len(logs) != 0 {
+		t.Errorf("all is in use, and told is %q", logs)
 	}
-	change(counts(false))
+	redeploy(counts(false))
 	const store = "KSTREAM-AGGREGATE-STATE-STORE-0000000001"
-	if len(told) != 1 || !strings.Contains(told[0], "topic app-"+store+"-changelog is not used") || !strings.Contains(told[0], `streams.Store("`+store+`")`) {
-		t.Fatalf("told is %q", told)
+	if len(logs) != 1 || !strings.Contains(logs[0], "topic app-"+store+"-changelog is not used") || !strings.Contains(logs[0], `streams.Store("`+store+`")`) {
+		t.Fatalf("told is %q", logs)
 	}
-	change(counts(true, Store(store)))
-	s.send("in", 0, parse("a=x@1"))
-	s.turn()
+	redeploy(counts(true, Materialized(store)))
+	s.send("in", 0, parseRecord("a=x@1"))
+	s.processAll()
 	if out := s.read("app-own-changelog"); len(out) != 2 || out[1].Value[7] != 2 {
 		t.Errorf("the store did not go on with its content: %v", out)
 	}

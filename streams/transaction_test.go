@@ -16,101 +16,101 @@ import (
 	"github.com/moldau/moldau/streams/internal/run"
 )
 
-// large gives values that are each a batch of their own.
-func large(string) iter.Seq[string] {
+// largeValues gives values that are each a batch of their own.
+func largeValues(string) iter.Seq[string] {
 	return slices.Values(slices.Repeat([]string{strings.Repeat("x", 600<<10)}, 5))
 }
 
-// TestRefusedBatch: when a broker refuses the first of many batches, the others are forgotten with it. The next transaction has none of them, and
+// TestRejectedBatch: when a broker refuses the first of many batches, the others are forgotten with it. The next transaction has none of them, and
 // is not refused for what stands in them.
-func TestRefusedBatch(t *testing.T) {
+func TestRejectedBatch(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	FlatMapValues(sourceOf(b, "in"), large).To("out")
-	s := newBench(t, b, 1, "in", "out")
-	s.send("in", 0, parse("a=x@1"))
-	returns, refused := 0, false
-	s.config.Note = func(_ string, err error) {
+	FlatMapValues(stringSource(b, "in"), largeValues).To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	s.send("in", 0, parseRecord("a=x@1"))
+	rollbacks, rejected := 0, false
+	s.config.Log = func(_ string, err error) {
 		if err != nil {
-			returns++
+			rollbacks++
 		}
 	}
 	s.restart()
 	s.cluster.Fail = func(request string, _ bool) error {
-		if request != "Produce" || refused {
+		if request != "Produce" || rejected {
 			return nil
 		}
-		refused = true
-		return cluster.Refused(moldau.TransactionAbortable, "append")
+		rejected = true
+		return cluster.ErrorFor(moldau.TransactionAbortable, "append")
 	}
-	s.turn()
-	if out := s.read("out"); len(out) != 5 || returns != 1 {
-		t.Errorf("%d records came out, after %d returns to the last commit; want 5 after one", len(out), returns)
+	s.processAll()
+	if out := s.read("out"); len(out) != 5 || rollbacks != 1 {
+		t.Errorf("%d records came out, after %d returns to the last commit; want 5 after one", len(out), rollbacks)
 	}
 }
 
-// TestFailureLeavesNothingOpen: an application that ends with an error ends its transaction too. Readers of its output do not wait until that has
+// TestFailureAbortsTransaction: an application that ends with an error ends its transaction too. Readers of its output do not wait until that has
 // timed out.
-func TestFailureLeavesNothingOpen(t *testing.T) {
+func TestFailureAbortsTransaction(t *testing.T) {
 	t.Parallel()
 	written := make(chan struct{}, 10)
 	b := NewBuilder()
-	FlatMapValues(sourceOf(b, "in"), large).To("out")
-	sourceOf(b, "then").Peek(func(string, string) {
+	FlatMapValues(stringSource(b, "in"), largeValues).To("out")
+	stringSource(b, "then").Peek(func(string, string) {
 		<-written
 		panic("enough")
 	})
-	s := newBench(t, b, 1, "in", "then", "out")
-	s.send("in", 0, parse("a=x@1"))
-	s.send("then", 0, parse("a=x@1"))
+	s := newTestApp(t, b, 1, "in", "then", "out")
+	s.send("in", 0, parseRecord("a=x@1"))
+	s.send("then", 0, parseRecord("a=x@1"))
 	s.cluster.Fail = func(request string, done bool) error {
 		if request == "Produce" && done {
 			written <- struct{}{}
 		}
 		return nil
 	}
-	if err := s.app.Turn(s.now); err == nil {
+	if err := s.app.RunUntilIdle(s.now); err == nil {
 		t.Fatal("the application goes on")
 	}
 	out, err := s.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: "out"}})
-	if err != nil || out[0].High == 0 || out[0].End != out[0].High {
-		t.Errorf("the output ends at %d, and can be read up to %d (%v): want all of something", out[0].High, out[0].End, err)
+	if err != nil || out[0].HighWatermark == 0 || out[0].LastStable != out[0].HighWatermark {
+		t.Errorf("the output ends at %d, and can be read up to %d (%v): want all of something", out[0].HighWatermark, out[0].LastStable, err)
 	}
 }
 
-// limited refuses transactions that may take longer than the limit of its brokers.
-type limited struct {
+// timeoutLimitCluster refuses transactions that may take longer than the limit of its brokers.
+type timeoutLimitCluster struct {
 	*memory.Cluster
-	asked time.Duration
+	requested time.Duration
 }
 
-func (c *limited) InitProducer(ctx context.Context, id string, timeout time.Duration) (cluster.Identity, error) {
-	if c.asked = timeout; timeout > 15*time.Minute {
-		return cluster.Identity{}, cluster.Refused(moldau.InvalidTransactionTimeout, "get a producer id")
+func (c *timeoutLimitCluster) InitProducer(ctx context.Context, id string, timeout time.Duration) (cluster.Identity, error) {
+	if c.requested = timeout; timeout > 15*time.Minute {
+		return cluster.Identity{}, cluster.ErrorFor(moldau.InvalidTransactionTimeout, "get a producer id")
 	}
 	return c.Cluster.InitProducer(ctx, id, timeout)
 }
 
-// TestTransactionsOutlastCommitEvery: a transaction may take as long as it is until the next commit, and what is left open is not for ever. Where
+// TestTransactionTimeoutExceedsCommitInterval: a transaction may take as long as it is until the next commit, and what is left open is not for ever. Where
 // brokers do not allow that, it is told what to change.
-func TestTransactionsOutlastCommitEvery(t *testing.T) {
+func TestTransactionTimeoutExceedsCommitInterval(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	sourceOf(b, "in").To("out")
-	s := newBench(t, b, 1, "in", "out")
-	c := &limited{Cluster: s.cluster}
-	for _, every := range []time.Duration{100 * time.Millisecond, time.Minute, time.Hour} {
-		s.config.CommitEvery = every
+	stringSource(b, "in").To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	c := &timeoutLimitCluster{Cluster: s.cluster}
+	for _, interval := range []time.Duration{100 * time.Millisecond, time.Minute, time.Hour} {
+		s.config.CommitInterval = interval
 		s.app = run.New(c, s.plan, s.config)
-		if err := s.app.Begin(t.Context()); err != nil {
+		if err := s.app.StartManual(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		err := s.app.Turn(s.now)
-		if every < time.Hour && (err != nil || c.asked < every+5*time.Second || c.asked > every+time.Minute) {
-			t.Errorf("with a commit every %v transactions time out after %v (%v)", every, c.asked, err)
+		err := s.app.RunUntilIdle(s.now)
+		if interval < time.Hour && (err != nil || c.requested < interval+5*time.Second || c.requested > interval+time.Minute) {
+			t.Errorf("with a commit every %v transactions time out after %v (%v)", interval, c.requested, err)
 		}
-		if every == time.Hour && (err == nil || !strings.Contains(err.Error(), "CommitEvery")) {
-			t.Errorf("brokers that allow less than %v: %v", every, err)
+		if interval == time.Hour && (err == nil || !strings.Contains(err.Error(), "CommitEvery")) {
+			t.Errorf("brokers that allow less than %v: %v", interval, err)
 		}
 	}
 }
@@ -120,12 +120,12 @@ func TestSlowFunctions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := NewBuilder()
-		sourceOf(b, "in").Peek(func(string, string) { <-time.After(time.Second) }).To("out")
-		s := newBench(t, b, 1, "in", "out")
-		s.config.CommitEvery = 0
+		stringSource(b, "in").Peek(func(string, string) { <-time.After(time.Second) }).To("out")
+		s := newTestApp(t, b, 1, "in", "out")
+		s.config.CommitInterval = 0
 		s.restart()
 		for range 20 {
-			s.send("in", 0, parse("a=x@1"))
+			s.send("in", 0, parseRecord("a=x@1"))
 		}
 		commits := 0
 		s.cluster.Fail = func(request string, done bool) error {
@@ -134,7 +134,7 @@ func TestSlowFunctions(t *testing.T) {
 			}
 			return nil
 		}
-		s.turn()
+		s.processAll()
 		if commits < 10 {
 			t.Errorf("20 records that take a second each are committed in %d parts", commits)
 		}
@@ -146,18 +146,18 @@ func TestSlowFunctions(t *testing.T) {
 func TestSmallBatches(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	sourceOf(b, "in").To("out")
-	s := newBench(t, b, 1, "in", "out")
-	s.beginWith(choosy{s.cluster})
+	stringSource(b, "in").To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	s.restartWith(rejectingCluster{s.cluster})
 	for range 5 {
 		s.send("in", 0, record.Record{Key: []byte("k"), Value: make([]byte, 6<<10)})
 	}
-	s.turn()
+	s.processAll()
 	if out := s.read("out"); len(out) != 5 {
 		t.Errorf("%d records came out, want 5", len(out))
 	}
 	s.send("in", 0, record.Record{Key: []byte("k"), Value: make([]byte, 20<<10)})
-	if err := s.app.Turn(s.now); err == nil || !strings.Contains(err.Error(), "max.message.bytes") {
+	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "max.message.bytes") {
 		t.Errorf("a record that is too large: %v", err)
 	}
 }

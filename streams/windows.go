@@ -10,16 +10,16 @@ import (
 
 // Windows are spans of event time, each of them an aggregate of its own: see Tumbling, Hopping, Sliding and Unlimited.
 type Windows struct {
-	size    moldau.Timestamp // lengths are in milliseconds, as times are
-	advance moldau.Timestamp // from one start to the next; 0 for sliding windows
-	grace   moldau.Timestamp
-	endless bool // there is one window, which begins at from
-	from    moldau.Timestamp
-	err     string
+	size      moldau.Timestamp // lengths are in milliseconds, as times are
+	advance   moldau.Timestamp // from one start to the next; 0 for sliding windows
+	grace     moldau.Timestamp
+	unlimited bool // there is one window, which begins at from
+	from      moldau.Timestamp
+	err       string
 }
 
-// Sessions are spans of event time that records of a key make, each within a gap of the one before.
-type Sessions struct {
+// SessionWindows are spans of event time that records of a key make, each within a gap of the one before.
+type SessionWindows struct {
 	gap   moldau.Timestamp
 	grace moldau.Timestamp
 	err   string
@@ -38,7 +38,7 @@ func Tumbling(size time.Duration, opts ...WindowOption) Windows { return Hopping
 // Hopping windows begin every advance and have the same size, so that a time is in several.
 func Hopping(size, advance time.Duration, opts ...WindowOption) Windows {
 	w := Windows{size: milliseconds(size), advance: milliseconds(advance)}
-	w.grace, w.err = graceOf(opts)
+	w.grace, w.err = parseGrace(opts)
 	switch {
 	case w.size <= 0:
 		w.err = "windows of " + size.String() + ": they have to have a millisecond at least"
@@ -51,7 +51,7 @@ func Hopping(size, advance time.Duration, opts ...WindowOption) Windows {
 // Unlimited is one window, from a time on. It never closes, and what was before it is left out. Its end is the last millisecond that an int64 can count,
 // which time.Time does not write as JSON. (S-46)
 func Unlimited(from time.Time) Windows {
-	w := Windows{endless: true, from: timestamp(from)}
+	w := Windows{unlimited: true, from: timestamp(from)}
 	if w.from < 0 {
 		w.err = "a window from " + from.String() + " on: it has to begin in 1970 or later"
 	}
@@ -61,9 +61,9 @@ func Unlimited(from time.Time) Windows {
 }
 
 // Session begins with a record and goes on as long as the next one is within gap.
-func Session(gap time.Duration, opts ...WindowOption) Sessions {
-	s := Sessions{gap: milliseconds(gap)}
-	s.grace, s.err = graceOf(opts)
+func Session(gap time.Duration, opts ...WindowOption) SessionWindows {
+	s := SessionWindows{gap: milliseconds(gap)}
+	s.grace, s.err = parseGrace(opts)
 	if s.gap <= 0 {
 		s.err = "sessions with a gap of " + gap.String() + ": it has to be a millisecond at least"
 	}
@@ -74,32 +74,32 @@ func milliseconds(d time.Duration) moldau.Timestamp { return moldau.Timestamp(d.
 
 func duration(ms moldau.Timestamp) time.Duration { return saturate.Millis(ms) }
 
-// graceOf is the grace that options name, and what is wrong with it.
-func graceOf(opts []WindowOption) (grace moldau.Timestamp, mistake string) {
+// parseGrace is the grace that options name, and what is wrong with it.
+func parseGrace(opts []WindowOption) (grace moldau.Timestamp, errMsg string) {
 	for _, o := range opts {
 		grace = milliseconds(o.grace)
 	}
 	if grace < 0 {
-		mistake = "a grace below zero"
+		errMsg = "a grace below zero"
 	}
-	return grace, mistake
+	return grace, errMsg
 }
 
-// first is the start of the first window that has a time. The others begin each advance later, up to the time itself. None begins
+// firstStartContaining is the start of the first window that has a time. The others begin each advance later, up to the time itself. None begins
 // before 0. (S-40)
-func (w Windows) first(at moldau.Timestamp) moldau.Timestamp {
-	if w.endless {
+func (w Windows) firstStartContaining(ts moldau.Timestamp) moldau.Timestamp {
+	if w.unlimited {
 		return w.from
 	}
-	return max(0, at-w.size+w.advance) / w.advance * w.advance
+	return max(0, ts-w.size+w.advance) / w.advance * w.advance
 }
 
-// next is the start of the first window that begins at a time or later.
-func (w Windows) next(at moldau.Timestamp) moldau.Timestamp {
+// firstStartFrom is the start of the first window that begins at a time or later.
+func (w Windows) firstStartFrom(ts moldau.Timestamp) moldau.Timestamp {
 	switch {
-	case !w.endless:
-		return (at + w.advance - 1) / w.advance * w.advance
-	case at <= w.from:
+	case !w.unlimited:
+		return (ts + w.advance - 1) / w.advance * w.advance
+	case ts <= w.from:
 		return w.from
 	}
 	return math.MaxInt64
@@ -120,7 +120,7 @@ func (w Windowed[K]) Times() (start, end time.Time) {
 
 func (w Windowed[K]) start() moldau.Timestamp { return w.Start }
 
-// startOf is when the window of a key begins, for those who do not know that it is a Windowed one.
-func startOf[K any](key K) moldau.Timestamp {
+// windowStart is when the window of a key begins, for those who do not know that it is a Windowed one.
+func windowStart[K any](key K) moldau.Timestamp {
 	return any(key).(interface{ start() moldau.Timestamp }).start()
 }

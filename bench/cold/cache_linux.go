@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// settle waits until what was written is on the disk: only then can it leave the page cache.
-func settle() { unix.Sync() }
+// syncDisks waits until what was written is on the disk: only then can it leave the page cache.
+func syncDisks() { unix.Sync() }
 
 // evict takes files out of the page cache.
 func evict(names []string) error {
@@ -24,15 +24,15 @@ func evict(names []string) error {
 			return fmt.Errorf("take %s out of the page cache: %w", name, err)
 		}
 	}
-	left, size, err := resident(names)
-	if err == nil && left > size/50 {
-		err = fmt.Errorf("%d of %d MiB stay in the page cache: is the directory on a disk?", left>>20, size>>20)
+	cached, size, err := cachedBytes(names)
+	if err == nil && cached > size/50 {
+		err = fmt.Errorf("%d of %d MiB stay in the page cache: is the directory on a disk?", cached>>20, size>>20)
 	}
 	return err
 }
 
-// resident is how many bytes of files are in the page cache, and how many they have.
-func resident(names []string) (in, size int64, err error) {
+// cachedBytes is how many bytes of files are in the page cache, and how many they have.
+func cachedBytes(names []string) (in, size int64, err error) {
 	for _, name := range names {
 		f, err := os.Open(name)
 		if err != nil {
@@ -43,9 +43,9 @@ func resident(names []string) (in, size int64, err error) {
 		if errors.Is(err, unix.ENOSYS) {
 			err = fmt.Errorf("what is in the page cache is told by Linux 6.5 and later: %w", err)
 		}
-		s, failed := f.Stat()
+		s, statErr := f.Stat()
 		_ = f.Close() // it was not even read
-		if err = errors.Join(err, failed); err != nil {
+		if err = errors.Join(err, statErr); err != nil {
 			return 0, 0, fmt.Errorf("look for %s in the page cache: %w", name, err)
 		}
 		in += int64(found.Cache) * int64(os.Getpagesize())

@@ -37,18 +37,18 @@ func TestVerdicts(t *testing.T) {
 	tail("beside a reader at full speed", "kafka", 3, 3, 3)
 	tail("beside a reader at 250 MB/s", "moldau", 1, 1, 9)
 	tail("beside plain reads at 250 MB/s", "moldau", 50)
-	r.add(kept+"a reader at full speed", "%", "moldau", 2)
-	r.add(kept+"a reader at full speed", "%", "kafka", 100)
-	r.add(kept+"a reader at 250 MB/s", "%", "moldau", 6)
-	r.judge()
+	r.add(cachedAfter+"a reader at full speed", "%", "moldau", 2)
+	r.add(cachedAfter+"a reader at full speed", "%", "kafka", 100)
+	r.add(cachedAfter+"a reader at 250 MB/s", "%", "moldau", 6)
+	r.checkTargets()
 	for metric, want := range map[string]string{
-		"p99 alone":                          "",
-		"p50 beside a reader at full speed":  "",
-		"p99 beside a reader at full speed":  "FAIL ≤ 1.5",
-		"p99 beside a reader at 250 MB/s":    "PASS ≤ 1.5",
-		"p99 beside plain reads at 250 MB/s": "", // nothing that a broker could help
-		kept + "a reader at full speed":      "PASS ≤ 5",
-		kept + "a reader at 250 MB/s":        "FAIL ≤ 5",
+		"p99 alone":                            "",
+		"p50 beside a reader at full speed":    "",
+		"p99 beside a reader at full speed":    "FAIL ≤ 1.5",
+		"p99 beside a reader at 250 MB/s":      "PASS ≤ 1.5",
+		"p99 beside plain reads at 250 MB/s":   "", // nothing that a broker could help
+		cachedAfter + "a reader at full speed": "PASS ≤ 5",
+		cachedAfter + "a reader at 250 MB/s":   "FAIL ≤ 5",
 	} {
 		if got := r.row(metric).verdict(); got != want {
 			t.Errorf("%s: verdict %q, want %q", metric, got, want)
@@ -101,10 +101,10 @@ func TestPlainReads(t *testing.T) {
 	}
 	var out bytes.Buffer
 	const rate = "62914570" // a tenth of a second for all
-	if err := read(t.Context(), append([]string{plain, rate}, names...), &out); err != nil {
+	if err := runReader(t.Context(), append([]string{plain, rate}, names...), &out); err != nil {
 		t.Fatal(err)
 	}
-	var r reading
+	var r readStats
 	if err := json.Unmarshal(out.Bytes(), &r); err != nil {
 		t.Fatal(err)
 	}
@@ -126,18 +126,18 @@ func TestMoldauAlone(t *testing.T) {
 	}
 	var progress bytes.Buffer
 	o, _ := parse(strings.Fields("-only moldau -gib 0.03 -pace 100 -reps 1 -seconds 1 -warmup 1ms -moldau "+binary+" -dir "+dir), &progress, &progress)
-	o.apart, o.rest = 0, 0
+	o.readerGap, o.evictPause = 0, 0
 	r, err := measure(t.Context(), o, &progress)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, progress.String())
 	}
 	for _, how := range []string{"a reader at full speed", "plain reads at 100 MB/s", "a reader at 100 MB/s"} {
 		p99, rate := r.row("p99 beside "+how), r.row("rate of "+how)
-		if p99 == nil || p99.Median[ours] <= 0 || p99.TimesAlone[ours] <= 0 || rate == nil || rate.Median[ours] <= 0 {
+		if p99 == nil || p99.Median[moldauName] <= 0 || p99.TimesAlone[moldauName] <= 0 || rate == nil || rate.Median[moldauName] <= 0 {
 			t.Errorf("beside %s: %+v, %+v", how, p99, rate)
 		}
 	}
-	if r := r.row("rate of a reader at 100 MB/s").Median[ours]; r > 101 {
+	if r := r.row("rate of a reader at 100 MB/s").Median[moldauName]; r > 101 {
 		t.Errorf("a reader at 100 MB/s has %g", r)
 	}
 }
@@ -167,7 +167,7 @@ func TestEvict(t *testing.T) {
 	needsPageCache(t, dir)
 	names := []string{filepath.Join(dir, "file")}
 	for _, want := range []int64{0, 1 << 20} {
-		if in, size, err := resident(names); err != nil || in != want || size != 1<<20 {
+		if in, size, err := cachedBytes(names); err != nil || in != want || size != 1<<20 {
 			t.Errorf("%d of %d bytes are in the page cache, want %d: %v", in, size, want, err)
 		}
 		if _, err := os.ReadFile(names[0]); err != nil {
@@ -177,7 +177,7 @@ func TestEvict(t *testing.T) {
 	if err := evict(names); err != nil {
 		t.Error(err)
 	}
-	if in, _, err := resident(names); err != nil || in != 0 {
+	if in, _, err := cachedBytes(names); err != nil || in != 0 {
 		t.Errorf("%d bytes stay in the page cache: %v", in, err)
 	}
 }

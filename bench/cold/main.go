@@ -41,16 +41,16 @@ type options struct {
 	gib, rate, pace float64
 	seconds         int
 	warmup          time.Duration
-	apart           time.Duration // between two readers of the same data from Moldau, at least
-	rest            time.Duration // after data was taken out of the page cache
+	readerGap       time.Duration // between two readers of the same data from Moldau, at least
+	evictPause      time.Duration // after data was taken out of the page cache
 }
 
 const (
-	// apartMin is enough that a reader is the only one: Moldau takes one that comes within a minute for another of several who want the
+	// readerGapMin is enough that a reader is the only one: Moldau takes one that comes within a minute for another of several who want the
 	// same, and keeps it in the page cache for them.
-	apartMin = 65 * time.Second
-	// restMin is how long a virtual machine is given to hand the memory that has become free to its host, which stalls everyone.
-	restMin = 5 * time.Second
+	readerGapMin = 65 * time.Second
+	// evictPauseMin is how long a virtual machine is given to hand the memory that has become free to its host, which stalls everyone.
+	evictPauseMin = 5 * time.Second
 )
 
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
@@ -60,7 +60,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {
-		if err := read(ctx, args, stdout); err != nil {
+		if err := runReader(ctx, args, stdout); err != nil {
 			fmt.Fprintln(stderr, "cold:", err)
 			return 1
 		}
@@ -71,18 +71,18 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return code
 	}
 	r, err := measure(ctx, o, stderr)
-	return o.Tell(r, err, stdout, stderr)
+	return o.PrintResult(r, err, stdout, stderr)
 }
 
 // parse returns nil and an exit code where there is nothing to run.
 func parse(args []string, stdout, stderr io.Writer) (*options, int) {
-	o := &options{Flags: subject.NewFlags("cold", usage, "moldau,kafka", "a first impression: one repetition, 2 GiB, short durations"), apart: apartMin, rest: restMin}
+	o := &options{Flags: subject.NewFlags("cold", usage, "moldau,kafka", "a first impression: one repetition, 2 GiB, short durations"), readerGap: readerGapMin, evictPause: evictPauseMin}
 	o.Float64Var(&o.gib, "gib", 10, "GiB of cold data that the reader catches up over")
 	o.Float64Var(&o.rate, "rate", 1000, "records a second through the tail")
 	o.Float64Var(&o.pace, "pace", 250, "MB a second of a reader that leaves the processor idle")
 	o.IntVar(&o.seconds, "seconds", 5, "how long the tail is measured alone, before each time that it is measured beside a reader")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	if code, ok := o.Read(args, stdout, stderr, "-seconds too, -gib, -rate and -pace are above 0",
+	if code, ok := o.ParseArgs(args, stdout, stderr, "-seconds too, -gib, -rate and -pace are above 0",
 		func() bool { return o.gib > 0 && o.rate > 0 && o.pace > 0 && o.seconds >= 1 }); !ok {
 		return nil, code
 	}

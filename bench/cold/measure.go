@@ -15,20 +15,20 @@ import (
 )
 
 const (
-	// ignored is how much of the beginning of a run of the tail is left out.
-	ignored = time.Second
-	// longest bounds a run of the tail.
-	longest = 30 * time.Minute
+	// tailWarmup is how much of the beginning of a run of the tail is left out.
+	tailWarmup = time.Second
+	// tailDurationMax bounds a run of the tail.
+	tailDurationMax = 30 * time.Minute
 )
 
 // bench is one run of the command.
 type bench struct {
 	*options
-	progress io.Writer
-	begun    time.Time
-	subjects []*subject.Subject
-	readLast map[*subject.Subject]time.Time
-	result   *result
+	progress     io.Writer
+	start        time.Time
+	subjects     []*subject.Subject
+	lastColdRead map[*subject.Subject]time.Time
+	result       *result
 }
 
 // measure starts the subjects, measures each in turns and stops them again.
@@ -38,14 +38,14 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	b := &bench{options: o, progress: progress, begun: time.Now(), readLast: map[*subject.Subject]time.Time{}, result: newResult(o)}
+	b := &bench{options: o, progress: progress, start: time.Now(), lastColdRead: map[*subject.Subject]time.Time{}, result: newResult(o)}
 	defer func() {
 		for _, s := range b.subjects {
 			s.Stop()
 		}
 	}()
 	for _, name := range b.result.Subjects {
-		b.tell("starting %s", name)
+		b.logf("starting %s", name)
 		s, err := subject.Start(ctx, name, subject.Options{Moldau: o.Moldau, Heap: o.Heap}, dir)
 		if err != nil {
 			return nil, fmt.Errorf("start %s: %w", name, err)
@@ -55,9 +55,9 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	ways := b.ways()
+	modes := b.readModes()
 	for rep := range o.Reps {
-		for _, w := range ways {
+		for _, w := range modes {
 			for i := range b.subjects {
 				s := b.subjects[(i+rep)%len(b.subjects)]
 				if err := b.run(ctx, s, w, rep); err != nil {
@@ -66,12 +66,12 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 			}
 		}
 	}
-	b.result.judge()
+	b.result.checkTargets()
 	return b.result, nil
 }
 
-func (b *bench) tell(format string, args ...any) {
-	fmt.Fprintf(b.progress, "[%s] %s\n", time.Since(b.begun).Round(time.Second), fmt.Sprintf(format, args...))
+func (b *bench) logf(format string, args ...any) {
+	fmt.Fprintf(b.progress, "[%s] %s\n", time.Since(b.start).Round(time.Second), fmt.Sprintf(format, args...))
 }
 
 // prepare writes what will be cold, and warms the tail up.
@@ -81,22 +81,22 @@ func (b *bench) prepare(ctx context.Context, s *subject.Subject) error {
 			return err
 		}
 	}
-	b.tell("writing %g GiB to %s", b.gib, s.Name)
+	b.logf("writing %g GiB to %s", b.gib, s.Name)
 	batch, err := load.NewBatch(0, 1024, 64<<10, "none", bytes.Repeat([]byte("moldau "), 10_000))
 	if err != nil {
 		return err
 	}
-	requests := max(int64(b.gib*(1<<30))/int64(batch.Plain), 1)
+	requests := max(int64(b.gib*(1<<30))/int64(batch.UncompressedBytes), 1)
 	if _, err := s.Cluster.Produce(ctx, load.ProduceSpec{Topic: coldTopic, Batch: batch, InFlight: 5, Acks: -1, Requests: requests}); err != nil {
 		return err
 	}
 	if err := b.warmUp(ctx, s); err != nil {
 		return err
 	}
-	settle()
+	syncDisks()
 	files, err := segments(s)
 	if err == nil {
-		err = b.cool(ctx, files)
+		err = b.evictAndPause(ctx, files)
 	}
 	return err
 }
@@ -112,7 +112,7 @@ func (b *bench) warmUp(ctx context.Context, s *subject.Subject) error {
 			return 0, err
 		}
 		after, err := s.CPUTime()
-		return (after - before).Seconds() * 1e6 / (b.rate * (d + ignored).Seconds()), err
+		return (after - before).Seconds() * 1e6 / (b.rate * (d + tailWarmup).Seconds()), err
 	}
 	return b.result.Warmups.Run(s, subject.WarmupSpec{Workload: "the tail", Unit: "CPU per record (µs)", Limit: b.warmup, Progress: b.progress, Round: round})
 }
@@ -126,16 +126,16 @@ func segments(s *subject.Subject) ([]string, error) {
 	return files, err
 }
 
-// cool takes files out of the page cache, and waits until the machine has got over that.
-func (b *bench) cool(ctx context.Context, files []string) error {
+// evictAndPause takes files out of the page cache, and waits until the machine has got over that.
+func (b *bench) evictAndPause(ctx context.Context, files []string) error {
 	if err := evict(files); err != nil {
 		return err
 	}
-	return pause(ctx, b.rest)
+	return sleep(ctx, b.evictPause)
 }
 
-// pause waits for so long, unless ctx ends before.
-func pause(ctx context.Context, d time.Duration) error {
+// sleep waits for so long, unless ctx ends before.
+func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil
@@ -144,17 +144,17 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// way is a way to read the old data.
-type way struct {
+// readMode is a way to read the old data.
+type readMode struct {
 	name    string
 	command string  // of this program
 	rate    float64 // in bytes a second, 0 for full speed
 }
 
-// ways are in an order that leaves time between those that consume.
-func (b *bench) ways() []way {
+// readModes are in an order that leaves time between those that consume.
+func (b *bench) readModes() []readMode {
 	pace := fmt.Sprintf(" at %g MB/s", b.pace)
-	return []way{
+	return []readMode{
 		{"a reader at full speed", consume, 0},
 		{"plain reads" + pace, plain, b.pace * 1e6},
 		{"a reader" + pace, consume, b.pace * 1e6},
@@ -162,7 +162,7 @@ func (b *bench) ways() []way {
 }
 
 // run measures the tail of one subject alone, and beside one who reads the old data.
-func (b *bench) run(ctx context.Context, s *subject.Subject, w way, rep int) error {
+func (b *bench) run(ctx context.Context, s *subject.Subject, w readMode, rep int) error {
 	files, err := segments(s)
 	if err != nil {
 		return err
@@ -170,7 +170,7 @@ func (b *bench) run(ctx context.Context, s *subject.Subject, w way, rep int) err
 	from := files
 	if w.command == consume {
 		from = []string{s.Cluster.Address}
-		if err := b.keepApart(ctx, s); err != nil {
+		if err := b.waitForReaderGap(ctx, s); err != nil {
 			return err
 		}
 	}
@@ -179,83 +179,83 @@ func (b *bench) run(ctx context.Context, s *subject.Subject, w way, rep int) err
 		return err
 	}
 	b.result.addTail(alone, s.Name, report)
-	was := latencies(report)
-	var r reading
-	report, err = b.tail(ctx, s, longest, func(ctx context.Context) (err error) {
-		r, err = readElsewhere(ctx, w.command, w.rate, from)
+	latencyAlone := formatLatencies(report)
+	var r readStats
+	report, err = b.tail(ctx, s, tailDurationMax, func(ctx context.Context) (err error) {
+		r, err = spawnReader(ctx, w.command, w.rate, from)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	b.result.addTail(beside+w.name, s.Name, report)
+	b.result.addTail(withReader+w.name, s.Name, report)
 	b.result.add("rate of "+w.name, "MB/s", s.Name, r.rate())
-	b.tell("%d of %d, %s, alone: %s; beside %s, %.0f MB/s: %s", rep+1, b.Reps, s.Name, was, w.name, r.rate(), latencies(report))
+	b.logf("%d of %d, %s, alone: %s; beside %s, %.0f MB/s: %s", rep+1, b.Reps, s.Name, latencyAlone, w.name, r.rate(), formatLatencies(report))
 	if w.command == consume {
-		b.readLast[s] = time.Now()
-		if err := b.addKept(s, w, files); err != nil {
+		b.lastColdRead[s] = time.Now()
+		if err := b.recordCacheUsage(s, w, files); err != nil {
 			return err
 		}
 	}
-	return b.cool(ctx, files)
+	return b.evictAndPause(ctx, files)
 }
 
-// keepApart waits until nobody has consumed the old data from Moldau for a while.
-func (b *bench) keepApart(ctx context.Context, s *subject.Subject) error {
-	wait := time.Until(b.readLast[s].Add(b.apart))
-	if s.Name != ours || wait <= 0 {
+// waitForReaderGap waits until nobody has consumed the old data from Moldau for a while.
+func (b *bench) waitForReaderGap(ctx context.Context, s *subject.Subject) error {
+	wait := time.Until(b.lastColdRead[s].Add(b.readerGap))
+	if s.Name != moldauName || wait <= 0 {
 		return nil
 	}
-	b.tell("waiting %v, so that the next reader is the only one", wait.Round(time.Second))
-	return pause(ctx, wait)
+	b.logf("waiting %v, so that the next reader is the only one", wait.Round(time.Second))
+	return sleep(ctx, wait)
 }
 
-// addKept notes what a reader has left in the page cache. The active segment is meant to stay there.
-func (b *bench) addKept(s *subject.Subject, w way, files []string) error {
-	in, _, err := resident(files)
+// recordCacheUsage notes what a reader has left in the page cache. The active segment is meant to stay there.
+func (b *bench) recordCacheUsage(s *subject.Subject, w readMode, files []string) error {
+	in, _, err := cachedBytes(files)
 	if err != nil {
 		return err
 	}
 	b.result.add("old data in the page cache after "+w.name, "MiB", s.Name, float64(in)/(1<<20))
 	if sealed := files[:len(files)-1]; len(sealed) > 0 {
-		in, size, err := resident(sealed)
+		in, size, err := cachedBytes(sealed)
 		if err != nil {
 			return err
 		}
-		b.result.add(kept+w.name, "%", s.Name, 100*float64(in)/float64(size))
+		b.result.add(cachedAfter+w.name, "%", s.Name, 100*float64(in)/float64(size))
 	}
 	return nil
 }
 
 // tail sends records at a steady rate and receives them, for so long, or until meanwhile is done, which begins when measuring does.
-func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, meanwhile func(ctx context.Context) error) (*load.Report, error) {
+func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, concurrent func(ctx context.Context) error) (*load.Report, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var meter load.Meter
-	stop, over := make(chan struct{}), make(chan struct{})
+	stop, done := make(chan struct{}), make(chan struct{})
 	go func() { // ends with meanwhile, which ctx cuts short
-		defer close(over)
-		if meanwhile == nil {
+		defer close(done)
+		if concurrent == nil {
 			return
 		}
 		defer close(stop)
 		var err error
-		for err == nil && meter.Records() < int64(b.rate*ignored.Seconds()) {
-			err = pause(ctx, time.Millisecond)
+		for err == nil && meter.Records() < int64(b.rate*tailWarmup.Seconds()) {
+			err = sleep(ctx, time.Millisecond)
 		}
 		if err == nil {
-			err = meanwhile(ctx)
+			err = concurrent(ctx)
 		}
 		if err != nil {
 			cancel(err)
 		}
 	}()
 	report, err := s.Cluster.EndToEnd(ctx, load.EndToEndSpec{
-		Topic: tailTopic, Rate: b.rate, Duration: d + ignored, Ignore: ignored, Stop: stop, Meter: &meter,
+		Topic: tailTopic, Rate: b.rate, Duration: d + tailWarmup, Ignore: tailWarmup, Stop: stop, Meter: &meter,
 	})
 	failed := context.Cause(ctx)
 	cancel(nil)
-	<-over
+	<-done
 	if failed != nil {
 		err = failed
 	}
@@ -265,7 +265,7 @@ func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, m
 	return report, err
 }
 
-func latencies(r *load.Report) string {
+func formatLatencies(r *load.Report) string {
 	return fmt.Sprintf("p50 %v, p99 %v, longest %v", r.Latency.Quantile(0.5).Round(time.Microsecond),
 		r.Latency.Quantile(0.99).Round(time.Microsecond), r.Latency.Max().Round(time.Microsecond))
 }

@@ -26,24 +26,24 @@ const (
 	plain   = "plain"
 )
 
-// reading is what a process that has read the old data prints.
-type reading struct {
+// readStats is what a process that has read the old data prints.
+type readStats struct {
 	Bytes   int64   `json:"bytes"`
 	Seconds float64 `json:"seconds"`
 }
 
-// read is such a process: "consume RATE ADDRESS" consumes the cold topic of a broker, "plain RATE FILE..." reads files. The rate is in bytes a
+// runReader is such a process: "consume RATE ADDRESS" consumes the cold topic of a broker, "plain RATE FILE..." reads files. The rate is in bytes a
 // second, 0 for full speed.
-func read(ctx context.Context, args []string, stdout io.Writer) error {
-	wrong := fmt.Errorf("there is no command %q; see cold --help", args[0])
+func runReader(ctx context.Context, args []string, stdout io.Writer) error {
+	usageErr := fmt.Errorf("there is no command %q; see cold --help", args[0])
 	if len(args) < 3 {
-		return wrong
+		return usageErr
 	}
 	rate, err := strconv.ParseFloat(args[1], 64)
 	if err != nil {
 		return fmt.Errorf("rate: %w", err)
 	}
-	begun := time.Now()
+	start := time.Now()
 	var n int64
 	switch args[0] {
 	case consume:
@@ -53,18 +53,18 @@ func read(ctx context.Context, args []string, stdout io.Writer) error {
 	case plain:
 		n, err = readFiles(ctx, args[2:], rate)
 	default:
-		err = wrong
+		err = usageErr
 	}
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(stdout).Encode(reading{n, time.Since(begun).Seconds()})
+	return json.NewEncoder(stdout).Encode(readStats{n, time.Since(start).Seconds()})
 }
 
 // readFiles reads files from end to end, a MiB at a time, as a response to a fetch has it.
 func readFiles(ctx context.Context, names []string, rate float64) (n int64, err error) {
 	buf := make([]byte, 1<<20)
-	begun := time.Now()
+	start := time.Now()
 	for _, name := range names {
 		f, err := os.Open(name)
 		if err != nil {
@@ -75,7 +75,7 @@ func readFiles(ctx context.Context, names []string, rate float64) (n int64, err 
 			m, err = f.Read(buf)
 			n += int64(m)
 			if rate > 0 {
-				time.Sleep(time.Until(begun.Add(time.Duration(float64(n) / rate * float64(time.Second)))))
+				time.Sleep(time.Until(start.Add(time.Duration(float64(n) / rate * float64(time.Second)))))
 			}
 			if err == nil {
 				err = ctx.Err()
@@ -89,8 +89,8 @@ func readFiles(ctx context.Context, names []string, rate float64) (n int64, err 
 	return n, nil
 }
 
-// readElsewhere runs such a process.
-func readElsewhere(ctx context.Context, command string, rate float64, from []string) (r reading, err error) {
+// spawnReader runs such a process.
+func spawnReader(ctx context.Context, command string, rate float64, from []string) (r readStats, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return r, err
@@ -108,4 +108,4 @@ func readElsewhere(ctx context.Context, command string, rate float64, from []str
 }
 
 // rate is in MB a second.
-func (r reading) rate() float64 { return float64(r.Bytes) / r.Seconds / 1e6 }
+func (r readStats) rate() float64 { return float64(r.Bytes) / r.Seconds / 1e6 }

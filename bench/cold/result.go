@@ -12,21 +12,21 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-// ours is the subject that bars are for.
-const ours = "moldau"
+// moldauName is the subject that bars are for.
+const moldauName = "moldau"
 
 // Parts of the names of metrics.
 const (
-	alone  = "alone"
-	beside = "beside "
-	kept   = "sealed segments in the page cache after "
+	alone       = "alone"
+	withReader  = "beside "
+	cachedAfter = "sealed segments in the page cache after "
 )
 
 // Bars: what Moldau's medians are to be at most. A reader may not make the tail's p99 more than so many times what it is alone, nor leave
 // more than so many percent of the sealed segments in the page cache.
 const (
-	timesAloneMax = 1.5
-	keptMax       = 5
+	timesAloneMax    = 1.5
+	cachedPercentMax = 5
 )
 
 // row is one metric of all subjects.
@@ -36,7 +36,7 @@ type row struct {
 	subject.Runs
 	// TimesAlone is the median in proportion to that of the tail alone.
 	TimesAlone map[string]float64 `json:"times_alone,omitempty"`
-	Bar        float64            `json:"bar,omitempty"`
+	Target     float64            `json:"bar,omitempty"`
 	Pass       *bool              `json:"pass,omitempty"`
 }
 
@@ -65,13 +65,13 @@ func (r *result) addTail(how, subject string, run *load.Report) {
 	r.add("p99 "+how, "ms", subject, run.Latency.Quantile(0.99).Seconds()*1e3)
 }
 
-func (r *result) add(metric, unit, of string, v float64) {
+func (r *result) add(metric, unit, subjectName string, v float64) {
 	x := r.row(metric)
 	if x == nil {
 		x = &row{Metric: metric, Unit: unit}
 		r.Rows = append(r.Rows, x)
 	}
-	x.Add(of, v)
+	x.Add(subjectName, v)
 }
 
 // row returns nil where nothing has been added.
@@ -82,30 +82,30 @@ func (r *result) row(metric string) *row {
 	return nil
 }
 
-// judge compares the medians, with each other and with the bars, once all samples are there.
-func (r *result) judge() {
+// checkTargets compares the medians, with each other and with the bars, once all samples are there.
+func (r *result) checkTargets() {
 	for _, x := range r.Rows {
 		quantile, how, _ := strings.Cut(x.Metric, " ")
-		if strings.HasPrefix(how, beside) {
+		if strings.HasPrefix(how, withReader) {
 			x.TimesAlone = map[string]float64{}
 			for s, v := range x.Median {
 				x.TimesAlone[s] = v / r.row(quantile + " " + alone).Median[s]
 			}
 		}
-		v, measured := x.Median[ours]
+		v, measured := x.Median[moldauName]
 		switch {
 		case !measured:
-		case strings.HasPrefix(x.Metric, kept):
-			x.hold(v, keptMax)
-		case quantile == "p99" && strings.HasPrefix(how, beside+"a reader"):
-			x.hold(x.TimesAlone[ours], timesAloneMax)
+		case strings.HasPrefix(x.Metric, cachedAfter):
+			x.checkTarget(v, cachedPercentMax)
+		case quantile == "p99" && strings.HasPrefix(how, withReader+"a reader"):
+			x.checkTarget(x.TimesAlone[moldauName], timesAloneMax)
 		}
 	}
 }
 
-func (x *row) hold(v, bar float64) {
-	pass := v <= bar
-	x.Bar, x.Pass = bar, &pass
+func (x *row) checkTarget(v, target float64) {
+	pass := v <= target
+	x.Target, x.Pass = target, &pass
 }
 
 // Failed reports whether a bar is missed.
@@ -130,10 +130,10 @@ func (r *result) WriteTable(out io.Writer) error {
 	return w.Flush()
 }
 
-func (x *row) cell(of string) string {
-	text := subject.Number(x.Median[of])
+func (x *row) cell(subjectName string) string {
+	text := subject.FormatNumber(x.Median[subjectName])
 	if x.TimesAlone != nil {
-		text += " (" + subject.Number(x.TimesAlone[of]) + " times alone)"
+		text += " (" + subject.FormatNumber(x.TimesAlone[subjectName]) + " times alone)"
 	}
 	return text
 }
@@ -143,7 +143,7 @@ func (x *row) verdict() string {
 	case x.Pass == nil:
 		return ""
 	case *x.Pass:
-		return fmt.Sprintf("PASS ≤ %g", x.Bar)
+		return fmt.Sprintf("PASS ≤ %g", x.Target)
 	}
-	return fmt.Sprintf("FAIL ≤ %g", x.Bar)
+	return fmt.Sprintf("FAIL ≤ %g", x.Target)
 }

@@ -50,7 +50,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o.IntVar(&o.keys, "keys", 10_000_000, "different keys; the disk needs 2.5 times keys times size, and 4 GiB for the turns")
 	o.IntVar(&o.size, "size", 1024, "bytes of a record's value, random")
 	o.IntVar(&o.rate, "rate", 10_000, "records of 1 KiB a second that the producer sends")
-	if code, ok := o.Read(args, stdout, stderr, "other numbers too", func() bool { return o.keys >= 1 && o.size >= 1 && o.rate >= 1 }); !ok {
+	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers too", func() bool { return o.keys >= 1 && o.size >= 1 && o.rate >= 1 }); !ok {
 		return code
 	}
 	if o.Quick {
@@ -59,10 +59,10 @@ func run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	f, err := measure(ctx, o)
-	return o.Tell(f, err, stdout, stderr)
+	return o.PrintResult(f, err, stdout, stderr)
 }
 
-func measure(ctx context.Context, o *options) (*subject.Figures, error) {
+func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 	dir, err := os.MkdirTemp(o.Dir, "moldau-compaction-")
 	if err != nil {
 		return nil, err
@@ -86,11 +86,11 @@ func measure(ctx context.Context, o *options) (*subject.Figures, error) {
 	}
 	defer client.Close()
 	r := runner{o: o, b: b, client: client, admin: kadm.NewClient(client)}
-	f := new(subject.Figures)
-	if err := r.wholeTopic(ctx, f); err != nil {
+	f := new(subject.Metrics)
+	if err := r.measureThroughput(ctx, f); err != nil {
 		return nil, err
 	}
-	return f, r.beside(ctx, f)
+	return f, r.measureProduceLatency(ctx, f)
 }
 
 type runner struct {
@@ -100,49 +100,49 @@ type runner struct {
 	admin  *kadm.Client
 }
 
-// wholeTopic compacts one topic alone.
-func (r *runner) wholeTopic(ctx context.Context, f *subject.Figures) error {
+// measureThroughput compacts one topic alone.
+func (r *runner) measureThroughput(ctx context.Context, f *subject.Metrics) error {
 	fmt.Fprintf(os.Stderr, "writing %d keys\n", r.o.keys)
 	if err := r.fill(ctx, "whole", r.o.keys); err != nil {
 		return err
 	}
-	before, err := r.take()
+	before, err := r.sampleUsage()
 	if err != nil {
 		return err
 	}
 	fmt.Fprintln(os.Stderr, "compacting them")
-	begun, highest := time.Now(), int64(0)
-	if err := r.release(ctx, "whole"); err != nil {
+	start, peakMemory := time.Now(), int64(0)
+	if err := r.startCompaction(ctx, "whole"); err != nil {
 		return err
 	}
 	if err := r.awaitClean(ctx, before.passes, 20*time.Millisecond, func() error {
 		now, err := r.b.Memory()
-		highest = max(highest, now)
+		peakMemory = max(peakMemory, now)
 		return err
 	}); err != nil {
 		return err
 	}
-	took := time.Since(begun)
-	after, err := r.take()
+	elapsed := time.Since(start)
+	after, err := r.sampleUsage()
 	if err != nil {
 		return err
 	}
 	mb := float64(r.o.keys) * 1.25 * float64(r.o.size) / 1e6
 	f.AtLeast(150, fmt.Sprintf("compaction of %d keys, %.0f MB: rate of a core", r.o.keys, mb), mb/(after.cpu-before.cpu).Seconds(), "MB/s")
-	f.Add("the same by the clock", mb/took.Seconds(), "MB/s")
+	f.Add("the same by the clock", mb/elapsed.Seconds(), "MB/s")
 	f.Add("rounds", after.passes-before.passes, "")
-	f.AtMost(300, "memory that it took, 256 MiB of it for keys", float64(highest-before.memory)/(1<<20), "MiB")
+	f.AtMost(300, "memory that it took, 256 MiB of it for keys", float64(peakMemory-before.memory)/(1<<20), "MiB")
 	return nil
 }
 
-// taken is what the broker has used so far.
-type taken struct {
+// brokerUsage is what the broker has used so far.
+type brokerUsage struct {
 	cpu    time.Duration
 	memory int64
 	passes float64
 }
 
-func (r *runner) take() (t taken, err error) {
+func (r *runner) sampleUsage() (t brokerUsage, err error) {
 	if t.cpu, err = r.b.CPUTime(); err != nil {
 		return t, err
 	}
@@ -195,59 +195,59 @@ func (r *runner) fill(ctx context.Context, topic string, keys int) error {
 	}
 	// One record more in a segment of its own: the active segment is never compacted.
 	soon := "1"
-	if err := r.alter(ctx, topic, "segment.ms", soon); err != nil {
+	if err := r.setConfig(ctx, topic, "segment.ms", soon); err != nil {
 		return err
 	}
 	time.Sleep(10 * time.Millisecond)
 	return r.client.ProduceSync(ctx, &kgo.Record{Topic: topic, Key: []byte("last"), Value: []byte("last")}).FirstErr()
 }
 
-func (r *runner) alter(ctx context.Context, topic, key, value string) error {
-	answers, err := r.admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Op: kadm.SetConfig, Name: key, Value: &value}}, topic)
-	for _, a := range answers {
+func (r *runner) setConfig(ctx context.Context, topic, key, value string) error {
+	responses, err := r.admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Op: kadm.SetConfig, Name: key, Value: &value}}, topic)
+	for _, a := range responses {
 		err = errors.Join(err, a.Err)
 	}
 	return err
 }
 
-// release has a topic compacted.
-func (r *runner) release(ctx context.Context, topic string) error {
-	if err := r.alter(ctx, topic, "min.compaction.lag.ms", "0"); err != nil {
+// startCompaction has a topic compacted.
+func (r *runner) startCompaction(ctx context.Context, topic string) error {
+	if err := r.setConfig(ctx, topic, "min.compaction.lag.ms", "0"); err != nil {
 		return err
 	}
-	return r.alter(ctx, topic, "min.cleanable.dirty.ratio", "0")
+	return r.setConfig(ctx, topic, "min.cleanable.dirty.ratio", "0")
 }
 
 // awaitClean waits until passes have been made, and nothing is left for another.
-func (r *runner) awaitClean(ctx context.Context, before float64, every time.Duration, meanwhile func() error) error {
+func (r *runner) awaitClean(ctx context.Context, before float64, interval time.Duration, onPoll func() error) error {
 	for ctx.Err() == nil {
-		if clean, err := r.clean(before); clean || err != nil {
+		if clean, err := r.isClean(before); clean || err != nil {
 			return err
 		}
-		if err := meanwhile(); err != nil {
+		if err := onPoll(); err != nil {
 			return err
 		}
-		time.Sleep(every)
+		time.Sleep(interval)
 	}
 	return ctx.Err()
 }
 
-func (r *runner) clean(passesBefore float64) (bool, error) {
+func (r *runner) isClean(passesBefore float64) (bool, error) {
 	if passes, err := r.b.Metric("moldau_cleaner_passes_total"); err != nil || passes <= passesBefore {
 		return false, err
 	}
-	if underway, err := r.b.Metric("moldau_cleaner_passes_underway"); err != nil || underway > 0 {
+	if active, err := r.b.Metric("moldau_cleaner_passes_underway"); err != nil || active > 0 {
 		return false, err
 	}
 	dirty, err := r.b.Metric("moldau_cleaner_dirty_bytes")
 	return dirty == 0, err
 }
 
-// besideKeys is the size of a topic that is compacted beside a producer: some seconds of work.
-const besideKeys = 800_000
+// latencyRunKeys is the size of a topic that is compacted beside a producer: some seconds of work.
+const latencyRunKeys = 800_000
 
-// beside measures the producer, in turns.
-func (r *runner) beside(ctx context.Context, f *subject.Figures) error {
+// measureProduceLatency measures the producer, in turns.
+func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) error {
 	c := load.Cluster{Address: r.b.Address}
 	if err := c.CreateTopic(ctx, "beside", 1, nil); err != nil {
 		return err
@@ -260,11 +260,11 @@ func (r *runner) beside(ctx context.Context, f *subject.Figures) error {
 		report, err := c.Produce(ctx, load.ProduceSpec{Topic: "beside", Batch: batch, InFlight: 5, Acks: -1, Duration: d, Stop: stop, Rate: float64(r.o.rate)})
 		return float64(report.Latency.Quantile(0.99)) / float64(time.Millisecond), err
 	}
-	var alone, beside []float64
+	var alone, during []float64
 	for i := range r.o.Reps {
 		topic := "turn-" + strconv.Itoa(i)
 		fmt.Fprintf(os.Stderr, "turn %d of %d\n", i+1, r.o.Reps)
-		if err := r.fill(ctx, topic, besideKeys); err != nil {
+		if err := r.fill(ctx, topic, latencyRunKeys); err != nil {
 			return err
 		}
 		time.Sleep(2 * time.Second) // until it idles
@@ -273,32 +273,32 @@ func (r *runner) beside(ctx context.Context, f *subject.Figures) error {
 			return err
 		}
 		alone = append(alone, p99)
-		before, err := r.take()
+		before, err := r.sampleUsage()
 		if err != nil {
 			return err
 		}
-		if err := r.release(ctx, topic); err != nil {
+		if err := r.startCompaction(ctx, topic); err != nil {
 			return err
 		}
-		var waited error
+		var waitErr error
 		clean := make(chan struct{})
 		go func() { // ends with the compaction, or with ctx
 			defer close(clean)
-			waited = r.awaitClean(ctx, before.passes, time.Second, func() error { return nil }) // seldom: the producer notices that too
+			waitErr = r.awaitClean(ctx, before.passes, time.Second, func() error { return nil }) // seldom: the producer notices that too
 		}()
 		p99, err = produce(time.Hour, clean)
 		<-clean
-		if err := errors.Join(err, waited); err != nil {
+		if err := errors.Join(err, waitErr); err != nil {
 			return err
 		}
-		beside = append(beside, p99)
+		during = append(during, p99)
 		if _, err := r.admin.DeleteTopics(ctx, topic); err != nil {
 			return err
 		}
-		fmt.Fprintf(os.Stderr, "p99 %.2f ms alone, %.2f ms beside\n", alone[i], beside[i])
+		fmt.Fprintf(os.Stderr, "p99 %.2f ms alone, %.2f ms beside\n", alone[i], during[i])
 	}
 	f.Add(fmt.Sprintf("p99 of a producer at %d records a second, alone", r.o.rate), subject.Median(alone), "ms")
-	f.Add("beside a compaction", subject.Median(beside), "ms")
-	f.AtMost(2, "in proportion", subject.Median(beside)/subject.Median(alone), "times")
+	f.Add("beside a compaction", subject.Median(during), "ms")
+	f.AtMost(2, "in proportion", subject.Median(during)/subject.Median(alone), "times")
 	return nil
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-func TestBarsName(t *testing.T) {
-	for _, b := range bars {
+func TestTargetsReferToExistingMetrics(t *testing.T) {
+	for _, b := range targets {
 		if b.workload == memory {
 			continue
 		}
@@ -26,13 +26,13 @@ func TestBarsName(t *testing.T) {
 // TestBatchesCompressLikeText guards against records that make decompression unrealistically cheap.
 func TestBatchesCompressLikeText(t *testing.T) {
 	for _, codec := range []string{"lz4", "zstd"} {
-		b, err := kibibytes(codec)
+		b, err := newTextBatch(codec)
 		if err != nil {
 			t.Fatal(err)
 		}
-		ratio := float64(b.Plain) / float64(len(b.Bytes))
+		ratio := float64(b.UncompressedBytes) / float64(len(b.Bytes))
 		if t.Logf("%s: %d records, ratio %.1f", codec, b.Records, ratio); ratio < 2 || ratio > 10 {
-			t.Errorf("%s compresses %d bytes to %d", codec, b.Plain, len(b.Bytes))
+			t.Errorf("%s compresses %d bytes to %d", codec, b.UncompressedBytes, len(b.Bytes))
 		}
 	}
 }
@@ -50,10 +50,10 @@ func TestVerdicts(t *testing.T) {
 	sample("rate", "moldau", 700)
 	sample("rate", "kafka", 400)
 	want := []verdict{{"kafka", 0.32, 0.35, false, true}, {"floor", 1.6, 1.5, false, false}}
-	if got := r.Rows[0].Bars; !slices.Equal(got, want) {
+	if got := r.Rows[0].Targets; !slices.Equal(got, want) {
 		t.Errorf("verdicts %+v, want %+v", got, want)
 	}
-	if got := r.Rows[1].Bars; !slices.Equal(got, []verdict{{"kafka", 1.75, 1.5, true, true}}) {
+	if got := r.Rows[1].Targets; !slices.Equal(got, []verdict{{"kafka", 1.75, 1.5, true, true}}) {
 		t.Errorf("verdicts on the rate: %+v", got)
 	}
 	if !r.Failed() {
@@ -108,7 +108,7 @@ func TestFloorAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, w := range workloads {
-		if w.suits(&subject.Subject{Name: "floor"}) != slices.ContainsFunc(r.Rows, func(x *row) bool { return x.Workload == w.name && len(x.Samples["floor"]) == 1 }) {
+		if w.appliesTo(&subject.Subject{Name: "floor"}) != slices.ContainsFunc(r.Rows, func(x *row) bool { return x.Workload == w.name && len(x.Samples["floor"]) == 1 }) {
 			t.Errorf("%s: measured, or not, against its suit", w.name)
 		}
 	}

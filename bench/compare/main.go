@@ -49,7 +49,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	r, err := measure(ctx, o, stderr)
-	return o.Tell(r, err, stdout, stderr)
+	return o.PrintResult(r, err, stdout, stderr)
 }
 
 // parse returns nil and an exit code where there is nothing to run.
@@ -63,7 +63,7 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	o.IntVar(&o.mib, "mib", 1024, "how much each produce workload writes, before compression")
 	o.IntVar(&o.seconds, "seconds", 6, "how long the workloads run that have a duration")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	if code, ok := o.Read(args, stdout, stderr, "-mib too, -seconds at 2", func() bool { return o.mib >= 1 && o.seconds >= 2 }); !ok {
+	if code, ok := o.ParseArgs(args, stdout, stderr, "-mib too, -seconds at 2", func() bool { return o.mib >= 1 && o.seconds >= 2 }); !ok {
 		return nil, code
 	}
 	if o.Quick {
@@ -103,11 +103,11 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		subjects = append(subjects, s)
 	}
 	r := newResult(o, subjects)
-	begun := time.Now()
+	start := time.Now()
 	runs, done := len(chosen)*o.Reps*len(subjects), 0
 	for _, w := range chosen {
 		for _, s := range subjects {
-			if !w.suits(s) {
+			if !w.appliesTo(s) {
 				continue
 			}
 			if err := w.warmUp(ctx, s, o, r, progress); err != nil {
@@ -117,7 +117,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		for rep := range o.Reps {
 			for i := range subjects {
 				s := subjects[(i+rep)%len(subjects)]
-				if !w.suits(s) {
+				if !w.appliesTo(s) {
 					runs--
 					continue
 				}
@@ -127,7 +127,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 				}
 				done++
 				r.add(w, s, m)
-				fmt.Fprintf(progress, "[%d/%d %s] %s on %s, %d of %d: %s\n", done, runs, time.Since(begun).Round(time.Second),
+				fmt.Fprintf(progress, "[%d/%d %s] %s on %s, %d of %d: %s\n", done, runs, time.Since(start).Round(time.Second),
 					w.name, s.Name, rep+1, o.Reps, m.String())
 			}
 		}

@@ -11,19 +11,19 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-// bar is what Moldau has to reach: its metric at most (or, for a rate, at least) factor times that of another.
-type bar struct {
+// target is what Moldau has to reach: its metric at most (or, for a rate, at least) factor times that of another.
+type target struct {
 	workload, metric, against string
 	factor                    float64
 }
 
 // atLeast says which metrics are the better the higher they are.
-func (b bar) atLeast() bool { return b.metric == "rate" }
+func (b target) atLeast() bool { return b.metric == "rate" }
 
 // memory stands where a workload's name would, for what holds over the whole run.
 const memory = "memory"
 
-var bars = []bar{
+var targets = []target{
 	{"produce", "CPU per GB", "kafka", 0.35}, {"produce", "CPU per GB", "floor", 1.5}, {"produce", "rate", "kafka", 1.5},
 	{"produce-6", "CPU per GB", "kafka", 0.35}, {"produce-6", "CPU per GB", "floor", 1.5}, {"produce-6", "rate", "kafka", 1.5},
 	{"produce-lz4", "CPU per GB", "kafka", 0.6}, {"produce-zstd", "CPU per GB", "kafka", 0.9},
@@ -44,14 +44,14 @@ type row struct {
 	Metric   string `json:"metric"`
 	Unit     string `json:"unit"`
 	subject.Runs
-	Bars []verdict `json:"bars,omitempty"`
+	Targets []verdict `json:"bars,omitempty"`
 }
 
 // verdict is a bar and whether Moldau reaches it.
 type verdict struct {
 	Against string  `json:"against"`
 	Ratio   float64 `json:"ratio"`
-	Bar     float64 `json:"bar"`
+	Target  float64 `json:"bar"`
 	AtLeast bool    `json:"at_least"`
 	Pass    bool    `json:"pass"`
 }
@@ -78,7 +78,7 @@ func newResult(o *options, subjects []*subject.Subject) *result {
 
 func (r *result) add(w workload, s *subject.Subject, m *measurement) {
 	for _, x := range w.metrics {
-		r.addSample(w.name, w.title, x.name, x.unit, s.Name, x.of(m))
+		r.addSample(w.name, w.title, x.name, x.unit, s.Name, x.compute(m))
 	}
 }
 
@@ -90,39 +90,39 @@ func (r *result) addMemory(s *subject.Subject) error {
 	return err
 }
 
-func (r *result) addSample(workload, title, metric, unit, of string, v float64) {
+func (r *result) addSample(workload, title, metric, unit, subjectName string, v float64) {
 	i := slices.IndexFunc(r.Rows, func(x *row) bool { return x.Workload == workload && x.Metric == metric })
 	if i < 0 {
 		i = len(r.Rows)
 		r.Rows = append(r.Rows, &row{Workload: workload, Title: title, Metric: metric, Unit: unit})
 	}
 	x := r.Rows[i]
-	x.Add(of, v)
-	x.judge()
+	x.Add(subjectName, v)
+	x.checkTargets()
 }
 
-// judge compares the medians with the bars.
-func (x *row) judge() {
-	x.Bars = nil
+// checkTargets compares the medians with the bars.
+func (x *row) checkTargets() {
+	x.Targets = nil
 	ours, ok := x.Median["moldau"]
 	if !ok {
 		return
 	}
-	for _, b := range bars {
-		theirs, ok := x.Median[b.against]
-		if b.workload != x.Workload || b.metric != x.Metric || !ok || theirs == 0 {
+	for _, b := range targets {
+		other, ok := x.Median[b.against]
+		if b.workload != x.Workload || b.metric != x.Metric || !ok || other == 0 {
 			continue
 		}
-		v := verdict{Against: b.against, Ratio: ours / theirs, Bar: b.factor, AtLeast: b.atLeast()}
-		v.Pass = v.AtLeast && v.Ratio >= v.Bar || !v.AtLeast && v.Ratio <= v.Bar
-		x.Bars = append(x.Bars, v)
+		v := verdict{Against: b.against, Ratio: ours / other, Target: b.factor, AtLeast: b.atLeast()}
+		v.Pass = v.AtLeast && v.Ratio >= v.Target || !v.AtLeast && v.Ratio <= v.Target
+		x.Targets = append(x.Targets, v)
 	}
 }
 
 // Failed reports whether a bar is missed.
 func (r *result) Failed() bool {
 	return slices.ContainsFunc(r.Rows, func(x *row) bool {
-		return slices.ContainsFunc(x.Bars, func(v verdict) bool { return !v.Pass })
+		return slices.ContainsFunc(x.Targets, func(v verdict) bool { return !v.Pass })
 	})
 }
 
@@ -142,10 +142,10 @@ func (r *result) WriteTable(out io.Writer) error {
 		last = x.Workload
 		fmt.Fprintf(w, "%s\t%s (%s)", name, x.Metric, x.Unit)
 		for _, s := range r.Subjects {
-			fmt.Fprintf(w, "\t%s", subject.Number(x.Median[s]))
+			fmt.Fprintf(w, "\t%s", subject.FormatNumber(x.Median[s]))
 		}
-		fmt.Fprintf(w, "\t%s\t%s\t", subject.Number(x.Ratio("moldau", "kafka")), subject.Number(x.Ratio("moldau", "floor")))
-		for _, v := range x.Bars {
+		fmt.Fprintf(w, "\t%s\t%s\t", subject.FormatNumber(x.Ratio("moldau", "kafka")), subject.FormatNumber(x.Ratio("moldau", "floor")))
+		for _, v := range x.Targets {
 			word, sign := "FAIL", "≤"
 			if v.Pass {
 				word = "PASS"
@@ -153,7 +153,7 @@ func (r *result) WriteTable(out io.Writer) error {
 			if v.AtLeast {
 				sign = "≥"
 			}
-			fmt.Fprintf(w, "%s %s %g %s  ", word, sign, v.Bar, v.Against)
+			fmt.Fprintf(w, "%s %s %g %s  ", word, sign, v.Target, v.Against)
 		}
 		fmt.Fprintln(w)
 	}

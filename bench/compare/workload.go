@@ -50,16 +50,16 @@ type (
 // metric is something that a run yields.
 type metric struct {
 	name, unit string
-	of         func(m *measurement) float64
+	compute    func(m *measurement) float64
 }
 
 var (
 	cpuPerGB     = metric{"CPU per GB", "s", func(m *measurement) float64 { return m.cpu.Seconds() / (float64(m.Bytes) / 1e9) }}
 	cpuPerRecord = metric{"CPU per record", "µs", func(m *measurement) float64 { return m.cpu.Seconds() * 1e6 / float64(m.Records) }}
-	cpuPerTxn    = metric{"CPU per transaction", "µs", cpuPerRecord.of}
+	cpuPerTxn    = metric{"CPU per transaction", "µs", cpuPerRecord.compute}
 	megabytes    = metric{"rate", "MB/s", func(m *measurement) float64 { return m.BytesPerSecond() / 1e6 }}
 	records      = metric{"rate", "records/s", func(m *measurement) float64 { return m.RecordsPerSecond() }}
-	transactions = metric{"rate", "transactions/s", records.of}
+	transactions = metric{"rate", "transactions/s", records.compute}
 	p50          = metric{"p50", "ms", func(m *measurement) float64 { return m.Latency.Quantile(0.5).Seconds() * 1e3 }}
 	p99          = metric{"p99", "ms", func(m *measurement) float64 { return m.Latency.Quantile(0.99).Seconds() * 1e3 }}
 )
@@ -113,7 +113,7 @@ func (w workload) warmUp(ctx context.Context, s *subject.Subject, o *options, r 
 			total.Bytes += m.Bytes
 			total.Records += m.Records
 		}
-		return cost.of(&total), nil
+		return cost.compute(&total), nil
 	}
 	unit := fmt.Sprintf("%s (%s)", cost.name, cost.unit)
 	return r.Warmups.Run(s, subject.WarmupSpec{Workload: w.name, Unit: unit, Limit: o.warmup, Progress: progress, Round: round})
@@ -138,7 +138,7 @@ func (w workload) measure(ctx context.Context, s *subject.Subject, o *options, t
 	if err != nil {
 		return nil, err
 	}
-	settle()
+	syncDisks()
 	before, err := s.CPUTime()
 	if err != nil {
 		return nil, err
@@ -175,8 +175,8 @@ func awaitDeletion(ctx context.Context, s *subject.Subject, topic string) error 
 	}
 }
 
-// suits reports whether s can be measured by the workload: the floor syncs nothing and knows no transactions.
-func (w workload) suits(s *subject.Subject) bool {
+// appliesTo reports whether s can be measured by the workload: the floor syncs nothing and knows no transactions.
+func (w workload) appliesTo(s *subject.Subject) bool {
 	_, transactional := w.spec.(transactionLoad)
 	return !w.synced() && !transactional || s.Name != "floor"
 }
@@ -198,16 +198,16 @@ func (w workload) synced() bool {
 func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, topic string) (func(d time.Duration) (*load.Report, error), error) {
 	switch l := w.spec.(type) {
 	case produceLoad:
-		batch, err := kibibytes(l.codec)
+		batch, err := newTextBatch(l.codec)
 		return func(d time.Duration) (*load.Report, error) {
-			return s.Cluster.Produce(ctx, l.produce(o, topic, batch, d))
+			return s.Cluster.Produce(ctx, l.produceSpec(o, topic, batch, d))
 		}, err
 	case fetchLoad:
-		batch, err := kibibytes("none")
+		batch, err := newTextBatch("none")
 		if err != nil {
 			return nil, err
 		}
-		if _, err := s.Cluster.Produce(ctx, produceLoad{1, 1, "none", false}.produce(o, topic, batch, 0)); err != nil {
+		if _, err := s.Cluster.Produce(ctx, produceLoad{1, 1, "none", false}.produceSpec(o, topic, batch, 0)); err != nil {
 			return nil, err
 		}
 		return func(d time.Duration) (*load.Report, error) {
@@ -218,7 +218,7 @@ func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, t
 			return s.Cluster.Consume(ctx, c)
 		}, nil
 	case acksLoad:
-		batch, err := load.NewBatch(1, 100, 0, "none", fill())
+		batch, err := load.NewBatch(1, 100, 0, "none", sampleText())
 		return func(d time.Duration) (*load.Report, error) {
 			p := load.ProduceSpec{Topic: topic, Batch: batch, Clients: l.clients, PartitionsPerRequest: 1, Acks: -1, Duration: d}
 			if d == 0 {
@@ -236,7 +236,7 @@ func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, t
 		}, nil
 	case transactionLoad:
 		return func(d time.Duration) (*load.Report, error) {
-			t := load.TransactionSpec{Topic: topic, Clients: l.clients, Value: fill()[:100], Duration: d}
+			t := load.TransactionSpec{Topic: topic, Clients: l.clients, Value: sampleText()[:100], Duration: d}
 			if d == 0 {
 				t.Duration = time.Duration(o.seconds) * time.Second
 			}
@@ -246,22 +246,22 @@ func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, t
 	return nil, fmt.Errorf("no workload is described by %T", w.spec)
 }
 
-// produce is the spec that writes for d, or as much as the options say.
-func (l produceLoad) produce(o *options, topic string, b load.Batch, d time.Duration) load.ProduceSpec {
+// produceSpec is the spec that writes for d, or as much as the options say.
+func (l produceLoad) produceSpec(o *options, topic string, b load.Batch, d time.Duration) load.ProduceSpec {
 	p := load.ProduceSpec{Topic: topic, Batch: b, Clients: l.clients, InFlight: 5, Acks: -1, Duration: d}
 	if d == 0 {
-		p.Requests = int64(o.mib) << 20 / int64(b.Plain*l.partitions)
+		p.Requests = int64(o.mib) << 20 / int64(b.UncompressedBytes*l.partitions)
 	}
 	return p
 }
 
-// kibibytes is a batch of 64 KiB with records of 1 KiB, cut from a web access log.
-func kibibytes(codec string) (load.Batch, error) {
-	return load.NewBatch(0, 1024, 64<<10, codec, fill())
+// newTextBatch is a batch of 64 KiB with records of 1 KiB, cut from a web access log.
+func newTextBatch(codec string) (load.Batch, error) {
+	return load.NewBatch(0, 1024, 64<<10, codec, sampleText())
 }
 
-// fill is what records are made of: text, which compresses as text does.
-func fill() []byte {
+// sampleText is what records are made of: text, which compresses as text does.
+func sampleText() []byte {
 	var b bytes.Buffer
 	_ = pageviews.Generate(&b, 1, 2000) // a buffer takes everything
 	return b.Bytes()

@@ -170,7 +170,7 @@ func TestConsumeAtARate(t *testing.T) {
 	if _, err := c.Produce(t.Context(), spec); err != nil {
 		t.Fatal(err)
 	}
-	want := int64(32 * spec.Batch.Plain)
+	want := int64(32 * spec.Batch.UncompressedBytes)
 	r, err := c.Consume(t.Context(), load.ConsumeSpec{Topic: "t", PartitionBytes: 1 << 17, Rate: float64(10 * want)})
 	if err != nil {
 		t.Fatal(err)
@@ -180,7 +180,7 @@ func TestConsumeAtARate(t *testing.T) {
 	}
 }
 
-func TestFloorRefusesABrokenBatch(t *testing.T) {
+func TestFloorRejectsCorruptBatch(t *testing.T) {
 	c := startFloor(t)
 	b := batch(t, 3, 10, 0, "none")
 	b.Bytes[len(b.Bytes)-1] ^= 1

@@ -28,15 +28,15 @@ type partition struct {
 
 	mu struct {
 		sync.Mutex
-		starts []start
-		next   int64 // offset
-		size   int64
-		grown  chan struct{} // closed at the next append, when somebody waits
+		index    []indexEntry
+		next     int64 // offset
+		size     int64
+		appended chan struct{} // closed at the next append, when somebody waits
 	}
 }
 
-// start is where a batch begins.
-type start struct{ offset, pos int64 }
+// indexEntry is where a batch begins.
+type indexEntry struct{ offset, pos int64 }
 
 // append gives the batch the next offsets and writes it.
 func (p *partition) append(batch []byte) (base int64, err error) {
@@ -54,12 +54,12 @@ func (p *partition) append(batch []byte) (base int64, err error) {
 	if _, err := p.file.Write(batch); err != nil {
 		return 0, err
 	}
-	p.mu.starts = append(p.mu.starts, start{base, p.mu.size})
+	p.mu.index = append(p.mu.index, indexEntry{base, p.mu.size})
 	p.mu.next += int64(be.Uint32(batch[lastOffsetDeltaAt:])) + 1
 	p.mu.size += int64(len(batch))
-	if p.mu.grown != nil {
-		close(p.mu.grown)
-		p.mu.grown = nil
+	if p.mu.appended != nil {
+		close(p.mu.appended)
+		p.mu.appended = nil
 	}
 	return base, nil
 }
@@ -78,24 +78,24 @@ func (p *partition) region(offset int64, limit int64, deadline time.Time) (pos, 
 		p.mu.Lock()
 		end = p.mu.next
 		if offset < end {
-			i := sort.Search(len(p.mu.starts), func(i int) bool { return p.mu.starts[i].offset > offset }) - 1
-			pos = p.mu.starts[i].pos
+			i := sort.Search(len(p.mu.index), func(i int) bool { return p.mu.index[i].offset > offset }) - 1
+			pos = p.mu.index[i].pos
 			n = min(limit, p.mu.size-pos)
 			p.mu.Unlock()
 			return pos, n, end
 		}
-		if p.mu.grown == nil {
-			p.mu.grown = make(chan struct{})
+		if p.mu.appended == nil {
+			p.mu.appended = make(chan struct{})
 		}
-		grown := p.mu.grown
+		appended := p.mu.appended
 		p.mu.Unlock()
-		left := time.Until(deadline)
-		if left <= 0 {
+		remaining := time.Until(deadline)
+		if remaining <= 0 {
 			return 0, 0, end
 		}
-		timer := time.NewTimer(left)
+		timer := time.NewTimer(remaining)
 		select {
-		case <-grown:
+		case <-appended:
 		case <-timer.C:
 		}
 		timer.Stop()

@@ -16,7 +16,7 @@ func sendFile(c *net.TCPConn, f *os.File, pos, n int64) error {
 		return err
 	}
 	file := int(f.Fd())
-	var failed error
+	var sendErr error
 	err = socket.Write(func(fd uintptr) (done bool) {
 		for n > 0 {
 			sent, err := unix.Sendfile(int(fd), file, &pos, int(min(n, 1<<30)))
@@ -26,10 +26,10 @@ func sendFile(c *net.TCPConn, f *os.File, pos, n int64) error {
 			case err == unix.EINTR:
 				continue
 			case err != nil:
-				failed = fmt.Errorf("sendfile: %w", err)
+				sendErr = fmt.Errorf("sendfile: %w", err)
 				return true
 			case sent == 0:
-				failed = io.ErrUnexpectedEOF
+				sendErr = io.ErrUnexpectedEOF
 				return true
 			}
 			n -= int64(sent)
@@ -37,7 +37,7 @@ func sendFile(c *net.TCPConn, f *os.File, pos, n int64) error {
 		return true
 	})
 	if err == nil {
-		err = failed
+		err = sendErr
 	}
 	return err
 }

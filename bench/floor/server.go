@@ -19,8 +19,8 @@ const frameMax = 100 << 20
 // to megabytes, sendfile takes twice the time.
 const sendBuffer = 100 << 10
 
-// served is what ApiVersions tells: key and versions.
-var served = []struct{ key, min, max int16 }{
+// supportedVersions is what ApiVersions tells: key and versions.
+var supportedVersions = []struct{ key, min, max int16 }{
 	{0, 3, 12}, {1, 4, 12}, {2, 1, 7}, {3, 0, 9}, {18, 0, 4}, {19, 2, 6}, {20, 1, 5}, {22, 0, 4},
 }
 
@@ -69,7 +69,7 @@ type conn struct {
 
 func (c *conn) serve() error {
 	for {
-		frame, err := c.next()
+		frame, err := c.nextFrame()
 		if err != nil || frame == nil {
 			return err
 		}
@@ -79,8 +79,8 @@ func (c *conn) serve() error {
 	}
 }
 
-// next returns the next frame without its length, nil at the end of the connection.
-func (c *conn) next() ([]byte, error) {
+// nextFrame returns the next frame without its length, nil at the end of the connection.
+func (c *conn) nextFrame() ([]byte, error) {
 	for {
 		if have := c.w - c.r; have >= 4 {
 			n := int(binary.BigEndian.Uint32(c.in[c.r:]))
@@ -92,7 +92,7 @@ func (c *conn) next() ([]byte, error) {
 				c.r += 4 + n
 				return frame, nil
 			}
-			c.room(4 + n)
+			c.reserve(4 + n)
 		}
 		if err := c.flush(); err != nil {
 			return nil, err
@@ -100,7 +100,7 @@ func (c *conn) next() ([]byte, error) {
 		if c.r == c.w {
 			c.r, c.w = 0, 0
 		} else {
-			c.room(4)
+			c.reserve(4)
 		}
 		n, err := c.tcp.Read(c.in[c.w:])
 		if n == 0 && err != nil {
@@ -110,8 +110,8 @@ func (c *conn) next() ([]byte, error) {
 	}
 }
 
-// room makes in big enough for n unread bytes.
-func (c *conn) room(n int) {
+// reserve makes in big enough for n unread bytes.
+func (c *conn) reserve(n int) {
 	if c.r+n <= len(c.in) && c.w < len(c.in) {
 		return
 	}
@@ -165,32 +165,32 @@ func (c *conn) handle(frame []byte) error {
 		c.out = append(c.out, 0)
 	}
 	if k == 0 {
-		err := c.answerProduce(version, body)
-		c.seal(at, 0)
+		err := c.handleProduce(version, body)
+		c.setFrameSize(at, 0)
 		return err
 	}
 	if err := request.ReadFrom(body); err != nil {
 		return fmt.Errorf("a request with key %d: %w", k, err)
 	}
 	if f, ok := request.(*kmsg.FetchRequest); ok {
-		return c.answerFetch(f, at)
+		return c.handleFetch(f, at)
 	}
-	answer, err := c.server.answer(request)
+	resp, err := c.server.respond(request)
 	if err != nil {
 		return err
 	}
-	answer.SetVersion(version)
-	c.out = answer.AppendTo(c.out)
-	c.seal(at, 0)
+	resp.SetVersion(version)
+	c.out = resp.AppendTo(c.out)
+	c.setFrameSize(at, 0)
 	return nil
 }
 
-// seal writes the length of the answer that begins at at; more bytes follow by sendfile.
-func (c *conn) seal(at int, more int64) {
+// setFrameSize writes the length of the answer that begins at at; more bytes follow by sendfile.
+func (c *conn) setFrameSize(at int, more int64) {
 	binary.BigEndian.PutUint32(c.out[at:], uint32(int64(len(c.out)-at-4)+more))
 }
 
-func (c *conn) answerProduce(version int16, body []byte) error {
+func (c *conn) handleProduce(version int16, body []byte) error {
 	p := &c.produce
 	if err := p.parse(version, body); err != nil {
 		return err
@@ -205,19 +205,19 @@ func (c *conn) answerProduce(version int16, body []byte) error {
 			return err
 		}
 	}
-	c.out = p.appendAnswer(c.out, version)
+	c.out = p.appendResponse(c.out, version)
 	return nil
 }
 
-// answerFetch serves the partitions of a request one after another, each by sendfile, and waits only for the first.
-func (c *conn) answerFetch(f *kmsg.FetchRequest, at int) error {
+// handleFetch serves the partitions of a request one after another, each by sendfile, and waits only for the first.
+func (c *conn) handleFetch(f *kmsg.FetchRequest, at int) error {
 	if len(f.Topics) != 1 {
 		return fmt.Errorf("a fetch of %d topics", len(f.Topics))
 	}
 	t := f.Topics[0]
-	answer := kmsg.NewPtrFetchResponse()
-	answer.Version = f.Version
-	answer.Topics = []kmsg.FetchResponseTopic{{Topic: t.Topic}}
+	resp := kmsg.NewPtrFetchResponse()
+	resp.Version = f.Version
+	resp.Topics = []kmsg.FetchResponseTopic{{Topic: t.Topic}}
 	deadline := time.Now().Add(time.Duration(f.MaxWaitMillis) * time.Millisecond)
 	type region struct {
 		p      *partition
@@ -236,17 +236,17 @@ func (c *conn) answerFetch(f *kmsg.FetchRequest, at int) error {
 		pos, n, end := part.region(p.FetchOffset, int64(p.PartitionMaxBytes), deadline)
 		a := kmsg.NewFetchResponseTopicPartition()
 		a.Partition, a.HighWatermark, a.LastStableOffset, a.LogStartOffset = p.Partition, end, end, 0
-		answer.Topics[0].Partitions = append(answer.Topics[0].Partitions, a)
+		resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, a)
 		regions = append(regions, region{part, pos, n})
 		more += n
 	}
-	parts := splitFetch(answer)
+	parts := splitFetch(resp)
 	for i, r := range regions {
 		parts[i] = appendLength(parts[i], f.Version, r.n)
 		more += int64(len(parts[i]))
 	}
 	more += int64(len(parts[len(regions)]))
-	c.seal(at, more)
+	c.setFrameSize(at, more)
 	for i, r := range regions {
 		c.out = append(c.out, parts[i]...)
 		if r.n == 0 {
@@ -263,12 +263,12 @@ func (c *conn) answerFetch(f *kmsg.FetchRequest, at int) error {
 	return nil
 }
 
-// answer answers everything that is not about records.
-func (s *server) answer(r kmsg.Request) (kmsg.Response, error) {
+// respond answers everything that is not about records.
+func (s *server) respond(r kmsg.Request) (kmsg.Response, error) {
 	switch r := r.(type) {
 	case *kmsg.ApiVersionsRequest:
 		a := kmsg.NewPtrApiVersionsResponse()
-		for _, k := range served {
+		for _, k := range supportedVersions {
 			a.ApiKeys = append(a.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: k.key, MinVersion: k.min, MaxVersion: k.max})
 		}
 		return a, nil

@@ -11,7 +11,7 @@ import (
 type produceRequest struct {
 	topic   []byte
 	batches []sentBatch
-	answer  kmsg.ProduceResponse
+	resp    kmsg.ProduceResponse
 }
 
 type sentBatch struct {
@@ -29,7 +29,7 @@ type reader struct {
 	bad      bool
 }
 
-func (r *reader) take(n int) []byte {
+func (r *reader) next(n int) []byte {
 	if n < 0 || n > len(r.b) {
 		r.bad = true
 		return make([]byte, 8)[:max(min(n, 8), 0)]
@@ -39,15 +39,15 @@ func (r *reader) take(n int) []byte {
 	return v
 }
 
-func (r *reader) i16() int16 { return int16(binary.BigEndian.Uint16(r.take(2))) }
-func (r *reader) i32() int32 { return int32(binary.BigEndian.Uint32(r.take(4))) }
+func (r *reader) i16() int16 { return int16(binary.BigEndian.Uint16(r.next(2))) }
+func (r *reader) i32() int32 { return int32(binary.BigEndian.Uint32(r.next(4))) }
 
 // length reads the length of an array, of bytes, or (short) of a string.
 func (r *reader) length(short bool) int {
 	switch {
 	case r.flexible:
 		n, k := binary.Uvarint(r.b)
-		r.take(k)
+		r.next(k)
 		if k <= 0 {
 			r.bad = true
 			return 0
@@ -61,7 +61,7 @@ func (r *reader) length(short bool) int {
 
 // tags skips the tagged fields, of which a Produce request has none.
 func (r *reader) tags() {
-	if r.flexible && r.take(1)[0] != 0 {
+	if r.flexible && r.next(1)[0] != 0 {
 		r.bad = true
 	}
 }
@@ -69,17 +69,17 @@ func (r *reader) tags() {
 func (p *produceRequest) parse(version int16, body []byte) error {
 	r := reader{b: body, flexible: version >= 9}
 	if n := r.length(true); n > 0 { // transactional id
-		r.take(n)
+		r.next(n)
 	}
 	r.i16() // acks: all are answered alike
 	r.i32() // time-out
 	topics := r.length(false)
-	p.topic = r.take(r.length(true))
+	p.topic = r.next(r.length(true))
 	n := r.length(false)
 	p.batches = p.batches[:0]
 	for i := 0; i < n && !r.bad; i++ {
 		b := sentBatch{partition: r.i32()}
-		b.bytes = r.take(r.length(false))
+		b.bytes = r.next(r.length(false))
 		r.tags()
 		p.batches = append(p.batches, b)
 	}
@@ -89,8 +89,8 @@ func (p *produceRequest) parse(version int16, body []byte) error {
 	return nil
 }
 
-func (p *produceRequest) appendAnswer(dst []byte, version int16) []byte {
-	a := &p.answer
+func (p *produceRequest) appendResponse(dst []byte, version int16) []byte {
+	a := &p.resp
 	if a.Topics == nil {
 		a.Default()
 		a.Topics = []kmsg.ProduceResponseTopic{kmsg.NewProduceResponseTopic()}
@@ -110,15 +110,15 @@ func (p *produceRequest) appendAnswer(dst []byte, version int16) []byte {
 	return a.AppendTo(dst)
 }
 
-// mark stands for the records of a partition while a Fetch answer is encoded, so that it can be cut there.
-const mark = "\xf1records\x8e"
+// recordsPlaceholder stands for the records of a partition while a Fetch answer is encoded, so that it can be cut there.
+const recordsPlaceholder = "\xf1records\x8e"
 
 // splitFetch encodes the answer and cuts it where the records of each partition belong: the last part is what follows
 // the last of them. A part ends before the length of the records.
 func splitFetch(a *kmsg.FetchResponse) [][]byte {
 	t := &a.Topics[0]
 	for i := range t.Partitions {
-		t.Partitions[i].RecordBatches = []byte(mark)
+		t.Partitions[i].RecordBatches = []byte(recordsPlaceholder)
 	}
 	all := a.AppendTo(nil)
 	lengthLen := 4
@@ -127,10 +127,10 @@ func splitFetch(a *kmsg.FetchResponse) [][]byte {
 	}
 	var parts [][]byte
 	from := 0
-	for i := 0; i+len(mark) <= len(all); i++ {
-		if string(all[i:i+len(mark)]) == mark {
+	for i := 0; i+len(recordsPlaceholder) <= len(all); i++ {
+		if string(all[i:i+len(recordsPlaceholder)]) == recordsPlaceholder {
 			parts = append(parts, all[from:i-lengthLen:i-lengthLen])
-			from = i + len(mark)
+			from = i + len(recordsPlaceholder)
 			i = from - 1
 		}
 	}

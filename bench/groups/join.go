@@ -11,8 +11,8 @@ import (
 	"github.com/moldau/moldau/bench/load"
 )
 
-// joinPatience bounds one rebalance.
-const joinPatience = 3 * time.Minute
+// joinTimeout bounds one rebalance.
+const joinTimeout = 3 * time.Minute
 
 // join has members join a new group all at once, and returns how long it took until each had one of the topic's partitions.
 func join(ctx context.Context, c load.Cluster, name string, members int, consumer bool) (time.Duration, error) {
@@ -22,9 +22,9 @@ func join(ctx context.Context, c load.Cluster, name string, members int, consume
 	if err := c.CreateTopic(ctx, name, members, nil); err != nil {
 		return 0, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinPatience)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	g := newGathering(members)
+	g := newAssignmentTracker(members)
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(c.Address), kgo.ClientID("moldau-bench"), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DisableAutoCommit(),
 		kgo.Balancers(kgo.CooperativeStickyBalancer()), kgo.DisableClientMetrics(),
@@ -32,7 +32,7 @@ func join(ctx context.Context, c load.Cluster, name string, members int, consume
 	if consumer {
 		opts = append(opts, kgo.ServerSideBalancer())
 	}
-	begun := time.Now()
+	start := time.Now()
 	var clients []*kgo.Client
 	defer func() {
 		var closing sync.WaitGroup
@@ -43,9 +43,9 @@ func join(ctx context.Context, c load.Cluster, name string, members int, consume
 	}()
 	for m := range members {
 		cl, err := kgo.NewClient(append(opts[:len(opts):len(opts)],
-			kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) { g.change(m, len(got[name])) }),
-			kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client, gone map[string][]int32) { g.change(m, -len(gone[name])) }),
-			kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, gone map[string][]int32) { g.change(m, -len(gone[name])) }),
+			kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) { g.addPartitions(m, len(got[name])) }),
+			kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client, gone map[string][]int32) { g.addPartitions(m, -len(gone[name])) }),
+			kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, gone map[string][]int32) { g.addPartitions(m, -len(gone[name])) }),
 		)...)
 		if err != nil {
 			return 0, err
@@ -54,49 +54,49 @@ func join(ctx context.Context, c load.Cluster, name string, members int, consume
 	}
 	select {
 	case <-g.complete:
-		return time.Since(begun), nil
+		return time.Since(start), nil
 	case <-ctx.Done():
-		return 0, fmt.Errorf("%d of %d members have a partition: %w", g.settled(), members, ctx.Err())
+		return 0, fmt.Errorf("%d of %d members have a partition: %w", g.balancedMembers(), members, ctx.Err())
 	}
 }
 
-// gathering counts what each member has.
-type gathering struct {
+// assignmentTracker counts what each member has.
+type assignmentTracker struct {
 	complete chan struct{} // closed once each has one partition
 	mu       struct {
 		sync.Mutex
-		has  []int
-		ones int
-		done bool
+		assigned []int
+		withOne  int
+		done     bool
 	}
 }
 
-func newGathering(members int) *gathering {
-	g := &gathering{complete: make(chan struct{})}
-	g.mu.has = make([]int, members)
+func newAssignmentTracker(members int) *assignmentTracker {
+	g := &assignmentTracker{complete: make(chan struct{})}
+	g.mu.assigned = make([]int, members)
 	return g
 }
 
-func (g *gathering) change(member, by int) {
+func (g *assignmentTracker) addPartitions(member, delta int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	one := func() int {
-		if g.mu.has[member] == 1 {
+		if g.mu.assigned[member] == 1 {
 			return 1
 		}
 		return 0
 	}
-	g.mu.ones -= one()
-	g.mu.has[member] += by
-	g.mu.ones += one()
-	if g.mu.ones == len(g.mu.has) && !g.mu.done {
+	g.mu.withOne -= one()
+	g.mu.assigned[member] += delta
+	g.mu.withOne += one()
+	if g.mu.withOne == len(g.mu.assigned) && !g.mu.done {
 		g.mu.done = true
 		close(g.complete)
 	}
 }
 
-func (g *gathering) settled() int {
+func (g *assignmentTracker) balancedMembers() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.mu.ones
+	return g.mu.withOne
 }

@@ -49,7 +49,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o.Float64Var(&o.rate, "rate", 10_000, "commits a second of all groups; a broker that cannot keep up is measured at what it can")
 	o.DurationVar(&o.duration, "duration", 10*time.Second, "how long the groups commit")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	if code, ok := o.Read(args, stdout, stderr, "other numbers are above 0",
+	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers are above 0",
 		func() bool { return o.members >= 1 && o.groups >= 1 && o.rate > 0 && o.duration > 0 && o.delay >= 0 }); !ok {
 		return code
 	}
@@ -59,7 +59,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	r, err := measure(ctx, o, stderr)
-	return o.Tell(r, err, stdout, stderr)
+	return o.PrintResult(r, err, stdout, stderr)
 }
 
 // joins is how many groups come together in each repetition: which client is the first decides much.
@@ -85,28 +85,28 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	joined := func(protocol string) *row {
-		return &row{Metric: fmt.Sprintf("%d members join, %s protocol", o.members, protocol), Unit: "s", Bar: half}
+	newJoinRow := func(protocol string) *row {
+		return &row{Metric: fmt.Sprintf("%d members join, %s protocol", o.members, protocol), Unit: "s", Target: targetRatio}
 	}
-	classic, consumer := joined("classic"), joined("consumer")
+	classic, consumer := newJoinRow("classic"), newJoinRow("consumer")
 	rate := &row{Metric: "commits a second", Unit: "1/s"}
-	cpu := &row{Metric: "broker CPU for 1,000 commits of 10 offsets", Unit: "ms", Bar: half}
+	cpu := &row{Metric: "broker CPU for 1,000 commits of 10 offsets", Unit: "ms", Target: targetRatio}
 	latency := &row{Metric: "commit, p99", Unit: "ms"}
 	for rep := range o.Reps + 1 { // the first one warms up: Java compiles what runs often
 		for _, s := range subjects {
 			fmt.Fprintf(progress, "%s, %d of %d, the first to warm up\n", s.Name, rep+1, o.Reps+1)
-			note := func(r *row, v float64) {
+			addSample := func(r *row, v float64) {
 				if rep > 0 {
 					r.Add(s.Name, v)
 				}
 			}
 			for group := range joins {
 				for _, r := range []*row{classic, consumer} {
-					took, err := join(ctx, s.Cluster, fmt.Sprintf("join-%d-%d", rep, group), o.members, r == consumer)
+					elapsed, err := join(ctx, s.Cluster, fmt.Sprintf("join-%d-%d", rep, group), o.members, r == consumer)
 					if err != nil {
 						return nil, fmt.Errorf("%s: %s: %w", s.Name, r.Metric, err)
 					}
-					note(r, took.Seconds())
+					addSample(r, elapsed.Seconds())
 				}
 			}
 			topic := fmt.Sprintf("commits-%d", rep)
@@ -117,9 +117,9 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 			if err != nil {
 				return nil, fmt.Errorf("%s: commits: %w", s.Name, err)
 			}
-			note(rate, float64(report.Requests)/report.Elapsed.Seconds())
-			note(cpu, used.Seconds()*1e6/float64(report.Requests))
-			note(latency, report.Latency.Quantile(0.99).Seconds()*1e3)
+			addSample(rate, float64(report.Requests)/report.Elapsed.Seconds())
+			addSample(cpu, used.Seconds()*1e6/float64(report.Requests))
+			addSample(latency, report.Latency.Quantile(0.99).Seconds()*1e3)
 		}
 	}
 	return &result{Reps: o.Reps, Subjects: strings.Split(o.Only, ","), Rows: []*row{classic, consumer, rate, cpu, latency}, Warmups: warmups}, nil
@@ -155,15 +155,15 @@ func commit(ctx context.Context, s *subject.Subject, o *options, topic string, d
 	return r, after - before, err
 }
 
-// half of what Kafka takes is the bar.
-const half = 0.5
+// targetRatio of what Kafka takes is the bar.
+const targetRatio = 0.5
 
 // row is one metric.
 type row struct {
 	Metric string `json:"metric"`
 	Unit   string `json:"unit"`
 	subject.Runs
-	Bar float64 `json:"bar,omitempty"` // Moldau's median is that part of Kafka's at most; 0: there is none
+	Target float64 `json:"bar,omitempty"` // Moldau's median is that part of Kafka's at most; 0: there is none
 }
 
 func (x *row) ratio() float64 { return x.Ratio("moldau", "kafka") }
@@ -171,12 +171,12 @@ func (x *row) ratio() float64 { return x.Ratio("moldau", "kafka") }
 // verdict is empty where there is no bar, or nothing to compare.
 func (x *row) verdict() string {
 	switch ratio := x.ratio(); {
-	case x.Bar == 0 || ratio == 0:
+	case x.Target == 0 || ratio == 0:
 		return ""
-	case ratio <= x.Bar:
-		return fmt.Sprintf("PASS ≤ %g", x.Bar)
+	case ratio <= x.Target:
+		return fmt.Sprintf("PASS ≤ %g", x.Target)
 	}
-	return fmt.Sprintf("FAIL ≤ %g", x.Bar)
+	return fmt.Sprintf("FAIL ≤ %g", x.Target)
 }
 
 // result is everything that was measured.
@@ -196,9 +196,9 @@ func (r *result) WriteTable(out io.Writer) error {
 	for _, x := range r.Rows {
 		fmt.Fprintf(w, "%s [%s]", x.Metric, x.Unit)
 		for _, s := range r.Subjects {
-			fmt.Fprintf(w, "\t%s", subject.Number(x.Median[s]))
+			fmt.Fprintf(w, "\t%s", subject.FormatNumber(x.Median[s]))
 		}
-		fmt.Fprintf(w, "\t%s\t%s\n", subject.Number(x.ratio()), x.verdict())
+		fmt.Fprintf(w, "\t%s\t%s\n", subject.FormatNumber(x.ratio()), x.verdict())
 	}
 	return w.Flush()
 }

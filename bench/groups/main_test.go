@@ -5,21 +5,21 @@ import (
 	"testing"
 )
 
-func TestBars(t *testing.T) {
+func TestTargets(t *testing.T) {
 	r := &result{Reps: 1, Subjects: []string{"moldau", "kafka"}}
-	add := func(metric string, bar, moldau, kafka float64) {
-		x := &row{Metric: metric, Bar: bar}
+	add := func(metric string, target, moldau, kafka float64) {
+		x := &row{Metric: metric, Target: target}
 		x.Add("moldau", moldau)
 		x.Add("kafka", kafka)
 		r.Rows = append(r.Rows, x)
 	}
-	add("fast", half, 1, 4)
+	add("fast", targetRatio, 1, 4)
 	add("without a bar", 0, 4, 1)
-	add("without Kafka", half, 3, 0)
+	add("without Kafka", targetRatio, 3, 0)
 	if r.Failed() {
 		t.Error("a bar is missed where all are met")
 	}
-	if add("slow", half, 3, 4); !r.Failed() {
+	if add("slow", targetRatio, 3, 4); !r.Failed() {
 		t.Error("a missed bar is not seen")
 	}
 	var table strings.Builder

@@ -14,8 +14,8 @@ import (
 type Batch struct {
 	Bytes   []byte // as it goes over the wire
 	Records int
-	// Plain is the size in bytes that the batch has without compression: what "a GB" counts.
-	Plain int
+	// UncompressedBytes is the size in bytes that the batch has without compression: what "a GB" counts.
+	UncompressedBytes int
 }
 
 // Fields of the batch header, and its length.
@@ -82,7 +82,7 @@ func NewBatch(records, valueLen, plainMax int, codec string, fill []byte) (Batch
 	b := appendHeader(nil, n, attributes, time.Now().UnixMilli(), len(body))
 	b = append(b, body...)
 	stampCRC(b)
-	return Batch{Bytes: b, Records: n, Plain: plain}, nil
+	return Batch{Bytes: b, Records: n, UncompressedBytes: plain}, nil
 }
 
 // appendHeader appends a batch header for so many records in bodyLen bytes; the CRC is still to be stamped.
@@ -148,13 +148,13 @@ func eachBatch(b []byte, at int64, f func(batch []byte)) (next int64) {
 	return at
 }
 
-// count is the number of records that the batch claims to hold.
-func count(batch []byte) int { return int(binary.BigEndian.Uint32(batch[headerLen-4:])) }
+// recordCount is the number of records that the batch claims to hold.
+func recordCount(batch []byte) int { return int(binary.BigEndian.Uint32(batch[headerLen-4:])) }
 
 // eachValue calls f with the value of each record of an uncompressed batch.
 func eachValue(batch []byte, f func(value []byte)) error {
 	b := batch[headerLen:]
-	for range count(batch) {
+	for range recordCount(batch) {
 		n, k := binary.Varint(b)
 		if k <= 0 || n < 0 || int(n) > len(b)-k {
 			return fmt.Errorf("a record of %d bytes in the last %d of its batch", n, len(b))

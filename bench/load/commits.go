@@ -26,15 +26,15 @@ func (c Cluster) Commit(ctx context.Context, s CommitSpec) (*Report, error) {
 	if err := c.awaitCoordinator(ctx, s.Topic); err != nil {
 		return &Report{}, err
 	}
-	every := time.Duration(0)
+	interval := time.Duration(0)
 	if s.Rate > 0 {
-		every = time.Duration(float64(time.Second) * float64(s.Clients) / s.Rate)
+		interval = time.Duration(float64(time.Second) * float64(s.Clients) / s.Rate)
 	}
-	return c.run(ctx, clients(s.Clients, []string{c.Address}), func(ctx context.Context, i int, conn *Conn) (*Report, error) {
+	return c.run(ctx, spreadClients(s.Clients, []string{c.Address}), func(ctx context.Context, i int, conn *Conn) (*Report, error) {
 		r := &Report{}
 		req := s.request()
 		start := time.Now()
-		p := pace{start: start, every: every}
+		p := pacer{start: start, interval: interval}
 		for n := 0; time.Since(start) < s.Duration && ctx.Err() == nil; n++ {
 			due := p.wait(ctx)
 			req.Group = fmt.Sprintf("%s-%d", s.Topic, (i+n*s.Clients)%s.Groups)
@@ -66,11 +66,11 @@ func (s CommitSpec) request() *kmsg.OffsetCommitRequest {
 }
 
 func (c *Conn) commit(req *kmsg.OffsetCommitRequest) error {
-	answer, err := c.do(req, commitVersion)
+	resp, err := c.do(req, commitVersion)
 	if err != nil {
 		return err
 	}
-	for _, t := range answer.(*kmsg.OffsetCommitResponse).Topics {
+	for _, t := range resp.(*kmsg.OffsetCommitResponse).Topics {
 		for _, p := range t.Partitions {
 			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
 				return fmt.Errorf("commit of group %s in partition %d of %s: %w", req.Group, p.Partition, t.Topic, err)

@@ -24,18 +24,18 @@ type Cluster struct {
 // clientID is how the load calls itself towards the broker.
 const clientID = "moldau-bench"
 
-// answerMax bounds a frame that a broker may send.
-const answerMax = 128 << 20
+// responseBytesMax bounds a frame that a broker may send.
+const responseBytesMax = 128 << 20
 
 // Conn is one connection to one broker. It is used by one goroutine, or by one that writes and one that reads.
 type Conn struct {
 	net.Conn
-	address  string
-	format   *kmsg.RequestFormatter
-	versions map[int16]int16 // key → the broker's highest version
-	next     int32           // correlation id
-	out, in  []byte
-	stop     func() bool
+	address       string
+	format        *kmsg.RequestFormatter
+	versions      map[int16]int16 // key → the broker's highest version
+	correlationID int32           // correlation id
+	out, in       []byte
+	stop          func() bool
 }
 
 // Connect dials the broker at address and asks which versions it speaks. Once ctx is done, everything that waits on the
@@ -54,28 +54,28 @@ func (c Cluster) Connect(ctx context.Context, address string) (*Conn, error) {
 	}
 	conn := &Conn{Conn: nc, address: address, versions: map[int16]int16{},
 		format: kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID))}
-	conn.heed(ctx)
-	answer, err := conn.Do(&kmsg.ApiVersionsRequest{})
+	conn.interruptOnDone(ctx)
+	resp, err := conn.Do(&kmsg.ApiVersionsRequest{})
 	if err != nil {
 		_ = conn.Close() // the first error is the one to tell
 		return nil, err
 	}
-	for _, k := range answer.(*kmsg.ApiVersionsResponse).ApiKeys {
+	for _, k := range resp.(*kmsg.ApiVersionsResponse).ApiKeys {
 		conn.versions[k.ApiKey] = k.MaxVersion
 	}
 	return conn, nil
 }
 
-// heed makes everything that waits on the connection fail once ctx is done.
-func (c *Conn) heed(ctx context.Context) {
+// interruptOnDone makes everything that waits on the connection fail once ctx is done.
+func (c *Conn) interruptOnDone(ctx context.Context) {
 	nc := c.Conn
 	c.stop = context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) })
 }
 
-// block makes reads and writes wait in the kernel, so that what arrives wakes the thread that reads it: the way through
+// useBlockingIO makes reads and writes wait in the kernel, so that what arrives wakes the thread that reads it: the way through
 // the runtime's poller would be part of the latency that is to be measured. Connections that are more than a socket
 // stay as they are.
-func (c *Conn) block(ctx context.Context) error {
+func (c *Conn) useBlockingIO(ctx context.Context) error {
 	tcp, ok := c.Conn.(*net.TCPConn)
 	if !ok {
 		return nil
@@ -87,7 +87,7 @@ func (c *Conn) block(ctx context.Context) error {
 	c.stop()
 	_ = tcp.Close() // f is the same socket
 	c.Conn = &blockingConn{File: f, local: tcp.LocalAddr(), remote: tcp.RemoteAddr()}
-	c.heed(ctx)
+	c.interruptOnDone(ctx)
 	return nil
 }
 
@@ -106,21 +106,21 @@ func (c *Conn) Do(r kmsg.Request) (kmsg.Response, error) { return c.do(r, r.MaxV
 // do is Do in a version up to limit.
 func (c *Conn) do(r kmsg.Request, limit int16) (kmsg.Response, error) {
 	r.SetVersion(c.version(r.Key(), limit))
-	c.next++
-	c.out = c.format.AppendRequest(c.out[:0], r, c.next)
+	c.correlationID++
+	c.out = c.format.AppendRequest(c.out[:0], r, c.correlationID)
 	if _, err := c.Write(c.out); err != nil {
 		return nil, fmt.Errorf("send %s to %s: %w", kmsg.NameForKey(r.Key()), c.address, err)
 	}
-	answer := r.ResponseKind()
-	if err := c.receive(c.next, answer); err != nil {
+	resp := r.ResponseKind()
+	if err := c.receive(c.correlationID, resp); err != nil {
 		return nil, err
 	}
-	return answer, nil
+	return resp, nil
 }
 
 // receive reads the answer to the request with the given correlation id. Its byte slices are good until the next call.
-func (c *Conn) receive(id int32, answer kmsg.Response) error {
-	name := kmsg.NameForKey(answer.Key())
+func (c *Conn) receive(id int32, resp kmsg.Response) error {
+	name := kmsg.NameForKey(resp.Key())
 	var err error
 	if c.in, err = readFrame(c.Conn, c.in); err != nil {
 		return fmt.Errorf("read answer to %s from %s: %w", name, c.address, err)
@@ -130,16 +130,16 @@ func (c *Conn) receive(id int32, answer kmsg.Response) error {
 	}
 	body := c.in[4:]
 	// The answer to ApiVersions has the old header in every version, so that any client can read it (KIP-511).
-	if answer.IsFlexible() && answer.Key() != (&kmsg.ApiVersionsRequest{}).Key() {
+	if resp.IsFlexible() && resp.Key() != (&kmsg.ApiVersionsRequest{}).Key() {
 		if len(body) == 0 || body[0] != 0 {
 			return fmt.Errorf("read answer to %s from %s: its header bears tags", name, c.address)
 		}
 		body = body[1:]
 	}
-	if u, ok := answer.(interface{ UnsafeReadFrom([]byte) error }); ok {
+	if u, ok := resp.(interface{ UnsafeReadFrom([]byte) error }); ok {
 		err = u.UnsafeReadFrom(body)
 	} else {
-		err = answer.ReadFrom(body)
+		err = resp.ReadFrom(body)
 	}
 	if err != nil {
 		return fmt.Errorf("decode answer to %s from %s: %w", name, c.address, err)
@@ -156,8 +156,8 @@ func readFrame(r io.Reader, buf []byte) ([]byte, error) {
 		return buf, err
 	}
 	n := int(binary.BigEndian.Uint32(buf[:4]))
-	if n > answerMax {
-		return buf, fmt.Errorf("a frame of %d bytes, more than %d: is this a Kafka broker?", n, answerMax)
+	if n > responseBytesMax {
+		return buf, fmt.Errorf("a frame of %d bytes, more than %d: is this a Kafka broker?", n, responseBytesMax)
 	}
 	if cap(buf) < n {
 		buf = make([]byte, n)
@@ -166,8 +166,8 @@ func readFrame(r io.Reader, buf []byte) ([]byte, error) {
 	return buf[:n], err
 }
 
-// once connects to Address, sends one request and reads the answer.
-func (c Cluster) once(ctx context.Context, r kmsg.Request) (kmsg.Response, error) {
+// roundTrip connects to Address, sends one request and reads the answer.
+func (c Cluster) roundTrip(ctx context.Context, r kmsg.Request) (kmsg.Response, error) {
 	conn, err := c.Connect(ctx, c.Address)
 	if err != nil {
 		return nil, err
@@ -203,17 +203,17 @@ func (c Cluster) CreateTopic(ctx context.Context, name string, partitions int, c
 	r := kmsg.NewPtrCreateTopicsRequest()
 	r.TimeoutMillis = 30_000
 	r.Topics = append(r.Topics, t)
-	answer, err := c.once(ctx, r)
+	resp, err := c.roundTrip(ctx, r)
 	if err != nil {
 		return err
 	}
-	for _, t := range answer.(*kmsg.CreateTopicsResponse).Topics {
+	for _, t := range resp.(*kmsg.CreateTopicsResponse).Topics {
 		if err := kerr.ErrorForCode(t.ErrorCode); err != nil {
 			return fmt.Errorf("create topic %s: %w", name, err)
 		}
 	}
 	for {
-		err := c.serves(ctx, name, partitions)
+		err := c.checkLeadersReady(ctx, name, partitions)
 		if err == nil {
 			return nil
 		}
@@ -225,8 +225,8 @@ func (c Cluster) CreateTopic(ctx context.Context, name string, partitions int, c
 	}
 }
 
-// serves asks the leader of each partition something that only a leader answers: some learn late that they are.
-func (c Cluster) serves(ctx context.Context, topic string, partitions int) error {
+// checkLeadersReady asks the leader of each partition something that only a leader answers: some learn late that they are.
+func (c Cluster) checkLeadersReady(ctx context.Context, topic string, partitions int) error {
 	leaders, err := c.Leaders(ctx, topic)
 	if err != nil {
 		return err
@@ -234,16 +234,16 @@ func (c Cluster) serves(ctx context.Context, topic string, partitions int) error
 	if len(leaders) != partitions {
 		return fmt.Errorf("topic %s has %d partitions, want %d", topic, len(leaders), partitions)
 	}
-	led := map[string][]int32{}
+	byLeader := map[string][]int32{}
 	for n, address := range leaders {
-		led[address] = append(led[address], int32(n))
+		byLeader[address] = append(byLeader[address], int32(n))
 	}
-	for address, numbers := range led {
+	for address, numbers := range byLeader {
 		conn, err := c.Connect(ctx, address)
 		if err != nil {
 			return err
 		}
-		_, err = conn.offsets(topic, numbers, latest)
+		_, err = conn.listOffsets(topic, numbers, latest)
 		_ = conn.Close() // nothing is on its way
 		if err != nil {
 			return err
@@ -259,11 +259,11 @@ func (c Cluster) DeleteTopic(ctx context.Context, name string) error {
 	t := kmsg.NewDeleteTopicsRequestTopic()
 	t.Topic = &name
 	r.Topics, r.TopicNames = append(r.Topics, t), []string{name}
-	answer, err := c.once(ctx, r)
+	resp, err := c.roundTrip(ctx, r)
 	if err != nil {
 		return err
 	}
-	for _, t := range answer.(*kmsg.DeleteTopicsResponse).Topics {
+	for _, t := range resp.(*kmsg.DeleteTopicsResponse).Topics {
 		if err := kerr.ErrorForCode(t.ErrorCode); err != nil {
 			return fmt.Errorf("delete topic %s: %w", name, err)
 		}
@@ -277,11 +277,11 @@ func (c Cluster) Leaders(ctx context.Context, topic string) ([]string, error) {
 	t := kmsg.NewMetadataRequestTopic()
 	t.Topic = &topic
 	r.Topics = append(r.Topics, t)
-	answer, err := c.once(ctx, r)
+	resp, err := c.roundTrip(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	m := answer.(*kmsg.MetadataResponse)
+	m := resp.(*kmsg.MetadataResponse)
 	address := map[int32]string{}
 	for _, b := range m.Brokers {
 		address[b.NodeID] = net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
@@ -311,8 +311,8 @@ const (
 	earliest = -2
 )
 
-// offsets asks the leader behind conn for the offset at a special timestamp.
-func (c *Conn) offsets(topic string, partitions []int32, timestamp int64) (map[int32]int64, error) {
+// listOffsets asks the leader behind conn for the offset at a special timestamp.
+func (c *Conn) listOffsets(topic string, partitions []int32, timestamp int64) (map[int32]int64, error) {
 	r := kmsg.NewPtrListOffsetsRequest()
 	r.ReplicaID = -1
 	t := kmsg.NewListOffsetsRequestTopic()
@@ -323,12 +323,12 @@ func (c *Conn) offsets(topic string, partitions []int32, timestamp int64) (map[i
 		t.Partitions = append(t.Partitions, p)
 	}
 	r.Topics = append(r.Topics, t)
-	answer, err := c.Do(r)
+	resp, err := c.Do(r)
 	if err != nil {
 		return nil, err
 	}
 	at := map[int32]int64{}
-	for _, t := range answer.(*kmsg.ListOffsetsResponse).Topics {
+	for _, t := range resp.(*kmsg.ListOffsetsResponse).Topics {
 		for _, p := range t.Partitions {
 			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
 				return nil, fmt.Errorf("offsets of partition %s-%d: %w", topic, p.Partition, err)

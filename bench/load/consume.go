@@ -42,13 +42,13 @@ func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 	if err != nil {
 		return &Report{}, err
 	}
-	all := deal(clients(s.Clients, leaders))
+	all := assignPartitions(spreadClients(s.Clients, leaders))
 	r, err := c.run(ctx, all, func(_ context.Context, i int, conn *Conn) (*Report, error) {
 		report := &Report{}
 		start := time.Now()
-		over := func() bool { return s.Duration > 0 && time.Since(start) >= s.Duration }
-		for pass := 0; (s.Passes == 0 || pass < s.Passes) && !over(); pass++ {
-			if err := consumeOnce(conn, s, all[i].partitions, report, over); err != nil {
+		expired := func() bool { return s.Duration > 0 && time.Since(start) >= s.Duration }
+		for pass := 0; (s.Passes == 0 || pass < s.Passes) && !expired(); pass++ {
+			if err := consumeOnce(conn, s, all[i].partitions, report, expired); err != nil {
 				return report, err
 			}
 		}
@@ -60,35 +60,35 @@ func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 	return r, err
 }
 
-// deal gives each partition to one client of its leader only, and drops clients that get none.
-func deal(all []client) []client {
+// assignPartitions gives each partition to one client of its leader only, and drops clients that get none.
+func assignPartitions(all []client) []client {
 	n := map[string]int{}
 	for _, c := range all {
 		n[c.address]++
 	}
 	turn := map[string]int{}
-	var dealt []client
+	var assigned []client
 	for _, c := range all {
-		var mine []int32
+		var partitions []int32
 		for i, p := range c.partitions {
 			if i%n[c.address] == turn[c.address] {
-				mine = append(mine, p)
+				partitions = append(partitions, p)
 			}
 		}
 		turn[c.address]++
-		if len(mine) > 0 {
-			dealt = append(dealt, client{address: c.address, partitions: mine})
+		if len(partitions) > 0 {
+			assigned = append(assigned, client{address: c.address, partitions: partitions})
 		}
 	}
-	return dealt
+	return assigned
 }
 
-func consumeOnce(conn *Conn, s ConsumeSpec, partitions []int32, report *Report, over func() bool) error {
-	from, err := conn.offsets(s.Topic, partitions, earliest)
+func consumeOnce(conn *Conn, s ConsumeSpec, partitions []int32, report *Report, expired func() bool) error {
+	from, err := conn.listOffsets(s.Topic, partitions, earliest)
 	if err != nil {
 		return err
 	}
-	end, err := conn.offsets(s.Topic, partitions, latest)
+	end, err := conn.listOffsets(s.Topic, partitions, latest)
 	if err != nil {
 		return err
 	}
@@ -97,18 +97,18 @@ func consumeOnce(conn *Conn, s ConsumeSpec, partitions []int32, report *Report, 
 	}
 	f := newFetcher(conn, s.Topic, from, end, s.PartitionBytes)
 	start, earlier := time.Now(), report.Bytes
-	for len(f.at) > 0 && !over() {
-		begun := time.Now()
+	for len(f.at) > 0 && !expired() {
+		fetchStart := time.Now()
 		records, size := 0, 0
 		err := f.fetch(func(batch []byte) error {
-			records += count(batch)
+			records += recordCount(batch)
 			size += len(batch)
 			return nil
 		})
 		if err != nil {
 			return err
 		}
-		report.Latency.Add(time.Since(begun))
+		report.Latency.Add(time.Since(fetchStart))
 		report.Requests++
 		report.Records += int64(records)
 		report.Bytes += int64(size)
@@ -124,7 +124,7 @@ func consumeOnce(conn *Conn, s ConsumeSpec, partitions []int32, report *Report, 
 type fetcher struct {
 	conn    *Conn
 	request *kmsg.FetchRequest
-	answer  kmsg.FetchResponse
+	resp    kmsg.FetchResponse
 	at, end map[int32]int64 // next offset; where to stop, for partitions that have such an end
 }
 
@@ -143,13 +143,13 @@ func newFetcher(conn *Conn, topic string, from, end map[int32]int64, partitionBy
 	}
 	r.Topics = append(r.Topics, t)
 	f := &fetcher{conn: conn, request: r, at: from, end: end}
-	f.answer.Version = r.Version
-	f.leaveOut()
+	f.resp.Version = r.Version
+	f.updateRequest()
 	return f
 }
 
-// leaveOut removes partitions that have reached their end and sets the others' offsets.
-func (f *fetcher) leaveOut() {
+// updateRequest removes partitions that have reached their end and sets the others' offsets.
+func (f *fetcher) updateRequest() {
 	t := &f.request.Topics[0]
 	kept := t.Partitions[:0]
 	for _, p := range t.Partitions {
@@ -165,33 +165,33 @@ func (f *fetcher) leaveOut() {
 
 // fetch sends one request and gives each whole batch of the answer to each, which borrows it.
 func (f *fetcher) fetch(each func(batch []byte) error) error {
-	f.conn.next++
-	f.conn.out = f.conn.format.AppendRequest(f.conn.out[:0], f.request, f.conn.next)
+	f.conn.correlationID++
+	f.conn.out = f.conn.format.AppendRequest(f.conn.out[:0], f.request, f.conn.correlationID)
 	if _, err := f.conn.Write(f.conn.out); err != nil {
 		return fmt.Errorf("send Fetch to %s: %w", f.conn.address, err)
 	}
-	if err := f.conn.receive(f.conn.next, &f.answer); err != nil {
+	if err := f.conn.receive(f.conn.correlationID, &f.resp); err != nil {
 		return err
 	}
-	if err := kerr.ErrorForCode(f.answer.ErrorCode); err != nil {
+	if err := kerr.ErrorForCode(f.resp.ErrorCode); err != nil {
 		return fmt.Errorf("fetch refused: %w", err)
 	}
-	for _, t := range f.answer.Topics {
+	for _, t := range f.resp.Topics {
 		for _, p := range t.Partitions {
 			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
 				return fmt.Errorf("fetch from partition %s-%d at offset %d refused: %w", t.Topic, p.Partition, f.at[p.Partition], err)
 			}
-			var failed error
+			var batchErr error
 			f.at[p.Partition] = eachBatch(p.RecordBatches, f.at[p.Partition], func(batch []byte) {
-				if failed == nil {
-					failed = each(batch)
+				if batchErr == nil {
+					batchErr = each(batch)
 				}
 			})
-			if failed != nil {
-				return fmt.Errorf("batch in partition %s-%d: %w", t.Topic, p.Partition, failed)
+			if batchErr != nil {
+				return fmt.Errorf("batch in partition %s-%d: %w", t.Topic, p.Partition, batchErr)
 			}
 		}
 	}
-	f.leaveOut()
+	f.updateRequest()
 	return nil
 }

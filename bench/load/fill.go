@@ -29,7 +29,7 @@ func Encode(records []Record) Batch {
 	b := append(appendHeader(nil, len(records), 0, first, len(body)), body...)
 	binary.BigEndian.PutUint64(b[maxTimestampAt:], uint64(last))
 	stampCRC(b)
-	return Batch{Bytes: b, Records: len(records), Plain: len(b)}
+	return Batch{Bytes: b, Records: len(records), UncompressedBytes: len(b)}
 }
 
 // Fill appends the batches of each partition of a topic in their order.
@@ -44,9 +44,9 @@ func (c Cluster) Fill(ctx context.Context, topic string, partitions [][]Batch) e
 		t.Topic = topic
 		for p, batches := range partitions {
 			if n < len(batches) {
-				of := kmsg.NewProduceRequestTopicPartition()
-				of.Partition, of.Records = int32(p), batches[n].Bytes
-				t.Partitions = append(t.Partitions, of)
+				part := kmsg.NewProduceRequestTopicPartition()
+				part.Partition, part.Records = int32(p), batches[n].Bytes
+				t.Partitions = append(t.Partitions, part)
 			}
 		}
 		if len(t.Partitions) == 0 {
@@ -55,11 +55,11 @@ func (c Cluster) Fill(ctx context.Context, topic string, partitions [][]Batch) e
 		r := kmsg.NewPtrProduceRequest()
 		r.Acks, r.TimeoutMillis = -1, 30_000
 		r.Topics = append(r.Topics, t)
-		answer, err := conn.do(r, produceVersionMax)
+		resp, err := conn.do(r, produceVersionMax)
 		if err != nil {
 			return fmt.Errorf("fill %s: %w", topic, err)
 		}
-		for _, t := range answer.(*kmsg.ProduceResponse).Topics {
+		for _, t := range resp.(*kmsg.ProduceResponse).Topics {
 			for _, p := range t.Partitions {
 				if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
 					return fmt.Errorf("fill partition %d of %s: %w", p.Partition, topic, err)

@@ -61,8 +61,8 @@ type client struct {
 	partitions []int32
 }
 
-// clients spreads n clients over the leaders of a topic; a client may use every partition of its leader.
-func clients(n int, leaders []string) []client {
+// spreadClients spreads n clients over the leaders of a topic; a client may use every partition of its leader.
+func spreadClients(n int, leaders []string) []client {
 	var addresses []string
 	at := map[string][]int32{}
 	for p, a := range leaders {
@@ -95,14 +95,14 @@ func (c Cluster) run(ctx context.Context, all []client, work func(ctx context.Co
 		}
 		conns[i] = conn
 	}
-	return together(ctx, cancel, len(conns), func(i int) (*Report, error) {
+	return runConcurrently(ctx, cancel, len(conns), func(i int) (*Report, error) {
 		defer conns[i].Close()
 		return work(ctx, i, conns[i])
 	})
 }
 
-// together starts the work of n clients at the same moment, waits for all and adds up their reports. The first error cancels ctx.
-func together(ctx context.Context, cancel context.CancelCauseFunc, n int, work func(i int) (*Report, error)) (*Report, error) {
+// runConcurrently starts the work of n clients at the same moment, waits for all and adds up their reports. The first error cancels ctx.
+func runConcurrently(ctx context.Context, cancel context.CancelCauseFunc, n int, work func(i int) (*Report, error)) (*Report, error) {
 	total := &Report{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup

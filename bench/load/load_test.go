@@ -54,14 +54,14 @@ func TestHistogramBucketsAreContiguous(t *testing.T) {
 	}
 }
 
-func TestBatchIsFormatTwo(t *testing.T) {
+func TestNewBatchEncodesV2(t *testing.T) {
 	for codec, attributes := range map[string]int16{"none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4} {
 		b, err := NewBatch(0, 1024, 65536, codec, []byte("moldau "))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if b.Records != 63 || b.Plain > 65536 || b.Plain < 64000 {
-			t.Errorf("%s: %d records in %d bytes", codec, b.Records, b.Plain)
+		if b.Records != 63 || b.UncompressedBytes > 65536 || b.UncompressedBytes < 64000 {
+			t.Errorf("%s: %d records in %d bytes", codec, b.Records, b.UncompressedBytes)
 		}
 		var parsed kmsg.RecordBatch
 		if err := parsed.ReadFrom(b.Bytes); err != nil {
@@ -71,8 +71,8 @@ func TestBatchIsFormatTwo(t *testing.T) {
 			parsed.ProducerID != -1 || parsed.ProducerEpoch != -1 || parsed.FirstSequence != -1 || int(parsed.Length) != len(b.Bytes)-12 {
 			t.Errorf("%s: header %+v", codec, parsed)
 		}
-		if codec != "none" && len(b.Bytes) > b.Plain/4 {
-			t.Errorf("%s: %d of %d bytes left", codec, len(b.Bytes), b.Plain)
+		if codec != "none" && len(b.Bytes) > b.UncompressedBytes/4 {
+			t.Errorf("%s: %d of %d bytes left", codec, len(b.Bytes), b.UncompressedBytes)
 		}
 	}
 	if _, err := NewBatch(1, 1, 0, "brotli", nil); err == nil {
@@ -105,11 +105,11 @@ func TestEachValue(t *testing.T) {
 	}
 }
 
-// TestOpenLoopChargesAStall plants a broker that stands still for a while: the requests that were due meanwhile must
+// TestOpenLoopCountsStall plants a broker that stands still for a while: the requests that were due meanwhile must
 // bear it, though the loop could not send them.
-func TestOpenLoopChargesAStall(t *testing.T) {
+func TestOpenLoopCountsStall(t *testing.T) {
 	const stall = 200 * time.Millisecond
-	c := stub(t, func(n int) {
+	c := startStubBroker(t, func(n int) {
 		if n == 20 {
 			time.Sleep(stall)
 		}
@@ -152,8 +152,8 @@ func TestErrorsNameTheBroker(t *testing.T) {
 	}
 }
 
-// stub is a broker that acknowledges everything; before is called with the number of each Produce request.
-func stub(t *testing.T, before func(n int)) Cluster {
+// startStubBroker is a broker that acknowledges everything; before is called with the number of each Produce request.
+func startStubBroker(t *testing.T, before func(n int)) Cluster {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -168,13 +168,13 @@ func stub(t *testing.T, before func(n int)) Cluster {
 			if err != nil {
 				return
 			}
-			go answer(c, host, port, func() { n++; before(n) }) // ends with its client; one produces at a time
+			go serveStubConn(c, host, port, func() { n++; before(n) }) // ends with its client; one produces at a time
 		}
 	}()
 	return Cluster{Address: l.Addr().String()}
 }
 
-func answer(c net.Conn, host string, port int32, produced func()) {
+func serveStubConn(c net.Conn, host string, port int32, produced func()) {
 	defer c.Close()
 	var in []byte
 	var err error

@@ -45,23 +45,23 @@ func (c Cluster) Produce(ctx context.Context, s ProduceSpec) (*Report, error) {
 	if err != nil {
 		return &Report{}, err
 	}
-	all := clients(s.Clients, leaders)
-	var taken atomic.Int64
+	all := spreadClients(s.Clients, leaders)
+	var started atomic.Int64
 	r, err := c.run(ctx, all, func(ctx context.Context, i int, conn *Conn) (*Report, error) {
 		p, err := newProducer(conn, s, all[i].partitions, i)
 		if err != nil {
 			return &Report{}, err
 		}
-		p.pace = pace{start: time.Now()}
+		p.pacer = pacer{start: time.Now()}
 		if s.Rate > 0 {
-			p.pace.every = time.Duration(float64(len(all)*s.Batch.Records*p.perRequest) / s.Rate * float64(time.Second))
-			p.pace.start = p.pace.start.Add(p.pace.every * time.Duration(i) / time.Duration(len(all)))
+			p.pacer.interval = time.Duration(float64(len(all)*s.Batch.Records*p.perRequest) / s.Rate * float64(time.Second))
+			p.pacer.start = p.pacer.start.Add(p.pacer.interval * time.Duration(i) / time.Duration(len(all)))
 		}
-		p.taken = &taken
+		p.started = &started
 		if s.InFlight == 1 && s.Rate == 0 {
-			return &p.report, p.takeTurns()
+			return &p.report, p.runSynchronous()
 		}
-		return &p.report, p.pipeline(ctx)
+		return &p.report, p.runPipelined(ctx)
 	})
 	if err != nil {
 		err = fmt.Errorf("produce to %s: %w", s.Topic, err)
@@ -82,33 +82,33 @@ type producer struct {
 	spec       ProduceSpec
 	perRequest int
 	frames     []frame // sent in turn
-	turn       int
-	answer     kmsg.ProduceResponse
+	nextFrame  int
+	resp       kmsg.ProduceResponse
 	id         int64
 	epoch      int16
 	sequences  map[int32]int32
-	pace       pace
-	taken      *atomic.Int64 // requests that all clients have begun
+	pacer      pacer
+	started    *atomic.Int64 // requests that all clients have begun
 	report     Report
 }
 
-func newProducer(conn *Conn, s ProduceSpec, partitions []int32, turn int) (*producer, error) {
-	p := &producer{conn: conn, spec: s, turn: turn, id: -1, sequences: map[int32]int32{}, perRequest: s.PartitionsPerRequest}
+func newProducer(conn *Conn, s ProduceSpec, partitions []int32, firstFrame int) (*producer, error) {
+	p := &producer{conn: conn, spec: s, nextFrame: firstFrame, id: -1, sequences: map[int32]int32{}, perRequest: s.PartitionsPerRequest}
 	if p.perRequest <= 0 || p.perRequest > len(partitions) {
 		p.perRequest = len(partitions)
 	}
 	version := conn.version((&kmsg.ProduceRequest{}).Key(), produceVersionMax)
-	p.answer.Version = version
+	p.resp.Version = version
 	for from := 0; from < len(partitions); from += p.perRequest {
 		p.frames = append(p.frames, p.encode(version, partitions[from:min(from+p.perRequest, len(partitions))]))
 	}
 	if s.Idempotent {
 		r := kmsg.NewPtrInitProducerIDRequest()
-		answer, err := conn.Do(r)
+		resp, err := conn.Do(r)
 		if err != nil {
 			return nil, err
 		}
-		a := answer.(*kmsg.InitProducerIDResponse)
+		a := resp.(*kmsg.InitProducerIDResponse)
 		if err := kerr.ErrorForCode(a.ErrorCode); err != nil {
 			return nil, fmt.Errorf("ask for a producer id: %w", err)
 		}
@@ -138,17 +138,17 @@ func (p *producer) encode(version int16, partitions []int32) frame {
 	return f
 }
 
-// take reports whether there is another request to send.
-func (p *producer) take() bool {
+// claimRequest reports whether there is another request to send.
+func (p *producer) claimRequest() bool {
 	select {
 	case <-p.spec.Stop:
 		return false
 	default:
 	}
-	if p.spec.Duration > 0 && time.Since(p.pace.start) >= p.spec.Duration {
+	if p.spec.Duration > 0 && time.Since(p.pacer.start) >= p.spec.Duration {
 		return false
 	}
-	return p.spec.Requests == 0 || p.taken.Add(1) <= p.spec.Requests
+	return p.spec.Requests == 0 || p.started.Add(1) <= p.spec.Requests
 }
 
 // correlationAt is where the correlation id lies in a frame, behind length, key and version.
@@ -156,10 +156,10 @@ const correlationAt = 8
 
 // send writes the next frame. The bytes may be changed again once they are written: the kernel has them.
 func (p *producer) send() error {
-	f := p.frames[p.turn%len(p.frames)]
-	p.turn++
-	p.conn.next++
-	binary.BigEndian.PutUint32(f.bytes[correlationAt:], uint32(p.conn.next))
+	f := p.frames[p.nextFrame%len(p.frames)]
+	p.nextFrame++
+	p.conn.correlationID++
+	binary.BigEndian.PutUint32(f.bytes[correlationAt:], uint32(p.conn.correlationID))
 	if p.spec.Idempotent {
 		for i, at := range f.batchAt {
 			n := f.partitions[i]
@@ -173,14 +173,14 @@ func (p *producer) send() error {
 	return nil
 }
 
-// acknowledged reads one answer to a request that was due at the given time.
-func (p *producer) acknowledged(id int32, due time.Time) error {
-	if err := p.conn.receive(id, &p.answer); err != nil {
+// readAck reads one answer to a request that was due at the given time.
+func (p *producer) readAck(id int32, due time.Time) error {
+	if err := p.conn.receive(id, &p.resp); err != nil {
 		return err
 	}
 	p.report.Latency.Add(time.Since(due))
 	batches := 0
-	for _, t := range p.answer.Topics {
+	for _, t := range p.resp.Topics {
 		for _, a := range t.Partitions {
 			if err := kerr.ErrorForCode(a.ErrorCode); err != nil {
 				return fmt.Errorf("batch for partition %s-%d refused: %w", t.Topic, a.Partition, err)
@@ -190,38 +190,38 @@ func (p *producer) acknowledged(id int32, due time.Time) error {
 	}
 	p.report.Requests++
 	p.report.Records += int64(batches * p.spec.Batch.Records)
-	p.report.Bytes += int64(batches * p.spec.Batch.Plain)
-	p.spec.Meter.add(batches*p.spec.Batch.Records, batches*p.spec.Batch.Plain)
+	p.report.Bytes += int64(batches * p.spec.Batch.UncompressedBytes)
+	p.spec.Meter.add(batches*p.spec.Batch.Records, batches*p.spec.Batch.UncompressedBytes)
 	return nil
 }
 
-// takeTurns waits for each answer before it sends the next request: one goroutine, no hand-over.
-func (p *producer) takeTurns() error {
-	for p.take() {
-		begun := time.Now()
+// runSynchronous waits for each answer before it sends the next request: one goroutine, no hand-over.
+func (p *producer) runSynchronous() error {
+	for p.claimRequest() {
+		start := time.Now()
 		if err := p.send(); err != nil {
 			return err
 		}
-		if err := p.acknowledged(p.conn.next, begun); err != nil {
+		if err := p.readAck(p.conn.correlationID, start); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// pipeline keeps up to InFlight requests unanswered. One goroutine sends, this one reads; sent is the window between
+// runPipelined keeps up to InFlight requests unanswered. One goroutine sends, this one reads; sent is the window between
 // them: a slot is taken before a request leaves and given back when its answer has come.
-func (p *producer) pipeline(ctx context.Context) error {
+func (p *producer) runPipelined(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	window := make(chan struct{}, p.spec.InFlight)
 	due := make(chan time.Time, p.spec.InFlight)
-	first := p.conn.next + 1
+	first := p.conn.correlationID + 1
 	failed := make(chan error, 1)
 	go func() { // ends with the requests, or with ctx; the receiver below waits for it by the closed channel
 		defer close(due)
-		for p.take() {
-			at := p.pace.wait(ctx)
+		for p.claimRequest() {
+			at := p.pacer.wait(ctx)
 			select {
 			case window <- struct{}{}:
 			case <-ctx.Done():
@@ -240,7 +240,7 @@ func (p *producer) pipeline(ctx context.Context) error {
 	var err error
 	for at := range due {
 		if err == nil {
-			if err = p.acknowledged(first, at); err != nil {
+			if err = p.readAck(first, at); err != nil {
 				cancel()
 				_ = p.conn.SetDeadline(time.Unix(1, 0)) // the sender may hang in a write
 			}
@@ -249,9 +249,9 @@ func (p *producer) pipeline(ctx context.Context) error {
 		<-window
 	}
 	select {
-	case sending := <-failed:
+	case sendErr := <-failed:
 		if err == nil {
-			err = sending
+			err = sendErr
 		}
 	default:
 	}

@@ -42,10 +42,10 @@ func (c Cluster) Transactions(ctx context.Context, s TransactionSpec) (*Report, 
 		all[i] = cl
 	}
 	end := time.Now().Add(s.Duration)
-	return together(ctx, cancel, len(all), func(i int) (*Report, error) {
+	return runConcurrently(ctx, cancel, len(all), func(i int) (*Report, error) {
 		r := &Report{}
 		for time.Now().Before(end) {
-			if err := r.transaction(ctx, all[i], s.Value); err != nil {
+			if err := r.runTransaction(ctx, all[i], s.Value); err != nil {
 				return r, err
 			}
 		}
@@ -53,9 +53,9 @@ func (c Cluster) Transactions(ctx context.Context, s TransactionSpec) (*Report, 
 	})
 }
 
-// transaction commits a record and counts it.
-func (r *Report) transaction(ctx context.Context, cl *kgo.Client, value []byte) error {
-	begun := time.Now()
+// runTransaction commits a record and counts it.
+func (r *Report) runTransaction(ctx context.Context, cl *kgo.Client, value []byte) error {
+	start := time.Now()
 	if err := cl.BeginTransaction(); err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (r *Report) transaction(ctx context.Context, cl *kgo.Client, value []byte) 
 	if err := cl.EndTransaction(ctx, kgo.TryCommit); err != nil {
 		return err
 	}
-	r.Latency.Add(time.Since(begun))
+	r.Latency.Add(time.Since(start))
 	r.Requests++
 	r.Records++
 	r.Bytes += int64(len(value))

@@ -49,7 +49,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o.Float64Var(&o.gib, "gib", 10, "GiB in them; the disk needs as much room")
 	o.IntVar(&o.records, "records", 63, "records of 1 KiB in each batch: the smaller batches are, the more of them a recovery looks at")
 	o.IntVar(&o.idle, "idle", 100_000, "partitions without records")
-	if code, ok := o.Read(args, stdout, stderr, "other numbers are above 0", func() bool { return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1 }); !ok {
+	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers are above 0", func() bool { return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1 }); !ok {
 		return code
 	}
 	if o.Quick {
@@ -58,10 +58,10 @@ func run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	f, err := measure(ctx, o)
-	return o.Tell(f, err, stdout, stderr)
+	return o.PrintResult(f, err, stdout, stderr)
 }
 
-func measure(ctx context.Context, o *options) (*subject.Figures, error) {
+func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 	dir, err := os.MkdirTemp(o.Dir, "moldau-start-")
 	if err != nil {
 		return nil, err
@@ -76,9 +76,9 @@ func measure(ctx context.Context, o *options) (*subject.Figures, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := new(subject.Figures)
+	f := new(subject.Metrics)
 	f.AtMost(30, "binary", float64(binary.Size())/1e6, "MB")
-	for _, part := range []func(context.Context, *options, string, *subject.Figures) error{empty, afterKill, idlePartitions} {
+	for _, part := range []func(context.Context, *options, string, *subject.Metrics) error{measureEmptyStart, measureRecovery, measureIdlePartitions} {
 		if err := part(ctx, o, dir, f); err != nil {
 			return nil, err
 		}
@@ -86,8 +86,8 @@ func measure(ctx context.Context, o *options) (*subject.Figures, error) {
 	return f, nil
 }
 
-// empty measures starts on empty directories.
-func empty(_ context.Context, o *options, dir string, f *subject.Figures) error {
+// measureEmptyStart measures starts on empty directories.
+func measureEmptyStart(_ context.Context, o *options, dir string, f *subject.Metrics) error {
 	fmt.Fprintln(os.Stderr, "starting on empty directories")
 	var opened, idle []float64
 	for i := range o.Reps {
@@ -111,8 +111,8 @@ func empty(_ context.Context, o *options, dir string, f *subject.Figures) error 
 func ms(d time.Duration) float64 { return d.Seconds() * 1e3 }
 func mib(bytes int64) float64    { return float64(bytes) / (1 << 20) }
 
-// afterKill fills a directory, and measures starts after kill -9: to the open port, and until every partition serves.
-func afterKill(ctx context.Context, o *options, dir string, f *subject.Figures) error {
+// measureRecovery fills a directory, and measures starts after kill -9: to the open port, and until every partition serves.
+func measureRecovery(ctx context.Context, o *options, dir string, f *subject.Metrics) error {
 	dir = filepath.Join(dir, "full")
 	defer os.RemoveAll(dir)
 	b, err := subject.StartMoldau(o.Moldau, dir)
@@ -139,27 +139,27 @@ func afterKill(ctx context.Context, o *options, dir string, f *subject.Figures) 
 			return err
 		}
 	}
-	what := fmt.Sprintf("after kill -9, %d partitions with %g GiB: ", o.partitions, o.gib)
-	f.AtMost(300, what+"to open port", subject.Median(opened), "ms")
-	f.AtMost(2, what+"until all serve", subject.Median(served), "s")
+	prefix := fmt.Sprintf("after kill -9, %d partitions with %g GiB: ", o.partitions, o.gib)
+	f.AtMost(300, prefix+"to open port", subject.Median(opened), "ms")
+	f.AtMost(2, prefix+"until all serve", subject.Median(served), "s")
 	return nil
 }
 
-// idlePartitions makes partitions that nobody writes to, and measures a start after kill -9, the memory that the broker has then, and how long
+// measureIdlePartitions makes partitions that nobody writes to, and measures a start after kill -9, the memory that the broker has then, and how long
 // a client waits that asks for them all.
-func idlePartitions(ctx context.Context, o *options, dir string, f *subject.Figures) error {
+func measureIdlePartitions(ctx context.Context, o *options, dir string, f *subject.Metrics) error {
 	dir = filepath.Join(dir, "idle")
 	b, err := subject.StartMoldau(o.Moldau, dir)
 	if err != nil {
 		return err
 	}
 	fmt.Fprintf(os.Stderr, "making %d idle partitions\n", o.idle)
-	begun := time.Now()
+	start := time.Now()
 	const perTopic = 5000 // below the limit of what one request may make
-	for left, i := o.idle, 0; left > 0 && err == nil; left, i = left-perTopic, i+1 {
-		err = load.Cluster{Address: b.Address}.CreateTopic(ctx, "idle-"+strconv.Itoa(i), min(left, perTopic), nil)
+	for remaining, i := o.idle, 0; remaining > 0 && err == nil; remaining, i = remaining-perTopic, i+1 {
+		err = load.Cluster{Address: b.Address}.CreateTopic(ctx, "idle-"+strconv.Itoa(i), min(remaining, perTopic), nil)
 	}
-	made := time.Since(begun)
+	createTime := time.Since(start)
 	b.Kill()
 	if err != nil {
 		return err
@@ -176,27 +176,27 @@ func idlePartitions(ctx context.Context, o *options, dir string, f *subject.Figu
 	if err != nil {
 		return err
 	}
-	listed, err := list(ctx, b.Address, o)
-	what := fmt.Sprintf("%d idle partitions: ", o.idle)
-	f.Add(what+"made", made.Seconds(), "s")
-	f.AtMost(5, what+"after kill -9 until all serve", served.Seconds(), "s")
-	f.AtMost(500, what+"memory then", mib(memory), "MiB")
-	f.AtMost(1000, what+"listed", listed, "ms")
+	listed, err := measureListTopics(ctx, b.Address, o)
+	prefix := fmt.Sprintf("%d idle partitions: ", o.idle)
+	f.Add(prefix+"made", createTime.Seconds(), "s")
+	f.AtMost(5, prefix+"after kill -9 until all serve", served.Seconds(), "s")
+	f.AtMost(500, prefix+"memory then", mib(memory), "MiB")
+	f.AtMost(1000, prefix+"listed", listed, "ms")
 	return err
 }
 
-// list asks for the metadata of all topics, as every client does that lists them, and returns the median of some times in milliseconds.
-func list(ctx context.Context, address string, o *options) (float64, error) {
+// measureListTopics asks for the metadata of all topics, as every client does that lists them, and returns the median of some times in milliseconds.
+func measureListTopics(ctx context.Context, address string, o *options) (float64, error) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	if err != nil {
 		return 0, err
 	}
 	defer client.Close()
-	var took []float64
+	var latencies []float64
 	for range max(o.Reps, 3) {
-		begun := time.Now()
+		start := time.Now()
 		topics, err := kadm.NewClient(client).ListTopics(ctx)
-		took = append(took, ms(time.Since(begun)))
+		latencies = append(latencies, ms(time.Since(start)))
 		if err != nil {
 			return 0, err
 		}
@@ -208,7 +208,7 @@ func list(ctx context.Context, address string, o *options) (float64, error) {
 			return 0, fmt.Errorf("%d partitions are listed, and there are %d", n, o.idle)
 		}
 	}
-	return subject.Median(took), nil
+	return subject.Median(latencies), nil
 }
 
 // fill spreads batches over the partitions.

@@ -20,17 +20,17 @@ import (
 
 // The libraries that are measured.
 const (
-	ours   = "moldau"
-	theirs = "kafka"
+	libMoldau = "moldau"
+	libKafka  = "kafka"
 )
 
-// setting is how an application is run.
-type setting struct {
+// appConfig is how an application is run.
+type appConfig struct {
 	Threads    int   `json:"threads"`
 	CacheBytes int64 `json:"cache_bytes"` // 0 is the library's default
 }
 
-func (s setting) String() string {
+func (s appConfig) String() string {
 	text := "1 thread"
 	if s.Threads > 1 {
 		text = fmt.Sprintf("%d threads", s.Threads)
@@ -43,28 +43,28 @@ func (s setting) String() string {
 
 // programs are the applications, compiled, and the broker that they use.
 type programs struct {
-	ours    string   // the binary
-	java    []string // arguments, up to the name of the class
-	dir     string
-	cluster load.Cluster
-	broker  *subject.Subject
-	admin   *kadm.Client
+	goBinary string   // the binary
+	javaArgs []string // arguments, up to the name of the class
+	dir      string
+	cluster  load.Cluster
+	broker   *subject.Subject
+	admin    *kadm.Client
 }
 
 // partitions are those of each topic.
 const partitions = 4
 
 // build compiles the applications into dir.
-func build(ctx context.Context, dir, heap string, which []string) (*programs, error) {
+func build(ctx context.Context, dir, heap string, libraries []string) (*programs, error) {
 	p := &programs{dir: dir}
-	for _, library := range which {
+	for _, library := range libraries {
 		switch library {
-		case ours:
+		case libMoldau:
 			var err error
-			if p.ours, err = subject.Build(filepath.Join(dir, "app"), ".", "./bench/streams/app"); err != nil {
+			if p.goBinary, err = subject.Build(filepath.Join(dir, "app"), ".", "./bench/streams/app"); err != nil {
 				return nil, err
 			}
-		case theirs:
+		case libKafka:
 			tool, err := subject.Build(filepath.Join(dir, "run-kafka"), "test", "./peers/kafka")
 			if err != nil {
 				return nil, err
@@ -85,9 +85,9 @@ func build(ctx context.Context, dir, heap string, which []string) (*programs, er
 			if out, err := compile.CombinedOutput(); err != nil {
 				return nil, fmt.Errorf("javac (a JDK of version 17 or later is needed): %w\n%s", err, out)
 			}
-			p.java = []string{"-Xmx" + heap, "-cp", classes + string(os.PathListSeparator) + path, "App"}
+			p.javaArgs = []string{"-Xmx" + heap, "-cp", classes + string(os.PathListSeparator) + path, "App"}
 		default:
-			return nil, fmt.Errorf("there is no library %q: %s and %s are", library, ours, theirs)
+			return nil, fmt.Errorf("there is no library %q: %s and %s are", library, libMoldau, libKafka)
 		}
 	}
 	return p, nil
@@ -96,27 +96,27 @@ func build(ctx context.Context, dir, heap string, which []string) (*programs, er
 // application is one that runs.
 type application struct {
 	*subject.Process
-	name    string // of its group, too
-	admin   *kadm.Client
-	state   string
-	command func() *exec.Cmd
-	log     string
+	name       string // of its group, too
+	admin      *kadm.Client
+	state      string
+	newCommand func() *exec.Cmd
+	log        string
 }
 
-// garbage has Go collect it when there is half as much as what is in use, and not as much: Java has a bound for its heap.
-const garbage = "GOGC=50"
+// gcSetting has Go collect it when there is half as much as what is in use, and not as much: Java has a bound for its heap.
+const gcSetting = "GOGC=50"
 
 // start runs a topology. Its topics must be there.
 func (t *trial) start(topology string) (*application, error) {
 	a := &application{name: t.name, admin: t.admin, state: filepath.Join(t.dir, t.name), log: filepath.Join(t.dir, t.name+".log")}
 	args := []string{t.cluster.Address, t.name, topology, a.state, strconv.Itoa(t.Threads), strconv.FormatInt(t.CacheBytes, 10)}
-	a.command = func() *exec.Cmd {
-		if t.library == ours {
-			c := exec.Command(t.ours, args...)
-			c.Env = append(os.Environ(), garbage)
+	a.newCommand = func() *exec.Cmd {
+		if t.library == libMoldau {
+			c := exec.Command(t.goBinary, args...)
+			c.Env = append(os.Environ(), gcSetting)
 			return c
 		}
-		return exec.Command("java", append(t.java[:len(t.java):len(t.java)], args...)...)
+		return exec.Command("java", append(t.javaArgs[:len(t.javaArgs):len(t.javaArgs)], args...)...)
 	}
 	return a, a.run()
 }
@@ -127,14 +127,14 @@ func (a *application) run() error {
 		return err
 	}
 	defer log.Close() // the process has its own
-	c := a.command()
+	c := a.newCommand()
 	c.Stdout, c.Stderr = log, log
 	a.Process, err = subject.Run(c)
 	return err
 }
 
-// end stops the application and removes what it leaves behind.
-func (a *application) end(ctx context.Context) error {
+// cleanUp stops the application and removes what it leaves behind.
+func (a *application) cleanUp(ctx context.Context) error {
 	a.Stop()
 	all, err := a.admin.ListTopics(ctx)
 	if err != nil {
@@ -150,34 +150,34 @@ func (a *application) end(ctx context.Context) error {
 	return errors.Join(err, os.RemoveAll(a.state))
 }
 
-// markers are what Kafka Streams may leave at the end of a partition without committing its offset: no records stand there.
-const markers = 2
+// trailingMarkers are what Kafka Streams may leave at the end of a partition without committing its offset: no records stand there.
+const trailingMarkers = 2
 
-// done waits until the application has committed that it has processed everything in its topics, those between its parts too.
-func (a *application) done(ctx context.Context, topics ...string) error {
-	return a.until(ctx, func(left int64) bool { return left == 0 }, topics...)
+// awaitCaughtUp waits until the application has committed that it has processed everything in its topics, those between its parts too.
+func (a *application) awaitCaughtUp(ctx context.Context, topics ...string) error {
+	return a.awaitLag(ctx, func(left int64) bool { return left == 0 }, topics...)
 }
 
-// until waits until so many records are left.
-func (a *application) until(ctx context.Context, enough func(left int64) bool, topics ...string) error {
+// awaitLag waits until so many records are left.
+func (a *application) awaitLag(ctx context.Context, enough func(left int64) bool, topics ...string) error {
 	for {
-		left, err := a.lag(ctx, topics)
-		if err == nil && enough(left) {
+		lag, err := a.lag(ctx, topics)
+		if err == nil && enough(lag) {
 			return nil
 		}
 		select {
 		case <-a.Exited():
-			said, _ := os.ReadFile(a.log)
-			return fmt.Errorf("%s has ended; it says:\n%s", a.name, said[max(0, len(said)-4000):])
+			output, _ := os.ReadFile(a.log)
+			return fmt.Errorf("%s has ended; it says:\n%s", a.name, output[max(0, len(output)-4000):])
 		case <-ctx.Done():
-			return fmt.Errorf("wait for %s, which has %d records left: %w", a.name, left, errors.Join(ctx.Err(), err))
+			return fmt.Errorf("wait for %s, which has %d records left: %w", a.name, lag, errors.Join(ctx.Err(), err))
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }
 
 // lag counts what is not processed yet. What was committed is looked at first: whatever it led to is in the topics by then.
-func (a *application) lag(ctx context.Context, topics []string) (left int64, err error) {
+func (a *application) lag(ctx context.Context, topics []string) (lag int64, err error) {
 	committed, err := a.admin.FetchOffsets(ctx, a.name)
 	if err != nil {
 		return 0, err
@@ -191,11 +191,11 @@ func (a *application) lag(ctx context.Context, topics []string) (left int64, err
 	}
 	ends.Each(func(end kadm.ListedOffset) {
 		at, _ := committed.Lookup(end.Topic, end.Partition)
-		if n := end.Offset - max(at.At, 0); n > markers {
-			left += n
+		if n := end.Offset - max(at.At, 0); n > trailingMarkers {
+			lag += n
 		}
 	})
-	return left, nil
+	return lag, nil
 }
 
 // resources are what was used up to some moment.

@@ -13,11 +13,11 @@ import (
 
 // flow is a workload of records that go through a topology.
 type flow struct {
-	topology string
-	between  string // behind the application's name: the topic by which records come to their keys
-	table    feed   // what the second topic holds before anything else; nil for none
-	in       feed
-	answer   func(results map[string]int64, records int) int64 // which is to be the number of records that went in
+	topology    string
+	repartition string    // behind the application's name: the topic by which records come to their keys
+	table       generator // what the second topic holds before anything else; nil for none
+	in          generator
+	tally       func(results map[string]int64, records int) int64 // which is to be the number of records that went in
 }
 
 // measure takes the time of the records that come when a quarter of them is processed already, so that Java has compiled what it needs.
@@ -28,8 +28,8 @@ func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) 
 			return nil, err
 		}
 	}
-	if f.between != "" {
-		topics = append(topics, t.name+f.between)
+	if f.repartition != "" {
+		topics = append(topics, t.name+f.repartition)
 	}
 	if f.table != nil {
 		if err := t.cluster.Fill(ctx, t.name+".with", f.table.batches(0, tableRows)); err != nil {
@@ -44,8 +44,8 @@ func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) 
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, a.end(ctx)) }()
-	if err := a.done(ctx, topics...); err != nil {
+	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
+	if err := a.awaitCaughtUp(ctx, topics...); err != nil {
 		return nil, err
 	}
 	from, err := a.resources(t)
@@ -55,7 +55,7 @@ func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) 
 	if from.at, err = f.fill(ctx, t, warmup, warmup+t.records); err != nil {
 		return nil, err
 	}
-	if err := a.done(ctx, topics...); err != nil {
+	if err := a.awaitCaughtUp(ctx, topics...); err != nil {
 		return nil, err
 	}
 	to, err := a.resources(t)
@@ -63,26 +63,26 @@ func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) 
 		return nil, err
 	}
 	m = measurement{peak: to.memory}
-	m.cost(from, to, t.records)
+	m.setCost(from, to, t.records)
 	return m, f.check(ctx, t, warmup+t.records)
 }
 
 // fill appends the records from one to another, and tells when that began.
-func (f flow) fill(ctx context.Context, t *trial, from, end int) (begun time.Time, err error) {
+func (f flow) fill(ctx context.Context, t *trial, from, end int) (start time.Time, err error) {
 	batches := f.in.batches(from, end)
-	begun = time.Now()
-	return begun, t.cluster.Fill(ctx, t.name+".in", batches)
+	start = time.Now()
+	return start, t.cluster.Fill(ctx, t.name+".in", batches)
 }
 
-// sum and number are answers: the counts of all words, and how many records there are.
-func sum(last map[string]int64, _ int) (n int64) {
+// sumCounts and number are answers: the counts of all words, and how many records there are.
+func sumCounts(last map[string]int64, _ int) (n int64) {
 	for _, count := range last {
 		n += count
 	}
 	return n
 }
 
-func number(_ map[string]int64, records int) int64 { return int64(records) }
+func countRecords(_ map[string]int64, records int) int64 { return int64(records) }
 
 // check reads all that came out.
 func (f flow) check(ctx context.Context, t *trial, want int) error {
@@ -95,10 +95,10 @@ func (f flow) check(ctx context.Context, t *trial, want int) error {
 	if err != nil {
 		return err
 	}
-	left := make(map[int32]int64) // where each partition ends that is not read yet
+	pending := make(map[int32]int64) // where each partition ends that is not read yet
 	ends.Each(func(end kadm.ListedOffset) {
 		if end.Offset > 0 {
-			left[end.Partition] = end.Offset
+			pending[end.Partition] = end.Offset
 		}
 	})
 	client, err := kgo.NewClient(kgo.SeedBrokers(t.cluster.Address), kgo.ConsumeTopics(t.name+".out"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
@@ -108,14 +108,14 @@ func (f flow) check(ctx context.Context, t *trial, want int) error {
 	}
 	defer client.Close()
 	last, records := make(map[string]int64), 0
-	for len(left) > 0 {
+	for len(pending) > 0 {
 		fetched := client.PollFetches(ctx)
 		if err := errors.Join(fetched.Err0(), ctx.Err()); err != nil {
 			return fmt.Errorf("read the results of %s, of which %d came: %w", t.name, records, err)
 		}
 		fetched.EachRecord(func(r *kgo.Record) {
-			if end, ok := left[r.Partition]; ok && r.Offset+1 >= end {
-				delete(left, r.Partition)
+			if end, ok := pending[r.Partition]; ok && r.Offset+1 >= end {
+				delete(pending, r.Partition)
 			}
 			if r.Attrs.IsControl() {
 				return
@@ -126,7 +126,7 @@ func (f flow) check(ctx context.Context, t *trial, want int) error {
 			}
 		})
 	}
-	if got := f.answer(last, records); got != int64(want) {
+	if got := f.tally(last, records); got != int64(want) {
 		return fmt.Errorf("the answer of %s is %d instead of %d", t.name, got, want)
 	}
 	return nil

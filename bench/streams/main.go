@@ -49,7 +49,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	r, err := measure(ctx, o, stderr)
-	if code := o.Tell(r, err, stdout, stderr); code != 0 || len(r.Errors) == 0 {
+	if code := o.PrintResult(r, err, stdout, stderr); code != 0 || len(r.Errors) == 0 {
 		return code
 	}
 	return 1
@@ -65,7 +65,7 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	o.StringVar(&o.workloads, "workloads", "", "only those whose names begin with one of these, comma separated")
 	o.IntVar(&o.records, "records", 2_000_000, "how many records are measured, after a quarter of them to warm up")
 	o.IntVar(&o.seconds, "seconds", 240, "how long soak goes on")
-	if code, ok := o.Read(args, stdout, stderr, "-records at 1000, -seconds at 4", func() bool { return o.records >= 1000 && o.seconds >= 4 }); !ok {
+	if code, ok := o.ParseArgs(args, stdout, stderr, "-records at 1000, -seconds at 4", func() bool { return o.records >= 1000 && o.seconds >= 4 }); !ok {
 		return nil, code
 	}
 	if o.Quick {
@@ -74,8 +74,8 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	return o, 0
 }
 
-// settings are those that Kafka Streams is tried with. The first one is taken where there is no time to try.
-var settings = []setting{{1, 256 << 20}, {1, 10 << 20}, {2, 256 << 20}, {2, 10 << 20}}
+// kafkaConfigs are those that Kafka Streams is tried with. The first one is taken where there is no time to try.
+var kafkaConfigs = []appConfig{{1, 256 << 20}, {1, 10 << 20}, {2, 256 << 20}, {2, 10 << 20}}
 
 func measure(ctx context.Context, o *options, progress io.Writer) (*result, error) {
 	chosen := slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool {
@@ -106,14 +106,14 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	defer p.admin.Close()
 
 	r, start, runs := newResult(o), time.Now(), 0
-	one := func(w workload, library string, s setting) (measurement, error) {
+	runTrial := func(w workload, library string, s appConfig) (measurement, error) {
 		runs++
-		t := &trial{programs: p, setting: s, library: library, name: fmt.Sprintf("%s-%s-%d", w.name, library, runs), records: o.records, seconds: o.seconds, full: !o.Quick}
-		most := 10 * time.Minute
+		t := &trial{programs: p, appConfig: s, library: library, name: fmt.Sprintf("%s-%s-%d", w.name, library, runs), records: o.records, seconds: o.seconds, full: !o.Quick}
+		timeout := 10 * time.Minute
 		if o.Quick {
-			most = 2 * time.Minute
+			timeout = 2 * time.Minute
 		}
-		ctx, cancel := context.WithTimeout(ctx, most+time.Duration(o.seconds)*time.Second)
+		ctx, cancel := context.WithTimeout(ctx, timeout+time.Duration(o.seconds)*time.Second)
 		defer cancel()
 		m, err := w.spec.measure(ctx, t)
 		if err != nil {
@@ -123,7 +123,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		return m, nil
 	}
 	for _, w := range chosen {
-		if err := compare(r, o, w, libraries, one); err != nil {
+		if err := compare(r, o, w, libraries, runTrial); err != nil {
 			if ctx.Err() != nil {
 				return nil, err
 			}
@@ -135,31 +135,31 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 }
 
 // compare measures a workload of the libraries in turns, after Kafka Streams was tried with each of its settings.
-func compare(r *result, o *options, w workload, libraries []string, one func(workload, string, setting) (measurement, error)) error {
-	best := map[string]setting{ours: {Threads: r.CPUs}, theirs: settings[0]}
-	compared := slices.Contains(libraries, theirs) && !w.alone
+func compare(r *result, o *options, w workload, libraries []string, runTrial func(workload, string, appConfig) (measurement, error)) error {
+	best := map[string]appConfig{libMoldau: {Threads: r.CPUs}, libKafka: kafkaConfigs[0]}
+	compared := slices.Contains(libraries, libKafka) && !w.moldauOnly
 	if compared && !o.Quick {
-		var most float64
-		for _, s := range settings {
-			m, err := one(w, theirs, s)
+		var bestRate float64
+		for _, s := range kafkaConfigs {
+			m, err := runTrial(w, libKafka, s)
 			if err != nil {
 				return err
 			}
-			if m[rate] > most {
-				most, best[theirs] = m[rate], s
+			if m[rate] > bestRate {
+				bestRate, best[libKafka] = m[rate], s
 			}
 		}
 	}
 	for range o.Reps {
 		for _, library := range libraries {
-			if library == theirs && !compared {
+			if library == libKafka && !compared {
 				continue
 			}
-			m, err := one(w, library, best[library])
+			m, err := runTrial(w, library, best[library])
 			if err != nil {
 				return err
 			}
-			r.take(w, library, best[library], m)
+			r.addRun(w, library, best[library], m)
 		}
 	}
 	return nil

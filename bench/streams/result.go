@@ -31,8 +31,8 @@ var metrics = []metric{rate, cpu, broker, peak, growth, seconds, stateless, wind
 // measurement is one run.
 type measurement map[metric]float64
 
-// cost adds what so many records took.
-func (m measurement) cost(from, to resources, records int) {
+// setCost adds what so many records took.
+func (m measurement) setCost(from, to resources, records int) {
 	m[rate] = float64(records) / to.at.Sub(from.at).Seconds()
 	m[cpu] = (to.cpu - from.cpu).Seconds() * 1e6 / float64(records)
 	m[broker] = (to.broker - from.broker).Seconds() * 1e6 / float64(records)
@@ -42,14 +42,14 @@ func (m measurement) String() string {
 	var all []string
 	for _, x := range metrics {
 		if v, ok := m[x]; ok {
-			all = append(all, subject.Number(v)+" "+string(x))
+			all = append(all, subject.FormatNumber(v)+" "+string(x))
 		}
 	}
 	return strings.Join(all, ", ")
 }
 
-// bar is what ours has to reach: so many times theirs, or a figure.
-type bar struct {
+// target is what ours has to reach: so many times theirs, or a figure.
+type target struct {
 	metric  metric
 	value   float64
 	atLeast bool // else at most
@@ -63,7 +63,7 @@ type row struct {
 	subject.Runs
 	Setting map[string]string `json:"setting"` // with which each library was at its best
 	Ratio   float64           `json:"ratio,omitempty"`
-	Bar     string            `json:"bar,omitempty"`
+	Target  string            `json:"bar,omitempty"`
 	Pass    *bool             `json:"pass,omitempty"`
 }
 
@@ -82,18 +82,18 @@ func newResult(o *options) *result {
 	return &result{CPUs: runtime.NumCPU(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Heap: o.Heap, Reps: o.Reps}
 }
 
-// take adds a run to the rows of its workload.
-func (r *result) take(w workload, library string, s setting, m measurement) {
-	for _, of := range metrics {
-		v, ok := m[of]
+// addRun adds a run to the rows of its workload.
+func (r *result) addRun(w workload, library string, s appConfig, m measurement) {
+	for _, name := range metrics {
+		v, ok := m[name]
 		if !ok {
 			continue
 		}
-		x := r.row(w.name, w.title, of)
+		x := r.row(w.name, w.title, name)
 		x.Add(library, v)
 		x.Setting[library] = s.String()
-		if i := slices.IndexFunc(w.bars, func(b bar) bool { return b.metric == of }); i >= 0 {
-			x.judge(w.bars[i], w.alone)
+		if i := slices.IndexFunc(w.targets, func(b target) bool { return b.metric == name }); i >= 0 {
+			x.checkTarget(w.targets[i], w.moldauOnly)
 		}
 	}
 }
@@ -108,22 +108,22 @@ func (r *result) row(workload, title string, m metric) *row {
 	return x
 }
 
-// judge compares the medians with the bar.
-func (x *row) judge(b bar, alone bool) {
-	v, unit := x.Median[ours], ""
-	if !alone {
-		their := x.Median[theirs]
-		if v == 0 || their == 0 {
+// checkTarget compares the medians with the bar.
+func (x *row) checkTarget(b target, absolute bool) {
+	v, unit := x.Median[libMoldau], ""
+	if !absolute {
+		kafka := x.Median[libKafka]
+		if v == 0 || kafka == 0 {
 			return
 		}
-		x.Ratio = v / their
+		x.Ratio = v / kafka
 		v, unit = x.Ratio, " times"
 	}
 	pass, sign := v <= b.value, "≤"
 	if b.atLeast {
 		pass, sign = v >= b.value, "≥"
 	}
-	x.Pass, x.Bar = &pass, fmt.Sprintf("%s %s%s", sign, subject.Number(b.value), unit)
+	x.Pass, x.Target = &pass, fmt.Sprintf("%s %s%s", sign, subject.FormatNumber(b.value), unit)
 }
 
 // Failed reports whether a bar is missed.
@@ -145,12 +145,12 @@ func (r *result) WriteTable(out io.Writer) error {
 		last = x.Workload
 		verdict := ""
 		if x.Pass != nil {
-			verdict = "FAIL " + x.Bar
+			verdict = "FAIL " + x.Target
 			if *x.Pass {
-				verdict = "PASS " + x.Bar
+				verdict = "PASS " + x.Target
 			}
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", name, x.Metric, subject.Number(x.Median[ours]), subject.Number(x.Median[theirs]), subject.Number(x.Ratio), verdict)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", name, x.Metric, subject.FormatNumber(x.Median[libMoldau]), subject.FormatNumber(x.Median[libKafka]), subject.FormatNumber(x.Ratio), verdict)
 	}
 	if err := w.Flush(); err != nil {
 		return err
@@ -167,8 +167,8 @@ func (r *result) writeTitles(out io.Writer) error {
 		}
 		last = x.Workload
 		how := ""
-		if x.Setting[theirs] != "" {
-			how = "; Kafka Streams with " + x.Setting[theirs]
+		if x.Setting[libKafka] != "" {
+			how = "; Kafka Streams with " + x.Setting[libKafka]
 		}
 		if _, err := fmt.Fprintf(out, "%-13s %s%s\n", x.Workload, x.Title, how); err != nil {
 			return err

@@ -15,9 +15,9 @@ import (
 type soak struct{}
 
 const (
-	soakRate = 5000 // records a second for each of two topics
-	soakPace = 10   // seconds between the times of records that come within one
-	soakTick = 200 * time.Millisecond
+	soakRate    = 5000 // records a second for each of two topics
+	soakSpeedup = 10   // seconds between the times of records that come within one
+	soakTick    = 200 * time.Millisecond
 )
 
 func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
@@ -32,12 +32,12 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, a.end(ctx)) }()
+	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
 
 	started, records := time.Now(), 0
-	words, from := zipf(100_000), started.Add(-soakPace*length)
-	f := feed(func(r *rand.Rand, n int) (int, load.Record) {
-		at := from.Add(time.Duration(n) * time.Second * soakPace / soakRate)
+	words, from := zipf(100_000), started.Add(-soakSpeedup*length)
+	f := generator(func(r *rand.Rand, n int) (int, load.Record) {
+		at := from.Add(time.Duration(n) * time.Second * soakSpeedup / soakRate)
 		return n % partitions, load.Record{Key: numbered("key-", n), Value: numbered("word-", words(r, n)), Time: at}
 	})
 	var peaks [4]int64 // of each quarter
@@ -52,7 +52,7 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 		records = next
 		memory, err := a.Memory()
 		if err != nil {
-			return nil, errors.Join(err, a.done(ctx, topics...)) // which tells why the application has ended
+			return nil, errors.Join(err, a.awaitCaughtUp(ctx, topics...)) // which tells why the application has ended
 		}
 		quarter := &peaks[4*at/length]
 		*quarter = max(*quarter, memory)
@@ -62,12 +62,12 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 		case <-tick.C:
 		}
 	}
-	if err := a.done(ctx, append(topics, name+"-counts-repartition")...); err != nil {
+	if err := a.awaitCaughtUp(ctx, append(topics, name+"-counts-repartition")...); err != nil {
 		return nil, fmt.Errorf("after %d records: %w", records, err)
 	}
 	m = measurement{peak: float64(peaks[3]) / (1 << 20)}
 	if min(peaks[1], peaks[3]) > 0 { // in a few seconds a quarter may be missed
 		m[growth] = float64(peaks[3]) / float64(peaks[1])
 	}
-	return m, flow{answer: number}.check(ctx, t, records)
+	return m, flow{tally: countRecords}.check(ctx, t, records)
 }

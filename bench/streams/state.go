@@ -28,19 +28,19 @@ func (restore) measure(ctx context.Context, t *trial) (measurement, error) {
 	var m measurement
 	for i, n := range []int{0, rows} {
 		t.name = name + []string{"-empty", "-full"}[i]
-		took, err := begin(ctx, t, n)
+		usage, err := measureStartup(ctx, t, n)
 		if err != nil {
 			return nil, err
 		}
-		both[i] = took
+		both[i] = usage
 	}
 	m = measurement{peak: both[1].memory}
-	m.cost(both[0], both[1], rows)
+	m.setCost(both[0], both[1], rows)
 	return m, nil
 }
 
-// begin tells what a process needs until it has counted the first words with a store of so many rows.
-func begin(ctx context.Context, t *trial, rows int) (r resources, err error) {
+// measureStartup tells what a process needs until it has counted the first words with a store of so many rows.
+func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err error) {
 	for _, topic := range []string{t.name + ".in", t.name + ".with", t.name + ".out"} {
 		if err := t.cluster.CreateTopic(ctx, topic, partitions, nil); err != nil {
 			return r, err
@@ -51,15 +51,15 @@ func begin(ctx context.Context, t *trial, rows int) (r resources, err error) {
 		return r, err
 	}
 	count := binary.BigEndian.AppendUint64(nil, 1)
-	by := kgo.StickyKeyPartitioner(nil).ForTopic(changelog) // as all clients do, so that words are found where they are looked for
-	counted := feed(func(_ *rand.Rand, n int) (int, load.Record) {
+	partitioner := kgo.StickyKeyPartitioner(nil).ForTopic(changelog) // as all clients do, so that words are found where they are looked for
+	counted := generator(func(_ *rand.Rand, n int) (int, load.Record) {
 		key := numbered("word-", n)
-		return by.Partition(&kgo.Record{Key: key}, partitions), load.Record{Key: key, Value: count, Time: begun}
+		return partitioner.Partition(&kgo.Record{Key: key}, partitions), load.Record{Key: key, Value: count, Time: baseTime}
 	})
 	if err := counted.fill(ctx, t, changelog, rows); err != nil {
 		return r, err
 	}
-	if err := remember(ctx, t); err != nil {
+	if err := commitInitialOffsets(ctx, t); err != nil {
 		return r, err
 	}
 	const more = 1000 // words that are counted once the store is there
@@ -71,17 +71,17 @@ func begin(ctx context.Context, t *trial, rows int) (r resources, err error) {
 	if err != nil {
 		return r, err
 	}
-	defer func() { err = errors.Join(err, a.end(ctx)) }()
-	if err := a.done(ctx, t.name+".in", t.name+"-counts-repartition"); err != nil {
+	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
+	if err := a.awaitCaughtUp(ctx, t.name+".in", t.name+"-counts-repartition"); err != nil {
 		return r, err
 	}
-	took := time.Since(started)
+	elapsed := time.Since(started)
 	if r, err = a.resources(t); err != nil {
 		return r, err
 	}
-	r.at = time.Time{}.Add(took)
-	return r, flow{answer: func(last map[string]int64, _ int) int64 {
-		n := sum(last, 0)
+	r.at = time.Time{}.Add(elapsed)
+	return r, flow{tally: func(last map[string]int64, _ int) int64 {
+		n := sumCounts(last, 0)
 		if rows > 0 {
 			n -= int64(len(last)) // each of them was there once already
 		}
@@ -89,8 +89,8 @@ func begin(ctx context.Context, t *trial, rows int) (r resources, err error) {
 	}}.check(ctx, t, more)
 }
 
-// remember commits offsets for the application, since one that has rows and none of them has lost them.
-func remember(ctx context.Context, t *trial) error {
+// commitInitialOffsets commits offsets for the application, since one that has rows and none of them has lost them.
+func commitInitialOffsets(ctx context.Context, t *trial) error {
 	topic := t.name + "-counts-repartition"
 	if err := t.cluster.CreateTopic(ctx, topic, partitions, nil); err != nil {
 		return err
@@ -110,7 +110,7 @@ func remember(ctx context.Context, t *trial) error {
 // fillRecords is how much is encoded at once.
 const fillRecords = 200_000
 
-func (f feed) fill(ctx context.Context, t *trial, topic string, records int) error {
+func (f generator) fill(ctx context.Context, t *trial, topic string, records int) error {
 	for from := 0; from < records; from += fillRecords {
 		if err := t.cluster.Fill(ctx, topic, f.batches(from, min(from+fillRecords, records))); err != nil {
 			return err
@@ -141,26 +141,26 @@ func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, a.end(ctx)) }()
-	if err := a.done(ctx, in); err != nil {
+	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
+	if err := a.awaitCaughtUp(ctx, in); err != nil {
 		return nil, err
 	}
 	if err := f.fill(ctx, t, in, rows/2); err != nil { // the first keys again
 		return nil, err
 	}
 	a.Kill()
-	left, err := a.lag(ctx, []string{in})
+	lagAtKill, err := a.lag(ctx, []string{in})
 	if err != nil {
 		return nil, err
 	}
-	if left == 0 {
+	if lagAtKill == 0 {
 		return nil, errors.New("the process was killed too late: it had done everything")
 	}
 	started := time.Now()
 	if err := a.run(); err != nil {
 		return nil, err
 	}
-	if err := a.until(ctx, func(now int64) bool { return now < left }, in); err != nil {
+	if err := a.awaitLag(ctx, func(now int64) bool { return now < lagAtKill }, in); err != nil {
 		return nil, err
 	}
 	return measurement{seconds: time.Since(started).Seconds()}, nil

@@ -14,12 +14,12 @@ import (
 func TestVerdicts(t *testing.T) {
 	r := newResult(&options{Flags: &subject.Flags{Reps: 3}})
 	runs := map[string][]measurement{
-		ours:   {{rate: 3e6, cpu: 9, peak: 100}, {rate: 1, cpu: 1, peak: 100}, {rate: 3e6, cpu: 1, peak: 100}},
-		theirs: {{rate: 1e6, cpu: 4, peak: 200}},
+		libMoldau: {{rate: 3e6, cpu: 9, peak: 100}, {rate: 1, cpu: 1, peak: 100}, {rate: 3e6, cpu: 1, peak: 100}},
+		libKafka:  {{rate: 1e6, cpu: 4, peak: 200}},
 	}
 	for library, all := range runs {
 		for _, m := range all {
-			r.take(workloads[0], library, settings[0], m)
+			r.addRun(workloads[0], library, kafkaConfigs[0], m)
 		}
 	}
 	var table, js bytes.Buffer
@@ -55,8 +55,8 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// TestOursAlone runs every workload, shortly, with our library.
-func TestOursAlone(t *testing.T) {
+// TestMoldauAlone runs every workload, shortly, with our library.
+func TestMoldauAlone(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it builds a broker and runs it")
 	}
@@ -72,7 +72,7 @@ func TestOursAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, x := range r.Rows {
-		if len(x.Samples[ours]) != 1 {
+		if len(x.Samples[libMoldau]) != 1 {
 			t.Errorf("%s, %s: %v", x.Workload, x.Metric, x.Samples)
 		}
 	}

@@ -39,9 +39,9 @@ func NewFlags(name, help, only, quick string) *Flags {
 	return f
 }
 
-// Read parses the arguments. bounds are what own flags have to keep to, and kept whether they do. Where there is nothing to run, ok is false and
+// ParseArgs parses the arguments. bounds are what own flags have to keep to, and kept whether they do. Where there is nothing to run, ok is false and
 // code the exit code.
-func (f *Flags) Read(args []string, stdout, stderr io.Writer, bounds string, kept func() bool) (code int, ok bool) {
+func (f *Flags) ParseArgs(args []string, stdout, stderr io.Writer, constraints string, valid func() bool) (code int, ok bool) {
 	f.SetOutput(stderr)
 	for _, a := range args {
 		if a == "-h" || a == "-help" || a == "--help" {
@@ -53,8 +53,8 @@ func (f *Flags) Read(args []string, stdout, stderr io.Writer, bounds string, kep
 		return 0, false
 	case err != nil:
 		return 2, false
-	case f.NArg() > 0 || f.Reps < 1 || f.format != "table" && f.format != "json" || !kept():
-		fmt.Fprintf(stderr, "%s: takes flags only; -reps begins at 1, %s, -o is table or json; see %[1]s --help\n", f.Name(), bounds)
+	case f.NArg() > 0 || f.Reps < 1 || f.format != "table" && f.format != "json" || !valid():
+		fmt.Fprintf(stderr, "%s: takes flags only; -reps begins at 1, %s, -o is table or json; see %[1]s --help\n", f.Name(), constraints)
 		return 2, false
 	}
 	return 0, true
@@ -66,8 +66,8 @@ type Result interface {
 	Failed() bool // a bar is missed
 }
 
-// Tell prints a result, or why there is none, and returns the exit code.
-func (f *Flags) Tell(r Result, err error, stdout, stderr io.Writer) int {
+// PrintResult prints a result, or why there is none, and returns the exit code.
+func (f *Flags) PrintResult(r Result, err error, stdout, stderr io.Writer) int {
 	switch {
 	case err != nil:
 	case f.format == "json":

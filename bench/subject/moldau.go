@@ -34,7 +34,7 @@ func StartMoldau(binary, dir string, settings ...string) (*Moldau, error) {
 		return nil, err
 	}
 	m := &Moldau{Address: "127.0.0.1:" + kafka, status: "127.0.0.1:" + status}
-	if m.command, err = serve(binary, m.Address, dir, append([]string{"moldau.http.listener=" + m.status}, settings...)); err != nil {
+	if m.command, err = serveCommand(binary, m.Address, dir, append([]string{"moldau.http.listener=" + m.status}, settings...)); err != nil {
 		return nil, err
 	}
 	m.command.Stderr = os.Stderr
@@ -53,8 +53,8 @@ func StartMoldau(binary, dir string, settings ...string) (*Moldau, error) {
 	return nil, fmt.Errorf("%s did not open its port in 30 s", binary)
 }
 
-// serve is the command that runs the binary.
-func serve(binary, address, dir string, settings []string) (*exec.Cmd, error) {
+// serveCommand is the command that runs the binary.
+func serveCommand(binary, address, dir string, settings []string) (*exec.Cmd, error) {
 	if _, err := os.Stat(binary); err != nil {
 		return nil, fmt.Errorf("there is no binary %s: run make build first, or name another by -moldau", binary)
 	}

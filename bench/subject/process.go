@@ -85,18 +85,18 @@ func (p *Process) Memory() (int64, error) { return p.memory("VmRSS:") }
 // MemoryPeak is the most that the broker has had resident, in bytes; it needs Linux.
 func (p *Process) MemoryPeak() (int64, error) { return p.memory("VmHWM:") }
 
-func (p *Process) memory(row string) (int64, error) {
+func (p *Process) memory(field string) (int64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID))
 	if err != nil {
 		return 0, fmt.Errorf("memory of process %d: %w", p.PID, err)
 	}
 	for line := range bytes.Lines(text) {
-		if rest, ok := bytes.CutPrefix(line, []byte(row)); ok {
+		if rest, ok := bytes.CutPrefix(line, []byte(field)); ok {
 			if f := bytes.Fields(rest); len(f) > 0 {
 				kib, err := strconv.ParseInt(string(f[0]), 10, 64)
 				return kib << 10, err
 			}
 		}
 	}
-	return 0, fmt.Errorf("memory of process %d: no %s in its status", p.PID, row)
+	return 0, fmt.Errorf("memory of process %d: no %s in its status", p.PID, field)
 }

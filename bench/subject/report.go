@@ -37,8 +37,8 @@ func Median(samples []float64) float64 {
 	return (s[(n-1)/2] + s[n/2]) / 2
 }
 
-// Number has three digits that count, or all before the point. 0 is what was not measured.
-func Number(v float64) string {
+// FormatNumber has three digits that count, or all before the point. 0 is what was not measured.
+func FormatNumber(v float64) string {
 	switch {
 	case v == 0:
 		return "-"

@@ -54,7 +54,7 @@ func Start(ctx context.Context, name string, o Options, dir string) (*Subject, e
 				return nil, err
 			}
 		}
-		if s.command, err = serve(o.Moldau, address, filepath.Join(dir, "data"), append([]string{"moldau.http.listener="}, o.Settings...)); err != nil {
+		if s.command, err = serveCommand(o.Moldau, address, filepath.Join(dir, "data"), append([]string{"moldau.http.listener="}, o.Settings...)); err != nil {
 			return nil, err
 		}
 	case "kafka":

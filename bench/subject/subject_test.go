@@ -15,7 +15,7 @@ func TestCPUTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	x := 0
-	for begun := time.Now(); time.Since(begun) < 2*time.Second; { // until the kernel has charged some of it
+	for start := time.Now(); time.Since(start) < 2*time.Second; { // until the kernel has charged some of it
 		for i := range 1 << 20 {
 			x += i
 		}

@@ -54,7 +54,7 @@ func (ws *Warmups) Run(s *Subject, spec WarmupSpec) error {
 		w.Costs = append(w.Costs, cost)
 		w.Seconds, w.Stable = time.Since(start).Seconds(), isStable(w.Costs)
 		fmt.Fprintf(spec.Progress, "warming up %s for %s, round %d, %.0f s: %s %s\n",
-			s.Name, w.Workload, len(w.Costs), w.Seconds, w.Unit, Number(cost))
+			s.Name, w.Workload, len(w.Costs), w.Seconds, w.Unit, FormatNumber(cost))
 		if s.Name != "kafka" {
 			break
 		}
@@ -84,7 +84,7 @@ func (w Warmup) String() string {
 		verdict = "stable"
 	}
 	return fmt.Sprintf("Kafka's warm-up for %s: %s after round %d (%.0f s); %s went from %s to %s",
-		w.Workload, verdict, len(w.Costs), w.Seconds, w.Unit, Number(w.Costs[0]), Number(w.Costs[len(w.Costs)-1]))
+		w.Workload, verdict, len(w.Costs), w.Seconds, w.Unit, FormatNumber(w.Costs[0]), FormatNumber(w.Costs[len(w.Costs)-1]))
 }
 
 // Write prints one line for each warm-up, followed by an empty line if there are any.

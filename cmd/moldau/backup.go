@@ -18,11 +18,11 @@ import (
 
 // newBackup takes, checks and brings back backups of a broker.
 func newBackup(c *cli) *cobra.Command {
-	return newGroup("backup", "Back up a running broker, and restore it",
+	return newParentCommand("backup", "Back up a running broker, and restore it",
 		`  moldau backup create /mnt/backups
   moldau backup verify /mnt/backups
   moldau backup restore /mnt/backups --to /var/lib/moldau`,
-		newBackupCreate(c), alone(newBackupList(c)), alone(newBackupVerify(c)), alone(newBackupRestore(c)))
+		newBackupCreate(c), withoutClientFlags(newBackupList(c)), withoutClientFlags(newBackupVerify(c)), withoutClientFlags(newBackupRestore(c)))
 }
 
 // createdBackup is what `backup create` shows.
@@ -35,7 +35,7 @@ type createdBackup struct {
 	Copied     int64            `json:"copied"`
 	Shared     int64            `json:"shared"`
 	Missing    []backup.Missing `json:"missing"`
-	Damaged    []string         `json:"damaged"`
+	Corrupt    []string         `json:"damaged"`
 }
 
 func newBackupCreate(c *cli) *cobra.Command {
@@ -53,7 +53,7 @@ remove its directory. Of a broker that has stopped, name the directories with --
 		Example: `  moldau backup create /mnt/backups
   moldau backup create /mnt/backups -b 127.0.0.1:19092 --limit 50
   moldau backup create /mnt/backups --from /var/lib/moldau -o json`,
-		Args: takes(1, 1),
+		Args: argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if limit < 0 {
 				return usagef("--limit must be at least 0")
@@ -69,71 +69,71 @@ remove its directory. Of a broker that has stopped, name the directories with --
 }
 
 func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
-	asked := &asker{c: c}
-	defer asked.close()
-	o.Ask = asked.live
+	source := &backupSource{c: c}
+	defer source.close()
+	o.QueryBroker = source.fetchLiveState
 	if len(o.From) == 0 {
 		var err error
-		if o.From, err = asked.logDirs(cmd.Context()); err != nil {
+		if o.From, err = source.logDirs(cmd.Context()); err != nil {
 			return err
 		}
 	}
-	shown := c.everySecond()
+	status := c.newThrottledProgress()
 	o.Progress = func(done, total int, bytes int64) {
-		shown.show(func() string {
-			return fmt.Sprintf("%d of %s, %s copied", done, plural(int64(total), "partition"), byteSize(float64(bytes)))
+		status.show(func() string {
+			return fmt.Sprintf("%d of %s, %s copied", done, plural(int64(total), "partition"), formatBytes(float64(bytes)))
 		})
 	}
-	made, err := backup.Create(cmd.Context(), o)
-	shown.clear()
+	created, err := backup.Create(cmd.Context(), o)
+	status.clear()
 	if err != nil {
 		return err
 	}
-	out := createdBackup{made.ID, made.ClusterID, made.NodeID, len(made.Partitions), made.Bytes(), made.Copied, made.Shared, made.Missing, made.Damaged()}
+	out := createdBackup{created.ID, created.ClusterID, created.NodeID, len(created.Partitions), created.Bytes(), created.Copied, created.Shared, created.Missing, created.CorruptPartitions()}
 	err = c.print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "backup %s of node %d of cluster %s: %s, %s; %s copied, %s shared with the one before\n", out.ID, out.NodeID, out.ClusterID,
-			plural(int64(out.Partitions), "partition"), byteSize(float64(out.Bytes)), byteSize(float64(out.Copied)), byteSize(float64(out.Shared)))
+			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)), formatBytes(float64(out.Copied)), formatBytes(float64(out.Shared)))
 	})
 	if len(out.Missing) > 0 {
-		err = errors.Join(err, incomplete(out.ID, out.Missing))
+		err = errors.Join(err, missingPartitionsError(out.ID, out.Missing))
 	}
-	return errors.Join(err, damagedIn(made.Manifest, "stop the broker, run 'moldau log repair' on them, and take another; the rest of this one is good"))
+	return errors.Join(err, corruptPartitionsError(created.Manifest, "stop the broker, run 'moldau log repair' on them, and take another; the rest of this one is good"))
 }
 
-// incomplete tells of partitions that a backup has not.
-func incomplete(id string, missing []backup.Missing) error {
+// missingPartitionsError tells of partitions that a backup has not.
+func missingPartitionsError(id string, missing []backup.Missing) error {
 	var list []string
-	rest := "the rest of this one is good"
+	caveat := "the rest of this one is good"
 	for _, m := range missing {
 		if m.Topic == moldau.TransactionTopic {
-			rest = "in the rest of this one the last transactions may be committed in part"
+			caveat = "in the rest of this one the last transactions may be committed in part"
 		}
-		list = append(list, fmt.Sprintf("%s-%d: %s", m.Topic, m.Partition, m.Why))
+		list = append(list, fmt.Sprintf("%s-%d: %s", m.Topic, m.Partition, m.Reason))
 	}
-	return &failure{
-		what: fmt.Sprintf("backup %s lacks %s:\n  %s", id, plural(int64(len(missing)), "partition"), firstOf(list)),
-		try:  "mend what is wrong with them (see the broker's log) and take another; " + rest,
-		err:  backup.ErrIncomplete,
+	return &userError{
+		message: fmt.Sprintf("backup %s lacks %s:\n  %s", id, plural(int64(len(missing)), "partition"), formatTruncatedList(list)),
+		hint:    "mend what is wrong with them (see the broker's log) and take another; " + caveat,
+		err:     backup.ErrIncomplete,
 	}
 }
 
-// damagedIn tells of partitions that a backup has with their damage; nil where there are none.
-func damagedIn(m *backup.Manifest, try string) error {
-	list := m.Damaged()
+// corruptPartitionsError tells of partitions that a backup has with their damage; nil where there are none.
+func corruptPartitionsError(m *backup.Manifest, hint string) error {
+	list := m.CorruptPartitions()
 	if len(list) == 0 {
 		return nil
 	}
-	return &failure{
-		what: fmt.Sprintf("backup %s has %s, copied byte for byte:\n  %s", m.ID, plural(int64(len(list)), "damaged partition"), firstOf(list)),
-		try:  try,
+	return &userError{
+		message: fmt.Sprintf("backup %s has %s, copied byte for byte:\n  %s", m.ID, plural(int64(len(list)), "damaged partition"), formatTruncatedList(list)),
+		hint:    hint,
 	}
 }
 
-// firstOf indents the first lines of a list, and counts the rest.
-func firstOf(list []string) string {
-	const shown = 10
-	if more := len(list) - shown; more > 0 {
-		list = append(list[:shown:shown], fmt.Sprintf("and %d more", more))
+// formatTruncatedList indents the first lines of a list, and counts the rest.
+func formatTruncatedList(list []string) string {
+	const maxItems = 10
+	if more := len(list) - maxItems; more > 0 {
+		list = append(list[:maxItems:maxItems], fmt.Sprintf("and %d more", more))
 	}
 	return strings.Join(list, "\n  ")
 }
@@ -146,7 +146,7 @@ type listedBackup struct {
 	NodeID     int32     `json:"node_id"`
 	Partitions int       `json:"partitions"`
 	Missing    int       `json:"missing"`
-	Damaged    int       `json:"damaged"`
+	Corrupt    int       `json:"damaged"`
 	Bytes      int64     `json:"bytes"`
 }
 
@@ -155,7 +155,7 @@ func newBackupList(c *cli) *cobra.Command {
 		Use:     "list REPO",
 		Short:   "List the backups in a directory",
 		Example: "  moldau backup list /mnt/backups",
-		Args:    takes(1, 1),
+		Args:    argsBetween(1, 1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			fsys := env.ReadOnlyOS{}
 			ids, err := backup.List(fsys, args[0])
@@ -163,24 +163,24 @@ func newBackupList(c *cli) *cobra.Command {
 				return err
 			}
 			list := []listedBackup{}
-			var broken []error
+			var manifestErrs []error
 			for _, id := range ids {
 				m, err := backup.ReadManifest(fsys, args[0], id)
 				if err != nil {
-					broken = append(broken, err)
+					manifestErrs = append(manifestErrs, err)
 					continue
 				}
-				list = append(list, listedBackup{id, time.UnixMilli(m.CreatedMs).UTC(), m.ClusterID, m.NodeID, len(m.Partitions), len(m.Missing), len(m.Damaged()), m.Bytes()})
+				list = append(list, listedBackup{id, time.UnixMilli(m.CreatedMs).UTC(), m.ClusterID, m.NodeID, len(m.Partitions), len(m.Missing), len(m.CorruptPartitions()), m.Bytes()})
 			}
 			err = c.print(list, func(w io.Writer) {
 				var rows [][]string
 				for _, b := range list {
 					rows = append(rows, []string{b.ID, b.Created.Format(time.RFC3339), b.ClusterID, strconv.Itoa(int(b.NodeID)),
-						strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), strconv.Itoa(b.Damaged), byteSize(float64(b.Bytes))})
+						strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), strconv.Itoa(b.Corrupt), formatBytes(float64(b.Bytes))})
 				}
-				table(w, []string{"BACKUP", "TAKEN", "CLUSTER", "NODE", "PARTITIONS", "MISSING", "DAMAGED", "BYTES"}, rows)
+				writeTable(w, []string{"BACKUP", "TAKEN", "CLUSTER", "NODE", "PARTITIONS", "MISSING", "DAMAGED", "BYTES"}, rows)
 			})
-			return errors.Join(append([]error{err}, broken...)...)
+			return errors.Join(append([]error{err}, manifestErrs...)...)
 		},
 	}
 }
@@ -191,7 +191,7 @@ type verifiedBackup struct {
 	Bytes    int64            `json:"bytes"`
 	Problems []backup.Problem `json:"problems"`
 	Missing  []backup.Missing `json:"missing"`
-	Damaged  []string         `json:"damaged"`
+	Corrupt  []string         `json:"damaged"`
 }
 
 func newBackupVerify(c *cli) *cobra.Command {
@@ -202,36 +202,36 @@ func newBackupVerify(c *cli) *cobra.Command {
 the checksums of the manifest. The exit code is 1 where something is not as it was.`,
 		Example: `  moldau backup verify /mnt/backups
   moldau backup verify /mnt/backups 20261127T110000Z -o json`,
-		Args: takes(1, 2),
+		Args: argsBetween(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			m, err := backup.Newest(env.ReadOnlyOS{}, args[0], second(args))
+			m, err := backup.Newest(env.ReadOnlyOS{}, args[0], backupIDArg(args))
 			if err != nil {
 				return err
 			}
-			shown := c.everySecond()
-			problems, err := backup.Verify(cmd.Context(), env.ReadOnlyOS{}, args[0], m, shown.bytes)
-			shown.clear()
+			status := c.newThrottledProgress()
+			problems, err := backup.Verify(cmd.Context(), env.ReadOnlyOS{}, args[0], m, status.showBytes)
+			status.clear()
 			if err != nil {
 				return err
 			}
-			err = c.print(verifiedBackup{m.ID, m.Bytes(), problems, m.Missing, m.Damaged()}, func(w io.Writer) {
+			err = c.print(verifiedBackup{m.ID, m.Bytes(), problems, m.Missing, m.CorruptPartitions()}, func(w io.Writer) {
 				for _, p := range problems {
-					fmt.Fprintf(w, "%s: %s\n", p.File, p.What)
+					fmt.Fprintf(w, "%s: %s\n", p.File, p.Description)
 				}
-				fmt.Fprintf(w, "backup %s: %s read, %s\n", m.ID, byteSize(float64(m.Bytes())), plural(int64(len(problems)), "problem"))
+				fmt.Fprintf(w, "backup %s: %s read, %s\n", m.ID, formatBytes(float64(m.Bytes())), plural(int64(len(problems)), "problem"))
 			})
 			if len(problems) > 0 {
-				err = errors.Join(err, errUnsound)
+				err = errors.Join(err, errProblemsFound)
 			}
 			if len(m.Missing) > 0 {
-				err = errors.Join(err, incomplete(m.ID, m.Missing))
+				err = errors.Join(err, missingPartitionsError(m.ID, m.Missing))
 			}
-			return errors.Join(err, damagedIn(m, "take an earlier backup of the list, or run 'moldau log repair' on them after a restore"))
+			return errors.Join(err, corruptPartitionsError(m, "take an earlier backup of the list, or run 'moldau log repair' on them after a restore"))
 		},
 	}
 }
 
-func second(args []string) string {
+func backupIDArg(args []string) string {
 	if len(args) > 1 {
 		return args[1]
 	}
@@ -246,7 +246,7 @@ type restoredBackup struct {
 	Partitions int              `json:"partitions"`
 	Bytes      int64            `json:"bytes"`
 	Missing    []backup.Missing `json:"missing"`
-	Damaged    []string         `json:"damaged"`
+	Corrupt    []string         `json:"damaged"`
 	Open       []string         `json:"open_transactions"` // known once it is restored
 }
 
@@ -262,12 +262,12 @@ backup has. Leader epochs and producer ids go on from further up, so that client
 saw more than the backup has notice.`,
 		Example: `  moldau backup restore /mnt/backups --to /var/lib/moldau --dry-run
   moldau backup restore /mnt/backups 20261127T110000Z --to /var/lib/moldau`,
-		Args: takes(1, 2),
+		Args: argsBetween(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.To == "" {
 				return usagef("--to is missing: the directory to be made, which is to be the log.dirs of 'moldau serve'")
 			}
-			m, err := backup.Newest(env.ReadOnlyOS{}, args[0], second(args))
+			m, err := backup.Newest(env.ReadOnlyOS{}, args[0], backupIDArg(args))
 			if err != nil {
 				return err
 			}
@@ -284,30 +284,30 @@ saw more than the backup has notice.`,
 
 func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.RestoreOptions, dryRun bool) error {
 	open := []string{}
-	o.Open = func(line string) { open = append(open, line) }
+	o.OnOpenTransaction = func(line string) { open = append(open, line) }
 	err := m.Check(o)
 	if err == nil && !dryRun {
-		shown := c.everySecond()
-		o.Progress = shown.bytes
+		status := c.newThrottledProgress()
+		o.Progress = status.showBytes
 		err = m.Restore(cmd.Context(), o)
-		shown.clear()
+		status.clear()
 	}
 	if errors.Is(err, backup.ErrIncomplete) {
-		return &failure{what: err.Error(), try: "take another backup of the list, or go on without them with --incomplete", err: err}
+		return &userError{message: err.Error(), hint: "take another backup of the list, or go on without them with --incomplete", err: err}
 	}
 	if err != nil {
 		return err
 	}
-	out := restoredBackup{m.ID, o.To, dryRun, len(m.Partitions), m.Bytes(), m.Missing, m.Damaged(), slices.Sorted(slices.Values(open))}
+	out := restoredBackup{m.ID, o.To, dryRun, len(m.Partitions), m.Bytes(), m.Missing, m.CorruptPartitions(), slices.Sorted(slices.Values(open))}
 	err = c.print(out, func(w io.Writer) {
-		what := fmt.Sprintf("backup %s of node %d of cluster %s, %s, %s", m.ID, m.NodeID, m.ClusterID,
-			plural(int64(out.Partitions), "partition"), byteSize(float64(out.Bytes)))
+		summary := fmt.Sprintf("backup %s of node %d of cluster %s, %s, %s", m.ID, m.NodeID, m.ClusterID,
+			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)))
 		if dryRun {
-			fmt.Fprintf(w, "would restore %s, to %s; nothing was changed\n", what, o.To)
+			fmt.Fprintf(w, "would restore %s, to %s; nothing was changed\n", summary, o.To)
 			return
 		}
-		writeOpen(w, out.Open, "the broker ends them when it starts; their clients are told to abort, and go on")
-		fmt.Fprintf(w, "restored %s, to %s\nstart it with: %s\n", what, o.To, startCommand(c.program, o.To, m.NodeID))
+		writeOpenTransactions(w, out.Open, "the broker ends them when it starts; their clients are told to abort, and go on")
+		fmt.Fprintf(w, "restored %s, to %s\nstart it with: %s\n", summary, o.To, startCommand(c.program, o.To, m.NodeID))
 	})
-	return errors.Join(err, damagedIn(m, fmt.Sprintf("before the broker starts, run 'moldau log repair' on them in %s; the rest is good", o.To)))
+	return errors.Join(err, corruptPartitionsError(m, fmt.Sprintf("before the broker starts, run 'moldau log repair' on them in %s; the rest is good", o.To)))
 }

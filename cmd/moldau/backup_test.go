@@ -11,37 +11,37 @@ import (
 )
 
 func TestBackupCommands(t *testing.T) {
-	s := newShell(t, "MOLDAU_BOOTSTRAP="+ownBroker(t))
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+startTestBroker(t))
 	repo, to := filepath.Join(t.TempDir(), "repo"), filepath.Join(t.TempDir(), "restored")
-	s.ok("", "topic", "create", "orders", "-p", "2")
-	s.ok("a\nb\n", "produce", "orders")
-	if out := s.ok("", "backup", "create", repo); !strings.Contains(out, "2 partitions") || !strings.Contains(out, "0 B shared") {
+	s.mustRun("", "topic", "create", "orders", "-p", "2")
+	s.mustRun("a\nb\n", "produce", "orders")
+	if out := s.mustRun("", "backup", "create", repo); !strings.Contains(out, "2 partitions") || !strings.Contains(out, "0 B shared") {
 		t.Errorf("created: %s", out)
 	}
-	var made createdBackup
-	if err := json.Unmarshal([]byte(s.ok("", "backup", "create", repo, "-o", "json")), &made); err != nil || made.Partitions != 2 || made.ID == "" {
-		t.Errorf("created: %+v, %v", made, err)
+	var created createdBackup
+	if err := json.Unmarshal([]byte(s.mustRun("", "backup", "create", repo, "-o", "json")), &created); err != nil || created.Partitions != 2 || created.ID == "" {
+		t.Errorf("created: %+v, %v", created, err)
 	}
 	var list []listedBackup
-	if err := json.Unmarshal([]byte(s.ok("", "backup", "list", repo, "-o", "json")), &list); err != nil || len(list) != 2 || list[1].ID != made.ID {
+	if err := json.Unmarshal([]byte(s.mustRun("", "backup", "list", repo, "-o", "json")), &list); err != nil || len(list) != 2 || list[1].ID != created.ID {
 		t.Errorf("listed: %+v, %v", list, err)
 	}
-	if out := s.ok("", "backup", "verify", repo); !strings.Contains(out, made.ID) || !strings.Contains(out, "0 problems") {
+	if out := s.mustRun("", "backup", "verify", repo); !strings.Contains(out, created.ID) || !strings.Contains(out, "0 problems") {
 		t.Errorf("verified: %s", out)
 	}
-	if out := s.ok("", "backup", "restore", repo, "--to", to, "--dry-run"); !strings.Contains(out, "nothing was changed") {
+	if out := s.mustRun("", "backup", "restore", repo, "--to", to, "--dry-run"); !strings.Contains(out, "nothing was changed") {
 		t.Errorf("dry run: %s", out)
 	}
 	if _, err := os.Stat(to); err == nil {
 		t.Error("the dry run has made the target")
 	}
-	if out := s.ok("", "backup", "restore", repo, list[0].ID, "--to", to); !strings.Contains(out, "serve --set log.dirs="+to) {
+	if out := s.mustRun("", "backup", "restore", repo, list[0].ID, "--to", to); !strings.Contains(out, "serve --set log.dirs="+to) {
 		t.Errorf("restored: %s", out)
 	}
 	if r := s.run("", "backup", "restore", repo, "--to", to); r.code != exitFailed || !strings.Contains(r.stderr, "not empty") {
 		t.Errorf("restored twice: exit code %d, %s", r.code, r.stderr)
 	}
-	records := filepath.Join(repo, made.ID, "metadata.records")
+	records := filepath.Join(repo, created.ID, "metadata.records")
 	if err := os.WriteFile(records, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -50,13 +50,13 @@ func TestBackupCommands(t *testing.T) {
 	}
 }
 
-func TestBackupOfDamageIsNoSuccess(t *testing.T) {
-	s := newShell(t, "MOLDAU_BOOTSTRAP="+ownBroker(t))
+func TestBackupCommandsFailOnCorruptPartition(t *testing.T) {
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+startTestBroker(t))
 	repo, from := t.TempDir(), t.TempDir()
-	s.ok("", "topic", "create", "orders", "-p", "1")
-	s.ok("a\n", "produce", "orders")
-	s.ok("", "backup", "create", repo)
-	s.ok("", "backup", "restore", repo, "--to", from)
+	s.mustRun("", "topic", "create", "orders", "-p", "1")
+	s.mustRun("a\n", "produce", "orders")
+	s.mustRun("", "backup", "create", repo)
+	s.mustRun("", "backup", "restore", repo, "--to", from)
 	if err := os.Truncate(filepath.Join(from, "orders-0", "00000000000000000000.log"), 30); err != nil {
 		t.Fatal(err)
 	}
@@ -69,13 +69,13 @@ func TestBackupOfDamageIsNoSuccess(t *testing.T) {
 	}
 }
 
-func TestRestoreTellsWhenTransactionsEnd(t *testing.T) {
+func TestRestoreReportsOpenTransactions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("copies the partitions of __transaction_state twice")
 	}
-	address, repo := ownBroker(t), t.TempDir()
+	address, repo := startTestBroker(t), t.TempDir()
 	s := newShell(t, "MOLDAU_BOOTSTRAP="+address)
-	s.ok("", "topic", "create", "orders")
+	s.mustRun("", "topic", "create", "orders")
 	cl, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("teller"))
 	if err != nil {
 		t.Fatal(err)
@@ -87,8 +87,8 @@ func TestRestoreTellsWhenTransactionsEnd(t *testing.T) {
 	if err := cl.ProduceSync(t.Context(), &kgo.Record{Topic: "orders"}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	s.ok("", "backup", "create", repo)
-	if out := s.ok("", "backup", "restore", repo, "--to", t.TempDir()); !strings.Contains(out, "ends them when it starts") {
+	s.mustRun("", "backup", "create", repo)
+	if out := s.mustRun("", "backup", "restore", repo, "--to", t.TempDir()); !strings.Contains(out, "ends them when it starts") {
 		t.Errorf("restored: %s", out)
 	}
 }

@@ -37,15 +37,15 @@ type benchOptions struct {
 }
 
 func newBench(c *cli) *cobra.Command {
-	return newGroup("bench", "Measure any Kafka-compatible broker", `  moldau bench produce --records 1000000 --size 1024
+	return newParentCommand("bench", "Measure any Kafka-compatible broker", `  moldau bench produce --records 1000000 --size 1024
   moldau bench consume --records 1000000
   moldau bench e2e --rate 20000 --duration 30s
   moldau bench txn --clients 20`,
 		newBenchProduce(c), newBenchConsume(c), newBenchE2E(c), newBenchTxn(c))
 }
 
-// topicFlags are the flags about the topic: every bench uses one of its own unless it is given one.
-func (o *benchOptions) topicFlags(cmd *cobra.Command) {
+// addTopicFlags are the flags about the topic: every bench uses one of its own unless it is given one.
+func (o *benchOptions) addTopicFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.SortFlags = false
 	f.StringVar(&o.topic, "topic", "", "topic to use, created if absent and kept; without it a new one is made and deleted")
@@ -55,19 +55,19 @@ func (o *benchOptions) topicFlags(cmd *cobra.Command) {
 	f.IntVar(&o.clients, "clients", 1, "clients, each with connections of its own")
 }
 
-// recordFlags are the flags about the records and how they are produced.
-func (o *benchOptions) recordFlags(cmd *cobra.Command) {
+// addRecordFlags are the flags about the records and how they are produced.
+func (o *benchOptions) addRecordFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.IntVar(&o.size, "size", 1024, "bytes of a record's value")
-	f.Var(newChoice(&o.payload, "random", "random", "text", "zero"), "payload", "content of the values: not compressible, like logs, or all the same")
+	f.Var(newEnumFlag(&o.payload, "random", "random", "text", "zero"), "payload", "content of the values: not compressible, like logs, or all the same")
 	f.Int32Var(&o.batchBytes, "batch-bytes", 64<<10, "the largest batch in bytes")
 	f.DurationVar(&o.linger, "linger", 0, "how long to wait for more records to a batch")
-	f.Var(newChoice(&o.acks, "all", "all", "1", "0"), "acks", "who must have a record before it counts")
-	f.VarP(newChoice(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression of batches")
+	f.Var(newEnumFlag(&o.acks, "all", "all", "1", "0"), "acks", "who must have a record before it counts")
+	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression of batches")
 }
 
-// check finds what is wrong with the flags together.
-func (o *benchOptions) check() error {
+// validate finds what is wrong with the flags together.
+func (o *benchOptions) validate() error {
 	switch {
 	case o.clients < 1:
 		return usagef("--clients must be at least 1")
@@ -99,14 +99,14 @@ func (o *benchOptions) producerOptions(topic string) []kgo.Opt {
 	return opts
 }
 
-// benchTopic makes sure that the bench has its topic. The returned function, never nil, deletes it if it was made for this run
+// ensureBenchTopic makes sure that the bench has its topic. The returned function, never nil, deletes it if it was made for this run
 // only.
-func (c *cli) benchTopic(ctx context.Context, cl *client, o *benchOptions) (name string, discard func() error, err error) {
+func (c *cli) ensureBenchTopic(ctx context.Context, cl *client, o *benchOptions) (name string, discard func() error, err error) {
 	name, discard = o.topic, func() error { return nil }
 	if name != "" {
 		details, err := cl.admin.ListTopicsWithInternal(ctx, name)
 		if err != nil {
-			return name, discard, explain(err, name, "")
+			return name, discard, translateError(err, name, "")
 		}
 		if details.Has(name) {
 			return name, discard, nil
@@ -114,30 +114,30 @@ func (c *cli) benchTopic(ctx context.Context, cl *client, o *benchOptions) (name
 	} else {
 		name = "moldau-bench-" + rand.Text()[:8]
 	}
-	settings, err := topicSettings(o.configs)
+	settings, err := parseTopicConfigs(o.configs)
 	if err != nil {
 		return name, discard, err
 	}
 	created, err := cl.admin.CreateTopic(ctx, o.partitions, o.replication, settings, name)
 	if err != nil {
-		return name, discard, explain(err, name, created.ErrMessage)
+		return name, discard, translateError(err, name, created.ErrMessage)
 	}
 	if o.topic == "" {
 		discard = func() error {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
 			defer cancel()
 			deleted, err := cl.admin.DeleteTopic(ctx, name)
-			return explain(err, name, deleted.ErrMessage)
+			return translateError(err, name, deleted.ErrMessage)
 		}
 	}
 	_, err = cl.awaitTopic(ctx, name, c.timeout)
 	return name, discard, err
 }
 
-// benchRun is the frame of a bench: it makes the topic, runs work, deletes the topic and prints the report. An interrupt ends
+// runBench is the frame of a bench: it makes the topic, runs work, deletes the topic and prints the report. An interrupt ends
 // the measurement early; what was measured until then is reported.
-func (c *cli) benchRun(ctx context.Context, o *benchOptions, work func(ctx context.Context, topic string) (benchReport, error)) (err error) {
-	if err := o.check(); err != nil {
+func (c *cli) runBench(ctx context.Context, o *benchOptions, work func(ctx context.Context, topic string) (benchReport, error)) (err error) {
+	if err := o.validate(); err != nil {
 		return err
 	}
 	cl, err := c.connect(ctx)
@@ -145,7 +145,7 @@ func (c *cli) benchRun(ctx context.Context, o *benchOptions, work func(ctx conte
 		return err
 	}
 	defer cl.Close()
-	topic, discard, err := c.benchTopic(ctx, cl, o)
+	topic, discard, err := c.ensureBenchTopic(ctx, cl, o)
 	defer func() { err = errors.Join(err, discard()) }()
 	if err != nil {
 		return err
@@ -194,21 +194,21 @@ func (r benchReport) write(w io.Writer) {
 		unit = "transactions" // of one record
 	}
 	pairs := []string{
-		unit, count(r.Records),
-		"time", seconds(time.Duration(r.Seconds * float64(time.Second))),
-		"throughput", fmt.Sprintf("%s %s/s, %.2f MiB/s", count(int64(r.RecordsPerSec)), unit, r.MiBPerSec),
+		unit, formatCount(r.Records),
+		"time", formatSeconds(time.Duration(r.Seconds * float64(time.Second))),
+		"throughput", fmt.Sprintf("%s %s/s, %.2f MiB/s", formatCount(int64(r.RecordsPerSec)), unit, r.MiBPerSec),
 	}
 	if r.Batches > 0 {
-		pairs = append(pairs, "batches", fmt.Sprintf("%s of %s on average, warm-up included", count(r.Batches), byteSize(float64(r.BatchBytes)/float64(r.Batches))))
+		pairs = append(pairs, "batches", fmt.Sprintf("%s of %s on average, warm-up included", formatCount(r.Batches), formatBytes(float64(r.BatchBytes)/float64(r.Batches))))
 	}
 	if r.Failed > 0 {
-		pairs = append(pairs, "failed", count(r.Failed))
+		pairs = append(pairs, "failed", formatCount(r.Failed))
 	}
-	fields(w, pairs...)
+	writeFields(w, pairs...)
 	var rows [][]string
 	row := func(name string, l *latencies) {
 		if l != nil && l.Count > 0 {
-			rows = append(rows, []string{name, ms(l.Mean), ms(l.P50), ms(l.P90), ms(l.P99), ms(l.P999), ms(l.P9999), ms(l.Max)})
+			rows = append(rows, []string{name, formatMicrosAsMillis(l.Mean), formatMicrosAsMillis(l.P50), formatMicrosAsMillis(l.P90), formatMicrosAsMillis(l.P99), formatMicrosAsMillis(l.P999), formatMicrosAsMillis(l.P9999), formatMicrosAsMillis(l.Max)})
 		}
 	}
 	row("end to end", r.EndToEnd)
@@ -217,8 +217,8 @@ func (r benchReport) write(w io.Writer) {
 	row("schedule lag", r.ScheduleLag)
 	if len(rows) > 0 {
 		fmt.Fprintln(w)
-		table(w, []string{"LATENCY (ms)", "MEAN", "P50", "P90", "P99", "P99.9", "P99.99", "MAX"}, rows)
+		writeTable(w, []string{"LATENCY (ms)", "MEAN", "P50", "P90", "P99", "P99.9", "P99.99", "MAX"}, rows)
 	}
 }
 
-func ms(us float64) string { return strconv.FormatFloat(us/1000, 'f', 3, 64) }
+func formatMicrosAsMillis(us float64) string { return strconv.FormatFloat(us/1000, 'f', 3, 64) }

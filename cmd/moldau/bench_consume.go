@@ -23,15 +23,15 @@ func newBenchConsume(c *cli) *cobra.Command {
 Several clients each read the whole of it.`,
 		Example: `  moldau bench consume --records 5000000
   moldau bench consume --topic orders --records 100000 --clients 4 -o json`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.benchRun(cmd.Context(), &o, func(ctx context.Context, topic string) (benchReport, error) {
+			return c.runBench(cmd.Context(), &o, func(ctx context.Context, topic string) (benchReport, error) {
 				return c.benchConsume(ctx, &o, topic)
 			})
 		},
 	}
-	o.topicFlags(cmd)
-	o.recordFlags(cmd)
+	o.addTopicFlags(cmd)
+	o.addRecordFlags(cmd)
 	cmd.Flags().Int64VarP(&o.records, "records", "n", 1_000_000, "records that each client reads")
 	return cmd
 }
@@ -71,9 +71,9 @@ func (c *cli) benchConsume(ctx context.Context, o *benchOptions, topic string) (
 	watcher.Wait()
 	all := sum(meters)
 	if all.records == 0 {
-		return benchReport{}, errors.Join(errors.New("not one record was read"), explain(all.err, topic, ""))
+		return benchReport{}, errors.Join(errors.New("not one record was read"), translateError(all.err, topic, ""))
 	}
-	return newReport("consume", all, all.last.Sub(started)), explain(all.err, topic, "")
+	return newReport("consume", all, all.last.Sub(started)), translateError(all.err, topic, "")
 }
 
 // readBench reads n records and counts them.
@@ -105,7 +105,7 @@ func (c *cli) fill(ctx context.Context, o *benchOptions, topic string) error {
 	if err != nil {
 		return err
 	}
-	b, err := cl.bounds(ctx, map[string][]int32{topic: details[topic].Partitions.Numbers()}, readUncommitted)
+	b, err := cl.fetchOffsetBounds(ctx, map[string][]int32{topic: details[topic].Partitions.Numbers()}, readUncommitted)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ Records have a schedule that does not wait for the broker. The end-to-end latenc
 which a record was to be sent until a consumer has it, so stalls count in full (no coordinated omission).`,
 		Example: `  moldau bench e2e --rate 1000 --duration 30s --size 100
   moldau bench e2e --rate 20000 --duration 30s --warmup 5s -o json`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.rate == 0 {
 				return usagef("--rate must be more than 0: end-to-end latency is measured at a rate")
@@ -142,13 +142,13 @@ which a record was to be sent until a consumer has it, so stalls count in full (
 			if o.size < stampBytes {
 				return usagef("--size must be at least %d: values bear the moment at which they were to be sent", stampBytes)
 			}
-			return c.benchRun(cmd.Context(), &o, func(ctx context.Context, topic string) (benchReport, error) {
+			return c.runBench(cmd.Context(), &o, func(ctx context.Context, topic string) (benchReport, error) {
 				return c.benchE2E(ctx, &o, topic)
 			})
 		},
 	}
-	o.topicFlags(cmd)
-	o.recordFlags(cmd)
+	o.addTopicFlags(cmd)
+	o.addRecordFlags(cmd)
 	f := cmd.Flags()
 	f.Float64Var(&o.rate, "rate", 1000, "records a second over all clients")
 	f.DurationVar(&o.duration, "duration", 10*time.Second, "how long to measure")
@@ -199,7 +199,7 @@ func (c *cli) benchE2E(ctx context.Context, o *benchOptions, topic string) (benc
 	produced := sum(acks)
 	all := sum([]*meter{arrived})
 	if all.records == 0 {
-		return benchReport{}, errors.Join(errors.New("not one record arrived"), explain(errors.Join(produced.err, all.err), topic, ""))
+		return benchReport{}, errors.Join(errors.New("not one record arrived"), translateError(errors.Join(produced.err, all.err), topic, ""))
 	}
 	if missing := produced.records - all.records; missing > 0 && ctx.Err() == nil {
 		fmt.Fprintf(c.stderr, "moldau: %s acknowledged, but did not arrive within %v\n", plural(missing, "record"), c.timeout)
@@ -225,7 +225,7 @@ func (c *cli) followFromEnd(ctx context.Context, topic string) (*client, error) 
 		}
 		ends, err := cl.listOffsets(ctx, map[string][]int32{topic: details[topic].Partitions.Numbers()}, timestampLatest, readUncommitted)
 		if err == nil {
-			cl.AddConsumePartitions(ends.consumable())
+			cl.AddConsumePartitions(ends.toConsumeOffsets())
 		}
 		return err
 	}()

@@ -109,10 +109,10 @@ func watch(ctx context.Context, p *progress, meters []*meter) {
 			secs := now.Sub(shown).Seconds()
 			shown = now
 			line := fmt.Sprintf("%3.0f s  %s records/s  %.1f MiB/s", now.Sub(started).Seconds(),
-				count(int64(float64(records)/secs)), float64(bytes)/secs/(1<<20))
+				formatCount(int64(float64(records)/secs)), float64(bytes)/secs/(1<<20))
 			if latency.total > 0 {
 				l := latency.latencies()
-				line += fmt.Sprintf("  p50 %s ms  p99 %s ms  max %s ms", ms(l.P50), ms(l.P99), ms(l.Max))
+				line += fmt.Sprintf("  p50 %s ms  p99 %s ms  max %s ms", formatMicrosAsMillis(l.P50), formatMicrosAsMillis(l.P99), formatMicrosAsMillis(l.Max))
 			}
 			p.show(line)
 		}

@@ -31,15 +31,15 @@ the moment at which they were to be sent: a broker that stalls pays for every re
   moldau bench produce --rate 20000 --duration 30s --size 100
   moldau bench produce --clients 50 --inflight 1 --size 100 --duration 20s
   moldau bench produce -z zstd --payload text -o json`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.benchRun(cmd.Context(), &o, func(ctx context.Context, topic string) (benchReport, error) {
+			return c.runBench(cmd.Context(), &o, func(ctx context.Context, topic string) (benchReport, error) {
 				return c.benchProduce(ctx, &o, topic)
 			})
 		},
 	}
-	o.topicFlags(cmd)
-	o.recordFlags(cmd)
+	o.addTopicFlags(cmd)
+	o.addRecordFlags(cmd)
 	f := cmd.Flags()
 	f.Int64VarP(&o.records, "records", "n", 0, "stop after this many records; 0 for no limit")
 	f.DurationVar(&o.duration, "duration", 10*time.Second, "how long to measure, where --records gives no limit")
@@ -66,7 +66,7 @@ func (c *cli) benchProduce(ctx context.Context, o *benchOptions, topic string) (
 	watcher.Wait()
 	all := sum(meters)
 	if all.records == 0 {
-		return benchReport{}, errors.Join(errors.New("not one record was acknowledged"), explain(all.err, topic, ""))
+		return benchReport{}, errors.Join(errors.New("not one record was acknowledged"), translateError(all.err, topic, ""))
 	}
 	report := newReport("produce", all, all.last.Sub(load.counting))
 	report.TargetRate, report.Batches, report.BatchBytes = o.rate, load.batches.number.Load(), load.batches.bytes.Load()
@@ -77,7 +77,7 @@ func (c *cli) benchProduce(ctx context.Context, o *benchOptions, topic string) (
 		report.ScheduleLag = &lag
 	}
 	if all.err != nil {
-		fmt.Fprintf(c.stderr, "moldau: %s not written, the first because: %v\n", plural(all.failed, "record"), explain(all.err, topic, ""))
+		fmt.Fprintf(c.stderr, "moldau: %s not written, the first because: %v\n", plural(all.failed, "record"), translateError(all.err, topic, ""))
 	}
 	return report, nil
 }
@@ -121,7 +121,7 @@ func (c *cli) newLoad(ctx context.Context, o *benchOptions, topic string, meters
 		}
 		if err != nil {
 			l.close()
-			return nil, explain(err, topic, "")
+			return nil, translateError(err, topic, "")
 		}
 	}
 	return l, nil

@@ -24,14 +24,14 @@ commit, again and again. The latency counts from the begin until the commit is a
 		Example: `  moldau bench txn
   moldau bench txn --clients 20 --duration 30s
   moldau bench txn -n 10000 --size 1024 -o json`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.benchRun(cmd.Context(), &o, func(ctx context.Context, topic string) (benchReport, error) {
+			return c.runBench(cmd.Context(), &o, func(ctx context.Context, topic string) (benchReport, error) {
 				return c.benchTxn(ctx, &o, topic)
 			})
 		},
 	}
-	o.topicFlags(cmd)
+	o.addTopicFlags(cmd)
 	f := cmd.Flags()
 	f.IntVar(&o.size, "size", 100, "bytes of a record's value")
 	f.Int64VarP(&o.records, "records", "n", 0, "stop after this many transactions, of a record each; 0 for no limit")
@@ -55,7 +55,7 @@ func (c *cli) benchTxn(ctx context.Context, o *benchOptions, topic string) (benc
 		}
 		l.clients = append(l.clients, cl)
 		if _, _, err := cl.ProducerID(ctx); err != nil { // it is fetched before the time counts
-			return benchReport{}, explain(err, topic, "")
+			return benchReport{}, translateError(err, topic, "")
 		}
 	}
 	watchCtx, stop := context.WithCancel(ctx)
@@ -74,12 +74,12 @@ func (c *cli) benchTxn(ctx context.Context, o *benchOptions, topic string) (benc
 	watcher.Wait()
 	all := sum(meters)
 	if all.records == 0 {
-		return benchReport{}, errors.Join(errors.New("not one transaction was committed"), explain(all.err, topic, ""))
+		return benchReport{}, errors.Join(errors.New("not one transaction was committed"), translateError(all.err, topic, ""))
 	}
 	report := newReport("txn", all, all.last.Sub(l.counting))
 	commit := all.latency.latencies()
 	report.Commit = &commit
-	return report, explain(all.err, topic, "")
+	return report, translateError(all.err, topic, "")
 }
 
 // commitAll is one client: a transaction of one record after another, up to the limit.

@@ -20,8 +20,8 @@ import (
 // defaultAddress is where the tools look for a broker when nobody says otherwise.
 const defaultAddress = "127.0.0.1:9092"
 
-// probePatience bounds the wait for a first sign of life from one address.
-const probePatience = 5 * time.Second
+// probeTimeout bounds the wait for a first sign of life from one address.
+const probeTimeout = 5 * time.Second
 
 // client is a connection to a cluster whose first broker has been seen to answer.
 type client struct {
@@ -29,16 +29,16 @@ type client struct {
 	admin *kadm.Client
 }
 
-// addresses are the brokers to begin with: the flag --bootstrap-server, the flag --context, MOLDAU_BOOTSTRAP,
+// bootstrapAddresses are the brokers to begin with: the flag --bootstrap-server, the flag --context, MOLDAU_BOOTSTRAP,
 // MOLDAU_CONTEXT, the context in use, the default; the first of these that is there.
-func (c *cli) addresses() ([]string, error) {
+func (c *cli) bootstrapAddresses() ([]string, error) {
 	if len(c.bootstrap) > 0 {
-		return withPorts(c.bootstrap)
+		return normalizeAddresses(c.bootstrap)
 	}
 	name := c.context
 	if name == "" {
 		if list := splitList(c.env.get("MOLDAU_BOOTSTRAP")); len(list) > 0 {
-			return withPorts(list)
+			return normalizeAddresses(list)
 		}
 		name = c.env.get("MOLDAU_CONTEXT")
 	}
@@ -56,7 +56,7 @@ func (c *cli) addresses() ([]string, error) {
 	if !ok {
 		return nil, unknownContext(name)
 	}
-	return withPorts(chosen.Bootstrap)
+	return normalizeAddresses(chosen.Bootstrap)
 }
 
 // splitList reads a list with commas, without its empty items.
@@ -64,8 +64,8 @@ func splitList(s string) []string {
 	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-// withPorts completes addresses that name no port with Kafka's usual one.
-func withPorts(list []string) ([]string, error) {
+// normalizeAddresses completes addresses that name no port with Kafka's usual one.
+func normalizeAddresses(list []string) ([]string, error) {
 	out := make([]string, len(list))
 	for i, address := range list {
 		if address == "" {
@@ -86,7 +86,7 @@ func withPorts(list []string) ([]string, error) {
 // connect returns a client for the cluster, once one of its brokers has answered. opts come on top of those that every
 // command uses. The caller closes the client.
 func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
-	addresses, err := c.addresses()
+	addresses, err := c.bootstrapAddresses()
 	if err != nil {
 		return nil, err
 	}
@@ -98,11 +98,11 @@ func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
 		kgo.SeedBrokers(addresses...),
 		kgo.ClientID("moldau-cli"),
 		kgo.SoftwareNameAndVersion("moldau", softwareVersion()),
-		kgo.Dialer(dialNamed),
-		kgo.DialTimeout(probePatience),
+		kgo.Dialer(dialBroker),
+		kgo.DialTimeout(probeTimeout),
 		kgo.RetryTimeout(c.timeout),
-		kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
-		kgo.MetadataMinAge(retryPause),
+		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
+		kgo.MetadataMinAge(retryBackoff),
 		kgo.DisableClientMetrics(),
 		kgo.MaxDecompressBatchBytes(math.MaxInt32), // the default is less than a broker accepts
 		kgo.WithHooks(warn),
@@ -114,14 +114,14 @@ func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
 	return &client{cl, kadm.NewClient(cl)}, nil
 }
 
-// retryPause is how long a command waits until it tries a broker again: somebody waits for it.
-const retryPause = 250 * time.Millisecond
+// retryBackoff is how long a command waits until it tries a broker again: somebody waits for it.
+const retryBackoff = 250 * time.Millisecond
 
 // probeAny returns nil as soon as one address turns out to be a broker, else what was found at each.
 func (c *cli) probeAny(ctx context.Context, addresses []string) error {
 	var errs []error
 	for _, address := range addresses {
-		err := probe(ctx, address, min(c.timeout, probePatience))
+		err := probe(ctx, address, min(c.timeout, probeTimeout))
 		if err == nil {
 			return nil
 		}
@@ -133,8 +133,8 @@ func (c *cli) probeAny(ctx context.Context, addresses []string) error {
 	return errors.Join(errs...)
 }
 
-// dialNamed is a dialer whose errors bear the address that was tried.
-func dialNamed(ctx context.Context, network, address string) (net.Conn, error) {
+// dialBroker is a dialer whose errors bear the address that was tried.
+func dialBroker(ctx context.Context, network, address string) (net.Conn, error) {
 	d := net.Dialer{KeepAlive: 30 * time.Second}
 	conn, err := d.DialContext(ctx, network, address)
 	if err != nil {
@@ -149,7 +149,7 @@ type connectWarner struct {
 	w  io.Writer
 	mu struct {
 		sync.Mutex
-		told map[int32]bool
+		warned map[int32]bool
 	}
 }
 
@@ -159,28 +159,28 @@ func (h *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration
 		return // one of several addresses to begin with
 	}
 	h.mu.Lock()
-	told := h.mu.told[meta.NodeID]
-	if h.mu.told == nil {
-		h.mu.told = make(map[int32]bool)
+	warned := h.mu.warned[meta.NodeID]
+	if h.mu.warned == nil {
+		h.mu.warned = make(map[int32]bool)
 	}
-	h.mu.told[meta.NodeID] = err != nil
+	h.mu.warned[meta.NodeID] = err != nil
 	h.mu.Unlock()
-	if told == (err != nil) {
+	if warned == (err != nil) {
 		return
 	}
-	who := fmt.Sprintf("broker %d, advertised as %s", meta.NodeID, net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))))
+	label := fmt.Sprintf("broker %d, advertised as %s", meta.NodeID, net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))))
 	if err != nil {
-		fmt.Fprintf(h.w, "moldau: %s: %v; still trying\n", who, explainNet(err))
+		fmt.Fprintf(h.w, "moldau: %s: %v; still trying\n", label, translateNetError(err))
 		return
 	}
-	fmt.Fprintf(h.w, "moldau: %s: connected again\n", who)
+	fmt.Fprintf(h.w, "moldau: %s: connected again\n", label)
 }
 
 // topicDetails returns the metadata of the named topics, by name, or the error of the first that has one.
 func (cl *client) topicDetails(ctx context.Context, names ...string) (kadm.TopicDetails, error) {
 	details, err := cl.admin.ListTopicsWithInternal(ctx, names...)
 	if err != nil {
-		return nil, explain(err, "", "")
+		return nil, translateError(err, "", "")
 	}
 	var errs []error
 	for _, name := range names {
@@ -189,7 +189,7 @@ func (cl *client) topicDetails(ctx context.Context, names ...string) (kadm.Topic
 			return nil, fmt.Errorf("the broker's metadata answer has no topic %s", name)
 		}
 		if d.Err != nil {
-			errs = append(errs, explain(d.Err, name, ""))
+			errs = append(errs, translateError(d.Err, name, ""))
 		}
 	}
 	return details, errors.Join(errs...)

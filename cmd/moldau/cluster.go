@@ -30,8 +30,8 @@ type clusterBroker struct {
 	ID      int32  `json:"id"`
 	Address string `json:"address"`
 	Rack    string `json:"rack,omitempty"`
-	// Speaks is the version of Apache Kafka whose protocol the broker speaks; where it has a part of it, how many APIs.
-	Speaks string `json:"speaks"`
+	// Version is the version of Apache Kafka whose protocol the broker speaks; where it has a part of it, how many APIs.
+	Version string `json:"speaks"`
 }
 
 // feature is a finalized feature level of the cluster (KIP-584).
@@ -41,7 +41,7 @@ type feature struct {
 }
 
 func newCluster(c *cli) *cobra.Command {
-	return newGroup("cluster", "Look at the cluster", "  moldau cluster info", newClusterInfo(c))
+	return newParentCommand("cluster", "Look at the cluster", "  moldau cluster info", newClusterInfo(c))
 }
 
 func newClusterInfo(c *cli) *cobra.Command {
@@ -50,7 +50,7 @@ func newClusterInfo(c *cli) *cobra.Command {
 		Short: "Show the cluster's id, brokers, features and health",
 		Example: `  moldau cluster info
   moldau cluster info --bootstrap-server kafka1:9092 -o json`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
@@ -69,16 +69,16 @@ func newClusterInfo(c *cli) *cobra.Command {
 func (cl *client) clusterInfo(ctx context.Context) (clusterInfo, error) {
 	meta, err := cl.admin.Metadata(ctx)
 	if err != nil {
-		return clusterInfo{}, explain(err, "", "")
+		return clusterInfo{}, translateError(err, "", "")
 	}
 	info := clusterInfo{ID: meta.Cluster, Controller: meta.Controller, Brokers: []clusterBroker{}, Features: []feature{}}
 	versions, err := cl.admin.ApiVersions(ctx)
 	if err != nil && len(versions) == 0 {
-		return clusterInfo{}, explain(err, "", "")
+		return clusterInfo{}, translateError(err, "", "")
 	}
 	for _, b := range meta.Brokers {
 		v := versions[b.NodeID]
-		broker := clusterBroker{ID: b.NodeID, Address: net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), Speaks: speaks(v)}
+		broker := clusterBroker{ID: b.NodeID, Address: net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), Version: guessVersion(v)}
 		if b.Rack != nil {
 			broker.Rack = *b.Rack
 		}
@@ -91,7 +91,7 @@ func (cl *client) clusterInfo(ctx context.Context) (clusterInfo, error) {
 	}
 	slices.SortFunc(info.Features, func(a, b feature) int { return strings.Compare(a.Name, b.Name) })
 	for _, d := range meta.Topics {
-		t := summarize(d)
+		t := summarizeTopic(d)
 		info.Topics++
 		info.Partitions += t.Partitions
 		info.UnderReplicated += t.UnderReplicated
@@ -100,8 +100,8 @@ func (cl *client) clusterInfo(ctx context.Context) (clusterInfo, error) {
 	return info, nil
 }
 
-// speaks says what a broker's ApiVersions answer amounts to.
-func speaks(v kadm.BrokerApiVersions) string {
+// guessVersion says what a broker's ApiVersions answer amounts to.
+func guessVersion(v kadm.BrokerApiVersions) string {
 	raw := v.Raw()
 	if v.Err != nil || raw == nil {
 		return "no answer"
@@ -115,7 +115,7 @@ func speaks(v kadm.BrokerApiVersions) string {
 }
 
 func (info clusterInfo) write(w io.Writer) {
-	fields(w,
+	writeFields(w,
 		"cluster", info.ID,
 		"controller", strconv.Itoa(int(info.Controller)),
 		"topics", fmt.Sprintf("%d with %s", info.Topics, plural(int64(info.Partitions), "partition")),
@@ -128,9 +128,9 @@ func (info clusterInfo) write(w io.Writer) {
 		if rack == "" {
 			rack = "-"
 		}
-		rows = append(rows, []string{strconv.Itoa(int(b.ID)), b.Address, rack, b.Speaks})
+		rows = append(rows, []string{strconv.Itoa(int(b.ID)), b.Address, rack, b.Version})
 	}
-	table(w, []string{"BROKER", "ADDRESS", "RACK", "SPEAKS"}, rows)
+	writeTable(w, []string{"BROKER", "ADDRESS", "RACK", "SPEAKS"}, rows)
 	if len(info.Features) == 0 {
 		return
 	}
@@ -139,7 +139,7 @@ func (info clusterInfo) write(w io.Writer) {
 		rows = append(rows, []string{f.Name, strconv.Itoa(int(f.Level))})
 	}
 	fmt.Fprintln(w)
-	table(w, []string{"FEATURE", "LEVEL"}, rows)
+	writeTable(w, []string{"FEATURE", "LEVEL"}, rows)
 }
 
 func (info clusterInfo) health() string {

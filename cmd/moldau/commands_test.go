@@ -20,15 +20,15 @@ import (
 func brokerShell(t *testing.T) (shell, string) {
 	address := os.Getenv("MOLDAU_TEST_BOOTSTRAP")
 	if address == "" {
-		address = ownBroker(t)
+		address = startTestBroker(t)
 	}
 	s, topic := newShell(t, "MOLDAU_BOOTSTRAP="+address), "moldau-test-"+rand.Text()[:8]
-	t.Cleanup(func() { s.cleanup(topic) })
+	t.Cleanup(func() { s.deleteTopic(topic) })
 	return s, topic
 }
 
-// ownBroker runs a broker in this process and returns its address.
-func ownBroker(t *testing.T) string {
+// startTestBroker runs a broker in this process and returns its address.
+func startTestBroker(t *testing.T) string {
 	t.Helper()
 	b, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: map[string]string{
 		"log.dirs": t.TempDir(), "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "127.0.0.1:0", "group.initial.rebalance.delay.ms": "0",
@@ -44,29 +44,29 @@ func ownBroker(t *testing.T) string {
 	return b.Info().Bootstrap
 }
 
-// cleanup deletes what a test made. It runs after the test's context has ended.
-func (s shell) cleanup(topic string) {
+// deleteTopic deletes what a test made. It runs after the test's context has ended.
+func (s shell) deleteTopic(topic string) {
 	var out strings.Builder
 	args := []string{"topic", "delete", topic, "--if-exists"}
-	if code := run(context.WithoutCancel(s.t.Context()), args, s.env, nil, &out, &out); code != exitDone {
+	if code := run(context.WithoutCancel(s.t.Context()), args, s.env, nil, &out, &out); code != exitOK {
 		s.t.Errorf("delete %s: %s", topic, out.String())
 	}
 }
 
 // Several topics are answered in the order in which they were named.
-func TestTopicsInTheOrderNamed(t *testing.T) {
+func TestTopicResultsFollowArgumentOrder(t *testing.T) {
 	s, topic := brokerShell(t)
 	var names []string
 	for _, c := range "dbacfeg" {
 		names = append(names, topic+string(c))
-		t.Cleanup(func() { s.cleanup(topic + string(c)) })
+		t.Cleanup(func() { s.deleteTopic(topic + string(c)) })
 	}
 	var created []createdTopic
-	if err := json.Unmarshal([]byte(s.ok("", append([]string{"topic", "create", "-o", "json"}, names...)...)), &created); err != nil {
+	if err := json.Unmarshal([]byte(s.mustRun("", append([]string{"topic", "create", "-o", "json"}, names...)...)), &created); err != nil {
 		t.Fatal(err)
 	}
 	var deleted struct{ Deleted []string }
-	if err := json.Unmarshal([]byte(s.ok("", append([]string{"topic", "delete", "-o", "json"}, names...)...)), &deleted); err != nil {
+	if err := json.Unmarshal([]byte(s.mustRun("", append([]string{"topic", "delete", "-o", "json"}, names...)...)), &deleted); err != nil {
 		t.Fatal(err)
 	}
 	var order []string
@@ -78,18 +78,18 @@ func TestTopicsInTheOrderNamed(t *testing.T) {
 	}
 }
 
-func TestLifeOfATopic(t *testing.T) {
+func TestTopicLifecycle(t *testing.T) {
 	s, topic := brokerShell(t)
-	s.ok("", "topic", "create", topic, "-p", "2", "-c", "retention.ms=86400000")
+	s.mustRun("", "topic", "create", topic, "-p", "2", "-c", "retention.ms=86400000")
 	if r := s.run("", "topic", "create", topic); r.code != exitFailed || !strings.Contains(r.stderr, "--if-not-exists") {
 		t.Errorf("created twice: %d %s", r.code, r.stderr)
 	}
-	s.ok("", "topic", "create", topic, "--if-not-exists")
-	s.ok("a:1\nb:2\nc:3\n", "produce", topic, "-K", ":", "-p", "1")
-	s.ok("", "topic", "alter", topic, "-p", "3", "-c", "max.message.bytes=2000000", "--delete-config", "retention.ms")
+	s.mustRun("", "topic", "create", topic, "--if-not-exists")
+	s.mustRun("a:1\nb:2\nc:3\n", "produce", topic, "-K", ":", "-p", "1")
+	s.mustRun("", "topic", "alter", topic, "-p", "3", "-c", "max.message.bytes=2000000", "--delete-config", "retention.ms")
 
 	var described []describedTopic
-	if err := json.Unmarshal([]byte(s.ok("", "topic", "describe", topic, "-o", "json")), &described); err != nil {
+	if err := json.Unmarshal([]byte(s.mustRun("", "topic", "describe", topic, "-o", "json")), &described); err != nil {
 		t.Fatal(err)
 	}
 	d := described[0]
@@ -109,10 +109,10 @@ func TestLifeOfATopic(t *testing.T) {
 	if r := s.run("", "topic", "alter", topic, "-p", "1"); r.code != exitFailed || !strings.Contains(r.stderr, "INVALID_PARTITIONS") {
 		t.Errorf("fewer partitions: %d %s", r.code, r.stderr)
 	}
-	if got := s.ok("", "topic", "list"); !strings.Contains(got, topic) {
+	if got := s.mustRun("", "topic", "list"); !strings.Contains(got, topic) {
 		t.Errorf("not in the list: %s", got)
 	}
-	s.ok("", "topic", "delete", topic)
+	s.mustRun("", "topic", "delete", topic)
 	if r := s.run("", "topic", "describe", topic); r.code != exitFailed || !strings.Contains(r.stderr, "moldau topic list") {
 		t.Errorf("describe a deleted one: %d %s", r.code, r.stderr)
 	}
@@ -120,23 +120,23 @@ func TestLifeOfATopic(t *testing.T) {
 
 func TestProduceAndConsume(t *testing.T) {
 	s, topic := brokerShell(t)
-	s.ok("", "topic", "create", topic)
+	s.mustRun("", "topic", "create", topic)
 	for i, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
-		s.ok(fmt.Sprintf("line %d\n", i), "produce", topic, "-z", codec)
+		s.mustRun(fmt.Sprintf("line %d\n", i), "produce", topic, "-z", codec)
 	}
-	if got, want := s.ok("", "consume", topic, "--until", "end", "-f", `%o %v\n`), "0 line 0\n1 line 1\n2 line 2\n3 line 3\n4 line 4\n"; got != want {
+	if got, want := s.mustRun("", "consume", topic, "--until", "end", "-f", `%o %v\n`), "0 line 0\n1 line 1\n2 line 2\n3 line 3\n4 line 4\n"; got != want {
 		t.Errorf("consumed %q, want %q", got, want)
 	}
-	if got := s.ok("", "consume", topic, "--from", "-2", "--max", "1"); got != "line 3\n" {
+	if got := s.mustRun("", "consume", topic, "--from", "-2", "--max", "1"); got != "line 3\n" {
 		t.Errorf("the second last: %q", got)
 	}
-	if got := s.ok("", "consume", topic, "--from", "1", "--until", "3"); got != "line 1\nline 2\n" {
+	if got := s.mustRun("", "consume", topic, "--from", "1", "--until", "3"); got != "line 1\nline 2\n" {
 		t.Errorf("1 to 3: %q", got)
 	}
-	if got := s.ok("", "consume", topic, "--from", "@-1h", "--until", "@2100-01-01"); strings.Count(got, "\n") != 5 {
+	if got := s.mustRun("", "consume", topic, "--from", "@-1h", "--until", "@2100-01-01"); strings.Count(got, "\n") != 5 {
 		t.Errorf("of the last hour: %q", got)
 	}
-	if got := s.ok("", "consume", topic, "--from", "end", "--until", "end"); got != "" {
+	if got := s.mustRun("", "consume", topic, "--from", "end", "--until", "end"); got != "" {
 		t.Errorf("from the end to the end: %q", got)
 	}
 	if r := s.run("", "consume", topic, "--from", "6"); r.code != exitFailed || !strings.Contains(r.stderr, "has 0 to 5") {
@@ -144,18 +144,18 @@ func TestProduceAndConsume(t *testing.T) {
 	}
 
 	// What is consumed as JSON can be produced again, null and bytes included.
-	s.ok(`{"key":null,"valueBase64":"/wA=","headers":{"b":"2","a":null},"timestamp":1700000000000}`, "produce", topic, "--json")
-	first := s.ok("", "consume", topic, "--from", "5", "--until", "6", "-o", "json")
-	s.ok(first, "produce", topic, "--json")
-	second := s.ok("", "consume", topic, "--from", "6", "--until", "7", "-o", "json")
+	s.mustRun(`{"key":null,"valueBase64":"/wA=","headers":{"b":"2","a":null},"timestamp":1700000000000}`, "produce", topic, "--json")
+	first := s.mustRun("", "consume", topic, "--from", "5", "--until", "6", "-o", "json")
+	s.mustRun(first, "produce", topic, "--json")
+	second := s.mustRun("", "consume", topic, "--from", "6", "--until", "7", "-o", "json")
 	if want := strings.Replace(first, `"offset":5`, `"offset":6`, 1); second != want || !strings.Contains(first, `"timestamp":1700000000000`) {
 		t.Errorf("there and back:\n%s%s", first, second)
 	}
 }
 
-func TestProduceNamesTheLineThatFails(t *testing.T) {
+func TestProduceReportsFailingLine(t *testing.T) {
 	s, topic := brokerShell(t)
-	s.ok("", "topic", "create", topic)
+	s.mustRun("", "topic", "create", topic)
 	for in, want := range map[string]string{
 		"{}\n{}\n{\"vlaue\":1}\n{}\n":                              "<stdin>:3: ",
 		"{}\n{\"partition\":9}\n":                                  "<stdin>:2: there is no partition 9",
@@ -165,12 +165,12 @@ func TestProduceNamesTheLineThatFails(t *testing.T) {
 			t.Errorf("%.40q: exit code %d, %s", in, r.code, r.stderr)
 		}
 	}
-	if got := s.ok("", "consume", topic, "--until", "end"); got != "\n\n\n" {
+	if got := s.mustRun("", "consume", topic, "--until", "end"); got != "\n\n\n" {
 		t.Errorf("the lines before the failing one are written, and no others: %q", got)
 	}
 }
 
-func TestBenches(t *testing.T) {
+func TestBenchCommands(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -184,7 +184,7 @@ func TestBenches(t *testing.T) {
 		{"txn", "--clients", "2", "-n", "20", "--warmup", "0"},
 	} {
 		var report benchReport
-		out := s.ok("", append(append([]string{"bench"}, args...), "--topic", topic, "-p", "2", "-o", "json")...)
+		out := s.mustRun("", append(append([]string{"bench"}, args...), "--topic", topic, "-p", "2", "-o", "json")...)
 		if err := json.Unmarshal([]byte(out), &report); err != nil {
 			t.Fatal(err)
 		}

@@ -8,22 +8,22 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// completion is a function that offers words to the shell.
-type completion = func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective)
+// completionFunc is a function that offers words to the shell.
+type completionFunc = func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective)
 
-// choiceFlags are the flags that take one of a few words.
-var choiceFlags = [...]string{"output", "acks", "compression", "payload", "isolation"}
+// enumFlagNames are the flags that take one of a few words.
+var enumFlagNames = [...]string{"output", "acks", "compression", "payload", "isolation"}
 
-// completeFlags has the shell complete the values of flags wherever the values are known.
-func (c *cli) completeFlags(root *cobra.Command) {
-	offer := func(cmd *cobra.Command, flag string, values completion) {
+// registerFlagCompletions has the shell complete the values of flags wherever the values are known.
+func (c *cli) registerFlagCompletions(root *cobra.Command) {
+	register := func(cmd *cobra.Command, flag string, values completionFunc) {
 		_ = cmd.RegisterFlagCompletionFunc(flag, values) // it fails for a flag that there is not
 	}
 	var visit func(*cobra.Command)
 	visit = func(cmd *cobra.Command) {
-		for _, name := range choiceFlags {
+		for _, name := range enumFlagNames {
 			if f := cmd.LocalFlags().Lookup(name); f != nil {
-				offer(cmd, name, cobra.FixedCompletions(f.Value.(*choice).allowed, cobra.ShellCompDirectiveNoFileComp))
+				register(cmd, name, cobra.FixedCompletions(f.Value.(*enumFlag).allowed, cobra.ShellCompDirectiveNoFileComp))
 			}
 		}
 		for _, sub := range cmd.Commands() {
@@ -31,24 +31,24 @@ func (c *cli) completeFlags(root *cobra.Command) {
 		}
 	}
 	visit(root)
-	offer(root, "context", c.completeContexts)
-	for path, flags := range map[string]map[string]completion{
+	register(root, "context", c.completeContexts)
+	for path, flags := range map[string]map[string]completionFunc{
 		"topic create":    {"config": keyCompletion(config.ScopeTopic, "=")},
 		"topic alter":     {"config": keyCompletion(config.ScopeTopic, "="), "delete-config": keyCompletion(config.ScopeTopic, "")},
-		"config describe": {"key": completeKeyOf("")},
-		"config set":      {"delete": completeKeyOf("")},
+		"config describe": {"key": completeResourceKeys("")},
+		"config set":      {"delete": completeResourceKeys("")},
 		"serve":           {"set": keyCompletion(config.ScopeBroker, "=")},
 	} {
 		if cmd, _, err := root.Find(strings.Fields(path)); err == nil {
 			for flag, values := range flags {
-				offer(cmd, flag, values)
+				register(cmd, flag, values)
 			}
 		}
 	}
 }
 
 // keyCompletion offers the keys of a scope, each with what follows it.
-func keyCompletion(scope config.Scope, suffix string) completion {
+func keyCompletion(scope config.Scope, suffix string) completionFunc {
 	directive := cobra.ShellCompDirectiveNoFileComp
 	if suffix != "" {
 		directive |= cobra.ShellCompDirectiveNoSpace
@@ -62,11 +62,11 @@ func keyCompletion(scope config.Scope, suffix string) completion {
 	}
 }
 
-// completeKeyOf offers the keys of the thing that the words of the command line name first.
-func completeKeyOf(suffix string) completion {
+// completeResourceKeys offers the keys of the thing that the words of the command line name first.
+func completeResourceKeys(suffix string) completionFunc {
 	return func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
-			if scope, ok := scopes[resourceTypes[args[0]]]; ok {
+			if scope, ok := configScopes[resourceTypes[args[0]]]; ok {
 				return keyCompletion(scope, suffix)(cmd, args, word)
 			}
 		}
@@ -78,7 +78,7 @@ func completeKeyOf(suffix string) completion {
 func (c *cli) completeResource(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 	switch {
 	case len(args) == 0:
-		return resourceWords(), cobra.ShellCompDirectiveNoFileComp
+		return resourceTypeNames(), cobra.ShellCompDirectiveNoFileComp
 	case len(args) == 1 && args[0] == "topic":
 		return c.completeTopics(cmd, args, word)
 	}
@@ -88,7 +88,7 @@ func (c *cli) completeResource(cmd *cobra.Command, args []string, word string) (
 // completeSet offers TYPE, the names of topics, and keys.
 func (c *cli) completeSet(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 1 || len(args) == 1 && args[0] == "broker" {
-		return completeKeyOf("=")(cmd, args, word)
+		return completeResourceKeys("=")(cmd, args, word)
 	}
 	return c.completeResource(cmd, args, word)
 }

@@ -7,7 +7,7 @@ import (
 
 func TestShellCompletion(t *testing.T) {
 	s := newShell(t)
-	s.ok("", "context", "set", "prod", "-b", "127.0.0.1:3")
+	s.mustRun("", "context", "set", "prod", "-b", "127.0.0.1:3")
 	for args, want := range map[string]string{
 		"topic list -o ":                 "json",
 		"produce t -z ":                  "zstd",
@@ -25,7 +25,7 @@ func TestShellCompletion(t *testing.T) {
 		"consume t --isolation ":         "read_committed",
 		"config describe group g --key ": "consumer.session.timeout.ms",
 	} {
-		out := s.ok("", append([]string{"__complete"}, strings.Split(args, " ")...)...)
+		out := s.mustRun("", append([]string{"__complete"}, strings.Split(args, " ")...)...)
 		if !strings.Contains("\n"+out, "\n"+want+"\n") && !strings.Contains("\n"+out, "\n"+want+"\t") {
 			t.Errorf("moldau %s<TAB>: no %s in\n%s", args, want, out)
 		}

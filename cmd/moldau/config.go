@@ -94,18 +94,18 @@ func parseConfigChanges(sets, deletes []string) ([]configChange, error) {
 }
 
 func newConfig(c *cli) *cobra.Command {
-	return newGroup("config", "Show, set, check and explain configurations", `  moldau config describe broker 1
+	return newParentCommand("config", "Show, set, check and explain configurations", `  moldau config describe broker 1
   moldau config set topic orders retention.ms=3600000
   moldau config check --config server.properties
   moldau config docs retention.ms`,
-		newConfigDescribe(c), newConfigSet(c), alone(newConfigCheck(c)), alone(newConfigDocs(c)))
+		newConfigDescribe(c), newConfigSet(c), withoutClientFlags(newConfigCheck(c)), withoutClientFlags(newConfigDocs(c)))
 }
 
 // parseResource reads the words TYPE [NAME].
 func parseResource(args []string) (kmsg.ConfigResourceType, string, error) {
 	kind, ok := resourceTypes[args[0]]
 	if !ok {
-		return 0, "", usagef("%q bears no configurations; it is one of %s", args[0], strings.Join(resourceWords(), ", "))
+		return 0, "", usagef("%q bears no configurations; it is one of %s", args[0], strings.Join(resourceTypeNames(), ", "))
 	}
 	if len(args) > 1 {
 		return kind, args[1], nil
@@ -116,7 +116,7 @@ func parseResource(args []string) (kmsg.ConfigResourceType, string, error) {
 	return kind, "", nil
 }
 
-func resourceWords() []string {
+func resourceTypeNames() []string {
 	words := make([]string, 0, len(resourceTypes))
 	for word := range resourceTypes {
 		words = append(words, word)
@@ -142,7 +142,7 @@ stands for the dynamic defaults of all brokers.`,
   moldau config describe broker 1 --all
   moldau config describe broker
   moldau config describe topic orders --key retention.ms`,
-		Args:              takes(1, 2),
+		Args:              argsBetween(1, 2),
 		ValidArgsFunction: c.completeResource,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			kind, name, err := parseResource(args)
@@ -185,18 +185,18 @@ stands for all brokers.`,
 		Example: `  moldau config set topic orders retention.ms=3600000 cleanup.policy+=compact
   moldau config set topic orders --delete retention.ms
   moldau config set broker log.cleaner.threads=2`,
-		Args:              takes(1, many),
+		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeSet,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			words := 1
+			resourceArgs := 1
 			if len(args) > 1 && !strings.Contains(args[1], "=") {
-				words = 2
+				resourceArgs = 2
 			}
-			kind, name, err := parseResource(args[:words])
+			kind, name, err := parseResource(args[:resourceArgs])
 			if err != nil {
 				return err
 			}
-			changes, err := parseConfigChanges(args[words:], deletes)
+			changes, err := parseConfigChanges(args[resourceArgs:], deletes)
 			if err != nil {
 				return err
 			}
@@ -217,7 +217,7 @@ stands for all brokers.`,
 					verb string
 				}{{len(changes) - len(deletes), "set"}, {len(deletes), "set back"}} {
 					if done.n > 0 {
-						fmt.Fprintf(w, "%s %s for %s\n", plural(int64(done.n), "configuration"), done.verb, strings.Join(args[:words], " "))
+						fmt.Fprintf(w, "%s %s for %s\n", plural(int64(done.n), "configuration"), done.verb, strings.Join(args[:resourceArgs], " "))
 					}
 				}
 			})
@@ -236,11 +236,11 @@ func (cl *client) describeConfigs(ctx context.Context, kind kmsg.ConfigResourceT
 	req.Resources = append(req.Resources, resource)
 	resp, err := req.RequestWith(ctx, cl.Client)
 	if err != nil {
-		return nil, explain(err, name, "")
+		return nil, translateError(err, name, "")
 	}
 	configs := []describedConfig{}
 	for _, r := range resp.Resources {
-		if err := explainConfig(r.ErrorCode, r.ErrorMessage, kind, name); err != nil {
+		if err := translateConfigError(r.ErrorCode, r.ErrorMessage, kind, name); err != nil {
 			return nil, err
 		}
 		for _, entry := range r.Configs {
@@ -257,23 +257,23 @@ func (cl *client) describeConfigs(ctx context.Context, kind kmsg.ConfigResourceT
 	slices.SortFunc(configs, func(a, b describedConfig) int { return strings.Compare(a.Key, b.Key) })
 	for _, key := range keys {
 		if !slices.ContainsFunc(configs, func(c describedConfig) bool { return c.Key == key }) {
-			return nil, &failure{what: fmt.Sprintf("there is no configuration %q of this kind", key), try: nearKey(kind, key)}
+			return nil, &userError{message: fmt.Sprintf("there is no configuration %q of this kind", key), hint: unknownKeyHint(kind, key)}
 		}
 	}
 	return configs, nil
 }
 
-// scopes are the kinds of keys that the things have, where Moldau documents them.
-var scopes = map[kmsg.ConfigResourceType]config.Scope{
+// configScopes are the kinds of keys that the things have, where Moldau documents them.
+var configScopes = map[kmsg.ConfigResourceType]config.Scope{
 	kmsg.ConfigResourceTypeTopic:         config.ScopeTopic,
 	kmsg.ConfigResourceTypeBroker:        config.ScopeBroker,
 	kmsg.ConfigResourceTypeClientMetrics: config.ScopeClientMetrics,
 	kmsg.ConfigResourceTypeGroupConfig:   config.ScopeGroup,
 }
 
-// nearKey advises after a key that does not exist.
-func nearKey(kind kmsg.ConfigResourceType, key string) string {
-	if scope, ok := scopes[kind]; ok {
+// unknownKeyHint advises after a key that does not exist.
+func unknownKeyHint(kind kmsg.ConfigResourceType, key string) string {
+	if scope, ok := configScopes[kind]; ok {
 		if near := config.Nearest(scope, key); near != "" && near != key {
 			return "did you mean " + near + "? Every key: moldau config docs"
 		}
@@ -283,7 +283,7 @@ func nearKey(kind kmsg.ConfigResourceType, key string) string {
 
 // alterConfigs makes the same changes to every named resource of a kind.
 func (cl *client) alterConfigs(ctx context.Context, kind kmsg.ConfigResourceType, names []string, changes []configChange) error {
-	if err := cl.checkDeletes(ctx, kind, names[0], changes); err != nil {
+	if err := cl.validateDeletedKeys(ctx, kind, names[0], changes); err != nil {
 		return err
 	}
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
@@ -302,18 +302,18 @@ func (cl *client) alterConfigs(ctx context.Context, kind kmsg.ConfigResourceType
 	}
 	resp, err := req.RequestWith(ctx, cl.Client)
 	if err != nil {
-		return explain(err, names[0], "")
+		return translateError(err, names[0], "")
 	}
 	var errs []error
 	for _, r := range resp.Resources {
-		errs = append(errs, explainConfig(r.ErrorCode, r.ErrorMessage, kind, r.ResourceName))
+		errs = append(errs, translateConfigError(r.ErrorCode, r.ErrorMessage, kind, r.ResourceName))
 	}
 	return errors.Join(errs...)
 }
 
-// checkDeletes returns an error where a key of a topic is to be set back that topics do not have. Brokers take that in silence, and
+// validateDeletedKeys returns an error where a key of a topic is to be set back that topics do not have. Brokers take that in silence, and
 // a misspelt key would be taken for done. Of other things they do not tell every key.
-func (cl *client) checkDeletes(ctx context.Context, kind kmsg.ConfigResourceType, name string, changes []configChange) error {
+func (cl *client) validateDeletedKeys(ctx context.Context, kind kmsg.ConfigResourceType, name string, changes []configChange) error {
 	var deleted []string
 	for _, change := range changes {
 		if change.op == opDelete {
@@ -327,23 +327,23 @@ func (cl *client) checkDeletes(ctx context.Context, kind kmsg.ConfigResourceType
 	return err
 }
 
-// explainConfig puts the outcome for one resource into words. The sentences about topics fit topics only.
-func explainConfig(code int16, message *string, kind kmsg.ConfigResourceType, name string) error {
+// translateConfigError puts the outcome for one resource into words. The sentences about topics fit topics only.
+func translateConfigError(code int16, message *string, kind kmsg.ConfigResourceType, name string) error {
 	err := kerr.ErrorForCode(code)
-	said := ""
+	brokerMessage := ""
 	if message != nil {
-		said = *message
+		brokerMessage = *message
 	}
 	if err == nil || kind == resourceTopic {
-		return explain(err, name, said)
+		return translateError(err, name, brokerMessage)
 	}
-	if said == "" {
-		said = kerr.TypedErrorForCode(code).Description
+	if brokerMessage == "" {
+		brokerMessage = kerr.TypedErrorForCode(code).Description
 	}
-	return &failure{
-		what: fmt.Sprintf("%s (%s)", strings.TrimSuffix(said, "."), kerr.TypedErrorForCode(code).Message),
-		try:  "see what there is: moldau cluster info; every key: moldau config docs",
-		err:  err,
+	return &userError{
+		message: fmt.Sprintf("%s (%s)", strings.TrimSuffix(brokerMessage, "."), kerr.TypedErrorForCode(code).Message),
+		hint:    "see what there is: moldau cluster info; every key: moldau config docs",
+		err:     err,
 	}
 }
 
@@ -359,5 +359,5 @@ func writeConfigs(w io.Writer, configs []describedConfig) {
 		}
 		rows = append(rows, []string{c.Key, value, c.Source})
 	}
-	table(w, []string{"CONFIG", "VALUE", "SOURCE"}, rows)
+	writeTable(w, []string{"CONFIG", "VALUE", "SOURCE"}, rows)
 }

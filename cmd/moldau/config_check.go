@@ -36,7 +36,7 @@ Passwords are hidden, and a value from a config provider is shown as its placeho
 The command opens no ports and no log directories.`,
 		Example: `  moldau config check --config server.properties
   KAFKA_NUM_PARTITIONS=3 moldau config check --set log.dirs=/var/lib/moldau -o json`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(*cobra.Command, []string) error {
 			report := checkConfig(&flags, c.env)
 			if err := c.print(report, report.write); err != nil || report.Valid {
@@ -90,7 +90,7 @@ func (r configReport) write(w io.Writer) {
 		for _, s := range r.Settings {
 			rows = append(rows, []string{s.Key, s.Value, s.Source})
 		}
-		table(w, []string{"KEY", "VALUE", "SOURCE"}, rows)
+		writeTable(w, []string{"KEY", "VALUE", "SOURCE"}, rows)
 		fmt.Fprintln(w)
 	}
 	for _, warning := range r.Warnings {

@@ -92,7 +92,7 @@ custom.password=hunter2`)
 	s := newShell(t, "APP_SECRET=hunter2")
 	for _, command := range []string{"config check", "config check -o json", "serve"} {
 		r := s.run("", append(strings.Fields(command), "--config", file)...)
-		if out := r.stdout + r.stderr; r.code == exitDone || strings.Contains(out, "hunter2") || !strings.Contains(out, "num.partitions=${env:APP_SECRET}") {
+		if out := r.stdout + r.stderr; r.code == exitOK || strings.Contains(out, "hunter2") || !strings.Contains(out, "num.partitions=${env:APP_SECRET}") {
 			t.Errorf("%s: exit code %d:\n%s", command, r.code, out)
 		}
 	}
@@ -100,7 +100,7 @@ custom.password=hunter2`)
 
 func TestConfigCheck(t *testing.T) {
 	file := writeConfigFile(t, t.TempDir()+"/server.properties", "log.dirs=/data\nnum.io.threads=4\n")
-	if out := newShell(t).ok("", "config", "check", "--config", file); !strings.Contains(out, "warning: "+file+":2: num.io.threads") ||
+	if out := newShell(t).mustRun("", "config", "check", "--config", file); !strings.Contains(out, "warning: "+file+":2: num.io.threads") ||
 		!strings.HasSuffix(out, "the configuration is valid\n") {
 		t.Errorf("a valid configuration:\n%s", out)
 	}
@@ -152,7 +152,7 @@ func TestServeInContainerEnvironment(t *testing.T) {
 		return result{code, stdout.String(), stderr.String()}
 	}
 	for _, clusterID := range []string{"first", "first", ""} {
-		if r := serve(clusterID); r.code != exitDone || !strings.Contains(r.stdout, "data "+dir+"  cluster first") ||
+		if r := serve(clusterID); r.code != exitOK || !strings.Contains(r.stdout, "data "+dir+"  cluster first") ||
 			!strings.Contains(r.stderr, "did you mean num.partitions?") {
 			t.Fatalf("CLUSTER_ID=%s: %+v", clusterID, r)
 		}

@@ -36,7 +36,7 @@ The keys bear Apache Kafka's names. One without effect is understood and accepte
 		Example: `  moldau config docs retention.ms log.dirs
   moldau config docs > configuration.md
   moldau config docs -o json`,
-		Args: takes(0, many),
+		Args: argsBetween(0, unlimitedArgs),
 		ValidArgsFunction: func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 			var names []string
 			for _, scope := range documentedScopes {
@@ -73,7 +73,7 @@ func documentKeys(names []string) ([]documentedKey, error) {
 	if len(names) == 0 {
 		for _, scope := range documentedScopes {
 			for _, k := range config.Keys(scope) {
-				keys = append(keys, document(k))
+				keys = append(keys, newDocumentedKey(k))
 			}
 		}
 		return keys, nil
@@ -82,11 +82,11 @@ func documentKeys(names []string) ([]documentedKey, error) {
 		found := len(keys)
 		for _, scope := range documentedScopes {
 			if k, ok := config.Lookup(scope, name); ok {
-				keys = append(keys, document(k))
+				keys = append(keys, newDocumentedKey(k))
 			}
 		}
 		if len(keys) == found {
-			keys = append(keys, keysWith(name)...)
+			keys = append(keys, keysContaining(name)...)
 		}
 		if len(keys) == found {
 			return nil, unknownKey(name)
@@ -95,12 +95,12 @@ func documentKeys(names []string) ([]documentedKey, error) {
 	return keys, nil
 }
 
-// keysWith returns the keys whose names contain a word.
-func keysWith(word string) (keys []documentedKey) {
+// keysContaining returns the keys whose names contain a word.
+func keysContaining(word string) (keys []documentedKey) {
 	for _, scope := range documentedScopes {
 		for _, k := range config.Keys(scope) {
 			if word != "" && strings.Contains(k.Name, strings.ToLower(word)) {
-				keys = append(keys, document(k))
+				keys = append(keys, newDocumentedKey(k))
 			}
 		}
 	}
@@ -108,17 +108,17 @@ func keysWith(word string) (keys []documentedKey) {
 }
 
 func unknownKey(name string) error {
-	f := &failure{what: fmt.Sprintf("there is no configuration key %q", name), try: "every key: moldau config docs"}
+	f := &userError{message: fmt.Sprintf("there is no configuration key %q", name), hint: "every key: moldau config docs"}
 	for _, scope := range documentedScopes {
 		if near := config.Nearest(scope, name); near != "" {
-			f.try = "moldau config docs " + near
+			f.hint = "moldau config docs " + near
 			break
 		}
 	}
 	return f
 }
 
-func document(k *config.Key) documentedKey {
+func newDocumentedKey(k *config.Key) documentedKey {
 	d := documentedKey{
 		Scope: k.Scope.String(), Key: k.Name, Type: strings.ToLower(k.Type.String()), Valid: k.Valid(),
 		Update: k.Update.String(), Effect: k.Effect, Doc: k.Doc,
@@ -145,6 +145,6 @@ func (k documentedKey) write(w io.Writer) {
 	if !k.Effect {
 		pairs = append(pairs, "effect", "none: it is accepted and changes nothing")
 	}
-	fields(w, pairs...)
+	writeFields(w, pairs...)
 	fmt.Fprintln(w, k.Doc)
 }

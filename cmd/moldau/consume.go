@@ -51,7 +51,7 @@ members are left to them. --partition does not go with --group.
   moldau consume orders --partition 0,2-4 --from end --max 100
   moldau consume orders --group billing
   moldau consume orders --group billing --until end`,
-		Args:              takes(1, many),
+		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if c.output == "json" && cmd.Flags().Changed("format") {
@@ -77,7 +77,7 @@ members are left to them. --partition does not go with --group.
 	f.StringVarP(&o.format, "format", "f", `%v\n`, "what to print of a record")
 	f.Lookup("format").DefValue = "%v\n" // the help quotes it, which would double the backslash
 	f.StringVarP(&o.group, "group", "g", "", "read as a member of this group, and commit what was printed")
-	f.Var(newChoice(&o.isolation, "read_committed", "read_committed", "read_uncommitted"), "isolation",
+	f.Var(newEnumFlag(&o.isolation, "read_committed", "read_committed", "read_uncommitted"), "isolation",
 		"show records of transactions that are committed, or all")
 	return cmd
 }
@@ -104,34 +104,34 @@ func parsePartitions(list []string) ([]int32, error) {
 }
 
 // parseUntil reads the flag --until; nil stands for following.
-func parseUntil(s string, now time.Time) (until *place, err error) {
+func parseUntil(s string, now time.Time) (until *position, err error) {
 	if s != "" {
-		until = new(place)
-		if *until, err = parsePlace(s, now); err != nil {
+		until = new(position)
+		if *until, err = parsePosition(s, now); err != nil {
 			return nil, usagef("--until: %v", err)
 		}
 	}
 	return until, nil
 }
 
-// consumption is what one run of `consume` reads, and how far it is.
-type consumption struct {
-	client  *client
-	topics  []string
-	chosen  []int32 // nil for all partitions, those that are added later included
-	level   int8
-	max     int64 // 0 for no limit
-	printed int64
-	next    offsets            // the offset after the last one seen, of each partition that is read
-	until   offsets            // where each partition ends; nil when following
-	toEnd   map[string][]int32 // the partitions of which until is the end that the broker told
-	out     *bufio.Writer
-	write   func(dst []byte, r *kgo.Record) ([]byte, error)
-	line    []byte // reused
+// directConsumer is what one run of `consume` reads, and how far it is.
+type directConsumer struct {
+	client    *client
+	topics    []string
+	selected  []int32 // nil for all partitions, those that are added later included
+	isolation int8
+	max       int64 // 0 for no limit
+	printed   int64
+	next      offsets            // the offset after the last one seen, of each partition that is read
+	until     offsets            // where each partition ends; nil when following
+	toEnd     map[string][]int32 // the partitions of which until is the end that the broker told
+	out       *bufio.Writer
+	write     func(dst []byte, r *kgo.Record) ([]byte, error)
+	line      []byte // reused
 }
 
 func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) error {
-	from, err := parsePlace(o.from, c.now())
+	from, err := parsePosition(o.from, c.now())
 	if err != nil {
 		return usagef("--from: %v", err)
 	}
@@ -139,7 +139,7 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 	if err != nil {
 		return err
 	}
-	chosen, err := parsePartitions(o.partitions)
+	selected, err := parsePartitions(o.partitions)
 	if err != nil {
 		return usagef("--partition: %v", err)
 	}
@@ -147,23 +147,23 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 	if err != nil {
 		return err
 	}
-	co := &consumption{
-		topics: topics, chosen: chosen, max: o.max, level: readUncommitted, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write,
+	co := &directConsumer{
+		topics: topics, selected: selected, max: o.max, isolation: readUncommitted, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write,
 	}
 	level := kgo.ReadUncommitted()
 	if o.isolation == "read_committed" {
-		co.level, level = readCommitted, kgo.ReadCommitted()
+		co.isolation, level = readCommitted, kgo.ReadCommitted()
 	}
 	// Control records are asked for because they move the position: a partition may end in one.
 	co.client, err = c.connect(ctx, kgo.FetchIsolationLevel(level), kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
-		return interrupted(ctx, err)
+		return ignoreIfInterrupted(ctx, err)
 	}
 	defer co.client.Close()
-	if err := co.begin(ctx, from, until); err != nil {
-		return interrupted(ctx, err)
+	if err := co.start(ctx, from, until); err != nil {
+		return ignoreIfInterrupted(ctx, err)
 	}
-	return errors.Join(interrupted(ctx, co.run(ctx)), co.out.Flush())
+	return errors.Join(ignoreIfInterrupted(ctx, co.run(ctx)), co.out.Flush())
 }
 
 // recordWriter is how records are printed.
@@ -178,66 +178,66 @@ func (c *cli) recordWriter(form string) (func(dst []byte, r *kgo.Record) ([]byte
 	return func(dst []byte, r *kgo.Record) ([]byte, error) { return format.append(dst, r), nil }, nil
 }
 
-// interrupted takes the error of a command that ends by being interrupted, as following does: no error if it was.
-func interrupted(ctx context.Context, err error) error {
+// ignoreIfInterrupted takes the error of a command that ends by being interrupted, as following does: no error if it was.
+func ignoreIfInterrupted(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
 	}
 	return err
 }
 
-// begin finds out where to start and where to stop, and starts to fetch.
-func (co *consumption) begin(ctx context.Context, from place, until *place) error {
-	partitions, err := co.partitions(ctx)
+// start finds out where to start and where to stop, and starts to fetch.
+func (co *directConsumer) start(ctx context.Context, from position, until *position) error {
+	partitions, err := co.listPartitions(ctx)
 	if err != nil {
 		return err
 	}
-	b, err := co.client.bounds(ctx, partitions, co.level)
+	b, err := co.client.fetchOffsetBounds(ctx, partitions, co.isolation)
 	if err != nil {
 		return err
 	}
-	if co.next, err = co.client.resolve(ctx, from, partitions, b); err != nil {
+	if co.next, err = co.client.resolvePosition(ctx, from, partitions, b); err != nil {
 		return err
 	}
-	if err := b.check(co.next, "choose the partition with --partition, or begin with --from start"); err != nil {
+	if err := b.checkInRange(co.next, "choose the partition with --partition, or begin with --from start"); err != nil {
 		return err
 	}
-	if from.kind == placeEnd && from.n > 0 {
-		if err := co.countBack(ctx, from.n, b); err != nil {
+	if from.kind == positionEnd && from.n > 0 {
+		if err := co.seekToLastRecords(ctx, from.n, b); err != nil {
 			return err
 		}
 	}
 	if until != nil {
-		if co.until, err = co.client.resolve(ctx, *until, partitions, b); err != nil {
+		if co.until, err = co.client.resolvePosition(ctx, *until, partitions, b); err != nil {
 			return err
 		}
-		if until.kind != placeOffset {
-			co.toEnd = b.atEnd(co.until)
+		if until.kind != positionOffset {
+			co.toEnd = b.partitionsAtEnd(co.until)
 		}
 	}
-	co.client.AddConsumePartitions(co.next.consumable())
+	co.client.AddConsumePartitions(co.next.toConsumeOffsets())
 	for topic, partitions := range co.next {
 		for p, at := range partitions {
-			co.passed(topic, p, at)
+			co.advance(topic, p, at)
 		}
 	}
 	return nil
 }
 
-// countBack moves the beginning of each partition back until n records are left before its end. Not every offset has one: markers of
+// seekToLastRecords moves the beginning of each partition back until n records are left before its end. Not every offset has one: markers of
 // transactions, aborted records and compaction leave gaps, and a topic that is written by transactions always ends in a marker.
-func (co *consumption) countBack(ctx context.Context, n int64, b bounds) error {
+func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, b offsetBounds) error {
 	for topic, partitions := range co.next {
 		for p, from := range partitions {
 			start, end := b.start[topic][p], b.end[topic][p]
 			for span := end - from; from > start; span *= 4 {
 				from = max(end-span, start)
-				shown, err := co.client.shownOffsets(ctx, topic, p, from, end, co.level)
+				visible, err := co.client.visibleOffsets(ctx, topic, p, from, end, co.isolation)
 				if err != nil {
 					return err
 				}
-				if more := int64(len(shown)) - n; more >= 0 {
-					from = shown[more]
+				if more := int64(len(visible)) - n; more >= 0 {
+					from = visible[more]
 					break
 				}
 			}
@@ -247,8 +247,8 @@ func (co *consumption) countBack(ctx context.Context, n int64, b bounds) error {
 	return nil
 }
 
-// partitions lists what is to be read of each topic, by the metadata as it is now.
-func (co *consumption) partitions(ctx context.Context) (map[string][]int32, error) {
+// listPartitions lists what is to be read of each topic, by the metadata as it is now.
+func (co *directConsumer) listPartitions(ctx context.Context) (map[string][]int32, error) {
 	details, err := co.client.topicDetails(ctx, co.topics...)
 	if err != nil {
 		return nil, err
@@ -256,16 +256,16 @@ func (co *consumption) partitions(ctx context.Context) (map[string][]int32, erro
 	list := make(map[string][]int32)
 	for _, topic := range co.topics {
 		n := len(details[topic].Partitions)
-		for _, p := range co.chosen {
+		for _, p := range co.selected {
 			if int(p) >= n {
-				return nil, &failure{
-					what: fmt.Sprintf("there is no partition %d: %s has %s", p, topic, plural(int64(n), "partition")),
-					try:  "moldau topic describe " + topic,
+				return nil, &userError{
+					message: fmt.Sprintf("there is no partition %d: %s has %s", p, topic, plural(int64(n), "partition")),
+					hint:    "moldau topic describe " + topic,
 				}
 			}
 		}
-		list[topic] = co.chosen
-		if co.chosen == nil {
+		list[topic] = co.selected
+		if co.selected == nil {
 			list[topic] = details[topic].Partitions.Numbers()
 		}
 	}
@@ -273,40 +273,40 @@ func (co *consumption) partitions(ctx context.Context) (map[string][]int32, erro
 }
 
 // run prints records until there is an end to it.
-func (co *consumption) run(ctx context.Context) error {
+func (co *directConsumer) run(ctx context.Context) error {
 	// How long to wait for records before looking for something else to do: for partitions that were added when following,
 	// for ends that no record marks otherwise.
-	patience := 10 * time.Second
+	checkInterval := 10 * time.Second
 	if co.until != nil {
-		patience = time.Second
+		checkInterval = time.Second
 	}
-	looked := time.Now()
+	lastCheck := time.Now()
 	for !co.finished() {
 		limit := 0
 		if co.max > 0 {
 			limit = int(min(co.max-co.printed, 10_000))
 		}
-		pollCtx, cancel := context.WithTimeout(ctx, patience)
+		pollCtx, cancel := context.WithTimeout(ctx, checkInterval)
 		fetches := co.client.PollRecords(pollCtx, limit)
 		cancel()
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if err := co.printAll(fetches); err != nil {
+		if err := co.printFetches(fetches); err != nil {
 			return err
 		}
 		if err := co.out.Flush(); err != nil {
 			return err
 		}
-		if time.Since(looked) < patience || co.finished() {
+		if time.Since(lastCheck) < checkInterval || co.finished() {
 			continue
 		}
-		looked = time.Now()
-		look := co.lookForPartitions
+		lastCheck = time.Now()
+		check := co.addNewPartitions
 		if co.until != nil {
-			look = co.lookForEnds
+			check = co.finishExhaustedPartitions
 		}
-		if err := look(ctx); err != nil {
+		if err := check(ctx); err != nil {
 			return err
 		}
 	}
@@ -317,20 +317,20 @@ func (co *consumption) run(ctx context.Context) error {
 }
 
 // finished reports whether everything that was asked for has been printed.
-func (co *consumption) finished() bool {
+func (co *directConsumer) finished() bool {
 	if co.max > 0 && co.printed >= co.max {
 		return true
 	}
 	return co.until != nil && len(co.until) == 0
 }
 
-// printAll prints what was fetched, in the order of offsets in each partition, and returns the first thing that went wrong.
-func (co *consumption) printAll(fetches kgo.Fetches) error {
+// printFetches prints what was fetched, in the order of offsets in each partition, and returns the first thing that went wrong.
+func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 	for it := fetches.RecordIter(); !it.Done(); {
 		r := it.Next()
 		end, bounded := co.until[r.Topic][r.Partition]
 		if co.until != nil && (!bounded || r.Offset >= end) {
-			co.passed(r.Topic, r.Partition, r.Offset)
+			co.advance(r.Topic, r.Partition, r.Offset)
 			continue
 		}
 		if !r.Attrs.IsControl() {
@@ -343,23 +343,23 @@ func (co *consumption) printAll(fetches kgo.Fetches) error {
 			}
 			co.printed++
 		}
-		co.passed(r.Topic, r.Partition, r.Offset+1)
+		co.advance(r.Topic, r.Partition, r.Offset+1)
 	}
-	var failed error
+	var firstErr error
 	fetches.EachError(func(topic string, partition int32, err error) {
-		if errors.Is(err, context.DeadlineExceeded) || failed != nil {
+		if errors.Is(err, context.DeadlineExceeded) || firstErr != nil {
 			return // nothing arrived in time, which is no error
 		}
-		failed = unreadable(topic, partition, co.next[topic][partition], err, "--from and --partition")
+		firstErr = fetchError(topic, partition, co.next[topic][partition], err, "--from and --partition")
 	})
-	return failed
+	return firstErr
 }
 
-// unreadable puts the error of a fetch into words. What is neither of the broker nor of the network is about the bytes that came; by is how
+// fetchError puts the error of a fetch into words. What is neither of the broker nor of the network is about the bytes that came; by is how
 // the reader can go on behind them. An offset below 0 is not known.
-func unreadable(topic string, partition int32, offset int64, err error, by string) error {
-	err = explain(err, topic, fmt.Sprintf("partition %d", partition))
-	var known *failure
+func fetchError(topic string, partition int32, offset int64, err error, skipWith string) error {
+	err = translateError(err, topic, fmt.Sprintf("partition %d", partition))
+	var known *userError
 	if errors.As(err, &known) {
 		return err
 	}
@@ -367,15 +367,15 @@ func unreadable(topic string, partition int32, offset int64, err error, by strin
 	if offset >= 0 {
 		where = fmt.Sprintf(" at offset %d", offset)
 	}
-	return &failure{
-		what: fmt.Sprintf("partition %d of %s cannot be read%s: %v", partition, topic, where, err),
-		try:  "go on behind it with " + by + "; stop the broker and see what is damaged with: moldau log verify DIR",
-		err:  err,
+	return &userError{
+		message: fmt.Sprintf("partition %d of %s cannot be read%s: %v", partition, topic, where, err),
+		hint:    "go on behind it with " + skipWith + "; stop the broker and see what is damaged with: moldau log verify DIR",
+		err:     err,
 	}
 }
 
-// passed notes that everything before offset has been seen, and ends a partition that has reached its end.
-func (co *consumption) passed(topic string, partition int32, offset int64) {
+// advance notes that everything before offset has been seen, and ends a partition that has reached its end.
+func (co *directConsumer) advance(topic string, partition int32, offset int64) {
 	co.next.set(topic, partition, offset)
 	end, bounded := co.until[topic][partition]
 	if !bounded || offset < end {
@@ -388,9 +388,9 @@ func (co *consumption) passed(topic string, partition int32, offset int64) {
 	co.client.RemoveConsumePartitions(map[string][]int32{topic: {partition}})
 }
 
-// lookForPartitions begins to read partitions that were added to the topics since.
-func (co *consumption) lookForPartitions(ctx context.Context) error {
-	partitions, err := co.partitions(ctx)
+// addNewPartitions begins to read partitions that were added to the topics since.
+func (co *directConsumer) addNewPartitions(ctx context.Context) error {
+	partitions, err := co.listPartitions(ctx)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
 		return err // deleted while it was followed
 	}
@@ -407,22 +407,22 @@ func (co *consumption) lookForPartitions(ctx context.Context) error {
 		}
 	}
 	if len(added) > 0 {
-		co.client.AddConsumePartitions(added.consumable())
+		co.client.AddConsumePartitions(added.toConsumeOffsets())
 	}
 	return nil
 }
 
-// lookForEnds ends the partitions that have nothing left before their end. The last offsets of a partition may have no
+// finishExhaustedPartitions ends the partitions that have nothing left before their end. The last offsets of a partition may have no
 // record: compaction and aborted transactions leave gaps, which the client passes silently.
-func (co *consumption) lookForEnds(ctx context.Context) error {
+func (co *directConsumer) finishExhaustedPartitions(ctx context.Context) error {
 	for topic, partitions := range co.until {
 		for p, end := range partitions {
-			next, err := co.client.nextRecord(ctx, topic, p, co.next[topic][p], co.level)
+			next, err := co.client.nextRecordOffset(ctx, topic, p, co.next[topic][p], co.isolation)
 			if err != nil {
 				return err
 			}
 			if next >= end {
-				co.passed(topic, p, next)
+				co.advance(topic, p, next)
 			}
 		}
 	}

@@ -11,13 +11,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// drainPatience is how long a member with --until waits for records before it looks whether any are left for it.
-const drainPatience = 200 * time.Millisecond
+// drainPollTimeout is how long a member with --until waits for records before it looks whether any are left for it.
+const drainPollTimeout = 200 * time.Millisecond
 
 // drain is what a member with --until has left to read.
 type drain struct {
 	group      string
-	level      int8
+	isolation  int8
 	timeout    time.Duration // for the coordinator, at the beginning
 	reset      kgo.Offset    // what the client makes of --from
 	partitions map[string][]int32
@@ -26,35 +26,35 @@ type drain struct {
 	toEnd      map[string][]int32 // the partitions of which until is the end that the broker told
 }
 
-// begin fixes the places in all partitions, since any may become the member's.
-func (d *drain) begin(ctx context.Context, cl *client, topics kadm.TopicDetails, from, until place) error {
+// start fixes the places in all partitions, since any may become the member's.
+func (d *drain) start(ctx context.Context, cl *client, topics kadm.TopicDetails, from, until position) error {
 	d.partitions = make(map[string][]int32)
 	for name, t := range topics {
 		d.partitions[name] = t.Partitions.Numbers()
 	}
-	b, err := cl.bounds(ctx, d.partitions, d.level)
+	b, err := cl.fetchOffsetBounds(ctx, d.partitions, d.isolation)
 	if err != nil {
 		return err
 	}
-	if d.from, err = cl.resolve(ctx, from, d.partitions, b); err != nil {
+	if d.from, err = cl.resolvePosition(ctx, from, d.partitions, b); err != nil {
 		return err
 	}
-	if d.until, err = cl.resolve(ctx, until, d.partitions, b); err != nil {
+	if d.until, err = cl.resolvePosition(ctx, until, d.partitions, b); err != nil {
 		return err
 	}
-	if until.kind != placeOffset {
-		d.toEnd = b.atEnd(d.until)
+	if until.kind != positionOffset {
+		d.toEnd = b.partitionsAtEnd(d.until)
 	}
-	for begun := time.Now(); ; time.Sleep(retryPause) { // the first group of a cluster waits for its coordinator to be made
-		if err := d.look(ctx, cl); !kerr.IsRetriable(err) || time.Since(begun) > d.timeout {
+	for begun := time.Now(); ; time.Sleep(retryBackoff) { // the first group of a cluster waits for its coordinator to be made
+		if err := d.checkProgress(ctx, cl); !kerr.IsRetriable(err) || time.Since(begun) > d.timeout {
 			return err
 		}
 	}
 }
 
-// pin has partitions without a commit begin where --from was when the command started: the last ten of the moment at which
+// pinStartOffsets has partitions without a commit begin where --from was when the command started: the last ten of the moment at which
 // the member has joined may all lie behind --until.
-func (d *drain) pin(_ context.Context, fetched map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+func (d *drain) pinStartOffsets(_ context.Context, fetched map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	for topic, partitions := range fetched {
 		for p, offset := range partitions {
 			if from, known := d.from[topic][p]; known && offset == d.reset {
@@ -65,34 +65,34 @@ func (d *drain) pin(_ context.Context, fetched map[string]map[int32]kgo.Offset) 
 	return fetched, nil
 }
 
-// take returns the records that lie before their partition's end, and ends the partitions that have come to it.
-func (d *drain) take(cl *client, fetches kgo.Fetches) (taken []*kgo.Record) {
+// filterRecords returns the records that lie before their partition's end, and ends the partitions that have come to it.
+func (d *drain) filterRecords(cl *client, fetches kgo.Fetches) (records []*kgo.Record) {
 	fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 		end := d.until[p.Topic][p.Partition] // 0 where it is reached, or the partition is new
 		for _, r := range p.Records {
 			if r.Offset < end {
-				taken = append(taken, r)
+				records = append(records, r)
 			}
 			if r.Offset+1 >= end {
-				d.reach(p.Topic, p.Partition)
+				d.markFinished(p.Topic, p.Partition)
 				cl.PauseFetchPartitions(map[string][]int32{p.Topic: {p.Partition}})
 				return
 			}
 		}
 	})
-	return taken
+	return records
 }
 
-func (d *drain) reach(topic string, partition int32) {
+func (d *drain) markFinished(topic string, partition int32) {
 	delete(d.until[topic], partition)
 	if len(d.until[topic]) == 0 {
 		delete(d.until, topic)
 	}
 }
 
-// look finds the ends that no record tells of: of partitions that are empty, caught up, or end in markers and gaps. If only
+// checkProgress finds the ends that no record tells of: of partitions that are empty, caught up, or end in markers and gaps. If only
 // those of other members are left then, the drain is over. All that was printed must be committed.
-func (d *drain) look(ctx context.Context, cl *client) error {
+func (d *drain) checkProgress(ctx context.Context, cl *client) error {
 	committed, err := cl.admin.FetchOffsets(ctx, d.group)
 	if err == nil {
 		err = committed.Error()
@@ -100,12 +100,12 @@ func (d *drain) look(ctx context.Context, cl *client) error {
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return groupError(d.group, err)
 	}
-	starts, err := cl.listOffsets(ctx, d.partitions, timestampEarliest, d.level)
+	starts, err := cl.listOffsets(ctx, d.partitions, timestampEarliest, d.isolation)
 	if err != nil {
 		return err
 	}
 	me, _ := cl.GroupMetadata()
-	assigned, err := d.settled(ctx, cl, me)
+	assigned, err := d.stableAssignments(ctx, cl, me)
 	if err != nil {
 		return err
 	}
@@ -119,22 +119,22 @@ func (d *drain) look(ctx context.Context, cl *client) error {
 				at = c.At
 			}
 			for at < end {
-				next, err := cl.nextRecord(ctx, topic, p, at, d.level)
+				next, err := cl.nextRecordOffset(ctx, topic, p, at, d.isolation)
 				if err != nil || next <= at {
 					return err // a record is there, or is yet to come
 				}
 				at = next
 			}
-			d.reach(topic, p)
+			d.markFinished(topic, p)
 		}
 	}
 	clear(d.until)
 	return nil
 }
 
-// settled says who has which partition once the group is stable with me in it, and nothing before. A member's own assignment would
+// stableAssignments says who has which partition once the group is stable with me in it, and nothing before. A member's own assignment would
 // not do: in a cooperative rebalance it is empty at first, while the partitions that it will get are nobody's.
-func (d *drain) settled(ctx context.Context, cl *client, me string) (assignments, error) {
+func (d *drain) stableAssignments(ctx context.Context, cl *client, me string) (assignments, error) {
 	if me == "" {
 		return assignments{}, nil
 	}

@@ -9,37 +9,37 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func TestMemberCommitsNothingBeyondUntil(t *testing.T) {
+func TestGroupConsumeDoesNotCommitPastUntil(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for rebalances")
 	}
 	s, name := brokerShell(t)
-	s.ok("", "topic", "create", name, "-p", "2") // the second stays empty
+	s.mustRun("", "topic", "create", name, "-p", "2") // the second stays empty
 	drain := func(flags, want, committed string) {
 		t.Helper()
-		got := s.ok("", append([]string{"consume", name, "--group", name}, strings.Fields(flags)...)...)
+		got := s.mustRun("", append([]string{"consume", name, "--group", name}, strings.Fields(flags)...)...)
 		offsets := strings.TrimPrefix(strings.TrimSpace(s.run("", "group", "offsets", name).stdout), name+",0,")
 		if got != want || offsets != committed {
 			t.Errorf("%s: printed %q and committed %q, want %q and %q", flags, got, offsets, want, committed)
 		}
 	}
 	drain("--until end", "", "")
-	s.ok("a\nb\nc\nd\n", "produce", name, "-p", "0")
+	s.mustRun("a\nb\nc\nd\n", "produce", name, "-p", "0")
 	drain("--from end --until end", "", "")
 	drain("--from -3 --until +2", "b\n", "2")
 	drain("--until end --max 1", "c\n", "3")
 	for _, end := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
-		if err := s.transacting(name, "e", 0).EndTransaction(t.Context(), end); err != nil {
+		if err := s.beginTransaction(name, "e", 0).EndTransaction(t.Context(), end); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s.transacting(name, "open", 0)
+	s.beginTransaction(name, "open", 0)
 	drain("--until end", "d\ne\n", "5")
 	drain("--until end", "", "5")
 	drain("--until end --isolation read_uncommitted", "e\nopen\n", "9")
 }
 
-func TestMemberDrainsOnlyItsShare(t *testing.T) {
+func TestGroupConsumeDrainsOnlyAssignedPartitions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for rebalances")
 	}
@@ -54,10 +54,10 @@ func TestMemberDrainsOnlyItsShare(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s, topic := brokerShell(t)
-			s.ok("", "topic", "create", topic, "-p", c.partitions)
-			s.ok("a", "produce", topic, "-p", "0")
+			s.mustRun("", "topic", "create", topic, "-p", c.partitions)
+			s.mustRun("a", "produce", topic, "-p", "0")
 			if c.partitions == "2" {
-				s.ok("a", "produce", topic, "-p", "1")
+				s.mustRun("a", "produce", topic, "-p", "1")
 			}
 			other, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic),
 				kgo.Balancers(c.other), kgo.DisableAutoCommit(), kgo.HeartbeatInterval(100*time.Millisecond))
@@ -70,7 +70,7 @@ func TestMemberDrainsOnlyItsShare(t *testing.T) {
 			if err := other.PollFetches(ctx).Err(); err != nil {
 				t.Fatal(err)
 			}
-			if got := s.ok("", "consume", topic, "--group", topic, "--until", "end"); got != c.want {
+			if got := s.mustRun("", "consume", topic, "--group", topic, "--until", "end"); got != c.want {
 				t.Errorf("printed %q, want %q", got, c.want)
 			}
 		})

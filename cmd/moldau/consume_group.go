@@ -13,19 +13,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// leavePatience bounds how long a member that goes takes to commit and to leave.
-const leavePatience = 5 * time.Second
+// leaveTimeout bounds how long a member that goes takes to commit and to leave.
+const leaveTimeout = 5 * time.Second
 
 // consumeGroup prints the records that a member of a group is given, and commits them once they are printed.
 func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []string) error {
 	if len(o.partitions) > 0 {
 		return usagef("--group leaves the partitions to the group: --partition goes without it")
 	}
-	from, err := parsePlace(o.from, c.now())
+	from, err := parsePosition(o.from, c.now())
 	if err != nil {
 		return usagef("--from: %v", err)
 	}
-	reset, err := from.reset()
+	reset, err := from.resetOffset()
 	if err != nil {
 		return usagef("--from: %v", err)
 	}
@@ -45,7 +45,7 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	brokenPipe := make(chan os.Signal, 1)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
-	m := &membership{group: o.group, max: o.max, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
+	m := &groupConsumer{group: o.group, max: o.max, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
 	opts := []kgo.Opt{
 		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(isolation),
 		// Members must have an assignor in common: librdkafka and kafka-python bring the last two.
@@ -53,52 +53,52 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 		kgo.FetchMaxWait(250 * time.Millisecond), // a partition that is ready later waits for the fetch of the idle ones
 	}
 	if until != nil {
-		m.drain = &drain{group: o.group, level: level, timeout: c.timeout, reset: reset}
-		opts = append(opts, kgo.AdjustFetchOffsetsFn(m.drain.pin))
+		m.drain = &drain{group: o.group, isolation: level, timeout: c.timeout, reset: reset}
+		opts = append(opts, kgo.AdjustFetchOffsetsFn(m.drain.pinStartOffsets))
 	}
 	if m.client, err = c.connect(ctx, opts...); err != nil {
-		return interrupted(ctx, err)
+		return ignoreIfInterrupted(ctx, err)
 	}
-	defer m.client.leave()
+	defer m.client.leaveGroupAndClose()
 	details, err := m.client.topicDetails(ctx, topics...)
 	if err == nil && m.drain != nil {
-		err = m.drain.begin(ctx, m.client, details, from, *until)
+		err = m.drain.start(ctx, m.client, details, from, *until)
 	}
 	if err != nil {
-		return interrupted(ctx, err)
+		return ignoreIfInterrupted(ctx, err)
 	}
 	if !m.drained() { // who has nothing to read spares the group two rebalances
 		m.client.AddConsumeTopics(topics...)
 	}
-	return interrupted(ctx, m.run(ctx))
+	return ignoreIfInterrupted(ctx, m.run(ctx))
 }
 
-// leave ends the client of a member. The last poll may still hold rebalances back, and the group may not be reachable any more:
+// leaveGroupAndClose ends the client of a member. The last poll may still hold rebalances back, and the group may not be reachable any more:
 // neither keeps the command from ending.
-func (cl *client) leave() {
-	ctx, cancel := context.WithTimeout(context.Background(), leavePatience)
+func (cl *client) leaveGroupAndClose() {
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	cl.AllowRebalance()
 	_ = cl.LeaveGroupContext(ctx) // who is not heard of any more is out before long
 	cl.Close()
 }
 
-// reset is the place as a group's beginning, where nothing was committed.
-func (p place) reset() (kgo.Offset, error) {
+// resetOffset is the place as a group's beginning, where nothing was committed.
+func (p position) resetOffset() (kgo.Offset, error) {
 	switch p.kind {
-	case placeStart:
+	case positionStart:
 		return kgo.NewOffset().AtStart().Relative(p.n), nil
-	case placeEnd:
+	case positionEnd:
 		return kgo.NewOffset().AtEnd().Relative(-p.n), nil
-	case placeTime:
+	case positionTime:
 		return kgo.NewOffset().AfterMilli(p.n), nil
 	default:
 		return kgo.NewOffset(), errors.New("a group begins at start, end, or a time; an offset would be another one in each partition")
 	}
 }
 
-// membership is the run of one member.
-type membership struct {
+// groupConsumer is the run of one member.
+type groupConsumer struct {
 	client  *client
 	group   string
 	max     int64 // 0 for no limit
@@ -109,12 +109,12 @@ type membership struct {
 	line    []byte // reused
 }
 
-func (m *membership) run(ctx context.Context) error {
+func (m *groupConsumer) run(ctx context.Context) error {
 	for m.max == 0 || m.printed < m.max {
 		if m.drained() {
 			return m.client.checkEnds(ctx, m.drain.toEnd)
 		}
-		records, unread := m.poll(ctx)
+		records, fetchErr := m.poll(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err() // what was printed is committed
 		}
@@ -123,11 +123,11 @@ func (m *membership) run(ctx context.Context) error {
 			return nil // the reader has seen enough; how much of these records is not known, so none is committed
 		}
 		if err == nil {
-			err = errors.Join(m.commit(ctx, records), unread)
+			err = errors.Join(m.commit(ctx, records), fetchErr)
 		}
 		m.client.AllowRebalance()
 		if err == nil && m.drain != nil && len(records) == 0 {
-			err = m.drain.look(ctx, m.client)
+			err = m.drain.checkProgress(ctx, m.client)
 		}
 		if err != nil {
 			return err
@@ -136,28 +136,28 @@ func (m *membership) run(ctx context.Context) error {
 	return nil
 }
 
-func (m *membership) drained() bool { return m.drain != nil && len(m.drain.until) == 0 }
+func (m *groupConsumer) drained() bool { return m.drain != nil && len(m.drain.until) == 0 }
 
 // poll returns the next records to print, and beside them what could not be read. Rebalances wait from then on.
-func (m *membership) poll(ctx context.Context) ([]*kgo.Record, error) {
+func (m *groupConsumer) poll(ctx context.Context) ([]*kgo.Record, error) {
 	limit := 10_000
 	if m.max > 0 {
 		limit = int(min(m.max-m.printed, int64(limit)))
 	}
 	if m.drain == nil {
 		fetches := m.client.PollRecords(ctx, limit)
-		return fetches.Records(), m.unread(fetches)
+		return fetches.Records(), m.firstFetchError(fetches)
 	}
-	ctx, cancel := context.WithTimeout(ctx, drainPatience)
+	ctx, cancel := context.WithTimeout(ctx, drainPollTimeout)
 	defer cancel()
 	fetches := m.client.PollRecords(ctx, limit)
 	if errors.Is(fetches.Err0(), context.DeadlineExceeded) && fetches.NumRecords() == 0 {
 		return nil, nil
 	}
-	return m.drain.take(m.client, fetches), m.unread(fetches)
+	return m.drain.filterRecords(m.client, fetches), m.firstFetchError(fetches)
 }
 
-func (m *membership) print(records []*kgo.Record) error {
+func (m *groupConsumer) print(records []*kgo.Record) error {
 	for _, r := range records {
 		var err error
 		if m.line, err = m.write(m.line[:0], r); err != nil {
@@ -171,23 +171,23 @@ func (m *membership) print(records []*kgo.Record) error {
 	return m.out.Flush()
 }
 
-// unread is what went wrong with the first partition that could not be read.
-func (m *membership) unread(fetches kgo.Fetches) (failed error) {
+// firstFetchError is what went wrong with the first partition that could not be read.
+func (m *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 	fetches.EachError(func(topic string, partition int32, err error) {
 		switch {
-		case failed != nil:
+		case firstErr != nil:
 		case topic == "":
-			failed = groupError(m.group, err)
+			firstErr = groupError(m.group, err)
 		default:
 			at := m.position(topic, partition)
-			failed = unreadable(topic, partition, at, err, fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition, m.group))
+			firstErr = fetchError(topic, partition, at, err, fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition, m.group))
 		}
 	})
-	return failed
+	return firstErr
 }
 
 // position is the offset that a partition goes on from; -1 where nothing was read of it or committed yet.
-func (m *membership) position(topic string, partition int32) int64 {
+func (m *groupConsumer) position(topic string, partition int32) int64 {
 	for _, offsets := range []map[string]map[int32]kgo.EpochOffset{m.client.UncommittedOffsets(), m.client.CommittedOffsets()} {
 		if at, ok := offsets[topic][partition]; ok {
 			return at.Offset
@@ -197,14 +197,14 @@ func (m *membership) position(topic string, partition int32) int64 {
 }
 
 // commit commits what was printed, also when the command is interrupted meanwhile.
-func (m *membership) commit(ctx context.Context, printed []*kgo.Record) error {
+func (m *groupConsumer) commit(ctx context.Context, printed []*kgo.Record) error {
 	if len(printed) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leavePatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if err := m.client.CommitRecords(ctx, printed...); err != nil {
-		return fmt.Errorf("the records are printed, and their offsets could not be committed: %w", explain(err, "", ""))
+		return fmt.Errorf("the records are printed, and their offsets could not be committed: %w", translateError(err, "", ""))
 	}
 	return nil
 }

@@ -26,9 +26,9 @@ type namedContext struct {
 }
 
 func unknownContext(name string) error {
-	return &failure{
-		what: fmt.Sprintf("there is no context %q", name),
-		try:  "moldau context list, or make it with: moldau context set " + name + " --bootstrap-server host:port",
+	return &userError{
+		message: fmt.Sprintf("there is no context %q", name),
+		hint:    "moldau context list, or make it with: moldau context set " + name + " --bootstrap-server host:port",
 	}
 }
 
@@ -46,21 +46,21 @@ func (c *cli) contextPath() (string, error) {
 // readContexts reads the file of contexts. An absent file, or no place for one, is one without contexts; a file that
 // cannot be read is an error, never an empty one.
 func (c *cli) readContexts() (contextFile, error) {
-	none := contextFile{Contexts: map[string]namedContext{}}
+	empty := contextFile{Contexts: map[string]namedContext{}}
 	path, err := c.contextPath()
 	if err != nil {
-		return none, nil //nolint:nilerr // without a home directory there are no contexts
+		return empty, nil //nolint:nilerr // without a home directory there are no contexts
 	}
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return none, nil
+		return empty, nil
 	}
 	if err != nil {
-		return none, fmt.Errorf("read the contexts: %w", err)
+		return empty, fmt.Errorf("read the contexts: %w", err)
 	}
-	file := none
+	file := empty
 	if err := json.Unmarshal(data, &file); err != nil {
-		return none, &failure{what: fmt.Sprintf("the contexts in %s cannot be read: %v", path, err), try: "repair or remove the file", err: err}
+		return empty, &userError{message: fmt.Sprintf("the contexts in %s cannot be read: %v", path, err), hint: "repair or remove the file", err: err}
 	}
 	return file, nil
 }
@@ -88,7 +88,7 @@ func (c *cli) writeContexts(file contextFile) error {
 }
 
 func newContext(c *cli) *cobra.Command {
-	return newGroup("context", "Keep names for clusters", `  moldau context set prod --bootstrap-server k1:9092,k2:9092
+	return newParentCommand("context", "Keep names for clusters", `  moldau context set prod --bootstrap-server k1:9092,k2:9092
   moldau context use prod
   moldau topic list`,
 		newContextList(c), newContextUse(c), newContextSet(c), newContextDelete(c))
@@ -99,7 +99,7 @@ func newContextList(c *cli) *cobra.Command {
 		Use:     "list",
 		Short:   "List the contexts; * marks the one in use",
 		Example: "  moldau context list",
-		Args:    takes(0, 0),
+		Args:    argsBetween(0, 0),
 		RunE: func(*cobra.Command, []string) error {
 			file, err := c.readContexts()
 			if err != nil {
@@ -118,7 +118,7 @@ func newContextList(c *cli) *cobra.Command {
 					}
 					rows = append(rows, []string{name, mark, strings.Join(file.Contexts[name].Bootstrap, ",")})
 				}
-				table(w, []string{"NAME", "USED", "BOOTSTRAP"}, rows)
+				writeTable(w, []string{"NAME", "USED", "BOOTSTRAP"}, rows)
 			})
 		},
 	}
@@ -140,7 +140,7 @@ func newContextUse(c *cli) *cobra.Command {
 		Short: "Make a context the one in use; - for none",
 		Example: `  moldau context use prod
   moldau context use -`,
-		Args:              takes(1, 1),
+		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeContexts,
 		RunE: func(_ *cobra.Command, args []string) error {
 			file, err := c.readContexts()
@@ -165,7 +165,7 @@ func newContextSet(c *cli) *cobra.Command {
 		Short: "Make a context or change it; the first one is in use at once",
 		Example: `  moldau context set prod --bootstrap-server k1:9092,k2:9092
   moldau context set local -b 127.0.0.1:9092`,
-		Args:              takes(1, 1),
+		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeContexts,
 		RunE: func(_ *cobra.Command, args []string) error {
 			if len(c.bootstrap) == 0 {
@@ -174,7 +174,7 @@ func newContextSet(c *cli) *cobra.Command {
 			if args[0] == "" || args[0] == "-" {
 				return usagef("%q cannot be the name of a context", args[0])
 			}
-			addresses, err := withPorts(c.bootstrap)
+			addresses, err := normalizeAddresses(c.bootstrap)
 			if err != nil {
 				return err
 			}
@@ -196,7 +196,7 @@ func newContextDelete(c *cli) *cobra.Command {
 		Use:               "delete NAME...",
 		Short:             "Delete contexts",
 		Example:           "  moldau context delete staging",
-		Args:              takes(1, many),
+		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeContexts,
 		RunE: func(_ *cobra.Command, args []string) error {
 			file, err := c.readContexts()

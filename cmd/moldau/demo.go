@@ -30,9 +30,9 @@ type demo struct {
 	dir   string
 	once  bool
 
-	taken    []string // usual ports that somebody else has; set before the broker is ready
-	produced atomic.Int64
-	counter  *counter // the process that counts, or the last one that did
+	busyPorts []string // usual ports that somebody else has; set before the broker is ready
+	produced  atomic.Int64
+	counter   *counterProcess // the process that counts, or the last one that did
 }
 
 // newDemo shows a broker and the library for streams at work.
@@ -48,7 +48,7 @@ compared with a plain count over the same log. Broker and counter then go on, fo
 of your own.`,
 		Example: `  moldau demo
   moldau demo --lines 1000000 --dir ./demo-data`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if d.lines < 1 {
 				return usagef("--lines must be at least 1")
@@ -86,7 +86,7 @@ func (d *demo) run(ctx context.Context) error {
 	}()
 	select {
 	case info := <-started:
-		err := d.show(ctx, info)
+		err := d.countAndVerify(ctx, info)
 		if err == nil && !d.once {
 			<-ctx.Done()
 		}
@@ -102,45 +102,45 @@ func (d *demo) run(ctx context.Context) error {
 
 // serveDemo runs the broker on its usual ports, or on free ones where those are taken.
 func (d *demo) serveDemo(ctx context.Context, dir string, ready func(*broker.Broker)) error {
-	client, status := "9092", "9644"
+	kafkaPort, httpPort := "9092", "9644"
 	for {
 		settings, err := config.Merge(nil, nil, []string{
-			"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:" + client, "moldau.http.listener=127.0.0.1:" + status,
+			"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:" + kafkaPort, "moldau.http.listener=127.0.0.1:" + httpPort,
 			"group.initial.rebalance.delay.ms=0", // one counter comes, and nobody is to be waited for
 		})
 		if err != nil {
 			return err
 		}
 		err = d.serve(ctx, settings, ready)
-		port := &client
-		if err != nil && isHTTPListener(err) {
-			port = &status
+		port := &kafkaPort
+		if err != nil && isHTTPListenerError(err) {
+			port = &httpPort
 		}
 		if !isAddressInUse(err) || *port == "0" {
 			return err
 		}
-		d.taken = append(d.taken, *port)
+		d.busyPorts = append(d.busyPorts, *port)
 		*port = "0"
 	}
 }
 
-// insteadOf tells which ports the broker has for those that are taken.
-func insteadOf(taken []string, info broker.Info) string {
+// formatPortFallbacks tells which ports the broker has for those that are taken.
+func formatPortFallbacks(busyPorts []string, info broker.Info) string {
 	var b strings.Builder
-	for _, port := range taken {
-		now := info.Bootstrap
+	for _, port := range busyPorts {
+		address := info.Bootstrap
 		if port == "9644" {
-			now = info.HTTP
+			address = info.HTTP
 		}
-		fmt.Fprintf(&b, "%s is taken; using %s\n", port, now[strings.LastIndexByte(now, ':')+1:])
+		fmt.Fprintf(&b, "%s is taken; using %s\n", port, address[strings.LastIndexByte(address, ':')+1:])
 	}
 	return b.String()
 }
 
-// show fills the topic, counts along, compares, and tells how to connect.
-func (d *demo) show(ctx context.Context, info broker.Info) error {
-	fmt.Fprint(d.stdout, insteadOf(d.taken, info))
-	fmt.Fprintf(d.stdout, "broker ready in %s at %s, data in %s\n", info.Opening.Round(100*time.Microsecond), info.Bootstrap, strings.Join(info.LogDirs, ","))
+// countAndVerify fills the topic, counts along, compares, and tells how to connect.
+func (d *demo) countAndVerify(ctx context.Context, info broker.Info) error {
+	fmt.Fprint(d.stdout, formatPortFallbacks(d.busyPorts, info))
+	fmt.Fprintf(d.stdout, "broker ready in %s at %s, data in %s\n", info.StartupTime.Round(100*time.Microsecond), info.Bootstrap, strings.Join(info.LogDirs, ","))
 	fmt.Fprintf(d.stdout, "metrics at http://%s/metrics\n", info.HTTP)
 	fmt.Fprintf(d.stdout, "writing a web access log (%s) to topic %s, and counting its views by page in another process\n\n", plural(int64(d.lines), "line"), demoTopic)
 	d.bootstrap = []string{info.Bootstrap}
@@ -153,15 +153,15 @@ func (d *demo) show(ctx context.Context, info broker.Info) error {
 		return err
 	}
 	took := d.now().Sub(begin)
-	plain, err := plainCount(d.lines)
+	want, err := countDirectly(d.lines)
 	if err != nil {
 		return err
 	}
-	if !maps.Equal(counts, plain) {
-		return fmt.Errorf("the counts differ: %d pages through the broker, %d in the plain count", len(counts), len(plain))
+	if !maps.Equal(counts, want) {
+		return fmt.Errorf("the counts differ: %d pages through the broker, %d in the plain count", len(counts), len(want))
 	}
 	fmt.Fprintf(d.stdout, "\n%d views of %d pages in %s (%.0f a second), and each counted once: the counts equal a plain count over the same log\n",
-		d.lines, len(plain), took.Round(time.Millisecond), float64(d.lines)/took.Seconds())
+		d.lines, len(want), took.Round(time.Millisecond), float64(d.lines)/took.Seconds())
 	if !d.once {
 		fmt.Fprint(d.stdout, connectHelp(d.program, info.Bootstrap))
 	}

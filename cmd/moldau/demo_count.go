@@ -29,7 +29,7 @@ func newDemoCount(c *cli) *cobra.Command {
 		Use:     "count ADDRESS",
 		Short:   "Count the page views of the demo until the standard input ends",
 		Example: "  moldau demo count 127.0.0.1:9092",
-		Args:    takes(1, 1),
+		Args:    argsBetween(1, 1),
 		Hidden:  true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			// An interrupt from the keyboard reaches this process too; the demo says when it is to end, so that the broker is still there.
@@ -49,35 +49,35 @@ func newDemoCount(c *cli) *cobra.Command {
 func countViews(ctx context.Context, address string) error {
 	b := streams.NewBuilder()
 	views := streams.Source(b, demoTopic, serde.String, serde.String)
-	views.GroupByKey().Count(streams.Store("views")).Changes().To(demoCounts)
+	views.GroupByKey().Count(streams.Materialized("views")).ToStream().To(demoCounts)
 	topology, err := b.Build()
 	if err != nil {
 		return err
 	}
-	app, err := streams.New(topology, streams.Config{ApplicationID: demoApplication, Brokers: []string{address}, Instance: "demo"})
+	app, err := streams.New(topology, streams.Config{ApplicationID: demoApplication, Brokers: []string{address}, InstanceID: "demo"})
 	if err != nil {
 		return err
 	}
 	return app.Run(ctx)
 }
 
-// counter is the process that counts.
-type counter struct {
-	command *exec.Cmd
-	stdin   io.Closer
-	said    bytes.Buffer  // to be read once it has ended
-	ended   chan struct{} // closed
-	done    atomic.Bool   // it is to end
+// counterProcess is the process that counts.
+type counterProcess struct {
+	command  *exec.Cmd
+	stdin    io.Closer
+	stderr   bytes.Buffer  // to be read once it has ended
+	exited   chan struct{} // closed
+	stopping atomic.Bool   // it is to end
 }
 
 // startCounter starts this program once more, as a counter.
-func startCounter(address string) (*counter, error) {
+func startCounter(address string) (*counterProcess, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	c := &counter{command: exec.Command(self, "demo", "count", address), ended: make(chan struct{})}
-	c.command.Stderr = &c.said
+	c := &counterProcess{command: exec.Command(self, "demo", "count", address), exited: make(chan struct{})}
+	c.command.Stderr = &c.stderr
 	if c.stdin, err = c.command.StdinPipe(); err != nil {
 		return nil, err
 	}
@@ -86,52 +86,52 @@ func startCounter(address string) (*counter, error) {
 	}
 	go func() { // ends with the process
 		_ = c.command.Wait() // how it went is in said
-		close(c.ended)
+		close(c.exited)
 	}()
 	return c, nil
 }
 
 // kill is kill -9: the process has no say.
-func (c *counter) kill() {
-	c.done.Store(true)
+func (c *counterProcess) kill() {
+	c.stopping.Store(true)
 	_ = c.command.Process.Kill() // one that has gone has ended
-	<-c.ended
+	<-c.exited
 }
 
 // stop lets the counter commit and leave its group.
-func (c *counter) stop() {
-	c.done.Store(true)
+func (c *counterProcess) stop() {
+	c.stopping.Store(true)
 	_ = c.stdin.Close() // one that has gone reads nothing
 	select {
-	case <-c.ended:
+	case <-c.exited:
 	case <-time.After(5 * time.Second):
 		c.kill()
 	}
 }
 
 // watch tells fail if the counter ends and nobody wanted it to.
-func (c *counter) watch(fail func(error)) {
-	<-c.ended
-	if !c.done.Load() {
-		fail(fmt.Errorf("the process that counts has ended: %v\n%s", c.command.ProcessState, bytes.TrimSpace(c.said.Bytes())))
+func (c *counterProcess) watch(fail func(error)) {
+	<-c.exited
+	if !c.stopping.Load() {
+		fail(fmt.Errorf("the process that counts has ended: %v\n%s", c.command.ProcessState, bytes.TrimSpace(c.stderr.Bytes())))
 	}
 }
 
-// tally is what the counter has committed, as any reader of demoCounts sees it.
-type tally struct {
+// countsReader is what the counter has committed, as any reader of demoCounts sees it.
+type countsReader struct {
 	client *kgo.Client
 	views  map[string]int
 	total  int
 }
 
-func newTally(address string) (*tally, error) {
+func newCountsReader(address string) (*countsReader, error) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(demoCounts), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(100*time.Millisecond))
-	return &tally{client: client, views: make(map[string]int)}, err
+	return &countsReader{client: client, views: make(map[string]int)}, err
 }
 
-// read waits for more counts.
-func (t *tally) read(ctx context.Context) error {
+// poll waits for more counts.
+func (t *countsReader) poll(ctx context.Context) error {
 	fetches := t.client.PollFetches(ctx)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -150,7 +150,7 @@ func (t *tally) read(ctx context.Context) error {
 // countLive has the log produced and counted at the same time, and prints the table while that goes on. Half way it kills the counter and
 // starts it again.
 func (d *demo) countLive(ctx context.Context, address string) (map[string]int, error) {
-	if err := d.clear(ctx); err != nil {
+	if err := d.recreateTopics(ctx); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -164,7 +164,7 @@ func (d *demo) countLive(ctx context.Context, address string) (map[string]int, e
 	if err := start(); err != nil {
 		return nil, err
 	}
-	counts, err := newTally(address)
+	counts, err := newCountsReader(address)
 	if err != nil {
 		return nil, err
 	}
@@ -178,17 +178,17 @@ func (d *demo) countLive(ctx context.Context, address string) (map[string]int, e
 		produced <- err
 	}()
 	board := newScoreboard(d)
-	for alive := true; counts.total < d.lines; board.show(counts, false) {
-		if alive && counts.total >= d.lines/2 {
-			alive = false
+	for beforeKill := true; counts.total < d.lines; board.show(counts, false) {
+		if beforeKill && counts.total >= d.lines/2 {
+			beforeKill = false
 			d.counter.kill()
 			if err := start(); err != nil {
 				return nil, err
 			}
 			close(killed)
-			board.say("after %d views the counter was killed (kill -9), and started again", counts.total)
+			board.logf("after %d views the counter was killed (kill -9), and started again", counts.total)
 		}
-		if err := counts.read(ctx); err != nil {
+		if err := counts.poll(ctx); err != nil {
 			return nil, err
 		}
 	}

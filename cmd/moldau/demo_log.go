@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/examples/pageviews"
 )
 
-// clear takes away what an earlier demonstration has left in a kept directory, which would be counted too, and makes the topics anew.
-func (d *demo) clear(ctx context.Context) error {
+// recreateTopics takes away what an earlier demonstration has left in a kept directory, which would be counted too, and makes the topics anew.
+func (d *demo) recreateTopics(ctx context.Context) error {
 	client, err := d.connect(ctx)
 	if err != nil {
 		return err
@@ -50,9 +50,9 @@ func (d *demo) produceLog(ctx context.Context, bootstrap string, killed <-chan s
 	}
 	defer client.Close()
 	var failed atomic.Pointer[error]
-	left := d.lines
+	remaining := d.lines
 	err = eachLine(d.lines, func(path, line string) {
-		if left--; left < (d.lines+9)/10 {
+		if remaining--; remaining < (d.lines+9)/10 {
 			select {
 			case <-killed:
 			case <-ctx.Done():
@@ -89,8 +89,8 @@ func eachLine(lines int, fn func(path, line string)) error {
 	return log.Err()
 }
 
-// plainCount counts the views of each page without a broker.
-func plainCount(lines int) (map[string]int, error) {
+// countDirectly counts the views of each page without a broker.
+func countDirectly(lines int) (map[string]int, error) {
 	counts := make(map[string]int)
 	err := eachLine(lines, func(path, _ string) { counts[path]++ })
 	return counts, err

@@ -21,22 +21,22 @@ func usagef(format string, args ...any) error {
 	return &usageError{fmt.Errorf(format, args...)}
 }
 
-// failure is an error for a person: what happened, and what to try.
-type failure struct {
-	what string
-	try  string // "" where there is nothing to advise
-	err  error  // the cause, for errors.Is and As; may be nil
+// userError is an error for a person: what happened, and what to try.
+type userError struct {
+	message string
+	hint    string // "" where there is nothing to advise
+	err     error  // the cause, for errors.Is and As; may be nil
 }
 
-func (e *failure) Error() string { return e.what }
-func (e *failure) Unwrap() error { return e.err }
+func (e *userError) Error() string { return e.message }
+func (e *userError) Unwrap() error { return e.err }
 
-// atLine puts a place before an error, and keeps its advice.
-func atLine(place string, err error) error {
-	f := &failure{what: fmt.Sprintf("%s: %v", place, err), err: err}
-	var inner *failure
+// withLocation puts a place before an error, and keeps its advice.
+func withLocation(location string, err error) error {
+	f := &userError{message: fmt.Sprintf("%s: %v", location, err), err: err}
+	var inner *userError
 	if errors.As(err, &inner) {
-		f.try = inner.try
+		f.hint = inner.hint
 	}
 	return f
 }
@@ -50,16 +50,16 @@ func printError(w io.Writer, err error) {
 		return
 	}
 	fmt.Fprintf(w, "moldau: %v\n", err)
-	var f *failure
-	if errors.As(err, &f) && f.try != "" {
-		fmt.Fprintf(w, "  try: %s\n", f.try)
+	var f *userError
+	if errors.As(err, &f) && f.hint != "" {
+		fmt.Fprintf(w, "  try: %s\n", f.hint)
 	}
 }
 
-// sentence says in words what a broker's error code means for a topic, and what to do. %s is the topic.
-type sentence struct{ what, try string }
+// errorText says in words what a broker's error code means for a topic, and what to do. %s is the topic.
+type errorText struct{ message, hint string }
 
-var sentences = map[moldau.Code]sentence{
+var errorTexts = map[moldau.Code]errorText{
 	moldau.UnknownTopicOrPartition:    {"topic %s does not exist", "see what there is: moldau topic list"},
 	moldau.TopicAlreadyExists:         {"topic %s exists already", "look at it with: moldau topic describe %s (--if-not-exists makes this no error)"},
 	moldau.InvalidTopicException:      {"%s is not a name that a topic can have", "use 1 to 249 of a-z A-Z 0-9 . _ -"},
@@ -104,61 +104,61 @@ const unknownBroker = "unknown broker"
 // only sees it after the last retry.
 const connectionDied = "the broker connection has died"
 
-// explain puts err into words for a person. topic is the one concerned; message is what the broker itself said, if it
+// translateError puts err into words for a person. topic is the one concerned; message is what the broker itself said, if it
 // did. Errors that already are for a person, and nil, come back as they are.
-func explain(err error, topic, message string) error {
+func translateError(err error, topic, message string) error {
 	if err == nil {
 		return nil
 	}
-	var f *failure
+	var f *userError
 	if errors.As(err, &f) {
 		return err
 	}
 	if err.Error() == unknownBroker {
-		return &failure{what: "the cluster has no such broker", try: "see which it has: moldau cluster info", err: err}
+		return &userError{message: "the cluster has no such broker", hint: "see which it has: moldau cluster info", err: err}
 	}
 	if strings.HasPrefix(err.Error(), connectionDied) {
-		return &failure{what: "the connection closed before the broker responded", try: "check the broker with: moldau cluster info", err: err}
+		return &userError{message: "the connection closed before the broker responded", hint: "check the broker with: moldau cluster info", err: err}
 	}
 	var ke *kerr.Error
 	if !errors.As(err, &ke) {
-		return explainNet(err)
+		return translateNetError(err)
 	}
-	s, known := sentences[moldau.Code(ke.Code)]
-	what := ""
+	s, known := errorTexts[moldau.Code(ke.Code)]
+	text := ""
 	switch {
-	case known && strings.Contains(s.what, "%s"):
-		what = fmt.Sprintf(s.what, topic)
+	case known && strings.Contains(s.message, "%s"):
+		text = fmt.Sprintf(s.message, topic)
 	case known:
-		what = s.what
+		text = s.message
 	default:
-		what = subject(topic) + strings.TrimSuffix(ke.Description, ".")
+		text = topicPrefix(topic) + strings.TrimSuffix(ke.Description, ".")
 	}
 	if message = strings.TrimSuffix(message, "."); message != "" && message != strings.TrimSuffix(ke.Description, ".") {
-		what += ": " + message
+		text += ": " + message
 	}
-	return &failure{
-		what: fmt.Sprintf("%s (%s)", what, ke.Message),
-		try:  strings.ReplaceAll(advice(moldau.Code(ke.Code), message), "%s", topic),
-		err:  err,
+	return &userError{
+		message: fmt.Sprintf("%s (%s)", text, ke.Message),
+		hint:    strings.ReplaceAll(hintFor(moldau.Code(ke.Code), message), "%s", topic),
+		err:     err,
 	}
 }
 
-// advice is what to try after a code. Where the broker's message says more than the code, it decides.
-func advice(code moldau.Code, message string) string {
+// hintFor is what to try after a code. Where the broker's message says more than the code, it decides.
+func hintFor(code moldau.Code, message string) string {
 	switch {
 	case code == moldau.InvalidTopicException && (strings.Contains(message, "collide") || strings.Contains(message, "'.' and '_'")):
 		return "choose a name that differs in more than . and _"
 	case code == moldau.InvalidRecord && strings.Contains(strings.ToLower(message), "key"):
-		return keyedAdvice
+		return keyRequiredHint
 	}
-	return sentences[code].try
+	return errorTexts[code].hint
 }
 
-// keyedAdvice is for a record without a key that a topic refused.
-const keyedAdvice = "a compacted topic takes records with a key only: --key or --key-separator"
+// keyRequiredHint is for a record without a key that a topic refused.
+const keyRequiredHint = "a compacted topic takes records with a key only: --key or --key-separator"
 
-func subject(topic string) string {
+func topicPrefix(topic string) string {
 	if topic == "" {
 		return ""
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// nextRecord returns the offset of the first record at offset at or later that a reader of this isolation level is shown; where
+// nextRecordOffset returns the offset of the first record at offset at or later that a reader of this isolation level is shown; where
 // there is none, the offset after what the answer held.
-func (cl *client) nextRecord(ctx context.Context, topic string, partition int32, at int64, level int8) (int64, error) {
+func (cl *client) nextRecordOffset(ctx context.Context, topic string, partition int32, at int64, level int8) (int64, error) {
 	record, next, err := cl.firstRecord(ctx, topic, partition, at, level)
 	if record != nil {
 		next = record.Offset
@@ -23,34 +23,34 @@ func (cl *client) nextRecord(ctx context.Context, topic string, partition int32,
 // firstRecord returns the first record at offset at or later that a reader of this isolation level is shown, or nil and the
 // offset after what the answer held.
 func (cl *client) firstRecord(ctx context.Context, topic string, partition int32, at int64, level int8) (*kgo.Record, int64, error) {
-	records, next, err := cl.recordsAt(ctx, topic, partition, at, level)
+	records, next, err := cl.fetchRecords(ctx, topic, partition, at, level)
 	if len(records) > 0 {
 		return records[0], next, err
 	}
 	return nil, next, err
 }
 
-// shownOffsets returns the offsets from at up to end that have a record which a reader of this isolation level is shown.
-func (cl *client) shownOffsets(ctx context.Context, topic string, partition int32, at, end int64, level int8) ([]int64, error) {
-	var shown []int64
+// visibleOffsets returns the offsets from at up to end that have a record which a reader of this isolation level is shown.
+func (cl *client) visibleOffsets(ctx context.Context, topic string, partition int32, at, end int64, level int8) ([]int64, error) {
+	var visible []int64
 	for at < end {
-		records, next, err := cl.recordsAt(ctx, topic, partition, at, level)
+		records, next, err := cl.fetchRecords(ctx, topic, partition, at, level)
 		if err != nil || next <= at {
-			return shown, err
+			return visible, err
 		}
 		for _, r := range records {
 			if r.Offset < end {
-				shown = append(shown, r.Offset)
+				visible = append(visible, r.Offset)
 			}
 		}
 		at = next
 	}
-	return shown, nil
+	return visible, nil
 }
 
-// recordsAt returns records from offset at on that a reader of this isolation level is shown, as many as one answer holds, and the
+// fetchRecords returns records from offset at on that a reader of this isolation level is shown, as many as one answer holds, and the
 // offset after it. It asks the leader by a Fetch of its own, outside of the client's.
-func (cl *client) recordsAt(ctx context.Context, topic string, partition int32, at int64, level int8) ([]*kgo.Record, int64, error) {
+func (cl *client) fetchRecords(ctx context.Context, topic string, partition int32, at int64, level int8) ([]*kgo.Record, int64, error) {
 	details, err := cl.topicDetails(ctx, topic)
 	if err != nil {
 		return nil, at, err
@@ -72,18 +72,18 @@ func (cl *client) recordsAt(ctx context.Context, topic string, partition int32, 
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err != nil {
-		return nil, at, explain(err, topic, "")
+		return nil, at, translateError(err, topic, "")
 	}
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
-			return shown(&t.Partitions[i], topic, at, level)
+			return decodeFetchedPartition(&t.Partitions[i], topic, at, level)
 		}
 	}
 	return nil, at, nil
 }
 
-// shown returns the records in a fetched partition, and where its bytes end.
-func shown(rp *kmsg.FetchResponseTopicPartition, topic string, at int64, level int8) ([]*kgo.Record, int64, error) {
+// decodeFetchedPartition returns the records in a fetched partition, and where its bytes end.
+func decodeFetchedPartition(rp *kmsg.FetchResponseTopicPartition, topic string, at int64, level int8) ([]*kgo.Record, int64, error) {
 	isolation := kgo.ReadUncommitted()
 	if level == readCommitted {
 		isolation = kgo.ReadCommitted()
@@ -91,17 +91,17 @@ func shown(rp *kmsg.FetchResponseTopicPartition, topic string, at int64, level i
 	opts := kgo.ProcessFetchPartitionOpts{Offset: at, IsolationLevel: isolation, Topic: topic, Partition: rp.Partition}
 	fetched, next := kgo.ProcessFetchPartition(opts, rp, kgo.DefaultDecompressor(), nil)
 	if errors.Is(fetched.Err, kerr.KafkaStorageError) { // retriable by the protocol, but damage stays until a person comes
-		return nil, at, &failure{
-			what: fmt.Sprintf("partition %d of %s cannot be read at offset %d: its log is damaged, or its disk fails (KAFKA_STORAGE_ERROR)", rp.Partition, topic, at),
-			try:  "look into the broker's log; stop the broker and see what is damaged with: moldau log verify DIR",
-			err:  fetched.Err,
+		return nil, at, &userError{
+			message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: its log is damaged, or its disk fails (KAFKA_STORAGE_ERROR)", rp.Partition, topic, at),
+			hint:    "look into the broker's log; stop the broker and see what is damaged with: moldau log verify DIR",
+			err:     fetched.Err,
 		}
 	}
 	if kerr.IsRetriable(fetched.Err) {
 		return nil, at, nil
 	}
 	if fetched.Err != nil {
-		return nil, at, explain(fetched.Err, topic, "")
+		return nil, at, translateError(fetched.Err, topic, "")
 	}
 	return fetched.Records, next, nil
 }
@@ -113,7 +113,7 @@ func (cl *client) checkEnds(ctx context.Context, partitions map[string][]int32) 
 	errs := []error{err}
 	for _, topic := range sortedKeys(ends) {
 		for _, p := range sortedKeys(ends[topic]) {
-			_, _, err := cl.recordsAt(ctx, topic, p, ends[topic][p], readUncommitted)
+			_, _, err := cl.fetchRecords(ctx, topic, p, ends[topic][p], readUncommitted)
 			errs = append(errs, err)
 			if err != nil && !errors.Is(err, kerr.KafkaStorageError) {
 				return errors.Join(errs...) // a broker that is gone is not waited for once for each partition

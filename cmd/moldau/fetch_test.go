@@ -32,13 +32,13 @@ func (c interruptedConn) Write(request []byte) (int, error) {
 // connection next.
 func TestDirectFetchSurvivesClosedConnection(t *testing.T) {
 	s, topic := brokerShell(t)
-	s.ok("", "topic", "create", topic)
-	s.ok("a\n", "produce", topic)
+	s.mustRun("", "topic", "create", topic)
+	s.mustRun("a\n", "produce", topic)
 
 	var interrupted atomic.Bool
 	c := &cli{bootstrap: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")}, timeout: time.Minute, stderr: t.Output()}
 	cl, err := c.connect(t.Context(), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := dialNamed(ctx, network, address)
+		conn, err := dialBroker(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}

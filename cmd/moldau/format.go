@@ -205,5 +205,5 @@ func appendHeaders(dst []byte, r *kgo.Record) []byte {
 	return dst
 }
 
-// millis is the time of a timestamp in milliseconds.
-func millis(ms int64) time.Time { return time.UnixMilli(ms) }
+// timeFromMillis is the time of a timestamp in milliseconds.
+func timeFromMillis(ms int64) time.Time { return time.UnixMilli(ms) }

@@ -45,7 +45,7 @@ func TestFormatVerbs(t *testing.T) {
 }
 
 // Numbers are read as the serializers of Kafka's clients write them.
-func TestFormatOfNumbers(t *testing.T) {
+func TestFormatIntEncoding(t *testing.T) {
 	format, err := parseFormat(`%v{int}`)
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +60,7 @@ func TestFormatOfNumbers(t *testing.T) {
 	}
 }
 
-func TestFormatTellsNullFromEmpty(t *testing.T) {
+func TestFormatDistinguishesNullFromEmpty(t *testing.T) {
 	format, err := parseFormat(`%K %V`)
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +70,7 @@ func TestFormatTellsNullFromEmpty(t *testing.T) {
 	}
 }
 
-func TestFormatErrorsNameThePlace(t *testing.T) {
+func TestFormatErrorsIncludePosition(t *testing.T) {
 	for layout, want := range map[string]string{
 		`%t %z`:    "at 4: %z is no verb",
 		`abc%`:     "at 4: a lone %",

@@ -17,7 +17,7 @@ import (
 )
 
 func newConsumerGroup(c *cli) *cobra.Command {
-	return newGroup("group", "List, describe, rewind and delete consumer groups", `  moldau group list
+	return newParentCommand("group", "List, describe, rewind and delete consumer groups", `  moldau group list
   moldau group describe billing
   moldau group seek billing --to @-1h --topic orders --dry-run`,
 		newGroupList(c), newGroupDescribe(c), newGroupJournal(c), newGroupOffsets(c), newGroupSeek(c), newGroupDelete(c))
@@ -40,7 +40,7 @@ func newGroupList(c *cli) *cobra.Command {
 		Example: `  moldau group list
   moldau group list --type consumer
   moldau group list --state Empty -o json`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
@@ -49,7 +49,7 @@ func newGroupList(c *cli) *cobra.Command {
 			defer cl.Close()
 			groups, err := cl.listGroups(cmd.Context(), states, types)
 			if err != nil {
-				return explain(err, "", "")
+				return translateError(err, "", "")
 			}
 			return c.print(groups, func(w io.Writer) {
 				if len(groups) == 0 {
@@ -60,13 +60,13 @@ func newGroupList(c *cli) *cobra.Command {
 				for _, g := range groups {
 					rows = append(rows, []string{g.Name, g.State, orDash(g.Type), orDash(g.ProtocolType), strconv.Itoa(int(g.Coordinator))})
 				}
-				table(w, []string{"GROUP", "STATE", "TYPE", "PROTOCOL", "COORDINATOR"}, rows)
+				writeTable(w, []string{"GROUP", "STATE", "TYPE", "PROTOCOL", "COORDINATOR"}, rows)
 			})
 		},
 	}
-	cmd.Flags().Var(newChoices(&states, "Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Dead"), "state",
+	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Dead"), "state",
 		"only groups in these states: Empty, Stable, of classic groups PreparingRebalance and CompletingRebalance, of others Assigning and Reconciling")
-	cmd.Flags().Var(newChoices(&types, "classic", "consumer", "share", "streams"), "type", "only groups of these types: classic, consumer")
+	cmd.Flags().Var(newEnumListFlag(&types, "classic", "consumer", "share", "streams"), "type", "only groups of these types: classic, consumer")
 	return cmd
 }
 
@@ -105,7 +105,7 @@ func newGroupDelete(c *cli) *cobra.Command {
 		Short: "Delete groups that nobody is in, or their offsets in some topics",
 		Example: `  moldau group delete billing
   moldau group delete billing --topic orders`,
-		Args:              takes(1, many),
+		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeGroups,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := c.connect(cmd.Context())
@@ -118,7 +118,7 @@ func newGroupDelete(c *cli) *cobra.Command {
 			}
 			responses, err := cl.admin.DeleteGroups(cmd.Context(), args...)
 			if err != nil {
-				return explain(err, "", "")
+				return translateError(err, "", "")
 			}
 			deleted := []string{}
 			var errs []error
@@ -144,9 +144,9 @@ func newGroupDelete(c *cli) *cobra.Command {
 // deleteOffsets has groups forget their offsets in topics.
 func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []string) error {
 	var errs []error
-	forgotten := []groupOffset{}
+	deleted := []groupOffset{}
 	for _, name := range groups {
-		committed, err := cl.committed(ctx, name)
+		committed, err := cl.fetchCommittedOffsets(ctx, name)
 		if err != nil {
 			errs = append(errs, err)
 			continue
@@ -154,7 +154,7 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 		var partitions kadm.TopicsSet
 		for _, topic := range topics {
 			if len(committed[topic]) == 0 {
-				errs = append(errs, &failure{what: fmt.Sprintf("group %s has no offsets in %s", name, topic), try: "see which it has: moldau group offsets " + name})
+				errs = append(errs, &userError{message: fmt.Sprintf("group %s has no offsets in %s", name, topic), hint: "see which it has: moldau group offsets " + name})
 			}
 			for p := range committed[topic] {
 				partitions.Add(topic, p)
@@ -168,15 +168,15 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 		for _, topic := range sortedKeys(partitions) {
 			for _, p := range sortedKeys(partitions[topic]) {
 				if err := responses[topic][p]; err != nil {
-					errs = append(errs, groupError(name, explain(err, topic, "")))
+					errs = append(errs, groupError(name, translateError(err, topic, "")))
 					continue
 				}
-				forgotten = append(forgotten, groupOffset{Group: name, Topic: topic, Partition: p, Offset: committed[topic][p]})
+				deleted = append(deleted, groupOffset{Group: name, Topic: topic, Partition: p, Offset: committed[topic][p]})
 			}
 		}
 	}
-	err := c.print(forgotten, func(w io.Writer) {
-		for _, f := range forgotten {
+	err := c.print(deleted, func(w io.Writer) {
+		for _, f := range deleted {
 			fmt.Fprintf(w, "%s: offset %d of %s-%d forgotten\n", f.Group, f.Offset, f.Topic, f.Partition)
 		}
 	})
@@ -185,17 +185,17 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 
 // groupError says which group an error is about.
 func groupError(name string, err error) error {
-	err = explain(err, "", "")
-	f := &failure{what: fmt.Sprintf("group %s: %v", name, err), err: err}
-	var inner *failure
+	err = translateError(err, "", "")
+	f := &userError{message: fmt.Sprintf("group %s: %v", name, err), err: err}
+	var inner *userError
 	if errors.As(err, &inner) {
-		f.try = inner.try
+		f.hint = inner.hint
 	}
 	return f
 }
 
-// committed are the offsets that a group has committed; none is an error.
-func (cl *client) committed(ctx context.Context, name string) (offsets, error) {
+// fetchCommittedOffsets are the offsets that a group has committed; none is an error.
+func (cl *client) fetchCommittedOffsets(ctx context.Context, name string) (offsets, error) {
 	responses, err := cl.admin.FetchOffsets(ctx, name)
 	if err != nil {
 		return nil, groupError(name, err)
@@ -204,13 +204,13 @@ func (cl *client) committed(ctx context.Context, name string) (offsets, error) {
 	for topic, partitions := range responses {
 		for p, r := range partitions {
 			if r.Err != nil {
-				return nil, groupError(name, explain(r.Err, topic, ""))
+				return nil, groupError(name, translateError(r.Err, topic, ""))
 			}
 			found.set(topic, p, r.At)
 		}
 	}
 	if len(found) == 0 {
-		return nil, &failure{what: fmt.Sprintf("group %s has committed no offsets", name), try: "see what groups there are: moldau group list"}
+		return nil, &userError{message: fmt.Sprintf("group %s has committed no offsets", name), hint: "see what groups there are: moldau group list"}
 	}
 	return found, nil
 }

@@ -62,7 +62,7 @@ first of them has been there. It is not known where the offset is beyond the end
 or where nothing is committed. Markers of transactions and aborted records count, though nobody is shown them.`,
 		Example: `  moldau group describe billing
   moldau group describe billing -o json`,
-		Args:              takes(1, many),
+		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeGroups,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := c.connect(cmd.Context())
@@ -75,7 +75,7 @@ or where nothing is committed. Markers of transactions and aborted records count
 			for _, name := range args {
 				g, err := cl.describeGroup(cmd.Context(), name, c.now())
 				if err == nil {
-					err = cl.addUnread(cmd.Context(), &g)
+					err = cl.addUnconsumedPartitions(cmd.Context(), &g)
 				}
 				if err != nil {
 					errs = append(errs, err)
@@ -110,7 +110,7 @@ func (cl *client) describeMembers(ctx context.Context, name string) (describedGr
 	described, err := cl.admin.DescribeGroups(ctx, name)
 	d := described[name]
 	if err == nil && (d.State == "Dead" || errors.Is(d.Err, kerr.GroupIDNotFound)) {
-		return cl.describeConsumers(ctx, name)
+		return cl.describeConsumerProtocolGroup(ctx, name)
 	}
 	if err = cmp.Or(err, d.Err); err != nil {
 		return describedGroup{}, nil, groupError(name, err)
@@ -138,12 +138,12 @@ func (cl *client) describeMembers(ctx context.Context, name string) (describedGr
 	return g, assigned, nil
 }
 
-// describeConsumers describes a group in which the broker assigns (KIP-848). Older brokers know none.
-func (cl *client) describeConsumers(ctx context.Context, name string) (describedGroup, assignments, error) {
+// describeConsumerProtocolGroup describes a group in which the broker assigns (KIP-848). Older brokers know none.
+func (cl *client) describeConsumerProtocolGroup(ctx context.Context, name string) (describedGroup, assignments, error) {
 	described, err := cl.admin.DescribeConsumerGroups(ctx, name)
 	d, known := described[name]
 	if !known || errors.Is(d.Err, kerr.GroupIDNotFound) {
-		return describedGroup{}, nil, &failure{what: fmt.Sprintf("there is no group %s", name), try: "see what there is: moldau group list", err: kerr.GroupIDNotFound}
+		return describedGroup{}, nil, &userError{message: fmt.Sprintf("there is no group %s", name), hint: "see what there is: moldau group list", err: kerr.GroupIDNotFound}
 	}
 	if err = cmp.Or(err, d.Err); err != nil {
 		return describedGroup{}, nil, groupError(name, err)
@@ -179,14 +179,14 @@ func (a assignments) add(topic string, partition int32, member string) {
 	a[topic][partition] = member
 }
 
-// lag is the records that are left, of the partitions of which that is known.
-func (g *describedGroup) lag() string {
+// formatLag is the records that are left, of the partitions of which that is known.
+func (g *describedGroup) formatLag() string {
 	var unknown, beyond int64
 	for _, p := range g.Partitions {
 		if p.Lag == nil {
 			unknown++
 		}
-		if p.beyondEnd() {
+		if p.isBeyondEnd() {
 			beyond++
 		}
 	}
@@ -223,7 +223,7 @@ func (cl *client) measureLag(ctx context.Context, g *describedGroup, assigned as
 			if r, ok := responses.Lookup(topic, p); ok && r.Err == nil && r.At >= 0 {
 				at.Offset = &r.At
 			}
-			if at.Offset != nil && at.End != nil && !at.beyondEnd() {
+			if at.Offset != nil && at.End != nil && !at.isBeyondEnd() {
 				lag := *at.End - *at.Offset
 				at.Lag = &lag
 				g.LagRecords += lag
@@ -235,27 +235,27 @@ func (cl *client) measureLag(ctx context.Context, g *describedGroup, assigned as
 	return nil
 }
 
-// addUnread adds the partitions of the group's topics that have neither a commit nor a member: without them the lag would pass for all of it.
-func (cl *client) addUnread(ctx context.Context, g *describedGroup) error {
-	var shown kadm.TopicsSet
+// addUnconsumedPartitions adds the partitions of the group's topics that have neither a commit nor a member: without them the lag would pass for all of it.
+func (cl *client) addUnconsumedPartitions(ctx context.Context, g *describedGroup) error {
+	var listed kadm.TopicsSet
 	for _, p := range g.Partitions {
-		shown.Add(p.Topic, p.Partition)
+		listed.Add(p.Topic, p.Partition)
 	}
-	if len(shown) == 0 {
+	if len(listed) == 0 {
 		return nil // the client would ask for all topics
 	}
-	details, err := cl.admin.ListTopicsWithInternal(ctx, shown.Topics()...)
+	details, err := cl.admin.ListTopicsWithInternal(ctx, listed.Topics()...)
 	if err != nil {
 		return groupError(g.Name, err)
 	}
-	unread := make(map[string][]int32)
+	unconsumed := make(map[string][]int32)
 	details.EachPartition(func(p kadm.PartitionDetail) {
-		if !shown.Lookup(p.Topic, p.Partition) {
-			unread[p.Topic] = append(unread[p.Topic], p.Partition)
+		if !listed.Lookup(p.Topic, p.Partition) {
+			unconsumed[p.Topic] = append(unconsumed[p.Topic], p.Partition)
 		}
 	})
-	ends, _ := cl.listOffsets(ctx, unread, timestampLatest, readUncommitted) // an end that is not told is shown as unknown
-	for topic, partitions := range unread {
+	ends, _ := cl.listOffsets(ctx, unconsumed, timestampLatest, readUncommitted) // an end that is not told is shown as unknown
+	for topic, partitions := range unconsumed {
 		for _, p := range partitions {
 			g.Partitions = append(g.Partitions, groupPartition{Topic: topic, Partition: p, End: ends.lookup(topic, p)})
 		}
@@ -294,7 +294,7 @@ func (cl *client) lagSeconds(ctx context.Context, at groupPartition, next int64,
 	return &seconds
 }
 
-func (p groupPartition) beyondEnd() bool {
+func (p groupPartition) isBeyondEnd() bool {
 	return p.Offset != nil && p.End != nil && *p.Offset > *p.End
 }
 
@@ -306,22 +306,22 @@ func (p groupPartition) lagTime() string {
 }
 
 func (g describedGroup) write(w io.Writer) {
-	fields(w,
+	writeFields(w,
 		"group", g.Name,
 		"state", g.State,
 		"type", g.Type,
 		"protocol", orDash(g.Protocol),
 		"coordinator", strconv.Itoa(int(g.Coordinator)),
 		"members", strconv.Itoa(len(g.Members)),
-		"lag", g.lag(),
+		"lag", g.formatLag(),
 	)
 	if len(g.Partitions) > 0 {
 		fmt.Fprintln(w)
 		var rows [][]string
 		for _, p := range g.Partitions {
-			rows = append(rows, []string{p.Topic, strconv.Itoa(int(p.Partition)), optional(p.Offset), optional(p.End), optional(p.Lag), p.lagTime(), orDash(p.Member)})
+			rows = append(rows, []string{p.Topic, strconv.Itoa(int(p.Partition)), formatOptional(p.Offset), formatOptional(p.End), formatOptional(p.Lag), p.lagTime(), orDash(p.Member)})
 		}
-		table(w, []string{"TOPIC", "PARTITION", "OFFSET", "END", "LAG", "LAG TIME", "MEMBER"}, rows)
+		writeTable(w, []string{"TOPIC", "PARTITION", "OFFSET", "END", "LAG", "LAG TIME", "MEMBER"}, rows)
 	}
 	if len(g.Members) > 0 {
 		fmt.Fprintln(w)
@@ -329,7 +329,7 @@ func (g describedGroup) write(w io.Writer) {
 		for _, m := range g.Members {
 			rows = append(rows, []string{m.ID, orDash(m.Instance), m.ClientID, m.Host, strconv.Itoa(m.Partitions)})
 		}
-		table(w, []string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"}, rows)
+		writeTable(w, []string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"}, rows)
 	}
 }
 
@@ -347,7 +347,7 @@ func newGroupOffsets(c *cli) *cobra.Command {
 		Short: "Print the offsets that a group has committed, in the form that seek --file reads",
 		Example: `  moldau group offsets billing >billing.csv
   moldau group offsets billing -o json`,
-		Args:              takes(1, 1),
+		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := c.connect(cmd.Context())
@@ -355,11 +355,11 @@ func newGroupOffsets(c *cli) *cobra.Command {
 				return err
 			}
 			defer cl.Close()
-			committed, err := cl.committed(cmd.Context(), args[0])
+			committed, err := cl.fetchCommittedOffsets(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
-			list := committed.list(args[0])
+			list := committed.toSortedList(args[0])
 			return c.print(list, func(w io.Writer) {
 				for _, o := range list {
 					fmt.Fprintf(w, "%s,%d,%d\n", o.Topic, o.Partition, o.Offset)
@@ -369,8 +369,8 @@ func newGroupOffsets(c *cli) *cobra.Command {
 	}
 }
 
-// list is the offsets of a group by topic and partition.
-func (o offsets) list(group string) []groupOffset {
+// toSortedList is the offsets of a group by topic and partition.
+func (o offsets) toSortedList(group string) []groupOffset {
 	list := []groupOffset{}
 	for _, topic := range sortedKeys(o) {
 		for _, p := range sortedKeys(o[topic]) {
@@ -380,8 +380,8 @@ func (o offsets) list(group string) []groupOffset {
 	return list
 }
 
-// committable is the form in which kadm takes offsets to commit.
-func (o offsets) committable() kadm.Offsets {
+// toCommitOffsets is the form in which kadm takes offsets to commit.
+func (o offsets) toCommitOffsets() kadm.Offsets {
 	var out kadm.Offsets
 	for topic, partitions := range o {
 		for p, at := range partitions {

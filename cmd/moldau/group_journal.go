@@ -66,7 +66,7 @@ health (moldau.http.listener). Out of the box only the broker's own machine reac
 		Example: `  moldau group journal billing
   moldau group journal billing -o json
   moldau group journal billing --http broker1:9644`,
-		Args:              takes(1, 1),
+		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := c.connect(cmd.Context())
@@ -74,7 +74,7 @@ health (moldau.http.listener). Out of the box only the broker's own machine reac
 				return err
 			}
 			defer cl.Close()
-			raw, err := cl.journal(cmd.Context(), args[0], address)
+			raw, err := cl.fetchGroupJournal(cmd.Context(), args[0], address)
 			if err != nil {
 				return err
 			}
@@ -94,43 +94,43 @@ health (moldau.http.listener). Out of the box only the broker's own machine reac
 	return cmd
 }
 
-// journal asks the coordinator of a group for its journal. address is where; empty: the broker says so.
-func (cl *client) journal(ctx context.Context, group, address string) (json.RawMessage, error) {
+// fetchGroupJournal asks the coordinator of a group for its journal. address is where; empty: the broker says so.
+func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) (json.RawMessage, error) {
 	coordinators := cl.admin.FindGroupCoordinators(ctx, group)
-	at := coordinators[group]
-	if at.Err != nil {
-		return nil, groupError(group, at.Err)
+	coordinator := coordinators[group]
+	if coordinator.Err != nil {
+		return nil, groupError(group, coordinator.Err)
 	}
 	if address == "" {
 		var err error
-		if address, err = cl.statusAddress(ctx, at.NodeID, at.Host); err != nil {
+		if address, err = cl.httpListenerAddress(ctx, coordinator.NodeID, coordinator.Host); err != nil {
 			return nil, err
 		}
 	}
 	unreachable := func(err error) error {
-		return &failure{
-			what: fmt.Sprintf("broker %d keeps the journal, and http://%s cannot be reached from here: %v", at.NodeID, address, explainNet(err)),
-			try:  "run this on the broker's machine, or name the way there with --http host:port",
-			err:  err,
+		return &userError{
+			message: fmt.Sprintf("broker %d keeps the journal, and http://%s cannot be reached from here: %v", coordinator.NodeID, address, translateNetError(err)),
+			hint:    "run this on the broker's machine, or name the way there with --http host:port",
+			err:     err,
 		}
 	}
 	raw, err := fetchJournal(ctx, address, group)
 	if err != nil {
 		return nil, unreachable(err)
 	}
-	var told groupJournal
+	var journal groupJournal
 	meta, err := cl.admin.BrokerMetadata(ctx)
 	if err != nil {
-		return nil, explain(err, "", "")
+		return nil, translateError(err, "", "")
 	}
-	if json.Unmarshal(raw, &told) != nil || told.Cluster != meta.Cluster {
+	if json.Unmarshal(raw, &journal) != nil || journal.Cluster != meta.Cluster {
 		return nil, unreachable(errors.New("another program answers there"))
 	}
 	return raw, nil
 }
 
-// statusAddress is where a broker serves metrics and health.
-func (cl *client) statusAddress(ctx context.Context, node int32, host string) (string, error) {
+// httpListenerAddress is where a broker serves metrics and health.
+func (cl *client) httpListenerAddress(ctx context.Context, node int32, host string) (string, error) {
 	const key = "moldau.http.listener"
 	configs, err := cl.describeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(node)), nil, true)
 	if err != nil {
@@ -140,23 +140,23 @@ func (cl *client) statusAddress(ctx context.Context, node int32, host string) (s
 		if c.Key != key || c.Value == nil {
 			continue
 		}
-		at, port, err := net.SplitHostPort(*c.Value)
+		listenHost, port, err := net.SplitHostPort(*c.Value)
 		if err != nil {
-			return "", &failure{what: fmt.Sprintf("broker %d serves no metrics, and with them no journal", node), try: "give it an address: --set " + key + "=127.0.0.1:9644"}
+			return "", &userError{message: fmt.Sprintf("broker %d serves no metrics, and with them no journal", node), hint: "give it an address: --set " + key + "=127.0.0.1:9644"}
 		}
-		if ip := net.ParseIP(at); at == "" || ip != nil && ip.IsUnspecified() {
-			at = host
+		if ip := net.ParseIP(listenHost); listenHost == "" || ip != nil && ip.IsUnspecified() {
+			listenHost = host
 		}
-		return net.JoinHostPort(at, port), nil
+		return net.JoinHostPort(listenHost, port), nil
 	}
-	return "", &failure{what: fmt.Sprintf("broker %d keeps no journal of rebalances: it is not one of Moldau", node), try: "moldau group describe"}
+	return "", &userError{message: fmt.Sprintf("broker %d keeps no journal of rebalances: it is not one of Moldau", node), hint: "moldau group describe"}
 }
 
-// journalBytesMax bounds what is read of an answer.
-const journalBytesMax = 32 << 20
+// maxJournalBytes bounds what is read of an answer.
+const maxJournalBytes = 32 << 20
 
 func fetchJournal(ctx context.Context, address, group string) (json.RawMessage, error) {
-	ctx, cancel := context.WithTimeout(ctx, probePatience)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/groups/"+url.PathEscape(group)+"/journal", nil)
 	if err != nil {
@@ -170,11 +170,11 @@ func fetchJournal(ctx context.Context, address, group string) (json.RawMessage, 
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("it answers %s", resp.Status)
 	}
-	return io.ReadAll(io.LimitReader(resp.Body, journalBytesMax))
+	return io.ReadAll(io.LimitReader(resp.Body, maxJournalBytes))
 }
 
-// causeWords says what a member did that its group has to rebalance for.
-var causeWords = map[string]string{
+// causeDescriptions says what a member did that its group has to rebalance for.
+var causeDescriptions = map[string]string{
 	"join":              "joined",
 	"leave":             "left",
 	"removal":           "was taken out",
@@ -197,7 +197,7 @@ func (j groupJournal) write(w io.Writer, group string) {
 	for _, r := range j.Rebalances {
 		rows = append(rows, r.row())
 	}
-	table(w, []string{"BEGAN", "TOOK", "GENERATION", "MEMBERS", "MOVED", "STOPPED", "CAUSE"}, rows)
+	writeTable(w, []string{"BEGAN", "TOOK", "GENERATION", "MEMBERS", "MOVED", "STOPPED", "CAUSE"}, rows)
 }
 
 func (r groupRebalance) row() []string {
@@ -205,7 +205,7 @@ func (r groupRebalance) row() []string {
 	if r.Seconds == nil {
 		return row
 	}
-	row[1], row[2], row[3] = inSeconds(*r.Seconds), strconv.Itoa(int(r.Generation)), strconv.Itoa(r.Members)
+	row[1], row[2], row[3] = formatSecondsAsDuration(*r.Seconds), strconv.Itoa(int(r.Generation)), strconv.Itoa(r.Members)
 	if r.Moved != nil {
 		row[4] = strconv.Itoa(*r.Moved)
 	}
@@ -214,7 +214,7 @@ func (r groupRebalance) row() []string {
 		stopped, longest = stopped+s.Partitions, max(longest, s.Seconds)
 	}
 	if stopped > 0 {
-		row[5] = fmt.Sprintf("%d for %s", stopped, inSeconds(longest))
+		row[5] = fmt.Sprintf("%d for %s", stopped, formatSecondsAsDuration(longest))
 	}
 	return row
 }
@@ -225,15 +225,15 @@ func (r groupRebalance) cause() string {
 		return "-"
 	}
 	t := r.Triggers[0]
-	words, ok := causeWords[t.Cause]
+	description, ok := causeDescriptions[t.Cause]
 	if !ok {
-		words = t.Cause
+		description = t.Cause
 	}
 	text := t.Member.name()
 	if t.Member.Host != "" {
 		text += " at " + strings.TrimPrefix(t.Member.Host, "/")
 	}
-	text = strings.TrimSpace(text + " " + words)
+	text = strings.TrimSpace(text + " " + description)
 	if t.Reason != "" {
 		text += ": " + t.Reason
 	}
@@ -250,6 +250,6 @@ func (m journalMember) name() string {
 	return m.ID
 }
 
-func inSeconds(s float64) string {
+func formatSecondsAsDuration(s float64) string {
 	return saturate.Seconds(s).Round(time.Millisecond).String()
 }

@@ -18,11 +18,11 @@ type seekOptions struct {
 	to     string
 	file   string
 	topics []string
-	dry    bool
+	dryRun bool
 }
 
-// soughtOffset is where `group seek` moves a group in one partition.
-type soughtOffset struct {
+// offsetChange is where `group seek` moves a group in one partition.
+type offsetChange struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Before    *int64 `json:"before"` // null where nothing was committed
@@ -43,7 +43,7 @@ the group has committed offsets in, or in those that --topic names. --file takes
 		Example: `  moldau group seek billing --to start
   moldau group seek billing --to @-1h --topic orders --dry-run
   moldau group seek billing --file billing.csv`,
-		Args:              takes(1, 1),
+		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if (o.to == "") == (o.file == "") {
@@ -59,15 +59,15 @@ the group has committed offsets in, or in those that --topic names. --file takes
 	f.StringVar(&o.to, "to", "", "the place to go to")
 	f.StringVar(&o.file, "file", "", "a file of offsets")
 	f.StringSliceVar(&o.topics, "topic", nil, "only in these topics, also where the group has committed nothing")
-	f.BoolVar(&o.dry, "dry-run", false, "show what would be set, and set nothing")
+	f.BoolVar(&o.dryRun, "dry-run", false, "show what would be set, and set nothing")
 	return cmd
 }
 
 func (c *cli) seek(ctx context.Context, group string, o seekOptions) error {
-	var to place
+	var to position
 	var err error
 	if o.to != "" {
-		if to, err = parsePlace(o.to, c.now()); err != nil {
+		if to, err = parsePosition(o.to, c.now()); err != nil {
 			return usagef("--to: %v", err)
 		}
 	}
@@ -76,43 +76,43 @@ func (c *cli) seek(ctx context.Context, group string, o seekOptions) error {
 		return err
 	}
 	defer cl.Close()
-	before, err := cl.committed(ctx, group)
+	before, err := cl.fetchCommittedOffsets(ctx, group)
 	if err != nil && o.file == "" && len(o.topics) == 0 {
 		return err
 	}
 	var after offsets
 	if o.file != "" {
-		after, err = cl.saved(ctx, c, o.file)
+		after, err = cl.loadSeekOffsets(ctx, c, o.file)
 	} else {
-		after, err = cl.sought(ctx, to, o.topics, before)
+		after, err = cl.resolveSeekOffsets(ctx, to, o.topics, before)
 	}
 	if err != nil {
 		return err
 	}
-	list := []soughtOffset{}
-	for _, at := range after.list(group) {
-		list = append(list, soughtOffset{at.Topic, at.Partition, before.lookup(at.Topic, at.Partition), at.Offset})
+	list := []offsetChange{}
+	for _, at := range after.toSortedList(group) {
+		list = append(list, offsetChange{at.Topic, at.Partition, before.lookup(at.Topic, at.Partition), at.Offset})
 	}
-	if !o.dry {
-		if err := cl.commit(ctx, group, after); err != nil {
+	if !o.dryRun {
+		if err := cl.commitOffsets(ctx, group, after); err != nil {
 			return err
 		}
 	}
 	return c.print(list, func(w io.Writer) {
 		var rows [][]string
 		for _, s := range list {
-			rows = append(rows, []string{s.Topic, strconv.Itoa(int(s.Partition)), optional(s.Before), strconv.FormatInt(s.After, 10)})
+			rows = append(rows, []string{s.Topic, strconv.Itoa(int(s.Partition)), formatOptional(s.Before), strconv.FormatInt(s.After, 10)})
 		}
-		table(w, []string{"TOPIC", "PARTITION", "BEFORE", "AFTER"}, rows)
-		if o.dry {
+		writeTable(w, []string{"TOPIC", "PARTITION", "BEFORE", "AFTER"}, rows)
+		if o.dryRun {
 			fmt.Fprintln(w, "\nnothing was set; leave out --dry-run to set it")
 		}
 	})
 }
 
-// commit sets the offsets of a group that nobody is in.
-func (cl *client) commit(ctx context.Context, group string, at offsets) error {
-	responses, err := cl.admin.CommitOffsets(ctx, group, at.committable())
+// commitOffsets sets the offsets of a group that nobody is in.
+func (cl *client) commitOffsets(ctx context.Context, group string, at offsets) error {
+	responses, err := cl.admin.CommitOffsets(ctx, group, at.toCommitOffsets())
 	if err == nil {
 		err = responses.Error()
 	}
@@ -122,8 +122,8 @@ func (cl *client) commit(ctx context.Context, group string, at offsets) error {
 	return nil
 }
 
-// sought is a place in each partition of the topics, or of those with offsets in before; never outside of what is there.
-func (cl *client) sought(ctx context.Context, to place, topics []string, before offsets) (offsets, error) {
+// resolveSeekOffsets is a place in each partition of the topics, or of those with offsets in before; never outside of what is there.
+func (cl *client) resolveSeekOffsets(ctx context.Context, to position, topics []string, before offsets) (offsets, error) {
 	partitions := make(map[string][]int32)
 	if len(topics) == 0 {
 		topics = sortedKeys(before)
@@ -135,19 +135,19 @@ func (cl *client) sought(ctx context.Context, to place, topics []string, before 
 	for _, topic := range topics {
 		partitions[topic] = details[topic].Partitions.Numbers()
 	}
-	b, err := cl.bounds(ctx, partitions, readUncommitted)
+	b, err := cl.fetchOffsetBounds(ctx, partitions, readUncommitted)
 	if err != nil {
 		return nil, err
 	}
-	after, err := cl.resolve(ctx, to, partitions, b)
+	after, err := cl.resolvePosition(ctx, to, partitions, b)
 	if err != nil {
 		return nil, err
 	}
-	return after, b.check(after, "name an offset that all partitions have, or say for each with --file")
+	return after, b.checkInRange(after, "name an offset that all partitions have, or say for each with --file")
 }
 
-// saved is the offsets in a file. Where the records before the first one that is left were deleted since, the group goes on with that.
-func (cl *client) saved(ctx context.Context, c *cli, file string) (offsets, error) {
+// loadSeekOffsets is the offsets in a file. Where the records before the first one that is left were deleted since, the group goes on with that.
+func (cl *client) loadSeekOffsets(ctx context.Context, c *cli, file string) (offsets, error) {
 	saved, err := c.readOffsets(file)
 	if err != nil {
 		return nil, err
@@ -161,11 +161,11 @@ func (cl *client) saved(ctx context.Context, c *cli, file string) (offsets, erro
 		partitions[topic] = sortedKeys(saved[topic])
 		for _, p := range partitions[topic] {
 			if _, ok := details[topic].Partitions[p]; !ok {
-				return nil, &failure{what: fmt.Sprintf("%s: topic %s has no partition %d", file, topic, p), try: "moldau topic describe " + topic}
+				return nil, &userError{message: fmt.Sprintf("%s: topic %s has no partition %d", file, topic, p), hint: "moldau topic describe " + topic}
 			}
 		}
 	}
-	b, err := cl.bounds(ctx, partitions, readUncommitted)
+	b, err := cl.fetchOffsetBounds(ctx, partitions, readUncommitted)
 	if err != nil {
 		return nil, err
 	}
@@ -174,7 +174,7 @@ func (cl *client) saved(ctx context.Context, c *cli, file string) (offsets, erro
 			saved.set(topic, p, max(at, b.start[topic][p]))
 		}
 	}
-	return saved, b.check(saved, "correct the line in "+file)
+	return saved, b.checkInRange(saved, "correct the line in "+file)
 }
 
 // readOffsets reads lines of topic,partition,offset.

@@ -14,44 +14,44 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// TestLifeOfAGroup reads as a member, looks at the group, moves it, and ends it.
-func TestLifeOfAGroup(t *testing.T) {
+// TestGroupLifecycle reads as a member, looks at the group, moves it, and ends it.
+func TestGroupLifecycle(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for rebalances")
 	}
 	s, topic := brokerShell(t)
 	group := "group-of-" + topic
-	s.ok("", "topic", "create", topic, "-p", "2")
-	s.ok("a\nb\nc\nd\n", "produce", topic, "-p", "0")
-	if got := s.ok("", "consume", topic, "--group", group, "--max", "3"); got != "a\nb\nc\n" {
+	s.mustRun("", "topic", "create", topic, "-p", "2")
+	s.mustRun("a\nb\nc\nd\n", "produce", topic, "-p", "0")
+	if got := s.mustRun("", "consume", topic, "--group", group, "--max", "3"); got != "a\nb\nc\n" {
 		t.Errorf("the group read %q", got)
 	}
-	if got := s.ok("", "consume", topic, "--group", group, "--max", "1"); got != "d\n" {
+	if got := s.mustRun("", "consume", topic, "--group", group, "--max", "1"); got != "d\n" {
 		t.Errorf("the group went on with %q", got)
 	}
-	if got := s.ok("", "group", "list"); !strings.Contains(got, group) {
+	if got := s.mustRun("", "group", "list"); !strings.Contains(got, group) {
 		t.Errorf("listed:\n%s", got)
 	}
 
-	if r := s.run("", "group", "journal", group); r.code != exitDone && !strings.Contains(r.stderr, "not one of Moldau") || r.code == exitDone && strings.Count(r.stdout, " joined") != 2 {
+	if r := s.run("", "group", "journal", group); r.code != exitOK && !strings.Contains(r.stderr, "not one of Moldau") || r.code == exitOK && strings.Count(r.stdout, " joined") != 2 {
 		t.Errorf("the journal of a group with two members after each other: %d\n%s%s", r.code, r.stdout, r.stderr)
 	}
-	if got := s.ok("", "group", "list", "--type", "consumer"); strings.Contains(got, group) {
+	if got := s.mustRun("", "group", "list", "--type", "consumer"); strings.Contains(got, group) {
 		t.Errorf("a classic group is listed as one in which the broker assigns:\n%s", got)
 	}
 
 	saved := filepath.Join(t.TempDir(), "offsets.csv")
-	if err := os.WriteFile(saved, []byte(s.ok("", "group", "offsets", group)), 0o600); err != nil {
+	if err := os.WriteFile(saved, []byte(s.mustRun("", "group", "offsets", group)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := s.ok("", "group", "seek", group, "--to", "-2", "--dry-run"); !strings.Contains(got, "nothing was set") {
+	if got := s.mustRun("", "group", "seek", group, "--to", "-2", "--dry-run"); !strings.Contains(got, "nothing was set") {
 		t.Errorf("dry run:\n%s", got)
 	}
-	s.ok("", "group", "seek", group, "--to", "+1")
+	s.mustRun("", "group", "seek", group, "--to", "+1")
 	if g := s.describeGroup(group); g.State != "Empty" || g.LagRecords != 3 || *g.Partitions[0].Lag != 3 || g.Partitions[0].LagSeconds == nil {
 		t.Errorf("after the seek: %+v", g)
 	}
-	s.ok("", "group", "seek", group, "--file", saved)
+	s.mustRun("", "group", "seek", group, "--file", saved)
 	if g := s.describeGroup(group); g.LagRecords != 0 {
 		t.Errorf("after the seek to what was saved: %+v", g)
 	}
@@ -60,40 +60,40 @@ func TestLifeOfAGroup(t *testing.T) {
 			t.Errorf("seek to %s: %d %s", line, r.code, r.stderr)
 		}
 	}
-	s.ok("", "group", "delete", group, "--topic", topic)
+	s.mustRun("", "group", "delete", group, "--topic", topic)
 	if r := s.run("", "group", "offsets", group); r.code != exitFailed || !strings.Contains(r.stderr, "no offsets") {
 		t.Errorf("offsets of a group that forgot them: %d %s", r.code, r.stderr)
 	}
-	s.ok("", "group", "seek", group, "--to", "start", "--topic", topic)
-	s.ok("", "group", "delete", group)
+	s.mustRun("", "group", "seek", group, "--to", "start", "--topic", topic)
+	s.mustRun("", "group", "delete", group)
 	if r := s.run("", "group", "describe", group); r.code != exitFailed || !strings.Contains(r.stderr, "there is no") {
 		t.Errorf("a group that was deleted: %d %s", r.code, r.stderr)
 	}
 }
 
-// TestInterruptedMember: who waits for records and is interrupted leaves the group at once, and ends.
-func TestInterruptedMember(t *testing.T) {
+// TestInterruptedGroupConsumeLeavesGroup: who waits for records and is interrupted leaves the group at once, and ends.
+func TestInterruptedGroupConsumeLeavesGroup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for a rebalance")
 	}
 	s, topic := brokerShell(t)
 	group := "group-of-" + topic
-	s.ok("", "topic", "create", topic)
-	s.ok("a\n", "produce", topic)
+	s.mustRun("", "topic", "create", topic)
+	s.mustRun("a\n", "produce", topic)
 	ctx, interrupt := context.WithCancel(t.Context())
 	out, printed := io.Pipe()
-	ended := make(chan int)
+	exited := make(chan int)
 	go func() {
 		var stderr strings.Builder
-		ended <- run(ctx, []string{"consume", topic, "--group", group, "--from", "start"}, s.env, nil, printed, &stderr)
+		exited <- run(ctx, []string{"consume", topic, "--group", group, "--from", "start"}, s.env, nil, printed, &stderr)
 	}()
 	if _, err := out.Read(make([]byte, 10)); err != nil {
 		t.Fatal(err)
 	}
 	interrupt()
 	select {
-	case <-ended:
-	case <-time.After(leavePatience):
+	case <-exited:
+	case <-time.After(leaveTimeout):
 		t.Fatal("a member that was interrupted does not end")
 	}
 	if g := s.describeGroup(group); g.State != "Empty" || g.LagRecords != 0 {
@@ -104,20 +104,20 @@ func TestInterruptedMember(t *testing.T) {
 func (s shell) describeGroup(name string) describedGroup {
 	s.t.Helper()
 	var groups []describedGroup
-	if err := json.Unmarshal([]byte(s.ok("", "group", "describe", name, "-o", "json")), &groups); err != nil {
+	if err := json.Unmarshal([]byte(s.mustRun("", "group", "describe", name, "-o", "json")), &groups); err != nil {
 		s.t.Fatal(err)
 	}
 	return groups[0]
 }
 
-// TestGroupThatTheBrokerAssigns looks at a group of the consumer protocol.
-func TestGroupThatTheBrokerAssigns(t *testing.T) {
+// TestDescribeConsumerProtocolGroup looks at a group of the consumer protocol.
+func TestDescribeConsumerProtocolGroup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a broker")
 	}
 	s, topic := brokerShell(t)
 	group := "assigned-" + topic
-	s.ok("", "topic", "create", topic, "-p", "3")
+	s.mustRun("", "topic", "create", topic, "-p", "3")
 	member, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.Balancers(kgo.RangeBalancer()), kgo.ServerSideBalancer())
 	if err != nil {
 		t.Fatal(err)
@@ -133,13 +133,13 @@ func TestGroupThatTheBrokerAssigns(t *testing.T) {
 	if g := s.describeGroup(group); g.Type != "consumer" || g.State != "Stable" || g.Protocol != "range" || len(g.Members) != 1 || len(g.Partitions) != 3 {
 		t.Errorf("described: %+v", g)
 	}
-	if got := s.ok("", "group", "list", "--type", "consumer", "--state", "Stable"); !strings.Contains(got, group) {
+	if got := s.mustRun("", "group", "list", "--type", "consumer", "--state", "Stable"); !strings.Contains(got, group) {
 		t.Errorf("listed:\n%s", got)
 	}
 }
 
 // What was never committed is no lag of 0.
-func TestLagOfWhatWasNotCommitted(t *testing.T) {
+func TestFormatLagWithUncommittedPartitions(t *testing.T) {
 	three := int64(3)
 	known, unknown := groupPartition{Lag: &three}, groupPartition{}
 	for want, g := range map[string]describedGroup{
@@ -148,7 +148,7 @@ func TestLagOfWhatWasNotCommitted(t *testing.T) {
 		"3 records, not counting 1 partition without a committed offset or a known end": {LagRecords: 3, Partitions: []groupPartition{known, unknown}},
 		"unknown, nothing is committed or no end is known":                              {Partitions: []groupPartition{unknown, unknown}},
 	} {
-		if got := g.lag(); got != want {
+		if got := g.formatLag(); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
@@ -178,18 +178,18 @@ func TestGroupUsage(t *testing.T) {
 	}
 }
 
-func TestOffsetBeyondTheEndIsNoLagOfZero(t *testing.T) {
-	s := gapped(t)
+func TestLagIsUnknownWhenOffsetIsBeyondEnd(t *testing.T) {
+	s := startBrokerWithMissingSegment(t)
 	if p := s.describeGroup("g").Partitions[0]; p.Lag != nil {
 		t.Errorf("offset %d, end %d, lag %d", *p.Offset, *p.End, *p.Lag)
 	}
-	if got := s.ok("", "group", "describe", "g"); !strings.Contains(got, "beyond the end in 1 partition") {
+	if got := s.mustRun("", "group", "describe", "g"); !strings.Contains(got, "beyond the end in 1 partition") {
 		t.Errorf("described:\n%s", got)
 	}
 }
 
-// TestMemberWhoseReaderHasGone: moldau consume -g | head. It takes a process, since only its standard output raises SIGPIPE.
-func TestMemberWhoseReaderHasGone(t *testing.T) {
+// TestGroupConsumeHandlesBrokenPipe: moldau consume -g | head. It takes a process, since only its standard output raises SIGPIPE.
+func TestGroupConsumeHandlesBrokenPipe(t *testing.T) {
 	if name := os.Getenv("MOLDAU_TEST_MEMBER_OF"); name != "" {
 		os.Args = []string{"moldau", "consume", name, "--group", name}
 		main()
@@ -198,9 +198,9 @@ func TestMemberWhoseReaderHasGone(t *testing.T) {
 		t.Skip("waits for a rebalance")
 	}
 	s, topic := brokerShell(t)
-	s.ok("", "topic", "create", topic)
-	s.ok("a\n", "produce", topic)
-	s.ok("", "group", "seek", topic, "--to", "start", "--topic", topic)
+	s.mustRun("", "topic", "create", topic)
+	s.mustRun("a\n", "produce", topic)
+	s.mustRun("", "group", "seek", topic, "--to", "start", "--topic", topic)
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -217,44 +217,44 @@ func TestMemberWhoseReaderHasGone(t *testing.T) {
 	}
 }
 
-func TestJournalOfNoGroup(t *testing.T) {
-	s := newShell(t, "MOLDAU_BOOTSTRAP="+ownBroker(t))
+func TestJournalOfUnknownOrIdleGroup(t *testing.T) {
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+startTestBroker(t))
 	if r := s.run("", "group", "journal", "g"); r.code != exitFailed || !strings.Contains(r.stderr, "there is no group g") {
 		t.Errorf("%d %s%s", r.code, r.stdout, r.stderr)
 	}
-	s.ok("", "topic", "create", "orders")
-	s.ok("", "group", "seek", "g", "--to", "start", "--topic", "orders")
-	if got := s.ok("", "group", "journal", "g"); !strings.Contains(got, "has not rebalanced") {
+	s.mustRun("", "topic", "create", "orders")
+	s.mustRun("", "group", "seek", "g", "--to", "start", "--topic", "orders")
+	if got := s.mustRun("", "group", "journal", "g"); !strings.Contains(got, "has not rebalanced") {
 		t.Errorf("of a group that only has offsets: %s", got)
 	}
 }
 
-// halfCommitted makes a topic with a record in the second of two partitions, and a group of its name with an offset in the first alone.
-func halfCommitted(t *testing.T) (shell, string) {
+// setUpPartiallyCommittedGroup makes a topic with a record in the second of two partitions, and a group of its name with an offset in the first alone.
+func setUpPartiallyCommittedGroup(t *testing.T) (shell, string) {
 	s, name := brokerShell(t)
-	s.ok("", "topic", "create", name, "-p", "2")
-	s.ok("a", "produce", name, "-p", "1")
-	s.ok(name+",0,0", "group", "seek", name, "--file", "-")
+	s.mustRun("", "topic", "create", name, "-p", "2")
+	s.mustRun("a", "produce", name, "-p", "1")
+	s.mustRun(name+",0,0", "group", "seek", name, "--file", "-")
 	return s, name
 }
 
-func TestSeekLeavesNoPartitionOut(t *testing.T) {
-	s, name := halfCommitted(t)
-	s.ok("", "group", "seek", name, "--to", "end")
-	if got := s.ok("", "group", "offsets", name); !strings.Contains(got, name+",1,1") {
+func TestSeekIncludesUncommittedPartitions(t *testing.T) {
+	s, name := setUpPartiallyCommittedGroup(t)
+	s.mustRun("", "group", "seek", name, "--to", "end")
+	if got := s.mustRun("", "group", "offsets", name); !strings.Contains(got, name+",1,1") {
 		t.Errorf("offsets:\n%s", got)
 	}
 }
 
-func TestLagHidesNoUnreadPartition(t *testing.T) {
-	s, name := halfCommitted(t)
-	if got := s.ok("", "group", "describe", name); !strings.Contains(got, "not counting 1 partition") {
+func TestLagReportsUncommittedPartitions(t *testing.T) {
+	s, name := setUpPartiallyCommittedGroup(t)
+	if got := s.mustRun("", "group", "describe", name); !strings.Contains(got, "not counting 1 partition") {
 		t.Errorf("described:\n%s", got)
 	}
 }
 
-func TestDeleteOfOffsetsThatAreNotThere(t *testing.T) {
-	s, name := halfCommitted(t)
+func TestDeleteMissingOffsetsFails(t *testing.T) {
+	s, name := setUpPartiallyCommittedGroup(t)
 	if r := s.run("", "group", "delete", name, "--topic", "typo"); r.code != exitFailed || !strings.Contains(r.stderr, "no offsets in typo") {
 		t.Errorf("%d %s", r.code, r.stderr)
 	}

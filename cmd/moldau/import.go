@@ -34,14 +34,14 @@ hold (ACLs, SCRAM credentials, quotas, delegation tokens) is listed.`,
 		Example: `  moldau import /var/lib/kafka --to /var/lib/moldau --dry-run
   moldau import /var/lib/kafka --to /var/lib/moldau
   moldau import /disk1/kafka /disk2/kafka --to /disk1/moldau --link`,
-		Args: takes(1, many),
+		Args: argsBetween(1, unlimitedArgs),
 		RunE: func(cmd *cobra.Command, dirs []string) error {
 			if o.To == "" {
 				return usagef("--to is missing: the directory to be made, which is to be the log.dirs of 'moldau serve'")
 			}
 			o.Env, o.Logger = env.Real(), newLogger(c.stderr, "text", "warn")
 			o.Command = "moldau import " + strings.Join(dirs, " ") + " --to " + o.To
-			plan, err := importer.Look(o.Env.FS, dirs)
+			plan, err := importer.NewPlan(o.Env.FS, dirs)
 			if err != nil {
 				return err
 			}
@@ -58,98 +58,98 @@ hold (ACLs, SCRAM credentials, quotas, delegation tokens) is listed.`,
 	return cmd
 }
 
-// imported is what the command prints as JSON: the plan, and what was done unless it was only looked at.
-type imported struct {
+// importResult is what the command prints as JSON: the plan, and what was done unless it was only looked at.
+type importResult struct {
 	*importer.Plan
 	DryRun bool             `json:"dry_run"`
 	Report *importer.Report `json:"report,omitempty"`
 }
 
 func (c *cli) importPlan(cmd *cobra.Command, plan *importer.Plan, o importer.Options, dryRun bool) error {
-	refused := importAdvice(plan.Check(o))
-	if dryRun || refused != nil {
-		err := c.print(imported{Plan: plan, DryRun: true}, func(w io.Writer) {
+	checkErr := withImportHint(plan.Check(o))
+	if dryRun || checkErr != nil {
+		err := c.print(importResult{Plan: plan, DryRun: true}, func(w io.Writer) {
 			writePlan(w, plan)
-			fmt.Fprintf(w, "would bring %s, %s, to %s; nothing was changed\n", plural(int64(plan.Partitions), "partition"), byteSize(float64(plan.Bytes)), o.To)
+			fmt.Fprintf(w, "would bring %s, %s, to %s; nothing was changed\n", plural(int64(plan.Partitions), "partition"), formatBytes(float64(plan.Bytes)), o.To)
 		})
-		return errors.Join(err, refused)
+		return errors.Join(err, checkErr)
 	}
-	shown := c.everySecond()
-	o.Progress = shown.bytes
+	status := c.newThrottledProgress()
+	o.Progress = status.showBytes
 	report, err := plan.Run(cmd.Context(), o)
-	shown.clear()
+	status.clear()
 	if err != nil {
-		return &failure{what: err.Error(), try: "run it again: what is in " + o.To + " is marked as unfinished, and the source is as it was", err: err}
+		return &userError{message: err.Error(), hint: "run it again: what is in " + o.To + " is marked as unfinished, and the source is as it was", err: err}
 	}
-	return c.print(imported{Plan: plan, Report: &report}, func(w io.Writer) {
+	return c.print(importResult{Plan: plan, Report: &report}, func(w io.Writer) {
 		writePlan(w, plan)
-		writeImported(w, report)
+		writeImportReport(w, report)
 		fmt.Fprintln(w, "start it with:", startCommand(c.program, o.To, plan.NodeID))
 	})
 }
 
-// importAdvice adds what to do to a refusal.
-func importAdvice(err error) error {
-	try := ""
+// withImportHint adds what to do to a refusal.
+func withImportHint(err error) error {
+	hint := ""
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, importer.ErrUnclean):
-		try = "start Kafka once more and stop it with kafka-server-stop.sh, or take what a crash has left with --recover"
+		hint = "start Kafka once more and stop it with kafka-server-stop.sh, or take what a crash has left with --recover"
 	case errors.Is(err, importer.ErrPartial):
-		try = "name all log directories of a node that has every partition in sync, or go on without them with --partial"
+		hint = "name all log directories of a node that has every partition in sync, or go on without them with --partial"
 	}
-	return &failure{what: err.Error(), try: try, err: err}
+	return &userError{message: err.Error(), hint: hint, err: err}
 }
 
 func writePlan(w io.Writer, p *importer.Plan) {
 	for _, s := range p.Sources {
-		how := "stopped cleanly"
+		shutdown := "stopped cleanly"
 		if !s.Clean {
-			how = "NOT stopped cleanly"
+			shutdown = "NOT stopped cleanly"
 		}
-		fmt.Fprintf(w, "%s: node %d of cluster %s, %s\n", s.Path, p.NodeID, p.ClusterID, how)
+		fmt.Fprintf(w, "%s: node %d of cluster %s, %s\n", s.Path, p.NodeID, p.ClusterID, shutdown)
 	}
 	var rows [][]string
 	for _, t := range p.Topics {
-		if t.LeftOut != "" {
+		if t.SkipReason != "" {
 			continue
 		}
 		var bytes int64
 		for _, part := range t.Partitions {
 			bytes += part.Bytes
 		}
-		rows = append(rows, []string{t.Name, strconv.Itoa(len(t.Partitions)), byteSize(float64(bytes)), pairs(t.Configs)})
+		rows = append(rows, []string{t.Name, strconv.Itoa(len(t.Partitions)), formatBytes(float64(bytes)), formatConfigs(t.Configs)})
 	}
-	table(w, []string{"TOPIC", "PARTITIONS", "BYTES", "CONFIGS"}, rows)
+	writeTable(w, []string{"TOPIC", "PARTITIONS", "BYTES", "CONFIGS"}, rows)
 	for _, r := range p.Configs {
-		fmt.Fprintf(w, "configs of %s: %s\n", r.Name, pairs(r.Set))
+		fmt.Fprintf(w, "configs of %s: %s\n", r.Name, formatConfigs(r.Set))
 	}
-	if len(p.LeftOut) > 0 {
+	if len(p.Skipped) > 0 {
 		rows = nil
-		for _, l := range p.LeftOut {
-			rows = append(rows, []string{l.Kind, l.Name, l.Why})
+		for _, l := range p.Skipped {
+			rows = append(rows, []string{l.Kind, l.Name, l.Reason})
 		}
-		table(w, []string{"LEFT OUT", "", "WHY"}, rows)
+		writeTable(w, []string{"LEFT OUT", "", "WHY"}, rows)
 	}
 	for _, warning := range p.Warnings {
 		fmt.Fprintln(w, "note:", warning)
 	}
 }
 
-func writeImported(w io.Writer, r importer.Report) {
+func writeImportReport(w io.Writer, r importer.Report) {
 	for _, line := range r.Recovered {
 		fmt.Fprintln(w, "recovered:", line)
 	}
-	for _, line := range r.Damaged {
+	for _, line := range r.Corrupt {
 		fmt.Fprintln(w, "damaged:", line)
 	}
-	writeOpen(w, r.Open, "read_committed stops there until their time is up; the broker aborts those that it knows nothing of, after 20 to 25 minutes with the default settings: moldau txn find-hanging")
-	fmt.Fprintf(w, "brought %s, %s, to %s\n", plural(int64(r.Partitions), "partition"), byteSize(float64(r.Bytes)), r.To)
+	writeOpenTransactions(w, r.Open, "read_committed stops there until their time is up; the broker aborts those that it knows nothing of, after 20 to 25 minutes with the default settings: moldau txn find-hanging")
+	fmt.Fprintf(w, "brought %s, %s, to %s\n", plural(int64(r.Partitions), "partition"), formatBytes(float64(r.Bytes)), r.To)
 }
 
-// writeOpen tells of transactions that are open in what was brought, and what becomes of them.
-func writeOpen(w io.Writer, transactions []string, outcome string) {
+// writeOpenTransactions tells of transactions that are open in what was brought, and what becomes of them.
+func writeOpenTransactions(w io.Writer, transactions []string, outcome string) {
 	for _, line := range transactions {
 		fmt.Fprintln(w, "open transaction:", line)
 	}
@@ -158,8 +158,8 @@ func writeOpen(w io.Writer, transactions []string, outcome string) {
 	}
 }
 
-// pairs writes settings as key=value, sorted.
-func pairs(set map[string]string) string {
+// formatConfigs writes settings as key=value, sorted.
+func formatConfigs(set map[string]string) string {
 	if len(set) == 0 {
 		return "-"
 	}

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// apacheCopy is a log directory that Apache Kafka has written.
-func apacheCopy(t *testing.T) string {
+// copyKafkaLogDir is a log directory that Apache Kafka has written.
+func copyKafkaLogDir(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "kafka")
 	if err := os.CopyFS(dir, os.DirFS("../../internal/node/importer/testdata/apache")); err != nil {
@@ -21,8 +21,8 @@ func apacheCopy(t *testing.T) string {
 	return dir
 }
 
-// listing is every name under dir with its time, its size and its content.
-func listing(t *testing.T, dir string) (list []string) {
+// snapshotDir is every name under dir with its time, its size and its content.
+func snapshotDir(t *testing.T, dir string) (list []string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -48,9 +48,9 @@ func listing(t *testing.T, dir string) (list []string) {
 }
 
 func TestImport(t *testing.T) {
-	s, from, to := newShell(t), apacheCopy(t), filepath.Join(t.TempDir(), "moldau")
-	before := listing(t, from)
-	out := s.ok("", "import", from, "--to", to, "--dry-run")
+	s, from, to := newShell(t), copyKafkaLogDir(t), filepath.Join(t.TempDir(), "moldau")
+	before := snapshotDir(t, from)
+	out := s.mustRun("", "import", from, "--to", to, "--dry-run")
 	for _, want := range []string{"node 1 of cluster bW9sZGF1LXRlc3QtcGVlcg, stopped cleanly", "orders", "retention.ms=-1", "acl", "server.properties",
 		"would bring 5 partitions", "nothing was changed"} {
 		if !strings.Contains(out, want) {
@@ -60,17 +60,17 @@ func TestImport(t *testing.T) {
 	if _, err := os.Stat(to); err == nil {
 		t.Error("the dry run has made the target")
 	}
-	var done struct {
+	var result struct {
 		DryRun bool `json:"dry_run"`
 		Report struct{ Partitions int }
 	}
-	if err := json.Unmarshal([]byte(s.ok("", "import", from, "--to", to, "-o", "json")), &done); err != nil || done.DryRun || done.Report.Partitions != 5 {
-		t.Errorf("%+v, %v", done, err)
+	if err := json.Unmarshal([]byte(s.mustRun("", "import", from, "--to", to, "-o", "json")), &result); err != nil || result.DryRun || result.Report.Partitions != 5 {
+		t.Errorf("%+v, %v", result, err)
 	}
 	if r := s.run("", "import", from, "--to", to); r.code != exitFailed || !strings.Contains(r.stderr, "not empty") {
 		t.Errorf("into a directory that is in use: exit code %d, %s", r.code, r.stderr)
 	}
-	if after := listing(t, from); !slices.Equal(before, after) {
+	if after := snapshotDir(t, from); !slices.Equal(before, after) {
 		t.Error("the source was changed")
 	}
 	if err := os.Remove(filepath.Join(from, ".kafka_cleanshutdown")); err != nil {
@@ -79,18 +79,18 @@ func TestImport(t *testing.T) {
 	if r := s.run("", "import", from, "--to", to+"2"); r.code != exitFailed || !strings.Contains(r.stderr, "--recover") {
 		t.Errorf("after an unclean stop: exit code %d, %s", r.code, r.stderr)
 	}
-	s.ok("", "import", from, "--to", to+"2", "--recover")
+	s.mustRun("", "import", from, "--to", to+"2", "--recover")
 }
 
 // L-43: what Apache Kafka has formatted is refused with a word what to do, and not a byte or a time of it changes.
-func TestServeLeavesApachesDirectoryAlone(t *testing.T) {
-	dir := apacheCopy(t)
-	before := listing(t, dir)
+func TestServeRejectsKafkaLogDirWithoutModifyingIt(t *testing.T) {
+	dir := copyKafkaLogDir(t)
+	before := snapshotDir(t, dir)
 	r := newShell(t).run("", "serve", "--set", "log.dirs="+dir, "--set", "listeners=PLAINTEXT://127.0.0.1:0", "--set", "moldau.http.listener=")
 	if r.code != exitFailed || !strings.Contains(r.stderr, "formatted by Apache Kafka") || !strings.Contains(r.stderr, "moldau import "+dir) {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
 	}
-	if after := listing(t, dir); !slices.Equal(before, after) {
+	if after := snapshotDir(t, dir); !slices.Equal(before, after) {
 		t.Errorf("%q became %q", before, after)
 	}
 }

@@ -15,8 +15,8 @@ import (
 // anyPartition in a record that is to be produced leaves the choice to the partitioner.
 const anyPartition int32 = -1
 
-// lineBytesMax is the longest line that is read: no broker takes a record as large.
-const lineBytesMax = 256 << 20
+// maxLineBytes is the longest line that is read: no broker takes a record as large.
+const maxLineBytes = 256 << 20
 
 // line is one line of input without its newline, and where it stands.
 type line struct {
@@ -25,7 +25,7 @@ type line struct {
 	text   []byte
 }
 
-func (l line) place() string { return fmt.Sprintf("%s:%d", l.source, l.number) }
+func (l line) location() string { return fmt.Sprintf("%s:%d", l.source, l.number) }
 
 // recordParser makes a record of a line; the record keeps slices of the line.
 type recordParser func(text []byte) (*kgo.Record, error)
@@ -76,7 +76,7 @@ func readFileLines(ctx context.Context, stdin io.Reader, name string, to chan<- 
 	} else {
 		f, err := os.Open(name)
 		if err != nil {
-			return &failure{what: err.Error(), err: err}
+			return &userError{message: err.Error(), err: err}
 		}
 		defer f.Close()
 		in = f
@@ -86,7 +86,7 @@ func readFileLines(ctx context.Context, stdin io.Reader, name string, to chan<- 
 		text, err := readLine(r)
 		l := line{source, n, text}
 		if err != nil && !errors.Is(err, io.EOF) {
-			return fmt.Errorf("%s: %w", l.place(), err)
+			return fmt.Errorf("%s: %w", l.location(), err)
 		}
 		if err == nil || len(text) > 0 {
 			select {
@@ -106,8 +106,8 @@ func readLine(r *bufio.Reader) ([]byte, error) {
 	text := []byte{} // never nil: an empty line is an empty value, not a null one
 	for {
 		part, err := r.ReadSlice('\n')
-		if len(text)+len(part) > lineBytesMax {
-			return nil, fmt.Errorf("the line is longer than %s", byteSize(lineBytesMax))
+		if len(text)+len(part) > maxLineBytes {
+			return nil, fmt.Errorf("the line is longer than %s", formatBytes(maxLineBytes))
 		}
 		text = append(text, part...)
 		if errors.Is(err, bufio.ErrBufferFull) {

@@ -13,15 +13,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// collect reads all lines of in (and files) as place and text.
-func collect(t *testing.T, in string, files ...string) ([]string, error) {
+// collectLines reads all lines of in (and files) as place and text.
+func collectLines(t *testing.T, in string, files ...string) ([]string, error) {
 	t.Helper()
 	lines := make(chan line, 100)
 	err := readLines(context.Background(), strings.NewReader(in), files, lines)
 	close(lines)
 	var got []string
 	for l := range lines {
-		got = append(got, l.place()+" "+string(l.text))
+		got = append(got, l.location()+" "+string(l.text))
 		if l.text == nil {
 			t.Error("a line is nil, and would become a null value")
 		}
@@ -48,17 +48,17 @@ func TestReadLines(t *testing.T) {
 		{long + "\nb", nil, []string{"<stdin>:1 " + long, "<stdin>:2 b"}},
 		{"s\n", []string{file, "-"}, []string{file + ":1 f1", file + ":2 f2", "<stdin>:1 s"}},
 	} {
-		got, err := collect(t, c.in, c.files...)
+		got, err := collectLines(t, c.in, c.files...)
 		if err != nil || !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%.20q %v: %.200q, %v, want %.200q", c.in, c.files, got, err, c.want)
 		}
 	}
-	if _, err := collect(t, "", filepath.Join(t.TempDir(), "absent")); err == nil {
+	if _, err := collectLines(t, "", filepath.Join(t.TempDir(), "absent")); err == nil {
 		t.Error("an absent file is no error")
 	}
 }
 
-func TestReadLinesEndsWithTheContext(t *testing.T) {
+func TestReadLinesStopsOnCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if err := readLines(ctx, strings.NewReader("a\n"), nil, make(chan line)); err == nil {
@@ -159,7 +159,7 @@ func TestParseJSONRecord(t *testing.T) {
 	}
 }
 
-func TestJSONRecordSurvivesTheWayThereAndBack(t *testing.T) {
+func TestJSONRecordRoundTrip(t *testing.T) {
 	for _, r := range []*kgo.Record{
 		testRecord(),
 		{Topic: "t", Timestamp: time.UnixMilli(0)},

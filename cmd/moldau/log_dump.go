@@ -34,18 +34,18 @@ With -o json each line is one JSON object; that of a file comes before those of 
 		Example: `  moldau log dump moldau-data/orders-0
   moldau log dump moldau-data/orders-0/00000000000000000000.log --records
   moldau log dump moldau-data/moldau-metadata -o json`,
-		Args: takes(1, 1),
+		Args: argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			place, err := find(env.ReadOnlyOS{}, args[0])
+			target, err := openLogPath(env.ReadOnlyOS{}, args[0])
 			if errors.Is(err, env.ErrLocked) && runtime.GOOS != "windows" { // there the broker could not rename a file that is being read
 				fmt.Fprintf(c.stderr, "moldau: %s is in use: what is written or deleted meanwhile may look damaged, and indexes may be behind\n", args[0])
-				place, err = offline.Locate(env.ReadOnlyOS{}, args[0])
+				target, err = offline.OpenUnlocked(env.ReadOnlyOS{}, args[0])
 			}
 			if err != nil {
 				return err
 			}
 			out := bufio.NewWriterSize(c.stdout, 1<<16)
-			err = place.Dump(o, func(it offline.Item) error {
+			err = target.Dump(o, func(it offline.Item) error {
 				err := cmd.Context().Err()
 				if err == nil && c.output == "json" {
 					err = writeItemJSON(out, it)
@@ -57,7 +57,7 @@ With -o json each line is one JSON object; that of a file comes before those of 
 				}
 				return nil
 			})
-			err = errors.Join(err, out.Flush(), place.Close())
+			err = errors.Join(err, out.Flush(), target.Close())
 			if errors.Is(err, context.Canceled) {
 				return nil // the user has seen enough
 			}
@@ -76,11 +76,11 @@ func writeItem(w io.Writer, it offline.Item) error {
 	case offline.FileItem:
 		_, err = fmt.Fprintf(w, "%s: %s, %s\n", it.File, it.Kind, plural(it.Bytes, "byte"))
 	case offline.BatchItem:
-		_, err = fmt.Fprintln(w, batchLine(it))
+		_, err = fmt.Fprintln(w, formatBatch(it))
 	case offline.RecordItem:
-		_, err = fmt.Fprintln(w, recordLine(it))
-	case offline.BadItem:
-		_, err = fmt.Fprintln(w, badLine(it))
+		_, err = fmt.Fprintln(w, formatRecord(it))
+	case offline.CorruptItem:
+		_, err = fmt.Fprintln(w, formatCorruption(it))
 	case offline.RowItem:
 		var line strings.Builder
 		for i, f := range it.Fields {
@@ -99,53 +99,53 @@ func writeItem(w io.Writer, it offline.Item) error {
 	return err
 }
 
-func batchLine(b offline.BatchItem) string {
+func formatBatch(b offline.BatchItem) string {
 	line := fmt.Sprintf("  byte %d  offsets %d-%d  epoch %d  %s  %s  %s  %s", b.Byte, b.Base, b.Last, b.Epoch,
-		plural(int64(b.Records), "record"), plural(int64(b.Bytes), "byte"), b.Codec, stamp(b.MaxTimestamp))
+		plural(int64(b.Records), "record"), plural(int64(b.Bytes), "byte"), b.Codec, formatTimestamp(b.MaxTimestamp))
 	if b.LogAppendTime {
 		line += " (log append time)"
 	}
 	if b.ProducerID >= 0 {
 		line += fmt.Sprintf("  producer %d epoch %d sequence %d", b.ProducerID, b.ProducerEpoch, b.BaseSequence)
 	}
-	for word, is := range map[string]bool{"  transactional": b.Transactional, "  control": b.Control} {
-		if is {
-			line += word
+	for label, set := range map[string]bool{"  transactional": b.Transactional, "  control": b.Control} {
+		if set {
+			line += label
 		}
 	}
 	return line
 }
 
-// stamp writes a timestamp, and a dash for none.
-func stamp(t moldau.Timestamp) string {
+// formatTimestamp writes a timestamp, and a dash for none.
+func formatTimestamp(t moldau.Timestamp) string {
 	if t < 0 {
 		return "-"
 	}
 	return time.UnixMilli(int64(t)).UTC().Format("2006-01-02T15:04:05.000Z07:00")
 }
 
-func recordLine(r offline.RecordItem) string {
-	line := fmt.Sprintf("    offset %d  %s  key %s", r.Offset, stamp(r.Timestamp), quoted(r.Key))
+func formatRecord(r offline.RecordItem) string {
+	line := fmt.Sprintf("    offset %d  %s  key %s", r.Offset, formatTimestamp(r.Timestamp), quoteOrNull(r.Key))
 	if r.Value != nil || r.Bytes < 0 {
-		line += "  value " + quoted(r.Value)
+		line += "  value " + quoteOrNull(r.Value)
 	} else {
 		line += "  value of " + plural(int64(r.Bytes), "byte")
 	}
 	for _, h := range r.Headers {
-		line += fmt.Sprintf("  %s=%s", h.Key, quoted(&h.Value))
+		line += fmt.Sprintf("  %s=%s", h.Key, quoteOrNull(&h.Value))
 	}
 	return line
 }
 
-// quoted writes bytes so that none can be mistaken; null for none.
-func quoted(b *offline.Content) string {
+// quoteOrNull writes bytes so that none can be mistaken; null for none.
+func quoteOrNull(b *offline.Content) string {
 	if b == nil || *b == nil {
 		return "null"
 	}
 	return strconv.Quote(string(*b))
 }
 
-func badLine(b offline.BadItem) string {
+func formatCorruption(b offline.CorruptItem) string {
 	line := "  !!"
 	if b.Byte >= 0 {
 		line += fmt.Sprintf(" bytes %d to %d", b.Byte, b.End)
@@ -153,7 +153,7 @@ func badLine(b offline.BadItem) string {
 	if b.Offset >= 0 {
 		line += fmt.Sprintf(" from offset %d on", b.Offset)
 	}
-	return line + ": " + b.Damage
+	return line + ": " + b.Reason
 }
 
 // writeItemJSON writes a line for a machine.
@@ -161,7 +161,7 @@ func writeItemJSON(w io.Writer, it offline.Item) error {
 	var v any = it
 	switch it := it.(type) {
 	case offline.RowItem:
-		return writeRow(w, it)
+		return writeRowJSON(w, it)
 	case offline.RecordItem:
 		v = recordJSON(it)
 	}
@@ -172,7 +172,7 @@ func writeItemJSON(w io.Writer, it offline.Item) error {
 	return err
 }
 
-func writeRow(w io.Writer, r offline.RowItem) error {
+func writeRowJSON(w io.Writer, r offline.RowItem) error {
 	var line bytes.Buffer
 	for i, f := range r.Fields {
 		name, err := json.Marshal(f.Name)
@@ -207,15 +207,15 @@ type dumpedHeader struct {
 }
 
 func recordJSON(r offline.RecordItem) dumpedRecord {
-	d := dumpedRecord{RecordItem: r, Key: readable(r.Key), Value: readable(r.Value)}
+	d := dumpedRecord{RecordItem: r, Key: jsonContent(r.Key), Value: jsonContent(r.Value)}
 	for _, h := range r.Headers {
-		d.Headers = append(d.Headers, dumpedHeader{readable(&h.Key), readable(&h.Value)})
+		d.Headers = append(d.Headers, dumpedHeader{jsonContent(&h.Key), jsonContent(&h.Value)})
 	}
 	return d
 }
 
-// readable is text as it is, and other bytes as an object with their base64.
-func readable(b *offline.Content) any {
+// jsonContent is text as it is, and other bytes as an object with their base64.
+func jsonContent(b *offline.Content) any {
 	switch {
 	case b == nil || *b == nil:
 		return nil

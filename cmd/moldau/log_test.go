@@ -15,25 +15,25 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// stopped is a log directory in which a broker has worked and stopped: topic orders with three batches of ten records.
-func stopped(t *testing.T) (s shell, dir string) {
+// setUpLogDir is a log directory in which a broker has worked and stopped: topic orders with three batches of ten records.
+func setUpLogDir(t *testing.T) (s shell, dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	s, stop := serving(t, dir)
-	s.ok("", "topic", "create", "orders")
+	s, stop := startBrokerInDir(t, dir)
+	s.mustRun("", "topic", "create", "orders")
 	for i := range 3 {
 		var lines strings.Builder
 		for j := range 10 {
 			fmt.Fprintf(&lines, "k%d:%s\n", j, strings.Repeat(string(rune('a'+i)), 20))
 		}
-		s.ok(lines.String(), "produce", "orders", "-K", ":", "--compression", "none")
+		s.mustRun(lines.String(), "produce", "orders", "-K", ":", "--compression", "none")
 	}
 	stop()
 	return s, dir
 }
 
-// serving runs a broker of ours over dir until stop is called.
-func serving(t *testing.T, dir string) (s shell, stop func()) {
+// startBrokerInDir runs a broker of ours over dir until stop is called.
+func startBrokerInDir(t *testing.T, dir string) (s shell, stop func()) {
 	t.Helper()
 	b, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: map[string]string{
 		"log.dirs": dir, "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
@@ -41,10 +41,10 @@ func serving(t *testing.T, dir string) (s shell, stop func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ended := false
+	stopped := false
 	stop = func() {
-		if !ended {
-			ended = true
+		if !stopped {
+			stopped = true
 			if err := b.Stop(); err != nil {
 				t.Error(err)
 			}
@@ -54,8 +54,8 @@ func serving(t *testing.T, dir string) (s shell, stop func()) {
 	return newShell(t, "MOLDAU_BOOTSTRAP="+b.Info().Bootstrap), stop
 }
 
-// damage changes a byte of the second batch of a segment; it returns where that begins.
-func damage(t *testing.T, file string, at int) int {
+// corruptSecondBatch changes a byte of the second batch of a segment; it returns where that begins.
+func corruptSecondBatch(t *testing.T, file string, at int) int {
 	t.Helper()
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -70,17 +70,17 @@ func damage(t *testing.T, file string, at int) int {
 }
 
 func TestLogVerify(t *testing.T) {
-	s, dir := stopped(t)
-	if out := s.ok("", "log", "verify", dir); !strings.Contains(out, "all is sound") || !strings.Contains(out, "2 logs") {
+	s, dir := setUpLogDir(t)
+	if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "all is sound") || !strings.Contains(out, "2 logs") {
 		t.Errorf("of a sound directory it says %s", out)
 	}
 	log := filepath.Join(dir, "orders-0", "00000000000000000000.log")
-	second := damage(t, log, 100)
-	for _, place := range []string{dir, filepath.Join(dir, "orders-0")} {
-		r := s.run("", "log", "verify", place)
+	second := corruptSecondBatch(t, log, 100)
+	for _, target := range []string{dir, filepath.Join(dir, "orders-0")} {
+		r := s.run("", "log", "verify", target)
 		for _, part := range []string{fmt.Sprintf("bytes %d to", second), "the CRC of the batch at offset 10 is wrong", "offsets 10 to 19 cannot be read", "--leave-out"} {
 			if r.code != exitFailed || !strings.Contains(r.stdout, part) {
-				t.Errorf("verify %s: exit code %d, it lacks %q:\n%s%s", place, r.code, part, r.stdout, r.stderr)
+				t.Errorf("verify %s: exit code %d, it lacks %q:\n%s%s", target, r.code, part, r.stdout, r.stderr)
 			}
 		}
 	}
@@ -100,7 +100,7 @@ func TestLogVerify(t *testing.T) {
 	if err := os.Rename(filepath.Join(dir, "orders-0"), deleted); err != nil {
 		t.Fatal(err)
 	}
-	if out := s.ok("", "log", "verify", dir); !strings.Contains(out, "all is sound") {
+	if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "all is sound") {
 		t.Errorf("after a kill in the midst of a deletion: %s", out)
 	}
 	if err := os.RemoveAll(deleted); err != nil {
@@ -114,32 +114,32 @@ func TestLogVerify(t *testing.T) {
 // What a broker with a damaged partition asks for is what the command does: a plan first, then the choice, and the broker serves
 // again.
 func TestLogRepair(t *testing.T) {
-	for choice, want := range map[string]string{"--cut": "aaaaaaaaaa", "--leave-out": "aaaaaaaaaacccccccccc"} {
-		s, dir := stopped(t)
+	for mode, want := range map[string]string{"--cut": "aaaaaaaaaa", "--leave-out": "aaaaaaaaaacccccccccc"} {
+		s, dir := setUpLogDir(t)
 		log := filepath.Join(dir, "orders-0", "00000000000000000000.log")
-		damage(t, log, 100)
+		corruptSecondBatch(t, log, 100)
 		before, _ := os.ReadFile(log)
 		if r := s.run("", "log", "repair", dir); r.code != exitFailed || !strings.Contains(r.stdout, "choose --cut or --leave-out") {
 			t.Errorf("without a choice: %d %s%s", r.code, r.stdout, r.stderr)
 		}
-		if out := s.ok("", "log", "repair", dir, choice); !strings.Contains(out, "nothing was changed") {
+		if out := s.mustRun("", "log", "repair", dir, mode); !strings.Contains(out, "nothing was changed") {
 			t.Errorf("without --apply: %s", out)
 		}
 		if after, _ := os.ReadFile(log); string(after) != string(before) {
 			t.Fatal("a plan has changed the file")
 		}
-		if out := s.ok("", "log", "repair", dir, choice, "--apply", "-o", "json"); !strings.Contains(out, `"applied": true`) {
+		if out := s.mustRun("", "log", "repair", dir, mode, "--apply", "-o", "json"); !strings.Contains(out, `"applied": true`) {
 			t.Errorf("with --apply: %s", out)
 		}
-		if out := s.ok("", "log", "verify", dir); !strings.Contains(out, "all is sound") {
+		if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "all is sound") {
 			t.Errorf("after the repair: %s", out)
 		}
 		if _, err := os.Stat(filepath.Join(dir, "moldau.synced")); !os.IsNotExist(err) {
 			t.Errorf("the repair dropped records and kept the list of synced topics: %v", err)
 		}
-		s, stop := serving(t, dir)
-		s.ok("more\n", "produce", "orders")
-		got := s.ok("", "consume", "orders", "--from", "start", "--until", "end", "-f", "%v\n")
+		s, stop := startBrokerInDir(t, dir)
+		s.mustRun("more\n", "produce", "orders")
+		got := s.mustRun("", "consume", "orders", "--from", "start", "--until", "end", "-f", "%v\n")
 		var first strings.Builder
 		for line := range strings.Lines(got) {
 			if line != "more\n" {
@@ -147,14 +147,14 @@ func TestLogRepair(t *testing.T) {
 			}
 		}
 		if first.String() != want {
-			t.Errorf("after %s it serves %q, want %q", choice, first.String(), want)
+			t.Errorf("after %s it serves %q, want %q", mode, first.String(), want)
 		}
 		stop()
 	}
 }
 
 func TestLogDump(t *testing.T) {
-	s, dir := stopped(t)
+	s, dir := setUpLogDir(t)
 	for name, want := range map[string][]string{
 		"":                                       {"cluster.id", "partition orders-0  topicId", "partition orders-0  offset 30", "Topic {\"Name\":\"orders\"", "epoch 0  start 0", "lastSequence"},
 		"orders-0/00000000000000000000.log":      {"byte 0  offsets 0-9  epoch 0  10 records", "none"},
@@ -163,45 +163,45 @@ func TestLogDump(t *testing.T) {
 		"recovery-point-offset-checkpoint":       {"orders-0  offset 30"},
 		"orders-0/00000000000000000030.snapshot": {"producerId"},
 	} {
-		out := s.ok("", "log", "dump", filepath.Join(dir, name))
+		out := s.mustRun("", "log", "dump", filepath.Join(dir, name))
 		for _, part := range want {
 			if !strings.Contains(out, part) {
 				t.Errorf("dump %s lacks %q:\n%s", name, part, out)
 			}
 		}
-		for line := range strings.Lines(s.ok("", "log", "dump", filepath.Join(dir, name), "-o", "json", "--records")) {
+		for line := range strings.Lines(s.mustRun("", "log", "dump", filepath.Join(dir, name), "-o", "json", "--records")) {
 			if !json.Valid([]byte(line)) {
 				t.Errorf("dump %s -o json: %s", name, line)
 			}
 		}
 	}
 	log := filepath.Join(dir, "orders-0", "00000000000000000000.log")
-	if out := s.ok("", "log", "dump", log, "--records"); !strings.Contains(out, `offset 10  `) || !strings.Contains(out, `key "k0"  value "bbbbbbbbbbbbbbbbbbbb"`) {
+	if out := s.mustRun("", "log", "dump", log, "--records"); !strings.Contains(out, `offset 10  `) || !strings.Contains(out, `key "k0"  value "bbbbbbbbbbbbbbbbbbbb"`) {
 		t.Errorf("the records: %s", out)
 	}
-	if out := s.ok("", "log", "dump", log, "--keys"); !strings.Contains(out, `key "k0"  value of 20 bytes`) {
+	if out := s.mustRun("", "log", "dump", log, "--keys"); !strings.Contains(out, `key "k0"  value of 20 bytes`) {
 		t.Errorf("the keys: %s", out)
 	}
-	second := damage(t, log, 100)
-	if out := s.ok("", "log", "dump", log); !strings.Contains(out, fmt.Sprintf("!! bytes %d to", second)) || !strings.Contains(out, "offsets 20-29") {
+	second := corruptSecondBatch(t, log, 100)
+	if out := s.mustRun("", "log", "dump", log); !strings.Contains(out, fmt.Sprintf("!! bytes %d to", second)) || !strings.Contains(out, "offsets 20-29") {
 		t.Errorf("a damaged segment: %s", out)
 	}
 }
 
-func TestLogDumpBesideABroker(t *testing.T) {
+func TestLogDumpWhileBrokerRuns(t *testing.T) {
 	dir := t.TempDir()
-	s, _ := serving(t, dir)
-	s.ok("", "topic", "create", "orders")
-	s.ok("a\n", "produce", "orders")
-	if r := s.run("", "log", "dump", dir, "--records"); r.code != exitDone || !strings.Contains(r.stdout, `value "a"`) || !strings.Contains(r.stderr, "is in use") {
+	s, _ := startBrokerInDir(t, dir)
+	s.mustRun("", "topic", "create", "orders")
+	s.mustRun("a\n", "produce", "orders")
+	if r := s.run("", "log", "dump", dir, "--records"); r.code != exitOK || !strings.Contains(r.stdout, `value "a"`) || !strings.Contains(r.stderr, "is in use") {
 		t.Errorf("%d %s%s", r.code, r.stdout, r.stderr)
 	}
 }
 
 // A directory that a broker holds is left alone.
-func TestLogRefusesABrokersDirectory(t *testing.T) {
+func TestLogCommandsRejectLockedDirectory(t *testing.T) {
 	dir := t.TempDir()
-	s, stop := serving(t, dir)
+	s, stop := startBrokerInDir(t, dir)
 	link := filepath.Join(t.TempDir(), "link")
 	if err := os.Symlink(filepath.Join(dir, "moldau-metadata"), link); err != nil {
 		t.Fatal(err)
@@ -216,7 +216,7 @@ func TestLogRefusesABrokersDirectory(t *testing.T) {
 		}
 	}
 	stop()
-	s.ok("", "log", "verify", dir)
+	s.mustRun("", "log", "verify", dir)
 	for _, c := range []struct {
 		code int
 		args []string
@@ -233,8 +233,8 @@ func TestLogRefusesABrokersDirectory(t *testing.T) {
 }
 
 // A directory is not a sound partition for having a file that ends in .log, or for standing in a log directory.
-func TestAnyDirectoryIsNotASoundLog(t *testing.T) {
-	s, root := stopped(t)
+func TestLogVerifyRejectsUnrelatedDirectory(t *testing.T) {
+	s, root := setUpLogDir(t)
 	for _, parent := range []string{t.TempDir(), root} {
 		dir := filepath.Join(parent, "notes")
 		if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, "broker.log"), nil, 0o600)); err != nil {
@@ -246,53 +246,53 @@ func TestAnyDirectoryIsNotASoundLog(t *testing.T) {
 	}
 }
 
-// gapped is a broker whose topic orders has lost the second of three segments, after group g had read them all.
-func gapped(t *testing.T) shell {
+// startBrokerWithMissingSegment is a broker whose topic orders has lost the second of three segments, after group g had read them all.
+func startBrokerWithMissingSegment(t *testing.T) shell {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("starts a broker twice")
 	}
 	dir := t.TempDir()
-	s, stop := serving(t, dir)
-	s.ok("", "topic", "create", "orders", "-c", "segment.bytes=1048576")
+	s, stop := startBrokerInDir(t, dir)
+	s.mustRun("", "topic", "create", "orders", "-c", "segment.bytes=1048576")
 	for range 3 {
-		s.ok(strings.Repeat("a", 600<<10), "produce", "orders", "--compression", "none")
+		s.mustRun(strings.Repeat("a", 600<<10), "produce", "orders", "--compression", "none")
 	}
-	s.ok("", "group", "seek", "g", "--to", "end", "--topic", "orders")
+	s.mustRun("", "group", "seek", "g", "--to", "end", "--topic", "orders")
 	stop()
 	if err := os.Remove(filepath.Join(dir, "orders-0", "00000000000000000001.log")); err != nil {
 		t.Fatal(err)
 	}
-	s, _ = serving(t, dir)
+	s, _ = startBrokerInDir(t, dir)
 	return s
 }
 
-func TestConsumeDoesNotTakeDamageForTheEnd(t *testing.T) {
-	s := gapped(t)
+func TestConsumeUntilReportsCorruption(t *testing.T) {
+	s := startBrokerWithMissingSegment(t)
 	for _, until := range []string{"end", "@2100-01-01", "3"} {
 		r := s.run("", "consume", "orders", "--until", until, "-f", "%o")
 		if r.code != exitFailed || r.stdout != "0" || !strings.Contains(r.stderr, "partition 0 of orders cannot be read at offset 1") {
 			t.Fatalf("until %s: %d %q %s", until, r.code, r.stdout, r.stderr)
 		}
 	}
-	s.ok("", "consume", "orders", "--until", "1")
-	s.ok("", "consume", "orders", "--until", "end", "--max", "1")
+	s.mustRun("", "consume", "orders", "--until", "1")
+	s.mustRun("", "consume", "orders", "--until", "end", "--max", "1")
 }
 
 // What retention has deleted waits for file.delete.delay.ms, and a clean stop does not wait with it.
-func TestDeletedSegmentsAreNoFinding(t *testing.T) {
-	s, dir := stopped(t)
+func TestLogVerifyIgnoresDeletedSegments(t *testing.T) {
+	s, dir := setUpLogDir(t)
 	if err := os.WriteFile(filepath.Join(dir, "orders-0", "00000000000000000000.log.1.deleted"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out := s.ok("", "log", "verify", dir); !strings.Contains(out, "all is sound") {
+	if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "all is sound") {
 		t.Error(out)
 	}
 }
 
-func TestRepairFromWithinAPartitionMindsTheBroker(t *testing.T) {
+func TestLogRepairInPartitionDirHonorsLock(t *testing.T) {
 	dir := t.TempDir()
-	s, _ := serving(t, dir)
+	s, _ := startBrokerInDir(t, dir)
 	t.Chdir(filepath.Join(dir, "moldau-metadata"))
 	if r := s.run("", "log", "repair", ".", "--cut", "--apply"); r.code != exitFailed || !strings.Contains(r.stderr, "stop the broker") {
 		t.Errorf("%d %s%s", r.code, r.stdout, r.stderr)

@@ -15,8 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// errUnsound is what a command ends with that has found something and told it.
-var errUnsound = errors.New("not all is as it should be")
+// errProblemsFound is what a command ends with that has found something and told it.
+var errProblemsFound = errors.New("not all is as it should be")
 
 func newLogVerify(c *cli) *cobra.Command {
 	return &cobra.Command{
@@ -28,21 +28,21 @@ against the logs, the manifest against the directories, and the metadata log. No
 The exit code is 0 where all is sound, 1 where something is found that a start would not set right in silence.`,
 		Example: `  moldau log verify moldau-data
   moldau log verify moldau-data/orders-0 -o json`,
-		Args: takes(1, 1),
+		Args: argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			place, err := find(env.ReadOnlyOS{}, args[0])
+			target, err := openLogPath(env.ReadOnlyOS{}, args[0])
 			if err != nil {
 				return err
 			}
-			report, err := c.verify(cmd.Context(), place)
-			if err = errors.Join(err, place.Close()); err != nil {
+			report, err := c.verify(cmd.Context(), target)
+			if err = errors.Join(err, target.Close()); err != nil {
 				return err
 			}
 			if err := c.print(report, func(w io.Writer) { writeReport(w, report) }); err != nil {
 				return err
 			}
 			if report.Worst() != offline.Harmless {
-				return errUnsound
+				return errProblemsFound
 			}
 			return nil
 		},
@@ -50,13 +50,13 @@ The exit code is 0 where all is sound, 1 where something is found that a start w
 }
 
 // verify reads all that is at the place, and shows how it comes along where that takes long.
-func (c *cli) verify(ctx context.Context, place *offline.Place) (*offline.Report, error) {
-	const every = time.Second
+func (c *cli) verify(ctx context.Context, target *offline.Target) (*offline.Report, error) {
+	const interval = time.Second
 	line, last := newProgress(c.stderr), c.now()
-	report, err := place.Verify(func(done, total int64) error {
-		if now := c.now(); now.Sub(last) >= every {
+	report, err := target.Verify(func(done, total int64) error {
+		if now := c.now(); now.Sub(last) >= interval {
 			last = now
-			line.show(fmt.Sprintf("%s of %s read", byteSize(float64(done)), byteSize(float64(total))))
+			line.show(fmt.Sprintf("%s of %s read", formatBytes(float64(done)), formatBytes(float64(total))))
 		}
 		return ctx.Err()
 	})
@@ -73,12 +73,12 @@ func writeReport(w io.Writer, r *offline.Report) {
 		sum.Records += l.Records
 		sum.Bytes += l.Bytes
 	}
-	whose := ""
+	origin := ""
 	if r.Apache {
-		whose = ", formatted by Apache Kafka"
+		origin = ", formatted by Apache Kafka"
 	}
 	fmt.Fprintf(w, "%s: %s, %s, %s, %s in %s%s\n", r.Path, plural(int64(len(r.Logs)), "log"), plural(int64(sum.Segments), "segment"),
-		byteSize(float64(sum.Bytes)), plural(sum.Records, "record"), batches(sum.Batches), whose)
+		formatBytes(float64(sum.Bytes)), plural(sum.Records, "record"), formatBatchCount(sum.Batches), origin)
 	writeFindings(w, r.Findings, r.Path)
 	for _, l := range r.Logs {
 		if len(l.Findings) > 0 {
@@ -94,21 +94,21 @@ func writeReport(w io.Writer, r *offline.Report) {
 	}
 }
 
-// batches writes a number of batches.
-func batches(n int64) string {
+// formatBatchCount writes a number of batches.
+func formatBatchCount(n int64) string {
 	if n == 1 {
 		return "1 batch"
 	}
-	return count(n) + " batches"
+	return formatCount(n) + " batches"
 }
 
 func writeFindings(w io.Writer, list []commitlog.Finding, dir string) {
 	for _, f := range list {
-		place := filepath.Base(f.File)
+		location := filepath.Base(f.File)
 		if f.From >= 0 {
-			place += fmt.Sprintf(" bytes %d to %d", f.From, f.To)
+			location += fmt.Sprintf(" bytes %d to %d", f.From, f.To)
 		}
-		fmt.Fprintf(w, "  %-7s %s: %s\n", offline.GradeOf(f.Kind), place, f.What)
+		fmt.Fprintf(w, "  %-7s %s: %s\n", offline.SeverityOf(f.Kind), location, f.What)
 		if f.Next > f.Offset && f.Offset >= 0 {
 			fmt.Fprintf(w, "          offsets %d to %d cannot be read\n", f.Offset, f.Next-1)
 		}

@@ -27,52 +27,52 @@ const (
 	readCommitted   int8 = 1
 )
 
-// placeKind says from where a place is counted.
-type placeKind int
+// positionKind says from where a place is counted.
+type positionKind int
 
 const (
-	placeStart  placeKind = iota // n records after the start of the partition
-	placeEnd                     // n records before its end
-	placeOffset                  // the offset n
-	placeTime                    // the first record of timestamp n, in milliseconds, or later
+	positionStart  positionKind = iota // n records after the start of the partition
+	positionEnd                        // n records before its end
+	positionOffset                     // the offset n
+	positionTime                       // the first record of timestamp n, in milliseconds, or later
 )
 
-// place is a position in a partition as a user writes it.
-type place struct {
-	kind placeKind
+// position is a position in a partition as a user writes it.
+type position struct {
+	kind positionKind
 	n    int64
 }
 
-const placeForms = "start, end, an offset (42), the last few (-10), after the first few (+10), " +
+const positionSyntax = "start, end, an offset (42), the last few (-10), after the first few (+10), " +
 	"a time (@2026-01-01, @2026-01-01T15:04:05Z, @1767225600000) or a while ago (@-1h, @-7d)"
 
-// parsePlace reads a place. Times without a zone are in that of now.
-func parsePlace(s string, now time.Time) (place, error) {
+// parsePosition reads a place. Times without a zone are in that of now.
+func parsePosition(s string, now time.Time) (position, error) {
 	switch {
 	case s == "start":
-		return place{kind: placeStart}, nil
+		return position{kind: positionStart}, nil
 	case s == "end":
-		return place{kind: placeEnd}, nil
+		return position{kind: positionEnd}, nil
 	case strings.HasPrefix(s, "@"):
 		t, err := parseTime(s[1:], now)
 		if err != nil {
-			return place{}, err
+			return position{}, err
 		}
 		// ListOffsets gives negative timestamps special meanings, such as the end of the log.
-		return place{placeTime, max(t.UnixMilli(), 0)}, nil
+		return position{positionTime, max(t.UnixMilli(), 0)}, nil
 	}
 	digits := strings.TrimLeft(s, "+-")
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || len(s)-len(digits) > 1 {
-		return place{}, fmt.Errorf("%q is no place in a partition; it is %s", s, placeForms)
+		return position{}, fmt.Errorf("%q is no place in a partition; it is %s", s, positionSyntax)
 	}
 	switch s[0] {
 	case '-':
-		return place{placeEnd, n}, nil
+		return position{positionEnd, n}, nil
 	case '+':
-		return place{placeStart, n}, nil
+		return position{positionStart, n}, nil
 	}
-	return place{placeOffset, n}, nil
+	return position{positionOffset, n}, nil
 }
 
 // timeLayouts are the forms of a point in time, all beginnings of RFC 3339.
@@ -156,13 +156,13 @@ func (cl *client) listOffsets(ctx context.Context, partitions map[string][]int32
 	var errs []error
 	for _, shard := range cl.RequestSharded(ctx, req) {
 		if shard.Err != nil {
-			errs = append(errs, explain(shard.Err, firstTopic(shard.Req), ""))
+			errs = append(errs, translateError(shard.Err, firstTopic(shard.Req), ""))
 			continue
 		}
 		for _, t := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
 			for _, p := range t.Partitions {
 				if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-					errs = append(errs, explain(err, t.Topic, fmt.Sprintf("partition %d", p.Partition)))
+					errs = append(errs, translateError(err, t.Topic, fmt.Sprintf("partition %d", p.Partition)))
 				} else if p.Offset >= 0 {
 					found.set(t.Topic, p.Partition, p.Offset)
 				}
@@ -179,25 +179,25 @@ func firstTopic(req kmsg.Request) string {
 	return ""
 }
 
-// bounds are the first offset of each partition and the one after the last that may be read.
-type bounds struct{ start, end offsets }
+// offsetBounds are the first offset of each partition and the one after the last that may be read.
+type offsetBounds struct{ start, end offsets }
 
-func (cl *client) bounds(ctx context.Context, partitions map[string][]int32, isolation int8) (bounds, error) {
+func (cl *client) fetchOffsetBounds(ctx context.Context, partitions map[string][]int32, isolation int8) (offsetBounds, error) {
 	start, err := cl.listOffsets(ctx, partitions, timestampEarliest, isolation)
 	if err != nil {
-		return bounds{}, err
+		return offsetBounds{}, err
 	}
 	end, err := cl.listOffsets(ctx, partitions, timestampLatest, isolation)
-	return bounds{start, end}, err
+	return offsetBounds{start, end}, err
 }
 
-// resolve turns a place into an offset of each partition. Places that are counted from the start, the end or a time lie
+// resolvePosition turns a place into an offset of each partition. Places that are counted from the start, the end or a time lie
 // within the bounds; an absolute offset is taken as it is.
-func (cl *client) resolve(ctx context.Context, at place, partitions map[string][]int32, b bounds) (offsets, error) {
+func (cl *client) resolvePosition(ctx context.Context, pos position, partitions map[string][]int32, b offsetBounds) (offsets, error) {
 	var timed offsets
-	if at.kind == placeTime {
+	if pos.kind == positionTime {
 		var err error
-		if timed, err = cl.listOffsets(ctx, partitions, at.n, readUncommitted); err != nil {
+		if timed, err = cl.listOffsets(ctx, partitions, pos.n, readUncommitted); err != nil {
 			return nil, err
 		}
 	}
@@ -205,13 +205,13 @@ func (cl *client) resolve(ctx context.Context, at place, partitions map[string][
 	for topic, numbers := range partitions {
 		for _, p := range numbers {
 			start, end := b.start[topic][p], b.end[topic][p]
-			offset := at.n
-			switch at.kind {
-			case placeStart:
-				offset = min(start+at.n, end)
-			case placeEnd:
-				offset = max(end-at.n, start)
-			case placeTime:
+			offset := pos.n
+			switch pos.kind {
+			case positionStart:
+				offset = min(start+pos.n, end)
+			case positionEnd:
+				offset = max(end-pos.n, start)
+			case positionTime:
 				offset = end
 				if t := timed.lookup(topic, p); t != nil {
 					offset = min(*t, end)
@@ -223,14 +223,14 @@ func (cl *client) resolve(ctx context.Context, at place, partitions map[string][
 	return resolved, nil
 }
 
-// check returns an error for the first offset that lies outside of the bounds, with what to try: no record can be read from there.
-func (b bounds) check(o offsets, try string) error {
+// checkInRange returns an error for the first offset that lies outside of the bounds, with what to try: no record can be read from there.
+func (b offsetBounds) checkInRange(o offsets, hint string) error {
 	for topic, partitions := range o {
 		for p, offset := range partitions {
 			if start, end := b.start[topic][p], b.end[topic][p]; offset < start || offset > end {
-				return &failure{
-					what: fmt.Sprintf("offset %d lies outside of partition %d of %s, which has %d to %d", offset, p, topic, start, end),
-					try:  try,
+				return &userError{
+					message: fmt.Sprintf("offset %d lies outside of partition %d of %s, which has %d to %d", offset, p, topic, start, end),
+					hint:    hint,
 				}
 			}
 		}
@@ -238,8 +238,8 @@ func (b bounds) check(o offsets, try string) error {
 	return nil
 }
 
-// atEnd lists the partitions whose offset is their end.
-func (b bounds) atEnd(o offsets) map[string][]int32 {
+// partitionsAtEnd lists the partitions whose offset is their end.
+func (b offsetBounds) partitionsAtEnd(o offsets) map[string][]int32 {
 	list := make(map[string][]int32)
 	for topic, partitions := range o {
 		for p, offset := range partitions {
@@ -251,8 +251,8 @@ func (b bounds) atEnd(o offsets) map[string][]int32 {
 	return list
 }
 
-// consumable is the form in which kgo takes offsets to consume from.
-func (o offsets) consumable() map[string]map[int32]kgo.Offset {
+// toConsumeOffsets is the form in which kgo takes offsets to consume from.
+func (o offsets) toConsumeOffsets() map[string]map[int32]kgo.Offset {
 	out := make(map[string]map[int32]kgo.Offset, len(o))
 	for topic, partitions := range o {
 		out[topic] = make(map[int32]kgo.Offset, len(partitions))

@@ -25,8 +25,8 @@ func (c *cli) print(v any, text func(w io.Writer)) error {
 	return err
 }
 
-// table writes rows in aligned columns under a header.
-func table(w io.Writer, header []string, rows [][]string) {
+// writeTable writes rows in aligned columns under a header.
+func writeTable(w io.Writer, header []string, rows [][]string) {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, strings.Join(header, "\t"))
 	for _, row := range rows {
@@ -35,8 +35,8 @@ func table(w io.Writer, header []string, rows [][]string) {
 	_ = tw.Flush() // its errors are those of w, a buffer
 }
 
-// fields writes name and value pairs as two aligned columns.
-func fields(w io.Writer, pairs ...string) {
+// writeFields writes name and value pairs as two aligned columns.
+func writeFields(w io.Writer, pairs ...string) {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for i := 0; i+1 < len(pairs); i += 2 {
 		fmt.Fprintf(tw, "%s\t%s\n", pairs[i], pairs[i+1])
@@ -44,8 +44,8 @@ func fields(w io.Writer, pairs ...string) {
 	_ = tw.Flush() // its errors are those of w, a buffer
 }
 
-// ints writes numbers as a list: 1,2,3; a dash for none.
-func ints(ns []int32) string {
+// formatInts writes numbers as a list: 1,2,3; a dash for none.
+func formatInts(ns []int32) string {
 	if len(ns) == 0 {
 		return "-"
 	}
@@ -56,16 +56,16 @@ func ints(ns []int32) string {
 	return strings.Join(s, ",")
 }
 
-// optional writes a number, or a dash where it is not known.
-func optional(n *int64) string {
+// formatOptional writes a number, or a dash where it is not known.
+func formatOptional(n *int64) string {
 	if n == nil {
 		return "-"
 	}
 	return strconv.FormatInt(*n, 10)
 }
 
-// count writes n with a comma between thousands.
-func count(n int64) string {
+// formatCount writes n with a comma between thousands.
+func formatCount(n int64) string {
 	s := strconv.FormatInt(n, 10)
 	start := 0
 	if n < 0 {
@@ -82,11 +82,11 @@ func plural(n int64, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
-	return count(n) + " " + noun + "s"
+	return formatCount(n) + " " + noun + "s"
 }
 
-// byteSize writes a number of bytes in a unit that suits it, of 1024.
-func byteSize(n float64) string {
+// formatBytes writes a number of bytes in a unit that suits it, of 1024.
+func formatBytes(n float64) string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"}
 	i := 0
 	for n >= 1024 && i < len(units)-1 {
@@ -99,8 +99,8 @@ func byteSize(n float64) string {
 	return fmt.Sprintf("%.1f %s", n, units[i])
 }
 
-// seconds writes a duration with two decimals.
-func seconds(d time.Duration) string { return fmt.Sprintf("%.2f s", d.Seconds()) }
+// formatSeconds writes a duration with two decimals.
+func formatSeconds(d time.Duration) string { return fmt.Sprintf("%.2f s", d.Seconds()) }
 
 // progress shows how a long command comes along: on a terminal one line that is written over, else a line each time.
 type progress struct {

@@ -17,48 +17,48 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// probeCorrelation is the correlation id of the probe's request: a server that answers with it speaks Kafka's protocol. To servers
+// probeCorrelationID is the correlation id of the probe's request: a server that answers with it speaks Kafka's protocol. To servers
 // of text protocols (HTTP, Redis, mail) its bytes are two ends of a line, at which they answer instead of waiting for more.
-const probeCorrelation = 0x0d0a0d0a
+const probeCorrelationID = 0x0d0a0d0a
 
-// probeAnswerMax bounds the answer that the probe reads, in bytes. Brokers answer with about 500.
-const probeAnswerMax = 64 << 10
+// maxProbeResponseBytes bounds the answer that the probe reads, in bytes. Brokers answer with about 500.
+const maxProbeResponseBytes = 64 << 10
 
 // probe finds out whether a Kafka broker answers at address, by the request with which every client begins
 // (ApiVersions, version 0). The error says what was found there instead and what to try.
-func probe(ctx context.Context, address string, patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func probe(ctx context.Context, address string, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answer, err := ask(ctx, address)
+	response, err := sendProbe(ctx, address)
 	if err == nil {
-		return checkAnswer(address, answer)
+		return checkProbeResponse(address, response)
 	}
-	if len(answer) == 0 && !isDialError(err) && speaksTLS(ctx, address, patience) {
-		return tlsFound(address, err)
+	if len(response) == 0 && !isDialError(err) && speaksTLS(ctx, address, timeout) {
+		return tlsRequiredError(address, err)
 	}
-	if len(answer) > 0 {
-		return checkAnswer(address, answer)
+	if len(response) > 0 {
+		return checkProbeResponse(address, response)
 	}
 	if isTimeout(err) && !isDialError(err) {
-		return &failure{
-			what: fmt.Sprintf("%s accepts connections, but did not answer within %v", address, patience),
-			try:  "check that this is a broker's port and not another service's; if the broker is busy, a larger --timeout",
-			err:  err,
+		return &userError{
+			message: fmt.Sprintf("%s accepts connections, but did not answer within %v", address, timeout),
+			hint:    "check that this is a broker's port and not another service's; if the broker is busy, a larger --timeout",
+			err:     err,
 		}
 	}
 	if isClosed(err) {
-		return &failure{
-			what: fmt.Sprintf("%s closes the connection at a Kafka request: it is no Kafka broker, or demands something else first", address),
-			try:  "check the port (9092 is the usual one) against the broker's listeners",
-			err:  err,
+		return &userError{
+			message: fmt.Sprintf("%s closes the connection at a Kafka request: it is no Kafka broker, or demands something else first", address),
+			hint:    "check the port (9092 is the usual one) against the broker's listeners",
+			err:     err,
 		}
 	}
-	return explainNet(err)
+	return translateNetError(err)
 }
 
-// ask sends ApiVersions to address and returns the first bytes of the answer: a whole frame if it looks like ours,
+// sendProbe sends ApiVersions to address and returns the first bytes of the answer: a whole frame if it looks like ours,
 // whatever came otherwise.
-func ask(ctx context.Context, address string) ([]byte, error) {
+func sendProbe(ctx context.Context, address string) ([]byte, error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "tcp", address)
 	if err != nil {
@@ -68,55 +68,55 @@ func ask(ctx context.Context, address string) ([]byte, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 
-	const client = "moldau"
-	request := binary.BigEndian.AppendUint32(nil, uint32(2+2+4+2+len(client)))
+	const clientID = "moldau"
+	request := binary.BigEndian.AppendUint32(nil, uint32(2+2+4+2+len(clientID)))
 	request = binary.BigEndian.AppendUint16(request, uint16(kmsg.ApiVersions.Int16()))
 	request = binary.BigEndian.AppendUint16(request, 0)
-	request = binary.BigEndian.AppendUint32(request, probeCorrelation)
-	request = binary.BigEndian.AppendUint16(request, uint16(len(client)))
-	request = append(request, client...)
+	request = binary.BigEndian.AppendUint32(request, probeCorrelationID)
+	request = binary.BigEndian.AppendUint16(request, uint16(len(clientID)))
+	request = append(request, clientID...)
 	if _, err := conn.Write(request); err != nil {
 		return nil, err
 	}
-	answer := make([]byte, 8, 512)
-	n, err := io.ReadFull(conn, answer)
+	response := make([]byte, 8, 512)
+	n, err := io.ReadFull(conn, response)
 	if err != nil {
-		return answer[:n], err
+		return response[:n], err
 	}
-	size := int(binary.BigEndian.Uint32(answer))
-	if binary.BigEndian.Uint32(answer[4:]) != probeCorrelation || size < 4 || size > probeAnswerMax {
-		return answer, nil
+	size := int(binary.BigEndian.Uint32(response))
+	if binary.BigEndian.Uint32(response[4:]) != probeCorrelationID || size < 4 || size > maxProbeResponseBytes {
+		return response, nil
 	}
-	answer = append(answer, make([]byte, size-4)...)
-	n, err = io.ReadFull(conn, answer[8:])
-	return answer[:8+n], err
+	response = append(response, make([]byte, size-4)...)
+	n, err = io.ReadFull(conn, response[8:])
+	return response[:8+n], err
 }
 
-// checkAnswer judges the bytes that a server sent to the probe.
-func checkAnswer(address string, answer []byte) error {
-	if len(answer) > 8 && binary.BigEndian.Uint32(answer[4:]) == probeCorrelation {
-		return checkKeys(address, answer[8:])
+// checkProbeResponse judges the bytes that a server sent to the probe.
+func checkProbeResponse(address string, response []byte) error {
+	if len(response) > 8 && binary.BigEndian.Uint32(response[4:]) == probeCorrelationID {
+		return checkAPIKeys(address, response[8:])
 	}
-	if len(answer) >= 2 && answer[1] == 3 && (answer[0] == 0x15 || answer[0] == 0x16) { // a TLS alert or handshake
-		return tlsFound(address, nil)
+	if len(response) >= 2 && response[1] == 3 && (response[0] == 0x15 || response[0] == 0x16) { // a TLS alert or handshake
+		return tlsRequiredError(address, nil)
 	}
-	for _, known := range greetings {
-		if bytes.HasPrefix(answer[min(known.at, len(answer)):], []byte(known.bytes)) {
-			return &failure{
-				what: fmt.Sprintf("%s is %s, not a Kafka broker", address, known.server),
-				try:  "name the broker's own address with --bootstrap-server host:port (9092 is the usual port)",
+	for _, known := range protocolSignatures {
+		if bytes.HasPrefix(response[min(known.offset, len(response)):], []byte(known.bytes)) {
+			return &userError{
+				message: fmt.Sprintf("%s is %s, not a Kafka broker", address, known.server),
+				hint:    "name the broker's own address with --bootstrap-server host:port (9092 is the usual port)",
 			}
 		}
 	}
-	return &failure{
-		what: fmt.Sprintf("%s is not a Kafka broker: it answered %q", address, answer[:min(len(answer), 32)]),
-		try:  "name the broker's own address with --bootstrap-server host:port (9092 is the usual port)",
+	return &userError{
+		message: fmt.Sprintf("%s is not a Kafka broker: it answered %q", address, response[:min(len(response), 32)]),
+		hint:    "name the broker's own address with --bootstrap-server host:port (9092 is the usual port)",
 	}
 }
 
-// greetings are the first bytes by which servers of other protocols give themselves away.
-var greetings = []struct {
-	at     int
+// protocolSignatures are the first bytes by which servers of other protocols give themselves away.
+var protocolSignatures = []struct {
+	offset int
 	bytes  string
 	server string
 }{
@@ -132,35 +132,35 @@ var greetings = []struct {
 	{0, "<", "an XML or HTML server"},
 }
 
-// checkKeys judges an ApiVersions answer: a controller's listener answers it too, but serves no data.
-func checkKeys(address string, body []byte) error {
+// checkAPIKeys judges an ApiVersions answer: a controller's listener answers it too, but serves no data.
+func checkAPIKeys(address string, body []byte) error {
 	resp := kmsg.NewPtrApiVersionsResponse()
 	if err := resp.ReadFrom(body); err != nil {
-		return &failure{what: fmt.Sprintf("%s answers almost like a Kafka broker, but its ApiVersions cannot be read: %v", address, err), err: err}
+		return &userError{message: fmt.Sprintf("%s answers almost like a Kafka broker, but its ApiVersions cannot be read: %v", address, err), err: err}
 	}
 	for _, key := range resp.ApiKeys {
 		if key.ApiKey == kmsg.Metadata.Int16() {
 			return nil
 		}
 	}
-	return &failure{
-		what: fmt.Sprintf("%s is a listener for controllers, which clients cannot use", address),
-		try:  "name a broker's listener: see listeners and controller.listener.names of its configuration",
+	return &userError{
+		message: fmt.Sprintf("%s is a listener for controllers, which clients cannot use", address),
+		hint:    "name a broker's listener: see listeners and controller.listener.names of its configuration",
 	}
 }
 
-func tlsFound(address string, cause error) error {
-	return &failure{
-		what: fmt.Sprintf("%s speaks TLS, and this is a plaintext connection", address),
-		try:  "name a PLAINTEXT listener of the broker with --bootstrap-server",
-		err:  cause,
+func tlsRequiredError(address string, cause error) error {
+	return &userError{
+		message: fmt.Sprintf("%s speaks TLS, and this is a plaintext connection", address),
+		hint:    "name a PLAINTEXT listener of the broker with --bootstrap-server",
+		err:     cause,
 	}
 }
 
 // speaksTLS reports whether address answers a TLS handshake, whatever its outcome. Some servers close silently at
 // plaintext instead of sending an alert.
-func speaksTLS(ctx context.Context, address string, patience time.Duration) bool {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(patience, time.Second))
+func speaksTLS(ctx context.Context, address string, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(timeout, time.Second))
 	defer cancel()
 	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} // nothing is sent: only whether it is TLS is asked
 	conn, err := d.DialContext(ctx, "tcp", address)
@@ -194,12 +194,12 @@ func isClosed(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// explainNet puts errors of the network into words; others come back as they are.
-func explainNet(err error) error {
+// translateNetError puts errors of the network into words; others come back as they are.
+func translateNetError(err error) error {
 	var dial *dialError
 	if !errors.As(err, &dial) {
 		if isTimeout(err) {
-			return &failure{what: "the brokers did not answer in time", try: "a larger --timeout, or look at: moldau cluster info", err: err}
+			return &userError{message: "the brokers did not answer in time", hint: "a larger --timeout, or look at: moldau cluster info", err: err}
 		}
 		return err
 	}
@@ -208,29 +208,29 @@ func explainNet(err error) error {
 	var opErr *net.OpError
 	switch {
 	case errors.As(err, &dns):
-		return &failure{
-			what: fmt.Sprintf("the name %s (of %s) does not resolve", host, dial.address),
-			try:  "check its spelling; if the broker itself advertises this name, set advertised.listeners to one that clients can reach",
-			err:  err,
+		return &userError{
+			message: fmt.Sprintf("the name %s (of %s) does not resolve", host, dial.address),
+			hint:    "check its spelling; if the broker itself advertises this name, set advertised.listeners to one that clients can reach",
+			err:     err,
 		}
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return &failure{
-			what: fmt.Sprintf("nothing listens at %s (connection refused)", dial.address),
-			try:  "start a broker there with: moldau serve, or name another with --bootstrap-server",
-			err:  err,
+		return &userError{
+			message: fmt.Sprintf("nothing listens at %s (connection refused)", dial.address),
+			hint:    "start a broker there with: moldau serve, or name another with --bootstrap-server",
+			err:     err,
 		}
 	case isTimeout(err) || errors.As(err, &opErr) && opErr.Timeout():
-		return &failure{
-			what: fmt.Sprintf("%s cannot be reached: no answer to the connection attempt", dial.address),
-			try:  "check host and port, and the firewalls on the way",
-			err:  err,
+		return &userError{
+			message: fmt.Sprintf("%s cannot be reached: no answer to the connection attempt", dial.address),
+			hint:    "check host and port, and the firewalls on the way",
+			err:     err,
 		}
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
-		return &failure{
-			what: fmt.Sprintf("there is no way to %s from this machine", dial.address),
-			try:  "check the address and the network",
-			err:  err,
+		return &userError{
+			message: fmt.Sprintf("there is no way to %s from this machine", dial.address),
+			hint:    "check the address and the network",
+			err:     err,
 		}
 	}
-	return &failure{what: strings.TrimSpace(dial.Error()), try: "an address has the form host:port", err: err}
+	return &userError{message: strings.TrimSpace(dial.Error()), hint: "an address has the form host:port", err: err}
 }

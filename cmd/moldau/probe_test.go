@@ -50,8 +50,8 @@ func fakeServer(t *testing.T, handle func(net.Conn)) string {
 	return listener.Addr().String()
 }
 
-// saying is a server that reads some bytes of a request and answers with text.
-func saying(text string) func(net.Conn) {
+// respondWith is a server that reads some bytes of a request and answers with text.
+func respondWith(text string) func(net.Conn) {
 	return func(conn net.Conn) {
 		_, _ = io.ReadFull(conn, make([]byte, 8)) // whatever comes is answered
 		_, _ = io.WriteString(conn, text)         // the client may be gone
@@ -59,8 +59,8 @@ func saying(text string) func(net.Conn) {
 	}
 }
 
-// kafka is a server that answers ApiVersions with the given keys.
-func kafka(keys ...kmsg.Key) func(net.Conn) {
+// respondWithAPIKeys is a server that answers ApiVersions with the given keys.
+func respondWithAPIKeys(keys ...kmsg.Key) func(net.Conn) {
 	return func(conn net.Conn) {
 		header := make([]byte, 12)
 		if _, err := io.ReadFull(conn, header); err != nil {
@@ -96,31 +96,31 @@ func TestProbe(t *testing.T) {
 	}
 	defer free.Close() // before the cases run, and after their servers have taken other ports
 	for name, c := range map[string]struct{ address, want string }{
-		"a broker":           {fakeServer(t, kafka(kmsg.Produce, kmsg.Metadata)), ""},
-		"a controller":       {fakeServer(t, kafka(kmsg.Fetch, kmsg.Vote)), "is a listener for controllers"},
+		"a broker":           {fakeServer(t, respondWithAPIKeys(kmsg.Produce, kmsg.Metadata)), ""},
+		"a controller":       {fakeServer(t, respondWithAPIKeys(kmsg.Fetch, kmsg.Vote)), "is a listener for controllers"},
 		"HTTP":               {web.Listener.Addr().String(), "is an HTTP server"},
 		"TLS":                {secure.Listener.Addr().String(), "speaks TLS"},
-		"TLS alert":          {fakeServer(t, saying("\x15\x03\x03\x00\x02\x02\x46")), "speaks TLS"},
-		"TLS alert, cut":     {fakeServer(t, saying("\x15\x03")), "speaks TLS"},
-		"Redis":              {fakeServer(t, saying("-ERR unknown command\r\n")), "is a Redis server"},
-		"SSH":                {fakeServer(t, saying("SSH-2.0-OpenSSH_9.6\r\n")), "is an SSH server"},
-		"MySQL":              {fakeServer(t, saying("\x4a\x00\x00\x00\x0a8.0.36\x00")), "is a MySQL server"},
-		"PostgreSQL":         {fakeServer(t, saying("E\x00\x00\x00\x1eSFATAL\x00")), "is a PostgreSQL server"},
-		"something else":     {fakeServer(t, saying("hello there\n")), `it answered "hello th"`},
-		"half a frame":       {fakeServer(t, saying("\x00\x00\x00\x40\r\n\r\n\x00\x00")), "cannot be read"},
-		"a huge length":      {fakeServer(t, saying("\x7f\xff\xff\xff\r\n\r\n")), "is not a Kafka broker"},
-		"closing":            {fakeServer(t, saying("")), "closes the connection"},
+		"TLS alert":          {fakeServer(t, respondWith("\x15\x03\x03\x00\x02\x02\x46")), "speaks TLS"},
+		"TLS alert, cut":     {fakeServer(t, respondWith("\x15\x03")), "speaks TLS"},
+		"Redis":              {fakeServer(t, respondWith("-ERR unknown command\r\n")), "is a Redis server"},
+		"SSH":                {fakeServer(t, respondWith("SSH-2.0-OpenSSH_9.6\r\n")), "is an SSH server"},
+		"MySQL":              {fakeServer(t, respondWith("\x4a\x00\x00\x00\x0a8.0.36\x00")), "is a MySQL server"},
+		"PostgreSQL":         {fakeServer(t, respondWith("E\x00\x00\x00\x1eSFATAL\x00")), "is a PostgreSQL server"},
+		"something else":     {fakeServer(t, respondWith("hello there\n")), `it answered "hello th"`},
+		"half a frame":       {fakeServer(t, respondWith("\x00\x00\x00\x40\r\n\r\n\x00\x00")), "cannot be read"},
+		"a huge length":      {fakeServer(t, respondWith("\x7f\xff\xff\xff\r\n\r\n")), "is not a Kafka broker"},
+		"closing":            {fakeServer(t, respondWith("")), "closes the connection"},
 		"silent":             {fakeServer(t, func(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }), "did not answer within"},
 		"nobody":             {free.Addr().String(), "nothing listens at"},
 		"a name that is not": {"no-such-host.invalid:9092", "does not resolve"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			patience := 5 * time.Second
+			timeout := 5 * time.Second
 			if name == "silent" {
-				patience = 100 * time.Millisecond
+				timeout = 100 * time.Millisecond
 			}
-			err := probe(context.Background(), c.address, patience)
+			err := probe(context.Background(), c.address, timeout)
 			if c.want == "" {
 				if err != nil {
 					t.Fatal(err)
@@ -134,15 +134,15 @@ func TestProbe(t *testing.T) {
 				t.Fatalf("error %v, want %q in it", err, c.want)
 			}
 			host, _, _ := strings.Cut(c.address, ":")
-			var f *failure
-			if !strings.Contains(err.Error(), host) || !errors.As(err, &f) || name != "half a frame" && f.try == "" {
+			var f *userError
+			if !strings.Contains(err.Error(), host) || !errors.As(err, &f) || name != "half a frame" && f.hint == "" {
 				t.Errorf("the error does not name the address, or has no advice: %v", err)
 			}
 		})
 	}
 }
 
-func TestProbeTellsTLSThatClosesSilently(t *testing.T) {
+func TestProbeDetectsTLSServerThatClosesWithoutAlert(t *testing.T) {
 	secure := tlsServer(t)
 	// A TLS server that hangs up at anything but a handshake, and passes handshakes on.
 	address := fakeServer(t, func(conn net.Conn) {
@@ -152,17 +152,17 @@ func TestProbeTellsTLSThatClosesSilently(t *testing.T) {
 			_ = conn.Close() // that is the point
 			return
 		}
-		back, err := net.Dial("tcp", secure.Listener.Addr().String())
+		backend, err := net.Dial("tcp", secure.Listener.Addr().String())
 		if err != nil {
 			return
 		}
-		defer back.Close()
+		defer backend.Close()
 		var pump sync.WaitGroup
 		pump.Go(func() { // ends with conn
-			_, _ = io.Copy(back, in)
-			_ = back.Close()
+			_, _ = io.Copy(backend, in)
+			_ = backend.Close()
 		})
-		_, _ = io.Copy(conn, back) // ends with back
+		_, _ = io.Copy(conn, backend) // ends with back
 		_ = conn.Close()
 		pump.Wait()
 	})
@@ -172,9 +172,9 @@ func TestProbeTellsTLSThatClosesSilently(t *testing.T) {
 	}
 }
 
-func TestProbeAnyTakesTheFirstThatAnswers(t *testing.T) {
+func TestProbeAnyAcceptsAnyRespondingBroker(t *testing.T) {
 	c := &cli{timeout: 5 * time.Second}
-	broker, web := fakeServer(t, kafka(kmsg.Metadata)), fakeServer(t, saying("HTTP/1.1 400 Bad Request\r\n\r\n"))
+	broker, web := fakeServer(t, respondWithAPIKeys(kmsg.Metadata)), fakeServer(t, respondWith("HTTP/1.1 400 Bad Request\r\n\r\n"))
 	if err := c.probeAny(context.Background(), []string{web, broker}); err != nil {
 		t.Errorf("one of two is a broker, but: %v", err)
 	}

@@ -22,7 +22,7 @@ type produceOptions struct {
 	compression    string
 	acks           string
 	linger         time.Duration
-	batchBytesMax  int32
+	maxBatchBytes  int32
 	autoCreate     bool
 }
 
@@ -42,7 +42,7 @@ acknowledged stands at the end.`,
   moldau produce pageviews access.log --compression zstd
   moldau produce users --key-separator : users.txt -H origin=import
   echo '{"key":"7","value":{"total":9.5},"headers":{"v":"1"}}' | moldau produce orders --json`,
-		Args:              takes(1, many),
+		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeProduce,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.produce(cmd, o, args[0], args[1:])
@@ -55,10 +55,10 @@ acknowledged stands at the end.`,
 	f.BoolVar(&o.json, "json", false, "lines are JSON records")
 	f.StringArrayVarP(&o.headers, "header", "H", nil, "a header name=value for every record; may be repeated")
 	f.Int32VarP(&o.partition, "partition", "p", anyPartition, "the partition to write to; -1 chooses by the hash of the key, as Java does")
-	f.VarP(newChoice(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression of batches")
-	f.Var(newChoice(&o.acks, "all", "all", "1", "0"), "acks", "who must have a record before it counts: all in-sync replicas, the leader, nobody")
+	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression of batches")
+	f.Var(newEnumFlag(&o.acks, "all", "all", "1", "0"), "acks", "who must have a record before it counts: all in-sync replicas, the leader, nobody")
 	f.DurationVar(&o.linger, "linger", 5*time.Millisecond, "how long to wait for more records to a batch")
-	f.Int32Var(&o.batchBytesMax, "max-message-bytes", 1<<20, "the largest batch and so the largest record, in bytes")
+	f.Int32Var(&o.maxBatchBytes, "max-message-bytes", 1<<20, "the largest batch and so the largest record, in bytes")
 	f.BoolVar(&o.autoCreate, "auto-create", false, "let the broker create the topic if it is absent")
 	cmd.MarkFlagsMutuallyExclusive("key", "key-separator", "json")
 	return cmd
@@ -135,10 +135,10 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 		kgo.DefaultProduceTopic(topic),
 		kgo.ProducerBatchCompression(codecs[o.compression]()),
 		kgo.ProducerLinger(o.linger),
-		kgo.ProducerBatchMaxBytes(o.batchBytesMax),
+		kgo.ProducerBatchMaxBytes(o.maxBatchBytes),
 		kgo.MaxBufferedBytes(64<<20),
 		kgo.AllowIdempotentProduceCancellation(), // what is cancelled is the last that this producer does
-		kgo.RecordPartitioner(chosenPartition{kgo.StickyKeyPartitioner(nil)}),
+		kgo.RecordPartitioner(explicitPartitioner{kgo.StickyKeyPartitioner(nil)}),
 	)
 	if o.autoCreate {
 		opts = append(opts, kgo.AllowAutoTopicCreation())
@@ -149,11 +149,11 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 	}
 	defer cl.Close()
 	p := &lineProducer{
-		client: cl.Client, topic: topic, bytesMax: o.batchBytesMax, parse: parse, started: time.Now(), progress: newProgress(c.stderr),
+		client: cl.Client, topic: topic, maxBatchBytes: o.maxBatchBytes, parse: parse, started: time.Now(), progress: newProgress(c.stderr),
 	}
 	details, err := cl.topicDetails(cmd.Context(), topic)
 	if err != nil && !(o.autoCreate && errors.Is(err, kerr.UnknownTopicOrPartition)) {
-		return adviseCreate(err, topic)
+		return withCreateTopicHint(err, topic)
 	}
 	if err == nil {
 		p.partitions = int32(len(details[topic].Partitions))
@@ -169,38 +169,38 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 	return err
 }
 
-// adviseCreate tells who would write to a topic that does not exist how to make it.
-func adviseCreate(err error, topic string) error {
-	var f *failure
+// withCreateTopicHint tells who would write to a topic that does not exist how to make it.
+func withCreateTopicHint(err error, topic string) error {
+	var f *userError
 	if errors.As(err, &f) && errors.Is(err, kerr.UnknownTopicOrPartition) {
-		f.try = "create it with: moldau topic create " + topic + ", or let the broker do it with --auto-create"
+		f.hint = "create it with: moldau topic create " + topic + ", or let the broker do it with --auto-create"
 	}
 	return err
 }
 
-// chosenPartition is a partitioner that obeys a record's own partition and asks another for the rest.
-type chosenPartition struct{ rest kgo.Partitioner }
+// explicitPartitioner is a partitioner that obeys a record's own partition and asks another for the rest.
+type explicitPartitioner struct{ fallback kgo.Partitioner }
 
-func (c chosenPartition) ForTopic(topic string) kgo.TopicPartitioner {
-	return chosenPartitionOf{c.rest.ForTopic(topic)}
+func (c explicitPartitioner) ForTopic(topic string) kgo.TopicPartitioner {
+	return explicitTopicPartitioner{c.fallback.ForTopic(topic)}
 }
 
-type chosenPartitionOf struct{ rest kgo.TopicPartitioner }
+type explicitTopicPartitioner struct{ fallback kgo.TopicPartitioner }
 
-func (c chosenPartitionOf) RequiresConsistency(r *kgo.Record) bool {
-	return r.Partition != anyPartition || c.rest.RequiresConsistency(r)
+func (c explicitTopicPartitioner) RequiresConsistency(r *kgo.Record) bool {
+	return r.Partition != anyPartition || c.fallback.RequiresConsistency(r)
 }
 
-func (c chosenPartitionOf) Partition(r *kgo.Record, n int) int {
+func (c explicitTopicPartitioner) Partition(r *kgo.Record, n int) int {
 	if r.Partition != anyPartition {
 		return int(r.Partition)
 	}
-	return c.rest.Partition(r, n)
+	return c.fallback.Partition(r, n)
 }
 
 // OnNewBatch lets records without a key move on to another partition with each batch.
-func (c chosenPartitionOf) OnNewBatch() {
-	if rest, ok := c.rest.(kgo.TopicPartitionerOnNewBatch); ok {
-		rest.OnNewBatch()
+func (c explicitTopicPartitioner) OnNewBatch() {
+	if fallback, ok := c.fallback.(kgo.TopicPartitionerOnNewBatch); ok {
+		fallback.OnNewBatch()
 	}
 }

@@ -14,19 +14,19 @@ import (
 
 // lineProducer produces lines and keeps count of what became of them.
 type lineProducer struct {
-	client     *kgo.Client
-	topic      string
-	partitions int32 // 0 where the topic is to be created
-	bytesMax   int32
-	parse      recordParser
-	started    time.Time
-	progress   *progress
+	client        *kgo.Client
+	topic         string
+	partitions    int32 // 0 where the topic is to be created
+	maxBatchBytes int32
+	parse         recordParser
+	started       time.Time
+	progress      *progress
 
 	mu struct {
 		sync.Mutex
 		read, acked, failed int64
 		bytes               int64     // of keys and values acknowledged
-		alive               time.Time // when the broker last acknowledged something, or the wait for it began
+		lastProgress        time.Time // when the broker last acknowledged something, or the wait for it began
 		err                 error     // the first
 	}
 }
@@ -43,19 +43,19 @@ type produceSummary struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// soFar is the summary as a line of progress.
-func (s produceSummary) soFar() string {
-	return fmt.Sprintf("%s (%s) written to %s, %s on their way, %.0f s", plural(s.Written, "record"), byteSize(float64(s.Bytes)), s.Topic,
-		count(s.Unknown), s.Seconds)
+// progressLine is the summary as a line of progress.
+func (s produceSummary) progressLine() string {
+	return fmt.Sprintf("%s (%s) written to %s, %s on their way, %.0f s", plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic,
+		formatCount(s.Unknown), s.Seconds)
 }
 
 func (s produceSummary) String() string {
-	text := fmt.Sprintf("%s (%s) written to %s in %.2f s", plural(s.Written, "record"), byteSize(float64(s.Bytes)), s.Topic, s.Seconds)
+	text := fmt.Sprintf("%s (%s) written to %s in %.2f s", plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic, s.Seconds)
 	if s.Failed > 0 {
-		text += fmt.Sprintf(", %s not written", count(s.Failed))
+		text += fmt.Sprintf(", %s not written", formatCount(s.Failed))
 	}
 	if s.Unknown > 0 {
-		text += fmt.Sprintf(", the outcome of %s is not known", count(s.Unknown))
+		text += fmt.Sprintf(", the outcome of %s is not known", formatCount(s.Unknown))
 	}
 	return text
 }
@@ -70,7 +70,7 @@ func (p *lineProducer) summary() produceSummary {
 }
 
 // run produces until the end of the input, the first error or the end of ctx, and then waits for what is on its way.
-func (p *lineProducer) run(ctx context.Context, stdin io.Reader, files []string, patience time.Duration) error {
+func (p *lineProducer) run(ctx context.Context, stdin io.Reader, files []string, timeout time.Duration) error {
 	readCtx, stopReading := context.WithCancel(ctx)
 	defer stopReading()
 	lines := make(chan line, 1024)
@@ -81,9 +81,9 @@ func (p *lineProducer) run(ctx context.Context, stdin io.Reader, files []string,
 		close(lines)
 	}()
 	// Records have a context of their own: an interrupt ends the reading, and those that are on their way still count.
-	sendCtx, giveUp := context.WithCancelCause(context.WithoutCancel(ctx))
+	sendCtx, cancelSend := context.WithCancelCause(context.WithoutCancel(ctx))
 	var watcher sync.WaitGroup
-	watcher.Go(func() { p.watch(ctx, sendCtx, giveUp, patience) }) // ends with sendCtx, below
+	watcher.Go(func() { p.monitor(ctx, sendCtx, cancelSend, timeout) }) // ends with sendCtx, below
 	err := p.produceAll(ctx, sendCtx, lines)
 	if err == nil {
 		err = <-readErr
@@ -92,7 +92,7 @@ func (p *lineProducer) run(ctx context.Context, stdin io.Reader, files []string,
 	if flushErr := p.client.Flush(sendCtx); err == nil && flushErr != nil {
 		err = context.Cause(sendCtx)
 	}
-	giveUp(nil)
+	cancelSend(nil)
 	watcher.Wait()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -102,10 +102,10 @@ func (p *lineProducer) run(ctx context.Context, stdin io.Reader, files []string,
 	return err
 }
 
-// watch shows the progress each second, and gives up on the records on their way when the broker has acknowledged none for as
+// monitor shows the progress each second, and gives up on the records on their way when the broker has acknowledged none for as
 // long as patience, or an interrupt is as long ago. The client's own time-out counts from the timestamp of a record, which may
 // be years ago.
-func (p *lineProducer) watch(ctx, sendCtx context.Context, giveUp context.CancelCauseFunc, patience time.Duration) {
+func (p *lineProducer) monitor(ctx, sendCtx context.Context, cancelSend context.CancelCauseFunc, timeout time.Duration) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	interrupted := ctx.Done()
@@ -116,27 +116,27 @@ func (p *lineProducer) watch(ctx, sendCtx context.Context, giveUp context.Cancel
 			return
 		case <-interrupted:
 			interrupted = nil
-			defer time.AfterFunc(patience, func() { giveUp(errors.New("interrupted before the broker acknowledged everything")) }).Stop()
+			defer time.AfterFunc(timeout, func() { cancelSend(errors.New("interrupted before the broker acknowledged everything")) }).Stop()
 		case now := <-tick.C:
-			p.progress.show(p.summary().soFar())
-			if p.waitedSince(now) > patience {
-				giveUp(&failure{
-					what: fmt.Sprintf("the broker has acknowledged nothing for %v", patience),
-					try:  "look at the partitions' leaders: moldau topic describe " + p.topic,
+			p.progress.show(p.summary().progressLine())
+			if p.stalledFor(now) > timeout {
+				cancelSend(&userError{
+					message: fmt.Sprintf("the broker has acknowledged nothing for %v", timeout),
+					hint:    "look at the partitions' leaders: moldau topic describe " + p.topic,
 				})
 			}
 		}
 	}
 }
 
-// waitedSince returns how long ago the last sign of life from the broker is, if records are on their way.
-func (p *lineProducer) waitedSince(now time.Time) time.Duration {
+// stalledFor returns how long ago the last sign of life from the broker is, if records are on their way.
+func (p *lineProducer) stalledFor(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.read == p.mu.acked+p.mu.failed {
 		return 0
 	}
-	return now.Sub(p.mu.alive)
+	return now.Sub(p.mu.lastProgress)
 }
 
 // produceAll hands the lines to the client, in order, until there are no more.
@@ -159,23 +159,23 @@ func (p *lineProducer) produceAll(ctx, sendCtx context.Context, lines <-chan lin
 func (p *lineProducer) produceLine(ctx context.Context, l line) error {
 	r, err := p.parse(l.text)
 	if err != nil {
-		return fmt.Errorf("%s: %w", l.place(), err)
+		return fmt.Errorf("%s: %w", l.location(), err)
 	}
 	if p.partitions > 0 && r.Partition >= p.partitions {
-		return &failure{
-			what: fmt.Sprintf("%s: there is no partition %d: %s has %s", l.place(), r.Partition, p.topic, plural(int64(p.partitions), "partition")),
-			try:  fmt.Sprintf("use 0 to %d, or add partitions with: moldau topic alter %s --partitions %d", p.partitions-1, p.topic, r.Partition+1),
+		return &userError{
+			message: fmt.Sprintf("%s: there is no partition %d: %s has %s", l.location(), r.Partition, p.topic, plural(int64(p.partitions), "partition")),
+			hint:    fmt.Sprintf("use 0 to %d, or add partitions with: moldau topic alter %s --partitions %d", p.partitions-1, p.topic, r.Partition+1),
 		}
 	}
-	if size := recordSize(r); size > int(p.bytesMax) {
-		return &failure{
-			what: fmt.Sprintf("%s: the record has %s bytes, more than --max-message-bytes %d", l.place(), count(int64(size)), p.bytesMax),
-			try:  "a larger --max-message-bytes, if the topic's max.message.bytes allows it",
+	if size := recordSize(r); size > int(p.maxBatchBytes) {
+		return &userError{
+			message: fmt.Sprintf("%s: the record has %s bytes, more than --max-message-bytes %d", l.location(), formatCount(int64(size)), p.maxBatchBytes),
+			hint:    "a larger --max-message-bytes, if the topic's max.message.bytes allows it",
 		}
 	}
 	p.mu.Lock()
 	if p.mu.read == p.mu.acked+p.mu.failed {
-		p.mu.alive = time.Now() // the wait begins
+		p.mu.lastProgress = time.Now() // the wait begins
 	}
 	err = p.mu.err
 	if err == nil {
@@ -185,7 +185,7 @@ func (p *lineProducer) produceLine(ctx context.Context, l line) error {
 	if err != nil {
 		return err
 	}
-	p.client.Produce(ctx, r, func(r *kgo.Record, err error) { p.finished(ctx, l, r, err) })
+	p.client.Produce(ctx, r, func(r *kgo.Record, err error) { p.onDelivery(ctx, l, r, err) })
 	return nil
 }
 
@@ -199,8 +199,8 @@ func recordSize(r *kgo.Record) int {
 	return size
 }
 
-// finished counts one record; the client calls it once for each.
-func (p *lineProducer) finished(ctx context.Context, l line, r *kgo.Record, err error) {
+// onDelivery counts one record; the client calls it once for each.
+func (p *lineProducer) onDelivery(ctx context.Context, l line, r *kgo.Record, err error) {
 	if errors.Is(err, context.Canceled) {
 		err = context.Cause(ctx)
 	}
@@ -209,24 +209,24 @@ func (p *lineProducer) finished(ctx context.Context, l line, r *kgo.Record, err 
 	switch {
 	case err == nil:
 		p.mu.acked++
-		p.mu.alive = time.Now()
+		p.mu.lastProgress = time.Now()
 		p.mu.bytes += int64(len(r.Key) + len(r.Value))
 		return
-	case outcomeKnown(err):
+	case isDefiniteFailure(err):
 		p.mu.failed++
 	}
 	if p.mu.err == nil {
-		err = explain(err, p.topic, "")
-		var f *failure
+		err = translateError(err, p.topic, "")
+		var f *userError
 		if errors.As(err, &f) && errors.Is(err, kerr.InvalidRecord) && r.Key == nil {
-			f.try = keyedAdvice // the client does not hand on what the broker said
+			f.hint = keyRequiredHint // the client does not hand on what the broker said
 		}
-		p.mu.err = atLine(l.place(), err)
+		p.mu.err = withLocation(l.location(), err)
 	}
 }
 
-// outcomeKnown reports whether err means that the record is not in the log. After a time-out or a lost connection nobody knows.
-func outcomeKnown(err error) bool {
+// isDefiniteFailure reports whether err means that the record is not in the log. After a time-out or a lost connection nobody knows.
+func isDefiniteFailure(err error) bool {
 	var ke *kerr.Error
 	return errors.As(err, &ke) && ke != kerr.RequestTimedOut && ke != kerr.NotEnoughReplicasAfterAppend
 }

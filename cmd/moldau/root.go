@@ -17,7 +17,7 @@ import (
 
 // Exit codes: what was asked for is done, it failed, it was not understood.
 const (
-	exitDone   = 0
+	exitOK     = 0
 	exitFailed = 1
 	exitUsage  = 2
 )
@@ -59,11 +59,11 @@ func run(ctx context.Context, args []string, env []string, stdin io.Reader, stdo
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	c.complete(root) // after SetOut: the command that prints completions keeps the output that it finds
-	started := noteStart(root)
+	c.initHelpAndCompletion(root) // after SetOut: the command that prints completions keeps the output that it finds
+	started := trackRunStart(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
-		return exitDone
+		return exitOK
 	}
 	var usage *usageError
 	if !*started || errors.As(err, &usage) {
@@ -98,18 +98,18 @@ with the tools to work with it. The tools work with any Kafka-compatible broker.
 		},
 	}
 	root.SetVersionTemplate("moldau {{.Version}}\n")
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return plainFlagError(err) })
+	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return simplifyFlagError(err) })
 	flags := root.PersistentFlags()
 	flags.SortFlags = false
 	flags.StringSliceVarP(&c.bootstrap, "bootstrap-server", "b", nil,
 		"brokers to begin with, as host:port,… (env MOLDAU_BOOTSTRAP; default 127.0.0.1:9092)")
 	flags.StringVar(&c.context, "context", "", "named context to take the brokers from (env MOLDAU_CONTEXT; see: moldau context)")
-	flags.VarP(newChoice(&c.output, "text", "text", "json"), "output", "o", "form of the output: text or json")
+	flags.VarP(newEnumFlag(&c.output, "text", "text", "json"), "output", "o", "form of the output: text or json")
 	flags.DurationVar(&c.timeout, "timeout", 15*time.Second, "how long to try before a step is given up")
 	root.AddCommand(
-		alone(newDemo(c)),
-		alone(newServe(c)),
-		alone(newImport(c)),
+		withoutClientFlags(newDemo(c)),
+		withoutClientFlags(newServe(c)),
+		withoutClientFlags(newImport(c)),
 		newBackup(c),
 		newTopic(c),
 		newConsumerGroup(c),
@@ -119,25 +119,25 @@ with the tools to work with it. The tools work with any Kafka-compatible broker.
 		newConsume(c),
 		newCluster(c),
 		newConfig(c),
-		alone(newLog(c)),
+		withoutClientFlags(newLog(c)),
 		newContext(c),
 		newBench(c),
-		alone(newVersion(c)),
+		withoutClientFlags(newVersion(c)),
 	)
 	return root
 }
 
-// alone makes a command one that asks no broker: the flags that say which are not shown in its help, and not understood.
-func alone(cmd *cobra.Command) *cobra.Command {
-	questions := []string{"bootstrap-server", "context", "timeout"}
+// withoutClientFlags makes a command one that asks no broker: the flags that say which are not shown in its help, and not understood.
+func withoutClientFlags(cmd *cobra.Command) *cobra.Command {
+	clientFlags := []string{"bootstrap-server", "context", "timeout"}
 	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
-		for _, name := range questions {
+		for _, name := range clientFlags {
 			cmd.Flag(name).Hidden = true
 		}
 		cmd.Root().HelpFunc()(cmd, args)
 	})
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
-		for _, name := range questions {
+		for _, name := range clientFlags {
 			if cmd.Flag(name).Changed {
 				return usagef("--%s is for commands that ask a broker, and this one asks none", name)
 			}
@@ -147,8 +147,8 @@ func alone(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// newGroup is a command that only has commands under it: alone it prints its help, with a word it does not know it says so.
-func newGroup(use, short, example string, sub ...*cobra.Command) *cobra.Command {
+// newParentCommand is a command that only has commands under it: alone it prints its help, with a word it does not know it says so.
+func newParentCommand(use, short, example string, sub ...*cobra.Command) *cobra.Command {
 	group := &cobra.Command{
 		Use:     use,
 		Short:   short,
@@ -157,11 +157,11 @@ func newGroup(use, short, example string, sub ...*cobra.Command) *cobra.Command 
 			if len(args) == 0 {
 				return cmd.Help()
 			}
-			near := cmd.SuggestionsFor(args[0])
-			if len(near) == 0 {
+			suggestions := cmd.SuggestionsFor(args[0])
+			if len(suggestions) == 0 {
 				return usagef("%q is no command", args[0])
 			}
-			return usagef("%q is no command; did you mean %s?", args[0], strings.Join(near, " or "))
+			return usagef("%q is no command; did you mean %s?", args[0], strings.Join(suggestions, " or "))
 		},
 		SuggestionsMinimumDistance: 2,
 	}
@@ -175,23 +175,23 @@ func programName() string {
 	if err != nil {
 		exe = ""
 	}
-	return nameOfProgram(exe, os.Args[0])
+	return invocationName(exe, os.Args[0])
 }
 
-func nameOfProgram(executable, typed string) string {
+func invocationName(executable, typed string) string {
 	if strings.Contains(filepath.ToSlash(executable), "/go-build") {
 		return "go run ./cmd/moldau"
 	}
 	return typed
 }
 
-// complete adds what the shell may complete, and the commands that cobra would add by itself. Its own ones take a word that they do not know for a
+// initHelpAndCompletion adds what the shell may complete, and the commands that cobra would add by itself. Its own ones take a word that they do not know for a
 // wish for help.
-func (c *cli) complete(root *cobra.Command) {
+func (c *cli) initHelpAndCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
-	c.completeFlags(root)
+	c.registerFlagCompletions(root)
 	if completion, _, err := root.Find([]string{"completion"}); err == nil && completion != root {
-		group := newGroup("", "", "")
+		group := newParentCommand("", "", "")
 		completion.Args, completion.RunE = nil, group.RunE
 	}
 	root.SetHelpCommand(&cobra.Command{
@@ -199,52 +199,52 @@ func (c *cli) complete(root *cobra.Command) {
 		Short:   "Print the help of a command",
 		Example: "  moldau help topic create",
 		RunE: func(_ *cobra.Command, args []string) error {
-			named, rest, err := root.Find(args)
-			if err != nil || named.HasSubCommands() && len(rest) > 0 {
+			target, rest, err := root.Find(args)
+			if err != nil || target.HasSubCommands() && len(rest) > 0 {
 				return usagef("%q is no command", strings.Join(args, " "))
 			}
-			named.InitDefaultHelpFlag()
-			return named.Help()
+			target.InitDefaultHelpFlag()
+			return target.Help()
 		},
 	})
 }
 
-// plainFlagError takes the name of a function of Go's library out of the error of a flag's value.
-func plainFlagError(err error) error {
-	what, cause, found := strings.Cut(err.Error(), ": strconv.")
+// simplifyFlagError takes the name of a function of Go's library out of the error of a flag's value.
+func simplifyFlagError(err error) error {
+	prefix, cause, found := strings.Cut(err.Error(), ": strconv.")
 	switch {
 	case !found:
 		return err
 	case strings.HasSuffix(cause, "out of range"):
-		return fmt.Errorf("%s: it is too large or too small", what)
+		return fmt.Errorf("%s: it is too large or too small", prefix)
 	case strings.HasPrefix(cause, "ParseBool"):
-		return fmt.Errorf("%s: it is true or false", what)
+		return fmt.Errorf("%s: it is true or false", prefix)
 	}
-	return fmt.Errorf("%s: it is not a number", what)
+	return fmt.Errorf("%s: it is not a number", prefix)
 }
 
-// many is the max of takes for a command that takes any number of words.
-const many = math.MaxInt
+// unlimitedArgs is the max of takes for a command that takes any number of words.
+const unlimitedArgs = math.MaxInt
 
-// takes is the check of a command that takes min to max words.
-func takes(min, max int) cobra.PositionalArgs {
+// argsBetween is the check of a command that takes min to max words.
+func argsBetween(min, max int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
-		_, words, _ := strings.Cut(cmd.Use, " ")
+		_, usage, _ := strings.Cut(cmd.Use, " ")
 		switch {
 		case len(args) < min:
-			return fmt.Errorf("something is missing: it takes %s", words)
+			return fmt.Errorf("something is missing: it takes %s", usage)
 		case len(args) > max && max == 0:
 			return fmt.Errorf("%q is too much: it takes flags only", args[0])
 		case len(args) > max:
-			return fmt.Errorf("%q is too much: it takes %s", args[max], words)
+			return fmt.Errorf("%q is too much: it takes %s", args[max], usage)
 		}
 		return nil
 	}
 }
 
-// noteStart makes every command of the tree note when its own work starts. An error before that moment is one of
+// trackRunStart makes every command of the tree note when its own work starts. An error before that moment is one of
 // usage: cobra gives errors of flags, arguments and unknown commands no type of their own.
-func noteStart(cmd *cobra.Command) *bool {
+func trackRunStart(cmd *cobra.Command) *bool {
 	started := new(bool)
 	var wrap func(*cobra.Command)
 	wrap = func(cmd *cobra.Command) {
@@ -262,21 +262,21 @@ func noteStart(cmd *cobra.Command) *bool {
 	return started
 }
 
-// choice is the value of a flag that takes one of a few words.
-type choice struct {
+// enumFlag is the value of a flag that takes one of a few words.
+type enumFlag struct {
 	value   *string
 	allowed []string
 }
 
-func newChoice(value *string, def string, allowed ...string) *choice {
+func newEnumFlag(value *string, def string, allowed ...string) *enumFlag {
 	*value = def
-	return &choice{value, allowed}
+	return &enumFlag{value, allowed}
 }
 
-func (c *choice) String() string { return *c.value }
-func (c *choice) Type() string   { return strings.Join(c.allowed, "|") }
+func (c *enumFlag) String() string { return *c.value }
+func (c *enumFlag) Type() string   { return strings.Join(c.allowed, "|") }
 
-func (c *choice) Set(s string) error {
+func (c *enumFlag) Set(s string) error {
 	if !slices.Contains(c.allowed, s) {
 		return fmt.Errorf("it is one of %s", strings.Join(c.allowed, ", "))
 	}
@@ -284,18 +284,20 @@ func (c *choice) Set(s string) error {
 	return nil
 }
 
-// choices is the value of a flag that takes some of a few words, with commas between them or repeated, in upper or lower case.
-type choices struct {
+// enumListFlag is the value of a flag that takes some of a few words, with commas between them or repeated, in upper or lower case.
+type enumListFlag struct {
 	values  *[]string
 	allowed []string
 }
 
-func newChoices(values *[]string, allowed ...string) *choices { return &choices{values, allowed} }
+func newEnumListFlag(values *[]string, allowed ...string) *enumListFlag {
+	return &enumListFlag{values, allowed}
+}
 
-func (c *choices) String() string { return strings.Join(*c.values, ",") }
-func (c *choices) Type() string   { return "strings" }
+func (c *enumListFlag) String() string { return strings.Join(*c.values, ",") }
+func (c *enumListFlag) Type() string   { return "strings" }
 
-func (c *choices) Set(s string) error {
+func (c *enumListFlag) Set(s string) error {
 	for _, word := range strings.Split(s, ",") {
 		i := slices.IndexFunc(c.allowed, func(a string) bool { return strings.EqualFold(a, strings.TrimSpace(word)) })
 		if i < 0 {

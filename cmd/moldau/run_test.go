@@ -38,11 +38,11 @@ func (s shell) run(stdin string, args ...string) result {
 	return result{code, stdout.String(), stderr.String()}
 }
 
-// ok is run for a command line that must succeed, and returns its standard output.
-func (s shell) ok(stdin string, args ...string) string {
+// mustRun is run for a command line that must succeed, and returns its standard output.
+func (s shell) mustRun(stdin string, args ...string) string {
 	s.t.Helper()
 	r := s.run(stdin, args...)
-	if r.code != exitDone {
+	if r.code != exitOK {
 		s.t.Fatalf("moldau %s: exit code %d\n%s%s", strings.Join(args, " "), r.code, r.stdout, r.stderr)
 	}
 	return r.stdout
@@ -58,10 +58,10 @@ func TestExitCodesAndMessages(t *testing.T) {
 		code int
 		want string // in stdout or stderr
 	}{
-		{"", exitDone, "Available Commands"},
-		{"--help", exitDone, "Examples:"},
-		{"topic", exitDone, "Available Commands"},
-		{"version", exitDone, "platform"},
+		{"", exitOK, "Available Commands"},
+		{"--help", exitOK, "Examples:"},
+		{"topic", exitOK, "Available Commands"},
+		{"version", exitOK, "platform"},
 		{"topc", exitUsage, "Did you mean this?"},
 		{"topic lst", exitUsage, "did you mean list?"},
 		{"topic frobnicate", exitUsage, `"frobnicate" is no command`},
@@ -69,21 +69,21 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"topic list extra", exitUsage, `"extra" is too much`},
 		{"topic list --nope", exitUsage, "unknown flag: --nope"},
 		{"topic list -o yaml", exitUsage, "it is one of text, json"},
-		{"--version", exitDone, "moldau "},
-		{"help topic create", exitDone, "Create topics"},
+		{"--version", exitOK, "moldau "},
+		{"help topic create", exitOK, "Create topics"},
 		{"help frob", exitUsage, `"frob" is no command`},
 		{"completion tcsh", exitUsage, `"tcsh" is no command`},
-		{"completion bash", exitDone, "bash completion"},
+		{"completion bash", exitOK, "bash completion"},
 		{"demo --lines 0", exitUsage, "--lines must be at least 1"},
 		{"serve -b 127.0.0.1:19092", exitUsage, "--bootstrap-server is for commands that ask a broker"},
 		{"log verify . --timeout 1s", exitUsage, "--timeout is for commands that ask a broker"},
 		{"topic list --timeout 0", exitUsage, "--timeout must be more than 0"},
-		{"context list", exitDone, "no contexts"},
+		{"context list", exitOK, "no contexts"},
 		{"topic create t -p x", exitUsage, `"x" for "-p, --partitions" flag: it is not a number` + "\n"},
 		{"topic create t -r 70000", exitUsage, "flag: it is too large or too small\n"},
 		{"topic list --bootstrap-server=", exitUsage, "--bootstrap-server is empty"},
 		{"topic list -b a:1,", exitUsage, "an address of a broker is empty"},
-		{"consume --help", exitDone, `(default "%v\n")`},
+		{"consume --help", exitOK, `(default "%v\n")`},
 		{"consume t --max -1", exitUsage, "--max must be at least 0"},
 		{"consume t -o json -f %v", exitUsage, "exclude each other"},
 		{"topic create t -c novalue", exitUsage, "not of the form key=value"},
@@ -93,15 +93,15 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"config set nothing t a=b", exitUsage, "bears no configurations"},
 		{"config describe topic", exitUsage, "the name of the topic is missing"},
 		{"config docs retenton.ms", exitFailed, "moldau config docs retention.ms"},
-		{"config docs retention.ms", exitDone, "604800000"},
-		{"config docs retention", exitDone, "log.retention.hours"},
+		{"config docs retention.ms", exitOK, "604800000"},
+		{"config docs retention", exitOK, "log.retention.hours"},
 		{"group list --type shared", exitUsage, `"shared" is none of classic, consumer`},
 		{"group list --state Empty,Stabel", exitUsage, `"Stabel" is none of Empty, Stable`},
 		{"txn list --state ongoin", exitUsage, `"ongoin" is none of Empty, Ongoing`},
 		{"txn list --state ongoing", exitFailed, "nothing listens at " + deadAddress},
 		{"topic delete t __consumer_offsets", exitFailed, "nothing is deleted"},
 		{"topic delete t __consumer_offsets --internal", exitFailed, "nothing listens at " + deadAddress},
-		{"config docs", exitDone, "| `log.dirs` |"},
+		{"config docs", exitOK, "| `log.dirs` |"},
 		{"consume t --from noon", exitUsage, "is no place"},
 		{"consume t --until noon", exitUsage, "is no place"},
 		{"consume t -f %q", exitUsage, "%q is no verb"},
@@ -136,7 +136,7 @@ func TestExitCodesAndMessages(t *testing.T) {
 		if c.code == exitUsage && !strings.Contains(r.stderr, "--help' for usage") {
 			t.Errorf("moldau %s: no word about help in %q", c.args, r.stderr)
 		}
-		if c.code == exitDone && r.stderr != "" {
+		if c.code == exitOK && r.stderr != "" {
 			t.Errorf("moldau %s: wrote %q to standard error", c.args, r.stderr)
 		}
 	}
@@ -160,17 +160,17 @@ func TestEveryCommandHasAnExample(t *testing.T) {
 	visit(newRoot(&cli{}))
 }
 
-// TestHelpOfCommandsAlone: the help of a command that asks no broker does not say how to choose one.
-func TestHelpOfCommandsAlone(t *testing.T) {
+// TestHelpHidesClientFlagsForLocalCommands: the help of a command that asks no broker does not say how to choose one.
+func TestHelpHidesClientFlagsForLocalCommands(t *testing.T) {
 	for args, want := range map[string]bool{"serve": false, "log verify": false, "config docs": false, "config describe": true, "topic list": true} {
-		got := newShell(t).ok("", append(strings.Fields(args), "--help")...)
+		got := newShell(t).mustRun("", append(strings.Fields(args), "--help")...)
 		if strings.Contains(got, "--bootstrap-server") != want || !strings.Contains(got, "--output") {
 			t.Errorf("moldau %s --help:\n%s", args, got)
 		}
 	}
 }
 
-func TestExamplesAreUnderstood(t *testing.T) {
+func TestExamplesUseValidCommandsAndFlags(t *testing.T) {
 	var visit func(root, cmd *cobra.Command)
 	visit = func(root, cmd *cobra.Command) {
 		for _, text := range strings.Split(cmd.Example, "\n") {
@@ -179,14 +179,14 @@ func TestExamplesAreUnderstood(t *testing.T) {
 				if len(words) == 0 || words[0] != "moldau" {
 					continue
 				}
-				named, rest, err := root.Find(words[1:])
-				if err != nil || named.HasAvailableSubCommands() && len(rest) > 0 {
+				target, rest, err := root.Find(words[1:])
+				if err != nil || target.HasAvailableSubCommands() && len(rest) > 0 {
 					t.Errorf("%s: the example %q names no command: %v", cmd.CommandPath(), part, err)
 					continue
 				}
 				for _, word := range rest {
 					name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
-					if strings.HasPrefix(word, "--") && named.Flag(name) == nil {
+					if strings.HasPrefix(word, "--") && target.Flag(name) == nil {
 						t.Errorf("%s: the example %q has a flag %s that there is not", cmd.CommandPath(), part, word)
 					}
 				}
@@ -202,15 +202,15 @@ func TestExamplesAreUnderstood(t *testing.T) {
 
 func TestContexts(t *testing.T) {
 	s := newShell(t)
-	if got := s.ok("", "context", "list", "-o", "json"); !strings.Contains(got, `"contexts": {}`) {
+	if got := s.mustRun("", "context", "list", "-o", "json"); !strings.Contains(got, `"contexts": {}`) {
 		t.Errorf("at first: %s", got)
 	}
-	s.ok("", "context", "set", "dev", "-b", "127.0.0.1:2,kafka")
-	s.ok("", "context", "set", "prod", "-b", "127.0.0.1:3")
-	if got, want := s.ok("", "context", "list"), "NAME  USED  BOOTSTRAP\ndev   *     127.0.0.1:2,kafka:9092\nprod        127.0.0.1:3\n"; got != want {
+	s.mustRun("", "context", "set", "dev", "-b", "127.0.0.1:2,kafka")
+	s.mustRun("", "context", "set", "prod", "-b", "127.0.0.1:3")
+	if got, want := s.mustRun("", "context", "list"), "NAME  USED  BOOTSTRAP\ndev   *     127.0.0.1:2,kafka:9092\nprod        127.0.0.1:3\n"; got != want {
 		t.Errorf("two contexts, the first in use:\n%s\nwant\n%s", got, want)
 	}
-	s.ok("", "context", "use", "prod")
+	s.mustRun("", "context", "use", "prod")
 	if r := s.run("", "topic", "list"); r.code != exitFailed || !strings.Contains(r.stderr, "127.0.0.1:3") {
 		t.Errorf("the context in use is not used: %s", r.stderr)
 	}
@@ -220,13 +220,13 @@ func TestContexts(t *testing.T) {
 	if r := s.run("", "context", "set", "x"); r.code != exitUsage {
 		t.Errorf("a context without brokers: exit code %d", r.code)
 	}
-	s.ok("", "context", "delete", "prod")
-	if got := s.ok("", "context", "list"); strings.Contains(got, "prod") || strings.Contains(got, "*") {
+	s.mustRun("", "context", "delete", "prod")
+	if got := s.mustRun("", "context", "list"); strings.Contains(got, "prod") || strings.Contains(got, "*") {
 		t.Errorf("after the one in use was deleted: %s", got)
 	}
 }
 
-func TestContextFileThatCannotBeReadIsNotTakenForAbsent(t *testing.T) {
+func TestMalformedContextFileIsNotOverwritten(t *testing.T) {
 	s := newShell(t)
 	_, dir, _ := strings.Cut(s.env[0], "=")
 	path := filepath.Join(dir, "contexts.json")
@@ -241,10 +241,10 @@ func TestContextFileThatCannotBeReadIsNotTakenForAbsent(t *testing.T) {
 	}
 }
 
-func TestWhichBrokersAreAsked(t *testing.T) {
+func TestBootstrapAddressPrecedence(t *testing.T) {
 	s := newShell(t)
-	s.ok("", "context", "set", "used", "-b", "used:1")
-	s.ok("", "context", "set", "named", "-b", "named:1")
+	s.mustRun("", "context", "set", "used", "-b", "used:1")
+	s.mustRun("", "context", "set", "named", "-b", "named:1")
 	for _, c := range []struct {
 		bootstrap []string
 		context   string
@@ -260,104 +260,104 @@ func TestWhichBrokersAreAsked(t *testing.T) {
 		{[]string{"[::1]", "[::2]:7"}, "", nil, "[::1]:9092 [::2]:7"},
 	} {
 		inv := &cli{env: append(slices.Clone(s.env), c.env...), bootstrap: c.bootstrap, context: c.context}
-		got, err := inv.addresses()
+		got, err := inv.bootstrapAddresses()
 		if strings.Join(got, " ") != c.want || (err != nil) != (c.want == "") {
 			t.Errorf("%+v: %v, %v", c, got, err)
 		}
 	}
 	none := &cli{env: newShell(t).env}
-	if got, err := none.addresses(); err != nil || !slices.Equal(got, []string{defaultAddress}) {
+	if got, err := none.bootstrapAddresses(); err != nil || !slices.Equal(got, []string{defaultAddress}) {
 		t.Errorf("nothing said: %v, %v, want %s", got, err, defaultAddress)
 	}
 }
 
 func TestVersionAsJSON(t *testing.T) {
 	var v buildVersion
-	if err := json.Unmarshal([]byte(newShell(t).ok("", "version", "-o", "json")), &v); err != nil || v.Version == "" || v.Go == "" {
+	if err := json.Unmarshal([]byte(newShell(t).mustRun("", "version", "-o", "json")), &v); err != nil || v.Version == "" || v.Go == "" {
 		t.Errorf("%+v, %v", v, err)
 	}
 }
 
-func TestInterruptedConsumeIsNoFailure(t *testing.T) {
+func TestInterruptedConsumeExitsWithZero(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	address := fakeServer(t, saying(""))
+	address := fakeServer(t, respondWith(""))
 	var stdout, stderr bytes.Buffer
-	if code := run(ctx, []string{"consume", "t", "-b", address}, newShell(t).env, nil, &stdout, &stderr); code != exitDone {
+	if code := run(ctx, []string{"consume", "t", "-b", address}, newShell(t).env, nil, &stdout, &stderr); code != exitOK {
 		t.Errorf("exit code %d: %s", code, stderr.String())
 	}
 }
 
-func TestExplain(t *testing.T) {
+func TestTranslateError(t *testing.T) {
 	for _, c := range []struct {
-		err       error
-		message   string
-		what, try string
+		err        error
+		message    string
+		want, hint string
 	}{
 		{kerr.UnknownTopicOrPartition, "", "topic orders does not exist (UNKNOWN_TOPIC_OR_PARTITION)", "see what there is: moldau topic list"},
 		{kerr.InvalidTopicException, "", "orders is not a name that a topic can have (INVALID_TOPIC_EXCEPTION)", "use 1 to 249 of a-z A-Z 0-9 . _ -"},
 		{kerr.InvalidTopicException, "Topic 'a_c' collides with existing topics: a.c", "orders is not a name that a topic can have: " +
 			"Topic 'a_c' collides with existing topics: a.c (INVALID_TOPIC_EXCEPTION)", "choose a name that differs in more than . and _"},
 		{kerr.InvalidRecord, "bad offset", "topic orders refused the record: bad offset (INVALID_RECORD)", ""},
-		{kerr.InvalidRecord, "a Key is missing", "topic orders refused the record: a Key is missing (INVALID_RECORD)", keyedAdvice},
+		{kerr.InvalidRecord, "a Key is missing", "topic orders refused the record: a Key is missing (INVALID_RECORD)", keyRequiredHint},
 		{kerr.InvalidConfig, "Unknown topic config name: foo", "a configuration of topic orders is not valid: Unknown topic config name: foo (INVALID_CONFIG)",
 			"every key with its values: moldau config docs"},
 		{kerr.UnknownServerError, "it broke.", "topic orders: The server experienced an unexpected error when processing the request: it broke (UNKNOWN_SERVER_ERROR)", ""},
 		{errors.New("plain"), "", "plain", ""},
 	} {
-		err := explain(c.err, "orders", c.message)
-		var f *failure
-		if errors.As(err, &f) && f.try != c.try || err.Error() != c.what || !errors.Is(err, c.err) {
-			t.Errorf("%v: %q (%+v), want %q, try %q", c.err, err, f, c.what, c.try)
+		err := translateError(c.err, "orders", c.message)
+		var f *userError
+		if errors.As(err, &f) && f.hint != c.hint || err.Error() != c.want || !errors.Is(err, c.err) {
+			t.Errorf("%v: %q (%+v), want %q, try %q", c.err, err, f, c.want, c.hint)
 		}
-		if again := explain(err, "other", ""); again.Error() != c.what {
+		if again := translateError(err, "other", ""); again.Error() != c.want {
 			t.Errorf("explained twice: %q", again)
 		}
 	}
-	if explain(nil, "t", "") != nil {
+	if translateError(nil, "t", "") != nil {
 		t.Error("no error became one")
 	}
 }
 
-// TestDamagedBatchIsNamed: the client's error for a wrong checksum does not say where.
-func TestDamagedBatchIsNamed(t *testing.T) {
-	err := unreadable("orders", 3, 42, errors.New("encoded crc 1 does not match calculated crc 2"), "--from")
-	var f *failure
-	if !errors.As(err, &f) || !strings.Contains(f.what, "partition 3 of orders cannot be read at offset 42: encoded crc") || !strings.Contains(f.try, "log verify") {
+// TestFetchErrorIncludesLocation: the client's error for a wrong checksum does not say where.
+func TestFetchErrorIncludesLocation(t *testing.T) {
+	err := fetchError("orders", 3, 42, errors.New("encoded crc 1 does not match calculated crc 2"), "--from")
+	var f *userError
+	if !errors.As(err, &f) || !strings.Contains(f.message, "partition 3 of orders cannot be read at offset 42: encoded crc") || !strings.Contains(f.hint, "log verify") {
 		t.Errorf("%v", err)
 	}
-	if err := unreadable("orders", 3, -1, errors.New("a bad byte"), "--from"); !strings.Contains(err.Error(), "partition 3 of orders cannot be read: a bad byte") {
+	if err := fetchError("orders", 3, -1, errors.New("a bad byte"), "--from"); !strings.Contains(err.Error(), "partition 3 of orders cannot be read: a bad byte") {
 		t.Errorf("where the offset is not known: %v", err)
 	}
-	if err := unreadable("orders", 3, 42, kerr.TopicAuthorizationFailed, ""); !strings.Contains(err.Error(), "you may not") {
+	if err := fetchError("orders", 3, 42, kerr.TopicAuthorizationFailed, ""); !strings.Contains(err.Error(), "you may not") {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestSentencesNameTheTopicOnce(t *testing.T) {
-	for code, s := range sentences {
-		if strings.Count(s.what, "%") > 1 || strings.Count(s.what, "%s") != strings.Count(s.what, "%") || kerr.TypedErrorForCode(int16(code)) == nil {
-			t.Errorf("%v: %q", code, s.what)
+func TestErrorTextsHaveAtMostOnePlaceholder(t *testing.T) {
+	for code, s := range errorTexts {
+		if strings.Count(s.message, "%") > 1 || strings.Count(s.message, "%s") != strings.Count(s.message, "%") || kerr.TypedErrorForCode(int16(code)) == nil {
+			t.Errorf("%v: %q", code, s.message)
 		}
 	}
 }
 
-func TestPrintErrorGivesEachItsAdvice(t *testing.T) {
+func TestPrintErrorPrintsHintPerJoinedError(t *testing.T) {
 	var b strings.Builder
-	printError(&b, errors.Join(&failure{what: "one", try: "this"}, errors.New("two"), errors.Join(&failure{what: "three"})))
+	printError(&b, errors.Join(&userError{message: "one", hint: "this"}, errors.New("two"), errors.Join(&userError{message: "three"})))
 	if got, want := b.String(), "moldau: one\n  try: this\nmoldau: two\nmoldau: three\n"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
-func TestNumbersForPeople(t *testing.T) {
+func TestFormatCountAndBytes(t *testing.T) {
 	for n, want := range map[int64]string{0: "0", 999: "999", 1000: "1,000", 1234567: "1,234,567", -1000: "-1,000", -100: "-100"} {
-		if got := count(n); got != want {
+		if got := formatCount(n); got != want {
 			t.Errorf("count(%d) = %q, want %q", n, got, want)
 		}
 	}
 	for n, want := range map[float64]string{0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 1536: "1.5 KiB", 3 << 30: "3.0 GiB"} {
-		if got := byteSize(n); got != want {
+		if got := formatBytes(n); got != want {
 			t.Errorf("byteSize(%v) = %q, want %q", n, got, want)
 		}
 	}

@@ -36,7 +36,7 @@ variables of Kafka's container image, from the file of --config, and from the de
 		Example: `  moldau serve
   moldau serve --config server.properties
   moldau serve --set listeners=PLAINTEXT://127.0.0.1:19092 --set log.dirs=/var/lib/moldau`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			sources, err := flags.sources(c.env)
 			if err != nil {
@@ -46,7 +46,7 @@ variables of Kafka's container image, from the file of --config, and from the de
 			if err != nil {
 				return usagef("%v", err)
 			}
-			return portTaken(c.serve(cmd.Context(), settings, func(b *broker.Broker) { c.printReady(b.Info()) }))
+			return withPortInUseHint(c.serve(cmd.Context(), settings, func(b *broker.Broker) { c.printReady(b.Info()) }))
 		},
 	}
 	flags.register(cmd)
@@ -63,17 +63,17 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 	for _, w := range slices.Concat(settings.UnknownKeys(), settings.Warnings()) {
 		logger.Warn(w)
 	}
-	c.tuneMemory()
+	c.tuneGC()
 	return broker.Run(ctx, broker.Options{Env: env.Real(), Logger: logger, Static: settings.Static(), Version: softwareVersion()}, ready)
 }
 
 // newLogger writes one line an event.
 func newLogger(w io.Writer, format, level string) *slog.Logger {
-	var least slog.Level
-	if err := least.UnmarshalText([]byte(level)); err != nil {
-		least = slog.LevelInfo // the configuration was checked; this is for callers without one
+	var minLevel slog.Level
+	if err := minLevel.UnmarshalText([]byte(level)); err != nil {
+		minLevel = slog.LevelInfo // the configuration was checked; this is for callers without one
 	}
-	opt := &slog.HandlerOptions{Level: least}
+	opt := &slog.HandlerOptions{Level: minLevel}
 	if format == "json" {
 		return slog.New(slog.NewJSONHandler(w, opt))
 	}
@@ -85,41 +85,43 @@ func (c *cli) printReady(info broker.Info) {
 	if c.output == "json" {
 		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // a broker runs without its ready line too
 			"ready": true, "cluster_id": info.ClusterID, "node_id": info.NodeID, "listeners": info.Listeners,
-			"http": info.HTTP, "log_dirs": info.LogDirs, "ready_ms": float64(info.Opening.Microseconds()) / 1000,
+			"http": info.HTTP, "log_dirs": info.LogDirs, "ready_ms": float64(info.StartupTime.Microseconds()) / 1000,
 		})
 		return
 	}
-	fmt.Fprintf(c.stdout, "ready in %s  listeners %s  data %s  cluster %s\n", info.Opening.Round(100*time.Microsecond),
+	fmt.Fprintf(c.stdout, "ready in %s  listeners %s  data %s  cluster %s\n", info.StartupTime.Round(100*time.Microsecond),
 		strings.Join(info.Listeners, ","), strings.Join(info.LogDirs, ","), info.ClusterID)
 	if info.HTTP != "" {
 		fmt.Fprintf(c.stdout, "metrics and health at http://%s/metrics /healthz /readyz\n", info.HTTP)
 	}
-	fmt.Fprintln(c.stdout, "try:", firstSteps(c.program, info.Bootstrap))
+	fmt.Fprintln(c.stdout, "try:", quickStartCommand(c.program, info.Bootstrap))
 }
 
-// firstSteps is a line for the shell that works with a broker that has no topic yet.
-func firstSteps(program, bootstrap string) string {
+// quickStartCommand is a line for the shell that works with a broker that has no topic yet.
+func quickStartCommand(program, bootstrap string) string {
 	return fmt.Sprintf("echo hello | %[1]s produce greetings --auto-create -b %[2]s && %[1]s consume greetings --from start -b %[2]s", program, bootstrap)
 }
 
-// portTaken adds what to do to the error of a broker whose port somebody has.
-func portTaken(err error) error {
+// withPortInUseHint adds what to do to the error of a broker whose port somebody has.
+func withPortInUseHint(err error) error {
 	if !isAddressInUse(err) {
 		return err
 	}
-	try := "another port with --set listeners=PLAINTEXT://127.0.0.1:19092"
-	if isHTTPListener(err) {
-		try = "another port with --set moldau.http.listener=127.0.0.1:19644"
+	hint := "another port with --set listeners=PLAINTEXT://127.0.0.1:19092"
+	if isHTTPListenerError(err) {
+		hint = "another port with --set moldau.http.listener=127.0.0.1:19644"
 	}
-	return &failure{what: err.Error(), try: try, err: err}
+	return &userError{message: err.Error(), hint: hint, err: err}
 }
 
-// isHTTPListener reports whether an error about a port is one about the port for metrics and health.
-func isHTTPListener(err error) bool { return strings.Contains(err.Error(), "moldau.http.listener") }
+// isHTTPListenerError reports whether an error about a port is one about the port for metrics and health.
+func isHTTPListenerError(err error) bool {
+	return strings.Contains(err.Error(), "moldau.http.listener")
+}
 
-// tuneMemory has the collector run a little less often than by default: the heap of a broker is small beside the page
+// tuneGC has the collector run a little less often than by default: the heap of a broker is small beside the page
 // cache, and the batches that pass through are pooled.
-func (c *cli) tuneMemory() {
+func (c *cli) tuneGC() {
 	if c.env.get("GOGC") == "" {
 		debug.SetGCPercent(200)
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 func newStreams(c *cli) *cobra.Command {
-	return newGroup("streams", "Look at applications that process streams, and have them start again", `  moldau streams describe wordcount
+	return newParentCommand("streams", "Look at applications that process streams, and have them start again", `  moldau streams describe wordcount
   moldau streams topology wordcount
   moldau streams lag wordcount
   moldau streams reset wordcount --dry-run`,
@@ -40,14 +40,14 @@ const (
 	protocolKafka  = "stream"
 )
 
-// internalTopic is what follows an application's name in those of its own topics.
-var internalTopic = regexp.MustCompile(`^-.+-(changelog|repartition|subscription-registration-topic|subscription-response-topic)$`)
+// internalTopicSuffix is what follows an application's name in those of its own topics.
+var internalTopicSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|subscription-registration-topic|subscription-response-topic)$`)
 
-// kindOf says what a topic is to an application.
-func kindOf(name, topic string) string {
-	rest, own := strings.CutPrefix(topic, name)
-	switch found := internalTopic.FindStringSubmatch(rest); {
-	case !own || found == nil:
+// topicKind says what a topic is to an application.
+func topicKind(name, topic string) string {
+	rest, hasPrefix := strings.CutPrefix(topic, name)
+	switch found := internalTopicSuffix.FindStringSubmatch(rest); {
+	case !hasPrefix || found == nil:
 		return "input"
 	case found[1] == "changelog":
 		return "changelog"
@@ -55,10 +55,10 @@ func kindOf(name, topic string) string {
 	return "repartition"
 }
 
-// application looks for everything that an application has in the cluster. A group that is none is an error; one that there is not is none
+// loadApplication looks for everything that an application has in the cluster. A group that is none is an error; one that there is not is none
 // as long as there are topics.
-func (cl *client) application(ctx context.Context, name string, now time.Time) (*application, error) {
-	topics, err := cl.ownTopics(ctx, name)
+func (cl *client) loadApplication(ctx context.Context, name string, now time.Time) (*application, error) {
+	topics, err := cl.listInternalTopics(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -70,39 +70,39 @@ func (cl *client) application(ctx context.Context, name string, now time.Time) (
 		a.group = describedGroup{Name: name, State: "Dead"}
 	}
 	if p := a.group.Protocol; p != "" && p != protocolMoldau && p != protocolKafka {
-		return nil, &failure{what: fmt.Sprintf("%s is a group of plain consumers (%s), and no application of streams", name, p), try: "moldau group describe " + name}
+		return nil, &userError{message: fmt.Sprintf("%s is a group of plain consumers (%s), and no application of streams", name, p), hint: "moldau group describe " + name}
 	}
-	if err := cl.measureFromStart(ctx, a, now); err != nil {
+	if err := cl.measureUncommittedLag(ctx, a, now); err != nil {
 		return nil, err
 	}
-	return a, cl.askMembers(ctx, a)
+	return a, cl.loadTopology(ctx, a)
 }
 
-// ownTopics are the topics that an application has made for itself. Those of another one whose name begins with this one's and a dash are
+// listInternalTopics are the topics that an application has made for itself. Those of another one whose name begins with this one's and a dash are
 // not among them.
-func (cl *client) ownTopics(ctx context.Context, name string) (kadm.TopicDetails, error) {
+func (cl *client) listInternalTopics(ctx context.Context, name string) (kadm.TopicDetails, error) {
 	all, err := cl.admin.ListTopics(ctx)
 	if err != nil {
-		return nil, explain(err, "", "")
+		return nil, translateError(err, "", "")
 	}
 	groups, err := cl.listGroups(ctx, nil, nil)
 	if err != nil {
-		return nil, explain(err, "", "")
+		return nil, translateError(err, "", "")
 	}
-	own := make(kadm.TopicDetails)
+	internal := make(kadm.TopicDetails)
 	for topic, d := range all {
-		others := slices.ContainsFunc(groups, func(g listedGroup) bool {
-			return strings.HasPrefix(g.Name, name+"-") && kindOf(g.Name, topic) != "input"
+		ownedByOther := slices.ContainsFunc(groups, func(g listedGroup) bool {
+			return strings.HasPrefix(g.Name, name+"-") && topicKind(g.Name, topic) != "input"
 		})
-		if kindOf(name, topic) != "input" && !others {
-			own[topic] = d
+		if topicKind(name, topic) != "input" && !ownedByOther {
+			internal[topic] = d
 		}
 	}
-	return own, nil
+	return internal, nil
 }
 
-// askMembers learns from what members told each other which tasks there are.
-func (cl *client) askMembers(ctx context.Context, a *application) error {
+// loadTopology learns from what members told each other which tasks there are.
+func (cl *client) loadTopology(ctx context.Context, a *application) error {
 	if len(a.group.Members) == 0 {
 		return nil
 	}
@@ -112,23 +112,23 @@ func (cl *client) askMembers(ctx context.Context, a *application) error {
 	}
 	for _, m := range described[a.group.Name].Members {
 		if joined, ok := m.Join.AsConsumer(); ok && a.group.Protocol == protocolMoldau {
-			a.readOutline(joined.UserData)
+			a.decodeSubscription(joined.UserData)
 		}
 		if assigned, ok := m.Assigned.AsConsumer(); ok && a.group.Protocol == protocolKafka {
-			a.readAssignment(assigned)
+			a.decodeAssignment(assigned)
 		}
 	}
 	return nil
 }
 
-// readOutline reads what members of the library streams say of their topology.
-func (a *application) readOutline(b []byte) {
-	var told topology
-	if json.Unmarshal(b, &told) != nil || len(told.Subtopologies) == 0 {
+// decodeSubscription reads what members of the library streams say of their topology.
+func (a *application) decodeSubscription(b []byte) {
+	var decoded topology
+	if json.Unmarshal(b, &decoded) != nil || len(decoded.Subtopologies) == 0 {
 		return // of another version: the tasks stay unknown
 	}
-	a.topology = told
-	for _, sub := range told.Subtopologies {
+	a.topology = decoded
+	for _, sub := range decoded.Subtopologies {
 		for _, topic := range sub.Reads {
 			a.tasks[topic] = sub.ID
 		}
@@ -138,9 +138,9 @@ func (a *application) readOutline(b []byte) {
 	}
 }
 
-// readAssignment reads what Kafka Streams assigns: behind two versions and a number there is a task for each partition, in the order of the
+// decodeAssignment reads what Kafka Streams assigns: behind two versions and a number there is a task for each partition, in the order of the
 // partitions by number and topic; from version 10 on each ends in the name of its topology.
-func (a *application) readAssignment(m *kmsg.ConsumerMemberAssignment) {
+func (a *application) decodeAssignment(m *kmsg.ConsumerMemberAssignment) {
 	type partition struct {
 		topic  string
 		number int32
@@ -175,13 +175,13 @@ func (a *application) readAssignment(m *kmsg.ConsumerMemberAssignment) {
 		}
 		if _, known := a.tasks[p.topic]; !known && number == int(p.number) {
 			a.tasks[p.topic] = sub
-			a.topology.add(sub, p.topic)
+			a.topology.addSourceTopic(sub, p.topic)
 		}
 	}
 }
 
-// task names the one that has a partition, as far as that is known.
-func (a *application) task(topic string, partition int32) string {
+// taskID names the one that has a partition, as far as that is known.
+func (a *application) taskID(topic string, partition int32) string {
 	sub, ok := a.tasks[topic]
 	if !ok {
 		return ""

@@ -13,13 +13,13 @@ import (
 
 // describedApplication is what `streams describe` shows.
 type describedApplication struct {
-	Name       string          `json:"name"`
-	State      string          `json:"state"`
-	Library    string          `json:"library,omitempty"` // moldau or kafka; not known while nobody runs it
-	Members    []streamsMember `json:"members"`
-	Inputs     []string        `json:"inputs"`
-	Topics     []ownTopic      `json:"internalTopics"`
-	LagRecords int64           `json:"lagRecords"`
+	Name       string              `json:"name"`
+	State      string              `json:"state"`
+	Library    string              `json:"library,omitempty"` // moldau or kafka; not known while nobody runs it
+	Members    []streamsMember     `json:"members"`
+	Inputs     []string            `json:"inputs"`
+	Topics     []internalTopicInfo `json:"internalTopics"`
+	LagRecords int64               `json:"lagRecords"`
 }
 
 // streamsMember is a process of the application, or a thread of one of Kafka Streams.
@@ -28,8 +28,8 @@ type streamsMember struct {
 	Tasks []string `json:"tasks"`
 }
 
-// ownTopic is one that the application has made for itself.
-type ownTopic struct {
+// internalTopicInfo is one that the application has made for itself.
+type internalTopicInfo struct {
 	Name       string `json:"name"`
 	Kind       string `json:"kind"` // repartition or changelog
 	Partitions int    `json:"partitions"`
@@ -46,7 +46,7 @@ A task is a partition of a sub-topology: 1_0 is the first one of the second. An 
 id, that of Config.ApplicationID or, with Kafka Streams, application.id.`,
 		Example: `  moldau streams describe wordcount
   moldau streams describe wordcount -o json`,
-		Args:              takes(1, 1),
+		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
 		RunE: c.withApplication(func(ctx context.Context, cl *client, a *application) error {
 			d := cl.describeApplication(ctx, a)
@@ -63,7 +63,7 @@ func (c *cli) withApplication(f func(context.Context, *client, *application) err
 			return err
 		}
 		defer cl.Close()
-		a, err := cl.application(cmd.Context(), args[0], c.now())
+		a, err := cl.loadApplication(cmd.Context(), args[0], c.now())
 		if err != nil {
 			return err
 		}
@@ -72,7 +72,7 @@ func (c *cli) withApplication(f func(context.Context, *client, *application) err
 }
 
 func (cl *client) describeApplication(ctx context.Context, a *application) describedApplication {
-	d := describedApplication{Name: a.group.Name, State: a.group.State, Members: []streamsMember{}, Inputs: []string{}, Topics: []ownTopic{}, LagRecords: a.group.LagRecords}
+	d := describedApplication{Name: a.group.Name, State: a.group.State, Members: []streamsMember{}, Inputs: []string{}, Topics: []internalTopicInfo{}, LagRecords: a.group.LagRecords}
 	switch a.group.Protocol {
 	case protocolMoldau:
 		d.Library = "moldau"
@@ -81,10 +81,10 @@ func (cl *client) describeApplication(ctx context.Context, a *application) descr
 	}
 	tasks := make(map[string][]string) // by member
 	for _, p := range a.group.Partitions {
-		if t := a.task(p.Topic, p.Partition); p.Member != "" && t != "" && !slices.Contains(tasks[p.Member], t) {
+		if t := a.taskID(p.Topic, p.Partition); p.Member != "" && t != "" && !slices.Contains(tasks[p.Member], t) {
 			tasks[p.Member] = append(tasks[p.Member], t)
 		}
-		if kindOf(a.group.Name, p.Topic) == "input" && !slices.Contains(d.Inputs, p.Topic) {
+		if topicKind(a.group.Name, p.Topic) == "input" && !slices.Contains(d.Inputs, p.Topic) {
 			d.Inputs = append(d.Inputs, p.Topic)
 		}
 	}
@@ -93,7 +93,7 @@ func (cl *client) describeApplication(ctx context.Context, a *application) descr
 		d.Members = append(d.Members, streamsMember{m, append([]string{}, tasks[m.ID]...)})
 	}
 	for _, name := range sortedKeys(a.topics) {
-		t := ownTopic{Name: name, Kind: kindOf(a.group.Name, name), Partitions: len(a.topics[name].Partitions)}
+		t := internalTopicInfo{Name: name, Kind: topicKind(a.group.Name, name), Partitions: len(a.topics[name].Partitions)}
 		for _, size := range cl.logSizes(ctx, a.topics[name]) {
 			t.Bytes += size
 		}
@@ -103,12 +103,12 @@ func (cl *client) describeApplication(ctx context.Context, a *application) descr
 }
 
 func (d describedApplication) write(w io.Writer, a *application) {
-	fields(w,
+	writeFields(w,
 		"application", d.Name,
 		"state", d.State,
 		"library", orDash(d.Library),
 		"reads", orDash(strings.Join(d.Inputs, ", ")),
-		"lag", a.group.lag(),
+		"lag", a.group.formatLag(),
 	)
 	if len(d.Members) > 0 {
 		fmt.Fprintln(w)
@@ -116,14 +116,14 @@ func (d describedApplication) write(w io.Writer, a *application) {
 		for _, m := range d.Members {
 			rows = append(rows, []string{m.ID, orDash(m.Instance), m.ClientID, m.Host, orDash(strings.Join(m.Tasks, " "))})
 		}
-		table(w, []string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "TASKS"}, rows)
+		writeTable(w, []string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "TASKS"}, rows)
 	}
 	if len(d.Topics) > 0 {
 		fmt.Fprintln(w)
 		var rows [][]string
 		for _, t := range d.Topics {
-			rows = append(rows, []string{t.Name, t.Kind, strconv.Itoa(t.Partitions), byteSize(float64(t.Bytes))})
+			rows = append(rows, []string{t.Name, t.Kind, strconv.Itoa(t.Partitions), formatBytes(float64(t.Bytes))})
 		}
-		table(w, []string{"INTERNAL TOPIC", "KIND", "PARTITIONS", "SIZE"}, rows)
+		writeTable(w, []string{"INTERNAL TOPIC", "KIND", "PARTITIONS", "SIZE"}, rows)
 	}
 }

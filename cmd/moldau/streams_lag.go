@@ -16,22 +16,22 @@ import (
 
 // streamsLag is what `streams lag` shows of an application.
 type streamsLag struct {
-	Name       string            `json:"name"`
-	Lag        int64             `json:"lagRecords"` // of all partitions that have one
-	LagSeconds float64           `json:"lagSeconds"` // the longest, in event time
-	Partitions []readPartition   `json:"partitions"`
-	Changelogs []changelogExtent `json:"changelogs"`
+	Name       string               `json:"name"`
+	Lag        int64                `json:"lagRecords"` // of all partitions that have one
+	LagSeconds float64              `json:"lagSeconds"` // the longest, in event time
+	Partitions []sourcePartition    `json:"partitions"`
+	Changelogs []changelogPartition `json:"changelogs"`
 }
 
-// readPartition is how far the application is in a partition that it reads.
-type readPartition struct {
+// sourcePartition is how far the application is in a partition that it reads.
+type sourcePartition struct {
 	Task string `json:"task,omitempty"` // sub-topology and partition; not known while nobody runs it
 	Kind string `json:"kind"`           // input or repartition
 	groupPartition
 }
 
-// changelogExtent is a partition from which a task's store can be had again.
-type changelogExtent struct {
+// changelogPartition is a partition from which a task's store can be had again.
+type changelogPartition struct {
 	Task      string `json:"task,omitempty"`
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -52,7 +52,7 @@ has waited. A repartition topic is read by the application itself, so a lag ther
 A changelog is read when a store is lost: RECORDS is how many that would be at most.`,
 		Example: `  moldau streams lag wordcount
   moldau streams lag wordcount -o json`,
-		Args:              takes(1, 1),
+		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
 		RunE: c.withApplication(func(ctx context.Context, cl *client, a *application) error {
 			lag, err := cl.streamsLag(ctx, a)
@@ -64,12 +64,12 @@ A changelog is read when a store is lost: RECORDS is how many that would be at m
 	}
 }
 
-// measureFromStart fills in how far the application is where it has committed nothing: it begins at the start there. The lag of a
+// measureUncommittedLag fills in how far the application is where it has committed nothing: it begins at the start there. The lag of a
 // partition that does not answer stays unknown, and is shown as that: one without a leader is no reason to show nothing.
-func (cl *client) measureFromStart(ctx context.Context, a *application, now time.Time) error {
+func (cl *client) measureUncommittedLag(ctx context.Context, a *application, now time.Time) error {
 	g := &a.group
 	if g.State != "Stable" {
-		if err := cl.addUnassigned(ctx, a); err != nil {
+		if err := cl.addUnassignedPartitions(ctx, a); err != nil {
 			return err
 		}
 	}
@@ -95,16 +95,16 @@ func (cl *client) measureFromStart(ctx context.Context, a *application, now time
 	return nil
 }
 
-// addUnassigned adds the partitions that nobody has, and of which nothing was committed, to those of the group: the rest of its inputs, and of
+// addUnassignedPartitions adds the partitions that nobody has, and of which nothing was committed, to those of the group: the rest of its inputs, and of
 // its repartition topics.
-func (cl *client) addUnassigned(ctx context.Context, a *application) error {
+func (cl *client) addUnassignedPartitions(ctx context.Context, a *application) error {
 	g, known, topics := &a.group, make(offsets), make(map[string]bool)
 	for _, p := range g.Partitions {
 		known.set(p.Topic, p.Partition, 0)
 		topics[p.Topic] = true
 	}
 	for topic := range a.topics {
-		if kindOf(g.Name, topic) == "repartition" {
+		if topicKind(g.Name, topic) == "repartition" {
 			topics[topic] = true
 		}
 	}
@@ -113,7 +113,7 @@ func (cl *client) addUnassigned(ctx context.Context, a *application) error {
 	}
 	details, err := cl.admin.ListTopics(ctx, sortedKeys(topics)...)
 	if err != nil {
-		return explain(err, "", "")
+		return translateError(err, "", "")
 	}
 	for topic, d := range details { // one that was deleted has no partitions
 		for _, p := range d.Partitions.Numbers() {
@@ -129,28 +129,28 @@ func (cl *client) addUnassigned(ctx context.Context, a *application) error {
 }
 
 func (cl *client) streamsLag(ctx context.Context, a *application) (streamsLag, error) {
-	lag := streamsLag{Name: a.group.Name, Lag: a.group.LagRecords, Partitions: []readPartition{}, Changelogs: []changelogExtent{}}
+	lag := streamsLag{Name: a.group.Name, Lag: a.group.LagRecords, Partitions: []sourcePartition{}, Changelogs: []changelogPartition{}}
 	for _, p := range a.group.Partitions {
-		lag.Partitions = append(lag.Partitions, readPartition{a.task(p.Topic, p.Partition), kindOf(a.group.Name, p.Topic), p})
+		lag.Partitions = append(lag.Partitions, sourcePartition{a.taskID(p.Topic, p.Partition), topicKind(a.group.Name, p.Topic), p})
 		if p.LagSeconds != nil {
 			lag.LagSeconds = max(lag.LagSeconds, *p.LagSeconds)
 		}
 	}
-	slices.SortStableFunc(lag.Partitions, func(x, y readPartition) int { return cmp.Compare(x.Kind, y.Kind) })
+	slices.SortStableFunc(lag.Partitions, func(x, y sourcePartition) int { return cmp.Compare(x.Kind, y.Kind) })
 	partitions := make(map[string][]int32)
 	for topic, d := range a.topics {
-		if kindOf(a.group.Name, topic) == "changelog" {
+		if topicKind(a.group.Name, topic) == "changelog" {
 			partitions[topic] = d.Partitions.Numbers()
 		}
 	}
-	b, err := cl.bounds(ctx, partitions, readUncommitted)
+	b, err := cl.fetchOffsetBounds(ctx, partitions, readUncommitted)
 	if err != nil {
 		return lag, err
 	}
 	for _, topic := range sortedKeys(partitions) {
 		sizes := cl.logSizes(ctx, a.topics[topic])
 		for _, p := range partitions[topic] {
-			c := changelogExtent{Task: a.task(topic, p), Topic: topic, Partition: p, Start: b.start.lookup(topic, p), End: b.end.lookup(topic, p)}
+			c := changelogPartition{Task: a.taskID(topic, p), Topic: topic, Partition: p, Start: b.start.lookup(topic, p), End: b.end.lookup(topic, p)}
 			if size, ok := sizes[p]; ok {
 				c.Bytes = &size
 			}
@@ -162,14 +162,14 @@ func (cl *client) streamsLag(ctx context.Context, a *application) (streamsLag, e
 
 func (l streamsLag) write(w io.Writer) {
 	longest := saturate.Seconds(l.LagSeconds).Round(time.Millisecond)
-	fields(w, "application", l.Name, "lag", fmt.Sprintf("%s, %v", plural(l.Lag, "record"), longest))
+	writeFields(w, "application", l.Name, "lag", fmt.Sprintf("%s, %v", plural(l.Lag, "record"), longest))
 	if len(l.Partitions) > 0 {
 		fmt.Fprintln(w)
 		var rows [][]string
 		for _, p := range l.Partitions {
-			rows = append(rows, []string{orDash(p.Task), p.Topic, p.Kind, strconv.Itoa(int(p.Partition)), optional(p.Offset), optional(p.End), optional(p.Lag), p.lagTime()})
+			rows = append(rows, []string{orDash(p.Task), p.Topic, p.Kind, strconv.Itoa(int(p.Partition)), formatOptional(p.Offset), formatOptional(p.End), formatOptional(p.Lag), p.lagTime()})
 		}
-		table(w, []string{"TASK", "TOPIC", "KIND", "PARTITION", "OFFSET", "END", "LAG", "LAG TIME"}, rows)
+		writeTable(w, []string{"TASK", "TOPIC", "KIND", "PARTITION", "OFFSET", "END", "LAG", "LAG TIME"}, rows)
 	}
 	if len(l.Changelogs) > 0 {
 		fmt.Fprintln(w)
@@ -180,10 +180,10 @@ func (l streamsLag) write(w io.Writer) {
 				records = strconv.FormatInt(*c.End-*c.Start, 10)
 			}
 			if c.Bytes != nil {
-				size = byteSize(float64(*c.Bytes))
+				size = formatBytes(float64(*c.Bytes))
 			}
 			rows = append(rows, []string{orDash(c.Task), c.Topic, strconv.Itoa(int(c.Partition)), records, size})
 		}
-		table(w, []string{"TASK", "CHANGELOG", "PARTITION", "RECORDS", "SIZE"}, rows)
+		writeTable(w, []string{"TASK", "CHANGELOG", "PARTITION", "RECORDS", "SIZE"}, rows)
 	}
 }

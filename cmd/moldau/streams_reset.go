@@ -19,14 +19,14 @@ type resetOptions struct {
 	to     string
 	inputs []string
 	keep   []string
-	dry    bool
+	dryRun bool
 	force  bool
 }
 
-// resetApplication is what `streams reset` does.
-type resetApplication struct {
+// resetResult is what `streams reset` does.
+type resetResult struct {
 	Members []string       `json:"removedMembers,omitempty"`
-	Offsets []soughtOffset `json:"offsets"` // of the inputs
+	Offsets []offsetChange `json:"offsets"` // of the inputs
 	Topics  []string       `json:"deletedTopics"`
 }
 
@@ -49,10 +49,10 @@ stores without a changelog. Those of Kafka Streams do not: call KafkaStreams.cle
 		Example: `  moldau streams reset wordcount --dry-run
   moldau streams reset wordcount --to @-7d
   moldau streams reset wordcount --force`,
-		Args:              takes(1, 1),
+		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			to, err := parsePlace(o.to, c.now())
+			to, err := parsePosition(o.to, c.now())
 			if err != nil {
 				return usagef("--to: %v", err)
 			}
@@ -61,15 +61,15 @@ stores without a changelog. Those of Kafka Streams do not: call KafkaStreams.cle
 				return err
 			}
 			defer cl.Close()
-			a, err := cl.application(cmd.Context(), args[0], c.now())
+			a, err := cl.loadApplication(cmd.Context(), args[0], c.now())
 			if err != nil {
 				return err
 			}
-			done, err := cl.reset(cmd.Context(), a, to, o)
+			result, err := cl.resetApplicationState(cmd.Context(), a, to, o)
 			if err != nil {
 				return err
 			}
-			return c.print(done, func(w io.Writer) { done.write(w, o.dry) })
+			return c.print(result, func(w io.Writer) { result.write(w, o.dryRun) })
 		},
 	}
 	f := cmd.Flags()
@@ -77,31 +77,31 @@ stores without a changelog. Those of Kafka Streams do not: call KafkaStreams.cle
 	f.StringSliceVar(&o.inputs, "input", nil, "topics that it reads, instead of those in which it has committed offsets")
 	f.StringSliceVar(&o.keep, "keep", nil, "topics that are not the application's, though they bear its name and end in -changelog or -repartition")
 	f.BoolVar(&o.force, "force", false, "do not wait for the end of the sessions of processes that were killed")
-	f.BoolVar(&o.dry, "dry-run", false, "show what would be set and deleted, and do nothing")
+	f.BoolVar(&o.dryRun, "dry-run", false, "show what would be set and deleted, and do nothing")
 	return cmd
 }
 
-// reset moves the group first: whoever is interrupted there, and tries again, finds the same inputs.
-func (cl *client) reset(ctx context.Context, a *application, to place, o resetOptions) (resetApplication, error) {
+// resetApplicationState moves the group first: whoever is interrupted there, and tries again, finds the same inputs.
+func (cl *client) resetApplicationState(ctx context.Context, a *application, to position, o resetOptions) (resetResult, error) {
 	name := a.group.Name
-	done := resetApplication{Offsets: []soughtOffset{}, Topics: append([]string{}, sortedKeys(a.topics)...)}
-	done.Topics = slices.DeleteFunc(done.Topics, func(t string) bool { return slices.Contains(o.keep, t) })
+	result := resetResult{Offsets: []offsetChange{}, Topics: append([]string{}, sortedKeys(a.topics)...)}
+	result.Topics = slices.DeleteFunc(result.Topics, func(t string) bool { return slices.Contains(o.keep, t) })
 	for _, m := range a.group.Members {
-		done.Members = append(done.Members, m.ID)
+		result.Members = append(result.Members, m.ID)
 	}
 	if n := len(a.group.Members); n > 0 && !o.force {
-		return done, &failure{
-			what: fmt.Sprintf("nothing is reset: application %s is running (%s)", name, plural(int64(n), "member")),
-			try:  "stop its processes; one that was killed counts until its session is over, or --force removes it: moldau streams describe " + name,
+		return result, &userError{
+			message: fmt.Sprintf("nothing is reset: application %s is running (%s)", name, plural(int64(n), "member")),
+			hint:    "stop its processes; one that was killed counts until its session is over, or --force removes it: moldau streams describe " + name,
 		}
-	} else if n > 0 && !o.dry {
+	} else if n > 0 && !o.dryRun {
 		if err := cl.removeMembers(ctx, a.group); err != nil {
-			return done, err
+			return result, err
 		}
 	}
 	before, inputs := make(offsets), o.inputs
 	for _, p := range a.group.Partitions {
-		if p.Offset == nil || kindOf(name, p.Topic) != "input" {
+		if p.Offset == nil || topicKind(name, p.Topic) != "input" {
 			continue
 		}
 		if before[p.Topic] == nil && len(o.inputs) == 0 {
@@ -110,49 +110,49 @@ func (cl *client) reset(ctx context.Context, a *application, to place, o resetOp
 		before.set(p.Topic, p.Partition, *p.Offset)
 	}
 	if len(inputs) > 0 {
-		after, err := cl.sought(ctx, to, inputs, before)
+		after, err := cl.resolveSeekOffsets(ctx, to, inputs, before)
 		if err != nil {
-			return done, err
+			return result, err
 		}
-		for _, at := range after.list(name) {
-			done.Offsets = append(done.Offsets, soughtOffset{at.Topic, at.Partition, before.lookup(at.Topic, at.Partition), at.Offset})
+		for _, at := range after.toSortedList(name) {
+			result.Offsets = append(result.Offsets, offsetChange{at.Topic, at.Partition, before.lookup(at.Topic, at.Partition), at.Offset})
 		}
-		if !o.dry {
-			if err := cl.commit(ctx, name, after); err != nil {
-				return done, err
+		if !o.dryRun {
+			if err := cl.commitOffsets(ctx, name, after); err != nil {
+				return result, err
 			}
 		}
 	}
-	if o.dry || len(done.Topics) == 0 {
-		return done, nil
+	if o.dryRun || len(result.Topics) == 0 {
+		return result, nil
 	}
-	responses, err := cl.admin.DeleteTopics(ctx, done.Topics...)
+	responses, err := cl.admin.DeleteTopics(ctx, result.Topics...)
 	if err != nil {
-		return done, explain(err, "", "")
+		return result, translateError(err, "", "")
 	}
 	for _, r := range responses.Sorted() {
 		if r.Err != nil {
-			return done, explain(r.Err, r.Topic, r.ErrMessage)
+			return result, translateError(r.Err, r.Topic, r.ErrMessage)
 		}
 	}
-	return done, nil
+	return result, nil
 }
 
-// returnMax is how long a member that is alive takes to notice that it was removed, and to come back: somewhat more than the time between the
+// rejoinWait is how long a member that is alive takes to notice that it was removed, and to come back: somewhat more than the time between the
 // heartbeats of Kafka's clients.
-const returnMax = 4 * time.Second
+const rejoinWait = 4 * time.Second
 
 // removeMembers ends the sessions of a group's members, and fails where one of them is alive.
 func (cl *client) removeMembers(ctx context.Context, g describedGroup) error {
 	req := kmsg.NewPtrLeaveGroupRequest()
 	req.Group = g.Name
 	for _, m := range g.Members {
-		one := kmsg.NewLeaveGroupRequestMember()
-		if one.MemberID = m.ID; m.Instance != "" { // this alone names it (KIP-345)
-			one.MemberID, one.InstanceID = "", &m.Instance
+		member := kmsg.NewLeaveGroupRequestMember()
+		if member.MemberID = m.ID; m.Instance != "" { // this alone names it (KIP-345)
+			member.MemberID, member.InstanceID = "", &m.Instance
 		}
-		one.Reason = kmsg.StringPtr("moldau streams reset --force")
-		req.Members = append(req.Members, one)
+		member.Reason = kmsg.StringPtr("moldau streams reset --force")
+		req.Members = append(req.Members, member)
 	}
 	resp, err := req.RequestWith(ctx, cl.Client)
 	if err == nil {
@@ -166,37 +166,37 @@ func (cl *client) removeMembers(ctx context.Context, g describedGroup) error {
 			return groupError(g.Name, err)
 		}
 	}
-	for begun := time.Now(); time.Since(begun) < returnMax; {
-		now, err := cl.describeGroup(ctx, g.Name, begun)
+	for begun := time.Now(); time.Since(begun) < rejoinWait; {
+		current, err := cl.describeGroup(ctx, g.Name, begun)
 		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // nothing is left of one that had committed nothing
 			return err
 		}
-		if n := len(now.Members); n > 0 {
-			return &failure{
-				what: fmt.Sprintf("nothing is reset: %s of application %s joined again, and so is running", plural(int64(n), "member"), g.Name),
-				try:  "stop its processes first",
+		if n := len(current.Members); n > 0 {
+			return &userError{
+				message: fmt.Sprintf("nothing is reset: %s of application %s joined again, and so is running", plural(int64(n), "member"), g.Name),
+				hint:    "stop its processes first",
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(returnMax / 20):
+		case <-time.After(rejoinWait / 20):
 		}
 	}
 	return nil
 }
 
-func (r resetApplication) write(w io.Writer, dry bool) {
+func (r resetResult) write(w io.Writer, dryRun bool) {
 	if len(r.Offsets) > 0 {
 		var rows [][]string
 		for _, s := range r.Offsets {
-			rows = append(rows, []string{s.Topic, strconv.Itoa(int(s.Partition)), optional(s.Before), strconv.FormatInt(s.After, 10)})
+			rows = append(rows, []string{s.Topic, strconv.Itoa(int(s.Partition)), formatOptional(s.Before), strconv.FormatInt(s.After, 10)})
 		}
-		table(w, []string{"INPUT", "PARTITION", "BEFORE", "AFTER"}, rows)
+		writeTable(w, []string{"INPUT", "PARTITION", "BEFORE", "AFTER"}, rows)
 		fmt.Fprintln(w)
 	}
 	would := ""
-	if dry {
+	if dryRun {
 		would = "would be "
 	}
 	for _, m := range r.Members {
@@ -205,7 +205,7 @@ func (r resetApplication) write(w io.Writer, dry bool) {
 	for _, t := range r.Topics {
 		fmt.Fprintf(w, "%s %sdeleted\n", t, would)
 	}
-	if dry {
+	if dryRun {
 		fmt.Fprintln(w, "\nnothing was done; leave out --dry-run to do it")
 	}
 }

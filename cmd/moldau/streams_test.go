@@ -21,51 +21,51 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// TestLifeOfAnApplication runs one, looks at it, and has it start anew. (S-117)
-func TestLifeOfAnApplication(t *testing.T) {
+// TestStreamsApplicationLifecycle runs one, looks at it, and has it start anew. (S-117)
+func TestStreamsApplicationLifecycle(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for rebalances")
 	}
 	s, topic := brokerShell(t)
-	s.ok("", "topic", "create", topic, "-p", "2")
-	s.ok("a:\nb:\na:\n", "produce", topic, "-K", ":", "-p", "1")
+	s.mustRun("", "topic", "create", topic, "-p", "2")
+	s.mustRun("a:\nb:\na:\n", "produce", topic, "-K", ":", "-p", "1")
 	name := "application-of-" + topic
 	kept := name + "-of-others-changelog"
-	s.ok("", "topic", "create", kept)
+	s.mustRun("", "topic", "create", kept)
 	b := streams.NewBuilder()
 	keys := streams.Source(b, topic, serde.String, serde.String)
-	streams.GroupBy(keys, func(k, _ string) string { return k }).Count(streams.Store("counts"))
+	streams.GroupBy(keys, func(k, _ string) string { return k }).Count(streams.Materialized("counts"))
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var log bytes.Buffer
 	config := streams.Config{
-		ApplicationID: name, Brokers: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")}, Log: slog.New(slog.NewTextHandler(&log, nil)),
-		Instance: "one", Returns: true, SessionTimeout: 5 * time.Minute, // it stays in the group, as if it was killed
+		ApplicationID: name, Brokers: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")}, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		InstanceID: "one", RemainInGroup: true, SessionTimeout: 5 * time.Minute, // it stays in the group, as if it was killed
 	}
 	app, err := streams.New(topology, config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error)
-	go func() { ended <- app.Run(ctx) }()
+	runErr := make(chan error)
+	go func() { runErr <- app.Run(ctx) }()
 	lag := func() (l streamsLag) {
-		if r := s.run("", "streams", "lag", name, "-o", "json"); r.code == exitDone {
+		if r := s.run("", "streams", "lag", name, "-o", "json"); r.code == exitOK {
 			if err := json.Unmarshal([]byte(r.stdout), &l); err != nil {
 				t.Fatal(err)
 			}
 		}
 		return l
 	}
-	changed := func(l streamsLag) (n int64) {
+	changelogRecords := func(l streamsLag) (n int64) {
 		for _, c := range l.Changelogs {
 			n += *c.End - *c.Start
 		}
 		return n
 	}
-	for begun := time.Now(); changed(lag()) < 2; {
+	for begun := time.Now(); changelogRecords(lag()) < 2; {
 		if time.Since(begun) > time.Minute {
 			t.Fatalf("nothing is counted: %+v", lag())
 		}
@@ -79,19 +79,19 @@ func TestLifeOfAnApplication(t *testing.T) {
 		}
 	}
 	var d describedApplication
-	if err := json.Unmarshal([]byte(s.ok("", "streams", "describe", name, "-o", "json")), &d); err != nil {
+	if err := json.Unmarshal([]byte(s.mustRun("", "streams", "describe", name, "-o", "json")), &d); err != nil {
 		t.Fatal(err)
 	}
 	if d.Library != "moldau" || len(d.Members) != 1 || len(d.Members[0].Tasks) != 4 || len(d.Topics) != 3 || d.Inputs[0] != topic {
 		t.Errorf("described: %+v", d)
 	}
-	var told strings.Builder
-	if err := app.WriteMetrics(&told); err != nil || !strings.Contains(told.String(), fmt.Sprintf("\nmoldau_streams_tasks{application=%q} 4\n", name)) {
-		t.Errorf("it tells of itself: %v\n%s", err, told.String())
+	var metrics strings.Builder
+	if err := app.WriteMetrics(&metrics); err != nil || !strings.Contains(metrics.String(), fmt.Sprintf("\nmoldau_streams_tasks{application=%q} 4\n", name)) {
+		t.Errorf("it tells of itself: %v\n%s", err, metrics.String())
 	}
 	for args, want := range map[string]string{"": wantTopology, "--dot": wantDOT, "--mermaid": wantMermaid} {
 		want = strings.NewReplacer("APP", name, "IN", topic).Replace(want)
-		if got := s.ok("", append([]string{"streams", "topology", name}, strings.Fields(args)...)...); got != want {
+		if got := s.mustRun("", append([]string{"streams", "topology", name}, strings.Fields(args)...)...); got != want {
 			t.Errorf("the topology %s:\n%s", args, got)
 		}
 	}
@@ -99,21 +99,21 @@ func TestLifeOfAnApplication(t *testing.T) {
 		t.Errorf("reset while it runs: %d %s%s", r.code, r.stdout, r.stderr)
 	}
 	stop()
-	if err := <-ended; err != nil {
+	if err := <-runErr; err != nil {
 		t.Fatal(err)
 	}
-	if told := log.String(); strings.Count(told, "level=WARN") != 1 || !strings.Contains(told, "topic "+kept+" is not used any more") {
-		t.Errorf("one topic is not used, and the log says:\n%s", told)
+	if logged := log.String(); strings.Count(logged, "level=WARN") != 1 || !strings.Contains(logged, "topic "+kept+" is not used any more") {
+		t.Errorf("one topic is not used, and the log says:\n%s", logged)
 	}
 
-	if got := s.ok("", "streams", "reset", name, "--force", "--dry-run"); !strings.Contains(got, "would be removed") || !strings.Contains(got, "nothing was done") || len(lag().Changelogs) != 3 {
+	if got := s.mustRun("", "streams", "reset", name, "--force", "--dry-run"); !strings.Contains(got, "would be removed") || !strings.Contains(got, "nothing was done") || len(lag().Changelogs) != 3 {
 		t.Errorf("dry run:\n%s", got)
 	}
 	if app, err = streams.New(topology, config); err != nil {
 		t.Fatal(err)
 	}
 	ctx, stop = context.WithCancel(t.Context())
-	go func() { ended <- app.Run(ctx) }()
+	go func() { runErr <- app.Run(ctx) }()
 	for begun := time.Now(); len(app.Metrics()) == 0; {
 		if time.Since(begun) > time.Minute {
 			t.Fatal("it does not run again")
@@ -123,28 +123,28 @@ func TestLifeOfAnApplication(t *testing.T) {
 		t.Errorf("reset by force while it runs: %d %s%s", r.code, r.stdout, r.stderr)
 	}
 	stop()
-	if err := <-ended; err != nil {
+	if err := <-runErr; err != nil {
 		t.Fatal(err)
 	}
 	// A topic of an application whose name begins with this one's stays.
-	other, its := name+"-too", name+"-too-counts-changelog"
-	s.ok("", "topic", "create", its)
-	t.Cleanup(func() { s.cleanup(its) })
-	s.ok("", "group", "seek", other, "--to", "start", "--topic", topic)
-	s.ok("", "streams", "reset", name, "--force", "--to", "+1", "--keep", kept)
+	other, otherChangelog := name+"-too", name+"-too-counts-changelog"
+	s.mustRun("", "topic", "create", otherChangelog)
+	t.Cleanup(func() { s.deleteTopic(otherChangelog) })
+	s.mustRun("", "group", "seek", other, "--to", "start", "--topic", topic)
+	s.mustRun("", "streams", "reset", name, "--force", "--to", "+1", "--keep", kept)
 	if r := s.run("", "streams", "topology", name); r.code != exitFailed || !strings.Contains(r.stderr, "nobody runs "+name) {
 		t.Errorf("the topology of an application that does not run: %d %s%s", r.code, r.stdout, r.stderr)
 	}
-	s.ok("", "topic", "delete", kept)
+	s.mustRun("", "topic", "delete", kept)
 	if l := lag(); l.Lag != 2 || len(l.Partitions) != 2 || len(l.Changelogs) != 0 {
 		t.Errorf("after the reset: %+v", l)
 	}
-	s.ok("", "topic", "describe", its)
-	s.ok("", "group", "delete", name)
+	s.mustRun("", "topic", "describe", otherChangelog)
+	s.mustRun("", "group", "delete", name)
 	if r := s.run("", "streams", "lag", name); r.code != exitFailed || !strings.Contains(r.stderr, "there is no group") {
 		t.Errorf("an application that is gone: %d %s", r.code, r.stderr)
 	}
-	s.ok("", "group", "delete", other)
+	s.mustRun("", "group", "delete", other)
 }
 
 const wantTopology = `sub-topology 0
@@ -192,39 +192,39 @@ func TestLagWithoutCommittedOffsets(t *testing.T) {
 	}
 	s, input := brokerShell(t)
 	name := "application-of-" + input
-	between := name + "-by-word-repartition"
-	t.Cleanup(func() { s.cleanup(between) })
-	for _, topic := range []string{input, between} {
-		s.ok("", "topic", "create", topic, "-p", "2")
-		s.ok("a\nb\nc\n", "produce", topic, "-p", "1")
+	repartition := name + "-by-word-repartition"
+	t.Cleanup(func() { s.deleteTopic(repartition) })
+	for _, topic := range []string{input, repartition} {
+		s.mustRun("", "topic", "create", topic, "-p", "2")
+		s.mustRun("a\nb\nc\n", "produce", topic, "-p", "1")
 	}
 	offsets := filepath.Join(t.TempDir(), "offsets.csv")
 	if err := os.WriteFile(offsets, []byte(input+",0,0\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s.ok("", "group", "seek", name, "--file", offsets)
+	s.mustRun("", "group", "seek", name, "--file", offsets)
 	var l streamsLag
-	if err := json.Unmarshal([]byte(s.ok("", "streams", "lag", name, "-o", "json")), &l); err != nil {
+	if err := json.Unmarshal([]byte(s.mustRun("", "streams", "lag", name, "-o", "json")), &l); err != nil {
 		t.Fatal(err)
 	}
-	var left []int64
+	var lags []int64
 	for _, p := range l.Partitions {
 		if p.Lag == nil || p.LagSeconds == nil {
 			t.Fatalf("the lag of %s-%d is not known", p.Topic, p.Partition)
 		}
-		left = append(left, *p.Lag)
+		lags = append(lags, *p.Lag)
 	}
-	if !slices.Equal(left, []int64{0, 3, 0, 3}) || l.Lag != 6 {
-		t.Errorf("%v records are left, %d in all", left, l.Lag)
+	if !slices.Equal(lags, []int64{0, 3, 0, 3}) || l.Lag != 6 {
+		t.Errorf("%v records are left, %d in all", lags, l.Lag)
 	}
-	if got := s.ok("", "streams", "describe", name); !strings.Contains(got, "6 records\n") {
+	if got := s.mustRun("", "streams", "describe", name); !strings.Contains(got, "6 records\n") {
 		t.Errorf("described:\n%s", got)
 	}
-	s.ok("", "group", "delete", name)
+	s.mustRun("", "group", "delete", name)
 }
 
-// TestTasksOfKafkaStreams reads what a member of Kafka Streams 4.3.1 was assigned: two partitions of a word count.
-func TestTasksOfKafkaStreams(t *testing.T) {
+// TestDecodeKafkaStreamsAssignment reads what a member of Kafka Streams 4.3.1 was assigned: two partitions of a word count.
+func TestDecodeKafkaStreamsAssignment(t *testing.T) {
 	assigned, err := hex.DecodeString("0000000b0000000b00000004" + // versions, tasks
 		"000000010000000000000000" + "000000000000000000000000" + "000000010000000100000000" + "000000000000000100000000" +
 		"0000000000000000000000007fffffffffffffff")
@@ -235,17 +235,17 @@ func TestTasksOfKafkaStreams(t *testing.T) {
 		{Topic: "lines", Partitions: []int32{0, 1}}, {Topic: "app-counts-repartition", Partitions: []int32{1, 0}},
 	}}
 	a := &application{tasks: make(map[string]int)}
-	a.readAssignment(m)
+	a.decodeAssignment(m)
 	if want := map[string]int{"lines": 0, "app-counts-repartition": 1}; !maps.Equal(a.tasks, want) {
 		t.Errorf("the tasks are %v, want %v", a.tasks, want)
 	}
-	var told strings.Builder
-	a.topology.write(&told)
-	if want := "sub-topology 0\n  reads  lines\nsub-topology 1\n  reads  app-counts-repartition\n"; told.String() != want {
-		t.Errorf("the topology:\n%s", told.String())
+	var out strings.Builder
+	a.topology.write(&out)
+	if want := "sub-topology 0\n  reads  lines\nsub-topology 1\n  reads  app-counts-repartition\n"; out.String() != want {
+		t.Errorf("the topology:\n%s", out.String())
 	}
 	for n := range assigned { // whatever a member sends, nothing panics
 		m.UserData = assigned[:n]
-		a.readAssignment(m)
+		a.decodeAssignment(m)
 	}
 }

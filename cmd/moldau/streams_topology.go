@@ -14,20 +14,20 @@ import (
 // topology is what the members of an application tell of theirs, and what `streams topology` shows.
 type topology struct {
 	Subtopologies []subtopology `json:"subtopologies"`
-	GlobalTables  []keptStore   `json:"globalTables,omitempty"`
+	GlobalTables  []storeInfo   `json:"globalTables,omitempty"`
 }
 
 // subtopology is what is processed in one place, for each partition.
 type subtopology struct {
-	ID      int         `json:"id"`
-	Reads   []string    `json:"reads"`
-	Stores  []keptStore `json:"stores,omitempty"`
-	Writes  []string    `json:"writes,omitempty"`
-	Chooses bool        `json:"chooses,omitempty"` // further topics, one for each record
+	ID          int         `json:"id"`
+	Reads       []string    `json:"reads"`
+	Stores      []storeInfo `json:"stores,omitempty"`
+	Writes      []string    `json:"writes,omitempty"`
+	DynamicSink bool        `json:"chooses,omitempty"` // further topics, one for each record
 }
 
-// keptStore is a store with its changelog, or a global table with the topic that it is.
-type keptStore struct {
+// storeInfo is a store with its changelog, or a global table with the topic that it is.
+type storeInfo struct {
 	Store string `json:"store"`
 	Topic string `json:"topic,omitempty"`
 }
@@ -48,20 +48,20 @@ With --dot it is a diagram for Graphviz, and with --mermaid one that Markdown sh
   moldau streams topology wordcount --dot | dot -Tsvg >wordcount.svg
   moldau streams topology wordcount --mermaid >wordcount.mmd
   moldau streams topology wordcount -o json`,
-		Args:              takes(1, 1),
+		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
 		RunE: c.withApplication(func(_ context.Context, _ *client, a *application) error {
 			switch t := a.topology; {
 			case len(t.Subtopologies) > 0 && dot:
-				return c.print(t, func(w io.Writer) { t.draw(w, &inDOT) })
+				return c.print(t, func(w io.Writer) { t.writeDiagram(w, &dotSyntax) })
 			case len(t.Subtopologies) > 0 && mermaid:
-				return c.print(t, func(w io.Writer) { t.draw(w, &inMermaid) })
+				return c.print(t, func(w io.Writer) { t.writeDiagram(w, &mermaidSyntax) })
 			case len(t.Subtopologies) > 0:
 				return c.print(t, t.write)
 			case len(a.group.Members) == 0:
-				return &failure{what: fmt.Sprintf("nobody runs %s, and only its processes know the topology", a.group.Name), try: "start one; what is left of it in the cluster: moldau streams describe " + a.group.Name}
+				return &userError{message: fmt.Sprintf("nobody runs %s, and only its processes know the topology", a.group.Name), hint: "start one; what is left of it in the cluster: moldau streams describe " + a.group.Name}
 			}
-			return &failure{what: fmt.Sprintf("the processes of %s do not tell their topology while they share out their tasks (%s)", a.group.Name, a.group.State), try: "ask again in a moment"}
+			return &userError{message: fmt.Sprintf("the processes of %s do not tell their topology while they share out their tasks (%s)", a.group.Name, a.group.State), hint: "ask again in a moment"}
 		}),
 	}
 	cmd.Flags().BoolVar(&dot, "dot", false, "draw a diagram for Graphviz")
@@ -70,8 +70,8 @@ With --dot it is a diagram for Graphviz, and with --mermaid one that Markdown sh
 	return cmd
 }
 
-// add adds a topic to those that a sub-topology reads.
-func (t *topology) add(id int, topic string) {
+// addSourceTopic adds a topic to those that a sub-topology reads.
+func (t *topology) addSourceTopic(id int, topic string) {
 	at, known := slices.BinarySearchFunc(t.Subtopologies, id, func(s subtopology, id int) int { return cmp.Compare(s.ID, id) })
 	if !known {
 		t.Subtopologies = slices.Insert(t.Subtopologies, at, subtopology{ID: id})
@@ -91,8 +91,8 @@ func (t topology) write(w io.Writer) {
 		for _, topic := range sub.Writes {
 			fmt.Fprintln(w, "  writes", topic)
 		}
-		if sub.Chooses {
-			fmt.Fprintln(w, "  writes", chosen)
+		if sub.DynamicSink {
+			fmt.Fprintln(w, "  writes", dynamicSinkLabel)
 		}
 	}
 	for _, s := range t.GlobalTables {
@@ -100,49 +100,49 @@ func (t topology) write(w io.Writer) {
 	}
 }
 
-// chosen stands for the topics that are known only when there is a record for them.
-const chosen = "a topic chosen for each record"
+// dynamicSinkLabel stands for the topics that are known only when there is a record for them.
+const dynamicSinkLabel = "a topic chosen for each record"
 
-func (s keptStore) String() string {
+func (s storeInfo) String() string {
 	if s.Topic == "" {
 		return s.Store
 	}
 	return s.Store + " (" + s.Topic + ")"
 }
 
-// notation is how a language for diagrams writes things, by an id and a name, and lines between two ids.
-type notation struct {
+// diagramSyntax is how a language for diagrams writes things, by an id and a name, and lines between two ids.
+type diagramSyntax struct {
 	begin, end        string
 	sub, topic, store string
-	arrow             string // the way of records
-	keeps             string // from a sub-topology to its store
-	logs              string // from a store to its changelog
+	flowEdge          string // the way of records
+	storeEdge         string // from a sub-topology to its store
+	changelogEdge     string // from a store to its changelog
 }
 
 var (
-	inDOT = notation{
-		begin: "digraph topology {\n  rankdir=LR\n",
-		sub:   "  %s [label=\"%s\" shape=box]\n",
-		topic: "  %s [label=\"%s\" shape=ellipse]\n",
-		store: "  %s [label=\"%s\" shape=cylinder]\n",
-		arrow: "  %s -> %s\n",
-		keeps: "  %s -> %s [dir=none]\n",
-		logs:  "  %s -> %s [style=dashed]\n",
-		end:   "}\n",
+	dotSyntax = diagramSyntax{
+		begin:         "digraph topology {\n  rankdir=LR\n",
+		sub:           "  %s [label=\"%s\" shape=box]\n",
+		topic:         "  %s [label=\"%s\" shape=ellipse]\n",
+		store:         "  %s [label=\"%s\" shape=cylinder]\n",
+		flowEdge:      "  %s -> %s\n",
+		storeEdge:     "  %s -> %s [dir=none]\n",
+		changelogEdge: "  %s -> %s [style=dashed]\n",
+		end:           "}\n",
 	}
-	inMermaid = notation{
-		begin: "flowchart LR\n",
-		sub:   "  %s[\"%s\"]\n",
-		topic: "  %s([\"%s\"])\n",
-		store: "  %s[(\"%s\")]\n",
-		arrow: "  %s --> %s\n",
-		keeps: "  %s --- %s\n",
-		logs:  "  %s -.-> %s\n",
+	mermaidSyntax = diagramSyntax{
+		begin:         "flowchart LR\n",
+		sub:           "  %s[\"%s\"]\n",
+		topic:         "  %s([\"%s\"])\n",
+		store:         "  %s[(\"%s\")]\n",
+		flowEdge:      "  %s --> %s\n",
+		storeEdge:     "  %s --- %s\n",
+		changelogEdge: "  %s -.-> %s\n",
 	}
 )
 
-// draw writes a diagram: each thing before the first line that leads to it or from it.
-func (t topology) draw(w io.Writer, in *notation) {
+// writeDiagram writes a diagram: each thing before the first line that leads to it or from it.
+func (t topology) writeDiagram(w io.Writer, syntax *diagramSyntax) {
 	ids := make(map[string]string)
 	node := func(format, name string) string {
 		id, known := ids[format+name]
@@ -153,27 +153,27 @@ func (t topology) draw(w io.Writer, in *notation) {
 		}
 		return id
 	}
-	fmt.Fprint(w, in.begin)
+	fmt.Fprint(w, syntax.begin)
 	for _, sub := range t.Subtopologies {
-		me := node(in.sub, fmt.Sprint("Sub-topology ", sub.ID))
+		subNode := node(syntax.sub, fmt.Sprint("Sub-topology ", sub.ID))
 		for _, name := range sub.Reads {
-			fmt.Fprintf(w, in.arrow, node(in.topic, name), me)
+			fmt.Fprintf(w, syntax.flowEdge, node(syntax.topic, name), subNode)
 		}
 		for _, s := range sub.Stores {
-			fmt.Fprintf(w, in.keeps, me, node(in.store, s.Store))
+			fmt.Fprintf(w, syntax.storeEdge, subNode, node(syntax.store, s.Store))
 			if s.Topic != "" {
-				fmt.Fprintf(w, in.logs, node(in.store, s.Store), node(in.topic, s.Topic))
+				fmt.Fprintf(w, syntax.changelogEdge, node(syntax.store, s.Store), node(syntax.topic, s.Topic))
 			}
 		}
 		for _, name := range sub.Writes {
-			fmt.Fprintf(w, in.arrow, me, node(in.topic, name))
+			fmt.Fprintf(w, syntax.flowEdge, subNode, node(syntax.topic, name))
 		}
-		if sub.Chooses {
-			fmt.Fprintf(w, in.arrow, me, node(in.topic, chosen))
+		if sub.DynamicSink {
+			fmt.Fprintf(w, syntax.flowEdge, subNode, node(syntax.topic, dynamicSinkLabel))
 		}
 	}
 	for _, s := range t.GlobalTables {
-		fmt.Fprintf(w, in.arrow, node(in.topic, s.Topic), node(in.store, s.Store))
+		fmt.Fprintf(w, syntax.flowEdge, node(syntax.topic, s.Topic), node(syntax.store, s.Store))
 	}
-	fmt.Fprint(w, in.end)
+	fmt.Fprint(w, syntax.end)
 }

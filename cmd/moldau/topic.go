@@ -17,7 +17,7 @@ import (
 )
 
 func newTopic(c *cli) *cobra.Command {
-	return newGroup("topic", "Create, list, describe, alter and delete topics", `  moldau topic create orders -p 6 -c retention.ms=86400000
+	return newParentCommand("topic", "Create, list, describe, alter and delete topics", `  moldau topic create orders -p 6 -c retention.ms=86400000
   moldau topic list
   moldau topic describe orders`,
 		newTopicCreate(c), newTopicList(c), newTopicDescribe(c), newTopicAlter(c), newTopicDelete(c))
@@ -45,15 +45,15 @@ func newTopicCreate(c *cli) *cobra.Command {
 		Example: `  moldau topic create orders
   moldau topic create payments refunds -p 6 -c retention.ms=86400000 -c compression.type=zstd
   moldau topic create orders --if-not-exists`,
-		Args: takes(1, many),
+		Args: argsBetween(1, unlimitedArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			settings, err := topicSettings(configs)
+			settings, err := parseTopicConfigs(configs)
 			if err != nil {
 				return err
 			}
 			for _, name := range args {
 				if err := moldau.CheckTopicName(name); err != nil {
-					return &failure{what: err.Error(), err: err}
+					return &userError{message: err.Error(), err: err}
 				}
 			}
 			return c.createTopics(cmd.Context(), args, partitions, replication, settings, ifNotExists)
@@ -66,8 +66,8 @@ func newTopicCreate(c *cli) *cobra.Command {
 	return cmd
 }
 
-// topicSettings reads the configurations of a topic that is to be created.
-func topicSettings(configs []string) (map[string]*string, error) {
+// parseTopicConfigs reads the configurations of a topic that is to be created.
+func parseTopicConfigs(configs []string) (map[string]*string, error) {
 	settings := make(map[string]*string, len(configs))
 	for _, kv := range configs {
 		change, err := parseConfigChange(kv)
@@ -79,8 +79,8 @@ func topicSettings(configs []string) (map[string]*string, error) {
 	return settings, nil
 }
 
-// asNamed returns responses in the order in which the topics were named, each once.
-func asNamed[M ~map[string]R, R any](responses M, names []string) (ordered []R) {
+// inRequestOrder returns responses in the order in which the topics were named, each once.
+func inRequestOrder[M ~map[string]R, R any](responses M, names []string) (ordered []R) {
 	for i, name := range names {
 		if r, ok := responses[name]; ok && !slices.Contains(names[:i], name) {
 			ordered = append(ordered, r)
@@ -97,18 +97,18 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 	defer cl.Close()
 	responses, err := cl.admin.CreateTopics(ctx, partitions, replication, configs, names...)
 	if err != nil {
-		return explain(err, names[0], "")
+		return translateError(err, names[0], "")
 	}
 	created := []createdTopic{}
 	var errs []error
-	for _, r := range asNamed(responses, names) {
+	for _, r := range inRequestOrder(responses, names) {
 		existed := errors.Is(r.Err, kerr.TopicAlreadyExists)
 		if r.Err != nil && !(existed && ifNotExists) {
 			message := r.ErrMessage
 			if existed {
 				message = "" // it says the same again
 			}
-			errs = append(errs, explain(r.Err, r.Topic, message))
+			errs = append(errs, translateError(r.Err, r.Topic, message))
 			continue
 		}
 		t := createdTopic{Name: r.Topic, Partitions: r.NumPartitions, Replication: r.ReplicationFactor, Existed: existed}
@@ -136,12 +136,12 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 
 // awaitTopic waits until the metadata shows the topic with a leader for every partition, so that the command that the
 // user types next finds it. The controller answers before the brokers have heard of the topic.
-func (cl *client) awaitTopic(ctx context.Context, name string, patience time.Duration) (kadm.TopicDetail, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (cl *client) awaitTopic(ctx context.Context, name string, timeout time.Duration) (kadm.TopicDetail, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		details, err := cl.topicDetails(ctx, name)
-		if d := details[name]; err == nil && allLed(d.Partitions) {
+		if d := details[name]; err == nil && allHaveLeaders(d.Partitions) {
 			return d, nil
 		}
 		select {
@@ -155,7 +155,7 @@ func (cl *client) awaitTopic(ctx context.Context, name string, patience time.Dur
 	}
 }
 
-func allLed(partitions kadm.PartitionDetails) bool {
+func allHaveLeaders(partitions kadm.PartitionDetails) bool {
 	for _, p := range partitions {
 		if p.Leader < 0 || p.Err != nil {
 			return false
@@ -183,7 +183,7 @@ func newTopicList(c *cli) *cobra.Command {
 		Example: `  moldau topic list
   moldau topic list --internal -o json
   moldau topic list --under-replicated`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
@@ -192,11 +192,11 @@ func newTopicList(c *cli) *cobra.Command {
 			defer cl.Close()
 			details, err := cl.admin.ListTopicsWithInternal(cmd.Context())
 			if err != nil {
-				return explain(err, "", "")
+				return translateError(err, "", "")
 			}
 			topics := []listedTopic{}
 			for _, d := range details.Sorted() {
-				t := summarize(d)
+				t := summarizeTopic(d)
 				if t.Internal && !internal || underReplicated && t.UnderReplicated == 0 || offline && t.Offline == 0 {
 					continue
 				}
@@ -211,7 +211,7 @@ func newTopicList(c *cli) *cobra.Command {
 				for _, t := range topics {
 					rows = append(rows, []string{t.Name, strconv.Itoa(t.Partitions), strconv.Itoa(t.Replication), t.health()})
 				}
-				table(w, []string{"TOPIC", "PARTITIONS", "REPLICATION", "HEALTH"}, rows)
+				writeTable(w, []string{"TOPIC", "PARTITIONS", "REPLICATION", "HEALTH"}, rows)
 			})
 		},
 	}
@@ -221,7 +221,7 @@ func newTopicList(c *cli) *cobra.Command {
 	return cmd
 }
 
-func summarize(d kadm.TopicDetail) listedTopic {
+func summarizeTopic(d kadm.TopicDetail) listedTopic {
 	t := listedTopic{
 		Name:        d.Topic,
 		ID:          moldau.TopicID(d.ID).String(),
@@ -265,7 +265,7 @@ Records keep their partition; with more partitions, new records of a key may go 
 		Example: `  moldau topic alter orders --partitions 12
   moldau topic alter orders -c retention.ms=3600000 -c cleanup.policy+=compact
   moldau topic alter orders --delete-config retention.ms`,
-		Args:              takes(1, many),
+		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			changes, err := parseConfigChanges(configs, deletes)
@@ -306,11 +306,11 @@ Records keep their partition; with more partitions, new records of a key may go 
 func (cl *client) setPartitions(ctx context.Context, n int, topics []string) error {
 	responses, err := cl.admin.UpdatePartitions(ctx, n, topics...)
 	if err != nil {
-		return explain(err, topics[0], "")
+		return translateError(err, topics[0], "")
 	}
 	var errs []error
 	for _, r := range responses.Sorted() {
-		errs = append(errs, explain(r.Err, r.Topic, r.ErrMessage))
+		errs = append(errs, translateError(r.Err, r.Topic, r.ErrMessage))
 	}
 	return errors.Join(errs...)
 }
@@ -322,13 +322,13 @@ func newTopicDelete(c *cli) *cobra.Command {
 		Short: "Delete topics and all their records, without asking",
 		Example: `  moldau topic delete orders
   moldau topic delete orders payments --if-exists`,
-		Args:              takes(1, many),
+		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if i := slices.IndexFunc(args, moldau.IsInternalTopic); i >= 0 && !internal {
-				return &failure{
-					what: fmt.Sprintf("nothing is deleted: %s is where the cluster keeps the state of all groups or transactions", args[i]),
-					try:  "if that is to be lost, say so with --internal",
+				return &userError{
+					message: fmt.Sprintf("nothing is deleted: %s is where the cluster keeps the state of all groups or transactions", args[i]),
+					hint:    "if that is to be lost, say so with --internal",
 				}
 			}
 			cl, err := c.connect(cmd.Context())
@@ -338,23 +338,23 @@ func newTopicDelete(c *cli) *cobra.Command {
 			defer cl.Close()
 			responses, err := cl.admin.DeleteTopics(cmd.Context(), args...)
 			if err != nil {
-				return explain(err, args[0], "")
+				return translateError(err, args[0], "")
 			}
 			deleted := []string{}
 			var errs []error
-			for _, r := range asNamed(responses, args) {
+			for _, r := range inRequestOrder(responses, args) {
 				switch {
 				case r.Err == nil:
 					deleted = append(deleted, r.Topic)
 				case ifExists && errors.Is(r.Err, kerr.UnknownTopicOrPartition):
 				case errors.Is(r.Err, kerr.UnknownTopicOrPartition):
-					errs = append(errs, &failure{
-						what: fmt.Sprintf("topic %s does not exist (%s)", r.Topic, kerr.UnknownTopicOrPartition.Message),
-						try:  "see what there is: moldau topic list (--if-exists makes this no error)",
-						err:  r.Err,
+					errs = append(errs, &userError{
+						message: fmt.Sprintf("topic %s does not exist (%s)", r.Topic, kerr.UnknownTopicOrPartition.Message),
+						hint:    "see what there is: moldau topic list (--if-exists makes this no error)",
+						err:     r.Err,
 					})
 				default:
-					errs = append(errs, explain(r.Err, r.Topic, r.ErrMessage))
+					errs = append(errs, translateError(r.Err, r.Topic, r.ErrMessage))
 				}
 			}
 			err = c.print(map[string][]string{"deleted": deleted}, func(w io.Writer) {

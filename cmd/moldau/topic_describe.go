@@ -47,7 +47,7 @@ START and END are the first offset and the one after the last that consumers can
 is the log of the leader on its disk. Of the configurations those are shown that are not defaults.`,
 		Example: `  moldau topic describe orders
   moldau topic describe orders --all-configs -o json`,
-		Args:              takes(1, many),
+		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := c.connect(cmd.Context())
@@ -89,17 +89,17 @@ func (cl *client) describeTopic(ctx context.Context, d kadm.TopicDetail, allConf
 		Internal:    d.IsInternal,
 		Replication: d.Partitions.NumReplicas(),
 	}
-	led := make(map[string][]int32, 1)
+	withLeader := make(map[string][]int32, 1)
 	for _, p := range d.Partitions.Sorted() {
 		if p.Leader >= 0 {
-			led[d.Topic] = append(led[d.Topic], p.Partition)
+			withLeader[d.Topic] = append(withLeader[d.Topic], p.Partition)
 		}
 	}
-	starts, err := cl.listOffsets(ctx, led, timestampEarliest, readUncommitted)
+	starts, err := cl.listOffsets(ctx, withLeader, timestampEarliest, readUncommitted)
 	if err != nil {
 		return t, err
 	}
-	ends, err := cl.listOffsets(ctx, led, timestampLatest, readUncommitted)
+	ends, err := cl.listOffsets(ctx, withLeader, timestampLatest, readUncommitted)
 	if err != nil {
 		return t, err
 	}
@@ -136,7 +136,7 @@ func (cl *client) logSizes(ctx context.Context, d kadm.TopicDetail) map[int32]in
 }
 
 func (t describedTopic) write(w io.Writer) {
-	fields(w,
+	writeFields(w,
 		"topic", t.Name,
 		"id", t.ID,
 		"partitions", strconv.Itoa(len(t.Partitions)),
@@ -150,14 +150,14 @@ func (t describedTopic) write(w io.Writer) {
 			leader = strconv.Itoa(int(p.Leader))
 		}
 		if p.Bytes != nil {
-			size = byteSize(float64(*p.Bytes))
+			size = formatBytes(float64(*p.Bytes))
 		}
 		rows = append(rows, []string{
-			strconv.Itoa(int(p.Partition)), leader, strconv.Itoa(int(p.LeaderEpoch)), ints(p.Replicas), ints(p.ISR),
-			optional(p.Start), optional(p.End), size,
+			strconv.Itoa(int(p.Partition)), leader, strconv.Itoa(int(p.LeaderEpoch)), formatInts(p.Replicas), formatInts(p.ISR),
+			formatOptional(p.Start), formatOptional(p.End), size,
 		})
 	}
-	table(w, []string{"PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "START", "END", "SIZE"}, rows)
+	writeTable(w, []string{"PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "START", "END", "SIZE"}, rows)
 	if len(t.Configs) > 0 {
 		fmt.Fprintln(w)
 		writeConfigs(w, t.Configs)

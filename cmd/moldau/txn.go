@@ -13,7 +13,7 @@ import (
 )
 
 func newTransaction(c *cli) *cobra.Command {
-	return newGroup("txn", "List, describe and end transactions", `  moldau txn list --state Ongoing
+	return newParentCommand("txn", "List, describe and end transactions", `  moldau txn list --state Ongoing
   moldau txn describe billing-1
   moldau txn abort billing-1
   moldau txn find-hanging
@@ -36,7 +36,7 @@ func newTxnList(c *cli) *cobra.Command {
 		Short: "List transactional ids",
 		Example: `  moldau txn list
   moldau txn list --state Ongoing -o json`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
@@ -45,7 +45,7 @@ func newTxnList(c *cli) *cobra.Command {
 			defer cl.Close()
 			listed, err := cl.admin.ListTransactions(cmd.Context(), nil, states)
 			if err != nil {
-				return explain(err, "", "")
+				return translateError(err, "", "")
 			}
 			txns := []listedTxn{}
 			for _, t := range listed.Sorted() {
@@ -64,11 +64,11 @@ func newTxnList(c *cli) *cobra.Command {
 				for _, t := range txns {
 					rows = append(rows, []string{t.ID, t.State, strconv.FormatInt(t.Producer, 10), strconv.Itoa(int(t.Coordinator))})
 				}
-				table(w, []string{"ID", "STATE", "PRODUCER", "COORDINATOR"}, rows)
+				writeTable(w, []string{"ID", "STATE", "PRODUCER", "COORDINATOR"}, rows)
 			})
 		},
 	}
-	cmd.Flags().Var(newChoices(&states, "Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead"), "state",
+	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead"), "state",
 		"only those in these states: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort")
 	return cmd
 }
@@ -95,7 +95,7 @@ func newTxnDescribe(c *cli) *cobra.Command {
 		Short: "Show the producer, the transaction and the partitions of transactional ids",
 		Example: `  moldau txn describe billing-1
   moldau txn describe billing-1 billing-2 -o json`,
-		Args: takes(1, many),
+		Args: argsBetween(1, unlimitedArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
@@ -124,12 +124,12 @@ func (cl *client) describeTxns(ctx context.Context, ids []string) ([]describedTx
 	}
 	described, err := cl.admin.DescribeTransactions(ctx, ids...)
 	if err != nil {
-		return nil, explain(err, "", "")
+		return nil, translateError(err, "", "")
 	}
 	var list []describedTxn
 	for _, d := range described.Sorted() {
 		if d.Err != nil {
-			return nil, explain(d.Err, d.TxnID, "")
+			return nil, translateError(d.Err, d.TxnID, "")
 		}
 		t := describedTxn{
 			ID: d.TxnID, State: d.State, Producer: d.ProducerID, Epoch: d.ProducerEpoch, TimeoutSeconds: float64(d.TimeoutMillis) / 1000,
@@ -171,16 +171,16 @@ type openTxn struct {
 	LastWrite        time.Time `json:"lastWrite"`
 }
 
-// openTxns are the transactions that are open in topics, or in those partitions of them that are given.
-func (cl *client) openTxns(ctx context.Context, topics kadm.TopicsSet) ([]openTxn, error) {
+// listOpenTxns are the transactions that are open in topics, or in those partitions of them that are given.
+func (cl *client) listOpenTxns(ctx context.Context, topics kadm.TopicsSet) ([]openTxn, error) {
 	described, err := cl.admin.DescribeProducers(ctx, topics)
 	if err != nil {
-		return nil, explain(err, "", "")
+		return nil, translateError(err, "", "")
 	}
 	var open []openTxn
 	for _, p := range described.SortedPartitions() {
 		if p.Err != nil {
-			return nil, explain(p.Err, p.Topic, p.ErrMessage)
+			return nil, translateError(p.Err, p.Topic, p.ErrMessage)
 		}
 		for _, d := range p.ActiveProducers.Sorted() {
 			if d.CurrentTxnStartOffset >= 0 {

@@ -20,8 +20,8 @@ type abortedTxn struct {
 	Partitions []txnPartition `json:"partitions"`
 }
 
-// abortWhole has the coordinator abort the open transaction of a transactional id.
-func (c *cli) abortWhole(ctx context.Context, id string) error {
+// abortByID has the coordinator abort the open transaction of a transactional id.
+func (c *cli) abortByID(ctx context.Context, id string) error {
 	if id == "" {
 		return usagef("the transactional id is empty")
 	}
@@ -39,15 +39,15 @@ func (c *cli) abortWhole(ctx context.Context, id string) error {
 	}
 	d := described[0]
 	if d.State != "Ongoing" {
-		return &failure{what: fmt.Sprintf("%s has no open transaction: it is %s", id, d.State), try: "see which have: moldau txn list --state Ongoing"}
+		return &userError{message: fmt.Sprintf("%s has no open transaction: it is %s", id, d.State), hint: "see which have: moldau txn list --state Ongoing"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	if err := cl.fence(ctx, d); err != nil {
-		return &failure{
-			what: fmt.Sprintf("the transaction of %s is not known to be aborted: %v", id, explain(err, "", "")),
-			try:  "look at: moldau txn describe " + id,
-			err:  err,
+	if err := cl.fenceProducer(ctx, d); err != nil {
+		return &userError{
+			message: fmt.Sprintf("the transaction of %s is not known to be aborted: %v", id, translateError(err, "", "")),
+			hint:    "look at: moldau txn describe " + id,
+			err:     err,
 		}
 	}
 	return c.print(abortedTxn{id, d.Producer, d.Epoch, d.Partitions}, func(w io.Writer) {
@@ -55,9 +55,9 @@ func (c *cli) abortWhole(ctx context.Context, id string) error {
 	})
 }
 
-// fence does what a new producer with the id of d does, and returns once the markers of what was open are written (T-3).
+// fenceProducer does what a new producer with the id of d does, and returns once the markers of what was open are written (T-3).
 // The id keeps its time-out.
-func (cl *client) fence(ctx context.Context, d describedTxn) error {
+func (cl *client) fenceProducer(ctx context.Context, d describedTxn) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &d.ID, int32(math.Round(d.TimeoutSeconds*1000))
 	for {
@@ -71,7 +71,7 @@ func (cl *client) fence(ctx context.Context, d describedTxn) error {
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(retryPause):
+		case <-time.After(retryBackoff):
 		}
 	}
 }

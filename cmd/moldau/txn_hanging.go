@@ -14,7 +14,7 @@ import (
 )
 
 func newTxnFindHanging(c *cli) *cobra.Command {
-	var older time.Duration
+	var olderThan time.Duration
 	cmd := &cobra.Command{
 		Use:   "find-hanging [TOPIC...]",
 		Short: "Find transactions that are open in a partition and that no coordinator knows of",
@@ -24,14 +24,14 @@ Who reads committed records waits before such a transaction. Moldau aborts it at
 the longest time-out of a transaction, Apache Kafka never does, and "moldau txn abort" does at once. All topics are looked at, or those that are named.`,
 		Example: `  moldau txn find-hanging
   moldau txn find-hanging orders --older 1h`,
-		Args: takes(0, many),
+		Args: argsBetween(0, unlimitedArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer cl.Close()
-			hanging, err := cl.hangingTxns(cmd.Context(), args, c.now().Add(-older))
+			hanging, err := cl.findHangingTxns(cmd.Context(), args, c.now().Add(-olderThan))
 			if err != nil {
 				return err
 			}
@@ -45,27 +45,27 @@ the longest time-out of a transaction, Apache Kafka never does, and "moldau txn 
 					rows = append(rows, []string{o.Topic, strconv.Itoa(int(o.Partition)), strconv.FormatInt(o.Producer, 10), strconv.Itoa(int(o.Epoch)),
 						strconv.FormatInt(o.Start, 10), o.LastWrite.UTC().Format(time.RFC3339)})
 				}
-				table(w, []string{"TOPIC", "PARTITION", "PRODUCER", "EPOCH", "START OFFSET", "LAST WRITE"}, rows)
+				writeTable(w, []string{"TOPIC", "PARTITION", "PRODUCER", "EPOCH", "START OFFSET", "LAST WRITE"}, rows)
 			})
 		},
 	}
-	cmd.Flags().DurationVar(&older, "older", time.Minute, "only where the producer has written nothing for this time")
+	cmd.Flags().DurationVar(&olderThan, "older", time.Minute, "only where the producer has written nothing for this time")
 	return cmd
 }
 
-// hangingTxns are the open transactions of topics, of all where none is named, that have written nothing since before and that no
+// findHangingTxns are the open transactions of topics, of all where none is named, that have written nothing since before and that no
 // transactional id has.
-func (cl *client) hangingTxns(ctx context.Context, topics []string, before time.Time) ([]openTxn, error) {
+func (cl *client) findHangingTxns(ctx context.Context, topics []string, before time.Time) ([]openTxn, error) {
 	details, err := cl.admin.ListTopicsWithInternal(ctx, topics...)
 	if err != nil {
-		return nil, explain(err, "", "")
+		return nil, translateError(err, "", "")
 	}
 	for _, d := range details.Sorted() {
 		if d.Err != nil {
-			return nil, explain(d.Err, d.Topic, "")
+			return nil, translateError(d.Err, d.Topic, "")
 		}
 	}
-	open, err := cl.openTxns(ctx, details.TopicsSet())
+	open, err := cl.listOpenTxns(ctx, details.TopicsSet())
 	if err != nil {
 		return nil, err
 	}
@@ -73,27 +73,27 @@ func (cl *client) hangingTxns(ctx context.Context, topics []string, before time.
 	if len(open) == 0 {
 		return []openTxn{}, nil
 	}
-	known, err := cl.txnsOfProducers(ctx, open...)
+	known, err := cl.describeProducerTxns(ctx, open...)
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(open, func(o openTxn) bool { return slices.ContainsFunc(known, o.partOf) }), nil
+	return slices.DeleteFunc(open, func(o openTxn) bool { return slices.ContainsFunc(known, o.isPartOf) }), nil
 }
 
-// txnsOfProducers is what the coordinators know of the producers of open.
-func (cl *client) txnsOfProducers(ctx context.Context, open ...openTxn) ([]describedTxn, error) {
+// describeProducerTxns is what the coordinators know of the producers of open.
+func (cl *client) describeProducerTxns(ctx context.Context, open ...openTxn) ([]describedTxn, error) {
 	var producers []int64
 	for _, o := range open {
 		producers = append(producers, o.Producer)
 	}
 	listed, err := cl.admin.ListTransactions(ctx, producers, nil)
 	if err != nil {
-		return nil, explain(err, "", "")
+		return nil, translateError(err, "", "")
 	}
 	return cl.describeTxns(ctx, listed.TransactionalIDs())
 }
 
-func (o openTxn) partOf(d describedTxn) bool {
+func (o openTxn) isPartOf(d describedTxn) bool {
 	return d.Producer == o.Producer && slices.Contains(d.Partitions, txnPartition{o.Topic, o.Partition})
 }
 
@@ -113,14 +113,14 @@ that its coordinator knows of is refused: the marker would tear it, and its comm
 		Example: `  moldau txn abort billing-1
   moldau txn abort orders 3
   moldau txn abort orders 3 --producer 4017`,
-		Args:              takes(1, 2),
+		Args:              argsBetween(1, 2),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				if force || cmd.Flags().Changed("producer") {
 					return usagef("--producer and --force go with TOPIC PARTITION, not with a transactional id")
 				}
-				return c.abortWhole(cmd.Context(), args[0])
+				return c.abortByID(cmd.Context(), args[0])
 			}
 			partition, err := strconv.ParseInt(args[1], 10, 32)
 			if err != nil || partition < 0 {
@@ -131,7 +131,7 @@ that its coordinator knows of is refused: the marker would tear it, and its comm
 				return err
 			}
 			defer cl.Close()
-			o, err := cl.abortTxn(cmd.Context(), args[0], int32(partition), producer, force)
+			o, err := cl.abortInPartition(cmd.Context(), args[0], int32(partition), producer, force)
 			if err != nil {
 				return err
 			}
@@ -145,25 +145,25 @@ that its coordinator knows of is refused: the marker would tear it, and its comm
 	return cmd
 }
 
-// abortTxn aborts the one transaction that is open in a partition, or that of a producer; without force only if it hangs.
-func (cl *client) abortTxn(ctx context.Context, topic string, partition int32, producer int64, force bool) (openTxn, error) {
+// abortInPartition aborts the one transaction that is open in a partition, or that of a producer; without force only if it hangs.
+func (cl *client) abortInPartition(ctx context.Context, topic string, partition int32, producer int64, force bool) (openTxn, error) {
 	details, err := cl.topicDetails(ctx, topic)
 	if err != nil {
 		return openTxn{}, err
 	}
 	if _, ok := details[topic].Partitions[partition]; !ok {
-		return openTxn{}, &failure{what: fmt.Sprintf("topic %s has no partition %d", topic, partition), try: "moldau topic describe " + topic}
+		return openTxn{}, &userError{message: fmt.Sprintf("topic %s has no partition %d", topic, partition), hint: "moldau topic describe " + topic}
 	}
 	set := kadm.TopicsSet{}
 	set.Add(topic, partition)
-	open, err := cl.openTxns(ctx, set)
+	open, err := cl.listOpenTxns(ctx, set)
 	if err != nil {
 		return openTxn{}, err
 	}
 	open = slices.DeleteFunc(open, func(o openTxn) bool { return producer >= 0 && o.Producer != producer })
 	switch {
 	case len(open) == 0:
-		return openTxn{}, &failure{what: fmt.Sprintf("no such transaction is open in %s/%d", topic, partition), try: "see what hangs: moldau txn find-hanging"}
+		return openTxn{}, &userError{message: fmt.Sprintf("no such transaction is open in %s/%d", topic, partition), hint: "see what hangs: moldau txn find-hanging"}
 	case len(open) > 1:
 		return openTxn{}, usagef("%d transactions are open in %s/%d: say which with --producer; the first is that of producer %d", len(open), topic, partition, open[0].Producer)
 	}
@@ -177,31 +177,31 @@ func (cl *client) abortTxn(ctx context.Context, topic string, partition int32, p
 		ProducerID: o.Producer, ProducerEpoch: o.Epoch, CoordinatorEpoch: max(o.CoordinatorEpoch, 0), Topics: set,
 	})
 	if err != nil {
-		return openTxn{}, explain(err, topic, "")
+		return openTxn{}, translateError(err, topic, "")
 	}
 	errs := []error{}
-	responses.EachPartition(func(p kadm.TxnMarkersPartitionResponse) { errs = append(errs, explain(p.Err, topic, "")) })
+	responses.EachPartition(func(p kadm.TxnMarkersPartitionResponse) { errs = append(errs, translateError(p.Err, topic, "")) })
 	return o, errors.Join(errs...)
 }
 
 // checkHanging returns an error unless o hangs.
 func (cl *client) checkHanging(ctx context.Context, o openTxn) error {
-	known, err := cl.txnsOfProducers(ctx, o)
+	known, err := cl.describeProducerTxns(ctx, o)
 	if err != nil {
-		return &failure{what: fmt.Sprintf("whether the transaction hangs is not known: %v", err), try: "try again; --force does not ask, and may tear it", err: err}
+		return &userError{message: fmt.Sprintf("whether the transaction hangs is not known: %v", err), hint: "try again; --force does not ask, and may tear it", err: err}
 	}
-	what := fmt.Sprintf("the transaction of producer %d in %s/%d does not hang", o.Producer, o.Topic, o.Partition)
-	if i := slices.IndexFunc(known, o.partOf); i >= 0 {
+	notHanging := fmt.Sprintf("the transaction of producer %d in %s/%d does not hang", o.Producer, o.Topic, o.Partition)
+	if i := slices.IndexFunc(known, o.isPartOf); i >= 0 {
 		d := known[i]
-		return &failure{
-			what: fmt.Sprintf("%s: its coordinator knows it as %s (%s), and would commit it without this part", what, d.ID, d.State),
-			try:  fmt.Sprintf("end all of it with: moldau txn abort %s, or wait for its time-out of %s; --force tears it", d.ID, inSeconds(d.TimeoutSeconds)),
+		return &userError{
+			message: fmt.Sprintf("%s: its coordinator knows it as %s (%s), and would commit it without this part", notHanging, d.ID, d.State),
+			hint:    fmt.Sprintf("end all of it with: moldau txn abort %s, or wait for its time-out of %s; --force tears it", d.ID, formatSecondsAsDuration(d.TimeoutSeconds)),
 		}
 	}
 	// A sees the transaction open; B commits it; A hears that no coordinator has it; B begins the next, which A's marker would tear.
-	open, err := cl.openTxns(ctx, kadm.TopicsSet{o.Topic: {o.Partition: {}}})
+	open, err := cl.listOpenTxns(ctx, kadm.TopicsSet{o.Topic: {o.Partition: {}}})
 	if err == nil && !slices.ContainsFunc(open, func(still openTxn) bool { return still.Start == o.Start }) {
-		return &failure{what: what + ": it has ended meanwhile", try: "see what hangs: moldau txn find-hanging"}
+		return &userError{message: notHanging + ": it has ended meanwhile", hint: "see what hangs: moldau txn find-hanging"}
 	}
 	return err
 }

@@ -10,11 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// TestLifeOfATransaction looks at a transaction from its begin to its end, and tears one in a partition.
-func TestLifeOfATransaction(t *testing.T) {
+// TestTransactionLifecycle looks at a transaction from its begin to its end, and tears one in a partition.
+func TestTransactionLifecycle(t *testing.T) {
 	s, topic := brokerShell(t)
 	id := "txn-of-" + topic
-	s.ok("", "topic", "create", topic, "-p", "2")
+	s.mustRun("", "topic", "create", topic, "-p", "2")
 	address := strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")
 	cl, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID(id), kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
@@ -31,17 +31,17 @@ func TestLifeOfATransaction(t *testing.T) {
 		}
 	}
 	begin()
-	if got := s.ok("", "txn", "list", "--state", "Ongoing"); !strings.Contains(got, id) {
+	if got := s.mustRun("", "txn", "list", "--state", "Ongoing"); !strings.Contains(got, id) {
 		t.Errorf("listed:\n%s", got)
 	}
 	d := s.describeTxn(id)
 	if d.State != "Ongoing" || d.Started == nil || len(d.Partitions) != 1 || d.Partitions[0] != (txnPartition{topic, 1}) {
 		t.Errorf("described as %+v", d)
 	}
-	if got := s.ok("", "txn", "describe", id); !strings.Contains(got, topic+"/1") || !strings.Contains(got, "open for") {
+	if got := s.mustRun("", "txn", "describe", id); !strings.Contains(got, topic+"/1") || !strings.Contains(got, "open for") {
 		t.Errorf("described:\n%s", got)
 	}
-	if got := s.ok("", "txn", "find-hanging", topic, "--older", "0s"); !strings.Contains(got, "no transaction hangs") {
+	if got := s.mustRun("", "txn", "find-hanging", topic, "--older", "0s"); !strings.Contains(got, "no transaction hangs") {
 		t.Errorf("its coordinator knows of it, and hanging is\n%s", got)
 	}
 	if r := s.run("", "txn", "abort", topic, "0"); r.code != exitFailed || !strings.Contains(r.stderr, "no such transaction") {
@@ -54,7 +54,7 @@ func TestLifeOfATransaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	begin()
-	if got := s.ok("", "txn", "abort", topic, "1", "--force"); !strings.Contains(got, "is aborted") {
+	if got := s.mustRun("", "txn", "abort", topic, "1", "--force"); !strings.Contains(got, "is aborted") {
 		t.Errorf("abort:\n%s", got)
 	}
 	if r := s.run("", "txn", "abort", topic, "1"); r.code != exitFailed {
@@ -63,7 +63,7 @@ func TestLifeOfATransaction(t *testing.T) {
 	if r := s.run("", "txn", "abort", topic, "9"); r.code != exitFailed || !strings.Contains(r.stderr, topic+" has no partition 9") {
 		t.Errorf("abort in a partition that is not there: %d %s", r.code, r.stderr)
 	}
-	if got := s.ok("", "txn", "list", "--state", "Dead"); got != "no transactional id is Dead\n" {
+	if got := s.mustRun("", "txn", "list", "--state", "Dead"); got != "no transactional id is Dead\n" {
 		t.Errorf("listed %q", got)
 	}
 	if r := s.run("", "txn", "describe", "nobody"); r.code != exitFailed || !strings.Contains(r.stderr, "nobody") {
@@ -74,17 +74,17 @@ func TestLifeOfATransaction(t *testing.T) {
 func (s shell) describeTxn(id string) describedTxn {
 	s.t.Helper()
 	var txns []describedTxn
-	if err := json.Unmarshal([]byte(s.ok("", "txn", "describe", id, "-o", "json")), &txns); err != nil {
+	if err := json.Unmarshal([]byte(s.mustRun("", "txn", "describe", id, "-o", "json")), &txns); err != nil {
 		s.t.Fatal(err)
 	}
 	return txns[0]
 }
 
-// TestLastRecordsOfTransactions: the last few are records, though a topic that is written by transactions ends in a marker and has
+// TestConsumeLastRecordsSkipsMarkersAndAborted: the last few are records, though a topic that is written by transactions ends in a marker and has
 // offsets that nobody is shown.
-func TestLastRecordsOfTransactions(t *testing.T) {
+func TestConsumeLastRecordsSkipsMarkersAndAborted(t *testing.T) {
 	s, topic := brokerShell(t)
-	s.ok("", "topic", "create", topic)
+	s.mustRun("", "topic", "create", topic)
 	address := strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")
 	cl, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("txn-of-"+topic), kgo.DefaultProduceTopic(topic))
 	if err != nil {
@@ -103,24 +103,24 @@ func TestLastRecordsOfTransactions(t *testing.T) {
 		}
 	}
 	for from, want := range map[string]string{"-1": "f\n", "-2": "b\nf\n", "-3": "a\nb\nf\n", "-9": "a\nb\nf\n"} {
-		if got := s.ok("", "consume", topic, "--from", from, "--until", "end"); got != want {
+		if got := s.mustRun("", "consume", topic, "--from", from, "--until", "end"); got != want {
 			t.Errorf("from %s: %q, want %q", from, got, want)
 		}
 	}
-	if got := s.ok("", "consume", topic, "--from", "-2", "--until", "end", "--isolation", "read_uncommitted"); got != "f\ng\n" {
+	if got := s.mustRun("", "consume", topic, "--from", "-2", "--until", "end", "--isolation", "read_uncommitted"); got != "f\ng\n" {
 		t.Errorf("the last two of all: %q", got)
 	}
 }
 
 // A transaction that no coordinator knows of is aborted without --force.
-func TestAbortOfWhatHangs(t *testing.T) {
+func TestAbortHangingTransaction(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts brokers")
 	}
 	dir := t.TempDir()
-	s, stop := serving(t, dir)
-	s.ok("", "topic", "create", "orders")
-	s.ok("a", "produce", "orders")
+	s, stop := startBrokerInDir(t, dir)
+	s.mustRun("", "topic", "create", "orders")
+	s.mustRun("a", "produce", "orders")
 	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.TransactionalID("lost"))
 	if err != nil {
 		t.Fatal(err)
@@ -134,9 +134,9 @@ func TestAbortOfWhatHangs(t *testing.T) {
 	}
 	stop()
 	other := t.TempDir() // of a broker that gets the segment, and has never heard of the transactional id
-	s, stop = serving(t, other)
-	s.ok("", "topic", "create", "orders")
-	s.ok("a", "produce", "orders")
+	s, stop = startBrokerInDir(t, other)
+	s.mustRun("", "topic", "create", "orders")
+	s.mustRun("a", "produce", "orders")
 	stop()
 	const segment = "orders-0/00000000000000000000.log"
 	if err := os.Rename(filepath.Join(dir, segment), filepath.Join(other, segment)); err != nil {
@@ -145,12 +145,12 @@ func TestAbortOfWhatHangs(t *testing.T) {
 	if err := os.Remove(filepath.Join(other, ".kafka_cleanshutdown")); err != nil {
 		t.Fatal(err)
 	}
-	s, _ = serving(t, other)
-	s.ok("", "txn", "abort", "orders", "0")
+	s, _ = startBrokerInDir(t, other)
+	s.mustRun("", "txn", "abort", "orders", "0")
 }
 
-// transacting returns a producer, whose transactional id is the topic's name, with a transaction that has value in each of partitions.
-func (s shell) transacting(topic, value string, partitions ...int32) *kgo.Client {
+// beginTransaction returns a producer, whose transactional id is the topic's name, with a transaction that has value in each of partitions.
+func (s shell) beginTransaction(topic, value string, partitions ...int32) *kgo.Client {
 	s.t.Helper()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.TransactionalID(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
@@ -175,21 +175,21 @@ func TestAbortByTransactionalID(t *testing.T) {
 			t.Errorf("an unknown id: %d %s", r.code, r.stderr)
 		}
 	}
-	s.ok("", "topic", "create", name, "-p", "2")
-	producer := s.transacting(name, "aborted", 0, 1)
-	s.ok("behind", "produce", name, "-p", "1")
+	s.mustRun("", "topic", "create", name, "-p", "2")
+	producer := s.beginTransaction(name, "aborted", 0, 1)
+	s.mustRun("behind", "produce", name, "-p", "1")
 	if r := s.run("", "txn", "abort", name, "--force"); r.code != exitUsage {
 		t.Errorf("with a flag that is for a partition: %d %s", r.code, r.stderr)
 	}
 	before := s.describeTxn(name)
 	var aborted abortedTxn
-	if err := json.Unmarshal([]byte(s.ok("", "txn", "abort", name, "-o", "json")), &aborted); err != nil || len(aborted.Partitions) != 2 {
+	if err := json.Unmarshal([]byte(s.mustRun("", "txn", "abort", name, "-o", "json")), &aborted); err != nil || len(aborted.Partitions) != 2 {
 		t.Errorf("aborted %+v, %v", aborted, err)
 	}
 	if err := producer.EndTransaction(t.Context(), kgo.TryCommit); err == nil {
 		t.Error("the producer is not fenced")
 	}
-	if got := s.ok("", "consume", name, "--until", "end"); got != "behind\n" {
+	if got := s.mustRun("", "consume", name, "--until", "end"); got != "behind\n" {
 		t.Errorf("read %q", got)
 	}
 	epoch := s.describeTxn(name).Epoch

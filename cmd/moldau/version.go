@@ -63,7 +63,7 @@ func newVersion(c *cli) *cobra.Command {
 		Short: "Print which Moldau this is",
 		Example: `  moldau version
   moldau version -o json`,
-		Args: takes(0, 0),
+		Args: argsBetween(0, 0),
 		RunE: func(*cobra.Command, []string) error {
 			v := readVersion()
 			return c.print(v, func(w io.Writer) {
@@ -75,7 +75,7 @@ func newVersion(c *cli) *cobra.Command {
 					}
 					pairs = append(pairs, "commit", commit, "time", v.Time)
 				}
-				fields(w, append(pairs, "go", v.Go, "platform", v.Platform)...)
+				writeFields(w, append(pairs, "go", v.Go, "platform", v.Platform)...)
 			})
 		},
 	}

@@ -43,14 +43,14 @@ func TestQueries(t *testing.T) {
 		}
 		d.Advance(10 * time.Second)
 	}
-	answers := plain.Answers(m)
+	want := plain.Results(m)
 	for _, query := range nexmark.Queries {
 		var got []plain.Record
 		for _, r := range streamtest.Output(d, fmt.Sprint("q", query), serde.Bytes, serde.Bytes).All() {
 			got = append(got, plain.Record{Key: r.Key, Value: r.Value})
 		}
-		if what := plain.Difference(query, got, answers[query]); what != "" || len(got) == 0 {
-			t.Error(what)
+		if diff := plain.Difference(query, got, want[query]); diff != "" || len(got) == 0 {
+			t.Error(diff)
 		}
 	}
 }

@@ -67,9 +67,9 @@ type Offer struct {
 
 // q3 tells who sells things of category 10 in three states.
 func q3(m market) {
-	near := m.persons.Filter(func(_ int64, p Person) bool { return p.State == "OR" || p.State == "ID" || p.State == "CA" }).ToTable(streams.Store("near"))
-	things := m.auctions.Filter(func(_ int64, a Auction) bool { return a.Category == 10 })
-	bySeller := streams.SelectKey(things, func(_ int64, a Auction) int64 { return a.Seller })
+	near := m.persons.Filter(func(_ int64, p Person) bool { return p.State == "OR" || p.State == "ID" || p.State == "CA" }).ToTable(streams.Materialized("near"))
+	auctions := m.auctions.Filter(func(_ int64, a Auction) bool { return a.Category == 10 })
+	bySeller := streams.SelectKey(auctions, func(_ int64, a Auction) int64 { return a.Seller })
 	streams.JoinTable(bySeller, near, func(a Auction, p Person) Offer { return Offer{a.ID, p.Name, p.City, p.State} }).To("q3")
 }
 
@@ -81,7 +81,7 @@ type sale struct {
 
 // sales are those of all auctions. A bid that comes when an auction has expired is none.
 func sales(m market) streams.Table[int64, sale] {
-	auctions := m.auctions.ToTable(streams.Store("auctions"))
+	auctions := m.auctions.ToTable(streams.Materialized("auctions"))
 	bids := streams.JoinTable(m.bids, auctions, func(b Bid, a Auction) sale {
 		if b.At > a.Expires {
 			return sale{}
@@ -94,7 +94,7 @@ func sales(m market) streams.Table[int64, sale] {
 				return next
 			}
 			return best
-		}, streams.Store("sales"))
+		}, streams.Materialized("sales"))
 }
 
 // total is what an average is made of.
@@ -110,8 +110,8 @@ func q4(m market) {
 	prices := streams.GroupTable(m.sales, func(_ int64, s sale) (int64, int64) { return s.Category, s.Price })
 	totals := streams.AggregateTable(prices, serde.JSON[total](), func() total { return total{} },
 		func(_, price int64, t total) total { return total{t.Sum + price, t.Count + 1} },
-		func(_, price int64, t total) total { return total{t.Sum - price, t.Count - 1} }, streams.Store("category-totals"))
-	streams.MapTable(totals, total.average).Changes().To("q4")
+		func(_, price int64, t total) total { return total{t.Sum - price, t.Count - 1} }, streams.Materialized("category-totals"))
+	streams.MapTable(totals, total.average).ToStream().To("q4")
 }
 
 // Hot is an auction with its number of bids.
@@ -119,8 +119,8 @@ type Hot struct{ Auction, Bids int64 }
 
 // q5 is the auction with the most bids in ten seconds, every two seconds.
 func q5(m market) {
-	counts := streams.CountWindows(m.bids.GroupByKey(), streams.Hopping(10*time.Second, 2*time.Second), streams.Store("bids-per-window"))
-	byWindow := streams.Map(counts.Changes(), func(auction streams.Windowed[int64], n int64) (int64, Hot) {
+	counts := streams.CountWindows(m.bids.GroupByKey(), streams.Hopping(10*time.Second, 2*time.Second), streams.Materialized("bids-per-window"))
+	byWindow := streams.Map(counts.ToStream(), func(auction streams.Windowed[int64], n int64) (int64, Hot) {
 		return int64(auction.Start), Hot{auction.Key, n}
 	})
 	byWindow.GroupByKey().Reduce(func(a, b Hot) Hot {
@@ -128,24 +128,24 @@ func q5(m market) {
 			return b
 		}
 		return a
-	}, streams.Store("hot")).Changes().To("q5")
+	}, streams.Materialized("hot")).ToStream().To("q5")
 }
 
 // q6 is the average price of the last ten things that somebody has sold, by the end of the auctions.
 func q6(m market) {
-	bySeller := streams.GroupBy(m.sales.Changes(), func(_ int64, s sale) int64 { return s.Seller })
+	bySeller := streams.GroupBy(m.sales.ToStream(), func(_ int64, s sale) int64 { return s.Seller })
 	last := streams.Aggregate(bySeller, serde.JSON[[]sale](), func() []sale { return nil }, func(_ int64, s sale, last []sale) []sale {
 		last = append(slices.DeleteFunc(last, func(other sale) bool { return other.ID == s.ID }), s)
 		slices.SortFunc(last, func(a, b sale) int { return cmp.Or(cmp.Compare(b.Expires, a.Expires), cmp.Compare(a.ID, b.ID)) })
 		return last[:min(len(last), 10)]
-	}, streams.Store("last-sales"))
+	}, streams.Materialized("last-sales"))
 	streams.MapTable(last, func(last []sale) Average {
 		var t total
 		for _, s := range last {
 			t = total{t.Sum + s.Price, t.Count + 1}
 		}
 		return t.average()
-	}).Changes().To("q6")
+	}).ToStream().To("q6")
 }
 
 // q7 is the highest bid in each ten seconds. Most of the work is done for each auction, where the bids are.
@@ -156,9 +156,9 @@ func q7(m market) {
 		}
 		return a
 	}
-	best := streams.ReduceWindows(m.bids.GroupByKey(), streams.Tumbling(10*time.Second), higher, streams.Store("highest-of-auction"))
-	byWindow := streams.Map(best.Changes(), func(auction streams.Windowed[int64], b Bid) (int64, Bid) { return int64(auction.Start), b })
-	byWindow.GroupByKey().Reduce(higher, streams.Store("highest")).Changes().To("q7")
+	best := streams.ReduceWindows(m.bids.GroupByKey(), streams.Tumbling(10*time.Second), higher, streams.Materialized("highest-of-auction"))
+	byWindow := streams.Map(best.ToStream(), func(auction streams.Windowed[int64], b Bid) (int64, Bid) { return int64(auction.Start), b })
+	byWindow.GroupByKey().Reduce(higher, streams.Materialized("highest")).ToStream().To("q7")
 }
 
 // Newcomer has sold something in the same ten seconds as they have registered.
@@ -176,29 +176,29 @@ func q8(m market) {
 			return Newcomer{}
 		}
 		return Newcomer{p.Name, a.ID}
-	}, streams.Store("newcomers"))
+	}, streams.Materialized("newcomers"))
 	pairs.Filter(func(_ int64, n Newcomer) bool { return n.Name != "" }).To("q8")
 }
 
 // q11 is how many bids somebody makes without a break of two seconds.
 func q11(m market) {
 	byBidder := streams.GroupBy(m.bids, func(_ int64, b Bid) int64 { return b.Bidder })
-	streams.CountSessions(byBidder, streams.Session(2*time.Second), streams.Store("sessions")).
-		Changes().WithSerdes(serde.JSON[streams.Windowed[int64]](), serde.Int64).To("q11")
+	streams.CountSessions(byBidder, streams.Session(2*time.Second), streams.Materialized("sessions")).
+		ToStream().WithSerdes(serde.JSON[streams.Windowed[int64]](), serde.Int64).To("q11")
 }
 
 // q12 is how many bids of somebody arrive in each ten seconds of the clock, whatever their own times are.
 func q12(m market) {
-	arrived := streams.ProcessValues(m.bids, func() streams.Processor[int64, Bid, int64, Bid] { return arrival{} })
+	arrived := streams.ProcessValues(m.bids, func() streams.Processor[int64, Bid, int64, Bid] { return processingTime{} })
 	byBidder := streams.GroupBy(arrived, func(_ int64, b Bid) int64 { return b.Bidder })
-	streams.CountWindows(byBidder, streams.Tumbling(10*time.Second, streams.Grace(time.Minute)), streams.Store("arrivals")).
-		Changes().WithSerdes(serde.JSON[streams.Windowed[int64]](), serde.Int64).To("q12")
+	streams.CountWindows(byBidder, streams.Tumbling(10*time.Second, streams.Grace(time.Minute)), streams.Materialized("arrivals")).
+		ToStream().WithSerdes(serde.JSON[streams.Windowed[int64]](), serde.Int64).To("q12")
 }
 
-// arrival gives bids the time at which they are processed.
-type arrival struct{}
+// processingTime gives bids the time at which they are processed.
+type processingTime struct{}
 
-func (arrival) Process(c *streams.Context[int64, Bid], r streams.Record[int64, Bid]) error {
+func (processingTime) Process(c *streams.ProcessorContext[int64, Bid], r streams.Record[int64, Bid]) error {
 	r.SetTime(c.Now())
 	c.Forward(r)
 	return nil

@@ -70,13 +70,13 @@ func newGenerator(seed uint64) *generator {
 		second:   -1,
 	}
 	for i := range g.visitors {
-		g.arrive(&g.visitors[i])
+		g.replaceVisitor(&g.visitors[i])
 	}
 	return g
 }
 
-// arrive replaces v by a visitor who has just come.
-func (g *generator) arrive(v *visitor) {
+// replaceVisitor replaces v by a visitor who has just come.
+func (g *generator) replaceVisitor(v *visitor) {
 	a := &agents[pick(g.rand, agentWeights)]
 	v.agent = a.name
 	v.left = 1 + int(g.rand.Uint32N(uint32(a.views)))
@@ -101,10 +101,10 @@ func (g *generator) host() string {
 }
 
 func (g *generator) appendLine(b []byte) []byte {
-	g.pass()
+	g.advanceTime()
 	v := &g.visitors[g.rand.Uint32N(visitorsMax)]
 	if v.left == 0 {
-		g.arrive(v)
+		g.replaceVisitor(v)
 	}
 	v.left--
 	at := g.site.draw(g.rand)
@@ -115,7 +115,7 @@ func (g *generator) appendLine(b []byte) []byte {
 	}
 	copy(v.seen[1:], v.seen[:3])
 	v.seen[0] = int32(at)
-	status, size := p.answer(g.rand, cached)
+	status, size := p.respond(g.rand, cached)
 
 	b = append(append(b, v.host...), " - - ["...)
 	b = append(append(b, g.stamp...), `] "`...)
@@ -141,8 +141,8 @@ var load = [24]uint64{55, 42, 34, 30, 30, 36, 52, 78, 104, 126, 138, 142, 138, 1
 // gapMean is the mean time between two lines.
 const gapMean = 86 * time.Millisecond
 
-// pass lets time pass until the next request.
-func (g *generator) pass() {
+// advanceTime lets time pass until the next request.
+func (g *generator) advanceTime() {
 	hour := g.now / time.Hour % 24
 	g.now += time.Duration(g.rand.Uint64N(2*uint64(gapMean)) * 100 / load[hour])
 	if s := int64(g.now / time.Second); s != g.second {

@@ -25,8 +25,8 @@ const (
 	action // a POST that changes something: never cached
 )
 
-// answer draws status and size of one answer; size 0 is written as a dash.
-func (p *page) answer(r *rand.Rand, cached bool) (status string, size uint32) {
+// respond draws status and size of one answer; size 0 is written as a dash.
+func (p *page) respond(r *rand.Rand, cached bool) (status string, size uint32) {
 	n := r.Uint32N(1000)
 	switch {
 	case n < 2:
@@ -93,11 +93,11 @@ func newSite() *site {
 	for i := range 750 {
 		add("GET", "/shop/item/"+strconv.Itoa(1000+i*37), uint32(11_000+i*7919%23_000), found)
 	}
-	s.popularity()
+	s.computeWeights()
 	return s
 }
 
-func (s *site) popularity() {
+func (s *site) computeWeights() {
 	var sum uint32
 	for rank := range s.pages {
 		sum += 1 << 24 / uint32(rank+2)

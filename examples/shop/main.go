@@ -27,7 +27,7 @@ var topologies = map[string]func(*streams.Builder){"views": views, "products": p
 // accessLog are the lines that the web servers write. Their time is the one that they tell, not that of their arrival.
 func accessLog(b *streams.Builder) streams.Stream[string, pageviews.Line] {
 	return streams.Source(b, "access-log", serde.String, serde.Text[pageviews.Line](),
-		streams.TimestampFrom(func(_ string, l pageviews.Line) time.Time { return l.Time }))
+		streams.TimestampExtractor(func(_ string, l pageviews.Line) time.Time { return l.Time }))
 }
 
 func main() {
@@ -52,12 +52,12 @@ func run(name string, brokers []string, dir string) error {
 	if err != nil {
 		return err
 	}
-	kept, err := disk.Open(dir, disk.Options{})
+	engine, err := disk.Open(dir, disk.Options{})
 	if err != nil {
 		return err
 	}
-	defer kept.Close()
-	app, err := streams.New(topology, streams.Config{ApplicationID: "shop-" + name, Brokers: brokers, State: kept})
+	defer engine.Close()
+	app, err := streams.New(topology, streams.Config{ApplicationID: "shop-" + name, Brokers: brokers, State: engine})
 	if err != nil {
 		return err
 	}

@@ -13,28 +13,28 @@ type order struct {
 	Total    float64 `json:"total"`
 }
 
-const again = time.Hour // for so long a till tries
+const retryWindow = time.Hour // for so long a till tries
 
-var seen = streams.NewWindowStore("seen", serde.String, serde.Bool, again, again)
+var seen = streams.NewWindowStore("seen", serde.String, serde.Bool, retryWindow, retryWindow)
 
 // orders lets each order through once.
 func orders(b *streams.Builder) {
 	all := streams.Source(b, "orders", serde.String, serde.JSON[order]())
-	streams.ProcessValues(all, func() streams.Processor[string, order, string, order] { return &once{} }, streams.Uses(seen)).To("orders-once")
+	streams.ProcessValues(all, func() streams.Processor[string, order, string, order] { return &deduplicator{} }, streams.WithStores(seen)).To("orders-once")
 }
 
-// once remembers the number of each order at its time, and the store forgets it after an hour.
-type once struct {
-	seen *streams.WindowValues[string, bool]
+// deduplicator remembers the number of each order at its time, and the store forgets it after an hour.
+type deduplicator struct {
+	seen *streams.WindowHandle[string, bool]
 }
 
-func (o *once) Init(c *streams.Context[string, order]) error {
-	o.seen = seen.In(c)
+func (o *deduplicator) Init(c *streams.ProcessorContext[string, order]) error {
+	o.seen = seen.Open(c)
 	return nil
 }
 
-func (o *once) Process(c *streams.Context[string, order], r streams.Record[string, order]) error {
-	for _, err := range o.seen.Between(r.Key, r.Time().Add(-again), r.Time().Add(again)) {
+func (o *deduplicator) Process(c *streams.ProcessorContext[string, order], r streams.Record[string, order]) error {
+	for _, err := range o.seen.Fetch(r.Key, r.Time().Add(-retryWindow), r.Time().Add(retryWindow)) {
 		return err // nil where there is one: this is the same order
 	}
 	c.Forward(r)

@@ -20,7 +20,7 @@ type interest struct {
 
 // products tells which products are looked at, with their names and prices as they are at that time.
 func products(b *streams.Builder) {
-	catalogue := streams.TableSource(b, "products", serde.String, serde.JSON[product](), streams.Store("products"))
+	catalogue := streams.TableSource(b, "products", serde.String, serde.JSON[product](), streams.Materialized("products"))
 	byPage := streams.SelectKey(accessLog(b), func(_ string, l pageviews.Line) string { return l.Path })
 	streams.JoinTable(byPage, catalogue, func(l pageviews.Line, p product) interest { return interest{l.Host, p} }).To("interests")
 }

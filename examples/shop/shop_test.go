@@ -38,13 +38,13 @@ func lines(t *testing.T) (all []pageviews.Line) {
 	if err := pageviews.Generate(&text, 1, 30_000); err != nil {
 		t.Fatal(err)
 	}
-	came := make(map[pageviews.Line]time.Duration)
+	arrival := make(map[pageviews.Line]time.Duration)
 	late := rand.New(rand.NewPCG(1, 2))
 	for r := pageviews.NewReader(&text); r.Next(); {
 		all = append(all, r.Line())
-		came[r.Line()] = r.Line().Time.Sub(pageviews.Epoch) + time.Duration(late.Int64N(int64(9*time.Second)))
+		arrival[r.Line()] = r.Line().Time.Sub(pageviews.Epoch) + time.Duration(late.Int64N(int64(9*time.Second)))
 	}
-	slices.SortStableFunc(all, func(a, b pageviews.Line) int { return cmp.Compare(came[a], came[b]) })
+	slices.SortStableFunc(all, func(a, b pageviews.Line) int { return cmp.Compare(arrival[a], arrival[b]) })
 	return append(all, request(24*60, "-", "GET", "/"))
 }
 
@@ -178,9 +178,9 @@ func TestOrders(t *testing.T) {
 	if want := []string{"ann", "bob", "eve"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
-	kept := streamtest.Store(d, "seen", streams.WindowKeys(serde.String, again), serde.Bool)
+	stored := streamtest.Store(d, "seen", streams.TimeWindowedSerde(serde.String, retryWindow), serde.Bool)
 	first := streams.Windowed[string]{Key: "order 1", Start: moldau.Timestamp(at(10).UnixMilli()), End: moldau.Timestamp(at(70).UnixMilli())}
-	if !kept[first] {
-		t.Errorf("the store has %v, without %v", kept, first)
+	if !stored[first] {
+		t.Errorf("the store has %v, without %v", stored, first)
 	}
 }

@@ -18,8 +18,8 @@ type pageViews struct {
 func views(b *streams.Builder) {
 	byPage := streams.GroupBy(accessLog(b), func(_ string, l pageviews.Line) string { return l.Path })
 	perMinute := streams.CountWindows(byPage, streams.Tumbling(time.Minute, streams.Grace(10*time.Second)),
-		streams.Store("views"), streams.EmitFinal())
-	streams.Map(perMinute.Changes(), func(page streams.Windowed[string], n int64) (string, pageViews) {
+		streams.Materialized("views"), streams.EmitFinal())
+	streams.Map(perMinute.ToStream(), func(page streams.Windowed[string], n int64) (string, pageViews) {
 		minute, _ := page.Times()
 		return page.Key, pageViews{minute.UTC(), n}
 	}).To("views-per-minute")

@@ -20,15 +20,15 @@ type visit struct {
 func visits(b *streams.Builder) {
 	byHost := streams.GroupBy(accessLog(b), func(_ string, l pageviews.Line) string { return l.Host })
 	sessions := streams.AggregateSessions(byHost, streams.Session(30*time.Minute, streams.Grace(10*time.Second)), serde.JSON[visit](),
-		func() visit { return visit{} }, see, join, streams.Store("visits"), streams.EmitFinal())
-	streams.Map(sessions.Changes(), func(host streams.Windowed[string], v visit) (string, visit) {
+		func() visit { return visit{} }, addRequest, mergeVisits, streams.Materialized("visits"), streams.EmitFinal())
+	streams.Map(sessions.ToStream(), func(host streams.Windowed[string], v visit) (string, visit) {
 		start, end := host.Times()
 		v.Start, v.Minutes = start.UTC(), end.Sub(start).Minutes()
 		return host.Key, v
 	}).To("visits")
 }
 
-func see(_ string, l pageviews.Line, v visit) visit {
+func addRequest(_ string, l pageviews.Line, v visit) visit {
 	v.Pages++
 	if l.Method == "POST" && l.Path == "/api/v1/cart" {
 		v.Buys++
@@ -36,7 +36,7 @@ func see(_ string, l pageviews.Line, v visit) visit {
 	return v
 }
 
-// join makes one visit of two, when a line comes late that lies between them.
-func join(_ string, a, b visit) visit {
+// mergeVisits makes one visit of two, when a line comes late that lies between them.
+func mergeVisits(_ string, a, b visit) visit {
 	return visit{Pages: a.Pages + b.Pages, Buys: a.Buys + b.Buys}
 }

@@ -23,8 +23,8 @@ func topology(from, to string) (*streams.Topology, error) {
 	b := streams.NewBuilder()
 	lines := streams.Source(b, from, serde.String, serde.String)
 	words := streams.FlatMapValues(lines, strings.FieldsSeq)
-	counts := streams.GroupBy(words, func(_, word string) string { return word }).Count(streams.Store("counts"))
-	counts.Changes().To(to)
+	counts := streams.GroupBy(words, func(_, word string) string { return word }).Count(streams.Materialized("counts"))
+	counts.ToStream().To(to)
 	return b.Build()
 }
 
@@ -46,12 +46,12 @@ func run(brokers []string, from, to, dir string) error {
 	if err != nil {
 		return err
 	}
-	kept, err := disk.Open(dir, disk.Options{})
+	engine, err := disk.Open(dir, disk.Options{})
 	if err != nil {
 		return err
 	}
-	defer kept.Close()
-	app, err := streams.New(t, streams.Config{ApplicationID: "wordcount", Brokers: brokers, State: kept})
+	defer engine.Close()
+	app, err := streams.New(t, streams.Config{ApplicationID: "wordcount", Brokers: brokers, State: engine})
 	if err != nil {
 		return err
 	}

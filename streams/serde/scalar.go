@@ -11,81 +11,81 @@ import (
 // The serdes of simple values, in the formats of Kafka's serializers.
 var (
 	// String is UTF-8. Bytes that are none are kept as they are.
-	String Serde[string] = text{}
+	String Serde[string] = stringSerde{}
 	// Bytes are themselves.
-	Bytes Serde[[]byte] = raw{}
+	Bytes Serde[[]byte] = bytesSerde{}
 	// Int16, Int32 and Int64 are big-endian two's complements. Negative numbers sort behind the others; see SortedInt64.
-	Int16 Serde[int16] = short{}
-	Int32 Serde[int32] = integer{}
-	Int64 Serde[int64] = long{}
+	Int16 Serde[int16] = int16Serde{}
+	Int32 Serde[int32] = int32Serde{}
+	Int64 Serde[int64] = int64Serde{}
 	// Float32 and Float64 are the big-endian bits of IEEE 754; every NaN has the same.
-	Float32 Serde[float32] = single{}
-	Float64 Serde[float64] = double{}
+	Float32 Serde[float32] = float32Serde{}
+	Float64 Serde[float64] = float64Serde{}
 	// Bool is a byte, 0 or 1.
-	Bool Serde[bool] = boolean{}
+	Bool Serde[bool] = boolSerde{}
 
 	// SortedInt32 and SortedInt64 are big-endian with the sign turned over, so that their bytes sort as the numbers do:
 	// for keys whose ranges are asked for. Kafka has no such serde.
-	SortedInt32 Serde[int32] = sortedInteger{}
-	SortedInt64 Serde[int64] = sortedLong{}
+	SortedInt32 Serde[int32] = sortedInt32Serde{}
+	SortedInt64 Serde[int64] = sortedInt64Serde{}
 )
 
-type text struct{}
+type stringSerde struct{}
 
-func (text) Append(dst []byte, v string) ([]byte, error) { return append(dst, v...), nil }
-func (text) Decode(b []byte) (string, error)             { return string(b), nil }
-func (text) Ordered() bool                               { return true }
+func (stringSerde) Append(dst []byte, v string) ([]byte, error) { return append(dst, v...), nil }
+func (stringSerde) Decode(b []byte) (string, error)             { return string(b), nil }
+func (stringSerde) Ordered() bool                               { return true }
 
-type raw struct{}
+type bytesSerde struct{}
 
-func (raw) Append(dst, v []byte) ([]byte, error) { return append(dst, v...), nil }
-func (raw) Ordered() bool                        { return true }
+func (bytesSerde) Append(dst, v []byte) ([]byte, error) { return append(dst, v...), nil }
+func (bytesSerde) Ordered() bool                        { return true }
 
 // Decode gives no nil, which would stand for null.
-func (raw) Decode(b []byte) ([]byte, error) { return append(make([]byte, 0, len(b)), b...), nil }
+func (bytesSerde) Decode(b []byte) ([]byte, error) { return append(make([]byte, 0, len(b)), b...), nil }
 
-type short struct{}
+type int16Serde struct{}
 
-func (short) Append(dst []byte, v int16) ([]byte, error) {
+func (int16Serde) Append(dst []byte, v int16) ([]byte, error) {
 	return binary.BigEndian.AppendUint16(dst, uint16(v)), nil
 }
 
-func (short) Decode(b []byte) (int16, error) {
+func (int16Serde) Decode(b []byte) (int16, error) {
 	if len(b) != 2 {
 		return 0, wrongSize("int16", b, 2)
 	}
 	return int16(binary.BigEndian.Uint16(b)), nil
 }
 
-type integer struct{}
+type int32Serde struct{}
 
-func (integer) Append(dst []byte, v int32) ([]byte, error) {
+func (int32Serde) Append(dst []byte, v int32) ([]byte, error) {
 	return binary.BigEndian.AppendUint32(dst, uint32(v)), nil
 }
 
-func (integer) Decode(b []byte) (int32, error) {
+func (int32Serde) Decode(b []byte) (int32, error) {
 	if len(b) != 4 {
 		return 0, wrongSize("int32", b, 4)
 	}
 	return int32(binary.BigEndian.Uint32(b)), nil
 }
 
-type long struct{}
+type int64Serde struct{}
 
-func (long) Append(dst []byte, v int64) ([]byte, error) {
+func (int64Serde) Append(dst []byte, v int64) ([]byte, error) {
 	return binary.BigEndian.AppendUint64(dst, uint64(v)), nil
 }
 
-func (long) Decode(b []byte) (int64, error) {
+func (int64Serde) Decode(b []byte) (int64, error) {
 	if len(b) != 8 {
 		return 0, wrongSize("int64", b, 8)
 	}
 	return int64(binary.BigEndian.Uint64(b)), nil
 }
 
-type single struct{}
+type float32Serde struct{}
 
-func (single) Append(dst []byte, v float32) ([]byte, error) {
+func (float32Serde) Append(dst []byte, v float32) ([]byte, error) {
 	bits := math.Float32bits(v)
 	if v != v {
 		bits = 0x7fc00000 // Java's only NaN
@@ -93,16 +93,16 @@ func (single) Append(dst []byte, v float32) ([]byte, error) {
 	return binary.BigEndian.AppendUint32(dst, bits), nil
 }
 
-func (single) Decode(b []byte) (float32, error) {
+func (float32Serde) Decode(b []byte) (float32, error) {
 	if len(b) != 4 {
 		return 0, wrongSize("float32", b, 4)
 	}
 	return math.Float32frombits(binary.BigEndian.Uint32(b)), nil
 }
 
-type double struct{}
+type float64Serde struct{}
 
-func (double) Append(dst []byte, v float64) ([]byte, error) {
+func (float64Serde) Append(dst []byte, v float64) ([]byte, error) {
 	bits := math.Float64bits(v)
 	if v != v {
 		bits = 0x7ff8000000000000 // Java's only NaN; Go's ends in 1
@@ -110,23 +110,23 @@ func (double) Append(dst []byte, v float64) ([]byte, error) {
 	return binary.BigEndian.AppendUint64(dst, bits), nil
 }
 
-func (double) Decode(b []byte) (float64, error) {
+func (float64Serde) Decode(b []byte) (float64, error) {
 	if len(b) != 8 {
 		return 0, wrongSize("float64", b, 8)
 	}
 	return math.Float64frombits(binary.BigEndian.Uint64(b)), nil
 }
 
-type boolean struct{}
+type boolSerde struct{}
 
-func (boolean) Append(dst []byte, v bool) ([]byte, error) {
+func (boolSerde) Append(dst []byte, v bool) ([]byte, error) {
 	if v {
 		return append(dst, 1), nil
 	}
 	return append(dst, 0), nil
 }
 
-func (boolean) Decode(b []byte) (bool, error) {
+func (boolSerde) Decode(b []byte) (bool, error) {
 	switch {
 	case len(b) != 1:
 		return false, wrongSize("bool", b, 1)
@@ -136,33 +136,33 @@ func (boolean) Decode(b []byte) (bool, error) {
 	return b[0] == 1, nil
 }
 
-func (boolean) Ordered() bool { return true }
+func (boolSerde) Ordered() bool { return true }
 
-type sortedInteger struct{}
+type sortedInt32Serde struct{}
 
-func (sortedInteger) Append(dst []byte, v int32) ([]byte, error) {
-	return integer{}.Append(dst, v^math.MinInt32)
+func (sortedInt32Serde) Append(dst []byte, v int32) ([]byte, error) {
+	return int32Serde{}.Append(dst, v^math.MinInt32)
 }
 
-func (sortedInteger) Decode(b []byte) (int32, error) {
-	v, err := integer{}.Decode(b)
+func (sortedInt32Serde) Decode(b []byte) (int32, error) {
+	v, err := int32Serde{}.Decode(b)
 	return v ^ math.MinInt32, err
 }
 
-func (sortedInteger) Ordered() bool { return true }
+func (sortedInt32Serde) Ordered() bool { return true }
 
-type sortedLong struct{}
+type sortedInt64Serde struct{}
 
-func (sortedLong) Append(dst []byte, v int64) ([]byte, error) {
-	return long{}.Append(dst, v^math.MinInt64)
+func (sortedInt64Serde) Append(dst []byte, v int64) ([]byte, error) {
+	return int64Serde{}.Append(dst, v^math.MinInt64)
 }
 
-func (sortedLong) Decode(b []byte) (int64, error) {
-	v, err := long{}.Decode(b)
+func (sortedInt64Serde) Decode(b []byte) (int64, error) {
+	v, err := int64Serde{}.Decode(b)
 	return v ^ math.MinInt64, err
 }
 
-func (sortedLong) Ordered() bool { return true }
+func (sortedInt64Serde) Ordered() bool { return true }
 
 // UUID is the text form in lower case, 8-4-4-4-12 digits, as Kafka writes it. T is whatever type of 16 bytes a program has
 // for them.

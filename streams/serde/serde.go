@@ -30,21 +30,21 @@ func KeepsOrder[T any](s Serde[T]) bool {
 
 // Of is the serde that two functions make. They keep to what Serde says of its methods.
 func Of[T any](appendTo func(dst []byte, v T) ([]byte, error), decode func(b []byte) (T, error)) Serde[T] {
-	return pair[T]{appendTo, decode}
+	return funcSerde[T]{appendTo, decode}
 }
 
-type pair[T any] struct {
+type funcSerde[T any] struct {
 	appendTo func([]byte, T) ([]byte, error)
 	decode   func([]byte) (T, error)
 }
 
-func (p pair[T]) Append(dst []byte, v T) ([]byte, error) { return p.appendTo(dst, v) }
-func (p pair[T]) Decode(b []byte) (T, error)             { return p.decode(b) }
+func (p funcSerde[T]) Append(dst []byte, v T) ([]byte, error) { return p.appendTo(dst, v) }
+func (p funcSerde[T]) Decode(b []byte) (T, error)             { return p.decode(b) }
 
 // For is the serde that stands for a type where none was named: those of this package for string, []byte, the numbers
 // and bool. Other types have none. (D-3)
 func For[T any]() (Serde[T], bool) {
-	for _, s := range known {
+	for _, s := range defaults {
 		if s, ok := s.(Serde[T]); ok {
 			return s, true
 		}
@@ -52,8 +52,8 @@ func For[T any]() (Serde[T], bool) {
 	return nil, false
 }
 
-var known = []any{String, Bytes, Int16, Int32, Int64, Float32, Float64, Bool}
+var defaults = []any{String, Bytes, Int16, Int32, Int64, Float32, Float64, Bool}
 
-func wrongSize(what string, b []byte, want int) error {
-	return fmt.Errorf("%s of %d bytes, want %d", what, len(b), want)
+func wrongSize(typeName string, b []byte, want int) error {
+	return fmt.Errorf("%s of %d bytes, want %d", typeName, len(b), want)
 }

@@ -81,9 +81,9 @@ func roundTrip[T comparable](s Serde[T], values *rapid.Generator[T]) func(*rapid
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := s.Decode(b)
-		if err != nil || again != v {
-			t.Fatalf("%v came back as %v, %v", v, again, err)
+		decoded, err := s.Decode(b)
+		if err != nil || decoded != v {
+			t.Fatalf("%v came back as %v, %v", v, decoded, err)
 		}
 	}
 }
@@ -91,15 +91,15 @@ func roundTrip[T comparable](s Serde[T], values *rapid.Generator[T]) func(*rapid
 // TestOrder (D-5): the serdes that say so sort as their values do, and the others do not say so.
 func TestOrder(t *testing.T) {
 	t.Parallel()
-	t.Run("int32", rapid.MakeCheck(func(t *rapid.T) { sorts(t, SortedInt32, rapid.Int32(), func(a, b int32) bool { return a < b }) }))
-	t.Run("int64", rapid.MakeCheck(func(t *rapid.T) { sorts(t, SortedInt64, rapid.Int64(), func(a, b int64) bool { return a < b }) }))
-	t.Run("string", rapid.MakeCheck(func(t *rapid.T) { sorts(t, String, rapid.String(), func(a, b string) bool { return a < b }) }))
+	t.Run("int32", rapid.MakeCheck(func(t *rapid.T) { checkOrder(t, SortedInt32, rapid.Int32(), func(a, b int32) bool { return a < b }) }))
+	t.Run("int64", rapid.MakeCheck(func(t *rapid.T) { checkOrder(t, SortedInt64, rapid.Int64(), func(a, b int64) bool { return a < b }) }))
+	t.Run("string", rapid.MakeCheck(func(t *rapid.T) { checkOrder(t, String, rapid.String(), func(a, b string) bool { return a < b }) }))
 	if KeepsOrder(Int32) || KeepsOrder(Int64) || KeepsOrder(Float64) || KeepsOrder(JSON[int]()) {
 		t.Error("a serde says that it keeps the order, and does not")
 	}
 }
 
-func sorts[T any](t *rapid.T, s Serde[T], values *rapid.Generator[T], less func(a, b T) bool) {
+func checkOrder[T any](t *rapid.T, s Serde[T], values *rapid.Generator[T], less func(a, b T) bool) {
 	if !KeepsOrder(s) {
 		t.Fatal("does not say that it keeps the order")
 	}
@@ -114,32 +114,32 @@ func sorts[T any](t *rapid.T, s Serde[T], values *rapid.Generator[T], less func(
 	}
 }
 
-func TestDecodeRefuses(t *testing.T) {
+func TestDecodeErrors(t *testing.T) {
 	t.Parallel()
-	refuse := func(want string, err error) {
+	expectError := func(want string, err error) {
 		t.Helper()
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("told %v, want %q", err, want)
 		}
 	}
 	_, err := Int64.Decode([]byte("abc"))
-	refuse("int64 of 3 bytes, want 8", err)
+	expectError("int64 of 3 bytes, want 8", err)
 	_, err = Int32.Decode(make([]byte, 8))
-	refuse("int32 of 8 bytes, want 4", err)
+	expectError("int32 of 8 bytes, want 4", err)
 	_, err = Bool.Decode([]byte{2})
-	refuse("bool of the byte 0x02, want 0 or 1", err)
+	expectError("bool of the byte 0x02, want 0 or 1", err)
 	_, err = UUID[[16]byte]().Decode([]byte("123e4567-e89b-12d3-a456+426614174000"))
-	refuse("is no UUID", err)
+	expectError("is no UUID", err)
 	_, err = Text[netip.Addr]().Decode([]byte("here"))
-	refuse("unable to parse IP", err)
+	expectError("unable to parse IP", err)
 	_, err = JSON[int]().Decode([]byte(`1 2`))
-	refuse("invalid character", err)
+	expectError("invalid character", err)
 	_, err = JSON[func()]().Append(nil, nil)
-	refuse("unsupported type", err)
+	expectError("unsupported type", err)
 }
 
-// TestDecodeKeepsNothing (D-2): what was decoded stays when the bytes change.
-func TestDecodeKeepsNothing(t *testing.T) {
+// TestDecodeDoesNotAlias (D-2): what was decoded stays when the bytes change.
+func TestDecodeDoesNotAlias(t *testing.T) {
 	t.Parallel()
 	b := []byte("abc")
 	s, _ := String.Decode(b)
@@ -167,7 +167,7 @@ func TestFor(t *testing.T) {
 	}
 }
 
-func TestScalarsTakeNoMemory(t *testing.T) {
+func TestScalarsDoNotAllocate(t *testing.T) {
 	dst := make([]byte, 0, 64)
 	if n := testing.AllocsPerRun(100, func() {
 		b, _ := Int64.Append(dst, 7)
@@ -191,14 +191,14 @@ func FuzzDecode(f *testing.F) {
 	f.Add([]byte("123e4567-e89b-12d3-a456-426614174000"))
 	f.Add([]byte(`{"a":[1,null]}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		same(t, String, b)
-		same(t, Bytes, b)
-		same(t, Int16, b)
-		same(t, Int32, b)
-		same(t, Int64, b)
-		same(t, Bool, b)
-		same(t, SortedInt32, b)
-		same(t, SortedInt64, b)
+		checkReencode(t, String, b)
+		checkReencode(t, Bytes, b)
+		checkReencode(t, Int16, b)
+		checkReencode(t, Int32, b)
+		checkReencode(t, Int64, b)
+		checkReencode(t, Bool, b)
+		checkReencode(t, SortedInt32, b)
+		checkReencode(t, SortedInt64, b)
 		_, _ = Float32.Decode(b)
 		_, _ = Float64.Decode(b)
 		_, _ = UUID[[16]byte]().Decode(b)
@@ -206,7 +206,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-func same[T any](t *testing.T, s Serde[T], b []byte) {
+func checkReencode[T any](t *testing.T, s Serde[T], b []byte) {
 	v, err := s.Decode(b)
 	if err != nil {
 		return

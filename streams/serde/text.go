@@ -8,20 +8,20 @@ func Text[T encoding.TextMarshaler, P interface {
 	*T
 	encoding.TextUnmarshaler
 }]() Serde[T] {
-	return textual[T, P]{}
+	return textSerde[T, P]{}
 }
 
-type textual[T encoding.TextMarshaler, P interface {
+type textSerde[T encoding.TextMarshaler, P interface {
 	*T
 	encoding.TextUnmarshaler
 }] struct{}
 
-func (textual[T, P]) Append(dst []byte, v T) ([]byte, error) {
+func (textSerde[T, P]) Append(dst []byte, v T) ([]byte, error) {
 	b, err := v.MarshalText()
 	return append(dst, b...), err
 }
 
-func (textual[T, P]) Decode(b []byte) (v T, err error) {
+func (textSerde[T, P]) Decode(b []byte) (v T, err error) {
 	err = P(&v).UnmarshalText(b)
 	return v, err
 }

@@ -83,12 +83,12 @@ func (b *Batch) All() iter.Seq[Change] {
 
 func (b *Batch) at(i int) Change {
 	c, key := &b.changes[i], b.key(i)
-	value := b.begin(i) + len(key)
+	value := b.keyOffset(i) + len(key)
 	return Change{c.op, key, b.bytes[value:c.end:c.end]}
 }
 
-// begin is where the key of a change begins.
-func (b *Batch) begin(i int) int {
+// keyOffset is where the key of a change begins.
+func (b *Batch) keyOffset(i int) int {
 	if i == 0 {
 		return 0
 	}
@@ -106,44 +106,44 @@ func (b *Batch) Steps() iter.Seq[[]Change] {
 			if c.op != DeleteRange {
 				continue
 			}
-			if from < i && !yield(b.ascending(step, from, i)) || !yield([]Change{b.at(i)}) {
+			if from < i && !yield(b.appendSorted(step, from, i)) || !yield([]Change{b.at(i)}) {
 				return
 			}
 			from = i + 1
 		}
 		if from < len(b.changes) {
-			yield(b.ascending(step, from, len(b.changes)))
+			yield(b.appendSorted(step, from, len(b.changes)))
 		}
 	}
 }
 
-// ascending appends the last changes of each key to step, of those from one to another.
-func (b *Batch) ascending(step []Change, from, end int) []Change {
-	order, sorted := b.order(from, end)
+// appendSorted appends the last changes of each key to step, of those from one to another.
+func (b *Batch) appendSorted(step []Change, from, end int) []Change {
+	order, sorted := b.sortKeys(from, end)
 	if !sorted {
-		slices.SortFunc(order, func(x, y place) int {
-			if x.begin != y.begin {
-				return cmp.Compare(x.begin, y.begin)
+		slices.SortFunc(order, func(x, y sortKey) int {
+			if x.abbreviation != y.abbreviation {
+				return cmp.Compare(x.abbreviation, y.abbreviation)
 			}
-			return cmp.Or(bytes.Compare(b.key(int(x.at)), b.key(int(y.at))), cmp.Compare(x.at, y.at))
+			return cmp.Or(bytes.Compare(b.key(int(x.index)), b.key(int(y.index))), cmp.Compare(x.index, y.index))
 		})
 	}
 	for i, p := range order {
-		if i+1 == len(order) || p.begin != order[i+1].begin || !bytes.Equal(b.key(int(p.at)), b.key(int(order[i+1].at))) {
-			step = append(step, b.at(int(p.at)))
+		if i+1 == len(order) || p.abbreviation != order[i+1].abbreviation || !bytes.Equal(b.key(int(p.index)), b.key(int(order[i+1].index))) {
+			step = append(step, b.at(int(p.index)))
 		}
 	}
 	return step
 }
 
-// place is where a change comes in the order of the keys.
-type place struct {
-	begin uint64 // of the key, behind what most keys have in common: so few are looked up to be compared
-	at    int32
+// sortKey is where a change comes in the order of the keys.
+type sortKey struct {
+	abbreviation uint64 // of the key, behind what most keys have in common: so few are looked up to be compared
+	index        int32
 }
 
-// order lists changes as they come, and tells whether their keys ascend.
-func (b *Batch) order(from, end int) (order []place, sorted bool) {
+// sortKeys lists changes as they come, and tells whether their keys ascend.
+func (b *Batch) sortKeys(from, end int) (order []sortKey, sorted bool) {
 	const samples = 8
 	common := b.key(from)
 	for i := from; i < end; i += 1 + (end-from)/samples {
@@ -154,17 +154,17 @@ func (b *Batch) order(from, end int) (order []place, sorted bool) {
 		}
 		common = common[:n]
 	}
-	order, sorted = make([]place, end-from), true
+	order, sorted = make([]sortKey, end-from), true
 	for i := range order {
 		key := b.key(from + i)
 		sorted = sorted && (i == 0 || bytes.Compare(b.key(from+i-1), key) <= 0)
-		p := place{at: int32(from + i)}
+		p := sortKey{index: int32(from + i)}
 		if rest, ok := bytes.CutPrefix(key, common); ok {
-			var begin [8]byte
-			copy(begin[:], rest)
-			p.begin = binary.BigEndian.Uint64(begin[:])
+			var buf [8]byte
+			copy(buf[:], rest)
+			p.abbreviation = binary.BigEndian.Uint64(buf[:])
 		} else if bytes.Compare(key, common) > 0 { // it is behind all that have it
-			p.begin = math.MaxUint64
+			p.abbreviation = math.MaxUint64
 		}
 		order[i] = p
 	}
@@ -172,7 +172,7 @@ func (b *Batch) order(from, end int) (order []place, sorted bool) {
 }
 
 func (b *Batch) key(i int) []byte {
-	begin := b.begin(i)
+	begin := b.keyOffset(i)
 	end := begin + int(b.changes[i].keySize)
 	return b.bytes[begin:end:end]
 }

@@ -18,15 +18,15 @@ type Engine interface {
 	Scan(low, high []byte, backward bool) Rows
 	// Apply makes all changes of b, or none of them, and keeps nothing of b. Whoever reads sees all or none.
 	// An engine that is on a disk has them after the process was killed. After a loss of power it has the changes of all
-	// batches up to one of them, and of none behind. Where the disk has no room the error is an ErrNoRoom, and nothing has changed: it may be tried
+	// batches up to one of them, and of none behind. Where the disk has no room the error is an ErrNoSpace, and nothing has changed: it may be tried
 	// again once there is some.
 	Apply(b *Batch) error
 	// Close ends the engine; no other call may be under way, and no Rows open.
 	Close() error
 }
 
-// ErrNoRoom is what a disk is told to be that is too full to go on.
-var ErrNoRoom = errors.New("the disk is too full")
+// ErrNoSpace is what a disk is told to be that is too full to go on.
+var ErrNoSpace = errors.New("the disk is too full")
 
 // Rows are at no row before the first call of Next.
 type Rows interface {

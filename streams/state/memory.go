@@ -59,11 +59,11 @@ func (m *Memory) Apply(b *Batch) error {
 	for step := range b.Steps() {
 		var top []*node
 		if step[0].Op == DeleteRange {
-			top = root.cut(step[0].Key, step[0].Value, &m.mu.leafWriter)
+			top = root.deleteRange(step[0].Key, step[0].Value, &m.mu.leafWriter)
 		} else {
 			top = root.merge(step, &m.mu.leafWriter)
 		}
-		root = grow(top)
+		root = buildRoot(top)
 	}
 	m.root.Store(root)
 	return nil
@@ -83,7 +83,7 @@ func (m *Memory) Scan(low, high []byte, backward bool) Rows {
 	r := &memoryRows{root: m.root.Load(), low: bytes.Clone(low), high: bytes.Clone(high), backward: backward}
 	if backward {
 		r.leaf, r.next = r.root.leafBefore(r.high)
-		r.at = r.leaf.before(r.high)
+		r.at = r.leaf.countBelow(r.high)
 	} else {
 		r.leaf, r.next = r.root.leafOf(r.low)
 		at, _ := r.leaf.search(r.low)
@@ -134,8 +134,8 @@ type node struct {
 	children []*node
 	keys     [][]byte // where each child begins: its first key when it was made
 
-	rows []byte   // of a leaf: the size of the key as a varint, the key, the value, and so on
-	at   []uint32 // where each row begins
+	rows    []byte   // of a leaf: the size of the key as a varint, the key, the value, and so on
+	offsets []uint32 // where each row begins
 }
 
 const (
@@ -147,7 +147,7 @@ func (n *node) len() int {
 	if n == nil {
 		return 0
 	}
-	return len(n.at)
+	return len(n.offsets)
 }
 
 func (n *node) size() (bytes int64) {
@@ -172,10 +172,10 @@ func (n *node) value(i int) []byte {
 
 func (n *node) row(i int) (key, value []byte) {
 	end := len(n.rows)
-	if i+1 < len(n.at) {
-		end = int(n.at[i+1])
+	if i+1 < len(n.offsets) {
+		end = int(n.offsets[i+1])
 	}
-	row := n.rows[n.at[i]:end:end]
+	row := n.rows[n.offsets[i]:end:end]
 	size, w := binary.Uvarint(row)
 	keyEnd := w + int(size)
 	return row[w:keyEnd:keyEnd], row[keyEnd:]
@@ -198,8 +198,8 @@ func (n *node) search(key []byte) (i int, found bool) {
 	return low, false
 }
 
-// before is the number of rows of a leaf whose keys are below end; nil is no bound.
-func (n *node) before(end []byte) int {
+// countBelow is the number of rows of a leaf whose keys are below end; nil is no bound.
+func (n *node) countBelow(end []byte) int {
 	if end == nil {
 		return n.len()
 	}

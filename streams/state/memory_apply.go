@@ -44,14 +44,14 @@ func (n *node) mergeRows(changes []Change, w *leafWriter) []*node {
 	return w.leaves()
 }
 
-// cut returns what takes the place of n without the rows with low <= key < high.
-func (n *node) cut(low, high []byte, w *leafWriter) []*node {
+// deleteRange returns what takes the place of n without the rows with low <= key < high.
+func (n *node) deleteRange(low, high []byte, w *leafWriter) []*node {
 	switch {
 	case n == nil:
 		return nil
 	case n.children == nil:
-		w.copy(n, 0, n.before(low))
-		w.copy(n, n.before(high), n.len())
+		w.copy(n, 0, n.countBelow(low))
+		w.copy(n, n.countBelow(high), n.len())
 		return w.leaves()
 	}
 	var all siblings
@@ -62,14 +62,14 @@ func (n *node) cut(low, high []byte, w *leafWriter) []*node {
 			all.add(child, n.keys[i])
 		case bounded && bytes.Compare(low, n.keys[i]) <= 0 && bytes.Compare(n.keys[i+1], high) <= 0: // all of it goes
 		default:
-			all.addAll(child.cut(low, high, w))
+			all.addAll(child.deleteRange(low, high, w))
 		}
 	}
 	return all.parents()
 }
 
-// grow puts nodes of one height under a single one, and takes away parents of a single child.
-func grow(top []*node) *node {
+// buildRoot puts nodes of one height under a single one, and takes away parents of a single child.
+func buildRoot(top []*node) *node {
 	for len(top) > 1 {
 		var all siblings
 		all.addAll(top)
@@ -101,8 +101,8 @@ func (s *siblings) addAll(nodes []*node) {
 // nodes that have next to nothing.
 func (s *siblings) add(n *node, key []byte) {
 	if last := len(s.nodes) - 1; last >= 0 {
-		if before := s.nodes[last]; before.fill()+n.fill() <= 0.5 {
-			s.nodes[last] = before.joined(n)
+		if before := s.nodes[last]; before.fillRatio()+n.fillRatio() <= 0.5 {
+			s.nodes[last] = before.concat(n)
 			s.keys[last] = s.nodes[last].firstKey()
 			return
 		}
@@ -128,15 +128,15 @@ func (n *node) firstKey() []byte {
 	return n.key(0)
 }
 
-// fill is how full a node is; above 1 it is to be parted.
-func (n *node) fill() float64 {
+// fillRatio is how full a node is; above 1 it is to be parted.
+func (n *node) fillRatio() float64 {
 	if n.children != nil {
 		return float64(len(n.children)) / childrenMax
 	}
 	return float64(len(n.rows)) / leafBytesMax
 }
 
-func (n *node) joined(next *node) *node {
+func (n *node) concat(next *node) *node {
 	if n.children != nil {
 		return &node{children: slices.Concat(n.children, next.children), keys: slices.Concat(n.keys, next.keys)}
 	}
@@ -148,12 +148,12 @@ func (n *node) joined(next *node) *node {
 
 // leafWriter gathers rows that ascend and parts them into leaves.
 type leafWriter struct {
-	rows []byte
-	at   []uint32
+	rows    []byte
+	offsets []uint32
 }
 
 func (w *leafWriter) add(key, value []byte) {
-	w.at = append(w.at, uint32(len(w.rows)))
+	w.offsets = append(w.offsets, uint32(len(w.rows)))
 	w.rows = binary.AppendUvarint(w.rows, uint64(len(key)))
 	w.rows = append(append(w.rows, key...), value...)
 }
@@ -163,39 +163,39 @@ func (w *leafWriter) copy(leaf *node, from, end int) {
 	if from >= end {
 		return
 	}
-	begin, stop := leaf.at[from], uint32(len(leaf.rows))
-	if end < len(leaf.at) {
-		stop = leaf.at[end]
+	begin, stop := leaf.offsets[from], uint32(len(leaf.rows))
+	if end < len(leaf.offsets) {
+		stop = leaf.offsets[end]
 	}
 	base := uint32(len(w.rows))
 	w.rows = append(w.rows, leaf.rows[begin:stop]...)
-	for _, at := range leaf.at[from:end] {
-		w.at = append(w.at, at-begin+base)
+	for _, at := range leaf.offsets[from:end] {
+		w.offsets = append(w.offsets, at-begin+base)
 	}
 }
 
 // leaves makes leaves of about the same size, in memory of their own, and empties the writer.
 func (w *leafWriter) leaves() []*node {
-	if len(w.at) == 0 {
+	if len(w.offsets) == 0 {
 		return nil
 	}
 	count := (len(w.rows) + leafBytesMax - 1) / leafBytesMax
 	leaves := make([]*node, 0, count)
-	share := uint32(len(w.rows) / count)
-	for from := 0; from < len(w.at); {
-		begin, stop := w.at[from], uint32(len(w.rows))
-		end, _ := slices.BinarySearch(w.at, begin+share+1)
-		if end < len(w.at) {
-			stop = w.at[end]
+	targetBytes := uint32(len(w.rows) / count)
+	for from := 0; from < len(w.offsets); {
+		begin, stop := w.offsets[from], uint32(len(w.rows))
+		end, _ := slices.BinarySearch(w.offsets, begin+targetBytes+1)
+		if end < len(w.offsets) {
+			stop = w.offsets[end]
 		}
-		leaf := &node{rows: make([]byte, stop-begin), at: make([]uint32, end-from)}
+		leaf := &node{rows: make([]byte, stop-begin), offsets: make([]uint32, end-from)}
 		copy(leaf.rows, w.rows[begin:stop])
-		for i, at := range w.at[from:end] {
-			leaf.at[i] = at - begin
+		for i, at := range w.offsets[from:end] {
+			leaf.offsets[i] = at - begin
 		}
 		leaves = append(leaves, leaf)
 		from = end
 	}
-	w.rows, w.at = w.rows[:0], w.at[:0]
+	w.rows, w.offsets = w.rows[:0], w.offsets[:0]
 	return leaves
 }

@@ -31,22 +31,22 @@ import (
 
 // Driver runs a topology for a test. It is used by one goroutine.
 type Driver struct {
-	t       testing.TB
-	cluster *topics
-	plan    *run.Plan
-	config  run.Config
-	process *run.Instance
-	kill    context.CancelFunc // ends the process as it stands
-	now     time.Time
-	flush   []func() error // of the inputs
-	topics  []string       // that are there at the start, besides those that the topology names
+	t        testing.TB
+	cluster  *autoCreateCluster
+	plan     *run.Plan
+	config   run.Config
+	instance *run.Instance
+	kill     context.CancelFunc // ends the process as it stands
+	now      time.Time
+	flush    []func() error // of the inputs
+	topics   []string       // that are there at the start, besides those that the topology names
 }
 
 // Option says how a driver is to be.
 type Option func(*Driver)
 
 // Partitions is how many partitions the topics have that the topology reads and writes; default 1.
-func Partitions(n int) Option { return func(d *Driver) { d.cluster.width = int32(n) } }
+func Partitions(n int) Option { return func(d *Driver) { d.cluster.numPartitions = int32(n) } }
 
 // Topics are there when the application starts, for sources that read by a pattern. Others that Input names come later, and are found once half a
 // minute has passed on the driver's clock.
@@ -68,28 +68,28 @@ const application = "streamtest"
 // New starts a topology. It ends with the test.
 func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
 	t.Helper()
-	d := &Driver{t: t, cluster: &topics{Cluster: memory.New(), width: 1}, plan: topology.Plan(), now: time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)}
+	d := &Driver{t: t, cluster: &autoCreateCluster{Cluster: memory.New(), numPartitions: 1}, plan: topology.Plan(), now: time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)}
 	d.cluster.Now = func() time.Time { return d.now }
-	d.config = run.Config{Application: application, Process: "p", CommitEvery: forever, ExactlyOnce: true, Engine: state.NewMemory(),
-		Session: forever, Rebalance: forever}
+	d.config = run.Config{Application: application, InstanceID: "p", CommitInterval: forever, ExactlyOnce: true, Engine: state.NewMemory(),
+		SessionTimeout: forever, RebalanceTimeout: forever}
 	for _, o := range opts {
 		o(d)
 	}
 	if _, err := d.cluster.Partitions(t.Context(), d.topics); err != nil {
 		t.Fatal(err)
 	}
-	d.begin()
+	d.startInstance()
 	return d
 }
 
 // forever is longer than any test.
 const forever = 1000 * time.Hour
 
-func (d *Driver) begin() {
+func (d *Driver) startInstance() {
 	d.t.Helper()
 	ctx, kill := context.WithCancel(d.t.Context())
-	d.process, d.kill = run.New(d.cluster, d.plan, d.config), kill
-	if err := d.process.Begin(ctx); err != nil {
+	d.instance, d.kill = run.New(d.cluster, d.plan, d.config), kill
+	if err := d.instance.StartManual(ctx); err != nil {
 		d.t.Fatal(err)
 	}
 }
@@ -101,10 +101,10 @@ func (d *Driver) Run() error {
 			return err
 		}
 	}
-	return d.process.Turn(d.now)
+	return d.instance.RunUntilIdle(d.now)
 }
 
-func (d *Driver) run() {
+func (d *Driver) mustRun() {
 	d.t.Helper()
 	if err := d.Run(); err != nil {
 		d.t.Fatal(err)
@@ -117,29 +117,29 @@ func (d *Driver) Now() time.Time { return d.now }
 // Advance processes what was sent, turns the clock and does what is due then.
 func (d *Driver) Advance(by time.Duration) {
 	d.t.Helper()
-	d.run()
+	d.mustRun()
 	d.now = d.now.Add(by)
-	d.run()
+	d.mustRun()
 }
 
 // Rebalance has the process lose its tasks and get them again, as when others join the application and leave it: processors are closed, and new
 // ones begin with what is in the stores.
 func (d *Driver) Rebalance() {
 	d.t.Helper()
-	d.run()
-	if err := d.process.Rebalance(d.now); err != nil {
+	d.mustRun()
+	if err := d.instance.Rebalance(d.now); err != nil {
 		d.t.Fatal(err)
 	}
-	d.run()
+	d.mustRun()
 }
 
 // Restart stops the process in good order and starts one on another machine: its stores come back from their changelogs.
 func (d *Driver) Restart() {
 	d.t.Helper()
-	d.run()
+	d.mustRun()
 	d.kill()
 	d.config.Engine = state.NewMemory()
-	d.begin()
+	d.startInstance()
 }
 
 // Crash kills the process at the worst of moments: everything that was sent is processed and written, and not committed. Another one
@@ -159,21 +159,21 @@ func (d *Driver) Crash() {
 	}
 	d.kill() // where there was nothing to commit
 	d.cluster.Fail = nil
-	d.begin()
+	d.startInstance()
 }
 
-// topics is a cluster where every topic of the world outside is there.
-type topics struct {
+// autoCreateCluster is a cluster where every topic of the world outside is there.
+type autoCreateCluster struct {
 	*memory.Cluster
-	width int32
+	numPartitions int32
 }
 
-func (c *topics) Partitions(ctx context.Context, names []string) (map[string]int32, error) {
+func (c *autoCreateCluster) Partitions(ctx context.Context, names []string) (map[string]int32, error) {
 	for _, name := range names {
 		if strings.HasPrefix(name, application+"-") {
 			continue // those the application makes
 		}
-		if err := c.CreateTopics(ctx, []cluster.Topic{{Name: name, Partitions: c.width}}); err != nil {
+		if err := c.CreateTopics(ctx, []cluster.Topic{{Name: name, Partitions: c.numPartitions}}); err != nil {
 			return nil, err
 		}
 	}
@@ -181,10 +181,10 @@ func (c *topics) Partitions(ctx context.Context, names []string) (map[string]int
 }
 
 // append puts a batch into a partition as a producer would that is not ours.
-func (c *topics) append(at moldau.TopicPartition, b record.Batch) error {
-	answers, err := c.Produce(context.Background(), "", []cluster.Batch{{TopicPartition: at, Records: b}})
+func (c *autoCreateCluster) append(at moldau.TopicPartition, b record.Batch) error {
+	results, err := c.Produce(context.Background(), "", []cluster.Batch{{TopicPartition: at, Records: b}})
 	if err != nil {
 		return err
 	}
-	return cluster.Refused(answers[0].Code, "append to %v", at)
+	return cluster.ErrorFor(results[0].Code, "append to %v", at)
 }

@@ -29,8 +29,8 @@ func wordCount(t testing.TB) *streams.Topology {
 	b := streams.NewBuilder()
 	lines := streams.Source(b, "lines", serde.String, serde.String)
 	words := streams.FlatMapValues(lines, strings.FieldsSeq)
-	counts := streams.GroupBy(words, func(_, word string) string { return word }).Count(streams.Store("counts"))
-	counts.Changes().To("word-counts")
+	counts := streams.GroupBy(words, func(_, word string) string { return word }).Count(streams.Materialized("counts"))
+	counts.ToStream().To("word-counts")
 	return build(t, b)
 }
 
@@ -69,42 +69,44 @@ func TestDriver(t *testing.T) {
 func TestRebalance(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
-	var life []string
-	last := streams.NewKeyValue("last", serde.String, serde.String)
+	var calls []string
+	last := streams.NewKeyValueStore("last", serde.String, serde.String)
 	in := streams.Source(b, "in", serde.String, serde.String)
-	streams.Process(in, func() streams.Processor[string, string, string, string] { return &living{life: &life, last: last} }, streams.Uses(last))
+	streams.Process(in, func() streams.Processor[string, string, string, string] {
+		return &recordingProcessor{calls: &calls, last: last}
+	}, streams.WithStores(last))
 	d := streamtest.New(t, build(t, b))
 	records := streamtest.Input(d, "in", serde.String, serde.String)
 	records.Send("k", "one")
 	d.Rebalance()
 	records.Send("k", "two")
 	d.Advance(time.Second)
-	if got := strings.Join(life, ", "); got != "init, after  one, close, init, after one two" {
+	if got := strings.Join(calls, ", "); got != "init, after  one, close, init, after one two" {
 		t.Errorf("it went: %s", got)
 	}
 }
 
-// living is a processor that notes what happens to it.
-type living struct {
-	life   *[]string
-	last   streams.KeyValue[string, string]
-	values *streams.Values[string, string]
+// recordingProcessor is a processor that notes what happens to it.
+type recordingProcessor struct {
+	calls  *[]string
+	last   streams.KeyValueStore[string, string]
+	values *streams.KeyValueHandle[string, string]
 }
 
-func (p *living) Init(c *streams.Context[string, string]) error {
-	*p.life = append(*p.life, "init")
-	p.values = p.last.In(c)
+func (p *recordingProcessor) Init(c *streams.ProcessorContext[string, string]) error {
+	*p.calls = append(*p.calls, "init")
+	p.values = p.last.Open(c)
 	return nil
 }
 
-func (p *living) Process(_ *streams.Context[string, string], r streams.Record[string, string]) error {
+func (p *recordingProcessor) Process(_ *streams.ProcessorContext[string, string], r streams.Record[string, string]) error {
 	before, _, err := p.values.Get(r.Key)
-	*p.life = append(*p.life, "after "+before+" "+r.Value)
+	*p.calls = append(*p.calls, "after "+before+" "+r.Value)
 	return errors.Join(err, p.values.Put(r.Key, r.Value))
 }
 
-func (p *living) Close() error {
-	*p.life = append(*p.life, "close")
+func (p *recordingProcessor) Close() error {
+	*p.calls = append(*p.calls, "close")
 	return nil
 }
 
@@ -112,7 +114,7 @@ func (p *living) Close() error {
 func TestEmptyKeyIsRestored(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
-	streams.Source(b, "in", serde.String, serde.String).GroupByKey().Count(streams.Store("counts"))
+	streams.Source(b, "in", serde.String, serde.String).GroupByKey().Count(streams.Materialized("counts"))
 	d := streamtest.New(t, build(t, b))
 	in := streamtest.Input(d, "in", serde.String, serde.String)
 	for range 3 {
@@ -127,8 +129,8 @@ func TestEmptyKeyIsRestored(t *testing.T) {
 func TestTrace(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
-	table := streams.TableSource(b, "in", serde.String, serde.String, streams.Store("rows"), streams.Named("table"), streams.EmitEach())
-	table.Filter(func(_, v string) bool { return v != "x" }, streams.Named("filter")).Changes(streams.Named("changes")).To("out")
+	table := streams.TableSource(b, "in", serde.String, serde.String, streams.Materialized("rows"), streams.Named("table"), streams.EmitEach())
+	table.Filter(func(_, v string) bool { return v != "x" }, streams.Named("filter")).ToStream(streams.Named("changes")).To("out")
 	var trace strings.Builder
 	d := streamtest.New(t, build(t, b), streamtest.Trace(&trace), streamtest.StartAt(time.UnixMilli(7)))
 	in := streamtest.Input(d, "in", serde.String, serde.String)
@@ -151,7 +153,7 @@ changes a=~@7
 	}
 }
 
-func TestDriverTellsOfFailures(t *testing.T) {
+func TestRunReturnsFailure(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
 	numbers := streams.Source(b, "numbers", serde.String, serde.Int64)
@@ -163,14 +165,14 @@ func TestDriverTellsOfFailures(t *testing.T) {
 	}
 }
 
-// refused is a test that notes why it was failed, and ends.
-type refused struct {
+// fatalRecorder is a test that notes why it was failed, and ends.
+type fatalRecorder struct {
 	testing.TB
-	why string
+	msg string
 }
 
-func (r *refused) Fatalf(format string, args ...any) {
-	r.why = fmt.Sprintf(format, args...)
+func (r *fatalRecorder) Fatalf(format string, args ...any) {
+	r.msg = fmt.Sprintf(format, args...)
 	runtime.Goexit()
 }
 
@@ -182,12 +184,12 @@ func TestUnknownTopic(t *testing.T) {
 	shops := streams.GlobalTableSource(b, "shops", serde.String, serde.String)
 	named := streams.JoinGlobal(orders, shops, func(_, shop string) string { return shop }, func(_, name string) string { return name })
 	named.To("named")
-	told := func(topology *streams.Topology, use func(*streamtest.Driver)) string {
-		r := &refused{TB: t}
+	fatalMessage := func(topology *streams.Topology, use func(*streamtest.Driver)) string {
+		r := &fatalRecorder{TB: t}
 		var done sync.WaitGroup
 		done.Go(func() { use(streamtest.New(r, topology)) })
 		done.Wait()
-		return r.why
+		return r.msg
 	}
 	input := func(topic string) func(*streamtest.Driver) {
 		return func(d *streamtest.Driver) { streamtest.Input(d, topic, serde.String, serde.String) }
@@ -205,39 +207,39 @@ func TestUnknownTopic(t *testing.T) {
 		{input("shops"), ""},
 		{output("named"), ""},
 	} {
-		if got := told(topology, c.use); got != c.want {
+		if got := fatalMessage(topology, c.use); got != c.want {
 			t.Errorf("told %q, want %q", got, c.want)
 		}
 	}
 	named.ToFunc(func(r *streams.Record[string, string]) string { return r.Value })
-	if got := told(build(t, b), output("whatever")); got != "" {
+	if got := fatalMessage(build(t, b), output("whatever")); got != "" {
 		t.Errorf("told %q of a topic that the records choose", got)
 	}
 }
 
-// portion is how many records the benchmarks send before they look at what has come of them, as tests do.
-const portion = 1000
+// recordsPerRead is how many records the benchmarks send before they look at what has come of them, as tests do.
+const recordsPerRead = 1000
 
 // BenchmarkWindows: records that count in windows, from Send to the changes of their rows.
 func BenchmarkWindows(b *testing.B) {
 	builder := streams.NewBuilder()
 	words := streams.Source(builder, "in", serde.String, serde.String).GroupByKey()
-	streams.CountWindows(words, streams.Tumbling(time.Minute), streams.Store("counts")).Changes().To("out")
+	streams.CountWindows(words, streams.Tumbling(time.Minute), streams.Materialized("counts")).ToStream().To("out")
 	d := streamtest.New(b, build(b, builder))
 	in := streamtest.Input(d, "in", serde.String, serde.String)
-	out := streamtest.Output(d, "out", streams.WindowKeys(serde.String, time.Minute), serde.Int64)
-	keys := make([]string, 10*portion)
+	out := streamtest.Output(d, "out", streams.TimeWindowedSerde(serde.String, time.Minute), serde.Int64)
+	keys := make([]string, 10*recordsPerRead)
 	for i := range keys {
 		keys[i] = strconv.Itoa(i)
 	}
 	n := 0
 	for b.Loop() {
-		for range portion {
+		for range recordsPerRead {
 			in.SendAt(time.UnixMilli(int64(n/10)), keys[n*7919%len(keys)], "value") // each key once before the first comes again
 			n++
 		}
-		if got := len(out.Next()); got != portion {
-			b.Fatalf("%d counts have changed, want %d", got, portion)
+		if got := len(out.Next()); got != recordsPerRead {
+			b.Fatalf("%d counts have changed, want %d", got, recordsPerRead)
 		}
 	}
 	b.ReportMetric(float64(n)/b.Elapsed().Seconds(), "records/s")
@@ -259,12 +261,12 @@ func BenchmarkStateless(b *testing.B) {
 	in, out := streamtest.Input(d, "in", serde.String, serde.String), streamtest.Output(d, "out", serde.String, serde.String)
 	n := 0
 	for b.Loop() {
-		for range portion {
+		for range recordsPerRead {
 			in.Send("key", "value")
 			n++
 		}
-		if got := out.Next(); len(got) != portion || got[portion-1].Value != "VALUE" {
-			b.Fatalf("%d records have come out, want %d", len(got), portion)
+		if got := out.Next(); len(got) != recordsPerRead || got[recordsPerRead-1].Value != "VALUE" {
+			b.Fatalf("%d records have come out, want %d", len(got), recordsPerRead)
 		}
 	}
 	b.ReportMetric(float64(n)/b.Elapsed().Seconds(), "records/s")

@@ -44,9 +44,9 @@ func Input[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde.
 	for _, global := range d.plan.Globals {
 		reads = append(reads, global.Topic)
 	}
-	d.check(topic, "read", reads)
-	width := d.width(topic)
-	in := &InputTopic[K, V]{d: d, topic: topic, keys: keys, values: values, parts: make([]*record.Builder, width)}
+	d.checkTopic(topic, "read", reads)
+	n := d.partitionCount(topic)
+	in := &InputTopic[K, V]{d: d, topic: topic, keys: keys, values: values, parts: make([]*record.Builder, n)}
 	for i := range in.parts {
 		in.parts[i] = record.NewBuilder(0)
 	}
@@ -81,13 +81,13 @@ func (in *InputTopic[K, V]) SendRecord(r streams.Record[K, V]) {
 func (in *InputTopic[K, V]) add(r *streams.Record[K, V]) (err error) {
 	raw := record.Record{Timestamp: r.Timestamp, Headers: r.Headers}
 	if !r.NullKey {
-		if in.key, err = in.keys.Append(notNull(in.key), r.Key); err != nil {
+		if in.key, err = in.keys.Append(resetBuffer(in.key), r.Key); err != nil {
 			return fmt.Errorf("write a key to %s: %w", in.topic, err)
 		}
 		raw.Key = in.key
 	}
 	if !r.NullValue {
-		if in.value, err = in.values.Append(notNull(in.value), r.Value); err != nil {
+		if in.value, err = in.values.Append(resetBuffer(in.value), r.Value); err != nil {
 			return fmt.Errorf("write a value to %s: %w", in.topic, err)
 		}
 		raw.Value = in.value
@@ -110,8 +110,8 @@ func (in *InputTopic[K, V]) add(r *streams.Record[K, V]) (err error) {
 // batchBytes is where a batch ends, as that of a producer would.
 const batchBytes = 64 << 10
 
-// notNull is memory to write into that is there even if nothing is written.
-func notNull(b []byte) []byte {
+// resetBuffer is memory to write into that is there even if nothing is written.
+func resetBuffer(b []byte) []byte {
 	if b == nil {
 		return make([]byte, 0, 64)
 	}
@@ -140,48 +140,48 @@ func (in *InputTopic[K, V]) flushPartition(i int) error {
 
 // OutputTopic is a topic that the test reads. What a transaction left behind that was not committed is not seen.
 type OutputTopic[K, V any] struct {
-	d      *Driver
-	topic  string
-	keys   serde.Serde[K]
-	values serde.Serde[V]
-	behind int // of a key, bytes that are not read
-	all    []streams.Record[K, V]
-	read   []moldau.Offset // by partition: the next of all
-	news   []moldau.Offset // where Next goes on
+	d           *Driver
+	topic       string
+	keys        serde.Serde[K]
+	values      serde.Serde[V]
+	keySuffix   int // of a key, bytes that are not read
+	all         []streams.Record[K, V]
+	allOffsets  []moldau.Offset // by partition: the next of all
+	nextOffsets []moldau.Offset // where Next goes on
 }
 
 // Output gives the test a topic to read, which the topology writes.
 func Output[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde.Serde[V]) *OutputTopic[K, V] {
 	d.t.Helper()
 	var writes []string
-	chooses := false
+	dynamic := false
 	for _, sub := range d.plan.Subs {
-		writes, chooses = append(writes, sub.Writes...), chooses || sub.Chooses
+		writes, dynamic = append(writes, sub.Sinks...), dynamic || sub.HasDynamicSink
 	}
-	if !chooses {
-		d.check(topic, "write", writes)
+	if !dynamic {
+		d.checkTopic(topic, "write", writes)
 	}
-	width := d.width(topic)
-	return &OutputTopic[K, V]{d: d, topic: topic, keys: keys, values: values, read: make([]moldau.Offset, width), news: make([]moldau.Offset, width)}
+	n := d.partitionCount(topic)
+	return &OutputTopic[K, V]{d: d, topic: topic, keys: keys, values: values, allOffsets: make([]moldau.Offset, n), nextOffsets: make([]moldau.Offset, n)}
 }
 
 // All are the records of the topic, in their order within each partition.
 func (out *OutputTopic[K, V]) All() []streams.Record[K, V] {
 	out.d.t.Helper()
-	out.all = out.from(out.read, out.all)
+	out.all = out.readFrom(out.allOffsets, out.all)
 	return out.all
 }
 
 // Next are the records that have come since Next was called last.
 func (out *OutputTopic[K, V]) Next() []streams.Record[K, V] {
 	out.d.t.Helper()
-	return out.from(out.news, nil)
+	return out.readFrom(out.nextOffsets, nil)
 }
 
-// from appends the records from some offsets on, and moves these behind them.
-func (out *OutputTopic[K, V]) from(next []moldau.Offset, all []streams.Record[K, V]) []streams.Record[K, V] {
+// readFrom appends the records from some offsets on, and moves these behind them.
+func (out *OutputTopic[K, V]) readFrom(next []moldau.Offset, all []streams.Record[K, V]) []streams.Record[K, V] {
 	out.d.t.Helper()
-	out.d.run()
+	out.d.mustRun()
 	for p := range next {
 		end, err := out.d.cluster.EachCommitted(moldau.TopicPartition{Topic: out.topic, Partition: int32(p)}, next[p], func(raw *record.Record) error {
 			r, err := out.decode(raw)
@@ -201,7 +201,7 @@ func (out *OutputTopic[K, V]) decode(raw *record.Record) (r streams.Record[K, V]
 		r.Headers = raw.Clone().Headers
 	}
 	if !r.NullKey {
-		if r.Key, err = out.keys.Decode(raw.Key[:max(0, len(raw.Key)-out.behind)]); err != nil {
+		if r.Key, err = out.keys.Decode(raw.Key[:max(0, len(raw.Key)-out.keySuffix)]); err != nil {
 			return r, err
 		}
 	}
@@ -226,7 +226,7 @@ func Latest[K comparable, V any](out *OutputTopic[K, V]) map[K]V {
 }
 
 // Store is what a store has, by its name: as its changelog says, from which another machine would get it. The keys of windows are read by
-// streams.WindowKeys, and those of sessions by streams.SessionKeys; what is older than its retention may still be there.
+// streams.TimeWindowedSerde, and those of sessions by streams.SessionWindowedSerde; what is older than its retention may still be there.
 func Store[K comparable, V any](d *Driver, name string, keys serde.Serde[K], values serde.Serde[V]) map[K]V {
 	d.t.Helper()
 	return Latest(StoreTopic(d, name, keys, values))
@@ -237,18 +237,18 @@ func StoreTopic[K, V any](d *Driver, name string, keys serde.Serde[K], values se
 	d.t.Helper()
 	out := Output(d, application+"-"+name+"-changelog", keys, values)
 	for _, sub := range d.plan.Subs {
-		if slices.ContainsFunc(sub.Stores, func(s run.StoreSpec) bool { return s.Name == name && s.Times == 8+numberSize }) {
-			out.behind = numberSize
+		if slices.ContainsFunc(sub.Stores, func(s run.StoreSpec) bool { return s.Name == name && s.TimeSuffixLen == 8+seqSize }) {
+			out.keySuffix = seqSize
 		}
 	}
 	return out
 }
 
-// numberSize is what stores of windows have behind the key and the start: a number that tells equals apart.
-const numberSize = 4
+// seqSize is what stores of windows have behind the key and the start: a number that tells equals apart.
+const seqSize = 4
 
-// check fails the test if a topic is none of those with which the topology does something, nor one that it makes for itself.
-func (d *Driver) check(topic, does string, known []string) {
+// checkTopic fails the test if a topic is none of those with which the topology does something, nor one that it makes for itself.
+func (d *Driver) checkTopic(topic, verb string, known []string) {
 	d.t.Helper()
 	if slices.Contains(known, topic) || strings.HasPrefix(topic, application+"-") {
 		return
@@ -258,11 +258,11 @@ func (d *Driver) check(topic, does string, known []string) {
 	if all == "" {
 		all = "none"
 	}
-	d.t.Fatalf("the topology does not %s %s; it %ss %s", does, topic, does, all)
+	d.t.Fatalf("the topology does not %s %s; it %ss %s", verb, topic, verb, all)
 }
 
-// width is the number of partitions of a topic.
-func (d *Driver) width(topic string) int32 {
+// partitionCount is the number of partitions of a topic.
+func (d *Driver) partitionCount(topic string) int32 {
 	d.t.Helper()
 	counts, err := d.cluster.Partitions(context.Background(), []string{topic})
 	if err != nil {

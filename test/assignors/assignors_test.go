@@ -13,7 +13,7 @@ import (
 
 var record = flag.Bool("record", false, "write the answers of Apache Kafka's assignors, and draw the walks anew")
 
-const answers = "../../internal/core/group/testdata/assignors"
+const goldenDir = "../../internal/core/group/testdata/assignors"
 
 // TestRecorded sees that the answers that our assignors are held to are those of Apache Kafka. A line is a problem and its
 // answer; a problem is the assignor, the topics with their partitions, and the members, each as id[/instance]:topics:owned.
@@ -22,17 +22,17 @@ func TestRecorded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a JVM")
 	}
-	if err := peers.Missing(); err != nil {
-		peers.Absent(t, err)
+	if err := peers.CheckPrerequisites(); err != nil {
+		peers.SkipOrFail(t, err)
 	}
 	if *record {
 		walks, _, err := peers.Java(t.Context(), nil, "Assign.java", "walks")
 		if err != nil {
 			t.Fatal(err)
 		}
-		write(t, filepath.Join(answers, "walks.txt"), walks)
+		write(t, filepath.Join(goldenDir, "walks.txt"), walks)
 	}
-	files, err := filepath.Glob(filepath.Join(answers, "*.txt"))
+	files, err := filepath.Glob(filepath.Join(goldenDir, "*.txt"))
 	if err != nil || len(files) < 2 {
 		t.Fatal("recorded answers are missing", files, err)
 	}

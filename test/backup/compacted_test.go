@@ -23,7 +23,7 @@ const keys = 50
 type counters struct {
 	mu    sync.Mutex
 	value [keys]int
-	fail  error
+	err   error
 }
 
 func (c *counters) snapshot() [keys]int {
@@ -42,7 +42,7 @@ func (c *counters) run(ctx context.Context, client *kgo.Client, topic string) {
 				c.mu.Lock()
 				defer c.mu.Unlock()
 				if err != nil {
-					c.fail = err
+					c.err = err
 				}
 				c.value[key] = max(c.value[key], n)
 			})
@@ -52,16 +52,16 @@ func (c *counters) run(ctx context.Context, client *kgo.Client, topic string) {
 	}
 }
 
-// TestBesideCompaction: a topic is compacted, and another loses what is old, while backups are taken. In each the last value of a key is
+// TestDuringCompaction: a topic is compacted, and another loses what is old, while backups are taken. In each the last value of a key is
 // the one that was acknowledged before the backup began, or a later one.
-func TestBesideCompaction(t *testing.T) {
+func TestDuringCompaction(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes and restores some hundred megabytes")
 	}
-	subject.OnlyOurs(t)
+	subject.SkipIfExternal(t)
 	repo := filepath.Join(t.TempDir(), "repo")
 	b := subject.Start(t, t.TempDir(), "log.cleaner.backoff.ms=10", "log.retention.check.interval.ms=100")
-	topic := subject.Topic(t, b.Address, 1, "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.01", "file.delete.delay.ms=0")
+	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.01", "file.delete.delay.ms=0")
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	if err != nil {
 		t.Fatal(err)
@@ -74,44 +74,44 @@ func TestBesideCompaction(t *testing.T) {
 	before := map[string][keys]int{}
 	for len(before) < 3 {
 		time.Sleep(time.Second)
-		known := c.snapshot()
-		out, errs, code := subject.Command(t, "backup", "create", repo, "-b", b.Address, "-o", "json")
+		acked := c.snapshot()
+		out, errs, code := subject.RunCommand(t, "backup", "create", repo, "-b", b.Address, "-o", "json")
 		if code != 0 {
 			t.Fatalf("backup create: exit code %d\n%s%s", code, out, errs)
 		}
 		_, rest, _ := strings.Cut(out, `"id":`)
-		before[strings.Split(rest, `"`)[1]] = known
+		before[strings.Split(rest, `"`)[1]] = acked
 	}
 	stop()
 	running.Wait()
-	if err := client.Flush(t.Context()); err != nil || c.fail != nil {
-		t.Fatal(err, c.fail)
+	if err := client.Flush(t.Context()); err != nil || c.err != nil {
+		t.Fatal(err, c.err)
 	}
 	b.Stop(t)
-	for id, known := range maps.All(before) {
+	for id, acked := range maps.All(before) {
 		to := filepath.Join(t.TempDir(), "restored")
-		if out, errs, code := subject.Command(t, "backup", "verify", repo, id); code != 0 {
+		if out, errs, code := subject.RunCommand(t, "backup", "verify", repo, id); code != 0 {
 			t.Errorf("verify %s: exit code %d\n%s%s", id, code, out, errs)
 		}
-		if out, errs, code := subject.Command(t, "backup", "restore", repo, id, "--to", to); code != 0 {
+		if out, errs, code := subject.RunCommand(t, "backup", "restore", repo, id, "--to", to); code != 0 {
 			t.Fatalf("restore %s: exit code %d\n%s%s", id, code, out, errs)
 		}
 		r := subject.Start(t, to)
-		last, n := lastOfEachKey(t, r.Address, topic)
-		for key, value := range known {
+		last, n := readLatestValues(t, r.Address, topic)
+		for key, value := range acked {
 			if last[key] < value {
 				t.Errorf("backup %s: key %d is %d, and %d was acknowledged before", id, key, last[key], value)
 			}
 		}
 		t.Logf("backup %s has %d records", id, n)
 		r.Stop(t)
-		if out, _, code := subject.Command(t, "log", "verify", to); code != 0 {
+		if out, _, code := subject.RunCommand(t, "log", "verify", to); code != 0 {
 			t.Errorf("log verify of %s: exit code %d\n%s", id, code, out)
 		}
 	}
 }
 
-func lastOfEachKey(t *testing.T, address, topic string) (last [keys]int, records int) {
+func readLatestValues(t *testing.T, address, topic string) (last [keys]int, records int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

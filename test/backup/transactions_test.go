@@ -18,20 +18,20 @@ import (
 // copiers is how many groups copy the input at a time, each record to every partition of the output in one transaction.
 const copiers = 4
 
-// TestTransactionsAreWhole: in a backup that was taken beside consume-transform-produce, each partition of the output has
+// TestTransactionsAreAtomic: in a backup that was taken beside consume-transform-produce, each partition of the output has
 // committed just those records that the group has committed of the input.
-func TestTransactionsAreWhole(t *testing.T) {
+func TestTransactionsAreAtomic(t *testing.T) {
 	if testing.Short() {
 		t.Skip("restores several backups")
 	}
-	subject.OnlyOurs(t)
+	subject.SkipIfExternal(t)
 	for _, version := range []int{1, 2} {
 		t.Run(fmt.Sprint("version ", version), func(t *testing.T) {
 			b := subject.Start(t, t.TempDir(), "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3", "group.initial.rebalance.delay.ms=0")
 			if version == 1 {
-				b.OldTransactions(t)
+				b.UseTransactionsV1(t)
 			}
-			in, out := subject.Topic(t, b.Address, 1), subject.Topic(t, b.Address, partitions)
+			in, out := subject.CreateTopic(t, b.Address, 1), subject.CreateTopic(t, b.Address, partitions)
 			input := make([]*kgo.Record, 50_000)
 			for i := range input {
 				input[i] = &kgo.Record{Topic: in}
@@ -40,26 +40,26 @@ func TestTransactionsAreWhole(t *testing.T) {
 				t.Fatal(err)
 			}
 			ctx, stop := context.WithCancel(t.Context())
-			var begun, running sync.WaitGroup
-			begun.Add(copiers)
+			var started, running sync.WaitGroup
+			started.Add(copiers)
 			for i := range copiers {
 				running.Go(func() { // ends with ctx
-					committed := sync.OnceFunc(begun.Done)
+					committed := sync.OnceFunc(started.Done)
 					defer committed()
 					if err := copyRecords(ctx, b.Address, fmt.Sprint(i), in, out, committed); ctx.Err() == nil {
 						t.Errorf("copier %d: %v", i, err)
 					}
 				})
 			}
-			begun.Wait()
+			started.Wait()
 			repos := make([]string, 4)
 			for i := range repos {
 				repos[i] = t.TempDir()
-				if _, errs, code := subject.Command(t, "backup", "create", repos[i], "-b", b.Address); code != 0 {
+				if _, errs, code := subject.RunCommand(t, "backup", "create", repos[i], "-b", b.Address); code != 0 {
 					t.Errorf("create: exit code %d\n%s", code, errs)
 				}
 			}
-			checkCuts(t, b.Address, out)
+			checkConsistentEndOffsets(t, b.Address, out)
 			stop()
 			running.Wait()
 			for _, repo := range repos {
@@ -109,8 +109,8 @@ func copyRecords(ctx context.Context, address, name, in, out string, committed f
 	}
 }
 
-// checkCuts asks for the ends as a backup does, often enough to meet markers on their way: each partition has as many below its end.
-func checkCuts(t *testing.T, address, out string) {
+// checkConsistentEndOffsets asks for the ends as a backup does, often enough to meet markers on their way: each partition has as many below its end.
+func checkConsistentEndOffsets(t *testing.T, address, out string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -145,7 +145,7 @@ func checkCuts(t *testing.T, address, out string) {
 func checkCopies(t *testing.T, repo, in, out string) {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "restored")
-	if _, errs, code := subject.Command(t, "backup", "restore", repo, "--to", to); code != 0 {
+	if _, errs, code := subject.RunCommand(t, "backup", "restore", repo, "--to", to); code != 0 {
 		t.Fatalf("restore: exit code %d\n%s", code, errs)
 	}
 	b := subject.Start(t, to)

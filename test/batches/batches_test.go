@@ -32,14 +32,14 @@ var (
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
 func TestGeneratedBatches(t *testing.T) {
-	subject.OnlyOurs(t)
+	subject.SkipIfExternal(t)
 	if testing.Short() {
 		t.Skip("starts Apache Kafka")
 	}
 	address := *kafkaAddress
 	if address == "" {
-		if err := peers.Missing(); err != nil {
-			peers.Absent(t, err)
+		if err := peers.CheckPrerequisites(); err != nil {
+			peers.SkipOrFail(t, err)
 		}
 		address = peers.Start(t, t.TempDir()).Address
 	}
@@ -129,7 +129,7 @@ func newPartition(t *testing.T, address string, config []string) *partition {
 	client := must(kgo.NewClient(kgo.SeedBrokers(address), kgo.MaxVersions(versions), kgo.RequestTimeoutOverhead(time.Minute),
 		kgo.ProduceRequestTimeout(time.Minute)))
 	t.Cleanup(client.Close)
-	p := &partition{t: t, client: client, topic: subject.Topic(t, address, 1, config...)}
+	p := &partition{t: t, client: client, topic: subject.CreateTopic(t, address, 1, config...)}
 	for deadline := time.Now().Add(time.Minute); p.listOffset(-1).ErrorCode != 0; time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("topic %s on %s has no leader", p.topic, address)

@@ -15,9 +15,9 @@ import (
 // TestToolsOnConsumerGroups has Kafka's tools look at a group of the consumer protocol while it is in use, and work on it afterwards.
 func TestToolsOnConsumerGroups(t *testing.T) {
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, 1)
+	topic := subject.CreateTopic(t, address, 1)
 	group := "tooled-" + topic
-	franzProduce(t, address, topic, "", sample(false)) // 60 records
+	franzProduce(t, address, topic, "", sampleRecords(false)) // 60 records
 	c := franzClient(t, address, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.ClientID("tooled"), kgo.DisableAutoCommit(),
 		kgo.Balancers(kgo.RangeBalancer()), kgo.ServerSideBalancer(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -29,33 +29,33 @@ func TestToolsOnConsumerGroups(t *testing.T) {
 	}
 
 	groups := func(args ...string) string {
-		return tool(t, "kafka-consumer-groups", append(args, "--group", group)...)
+		return runTool(t, "kafka-consumer-groups", append(args, "--group", group)...)
 	}
 	table := func(out string) string { return strings.Join(strings.Fields(out), " ") }
-	wants(t, table(tool(t, "kafka-groups", "--list", "--consumer")), group+" Consumer consumer")
-	wants(t, table(groups("--describe", "--state")), "range Stable 1")
-	wants(t, table(groups("--describe", "--members", "--verbose")), "tooled 1", topic+":0")
-	wants(t, table(groups("--describe", "--offsets")), group+" "+topic+" 0 50 60 10")
-	wants(t, groups("--delete-offsets", "--topic", topic), "GroupSubscribedToTopicException")
+	expectOutput(t, table(runTool(t, "kafka-groups", "--list", "--consumer")), group+" Consumer consumer")
+	expectOutput(t, table(groups("--describe", "--state")), "range Stable 1")
+	expectOutput(t, table(groups("--describe", "--members", "--verbose")), "tooled 1", topic+":0")
+	expectOutput(t, table(groups("--describe", "--offsets")), group+" "+topic+" 0 50 60 10")
+	expectOutput(t, groups("--delete-offsets", "--topic", topic), "GroupSubscribedToTopicException")
 
 	c.Close()
-	wants(t, table(groups("--reset-offsets", "--topic", topic, "--to-offset", "7", "--execute")), topic+" 0 7")
-	wants(t, table(groups("--describe", "--offsets")), topic+" 0 7 60 53")
-	wants(t, groups("--delete-offsets", "--topic", topic+":0"), "Successful")
-	wants(t, groups("--delete"), "successful")
+	expectOutput(t, table(groups("--reset-offsets", "--topic", topic, "--to-offset", "7", "--execute")), topic+" 0 7")
+	expectOutput(t, table(groups("--describe", "--offsets")), topic+" 0 7 60 53")
+	expectOutput(t, groups("--delete-offsets", "--topic", topic+":0"), "Successful")
+	expectOutput(t, groups("--delete"), "successful")
 }
 
-// TestBrokerMatchesTopics subscribes by an expression that the broker evaluates, and finds a topic that comes later (G-26).
-func TestBrokerMatchesTopics(t *testing.T) {
+// TestRegexSubscription subscribes by an expression that the broker evaluates, and finds a topic that comes later (G-26).
+func TestRegexSubscription(t *testing.T) {
 	address := subject.Address(t)
-	first := subject.Topic(t, address, 1)
+	first := subject.CreateTopic(t, address, 1)
 	c := franzClient(t, address, kgo.ConsumerGroup("matching-"+first), kgo.ConsumeRegex(), kgo.ConsumeTopics("^"+first+".*"), kgo.FetchMaxWait(200*time.Millisecond), kgo.MetadataMinAge(50*time.Millisecond),
 		kgo.MetadataMaxAge(time.Second), kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	read := func(topic string) {
 		t.Helper()
-		franzProduce(t, address, topic, "", sample(false)[:1])
+		franzProduce(t, address, topic, "", sampleRecords(false)[:1])
 		for {
 			if rs := c.PollRecords(ctx, 1).Records(); len(rs) == 1 && rs[0].Topic == topic {
 				return

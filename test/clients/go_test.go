@@ -11,14 +11,14 @@ import (
 )
 
 func TestFranzGo(t *testing.T) {
-	roundTrips(t, client{
+	testClient(t, client{
 		name:    "franz-go",
 		produce: franzProduce,
 		consume: func(t *testing.T, address, topic string, n int) []record {
 			return franzConsume(t, address, topic, n, "")
 		},
-		member: franzMember,
-		alone:  true, // TestMembersShareATopic has several of them
+		member:         franzMember,
+		skipMixedGroup: true, // TestMembersShareATopic has several of them
 	})
 }
 
@@ -32,7 +32,7 @@ func TestSarama(t *testing.T) {
 	config.Net.MaxOpenRequests = 1 // which idempotence asks for
 	config.Producer.Return.Successes = true
 	config.Producer.Partitioner = sarama.NewManualPartitioner
-	roundTrips(t, client{
+	testClient(t, client{
 		name: "sarama",
 		produce: func(t *testing.T, address, topic, codec string, rs []record) {
 			config := *config
@@ -88,7 +88,7 @@ func TestSarama(t *testing.T) {
 func TestKafkaGo(t *testing.T) {
 	byName := map[string]kafkago.Compression{"none": 0, "gzip": kafkago.Gzip, "snappy": kafkago.Snappy,
 		"lz4": kafkago.Lz4, "zstd": kafkago.Zstd}
-	roundTrips(t, client{
+	testClient(t, client{
 		name: "kafka-go",
 		produce: func(t *testing.T, address, topic, codec string, rs []record) {
 			w := &kafkago.Writer{Addr: kafkago.TCP(address), Topic: topic, RequiredAcks: kafkago.RequireAll,
@@ -166,13 +166,13 @@ func saramaMember(t *testing.T, address, topic, group string, n int) []record {
 	defer g.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	h := &saramaHandler{left: n, done: cancel}
+	h := &saramaHandler{remaining: n, done: cancel}
 	for ctx.Err() == nil {
 		if err := g.Consume(ctx, []string{topic}, h); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if h.left > 0 {
+	if h.remaining > 0 {
 		t.Fatalf("sarama has read %d of %d records in a minute", len(h.records), n)
 	}
 	return h.records
@@ -180,10 +180,10 @@ func saramaMember(t *testing.T, address, topic, group string, n int) []record {
 
 // saramaHandler takes the first records that come, of whatever partition.
 type saramaHandler struct {
-	mu      sync.Mutex
-	left    int
-	records []record
-	done    func()
+	mu        sync.Mutex
+	remaining int
+	records   []record
+	done      func()
 }
 
 func (h *saramaHandler) Setup(sarama.ConsumerGroupSession) error   { return nil }
@@ -192,11 +192,11 @@ func (h *saramaHandler) Cleanup(sarama.ConsumerGroupSession) error { return nil 
 func (h *saramaHandler) ConsumeClaim(s sarama.ConsumerGroupSession, c sarama.ConsumerGroupClaim) error {
 	for m := range c.Messages() {
 		h.mu.Lock()
-		if h.left == 0 {
+		if h.remaining == 0 {
 			h.mu.Unlock()
 			return nil
 		}
-		h.left--
+		h.remaining--
 		r := record{key: m.Key, value: m.Value}
 		for _, f := range m.Headers {
 			r.headers = append(r.headers, header{string(f.Key), f.Value})
@@ -204,7 +204,7 @@ func (h *saramaHandler) ConsumeClaim(s sarama.ConsumerGroupSession, c sarama.Con
 		h.records = append(h.records, r)
 		s.MarkMessage(m, "")
 		s.Commit()
-		if h.left == 0 {
+		if h.remaining == 0 {
 			h.done()
 		}
 		h.mu.Unlock()

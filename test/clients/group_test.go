@@ -15,11 +15,11 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// inGroup has two members of a group read a topic one after another: the second goes on where the first has left.
-func inGroup(t *testing.T, c client) {
+// testGroupResume has two members of a group read a topic one after another: the second goes on where the first has left.
+func testGroupResume(t *testing.T, c client) {
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, 3)
-	want := sample(c.text)
+	topic := subject.CreateTopic(t, address, 3)
+	want := sampleRecords(c.text)
 	franzProduce(t, address, topic, "", want)
 	group := "group-of-" + topic
 	got := c.member(t, address, topic, group, 25)
@@ -27,21 +27,21 @@ func inGroup(t *testing.T, c client) {
 	byKey := func(a, b record) int { return slices.Compare(a.key, b.key) }
 	slices.SortFunc(got, byKey)
 	slices.SortFunc(want, byKey)
-	same(t, c.name+" in a group", got, want)
+	expectRecords(t, c.name+" in a group", got, want)
 }
 
-// joinsFranz has a member join a group in which franz-go reads, and leave it again: each gives up partitions to the other and goes on where
+// testMixedGroup has a member join a group in which franz-go reads, and leave it again: each gives up partitions to the other and goes on where
 // that has left, so that every record is read once. assigned says how franz-go comes to its partitions.
-func joinsFranz(t *testing.T, c client, assigned ...kgo.Opt) {
+func testMixedGroup(t *testing.T, c client, assignorOpts ...kgo.Opt) {
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, 3)
+	topic := subject.CreateTopic(t, address, 3)
 	group := "joined-" + topic
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	franz := franzClient(t, address, append(assigned, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+	franz := franzClient(t, address, append(assignorOpts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.HeartbeatInterval(300*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
 	defer franz.CloseAllowingRebalance()
-	theirs := make(chan []record, 1)
+	otherRecords := make(chan []record, 1)
 	read, written, left := map[string]int{}, 0, false
 	for joined := false; !left || len(read) < written; {
 		if !left && len(read) > written-1000 { // records come until the other one has what it wants
@@ -63,13 +63,13 @@ func joinsFranz(t *testing.T, c client, assigned ...kgo.Opt) {
 		if !joined && fetches.NumRecords() > 0 {
 			joined = true
 			go func() { // ends with its last record, or a failure
-				defer close(theirs)
-				theirs <- c.member(t, address, topic, group, 25)
+				defer close(otherRecords)
+				otherRecords <- c.member(t, address, topic, group, 25)
 			}()
 		}
 		select {
-		case rs := <-theirs:
-			left, theirs = true, nil
+		case rs := <-otherRecords:
+			left, otherRecords = true, nil
 			for _, r := range rs {
 				read[string(r.key)]++
 			}
@@ -117,11 +117,11 @@ func franzMember(t *testing.T, address, topic, group string, n int) (rs []record
 
 // TestHandoverNeedsNoHeartbeat: a cooperative member gets what another gives up for it without having to ask whether there is a rebalance.
 func TestHandoverNeedsNoHeartbeat(t *testing.T) {
-	subject.OnlyOurs(t)
+	subject.SkipIfExternal(t)
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, 2)
+	topic := subject.CreateTopic(t, address, 2)
 	for member := range 2 {
-		sent, assigned := new(heartbeats), make(chan int32, 1)
+		sent, assigned := new(heartbeatCounter), make(chan int32, 1)
 		first := sync.OnceFunc(func() { assigned <- sent.Load() })
 		c := franzClient(t, address, kgo.ConsumerGroup("handover-"+topic), kgo.ConsumeTopics(topic), kgo.Balancers(kgo.CooperativeStickyBalancer()),
 			kgo.WithHooks(sent), kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) {
@@ -141,14 +141,14 @@ func TestHandoverNeedsNoHeartbeat(t *testing.T) {
 	}
 }
 
-// heartbeats counts those that a client sends.
-type heartbeats struct{ atomic.Int32 }
+// heartbeatCounter counts those that a client sends.
+type heartbeatCounter struct{ atomic.Int32 }
 
-func (h *heartbeats) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+func (h *heartbeatCounter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
 	if kmsg.Key(key) == kmsg.Heartbeat {
 		h.Add(1)
 	}
 }
 
-// brokerAssigns has franz-go speak the consumer protocol (KIP-848).
-var brokerAssigns = []kgo.Opt{kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer()}
+// consumerProtocolOpts has franz-go speak the consumer protocol (KIP-848).
+var consumerProtocolOpts = []kgo.Opt{kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer()}

@@ -19,15 +19,15 @@ import (
 // groupTool runs kafka-consumer-groups for a group.
 func groupTool(t *testing.T, group string, args ...string) string {
 	t.Helper()
-	return tool(t, "kafka-consumer-groups", append([]string{"--group", group}, args...)...)
+	return runTool(t, "kafka-consumer-groups", append([]string{"--group", group}, args...)...)
 }
 
 // TestConsumerGroupsTool looks at a group with a member, and once that has gone moves its offsets in every way, and deletes them.
 func TestConsumerGroupsTool(t *testing.T) {
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, 1)
+	topic := subject.CreateTopic(t, address, 1)
 	group := "tool-" + topic
-	franzProduce(t, address, topic, "", sample(true)) // 60 records
+	franzProduce(t, address, topic, "", sampleRecords(true)) // 60 records
 	c := franzClient(t, address, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.InstanceID("static"),
 		kgo.Balancers(kgo.RangeBalancer()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.ClientID("looked-at"))
 	fetches := c.PollRecords(t.Context(), 40)
@@ -35,34 +35,34 @@ func TestConsumerGroupsTool(t *testing.T) {
 		t.Fatal(err)
 	}
 	read := fetches.NumRecords()
-	wants(t, tool(t, "kafka-consumer-groups", "--list", "--state", "--type"), group)
+	expectOutput(t, runTool(t, "kafka-consumer-groups", "--list", "--state", "--type"), group)
 	row := regexp.MustCompile(fmt.Sprintf(`%s +%s +0 +%d +60 +%d +\S+ +\S+ +looked-at`, group, topic, read, 60-read))
 	if out := groupTool(t, group, "--describe", "--offsets"); !row.MatchString(out) {
 		t.Errorf("the offsets of the group are not %v:\n%s", row, out)
 	}
-	wants(t, groupTool(t, group, "--describe", "--members", "--verbose"), "looked-at", "static", topic+":0")
-	wants(t, groupTool(t, group, "--describe", "--state"), "range", "Stable", "1")
-	wants(t, tool(t, "kafka-groups", "--list"), group, "Classic", "consumer")
+	expectOutput(t, groupTool(t, group, "--describe", "--members", "--verbose"), "looked-at", "static", topic+":0")
+	expectOutput(t, groupTool(t, group, "--describe", "--state"), "range", "Stable", "1")
+	expectOutput(t, runTool(t, "kafka-groups", "--list"), group, "Classic", "consumer")
 	if out := groupTool(t, group, "--reset-offsets", "--to-earliest", "--all-topics", "--execute"); !strings.Contains(out, "inactive") {
 		t.Errorf("the offsets of a group in use were set:\n%s", out)
 	}
 	c.Close()
-	removeStatic(t, group, address)
+	removeStaticMember(t, group, address)
 
 	saved := filepath.Join(t.TempDir(), "offsets.csv")
 	for _, reset := range []struct {
-		how  string
-		want int
+		flags string
+		want  int
 	}{
 		{"--to-earliest", 0}, {"--to-latest", 60}, {"--to-offset 17", 17}, {"--shift-by -7", 10}, {"--shift-by 100", 60},
 		{"--to-datetime 2020-01-01T00:00:00.000", 0}, {"--by-duration P1D", 0}, {"--to-offset 33", 33}, {"--to-current", 33},
 	} {
-		args := append([]string{"--reset-offsets", "--topic", topic, "--execute"}, strings.Fields(reset.how)...)
+		args := append([]string{"--reset-offsets", "--topic", topic, "--execute"}, strings.Fields(reset.flags)...)
 		if out := groupTool(t, group, args...); !strings.Contains(out, fmt.Sprint(" ", reset.want)) {
-			t.Errorf("%s printed\n%s", reset.how, out)
+			t.Errorf("%s printed\n%s", reset.flags, out)
 		}
-		if at := committedBy(t, address, group, topic); at != int64(reset.want) {
-			t.Errorf("after %s the group is at %d", reset.how, at)
+		if at := committedOffset(t, address, group, topic); at != int64(reset.want) {
+			t.Errorf("after %s the group is at %d", reset.flags, at)
 		}
 	}
 	out := groupTool(t, group, "--reset-offsets", "--topic", topic, "--to-current", "--export", "--dry-run")
@@ -71,22 +71,22 @@ func TestConsumerGroupsTool(t *testing.T) {
 		t.Fatalf("exported offsets: %v\n%s", err, out)
 	}
 	groupTool(t, group, "--reset-offsets", "--from-file", saved, "--execute")
-	if at := committedBy(t, address, group, topic); at != 44 {
+	if at := committedOffset(t, address, group, topic); at != 44 {
 		t.Errorf("after --from-file the group is at %d", at)
 	}
-	wants(t, groupTool(t, group, "--delete-offsets", "--topic", topic), "Successful")
-	if at := committedBy(t, address, group, topic); at != -1 {
+	expectOutput(t, groupTool(t, group, "--delete-offsets", "--topic", topic), "Successful")
+	if at := committedOffset(t, address, group, topic); at != -1 {
 		t.Errorf("after --delete-offsets the group is at %d", at)
 	}
 	groupTool(t, group, "--reset-offsets", "--topic", topic, "--to-earliest", "--execute")
-	wants(t, groupTool(t, group, "--delete"), "successful")
-	if out := tool(t, "kafka-consumer-groups", "--list"); strings.Contains(out, group) {
+	expectOutput(t, groupTool(t, group, "--delete"), "successful")
+	if out := runTool(t, "kafka-consumer-groups", "--list"); strings.Contains(out, group) {
 		t.Errorf("the deleted group is still listed:\n%s", out)
 	}
 }
 
-// removeStatic takes all members out of a group, as an administrator does with static ones that are not coming back.
-func removeStatic(t *testing.T, group, address string) {
+// removeStaticMember takes all members out of a group, as an administrator does with static ones that are not coming back.
+func removeStaticMember(t *testing.T, group, address string) {
 	t.Helper()
 	admin, err := sarama.NewClusterAdmin([]string{address}, saramaConfig())
 	if err != nil {
@@ -105,8 +105,8 @@ func saramaConfig() *sarama.Config {
 	return c
 }
 
-// committedBy is the offset that a group has committed in partition 0, or -1.
-func committedBy(t *testing.T, address, group, topic string) int64 {
+// committedOffset is the offset that a group has committed in partition 0, or -1.
+func committedOffset(t *testing.T, address, group, topic string) int64 {
 	t.Helper()
 	admin, err := sarama.NewClusterAdmin([]string{address}, saramaConfig())
 	if err != nil {
@@ -123,12 +123,12 @@ func committedBy(t *testing.T, address, group, topic string) int64 {
 // TestVerifiableClients has Kafka's own system test clients write and read, in the classic and in the consumer protocol.
 func TestVerifiableClients(t *testing.T) {
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, 3)
-	wants(t, tool(t, "kafka-verifiable-producer", "--topic", topic, "--max-messages", "500", "--acks", "-1"), `"sent":500`, `"acked":500`)
+	topic := subject.CreateTopic(t, address, 3)
+	expectOutput(t, runTool(t, "kafka-verifiable-producer", "--topic", topic, "--max-messages", "500", "--acks", "-1"), `"sent":500`, `"acked":500`)
 	for _, protocol := range []string{"classic", "consumer"} {
 		out := peers.RunTool(t, "kafka-verifiable-consumer", "--bootstrap-server", address, "--topic", topic, "--group-protocol", protocol,
 			"--group-id", protocol+"-"+topic, "--max-messages", "500", "--reset-policy", "earliest")
-		wants(t, out, `"name":"partitions_assigned"`, `"name":"offsets_committed"`, `"success":true`, `"name":"shutdown_complete"`)
+		expectOutput(t, out, `"name":"partitions_assigned"`, `"name":"offsets_committed"`, `"success":true`, `"name":"shutdown_complete"`)
 		total := 0
 		for _, m := range regexp.MustCompile(`"name":"records_consumed","count":(\d+)`).FindAllStringSubmatch(out, -1) {
 			n, _ := strconv.Atoi(m[1])
@@ -140,12 +140,12 @@ func TestVerifiableClients(t *testing.T) {
 	}
 }
 
-// TestGroupsAsExportersAsk sends what kafka_exporter and its like send for the lag of groups: the oldest versions, to each broker.
-func TestGroupsAsExportersAsk(t *testing.T) {
+// TestLagExporterRequests sends what kafka_exporter and its like send for the lag of groups: the oldest versions, to each broker.
+func TestLagExporterRequests(t *testing.T) {
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, 2)
+	topic := subject.CreateTopic(t, address, 2)
 	group := "exported-" + topic
-	franzProduce(t, address, topic, "", sample(true))
+	franzProduce(t, address, topic, "", sampleRecords(true))
 	c := franzClient(t, address, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.Balancers(kgo.RangeBalancer()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	defer c.Close()

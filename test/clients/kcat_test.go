@@ -10,8 +10,8 @@ import (
 
 // TestKcat is librdkafka as a command line tool. It handles records as text.
 func TestKcat(t *testing.T) {
-	kcat := need(t, "kcat", "apt-get install kcat")
-	roundTrips(t, client{
+	kcat := requireProgram(t, "kcat", "apt-get install kcat")
+	testClient(t, client{
 		name: "kcat",
 		text: true,
 		produce: func(t *testing.T, address, topic, codec string, rs []record) {
@@ -23,22 +23,22 @@ func TestKcat(t *testing.T) {
 			for _, h := range rs[0].headers { // the same for all records
 				args = append(args, "-H", h.name+"="+string(h.value))
 			}
-			output(t, &in, kcat, args...)
+			runProgram(t, &in, kcat, args...)
 		},
 		consume: func(t *testing.T, address, topic string, n int) []record {
-			out := output(t, nil, kcat, "-C", "-b", address, "-t", topic, "-p", "0", "-o", "beginning", "-c", strconv.Itoa(n),
+			out := runProgram(t, nil, kcat, "-C", "-b", address, "-t", topic, "-p", "0", "-o", "beginning", "-c", strconv.Itoa(n),
 				"-e", "-q", "-J", "-X", "check.crcs=true")
-			return kcatRecords(t, out)
+			return parseKcatRecords(t, out)
 		},
 		member: func(t *testing.T, address, topic, group string, n int) []record {
-			return kcatRecords(t, output(t, nil, kcat, "-b", address, "-X", "auto.offset.reset=earliest", "-c", strconv.Itoa(n), "-q", "-J",
+			return parseKcatRecords(t, runProgram(t, nil, kcat, "-b", address, "-X", "auto.offset.reset=earliest", "-c", strconv.Itoa(n), "-q", "-J",
 				"-G", group, topic))
 		},
 	})
 }
 
-// kcatRecords reads what kcat -J has printed.
-func kcatRecords(t *testing.T, out string) (rs []record) {
+// parseKcatRecords reads what kcat -J has printed.
+func parseKcatRecords(t *testing.T, out string) (rs []record) {
 	t.Helper()
 	for line := range strings.Lines(out) {
 		var m struct {

@@ -10,10 +10,10 @@ import (
 // find a reader each time (G-29).
 func TestMigration(t *testing.T) {
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, 4)
-	command := append(java(t, "Migration")(t), address, topic, "migrating-"+topic, "4")
+	topic := subject.CreateTopic(t, address, 4)
+	command := append(compileJava(t, "Migration")(t), address, topic, "migrating-"+topic, "4")
 	want := "Classic 1\nConsumer 2\nClassic 1\nConsumer 1\nConsumer 2\nConsumer 1\n"
-	if got := output(t, nil, command[0], command[1:]...); got != want {
+	if got := runProgram(t, nil, command[0], command[1:]...); got != want {
 		t.Errorf("the group was\n%s\nwant\n%s", got, want)
 	}
 }

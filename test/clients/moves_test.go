@@ -16,13 +16,13 @@ import (
 
 // TestMoveReplica has Apache Kafka's Admin move a partition from one log directory to the other.
 func TestMoveReplica(t *testing.T) {
-	if err := peers.Missing(); err != nil {
-		peers.Absent(t, err)
+	if err := peers.CheckPrerequisites(); err != nil {
+		peers.SkipOrFail(t, err)
 	}
 	root := t.TempDir()
 	dirs := []string{filepath.Join(root, "a"), filepath.Join(root, "b")}
 	b := subject.Start(t, dirs[0], "log.dirs="+strings.Join(dirs, ","))
-	topic := subject.Topic(t, b.Address, 1)
+	topic := subject.CreateTopic(t, b.Address, 1)
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
 	if err != nil {
 		t.Fatal(err)
@@ -62,13 +62,13 @@ func TestMoveReplica(t *testing.T) {
 
 // TestReassignPartitions has Kafka's own tool move partitions between log directories: what it is told to execute, it verifies.
 func TestReassignPartitions(t *testing.T) {
-	if err := peers.Missing(); err != nil {
-		peers.Absent(t, err)
+	if err := peers.CheckPrerequisites(); err != nil {
+		peers.SkipOrFail(t, err)
 	}
 	root := t.TempDir()
 	dirs := []string{filepath.Join(root, "a"), filepath.Join(root, "b")}
 	b := subject.Start(t, dirs[0], "log.dirs="+strings.Join(dirs, ","))
-	topic := subject.Topic(t, b.Address, 2)
+	topic := subject.CreateTopic(t, b.Address, 2)
 	run := func(to, broker string, args ...string) string {
 		t.Helper()
 		plan := filepath.Join(root, "plan.json")
@@ -87,8 +87,8 @@ func TestReassignPartitions(t *testing.T) {
 	if out := run(to, "1", "--execute"); !strings.Contains(out, "Successfully started partition reassignments") {
 		t.Fatal(out)
 	}
-	for begun, out := time.Now(), ""; strings.Count(out, "completed successfully") < 2; {
-		if out = run(to, "1", "--verify"); time.Since(begun) > time.Minute {
+	for start, out := time.Now(), ""; strings.Count(out, "completed successfully") < 2; {
+		if out = run(to, "1", "--verify"); time.Since(start) > time.Minute {
 			t.Fatal(out)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 
 func TestOldSaramaKeepsItsOffsets(t *testing.T) {
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, 1)
+	topic := subject.CreateTopic(t, address, 1)
 	config := shopify.NewConfig()
 	config.Producer.Return.Successes = true
 	config.Consumer.Offsets.Initial = shopify.OffsetOldest
@@ -73,7 +73,7 @@ func (h *oldSaramaHandler) ConsumeClaim(session shopify.ConsumerGroupSession, cl
 
 func TestOldSaramaAdmin(t *testing.T) {
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, 1) + "-admin"
+	topic := subject.CreateTopic(t, address, 1) + "-admin"
 	admin, err := shopify.NewClusterAdmin([]string{address}, shopify.NewConfig())
 	if err != nil {
 		t.Fatal(err)

@@ -22,8 +22,8 @@ import (
 // programTimeout bounds one run of a client program.
 const programTimeout = 90 * time.Second
 
-// output runs a program and returns its standard output; an error, with what it printed, ends the test.
-func output(t *testing.T, in io.Reader, name string, args ...string) string {
+// runProgram runs a program and returns its standard output; an error, with what it printed, ends the test.
+func runProgram(t *testing.T, in io.Reader, name string, args ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), programTimeout)
 	defer cancel()
@@ -37,37 +37,39 @@ func output(t *testing.T, in io.Reader, name string, args ...string) string {
 	return stdout.String()
 }
 
-// need returns the path of a program that the machine must have.
-func need(t *testing.T, name, origin string) string {
+// requireProgram returns the path of a program that the machine must have.
+func requireProgram(t *testing.T, name, hint string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		peers.Absent(t, &missing{name, origin})
+		peers.SkipOrFail(t, &missingProgramError{name, hint})
 	}
 	return path
 }
 
-type missing struct{ name, origin string }
+type missingProgramError struct{ name, hint string }
 
-func (m *missing) Error() string { return "there is no " + m.name + " on this machine: " + m.origin }
+func (m *missingProgramError) Error() string {
+	return "there is no " + m.name + " on this machine: " + m.hint
+}
 
-// script makes a client of a program that gets "produce ADDRESS TOPIC CODEC" with records on its standard input, or
+// programClient makes a client of a program that gets "produce ADDRESS TOPIC CODEC" with records on its standard input, or
 // "consume ADDRESS TOPIC NUMBER" or "group ADDRESS TOPIC NUMBER GROUP" and prints them; more are further arguments of the last.
-func script(name string, command func(t *testing.T) []string, more ...string) client {
+func programClient(name string, command func(t *testing.T) []string, groupArgs ...string) client {
 	run := func(t *testing.T, in io.Reader, args ...string) string {
 		c := append(command(t), args...)
-		return output(t, in, c[0], c[1:]...)
+		return runProgram(t, in, c[0], c[1:]...)
 	}
 	return client{
 		name: name,
 		produce: func(t *testing.T, address, topic, codec string, rs []record) {
-			run(t, encode(rs), "produce", address, topic, codec)
+			run(t, encodeRecords(rs), "produce", address, topic, codec)
 		},
 		consume: func(t *testing.T, address, topic string, n int) []record {
-			return decode(t, run(t, nil, "consume", address, topic, strconv.Itoa(n)))
+			return decodeRecords(t, run(t, nil, "consume", address, topic, strconv.Itoa(n)))
 		},
 		member: func(t *testing.T, address, topic, group string, n int) []record {
-			return decode(t, run(t, nil, append([]string{"group", address, topic, strconv.Itoa(n), group}, more...)...))
+			return decodeRecords(t, run(t, nil, append([]string{"group", address, topic, strconv.Itoa(n), group}, groupArgs...)...))
 		},
 	}
 }
@@ -78,45 +80,45 @@ func python(t *testing.T) string {
 	return peers.Python(t, "testdata/requirements.txt")
 }
 
-type failed struct {
-	what string
-	out  []byte
-	err  error
+type commandError struct {
+	command string
+	out     []byte
+	err     error
 }
 
-func (f *failed) Error() string { return f.what + ": " + f.err.Error() + "\n" + string(f.out) }
+func (f *commandError) Error() string { return f.command + ": " + f.err.Error() + "\n" + string(f.out) }
 
-func pythonClient(name, file string, more ...string) client {
-	return script(name, func(t *testing.T) []string { return []string{python(t), filepath.Join("testdata", file)} }, more...)
+func pythonClient(name, file string, groupArgs ...string) client {
+	return programClient(name, func(t *testing.T) []string { return []string{python(t), filepath.Join("testdata", file)} }, groupArgs...)
 }
 
 func TestConfluentKafka(t *testing.T) {
-	roundTrips(t, pythonClient("confluent-kafka", "confluent_client.py"))
+	testClient(t, pythonClient("confluent-kafka", "confluent_client.py"))
 	t.Run("consumer protocol", func(t *testing.T) {
-		joinsFranz(t, pythonClient("confluent-kafka", "confluent_client.py", "consumer"), brokerAssigns...)
+		testMixedGroup(t, pythonClient("confluent-kafka", "confluent_client.py", "consumer"), consumerProtocolOpts...)
 	})
 	t.Run("cooperative with franz-go", func(t *testing.T) {
-		joinsFranz(t, pythonClient("confluent-kafka", "confluent_client.py", "cooperative"), kgo.Balancers(kgo.CooperativeStickyBalancer()))
+		testMixedGroup(t, pythonClient("confluent-kafka", "confluent_client.py", "cooperative"), kgo.Balancers(kgo.CooperativeStickyBalancer()))
 	})
 }
 
 func TestKafkaPython(t *testing.T) {
-	roundTrips(t, pythonClient("kafka-python", "kafka_python_client.py"))
+	testClient(t, pythonClient("kafka-python", "kafka_python_client.py"))
 }
 
 func TestAIOKafka(t *testing.T) {
-	roundTrips(t, pythonClient("aiokafka", "aiokafka_client.py"))
+	testClient(t, pythonClient("aiokafka", "aiokafka_client.py"))
 }
 
 // TestKafkaJS reads in a group alone: kafkajs has no other way. Then several members of it come, and one of them goes.
 func TestKafkaJS(t *testing.T) {
-	node := need(t, "node", "kafkajs runs on it")
-	npm := need(t, "npm", "it installs kafkajs")
+	node := requireProgram(t, "node", "kafkajs runs on it")
+	npm := requireProgram(t, "npm", "it installs kafkajs")
 	list, err := filepath.Abs("testdata/package.json")
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err := peers.Once("node-"+peers.Fingerprint(t, list), func(dir string) error {
+	dir, err := peers.EnsureCached("node-"+peers.Fingerprint(t, list), func(dir string) error {
 		b, err := os.ReadFile(list)
 		if err != nil {
 			return err
@@ -127,28 +129,28 @@ func TestKafkaJS(t *testing.T) {
 		c := exec.Command(npm, "install", "--no-audit", "--no-fund", "--loglevel=error")
 		c.Dir = dir
 		if out, err := c.CombinedOutput(); err != nil {
-			return &failed{"npm install", out, err}
+			return &commandError{"npm install", out, err}
 		}
 		return nil
 	})
 	if err != nil {
-		peers.Absent(t, err)
+		peers.SkipOrFail(t, err)
 	}
-	c := script("kafkajs", func(*testing.T) []string {
+	c := programClient("kafkajs", func(*testing.T) []string {
 		return []string{node, "testdata/kafkajs_client.js", filepath.Join(dir, "node_modules")}
 	})
-	c.consume, c.alone = nil, true
-	roundTrips(t, c)
+	c.consume, c.skipMixedGroup = nil, true
+	testClient(t, c)
 	t.Run("members", func(t *testing.T) {
 		address := subject.Address(t)
-		topic := subject.Topic(t, address, 6)
+		topic := subject.CreateTopic(t, address, 6)
 		const n = 3000
 		rs := make([]record, n)
 		for i := range rs {
 			rs[i] = record{key: fmt.Append(nil, "key ", i), value: []byte("x")}
 		}
 		franzProduce(t, address, topic, "", rs)
-		got := output(t, nil, node, "testdata/kafkajs_members.js", filepath.Join(dir, "node_modules"), address, topic, "members-of-"+topic, strconv.Itoa(n))
+		got := runProgram(t, nil, node, "testdata/kafkajs_members.js", filepath.Join(dir, "node_modules"), address, topic, "members-of-"+topic, strconv.Itoa(n))
 		if want := "2 2 2\n3 3\n3000 records\n"; got != want {
 			t.Errorf("the members had\n%s\nwant\n%s", got, want)
 		}
@@ -157,41 +159,41 @@ func TestKafkaJS(t *testing.T) {
 
 // TestJavaClient is the client that Apache Kafka itself ships.
 func TestJavaClient(t *testing.T) {
-	command := java(t, "JavaClient")
-	roundTrips(t, script("the Java client", command))
+	command := compileJava(t, "JavaClient")
+	testClient(t, programClient("the Java client", command))
 	t.Run("consumer protocol", func(t *testing.T) {
-		joinsFranz(t, script("the Java client", command, "consumer"), brokerAssigns...)
+		testMixedGroup(t, programClient("the Java client", command, "consumer"), consumerProtocolOpts...)
 	})
 }
 
 // TestStaticMembers: a static member that ends and starts again within the session time-out finds its partitions, and nobody else notices. Who
 // claims its name while it lives takes its place in a classic group, and is refused in one of consumers (KIP-345, KIP-848).
 func TestStaticMembers(t *testing.T) {
-	address, command := subject.Address(t), java(t, "StaticMembers")(t)
-	for protocol, refused := range map[string]string{"classic": "the old one is told FencedInstanceIdException", "consumer": "the new one is told UnreleasedInstanceIdException"} {
+	address, command := subject.Address(t), compileJava(t, "StaticMembers")(t)
+	for protocol, wantError := range map[string]string{"classic": "the old one is told FencedInstanceIdException", "consumer": "the new one is told UnreleasedInstanceIdException"} {
 		t.Run(protocol, func(t *testing.T) {
-			topic := subject.Topic(t, address, 4)
-			got := output(t, nil, command[0], append(command[1:len(command):len(command)], address, topic, "static-"+topic, protocol)...)
-			if want := "it has the same partitions\nthe other one was disturbed 0 times\n" + refused + "\n"; got != want {
+			topic := subject.CreateTopic(t, address, 4)
+			got := runProgram(t, nil, command[0], append(command[1:len(command):len(command)], address, topic, "static-"+topic, protocol)...)
+			if want := "it has the same partitions\nthe other one was disturbed 0 times\n" + wantError + "\n"; got != want {
 				t.Errorf("seen was\n%s\nwant\n%s", got, want)
 			}
 		})
 	}
 }
 
-// java compiles a program of testdata that uses Kafka's classes, and returns how it is run.
-func java(t *testing.T, program string) func(*testing.T) []string {
+// compileJava compiles a program of testdata that uses Kafka's classes, and returns how it is run.
+func compileJava(t *testing.T, program string) func(*testing.T) []string {
 	t.Helper()
-	if err := peers.Missing(); err != nil {
-		peers.Absent(t, err)
+	if err := peers.CheckPrerequisites(); err != nil {
+		peers.SkipOrFail(t, err)
 	}
 	classPath, err := peers.ClassPath()
 	if err != nil {
 		t.Fatal(err)
 	}
-	javac := need(t, "javac", "it compiles the program that uses the Java client")
+	javac := requireProgram(t, "javac", "it compiles the program that uses the Java client")
 	classes := t.TempDir()
-	output(t, nil, javac, "-d", classes, "-cp", classPath, filepath.Join("testdata", program+".java"))
+	runProgram(t, nil, javac, "-d", classes, "-cp", classPath, filepath.Join("testdata", program+".java"))
 	return func(*testing.T) []string {
 		return []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dpeer.log.level=WARN",
 			"-Dpeer.log.target=SYSTEM_ERR", "-cp", classes + ":" + classPath, program}

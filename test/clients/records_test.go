@@ -38,9 +38,9 @@ func (r record) String() string {
 // codecs are the compressions by the number that a batch bears.
 var codecs = []string{"none", "gzip", "snappy", "lz4", "zstd"}
 
-// sample is records that compress well and stress what clients differ in: characters beyond ASCII, an empty value, a
+// sampleRecords is records that compress well and stress what clients differ in: characters beyond ASCII, an empty value, a
 // long one, bytes of every kind unless text is asked for.
-func sample(text bool) []record {
+func sampleRecords(text bool) []record {
 	var rs []record
 	for i := range 60 {
 		r := record{
@@ -63,8 +63,8 @@ func sample(text bool) []record {
 	return rs
 }
 
-// same fails the test when got is not want, record for record.
-func same(t *testing.T, reader string, got, want []record) {
+// expectRecords fails the test when got is not want, record for record.
+func expectRecords(t *testing.T, reader string, got, want []record) {
 	t.Helper()
 	if len(got) != len(want) {
 		t.Fatalf("%s read %d records, want %d", reader, len(got), len(want))
@@ -95,11 +95,11 @@ type client struct {
 	// member reads so many records as a member of a group, commits each, and leaves; nil when the client cannot.
 	member func(t *testing.T, address, topic, group string, n int) []record
 	// alone: its assignors have names that no other client knows, so that its members share a group with none.
-	alone bool
+	skipMixedGroup bool
 }
 
-// roundTrips lets c and franz-go write and read each other's records, in every codec.
-func roundTrips(t *testing.T, c client) {
+// testClient lets c and franz-go write and read each other's records, in every codec.
+func testClient(t *testing.T, c client) {
 	names := c.codecs
 	if names == nil {
 		names = codecs
@@ -107,23 +107,23 @@ func roundTrips(t *testing.T, c client) {
 	for _, codec := range names {
 		t.Run(codec, func(t *testing.T) {
 			address := subject.Address(t)
-			want := sample(c.text)
-			topic := subject.Topic(t, address, 1)
+			want := sampleRecords(c.text)
+			topic := subject.CreateTopic(t, address, 1)
 			c.produce(t, address, topic, codec, want)
-			same(t, "franz-go", franzConsume(t, address, topic, len(want), codec), want)
+			expectRecords(t, "franz-go", franzConsume(t, address, topic, len(want), codec), want)
 			if c.consume == nil {
 				return
 			}
-			same(t, c.name, c.consume(t, address, topic, len(want)), want)
-			theirs := subject.Topic(t, address, 1)
-			franzProduce(t, address, theirs, codec, want)
-			same(t, c.name+" (written by franz-go)", c.consume(t, address, theirs, len(want)), want)
+			expectRecords(t, c.name, c.consume(t, address, topic, len(want)), want)
+			franzTopic := subject.CreateTopic(t, address, 1)
+			franzProduce(t, address, franzTopic, codec, want)
+			expectRecords(t, c.name+" (written by franz-go)", c.consume(t, address, franzTopic, len(want)), want)
 		})
 	}
 	if c.member != nil {
-		t.Run("group", func(t *testing.T) { inGroup(t, c) })
-		if !c.alone {
-			t.Run("group with franz-go", func(t *testing.T) { joinsFranz(t, c, kgo.Balancers(kgo.RangeBalancer(), kgo.RoundRobinBalancer())) })
+		t.Run("group", func(t *testing.T) { testGroupResume(t, c) })
+		if !c.skipMixedGroup {
+			t.Run("group with franz-go", func(t *testing.T) { testMixedGroup(t, c, kgo.Balancers(kgo.RangeBalancer(), kgo.RoundRobinBalancer())) })
 		}
 	}
 }
@@ -196,9 +196,9 @@ func franzConsume(t *testing.T, address, topic string, n int, codec string) []re
 	return rs
 }
 
-// encode writes records as lines, for programs of other languages: key, value and each header's name and value, as
+// encodeRecords writes records as lines, for programs of other languages: key, value and each header's name and value, as
 // base64, with tabs between them.
-func encode(rs []record) *bytes.Buffer {
+func encodeRecords(rs []record) *bytes.Buffer {
 	var b bytes.Buffer
 	text := base64.StdEncoding.EncodeToString
 	for _, r := range rs {
@@ -211,7 +211,7 @@ func encode(rs []record) *bytes.Buffer {
 	return &b
 }
 
-func decode(t *testing.T, text string) []record {
+func decodeRecords(t *testing.T, text string) []record {
 	t.Helper()
 	var rs []record
 	s := bufio.NewScanner(strings.NewReader(text))

@@ -23,11 +23,11 @@ func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
 const batches, perBatch = 120, 40
 
-// fill writes batches of records whose keys come again, every seventh a tombstone, and returns the topic. Of ten batches two are
+// createFilledTopic writes batches of records whose keys come again, every seventh a tombstone, and returns the topic. Of ten batches two are
 // transactions, one of which is aborted.
-func fill(t *testing.T, address string) string {
+func createFilledTopic(t *testing.T, address string) string {
 	t.Helper()
-	topic := subject.Topic(t, address, 1, "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.01")
+	topic := subject.CreateTopic(t, address, 1, "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.01")
 	codecs := []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()}
 	for i := range batches {
 		transaction, commit := i%10 == 4 || i%10 == 7, i%10 == 4
@@ -94,8 +94,8 @@ func awaitMarker(t *testing.T, client *kgo.Client, topic string) {
 	}
 }
 
-// left is the records of a topic as a reader from its start sees them. The last one was not written in a transaction.
-func left(t *testing.T, address, topic string, isolation kgo.IsolationLevel) (list []string) {
+// readRetained is the records of a topic as a reader from its start sees them. The last one was not written in a transaction.
+func readRetained(t *testing.T, address, topic string, isolation kgo.IsolationLevel) (list []string) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.FetchIsolationLevel(isolation),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
@@ -127,38 +127,38 @@ func left(t *testing.T, address, topic string, isolation kgo.IsolationLevel) (li
 }
 
 // The same input leaves the same offsets, keys, times and values.
-func TestTheSameRecordsAreLeft(t *testing.T) {
-	subject.OnlyOurs(t)
+func TestRetainsSameRecordsAsKafka(t *testing.T) {
+	subject.SkipIfExternal(t)
 	if testing.Short() {
 		t.Skip("starts Apache Kafka")
 	}
-	if err := peers.Missing(); err != nil {
-		peers.Absent(t, err)
+	if err := peers.CheckPrerequisites(); err != nil {
+		peers.SkipOrFail(t, err)
 	}
 	kafka := peers.Start(t, t.TempDir(), "log.cleaner.backoff.ms=200")
 	dir := t.TempDir()
-	ours := subject.Start(t, dir, "log.cleaner.backoff.ms=200")
-	theirTopic, ourTopic := fill(t, kafka.Address), fill(t, ours.Address)
+	moldau := subject.Start(t, dir, "log.cleaner.backoff.ms=200")
+	kafkaTopic, moldauTopic := createFilledTopic(t, kafka.Address), createFilledTopic(t, moldau.Address)
 	var want, got []string
 	for range 100 {
-		want, got = left(t, kafka.Address, theirTopic, kgo.ReadUncommitted()), left(t, ours.Address, ourTopic, kgo.ReadUncommitted())
+		want, got = readRetained(t, kafka.Address, kafkaTopic, kgo.ReadUncommitted()), readRetained(t, moldau.Address, moldauTopic, kgo.ReadUncommitted())
 		if len(want) < batches*perBatch/3 && slices.Equal(want, got) {
-			want, got = left(t, kafka.Address, theirTopic, kgo.ReadCommitted()), left(t, ours.Address, ourTopic, kgo.ReadCommitted())
+			want, got = readRetained(t, kafka.Address, kafkaTopic, kgo.ReadCommitted()), readRetained(t, moldau.Address, moldauTopic, kgo.ReadCommitted())
 			if !slices.Equal(want, got) {
 				t.Fatalf("of committed records Apache Kafka leaves %d, the broker under test %d", len(want), len(got))
 			}
 			t.Logf("%d of %d records are left", len(got), batches*perBatch)
-			ours.Stop(t)
-			dump(t, dir, ourTopic)
+			moldau.Stop(t)
+			checkWithDumpLog(t, dir, moldauTopic)
 			return
 		}
 		time.Sleep(300 * time.Millisecond) // both compact in their own time
 	}
-	t.Fatalf("Apache Kafka leaves %d records, the broker under test %d; the first that differs is\n%.100s\n%.100s", len(want), len(got), firstOther(want, got), firstOther(got, want))
+	t.Fatalf("Apache Kafka leaves %d records, the broker under test %d; the first that differs is\n%.100s\n%.100s", len(want), len(got), firstDifference(want, got), firstDifference(got, want))
 }
 
-// dump has kafka-dump-log read the compacted files, which it takes for good.
-func dump(t *testing.T, dir, topic string) {
+// checkWithDumpLog has kafka-dump-log read the compacted files, which it takes for good.
+func checkWithDumpLog(t *testing.T, dir, topic string) {
 	t.Helper()
 	for _, suffix := range []string{".log", ".index", ".timeindex"} {
 		names, err := filepath.Glob(filepath.Join(dir, topic+"-0", "*"+suffix))
@@ -179,8 +179,8 @@ func dump(t *testing.T, dir, topic string) {
 	}
 }
 
-// firstOther is the first element of a that b does not have in its place.
-func firstOther(a, b []string) string {
+// firstDifference is the first element of a that b does not have in its place.
+func firstDifference(a, b []string) string {
 	for i := range a {
 		if i >= len(b) || a[i] != b[i] {
 			return a[i]

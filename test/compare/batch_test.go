@@ -12,15 +12,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// longAgo is the timestamp of records whose time does not matter. It is fixed, so that stored bytes are the same.
-const longAgo = 1700000000000
+// fixedTimestamp is the timestamp of records whose time does not matter. It is fixed, so that stored bytes are the same.
+const fixedTimestamp = 1700000000000
 
 // Attributes of a batch.
 const (
-	gzipped = 1 + iota
-	snappied
-	lz4ed
-	zstded
+	codecGzip = 1 + iota
+	codecSnappy
+	codecLZ4
+	codecZstd
 	logAppendTime = 0x08
 	transactional = 0x10
 	control       = 0x20
@@ -39,22 +39,22 @@ type batch struct {
 	base       int64
 	magic      int8
 
-	spoil   func(raw []byte)          // after the CRC
-	rewrite func(raw []byte)          // before it
-	deltas  func(i int) int32         // offset deltas of the records
-	payload func(plain []byte) []byte // instead of compression
-	grow    []byte                    // after the batch
+	afterCRC  func(raw []byte)          // after the CRC
+	beforeCRC func(raw []byte)          // before it
+	deltas    func(i int) int32         // offset deltas of the records
+	payload   func(plain []byte) []byte // instead of compression
+	trailer   []byte                    // after the batch
 }
 
-// of is a good batch with these values, keyed k0, k1, ….
-func of(values ...string) batch {
-	return batch{values: values, timestamp: longAgo, producer: -1, epoch: -1, sequence: -1, magic: 2}
+// newBatch is a good batch with these values, keyed k0, k1, ….
+func newBatch(values ...string) batch {
+	return batch{values: values, timestamp: fixedTimestamp, producer: -1, epoch: -1, sequence: -1, magic: 2}
 }
 
-func (b batch) with(attributes int16) batch { b.attributes |= attributes; return b }
+func (b batch) withAttributes(attributes int16) batch { b.attributes |= attributes; return b }
 
-// by makes it a batch of an idempotent producer.
-func (b batch) by(producer int64, epoch int16, sequence int32) batch {
+// withProducer makes it a batch of an idempotent producer.
+func (b batch) withProducer(producer int64, epoch int16, sequence int32) batch {
 	b.producer, b.epoch, b.sequence = producer, epoch, sequence
 	return b
 }
@@ -63,9 +63,9 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func (b batch) bytes() []byte {
 	if b.magic < 2 {
-		return b.messages()
+		return b.encodeMessageSet()
 	}
-	records := b.plain()
+	records := b.encodeRecords()
 	switch {
 	case b.payload != nil:
 		records = b.payload(records)
@@ -84,17 +84,17 @@ func (b batch) bytes() []byte {
 		ProducerEpoch: b.epoch, FirstSequence: b.sequence, NumRecords: int32(len(b.values)), Records: records,
 	}
 	raw := rb.AppendTo(nil)
-	if b.rewrite != nil {
-		b.rewrite(raw)
+	if b.beforeCRC != nil {
+		b.beforeCRC(raw)
 	}
 	binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(raw[21:], castagnoli))
-	if b.spoil != nil {
-		b.spoil(raw)
+	if b.afterCRC != nil {
+		b.afterCRC(raw)
 	}
-	return append(raw, b.grow...)
+	return append(raw, b.trailer...)
 }
 
-func (b batch) plain() []byte {
+func (b batch) encodeRecords() []byte {
 	var records []byte
 	for i, v := range b.values {
 		r := kmsg.Record{OffsetDelta: int32(i), TimestampDelta64: int64(i), Value: []byte(v)}
@@ -114,8 +114,8 @@ func (b batch) plain() []byte {
 	return records
 }
 
-// messages is the batch as a message set of magic 0 or 1.
-func (b batch) messages() []byte {
+// encodeMessageSet is the batch as a message set of magic 0 or 1.
+func (b batch) encodeMessageSet() []byte {
 	var out []byte
 	for i, v := range b.values {
 		m := []byte{byte(b.magic), byte(b.attributes)}
@@ -133,8 +133,8 @@ func (b batch) messages() []byte {
 }
 
 func compress(codec int16, plain []byte) []byte {
-	c, err := kgo.DefaultCompressor([]kgo.CompressionCodec{gzipped: kgo.GzipCompression(), snappied: kgo.SnappyCompression(),
-		lz4ed: kgo.Lz4Compression(), zstded: kgo.ZstdCompression()}[codec])
+	c, err := kgo.DefaultCompressor([]kgo.CompressionCodec{codecGzip: kgo.GzipCompression(), codecSnappy: kgo.SnappyCompression(),
+		codecLZ4: kgo.Lz4Compression(), codecZstd: kgo.ZstdCompression()}[codec])
 	if err != nil {
 		panic(err) // no codec of that number
 	}
@@ -142,14 +142,14 @@ func compress(codec int16, plain []byte) []byte {
 	return bytes.Clone(out)
 }
 
-// batches tells of stored record batches: their headers field by field, a sum of their bytes and what the records hold.
-func (r *reader) batches(path, at, name string, raw []byte) {
+// addBatches tells of stored record batches: their headers field by field, a sum of their bytes and what the records hold.
+func (r *flattener) addBatches(path, parent, name string, raw []byte) {
 	if raw == nil {
-		r.fields = append(r.fields, field{at, name, "null"})
+		r.fields = append(r.fields, field{parent, name, "null"})
 		return
 	}
 	if len(raw) == 0 {
-		r.fields = append(r.fields, field{at, name, "[]"})
+		r.fields = append(r.fields, field{parent, name, "[]"})
 	}
 	for i := 0; len(raw) > 0; i++ {
 		at := fmt.Sprintf("%s[%d]", path, i)
@@ -170,10 +170,10 @@ func (r *reader) batches(path, at, name string, raw []byte) {
 		}{
 			{"Base", b.FirstOffset}, {"Bytes", size}, {"Epoch", b.PartitionLeaderEpoch}, {"Magic", b.Magic},
 			{"CRC", map[bool]string{true: "good", false: "bad"}[sum == uint32(b.CRC)]}, {"Attributes", b.Attributes},
-			{"Last", b.LastOffsetDelta}, {"FirstTime", r.number("FirstTime", b.FirstTimestamp)},
-			{"MaxTime", r.number("MaxTime", b.MaxTimestamp)}, {"ProducerEpoch", b.ProducerEpoch}, {"Sequence", b.FirstSequence},
+			{"Last", b.LastOffsetDelta}, {"FirstTime", r.formatNumber("FirstTime", b.FirstTimestamp)},
+			{"MaxTime", r.formatNumber("MaxTime", b.MaxTimestamp)}, {"ProducerEpoch", b.ProducerEpoch}, {"Sequence", b.FirstSequence},
 			{"Count", b.NumRecords}, {"Payload", fmt.Sprintf("%08x", crc32.Checksum(b.Records, castagnoli))},
-			{"Holds", records(b)},
+			{"Holds", summarizeRecords(b)},
 		} {
 			r.fields = append(r.fields, field{at, f.name, fmt.Sprint(f.value)})
 		}
@@ -181,8 +181,8 @@ func (r *reader) batches(path, at, name string, raw []byte) {
 	}
 }
 
-// records tells what a batch holds: offset delta, timestamp delta, key and value of each record.
-func records(b kmsg.RecordBatch) string {
+// summarizeRecords tells what a batch holds: offset delta, timestamp delta, key and value of each record.
+func summarizeRecords(b kmsg.RecordBatch) string {
 	plain, err := kgo.DefaultDecompressor().Decompress(b.Records, kgo.CompressionCodecType(b.Attributes&7))
 	if err != nil {
 		return "not readable"
@@ -197,13 +197,13 @@ func records(b kmsg.RecordBatch) string {
 		if err := rec.ReadFrom(plain[:width+int(n)]); err != nil {
 			return "not readable"
 		}
-		out = append(out, fmt.Sprintf("%d@%d:%s=%s", rec.OffsetDelta, rec.TimestampDelta64, rec.Key, short(rec.Value)))
+		out = append(out, fmt.Sprintf("%d@%d:%s=%s", rec.OffsetDelta, rec.TimestampDelta64, rec.Key, abbreviate(rec.Value)))
 		plain = plain[width+int(n):]
 	}
 	return strings.Join(out, ",")
 }
 
-func short(value []byte) string {
+func abbreviate(value []byte) string {
 	if len(value) > 20 {
 		return fmt.Sprintf("%s…%d", value[:10], len(value))
 	}

@@ -6,171 +6,171 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// tellCluster asks what a fresh broker says of itself, its cluster, and of what it does not have.
-func tellCluster(r *run) {
-	tellApiVersions(r)
-	r.each("describe the cluster", func(v int16) kmsg.Request { return new(kmsg.DescribeClusterRequest) }, 0)
+// scriptCluster asks what a fresh broker says of itself, its cluster, and of what it does not have.
+func scriptCluster(r *runner) {
+	scriptApiVersions(r)
+	r.recordEach("describe the cluster", func(v int16) kmsg.Request { return new(kmsg.DescribeClusterRequest) }, 0)
 	for _, endpoints := range []int8{0, 1, 2, 3} {
-		r.all("describe the cluster, endpoints of type "+string('0'+rune(endpoints)), &kmsg.DescribeClusterRequest{EndpointType: endpoints}, 1, 2)
+		r.recordAll("describe the cluster, endpoints of type "+string('0'+rune(endpoints)), &kmsg.DescribeClusterRequest{EndpointType: endpoints}, 1, 2)
 	}
-	r.all("describe the cluster with operations", &kmsg.DescribeClusterRequest{IncludeClusterAuthorizedOperations: true, EndpointType: 1})
-	r.all("describe the cluster with fenced brokers", &kmsg.DescribeClusterRequest{IncludeFencedBrokers: true, EndpointType: 1}, 2)
-	tellUnserved(r)
-	tellQuorum(r)
-	tellFeatures(r)
-	tellAbsent(r)
+	r.recordAll("describe the cluster with operations", &kmsg.DescribeClusterRequest{IncludeClusterAuthorizedOperations: true, EndpointType: 1})
+	r.recordAll("describe the cluster with fenced brokers", &kmsg.DescribeClusterRequest{IncludeFencedBrokers: true, EndpointType: 1}, 2)
+	scriptUnsupportedVersions(r)
+	scriptQuorum(r)
+	scriptFeatures(r)
+	scriptAbsentResources(r)
 	for _, m := range []string{"PLAIN", "", "SCRAM-SHA-256"} {
-		r.each("sasl handshake "+m+" on a listener without", func(int16) kmsg.Request { return &kmsg.SASLHandshakeRequest{Mechanism: m} })
+		r.recordEach("sasl handshake "+m+" on a listener without", func(int16) kmsg.Request { return &kmsg.SASLHandshakeRequest{Mechanism: m} })
 	}
 }
 
-func tellApiVersions(r *run) {
+func scriptApiVersions(r *runner) {
 	good := &kmsg.ApiVersionsRequest{ClientSoftwareName: "compare", ClientSoftwareVersion: "1.0", NodeID: -1}
-	r.all("api versions", good)
+	r.recordAll("api versions", good)
 	// The answer to a version that nobody has comes in the encoding of version 0.
 	for _, v := range []int16{6, 99} {
 		if err := r.conn.send(v, good); err != nil {
 			r.Fatal(err)
 		}
-		resp, err := r.conn.receive(0, good, answerTimeout)
+		resp, err := r.conn.receive(0, good, responseTimeout)
 		if err != nil {
 			r.Fatalf("ApiVersions v%d: %v", v, err)
 		}
-		r.note("api versions of the future", v, good, read(&r.known, resp))
+		r.addToTranscript("api versions of the future", v, good, flatten(&r.placeholders, resp))
 	}
 	for _, names := range [][2]string{{"", "1"}, {"a", ""}, {"-a", "1"}, {"a-", "1"}, {"a", ".1"}, {"a", "1."}, {"a b", "1"}, {"a_b", "1"},
 		{"a..b", "1--2"}, {"ä", "1"}} {
 		req := &kmsg.ApiVersionsRequest{ClientSoftwareName: names[0], ClientSoftwareVersion: names[1], NodeID: -1}
-		r.all("api versions for software "+names[0]+" version "+names[1], req, 3, 4, 5)
+		r.recordAll("api versions for software "+names[0]+" version "+names[1], req, 3, 4, 5)
 	}
-	r.all("api versions, no names before they existed", &kmsg.ApiVersionsRequest{}, 0, 1, 2)
+	r.recordAll("api versions, no names before they existed", &kmsg.ApiVersionsRequest{}, 0, 1, 2)
 	checkExpectedBroker(r)
 }
 
 // checkExpectedBroker sends the cluster id and node id that the client expects (KIP-1242).
-func checkExpectedBroker(r *run) {
+func checkExpectedBroker(r *runner) {
 	for _, c := range []struct {
 		name     string
 		software string
 		cluster  *string
 		node     int32
 	}{
-		{"this broker", "compare", &r.known.cluster, 1},
-		{"another node", "compare", &r.known.cluster, 2},
-		{"a negative node", "compare", &r.known.cluster, -2},
+		{"this broker", "compare", &r.placeholders.cluster, 1},
+		{"another node", "compare", &r.placeholders.cluster, 2},
+		{"a negative node", "compare", &r.placeholders.cluster, -2},
 		{"another cluster", "compare", ptr("other"), 1},
 		{"an empty cluster id", "compare", ptr(""), 1},
-		{"a cluster id only", "compare", &r.known.cluster, -1},
+		{"a cluster id only", "compare", &r.placeholders.cluster, -1},
 		{"a node id only", "compare", nil, 1},
 		{"a negative node id only", "compare", nil, -2},
 		{"another cluster, with an invalid software name", "-", ptr("other"), 1},
 	} {
-		r.all("api versions expecting "+c.name, &kmsg.ApiVersionsRequest{
+		r.recordAll("api versions expecting "+c.name, &kmsg.ApiVersionsRequest{
 			ClientSoftwareName: c.software, ClientSoftwareVersion: "1.0", ClusterID: c.cluster, NodeID: c.node,
 		}, 5)
 	}
 }
 
-// tellUnserved asks in versions, and for keys, that are gone or have not come yet (W-4).
-func tellUnserved(r *run) {
-	r.all("a version that is not served", &kmsg.ProduceRequest{Acks: 1}, 0, 2, 14)
-	r.all("a version that is not served", kmsg.NewPtrFetchRequest(), 3, 19)
-	r.all("a version that is not served", &kmsg.ListOffsetsRequest{ReplicaID: -1}, 0, 12)
-	r.all("a version that is not served", &kmsg.MetadataRequest{}, 14)
-	r.all("a version that is not served", &kmsg.CreateTopicsRequest{}, 1, 8)
-	r.all("a version that is not served", &kmsg.DeleteTopicsRequest{}, 0)
-	r.all("a version that is not served", &kmsg.DescribeConfigsRequest{}, 0)
-	r.all("a version that is not served", &kmsg.OffsetForLeaderEpochRequest{ReplicaID: -1}, 1)
-	r.all("a version that is not served", &kmsg.SASLHandshakeRequest{Mechanism: "PLAIN"}, 2)
-	r.all("a version that is not served", &kmsg.InitProducerIDRequest{ProducerID: -1, ProducerEpoch: -1}, 6)
-	r.all("a key for brokers of old", &kmsg.LeaderAndISRRequest{}, 0)
-	r.all("a key for controllers", &kmsg.AlterPartitionRequest{}, 2)
+// scriptUnsupportedVersions asks in versions, and for keys, that are gone or have not come yet (W-4).
+func scriptUnsupportedVersions(r *runner) {
+	r.recordAll("a version that is not served", &kmsg.ProduceRequest{Acks: 1}, 0, 2, 14)
+	r.recordAll("a version that is not served", kmsg.NewPtrFetchRequest(), 3, 19)
+	r.recordAll("a version that is not served", &kmsg.ListOffsetsRequest{ReplicaID: -1}, 0, 12)
+	r.recordAll("a version that is not served", &kmsg.MetadataRequest{}, 14)
+	r.recordAll("a version that is not served", &kmsg.CreateTopicsRequest{}, 1, 8)
+	r.recordAll("a version that is not served", &kmsg.DeleteTopicsRequest{}, 0)
+	r.recordAll("a version that is not served", &kmsg.DescribeConfigsRequest{}, 0)
+	r.recordAll("a version that is not served", &kmsg.OffsetForLeaderEpochRequest{ReplicaID: -1}, 1)
+	r.recordAll("a version that is not served", &kmsg.SASLHandshakeRequest{Mechanism: "PLAIN"}, 2)
+	r.recordAll("a version that is not served", &kmsg.InitProducerIDRequest{ProducerID: -1, ProducerEpoch: -1}, 6)
+	r.recordAll("a key for brokers of old", &kmsg.LeaderAndISRRequest{}, 0)
+	r.recordAll("a key for controllers", &kmsg.AlterPartitionRequest{}, 2)
 }
 
-// tellCoordinators comes last: Apache Kafka creates its internal topics when it is asked for coordinators.
-func tellCoordinators(r *run) {
+// scriptCoordinators comes last: Apache Kafka creates its internal topics when it is asked for coordinators.
+func scriptCoordinators(r *runner) {
 	for _, kind := range []int8{0, 1, 2, 3, -1} {
 		name := map[int8]string{0: "group", 1: "transaction", 2: "share", 3: "unknown", -1: "negative"}[kind]
-		r.each("coordinator of type "+name, func(v int16) kmsg.Request {
+		r.recordEach("coordinator of type "+name, func(v int16) kmsg.Request {
 			if v < 1 && kind != 0 {
 				return &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}
 			}
 			return &kmsg.FindCoordinatorRequest{CoordinatorKey: "g", CoordinatorKeys: []string{"g", "h"}, CoordinatorType: kind}
 		}, 1, 2, 3, 4, 5, 6)
 	}
-	r.all("coordinator without a type", &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}, 0)
-	r.all("coordinator of an empty group", &kmsg.FindCoordinatorRequest{CoordinatorKey: "", CoordinatorKeys: []string{""}})
-	r.all("coordinators of nothing", &kmsg.FindCoordinatorRequest{}, 4, 5, 6)
-	r.all("coordinator of a bad share key", &kmsg.FindCoordinatorRequest{CoordinatorType: 2, CoordinatorKeys: []string{"a:b", "g:AAAAAAAAAAAAAAAAAAAAAA:0"}}, 6)
+	r.recordAll("coordinator without a type", &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}, 0)
+	r.recordAll("coordinator of an empty group", &kmsg.FindCoordinatorRequest{CoordinatorKey: "", CoordinatorKeys: []string{""}})
+	r.recordAll("coordinators of nothing", &kmsg.FindCoordinatorRequest{}, 4, 5, 6)
+	r.recordAll("coordinator of a bad share key", &kmsg.FindCoordinatorRequest{CoordinatorType: 2, CoordinatorKeys: []string{"a:b", "g:AAAAAAAAAAAAAAAAAAAAAA:0"}}, 6)
 }
 
-func tellQuorum(r *run) {
-	ask := func(step, topic string, partitions ...int32) {
+func scriptQuorum(r *runner) {
+	describe := func(step, topic string, partitions ...int32) {
 		var ps []kmsg.DescribeQuorumRequestTopicPartition
 		for _, p := range partitions {
 			ps = append(ps, kmsg.DescribeQuorumRequestTopicPartition{Partition: p})
 		}
-		r.all(step, &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{{Topic: topic, Partitions: ps}}})
+		r.recordAll(step, &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{{Topic: topic, Partitions: ps}}})
 	}
-	ask("describe the quorum", "__cluster_metadata", 0)
-	ask("describe another partition of the quorum", "__cluster_metadata", 1)
-	ask("describe the quorum of another topic", "a", 0)
-	ask("describe two partitions of the quorum", "__cluster_metadata", 0, 1)
-	ask("describe the quorum without partitions", "__cluster_metadata")
-	r.all("describe the quorum of nothing", &kmsg.DescribeQuorumRequest{})
+	describe("describe the quorum", "__cluster_metadata", 0)
+	describe("describe another partition of the quorum", "__cluster_metadata", 1)
+	describe("describe the quorum of another topic", "a", 0)
+	describe("describe two partitions of the quorum", "__cluster_metadata", 0, 1)
+	describe("describe the quorum without partitions", "__cluster_metadata")
+	r.recordAll("describe the quorum of nothing", &kmsg.DescribeQuorumRequest{})
 }
 
-func tellFeatures(r *run) {
+func scriptFeatures(r *runner) {
 	update := func(step string, vs []int16, fs ...kmsg.UpdateFeaturesRequestFeatureUpdate) {
-		r.each(step, func(v int16) kmsg.Request {
+		r.recordEach(step, func(v int16) kmsg.Request {
 			return &kmsg.UpdateFeaturesRequest{TimeoutMillis: 5000, FeatureUpdates: fs, ValidateOnly: v >= 1}
 		}, vs...)
 	}
-	one := func(name string, level int16, kind int8) kmsg.UpdateFeaturesRequestFeatureUpdate {
+	feature := func(name string, level int16, kind int8) kmsg.UpdateFeaturesRequestFeatureUpdate {
 		return kmsg.UpdateFeaturesRequestFeatureUpdate{Feature: name, MaxVersionLevel: level, UpgradeType: kind, AllowDowngrade: kind > 1}
 	}
 	later := []int16{1, 2}
-	update("update an unknown feature", later, one("no.such.feature", 1, 1))
-	update("update an unknown feature at once", []int16{0}, one("no.such.feature", 1, 1))
-	update("update a feature beyond what is known", nil, one("metadata.version", 999, 1))
-	update("update a feature below what is known", nil, one("metadata.version", 1, 2))
-	update("update a feature to a negative level", nil, one("metadata.version", -1, 1))
-	update("downgrade as an upgrade", nil, one("metadata.version", 25, 1))
-	update("update with an unknown type", later, one("metadata.version", 25, 9))
-	update("update with type 0", later, one("metadata.version", 25, 0))
-	update("remove metadata.version", nil, one("metadata.version", 0, 2))
-	update("update one feature twice", nil, one("metadata.version", 25, 1), one("metadata.version", 26, 1))
-	update("update an unknown feature and a known one", later, one("no.such.feature", 1, 1), one("share.version", 1, 1))
+	update("update an unknown feature", later, feature("no.such.feature", 1, 1))
+	update("update an unknown feature at once", []int16{0}, feature("no.such.feature", 1, 1))
+	update("update a feature beyond what is known", nil, feature("metadata.version", 999, 1))
+	update("update a feature below what is known", nil, feature("metadata.version", 1, 2))
+	update("update a feature to a negative level", nil, feature("metadata.version", -1, 1))
+	update("downgrade as an upgrade", nil, feature("metadata.version", 25, 1))
+	update("update with an unknown type", later, feature("metadata.version", 25, 9))
+	update("update with type 0", later, feature("metadata.version", 25, 0))
+	update("remove metadata.version", nil, feature("metadata.version", 0, 2))
+	update("update one feature twice", nil, feature("metadata.version", 25, 1), feature("metadata.version", 26, 1))
+	update("update an unknown feature and a known one", later, feature("no.such.feature", 1, 1), feature("share.version", 1, 1))
 	for level := range int16(4) {
 		for kind := range int8(3) {
-			update(fmt.Sprintf("set transaction.version to %d with type %d", level, kind+1), later, one("transaction.version", level, kind+1))
+			update(fmt.Sprintf("set transaction.version to %d with type %d", level, kind+1), later, feature("transaction.version", level, kind+1))
 		}
 	}
-	update("update an empty name", nil, one("", 1, 1))
+	update("update an empty name", nil, feature("", 1, 1))
 	update("update nothing", nil)
-	update("update kraft.version beyond what is known", later, one("kraft.version", 9, 1))
+	update("update kraft.version beyond what is known", later, feature("kraft.version", 9, 1))
 }
 
-// tellAbsent asks for what neither broker has: each must say so in the same way.
-func tellAbsent(r *run) {
-	r.all("acls without an authorizer", &kmsg.DescribeACLsRequest{ResourceType: 1, ResourcePatternType: 1, Operation: 1, PermissionType: 1})
-	r.all("acls of a topic without an authorizer", &kmsg.DescribeACLsRequest{ResourceType: 2, ResourceName: ptr("a"), ResourcePatternType: 3, Operation: 1, PermissionType: 1})
-	r.all("acls of unknown types", &kmsg.DescribeACLsRequest{})
-	r.all("delegation tokens of all", &kmsg.DescribeDelegationTokenRequest{})
-	r.all("delegation tokens of one", &kmsg.DescribeDelegationTokenRequest{Owners: []kmsg.DescribeDelegationTokenRequestOwner{{PrincipalType: "User", PrincipalName: "a"}}})
-	r.all("scram users, all of them", &kmsg.DescribeUserSCRAMCredentialsRequest{})
-	r.all("scram users, none of them", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{}})
-	r.all("scram users, absent", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "a"}, {Name: "b"}}})
-	r.all("scram users, one twice", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "a"}, {Name: "b"}, {Name: "a"}}})
-	r.all("scram users, without a name", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: ""}}})
-	tellQuotas(r)
-	r.all("reassignments, all", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000})
-	r.all("reassignments, none", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{}})
-	r.all("reassignments of topics", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{
+// scriptAbsentResources asks for what neither broker has: each must say so in the same way.
+func scriptAbsentResources(r *runner) {
+	r.recordAll("acls without an authorizer", &kmsg.DescribeACLsRequest{ResourceType: 1, ResourcePatternType: 1, Operation: 1, PermissionType: 1})
+	r.recordAll("acls of a topic without an authorizer", &kmsg.DescribeACLsRequest{ResourceType: 2, ResourceName: ptr("a"), ResourcePatternType: 3, Operation: 1, PermissionType: 1})
+	r.recordAll("acls of unknown types", &kmsg.DescribeACLsRequest{})
+	r.recordAll("delegation tokens of all", &kmsg.DescribeDelegationTokenRequest{})
+	r.recordAll("delegation tokens of one", &kmsg.DescribeDelegationTokenRequest{Owners: []kmsg.DescribeDelegationTokenRequestOwner{{PrincipalType: "User", PrincipalName: "a"}}})
+	r.recordAll("scram users, all of them", &kmsg.DescribeUserSCRAMCredentialsRequest{})
+	r.recordAll("scram users, none of them", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{}})
+	r.recordAll("scram users, absent", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "a"}, {Name: "b"}}})
+	r.recordAll("scram users, one twice", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "a"}, {Name: "b"}, {Name: "a"}}})
+	r.recordAll("scram users, without a name", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: ""}}})
+	scriptQuotas(r)
+	r.recordAll("reassignments, all", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000})
+	r.recordAll("reassignments, none", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{}})
+	r.recordAll("reassignments of topics", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{
 		{Topic: "absent", Partitions: []int32{0}}, {Topic: barrierTopic, Partitions: []int32{0, 7}}}})
 }
 
-func tellQuotas(r *run) {
+func scriptQuotas(r *runner) {
 	type part = kmsg.DescribeClientQuotasRequestComponent
 	for _, q := range []struct {
 		step  string
@@ -189,7 +189,7 @@ func tellQuotas(r *run) {
 		{"quotas with an exact match of nothing", []part{{EntityType: "user", MatchType: 0}}},
 		{"quotas with a default match of something", []part{{EntityType: "user", MatchType: 1, Match: ptr("a")}}},
 	} {
-		r.all(q.step, &kmsg.DescribeClientQuotasRequest{Components: q.parts})
-		r.all(q.step+", strict", &kmsg.DescribeClientQuotasRequest{Components: q.parts, Strict: true}, 1)
+		r.recordAll(q.step, &kmsg.DescribeClientQuotasRequest{Components: q.parts})
+		r.recordAll(q.step+", strict", &kmsg.DescribeClientQuotasRequest{Components: q.parts, Strict: true}, 1)
 	}
 }

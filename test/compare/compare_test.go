@@ -27,40 +27,40 @@ func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
 // setup is a fresh broker with settings of its own and the scripts that are told to it, in this order.
 type setup struct {
-	name     string // of the file with the recorded answers
-	settings []string
-	scripts  []script
+	name    string // of the file with the recorded answers
+	configs []string
+	scripts []script
 }
 
 var setups = []setup{
 	{"kafka", []string{"group.initial.rebalance.delay.ms=0"}, scripts},
-	{"kafka-forbidding", forbidding, []script{{"forbidding", tellForbidding}}},
-	{"kafka-consumers", []string{"group.initial.rebalance.delay.ms=0", "group.consumer.assignment.interval.ms=0"}, []script{{"consumers", tellConsumers}}},
-	{"kafka-downgrade", nil, []script{{"downgrade", downgradeTransactions}}},
-	{"kafka-moves", []string{"log.dirs=<dir>,<dir>" + secondDir}, []script{{"moves", tellMoves}}},
+	{"kafka-forbidding", restrictiveConfigs, []script{{"forbidding", scriptRestrictive}}},
+	{"kafka-consumers", []string{"group.initial.rebalance.delay.ms=0", "group.consumer.assignment.interval.ms=0"}, []script{{"consumers", scriptConsumerGroups}}},
+	{"kafka-downgrade", nil, []script{{"downgrade", scriptTransactionDowngrade}}},
+	{"kafka-moves", []string{"log.dirs=<dir>,<dir>" + secondDirSuffix}, []script{{"moves", scriptMoves}}},
 }
 
 var scripts = []script{
-	{"cluster", tellCluster},
-	{"create topics", tellCreateTopics},
-	{"delete topics", tellDeleteTopics},
-	{"partitions", tellPartitions},
-	{"metadata", tellMetadata},
-	{"configs", tellConfigs},
-	{"alter configs", tellAlterConfigs},
-	{"produce", tellProduce},
-	{"idempotence", tellIdempotence},
-	{"offsets", tellOffsets},
-	{"fetch", tellFetch},
-	{"sessions", tellSessions},
-	{"log dirs", tellLogDirs},
-	{"coordinators", tellCoordinators},
-	{"groups", tellGroups},
-	{"transactions", tellTransactions},
+	{"cluster", scriptCluster},
+	{"create topics", scriptCreateTopics},
+	{"delete topics", scriptDeleteTopics},
+	{"partitions", scriptPartitions},
+	{"metadata", scriptMetadata},
+	{"configs", scriptDescribeConfigs},
+	{"alter configs", scriptAlterConfigs},
+	{"produce", scriptProduce},
+	{"idempotence", scriptIdempotence},
+	{"offsets", scriptOffsets},
+	{"fetch", scriptFetch},
+	{"sessions", scriptFetchSessions},
+	{"log dirs", scriptLogDirs},
+	{"coordinators", scriptCoordinators},
+	{"groups", scriptGroups},
+	{"transactions", scriptTransactions},
 }
 
-// settings are given to both brokers beside what they need to run, so that their configurations describe alike.
-var settings = []string{
+// baseConfigs are given to both brokers beside what they need to run, so that their configurations describe alike.
+var baseConfigs = []string{
 	"node.id=1",
 	"offsets.topic.replication.factor=1",
 	"transaction.state.log.replication.factor=1",
@@ -69,25 +69,25 @@ var settings = []string{
 	"share.coordinator.state.topic.min.isr=1",
 }
 
-// forbidding lets clients do less.
-var forbidding = []string{
+// restrictiveConfigs lets clients do less.
+var restrictiveConfigs = []string{
 	"auto.create.topics.enable=false", "delete.topic.enable=false", "num.partitions=3", "compression.type=zstd",
 	"log.message.timestamp.type=LogAppendTime", "message.max.bytes=2000", "max.request.partition.size.limit=2",
 }
 
-func (s setup) golden() string {
+func (s setup) goldenPath() string {
 	return filepath.Join("testdata", s.name+"-"+peers.Version+".txt")
 }
 
-// on is the settings of a broker whose first log directory is dir, for which they say <dir>.
-func (s setup) on(dir string) (settings []string) {
-	for _, kv := range s.settings {
-		settings = append(settings, strings.ReplaceAll(kv, "<dir>", dir))
+// configsFor is the settings of a broker whose first log directory is dir, for which they say <dir>.
+func (s setup) configsFor(dir string) (configs []string) {
+	for _, kv := range s.configs {
+		configs = append(configs, strings.ReplaceAll(kv, "<dir>", dir))
 	}
-	return settings
+	return configs
 }
 
-func TestAnswers(t *testing.T) {
+func TestResponsesMatchKafka(t *testing.T) {
 	if testing.Short() {
 		t.Skip("asks some thousand questions")
 	}
@@ -104,40 +104,40 @@ func TestAnswers(t *testing.T) {
 
 func compare(t *testing.T, s setup, used []bool) {
 	if *record {
-		if err := os.WriteFile(s.golden(), askKafka(t, s).encode(), 0o644); err != nil {
+		if err := os.WriteFile(s.goldenPath(), recordKafka(t, s).encode(), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	text, err := os.ReadFile(s.golden())
+	text, err := os.ReadFile(s.goldenPath())
 	if err != nil {
 		t.Fatal(err)
 	}
 	kafka, err := decode(text)
 	if err != nil {
-		t.Fatalf("%s: %v", s.golden(), err)
+		t.Fatalf("%s: %v", s.goldenPath(), err)
 	}
 	dir := t.TempDir()
-	b := subject.Start(t, dir, slices.Concat(settings, s.on(dir))...)
-	report(t, kafka, tell(t, b.Address, dir, s.scripts), used)
+	b := subject.Start(t, dir, slices.Concat(baseConfigs, s.configsFor(dir))...)
+	reportDeviations(t, kafka, runScripts(t, b.Address, dir, s.scripts), used)
 }
 
-// askKafka returns the answers of an Apache Kafka: one that it starts, or the fresh one that MOLDAU_COMPARE_KAFKA names.
-func askKafka(t *testing.T, s setup) transcript {
+// recordKafka returns the answers of an Apache Kafka: one that it starts, or the fresh one that MOLDAU_COMPARE_KAFKA names.
+func recordKafka(t *testing.T, s setup) transcript {
 	if address := os.Getenv("MOLDAU_COMPARE_KAFKA"); address != "" {
-		return tell(t, address, "", s.scripts)
+		return runScripts(t, address, "", s.scripts)
 	}
 	dir := t.TempDir()
-	b := peers.Start(t, dir, s.on(filepath.Join(dir, "data"))...)
+	b := peers.Start(t, dir, s.configsFor(filepath.Join(dir, "data"))...)
 	defer b.Stop() // two brokers at a time are one too many for a small machine
-	return tell(t, b.Address, b.DataDir, s.scripts)
+	return runScripts(t, b.Address, b.DataDir, s.scripts)
 }
 
-// report fails the test for each deviation that is not intended, and notes which of the intended ones were used.
-func report(t *testing.T, kafka, ours transcript, used []bool) {
+// reportDeviations fails the test for each deviation that is not intended, and notes which of the intended ones were used.
+func reportDeviations(t *testing.T, kafka, moldau transcript, used []bool) {
 	var last string
 	n := 0
 	var out strings.Builder
-	for _, d := range deviations(t, kafka, ours) {
+	for _, d := range findDeviations(t, kafka, moldau) {
 		if i := slices.IndexFunc(intended, func(i difference) bool { return i.covers(d) }); i >= 0 {
 			used[i] = true
 			continue
@@ -147,7 +147,7 @@ func report(t *testing.T, kafka, ours transcript, used []bool) {
 			last = head
 			out.WriteString(head)
 		}
-		fmt.Fprintf(&out, "  %-10s %s: Kafka %s, Moldau %s\n", ranges(d.versions), d.path, d.kafka, d.ours)
+		fmt.Fprintf(&out, "  %-10s %s: Kafka %s, Moldau %s\n", formatVersions(d.versions), d.path, d.kafka, d.moldau)
 	}
 	if n > 0 {
 		t.Errorf("%d answers differ from those of Apache Kafka:\n%s", n, &out)
@@ -156,69 +156,69 @@ func report(t *testing.T, kafka, ours transcript, used []bool) {
 
 // deviation is one field that the brokers fill differently.
 type deviation struct {
-	key         int16
-	step        string
-	versions    []int16
-	path        string
-	kafka, ours string
+	key           int16
+	step          string
+	versions      []int16
+	path          string
+	kafka, moldau string
 }
 
 // unset is how a field with its default value, or one that is not there, reads.
 const unset = "-"
 
-// deviations compares two transcripts; versions in which a field differs alike come together.
-func deviations(t *testing.T, kafka, ours transcript) []deviation {
+// findDeviations compares two transcripts; versions in which a field differs alike come together.
+func findDeviations(t *testing.T, kafka, moldau transcript) []deviation {
 	type id struct {
 		key     int16
 		step    string
 		version int16
 	}
-	said := map[id]answer{}
-	for _, a := range ours {
+	byID := map[id]response{}
+	for _, a := range moldau {
 		k := id{a.key, a.step, a.version}
-		if _, twice := said[k]; twice {
+		if _, twice := byID[k]; twice {
 			t.Fatalf("a script notes two answers for %s %s v%d", kmsg.NameForKey(a.key), a.step, a.version)
 		}
-		said[k] = a
+		byID[k] = a
 	}
-	if len(kafka) != len(ours) {
-		t.Errorf("%d answers are recorded and %d were given: record anew with -record", len(kafka), len(ours))
+	if len(kafka) != len(moldau) {
+		t.Errorf("%d answers are recorded and %d were given: record anew with -record", len(kafka), len(moldau))
 	}
 	var out []deviation
-	at := map[string]int{}
-	for _, theirs := range kafka {
-		mine, ok := said[id{theirs.key, theirs.step, theirs.version}]
+	indexOf := map[string]int{}
+	for _, want := range kafka {
+		got, ok := byID[id{want.key, want.step, want.version}]
 		if !ok {
-			t.Errorf("%s %s v%d is recorded and was not asked: record anew with -record", kmsg.NameForKey(theirs.key), theirs.step, theirs.version)
+			t.Errorf("%s %s v%d is recorded and was not asked: record anew with -record", kmsg.NameForKey(want.key), want.step, want.version)
 			continue
 		}
-		for _, d := range differ(theirs, mine) {
-			k := fmt.Sprintf("%d %s %s %q %q", d.key, d.step, d.path, d.kafka, d.ours)
-			if i, ok := at[k]; ok {
-				out[i].versions = append(out[i].versions, theirs.version)
+		for _, d := range diffResponses(want, got) {
+			k := fmt.Sprintf("%d %s %s %q %q", d.key, d.step, d.path, d.kafka, d.moldau)
+			if i, ok := indexOf[k]; ok {
+				out[i].versions = append(out[i].versions, want.version)
 				continue
 			}
-			at[k] = len(out)
+			indexOf[k] = len(out)
 			out = append(out, d)
 		}
 	}
 	return out
 }
 
-// differ lists the fields in which two answers to the same request differ. Where one has a struct that the other lacks,
+// diffResponses lists the fields in which two answers to the same request differ. Where one has a struct that the other lacks,
 // the struct is one difference, not each of its fields.
-func differ(kafka, ours answer) []deviation {
-	values := func(a answer) (map[string]string, map[string]bool) {
-		m, at := map[string]string{}, map[string]bool{"": true}
+func diffResponses(kafka, moldau response) []deviation {
+	values := func(a response) (map[string]string, map[string]bool) {
+		m, structs := map[string]string{}, map[string]bool{"": true}
 		for _, f := range a.fields {
-			if at[f.at] = true; f.name != "-" {
+			if structs[f.parent] = true; f.name != "-" {
 				m[f.path()] = f.value
 			}
 		}
-		return m, at
+		return m, structs
 	}
-	theirs, theirStructs := values(kafka)
-	mine, myStructs := values(ours)
+	kafkaValues, kafkaStructs := values(kafka)
+	moldauValues, moldauStructs := values(moldau)
 	var out []deviation
 	add := func(path, k, o string) {
 		d := deviation{kafka.key, kafka.step, []int16{kafka.version}, path, k, o}
@@ -227,9 +227,9 @@ func differ(kafka, ours answer) []deviation {
 		}
 	}
 	for _, f := range kafka.fields {
-		if missing := missingStruct(f.at, myStructs); missing != "" {
-			add(missing, under(kafka.fields, missing), "nothing")
-		} else if v, ok := mine[f.path()]; f.name == "-" {
+		if missing := missingStruct(f.parent, moldauStructs); missing != "" {
+			add(missing, formatStruct(kafka.fields, missing), "nothing")
+		} else if v, ok := moldauValues[f.path()]; f.name == "-" {
 			continue
 		} else if !ok {
 			add(f.path(), f.value, unset)
@@ -237,10 +237,10 @@ func differ(kafka, ours answer) []deviation {
 			add(f.path(), f.value, v)
 		}
 	}
-	for _, f := range ours.fields {
-		if missing := missingStruct(f.at, theirStructs); missing != "" {
-			add(missing, "nothing", under(ours.fields, missing))
-		} else if _, ok := theirs[f.path()]; !ok && f.name != "-" && f.name != "ErrorMessage" { // which may say more than Kafka's
+	for _, f := range moldau.fields {
+		if missing := missingStruct(f.parent, kafkaStructs); missing != "" {
+			add(missing, "nothing", formatStruct(moldau.fields, missing))
+		} else if _, ok := kafkaValues[f.path()]; !ok && f.name != "-" && f.name != "ErrorMessage" { // which may say more than Kafka's
 			add(f.path(), unset, f.value)
 		}
 	}
@@ -248,15 +248,15 @@ func differ(kafka, ours answer) []deviation {
 }
 
 // missingStruct returns the outermost struct around at that is an element of a list and not there.
-func missingStruct(at string, there map[string]bool) string {
+func missingStruct(path string, present map[string]bool) string {
 	depth := 0
-	for i, c := range at {
+	for i, c := range path {
 		switch c {
 		case '[':
 			depth++
 		case ']':
 			if depth--; depth == 0 {
-				if outer := at[:i+1]; !within(outer, there) {
+				if outer := path[:i+1]; !hasStruct(outer, present) {
 					return outer
 				}
 			}
@@ -265,11 +265,11 @@ func missingStruct(at string, there map[string]bool) string {
 	return ""
 }
 
-func within(outer string, there map[string]bool) bool {
-	if there[outer] {
+func hasStruct(outer string, present map[string]bool) bool {
+	if present[outer] {
 		return true
 	}
-	for at := range there {
+	for at := range present {
 		if strings.HasPrefix(at, outer+".") {
 			return true
 		}
@@ -277,33 +277,33 @@ func within(outer string, there map[string]bool) bool {
 	return false
 }
 
-// under is the text of the fields of one struct.
-func under(fs []field, at string) string {
+// formatStruct is the text of the fields of one struct.
+func formatStruct(fs []field, path string) string {
 	out := []string{"it"}
 	for _, f := range fs {
-		if f.at == at {
+		if f.parent == path {
 			out = append(out, f.name+"="+f.value)
 		}
 	}
 	return strings.Join(out, " ")
 }
 
-func TestRecordedAnswersReadAndWriteAlike(t *testing.T) {
+func TestGoldenFilesRoundTrip(t *testing.T) {
 	for _, s := range setups {
-		text, err := os.ReadFile(s.golden())
+		text, err := os.ReadFile(s.goldenPath())
 		if err != nil {
 			t.Fatal(err)
 		}
-		said, err := decode(text)
+		decoded, err := decode(text)
 		if err != nil {
-			t.Fatalf("%s: %v", s.golden(), err)
+			t.Fatalf("%s: %v", s.goldenPath(), err)
 		}
-		if again := string(said.encode()); again != string(text) {
+		if again := string(decoded.encode()); again != string(text) {
 			at := 0
 			for at < min(len(again), len(text)) && again[at] == text[at] {
 				at++
 			}
-			t.Errorf("%s reads and writes as something else from byte %d on: %.80q", s.golden(), at, again[at:])
+			t.Errorf("%s reads and writes as something else from byte %d on: %.80q", s.goldenPath(), at, again[at:])
 		}
 	}
 }

@@ -9,15 +9,15 @@ import (
 
 type resource = kmsg.DescribeConfigsRequestResource
 
-// tellConfigs describes the configuration of everything that has one.
-func tellConfigs(r *run) {
-	r.create("conf", 1, "retention.ms", "5000", "cleanup.policy", "compact,delete")
-	ask := func(step string, rs ...resource) {
-		r.each(step, func(v int16) kmsg.Request {
+// scriptDescribeConfigs describes the configuration of everything that has one.
+func scriptDescribeConfigs(r *runner) {
+	r.createTopic("conf", 1, "retention.ms", "5000", "cleanup.policy", "compact,delete")
+	describe := func(step string, rs ...resource) {
+		r.recordEach(step, func(v int16) kmsg.Request {
 			return &kmsg.DescribeConfigsRequest{Resources: rs, IncludeSynonyms: true, IncludeDocumentation: v >= 3}
 		})
 	}
-	of := func(t kmsg.ConfigResourceType, name string, keys ...string) resource {
+	newResource := func(t kmsg.ConfigResourceType, name string, keys ...string) resource {
 		return resource{ResourceType: t, ResourceName: name, ConfigNames: keys}
 	}
 	const (
@@ -27,44 +27,44 @@ func tellConfigs(r *run) {
 		metrics = kmsg.ConfigResourceTypeClientMetrics
 		groups  = kmsg.ConfigResourceTypeGroupConfig
 	)
-	r.all("a topic without synonyms", &kmsg.DescribeConfigsRequest{Resources: []resource{of(topics, "conf")}})
-	ask("a topic", of(topics, "conf"))
-	r.all("a broker", &kmsg.DescribeConfigsRequest{Resources: []resource{of(brokers, "1")}, IncludeSynonyms: true, IncludeDocumentation: true}, 4)
-	r.all("a broker without synonyms", &kmsg.DescribeConfigsRequest{Resources: []resource{of(brokers, "1", "log.dirs", "num.partitions", "log.retention.hours")}})
-	ask("brokers by default", of(brokers, ""))
-	ask("a group", of(groups, "g"))
-	ask("client metrics", of(metrics, "m"))
-	ask("some keys", of(topics, "conf", "retention.ms", "segment.ms", "no.such.key"), of(brokers, "1", "log.retention.ms", "log.retention.hours", "no.such.key", "log.cleaner.threads"))
-	r.all("no keys", &kmsg.DescribeConfigsRequest{Resources: []resource{{ResourceType: topics, ResourceName: "conf", ConfigNames: []string{}}}}, 4)
-	ask("one key twice", of(topics, "conf", "retention.ms", "retention.ms"))
-	ask("an absent topic", of(topics, "absent"))
-	ask("a topic with a bad name", of(topics, "a/b"))
-	ask("a topic without a name", of(topics, ""))
-	ask("another broker", of(brokers, "77"))
-	ask("a broker that is no number", of(brokers, "one"))
-	ask("loggers of another broker", of(loggers, "77"))
-	ask("loggers of no broker", of(loggers, ""))
-	ask("a group without a name", of(groups, ""))
-	ask("client metrics without a name", of(metrics, ""))
-	ask("an unknown type", of(0, "a"))
-	ask("a type of the future", of(77, "a"))
-	ask("one topic twice", of(topics, "conf", "retention.ms"), of(topics, "conf", "segment.ms"))
-	ask("nothing")
-	r.all("list resources of null types", &kmsg.ListConfigResourcesRequest{}, 1)
+	r.recordAll("a topic without synonyms", &kmsg.DescribeConfigsRequest{Resources: []resource{newResource(topics, "conf")}})
+	describe("a topic", newResource(topics, "conf"))
+	r.recordAll("a broker", &kmsg.DescribeConfigsRequest{Resources: []resource{newResource(brokers, "1")}, IncludeSynonyms: true, IncludeDocumentation: true}, 4)
+	r.recordAll("a broker without synonyms", &kmsg.DescribeConfigsRequest{Resources: []resource{newResource(brokers, "1", "log.dirs", "num.partitions", "log.retention.hours")}})
+	describe("brokers by default", newResource(brokers, ""))
+	describe("a group", newResource(groups, "g"))
+	describe("client metrics", newResource(metrics, "m"))
+	describe("some keys", newResource(topics, "conf", "retention.ms", "segment.ms", "no.such.key"), newResource(brokers, "1", "log.retention.ms", "log.retention.hours", "no.such.key", "log.cleaner.threads"))
+	r.recordAll("no keys", &kmsg.DescribeConfigsRequest{Resources: []resource{{ResourceType: topics, ResourceName: "conf", ConfigNames: []string{}}}}, 4)
+	describe("one key twice", newResource(topics, "conf", "retention.ms", "retention.ms"))
+	describe("an absent topic", newResource(topics, "absent"))
+	describe("a topic with a bad name", newResource(topics, "a/b"))
+	describe("a topic without a name", newResource(topics, ""))
+	describe("another broker", newResource(brokers, "77"))
+	describe("a broker that is no number", newResource(brokers, "one"))
+	describe("loggers of another broker", newResource(loggers, "77"))
+	describe("loggers of no broker", newResource(loggers, ""))
+	describe("a group without a name", newResource(groups, ""))
+	describe("client metrics without a name", newResource(metrics, ""))
+	describe("an unknown type", newResource(0, "a"))
+	describe("a type of the future", newResource(77, "a"))
+	describe("one topic twice", newResource(topics, "conf", "retention.ms"), newResource(topics, "conf", "segment.ms"))
+	describe("nothing")
+	r.recordAll("list resources of null types", &kmsg.ListConfigResourcesRequest{}, 1)
 	for _, types := range [][]int8{{}, {2}, {4}, {8}, {16}, {32}, {2, 4, 16}, {0}, {77}, {2, 2}} {
-		r.all(fmt.Sprintf("list resources of types %v", types), &kmsg.ListConfigResourcesRequest{ResourceTypes: types}, 1)
+		r.recordAll(fmt.Sprintf("list resources of types %v", types), &kmsg.ListConfigResourcesRequest{ResourceTypes: types}, 1)
 	}
-	r.all("list resources", &kmsg.ListConfigResourcesRequest{}, 0)
+	r.recordAll("list resources", &kmsg.ListConfigResourcesRequest{}, 0)
 }
 
 // alteration is one change of a configuration in both protocols.
 type alteration struct {
-	what  string
-	of    kmsg.ConfigResourceType
-	name  string
-	op    kmsg.IncrementalAlterConfigOp // 0 set, 1 delete, 2 append, 3 subtract
-	key   string
-	value *string
+	step         string
+	resourceType kmsg.ConfigResourceType
+	name         string
+	op           kmsg.IncrementalAlterConfigOp // 0 set, 1 delete, 2 append, 3 subtract
+	key          string
+	value        *string
 }
 
 var alterations = []alteration{
@@ -129,11 +129,11 @@ var alterations = []alteration{
 	{"an operation below all", 2, "alt", -1, "retention.ms", ptr("1")},
 }
 
-// tellAlterConfigs changes configurations and looks at what became of them.
-func tellAlterConfigs(r *run) {
-	r.create("alt", 1, "max.message.bytes", "5000")
-	look := func(step string) {
-		r.settle()
+// scriptAlterConfigs changes configurations and looks at what became of them.
+func scriptAlterConfigs(r *runner) {
+	r.createTopic("alt", 1, "max.message.bytes", "5000")
+	recordConfigs := func(step string) {
+		r.awaitMetadata()
 		var rs []resource
 		for _, x := range []struct {
 			t    kmsg.ConfigResourceType
@@ -141,21 +141,21 @@ func tellAlterConfigs(r *run) {
 		}{{2, "alt"}, {4, ""}, {32, "g"}, {16, "m"}} {
 			rs = append(rs, resource{ResourceType: x.t, ResourceName: x.name})
 		}
-		resp := r.quiet(4, &kmsg.DescribeConfigsRequest{Resources: rs}).(*kmsg.DescribeConfigsResponse)
+		resp := r.sendUnrecorded(4, &kmsg.DescribeConfigsRequest{Resources: rs}).(*kmsg.DescribeConfigsResponse)
 		var changed []field // what is not set says nothing new
-		for _, f := range read(&r.known, resp) {
+		for _, f := range flatten(&r.placeholders, resp) {
 			if strings.HasPrefix(f.name, "Value") || f.name == "Source" {
 				changed = append(changed, f)
 			}
 		}
-		r.note(step+", then", 4, new(kmsg.DescribeConfigsRequest), onlySet(resp, changed))
+		r.addToTranscript(step+", then", 4, new(kmsg.DescribeConfigsRequest), onlyDynamicConfigs(resp, changed))
 	}
-	tellIncremental(r, look)
-	tellReplacing(r, look)
+	scriptIncrementalAlterConfigs(r, recordConfigs)
+	scriptLegacyAlterConfigs(r, recordConfigs)
 }
 
-// onlySet keeps the fields of configurations that are set for the resource itself.
-func onlySet(resp *kmsg.DescribeConfigsResponse, fs []field) []field {
+// onlyDynamicConfigs keeps the fields of configurations that are set for the resource itself.
+func onlyDynamicConfigs(resp *kmsg.DescribeConfigsResponse, fs []field) []field {
 	var out []field
 	for _, res := range resp.Resources {
 		out = append(out, field{fmt.Sprintf("Resources[%v %s]", res.ResourceType, res.ResourceName), "ResourceType", res.ResourceType.String()})
@@ -165,7 +165,7 @@ func onlySet(resp *kmsg.DescribeConfigsResponse, fs []field) []field {
 			}
 			at := fmt.Sprintf("Resources[%v %s].Configs[%s]", res.ResourceType, res.ResourceName, c.Name)
 			for _, f := range fs {
-				if f.at == at {
+				if f.parent == at {
 					out = append(out, f)
 				}
 			}
@@ -174,55 +174,55 @@ func onlySet(resp *kmsg.DescribeConfigsResponse, fs []field) []field {
 	return out
 }
 
-func tellIncremental(r *run, look func(string)) {
+func scriptIncrementalAlterConfigs(r *runner, recordConfigs func(string)) {
 	type item = kmsg.IncrementalAlterConfigsRequestResource
 	type change = kmsg.IncrementalAlterConfigsRequestResourceConfig
 	for _, a := range alterations {
-		rs := []item{{ResourceType: a.of, ResourceName: a.name, Configs: []change{{Name: a.key, Op: a.op, Value: a.value}}}}
-		r.all(a.what+", only validated", &kmsg.IncrementalAlterConfigsRequest{Resources: rs, ValidateOnly: true})
-		r.all(a.what, &kmsg.IncrementalAlterConfigsRequest{Resources: rs})
-		if a.of != 8 {
-			look(a.what)
+		rs := []item{{ResourceType: a.resourceType, ResourceName: a.name, Configs: []change{{Name: a.key, Op: a.op, Value: a.value}}}}
+		r.recordAll(a.step+", only validated", &kmsg.IncrementalAlterConfigsRequest{Resources: rs, ValidateOnly: true})
+		r.recordAll(a.step, &kmsg.IncrementalAlterConfigsRequest{Resources: rs})
+		if a.resourceType != 8 {
+			recordConfigs(a.step)
 		}
 	}
-	ask := func(step string, rs ...item) {
-		r.all(step, &kmsg.IncrementalAlterConfigsRequest{Resources: rs})
-		look(step)
+	alter := func(step string, rs ...item) {
+		r.recordAll(step, &kmsg.IncrementalAlterConfigsRequest{Resources: rs})
+		recordConfigs(step)
 	}
-	ask("one key twice", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "retention.ms", Value: ptr("1")}, {Name: "retention.ms", Value: ptr("2")}}})
-	ask("one resource twice", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "retention.ms", Value: ptr("1")}}},
+	alter("one key twice", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "retention.ms", Value: ptr("1")}, {Name: "retention.ms", Value: ptr("2")}}})
+	alter("one resource twice", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "retention.ms", Value: ptr("1")}}},
 		item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "segment.ms", Value: ptr("2")}}})
-	ask("a resource without changes", item{ResourceType: 2, ResourceName: "alt"})
-	ask("an absent resource without changes", item{ResourceType: 2, ResourceName: "absent"})
-	ask("nothing")
-	ask("a good and a bad key", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "flush.ms", Value: ptr("99")}, {Name: "no.such.key", Value: ptr("2")}}})
-	ask("a good and a bad resource", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "flush.ms", Value: ptr("98")}}},
+	alter("a resource without changes", item{ResourceType: 2, ResourceName: "alt"})
+	alter("an absent resource without changes", item{ResourceType: 2, ResourceName: "absent"})
+	alter("nothing")
+	alter("a good and a bad key", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "flush.ms", Value: ptr("99")}, {Name: "no.such.key", Value: ptr("2")}}})
+	alter("a good and a bad resource", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "flush.ms", Value: ptr("98")}}},
 		item{ResourceType: 2, ResourceName: "absent", Configs: []change{{Name: "flush.ms", Value: ptr("2")}}})
 }
 
-func tellReplacing(r *run, look func(string)) {
+func scriptLegacyAlterConfigs(r *runner, recordConfigs func(string)) {
 	type item = kmsg.AlterConfigsRequestResource
 	type change = kmsg.AlterConfigsRequestResourceConfig
 	for _, a := range alterations {
 		if a.op != 0 {
 			continue
 		}
-		rs := []item{{ResourceType: a.of, ResourceName: a.name, Configs: []change{{Name: a.key, Value: a.value}}}}
-		if a.of == kmsg.ConfigResourceTypeBroker && a.name == "" { // which Apache Kafka does not let go
+		rs := []item{{ResourceType: a.resourceType, ResourceName: a.name, Configs: []change{{Name: a.key, Value: a.value}}}}
+		if a.resourceType == kmsg.ConfigResourceTypeBroker && a.name == "" { // which Apache Kafka does not let go
 			rs[0].Configs = append(rs[0].Configs, change{Name: "min.insync.replicas", Value: ptr("1")})
 		}
-		r.all("replace: "+a.what+", only validated", &kmsg.AlterConfigsRequest{Resources: rs, ValidateOnly: true})
-		r.all("replace: "+a.what, &kmsg.AlterConfigsRequest{Resources: rs})
-		look("replace: " + a.what)
+		r.recordAll("replace: "+a.step+", only validated", &kmsg.AlterConfigsRequest{Resources: rs, ValidateOnly: true})
+		r.recordAll("replace: "+a.step, &kmsg.AlterConfigsRequest{Resources: rs})
+		recordConfigs("replace: " + a.step)
 	}
-	ask := func(step string, rs ...item) {
-		r.all("replace: "+step, &kmsg.AlterConfigsRequest{Resources: rs})
-		look("replace: " + step)
+	alter := func(step string, rs ...item) {
+		r.recordAll("replace: "+step, &kmsg.AlterConfigsRequest{Resources: rs})
+		recordConfigs("replace: " + step)
 	}
-	ask("one key twice", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "retention.ms", Value: ptr("1")}, {Name: "retention.ms", Value: ptr("2")}}})
-	ask("one resource twice", item{ResourceType: 2, ResourceName: "alt"}, item{ResourceType: 2, ResourceName: "alt"})
-	ask("for all brokers by what must stay", item{ResourceType: 4, Configs: []change{{Name: "min.insync.replicas", Value: ptr("1")}}})
-	for _, of := range []item{{ResourceType: 2, ResourceName: "alt"}, {ResourceType: 4, ResourceName: "1"}, {ResourceType: 16, ResourceName: "m"}, {ResourceType: 32, ResourceName: "g"}} {
-		ask(fmt.Sprintf("%v %q by nothing", of.ResourceType, of.ResourceName), of)
+	alter("one key twice", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "retention.ms", Value: ptr("1")}, {Name: "retention.ms", Value: ptr("2")}}})
+	alter("one resource twice", item{ResourceType: 2, ResourceName: "alt"}, item{ResourceType: 2, ResourceName: "alt"})
+	alter("for all brokers by what must stay", item{ResourceType: 4, Configs: []change{{Name: "min.insync.replicas", Value: ptr("1")}}})
+	for _, target := range []item{{ResourceType: 2, ResourceName: "alt"}, {ResourceType: 4, ResourceName: "1"}, {ResourceType: 16, ResourceName: "m"}, {ResourceType: 32, ResourceName: "g"}} {
+		alter(fmt.Sprintf("%v %q by nothing", target.ResourceType, target.ResourceName), target)
 	}
 }

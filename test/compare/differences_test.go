@@ -9,16 +9,16 @@ import (
 // difference is where Moldau means to answer differently. It covers as little as it can: fields of one key, in steps and
 // with values that match. Empty expressions match everything; the others match as a whole.
 type difference struct {
-	key     kmsg.Key
-	step    string // "script: step"
-	field   string
-	kafka   string
-	ours    string
-	because string
+	key    kmsg.Key
+	step   string // "script: step"
+	field  string
+	kafka  string
+	moldau string
+	reason string
 }
 
 func (i difference) covers(d deviation) bool {
-	return int16(i.key) == d.key && matches(i.step, d.step) && matches(i.field, d.path) && matches(i.kafka, d.kafka) && matches(i.ours, d.ours)
+	return int16(i.key) == d.key && matches(i.step, d.step) && matches(i.field, d.path) && matches(i.kafka, d.kafka) && matches(i.moldau, d.moldau)
 }
 
 func matches(expression, s string) bool {
@@ -26,13 +26,13 @@ func matches(expression, s string) bool {
 }
 
 const (
-	aMap      = "Kafka puts what a request names into a map, where one entry for each thing is left and none for a topic without partitions; every entry gets its answer here"
-	closing   = "Kafka fails inside and stays silent or hangs up; a client is told what is wrong"
-	unknown   = "Kafka fails inside and says UNKNOWN_SERVER_ERROR, which clients take for a fault of the broker; here it is told as the fault of the request that it is"
-	isolation = "any isolation but read committed reads everything; Kafka fails inside on one that it does not know"
+	reasonDeduplication = "Kafka puts what a request names into a map, where one entry for each thing is left and none for a topic without partitions; every entry gets its answer here"
+	reasonNoResponse    = "Kafka fails inside and stays silent or hangs up; a client is told what is wrong"
+	reasonServerError   = "Kafka fails inside and says UNKNOWN_SERVER_ERROR, which clients take for a fault of the broker; here it is told as the fault of the request that it is"
+	reasonIsolation     = "any isolation but read committed reads everything; Kafka fails inside on one that it does not know"
 )
 
-const oldVersions = "the versions that Kafka 4.0 removed (KIP-896) are served, unless they need a conversion of records"
+const reasonOldVersions = "the versions that Kafka 4.0 removed (KIP-896) are served, unless they need a conversion of records"
 
 // intended is the list of all of them. One that does not show any more fails the test.
 var intended = []difference{
@@ -56,25 +56,25 @@ var intended = []difference{
 		"a group that becomes a classic one tells what its members have; Kafka tells what they were to have, which others may still read"},
 
 	// Old request versions.
-	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|32|34|35|41)\]\.MinVersion`, "1|2", unset, oldVersions},
-	{kmsg.ListOffsets, "cluster: a version that is not served", "Connection", "closed", unset, oldVersions},
-	{kmsg.CreateTopics, "cluster: a version that is not served", "Connection", "closed", unset, oldVersions},
-	{kmsg.DeleteTopics, "cluster: a version that is not served", "Connection", "closed", unset, oldVersions},
-	{kmsg.DescribeConfigs, "cluster: a version that is not served", "Connection", "closed", unset, oldVersions},
-	{kmsg.OffsetForLeaderEpoch, "cluster: a version that is not served", "Connection", "closed", unset, oldVersions},
+	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|32|34|35|41)\]\.MinVersion`, "1|2", unset, reasonOldVersions},
+	{kmsg.ListOffsets, "cluster: a version that is not served", "Connection", "closed", unset, reasonOldVersions},
+	{kmsg.CreateTopics, "cluster: a version that is not served", "Connection", "closed", unset, reasonOldVersions},
+	{kmsg.DeleteTopics, "cluster: a version that is not served", "Connection", "closed", unset, reasonOldVersions},
+	{kmsg.DescribeConfigs, "cluster: a version that is not served", "Connection", "closed", unset, reasonOldVersions},
+	{kmsg.OffsetForLeaderEpoch, "cluster: a version that is not served", "Connection", "closed", unset, reasonOldVersions},
 
 	// Where Kafka fails inside.
-	{kmsg.DescribeACLs, "cluster: acls of unknown types", "Connection|ErrorCode", "", "", closing},
-	{kmsg.AlterConfigs, "alter configs: replace: one resource twice", "", "", "", closing},
-	{kmsg.Produce, "produce: null records", "", "", "", closing},
-	{kmsg.Metadata, "metadata: by a null name without id", "", "", "", unknown},
-	{kmsg.DescribeTopicPartitions, "metadata: pages, an empty name", "", "", "", unknown},
-	{kmsg.IncrementalAlterConfigs, "alter configs: an (unknown operation|operation below all).*", `.*\.ErrorCode`, "-1", "42", unknown},
-	{kmsg.ListOffsets, "offsets: with an unknown isolation", "", "", "", isolation},
-	{kmsg.Fetch, "fetch: with an unknown isolation", "", "", "", isolation},
+	{kmsg.DescribeACLs, "cluster: acls of unknown types", "Connection|ErrorCode", "", "", reasonNoResponse},
+	{kmsg.AlterConfigs, "alter configs: replace: one resource twice", "", "", "", reasonNoResponse},
+	{kmsg.Produce, "produce: null records", "", "", "", reasonNoResponse},
+	{kmsg.Metadata, "metadata: by a null name without id", "", "", "", reasonServerError},
+	{kmsg.DescribeTopicPartitions, "metadata: pages, an empty name", "", "", "", reasonServerError},
+	{kmsg.IncrementalAlterConfigs, "alter configs: an (unknown operation|operation below all).*", `.*\.ErrorCode`, "-1", "42", reasonServerError},
+	{kmsg.ListOffsets, "offsets: with an unknown isolation", "", "", "", reasonIsolation},
+	{kmsg.Fetch, "fetch: with an unknown isolation", "", "", "", reasonIsolation},
 	{kmsg.Fetch, "fetch: (several with )?negative bytes", "", "", "", "a negative limit is none at all for Kafka, which fails on it; here it is 0"},
-	{kmsg.Produce, "produce: (an unknown codec|all codec bits|records that are no records)", `.*\.ErrorCode`, "-1", "87", unknown},
-	{kmsg.Produce, "produce: .* with (garbage|no bytes|half of its bytes|gaps in its offsets) to .*", `.*\.ErrorCode`, "-1", "87", unknown},
+	{kmsg.Produce, "produce: (an unknown codec|all codec bits|records that are no records)", `.*\.ErrorCode`, "-1", "87", reasonServerError},
+	{kmsg.Produce, "produce: .* with (garbage|no bytes|half of its bytes|gaps in its offsets) to .*", `.*\.ErrorCode`, "-1", "87", reasonServerError},
 
 	// Topics.
 	{kmsg.CreateTopics, "create topics: time-out of 0", `.*\.ErrorCode`, "7", "36",
@@ -90,7 +90,7 @@ var intended = []difference{
 		"the metadata log counts as internal also where it is no topic"},
 	{kmsg.Metadata, "metadata: by id and by name", `Topics\[meta-b\].*`, "nothing", "", "Kafka drops the names of a request that has an id"},
 
-	{kmsg.AlterReplicaLogDirs, "moves: of no partition", `Topics\[m\]`, "nothing", "", aMap},
+	{kmsg.AlterReplicaLogDirs, "moves: of no partition", `Topics\[m\]`, "nothing", "", reasonDeduplication},
 
 	// Features.
 	{kmsg.UpdateFeatures, "cluster: set transaction.version .*", `Results.*\.ErrorMessage`, "<text>", unset,
@@ -117,15 +117,15 @@ var intended = []difference{
 	{kmsg.DescribeConfigs, "configs: a broker", `.*\[moldau\..*\]`, "nothing", "", "settings of our own"},
 
 	// Offsets.
-	{kmsg.ListOffsets, "offsets: (one twice|of no partition)", "", "nothing", "", aMap},
-	{kmsg.DeleteRecords, "offsets: delete records (of nothing|one twice)", "", "", "", aMap},
+	{kmsg.ListOffsets, "offsets: (one twice|of no partition)", "", "nothing", "", reasonDeduplication},
+	{kmsg.DeleteRecords, "offsets: delete records (of nothing|one twice)", "", "", "", reasonDeduplication},
 	{kmsg.ListOffsets, "offsets: after deletions at -3", "", "", "", "the record with the highest timestamp is one that can still be read, not one that was deleted"},
 	{kmsg.OffsetForLeaderEpoch, "offsets: epochs, asked for -2", "", "", "", "-2 is no epoch, and nothing is known of it"},
 
 	// Produce.
 	{kmsg.Produce, "", `.*\.LogStartOffset`, "0", unset, "where nothing was appended no offset is told; Kafka tells the log's start in some of these answers"},
 	{kmsg.Produce, "produce: internal topic", `.*\.ErrorCode`, "3", "17", "clients never write to internal topics, also to those that are not there yet (L-11)"},
-	{kmsg.Produce, "produce: (no partitions|one partition twice|one topic twice)", "", "", "", aMap},
+	{kmsg.Produce, "produce: (no partitions|one partition twice|one topic twice)", "", "", "", reasonDeduplication},
 	{kmsg.Produce, "produce: a producer without an epoch", "", "", "", "for Kafka the first such batch goes in, and the next is a duplicate of it; here a producer id needs an epoch to count"},
 	{kmsg.Produce, "produce: log append time set by the client(, gzip,)? to p-mess", "", "", "",
 		"the log sets this attribute where the topic wants it; Kafka refuses it from clients on topics with log append time alone"},
@@ -141,7 +141,7 @@ var intended = []difference{
 	{kmsg.Fetch, "", `.*\.AbortedTransactions`, `\[\]`, unset, "null unless committed records are asked for, as in all other answers; Kafka has an empty list in some errors"},
 	{kmsg.Fetch, "fetch: (bytes for one batch and a half|several with bytes for two batches|waiting for more bytes than may be)", `.*\.RecordBatches\[\d+\]`, "it Truncated=true", "nothing",
 		"batches are sent whole (L-10)"},
-	{kmsg.Fetch, "fetch: one partition twice", "", "", "", aMap},
+	{kmsg.Fetch, "fetch: one partition twice", "", "", "", reasonDeduplication},
 	{kmsg.Fetch, "fetch: absent ones", `Topics\[(f|id\(f\))(#2)?\](\.Partitions\[(-1|9)\])?`, "", "", "partitions come in the order of the request; Kafka tells those that are not there apart from the others"},
 	{kmsg.Fetch, "fetch: as replica 99", `Brokers\[1\]`, "nothing", "", "whoever is told of a leader is told where it is; Kafka leaves that out for followers"},
 	{kmsg.Fetch, "sessions: begin with nothing", "SessionID", "<positive>", unset, "a session without partitions is none"},

@@ -6,13 +6,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// downgradeTransactions lowers transaction.version to 0 and raises it again. At each level one
+// scriptTransactionDowngrade lowers transaction.version to 0 and raises it again. At each level one
 // transactional id sends the request versions that a client would choose for that level.
-func downgradeTransactions(r *run) {
-	x := transactions{r, writer{r, map[string][16]byte{}}}
-	groups{run: r}.awaitCoordinator()
+func scriptTransactionDowngrade(r *runner) {
+	x := txnScript{r, writer{r, map[string][16]byte{}}}
+	groupScript{runner: r}.awaitCoordinator()
 	x.awaitCoordinator()
-	x.w.topic("x", 3)
+	x.w.addTopic("x", 3)
 	for _, c := range []struct {
 		level       int16
 		upgradeType int8
@@ -24,39 +24,39 @@ func downgradeTransactions(r *run) {
 }
 
 // runAtLevel commits one transaction, aborts a second and fences the producer of a third.
-func (x transactions) runAtLevel(level int16) {
+func (x txnScript) runAtLevel(level int16) {
 	const id = "downgraded"
 	produceVersion, offsetsVersion, endVersion := int16(11), int16(4), int16(4)
 	if level == 2 {
 		produceVersion, offsetsVersion, endVersion = 13, 6, 5
 	}
-	p := x.begin(id)
+	p := x.initProducer(id)
 	for partition, outcome := range []string{"commit", "abort", "fence"} {
 		if level < 2 {
-			x.ask(outcome+": add the partition", 3, addOf(id, p, "x", int32(partition)))
-			x.ask(outcome+": add the group", 3,
+			x.recordOne(outcome+": add the partition", 3, newAddPartitions(id, p, "x", int32(partition)))
+			x.recordOne(outcome+": add the group", 3,
 				&kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: "g"})
 		}
-		x.ask(outcome+": produce", produceVersion, x.produced(id, int32(partition), p, 0, "v"))
-		x.ask(outcome+": offsets", offsetsVersion, x.commitOf(id, "g", p, -1, "x", 0))
+		x.recordOne(outcome+": produce", produceVersion, x.newTxnProduce(id, int32(partition), p, 0, "v"))
+		x.recordOne(outcome+": offsets", offsetsVersion, x.newTxnOffsetCommit(id, "g", p, -1, "x", 0))
 		if outcome == "fence" {
 			x.fence(id)
 		}
-		x.ask(outcome+": end", endVersion, endOf(id, p, outcome != "abort"))
-		x.settled(id)
+		x.recordOne(outcome+": end", endVersion, newEndTxn(id, p, outcome != "abort"))
+		x.awaitMarkers(id)
 		if level == 2 {
-			p = p.next()
+			p = p.nextEpoch()
 		}
 	}
-	x.read("at the end")
+	x.fetchCommitted("at the end")
 }
 
 // fence starts a new producer for an id with an open transaction. Kafka aborts the transaction and
 // returns CONCURRENT_TRANSACTIONS, so it needs a second request. Moldau waits for the abort.
-func (x transactions) fence(id string) {
-	if x.quiet(5, initOf(id, nobody)).(*kmsg.InitProducerIDResponse).ErrorCode != 0 {
-		x.settled(id)
-		x.begin(id)
+func (x txnScript) fence(id string) {
+	if x.sendUnrecorded(5, newInitProducerID(id, noProducer)).(*kmsg.InitProducerIDResponse).ErrorCode != 0 {
+		x.awaitMarkers(id)
+		x.initProducer(id)
 	}
 }
 
@@ -67,14 +67,14 @@ const (
 )
 
 // setTransactionVersion changes the level and records the features that clients then see.
-func setTransactionVersion(r *run, level int16, upgradeType int8) {
-	r.ask("set the level", 2, &kmsg.UpdateFeaturesRequest{
+func setTransactionVersion(r *runner, level int16, upgradeType int8) {
+	r.recordOne("set the level", 2, &kmsg.UpdateFeaturesRequest{
 		TimeoutMillis: 30_000,
 		FeatureUpdates: []kmsg.UpdateFeaturesRequestFeatureUpdate{
 			{Feature: "transaction.version", MaxVersionLevel: level, UpgradeType: upgradeType},
 		},
 	})
-	r.settle()
-	r.ask("features", 4,
+	r.awaitMetadata()
+	r.recordOne("features", 4,
 		&kmsg.ApiVersionsRequest{ClientSoftwareName: "compare", ClientSoftwareVersion: "1.0"})
 }

@@ -5,21 +5,21 @@ package compare
 // Kafka remembers the lowest sequence of every batch that started a verification, even if the
 // verification fails, and rejects higher sequences until the next marker. That prevents a gap when
 // the rejected batch was the next one in order. It also rejects batches that are in order.
-func (x transactions) sequences() {
+func (x txnScript) sequences() {
 	begin := func(id string) producer { // each case has a topic named after its transactional id
-		x.w.topic(id, 1)
-		return x.begin(id)
+		x.w.addTopic(id, 1)
+		return x.initProducer(id)
 	}
 	produce := func(step, id string, version int16, p producer, sequence int32) {
-		batch := of("v").with(transactional).by(p.id, p.epoch, sequence)
-		req := x.w.request(id, -1, to(0, batch.bytes()))
+		batch := newBatch("v").withAttributes(transactional).withProducer(p.id, p.epoch, sequence)
+		req := x.w.newProduce(id, -1, toPartition(0, batch.bytes()))
 		req.TransactionID = &id
-		x.all(id+": "+step, req, version)
+		x.recordAll(id+": "+step, req, version)
 	}
-	add := func(id string, p producer) { x.quiet(3, addOf(id, p, id, 0)) }
+	add := func(id string, p producer) { x.sendUnrecorded(3, newAddPartitions(id, p, id, 0)) }
 	commit := func(id string, version int16, p producer) {
-		x.quiet(version, endOf(id, p, true))
-		x.settled(id)
+		x.sendUnrecorded(version, newEndTxn(id, p, true))
+		x.awaitMarkers(id)
 	}
 
 	id := "overtaking"
@@ -36,9 +36,9 @@ func (x transactions) sequences() {
 	produce("above 0 from a new producer", id, 12, p, 1)
 	produce("0 from a new producer", id, 12, p, 0)
 	commit(id, 5, p)
-	produce("above 0 after a marker", id, 12, p.next(), 1)
-	produce("0 after a marker", id, 12, p.next(), 0)
-	commit(id, 5, p.next())
+	produce("above 0 after a marker", id, 12, p.nextEpoch(), 1)
+	produce("0 after a marker", id, 12, p.nextEpoch(), 0)
+	commit(id, 5, p.nextEpoch())
 
 	for _, c := range []struct {
 		id        string
@@ -49,7 +49,7 @@ func (x transactions) sequences() {
 			produce("duplicate after the commit", id, 11, p, 0)
 			add(id, p)
 		}},
-		{"wrong-epoch", func(id string, p producer) { produce("batch of a later epoch", id, 11, p.next(), 0) }},
+		{"wrong-epoch", func(id string, p producer) { produce("batch of a later epoch", id, 11, p.nextEpoch(), 0) }},
 	} {
 		p = begin(c.id)
 		add(c.id, p)

@@ -8,9 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// transactions tells of transactional ids. Producer ids are each broker's own; epochs are compared.
-type transactions struct {
-	*run
+// txnScript tells of transactional ids. Producer ids are each broker's own; epochs are compared.
+type txnScript struct {
+	*runner
 	w writer
 }
 
@@ -20,44 +20,44 @@ type producer struct {
 	epoch int16
 }
 
-// tellTransactions comes behind the coordinators, which make the topic that it needs.
-func tellTransactions(r *run) {
-	x := transactions{r, writer{r, map[string][16]byte{}}}
+// scriptTransactions comes behind the coordinators, which make the topic that it needs.
+func scriptTransactions(r *runner) {
+	x := txnScript{r, writer{r, map[string][16]byte{}}}
 	x.awaitCoordinator()
-	x.w.topic("x", 3)
-	x.inits()
-	x.adds()
-	x.ends()
-	x.records()
+	x.w.addTopic("x", 3)
+	x.initProducerIDs()
+	x.addPartitionsAndOffsets()
+	x.endTransactions()
+	x.produceRecords()
 	x.groupOffsets()
-	x.members()
-	x.markers()
-	x.looks()
+	x.memberCommits()
+	x.writeMarkers()
+	x.describeAndList()
 	x.sequences()
 }
 
 // awaitCoordinator waits until transactional ids are served.
-func (x transactions) awaitCoordinator() {
-	for begun := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		x.quiet(4, &kmsg.FindCoordinatorRequest{CoordinatorType: 1, CoordinatorKeys: []string{"any"}})
+func (x txnScript) awaitCoordinator() {
+	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+		x.sendUnrecorded(4, &kmsg.FindCoordinatorRequest{CoordinatorType: 1, CoordinatorKeys: []string{"any"}})
 		served := true
 		for i := range 60 { // so many names that every partition has some
-			d := x.quiet(0, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{fmt.Sprint("name-", i)}}).(*kmsg.DescribeTransactionsResponse)
+			d := x.sendUnrecorded(0, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{fmt.Sprint("name-", i)}}).(*kmsg.DescribeTransactionsResponse)
 			served = served && d.TransactionStates[0].ErrorCode == 105
 		}
 		if served {
 			return
 		}
-		if time.Since(begun) > preparedTimeout {
+		if time.Since(start) > setupTimeout {
 			x.Fatal("the broker does not coordinate transactions")
 		}
 	}
 }
 
-// settled waits until the markers of an id are written.
-func (x transactions) settled(id string) {
-	for begun := time.Now(); time.Since(begun) < preparedTimeout; time.Sleep(5 * time.Millisecond) {
-		d := x.quiet(0, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{id}}).(*kmsg.DescribeTransactionsResponse)
+// awaitMarkers waits until the markers of an id are written.
+func (x txnScript) awaitMarkers(id string) {
+	for start := time.Now(); time.Since(start) < setupTimeout; time.Sleep(5 * time.Millisecond) {
+		d := x.sendUnrecorded(0, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{id}}).(*kmsg.DescribeTransactionsResponse)
 		if !strings.HasPrefix(d.TransactionStates[0].State, "Prepare") {
 			return
 		}
@@ -65,51 +65,51 @@ func (x transactions) settled(id string) {
 	x.Fatalf("the transaction of %s does not end", id)
 }
 
-func initOf(id string, p producer) *kmsg.InitProducerIDRequest {
+func newInitProducerID(id string, p producer) *kmsg.InitProducerIDRequest {
 	return &kmsg.InitProducerIDRequest{TransactionalID: &id, TransactionTimeoutMillis: 60_000, ProducerID: p.id, ProducerEpoch: p.epoch}
 }
 
-var nobody = producer{-1, -1}
+var noProducer = producer{-1, -1}
 
-// begin gets a producer for a transactional id.
-func (x transactions) begin(id string) producer {
-	for begun := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		r := x.quiet(5, initOf(id, nobody)).(*kmsg.InitProducerIDResponse)
+// initProducer gets a producer for a transactional id.
+func (x txnScript) initProducer(id string) producer {
+	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+		r := x.sendUnrecorded(5, newInitProducerID(id, noProducer)).(*kmsg.InitProducerIDResponse)
 		switch {
 		case r.ErrorCode == 0:
 			return producer{r.ProducerID, r.ProducerEpoch}
-		case r.ErrorCode != 14 || time.Since(begun) > preparedTimeout: // the first producer ids are still on their way to the broker
+		case r.ErrorCode != 14 || time.Since(start) > setupTimeout: // the first producer ids are still on their way to the broker
 			x.Fatalf("init of %s: code %d", id, r.ErrorCode)
 		}
 	}
 }
 
-func (p producer) next() producer { return producer{p.id, p.epoch + 1} }
+func (p producer) nextEpoch() producer { return producer{p.id, p.epoch + 1} }
 
-func (x transactions) inits() {
-	for _, v := range versions(kmsg.InitProducerID) {
+func (x txnScript) initProducerIDs() {
+	for _, v := range commonVersions(kmsg.InitProducerID) {
 		id := fmt.Sprint("init-", v)
-		x.ask("init", v, initOf(id, nobody))
-		x.ask("init anew", v, initOf(id, nobody))
+		x.recordOne("init", v, newInitProducerID(id, noProducer))
+		x.recordOne("init anew", v, newInitProducerID(id, noProducer))
 	}
 	for _, timeout := range []int32{0, -1, 900_000, 900_001} {
-		req := initOf("timed", nobody)
+		req := newInitProducerID("timed", noProducer)
 		req.TransactionTimeoutMillis = timeout
-		x.all(fmt.Sprint("init with a time-out of ", timeout), req)
+		x.recordAll(fmt.Sprint("init with a time-out of ", timeout), req)
 	}
-	x.all("init as a producer of an unknown id", initOf("unheard-of", producer{123456, 3}), 3, 5)
-	p := x.begin("going-on")
-	x.all("init with an id alone", initOf("going-on", producer{p.id, -1}), 3, 5)
-	x.all("init with an epoch alone", initOf("going-on", producer{-1, p.epoch}), 3, 5)
-	x.all("init as the current producer", initOf("going-on", p), 5)
-	x.all("init as the current producer, again", initOf("going-on", p), 5)
-	x.all("init as a later epoch", initOf("going-on", producer{p.id, 7}), 3, 4, 5)
-	x.all("init as another producer", initOf("going-on", producer{p.id + 5000, 0}), 3, 4, 5)
-	x.all("init as nobody", initOf("going-on", nobody), 5)
-	x.all("init as the producer before", initOf("going-on", p), 3, 4, 5)
+	x.recordAll("init as a producer of an unknown id", newInitProducerID("unheard-of", producer{123456, 3}), 3, 5)
+	p := x.initProducer("going-on")
+	x.recordAll("init with an id alone", newInitProducerID("going-on", producer{p.id, -1}), 3, 5)
+	x.recordAll("init with an epoch alone", newInitProducerID("going-on", producer{-1, p.epoch}), 3, 5)
+	x.recordAll("init as the current producer", newInitProducerID("going-on", p), 5)
+	x.recordAll("init as the current producer, again", newInitProducerID("going-on", p), 5)
+	x.recordAll("init as a later epoch", newInitProducerID("going-on", producer{p.id, 7}), 3, 4, 5)
+	x.recordAll("init as another producer", newInitProducerID("going-on", producer{p.id + 5000, 0}), 3, 4, 5)
+	x.recordAll("init as nobody", newInitProducerID("going-on", noProducer), 5)
+	x.recordAll("init as the producer before", newInitProducerID("going-on", p), 3, 4, 5)
 }
 
-func addOf(id string, p producer, topic string, partitions ...int32) *kmsg.AddPartitionsToTxnRequest {
+func newAddPartitions(id string, p producer, topic string, partitions ...int32) *kmsg.AddPartitionsToTxnRequest {
 	return &kmsg.AddPartitionsToTxnRequest{
 		TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: topic, Partitions: partitions}},
 		Transactions: []kmsg.AddPartitionsToTxnRequestTransaction{{
@@ -118,149 +118,149 @@ func addOf(id string, p producer, topic string, partitions ...int32) *kmsg.AddPa
 	}
 }
 
-func verifyOf(id string, p producer, topic string, partitions ...int32) *kmsg.AddPartitionsToTxnRequest {
-	req := addOf(id, p, topic, partitions...)
+func newVerifyPartitions(id string, p producer, topic string, partitions ...int32) *kmsg.AddPartitionsToTxnRequest {
+	req := newAddPartitions(id, p, topic, partitions...)
 	req.Transactions[0].VerifyOnly = true
 	return req
 }
 
-func (x transactions) adds() {
-	p := x.begin("adding")
-	x.all("add to an unknown id", addOf("unheard-of", p, "x", 0))
-	x.all("add to an id without a name", addOf("", p, "x", 0))
-	x.all("add as another producer", addOf("adding", producer{p.id + 5000, 0}, "x", 0))
-	x.all("add with a later epoch", addOf("adding", p.next(), "x", 0))
-	x.all("add an unknown topic", addOf("adding", p, "unheard-of", 0), 0, 3)
-	x.all("add an unknown partition", addOf("adding", p, "x", 0, 7), 0, 3)
-	x.all("verify before the transaction", verifyOf("adding", p, "x", 0), 4, 5)
-	x.all("add", addOf("adding", p, "x", 0, 1))
-	x.all("verify", verifyOf("adding", p, "x", 0, 2), 4, 5)
-	x.all("verify as another producer", verifyOf("adding", producer{p.id + 5000, 0}, "x", 0), 4, 5)
-	x.all("verify with a later epoch", verifyOf("adding", p.next(), "x", 0), 4, 5)
-	x.all("verify an unknown id", verifyOf("unheard-of", p, "x", 0), 4, 5)
+func (x txnScript) addPartitionsAndOffsets() {
+	p := x.initProducer("adding")
+	x.recordAll("add to an unknown id", newAddPartitions("unheard-of", p, "x", 0))
+	x.recordAll("add to an id without a name", newAddPartitions("", p, "x", 0))
+	x.recordAll("add as another producer", newAddPartitions("adding", producer{p.id + 5000, 0}, "x", 0))
+	x.recordAll("add with a later epoch", newAddPartitions("adding", p.nextEpoch(), "x", 0))
+	x.recordAll("add an unknown topic", newAddPartitions("adding", p, "unheard-of", 0), 0, 3)
+	x.recordAll("add an unknown partition", newAddPartitions("adding", p, "x", 0, 7), 0, 3)
+	x.recordAll("verify before the transaction", newVerifyPartitions("adding", p, "x", 0), 4, 5)
+	x.recordAll("add", newAddPartitions("adding", p, "x", 0, 1))
+	x.recordAll("verify", newVerifyPartitions("adding", p, "x", 0, 2), 4, 5)
+	x.recordAll("verify as another producer", newVerifyPartitions("adding", producer{p.id + 5000, 0}, "x", 0), 4, 5)
+	x.recordAll("verify with a later epoch", newVerifyPartitions("adding", p.nextEpoch(), "x", 0), 4, 5)
+	x.recordAll("verify an unknown id", newVerifyPartitions("unheard-of", p, "x", 0), 4, 5)
 	offsets := func(step, id string, p producer, vs ...int16) {
-		x.all(step, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: "g"}, vs...)
+		x.recordAll(step, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: "g"}, vs...)
 	}
 	offsets("add offsets to an unknown id", "unheard-of", p)
 	offsets("add offsets to an id without a name", "", p)
 	offsets("add offsets as another producer", "adding", producer{p.id + 5000, 0})
-	offsets("add offsets with a later epoch", "adding", p.next())
+	offsets("add offsets with a later epoch", "adding", p.nextEpoch())
 	offsets("add offsets", "adding", p)
 }
 
-func endOf(id string, p producer, commit bool) *kmsg.EndTxnRequest {
+func newEndTxn(id string, p producer, commit bool) *kmsg.EndTxnRequest {
 	return &kmsg.EndTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Commit: commit}
 }
 
-// both asks for a commit and for an abort.
-func (x transactions) both(step, id string, p producer, vs ...int16) {
+// commitThenAbort asks for a commit and for an abort.
+func (x txnScript) commitThenAbort(step, id string, p producer, vs ...int16) {
 	for _, commit := range []bool{true, false} {
-		x.all(fmt.Sprintf("%s, commit %t", step, commit), endOf(id, p, commit), vs...)
+		x.recordAll(fmt.Sprintf("%s, commit %t", step, commit), newEndTxn(id, p, commit), vs...)
 	}
 }
 
-func (x transactions) ends() {
-	x.both("end an unknown id", "unheard-of", producer{5, 0})
-	x.both("end an id without a name", "", producer{5, 0})
+func (x txnScript) endTransactions() {
+	x.commitThenAbort("end an unknown id", "unheard-of", producer{5, 0})
+	x.commitThenAbort("end an id without a name", "", producer{5, 0})
 	for _, v := range []int16{0, 2, 4} { // the epoch stays
 		id := fmt.Sprint("ending-", v)
-		p := x.begin(id)
-		x.both("end nothing", id, p, v)
-		x.both("end as another producer", id, producer{p.id + 5000, 0}, v)
-		x.both("end with a later epoch", id, p.next(), v)
+		p := x.initProducer(id)
+		x.commitThenAbort("end nothing", id, p, v)
+		x.commitThenAbort("end as another producer", id, producer{p.id + 5000, 0}, v)
+		x.commitThenAbort("end with a later epoch", id, p.nextEpoch(), v)
 		for _, commit := range []bool{true, false} {
-			x.quiet(3, addOf(id, p, "x", 0))
-			x.ask(fmt.Sprintf("end, %t", commit), v, endOf(id, p, commit))
-			x.settled(id)
-			x.both(fmt.Sprintf("end after an end, %t", commit), id, p, v)
+			x.sendUnrecorded(3, newAddPartitions(id, p, "x", 0))
+			x.recordOne(fmt.Sprintf("end, %t", commit), v, newEndTxn(id, p, commit))
+			x.awaitMarkers(id)
+			x.commitThenAbort(fmt.Sprintf("end after an end, %t", commit), id, p, v)
 		}
 	}
 	id := "ending-5"
-	p := x.begin(id)
-	x.both("end an old epoch of nothing", id, producer{p.id, -1}, 5)
-	x.all("commit nothing", endOf(id, p, true), 5)
-	x.all("abort nothing", endOf(id, p, false), 5)
-	x.settled(id)
+	p := x.initProducer(id)
+	x.commitThenAbort("end an old epoch of nothing", id, producer{p.id, -1}, 5)
+	x.recordAll("commit nothing", newEndTxn(id, p, true), 5)
+	x.recordAll("abort nothing", newEndTxn(id, p, false), 5)
+	x.awaitMarkers(id)
 	for _, commit := range []bool{true, false} {
-		p = x.begin(id)
-		x.quiet(3, addOf(id, p, "x", 0))
+		p = x.initProducer(id)
+		x.sendUnrecorded(3, newAddPartitions(id, p, "x", 0))
 		before := fmt.Sprintf("before an end, %t: ", commit)
-		x.both(before+"a later epoch", id, p.next(), 5)
-		x.both(before+"an old epoch", id, producer{p.id, p.epoch - 1}, 5)
-		x.both(before+"another producer", id, producer{p.id + 5000, 0}, 5)
-		x.all(fmt.Sprintf("end, %t", commit), endOf(id, p, commit), 5)
-		x.settled(id)
-		x.both(fmt.Sprintf("end again after an end, %t", commit), id, p, 5)
-		x.all(fmt.Sprintf("commit the next after an end, %t", commit), endOf(id, p.next(), true), 5)
-		x.all(fmt.Sprintf("abort the next after an end, %t", commit), endOf(id, p.next(), false), 5)
-		x.settled(id)
+		x.commitThenAbort(before+"a later epoch", id, p.nextEpoch(), 5)
+		x.commitThenAbort(before+"an old epoch", id, producer{p.id, p.epoch - 1}, 5)
+		x.commitThenAbort(before+"another producer", id, producer{p.id + 5000, 0}, 5)
+		x.recordAll(fmt.Sprintf("end, %t", commit), newEndTxn(id, p, commit), 5)
+		x.awaitMarkers(id)
+		x.commitThenAbort(fmt.Sprintf("end again after an end, %t", commit), id, p, 5)
+		x.recordAll(fmt.Sprintf("commit the next after an end, %t", commit), newEndTxn(id, p.nextEpoch(), true), 5)
+		x.recordAll(fmt.Sprintf("abort the next after an end, %t", commit), newEndTxn(id, p.nextEpoch(), false), 5)
+		x.awaitMarkers(id)
 	}
 }
 
-// produced is a batch of a transaction for a partition of x.
-func (x transactions) produced(id string, partition int32, p producer, sequence int32, values ...string) *kmsg.ProduceRequest {
-	req := x.w.request("x", -1, to(partition, of(values...).with(transactional).by(p.id, p.epoch, sequence).bytes()))
+// newTxnProduce is a batch of a transaction for a partition of x.
+func (x txnScript) newTxnProduce(id string, partition int32, p producer, sequence int32, values ...string) *kmsg.ProduceRequest {
+	req := x.w.newProduce("x", -1, toPartition(partition, newBatch(values...).withAttributes(transactional).withProducer(p.id, p.epoch, sequence).bytes()))
 	req.TransactionID = &id
 	return req
 }
 
-func (x transactions) records() {
+func (x txnScript) produceRecords() {
 	id := "producing"
-	p := x.begin(id)
-	x.all("produce outside of a transaction", x.produced(id, 0, p, 0, "a"), 3, 10, 11)
-	x.all("produce for an unknown id", x.produced("unheard-of", 0, p, 0, "a"), 3, 11, 12, 13)
-	x.all("produce with a later epoch", x.produced(id, 0, p.next(), 0, "a"), 3, 11, 12, 13)
-	x.all("produce as another producer", x.produced(id, 0, producer{p.id + 5000, 0}, 0, "a"), 3, 11, 12, 13)
-	x.quiet(3, addOf(id, p, "x", 0))
-	x.all("produce", x.produced(id, 0, p, 0, "a"), 11)
-	x.all("produce again", x.produced(id, 0, p, 0, "a"), 11)
-	x.all("produce with a gap", x.produced(id, 0, p, 5, "a"), 11)
-	x.all("produce to a partition that has not joined", x.produced(id, 1, p, 0, "a"), 9, 11)
-	x.all("produce to one that joins", x.produced(id, 2, p, 0, "b"), 12)
-	x.read("while it is open")
-	x.latest("while it is open")
-	x.all("abort", endOf(id, p, false), 5)
-	x.settled(id)
-	x.read("after the abort")
-	x.latest("after the abort")
-	x.all("produce with the epoch before", x.produced(id, 0, p, 1, "late"), 9, 11, 12, 13)
-	p = p.next()
-	x.all("produce with a first sequence above 0", x.produced(id, 0, p, 3, "c"), 12, 13)
-	x.all("produce in the next", x.produced(id, 0, p, 0, "c"), 12)
-	x.all("commit", endOf(id, p, true), 5)
-	x.settled(id)
-	x.read("after the commit")
-	two := x.w.request("x", -1, to(0, of("d").with(transactional).by(p.id, p.epoch+1, 0).bytes()), to(1, of("d").with(transactional).by(p.id+1, 0, 0).bytes()))
+	p := x.initProducer(id)
+	x.recordAll("produce outside of a transaction", x.newTxnProduce(id, 0, p, 0, "a"), 3, 10, 11)
+	x.recordAll("produce for an unknown id", x.newTxnProduce("unheard-of", 0, p, 0, "a"), 3, 11, 12, 13)
+	x.recordAll("produce with a later epoch", x.newTxnProduce(id, 0, p.nextEpoch(), 0, "a"), 3, 11, 12, 13)
+	x.recordAll("produce as another producer", x.newTxnProduce(id, 0, producer{p.id + 5000, 0}, 0, "a"), 3, 11, 12, 13)
+	x.sendUnrecorded(3, newAddPartitions(id, p, "x", 0))
+	x.recordAll("produce", x.newTxnProduce(id, 0, p, 0, "a"), 11)
+	x.recordAll("produce again", x.newTxnProduce(id, 0, p, 0, "a"), 11)
+	x.recordAll("produce with a gap", x.newTxnProduce(id, 0, p, 5, "a"), 11)
+	x.recordAll("produce to a partition that has not joined", x.newTxnProduce(id, 1, p, 0, "a"), 9, 11)
+	x.recordAll("produce to one that joins", x.newTxnProduce(id, 2, p, 0, "b"), 12)
+	x.fetchCommitted("while it is open")
+	x.listMaxTimestamp("while it is open")
+	x.recordAll("abort", newEndTxn(id, p, false), 5)
+	x.awaitMarkers(id)
+	x.fetchCommitted("after the abort")
+	x.listMaxTimestamp("after the abort")
+	x.recordAll("produce with the epoch before", x.newTxnProduce(id, 0, p, 1, "late"), 9, 11, 12, 13)
+	p = p.nextEpoch()
+	x.recordAll("produce with a first sequence above 0", x.newTxnProduce(id, 0, p, 3, "c"), 12, 13)
+	x.recordAll("produce in the next", x.newTxnProduce(id, 0, p, 0, "c"), 12)
+	x.recordAll("commit", newEndTxn(id, p, true), 5)
+	x.awaitMarkers(id)
+	x.fetchCommitted("after the commit")
+	two := x.w.newProduce("x", -1, toPartition(0, newBatch("d").withAttributes(transactional).withProducer(p.id, p.epoch+1, 0).bytes()), toPartition(1, newBatch("d").withAttributes(transactional).withProducer(p.id+1, 0, 0).bytes()))
 	two.TransactionID = &id
-	x.all("produce as two producers", two, 3, 12, 13)
-	plain := x.w.request("x", -1, to(0, of("plain").bytes()))
+	x.recordAll("produce as two producers", two, 3, 12, 13)
+	plain := x.w.newProduce("x", -1, toPartition(0, newBatch("plain").bytes()))
 	plain.TransactionID = &id
-	x.all("produce a plain batch with an id", plain, 12)
+	x.recordAll("produce a plain batch with an id", plain, 12)
 }
 
-// read fetches what is committed, and where it ends.
-func (x transactions) read(when string) {
+// fetchCommitted fetches what is committed, and where it ends.
+func (x txnScript) fetchCommitted(when string) {
 	for partition := range int32(3) {
 		req := fetchAll(x.w.ids["x"], partition)
 		req.Topics[0].Topic, req.IsolationLevel = "x", 1
-		x.all(fmt.Sprintf("fetch %d %s", partition, when), req, 4, 11, 12, 13, 18)
+		x.recordAll(fmt.Sprintf("fetch %d %s", partition, when), req, 4, 11, 12, 13, 18)
 		p := kmsg.NewListOffsetsRequestTopicPartition()
 		p.Partition, p.Timestamp = partition, -1
-		x.all(fmt.Sprintf("end of %d %s", partition, when), &kmsg.ListOffsetsRequest{ReplicaID: -1, IsolationLevel: 1,
+		x.recordAll(fmt.Sprintf("end of %d %s", partition, when), &kmsg.ListOffsetsRequest{ReplicaID: -1, IsolationLevel: 1,
 			Topics: []kmsg.ListOffsetsRequestTopic{{Topic: "x", Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}}, 2, 6, 11)
 	}
 }
 
-// latest asks for the record with the highest time in a partition whose only record is that of a transaction.
-func (x transactions) latest(when string) {
+// listMaxTimestamp asks for the record with the highest time in a partition whose only record is that of a transaction.
+func (x txnScript) listMaxTimestamp(when string) {
 	for _, isolation := range []int8{0, 1} {
-		req := listOf("x", at(2, -3))
+		req := newListOffsets("x", atTimestamp(2, -3))
 		req.IsolationLevel = isolation
-		x.all(fmt.Sprintf("highest time %s, isolation %d", when, isolation), req, 7, 11)
+		x.recordAll(fmt.Sprintf("highest time %s, isolation %d", when, isolation), req, 7, 11)
 	}
 }
 
-func (x transactions) commitOf(id, group string, p producer, generation int32, topic string, partition int32) *kmsg.TxnOffsetCommitRequest {
+func (x txnScript) newTxnOffsetCommit(id, group string, p producer, generation int32, topic string, partition int32) *kmsg.TxnOffsetCommitRequest {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch, req.Generation = id, group, p.id, p.epoch, generation
 	o := kmsg.NewTxnOffsetCommitRequestTopicPartition()
@@ -273,29 +273,29 @@ func (x transactions) commitOf(id, group string, p producer, generation int32, t
 	return req
 }
 
-func (x transactions) groupOffsets() {
+func (x txnScript) groupOffsets() {
 	id := "committing"
-	p := x.begin(id)
-	x.all("offsets outside of a transaction", x.commitOf(id, "xg", p, -1, "x", 0), 0, 1, 2, 3, 4)
-	x.all("offsets for an unknown id", x.commitOf("unheard-of", "xg", p, -1, "x", 0))
-	x.all("offsets for an id without a name", x.commitOf("", "xg", p, -1, "x", 0))
-	x.all("offsets for a group without a name", x.commitOf(id, "", p, -1, "x", 0))
-	x.all("offsets as another producer", x.commitOf(id, "xg", producer{p.id + 5000, 0}, -1, "x", 0))
-	x.all("offsets with a later epoch", x.commitOf(id, "xg", p.next(), -1, "x", 0))
-	x.all("offsets in an unknown topic", x.commitOf(id, "xg", p, -1, "unheard-of", 0))
-	x.all("offsets in an unknown partition", x.commitOf(id, "xg", p, -1, "x", 9))
-	x.quiet(3, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: "xg"})
-	x.all("offsets", x.commitOf(id, "xg", p, -1, "x", 0))
-	mixed := x.commitOf(id, "xg", p, -1, "x", 0)
-	mixed.Topics = append(mixed.Topics, x.commitOf(id, "xg", p, -1, "unheard-of", 0).Topics...)
-	x.all("offsets in a known and an unknown topic", mixed, 5, 6)
-	zero := x.commitOf(id, "xg", p, -1, "x", 0)
+	p := x.initProducer(id)
+	x.recordAll("offsets outside of a transaction", x.newTxnOffsetCommit(id, "xg", p, -1, "x", 0), 0, 1, 2, 3, 4)
+	x.recordAll("offsets for an unknown id", x.newTxnOffsetCommit("unheard-of", "xg", p, -1, "x", 0))
+	x.recordAll("offsets for an id without a name", x.newTxnOffsetCommit("", "xg", p, -1, "x", 0))
+	x.recordAll("offsets for a group without a name", x.newTxnOffsetCommit(id, "", p, -1, "x", 0))
+	x.recordAll("offsets as another producer", x.newTxnOffsetCommit(id, "xg", producer{p.id + 5000, 0}, -1, "x", 0))
+	x.recordAll("offsets with a later epoch", x.newTxnOffsetCommit(id, "xg", p.nextEpoch(), -1, "x", 0))
+	x.recordAll("offsets in an unknown topic", x.newTxnOffsetCommit(id, "xg", p, -1, "unheard-of", 0))
+	x.recordAll("offsets in an unknown partition", x.newTxnOffsetCommit(id, "xg", p, -1, "x", 9))
+	x.sendUnrecorded(3, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: "xg"})
+	x.recordAll("offsets", x.newTxnOffsetCommit(id, "xg", p, -1, "x", 0))
+	mixed := x.newTxnOffsetCommit(id, "xg", p, -1, "x", 0)
+	mixed.Topics = append(mixed.Topics, x.newTxnOffsetCommit(id, "xg", p, -1, "unheard-of", 0).Topics...)
+	x.recordAll("offsets in a known and an unknown topic", mixed, 5, 6)
+	zero := x.newTxnOffsetCommit(id, "xg", p, -1, "x", 0)
 	zero.Topics[0].TopicID = [16]byte{}
-	x.all("offsets with a zero topic id", zero, 6)
-	x.all("offsets of a generation that is not there", x.commitOf(id, "xg", p, 3, "x", 0), 3, 4, 5, 6)
-	x.all("offsets of a group that is not there", x.commitOf(id, "xg-other", p, 3, "x", 0), 3, 5, 6)
+	x.recordAll("offsets with a zero topic id", zero, 6)
+	x.recordAll("offsets of a generation that is not there", x.newTxnOffsetCommit(id, "xg", p, 3, "x", 0), 3, 4, 5, 6)
+	x.recordAll("offsets of a group that is not there", x.newTxnOffsetCommit(id, "xg-other", p, 3, "x", 0), 3, 5, 6)
 	fetch := func(when string) {
-		x.each("fetch offsets "+when, func(v int16) kmsg.Request {
+		x.recordEach("fetch offsets "+when, func(v int16) kmsg.Request {
 			req := kmsg.NewPtrOffsetFetchRequest()
 			req.RequireStable, req.Group = v%2 == 1, "xg"
 			req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: "x", Partitions: []int32{0, 1}}}
@@ -306,78 +306,78 @@ func (x transactions) groupOffsets() {
 		}, 6, 7, 8, 9)
 	}
 	fetch("while it is open")
-	x.all("commit the offsets", endOf(id, p, true), 5)
-	x.settled(id)
+	x.recordAll("commit the offsets", newEndTxn(id, p, true), 5)
+	x.awaitMarkers(id)
 	fetch("after the commit")
-	x.all("offsets of the next transaction, not announced", x.commitOf(id, "xg", p.next(), -1, "x", 1), 6)
+	x.recordAll("offsets of the next transaction, not announced", x.newTxnOffsetCommit(id, "xg", p.nextEpoch(), -1, "x", 1), 6)
 	fetch("in the next transaction")
-	x.all("abort the offsets", endOf(id, p.next(), false), 5)
-	x.settled(id)
+	x.recordAll("abort the offsets", newEndTxn(id, p.nextEpoch(), false), 5)
+	x.awaitMarkers(id)
 	fetch("after the abort")
-	x.all("offsets with the epoch before", x.commitOf(id, "xg", p, -1, "x", 0), 3, 4, 5, 6)
+	x.recordAll("offsets with the epoch before", x.newTxnOffsetCommit(id, "xg", p, -1, "x", 0), 3, 4, 5, 6)
 }
 
-// members commit within a transaction as what they are to their group, which is of either type.
-func (x transactions) members() {
+// memberCommits commit within a transaction as what they are to their group, which is of either type.
+func (x txnScript) memberCommits() {
 	const id = "members"
-	p := x.begin(id)
-	classic := groups{x.run, x.w.ids["x"]}
-	member, generation := classic.member("a classic member joins", "xg-classic", 9)
-	x.quiet(5, syncOf("xg-classic", member, generation, nil, member))
-	joined := x.quiet(1, beatOf("xg-consumers", "m", 0)).(*kmsg.ConsumerGroupHeartbeatResponse)
-	for _, of := range []struct {
+	p := x.initProducer(id)
+	classic := groupScript{x.runner, x.w.ids["x"]}
+	member, generation := classic.joinNewMember("a classic member joins", "xg-classic", 9)
+	x.sendUnrecorded(5, newSync("xg-classic", member, generation, nil, member))
+	joined := x.sendUnrecorded(1, newHeartbeat("xg-consumers", "m", 0)).(*kmsg.ConsumerGroupHeartbeatResponse)
+	for _, target := range []struct {
 		group, member string
 		generation    int32
 	}{{"xg-classic", member, generation}, {"xg-consumers", "m", joined.MemberEpoch}} {
-		x.quiet(3, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: of.group})
-		say := func(step, member string, generation int32, vs ...int16) {
-			req := x.commitOf(id, of.group, p, generation, "x", 0)
+		x.sendUnrecorded(3, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: target.group})
+		commit := func(step, member string, generation int32, vs ...int16) {
+			req := x.newTxnOffsetCommit(id, target.group, p, generation, "x", 0)
 			req.MemberID = member
-			x.all(fmt.Sprintf("offsets for %s of %s", of.group, step), req, vs...)
+			x.recordAll(fmt.Sprintf("offsets for %s of %s", target.group, step), req, vs...)
 		}
-		say("its member", of.member, of.generation, 3, 4, 5, 6)
-		say("its member as it was before", of.member, of.generation-1, 3, 4, 5, 6)
-		say("its member as it will be", of.member, of.generation+1, 3, 4, 5, 6)
-		say("its member without a generation", of.member, -1, 3, 4, 5, 6)
-		say("a stranger", "stranger", of.generation, 3, 4, 5, 6)
-		say("nobody", "", -1)
+		commit("its member", target.member, target.generation, 3, 4, 5, 6)
+		commit("its member as it was before", target.member, target.generation-1, 3, 4, 5, 6)
+		commit("its member as it will be", target.member, target.generation+1, 3, 4, 5, 6)
+		commit("its member without a generation", target.member, -1, 3, 4, 5, 6)
+		commit("a stranger", "stranger", target.generation, 3, 4, 5, 6)
+		commit("nobody", "", -1)
 	}
-	x.quiet(4, endOf(id, p, false))
-	x.settled(id)
+	x.sendUnrecorded(4, newEndTxn(id, p, false))
+	x.awaitMarkers(id)
 }
 
-func markerOf(p producer, commit bool, epoch int32, version int8, topic string, partitions ...int32) *kmsg.WriteTxnMarkersRequest {
+func newWriteTxnMarkers(p producer, commit bool, epoch int32, version int8, topic string, partitions ...int32) *kmsg.WriteTxnMarkersRequest {
 	return &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{{
 		ProducerID: p.id, ProducerEpoch: p.epoch, Committed: commit, CoordinatorEpoch: epoch, TransactionVersion: version,
 		Topics: []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: topic, Partitions: partitions}},
 	}}}
 }
 
-func (x transactions) markers() {
-	x.w.topic("x-marked", 2)
-	x.all("markers for an unknown topic", markerOf(producer{200001, 0}, true, 0, 0, "unheard-of", 0))
-	x.all("markers for an unknown partition", markerOf(producer{200001, 0}, true, 0, 0, "x-marked", 0, 7))
-	x.all("no markers", &kmsg.WriteTxnMarkersRequest{})
-	x.all("markers for nothing", markerOf(producer{200001, 0}, false, 3, 0, "x-marked"))
-	x.all("a marker of a producer that nobody knows", markerOf(producer{200001, 4}, false, 3, 0, "x-marked", 0))
-	x.all("a marker of a coordinator before", markerOf(producer{200001, 4}, false, 2, 0, "x-marked", 0))
-	x.all("a marker with an older epoch", markerOf(producer{200001, 3}, false, 3, 0, "x-marked", 0))
-	x.all("a marker again, of version 2", markerOf(producer{200001, 4}, false, 3, 2, "x-marked", 0), 2)
-	x.all("producers after the markers", &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "x-marked", Partitions: []int32{0, 1}}}})
+func (x txnScript) writeMarkers() {
+	x.w.addTopic("x-marked", 2)
+	x.recordAll("markers for an unknown topic", newWriteTxnMarkers(producer{200001, 0}, true, 0, 0, "unheard-of", 0))
+	x.recordAll("markers for an unknown partition", newWriteTxnMarkers(producer{200001, 0}, true, 0, 0, "x-marked", 0, 7))
+	x.recordAll("no markers", &kmsg.WriteTxnMarkersRequest{})
+	x.recordAll("markers for nothing", newWriteTxnMarkers(producer{200001, 0}, false, 3, 0, "x-marked"))
+	x.recordAll("a marker of a producer that nobody knows", newWriteTxnMarkers(producer{200001, 4}, false, 3, 0, "x-marked", 0))
+	x.recordAll("a marker of a coordinator before", newWriteTxnMarkers(producer{200001, 4}, false, 2, 0, "x-marked", 0))
+	x.recordAll("a marker with an older epoch", newWriteTxnMarkers(producer{200001, 3}, false, 3, 0, "x-marked", 0))
+	x.recordAll("a marker again, of version 2", newWriteTxnMarkers(producer{200001, 4}, false, 3, 2, "x-marked", 0), 2)
+	x.recordAll("producers after the markers", &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "x-marked", Partitions: []int32{0, 1}}}})
 }
 
-func (x transactions) looks() {
-	p := x.begin("looked-at")
+func (x txnScript) describeAndList() {
+	p := x.initProducer("looked-at")
 	describe := func(when string) {
-		x.all("describe "+when, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"looked-at", "unheard-of", ""}})
+		x.recordAll("describe "+when, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"looked-at", "unheard-of", ""}})
 	}
 	describe("before the transaction")
-	x.quiet(3, addOf("looked-at", p, "x", 0, 2))
+	x.sendUnrecorded(3, newAddPartitions("looked-at", p, "x", 0, 2))
 	describe("in the transaction")
 	list := func(step string, change func(*kmsg.ListTransactionsRequest), vs ...int16) {
 		req := kmsg.NewPtrListTransactionsRequest()
 		change(req)
-		x.all(step, req, vs...)
+		x.recordAll(step, req, vs...)
 	}
 	list("list", func(*kmsg.ListTransactionsRequest) {})
 	list("list what is open", func(r *kmsg.ListTransactionsRequest) { r.StateFilters = []string{"Ongoing"} })
@@ -394,7 +394,7 @@ func (x transactions) looks() {
 			r.StateFilters, r.TransactionalIDPattern = []string{"Ongoing"}, &pattern
 		}, 2)
 	}
-	x.quiet(5, endOf("looked-at", p, true))
-	x.settled("looked-at")
+	x.sendUnrecorded(5, newEndTxn("looked-at", p, true))
+	x.awaitMarkers("looked-at")
 	describe("after the transaction")
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// answer is what a broker said to one request of a script.
-type answer struct {
+// response is what a broker said to one request of a script.
+type response struct {
 	key     int16
 	step    string // "script: step"
 	version int16
@@ -20,7 +20,7 @@ type answer struct {
 }
 
 // transcript is all answers of a broker in the order of the scripts.
-type transcript []answer
+type transcript []response
 
 // encode writes a transcript as text: a step's answers in several versions stand once where they are the same.
 //
@@ -36,16 +36,16 @@ func (t transcript) encode() []byte {
 		}
 		fmt.Fprintf(&out, "# %s %s\n", kmsg.NameForKey(t[0].key), t[0].step)
 		var bodies []string
-		said := map[string][]int16{}
+		versionsByBody := map[string][]int16{}
 		for _, a := range t[:n] {
 			body := encodeFields(a.fields)
-			if said[body] == nil {
+			if versionsByBody[body] == nil {
 				bodies = append(bodies, body)
 			}
-			said[body] = append(said[body], a.version)
+			versionsByBody[body] = append(versionsByBody[body], a.version)
 		}
 		for _, body := range bodies {
-			fmt.Fprintf(&out, "%s\n%s", ranges(said[body]), body)
+			fmt.Fprintf(&out, "%s\n%s", formatVersions(versionsByBody[body]), body)
 		}
 		t = t[n:]
 	}
@@ -55,11 +55,11 @@ func (t transcript) encode() []byte {
 func encodeFields(fs []field) string {
 	var out strings.Builder
 	for i, f := range fs {
-		if i == 0 || fs[i-1].at != f.at {
+		if i == 0 || fs[i-1].parent != f.parent {
 			if i > 0 {
 				out.WriteByte('\n')
 			}
-			fmt.Fprintf(&out, "%s:", f.at)
+			fmt.Fprintf(&out, "%s:", f.parent)
 		}
 		value := f.value
 		if value == "" || strings.ContainsAny(value, " \"\n\\") {
@@ -73,8 +73,8 @@ func encodeFields(fs []field) string {
 	return out.String()
 }
 
-// ranges is versions as text: "v0-3,5".
-func ranges(versions []int16) string {
+// formatVersions is versions as text: "v0-3,5".
+func formatVersions(versions []int16) string {
 	versions = slices.Clone(versions)
 	slices.Sort(versions)
 	out := "v"
@@ -102,7 +102,7 @@ func decode(text []byte) (transcript, error) {
 		keys[kmsg.NameForKey(k)] = k
 	}
 	var t transcript
-	var head answer
+	var head response
 	var current []int // the answers that lines belong to
 	lines := bufio.NewScanner(bytes.NewReader(text))
 	lines.Buffer(nil, 1<<20)
@@ -110,7 +110,7 @@ func decode(text []byte) (transcript, error) {
 		line := lines.Text()
 		if rest, ok := strings.CutPrefix(line, "# "); ok {
 			name, step, _ := strings.Cut(rest, " ")
-			head = answer{key: keys[name], step: step}
+			head = response{key: keys[name], step: step}
 			continue
 		}
 		if line[0] == 'v' && !strings.Contains(line, ":") {
@@ -174,7 +174,7 @@ func decodeFields(line string) ([]field, error) {
 }
 
 // cutPath cuts the path off a line: the first colon outside brackets ends it.
-func cutPath(line string) (at, rest string, ok bool) {
+func cutPath(line string) (path, rest string, ok bool) {
 	depth := 0
 	for i, c := range line {
 		switch {

@@ -12,11 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// answerTimeout bounds the wait for an answer that is to be noted: a broker that takes longer stays silent. Scripts ask no
-// broker to wait as long. preparedTimeout bounds that for the other ones; a JVM that has just started is slow.
+// responseTimeout bounds the wait for an answer that is to be noted: a broker that takes longer stays silent. Scripts ask no
+// broker to wait as long. setupTimeout bounds that for the other ones; a JVM that has just started is slow.
 const (
-	answerTimeout   = 5 * time.Second
-	preparedTimeout = time.Minute
+	responseTimeout = 5 * time.Second
+	setupTimeout    = time.Minute
 )
 
 // conn is one TCP connection to a broker, for one request at a time.
@@ -27,15 +27,15 @@ type conn struct {
 }
 
 func dial(address string) (*conn, error) {
-	c, err := net.DialTimeout("tcp", address, preparedTimeout)
+	c, err := net.DialTimeout("tcp", address, setupTimeout)
 	if err != nil {
 		return nil, err
 	}
 	return &conn{Conn: c, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID("compare"))}, nil
 }
 
-// errHungUp says that the broker closed the connection instead of an answer.
-var errHungUp = errors.New("the broker closed the connection")
+// errConnClosed says that the broker closed the connection instead of an answer.
+var errConnClosed = errors.New("the broker closed the connection")
 
 // send sends req in version v.
 func (c *conn) send(v int16, req kmsg.Request) error {
@@ -47,7 +47,7 @@ func (c *conn) send(v int16, req kmsg.Request) error {
 
 // receive reads the response to req and decodes it in version v.
 func (c *conn) receive(v int16, req kmsg.Request, wait time.Duration) (kmsg.Response, error) {
-	body, err := c.frame(wait)
+	body, err := c.readFrame(wait)
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +69,8 @@ func (c *conn) receive(v int16, req kmsg.Request, wait time.Duration) (kmsg.Resp
 	return resp, nil
 }
 
-// frame reads one frame without its size.
-func (c *conn) frame(wait time.Duration) ([]byte, error) {
+// readFrame reads one frame without its size.
+func (c *conn) readFrame(wait time.Duration) ([]byte, error) {
 	if err := c.SetReadDeadline(time.Now().Add(wait)); err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (c *conn) frame(wait time.Duration) ([]byte, error) {
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			return nil, fmt.Errorf("no answer within %v: %w", wait, err)
 		}
-		return nil, errHungUp
+		return nil, errConnClosed
 	}
 	body := make([]byte, binary.BigEndian.Uint32(size[:]))
 	if _, err := io.ReadFull(c, body); err != nil {

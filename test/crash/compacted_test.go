@@ -20,7 +20,7 @@ import (
 type counters struct {
 	mu    sync.Mutex
 	value map[string]int // the last that was acknowledged of each key
-	fail  error
+	err   error
 }
 
 func (c *counters) run(ctx context.Context, client *kgo.Client) {
@@ -34,7 +34,7 @@ func (c *counters) run(ctx context.Context, client *kgo.Client) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if err != nil {
-				c.fail = err
+				c.err = err
 				return
 			}
 			c.value[string(r.Key)] = n
@@ -52,7 +52,7 @@ func TestKillNineWhileCompacting(t *testing.T) {
 		t.Skip("kills and restarts a broker fifteen times")
 	}
 	b := subject.Start(t, t.TempDir(), "log.cleaner.backoff.ms=1", "log.cleaner.threads=2")
-	topic := subject.Topic(t, b.Address, 1, "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.01", "file.delete.delay.ms=0")
+	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.01", "file.delete.delay.ms=0")
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.DefaultProduceTopic(topic), kgo.MaxBufferedRecords(200),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }))
 	if err != nil {
@@ -63,43 +63,43 @@ func TestKillNineWhileCompacting(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { c.run(ctx, client) }) // ends with ctx
-	passes := 0
+	timesCompacted := 0
 	for kill := range 15 {
 		time.Sleep(time.Duration(300+rand.IntN(900)) * time.Millisecond)
 		b.Kill()
 		c.mu.Lock()
-		known := map[string]int{}
+		acked := map[string]int{}
 		for k, n := range c.value {
-			known[k] = n
+			acked[k] = n
 		}
 		c.mu.Unlock()
 		b.Restart(t)
-		last, records, end := lastOf(t, b.Address, topic)
-		for key, n := range known {
+		last, records, end := readLatestValues(t, b.Address, topic)
+		for key, n := range acked {
 			if last[key] < n && (last[key] > 0 || n%10 != 0) {
 				t.Fatalf("after kill %d: key %s is %d, and %d was acknowledged", kill+1, key, last[key], n)
 			}
 		}
 		if int64(records) < end {
-			passes++
+			timesCompacted++
 		}
 	}
 	stop()
 	running.Wait()
-	if err := client.Flush(t.Context()); err != nil || c.fail != nil {
-		t.Fatal(err, c.fail)
+	if err := client.Flush(t.Context()); err != nil || c.err != nil {
+		t.Fatal(err, c.err)
 	}
-	if passes == 0 {
+	if timesCompacted == 0 {
 		t.Error("nothing was compacted")
 	}
 	b.Stop(t)
-	if out, _, code := subject.Command(t, "log", "verify", b.Dir); code != 0 {
+	if out, _, code := subject.RunCommand(t, "log", "verify", b.Dir); code != 0 {
 		t.Errorf("verify: exit code %d\n%s", code, out)
 	}
 }
 
-// lastOf reads a topic to its end, and returns the number of each key's last record.
-func lastOf(t *testing.T, address, topic string) (last map[string]int, records int, end int64) {
+// readLatestValues reads a topic to its end, and returns the number of each key's last record.
+func readLatestValues(t *testing.T, address, topic string) (last map[string]int, records int, end int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

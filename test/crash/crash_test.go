@@ -25,8 +25,8 @@ func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
 const partitions = 3
 
-// producing is a client that sends numbers to each partition in turn, and notes what becomes of them.
-type producing struct {
+// recordingProducer is a client that sends numbers to each partition in turn, and notes what becomes of them.
+type recordingProducer struct {
 	*history.History
 	topic  string
 	acked  atomic.Int64
@@ -34,7 +34,7 @@ type producing struct {
 }
 
 // run sends until ctx is done.
-func (h *producing) run(ctx context.Context, client *kgo.Client) {
+func (h *recordingProducer) run(ctx context.Context, client *kgo.Client) {
 	pad := strings.Repeat(" ", 200)
 	for n := 0; ctx.Err() == nil; n++ {
 		sent := history.Event{Kind: history.Send, Client: "producer", From: history.Now(), Value: strconv.Itoa(n) + pad}
@@ -44,8 +44,8 @@ func (h *producing) run(ctx context.Context, client *kgo.Client) {
 				h.failed.Store(&err)
 				return
 			}
-			sent.Place, sent.Result = history.Place{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}, history.OK
-			h.Note(sent)
+			sent.Location, sent.Result = history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}, history.OK
+			h.Record(sent)
 			h.acked.Add(1)
 		})
 	}
@@ -56,14 +56,14 @@ func TestKillNineTwentyTimes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("kills and restarts a broker twenty times")
 	}
-	killAgainAndAgain(t, subject.Start(t, t.TempDir()), 20, func(context.Context, string) {})
+	killRepeatedly(t, subject.Start(t, t.TempDir()), 20, func(context.Context, string) {})
 }
 
-// killAgainAndAgain kills the broker under an idempotent producer, beside something else that is told its topic, and compares what
+// killRepeatedly kills the broker under an idempotent producer, beside something else that is told its topic, and compares what
 // is there in the end with what clients saw.
-func killAgainAndAgain(t *testing.T, b *subject.Broker, kills int, beside func(ctx context.Context, topic string)) {
+func killRepeatedly(t *testing.T, b *subject.Broker, kills int, background func(ctx context.Context, topic string)) {
 	t.Helper()
-	topic := subject.Topic(t, b.Address, partitions, "segment.bytes=1048576")
+	topic := subject.CreateTopic(t, b.Address, partitions, "segment.bytes=1048576")
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.MaxBufferedRecords(2000), kgo.StopProducerOnDataLossDetected(),
 		kgo.ProducerBatchCompression(kgo.Lz4Compression()), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
@@ -76,35 +76,35 @@ func killAgainAndAgain(t *testing.T, b *subject.Broker, kills int, beside func(c
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
-	h := &producing{History: history.New(nil), topic: topic}
+	h := &recordingProducer{History: history.New(nil), topic: topic}
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { h.run(ctx, client) }) // ends with ctx
-	running.Go(func() { beside(ctx, topic) }) // likewise
-	bounds := func() {
-		if err := h.NoteBounds(ctx, b.Address, topic); err != nil {
+	running.Go(func() { h.run(ctx, client) })     // ends with ctx
+	running.Go(func() { background(ctx, topic) }) // likewise
+	recordBounds := func() {
+		if err := h.RecordBounds(ctx, b.Address, topic); err != nil {
 			t.Error(err)
 		}
 	}
 	epoch := int32(-1)
 	for kill := range kills {
-		await(t, b, h, h.acked.Load()+500+random.Int64N(3000))
+		awaitAcks(t, b, h, h.acked.Load()+500+random.Int64N(3000))
 		time.Sleep(time.Duration(random.IntN(20)) * time.Millisecond)
-		bounds()
+		recordBounds()
 		b.Kill()
 		b.Restart(t)
-		bounds()
-		epoch = risen(t, b.Address, topic, epoch)
+		recordBounds()
+		epoch = checkLeaderEpochBumped(t, b.Address, topic, epoch)
 		if kill%5 == 4 {
 			t.Logf("%d kills, %d records acknowledged", kill+1, h.acked.Load())
 		}
 	}
-	await(t, b, h, h.acked.Load()+500)
+	awaitAcks(t, b, h, h.acked.Load()+500)
 	stop()
 	running.Wait()
-	flushing, cancel := context.WithTimeout(t.Context(), time.Minute)
+	flushCtx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := client.Flush(flushing); err != nil {
+	if err := client.Flush(flushCtx); err != nil {
 		t.Fatalf("what was sent is not acknowledged a minute after the last restart: %v", err)
 	}
 	if failed := h.failed.Load(); failed != nil {
@@ -112,26 +112,26 @@ func killAgainAndAgain(t *testing.T, b *subject.Broker, kills int, beside func(c
 	}
 
 	// What the last kill left is still so after a clean stop, and after one more kill without any load.
-	reread(t, h.History, b.Address, topic)
+	recordFullRead(t, h.History, b.Address, topic)
 	b.Stop(t)
 	b.Restart(t)
-	reread(t, h.History, b.Address, topic)
+	recordFullRead(t, h.History, b.Address, topic)
 	b.Kill()
 	b.Restart(t)
 	ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := h.NoteEnd(ctx, b.Address, nil, topic); err != nil {
+	if err := h.RecordFinalState(ctx, b.Address, nil, topic); err != nil {
 		t.Fatal(err)
 	}
-	for _, wrong := range h.Check() {
-		t.Error(wrong)
+	for _, violation := range h.Check() {
+		t.Error(violation)
 	}
 }
 
-// await waits until so many records are acknowledged.
-func await(t *testing.T, b *subject.Broker, h *producing, want int64) {
+// awaitAcks waits until so many records are acknowledged.
+func awaitAcks(t *testing.T, b *subject.Broker, h *recordingProducer, want int64) {
 	t.Helper()
-	for begun := time.Now(); ; time.Sleep(time.Millisecond) {
+	for start := time.Now(); ; time.Sleep(time.Millisecond) {
 		n, failed := h.acked.Load(), h.failed.Load()
 		switch {
 		case failed != nil:
@@ -140,14 +140,14 @@ func await(t *testing.T, b *subject.Broker, h *producing, want int64) {
 			return
 		case !b.Alive():
 			t.Fatalf("after %d acknowledgements the broker ended by itself", n)
-		case time.Since(begun) > time.Minute:
+		case time.Since(start) > time.Minute:
 			t.Fatalf("no progress within a minute: %d records acknowledged, %d wanted", n, want)
 		}
 	}
 }
 
-// risen checks that the leader epochs have risen since the start before, so that clients can see a lost tail (KIP-320).
-func risen(t *testing.T, address, topic string, before int32) int32 {
+// checkLeaderEpochBumped checks that the leader epochs have risen since the start before, so that clients can see a lost tail (KIP-320).
+func checkLeaderEpochBumped(t *testing.T, address, topic string, before int32) int32 {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	if err != nil {
@@ -174,8 +174,8 @@ func risen(t *testing.T, address, topic string, before int32) int32 {
 	}
 }
 
-// reread reads all that is there, as a consumer that nobody has heard of.
-func reread(t *testing.T, h *history.History, address, topic string) {
+// recordFullRead reads all that is there, as a consumer that nobody has heard of.
+func recordFullRead(t *testing.T, h *history.History, address, topic string) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic))
 	if err != nil {
@@ -188,16 +188,16 @@ func reread(t *testing.T, h *history.History, address, topic string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	left, reader := int64(0), fmt.Sprint("reader-", history.Now())
-	ends.Each(func(end kadm.ListedOffset) { left += end.Offset })
-	for left > 0 {
+	remaining, reader := int64(0), fmt.Sprint("reader-", history.Now())
+	ends.Each(func(end kadm.ListedOffset) { remaining += end.Offset })
+	for remaining > 0 {
 		fetches := client.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
-			t.Fatalf("%d records before the end: %v", left, err)
+			t.Fatalf("%d records before the end: %v", remaining, err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
-			left--
-			h.Note(history.Event{Kind: history.Read, Client: reader, Place: history.Place{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}, Value: string(r.Value)})
+			remaining--
+			h.Record(history.Event{Kind: history.Read, Client: reader, Location: history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}, Value: string(r.Value)})
 		})
 	}
 }

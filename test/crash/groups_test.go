@@ -20,30 +20,30 @@ const (
 	groupRecords    = 60_000
 )
 
-// readings is what the members of a group have read together.
-type readings struct {
+// groupWorkload is what the members of a group have read together.
+type groupWorkload struct {
 	*history.History
 	topic, group string
-	together     bool // all members go from one generation to the next; else each has an epoch of its own
+	classic      bool // all members go from one generation to the next; else each has an epoch of its own
 
-	mu    sync.Mutex
-	read  map[string]int   // how often each value was read
-	begun map[string]bool  // members that have read something
-	owner map[int32]string // of each partition, as the members know it
+	mu     sync.Mutex
+	read   map[string]int   // how often each value was read
+	active map[string]bool  // members that have read something
+	owner  map[int32]string // of each partition, as the members know it
 }
 
 // progress is how many records were read, once that was by so many members, or by fewer until nothing is left.
-func (r *readings) progress(members int) (read int) {
+func (r *groupWorkload) progress(members int) (read int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if read = len(r.read); len(r.begun) < members && read < groupRecords {
+	if read = len(r.read); len(r.active) < members && read < groupRecords {
 		return 0
 	}
 	return read
 }
 
-// partitions notes what becomes of a member's partitions.
-func (r *readings) partitions(member string, kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
+// rebalanceCallback notes what becomes of a member's partitions.
+func (r *groupWorkload) rebalanceCallback(member string, kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
 	return func(_ context.Context, _ *kgo.Client, all map[string][]int32) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -53,19 +53,19 @@ func (r *readings) partitions(member string, kind history.Kind, result history.R
 			} else if r.owner[p] == member {
 				delete(r.owner, p)
 			}
-			r.Note(history.Event{Kind: kind, Client: member, Group: r.group, Place: history.Place{Topic: r.topic, Partition: p}, Result: result})
+			r.Record(history.Event{Kind: kind, Client: member, Group: r.group, Location: history.Location{Topic: r.topic, Partition: p}, Result: result})
 		}
 	}
 }
 
-// member reads and commits, a few records at a time, until ctx is done; then it leaves the group.
-func (r *readings) member(ctx context.Context, address, name string, protocol []kgo.Opt) error {
+// runMember reads and commits, a few records at a time, until ctx is done; then it leaves the group.
+func (r *groupWorkload) runMember(ctx context.Context, address, name string, protocol []kgo.Opt) error {
 	c, err := kgo.NewClient(append(protocol[:len(protocol):len(protocol)], kgo.SeedBrokers(address), kgo.ConsumerGroup(r.group), kgo.ConsumeTopics(r.topic), kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.SessionTimeout(time.Second), kgo.HeartbeatInterval(100*time.Millisecond), kgo.MetadataMinAge(20*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
-		kgo.OnPartitionsAssigned(r.partitions(name, history.Assign, history.OK)), kgo.OnPartitionsRevoked(r.partitions(name, history.Revoke, history.OK)),
-		kgo.OnPartitionsLost(r.partitions(name, history.Revoke, history.Unknown)))...)
+		kgo.OnPartitionsAssigned(r.rebalanceCallback(name, history.Assign, history.OK)), kgo.OnPartitionsRevoked(r.rebalanceCallback(name, history.Revoke, history.OK)),
+		kgo.OnPartitionsLost(r.rebalanceCallback(name, history.Revoke, history.Unknown)))...)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (r *readings) member(ctx context.Context, address, name string, protocol []
 	for ctx.Err() == nil {
 		fetches := c.PollRecords(ctx, 20)
 		if records := fetches.Records(); len(records) > 0 {
-			r.take(name, records)
+			r.recordReads(name, records)
 			r.commit(ctx, c, name, records)
 		}
 		c.AllowRebalance()
@@ -82,25 +82,25 @@ func (r *readings) member(ctx context.Context, address, name string, protocol []
 	return nil
 }
 
-// take notes records that a member was given.
-func (r *readings) take(member string, records []*kgo.Record) {
+// recordReads notes records that a member was given.
+func (r *groupWorkload) recordReads(member string, records []*kgo.Record) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.begun[member] = true
+	r.active[member] = true
 	for _, rec := range records {
 		r.read[string(rec.Value)]++
-		r.Note(history.Event{Kind: history.Read, Client: member, Place: history.Place{Topic: rec.Topic, Partition: rec.Partition, Offset: rec.Offset}, Value: string(rec.Value)})
+		r.Record(history.Event{Kind: history.Read, Client: member, Location: history.Location{Topic: rec.Topic, Partition: rec.Partition, Offset: rec.Offset}, Value: string(rec.Value)})
 	}
 }
 
 // commit commits that a member has read records, and notes what came of it. After an error the group goes back to what is committed.
-func (r *readings) commit(ctx context.Context, c *kgo.Client, member string, records []*kgo.Record) {
+func (r *groupWorkload) commit(ctx context.Context, c *kgo.Client, member string, records []*kgo.Record) {
 	next := map[int32]int64{}
 	for _, rec := range records {
 		next[rec.Partition] = rec.Offset + 1
 	}
 	_, generation := c.GroupMetadata()
-	if !r.together {
+	if !r.classic {
 		generation = 0
 	}
 	from, result := history.Now(), history.Unknown
@@ -108,8 +108,8 @@ func (r *readings) commit(ctx context.Context, c *kgo.Client, member string, rec
 		result = history.OK
 	}
 	for p, offset := range next {
-		r.Note(history.Event{
-			Kind: history.Commit, Client: member, Group: r.group, Generation: generation, From: from, Place: history.Place{Topic: r.topic, Partition: p, Offset: offset}, Result: result,
+		r.Record(history.Event{
+			Kind: history.Commit, Client: member, Group: r.group, Generation: generation, From: from, Location: history.Location{Topic: r.topic, Partition: p, Offset: offset}, Result: result,
 		})
 	}
 }
@@ -126,12 +126,12 @@ func TestKillNineWithGroups(t *testing.T) {
 	})
 }
 
-func killUnderGroup(t *testing.T, together bool, protocol ...kgo.Opt) {
+func killUnderGroup(t *testing.T, classic bool, protocol ...kgo.Opt) {
 	b := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0", "group.min.session.timeout.ms=500",
 		"group.consumer.heartbeat.interval.ms=100", "group.consumer.session.timeout.ms=1000", "group.consumer.assignment.interval.ms=0")
-	topic := subject.Topic(t, b.Address, groupPartitions)
-	r := &readings{History: history.New(nil), topic: topic, group: "readers-of-" + topic, together: together, read: map[string]int{}, begun: map[string]bool{}, owner: map[int32]string{}}
-	fill(t, r.History, b.Address, topic)
+	topic := subject.CreateTopic(t, b.Address, groupPartitions)
+	r := &groupWorkload{History: history.New(nil), topic: topic, group: "readers-of-" + topic, classic: classic, read: map[string]int{}, active: map[string]bool{}, owner: map[int32]string{}}
+	produceInput(t, r.History, b.Address, topic)
 
 	var members sync.WaitGroup
 	failed := make(chan error, 100)
@@ -141,7 +141,7 @@ func killUnderGroup(t *testing.T, together bool, protocol ...kgo.Opt) {
 		name := fmt.Sprint("member-", joined)
 		ctx, cancel := context.WithCancel(t.Context())
 		members.Go(func() { // ends with ctx
-			if err := r.member(ctx, b.Address, name, protocol); err != nil {
+			if err := r.runMember(ctx, b.Address, name, protocol); err != nil {
 				failed <- err
 			}
 		})
@@ -151,23 +151,23 @@ func killUnderGroup(t *testing.T, together bool, protocol ...kgo.Opt) {
 	const kills = 8
 	for kill := range kills {
 		want := (kill + 1) * groupRecords / (kills + 2)
-		until(t, b, fmt.Sprintf("%d records are read, by %d members", want, 3+kill), func() bool { return r.progress(3+kill) >= want })
+		waitUntil(t, b, fmt.Sprintf("%d records are read, by %d members", want, 3+kill), func() bool { return r.progress(3+kill) >= want })
 		b.Kill()
 		b.Restart(t)
-		if err := r.NotePositions(t.Context(), b.Address, r.group, topic, groupPartitions); err != nil {
+		if err := r.RecordPositions(t.Context(), b.Address, r.group, topic, groupPartitions); err != nil {
 			t.Fatal(err)
 		}
 		leave[0]()
 		leave = append(leave[1:], join())
 	}
-	until(t, b, "all records are read", func() bool { return r.progress(0) == groupRecords })
-	until(t, b, "each partition has a member", func() bool {
+	waitUntil(t, b, "all records are read", func() bool { return r.progress(0) == groupRecords })
+	waitUntil(t, b, "each partition has a member", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if len(r.owner) < groupPartitions {
 			return false
 		}
-		r.Note(history.Event{Kind: history.Calm, Client: "admin", Group: r.group})
+		r.Record(history.Event{Kind: history.Stable, Client: "admin", Group: r.group})
 		return true
 	})
 	for _, cancel := range leave {
@@ -178,23 +178,23 @@ func killUnderGroup(t *testing.T, together bool, protocol ...kgo.Opt) {
 	for err := range failed {
 		t.Error(err)
 	}
-	again := 0
+	duplicates := 0
 	for _, times := range r.read {
-		again += times - 1
+		duplicates += times - 1
 	}
-	t.Logf("%d kills, %d members, %d records, %d of them read again", kills, len(r.begun), len(r.read), again)
+	t.Logf("%d kills, %d members, %d records, %d of them read again", kills, len(r.active), len(r.read), duplicates)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := errors.Join(r.NotePositions(ctx, b.Address, r.group, topic, groupPartitions), r.NoteEnd(ctx, b.Address, nil, topic)); err != nil {
+	if err := errors.Join(r.RecordPositions(ctx, b.Address, r.group, topic, groupPartitions), r.RecordFinalState(ctx, b.Address, nil, topic)); err != nil {
 		t.Fatal(err)
 	}
-	for _, wrong := range r.Check() {
-		t.Error(wrong)
+	for _, violation := range r.Check() {
+		t.Error(violation)
 	}
 }
 
-// fill writes the records that the group reads.
-func fill(t *testing.T, h *history.History, address, topic string) {
+// produceInput writes the records that the group reads.
+func produceInput(t *testing.T, h *history.History, address, topic string) {
 	t.Helper()
 	c, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.DefaultProduceTopic(topic))
 	if err != nil {
@@ -206,8 +206,8 @@ func fill(t *testing.T, h *history.History, address, topic string) {
 	for n := range groupRecords {
 		sent := history.Event{Kind: history.Send, Client: "producer", From: history.Now(), Value: strconv.Itoa(n), Result: history.OK}
 		c.Produce(t.Context(), &kgo.Record{Key: []byte(sent.Value), Value: []byte(sent.Value)}, func(r *kgo.Record, err error) {
-			sent.Place = history.Place{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
-			h.Note(sent)
+			sent.Location = history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
+			h.Record(sent)
 			mu.Lock()
 			defer mu.Unlock()
 			failed = errors.Join(failed, err)
@@ -218,15 +218,15 @@ func fill(t *testing.T, h *history.History, address, topic string) {
 	}
 }
 
-// until waits for done.
-func until(t *testing.T, b *subject.Broker, what string, done func() bool) {
+// waitUntil waits for done.
+func waitUntil(t *testing.T, b *subject.Broker, condition string, done func() bool) {
 	t.Helper()
-	for begun := time.Now(); !done(); time.Sleep(time.Millisecond) {
+	for start := time.Now(); !done(); time.Sleep(time.Millisecond) {
 		switch {
 		case !b.Alive():
-			t.Fatalf("the broker ended by itself before %s", what)
-		case time.Since(begun) > time.Minute:
-			t.Fatalf("it is not so within a minute that %s", what)
+			t.Fatalf("the broker ended by itself before %s", condition)
+		case time.Since(start) > time.Minute:
+			t.Fatalf("it is not so within a minute that %s", condition)
 		}
 	}
 }

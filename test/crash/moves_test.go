@@ -23,7 +23,7 @@ func TestKillNineWhileReplicasMove(t *testing.T) {
 	dirs := []string{filepath.Join(root, "a"), filepath.Join(root, "b")}
 	b := subject.Start(t, dirs[0], "log.dirs="+dirs[0]+","+dirs[1])
 	moves := 0
-	killAgainAndAgain(t, b, 15, func(ctx context.Context, topic string) {
+	killRepeatedly(t, b, 15, func(ctx context.Context, topic string) {
 		client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.RequestRetries(0))
 		if err != nil {
 			t.Error(err)

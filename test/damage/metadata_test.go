@@ -13,17 +13,17 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestMetadataIsCut damages the entry of the metadata log that made the second of three topics. The broker refuses to start and says what to
+// TestRepairTruncatesMetadataLog damages the entry of the metadata log that made the second of three topics. The broker refuses to start and says what to
 // do; after a repair that ends the log there, the first topic is as it was, the others are not known any more, and nothing of their records is deleted.
-func TestMetadataIsCut(t *testing.T) {
+func TestRepairTruncatesMetadataLog(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts brokers and kills them")
 	}
 	b := subject.Start(t, t.TempDir())
 	var topics []string
 	for range 3 {
-		topic := subject.Topic(t, b.Address, 1)
-		write(t, b.Address, topic, 0, batches)
+		topic := subject.CreateTopic(t, b.Address, 1)
+		writeBatches(t, b.Address, topic, 0, batches)
 		topics = append(topics, topic)
 	}
 	b.Kill()
@@ -42,15 +42,15 @@ func TestMetadataIsCut(t *testing.T) {
 	if err := os.WriteFile(log, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, errs, code := subject.Command(t, "serve", "--set", "log.dirs="+b.Dir, "--set", "listeners=PLAINTEXT://127.0.0.1:0", "--set", "moldau.http.listener=")
+	_, errs, code := subject.RunCommand(t, "serve", "--set", "log.dirs="+b.Dir, "--set", "listeners=PLAINTEXT://127.0.0.1:0", "--set", "moldau.http.listener=")
 	if code != 1 || !strings.Contains(errs, log) || !strings.Contains(errs, "moldau log repair "+dir+" --cut") {
 		t.Errorf("serve: exit code %d\n%s", code, errs)
 	}
-	out, errs, code := subject.Command(t, "log", "repair", dir, "--cut")
+	out, errs, code := subject.RunCommand(t, "log", "repair", dir, "--cut")
 	if now, _ := os.ReadFile(log); code != 0 || !bytes.Equal(now, text) {
 		t.Errorf("a repair that is only shown: exit code %d, or it changes the log\n%s%s", code, out, errs)
 	}
-	if out, errs, code := subject.Command(t, "log", "repair", dir, "--cut", "--apply"); code != 0 {
+	if out, errs, code := subject.RunCommand(t, "log", "repair", dir, "--cut", "--apply"); code != 0 {
 		t.Fatalf("repair: exit code %d\n%s%s", code, out, errs)
 	}
 	if aside, _ := filepath.Glob(filepath.Join(dir, "*.aside")); len(aside) == 0 {
@@ -58,11 +58,11 @@ func TestMetadataIsCut(t *testing.T) {
 	}
 
 	b.Restart(t)
-	known, err := kadm.NewClient(client(t, b.Address)).ListTopics(t.Context())
+	known, err := kadm.NewClient(newClient(t, b.Address)).ListTopics(t.Context())
 	if names := known.Names(); err != nil || !slices.Equal(names, topics[:1]) {
 		t.Errorf("the topics are %v %v, want %v", names, err, topics[:1])
 	}
-	if got, err := read(t, b.Address, topics[0], 10*batches); err != nil || !slices.Equal(got, []int{0, 1, 2, 3, 4, 5}) {
+	if got, err := readBatches(t, b.Address, topics[0], 10*batches); err != nil || !slices.Equal(got, []int{0, 1, 2, 3, 4, 5}) {
 		t.Errorf("the first topic has the batches %v, %v", got, err)
 	}
 	if _, err := os.Stat(filepath.Join(b.Dir, topics[1]+"-0", "00000000000000000000.log")); err != nil {
@@ -72,11 +72,11 @@ func TestMetadataIsCut(t *testing.T) {
 		t.Errorf("the broker's log does not tell of them:\n%s", out)
 	}
 	// One of the same name is another topic, which does not mix with what is there.
-	if _, err := kadm.NewClient(client(t, b.Address)).CreateTopic(t.Context(), 1, 1, nil, topics[1]); err != nil {
+	if _, err := kadm.NewClient(newClient(t, b.Address)).CreateTopic(t.Context(), 1, 1, nil, topics[1]); err != nil {
 		t.Fatal(err)
 	}
-	write(t, b.Address, topics[1], 7, 8)
-	if got, err := read(t, b.Address, topics[1], 10); err != nil || !slices.Equal(got, []int{7}) {
+	writeBatches(t, b.Address, topics[1], 7, 8)
+	if got, err := readBatches(t, b.Address, topics[1], 10); err != nil || !slices.Equal(got, []int{7}) {
 		t.Errorf("a topic made anew has the batches %v, %v", got, err)
 	}
 	if aside, _ := filepath.Glob(filepath.Join(b.Dir, topics[1]+"-0.*-stray", "*.log")); len(aside) != 1 {

@@ -21,11 +21,11 @@ func TestConsumerOffsets(t *testing.T) {
 		t.Skip("it starts Java")
 	}
 	b := subject.Start(t, t.TempDir(), "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
-	topic := subject.Topic(t, b.Address, 1)
-	liveAndGo(t, b.Address, topic, "old")
-	liveAndGo(t, b.Address, topic, "new", kgo.ServerSideBalancer())
+	topic := subject.CreateTopic(t, b.Address, 1)
+	runGroupLifecycle(t, b.Address, topic, "old")
+	runGroupLifecycle(t, b.Address, topic, "new", kgo.ServerSideBalancer())
 	b.Stop(t)
-	out := peers.RunTool(t, "kafka-dump-log", "--files", strings.Join(files(t, b.Dir, "__consumer_offsets", ".log"), ","), "--offsets-decoder")
+	out := peers.RunTool(t, "kafka-dump-log", "--files", strings.Join(partitionFiles(t, b.Dir, "__consumer_offsets", ".log"), ","), "--offsets-decoder")
 	const classic = `{"type":"2","data":{"group":"old"}}`
 	offset := func(group string) string {
 		return `{"type":"1","data":{"group":"` + group + `","topic":"` + topic + `","partition":0}}`
@@ -55,8 +55,8 @@ func TestConsumerOffsets(t *testing.T) {
 	}
 }
 
-// liveAndGo has a member of a group write a record, commit the first of the topic and leave, and deletes the group.
-func liveAndGo(t *testing.T, address, topic, group string, options ...kgo.Opt) {
+// runGroupLifecycle has a member of a group write a record, commit the first of the topic and leave, and deletes the group.
+func runGroupLifecycle(t *testing.T, address, topic, group string, options ...kgo.Opt) {
 	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(address), kgo.ClientID("dumped"), kgo.DefaultProduceTopic(topic), kgo.ConsumeTopics(topic),
 		kgo.ConsumerGroup(group), kgo.Balancers(kgo.RangeBalancer()), kgo.SessionTimeout(41*time.Second), kgo.RebalanceTimeout(42*time.Second),
 		kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)

@@ -34,7 +34,7 @@ func TestExactlyOnceSink(t *testing.T) {
 		t.Skip("starts Apache Flink five times")
 	}
 	broker := subject.Start(t, t.TempDir())
-	j := newJob(t, broker.Address, subject.Topic(t, broker.Address, 3, "flush.messages=1"))
+	j := newJob(t, broker.Address, subject.CreateTopic(t, broker.Address, 3, "flush.messages=1"))
 	for _, crash := range []struct {
 		name               string
 		pending, powerLoss bool
@@ -69,8 +69,8 @@ type job struct {
 }
 
 func newJob(t *testing.T, address, topic string) *job {
-	if err := peers.Missing(); err != nil {
-		peers.Absent(t, err)
+	if err := peers.CheckPrerequisites(); err != nil {
+		peers.SkipOrFail(t, err)
 	}
 	classPath, err := peers.FlinkClassPath()
 	if err != nil {

@@ -33,7 +33,7 @@ const (
 	Log      Kind = "log"      // a record that consumers of committed records find when all is over: Place, Value, Of
 	Bounds   Kind = "bounds"   // of a partition: Place has the last stable offset, Until the high watermark
 	Batch    Kind = "batch"    // of a producer, as it is in the log when all is over: Place, Until is behind its last record, Producer
-	Calm     Kind = "calm"     // nothing has disturbed a group for so long that all its partitions have members: Group
+	Stable   Kind = "calm"     // nothing has disturbed a group for so long that all its partitions have members: Group
 )
 
 // Result is what a client knows of the outcome. An answer that never came, and each error that does not prove the contrary, is
@@ -47,17 +47,17 @@ const (
 	Failed  Result = "failed"
 )
 
-// Place is an offset of a partition.
-type Place struct {
+// Location is an offset of a partition.
+type Location struct {
 	Topic     string `json:"topic,omitempty"`
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
 }
 
-func (p Place) String() string { return fmt.Sprintf("%s-%d@%d", p.Topic, p.Partition, p.Offset) }
+func (p Location) String() string { return fmt.Sprintf("%s-%d@%d", p.Topic, p.Partition, p.Offset) }
 
 // partition is the place without its offset.
-func (p Place) partition() Place { p.Offset = 0; return p }
+func (p Location) partition() Location { p.Offset = 0; return p }
 
 // Event is something that a client saw. Values are unique: a value names the record that was sent with it.
 type Event struct {
@@ -66,20 +66,20 @@ type Event struct {
 	From   int64  `json:"from"` // when it was asked for, in nanoseconds of this machine's clock
 	To     int64  `json:"to"`   // when the answer was there, or it was given up
 	Result Result `json:"result,omitempty"`
-	Place
-	Value      string `json:"value,omitempty"`
-	Of         string `json:"of,omitempty"`  // the value of the record that this one was made of
-	ID         string `json:"id,omitempty"`  // transactional
-	Txn        int    `json:"txn,omitempty"` // number among the client's transactions, from 1 on; 0: none
-	Abort      bool   `json:"abort,omitempty"`
-	Group      string `json:"group,omitempty"`
-	Generation int32  `json:"generation,omitempty"` // 0: not known
-	Until      int64  `json:"until,omitempty"`
-	Producer   *Stamp `json:"producer,omitempty"`
+	Location
+	Value      string        `json:"value,omitempty"`
+	Source     string        `json:"of,omitempty"`  // the value of the record that this one was made of
+	ID         string        `json:"id,omitempty"`  // transactional
+	Txn        int           `json:"txn,omitempty"` // number among the client's transactions, from 1 on; 0: none
+	Abort      bool          `json:"abort,omitempty"`
+	Group      string        `json:"group,omitempty"`
+	Generation int32         `json:"generation,omitempty"` // 0: not known
+	Until      int64         `json:"until,omitempty"`
+	Producer   *ProducerInfo `json:"producer,omitempty"`
 }
 
-// Stamp is what a producer marks its batches with.
-type Stamp struct {
+// ProducerInfo is what a producer marks its batches with.
+type ProducerInfo struct {
 	ID       int64 `json:"id"`
 	Epoch    int16 `json:"epoch"`
 	Sequence int32 `json:"sequence"` // of the first record
@@ -106,8 +106,8 @@ func New(out io.Writer) *History { return &History{out: out} }
 // Now is the time for From and To.
 func Now() int64 { return time.Now().UnixNano() }
 
-// Note adds events; those without a To have ended now.
-func (h *History) Note(events ...Event) {
+// Record adds events; those without a To have ended now.
+func (h *History) Record(events ...Event) {
 	now := Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -137,7 +137,7 @@ func (h *History) Load(in io.Reader) error {
 			}
 			return fmt.Errorf("event %d: %w", n, err)
 		}
-		h.Note(e)
+		h.Record(e)
 	}
 	return lines.Err()
 }
@@ -166,49 +166,49 @@ func (h *History) sorted() []*Event {
 
 // Rule is something that must hold of every history.
 type Rule struct {
-	Name  string // in docs/verification.md
-	Says  string
-	check func(*seen, complain)
+	Name        string // in docs/verification.md
+	Description string
+	check       func(*index, reportFunc)
 }
 
-// complain tells of one way in which a rule is broken, with the events that show it.
-type complain func(what string, shown ...*Event)
+// reportFunc tells of one way in which a rule is broken, with the events that show it.
+type reportFunc func(message string, evidence ...*Event)
 
 // Rules are all rules.
 func Rules() []Rule { return slices.Concat(recordRules, transactionRules, groupRules) }
 
-// complaintsMax is how many complaints of a rule are kept: one bug makes thousands.
-const complaintsMax = 5
+// maxViolationsPerRule is how many complaints of a rule are kept: one bug makes thousands.
+const maxViolationsPerRule = 5
 
 // Check says how the rules are broken; nothing where they hold.
-func (h *History) Check() (wrong []string) {
-	s := look(h.sorted())
+func (h *History) Check() (violations []string) {
+	s := buildIndex(h.sorted())
 	for _, r := range Rules() {
 		n := 0
-		r.check(s, func(what string, shown ...*Event) {
-			if n++; n > complaintsMax {
+		r.check(s, func(message string, evidence ...*Event) {
+			if n++; n > maxViolationsPerRule {
 				return
 			}
-			text := r.Name + " (" + r.Says + "): " + what
-			for _, e := range shown {
+			text := r.Name + " (" + r.Description + "): " + message
+			for _, e := range evidence {
 				text += "\n\t" + e.String()
 			}
-			wrong = append(wrong, text)
+			violations = append(violations, text)
 		})
-		if n > complaintsMax {
-			wrong = append(wrong, fmt.Sprintf("%s: and %d more", r.Name, n-complaintsMax))
+		if n > maxViolationsPerRule {
+			violations = append(violations, fmt.Sprintf("%s: and %d more", r.Name, n-maxViolationsPerRule))
 		}
 	}
-	return wrong
+	return violations
 }
 
-// seen is a history as rules look at it.
-type seen struct {
-	all  map[Kind][]*Event // each kind by time
-	sent map[string]*Event // by value
-	log  map[string]*Event // by value, the first with it
-	at   map[Place]*Event  // the log by place
-	ends map[txn]*Event    // with what is known at last
+// index is a history as rules look at it.
+type index struct {
+	byKind map[Kind][]*Event   // each kind by time
+	sent   map[string]*Event   // by value
+	log    map[string]*Event   // by value, the first with it
+	logAt  map[Location]*Event // the log by place
+	ends   map[txn]*Event      // with what is known at last
 }
 
 // txn is a transaction: the n-th of a client.
@@ -217,15 +217,15 @@ type txn struct {
 	n      int
 }
 
-func look(events []*Event) *seen {
-	s := &seen{all: map[Kind][]*Event{}, sent: map[string]*Event{}, log: map[string]*Event{}, at: map[Place]*Event{}, ends: map[txn]*Event{}}
+func buildIndex(events []*Event) *index {
+	s := &index{byKind: map[Kind][]*Event{}, sent: map[string]*Event{}, log: map[string]*Event{}, logAt: map[Location]*Event{}, ends: map[txn]*Event{}}
 	for _, e := range events {
-		s.all[e.Kind] = append(s.all[e.Kind], e)
+		s.byKind[e.Kind] = append(s.byKind[e.Kind], e)
 		switch e.Kind {
 		case Send:
 			s.sent[e.Value] = e
 		case Log:
-			s.at[e.Place] = e
+			s.logAt[e.Location] = e
 			if s.log[e.Value] == nil {
 				s.log[e.Value] = e
 			}
@@ -236,9 +236,9 @@ func look(events []*Event) *seen {
 	return s
 }
 
-// end is when what e did was to take effect: e itself, or the end of its transaction. nil where that was never asked for, or is an
+// commitPoint is when what e did was to take effect: e itself, or the end of its transaction. nil where that was never asked for, or is an
 // abort.
-func (s *seen) end(e *Event) *Event {
+func (s *index) commitPoint(e *Event) *Event {
 	if e.Txn == 0 {
 		return e
 	}
@@ -248,8 +248,8 @@ func (s *seen) end(e *Event) *Event {
 	return nil
 }
 
-// counts reports whether what e did is known to have taken effect.
-func (s *seen) counts(e *Event) bool {
-	end := s.end(e)
+// tookEffect reports whether what e did is known to have taken effect.
+func (s *index) tookEffect(e *Event) bool {
+	end := s.commitPoint(e)
 	return e.Result == OK && end != nil && end.Result == OK
 }

@@ -7,56 +7,56 @@ import (
 	"testing"
 )
 
-// told is a history in which nothing is wrong: records are sent to a topic; a copier takes two of them into a transaction and is killed
+// validHistory is a history in which nothing is wrong: records are sent to a topic; a copier takes two of them into a transaction and is killed
 // after it, another one takes the third; somebody reads the copies. Things happen one after another.
-func told() []Event {
-	in := func(offset int64) Place { return Place{"in", 0, offset} }
-	out := func(offset int64) Place { return Place{"out", 0, offset} }
+func validHistory() []Event {
+	in := func(offset int64) Location { return Location{"in", 0, offset} }
+	out := func(offset int64) Location { return Location{"out", 0, offset} }
 	events := []Event{
-		{Kind: Position, Client: "admin", Group: "g", Place: in(-1)},
-		{Kind: Send, Client: "producer", Place: in(0), Value: "a", Result: OK},
-		{Kind: Send, Client: "producer", Place: in(1), Value: "b", Result: OK},
-		{Kind: Send, Client: "producer", Place: in(2), Value: "c", Result: OK},
+		{Kind: Position, Client: "admin", Group: "g", Location: in(-1)},
+		{Kind: Send, Client: "producer", Location: in(0), Value: "a", Result: OK},
+		{Kind: Send, Client: "producer", Location: in(1), Value: "b", Result: OK},
+		{Kind: Send, Client: "producer", Location: in(2), Value: "c", Result: OK},
 
 		{Kind: Begin, Client: "copier-1", ID: "x", Result: OK},
-		{Kind: Assign, Client: "copier-1", Group: "g", Place: in(0)},
-		{Kind: Read, Client: "copier-1", Place: in(0), Value: "a"},
-		{Kind: Read, Client: "copier-1", Place: in(1), Value: "b"},
-		{Kind: Send, Client: "copier-1", ID: "x", Txn: 1, Place: out(0), Value: "A", Result: OK},
-		{Kind: Send, Client: "copier-1", ID: "x", Txn: 1, Place: out(1), Value: "B", Result: OK},
-		{Kind: Commit, Client: "copier-1", Txn: 1, Group: "g", Generation: 1, Place: in(2), Result: OK},
+		{Kind: Assign, Client: "copier-1", Group: "g", Location: in(0)},
+		{Kind: Read, Client: "copier-1", Location: in(0), Value: "a"},
+		{Kind: Read, Client: "copier-1", Location: in(1), Value: "b"},
+		{Kind: Send, Client: "copier-1", ID: "x", Txn: 1, Location: out(0), Value: "A", Result: OK},
+		{Kind: Send, Client: "copier-1", ID: "x", Txn: 1, Location: out(1), Value: "B", Result: OK},
+		{Kind: Commit, Client: "copier-1", Txn: 1, Group: "g", Generation: 1, Location: in(2), Result: OK},
 		{Kind: End, Client: "copier-1", ID: "x", Txn: 1, Result: OK},
-		{Kind: Position, Client: "admin", Group: "g", Place: in(2)},
-		{Kind: Bounds, Client: "admin", Place: out(3), Until: 3},
+		{Kind: Position, Client: "admin", Group: "g", Location: in(2)},
+		{Kind: Bounds, Client: "admin", Location: out(3), Until: 3},
 
 		{Kind: Begin, Client: "copier-2", ID: "x", Result: OK},
-		{Kind: Assign, Client: "copier-2", Group: "g", Place: in(0)},
-		{Kind: Read, Client: "copier-2", Place: in(2), Value: "c"},
-		{Kind: Send, Client: "copier-2", ID: "x", Txn: 1, Place: out(3), Value: "lost"},
+		{Kind: Assign, Client: "copier-2", Group: "g", Location: in(0)},
+		{Kind: Read, Client: "copier-2", Location: in(2), Value: "c"},
+		{Kind: Send, Client: "copier-2", ID: "x", Txn: 1, Location: out(3), Value: "lost"},
 		{Kind: End, Client: "copier-2", ID: "x", Txn: 1, Abort: true, Result: OK},
-		{Kind: Send, Client: "copier-2", ID: "x", Txn: 2, Place: out(5), Value: "C", Result: OK},
-		{Kind: Commit, Client: "copier-2", Txn: 2, Group: "g", Generation: 2, Place: in(3), Result: OK},
+		{Kind: Send, Client: "copier-2", ID: "x", Txn: 2, Location: out(5), Value: "C", Result: OK},
+		{Kind: Commit, Client: "copier-2", Txn: 2, Group: "g", Generation: 2, Location: in(3), Result: OK},
 		{Kind: End, Client: "copier-2", ID: "x", Txn: 2, Result: OK},
-		{Kind: Calm, Client: "admin", Group: "g"},
-		{Kind: Revoke, Client: "copier-2", Group: "g", Place: in(0), Result: OK},
+		{Kind: Stable, Client: "admin", Group: "g"},
+		{Kind: Revoke, Client: "copier-2", Group: "g", Location: in(0), Result: OK},
 
-		{Kind: Read, Client: "reader", Place: out(0), Value: "A"},
-		{Kind: Read, Client: "reader", Place: out(1), Value: "B"},
-		{Kind: Read, Client: "reader", Place: out(5), Value: "C"},
-		{Kind: Position, Client: "admin", Group: "g", Place: in(3)},
-		{Kind: Bounds, Client: "admin", Place: out(7), Until: 7},
-		{Kind: Log, Client: "end", Place: in(0), Value: "a"},
-		{Kind: Log, Client: "end", Place: in(1), Value: "b"},
-		{Kind: Log, Client: "end", Place: in(2), Value: "c"},
-		{Kind: Log, Client: "end", Place: out(0), Value: "A", Of: "a"},
-		{Kind: Log, Client: "end", Place: out(1), Value: "B", Of: "b"},
-		{Kind: Log, Client: "end", Place: out(5), Value: "C", Of: "c"},
-		{Kind: Batch, Client: "end", Place: out(0), Until: 2, Producer: &Stamp{ID: 7, Epoch: 0, Sequence: 0}},
-		{Kind: Batch, Client: "end", Place: out(2), Until: 3, Producer: &Stamp{ID: 7, Epoch: 0, Marker: true, Sequence: -1}},
-		{Kind: Batch, Client: "end", Place: out(3), Until: 4, Producer: &Stamp{ID: 7, Epoch: 1, Sequence: 0}},
-		{Kind: Batch, Client: "end", Place: out(4), Until: 5, Producer: &Stamp{ID: 7, Epoch: 1, Marker: true, Sequence: -1}},
-		{Kind: Batch, Client: "end", Place: out(5), Until: 6, Producer: &Stamp{ID: 7, Epoch: 1, Sequence: 1}},
-		{Kind: Batch, Client: "end", Place: out(6), Until: 7, Producer: &Stamp{ID: 7, Epoch: 1, Marker: true, Sequence: -1}},
+		{Kind: Read, Client: "reader", Location: out(0), Value: "A"},
+		{Kind: Read, Client: "reader", Location: out(1), Value: "B"},
+		{Kind: Read, Client: "reader", Location: out(5), Value: "C"},
+		{Kind: Position, Client: "admin", Group: "g", Location: in(3)},
+		{Kind: Bounds, Client: "admin", Location: out(7), Until: 7},
+		{Kind: Log, Client: "end", Location: in(0), Value: "a"},
+		{Kind: Log, Client: "end", Location: in(1), Value: "b"},
+		{Kind: Log, Client: "end", Location: in(2), Value: "c"},
+		{Kind: Log, Client: "end", Location: out(0), Value: "A", Source: "a"},
+		{Kind: Log, Client: "end", Location: out(1), Value: "B", Source: "b"},
+		{Kind: Log, Client: "end", Location: out(5), Value: "C", Source: "c"},
+		{Kind: Batch, Client: "end", Location: out(0), Until: 2, Producer: &ProducerInfo{ID: 7, Epoch: 0, Sequence: 0}},
+		{Kind: Batch, Client: "end", Location: out(2), Until: 3, Producer: &ProducerInfo{ID: 7, Epoch: 0, Marker: true, Sequence: -1}},
+		{Kind: Batch, Client: "end", Location: out(3), Until: 4, Producer: &ProducerInfo{ID: 7, Epoch: 1, Sequence: 0}},
+		{Kind: Batch, Client: "end", Location: out(4), Until: 5, Producer: &ProducerInfo{ID: 7, Epoch: 1, Marker: true, Sequence: -1}},
+		{Kind: Batch, Client: "end", Location: out(5), Until: 6, Producer: &ProducerInfo{ID: 7, Epoch: 1, Sequence: 1}},
+		{Kind: Batch, Client: "end", Location: out(6), Until: 7, Producer: &ProducerInfo{ID: 7, Epoch: 1, Marker: true, Sequence: -1}},
 	}
 	for i := range events {
 		events[i].From, events[i].To = int64(10*i+1), int64(10*i+5)
@@ -64,116 +64,124 @@ func told() []Event {
 	return events
 }
 
-// planted are changes of that history, and the rule that each of them breaks.
-var planted = []struct {
-	rule, what string
-	change     func(*story)
+// mutations are changes of that history, and the rule that each of them breaks.
+var mutations = []struct {
+	rule, name string
+	apply      func(*editableHistory)
 }{
-	{"R1", "two readers of an offset see two records", func(s *story) { s.add(Event{Kind: Read, Client: "other", Place: Place{"out", 0, 0}, Value: "B"}) }},
-	{"R2", "an acknowledged record is lost", func(s *story) { s.drop(Log, "b") }},
-	{"R2", "a record is at another offset than was acknowledged", func(s *story) { s.find(Send, "c").Offset = 7 }},
-	{"R2", "a retry is told the offset of another record (T8)", func(s *story) { s.find(Send, "B").Offset = 0 }},
-	{"R3", "a record that nobody has sent", func(s *story) { s.add(Event{Kind: Log, Place: Place{"in", 0, 3}, Value: "?"}) }},
-	{"R3", "a record that was refused", func(s *story) { s.find(Send, "c").Result = Failed }},
-	{"R4", "a record is there twice", func(s *story) { s.add(Event{Kind: Log, Place: Place{"in", 0, 3}, Value: "c"}) }},
-	{"R5", "two records change places", func(s *story) { s.swap(Log, "a", "b") }},
-	{"R6", "a reader skips a record", func(s *story) { s.drop(Read, "B") }},
-	{"R6", "a reader goes back", func(s *story) { s.add(Event{Kind: Read, Client: "reader", Place: Place{"out", 0, 0}, Value: "A"}) }},
-	{"R7", "what was read is gone in the end", func(s *story) { s.drop(Log, "C") }},
-	{"R8", "the high watermark goes back", func(s *story) { s.add(Event{Kind: Bounds, Place: Place{"out", 0, 6}, Until: 6}) }},
-	{"R8", "the last stable offset is above it", func(s *story) { s.add(Event{Kind: Bounds, Place: Place{"out", 0, 9}, Until: 8}) }},
-	{"R9", "what was acknowledged is behind the end", func(s *story) { s.add(Event{Kind: Bounds, Place: Place{"in", 0, 2}, Until: 2}) }},
-	{"T1", "half of a transaction whose outcome is not known", func(s *story) { s.end("copier-1", 1).Result = Unknown; s.drop(Log, "B") }},
-	{"T1", "an aborted record is there", func(s *story) { s.add(Event{Kind: Log, Place: Place{"out", 0, 3}, Value: "lost", Of: "c"}) }},
-	{"T1", "the record of a client that was killed before the end", func(s *story) { s.end("copier-2", 2).Txn = 9 }},
-	{"T2", "a record is read before its commit", func(s *story) { s.find(Read, "A").From, s.find(Read, "A").To = 91, 95 }},
-	{"T2", "an aborted record is read", func(s *story) { s.add(Event{Kind: Read, Client: "other", Place: Place{"out", 0, 3}, Value: "lost"}) }},
-	{"T2", "two transactions read each other (T3)", func(s *story) {
+	{"R1", "two readers of an offset see two records", func(s *editableHistory) {
+		s.add(Event{Kind: Read, Client: "other", Location: Location{"out", 0, 0}, Value: "B"})
+	}},
+	{"R2", "an acknowledged record is lost", func(s *editableHistory) { s.drop(Log, "b") }},
+	{"R2", "a record is at another offset than was acknowledged", func(s *editableHistory) { s.find(Send, "c").Offset = 7 }},
+	{"R2", "a retry is told the offset of another record (T8)", func(s *editableHistory) { s.find(Send, "B").Offset = 0 }},
+	{"R3", "a record that nobody has sent", func(s *editableHistory) { s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "?"}) }},
+	{"R3", "a record that was refused", func(s *editableHistory) { s.find(Send, "c").Result = Failed }},
+	{"R4", "a record is there twice", func(s *editableHistory) { s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "c"}) }},
+	{"R5", "two records change places", func(s *editableHistory) { s.swap(Log, "a", "b") }},
+	{"R6", "a reader skips a record", func(s *editableHistory) { s.drop(Read, "B") }},
+	{"R6", "a reader goes back", func(s *editableHistory) {
+		s.add(Event{Kind: Read, Client: "reader", Location: Location{"out", 0, 0}, Value: "A"})
+	}},
+	{"R7", "what was read is gone in the end", func(s *editableHistory) { s.drop(Log, "C") }},
+	{"R8", "the high watermark goes back", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 6}, Until: 6}) }},
+	{"R8", "the last stable offset is above it", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 9}, Until: 8}) }},
+	{"R9", "what was acknowledged is behind the end", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"in", 0, 2}, Until: 2}) }},
+	{"T1", "half of a transaction whose outcome is not known", func(s *editableHistory) { s.end("copier-1", 1).Result = Unknown; s.drop(Log, "B") }},
+	{"T1", "an aborted record is there", func(s *editableHistory) {
+		s.add(Event{Kind: Log, Location: Location{"out", 0, 3}, Value: "lost", Source: "c"})
+	}},
+	{"T1", "the record of a client that was killed before the end", func(s *editableHistory) { s.end("copier-2", 2).Txn = 9 }},
+	{"T2", "a record is read before its commit", func(s *editableHistory) { s.find(Read, "A").From, s.find(Read, "A").To = 91, 95 }},
+	{"T2", "an aborted record is read", func(s *editableHistory) {
+		s.add(Event{Kind: Read, Client: "other", Location: Location{"out", 0, 3}, Value: "lost"})
+	}},
+	{"T2", "two transactions read each other (T3)", func(s *editableHistory) {
 		s.add(Event{Kind: Begin, Client: "y", ID: "y", Result: OK})
-		s.add(Event{Kind: Read, Client: "y", Place: Place{"in", 1, 0}, Value: "of z"})
-		s.add(Event{Kind: Read, Client: "z", Place: Place{"in", 1, 1}, Value: "of y"})
-		s.add(Event{Kind: Send, Client: "z", ID: "z", Txn: 1, Place: Place{"in", 1, 0}, Value: "of z", Result: OK})
-		s.add(Event{Kind: Send, Client: "y", ID: "y", Txn: 1, Place: Place{"in", 1, 1}, Value: "of y", Result: OK})
+		s.add(Event{Kind: Read, Client: "y", Location: Location{"in", 1, 0}, Value: "of z"})
+		s.add(Event{Kind: Read, Client: "z", Location: Location{"in", 1, 1}, Value: "of y"})
+		s.add(Event{Kind: Send, Client: "z", ID: "z", Txn: 1, Location: Location{"in", 1, 0}, Value: "of z", Result: OK})
+		s.add(Event{Kind: Send, Client: "y", ID: "y", Txn: 1, Location: Location{"in", 1, 1}, Value: "of y", Result: OK})
 		s.add(Event{Kind: End, Client: "y", ID: "y", Txn: 1, Result: OK})
 		s.add(Event{Kind: End, Client: "z", ID: "z", Txn: 1, Result: OK})
 	}},
-	{"T4", "a client that was fenced commits a record", func(s *story) { s.find(Send, "B").From = 1000 }},
-	{"T5", "a record is copied twice", func(s *story) { s.find(Log, "B").Of = "a" }},
-	{"T5", "a record is not copied", func(s *story) { s.drop(Log, "B") }},
-	{"T5", "the group would read a record again", func(s *story) { s.add(Event{Kind: Position, Group: "g", Place: Place{"in", 0, 2}}) }},
-	{"T6", "a transaction is open for ever", func(s *story) { s.add(Event{Kind: Bounds, Place: Place{"out", 0, 7}, Until: 9}) }},
-	{"T7", "an epoch goes back", func(s *story) { s.batch(5).Producer.Epoch = 0 }},
-	{"T7", "an older coordinator writes a marker", func(s *story) { s.batch(4).Producer.CoordinatorEpoch = 1 }},
-	{"T7", "a batch is missing", func(s *story) { s.batch(5).Producer.Sequence = 2 }},
-	{"O1", "a commit is forgotten", func(s *story) { s.add(Event{Kind: Position, Group: "g", Place: Place{"in", 0, -1}}) }},
-	{"O1", "an older commit is back", func(s *story) { s.add(Event{Kind: Position, Group: "g", Place: Place{"in", 0, 2}}) }},
-	{"O1", "a position that nobody has committed", func(s *story) { s.add(Event{Kind: Position, Group: "g", Place: Place{"in", 0, 1}}) }},
-	{"O3", "a position counts though its transaction was aborted", func(s *story) { s.end("copier-2", 2).Abort = true }},
-	{"G1", "two members have a partition", func(s *story) {
-		s.add(Event{Kind: Revoke, Client: "copier-1", Group: "g", Place: Place{"in", 0, 0}, Result: OK})
+	{"T4", "a client that was fenced commits a record", func(s *editableHistory) { s.find(Send, "B").From = 1000 }},
+	{"T5", "a record is copied twice", func(s *editableHistory) { s.find(Log, "B").Source = "a" }},
+	{"T5", "a record is not copied", func(s *editableHistory) { s.drop(Log, "B") }},
+	{"T5", "the group would read a record again", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 2}}) }},
+	{"T6", "a transaction is open for ever", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 7}, Until: 9}) }},
+	{"T7", "an epoch goes back", func(s *editableHistory) { s.batch(5).Producer.Epoch = 0 }},
+	{"T7", "an older coordinator writes a marker", func(s *editableHistory) { s.batch(4).Producer.CoordinatorEpoch = 1 }},
+	{"T7", "a batch is missing", func(s *editableHistory) { s.batch(5).Producer.Sequence = 2 }},
+	{"O1", "a commit is forgotten", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, -1}}) }},
+	{"O1", "an older commit is back", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 2}}) }},
+	{"O1", "a position that nobody has committed", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 1}}) }},
+	{"O3", "a position counts though its transaction was aborted", func(s *editableHistory) { s.end("copier-2", 2).Abort = true }},
+	{"G1", "two members have a partition", func(s *editableHistory) {
+		s.add(Event{Kind: Revoke, Client: "copier-1", Group: "g", Location: Location{"in", 0, 0}, Result: OK})
 	}},
-	{"G2", "a partition has no member", func(s *story) {
-		s.add(Event{Kind: Calm, Group: "g"})
+	{"G2", "a partition has no member", func(s *editableHistory) {
+		s.add(Event{Kind: Stable, Group: "g"})
 	}},
-	{"G3", "a commit of an older generation is taken", func(s *story) {
-		s.add(Event{Kind: Commit, Client: "copier-1", Group: "g", Generation: 1, Place: Place{"in", 0, 3}, Result: OK})
+	{"G3", "a commit of an older generation is taken", func(s *editableHistory) {
+		s.add(Event{Kind: Commit, Client: "copier-1", Group: "g", Generation: 1, Location: Location{"in", 0, 3}, Result: OK})
 	}},
-	{"G4", "a position is committed over a record that nobody has read", func(s *story) { s.drop(Read, "a") }},
+	{"G4", "a position is committed over a record that nobody has read", func(s *editableHistory) { s.drop(Read, "a") }},
 }
 
-// story is a history that is changed.
-type story struct{ events []Event }
+// editableHistory is a history that is changed.
+type editableHistory struct{ events []Event }
 
 // add tells an event behind all others.
-func (s *story) add(e Event) {
+func (s *editableHistory) add(e Event) {
 	e.From, e.To = s.events[len(s.events)-1].To+1, s.events[len(s.events)-1].To+5
 	s.events = append(s.events, e)
 }
 
-func (s *story) find(kind Kind, value string) *Event {
+func (s *editableHistory) find(kind Kind, value string) *Event {
 	return &s.events[slices.IndexFunc(s.events, func(e Event) bool { return e.Kind == kind && e.Value == value })]
 }
 
 // batch is the one that begins at an offset.
-func (s *story) batch(at int64) *Event {
+func (s *editableHistory) batch(at int64) *Event {
 	return &s.events[slices.IndexFunc(s.events, func(e Event) bool { return e.Kind == Batch && e.Offset == at })]
 }
 
-func (s *story) end(client string, n int) *Event {
+func (s *editableHistory) end(client string, n int) *Event {
 	return &s.events[slices.IndexFunc(s.events, func(e Event) bool { return e.Kind == End && e.Client == client && e.Txn == n })]
 }
 
-func (s *story) drop(kind Kind, value string) {
+func (s *editableHistory) drop(kind Kind, value string) {
 	s.events = slices.DeleteFunc(s.events, func(e Event) bool { return e.Kind == kind && e.Value == value })
 }
 
-func (s *story) swap(kind Kind, a, b string) {
+func (s *editableHistory) swap(kind Kind, a, b string) {
 	x, y := s.find(kind, a), s.find(kind, b)
 	x.Value, y.Value = y.Value, x.Value
 }
 
 func check(events []Event) []string {
 	h := New(nil)
-	h.Note(events...)
+	h.Record(events...)
 	return h.Check()
 }
 
-// TestRulesSee plants what each rule is there for, and sees it found.
-func TestRulesSee(t *testing.T) {
-	if wrong := check(told()); len(wrong) > 0 {
-		t.Fatalf("nothing is wrong, and these are found:\n%s", strings.Join(wrong, "\n"))
+// TestRulesDetectViolations plants what each rule is there for, and sees it found.
+func TestRulesDetectViolations(t *testing.T) {
+	if violations := check(validHistory()); len(violations) > 0 {
+		t.Fatalf("nothing is wrong, and these are found:\n%s", strings.Join(violations, "\n"))
 	}
 	for _, r := range Rules() {
 		found := false
-		for _, p := range planted {
+		for _, p := range mutations {
 			if p.rule != r.Name {
 				continue
 			}
 			found = true
-			s := &story{told()}
-			p.change(s)
-			if wrong := check(s.events); !slices.ContainsFunc(wrong, func(line string) bool { return strings.HasPrefix(line, r.Name+" ") }) {
-				t.Errorf("%s does not see that %s; found are:\n%s", r.Name, p.what, strings.Join(wrong, "\n"))
+			s := &editableHistory{validHistory()}
+			p.apply(s)
+			if violations := check(s.events); !slices.ContainsFunc(violations, func(line string) bool { return strings.HasPrefix(line, r.Name+" ") }) {
+				t.Errorf("%s does not see that %s; found are:\n%s", r.Name, p.name, strings.Join(violations, "\n"))
 			}
 		}
 		if !found {
@@ -185,7 +193,7 @@ func TestRulesSee(t *testing.T) {
 // TestLoad: a history outlives the process that wrote it, but for a line that its end has cut off.
 func TestLoad(t *testing.T) {
 	var file bytes.Buffer
-	New(&file).Note(told()...)
+	New(&file).Record(validHistory()...)
 	whole := file.String()
 	for _, text := range []string{whole, whole + `{"kind":"se`} {
 		h := New(nil)

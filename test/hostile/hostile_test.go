@@ -29,9 +29,9 @@ type target struct {
 	broker  *subject.Broker // nil when it is given from outside
 }
 
-func attack(t *testing.T) *target {
+func newTarget(t *testing.T) *target {
 	t.Helper()
-	if a := subject.Foreign(); a != "" {
+	if a := subject.ExternalAddress(); a != "" {
 		return &target{address: a}
 	}
 	b := subject.Start(t, t.TempDir())
@@ -48,11 +48,11 @@ func (x *target) dial(t *testing.T) net.Conn {
 	return c
 }
 
-// healthy fails the test unless a good client can create a topic, write and read within some seconds.
-func (x *target) healthy(t *testing.T) {
+// checkHealthy fails the test unless a good client can create a topic, write and read within some seconds.
+func (x *target) checkHealthy(t *testing.T) {
 	t.Helper()
-	begun := time.Now()
-	topic := subject.Topic(t, x.address, 1)
+	start := time.Now()
+	topic := subject.CreateTopic(t, x.address, 1)
 	client, err := kgo.NewClient(kgo.SeedBrokers(x.address), kgo.ConsumeTopics(topic))
 	if err != nil {
 		t.Fatal(err)
@@ -67,34 +67,34 @@ func (x *target) healthy(t *testing.T) {
 	if err := fetches.Err(); err != nil || fetches.NumRecords() != 1 {
 		t.Fatalf("a good client read %d records: %v", fetches.NumRecords(), err)
 	}
-	if took := time.Since(begun); took > 15*time.Second {
+	if took := time.Since(start); took > 15*time.Second {
 		t.Errorf("a good client needed %v for one record", took)
 	}
 }
 
-// bounded fails the test when the broker has had more memory than that.
-func (x *target) bounded(t *testing.T, mib int64) {
+// checkPeakMemory fails the test when the broker has had more memory than that.
+func (x *target) checkPeakMemory(t *testing.T, mib int64) {
 	t.Helper()
 	if x.broker == nil {
 		return
 	}
-	if _, highest, err := x.broker.RSS(); err != nil {
+	if _, peak, err := x.broker.RSS(); err != nil {
 		t.Logf("memory not checked: %v", err)
-	} else if highest > mib<<20 {
-		t.Errorf("the broker has had %d MiB of memory, more than %d", highest>>20, mib)
+	} else if peak > mib<<20 {
+		t.Errorf("the broker has had %d MiB of memory, more than %d", peak>>20, mib)
 	} else {
-		t.Logf("the broker has had %d MiB of memory", highest>>20)
+		t.Logf("the broker has had %d MiB of memory", peak>>20)
 	}
 }
 
-// closes fails the test unless the broker closes the connection soon.
-func closes(t *testing.T, c net.Conn, why string) {
+// expectClosed fails the test unless the broker closes the connection soon.
+func expectClosed(t *testing.T, c net.Conn, cause string) {
 	t.Helper()
 	if err := c.SetReadDeadline(time.Now().Add(20 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("the connection is still open after %s", why)
+		t.Errorf("the connection is still open after %s", cause)
 	}
 }
 
@@ -118,7 +118,7 @@ func header(key, version int16) []byte {
 }
 
 func TestSlowWriter(t *testing.T) {
-	x := attack(t)
+	x := newTarget(t)
 	request := kmsg.NewRequestFormatter().AppendRequest(nil, &kmsg.ApiVersionsRequest{}, 1)
 	var conns []net.Conn
 	for range 50 {
@@ -129,7 +129,7 @@ func TestSlowWriter(t *testing.T) {
 			send(c, request[i:i+1])
 		}
 		if i == len(request)/2 {
-			x.healthy(t)
+			x.checkHealthy(t)
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -143,45 +143,45 @@ func TestSlowWriter(t *testing.T) {
 			t.Fatalf("a slow writer got no answer: %v", err)
 		}
 	}
-	x.bounded(t, 150)
+	x.checkPeakMemory(t, 150)
 }
 
 func TestHugeLength(t *testing.T) {
-	x := attack(t)
+	x := newTarget(t)
 	for _, length := range []uint32{1<<31 - 1, 1 << 31, 1<<32 - 1, 200 << 20} {
 		t.Run(fmt.Sprint(length), func(t *testing.T) {
 			c := x.dial(t)
 			send(c, binary.BigEndian.AppendUint32(nil, length))
 			send(c, make([]byte, 1000))
-			closes(t, c, "a frame of an absurd length")
+			expectClosed(t, c, "a frame of an absurd length")
 		})
 	}
-	x.healthy(t)
-	x.bounded(t, 150)
+	x.checkHealthy(t)
+	x.checkPeakMemory(t, 150)
 }
 
-// TestHalfAFrame announces frames that are allowed and sends a part: memory must follow what came, not what was said.
-func TestHalfAFrame(t *testing.T) {
-	x := attack(t)
+// TestPartialFrames announces frames that are allowed and sends a part: memory must follow what came, not what was said.
+func TestPartialFrames(t *testing.T) {
+	x := newTarget(t)
 	for range 100 {
 		c := x.dial(t)
 		send(c, binary.BigEndian.AppendUint32(nil, 90<<20))
 		send(c, append(header(0, 9), make([]byte, 20_000)...))
 	}
-	x.healthy(t)
-	x.bounded(t, 200)
+	x.checkHealthy(t)
+	x.checkPeakMemory(t, 200)
 	for range 100 {
 		c := x.dial(t)
 		send(c, binary.BigEndian.AppendUint32(nil, 5000))
 		send(c, make([]byte, 2500))
 		_ = c.Close() // in the middle
 	}
-	x.healthy(t)
+	x.checkHealthy(t)
 }
 
-// TestFalseCounts sends small frames whose arrays claim to be enormous.
-func TestFalseCounts(t *testing.T) {
-	x := attack(t)
+// TestOversizedArrayCounts sends small frames whose arrays claim to be enormous.
+func TestOversizedArrayCounts(t *testing.T) {
+	x := newTarget(t)
 	huge := []byte{0x7f, 0xff, 0xff, 0xff}
 	compact := binary.AppendUvarint([]byte{0}, 1<<31-1) // the header's tags, then a count
 	for _, r := range []struct {
@@ -200,15 +200,15 @@ func TestFalseCounts(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			c := x.dial(t)
 			send(c, frame(r.body))
-			closes(t, c, "a count that its frame cannot hold")
+			expectClosed(t, c, "a count that its frame cannot hold")
 		})
 	}
-	x.healthy(t)
-	x.bounded(t, 150)
+	x.checkHealthy(t)
+	x.checkPeakMemory(t, 150)
 }
 
 func TestGarbageAfterApiVersions(t *testing.T) {
-	x := attack(t)
+	x := newTarget(t)
 	random := rand.New(rand.NewPCG(3, 5))
 	for i := range 50 {
 		c := x.dial(t)
@@ -230,15 +230,15 @@ func TestGarbageAfterApiVersions(t *testing.T) {
 			garbage[0] |= 0x40
 		}
 		send(c, garbage)
-		closes(t, c, "garbage")
+		expectClosed(t, c, "garbage")
 	}
-	x.healthy(t)
-	x.bounded(t, 150)
+	x.checkHealthy(t)
+	x.checkPeakMemory(t, 150)
 }
 
-// TestUnreadAnswers asks for much and reads nothing.
-func TestUnreadAnswers(t *testing.T) {
-	x := attack(t)
+// TestUnreadResponses asks for much and reads nothing.
+func TestUnreadResponses(t *testing.T) {
+	x := newTarget(t)
 	for range 20 {
 		c := x.dial(t)
 		f := kmsg.NewRequestFormatter()
@@ -249,8 +249,8 @@ func TestUnreadAnswers(t *testing.T) {
 		_ = c.SetWriteDeadline(time.Now().Add(time.Second))
 		_, _ = c.Write(requests) // the broker stops reading at some point, as it should
 	}
-	x.healthy(t)
-	x.bounded(t, 200)
+	x.checkHealthy(t)
+	x.checkPeakMemory(t, 200)
 }
 
 func TestTenThousandConnections(t *testing.T) {
@@ -270,7 +270,7 @@ func TestTenThousandConnections(t *testing.T) {
 		t.Logf("only %d files may be open here, so fewer connections", limit.Max)
 		n = room
 	}
-	x := attack(t)
+	x := newTarget(t)
 	conns := make([]net.Conn, 0, n)
 	defer func() {
 		for _, c := range conns {
@@ -288,10 +288,10 @@ func TestTenThousandConnections(t *testing.T) {
 			send(c, request)
 		}
 	}
-	x.healthy(t)
-	x.bounded(t, 450)
+	x.checkHealthy(t)
+	x.checkPeakMemory(t, 450)
 	for _, c := range conns {
 		_ = c.Close()
 	}
-	x.healthy(t)
+	x.checkHealthy(t)
 }

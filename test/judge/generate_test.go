@@ -10,15 +10,15 @@ import (
 
 // handle is what a name in a plan stands for, as far as the generator has to know.
 type handle struct {
-	name  string
-	kind  string // stream, table, global, group, regroup
-	key   byte   // s: a string, w: in a time window, x: in a session
-	value byte   // s: a string, l: a number
-	nulls bool   // values may be missing
-	fresh bool   // a table that was not aggregated of a stream by an initial value (J3)
-	span  int    // of the window, in units
-	close bool   // only final results
-	used  bool
+	name           string
+	kind           string // stream, table, global, group, regroup
+	key            byte   // s: a string, w: in a time window, x: in a session
+	value          byte   // s: a string, l: a number
+	nulls          bool   // values may be missing
+	exactOldValues bool   // a table that was not aggregated of a stream by an initial value (J3)
+	span           int    // of the window, in units
+	close          bool   // only final results
+	used           bool
 }
 
 func (h *handle) String() string { return h.name }
@@ -108,15 +108,15 @@ func (g *generator) store() string {
 	return fmt.Sprintf(" store=s%d", g.stores)
 }
 
-// windows is the option that names a store of windows. It keeps them for a day: by default Kafka Streams forgets windows and sessions
+// windowStore is the option that names a store of windows. It keeps them for a day: by default Kafka Streams forgets windows and sessions
 // before it is done with them (J1, J2), which named.txt shows.
-func (g *generator) windows() string {
+func (g *generator) windowStore() string {
 	g.stores++
 	return fmt.Sprintf(" store=s%d retention=86400000", g.stores)
 }
 
-// any is one of the handles that fit; without one, what make makes.
-func (g *generator) any(fits func(*handle) bool, make func() *handle) *handle {
+// pickHandle is one of the handles that fit; without one, what make makes.
+func (g *generator) pickHandle(fits func(*handle) bool, create func() *handle) *handle {
 	var all []*handle
 	for _, h := range g.handles {
 		if fits(h) {
@@ -124,7 +124,7 @@ func (g *generator) any(fits func(*handle) bool, make func() *handle) *handle {
 		}
 	}
 	if len(all) == 0 || g.chance(5) && len(g.topics) < 3 {
-		return make()
+		return create()
 	}
 	return all[g.IntN(len(all))]
 }
@@ -135,19 +135,19 @@ func (g *generator) source(nulls bool) *handle {
 
 func (g *generator) table() *handle {
 	nulls := !g.chance(4)
-	return g.line(handle{kind: "table", key: 's', value: 's', nulls: nulls, fresh: true}, "table %s%s", g.topic(nulls), g.store())
+	return g.line(handle{kind: "table", key: 's', value: 's', nulls: nulls, exactOldValues: true}, "table %s%s", g.topic(nulls), g.store())
 }
 
 // stream is one with plain keys and values, all of them there if need be.
-func (g *generator) stream(whole bool) *handle {
-	return g.any(func(h *handle) bool {
-		return h.kind == "stream" && h.key == 's' && h.value == 's' && !(whole && h.nulls)
-	}, func() *handle { return g.source(!whole && g.chance(2)) })
+func (g *generator) stream(nonNull bool) *handle {
+	return g.pickHandle(func(h *handle) bool {
+		return h.kind == "stream" && h.key == 's' && h.value == 's' && !(nonNull && h.nulls)
+	}, func() *handle { return g.source(!nonNull && g.chance(2)) })
 }
 
 func (g *generator) stateless() {
 	for range 1 + g.IntN(3) {
-		s := g.any(func(h *handle) bool { return h.kind == "stream" }, func() *handle { return g.source(g.chance(2)) })
+		s := g.pickHandle(func(h *handle) bool { return h.kind == "stream" }, func() *handle { return g.source(g.chance(2)) })
 		switch op := pick(g, "filter", "filternot", "mapvalues", "selectkey", "flatmapvalues", "peek", "merge", "split", "repartition", "text"); {
 		case s.value == 'l' || op == "text":
 			g.line(handle{kind: "stream", key: s.key, value: 's', nulls: s.nulls}, "mapvalues %s text", s)
@@ -199,8 +199,8 @@ func (g *generator) split(s *handle) {
 }
 
 // group is a grouped stream; whole says that all values must be there.
-func (g *generator) group(whole bool) *handle {
-	s, name := g.stream(whole), ""
+func (g *generator) group(nonNull bool) *handle {
+	s, name := g.stream(nonNull), ""
 	if g.groups++; g.groups > 1 || g.chance(3) { // topics of the same store need names of their own
 		name = fmt.Sprintf(" name=g%d", g.groups)
 	}
@@ -216,7 +216,7 @@ func (g *generator) grouped() {
 	case "count":
 		g.line(handle{kind: "table", key: 's', value: 'l'}, "count %s%s", s, g.store())
 	case "reduce":
-		g.line(handle{kind: "table", key: 's', value: 's', fresh: true}, "reduce %s %s%s", s, pick(g, "add", "last", "max"), g.store())
+		g.line(handle{kind: "table", key: 's', value: 's', exactOldValues: true}, "reduce %s %s%s", s, pick(g, "add", "last", "max"), g.store())
 	case "aggregate":
 		g.line(handle{kind: "table", key: 's', value: 's'}, "aggregate %s %s%s", s, pick(g, "add", "last", "max"), g.store())
 	case "cogroup":
@@ -227,23 +227,23 @@ func (g *generator) grouped() {
 
 // plainTable is a table with plain keys and values.
 func (g *generator) plainTable() *handle {
-	return g.any(func(h *handle) bool { return h.kind == "table" && h.key == 's' && h.value == 's' }, g.table)
+	return g.pickHandle(func(h *handle) bool { return h.kind == "table" && h.key == 's' && h.value == 's' }, g.table)
 }
 
 func (g *generator) tables() {
 	t := g.plainTable()
 	if g.chance(4) {
 		s := g.stream(false)
-		t = g.line(handle{kind: "table", key: 's', value: 's', nulls: s.nulls, fresh: true}, "totable %s%s", s, g.store())
+		t = g.line(handle{kind: "table", key: 's', value: 's', nulls: s.nulls, exactOldValues: true}, "totable %s%s", s, g.store())
 	}
 	g.onTable()
-	if t.fresh && !g.chance(3) {
+	if t.exactOldValues && !g.chance(3) {
 		r := g.line(handle{kind: "regroup", key: 's', value: 's'}, "groupby %s %s", t, pick(g, "value", "head", "all", "same"))
 		switch pick(g, "count", "reduce", "aggregate") {
 		case "count":
 			g.line(handle{kind: "table", key: 's', value: 'l', nulls: true}, "count %s%s", r, g.store())
 		case "reduce":
-			g.line(handle{kind: "table", key: 's', value: 's', nulls: true, fresh: true}, "reduce %s%s", r, g.store())
+			g.line(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "reduce %s%s", r, g.store())
 		case "aggregate":
 			g.line(handle{kind: "table", key: 's', value: 's', nulls: true}, "aggregate %s%s", r, g.store())
 		}
@@ -253,22 +253,22 @@ func (g *generator) tables() {
 
 // onTable goes on from some table.
 func (g *generator) onTable() {
-	t := g.any(func(h *handle) bool { return h.kind == "table" }, g.table)
+	t := g.pickHandle(func(h *handle) bool { return h.kind == "table" }, g.table)
 	h := *t
 	h.nulls = true
-	kept := ""
+	store := ""
 	if t.key == 's' {
-		kept = g.store()
+		store = g.store()
 	}
 	switch pick(g, "filter", "mapvalues", "changes", "suppress", "nothing") {
 	case "filter":
-		if !t.fresh {
+		if !t.exactOldValues {
 			return // a filter would show what named.txt has
 		}
-		g.line(h, "%s %s %s%s", pick(g, "filter", "filternot"), t, pick(g, "short", "early"), kept)
+		g.line(h, "%s %s %s%s", pick(g, "filter", "filternot"), t, pick(g, "short", "early"), store)
 	case "mapvalues":
 		h.value = 's'
-		g.line(h, "mapvalues %s %s%s", t, pick(g, "text", "twice", "head"), kept)
+		g.line(h, "mapvalues %s %s%s", t, pick(g, "text", "twice", "head"), store)
 	case "changes":
 		h = *t
 		h.kind = "stream"
@@ -300,14 +300,14 @@ func (g *generator) windowed(kinds ...string) {
 	switch pick(g, "count", "reduce", "aggregate", "cogroup") {
 	case "count":
 		h.value = 'l'
-		t = g.line(h, "count %s window=%s%s%s", s, spec, emit, g.windows())
+		t = g.line(h, "count %s window=%s%s%s", s, spec, emit, g.windowStore())
 	case "reduce":
-		t = g.line(h, "reduce %s %s window=%s%s%s", s, pick(g, "add", "max"), spec, emit, g.windows())
+		t = g.line(h, "reduce %s %s window=%s%s%s", s, pick(g, "add", "max"), spec, emit, g.windowStore())
 	case "aggregate":
-		t = g.line(h, "aggregate %s %s window=%s%s%s", s, pick(g, "add", "last"), spec, emit, g.windows())
+		t = g.line(h, "aggregate %s %s window=%s%s%s", s, pick(g, "add", "last"), spec, emit, g.windowStore())
 	case "cogroup":
 		h.close = false
-		t = g.line(h, "cogroup %s add %s sub window=%s%s", s, g.group(true), spec, g.windows())
+		t = g.line(h, "cogroup %s add %s sub window=%s%s", s, g.group(true), spec, g.windowStore())
 	}
 	if !h.close && g.chance(3) {
 		g.line(*t, "suppress %s close", t)
@@ -338,10 +338,10 @@ func (g *generator) joinTables() {
 		g.line(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s %s", pick(g, "join", "leftjoin"), s, t, pick(g, "value", "head", "all"))
 	case "tables":
 		l, r := g.plainTable(), g.table()
-		g.line(handle{kind: "table", key: 's', value: 's', nulls: true, fresh: true}, "%s %s %s%s", pick(g, "join", "leftjoin", "outerjoin"), l, r, g.store())
+		g.line(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "%s %s %s%s", pick(g, "join", "leftjoin", "outerjoin"), l, r, g.store())
 	case "key":
 		l, r := g.plainTable(), g.table()
-		g.line(handle{kind: "table", key: 's', value: 's', nulls: true, fresh: true}, "%s %s %s%s", pick(g, "fkjoin", "fkleftjoin"), l, r, g.store())
+		g.line(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "%s %s %s%s", pick(g, "fkjoin", "fkleftjoin"), l, r, g.store())
 	}
 	g.onTable()
 }
@@ -361,7 +361,7 @@ func (g *generator) joinWindows() {
 	if kind == "hopping" {
 		spec = fmt.Sprintf("%s:%d:%d:%d", kind, size*g.unit, (1+g.IntN(size))*g.unit, grace*g.unit)
 	}
-	h := handle{kind: "table", key: 'w', value: 's', fresh: true}
+	h := handle{kind: "table", key: 'w', value: 's', exactOldValues: true}
 	if kind == "session" {
 		h.key, h.nulls = 'x', true
 	}
@@ -370,9 +370,9 @@ func (g *generator) joinWindows() {
 		if g.chance(3) {
 			h := h
 			h.value = 'l'
-			return g.line(h, "count %s window=%s%s", s, spec, g.windows())
+			return g.line(h, "count %s window=%s%s", s, spec, g.windowStore())
 		}
-		return g.line(h, "reduce %s %s window=%s%s", s, pick(g, "add", "last", "max"), spec, g.windows())
+		return g.line(h, "reduce %s %s window=%s%s", s, pick(g, "add", "last", "max"), spec, g.windowStore())
 	}
 	l := table()
 	if g.chance(4) {
@@ -384,7 +384,7 @@ func (g *generator) joinWindows() {
 		r := g.line(handle{kind: "regroup", key: 's', value: 's'}, "groupby %s %s", l, pick(g, "value", "head", "all", "flat"))
 		g.line(handle{kind: "table", key: 's', value: 's', nulls: true}, "reduce %s%s", r, g.store())
 	}
-	remade := func(t *handle) *handle {
+	maybeTransform := func(t *handle) *handle {
 		h := *t
 		switch h.nulls = true; {
 		case g.chance(4) && t.value == 's':
@@ -397,7 +397,7 @@ func (g *generator) joinWindows() {
 		}
 		return t
 	}
-	l, r := remade(l), remade(table())
+	l, r := maybeTransform(l), maybeTransform(table())
 	h.nulls = true
 	if g.chance(3) {
 		s := g.line(handle{kind: "stream", key: h.key, value: l.value}, "changes %s", l)
@@ -409,7 +409,7 @@ func (g *generator) joinWindows() {
 	case 0:
 		g.line(h, "suppress %s close", both)
 	case 1:
-		g.line(h, "%s %s %s", pick(g, "join", "leftjoin", "outerjoin"), both, remade(table()))
+		g.line(h, "%s %s %s", pick(g, "join", "leftjoin", "outerjoin"), both, maybeTransform(table()))
 	}
 }
 

@@ -17,9 +17,9 @@ import (
 )
 
 var (
-	record = flag.Bool("record", false, "keep the answers of Apache Kafka Streams")
-	redraw = flag.Bool("generate", false, "draw the generated plans anew")
-	only   = flag.String("only", "", "the files whose names have this in them")
+	record     = flag.Bool("record", false, "keep the answers of Apache Kafka Streams")
+	regenerate = flag.Bool("generate", false, "draw the generated plans anew")
+	only       = flag.String("only", "", "the files whose names have this in them")
 )
 
 const (
@@ -29,13 +29,13 @@ const (
 	perSubject = 56
 )
 
-// TestJudge asks Apache Kafka Streams, in one process, what all plans come to.
-func TestJudge(t *testing.T) {
+// TestRecordedPlans asks Apache Kafka Streams, in one process, what all plans come to.
+func TestRecordedPlans(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts Apache Kafka Streams")
 	}
 	t.Parallel()
-	if *redraw {
+	if *regenerate {
 		for i, subject := range subjects {
 			if !strings.Contains("generated-"+subject.name, *only) {
 				continue
@@ -55,20 +55,20 @@ func TestJudge(t *testing.T) {
 	}
 	const mark = "plan file-"
 	var plans bytes.Buffer
-	kept := make(map[string][]byte)
+	recorded := make(map[string][]byte)
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		kept[file] = text
-		fmt.Fprintf(&plans, "%s%s\n\n%s\n", mark, file, questions(text))
+		recorded[file] = text
+		fmt.Fprintf(&plans, "%s%s\n\n%s\n", mark, file, stripResults(text))
 	}
-	answers := compile(t, "testdata")("Judge", &plans)
-	for _, part := range bytes.Split(answers, []byte(mark))[1:] {
+	results := compile(t, "testdata")("Judge", &plans)
+	for _, part := range bytes.Split(results, []byte(mark))[1:] {
 		file, text, _ := strings.Cut(string(part), "\n")
 		_, text, _ = strings.Cut(text, "\n\n") // the answer to an empty plan
-		keep(t, file, kept[file], []byte(text))
+		recordOrCompare(t, file, recorded[file], []byte(text))
 	}
 }
 
@@ -85,28 +85,28 @@ func TestPrograms(t *testing.T) {
 			continue
 		}
 		file := filepath.Join(programsDir, name)
-		kept, err := os.ReadFile(file)
+		recorded, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		keep(t, file, kept, run(program, nil))
+		recordOrCompare(t, file, recorded, run(program, nil))
 	}
 }
 
-// keep writes answers into their file, or compares them with what is there.
-func keep(t *testing.T, file string, kept, answers []byte) {
+// recordOrCompare writes answers into their file, or compares them with what is there.
+func recordOrCompare(t *testing.T, file string, recorded, results []byte) {
 	t.Helper()
 	if *record {
-		if err := os.WriteFile(file, answers, 0o644); err != nil {
+		if err := os.WriteFile(file, results, 0o644); err != nil {
 			t.Fatal(err)
 		}
-	} else if !bytes.Equal(answers, kept) {
+	} else if !bytes.Equal(results, recorded) {
 		t.Errorf("%s: Apache Kafka Streams answers otherwise than is kept: go test ./judge -record, and look at the difference", file)
 	}
 }
 
-// questions are the lines of plans that are not answers.
-func questions(text []byte) []byte {
+// stripResults are the lines of plans that are not answers.
+func stripResults(text []byte) []byte {
 	var out bytes.Buffer
 	for line := range bytes.Lines(text) {
 		if !bytes.ContainsAny(line[:1], ">=|!") {
@@ -121,7 +121,7 @@ func compile(t *testing.T, dir string) (run func(program string, input io.Reader
 	t.Helper()
 	classPath, err := peers.StreamsClassPath()
 	if err != nil {
-		peers.Absent(t, err)
+		peers.SkipOrFail(t, err)
 	}
 	classes := t.TempDir()
 	sources, err := filepath.Glob(filepath.Join(dir, "*.java"))
@@ -135,19 +135,19 @@ func compile(t *testing.T, dir string) (run func(program string, input io.Reader
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
-		var complaint bytes.Buffer
-		java := exec.CommandContext(ctx, "java", "-Xmx512m", "-XX:+UseSerialGC", "-Djava.io.tmpdir="+fastest(t), "-cp", classes+string(os.PathListSeparator)+classPath, program)
-		java.Stdin, java.Stderr = input, &complaint
+		var stderr bytes.Buffer
+		java := exec.CommandContext(ctx, "java", "-Xmx512m", "-XX:+UseSerialGC", "-Djava.io.tmpdir="+fastTempDir(t), "-cp", classes+string(os.PathListSeparator)+classPath, program)
+		java.Stdin, java.Stderr = input, &stderr
 		out, err := java.Output()
 		if err != nil {
-			t.Fatalf("java %s: %v\n%s", program, err, complaint.Bytes())
+			t.Fatalf("java %s: %v\n%s", program, err, stderr.Bytes())
 		}
 		return out
 	}
 }
 
-// fastest is a directory in memory where there is one: each store of each plan is synced to the disk when it is closed.
-func fastest(t *testing.T) string {
+// fastTempDir is a directory in memory where there is one: each store of each plan is synced to the disk when it is closed.
+func fastTempDir(t *testing.T) string {
 	if dir, err := os.MkdirTemp("/dev/shm", "moldau-judge-"); err == nil {
 		t.Cleanup(func() { _ = os.RemoveAll(dir) }) // what is left is gone with the next start of the machine
 		return dir

@@ -43,7 +43,7 @@ func accessLog(t *testing.T) (path string, views map[string]int) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.Command(program(t, "awk"), `{n[$7]++} END{for (p in n) print n[p], p}`, path).Output()
+	out, err := exec.Command(lookPath(t, "awk"), `{n[$7]++} END{for (p in n) print n[p], p}`, path).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,21 +57,21 @@ func accessLog(t *testing.T) (path string, views map[string]int) {
 	return path, views
 }
 
-type missing string
+type notInstalledError string
 
-func (m missing) Error() string { return "there is no " + string(m) + " on this machine" }
+func (m notInstalledError) Error() string { return "there is no " + string(m) + " on this machine" }
 
-func program(t *testing.T, name string) string {
+func lookPath(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		peers.Absent(t, missing(name))
+		peers.SkipOrFail(t, notInstalledError(name))
 	}
 	return path
 }
 
-// keyed reads the log and calls f with each line and its path.
-func keyed(t *testing.T, path string, f func(page, line string)) {
+// forEachLine reads the log and calls f with each line and its path.
+func forEachLine(t *testing.T, path string, f func(page, line string)) {
 	t.Helper()
 	file, err := os.Open(path)
 	if err != nil {
@@ -104,12 +104,12 @@ func compare(t *testing.T, got, want map[string]int) {
 
 // TestKcatWritesGoReads also sees that all views of a page are in one partition, in the order of the file.
 func TestKcatWritesGoReads(t *testing.T) {
-	kcat := program(t, "kcat")
+	kcat := lookPath(t, "kcat")
 	log, want := accessLog(t)
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, partitions)
+	topic := subject.CreateTopic(t, address, partitions)
 	var in bytes.Buffer
-	keyed(t, log, func(page, line string) { in.WriteString(page + "\t" + line + "\n") })
+	forEachLine(t, log, func(page, line string) { in.WriteString(page + "\t" + line + "\n") })
 	produce := exec.Command(kcat, "-P", "-b", address, "-t", topic, "-K", "\t", "-z", "zstd",
 		"-X", "queue.buffering.max.messages=1000000", "-X", "enable.idempotence=true")
 	produce.Stdin = &in
@@ -148,16 +148,16 @@ func TestKcatWritesGoReads(t *testing.T) {
 }
 
 func TestGoWritesKcatReads(t *testing.T) {
-	kcat := program(t, "kcat")
+	kcat := lookPath(t, "kcat")
 	log, want := accessLog(t)
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, partitions)
+	topic := subject.CreateTopic(t, address, partitions)
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ProducerBatchCompression(kgo.Lz4Compression()), kgo.ProducerLinger(5*time.Millisecond))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	keyed(t, log, func(page, line string) {
+	forEachLine(t, log, func(page, line string) {
 		client.Produce(t.Context(), &kgo.Record{Topic: topic, Key: []byte(page), Value: []byte(line)}, func(_ *kgo.Record, err error) {
 			if err != nil {
 				t.Errorf("produce: %v", err)

@@ -35,7 +35,7 @@ type Broker struct {
 	DataDir string
 
 	command *exec.Cmd
-	log     string
+	logPath string
 	exited  chan struct{} // closed when the process has ended
 }
 
@@ -59,18 +59,18 @@ func Run(ctx context.Context, o Options) (*Broker, error) {
 	b := &Broker{
 		Address: fmt.Sprintf("127.0.0.1:%d", port),
 		DataDir: filepath.Join(o.Dir, "data"),
-		log:     filepath.Join(o.Dir, "server.log"),
+		logPath: filepath.Join(o.Dir, "server.log"),
 		exited:  make(chan struct{}),
 	}
 	config := filepath.Join(o.Dir, "server.properties")
 	if err := os.MkdirAll(b.DataDir, 0o755); err != nil {
 		return nil, err
 	}
-	if err := os.WriteFile(config, properties(b, controller, o.Properties), 0o644); err != nil {
+	if err := os.WriteFile(config, serverProperties(b, controller, o.Properties), 0o644); err != nil {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(b.DataDir, "meta.properties")); errors.Is(err, os.ErrNotExist) {
-		format := java(ctx, classPath, "kafka.tools.StorageTool", "format", "-t", "bW9sZGF1LXRlc3QtcGVlcg", "-c", config)
+		format := javaCommand(ctx, classPath, "kafka.tools.StorageTool", "format", "-t", "bW9sZGF1LXRlc3QtcGVlcg", "-c", config)
 		if out, err := format.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("format %s: %w\n%s", b.DataDir, err, out)
 		}
@@ -82,7 +82,7 @@ func (b *Broker) start(ctx context.Context, classPath, config, heap string) erro
 	if heap == "" {
 		heap = "1g"
 	}
-	out, err := os.Create(b.log)
+	out, err := os.Create(b.logPath)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (b *Broker) start(ctx context.Context, classPath, config, heap string) erro
 	}()
 	deadline := time.After(startTimeout)
 	for {
-		text, err := os.ReadFile(b.log)
+		text, err := os.ReadFile(b.logPath)
 		if err != nil {
 			return err
 		}
@@ -111,10 +111,10 @@ func (b *Broker) start(ctx context.Context, classPath, config, heap string) erro
 		}
 		select {
 		case <-b.exited:
-			return fmt.Errorf("broker of Apache Kafka has stopped; the end of %s:\n%s", b.log, tail(text))
+			return fmt.Errorf("broker of Apache Kafka has stopped; the end of %s:\n%s", b.logPath, tail(text))
 		case <-deadline:
 			b.Kill()
-			return fmt.Errorf("broker of Apache Kafka does not serve after %v; the end of %s:\n%s", startTimeout, b.log, tail(text))
+			return fmt.Errorf("broker of Apache Kafka does not serve after %v; the end of %s:\n%s", startTimeout, b.logPath, tail(text))
 		case <-ctx.Done():
 			b.Kill()
 			return ctx.Err()
@@ -141,7 +141,7 @@ func (b *Broker) Kill() {
 
 // Log is what the broker has printed so far.
 func (b *Broker) Log() string {
-	text, err := os.ReadFile(b.log)
+	text, err := os.ReadFile(b.logPath)
 	if err != nil {
 		return err.Error()
 	}
@@ -151,8 +151,8 @@ func (b *Broker) Log() string {
 // Start runs a broker for the length of a test and returns it. Errors, and a machine that cannot run it, end the test.
 func Start(t testing.TB, dir string, properties ...string) *Broker {
 	t.Helper()
-	if err := Missing(); err != nil {
-		Absent(t, err)
+	if err := CheckPrerequisites(); err != nil {
+		SkipOrFail(t, err)
 	}
 	b, err := Run(t.Context(), Options{Dir: dir, Properties: properties, Heap: "512m"})
 	if err != nil {
@@ -162,7 +162,7 @@ func Start(t testing.TB, dir string, properties ...string) *Broker {
 	return b
 }
 
-func properties(b *Broker, controller int, more []string) []byte {
+func serverProperties(b *Broker, controller int, overrides []string) []byte {
 	set := map[string]string{}
 	for _, kv := range append([]string{
 		"process.roles=broker,controller",
@@ -178,7 +178,7 @@ func properties(b *Broker, controller int, more []string) []byte {
 		"transaction.state.log.min.isr=1",
 		"share.coordinator.state.topic.replication.factor=1",
 		"share.coordinator.state.topic.min.isr=1",
-	}, more...) {
+	}, overrides...) {
 		k, v, _ := strings.Cut(kv, "=")
 		set[k] = v
 	}

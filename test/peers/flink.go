@@ -33,10 +33,10 @@ const flinkPOM = `<project xmlns="http://maven.apache.org/POM/4.0.0">
 // FlinkClassPath downloads Apache Flink and its Kafka connector, unless they are cached, and returns
 // their class path.
 func FlinkClassPath() (string, error) {
-	if err := Missing(); err != nil {
+	if err := CheckPrerequisites(); err != nil {
 		return "", err
 	}
-	dir, err := Once("flink-"+flinkVersion+"-kafka-"+flinkConnectorVersion, func(dir string) error {
+	dir, err := EnsureCached("flink-"+flinkVersion+"-kafka-"+flinkConnectorVersion, func(dir string) error {
 		fmt.Fprintf(os.Stderr, "fetching Apache Flink %s from Maven Central into %s (once, 85 MB)\n", flinkVersion, dir)
 		return copyDependencies(flinkPOM, dir)
 	})

@@ -25,8 +25,8 @@ var pom []byte
 //go:embed log4j2.xml
 var log4j []byte
 
-// Cache is the directory where the tests keep what they fetch.
-func Cache() (string, error) {
+// CacheDir is the directory where the tests keep what they fetch.
+func CacheDir() (string, error) {
 	dir := os.Getenv("MOLDAU_CACHE")
 	if dir == "" {
 		user, err := os.UserCacheDir()
@@ -38,10 +38,10 @@ func Cache() (string, error) {
 	return dir, os.MkdirAll(dir, 0o755)
 }
 
-// Once makes what dir in the cache is to hold, unless an earlier run did: fill gets an empty directory, which takes its
+// EnsureCached makes what dir in the cache is to hold, unless an earlier run did: fill gets an empty directory, which takes its
 // place when fill succeeds. Processes that want the same at the same time wait for one of them. It returns the path.
-func Once(dir string, fill func(dir string) error) (string, error) {
-	cache, err := Cache()
+func EnsureCached(dir string, fill func(dir string) error) (string, error) {
+	cache, err := CacheDir()
 	if err != nil {
 		return "", err
 	}
@@ -76,8 +76,8 @@ func Once(dir string, fill func(dir string) error) (string, error) {
 	return path, os.WriteFile(complete, nil, 0o644)
 }
 
-// Missing says which program of those that Kafka needs is not there, or nil.
-func Missing() error {
+// CheckPrerequisites says which program of those that Kafka needs is not there, or nil.
+func CheckPrerequisites() error {
 	for _, p := range []string{"java", "mvn"} {
 		if _, err := exec.LookPath(p); err != nil {
 			return fmt.Errorf("there is no %s on this machine: Apache Kafka needs java (17 or later) and mvn", p)
@@ -86,8 +86,8 @@ func Missing() error {
 	return nil
 }
 
-// Absent ends a test whose tool is not there: by a failure where CI=true, else by a skip.
-func Absent(t testing.TB, err error) {
+// SkipOrFail ends a test whose tool is not there: by a failure where CI=true, else by a skip.
+func SkipOrFail(t testing.TB, err error) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {
 		t.Fatalf("CI must have everything that the tests use: %v", err)
@@ -97,17 +97,17 @@ func Absent(t testing.TB, err error) {
 
 // ClassPath fetches Apache Kafka if need be and returns the class path with all of it.
 func ClassPath() (string, error) {
-	if err := Missing(); err != nil {
+	if err := CheckPrerequisites(); err != nil {
 		return "", err
 	}
-	dir, err := Once("kafka-"+Version, fetch)
+	dir, err := EnsureCached("kafka-"+Version, downloadJars)
 	if err != nil {
 		return "", fmt.Errorf("get Apache Kafka %s: %w", Version, err)
 	}
 	return dir + string(os.PathListSeparator) + filepath.Join(dir, "*"), nil
 }
 
-func fetch(dir string) error {
+func downloadJars(dir string) error {
 	fmt.Fprintf(os.Stderr, "fetching Apache Kafka %s from Maven Central into %s (once, 150 MB)\n", Version, dir)
 	if err := os.WriteFile(filepath.Join(dir, "log4j2.xml"), log4j, 0o644); err != nil {
 		return err

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPomHasTheVersion(t *testing.T) {
+func TestPOMMatchesVersion(t *testing.T) {
 	if !strings.Contains(string(pom), "<kafka.version>"+Version+"</kafka.version>") {
 		t.Errorf("pom.xml is not for version %s", Version)
 	}

@@ -15,13 +15,13 @@ func Python(t testing.TB, requirements string) string {
 	t.Helper()
 	base, err := exec.LookPath("python3")
 	if err != nil {
-		Absent(t, fmt.Errorf("there is no python3 on this machine: the Python clients need it"))
+		SkipOrFail(t, fmt.Errorf("there is no python3 on this machine: the Python clients need it"))
 	}
 	path, err := filepath.Abs(requirements)
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err := Once("python-"+Fingerprint(t, path), func(dir string) error {
+	dir, err := EnsureCached("python-"+Fingerprint(t, path), func(dir string) error {
 		if out, err := exec.Command(base, "-m", "venv", dir).CombinedOutput(); err != nil {
 			return fmt.Errorf("python3 -m venv: %w\n%s", err, out)
 		}
@@ -32,7 +32,7 @@ func Python(t testing.TB, requirements string) string {
 		return nil
 	})
 	if err != nil {
-		Absent(t, err)
+		SkipOrFail(t, err)
 	}
 	return filepath.Join(dir, "bin", "python")
 }

@@ -21,10 +21,10 @@ const streamsPOM = `<project xmlns="http://maven.apache.org/POM/4.0.0">
 
 // StreamsClassPath fetches Apache Kafka Streams if need be and returns the class path with all of it.
 func StreamsClassPath() (string, error) {
-	if err := Missing(); err != nil {
+	if err := CheckPrerequisites(); err != nil {
 		return "", err
 	}
-	dir, err := Once("streams-test-"+Version, func(dir string) error {
+	dir, err := EnsureCached("streams-test-"+Version, func(dir string) error {
 		fmt.Fprintf(os.Stderr, "fetching Apache Kafka Streams %s from Maven Central into %s (once, 95 MB)\n", Version, dir)
 		return copyDependencies(streamsPOM, dir)
 	})

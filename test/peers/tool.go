@@ -14,8 +14,8 @@ import (
 // toolTimeout bounds one run of a tool.
 const toolTimeout = 2 * time.Minute
 
-// classes are the tools by the names that their scripts have in the distribution.
-var classes = map[string]string{
+// toolClasses are the tools by the names that their scripts have in the distribution.
+var toolClasses = map[string]string{
 	"kafka-transactions":        "org.apache.kafka.tools.TransactionsCommand",
 	"kafka-topics":              "org.apache.kafka.tools.TopicCommand",
 	"kafka-consumer-groups":     "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
@@ -38,7 +38,7 @@ var classes = map[string]string{
 // Tool runs a command line tool, by the name of its script without ".sh", with in on its standard input. It returns what
 // the tool printed, to standard output and to standard error.
 func Tool(ctx context.Context, in io.Reader, name string, args ...string) (out, errs string, err error) {
-	class, ok := classes[name]
+	class, ok := toolClasses[name]
 	if !ok {
 		return "", "", fmt.Errorf("there is no tool %s", name)
 	}
@@ -54,7 +54,7 @@ func Java(ctx context.Context, in io.Reader, args ...string) (out, errs string, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
-	c := java(ctx, classPath, args...)
+	c := javaCommand(ctx, classPath, args...)
 	var stdout, stderr bytes.Buffer
 	c.Stdin, c.Stdout, c.Stderr = in, &stdout, &stderr
 	if err := c.Run(); err != nil {
@@ -63,8 +63,8 @@ func Java(ctx context.Context, in io.Reader, args ...string) (out, errs string, 
 	return stdout.String(), stderr.String(), nil
 }
 
-// java is a JVM that starts as fast as one can, for a short life.
-func java(ctx context.Context, classPath string, args ...string) *exec.Cmd {
+// javaCommand is a JVM that starts as fast as one can, for a short life.
+func javaCommand(ctx context.Context, classPath string, args ...string) *exec.Cmd {
 	flags := []string{"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-Dpeer.log.level=WARN",
 		"-Dpeer.log.target=SYSTEM_ERR", "-cp", classPath}
 	return exec.CommandContext(ctx, "java", append(flags, args...)...)
@@ -73,14 +73,14 @@ func java(ctx context.Context, classPath string, args ...string) *exec.Cmd {
 // RunTool runs a tool in a test, which an error of the tool ends, and returns what it printed to standard output.
 func RunTool(t testing.TB, name string, args ...string) string {
 	t.Helper()
-	return RunToolWith(t, nil, name, args...)
+	return RunToolWithInput(t, nil, name, args...)
 }
 
-// RunToolWith is RunTool with a standard input.
-func RunToolWith(t testing.TB, in io.Reader, name string, args ...string) string {
+// RunToolWithInput is RunTool with a standard input.
+func RunToolWithInput(t testing.TB, in io.Reader, name string, args ...string) string {
 	t.Helper()
-	if err := Missing(); err != nil {
-		Absent(t, err)
+	if err := CheckPrerequisites(); err != nil {
+		SkipOrFail(t, err)
 	}
 	out, _, err := Tool(t.Context(), in, name, args...)
 	if err != nil {

@@ -17,19 +17,19 @@ import (
 	"time"
 )
 
-// mode is what a cut leaves of that which was not synced.
-type mode int
+// lossMode is what a cut leaves of that which was not synced.
+type lossMode int
 
 const (
-	forgetAll  mode = iota // nothing
-	keepSome               // each block of 4 KiB and each name by chance
-	tearBlocks             // of one block in each file some sectors of 512 bytes, nothing else
-	zeroTails              // the sizes of files, with zeros instead of what was written
-	keepAll                // everything: the system died after it had written it all
-	modes                  // their number
+	dropAll      lossMode = iota // nothing
+	keepSome                     // each block of 4 KiB and each name by chance
+	tearBlocks                   // of one block in each file some sectors of 512 bytes, nothing else
+	zeroTails                    // the sizes of files, with zeros instead of what was written
+	keepAll                      // everything: the system died after it had written it all
+	numLossModes                 // their number
 )
 
-func (m mode) String() string {
+func (m lossMode) String() string {
 	return [...]string{"nothing is kept", "some blocks are kept", "a block is torn", "tails are zeros", "all is kept"}[m]
 }
 
@@ -40,22 +40,22 @@ const (
 
 // node is a file or a directory, as programs see it and as it would be after a cut.
 type node struct {
-	id       uint64
-	dir      bool
-	names    map[string]*node // of a directory
-	synced   map[string]*node // as of its last sync
-	data     []byte           // of a file
-	durable  []byte           // as of its last sync
-	modified time.Time
-	syncs    int // begun
-	hardened int // the latest that has ended
+	id            uint64
+	dir           bool
+	entries       map[string]*node // of a directory
+	syncedEntries map[string]*node // as of its last sync
+	data          []byte           // of a file
+	syncedData    []byte           // as of its last sync
+	modified      time.Time
+	syncsStarted  int // begun
+	lastSyncDone  int // the latest that has ended
 }
 
 // disk is the whole file system.
 type disk struct {
-	mu   sync.Mutex
-	root *node
-	last uint64 // id given out
+	mu     sync.Mutex
+	root   *node
+	lastID uint64 // id given out
 }
 
 func newDisk() *disk {
@@ -65,28 +65,28 @@ func newDisk() *disk {
 }
 
 func (d *disk) newNode(dir bool) *node {
-	d.last++
-	n := &node{id: d.last, dir: dir, modified: time.Now()}
+	d.lastID++
+	n := &node{id: d.lastID, dir: dir, modified: time.Now()}
 	if dir {
-		n.names, n.synced = map[string]*node{}, map[string]*node{}
+		n.entries, n.syncedEntries = map[string]*node{}, map[string]*node{}
 	}
 	return n
 }
 
-// sync returns what makes the node durable as it is now: the content of a file, or the names in a directory. Of several that are
+// beginSync returns what makes the node durable as it is now: the content of a file, or the names in a directory. Of several that are
 // under way the latest counts.
-func (n *node) sync() (harden func()) {
-	n.syncs++
-	at, names, data := n.syncs, maps.Clone(n.names), slices.Clone(n.data)
+func (n *node) beginSync() (complete func()) {
+	n.syncsStarted++
+	seq, names, data := n.syncsStarted, maps.Clone(n.entries), slices.Clone(n.data)
 	return func() {
-		if at < n.hardened {
+		if seq < n.lastSyncDone {
 			return
 		}
-		n.hardened = at
+		n.lastSyncDone = seq
 		if n.dir {
-			n.synced = names
+			n.syncedEntries = names
 		} else {
-			n.durable = data
+			n.syncedData = data
 		}
 	}
 }
@@ -114,91 +114,91 @@ func (n *node) truncate(size int64) {
 	n.modified = time.Now()
 }
 
-// cut takes the power away. Nobody may have the file system mounted.
-func (d *disk) cut(m mode, r *rand.Rand) {
+// losePower takes the power away. Nobody may have the file system mounted.
+func (d *disk) losePower(m lossMode, r *rand.Rand) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.root = d.survivor(d.root, m, r, map[*node]*node{})
-	otherBoot(d.root, r)
+	simulateReboot(d.root, r)
 }
 
 // survivor is what is left of n; a node with two names is left once.
-func (d *disk) survivor(n *node, m mode, r *rand.Rand, done map[*node]*node) *node {
-	if left := done[n]; left != nil {
-		return left
+func (d *disk) survivor(n *node, m lossMode, r *rand.Rand, done map[*node]*node) *node {
+	if kept := done[n]; kept != nil {
+		return kept
 	}
-	left := d.newNode(n.dir)
-	left.modified = n.modified
-	done[n] = left
+	kept := d.newNode(n.dir)
+	kept.modified = n.modified
+	done[n] = kept
 	if !n.dir {
-		left.data = n.survivingData(m, r)
-		left.sync()()
-		return left
+		kept.data = n.survivingData(m, r)
+		kept.beginSync()()
+		return kept
 	}
-	for name, child := range n.survivingNames(m, r) {
-		left.names[name] = d.survivor(child, m, r, done)
+	for name, child := range n.survivingEntries(m, r) {
+		kept.entries[name] = d.survivor(child, m, r, done)
 	}
-	left.sync()()
-	return left
+	kept.beginSync()()
+	return kept
 }
 
-func (n *node) survivingNames(m mode, r *rand.Rand) map[string]*node {
+func (n *node) survivingEntries(m lossMode, r *rand.Rand) map[string]*node {
 	switch m {
 	case keepAll:
-		return n.names
+		return n.entries
 	case keepSome:
 	default:
-		return n.synced
+		return n.syncedEntries
 	}
-	left := map[string]*node{}
-	all := maps.Clone(n.names)
-	maps.Copy(all, n.synced)
+	kept := map[string]*node{}
+	all := maps.Clone(n.entries)
+	maps.Copy(all, n.syncedEntries)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		from := n.names
+		from := n.entries
 		if r.IntN(2) == 0 {
-			from = n.synced
+			from = n.syncedEntries
 		}
 		if child := from[name]; child != nil {
-			left[name] = child
+			kept[name] = child
 		}
 	}
-	return left
+	return kept
 }
 
-func (n *node) survivingData(m mode, r *rand.Rand) []byte {
-	left := slices.Clone(n.durable)
+func (n *node) survivingData(m lossMode, r *rand.Rand) []byte {
+	kept := slices.Clone(n.syncedData)
 	switch m {
 	case keepAll:
 		return slices.Clone(n.data)
 	case zeroTails:
-		if len(n.data) > len(left) {
-			left = append(left, make([]byte, len(n.data)-len(left))...)
+		if len(n.data) > len(kept) {
+			kept = append(kept, make([]byte, len(n.data)-len(kept))...)
 		}
 	case keepSome:
-		if len(n.data) < len(n.durable) && r.IntN(2) == 0 {
-			left = left[:len(n.data)]
+		if len(n.data) < len(n.syncedData) && r.IntN(2) == 0 {
+			kept = kept[:len(n.data)]
 		}
 		for at := 0; at < len(n.data); at += blockLen {
 			if r.IntN(2) == 0 {
-				left = overlay(left, n.data, at, min(at+blockLen, len(n.data)))
+				kept = overlay(kept, n.data, at, min(at+blockLen, len(n.data)))
 			}
 		}
 	case tearBlocks:
-		at := n.firstChange()
+		at := n.firstUnsyncedSector()
 		for s := at / blockLen * blockLen; s < min(at/blockLen*blockLen+blockLen, len(n.data)); s += sectorLen {
 			if r.IntN(2) == 0 {
-				left = overlay(left, n.data, s, min(s+sectorLen, len(n.data)))
+				kept = overlay(kept, n.data, s, min(s+sectorLen, len(n.data)))
 			}
 		}
 	}
-	return left
+	return kept
 }
 
-// firstChange is the first byte that is not as it was synced.
-func (n *node) firstChange() int {
+// firstUnsyncedSector is the first byte that is not as it was synced.
+func (n *node) firstUnsyncedSector() int {
 	for at := 0; at < len(n.data); at += sectorLen {
 		end := min(at+sectorLen, len(n.data))
-		if end > len(n.durable) || !bytes.Equal(n.data[at:end], n.durable[at:end]) {
+		if end > len(n.syncedData) || !bytes.Equal(n.data[at:end], n.syncedData[at:end]) {
 			return at
 		}
 	}
@@ -206,19 +206,19 @@ func (n *node) firstChange() int {
 }
 
 // overlay puts data[from:to] at the same place of left, with zeros before it where left is shorter.
-func overlay(left, data []byte, from, to int) []byte {
-	if to > len(left) {
-		left = append(left, make([]byte, to-len(left))...)
+func overlay(dst, data []byte, from, to int) []byte {
+	if to > len(dst) {
+		dst = append(dst, make([]byte, to-len(dst))...)
 	}
-	copy(left[from:to], data[from:to])
-	return left
+	copy(dst[from:to], data[from:to])
+	return dst
 }
 
-// otherBoot gives the broker's note of the system's boot another boot id, as after a reboot: the system itself goes on.
-func otherBoot(n *node, r *rand.Rand) {
-	for name, child := range n.names {
+// simulateReboot gives the broker's note of the system's boot another boot id, as after a reboot: the system itself goes on.
+func simulateReboot(n *node, r *rand.Rand) {
+	for name, child := range n.entries {
 		if child.dir {
-			otherBoot(child, r)
+			simulateReboot(child, r)
 			continue
 		}
 		if name != "moldau.boot" {
@@ -231,6 +231,6 @@ func otherBoot(n *node, r *rand.Rand) {
 			}
 		}
 		child.data = bytes.Join(lines, nil)
-		child.sync()()
+		child.beginSync()()
 	}
 }

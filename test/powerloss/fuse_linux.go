@@ -66,7 +66,7 @@ func (i *inode) child(ctx context.Context, n *node, out *fuse.EntryOut) *fs.Inod
 func (i *inode) Lookup(ctx context.Context, name string, out *fuse.EntryOut) (*fs.Inode, syscall.Errno) {
 	i.disk.mu.Lock()
 	defer i.disk.mu.Unlock()
-	n := i.node.names[name]
+	n := i.node.entries[name]
 	if n == nil {
 		return nil, syscall.ENOENT
 	}
@@ -77,7 +77,7 @@ func (i *inode) Readdir(context.Context) (fs.DirStream, syscall.Errno) {
 	i.disk.mu.Lock()
 	defer i.disk.mu.Unlock()
 	var list []fuse.DirEntry
-	for name, n := range i.node.names {
+	for name, n := range i.node.entries {
 		mode := uint32(syscall.S_IFREG)
 		if n.dir {
 			mode = syscall.S_IFDIR
@@ -90,11 +90,11 @@ func (i *inode) Readdir(context.Context) (fs.DirStream, syscall.Errno) {
 func (i *inode) add(ctx context.Context, name string, dir bool, out *fuse.EntryOut) (*fs.Inode, syscall.Errno) {
 	i.disk.mu.Lock()
 	defer i.disk.mu.Unlock()
-	if i.node.names[name] != nil {
+	if i.node.entries[name] != nil {
 		return nil, syscall.EEXIST
 	}
 	n := i.disk.newNode(dir)
-	i.node.names[name] = n
+	i.node.entries[name] = n
 	return i.child(ctx, n, out), 0
 }
 
@@ -110,17 +110,17 @@ func (i *inode) Mkdir(ctx context.Context, name string, _ uint32, out *fuse.Entr
 func (i *inode) Unlink(_ context.Context, name string) syscall.Errno {
 	i.disk.mu.Lock()
 	defer i.disk.mu.Unlock()
-	delete(i.node.names, name)
+	delete(i.node.entries, name)
 	return 0
 }
 
 func (i *inode) Rmdir(_ context.Context, name string) syscall.Errno {
 	i.disk.mu.Lock()
 	defer i.disk.mu.Unlock()
-	if n := i.node.names[name]; n != nil && len(n.names) > 0 {
+	if n := i.node.entries[name]; n != nil && len(n.entries) > 0 {
 		return syscall.ENOTEMPTY
 	}
-	delete(i.node.names, name)
+	delete(i.node.entries, name)
 	return 0
 }
 
@@ -131,12 +131,12 @@ func (i *inode) Rename(_ context.Context, name string, parent fs.InodeEmbedder, 
 	i.disk.mu.Lock()
 	defer i.disk.mu.Unlock()
 	target := parent.(*inode).node
-	n := i.node.names[name]
+	n := i.node.entries[name]
 	if n == nil {
 		return syscall.ENOENT
 	}
-	delete(i.node.names, name)
-	target.names[to] = n
+	delete(i.node.entries, name)
+	target.entries[to] = n
 	return 0
 }
 
@@ -164,16 +164,16 @@ func (i *inode) Write(_ context.Context, _ fs.FileHandle, p []byte, off int64) (
 // not cover.
 func (i *inode) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
 	i.disk.mu.Lock()
-	harden := i.node.sync()
+	complete := i.node.beginSync()
 	i.disk.mu.Unlock()
-	time.Sleep(latency())
+	time.Sleep(syncLatency())
 	i.disk.mu.Lock()
 	defer i.disk.mu.Unlock()
-	harden()
+	complete()
 	return 0
 }
 
-func latency() time.Duration {
+func syncLatency() time.Duration {
 	if rand.IntN(20) == 0 {
 		return rand.N(50 * time.Millisecond)
 	}

@@ -12,79 +12,79 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// position is how far a group has read, which it commits again and again, one further each time.
-type position struct {
+// offsetWorkload is how far a group has read, which it commits again and again, one further each time.
+type offsetWorkload struct {
 	acknowledged int64 // the last that was
-	tried        int64 // the last one that was sent
+	attempted    int64 // the last one that was sent
 }
 
 const readersGroup = "readers"
 
 // commit goes on until the broker is gone.
-func (p *position) commit(ctx context.Context, w *world) {
+func (p *offsetWorkload) commit(ctx context.Context, w *harness) {
 	cl := w.client()
 	defer cl.Close()
 	admin := kadm.NewClient(cl)
 	for ctx.Err() == nil {
-		p.tried++
+		p.attempted++
 		var offsets kadm.Offsets
-		offsets.AddOffset("pageviews", 0, p.tried, -1)
-		if answers, err := admin.CommitOffsets(ctx, readersGroup, offsets); errors.Join(err, answers.Error()) != nil {
+		offsets.AddOffset("pageviews", 0, p.attempted, -1)
+		if resps, err := admin.CommitOffsets(ctx, readersGroup, offsets); errors.Join(err, resps.Error()) != nil {
 			return // it may hold or not
 		}
-		p.acknowledged = p.tried
+		p.acknowledged = p.attempted
 	}
 }
 
 // check sees that the group goes on from the last position that was acknowledged, or from one that was sent after it.
-func (p *position) check(w *world, fail func(string, ...any)) {
+func (p *offsetWorkload) check(w *harness, fail func(string, ...any)) {
 	w.t.Helper()
 	cl := w.client()
 	defer cl.Close()
-	at, err := committed(w.t.Context(), cl, readersGroup, "pageviews")
-	if err != nil || at < p.acknowledged || at > p.tried {
-		fail("the group's offset is %d (%v); %d was acknowledged, and the last that was sent is %d", at, err, p.acknowledged, p.tried)
+	at, err := committedOffset(w.t.Context(), cl, readersGroup, "pageviews")
+	if err != nil || at < p.acknowledged || at > p.attempted {
+		fail("the group's offset is %d (%v); %d was acknowledged, and the last that was sent is %d", at, err, p.acknowledged, p.attempted)
 	}
 }
 
-// committed is a group's offset of partition 0, 0 where it has none.
-func committed(ctx context.Context, cl *kgo.Client, group, topic string) (int64, error) {
-	answers, err := kadm.NewClient(cl).FetchOffsets(kadm.RequireStable(ctx), group)
+// committedOffset is a group's offset of partition 0, 0 where it has none.
+func committedOffset(ctx context.Context, cl *kgo.Client, group, topic string) (int64, error) {
+	resps, err := kadm.NewClient(cl).FetchOffsets(kadm.RequireStable(ctx), group)
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		return 0, nil
 	}
-	o, _ := answers.Lookup(topic, 0)
-	return o.At, errors.Join(err, answers.Error())
+	o, _ := resps.Lookup(topic, 0)
+	return o.At, errors.Join(err, resps.Error())
 }
 
-// transfers is a client with transactions. The n-th that is committed puts n into both partitions of a durable topic, and makes n the
+// txnWorkload is a client with transactions. The n-th that is committed puts n into both partitions of a durable topic, and makes n the
 // offset of a group; between them are some that are taken back.
-type transfers struct {
+type txnWorkload struct {
 	committed int // that are known to be
-	tried     int // this one more, or the same
+	attempted int // this one more, or the same
 }
 
 const transfersTopic, tellersGroup = "transfers", "tellers"
 
 // client begins with the transactional id, and so ends what is open under it.
-func (x *transfers) client(w *world) *kgo.Client {
+func (x *txnWorkload) client(w *harness) *kgo.Client {
 	w.t.Helper()
 	return w.client(kgo.TransactionalID("teller"), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
 }
 
 // run makes one transaction after another until the broker is gone.
-func (x *transfers) run(ctx context.Context, w *world) {
+func (x *txnWorkload) run(ctx context.Context, w *harness) {
 	cl := x.client(w)
 	defer cl.Close()
 	for n := 1; ctx.Err() == nil; n++ {
-		if err := x.transfer(ctx, cl, n%4 != 0); err != nil {
+		if err := x.runTransaction(ctx, cl, n%4 != 0); err != nil {
 			return
 		}
 	}
 }
 
-// transfer is one transaction. After an error nobody knows whether it was committed.
-func (x *transfers) transfer(ctx context.Context, cl *kgo.Client, commit bool) error {
+// runTransaction is one transaction. After an error nobody knows whether it was committed.
+func (x *txnWorkload) runTransaction(ctx context.Context, cl *kgo.Client, commit bool) error {
 	if err := cl.BeginTransaction(); err != nil {
 		return err
 	}
@@ -106,13 +106,13 @@ func (x *transfers) transfer(ctx context.Context, cl *kgo.Client, commit bool) e
 			return ctx.Err()
 		}
 	}
-	if err := commitWithin(ctx, cl, int64(n)); err != nil {
+	if err := commitOffsetInTxn(ctx, cl, int64(n)); err != nil {
 		return err
 	}
 	if !commit {
 		return cl.EndTransaction(ctx, kgo.TryAbort)
 	}
-	x.tried = n
+	x.attempted = n
 	err := cl.EndTransaction(ctx, kgo.TryCommit)
 	if err == nil {
 		x.committed = n
@@ -120,8 +120,8 @@ func (x *transfers) transfer(ctx context.Context, cl *kgo.Client, commit bool) e
 	return err
 }
 
-// commitWithin makes at the group's offset as a part of the transaction.
-func commitWithin(ctx context.Context, cl *kgo.Client, at int64) error {
+// commitOffsetInTxn makes at the group's offset as a part of the transaction.
+func commitOffsetInTxn(ctx context.Context, cl *kgo.Client, offset int64) error {
 	id, epoch, err := cl.ProducerID(ctx)
 	if err != nil {
 		return err
@@ -133,18 +133,18 @@ func commitWithin(ctx context.Context, cl *kgo.Client, at int64) error {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = "teller", tellersGroup, id, epoch
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
-	p.Offset = at
+	p.Offset = offset
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{TopicID: topics[transfersTopic].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
-	answer, err := req.RequestWith(ctx, cl)
+	resp, err := req.RequestWith(ctx, cl)
 	if err != nil {
 		return err
 	}
-	return kerr.ErrorForCode(answer.Topics[0].Partitions[0].ErrorCode)
+	return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
 // check sees that each transaction is there as a whole or not at all, those whose commit was acknowledged as a whole, and that the
 // next one can be made.
-func (x *transfers) check(w *world, fail func(string, ...any)) {
+func (x *txnWorkload) check(w *harness, fail func(string, ...any)) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second)
 	defer cancel()
@@ -153,12 +153,12 @@ func (x *transfers) check(w *world, fail func(string, ...any)) {
 	if _, _, err := cl.ProducerID(ctx); err != nil { // behind it the outcome of the last one is certain
 		fail("the client with transactions cannot begin again: %v", err)
 	}
-	at, err := committed(ctx, cl, tellersGroup, transfersTopic)
-	if n := int(at); err != nil || n < x.committed || n > x.tried {
-		fail("the offset within transactions is %d (%v); %d were acknowledged as committed, and %d tried", n, err, x.committed, x.tried)
+	at, err := committedOffset(ctx, cl, tellersGroup, transfersTopic)
+	if n := int(at); err != nil || n < x.committed || n > x.attempted {
+		fail("the offset within transactions is %d (%v); %d were acknowledged as committed, and %d tried", n, err, x.committed, x.attempted)
 	}
 	x.committed = int(at)
-	if err := x.transfer(ctx, cl, true); err != nil {
+	if err := x.runTransaction(ctx, cl, true); err != nil {
 		fail("the transaction behind the last: %v", err)
 	}
 	reader := w.client(kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond),

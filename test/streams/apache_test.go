@@ -18,8 +18,8 @@ func TestApacheKafka(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it runs Java")
 	}
-	subject.OnlyOurs(t)
-	b := &apache{options: peers.Options{Dir: t.TempDir(), Heap: "512m",
+	subject.SkipIfExternal(t)
+	b := &apacheBroker{options: peers.Options{Dir: t.TempDir(), Heap: "512m",
 		Properties: []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
 			"transaction.abort.timed.out.transaction.cleanup.interval.ms=500"}}}
 	b.Broker = peers.Start(t, b.options.Dir, b.options.Properties...)
@@ -32,20 +32,20 @@ func TestApacheKafka(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Run("scale", func(t *testing.T) { scale(t, b.Address) })
-	t.Run("lost end", func(t *testing.T) { loseEnd(t, b.Address, b.DataDir, b) })
-	t.Run("kills", func(t *testing.T) { killAll(t, b.Address, b, freezeCounter, killCounter) })
+	t.Run("lost end", func(t *testing.T) { testInputTruncated(t, b.Address, b.DataDir, b) })
+	t.Run("kills", func(t *testing.T) { runWithFaults(t, b.Address, b, freezeCounter, killCounter) })
 }
 
-// apache is a broker that is started again where it was.
-type apache struct {
+// apacheBroker is a broker that is started again where it was.
+type apacheBroker struct {
 	*peers.Broker
 	options peers.Options
 }
 
-func (b *apache) Restart(t *testing.T) {
-	again, err := peers.Run(t.Context(), b.options)
+func (b *apacheBroker) Restart(t *testing.T) {
+	restarted, err := peers.Run(t.Context(), b.options)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.Broker = again
+	b.Broker = restarted
 }

@@ -22,16 +22,16 @@ import (
 func countMinutes(address, state, from, to string) error {
 	b := streams.NewBuilder()
 	words := streams.GroupBy(streams.Source(b, from, serde.String, serde.String), func(_, w string) string { return w })
-	streams.CountWindows(words, streams.Tumbling(time.Minute), streams.Store("minutes"), streams.EmitFinal()).Changes().To(to)
+	streams.CountWindows(words, streams.Tumbling(time.Minute), streams.Materialized("minutes"), streams.EmitFinal()).ToStream().To(to)
 	topology, err := b.Build()
 	if err != nil {
 		return err
 	}
-	kept, err := disk.Open(state, disk.Options{})
+	engine, err := disk.Open(state, disk.Options{})
 	if err != nil {
 		return err
 	}
-	app, err := streams.New(topology, streams.Config{ApplicationID: "minutes-" + from, Brokers: []string{address}, State: kept, SessionTimeout: session})
+	app, err := streams.New(topology, streams.Config{ApplicationID: "minutes-" + from, Brokers: []string{address}, State: engine, SessionTimeout: session})
 	if err != nil {
 		return err
 	}
@@ -45,12 +45,12 @@ func TestCatchUpTogether(t *testing.T) {
 		t.Skip("it kills processes")
 	}
 	address := subject.Address(t)
-	from, to := subject.Topic(t, address, partitions), subject.Topic(t, address, partitions)
+	from, to := subject.CreateTopic(t, address, partitions), subject.CreateTopic(t, address, partitions)
 	var counters []*counter
 	for range 3 { // two would part the work so that one reads the whole backlog
 		counters = append(counters, startProcess(t, address, t.TempDir(), from, to))
 	}
-	shareTasks(t, address, "minutes-"+from, len(counters))
+	awaitAssignments(t, address, "minutes-"+from, len(counters))
 
 	const minutes, distinct = 24 * 60, 20
 	day := time.Now().Add(-48 * time.Hour).Truncate(time.Minute)
@@ -102,8 +102,8 @@ func TestCatchUpTogether(t *testing.T) {
 	}
 }
 
-// shareTasks waits until so many processes have some.
-func shareTasks(t *testing.T, address, group string, processes int) {
+// awaitAssignments waits until so many processes have some.
+func awaitAssignments(t *testing.T, address, group string, processes int) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	if err != nil {

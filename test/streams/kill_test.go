@@ -21,15 +21,15 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// counterOf is the environment variable that makes the test program a counter: address, state, and the names of its topics. One with two topics counts
+// counterEnv is the environment variable that makes the test program a counter: address, state, and the names of its topics. One with two topics counts
 // minutes.
-const counterOf = "MOLDAU_TEST_COUNTER"
+const counterEnv = "MOLDAU_TEST_COUNTER"
 
 func TestMain(m *testing.M) {
 	var err error
-	switch words := strings.Fields(os.Getenv(counterOf)); len(words) {
+	switch words := strings.Fields(os.Getenv(counterEnv)); len(words) {
 	case 9:
-		err = countForEver(words[0], words[1], topics{words[2], words[3], words[4], words[5], words[6], words[7], words[8]})
+		err = runCounter(words[0], words[1], topics{words[2], words[3], words[4], words[5], words[6], words[7], words[8]})
 	case 4:
 		err = countMinutes(words[0], words[1], words[2], words[3])
 	default:
@@ -40,26 +40,26 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	application = "counter"
-	partitions  = 3
-	distinct    = 500 // words
-	each        = 60  // of every word
-	session     = 6 * time.Second
-	spread      = time.Hour     // of the times of lines
-	lateMax     = 2 * time.Hour // more than that
+	application   = "counter"
+	partitions    = 3
+	distinctWords = 500 // words
+	perWord       = 60  // of every word
+	session       = 6 * time.Second
+	spread        = time.Hour     // of the times of lines
+	lateMax       = 2 * time.Hour // more than that
 )
 
-// countForEver runs the topology of a counter, until SIGTERM.
-func countForEver(address, state string, of topics) error {
-	topology, err := of.topology()
+// runCounter runs the topology of a counter, until SIGTERM.
+func runCounter(address, state string, ts topics) error {
+	topology, err := ts.topology()
 	if err != nil {
 		return err
 	}
-	kept, err := disk.Open(state, disk.Options{})
+	engine, err := disk.Open(state, disk.Options{})
 	if err != nil {
 		return err
 	}
-	app, err := streams.New(topology, streams.Config{ApplicationID: application, Brokers: []string{address}, State: kept, SessionTimeout: session})
+	app, err := streams.New(topology, streams.Config{ApplicationID: application, Brokers: []string{address}, State: engine, SessionTimeout: session})
 	if err != nil {
 		return err
 	}
@@ -74,22 +74,22 @@ type counter struct {
 	env     string
 	state   string // the directory
 	command *exec.Cmd
-	said    *strings.Builder
+	stderr  *strings.Builder
 }
 
-func startCounter(t *testing.T, address string, of topics) *counter {
-	return startProcess(t, address, t.TempDir(), of.lines, of.marks, of.counts, of.minutes, of.pairs, of.looked, of.rows)
+func startCounter(t *testing.T, address string, ts topics) *counter {
+	return startProcess(t, address, t.TempDir(), ts.lines, ts.marks, ts.counts, ts.minutes, ts.pairs, ts.lookups, ts.rows)
 }
 
-// startProcess is told what counterOf is to say.
+// startProcess is told what counterEnv is to say.
 func startProcess(t *testing.T, words ...string) *counter {
-	c := &counter{t: t, env: counterOf + "=" + strings.Join(words, " "), state: words[1], said: &strings.Builder{}}
+	c := &counter{t: t, env: counterEnv + "=" + strings.Join(words, " "), state: words[1], stderr: &strings.Builder{}}
 	c.start()
 	t.Cleanup(func() {
 		c.kill()
 		if t.Failed() {
-			said := c.said.String()
-			t.Logf("the counter has said:\n%s", said[max(0, len(said)-6000):])
+			output := c.stderr.String()
+			t.Logf("the counter has said:\n%s", output[max(0, len(output)-6000):])
 		}
 	})
 	return c
@@ -99,7 +99,7 @@ func (c *counter) start() {
 	c.t.Helper()
 	c.command = exec.Command(os.Args[0], "-test.run=^$")
 	c.command.Env = append(os.Environ(), c.env)
-	c.command.Stderr = c.said
+	c.command.Stderr = c.stderr
 	if err := c.command.Start(); err != nil {
 		c.t.Fatal(err)
 	}
@@ -110,8 +110,8 @@ func (c *counter) kill() {
 	_ = c.command.Wait()
 }
 
-// end stops the process in good order, so that its disk has the last commit.
-func (c *counter) end() {
+// stop stops the process in good order, so that its disk has the last commit.
+func (c *counter) stop() {
 	signal(c.t, c.command.Process, syscall.SIGTERM)
 	_ = c.command.Wait() // a counter never ends with 0
 }
@@ -132,12 +132,12 @@ func TestKills(t *testing.T) {
 	}
 	b := subject.Start(t, t.TempDir())
 	faults := []fault{killCounter, killBroker, killCounter, killBoth, freezeCounter}
-	killAll(t, b.Address, ours{b}, append(faults, faults...)...)
+	runWithFaults(t, b.Address, moldauBroker{b}, append(faults, faults...)...)
 }
 
-type ours struct{ *subject.Broker }
+type moldauBroker struct{ *subject.Broker }
 
-func (b ours) Restart(t *testing.T) { b.Broker.Restart(t) }
+func (b moldauBroker) Restart(t *testing.T) { b.Broker.Restart(t) }
 
 // fault is what happens while lines are processed.
 type fault int
@@ -149,16 +149,16 @@ const (
 	freezeCounter // for longer than its session, with work in its hands
 )
 
-func killAll(t *testing.T, address string, b broker, faults ...fault) {
-	of := newTopics(t, address)
-	counters := []*counter{startCounter(t, address, of), startCounter(t, address, of)}
-	r := newReader(t, address, of.counts)
+func runWithFaults(t *testing.T, address string, b broker, faults ...fault) {
+	ts := newTopics(t, address)
+	counters := []*counter{startCounter(t, address, ts), startCounter(t, address, ts)}
+	r := newReader(t, address, ts.counts)
 	rounds := len(faults) + 2
-	all := &batch{t: t, address: address, of: of, rounds: rounds}
-	all.write(0)
+	load := &workload{t: t, address: address, topics: ts, rounds: rounds}
+	load.write(0)
 	for i, fault := range faults {
-		r.until(distinct * each * (2*i + 1) / (2 * rounds)) // about half of what is new
-		all.write(i + 1)
+		r.readUntilTotal(distinctWords * perWord * (2*i + 1) / (2 * rounds)) // about half of what is new
+		load.write(i + 1)
 		switch c := counters[i%2]; fault {
 		case killCounter:
 			c.kill()
@@ -173,16 +173,16 @@ func killAll(t *testing.T, address string, b broker, faults ...fault) {
 			c.start()
 		case freezeCounter:
 			signal(t, c.command.Process, syscall.SIGSTOP)
-			r.until(distinct * (each * (i + 2) / rounds))
+			r.readUntilTotal(distinctWords * (perWord * (i + 2) / rounds))
 			signal(t, c.command.Process, syscall.SIGCONT)
 		}
 	}
-	all.write(rounds - 1)
-	all.check(application)
+	load.write(rounds - 1)
+	load.check(application)
 	for _, c := range counters {
-		c.end()
+		c.stop()
 	}
-	checkStores(t, address, of, counters...)
+	checkStores(t, address, ts, counters...)
 }
 
 func signal(t *testing.T, p *os.Process, s syscall.Signal) {
@@ -194,12 +194,12 @@ func signal(t *testing.T, p *os.Process, s syscall.Signal) {
 
 func word(i int) string { return fmt.Sprintf("word-%d", i) }
 
-// fill writes the share of a round: each word as often as in others, in lines of some words, in any order, and at any time of an hour.
-func fill(t *testing.T, address, topic string, round, rounds int) (lines []*kgo.Record) {
+// produceLines writes the share of a round: each word as often as in others, in lines of some words, in any order, and at any time of an hour.
+func produceLines(t *testing.T, address, topic string, round, rounds int) (lines []*kgo.Record) {
 	t.Helper()
 	var all []string
-	for i := range distinct {
-		for range each*(round+1)/rounds - each*round/rounds {
+	for i := range distinctWords {
+		for range perWord*(round+1)/rounds - perWord*round/rounds {
 			all = append(all, word(i))
 		}
 	}
@@ -207,27 +207,27 @@ func fill(t *testing.T, address, topic string, round, rounds int) (lines []*kgo.
 	r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	for len(all) > 0 {
 		n := min(7, len(all))
-		lines = append(lines, &kgo.Record{Topic: topic, Key: fmt.Append(nil, round, "-", len(lines)), Value: []byte(strings.Join(all[:n], " ")), Timestamp: anyTime(r)})
+		lines = append(lines, &kgo.Record{Topic: topic, Key: fmt.Append(nil, round, "-", len(lines)), Value: []byte(strings.Join(all[:n], " ")), Timestamp: randomTime(r)})
 		all = all[n:]
 	}
 	produce(t, address, lines)
 	return lines
 }
 
-// mark writes a mark for each line, in another order.
-func mark(t *testing.T, address, topic string, lines []*kgo.Record) {
+// produceMarks writes a mark for each line, in another order.
+func produceMarks(t *testing.T, address, topic string, lines []*kgo.Record) {
 	t.Helper()
 	r := rand.New(rand.NewPCG(2, uint64(len(lines))))
 	marks := make([]*kgo.Record, len(lines))
 	for to, from := range r.Perm(len(lines)) {
-		marks[to] = &kgo.Record{Topic: topic, Key: lines[from].Key, Value: []byte(markOf(lines[from])), Timestamp: anyTime(r)}
+		marks[to] = &kgo.Record{Topic: topic, Key: lines[from].Key, Value: []byte(markOf(lines[from])), Timestamp: randomTime(r)}
 	}
 	produce(t, address, marks)
 }
 
 func markOf(line *kgo.Record) string { return "mark of " + string(line.Key) }
 
-func anyTime(r *rand.Rand) time.Time {
+func randomTime(r *rand.Rand) time.Time {
 	return time.Now().Add(-spread - time.Duration(r.Int64N(int64(spread)))).Truncate(time.Millisecond)
 }
 
@@ -262,8 +262,8 @@ func newReader(t *testing.T, address, topic string, opts ...kgo.Opt) *reader {
 	return &reader{t: t, client: client, topic: topic, counts: make(map[string]int64)}
 }
 
-// until reads until n words are counted.
-func (r *reader) until(n int) {
+// readUntilTotal reads until n words are counted.
+func (r *reader) readUntilTotal(n int) {
 	r.t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); r.total < n; {
 		if time.Now().After(deadline) {

@@ -16,12 +16,12 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestReturns: who is to come back is still a member when it has ended, and who is not has left. (S-111)
-func TestReturns(t *testing.T) {
+// TestRemainInGroup: who is to come back is still a member when it has ended, and who is not has left. (S-111)
+func TestRemainInGroup(t *testing.T) {
 	address := subject.Address(t)
 	members := func(name string) int {
 		var d struct{ Members []any }
-		out, _, code := subject.Command(t, "streams", "describe", name, "-o", "json", "-b", address)
+		out, _, code := subject.RunCommand(t, "streams", "describe", name, "-o", "json", "-b", address)
 		if code == 0 {
 			if err := json.Unmarshal([]byte(out), &d); err != nil {
 				t.Fatal(err)
@@ -30,14 +30,14 @@ func TestReturns(t *testing.T) {
 		return len(d.Members)
 	}
 	b := streams.NewBuilder()
-	streams.Source(b, subject.Topic(t, address, 1), serde.String, serde.String).ForEach(func(string, string) {})
+	streams.Source(b, subject.CreateTopic(t, address, 1), serde.String, serde.String).ForEach(func(string, string) {})
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, returns := range map[string]bool{"returns": true, "leaves": false} {
+	for name, remain := range map[string]bool{"returns": true, "leaves": false} {
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
-		app, err := streams.New(topology, streams.Config{ApplicationID: name, Brokers: []string{address}, Returns: returns, SessionTimeout: time.Minute,
+		app, err := streams.New(topology, streams.Config{ApplicationID: name, Brokers: []string{address}, RemainInGroup: remain, SessionTimeout: time.Minute,
 			OnStatus: func(s streams.Status) {
 				if s.Ready && len(s.Running) == 1 {
 					stop()
@@ -52,24 +52,24 @@ func TestReturns(t *testing.T) {
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			t.Fatalf("%s: it does not work after a minute", name)
 		}
-		if n := members(name); (n == 1) != returns {
+		if n := members(name); (n == 1) != remain {
 			t.Errorf("%s: there are %d members", name, n)
 		}
 	}
 }
 
-// TestOneNameEach: of two processes with the same name the newer one stays, and the other is told why it has to go.
-func TestOneNameEach(t *testing.T) {
+// TestDuplicateInstanceID: of two processes with the same name the newer one stays, and the other is told why it has to go.
+func TestDuplicateInstanceID(t *testing.T) {
 	address := subject.Address(t)
 	b := streams.NewBuilder()
-	streams.Source(b, subject.Topic(t, address, 1), serde.String, serde.String).ForEach(func(string, string) {})
+	streams.Source(b, subject.CreateTopic(t, address, 1), serde.String, serde.String).ForEach(func(string, string) {})
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 2)
 	for range 2 {
-		app, err := streams.New(topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}, Instance: "twin"})
+		app, err := streams.New(topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}, InstanceID: "twin"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -77,7 +77,7 @@ func TestOneNameEach(t *testing.T) {
 	}
 	select {
 	case err := <-ended:
-		if err == nil || !strings.Contains(err.Error(), "another process of application TestOneNameEach has the name twin") {
+		if err == nil || !strings.Contains(err.Error(), "another process of application TestDuplicateInstanceID has the name twin") {
 			t.Errorf("it ended with: %v", err)
 		}
 	case <-time.After(time.Minute):
@@ -89,16 +89,16 @@ func TestOneNameEach(t *testing.T) {
 func TestReplication(t *testing.T) {
 	address := subject.Address(t)
 	for topic, add := range map[string]func(streams.Stream[string, string]){
-		"counts-changelog":    func(s streams.Stream[string, string]) { s.GroupByKey().Count(streams.Store("counts")) },
+		"counts-changelog":    func(s streams.Stream[string, string]) { s.GroupByKey().Count(streams.Materialized("counts")) },
 		"between-repartition": func(s streams.Stream[string, string]) { s.Repartition(streams.Named("between")) },
 	} {
 		b := streams.NewBuilder()
-		add(streams.Source(b, subject.Topic(t, address, 1), serde.String, serde.String))
+		add(streams.Source(b, subject.CreateTopic(t, address, 1), serde.String, serde.String))
 		topology, err := b.Build()
 		if err != nil {
 			t.Fatal(err)
 		}
-		app, err := streams.New(topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}, Replication: 100})
+		app, err := streams.New(topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}, ReplicationFactor: 100})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -111,41 +111,41 @@ func TestReplication(t *testing.T) {
 	}
 }
 
-// TestMovedNumbers: a topology with an operator in front of a store without a name is refused, until the application is reset. (S-94)
-func TestMovedNumbers(t *testing.T) {
+// TestShiftedNames: a topology with an operator in front of a store without a name is refused, until the application is reset. (S-94)
+func TestShiftedNames(t *testing.T) {
 	address := subject.Address(t)
-	from := subject.Topic(t, address, 1)
+	from := subject.CreateTopic(t, address, 1)
 	counted := make(chan int64, 10)
-	start := func(more int) *worker {
+	start := func(extraOperators int) *instance {
 		b := streams.NewBuilder()
 		in := streams.Source(b, from, serde.String, serde.String)
-		for range more {
+		for range extraOperators {
 			in = in.Peek(func(_, _ string) {})
 		}
-		streams.GroupBy(in, func(_, v string) string { return v }).Count().Changes().ForEach(func(_ string, n int64) { counted <- n })
+		streams.GroupBy(in, func(_, v string) string { return v }).Count().ToStream().ForEach(func(_ string, n int64) { counted <- n })
 		topology, err := b.Build()
 		if err != nil {
 			t.Fatal(err)
 		}
-		return startWorker(t, topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}})
+		return startInstance(t, topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}})
 	}
 	produce(t, address, []*kgo.Record{{Topic: from, Value: []byte("a")}})
-	for more := range 2 {
-		app := start(more)
+	for version := range 2 {
+		app := start(version)
 		select {
 		case n := <-counted:
 			if n != 1 {
 				t.Errorf("it is counted %d times", n)
 			}
-		case err := <-app.ended:
-			t.Fatalf("version %d ended with: %v", more, err)
+		case err := <-app.done:
+			t.Fatalf("version %d ended with: %v", version, err)
 		}
-		app.end(t)
-		if err := <-start(more + 1).ended; err == nil || !strings.Contains(err.Error(), "moldau streams reset "+t.Name()) {
+		app.shutdown(t)
+		if err := <-start(version + 1).done; err == nil || !strings.Contains(err.Error(), "moldau streams reset "+t.Name()) {
 			t.Errorf("with an operator more it ended with: %v", err)
 		}
-		if _, said, code := subject.Command(t, "streams", "reset", t.Name(), "-b", address); code != 0 {
-			t.Fatal(said)
+		if _, stderr, code := subject.RunCommand(t, "streams", "reset", t.Name(), "-b", address); code != 0 {
+			t.Fatal(stderr)
 		}
 	}
 }

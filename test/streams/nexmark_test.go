@@ -43,24 +43,24 @@ func TestNexmark(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := startWorker(t, topology, streams.Config{ApplicationID: "nexmark", Brokers: []string{address}, Workers: 3})
-	answers := plain.Answers(m)
+	w := startInstance(t, topology, streams.Config{ApplicationID: "nexmark", Brokers: []string{address}, Workers: 3})
+	want := plain.Results(m)
 	for _, query := range nexmark.Queries {
-		difference := func(records []plain.Record) string { return plain.Difference(query, records, answers[query]) }
+		difference := func(records []plain.Record) string { return plain.Difference(query, records, want[query]) }
 		if query == 12 { // when bids arrive is not known, but how many there are
-			difference = func(records []plain.Record) string { return missing(records, len(m.Bids)) }
+			difference = func(records []plain.Record) string { return missingBids(records, len(m.Bids)) }
 		}
 		readUntil(t, address, fmt.Sprint("q", query), difference)
 	}
-	w.end(t)
+	w.shutdown(t)
 }
 
 // send writes events with their times and ids.
-func send[E any](t *testing.T, client *kgo.Client, topic string, events []E, of func(E) (id, at int64)) {
+func send[E any](t *testing.T, client *kgo.Client, topic string, events []E, keyAndTime func(E) (id, at int64)) {
 	t.Helper()
 	var records []*kgo.Record
 	for _, e := range events {
-		id, at := of(e)
+		id, at := keyAndTime(e)
 		key, _ := serde.Int64.Append(nil, id) // which never fails
 		value, err := json.Marshal(e)
 		if err != nil {
@@ -83,23 +83,23 @@ func readUntil(t *testing.T, address, topic string, difference func([]plain.Reco
 	}
 	defer client.Close()
 	var records []plain.Record
-	what := "nothing was read"
-	for deadline := time.Now().Add(2 * time.Minute); what != ""; {
+	diff := "nothing was read"
+	for deadline := time.Now().Add(2 * time.Minute); diff != ""; {
 		if time.Now().After(deadline) {
-			t.Error(what)
+			t.Error(diff)
 			return
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		client.PollFetches(ctx).EachRecord(func(r *kgo.Record) { records = append(records, plain.Record{Key: r.Key, Value: r.Value}) })
 		cancel()
 		if len(records) > 0 {
-			what = difference(records)
+			diff = difference(records)
 		}
 	}
 }
 
-// missing tells how many bids are not in the last counts of the keys.
-func missing(records []plain.Record, bids int) string {
+// missingBids tells how many bids are not in the last counts of the keys.
+func missingBids(records []plain.Record, bids int) string {
 	counts := make(map[string]int64)
 	for _, r := range records {
 		counts[string(r.Key)] = int64(binary.BigEndian.Uint64(r.Value))

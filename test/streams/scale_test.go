@@ -9,32 +9,32 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// worker is an application within the test.
-type worker struct {
-	app   *streams.App
-	stop  context.CancelFunc
-	ended chan error
+// instance is an application within the test.
+type instance struct {
+	app  *streams.App
+	stop context.CancelFunc
+	done chan error
 }
 
-func startWorker(t *testing.T, topology *streams.Topology, config streams.Config) *worker {
+func startInstance(t *testing.T, topology *streams.Topology, config streams.Config) *instance {
 	t.Helper()
 	app, err := streams.New(topology, config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	w := &worker{app, stop, make(chan error, 1)}
-	go func() { w.ended <- app.Run(ctx) }() // ends with ctx, at the latest in end
+	w := &instance{app, stop, make(chan error, 1)}
+	go func() { w.done <- app.Run(ctx) }() // ends with ctx, at the latest in end
 	t.Cleanup(stop)
 	return w
 }
 
-// end stops the application as a signal would, and waits.
-func (w *worker) end(t *testing.T) {
+// shutdown stops the application as a signal would, and waits.
+func (w *instance) shutdown(t *testing.T) {
 	t.Helper()
 	w.stop()
 	select {
-	case err := <-w.ended:
+	case err := <-w.done:
 		if err != nil {
 			t.Errorf("an application that was stopped says %v", err)
 		}
@@ -53,38 +53,38 @@ func TestScale(t *testing.T) {
 }
 
 func scale(t *testing.T, address string) {
-	of := newTopics(t, address)
-	topology, err := of.topology()
+	ts := newTopics(t, address)
+	topology, err := ts.topology()
 	if err != nil {
 		t.Fatal(err)
 	}
-	config := streams.Config{ApplicationID: "scale-" + of.lines, Brokers: []string{address}, SessionTimeout: 5 * time.Minute, Workers: 2}
-	r := newReader(t, address, of.counts)
-	var workers []*worker
+	config := streams.Config{ApplicationID: "scale-" + ts.lines, Brokers: []string{address}, SessionTimeout: 5 * time.Minute, Workers: 2}
+	r := newReader(t, address, ts.counts)
+	var instances []*instance
 	const rounds = 8
-	all := &batch{t: t, address: address, of: of, rounds: rounds}
+	load := &workload{t: t, address: address, topics: ts, rounds: rounds}
 	for i := range rounds {
 		if i < 4 {
-			workers = append(workers, startWorker(t, topology, config))
+			instances = append(instances, startInstance(t, topology, config))
 		} else if i < 7 {
-			workers[0].end(t)
-			workers = workers[1:]
+			instances[0].shutdown(t)
+			instances = instances[1:]
 		}
 		if i == 3 { // else the first could do all before the others have joined
-			awaitTasks(t, workers)
+			awaitTasks(t, instances)
 		}
-		all.write(i)
-		r.until(distinct * (each * (i + 1) / rounds))
+		load.write(i)
+		r.readUntilTotal(distinctWords * (perWord * (i + 1) / rounds))
 	}
-	all.check(config.ApplicationID)
-	workers[0].end(t)
+	load.check(config.ApplicationID)
+	instances[0].shutdown(t)
 }
 
 // awaitTasks waits until each works on some task.
-func awaitTasks(t *testing.T, workers []*worker) {
+func awaitTasks(t *testing.T, instances []*instance) {
 	t.Helper()
 	deadline := time.Now().Add(time.Minute)
-	for _, w := range workers {
+	for _, w := range instances {
 		for s := w.app.Status(); !s.Ready || len(s.Running) == 0; s = w.app.Status() {
 			if time.Now().After(deadline) {
 				t.Fatalf("a process does not get to work: %+v", s)

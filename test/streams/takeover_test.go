@@ -22,22 +22,22 @@ func TestTakeOver(t *testing.T) {
 	}
 	classPath, err := peers.StreamsClassPath()
 	if err != nil {
-		peers.Absent(t, err)
+		peers.SkipOrFail(t, err)
 	}
 	address := subject.Address(t)
-	from, to, toMinutes := subject.Topic(t, address, partitions), subject.Topic(t, address, partitions), subject.Topic(t, address, partitions)
-	r, ofMinutes := newReader(t, address, to), newReader(t, address, toMinutes)
+	from, to, toMinutes := subject.CreateTopic(t, address, partitions), subject.CreateTopic(t, address, partitions), subject.CreateTopic(t, address, partitions)
+	r, minuteReader := newReader(t, address, to), newReader(t, address, toMinutes)
 	minutes := make(map[string]int64)
 	count := func(part int) {
-		countWords(minutes, fill(t, address, from, part, 3))
-		r.until(distinct * (each * (part + 1) / 3))
-		ofMinutes.until(r.total)
+		countWords(minutes, produceLines(t, address, from, part, 3))
+		r.readUntilTotal(distinctWords * (perWord * (part + 1) / 3))
+		minuteReader.readUntilTotal(r.total)
 	}
 	java := func(part int) {
 		c := exec.Command("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classPath, "testdata/Count.java",
 			address, "take-"+from, from, to, toMinutes, t.TempDir())
-		said := &strings.Builder{}
-		c.Stderr = said
+		stderr := &strings.Builder{}
+		c.Stderr = stderr
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +45,7 @@ func TestTakeOver(t *testing.T) {
 			signal(t, c.Process, syscall.SIGTERM)
 			_ = c.Wait() // Java calls a signal a failure
 			if t.Failed() {
-				t.Logf("Java has said:\n%s", said.String())
+				t.Logf("Java has said:\n%s", stderr.String())
 			}
 		}()
 		count(part)
@@ -53,39 +53,39 @@ func TestTakeOver(t *testing.T) {
 	java(0)
 
 	config := streams.Config{ApplicationID: "take-" + from, Brokers: []string{address}}
-	topology := func(more bool) *streams.Topology {
+	topology := func(extraOperator bool) *streams.Topology {
 		b := streams.NewBuilder()
 		words := streams.FlatMapValues(streams.Source(b, from, serde.String, serde.String), strings.FieldsSeq)
-		if more {
+		if extraOperator {
 			words = words.Peek(func(_, _ string) {})
 		}
 		grouped := streams.GroupBy(words, func(_, w string) string { return w })
-		grouped.Count().Changes().To(to)
-		streams.CountWindows(grouped, streams.Tumbling(time.Minute, streams.Grace(lateMax))).Changes().To(toMinutes)
+		grouped.Count().ToStream().To(to)
+		streams.CountWindows(grouped, streams.Tumbling(time.Minute, streams.Grace(lateMax))).ToStream().To(toMinutes)
 		topology, err := b.Build()
 		if err != nil {
 			t.Fatal(err)
 		}
 		return topology
 	}
-	ours := startWorker(t, topology(false), config)
+	ours := startInstance(t, topology(false), config)
 	count(1)
-	ours.end(t)
+	ours.shutdown(t)
 
 	java(2)
-	moved, err := streams.New(topology(true), config)
+	shifted, err := streams.New(topology(true), config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := moved.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "KSTREAM-AGGREGATE-STATE-STORE-0000000003 is KSTREAM-AGGREGATE-STATE-STORE-0000000004 now") {
+	if err := shifted.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "KSTREAM-AGGREGATE-STATE-STORE-0000000003 is KSTREAM-AGGREGATE-STATE-STORE-0000000004 now") {
 		t.Errorf("with an operator in front it ends with: %v", err)
 	}
 	for word, n := range r.counts {
-		if n != each {
+		if n != perWord {
 			t.Errorf("%s is counted %d times", word, n)
 		}
 	}
-	if !maps.Equal(ofMinutes.counts, minutes) {
-		t.Errorf("words are counted in %d minutes, and some not as often as they were there: %v", len(ofMinutes.counts), ofMinutes.counts)
+	if !maps.Equal(minuteReader.counts, minutes) {
+		t.Errorf("words are counted in %d minutes, and some not as often as they were there: %v", len(minuteReader.counts), minuteReader.counts)
 	}
 }

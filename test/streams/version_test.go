@@ -13,14 +13,14 @@ func TestVersion1(t *testing.T) {
 		t.Skip("it kills brokers")
 	}
 	b := subject.Start(t, t.TempDir())
-	b.OldTransactions(t)
-	of := newTopics(t, b.Address)
-	c := startCounter(t, b.Address, of)
-	out := newReader(t, b.Address, of.counts)
+	b.UseTransactionsV1(t)
+	ts := newTopics(t, b.Address)
+	c := startCounter(t, b.Address, ts)
+	out := newReader(t, b.Address, ts.counts)
 	const rounds = 3
 	for i := range rounds {
-		fill(t, b.Address, of.lines, i, rounds)
-		out.until(distinct * each * (2*i + 1) / (2 * rounds))
+		produceLines(t, b.Address, ts.lines, i, rounds)
+		out.readUntilTotal(distinctWords * perWord * (2*i + 1) / (2 * rounds))
 		if i == 0 {
 			c.kill()
 			c.start()
@@ -29,9 +29,9 @@ func TestVersion1(t *testing.T) {
 			b.Restart(t)
 		}
 	}
-	out.until(distinct * each)
+	out.readUntilTotal(distinctWords * perWord)
 	for word, n := range out.counts {
-		if n != each {
+		if n != perWord {
 			t.Errorf("%s is counted %d times", word, n)
 		}
 	}

@@ -27,13 +27,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Foreign is the address of the broker that is given from outside, "" when there is none.
-func Foreign() string { return os.Getenv("MOLDAU_TEST_BOOTSTRAP") }
+// ExternalAddress is the address of the broker that is given from outside, "" when there is none.
+func ExternalAddress() string { return os.Getenv("MOLDAU_TEST_BOOTSTRAP") }
 
-// OnlyOurs skips a test that starts, kills or looks into the broker, when that is given from outside.
-func OnlyOurs(t testing.TB) {
+// SkipIfExternal skips a test that starts, kills or looks into the broker, when that is given from outside.
+func SkipIfExternal(t testing.TB) {
 	t.Helper()
-	if a := Foreign(); a != "" {
+	if a := ExternalAddress(); a != "" {
 		t.Skipf("this test needs a broker of its own, and MOLDAU_TEST_BOOTSTRAP says %s", a)
 	}
 }
@@ -89,7 +89,7 @@ func Main(m *testing.M) int {
 	if shared.broker != nil {
 		shared.broker.kill()
 		if code != 0 {
-			fmt.Printf("the end of the broker's log:\n%s\n", shared.broker.log.tail())
+			fmt.Printf("the end of the broker's log:\n%s\n", shared.broker.output.tail())
 		}
 		_ = os.RemoveAll(shared.broker.Dir) // a temporary directory
 	}
@@ -102,7 +102,7 @@ func Main(m *testing.M) int {
 // Address returns where the broker under test serves: the one from outside, or one that the tests of a program share.
 func Address(t testing.TB) string {
 	t.Helper()
-	if a := Foreign(); a != "" {
+	if a := ExternalAddress(); a != "" {
 		return a
 	}
 	shared.Lock()
@@ -128,30 +128,30 @@ type Broker struct {
 	Address string // host:port; stays the same over restarts
 	Dir     string // log.dirs
 
-	set     []string
+	configs []string
 	command *exec.Cmd
 	exited  chan struct{}
-	log     *log
+	output  *outputBuffer
 }
 
 // Start runs a Moldau on dir for the length of the test, with more settings, key=value each.
-func Start(t testing.TB, dir string, set ...string) *Broker {
+func Start(t testing.TB, dir string, configs ...string) *Broker {
 	t.Helper()
-	OnlyOurs(t)
-	b, err := launch(dir, set)
+	SkipIfExternal(t)
+	b, err := launch(dir, configs)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		b.kill()
 		if t.Failed() {
-			t.Logf("the end of the broker's log:\n%s", b.log.tail())
+			t.Logf("the end of the broker's log:\n%s", b.output.tail())
 		}
 	})
 	return b
 }
 
-func launch(dir string, set []string) (*Broker, error) {
+func launch(dir string, configs []string) (*Broker, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -160,26 +160,26 @@ func launch(dir string, set []string) (*Broker, error) {
 	if err := l.Close(); err != nil {
 		return nil, err
 	}
-	b := &Broker{Address: address, Dir: dir, set: set, log: &log{}}
-	return b, b.run()
+	b := &Broker{Address: address, Dir: dir, configs: configs, output: &outputBuffer{}}
+	return b, b.startProcess()
 }
 
 // startTimeout bounds the time from the start of the process to an open port. It is far more than is promised: the
 // machine may be busy.
 const startTimeout = 20 * time.Second
 
-func (b *Broker) run() error {
+func (b *Broker) startProcess() error {
 	path, err := binary()
 	if err != nil {
 		return err
 	}
 	args := []string{"serve"}
-	for _, kv := range append([]string{"listeners=PLAINTEXT://" + b.Address, "log.dirs=" + b.Dir, "moldau.http.listener="}, b.set...) {
+	for _, kv := range append([]string{"listeners=PLAINTEXT://" + b.Address, "log.dirs=" + b.Dir, "moldau.http.listener="}, b.configs...) {
 		args = append(args, "--set", kv)
 	}
 	b.command = exec.Command(path, args...)
 	b.command.Env = environment()
-	b.command.Stdout, b.command.Stderr = b.log, b.log
+	b.command.Stdout, b.command.Stderr = b.output, b.output
 	if err := b.command.Start(); err != nil {
 		return fmt.Errorf("start moldau: %w", err)
 	}
@@ -190,19 +190,19 @@ func (b *Broker) run() error {
 		_ = command.Wait() // how it ended stands in its log
 		close(exited)
 	}()
-	for begun := time.Now(); time.Since(begun) < startTimeout; time.Sleep(2 * time.Millisecond) {
+	for start := time.Now(); time.Since(start) < startTimeout; time.Sleep(2 * time.Millisecond) {
 		c, err := net.Dial("tcp", b.Address)
 		if err == nil {
 			return c.Close()
 		}
 		select {
 		case <-exited:
-			return fmt.Errorf("moldau has stopped before its port was open:\n%s", b.log.tail())
+			return fmt.Errorf("moldau has stopped before its port was open:\n%s", b.output.tail())
 		default:
 		}
 	}
 	b.kill()
-	return fmt.Errorf("moldau has not opened its port in %v:\n%s", startTimeout, b.log.tail())
+	return fmt.Errorf("moldau has not opened its port in %v:\n%s", startTimeout, b.output.tail())
 }
 
 // environment is ours without the variables that the broker would take for its configuration.
@@ -229,24 +229,24 @@ func (b *Broker) Stop(t testing.TB) {
 	select {
 	case <-b.exited:
 	case <-time.After(30 * time.Second):
-		t.Fatalf("moldau does not stop within 30 s:\n%s", b.log.tail())
+		t.Fatalf("moldau does not stop within 30 s:\n%s", b.output.tail())
 	}
 	if code := b.command.ProcessState.ExitCode(); code != 0 {
-		t.Errorf("moldau ended with exit code %d after SIGTERM:\n%s", code, b.log.tail())
+		t.Errorf("moldau ended with exit code %d after SIGTERM:\n%s", code, b.output.tail())
 	}
 }
 
 // Restart runs the broker again, on the same address and directory, after Kill or Stop, with more settings.
-func (b *Broker) Restart(t testing.TB, set ...string) {
+func (b *Broker) Restart(t testing.TB, configs ...string) {
 	t.Helper()
-	b.set = append(b.set, set...)
-	if err := b.run(); err != nil {
+	b.configs = append(b.configs, configs...)
+	if err := b.startProcess(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// OldTransactions has transactions be of version 1 from now on.
-func (b *Broker) OldTransactions(t testing.TB) {
+// UseTransactionsV1 has transactions be of version 1 from now on.
+func (b *Broker) UseTransactionsV1(t testing.TB) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address))
 	if err != nil {
@@ -256,9 +256,9 @@ func (b *Broker) OldTransactions(t testing.TB) {
 	r := kmsg.NewPtrUpdateFeaturesRequest()
 	const safeDowngrade = 2
 	r.FeatureUpdates = append(r.FeatureUpdates, kmsg.UpdateFeaturesRequestFeatureUpdate{Feature: "transaction.version", MaxVersionLevel: 1, UpgradeType: safeDowngrade})
-	answer, err := r.RequestWith(t.Context(), client)
+	resp, err := r.RequestWith(t.Context(), client)
 	if err == nil {
-		err = kerr.ErrorForCode(answer.ErrorCode)
+		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -277,13 +277,13 @@ func (b *Broker) Alive() bool {
 
 // Output is all that the broker has printed, over its restarts.
 func (b *Broker) Output() string {
-	b.log.mu.Lock()
-	defer b.log.mu.Unlock()
-	return b.log.text.String()
+	b.output.mu.Lock()
+	defer b.output.mu.Unlock()
+	return b.output.text.String()
 }
 
 // RSS is the memory of the process in bytes, now and at its highest; it needs Linux.
-func (b *Broker) RSS() (now, highest int64, err error) {
+func (b *Broker) RSS() (current, peak int64, err error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.command.Process.Pid))
 	if err != nil {
 		return 0, 0, err
@@ -297,19 +297,19 @@ func (b *Broker) RSS() (now, highest int64, err error) {
 		kib, _ := strconv.ParseInt(string(f[0]), 10, 64)
 		switch string(name) {
 		case "VmRSS":
-			now = kib << 10
+			current = kib << 10
 		case "VmHWM":
-			highest = kib << 10
+			peak = kib << 10
 		}
 	}
-	if highest == 0 {
+	if peak == 0 {
 		return 0, 0, errors.New("no VmHWM in the process's status")
 	}
-	return now, highest, nil
+	return current, peak, nil
 }
 
-// Program is another command of the binary under test, to be started.
-func Program(t testing.TB, ctx context.Context, args ...string) *exec.Cmd {
+// NewCommand is another command of the binary under test, to be started.
+func NewCommand(t testing.TB, ctx context.Context, args ...string) *exec.Cmd {
 	t.Helper()
 	path, err := binary()
 	if err != nil {
@@ -320,12 +320,12 @@ func Program(t testing.TB, ctx context.Context, args ...string) *exec.Cmd {
 	return c
 }
 
-// Command runs another command of the binary under test, to its end.
-func Command(t testing.TB, args ...string) (stdout, stderr string, code int) {
+// RunCommand runs another command of the binary under test, to its end.
+func RunCommand(t testing.TB, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	c := Program(t, ctx, args...)
+	c := NewCommand(t, ctx, args...)
 	var out, errs bytes.Buffer
 	c.Stdout, c.Stderr = &out, &errs
 	err := c.Run()
@@ -335,8 +335,8 @@ func Command(t testing.TB, args ...string) (stdout, stderr string, code int) {
 	return out.String(), errs.String(), c.ProcessState.ExitCode()
 }
 
-// Topic creates a topic with a name of its own, with configuration key=value each, and returns the name.
-func Topic(t testing.TB, address string, partitions int32, config ...string) string {
+// CreateTopic creates a topic with a name of its own, with configuration key=value each, and returns the name.
+func CreateTopic(t testing.TB, address string, partitions int32, config ...string) string {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	if err != nil {
@@ -346,13 +346,13 @@ func Topic(t testing.TB, address string, partitions int32, config ...string) str
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	name := strings.NewReplacer("/", "-", " ", "_", "#", "_").Replace(t.Name()) + "-" + strconv.FormatInt(time.Now().UnixNano(), 36)
-	set := map[string]*string{}
+	configs := map[string]*string{}
 	for _, kv := range config {
 		k, v, _ := strings.Cut(kv, "=")
-		set[k] = &v
+		configs[k] = &v
 	}
 	admin := kadm.NewClient(client)
-	if _, err := admin.CreateTopic(ctx, partitions, 1, set, name); err != nil {
+	if _, err := admin.CreateTopic(ctx, partitions, 1, configs, name); err != nil {
 		t.Fatalf("create topic %s: %v", name, err)
 	}
 	for { // Apache Kafka answers before each broker knows the topic
@@ -367,19 +367,19 @@ func Topic(t testing.TB, address string, partitions int32, config ...string) str
 	}
 }
 
-// log keeps what a process prints.
-type log struct {
+// outputBuffer keeps what a process prints.
+type outputBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (l *log) Write(p []byte) (int, error) {
+func (l *outputBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(p)
 }
 
-func (l *log) tail() string {
+func (l *outputBuffer) tail() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b := l.text.Bytes()

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Volume mounts a file system of its own, of so many MiB, for the length of the test.
-func Volume(t *testing.T, mebibytes int) string {
+// MountVolume mounts a file system of its own, of so many MiB, for the length of the test.
+func MountVolume(t *testing.T, mebibytes int) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", mebibytes)); err != nil {
@@ -24,8 +24,8 @@ func Volume(t *testing.T, mebibytes int) string {
 	return dir
 }
 
-// Fill leaves no byte of a volume free, until the file that it returns is removed.
-func Fill(t *testing.T, volume string) (file string) {
+// FillVolume leaves no byte of a volume free, until the file that it returns is removed.
+func FillVolume(t *testing.T, volume string) (file string) {
 	t.Helper()
 	file = filepath.Join(volume, "somebody-elses-file")
 	f, err := os.Create(file)

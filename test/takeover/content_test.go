@@ -16,15 +16,15 @@ import (
 	"github.com/moldau/moldau/test/peers"
 )
 
-// topicSet is a topic with its partitions and configuration.
-type topicSet struct {
+// topicSpec is a topic with its partitions and configuration.
+type topicSpec struct {
 	name       string
 	partitions int32
 	config     map[string]string
 }
 
 // topics are what the tests write to.
-var topics = []topicSet{
+var topics = []topicSpec{
 	{"plain", 3, map[string]string{"segment.bytes": "1048576", "retention.ms": "-1"}},
 	{"transactions", 2, nil},
 	{"keyed", 1, map[string]string{"cleanup.policy": "compact", "segment.bytes": "1048576", "min.cleanable.dirty.ratio": "0.01"}},
@@ -32,8 +32,8 @@ var topics = []topicSet{
 	{"empty", 2, nil},
 }
 
-// seen is one record as a consumer gets it.
-type seen struct {
+// consumedRecord is one record as a consumer gets it.
+type consumedRecord struct {
 	offset    int64
 	timestamp int64
 	key       string
@@ -43,9 +43,9 @@ type seen struct {
 }
 
 // content is the records of each partition, in the order of offsets.
-type content map[string]map[int32][]seen
+type content map[string]map[int32][]consumedRecord
 
-func client(t *testing.T, address string, opts ...kgo.Opt) *kgo.Client {
+func newClient(t *testing.T, address string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(address), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchMaxBytes(32 << 10), kgo.ProducerLinger(0)}, opts...)...)
@@ -65,10 +65,10 @@ func send(t *testing.T, c *kgo.Client, records ...*kgo.Record) {
 	}
 }
 
-// create makes the topics.
-func create(t *testing.T, address string) {
+// createTopics makes the topics.
+func createTopics(t *testing.T, address string) {
 	t.Helper()
-	admin := kadm.NewClient(client(t, address))
+	admin := kadm.NewClient(newClient(t, address))
 	for _, topic := range topics {
 		set := map[string]*string{}
 		for k, v := range topic.config {
@@ -82,13 +82,13 @@ func create(t *testing.T, address string) {
 
 var codecs = []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()}
 
-// write appends to every topic but the empty one: batches in all codecs, over several segments. Transactions only where the
+// writeRecords appends to every topic but the empty one: batches in all codecs, over several segments. Transactions only where the
 // broker has them.
-func write(t *testing.T, address string, round int, transactions bool) {
+func writeRecords(t *testing.T, address string, round int, transactions bool) {
 	t.Helper()
 	random := rand.New(rand.NewPCG(uint64(round), 1))
 	for i, codec := range codecs {
-		c := client(t, address, kgo.ProducerBatchCompression(codec))
+		c := newClient(t, address, kgo.ProducerBatchCompression(codec))
 		var records []*kgo.Record
 		for n := range 1200 {
 			value := make([]byte, 1000)
@@ -110,7 +110,7 @@ func write(t *testing.T, address string, round int, transactions bool) {
 	if !transactions {
 		return
 	}
-	c := client(t, address, kgo.TransactionalID("mover"), kgo.ProducerBatchCompression(kgo.Lz4Compression()))
+	c := newClient(t, address, kgo.TransactionalID("mover"), kgo.ProducerBatchCompression(kgo.Lz4Compression()))
 	for n := range 10 {
 		if err := c.BeginTransaction(); err != nil {
 			t.Fatal(err)
@@ -122,12 +122,12 @@ func write(t *testing.T, address string, round int, transactions bool) {
 	}
 }
 
-// trim deletes the records of the topic trimmed below an offset.
-func trim(t *testing.T, address string, to int64) {
+// deleteRecords deletes the records of the topic trimmed below an offset.
+func deleteRecords(t *testing.T, address string, to int64) {
 	t.Helper()
 	var offsets kadm.Offsets
 	offsets.Add(kadm.Offset{Topic: "trimmed", Partition: 0, At: to, LeaderEpoch: -1})
-	got, err := kadm.NewClient(client(t, address)).DeleteRecords(t.Context(), offsets)
+	got, err := kadm.NewClient(newClient(t, address)).DeleteRecords(t.Context(), offsets)
 	if err == nil {
 		err = got.Error()
 	}
@@ -136,15 +136,15 @@ func trim(t *testing.T, address string, to int64) {
 	}
 }
 
-// read reads everything, as committed or with what was aborted and the markers.
-func read(t *testing.T, address string, committed bool) content {
+// readAll reads everything, as committed or with what was aborted and the markers.
+func readAll(t *testing.T, address string, committed bool) content {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	admin := kadm.NewClient(client(t, address))
+	admin := kadm.NewClient(newClient(t, address))
 	got := content{}
 	for _, topic := range topics {
-		got[topic.name] = map[int32][]seen{}
+		got[topic.name] = map[int32][]consumedRecord{}
 		ends, err := admin.ListEndOffsets(ctx, topic.name)
 		if err == nil {
 			err = ends.Error()
@@ -164,7 +164,7 @@ func read(t *testing.T, address string, committed bool) content {
 	return got
 }
 
-func readPartition(t *testing.T, ctx context.Context, address, topic string, p int32, from, to int64, committed bool) (list []seen) {
+func readPartition(t *testing.T, ctx context.Context, address, topic string, p int32, from, to int64, committed bool) (list []consumedRecord) {
 	t.Helper()
 	if from == to {
 		return nil
@@ -185,31 +185,31 @@ func readPartition(t *testing.T, ctx context.Context, address, topic string, p i
 			t.Fatalf("read %s-%d at offset %d of %d: %v", topic, p, at, to, err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
-			list = append(list, seen{r.Offset, r.Timestamp.UnixMilli(), string(r.Key), string(r.Value), fmt.Sprint(r.Headers), r.Attrs.IsControl()})
+			list = append(list, consumedRecord{r.Offset, r.Timestamp.UnixMilli(), string(r.Key), string(r.Value), fmt.Sprint(r.Headers), r.Attrs.IsControl()})
 			at = r.Offset + 1
 		})
 	}
 	return list
 }
 
-// compare complains where a partition does not begin with what is wanted, record by record. Of the compacted topic, which
+// checkContent complains where a partition does not begin with what is wanted, record by record. Of the compacted topic, which
 // may lose records at any time, the latest value of each key counts, and that nothing is in it that was never written.
-func compare(t *testing.T, when string, got, want content) {
+func checkContent(t *testing.T, stage string, got, want content) {
 	t.Helper()
 	for topic, partitions := range want {
 		for p, records := range partitions {
 			have := got[topic][p]
 			if topic == "keyed" {
-				compareKeyed(t, when, have, records)
+				checkCompacted(t, stage, have, records)
 				continue
 			}
 			if len(have) < len(records) {
-				t.Errorf("%s: %s-%d has %d records, want at least %d", when, topic, p, len(have), len(records))
+				t.Errorf("%s: %s-%d has %d records, want at least %d", stage, topic, p, len(have), len(records))
 				continue
 			}
 			for i, r := range records {
 				if have[i] != r {
-					t.Errorf("%s: record %d of %s-%d is %.120v, want %.120v", when, i, topic, p, have[i], r)
+					t.Errorf("%s: record %d of %s-%d is %.120v, want %.120v", stage, i, topic, p, have[i], r)
 					break
 				}
 			}
@@ -217,47 +217,47 @@ func compare(t *testing.T, when string, got, want content) {
 	}
 }
 
-func compareKeyed(t *testing.T, when string, have, want []seen) {
+func checkCompacted(t *testing.T, stage string, have, want []consumedRecord) {
 	t.Helper()
-	latest := map[string]seen{}
-	known := map[int64]seen{}
+	latest := map[string]consumedRecord{}
+	known := map[int64]consumedRecord{}
 	for _, r := range want {
 		latest[r.key] = r
 		known[r.offset] = r
 	}
 	for _, r := range have {
 		if old, ok := known[r.offset]; ok && old != r {
-			t.Errorf("%s: keyed has %.120v at offset %d, want %.120v", when, r, r.offset, old)
+			t.Errorf("%s: keyed has %.120v at offset %d, want %.120v", stage, r, r.offset, old)
 		}
 		if old, ok := latest[r.key]; ok && r.offset >= old.offset {
 			delete(latest, r.key)
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(latest)) {
-		t.Errorf("%s: the latest record of key %s, at offset %d, is gone", when, key, latest[key].offset)
+		t.Errorf("%s: the latest record of key %s, at offset %d, is gone", stage, key, latest[key].offset)
 	}
 }
 
 // awaitCleaner waits until Apache's cleaner has been through the compacted topic.
 func awaitCleaner(t *testing.T, k *peers.Broker) {
 	t.Helper()
-	for begun := time.Now(); ; time.Sleep(100 * time.Millisecond) {
-		all := read(t, k.Address, false)["keyed"][0]
+	for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+		all := readAll(t, k.Address, false)["keyed"][0]
 		if n := all[len(all)-1].offset + 1; int64(len(all)) < n*3/4 {
 			return
 		}
-		if time.Since(begun) > time.Minute {
+		if time.Since(start) > time.Minute {
 			t.Fatal("Apache Kafka's cleaner has not run within a minute")
 		}
 	}
 }
 
-// producers are the idempotent producers of a partition: id, epoch and last sequence.
-func producers(t *testing.T, address, topic string, partition int32) []string {
+// activeProducers are the idempotent producers of a partition: id, epoch and last sequence.
+func activeProducers(t *testing.T, address, topic string, partition int32) []string {
 	t.Helper()
 	var set kadm.TopicsSet
 	set.Add(topic, partition)
-	got, err := kadm.NewClient(client(t, address)).DescribeProducers(t.Context(), set)
+	got, err := kadm.NewClient(newClient(t, address)).DescribeProducers(t.Context(), set)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -276,7 +276,7 @@ func commitOffset(t *testing.T, address string, at int64) {
 	t.Helper()
 	var offsets kadm.Offsets
 	offsets.Add(kadm.Offset{Topic: "trimmed", Partition: 0, At: at, LeaderEpoch: -1})
-	got, err := kadm.NewClient(client(t, address)).CommitOffsets(t.Context(), group, offsets)
+	got, err := kadm.NewClient(newClient(t, address)).CommitOffsets(t.Context(), group, offsets)
 	if err == nil {
 		err = got.Error()
 	}
@@ -287,7 +287,7 @@ func commitOffset(t *testing.T, address string, at int64) {
 
 func committedOffset(t *testing.T, address string) int64 {
 	t.Helper()
-	got, err := kadm.NewClient(client(t, address)).FetchOffsets(t.Context(), group)
+	got, err := kadm.NewClient(newClient(t, address)).FetchOffsets(t.Context(), group)
 	if err != nil {
 		t.Fatalf("fetch the committed offset: %v", err)
 	}

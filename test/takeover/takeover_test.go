@@ -30,60 +30,60 @@ var properties = []string{
 	"log.initial.task.delay.ms=100", "log.cleaner.dedupe.buffer.size=4194304",
 }
 
-func apache(t *testing.T, dir string) *peers.Broker {
+func startKafka(t *testing.T, dir string) *peers.Broker {
 	t.Helper()
 	return peers.Start(t, dir, properties...)
 }
 
-// TestThereAndBack: Apache writes, we take over, serve the same and append, and Apache gets it back and reads it all.
-func TestThereAndBack(t *testing.T) {
+// TestRoundTrip: Apache writes, we take over, serve the same and append, and Apache gets it back and reads it all.
+func TestRoundTrip(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts Apache Kafka twice")
 	}
-	subject.OnlyOurs(t)
-	theirs, ours := t.TempDir(), filepath.Join(t.TempDir(), "moldau")
-	k := apache(t, theirs)
-	create(t, k.Address)
-	write(t, k.Address, 1, true)
-	trim(t, k.Address, 7)
+	subject.SkipIfExternal(t)
+	kafkaDir, moldauDir := t.TempDir(), filepath.Join(t.TempDir(), "moldau")
+	k := startKafka(t, kafkaDir)
+	createTopics(t, k.Address)
+	writeRecords(t, k.Address, 1, true)
+	deleteRecords(t, k.Address, 7)
 	awaitCleaner(t, k)
-	if _, errs, code := subject.Command(t, "import", k.DataDir, "--to", ours); code != 1 || !strings.Contains(errs, "Apache Kafka runs on") {
+	if _, errs, code := subject.RunCommand(t, "import", k.DataDir, "--to", moldauDir); code != 1 || !strings.Contains(errs, "Apache Kafka runs on") {
 		t.Errorf("an import beside a running broker: exit code %d, %s", code, errs)
 	}
 	commitOffset(t, k.Address, 11)
-	raw, committed, known := read(t, k.Address, false), read(t, k.Address, true), producers(t, k.Address, "plain", 0)
+	raw, committed, wantProducers := readAll(t, k.Address, false), readAll(t, k.Address, true), activeProducers(t, k.Address, "plain", 0)
 	k.Stop()
 
-	before := listing(t, k.DataDir)
-	takeOver(t, k.DataDir, ours)
-	if _, errs, code := subject.Command(t, "serve", "--set", "log.dirs="+k.DataDir); code != 1 || !strings.Contains(errs, "moldau import") {
+	before := listFiles(t, k.DataDir)
+	importDir(t, k.DataDir, moldauDir)
+	if _, errs, code := subject.RunCommand(t, "serve", "--set", "log.dirs="+k.DataDir); code != 1 || !strings.Contains(errs, "moldau import") {
 		t.Errorf("serve on the directory of Apache Kafka: exit code %d, %s", code, errs)
 	}
-	if after := listing(t, k.DataDir); !slices.Equal(before, after) {
+	if after := listFiles(t, k.DataDir); !slices.Equal(before, after) {
 		t.Errorf("the source was changed:\n%s\nbecame\n%s", strings.Join(before, "\n"), strings.Join(after, "\n"))
 	}
 
-	b := subject.Start(t, ours)
-	compare(t, "taken over", read(t, b.Address, false), raw)
-	compare(t, "taken over, as committed", read(t, b.Address, true), committed)
-	if got := producers(t, b.Address, "plain", 0); !slices.Equal(got, known) {
-		t.Errorf("the producers of plain-0 are %v, want %v", got, known)
+	b := subject.Start(t, moldauDir)
+	checkContent(t, "taken over", readAll(t, b.Address, false), raw)
+	checkContent(t, "taken over, as committed", readAll(t, b.Address, true), committed)
+	if got := activeProducers(t, b.Address, "plain", 0); !slices.Equal(got, wantProducers) {
+		t.Errorf("the producers of plain-0 are %v, want %v", got, wantProducers)
 	}
 	if got := committedOffset(t, b.Address); got != 11 {
 		t.Errorf("the group has committed %d, want 11", got)
 	}
 	commitOffset(t, b.Address, 12)
-	write(t, b.Address, 2, false)
-	trim(t, b.Address, 30)
-	raw, committed = read(t, b.Address, false), read(t, b.Address, true)
+	writeRecords(t, b.Address, 2, false)
+	deleteRecords(t, b.Address, 30)
+	raw, committed = readAll(t, b.Address, false), readAll(t, b.Address, true)
 	b.Stop(t)
-	dump(t, ours)
-	linked(t, k.DataDir)
+	checkWithDumpLog(t, moldauDir)
+	checkLinkedImport(t, k.DataDir)
 
-	giveBack(t, ours, k.DataDir)
-	k = apache(t, theirs)
-	compare(t, "given back", read(t, k.Address, false), raw)
-	compare(t, "given back, as committed", read(t, k.Address, true), committed)
+	exportToKafka(t, moldauDir, k.DataDir)
+	k = startKafka(t, kafkaDir)
+	checkContent(t, "given back", readAll(t, k.Address, false), raw)
+	checkContent(t, "given back, as committed", readAll(t, k.Address, true), committed)
 	if got := committedOffset(t, k.Address); got != 12 {
 		t.Errorf("given back, the group has committed %d, want 12", got)
 	}
@@ -93,42 +93,42 @@ func TestThereAndBack(t *testing.T) {
 			t.Errorf("Apache Kafka complains: %s", line)
 		}
 	}
-	write(t, k.Address, 3, true)
-	compare(t, "appended to by Apache Kafka again", read(t, k.Address, false), raw)
+	writeRecords(t, k.Address, 3, true)
+	checkContent(t, "appended to by Apache Kafka again", readAll(t, k.Address, false), raw)
 }
 
-// TestKilled: Apache Kafka was killed. Nothing is taken without a word, and with it all that was acknowledged is there.
-func TestKilled(t *testing.T) {
+// TestImportAfterUncleanShutdown: Apache Kafka was killed. Nothing is taken without a word, and with it all that was acknowledged is there.
+func TestImportAfterUncleanShutdown(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts Apache Kafka")
 	}
-	subject.OnlyOurs(t)
-	k, ours := apache(t, t.TempDir()), filepath.Join(t.TempDir(), "moldau")
-	create(t, k.Address)
-	write(t, k.Address, 1, true)
-	raw, committed := read(t, k.Address, false), read(t, k.Address, true)
+	subject.SkipIfExternal(t)
+	k, moldauDir := startKafka(t, t.TempDir()), filepath.Join(t.TempDir(), "moldau")
+	createTopics(t, k.Address)
+	writeRecords(t, k.Address, 1, true)
+	raw, committed := readAll(t, k.Address, false), readAll(t, k.Address, true)
 	k.Kill()
-	before := listing(t, k.DataDir)
-	if _, errs, code := subject.Command(t, "import", k.DataDir, "--to", ours); code != 1 || !strings.Contains(errs, "--recover") {
+	before := listFiles(t, k.DataDir)
+	if _, errs, code := subject.RunCommand(t, "import", k.DataDir, "--to", moldauDir); code != 1 || !strings.Contains(errs, "--recover") {
 		t.Errorf("without a word: exit code %d, %s", code, errs)
 	}
-	if out, errs, code := subject.Command(t, "import", k.DataDir, "--to", ours, "--recover"); code != 0 {
+	if out, errs, code := subject.RunCommand(t, "import", k.DataDir, "--to", moldauDir, "--recover"); code != 0 {
 		t.Fatalf("import: exit code %d\n%s%s", code, out, errs)
 	}
-	if after := listing(t, k.DataDir); !slices.Equal(before, after) {
+	if after := listFiles(t, k.DataDir); !slices.Equal(before, after) {
 		t.Errorf("the source was changed:\n%s\nbecame\n%s", strings.Join(before, "\n"), strings.Join(after, "\n"))
 	}
-	b := subject.Start(t, ours)
-	compare(t, "taken over after a kill", read(t, b.Address, false), raw)
-	compare(t, "taken over after a kill, as committed", read(t, b.Address, true), committed)
-	write(t, b.Address, 2, false)
-	compare(t, "appended to", read(t, b.Address, false), raw)
+	b := subject.Start(t, moldauDir)
+	checkContent(t, "taken over after a kill", readAll(t, b.Address, false), raw)
+	checkContent(t, "taken over after a kill, as committed", readAll(t, b.Address, true), committed)
+	writeRecords(t, b.Address, 2, false)
+	checkContent(t, "appended to", readAll(t, b.Address, false), raw)
 }
 
-// takeOver imports a directory, after a dry run that changes nothing.
-func takeOver(t *testing.T, from, to string) {
+// importDir imports a directory, after a dry run that changes nothing.
+func importDir(t *testing.T, from, to string) {
 	t.Helper()
-	out, errs, code := subject.Command(t, "import", from, "--to", to, "--dry-run", "-o", "json")
+	out, errs, code := subject.RunCommand(t, "import", from, "--to", to, "--dry-run", "-o", "json")
 	var plan struct {
 		Topics []struct {
 			Name    string
@@ -151,33 +151,33 @@ func takeOver(t *testing.T, from, to string) {
 			t.Errorf("the plan leaves out: %v", l)
 		}
 	}
-	if out, errs, code := subject.Command(t, "import", from, "--to", to); code != 0 {
+	if out, errs, code := subject.RunCommand(t, "import", from, "--to", to); code != 0 {
 		t.Fatalf("import: exit code %d\n%s%s", code, out, errs)
 	}
 }
 
-// linked takes the directory over a second time, with names of sealed segments in place of copies, and works on it: the
+// checkLinkedImport takes the directory over a second time, with names of sealed segments in place of copies, and works on it: the
 // source stays as it is.
-func linked(t *testing.T, from string) {
+func checkLinkedImport(t *testing.T, from string) {
 	t.Helper()
-	before, to := listing(t, from), filepath.Join(filepath.Dir(from), "linked") // on the same volume
-	if out, errs, code := subject.Command(t, "import", from, "--to", to, "--link"); code != 0 {
+	before, to := listFiles(t, from), filepath.Join(filepath.Dir(from), "linked") // on the same volume
+	if out, errs, code := subject.RunCommand(t, "import", from, "--to", to, "--link"); code != 0 {
 		t.Fatalf("import --link: exit code %d\n%s%s", code, out, errs)
 	}
 	b := subject.Start(t, to, "log.cleaner.backoff.ms=10")
-	write(t, b.Address, 4, false)
-	trim(t, b.Address, 60)
+	writeRecords(t, b.Address, 4, false)
+	deleteRecords(t, b.Address, 60)
 	b.Kill()
 	b.Restart(t)
-	read(t, b.Address, true)
+	readAll(t, b.Address, true)
 	b.Stop(t)
-	if after := listing(t, from); !slices.Equal(before, after) {
+	if after := listFiles(t, from); !slices.Equal(before, after) {
 		t.Errorf("the source was changed through links:\n%s\nbecame\n%s", strings.Join(before, "\n"), strings.Join(after, "\n"))
 	}
 }
 
-// giveBack puts the partitions back where Apache Kafka has them, as docs/import.md tells.
-func giveBack(t *testing.T, from, to string) {
+// exportToKafka puts the partitions back where Apache Kafka has them, as docs/import.md tells.
+func exportToKafka(t *testing.T, from, to string) {
 	t.Helper()
 	for _, name := range []string{"recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint"} {
 		b, err := os.ReadFile(filepath.Join(from, name))
@@ -188,7 +188,7 @@ func giveBack(t *testing.T, from, to string) {
 			t.Fatal(err)
 		}
 	}
-	offsets := topicSet{"__consumer_offsets", 2, nil} // what groups committed
+	offsets := topicSpec{"__consumer_offsets", 2, nil} // what groups committed
 	for _, topic := range append(slices.Clone(topics), offsets) {
 		for p := range topic.partitions {
 			name := fmt.Sprintf("%s-%d", topic.name, p)
@@ -202,8 +202,8 @@ func giveBack(t *testing.T, from, to string) {
 	}
 }
 
-// listing is every file with its size, time and content's sum.
-func listing(t *testing.T, dir string) (list []string) {
+// listFiles is every file with its size, time and content's sum.
+func listFiles(t *testing.T, dir string) (list []string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -230,8 +230,8 @@ func listing(t *testing.T, dir string) (list []string) {
 	return list
 }
 
-// dump has kafka-dump-log read every segment and index of what we wrote.
-func dump(t *testing.T, dir string) {
+// checkWithDumpLog has kafka-dump-log read every segment and index of what we wrote.
+func checkWithDumpLog(t *testing.T, dir string) {
 	t.Helper()
 	var segments, indexes []string
 	for _, topic := range topics {
@@ -286,7 +286,7 @@ func TestRecord(t *testing.T) {
 	if *record == "" {
 		t.Skip("-record DIR writes what other tests read")
 	}
-	k := apache(t, t.TempDir())
+	k := startKafka(t, t.TempDir())
 	tool := func(name string, args ...string) {
 		peers.RunTool(t, name, append([]string{"--bootstrap-server", k.Address}, args...)...)
 	}
@@ -299,11 +299,11 @@ func TestRecord(t *testing.T) {
 	tool("kafka-acls", "--add", "--allow-principal", "User:alice", "--operation", "Read", "--topic", "orders")
 	tool("kafka-acls", "--add", "--deny-principal", "User:bob", "--operation", "Write", "--topic", "orders")
 	tool("kafka-acls", "--remove", "--force", "--deny-principal", "User:bob", "--operation", "Write", "--topic", "orders")
-	c := client(t, k.Address)
+	c := newClient(t, k.Address)
 	for n := range 20 {
 		send(t, c, &kgo.Record{Topic: "orders", Partition: int32(n % 2), Value: fmt.Appendf(nil, "%d", n)})
 	}
-	tx := client(t, k.Address, kgo.TransactionalID("mover"))
+	tx := newClient(t, k.Address, kgo.TransactionalID("mover"))
 	if err := tx.BeginTransaction(); err != nil {
 		t.Fatal(err)
 	}
@@ -316,11 +316,11 @@ func TestRecord(t *testing.T) {
 	}
 	tool("kafka-topics", "--create", "--topic", "later", "--partitions", "1")
 	k.Stop()
-	keep(t, k.DataDir, *record)
+	saveTestData(t, k.DataDir, *record)
 }
 
-// keep copies what a start would need, without the snapshots of the metadata that a later one has made superfluous.
-func keep(t *testing.T, from, to string) {
+// saveTestData copies what a start would need, without the snapshots of the metadata that a later one has made superfluous.
+func saveTestData(t *testing.T, from, to string) {
 	t.Helper()
 	snapshots, err := filepath.Glob(filepath.Join(from, "__cluster_metadata-0", "*.checkpoint"))
 	if err != nil {

@@ -13,35 +13,35 @@ import (
 	"github.com/moldau/moldau/test/history"
 )
 
-// recorded is a copier of ours, which notes what it sees in a file that outlives it.
-type recorded struct {
+// recordingCopier is a copier of ours, which notes what it sees in a file that outlives it.
+type recordingCopier struct {
 	*history.History
-	name    string
-	session *kgo.GroupTransactSession
-	n       int // of its transaction
-	stops   *stops
+	name      string
+	session   *kgo.GroupTransactSession
+	txnNumber int // of its transaction
+	pauser    *pauser
 }
 
-// memberships are the two ways to be in the group. In the classic one who comes after a kill takes the place of who was killed at once;
+// groupProtocols are the two ways to be in the group. In the classic one who comes after a kill takes the place of who was killed at once;
 // in the other one the broker has to miss that one first.
-var memberships = map[string][]kgo.Opt{
+var groupProtocols = map[string][]kgo.Opt{
 	"classic":  {kgo.InstanceID("copier")},
 	"consumer": {kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer()},
 }
 
-// copyForEver copies in transactions of some records. Only an error that the client cannot go on after ends it.
-func copyForEver(address, from, to, dir, membership string) error {
-	c := &recorded{name: fmt.Sprint("copier-", os.Getpid()), stops: &stops{last: moment(os.Getenv(zombieAt))}}
+// runCopier copies in transactions of some records. Only an error that the client cannot go on after ends it.
+func runCopier(address, from, to, dir, protocol string) error {
+	c := &recordingCopier{name: fmt.Sprint("copier-", os.Getpid()), pauser: &pauser{zombiePoint: pausePoint(os.Getenv(zombieAtEnv))}}
 	file, err := os.Create(filepath.Join(dir, c.name))
 	if err != nil {
 		return err
 	}
 	c.History = history.New(file)
-	c.session, err = kgo.NewGroupTransactSession(append(memberships[membership], kgo.SeedBrokers(address), kgo.TransactionalID("copier"), kgo.ConsumerGroup(group),
+	c.session, err = kgo.NewGroupTransactSession(append(groupProtocols[protocol], kgo.SeedBrokers(address), kgo.TransactionalID("copier"), kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(from), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.Dialer(c.stops.dial), kgo.RequireStableFetchOffsets(), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.OnPartitionsAssigned(c.partitions(history.Assign, history.OK)), kgo.OnPartitionsRevoked(c.partitions(history.Revoke, history.OK)),
-		kgo.OnPartitionsLost(c.partitions(history.Revoke, history.Unknown)))...)
+		kgo.Dialer(c.pauser.dial), kgo.RequireStableFetchOffsets(), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.OnPartitionsAssigned(c.rebalanceCallback(history.Assign, history.OK)), kgo.OnPartitionsRevoked(c.rebalanceCallback(history.Revoke, history.OK)),
+		kgo.OnPartitionsLost(c.rebalanceCallback(history.Revoke, history.Unknown)))...)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func copyForEver(address, from, to, dir, membership string) error {
 	if _, _, err := c.session.Client().ProducerID(ctx); err != nil {
 		return err
 	}
-	c.Note(history.Event{Kind: history.Begin, Client: c.name, From: began, ID: "copier", Result: history.OK})
+	c.Record(history.Event{Kind: history.Begin, Client: c.name, From: began, ID: "copier", Result: history.OK})
 	for {
 		fetches := c.session.PollRecords(ctx, 100)
 		if err := fetches.Err(); errors.Is(err, kerr.FencedInstanceID) {
@@ -66,71 +66,71 @@ func copyForEver(address, from, to, dir, membership string) error {
 	}
 }
 
-// partitions notes what becomes of partitions of the group.
-func (c *recorded) partitions(kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
+// rebalanceCallback notes what becomes of partitions of the group.
+func (c *recordingCopier) rebalanceCallback(kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
 	return func(_ context.Context, _ *kgo.Client, all map[string][]int32) {
 		for topic, list := range all {
 			for _, p := range list {
-				c.Note(history.Event{Kind: kind, Client: c.name, Group: group, Place: history.Place{Topic: topic, Partition: p}, Result: result})
+				c.Record(history.Event{Kind: kind, Client: c.name, Group: group, Location: history.Location{Topic: topic, Partition: p}, Result: result})
 			}
 		}
 	}
 }
 
 // copy copies records in a transaction. Each copy bears whose it is, so that no two values are the same.
-func (c *recorded) copy(ctx context.Context, list []*kgo.Record, to string) error {
-	c.n++
+func (c *recordingCopier) copy(ctx context.Context, list []*kgo.Record, to string) error {
+	c.txnNumber++
 	if err := c.session.Begin(); err != nil {
 		return err
 	}
 	_, generation := c.session.Client().GroupMetadata()
-	next := map[history.Place]int64{} // by partition
+	next := map[history.Location]int64{} // by partition
 	produced := kgo.AbortingFirstErrPromise(c.session.Client())
-	c.stops.transaction.Store(int32(c.n))
-	c.stops.pass(beforeRecords)
+	c.pauser.transaction.Store(int32(c.txnNumber))
+	c.pauser.maybePause(beforeRecords)
 	for i, r := range list {
-		if i == len(list)/2 && c.stops.due(amidRecords) {
+		if i == len(list)/2 && c.pauser.shouldPause(amidRecords) {
 			if err := c.session.Client().Flush(ctx); err != nil {
 				return err
 			}
-			c.stops.pass(amidRecords)
+			c.pauser.maybePause(amidRecords)
 		}
-		at := history.Place{Topic: r.Topic, Partition: r.Partition}
+		at := history.Location{Topic: r.Topic, Partition: r.Partition}
 		next[at] = r.Offset + 1
 		at.Offset = r.Offset
-		c.Note(history.Event{Kind: history.Read, Client: c.name, Place: at, Value: string(r.Value)})
-		sent := history.Event{Kind: history.Send, Client: c.name, ID: "copier", Txn: c.n, From: history.Now(),
-			Value: fmt.Sprintf("copy of %s, transaction %d of %s", r.Value, c.n, c.name)}
+		c.Record(history.Event{Kind: history.Read, Client: c.name, Location: at, Value: string(r.Value)})
+		sent := history.Event{Kind: history.Send, Client: c.name, ID: "copier", Txn: c.txnNumber, From: history.Now(),
+			Value: fmt.Sprintf("copy of %s, transaction %d of %s", r.Value, c.txnNumber, c.name)}
 		promise := produced.Promise()
 		c.session.Produce(ctx, &kgo.Record{Topic: to, Partition: r.Partition, Value: []byte(sent.Value)}, func(r *kgo.Record, err error) {
-			sent.Place = history.Place{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
+			sent.Location = history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
 			if err == nil {
 				sent.Result = history.OK
 			}
-			c.Note(sent)
+			c.Record(sent)
 			promise(r, err)
 		})
 	}
-	try := produced.Err() == nil
-	end := history.Event{Kind: history.End, Client: c.name, ID: "copier", Txn: c.n, From: history.Now(), Abort: !try}
+	tryCommit := produced.Err() == nil
+	end := history.Event{Kind: history.End, Client: c.name, ID: "copier", Txn: c.txnNumber, From: history.Now(), Abort: !tryCommit}
 	commits := make([]history.Event, 0, len(next))
 	for at, offset := range next {
 		at.Offset = offset
-		commits = append(commits, history.Event{Kind: history.Commit, Client: c.name, Txn: c.n, Group: group, Generation: generation, From: end.From, Place: at})
+		commits = append(commits, history.Event{Kind: history.Commit, Client: c.name, Txn: c.txnNumber, Group: group, Generation: generation, From: end.From, Location: at})
 	}
-	c.Note(append(commits, end)...) // it may not live to tell the outcome
-	committed, err := c.session.End(ctx, kgo.TransactionEndTry(try))
+	c.Record(append(commits, end)...) // it may not live to tell the outcome
+	committed, err := c.session.End(ctx, kgo.TransactionEndTry(tryCommit))
 	if err != nil {
 		return err
 	}
 	end.Abort, end.Result = !committed, history.OK
-	c.Note(end)
+	c.Record(end)
 	for _, e := range commits {
 		if !committed {
 			e.Kind = history.Rewind
 		}
 		e.Result = history.OK
-		c.Note(e)
+		c.Record(e)
 	}
 	return nil
 }

@@ -22,12 +22,12 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// copierOf is the environment variable that makes the test program a copier: address, topic from, topic to, folder of its history.
-const copierOf = "MOLDAU_TEST_COPIER"
+// copierEnv is the environment variable that makes the test program a copier: address, topic from, topic to, folder of its history.
+const copierEnv = "MOLDAU_TEST_COPIER"
 
 func TestMain(m *testing.M) {
-	if words := strings.Fields(os.Getenv(copierOf)); len(words) == 5 {
-		err := copyForEver(words[0], words[1], words[2], words[3], words[4])
+	if args := strings.Fields(os.Getenv(copierEnv)); len(args) == 5 {
+		err := runCopier(args[0], args[1], args[2], args[3], args[4])
 		fmt.Fprintln(os.Stderr, "the copier has ended:", err)
 		os.Exit(1)
 	}
@@ -43,36 +43,36 @@ const (
 // copier is the process that copies, started again whenever it has ended.
 type copier struct {
 	t       *testing.T
-	words   []string // the command
+	args    []string // the command
 	env     string
 	out     io.Writer // for what it prints; may be nil
 	command *exec.Cmd
-	ended   chan struct{}
+	exited  chan struct{}
 
-	complaint bytes.Buffer // of all processes so far
+	stderr bytes.Buffer // of all processes so far
 }
 
 func (c *copier) start() {
 	c.t.Helper()
-	c.command = exec.Command(c.words[0], c.words[1:]...)
+	c.command = exec.Command(c.args[0], c.args[1:]...)
 	c.command.Env = append(os.Environ(), c.env)
-	c.command.Stdout, c.command.Stderr = c.out, &c.complaint
+	c.command.Stdout, c.command.Stderr = c.out, &c.stderr
 	if err := c.command.Start(); err != nil {
 		c.t.Fatal(err)
 	}
-	ended := make(chan struct{})
-	c.ended = ended
+	exited := make(chan struct{})
+	c.exited = exited
 	command := c.command
 	go func() { // ends with the process
 		_ = command.Wait() // it was killed, or has told its error
-		close(ended)
+		close(exited)
 	}()
 }
 
 // kill ends the copier as kill -9 does.
 func (c *copier) kill() {
 	_ = c.command.Process.Kill() // one that has gone has ended
-	<-c.ended
+	<-c.exited
 }
 
 func (c *copier) signal(s os.Signal) {
@@ -82,10 +82,10 @@ func (c *copier) signal(s os.Signal) {
 	}
 }
 
-// revive starts the copier where it has given up, as a person would.
-func (c *copier) revive() {
+// restartIfExited starts the copier where it has given up, as a person would.
+func (c *copier) restartIfExited() {
 	select {
-	case <-c.ended:
+	case <-c.exited:
 		c.start()
 	default:
 	}
@@ -117,20 +117,20 @@ func (r *reader) total() (n int) {
 	return n
 }
 
-// until reads until the copies have come n records far; whether some are missing or there twice is for the rules to say.
+// readUntil reads until the copies have come n records far; whether some are missing or there twice is for the rules to say.
 // alive is called again and again meanwhile.
-func (r *reader) until(n int, alive func()) {
+func (r *reader) readUntil(n int, onPoll func()) {
 	r.t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); r.total() < n; {
 		if time.Now().After(deadline) {
 			r.t.Fatalf("%d of %d records are committed, and nothing more comes", r.total(), n)
 		}
-		alive()
+		onPoll()
 		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
 		r.client.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
-			r.Note(history.Event{Kind: history.Read, Client: "reader", Place: placeOf(rec), Value: string(rec.Value)})
+			r.Record(history.Event{Kind: history.Read, Client: "reader", Location: locationOf(rec), Value: string(rec.Value)})
 			var p, i int
-			if _, err := fmt.Sscanf(original(string(rec.Value)), "%d/%d", &p, &i); err != nil {
+			if _, err := fmt.Sscanf(sourceValue(string(rec.Value)), "%d/%d", &p, &i); err != nil {
 				r.t.Fatalf("%q is no copy: %v", rec.Value, err)
 			}
 			r.reached[p] = i + 1
@@ -139,11 +139,11 @@ func (r *reader) until(n int, alive func()) {
 	}
 }
 
-func placeOf(r *kgo.Record) history.Place {
-	return history.Place{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
+func locationOf(r *kgo.Record) history.Location {
+	return history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
 }
 
-func fill(t *testing.T, h *history.History, address, topic string) {
+func produceInput(t *testing.T, h *history.History, address, topic string) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		t.Fatal(err)
@@ -160,17 +160,17 @@ func fill(t *testing.T, h *history.History, address, topic string) {
 		t.Fatal(err)
 	}
 	for i, r := range list {
-		h.Note(history.Event{Kind: history.Send, Client: "producer", From: from + int64(i), Place: placeOf(r), Value: string(r.Value), Result: history.OK})
+		h.Record(history.Event{Kind: history.Send, Client: "producer", From: from + int64(i), Location: locationOf(r), Value: string(r.Value), Result: history.OK})
 	}
 }
 
-// command makes the command line of a copier. One of ours leaves its history in dir.
-type command func(t *testing.T, address, from, to, dir string) (words []string, env string)
+// copierCommand makes the command line of a copier. One of ours leaves its history in dir.
+type copierCommand func(t *testing.T, address, from, to, dir string) (args []string, env string)
 
 // Clients that speak transaction version 2, and for librdkafka version 1.
 func TestFranzGo(t *testing.T) {
-	for _, membership := range []string{"classic", "consumer"} {
-		t.Run(membership, func(t *testing.T) { copyUnderKills(t, newBroker(t), 8, franzGo(membership)) })
+	for _, protocol := range []string{"classic", "consumer"} {
+		t.Run(protocol, func(t *testing.T) { copyUnderKills(t, newBroker(t), 8, franzGo(protocol)) })
 	}
 }
 
@@ -182,10 +182,10 @@ func TestJava(t *testing.T) { copyUnderKills(t, newBroker(t), 4, javaClient) }
 // TestVersion1 has clients that know version 2 speak version 1, as where transaction.version was never raised: partitions and offsets join
 // transactions by requests, and the epoch stays from one to the next.
 func TestVersion1(t *testing.T) {
-	for name, program := range map[string]command{"franz-go": franzGo("classic"), "Java": javaClient} {
+	for name, program := range map[string]copierCommand{"franz-go": franzGo("classic"), "Java": javaClient} {
 		t.Run(name, func(t *testing.T) {
 			b := newBroker(t)
-			b.OldTransactions(t)
+			b.UseTransactionsV1(t)
 			copyUnderKills(t, b, 2, program)
 			client, err := kgo.NewClient(kgo.SeedBrokers(b.Address))
 			if err != nil {
@@ -200,9 +200,9 @@ func TestVersion1(t *testing.T) {
 	}
 }
 
-func franzGo(membership string) command {
+func franzGo(protocol string) copierCommand {
 	return func(_ *testing.T, address, from, to, dir string) ([]string, string) {
-		return []string{os.Args[0], "-test.run=^$"}, copierOf + "=" + strings.Join([]string{address, from, to, dir, membership}, " ")
+		return []string{os.Args[0], "-test.run=^$"}, copierEnv + "=" + strings.Join([]string{address, from, to, dir, protocol}, " ")
 	}
 }
 
@@ -211,8 +211,8 @@ func confluentKafka(t *testing.T, address, from, to, _ string) ([]string, string
 }
 
 func javaClient(t *testing.T, address, from, to, _ string) ([]string, string) {
-	if err := peers.Missing(); err != nil {
-		peers.Absent(t, err)
+	if err := peers.CheckPrerequisites(); err != nil {
+		peers.SkipOrFail(t, err)
 	}
 	classPath, err := peers.ClassPath()
 	if err != nil {
@@ -229,8 +229,8 @@ func newBroker(t *testing.T) *subject.Broker {
 }
 
 // copyUnderKills kills the copier and the broker in turn while records are copied.
-func copyUnderKills(t *testing.T, b *subject.Broker, kills int, program command) {
-	copyUnder(t, b, kills, program, (*copier).revive, func(i int, c *copier) {
+func copyUnderKills(t *testing.T, b *subject.Broker, kills int, program copierCommand) {
+	copyWithFaults(t, b, kills, program, (*copier).restartIfExited, func(i int, c *copier) {
 		if i%2 == 0 {
 			c.kill()
 			c.start()
@@ -241,15 +241,15 @@ func copyUnderKills(t *testing.T, b *subject.Broker, kills int, program command)
 	})
 }
 
-// TestClientsStayAfterAPowerLoss: a broker that takes its end for one of the machine has its clients abort, since it may have lost a part of what they
+// TestClientsSurvivePowerLoss: a broker that takes its end for one of the machine has its clients abort, since it may have lost a part of what they
 // did. They go on after that, and need not be started again.
-func TestClientsStayAfterAPowerLoss(t *testing.T) {
-	for name, program := range map[string]command{"franz-go": franzGo("classic"), "confluent-kafka": confluentKafka, "Java": javaClient} {
+func TestClientsSurvivePowerLoss(t *testing.T) {
+	for name, program := range map[string]copierCommand{"franz-go": franzGo("classic"), "confluent-kafka": confluentKafka, "Java": javaClient} {
 		t.Run(name, func(t *testing.T) {
 			b := newBroker(t)
-			copyUnder(t, b, 3, program, func(c *copier) {
+			copyWithFaults(t, b, 3, program, func(c *copier) {
 				select {
-				case <-c.ended:
+				case <-c.exited:
 					t.Fatal("the client has given up")
 				default:
 				}
@@ -264,56 +264,56 @@ func TestClientsStayAfterAPowerLoss(t *testing.T) {
 	}
 }
 
-// copyUnder has records copied while things happen, and checks what was seen. alive is called again and again meanwhile. Copiers that are not
+// copyWithFaults has records copied while things happen, and checks what was seen. alive is called again and again meanwhile. Copiers that are not
 // ours note nothing: then it is what is sent to the one topic and read from the other.
-func copyUnder(t *testing.T, b *subject.Broker, times int, program command, alive func(*copier), happens func(i int, c *copier)) {
+func copyWithFaults(t *testing.T, b *subject.Broker, times int, program copierCommand, onPoll func(*copier), injectFault func(i int, c *copier)) {
 	h, dir := history.New(nil), t.TempDir()
-	from, to := subject.Topic(t, b.Address, partitions), subject.Topic(t, b.Address, partitions)
-	fill(t, h, b.Address, from)
+	from, to := subject.CreateTopic(t, b.Address, partitions), subject.CreateTopic(t, b.Address, partitions)
+	produceInput(t, h, b.Address, from)
 	c := &copier{t: t}
-	c.words, c.env = program(t, b.Address, from, to, dir)
+	c.args, c.env = program(t, b.Address, from, to, dir)
 	c.start()
 	t.Cleanup(func() {
 		c.kill()
 		if t.Failed() {
-			t.Logf("the copiers have said:\n%s", c.complaint.String())
+			t.Logf("the copiers have said:\n%s", c.stderr.String())
 		}
 	})
 	r := newReader(t, h, b.Address, to)
-	position := func() {
-		if err := h.NotePositions(t.Context(), b.Address, group, from, partitions); err != nil {
+	recordPositions := func() {
+		if err := h.RecordPositions(t.Context(), b.Address, group, from, partitions); err != nil {
 			t.Fatal(err)
 		}
 	}
-	bounds := func() {
-		if err := h.NoteBounds(t.Context(), b.Address, from, to); err != nil {
+	recordBounds := func() {
+		if err := h.RecordBounds(t.Context(), b.Address, from, to); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for i := range times {
-		r.until((i+1)*partitions*records/(times+2), func() { alive(c) })
-		bounds()
-		happens(i, c)
-		bounds()
-		position()
+		r.readUntil((i+1)*partitions*records/(times+2), func() { onPoll(c) })
+		recordBounds()
+		injectFault(i, c)
+		recordBounds()
+		recordPositions()
 	}
-	r.until(partitions*records, func() { alive(c) })
+	r.readUntil(partitions*records, func() { onPoll(c) })
 	c.kill()
-	position()
-	if err := h.NoteEnd(t.Context(), b.Address, original, from, to); err != nil {
+	recordPositions()
+	if err := h.RecordFinalState(t.Context(), b.Address, sourceValue, from, to); err != nil {
 		t.Fatal(err)
 	}
 	checkHistory(t, h, dir)
 }
 
-// original is the value that one was copied of, "" where it is no copy.
-func original(value string) string {
-	of, copied := strings.CutPrefix(value, "copy of ")
+// sourceValue is the value that one was copied of, "" where it is no copy.
+func sourceValue(value string) string {
+	source, copied := strings.CutPrefix(value, "copy of ")
 	if !copied {
 		return ""
 	}
-	of, _, _ = strings.Cut(of, ",")
-	return of
+	source, _, _ = strings.Cut(source, ",")
+	return source
 }
 
 // checkHistory checks h together with what copiers have left in dir.
@@ -331,7 +331,7 @@ func checkHistory(t *testing.T, h *history.History, dir string) {
 			t.Fatalf("%s: %v", name, err)
 		}
 	}
-	for _, wrong := range h.Check() {
-		t.Error(wrong)
+	for _, violation := range h.Check() {
+		t.Error(violation)
 	}
 }

@@ -19,9 +19,9 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// hang writes a record in a transaction that no coordinator knows of, as a client of version 1 does that is late, or wrong. The broker
+// createHangingTransaction writes a record in a transaction that no coordinator knows of, as a client of version 1 does that is late, or wrong. The broker
 // takes it where transaction.partition.verification.enable is false. It returns the producer id.
-func hang(t *testing.T, address, topic string, partition int32) int64 {
+func createHangingTransaction(t *testing.T, address, topic string, partition int32) int64 {
 	t.Helper()
 	id := fmt.Sprint("hanging-", partition)
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID(id), kgo.TransactionTimeout(time.Second), kgo.MaxVersions(kversion.V3_8_0()))
@@ -66,7 +66,7 @@ func TestHangingTransactions(t *testing.T) {
 		t.Skip("it starts Java")
 	}
 	address := subject.Start(t, t.TempDir(), "transaction.partition.verification.enable=false").Address
-	topic := subject.Topic(t, address, 3)
+	topic := subject.CreateTopic(t, address, 3)
 	known, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("known"), kgo.TransactionTimeout(15*time.Minute), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		t.Fatal(err)
@@ -79,23 +79,23 @@ func TestHangingTransactions(t *testing.T) {
 	if err := known.ProduceSync(t.Context(), record).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	ours := func(args ...string) string {
+	moldauTxn := func(args ...string) string {
 		t.Helper()
-		out, complaint, code := subject.Command(t, append([]string{"txn", "-b", address, "-o", "json"}, args...)...)
+		out, stderr, code := subject.RunCommand(t, append([]string{"txn", "-b", address, "-o", "json"}, args...)...)
 		if code != 0 {
-			t.Fatalf("moldau txn %v ends with %d: %s", args, code, complaint)
+			t.Fatalf("moldau txn %v ends with %d: %s", args, code, stderr)
 		}
 		return out
 	}
-	// found is the producers in each partition whose transactions hang.
-	found := func() map[int32]int64 {
+	// findHanging is the producers in each partition whose transactions hang.
+	findHanging := func() map[int32]int64 {
 		t.Helper()
 		var list []struct {
 			Topic     string
 			Partition int32
 			Producer  int64
 		}
-		if err := json.Unmarshal([]byte(ours("find-hanging", "--older", "0")), &list); err != nil {
+		if err := json.Unmarshal([]byte(moldauTxn("find-hanging", "--older", "0")), &list); err != nil {
 			t.Fatal(err)
 		}
 		producers := map[int32]int64{}
@@ -108,44 +108,44 @@ func TestHangingTransactions(t *testing.T) {
 		t.Helper()
 		return peers.RunTool(t, "kafka-transactions", append([]string{"--bootstrap-server", address}, args...)...)
 	}
-	first, second := hang(t, address, topic, 0), hang(t, address, topic, 1)
-	if got := found(); len(got) != 2 || got[0] != first || got[1] != second {
+	first, second := createHangingTransaction(t, address, topic, 0), createHangingTransaction(t, address, topic, 1)
+	if got := findHanging(); len(got) != 2 || got[0] != first || got[1] != second {
 		t.Errorf("hanging are %v, want %d and %d", got, first, second)
 	}
 	if out := kafka("find-hanging", "--broker-id", "1", "--max-transaction-timeout", "0"); !strings.Contains(out, fmt.Sprint(first)) ||
 		!strings.Contains(out, fmt.Sprint(second)) || strings.Count(out, topic) != 2 {
 		t.Errorf("Apache's tool finds\n%s\nwant producers %d and %d", out, first, second)
 	}
-	ours("abort", topic, "0")
-	if got := found(); len(got) != 1 || got[1] != second {
+	moldauTxn("abort", topic, "0")
+	if got := findHanging(); len(got) != 1 || got[1] != second {
 		t.Errorf("after an abort %v hang, want %d", got, second)
 	}
 	kafka("abort", "--topic", topic, "--partition", "1", "--start-offset", "0")
-	if got := found(); len(got) != 0 {
+	if got := findHanging(); len(got) != 0 {
 		t.Errorf("after both aborts %v hang", got)
 	}
 	if err := known.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
 		t.Error(err)
 	}
 	h := history.New(nil)
-	h.Note(history.Event{Kind: history.Send, Client: "known", Place: placeOf(record), Value: "a", Result: history.OK})
-	if err := h.NoteEnd(t.Context(), address, nil, topic); err != nil {
+	h.Record(history.Event{Kind: history.Send, Client: "known", Location: locationOf(record), Value: "a", Result: history.OK})
+	if err := h.RecordFinalState(t.Context(), address, nil, topic); err != nil {
 		t.Fatal(err)
 	}
-	for _, wrong := range h.Check() { // such as a record that was aborted, or a transaction that is open
-		t.Error(wrong)
+	for _, violation := range h.Check() { // such as a record that was aborted, or a transaction that is open
+		t.Error(violation)
 	}
 }
 
-// TestHangingTransactionsEndByThemselves: a reader of committed records goes on behind a transaction that no coordinator knows of. One that
+// TestHangingTransactionsAreAbortedAutomatically: a reader of committed records goes on behind a transaction that no coordinator knows of. One that
 // its client still has open, for longer than transaction.max.timeout.ms has it since a restart, is left alone.
-func TestHangingTransactionsEndByThemselves(t *testing.T) {
+func TestHangingTransactionsAreAbortedAutomatically(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for time-outs")
 	}
 	b := subject.Start(t, t.TempDir(), "transaction.partition.verification.enable=false")
-	topic := subject.Topic(t, b.Address, 2)
-	open := func(opts ...kgo.Opt) *kgo.Client {
+	topic := subject.CreateTopic(t, b.Address, 2)
+	newClient := func(opts ...kgo.Opt) *kgo.Client {
 		t.Helper()
 		client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(b.Address), kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
 		if err != nil {
@@ -160,7 +160,7 @@ func TestHangingTransactionsEndByThemselves(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	long := open(kgo.TransactionalID("long"), kgo.TransactionTimeout(15*time.Minute))
+	long := newClient(kgo.TransactionalID("long"), kgo.TransactionTimeout(15*time.Minute))
 	if err := long.BeginTransaction(); err != nil {
 		t.Fatal(err)
 	}
@@ -168,10 +168,10 @@ func TestHangingTransactionsEndByThemselves(t *testing.T) {
 	b.Stop(t)
 	b.Restart(t, "transaction.max.timeout.ms=1000")
 
-	producer := hang(t, b.Address, topic, 0) // heard of later than the other: once this one is late, both are
-	send(open(), 0, "behind")
-	reader := open(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
-	next := func(want string) {
+	producer := createHangingTransaction(t, b.Address, topic, 0) // heard of later than the other: once this one is late, both are
+	send(newClient(), 0, "behind")
+	reader := newClient(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	expectNext := func(want string) {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -187,12 +187,12 @@ func TestHangingTransactionsEndByThemselves(t *testing.T) {
 			t.Errorf("the reader gets %q, want %q", got, want)
 		}
 	}
-	next("behind")
+	expectNext("behind")
 	if err := long.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
 		t.Errorf("the transaction that was long open: %v", err)
 	}
-	next("long")
-	if told := fmt.Sprintf("partition=%s-0 producer=%d ", topic, producer); strings.Count(b.Output(), told) != 1 {
-		t.Errorf("the log does not tell once of %q", told)
+	expectNext("long")
+	if logLine := fmt.Sprintf("partition=%s-0 producer=%d ", topic, producer); strings.Count(b.Output(), logLine) != 1 {
+		t.Errorf("the log does not tell once of %q", logLine)
 	}
 }

@@ -28,28 +28,28 @@ func TestKafkaStreams(t *testing.T) {
 	}
 	classPath, err := peers.StreamsClassPath()
 	if err != nil {
-		peers.Absent(t, err)
+		peers.SkipOrFail(t, err)
 	}
 	classes := t.TempDir()
 	if out, err := exec.Command("javac", "-d", classes, "-cp", classPath, "testdata/WordCount.java").CombinedOutput(); err != nil {
 		t.Fatalf("javac: %v\n%s", err, out)
 	}
 	b := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0")
-	from, to := subject.Topic(t, b.Address, partitions), subject.Topic(t, b.Address, partitions)
-	c := &copier{t: t, words: []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classes + ":" + classPath, "WordCount",
+	from, to := subject.CreateTopic(t, b.Address, partitions), subject.CreateTopic(t, b.Address, partitions)
+	c := &copier{t: t, args: []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classes + ":" + classPath, "WordCount",
 		b.Address, from, to, t.TempDir()}}
 	c.start()
 	t.Cleanup(func() {
 		c.kill()
 		if t.Failed() {
-			said := c.complaint.String()
-			t.Logf("the counter has said:\n%s", said[max(0, len(said)-6000):])
+			stderr := c.stderr.String()
+			t.Logf("the counter has said:\n%s", stderr[max(0, len(stderr)-6000):])
 		}
 	})
-	r := newCounts(t, b.Address, from, to)
+	r := newWordCounts(t, b.Address, from, to)
 	r.write("word")
 	for i := range 4 {
-		r.catchUp(c.revive)
+		r.catchUp(c.restartIfExited)
 		r.stopInTransaction(c)
 		r.write("word")
 		if i%2 == 0 {
@@ -63,28 +63,28 @@ func TestKafkaStreams(t *testing.T) {
 	}
 	// These go behind the others from each partition to each: once they are counted, no count of those is on its way any more.
 	r.write("last")
-	r.catchUp(c.revive)
+	r.catchUp(c.restartIfExited)
 }
 
-// counts is how often each word was written, and what is committed of its count.
-type counts struct {
+// wordCounts is how often each word was written, and what is committed of its count.
+type wordCounts struct {
 	t                *testing.T
 	from, to         string
 	writer, reader   *kgo.Client
 	written, counted map[string]int
 }
 
-func newCounts(t *testing.T, address, from, to string) *counts {
+func newWordCounts(t *testing.T, address, from, to string) *wordCounts {
 	writer, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(20*time.Millisecond))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(writer.Close)
-	return &counts{t: t, from: from, to: to, writer: writer, reader: newReader(t, nil, address, to).client, written: map[string]int{}, counted: map[string]int{}}
+	return &wordCounts{t: t, from: from, to: to, writer: writer, reader: newReader(t, nil, address, to).client, written: map[string]int{}, counted: map[string]int{}}
 }
 
 // write sends each word of a stem to each partition.
-func (r *counts) write(stem string) {
+func (r *wordCounts) write(stem string) {
 	var list []*kgo.Record
 	for i := range words * partitions {
 		word := fmt.Sprint(stem, "-", i/partitions)
@@ -97,10 +97,10 @@ func (r *counts) write(stem string) {
 }
 
 // stopInTransaction gives the counter work until it is found with counts that are not committed, and leaves it stopped there.
-func (r *counts) stopInTransaction(c *copier) {
+func (r *wordCounts) stopInTransaction(c *copier) {
 	r.t.Helper()
-	pace := time.Tick(20 * time.Millisecond)
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-pace {
+	tick := time.Tick(20 * time.Millisecond)
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-tick {
 		r.write("word")
 		c.signal(syscall.SIGSTOP)
 		all, err := kadm.NewClient(r.writer).DescribeTransactions(r.t.Context())
@@ -118,13 +118,13 @@ func (r *counts) stopInTransaction(c *copier) {
 }
 
 // catchUp reads until all that was written is counted. alive is called again and again meanwhile.
-func (r *counts) catchUp(alive func()) {
+func (r *wordCounts) catchUp(onPoll func()) {
 	r.t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); !maps.Equal(r.counted, r.written); {
 		if time.Now().After(deadline) {
 			r.t.Fatalf("nothing more comes:\ncounted %v\nwritten %v", r.counted, r.written)
 		}
-		alive()
+		onPoll()
 		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
 		r.reader.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
 			word := string(rec.Key)

@@ -21,7 +21,7 @@ func TestKafkaTransactions(t *testing.T) {
 		t.Helper()
 		return peers.RunTool(t, "kafka-transactions", append([]string{"--bootstrap-server", address}, args...)...)
 	}
-	wants := func(out string, texts ...string) {
+	expectOutput := func(out string, texts ...string) {
 		t.Helper()
 		for _, w := range texts {
 			if !strings.Contains(out, w) {
@@ -29,7 +29,7 @@ func TestKafkaTransactions(t *testing.T) {
 			}
 		}
 	}
-	topic := subject.Topic(t, address, 1)
+	topic := subject.CreateTopic(t, address, 1)
 	cl, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("looked-at"), kgo.TransactionTimeout(15*time.Minute), kgo.DefaultProduceTopic(topic))
 	if err != nil {
 		t.Fatal(err)
@@ -41,9 +41,9 @@ func TestKafkaTransactions(t *testing.T) {
 	if err := cl.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	wants(tool("list"), "looked-at", "Ongoing")
-	wants(tool("describe", "--transactional-id", "looked-at"), "Ongoing", topic+"-0")
-	wants(tool("describe-producers", "--topic", topic, "--partition", "0"), "CurrentTransactionStartOffset")
+	expectOutput(tool("list"), "looked-at", "Ongoing")
+	expectOutput(tool("describe", "--transactional-id", "looked-at"), "Ongoing", topic+"-0")
+	expectOutput(tool("describe-producers", "--topic", topic, "--partition", "0"), "CurrentTransactionStartOffset")
 	if out := tool("find-hanging", "--broker-id", "1", "--max-transaction-timeout", "0"); strings.Contains(out, topic) {
 		t.Errorf("a transaction that its coordinator knows of hangs:\n%s", out)
 	}
@@ -52,7 +52,7 @@ func TestKafkaTransactions(t *testing.T) {
 		t.Errorf("after the abort a transaction is open:\n%s", out)
 	}
 	tool("forceTerminateTransaction", "--transactionalId", "looked-at")
-	wants(tool("describe", "--transactional-id", "looked-at"), "Empty")
+	expectOutput(tool("describe", "--transactional-id", "looked-at"), "Empty")
 	if err := cl.EndTransaction(t.Context(), kgo.TryCommit); err == nil {
 		t.Error("a transaction is committed that was terminated")
 	}

@@ -29,99 +29,99 @@ func TestZombies(t *testing.T) {
 	t.Run("version 2", func(t *testing.T) { copyAmongZombies(t, newBroker(t)) })
 	t.Run("version 1", func(t *testing.T) {
 		b := newBroker(t)
-		b.OldTransactions(t)
+		b.UseTransactionsV1(t)
 		copyAmongZombies(t, b)
 	})
 }
 
 func copyAmongZombies(t *testing.T, b *subject.Broker) {
 	h, dir := history.New(nil), t.TempDir()
-	from, to := subject.Topic(t, b.Address, partitions), subject.Topic(t, b.Address, partitions)
-	fill(t, h, b.Address, from)
+	from, to := subject.CreateTopic(t, b.Address, partitions), subject.CreateTopic(t, b.Address, partitions)
+	produceInput(t, h, b.Address, from)
 	var zombie *copier
-	for _, at := range []moment{beforeRecords, amidRecords, beforeOffsets, beforeEnd, never} {
-		t.Setenv(zombieAt, string(at))
-		waits := make(waiting, 2) // as often as a copier does
-		c := &copier{t: t, out: waits}
-		c.words, c.env = franzGo("classic")(t, b.Address, from, to, dir)
+	for _, at := range []pausePoint{beforeRecords, amidRecords, beforeOffsets, beforeEnd, never} {
+		t.Setenv(zombieAtEnv, string(at))
+		paused := make(pauseNotifier, 2) // as often as a copier does
+		c := &copier{t: t, out: paused}
+		c.args, c.env = franzGo("classic")(t, b.Address, from, to, dir)
 		c.start()
 		t.Cleanup(func() {
 			c.kill()
 			if t.Failed() {
-				t.Logf("the copier to be stopped %s has said: %s", at, c.complaint.String())
+				t.Logf("the copier to be stopped %s has said: %s", at, c.stderr.String())
 			}
 		})
-		waits.stop(c)
+		paused.suspendWhenPaused(c)
 		if zombie != nil {
 			zombie.signal(syscall.SIGCONT)
 			select {
-			case <-zombie.ended:
+			case <-zombie.exited:
 			case <-time.After(time.Minute):
 				t.Fatal("a copier that was fenced does not give up")
 			}
 		}
 		c.signal(syscall.SIGCONT)
 		if at != never {
-			waits.stop(c)
+			paused.suspendWhenPaused(c)
 		}
 		zombie = c
 	}
-	newReader(t, h, b.Address, to).until(partitions*records, func() {})
-	if err := errors.Join(h.NotePositions(t.Context(), b.Address, group, from, partitions), h.NoteEnd(t.Context(), b.Address, original, from, to)); err != nil {
+	newReader(t, h, b.Address, to).readUntil(partitions*records, func() {})
+	if err := errors.Join(h.RecordPositions(t.Context(), b.Address, group, from, partitions), h.RecordFinalState(t.Context(), b.Address, sourceValue, from, to)); err != nil {
 		t.Fatal(err)
 	}
 	checkHistory(t, h, dir)
 }
 
-// waiting is the standard output of a copier, on which it says that it waits to be stopped.
-type waiting chan struct{}
+// pauseNotifier is the standard output of a copier, on which it says that it waits to be stopped.
+type pauseNotifier chan struct{}
 
-func (w waiting) Write(p []byte) (int, error) {
+func (w pauseNotifier) Write(p []byte) (int, error) {
 	w <- struct{}{}
 	return len(p), nil
 }
 
-// stop stops all of c, its heartbeats too, once it waits.
-func (w waiting) stop(c *copier) {
+// suspendWhenPaused stops all of c, its heartbeats too, once it waits.
+func (w pauseNotifier) suspendWhenPaused(c *copier) {
 	c.t.Helper()
 	select {
 	case <-w:
 		c.signal(syscall.SIGSTOP)
-	case <-c.ended:
+	case <-c.exited:
 		c.t.Fatal("a copier that nobody has fenced has given up")
 	case <-time.After(time.Minute):
 		c.t.Fatal("the copier does not come to where it is to be stopped")
 	}
 }
 
-// zombieAt is the environment variable that tells a copier the moment at which it becomes a zombie.
-const zombieAt = "MOLDAU_TEST_ZOMBIE_AT"
+// zombieAtEnv is the environment variable that tells a copier the moment at which it becomes a zombie.
+const zombieAtEnv = "MOLDAU_TEST_ZOMBIE_AT"
 
-// moment is one within a transaction.
-type moment string
+// pausePoint is one within a transaction.
+type pausePoint string
 
 const (
-	beforeRecords moment = "before the records"
-	amidRecords   moment = "amid the records"
-	beforeOffsets moment = "before TxnOffsetCommit"
-	beforeEnd     moment = "before EndTxn"
-	never         moment = "never"
+	beforeRecords pausePoint = "before the records"
+	amidRecords   pausePoint = "amid the records"
+	beforeOffsets pausePoint = "before TxnOffsetCommit"
+	beforeEnd     pausePoint = "before EndTxn"
+	never         pausePoint = "never"
 )
 
-// stops are where a copier waits for SIGCONT: amid its first transaction, and at a moment of its second.
-type stops struct {
-	last        moment       // "": it waits at neither
+// pauser are where a copier waits for SIGCONT: amid its first transaction, and at a moment of its second.
+type pauser struct {
+	zombiePoint pausePoint   // "": it waits at neither
 	transaction atomic.Int32 // the one under way; 0 once it has waited in it
 }
 
-func (s *stops) due(at moment) bool {
+func (s *pauser) shouldPause(at pausePoint) bool {
 	n := s.transaction.Load()
-	return s.last != "" && (n == 1 && at == amidRecords || n == 2 && at == s.last)
+	return s.zombiePoint != "" && (n == 1 && at == amidRecords || n == 2 && at == s.zombiePoint)
 }
 
-// pass waits where that is due.
-func (s *stops) pass(at moment) {
-	if !s.due(at) {
+// maybePause waits where that is due.
+func (s *pauser) maybePause(at pausePoint) {
+	if !s.shouldPause(at) {
 		return
 	}
 	s.transaction.Store(0)
@@ -132,26 +132,26 @@ func (s *stops) pass(at moment) {
 	<-woken
 }
 
-func (s *stops) dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (s *pauser) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	c, err := new(net.Dialer).DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
-	return stopping{c, s}, nil
+	return pausingConn{c, s}, nil
 }
 
-// stopping is a connection that holds requests up when the client can no longer think better of them.
-type stopping struct {
+// pausingConn is a connection that holds requests up when the client can no longer think better of them.
+type pausingConn struct {
 	net.Conn
-	stops *stops
+	pauser *pauser
 }
 
-func (c stopping) Write(request []byte) (int, error) {
+func (c pausingConn) Write(request []byte) (int, error) {
 	switch kmsg.Key(binary.BigEndian.Uint16(request[4:])) { // behind its length
 	case kmsg.TxnOffsetCommit:
-		c.stops.pass(beforeOffsets)
+		c.pauser.maybePause(beforeOffsets)
 	case kmsg.EndTxn:
-		c.stops.pass(beforeEnd)
+		c.pauser.maybePause(beforeEnd)
 	}
 	return c.Conn.Write(request)
 }

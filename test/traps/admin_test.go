@@ -31,22 +31,22 @@ var topicKeys = []struct{ name, value string }{
 
 // Sources and types of configurations in the protocol.
 const (
-	fromTopic   = 1
-	fromDefault = 5
+	sourceTopic   = 1
+	sourceDefault = 5
 )
 
-// eligible has a value for all brokers where eligible leader replicas are on, so it may have that source.
-const eligible = "min.insync.replicas"
+// minISRKey has a value for all brokers where eligible leader replicas are on, so it may have that source.
+const minISRKey = "min.insync.replicas"
 
-// configsOf describes the configurations of a topic or a broker.
-func configsOf(c *client, kind kmsg.ConfigResourceType, name string) map[string]kmsg.DescribeConfigsResponseResourceConfig {
+// describeConfigs describes the configurations of a topic or a broker.
+func describeConfigs(c *client, kind kmsg.ConfigResourceType, name string) map[string]kmsg.DescribeConfigsResponseResourceConfig {
 	c.t.Helper()
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.IncludeSynonyms = true
 	req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kind, ResourceName: name}}
-	r := ask[*kmsg.DescribeConfigsResponse](c, 4, req).Resources[0]
+	r := roundTrip[*kmsg.DescribeConfigsResponse](c, 4, req).Resources[0]
 	if r.ErrorCode != 0 {
-		c.t.Fatalf("DescribeConfigs: error %d %s", r.ErrorCode, orNothing(r.ErrorMessage))
+		c.t.Fatalf("DescribeConfigs: error %d %s", r.ErrorCode, stringOrEmpty(r.ErrorMessage))
 	}
 	all := make(map[string]kmsg.DescribeConfigsResponseResourceConfig)
 	for _, k := range r.Configs {
@@ -57,20 +57,20 @@ func configsOf(c *client, kind kmsg.ConfigResourceType, name string) map[string]
 
 // Kafka Streams creates its topics with replication factor -1, and shuts down where that is refused.
 func TestX50ReplicationFactorByDefault(t *testing.T) {
-	c := shared(t)
+	c := dialShared(t)
 	for v := int16(4); v <= 7; v++ {
-		name := fresh(t)
+		name := uniqueName(t)
 		req := kmsg.NewPtrCreateTopicsRequest()
 		req.TimeoutMillis = 10_000
 		req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 4, ReplicationFactor: -1}, {Topic: name + "-d", NumPartitions: -1, ReplicationFactor: -1}}
-		resp := ask[*kmsg.CreateTopicsResponse](c, v, req)
+		resp := roundTrip[*kmsg.CreateTopicsResponse](c, v, req)
 		for _, r := range resp.Topics {
-			equal(t, fmt.Sprintf("error of CreateTopics v%d of %s", v, r.Topic), r.ErrorCode, 0)
+			expectEqual(t, fmt.Sprintf("error of CreateTopics v%d of %s", v, r.Topic), r.ErrorCode, 0)
 		}
-		within(t, answerTimeout, func() string {
-			made, byDefault := topicOf(c, name), topicOf(c, name+"-d")
-			if len(made.Partitions) != 4 || len(byDefault.Partitions) != 1 || len(made.Partitions[3].Replicas) != 1 {
-				return fmt.Sprintf("v%d: %+v and %+v", v, made, byDefault)
+		eventually(t, responseTimeout, func() string {
+			explicit, byDefault := topicMetadata(c, name), topicMetadata(c, name+"-d")
+			if len(explicit.Partitions) != 4 || len(byDefault.Partitions) != 1 || len(explicit.Partitions[3].Replicas) != 1 {
+				return fmt.Sprintf("v%d: %+v and %+v", v, explicit, byDefault)
 			}
 			return ""
 		})
@@ -79,9 +79,9 @@ func TestX50ReplicationFactorByDefault(t *testing.T) {
 
 // ksqlDB describes the configuration of the broker and the ACLs before it starts.
 func TestX50BrokerConfigsAndACLs(t *testing.T) {
-	c := shared(t)
-	brokers := ask[*kmsg.MetadataResponse](c, 9, kmsg.NewPtrMetadataRequest()).Brokers
-	configs := configsOf(c, kmsg.ConfigResourceTypeBroker, fmt.Sprint(brokers[0].NodeID))
+	c := dialShared(t)
+	brokers := roundTrip[*kmsg.MetadataResponse](c, 9, kmsg.NewPtrMetadataRequest()).Brokers
+	configs := describeConfigs(c, kmsg.ConfigResourceTypeBroker, fmt.Sprint(brokers[0].NodeID))
 	for _, name := range []string{"default.replication.factor", "auto.create.topics.enable", "log.retention.ms", "message.max.bytes",
 		"authorizer.class.name", "delete.topic.enable", "log.cleanup.policy", "inter.broker.listener.name", "num.partitions"} {
 		if _, ok := configs[name]; !ok {
@@ -91,7 +91,7 @@ func TestX50BrokerConfigsAndACLs(t *testing.T) {
 	acls := kmsg.NewPtrDescribeACLsRequest()
 	acls.ResourceType, acls.ResourcePatternType, acls.Operation, acls.PermissionType = 1, 1, 1, 1 // any
 	for v := int16(1); v <= 3; v++ {
-		equal(t, fmt.Sprintf("error of DescribeAcls v%d", v), ask[*kmsg.DescribeACLsResponse](c, v, acls).ErrorCode, securityDisabled)
+		expectEqual(t, fmt.Sprintf("error of DescribeAcls v%d", v), roundTrip[*kmsg.DescribeACLsResponse](c, v, acls).ErrorCode, securityDisabled)
 	}
 }
 
@@ -99,25 +99,25 @@ func TestX50BrokerConfigsAndACLs(t *testing.T) {
 // default, since tools compare sources.
 func TestX51CleanupPolicyAndItsSource(t *testing.T) {
 	address := subject.Address(t)
-	unset, set := subject.Topic(t, address, 1), subject.Topic(t, address, 1, "cleanup.policy=compact")
-	c := shared(t)
-	for name, k := range configsOf(c, kmsg.ConfigResourceTypeTopic, unset) {
-		if name != eligible {
-			equal(t, "source of "+name, k.Source, fromDefault)
+	unset, set := subject.CreateTopic(t, address, 1), subject.CreateTopic(t, address, 1, "cleanup.policy=compact")
+	c := dialShared(t)
+	for name, k := range describeConfigs(c, kmsg.ConfigResourceTypeTopic, unset) {
+		if name != minISRKey {
+			expectEqual(t, "source of "+name, k.Source, sourceDefault)
 		}
-		equal(t, "default flag of "+name, k.IsDefault, false) // v1 and later have the source instead
+		expectEqual(t, "default flag of "+name, k.IsDefault, false) // v1 and later have the source instead
 	}
-	policy := configsOf(c, kmsg.ConfigResourceTypeTopic, set)["cleanup.policy"]
-	equal(t, "cleanup.policy", orNothing(policy.Value), "compact")
-	equal(t, "source of cleanup.policy", policy.Source, fromTopic)
-	if len(policy.ConfigSynonyms) != 2 || policy.ConfigSynonyms[1].Name != "log.cleanup.policy" || policy.ConfigSynonyms[1].Source != fromDefault {
+	policy := describeConfigs(c, kmsg.ConfigResourceTypeTopic, set)["cleanup.policy"]
+	expectEqual(t, "cleanup.policy", stringOrEmpty(policy.Value), "compact")
+	expectEqual(t, "source of cleanup.policy", policy.Source, sourceTopic)
+	if len(policy.ConfigSynonyms) != 2 || policy.ConfigSynonyms[1].Name != "log.cleanup.policy" || policy.ConfigSynonyms[1].Source != sourceDefault {
 		t.Errorf("synonyms of cleanup.policy: %+v", policy.ConfigSynonyms)
 	}
 	one := kmsg.NewPtrDescribeConfigsRequest()
 	one.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: set, ConfigNames: []string{"cleanup.policy"}}}
 	for v := int16(1); v <= 4; v++ {
-		got := ask[*kmsg.DescribeConfigsResponse](c, v, one).Resources[0]
-		if got.ErrorCode != 0 || len(got.Configs) != 1 || orNothing(got.Configs[0].Value) != "compact" {
+		got := roundTrip[*kmsg.DescribeConfigsResponse](c, v, one).Resources[0]
+		if got.ErrorCode != 0 || len(got.Configs) != 1 || stringOrEmpty(got.Configs[0].Value) != "compact" {
 			t.Errorf("DescribeConfigs v%d of cleanup.policy alone: %+v", v, got)
 		}
 	}
@@ -126,67 +126,67 @@ func TestX51CleanupPolicyAndItsSource(t *testing.T) {
 // an unknown but standard topic configuration fails those who set it: all of Apache's are taken, at creation and
 // later, one by one and together; and those that are gone since 4.0 are not.
 func TestX52EveryTopicConfigIsAccepted(t *testing.T) {
-	c := shared(t)
+	c := dialShared(t)
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.TimeoutMillis = 10_000
-	topic := kmsg.CreateTopicsRequestTopic{Topic: fresh(t), NumPartitions: 1, ReplicationFactor: 1}
+	topic := kmsg.CreateTopicsRequestTopic{Topic: uniqueName(t), NumPartitions: 1, ReplicationFactor: 1}
 	for _, k := range topicKeys {
 		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: k.name, Value: &k.value})
 	}
 	req.Topics = []kmsg.CreateTopicsRequestTopic{topic}
-	made := ask[*kmsg.CreateTopicsResponse](c, 7, req).Topics[0]
-	if made.ErrorCode != 0 {
-		t.Fatalf("a topic with all configurations: error %d %s", made.ErrorCode, orNothing(made.ErrorMessage))
+	created := roundTrip[*kmsg.CreateTopicsResponse](c, 7, req).Topics[0]
+	if created.ErrorCode != 0 {
+		t.Fatalf("a topic with all configurations: error %d %s", created.ErrorCode, stringOrEmpty(created.ErrorMessage))
 	}
-	within(t, answerTimeout, func() string {
-		return map[bool]string{true: "the topic is not there"}[topicOf(c, topic.Topic).ErrorCode != 0]
+	eventually(t, responseTimeout, func() string {
+		return map[bool]string{true: "the topic is not there"}[topicMetadata(c, topic.Topic).ErrorCode != 0]
 	})
 	set := func(name, value string) kmsg.IncrementalAlterConfigsResponseResource {
 		alter := kmsg.NewPtrIncrementalAlterConfigsRequest()
 		alter.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic.Topic,
 			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}}}}
-		return ask[*kmsg.IncrementalAlterConfigsResponse](c, 1, alter).Resources[0]
+		return roundTrip[*kmsg.IncrementalAlterConfigsResponse](c, 1, alter).Resources[0]
 	}
 	for _, k := range topicKeys {
 		if r := set(k.name, k.value); r.ErrorCode != 0 {
-			t.Errorf("%s=%s: error %d %s", k.name, k.value, r.ErrorCode, orNothing(r.ErrorMessage))
+			t.Errorf("%s=%s: error %d %s", k.name, k.value, r.ErrorCode, stringOrEmpty(r.ErrorMessage))
 		}
-		equal(t, "source of "+k.name, configsOf(c, kmsg.ConfigResourceTypeTopic, topic.Topic)[k.name].Source, fromTopic)
+		expectEqual(t, "source of "+k.name, describeConfigs(c, kmsg.ConfigResourceTypeTopic, topic.Topic)[k.name].Source, sourceTopic)
 	}
-	for _, gone := range []string{"message.format.version", "message.downconversion.enable", "message.timestamp.difference.max.ms", "no.such.key"} {
-		equal(t, "error of "+gone, set(gone, "1").ErrorCode, invalidConfig)
+	for _, removed := range []string{"message.format.version", "message.downconversion.enable", "message.timestamp.difference.max.ms", "no.such.key"} {
+		expectEqual(t, "error of "+removed, set(removed, "1").ErrorCode, invalidConfig)
 	}
 }
 
 // CreateTopics v5 returns the effective configuration, all of it, sorted, and the counts that were taken.
 func TestX53CreateTopicsReturnsItsConfigs(t *testing.T) {
-	c := shared(t)
+	c := dialShared(t)
 	for v := int16(5); v <= 7; v++ {
 		for _, validate := range []bool{true, false} {
 			value := "12345"
 			req := kmsg.NewPtrCreateTopicsRequest()
 			req.TimeoutMillis, req.ValidateOnly = 10_000, validate
-			req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: fresh(t), NumPartitions: 2, ReplicationFactor: -1,
+			req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: uniqueName(t), NumPartitions: 2, ReplicationFactor: -1,
 				Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: &value}}}}
-			made := ask[*kmsg.CreateTopicsResponse](c, v, req).Topics[0]
-			if made.ErrorCode != 0 || made.NumPartitions != 2 || made.ReplicationFactor != 1 {
-				t.Fatalf("CreateTopics v%d: %+v", v, made)
+			created := roundTrip[*kmsg.CreateTopicsResponse](c, v, req).Topics[0]
+			if created.ErrorCode != 0 || created.NumPartitions != 2 || created.ReplicationFactor != 1 {
+				t.Fatalf("CreateTopics v%d: %+v", v, created)
 			}
 			got := make(map[string]kmsg.CreateTopicsResponseTopicConfig)
-			for i, k := range made.Configs {
+			for i, k := range created.Configs {
 				got[k.Name] = k
-				if i > 0 && k.Name < made.Configs[i-1].Name {
-					t.Errorf("v%d: %s comes after %s", v, k.Name, made.Configs[i-1].Name)
+				if i > 0 && k.Name < created.Configs[i-1].Name {
+					t.Errorf("v%d: %s comes after %s", v, k.Name, created.Configs[i-1].Name)
 				}
 			}
 			for _, k := range topicKeys {
-				want, source := k.value, int8(fromDefault)
+				want, source := k.value, int8(sourceDefault)
 				if k.name == "retention.ms" {
-					want, source = value, fromTopic
+					want, source = value, sourceTopic
 				}
-				is, ok := got[k.name]
-				if !ok || orNothing(is.Value) != want || is.Source != source && k.name != eligible {
-					t.Errorf("v%d: %s is %q from %d, want %q from %d", v, k.name, orNothing(is.Value), is.Source, want, source)
+				config, ok := got[k.name]
+				if !ok || stringOrEmpty(config.Value) != want || config.Source != source && k.name != minISRKey {
+					t.Errorf("v%d: %s is %q from %d, want %q from %d", v, k.name, stringOrEmpty(config.Value), config.Source, want, source)
 				}
 			}
 		}
@@ -194,26 +194,26 @@ func TestX53CreateTopicsReturnsItsConfigs(t *testing.T) {
 }
 
 // legacy AlterConfigs, which rpk sends, puts back to its default whatever it does not list.
-func TestX54LegacyAlterConfigsResetsWhatItDoesNotList(t *testing.T) {
-	topic := subject.Topic(t, subject.Address(t), 1, "retention.ms=1000", "segment.bytes=2000000")
-	c := shared(t)
+func TestX54LegacyAlterConfigsResetsUnlistedConfigs(t *testing.T) {
+	topic := subject.CreateTopic(t, subject.Address(t), 1, "retention.ms=1000", "segment.bytes=2000000")
+	c := dialShared(t)
 	for v := range int16(3) {
 		value := fmt.Sprint(5000 + v)
 		req := kmsg.NewPtrAlterConfigsRequest()
 		req.Resources = []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic,
 			Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "retention.ms", Value: &value}}}}
 		req.ValidateOnly = true
-		equal(t, "error when only validated", ask[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
-		if now := configsOf(c, kmsg.ConfigResourceTypeTopic, topic)["retention.ms"]; orNothing(now.Value) == value {
+		expectEqual(t, "error when only validated", roundTrip[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
+		if now := describeConfigs(c, kmsg.ConfigResourceTypeTopic, topic)["retention.ms"]; stringOrEmpty(now.Value) == value {
 			t.Errorf("AlterConfigs v%d that only validates changed retention.ms", v)
 		}
 		req.ValidateOnly = false
-		equal(t, "error of AlterConfigs", ask[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
-		within(t, answerTimeout, func() string {
-			now := configsOf(c, kmsg.ConfigResourceTypeTopic, topic)
-			if orNothing(now["retention.ms"].Value) != value || now["segment.bytes"].Source != fromDefault {
+		expectEqual(t, "error of AlterConfigs", roundTrip[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
+		eventually(t, responseTimeout, func() string {
+			now := describeConfigs(c, kmsg.ConfigResourceTypeTopic, topic)
+			if stringOrEmpty(now["retention.ms"].Value) != value || now["segment.bytes"].Source != sourceDefault {
 				return fmt.Sprintf("AlterConfigs v%d left retention.ms=%s and segment.bytes from source %d",
-					v, orNothing(now["retention.ms"].Value), now["segment.bytes"].Source)
+					v, stringOrEmpty(now["retention.ms"].Value), now["segment.bytes"].Source)
 			}
 			return ""
 		})
@@ -226,19 +226,19 @@ func deleteRecords(c *client, topic string, before int64) kmsg.DeleteRecordsResp
 	req := kmsg.NewPtrDeleteRecordsRequest()
 	req.TimeoutMillis = 10_000
 	req.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: topic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: before}}}}
-	return ask[*kmsg.DeleteRecordsResponse](c, 2, req).Topics[0].Partitions[0]
+	return roundTrip[*kmsg.DeleteRecordsResponse](c, 2, req).Topics[0].Partitions[0]
 }
 
 // Streams purges its repartition topics by DeleteRecords; where that fails, disks fill up.
 func TestX55DeleteRecords(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
-	topic := subject.Topic(t, b.Address, 1, "cleanup.policy=delete", "segment.bytes=52428800", "retention.ms=-1") // as Streams makes it
-	changelog := subject.Topic(t, b.Address, 1, "cleanup.policy=compact")
-	both := subject.Topic(t, b.Address, 1, "cleanup.policy=compact,delete")
+	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=delete", "segment.bytes=52428800", "retention.ms=-1") // as Streams makes it
+	changelog := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact")
+	both := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact,delete")
 	c := dial(t, b.Address)
 	for range 4 {
 		for _, name := range []string{topic, changelog, both} {
-			written(c, name, batch{values: []string{"a", "b", "c"}})
+			mustProduce(c, name, batch{values: []string{"a", "b", "c"}})
 		}
 	}
 	purge := func(name string, before, low int64) {
@@ -250,14 +250,14 @@ func TestX55DeleteRecords(t *testing.T) {
 	purge(topic, 4, 4) // inside a batch
 	purge(topic, 2, 4) // never back
 	purge(both, -1, 12)
-	equal(t, "error above the high watermark", deleteRecords(c, topic, 13).ErrorCode, offsetOutOfRange)
-	equal(t, "error on a topic that is only compacted", deleteRecords(c, changelog, 1).ErrorCode, policyViolation)
+	expectEqual(t, "error above the high watermark", deleteRecords(c, topic, 13).ErrorCode, offsetOutOfRange)
+	expectEqual(t, "error on a topic that is only compacted", deleteRecords(c, changelog, 1).ErrorCode, policyViolation)
 	check := func(c *client) {
 		t.Helper()
-		equal(t, "earliest offset", offsetAt(c, topic, -2).Offset, 4)
-		equal(t, "error of a fetch below it", fetch(c, topic, 3).ErrorCode, offsetOutOfRange)
+		expectEqual(t, "earliest offset", listOffset(c, topic, -2).Offset, 4)
+		expectEqual(t, "error of a fetch below it", fetch(c, topic, 3).ErrorCode, offsetOutOfRange)
 		p := fetch(c, topic, 4)
-		if p.ErrorCode != 0 || p.LogStartOffset != 4 || len(batches(c, p.RecordBatches)) == 0 {
+		if p.ErrorCode != 0 || p.LogStartOffset != 4 || len(decodeBatches(c, p.RecordBatches)) == 0 {
 			t.Errorf("fetch at the start: %+v", p)
 		}
 	}
@@ -267,7 +267,7 @@ func TestX55DeleteRecords(t *testing.T) {
 	c = dial(t, b.Address)
 	check(c)
 	purge(topic, -1, 12)
-	equal(t, "offset of the next record", written(c, topic, batch{values: []string{"d"}}), 12)
+	expectEqual(t, "offset of the next record", mustProduce(c, topic, batch{values: []string{"d"}}), 12)
 }
 
 // UNKNOWN_SERVER_ERROR on Produce is fatal to Streams. A topic that is deleted, or never was, under producers is
@@ -275,18 +275,18 @@ func TestX55DeleteRecords(t *testing.T) {
 func TestX55ProduceHasNoUnknownServerErrors(t *testing.T) {
 	codes := make(map[int16]int)
 	var mu sync.Mutex
-	note := func(code int16) {
+	countCode := func(code int16) {
 		mu.Lock()
 		defer mu.Unlock()
 		codes[code]++
 	}
-	name := fresh(t)
-	admin := shared(t)
-	id := created(admin, name).TopicID
+	name := uniqueName(t)
+	admin := dialShared(t)
+	id := createTopic(admin, name).TopicID
 	stop := make(chan struct{})
 	var writers sync.WaitGroup
 	for range 2 {
-		c := shared(t)
+		c := dialShared(t)
 		writers.Go(func() { // ends with stop
 			for {
 				select {
@@ -294,24 +294,24 @@ func TestX55ProduceHasNoUnknownServerErrors(t *testing.T) {
 					return
 				default:
 				}
-				note(produce(c, name, batch{values: []string{"x"}}).ErrorCode)
-				byID := produceOf("", batch{values: []string{"x"}}.bytes())
+				countCode(produce(c, name, batch{values: []string{"x"}}).ErrorCode)
+				byID := newProduceRequest("", batch{values: []string{"x"}}.bytes())
 				byID.Topics[0].TopicID = id
-				note(ask[*kmsg.ProduceResponse](c, 13, byID).Topics[0].Partitions[0].ErrorCode)
+				countCode(roundTrip[*kmsg.ProduceResponse](c, 13, byID).Topics[0].Partitions[0].ErrorCode)
 			}
 		})
 	}
 	for range 10 {
-		remake(admin, name)
+		recreateTopic(admin, name)
 	}
 	close(stop)
 	writers.Wait()
-	c := shared(t)
-	odd := produceOf(name, batch{values: []string{"x"}}.bytes())
+	c := dialShared(t)
+	odd := newProduceRequest(name, batch{values: []string{"x"}}.bytes())
 	odd.Topics[0].Partitions[0].Partition = -5
-	note(ask[*kmsg.ProduceResponse](c, 9, odd).Topics[0].Partitions[0].ErrorCode)
+	countCode(roundTrip[*kmsg.ProduceResponse](c, 9, odd).Topics[0].Partitions[0].ErrorCode)
 	for _, topic := range []string{"", "no such/name", "absent", "__consumer_offsets", strings.Repeat("n", 300)} {
-		note(produce(c, topic, batch{values: []string{"x"}}).ErrorCode)
+		countCode(produce(c, topic, batch{values: []string{"x"}}).ErrorCode)
 	}
 	for code, n := range codes {
 		switch code {
@@ -324,9 +324,9 @@ func TestX55ProduceHasNoUnknownServerErrors(t *testing.T) {
 
 // a broker that does not serve transactions of the second kind must not say that it does: Java 4 falls back.
 func TestX58FeaturesAreServed(t *testing.T) {
-	c := shared(t)
+	c := dialShared(t)
 	for v := int16(3); v <= 4; v++ {
-		resp := ask[*kmsg.ApiVersionsResponse](c, v, apiVersionsRequest())
+		resp := roundTrip[*kmsg.ApiVersionsResponse](c, v, apiVersionsRequest())
 		if resp.FinalizedFeaturesEpoch < 0 {
 			t.Errorf("v%d: the epoch of the finalized features is %d", v, resp.FinalizedFeaturesEpoch)
 		}

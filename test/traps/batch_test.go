@@ -35,8 +35,8 @@ const (
 type batch struct {
 	values      []string
 	codec       int16
-	compressed  func(plain []byte) []byte // must be given with a codec
-	at          int64                     // timestamp of all records in ms; 0: now
+	compress    func(plain []byte) []byte // must be given with a codec
+	timestampMs int64                     // timestamp of all records in ms; 0: now
 	leaderEpoch int32                     // what the client claims
 	idempotent  bool
 	producer    int64
@@ -48,8 +48,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // bytes is the batch on the wire, with a good checksum.
 func (b batch) bytes() []byte {
-	if b.at == 0 {
-		b.at = time.Now().UnixMilli()
+	if b.timestampMs == 0 {
+		b.timestampMs = time.Now().UnixMilli()
 	}
 	var records []byte
 	for i, v := range b.values {
@@ -58,26 +58,26 @@ func (b batch) bytes() []byte {
 		records = r.AppendTo(records)
 	}
 	if b.codec != 0 {
-		records = b.compressed(records)
+		records = b.compress(records)
 	}
 	rb := kmsg.RecordBatch{
 		Length: int32(49 + len(records)), PartitionLeaderEpoch: b.leaderEpoch, Magic: 2, Attributes: b.codec,
-		LastOffsetDelta: int32(len(b.values) - 1), FirstTimestamp: b.at, MaxTimestamp: b.at,
+		LastOffsetDelta: int32(len(b.values) - 1), FirstTimestamp: b.timestampMs, MaxTimestamp: b.timestampMs,
 		ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1, NumRecords: int32(len(b.values)), Records: records,
 	}
 	if b.idempotent {
 		rb.ProducerID, rb.ProducerEpoch, rb.FirstSequence = b.producer, b.epoch, b.sequence
 	}
 	raw := rb.AppendTo(nil)
-	seal(raw)
+	setCRC(raw)
 	return raw
 }
 
-// seal puts the checksum into a batch.
-func seal(raw []byte) { binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(raw[21:], castagnoli)) }
+// setCRC puts the checksum into a batch.
+func setCRC(raw []byte) { binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(raw[21:], castagnoli)) }
 
-// produceOf is a Produce request with one batch for partition 0 of the topic, by name.
-func produceOf(topic string, raw []byte) *kmsg.ProduceRequest {
+// newProduceRequest is a Produce request with one batch for partition 0 of the topic, by name.
+func newProduceRequest(topic string, raw []byte) *kmsg.ProduceRequest {
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks, req.TimeoutMillis = -1, 10_000
 	req.Topics = []kmsg.ProduceRequestTopic{{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: raw}}}}
@@ -87,28 +87,28 @@ func produceOf(topic string, raw []byte) *kmsg.ProduceRequest {
 // produce writes a batch in a version that names topics, and returns what is said of it.
 func produce(c *client, topic string, b batch) kmsg.ProduceResponseTopicPartition {
 	c.t.Helper()
-	return ask[*kmsg.ProduceResponse](c, 9, produceOf(topic, b.bytes())).Topics[0].Partitions[0]
+	return roundTrip[*kmsg.ProduceResponse](c, 9, newProduceRequest(topic, b.bytes())).Topics[0].Partitions[0]
 }
 
-// written writes a batch, which must succeed, and returns its base offset.
-func written(c *client, topic string, b batch) int64 {
+// mustProduce writes a batch, which must succeed, and returns its base offset.
+func mustProduce(c *client, topic string, b batch) int64 {
 	c.t.Helper()
 	p := produce(c, topic, b)
 	if p.ErrorCode != 0 {
-		c.t.Fatalf("Produce: error %d %s", p.ErrorCode, orNothing(p.ErrorMessage))
+		c.t.Fatalf("Produce: error %d %s", p.ErrorCode, stringOrEmpty(p.ErrorMessage))
 	}
 	return p.BaseOffset
 }
 
-func orNothing(s *string) string {
+func stringOrEmpty(s *string) string {
 	if s == nil {
 		return ""
 	}
 	return *s
 }
 
-// fetchOf is a sessionless Fetch by name that does not wait, of partition 0 from an offset.
-func fetchOf(topic string, offset int64) *kmsg.FetchRequest {
+// newFetchRequest is a sessionless Fetch by name that does not wait, of partition 0 from an offset.
+func newFetchRequest(topic string, offset int64) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.ReplicaID, req.MaxBytes, req.SessionEpoch = -1, 50<<20, -1
 	p := kmsg.NewFetchRequestTopicPartition()
@@ -120,15 +120,15 @@ func fetchOf(topic string, offset int64) *kmsg.FetchRequest {
 // fetch reads from an offset in a version that names topics. It does not wait for records, but for the log to be open.
 func fetch(c *client, topic string, offset int64) (p kmsg.FetchResponseTopicPartition) {
 	c.t.Helper()
-	within(c.t, answerTimeout, func() string {
-		p = ask[*kmsg.FetchResponse](c, 12, fetchOf(topic, offset)).Topics[0].Partitions[0]
+	eventually(c.t, responseTimeout, func() string {
+		p = roundTrip[*kmsg.FetchResponse](c, 12, newFetchRequest(topic, offset)).Topics[0].Partitions[0]
 		return map[bool]string{true: "the partition has no leader"}[p.ErrorCode == notLeader]
 	})
 	return p
 }
 
-// batches are the record batches in the bytes that a fetch returned; a cut last one fails the test.
-func batches(c *client, raw []byte) []kmsg.RecordBatch {
+// decodeBatches are the record batches in the bytes that a fetch returned; a cut last one fails the test.
+func decodeBatches(c *client, raw []byte) []kmsg.RecordBatch {
 	c.t.Helper()
 	var out []kmsg.RecordBatch
 	for len(raw) > 0 {

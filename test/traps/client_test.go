@@ -16,8 +16,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
-// answerTimeout bounds the wait for one response. It is far more than any test asks the broker to wait.
-const answerTimeout = 20 * time.Second
+// responseTimeout bounds the wait for one response. It is far more than any test asks the broker to wait.
+const responseTimeout = 20 * time.Second
 
 // client is one TCP connection to the broker, on which requests may be pipelined.
 type client struct {
@@ -29,7 +29,7 @@ type client struct {
 
 func dial(t testing.TB, address string) *client {
 	t.Helper()
-	c, err := net.DialTimeout("tcp", address, answerTimeout)
+	c, err := net.DialTimeout("tcp", address, responseTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,8 +37,8 @@ func dial(t testing.TB, address string) *client {
 	return &client{Conn: c, t: t, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID("traps"))}
 }
 
-// shared dials the broker that the tests of this package share.
-func shared(t testing.TB) *client {
+// dialShared dials the broker that the tests of this package share.
+func dialShared(t testing.TB) *client {
 	t.Helper()
 	return dial(t, subject.Address(t))
 }
@@ -59,10 +59,10 @@ func (c *client) write(b []byte) {
 	}
 }
 
-// frame reads one response without its size.
-func (c *client) frame() []byte {
+// readFrame reads one response without its size.
+func (c *client) readFrame() []byte {
 	c.t.Helper()
-	if err := c.SetReadDeadline(time.Now().Add(answerTimeout)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(responseTimeout)); err != nil {
 		c.t.Fatal(err)
 	}
 	var size [4]byte
@@ -79,7 +79,7 @@ func (c *client) frame() []byte {
 // receive reads the next response, which must be that to req with this correlation id.
 func (c *client) receive(id int32, req kmsg.Request) kmsg.Response {
 	c.t.Helper()
-	body := c.frame()
+	body := c.readFrame()
 	if len(body) < 4 || int32(binary.BigEndian.Uint32(body)) != id {
 		c.t.Fatalf("the next response is not that to %s, correlation id %d: %x", kmsg.NameForKey(req.Key()), id, body[:min(len(body), 16)])
 	}
@@ -97,8 +97,8 @@ func (c *client) receive(id int32, req kmsg.Request) kmsg.Response {
 	return resp
 }
 
-// ask sends req in version v and returns its response, an R.
-func ask[R kmsg.Response](c *client, v int16, req kmsg.Request) R {
+// roundTrip sends req in version v and returns its response, an R.
+func roundTrip[R kmsg.Response](c *client, v int16, req kmsg.Request) R {
 	c.t.Helper()
 	resp, ok := c.receive(c.send(v, req), req).(R)
 	if !ok {
@@ -107,10 +107,10 @@ func ask[R kmsg.Response](c *client, v int16, req kmsg.Request) R {
 	return resp
 }
 
-// hangsUp fails the test unless the broker closes the connection without another byte.
-func (c *client) hangsUp(after string) {
+// expectClosed fails the test unless the broker closes the connection without another byte.
+func (c *client) expectClosed(after string) {
 	c.t.Helper()
-	if err := c.SetReadDeadline(time.Now().Add(answerTimeout)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(responseTimeout)); err != nil {
 		c.t.Fatal(err)
 	}
 	n, err := io.Copy(io.Discard, c)
@@ -122,53 +122,53 @@ func (c *client) hangsUp(after string) {
 	}
 }
 
-// within tries until ok, or fails the test after a while with what try last said.
-func within(t testing.TB, limit time.Duration, try func() (problem string)) {
+// eventually tries until ok, or fails the test after a while with what try last said.
+func eventually(t testing.TB, limit time.Duration, try func() (problem string)) {
 	t.Helper()
-	begun := time.Now()
+	start := time.Now()
 	for {
 		problem := try()
 		if problem == "" {
 			return
 		}
-		if time.Since(begun) > limit {
+		if time.Since(start) > limit {
 			t.Fatalf("after %v: %s", limit, problem)
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
 }
 
-// topicOf asks for the metadata of one topic.
-func topicOf(c *client, name string) kmsg.MetadataResponseTopic {
+// topicMetadata asks for the metadata of one topic.
+func topicMetadata(c *client, name string) kmsg.MetadataResponseTopic {
 	c.t.Helper()
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
-	resp := ask[*kmsg.MetadataResponse](c, 12, req)
+	resp := roundTrip[*kmsg.MetadataResponse](c, 12, req)
 	if len(resp.Topics) != 1 {
 		c.t.Fatalf("one topic asked for, %d answered", len(resp.Topics))
 	}
 	return resp.Topics[0]
 }
 
-// epochOf is the leader epoch of the topic's partition 0, as Metadata tells it.
-func epochOf(c *client, topic string) int32 {
+// leaderEpoch is the leader epoch of the topic's partition 0, as Metadata tells it.
+func leaderEpoch(c *client, topic string) int32 {
 	c.t.Helper()
-	t := topicOf(c, topic)
+	t := topicMetadata(c, topic)
 	if t.ErrorCode != 0 || len(t.Partitions) == 0 {
 		c.t.Fatalf("Metadata of %s: error %d, %d partitions", topic, t.ErrorCode, len(t.Partitions))
 	}
 	return t.Partitions[0].LeaderEpoch
 }
 
-// fresh is a name for a topic that nobody else has.
-func fresh(t testing.TB) string {
+// uniqueName is a name for a topic that nobody else has.
+func uniqueName(t testing.TB) string {
 	return t.Name() + "-" + time.Now().Format("150405.000000000")
 }
 
-// equal fails the test unless got is what was wanted.
-func equal[T comparable](t testing.TB, what string, got, want T) {
+// expectEqual fails the test unless got is what was wanted.
+func expectEqual[T comparable](t testing.TB, label string, got, want T) {
 	t.Helper()
 	if got != want {
-		t.Errorf("%s: %v, want %v", what, got, want)
+		t.Errorf("%s: %v, want %v", label, got, want)
 	}
 }

@@ -11,31 +11,31 @@ import (
 
 // TestGroupSettings: what is set for one group holds with its next heartbeat, within the bounds for all groups (C-35).
 func TestGroupSettings(t *testing.T) {
-	c := shared(t)
-	topic := subject.Topic(t, subject.Address(t), 1)
-	id := coordinated(t, c)
-	beat := func(epoch int32) *kmsg.ConsumerGroupHeartbeatResponse {
+	c := dialShared(t)
+	topic := subject.CreateTopic(t, subject.Address(t), 1)
+	id := newGroupID(t, c)
+	heartbeat := func(epoch int32) *kmsg.ConsumerGroupHeartbeatResponse {
 		req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 		req.Group, req.MemberID, req.MemberEpoch = id, "m", epoch
 		if epoch == 0 {
 			req.RebalanceTimeoutMillis, req.SubscribedTopicNames, req.Topics = 10_000, []string{topic}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 		}
-		return whileLoading(c, 1, req, func(r *kmsg.ConsumerGroupHeartbeatResponse) int16 { return r.ErrorCode })
+		return retryWhileLoading(c, 1, req, func(r *kmsg.ConsumerGroupHeartbeatResponse) int16 { return r.ErrorCode })
 	}
 	set := func(value string) int16 {
 		r := kmsg.NewIncrementalAlterConfigsRequestResource()
 		r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeGroupConfig, id
 		r.Configs = []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "consumer.heartbeat.interval.ms", Value: &value}}
-		return ask[*kmsg.IncrementalAlterConfigsResponse](c, 1, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{r}}).Resources[0].ErrorCode
+		return roundTrip[*kmsg.IncrementalAlterConfigsResponse](c, 1, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{r}}).Resources[0].ErrorCode
 	}
-	joined := beat(0)
+	joined := heartbeat(0)
 	if joined.ErrorCode != 0 {
 		t.Fatalf("join: error %d", joined.ErrorCode)
 	}
-	settles := func(want int32) { // who has just joined is to come again sooner
+	awaitInterval := func(want int32) { // who has just joined is to come again sooner
 		t.Helper()
 		for deadline := time.Now().Add(10 * time.Second); ; {
-			r := beat(joined.MemberEpoch)
+			r := heartbeat(joined.MemberEpoch)
 			if r.ErrorCode != 0 {
 				t.Fatalf("heartbeat: error %d", r.ErrorCode)
 			}
@@ -48,11 +48,11 @@ func TestGroupSettings(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 	}
-	settles(300) // as the broker is told by test/subject
+	awaitInterval(300) // as the broker is told by test/subject
 	if code := set("7000"); code != 0 {
 		t.Errorf("set: error %d", code)
 	}
-	settles(7000)
+	awaitInterval(7000)
 	if code := set("100"); code != 40 {
 		t.Errorf("an interval below the bound for all groups: error %d", code)
 	}

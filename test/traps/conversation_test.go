@@ -25,16 +25,16 @@ var (
 	conversations = flag.Int("conversations", 400, "how many hostile conversations there are")
 )
 
-// atOnce is how many conversations go on at a time.
-const atOnce = 4
+// concurrency is how many conversations go on at a time.
+const concurrency = 4
 
 // TestHostileConversations holds conversations with the broker that go wrong somewhere: requests of all keys and versions
 // filled at random, pipelined, in sessions and out of them, with bytes changed, cut or put in. Whatever it makes of them,
 // it must live, log no panic, answer each conversation in order or hang up, and serve a good client afterwards.
 func TestHostileConversations(t *testing.T) {
 	b := subject.Start(t, t.TempDir(), "auto.create.topics.enable=false")
-	known := created(dial(t, b.Address), fresh(t))
-	served := advertised(dial(t, b.Address))
+	known := createTopic(dial(t, b.Address), uniqueName(t))
+	served := advertisedVersions(dial(t, b.Address))
 	var keys []kmsg.ApiVersionsResponseApiKey
 	for key := range int16(100) { // a map has no order, and the seed must decide
 		if k, ok := served[key]; ok {
@@ -43,12 +43,12 @@ func TestHostileConversations(t *testing.T) {
 	}
 	var total atomic.Int64
 	var clients sync.WaitGroup
-	for n := range atOnce {
+	for n := range concurrency {
 		clients.Go(func() { // ends with its share of the conversations
-			for i := n; i < *conversations && !t.Failed(); i += atOnce {
-				h := &hostile{Rand: rand.New(rand.NewPCG(*seed, uint64(i))), keys: keys, topic: known.Topic, id: known.TopicID}
-				answered, err := h.converse(b.Address)
-				total.Add(int64(answered))
+			for i := n; i < *conversations && !t.Failed(); i += concurrency {
+				h := &fuzzClient{Rand: rand.New(rand.NewPCG(*seed, uint64(i))), keys: keys, topic: known.Topic, topicID: known.TopicID}
+				responses, err := h.converse(b.Address)
+				total.Add(int64(responses))
 				if err != nil || !b.Alive() {
 					t.Errorf("conversation %d of seed %d: %v; the broker runs: %v", i, *seed, err, b.Alive())
 				}
@@ -64,11 +64,11 @@ func TestHostileConversations(t *testing.T) {
 		t.Errorf("only %d requests were answered: the conversations are not what they should be", n)
 	}
 	c := dial(t, b.Address)
-	again := created(c, fresh(t)+"-after").Topic
-	if at := written(c, again, batch{values: []string{"well"}}); at != 0 {
+	topic := createTopic(c, uniqueName(t)+"-after").Topic
+	if at := mustProduce(c, topic, batch{values: []string{"well"}}); at != 0 {
 		t.Errorf("a good client wrote at offset %d", at)
 	}
-	if n := len(batches(c, fetch(c, again, 0).RecordBatches)); n != 1 {
+	if n := len(decodeBatches(c, fetch(c, topic, 0).RecordBatches)); n != 1 {
 		t.Errorf("a good client read %d batches", n)
 	}
 	if text := b.Output(); strings.Contains(text, "panic") || strings.Contains(text, "goroutine ") {
@@ -77,78 +77,78 @@ func TestHostileConversations(t *testing.T) {
 	b.Kill()
 	b.Restart(t) // and what is left on disk can be opened
 	c = dial(t, b.Address)
-	if n := len(batches(c, fetch(c, again, 0).RecordBatches)); n != 1 {
+	if n := len(decodeBatches(c, fetch(c, topic, 0).RecordBatches)); n != 1 {
 		t.Errorf("after a restart a good client read %d batches", n)
 	}
 }
 
-// hostile is a client that means no good, or does not know better.
-type hostile struct {
+// fuzzClient is a client that means no good, or does not know better.
+type fuzzClient struct {
 	*rand.Rand
 	keys    []kmsg.ApiVersionsResponseApiKey
 	topic   string // that is there
-	id      [16]byte
+	topicID [16]byte
 	session int32 // of the last Fetch that was answered
 	epoch   int32
 }
 
 // chance is true n times in a hundred.
-func (h *hostile) chance(n int) bool { return h.IntN(100) < n }
+func (h *fuzzClient) chance(n int) bool { return h.IntN(100) < n }
 
 // converse talks over one connection, and returns how many requests were answered. It is an error when answers are in
 // another order than requests, or neither an answer comes nor the end.
-func (h *hostile) converse(address string) (answered int, err error) {
-	c, err := net.DialTimeout("tcp", address, answerTimeout)
+func (h *fuzzClient) converse(address string) (responses int, err error) {
+	c, err := net.DialTimeout("tcp", address, responseTimeout)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { _ = c.Close() }() // the broker may have been faster
 	format := kmsg.NewRequestFormatter(kmsg.FormatterClientID("hostile"))
-	sound := true // nothing was spoilt yet, so that an answer to each request is owed
-	var owed []kmsg.Request
+	wellFormed := true // nothing was spoilt yet, so that an answer to each request is owed
+	var pending []kmsg.Request
 	base := h.Int32()
 	for range 1 + h.IntN(12) {
 		req := h.request()
-		frame := format.AppendRequest(nil, req, base+int32(len(owed)))
+		frame := format.AppendRequest(nil, req, base+int32(len(pending)))
 		if h.chance(15) {
-			frame, sound = h.spoil(frame), false
+			frame, wellFormed = h.corruptFrame(frame), false
 		}
-		if err := c.SetWriteDeadline(time.Now().Add(answerTimeout)); err != nil {
+		if err := c.SetWriteDeadline(time.Now().Add(responseTimeout)); err != nil {
 			return 0, err
 		}
 		if _, err := c.Write(frame); err != nil {
-			return answered, nil // it hung up, which is its right
+			return responses, nil // it hung up, which is its right
 		}
 		if p, ok := req.(*kmsg.ProduceRequest); !ok || p.Acks != 0 {
-			owed = append(owed, req)
+			pending = append(pending, req)
 		}
-		if !sound {
+		if !wellFormed {
 			break
 		}
 	}
 	if h.chance(10) {
-		return answered, nil // goes without a word
+		return responses, nil // goes without a word
 	}
-	if tcp, ok := c.(*net.TCPConn); ok && !sound {
+	if tcp, ok := c.(*net.TCPConn); ok && !wellFormed {
 		_ = tcp.CloseWrite() // what is cut gets no more
 	}
-	for i, req := range owed {
+	for i, req := range pending {
 		body, err := h.read(c)
 		if err != nil || body == nil {
-			return answered, err
+			return responses, err
 		}
-		if got := int32(binary.BigEndian.Uint32(body)); sound && got != base+int32(i) {
-			return answered, errors.New("the answer to " + kmsg.NameForKey(req.Key()) + " is not the next")
+		if got := int32(binary.BigEndian.Uint32(body)); wellFormed && got != base+int32(i) {
+			return responses, errors.New("the answer to " + kmsg.NameForKey(req.Key()) + " is not the next")
 		}
-		answered++
-		h.learn(req, body[4:])
+		responses++
+		h.trackSession(req, body[4:])
 	}
-	return answered, nil
+	return responses, nil
 }
 
 // read reads one response; nil where the connection has ended.
-func (h *hostile) read(c net.Conn) ([]byte, error) {
-	if err := c.SetReadDeadline(time.Now().Add(answerTimeout)); err != nil {
+func (h *fuzzClient) read(c net.Conn) ([]byte, error) {
+	if err := c.SetReadDeadline(time.Now().Add(responseTimeout)); err != nil {
 		return nil, err
 	}
 	var size [4]byte
@@ -169,8 +169,8 @@ func (h *hostile) read(c net.Conn) ([]byte, error) {
 	return body, nil
 }
 
-// learn keeps the fetch session, so that later requests go on with it.
-func (h *hostile) learn(req kmsg.Request, body []byte) {
+// trackSession keeps the fetch session, so that later requests go on with it.
+func (h *fuzzClient) trackSession(req kmsg.Request, body []byte) {
 	resp, ok := req.ResponseKind().(*kmsg.FetchResponse)
 	if !ok {
 		return
@@ -184,7 +184,7 @@ func (h *hostile) learn(req kmsg.Request, body []byte) {
 }
 
 // request is one of any key and version that is served, sometimes of one that is not, filled at random.
-func (h *hostile) request() kmsg.Request {
+func (h *fuzzClient) request() kmsg.Request {
 	k := h.keys[h.IntN(len(h.keys))]
 	if h.chance(25) { // these two have the most state
 		k = h.keys[h.IntN(2)]
@@ -220,7 +220,7 @@ func (h *hostile) request() kmsg.Request {
 }
 
 // fill gives every field of a struct a value of its type: what is there, what might be, what cannot be.
-func (h *hostile) fill(v reflect.Value, name string, depth int) {
+func (h *fuzzClient) fill(v reflect.Value, name string, depth int) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
@@ -249,7 +249,7 @@ func (h *hostile) fill(v reflect.Value, name string, depth int) {
 		}
 	case reflect.Array:
 		if h.chance(60) {
-			v.Set(reflect.ValueOf(h.id).Convert(v.Type()))
+			v.Set(reflect.ValueOf(h.topicID).Convert(v.Type()))
 		} else {
 			for i := range v.Len() {
 				v.Index(i).SetUint(uint64(h.IntN(256)))
@@ -271,7 +271,7 @@ func (h *hostile) fill(v reflect.Value, name string, depth int) {
 func truncated(n int64, bits int) int64 { return n << (64 - bits) >> (64 - bits) }
 
 // number is mostly a small one, and sometimes one at an end.
-func (h *hostile) number() int64 {
+func (h *fuzzClient) number() int64 {
 	switch h.IntN(10) {
 	case 0:
 		return h.Int64() - h.Int64()
@@ -291,7 +291,7 @@ func (h *hostile) number() int64 {
 }
 
 // name is that of the topic that is there, or another that may be or not.
-func (h *hostile) name() string {
+func (h *fuzzClient) name() string {
 	switch h.IntN(8) {
 	case 0, 1, 2, 3:
 		return h.topic
@@ -307,7 +307,7 @@ func (h *hostile) name() string {
 }
 
 // blob is a batch for fields of records, good or not, and anything elsewhere.
-func (h *hostile) blob(name string) []byte {
+func (h *fuzzClient) blob(name string) []byte {
 	if name != "Records" || h.chance(10) {
 		b := make([]byte, h.IntN(100))
 		for i := range b {
@@ -323,13 +323,13 @@ func (h *hostile) blob(name string) []byte {
 		raw[h.IntN(len(raw))] ^= byte(1 << h.IntN(8))
 	}
 	if h.chance(70) {
-		seal(raw) // what is wrong is not for the checksum to find
+		setCRC(raw) // what is wrong is not for the checksum to find
 	}
 	return raw
 }
 
-// spoil makes a frame wrong: other bytes, fewer, more, another length, key or version.
-func (h *hostile) spoil(frame []byte) []byte {
+// corruptFrame makes a frame wrong: other bytes, fewer, more, another length, key or version.
+func (h *fuzzClient) corruptFrame(frame []byte) []byte {
 	switch h.IntN(6) {
 	case 0:
 		return frame[:h.IntN(len(frame))]

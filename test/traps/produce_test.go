@@ -21,18 +21,18 @@ import (
 // sarama sends partition_leader_epoch 0 and Java -1: neither is looked at, and the log has the broker's.
 func TestX20LeaderEpochOfTheClientIsOverwritten(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
-	topic := subject.Topic(t, b.Address, 1)
+	topic := subject.CreateTopic(t, b.Address, 1)
 	b.Kill() // so that the epoch is not 0
 	b.Restart(t)
 	c := dial(t, b.Address)
-	epoch := epochOf(c, topic)
+	epoch := leaderEpoch(c, topic)
 	if epoch <= 0 {
 		t.Fatalf("the leader epoch after kill -9 is %d", epoch)
 	}
 	for _, claimed := range []int32{0, -1, 7, math.MaxInt32, math.MinInt32} {
-		at := written(c, topic, batch{values: []string{"x"}, leaderEpoch: claimed})
-		stored := batches(c, fetch(c, topic, at).RecordBatches)
-		equal(t, fmt.Sprintf("stored epoch where %d was sent", claimed), stored[0].PartitionLeaderEpoch, epoch)
+		at := mustProduce(c, topic, batch{values: []string{"x"}, leaderEpoch: claimed})
+		stored := decodeBatches(c, fetch(c, topic, at).RecordBatches)
+		expectEqual(t, fmt.Sprintf("stored epoch where %d was sent", claimed), stored[0].PartitionLeaderEpoch, epoch)
 	}
 }
 
@@ -41,16 +41,16 @@ func newProducer(c *client) int64 {
 	c.t.Helper()
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.ProducerID, req.ProducerEpoch, req.TransactionTimeoutMillis = -1, -1, 60_000
-	resp := ask[*kmsg.InitProducerIDResponse](c, 4, req)
+	resp := roundTrip[*kmsg.InitProducerIDResponse](c, 4, req)
 	if resp.ErrorCode != 0 || resp.ProducerID < 0 || resp.ProducerEpoch != 0 {
 		c.t.Fatalf("InitProducerId: %+v", resp)
 	}
 	return resp.ProducerID
 }
 
-// of is a batch of n records of an idempotent producer.
-func of(producer int64, epoch int16, sequence int32, n int) batch {
-	b := batch{idempotent: true, producer: producer, epoch: epoch, sequence: sequence, at: 1_700_000_000_000}
+// idempotentBatch is a batch of n records of an idempotent producer.
+func idempotentBatch(producer int64, epoch int16, sequence int32, n int) batch {
+	b := batch{idempotent: true, producer: producer, epoch: epoch, sequence: sequence, timestampMs: 1_700_000_000_000}
 	for i := range n {
 		b.values = append(b.values, fmt.Sprint("value ", i))
 	}
@@ -60,13 +60,13 @@ func of(producer int64, epoch int16, sequence int32, n int) batch {
 // appends out of the order of arrival, or a window of fewer than five batches, give a pipelining producer
 // OUT_OF_ORDER_SEQUENCE.
 func TestX21FiveBatchesInFlightAndTheirRetries(t *testing.T) {
-	topic := subject.Topic(t, subject.Address(t), 1)
-	c := shared(t)
+	topic := subject.CreateTopic(t, subject.Address(t), 1)
+	c := dialShared(t)
 	producer := newProducer(c)
 	var ids []int32
 	sequence := int32(0)
 	for range 50 { // far more than any client has in flight
-		ids = append(ids, c.send(9, produceOf(topic, of(producer, 0, sequence, 2).bytes())))
+		ids = append(ids, c.send(9, newProduceRequest(topic, idempotentBatch(producer, 0, sequence, 2).bytes())))
 		sequence += 2
 	}
 	for i, id := range ids {
@@ -79,53 +79,53 @@ func TestX21FiveBatchesInFlightAndTheirRetries(t *testing.T) {
 	}
 	for i := range int32(5) { // a client that saw none of the last five answers sends them again
 		first := sequence - 10 + 2*i
-		equal(t, fmt.Sprintf("offset of the retry of sequence %d", first), written(c, topic, of(producer, 0, first, 2)), int64(first))
+		expectEqual(t, fmt.Sprintf("offset of the retry of sequence %d", first), mustProduce(c, topic, idempotentBatch(producer, 0, first, 2)), int64(first))
 	}
-	equal(t, "high watermark after retries", fetch(c, topic, 0).HighWatermark, int64(sequence))
-	switch p := produce(c, topic, of(producer, 0, sequence-12, 2)); p.ErrorCode {
+	expectEqual(t, "high watermark after retries", fetch(c, topic, 0).HighWatermark, int64(sequence))
+	switch p := produce(c, topic, idempotentBatch(producer, 0, sequence-12, 2)); p.ErrorCode {
 	case outOfOrderSequence, duplicateSequence:
 	default:
 		t.Errorf("a retry of the sixth batch from the end: error %d", p.ErrorCode)
 	}
-	equal(t, "error of a gap", produce(c, topic, of(producer, 0, sequence+2, 2)).ErrorCode, outOfOrderSequence)
-	equal(t, "offset after all that", written(c, topic, of(producer, 0, sequence, 2)), int64(sequence))
+	expectEqual(t, "error of a gap", produce(c, topic, idempotentBatch(producer, 0, sequence+2, 2)).ErrorCode, outOfOrderSequence)
+	expectEqual(t, "offset after all that", mustProduce(c, topic, idempotentBatch(producer, 0, sequence, 2)), int64(sequence))
 }
 
 // a producer that the broker does not know, as after retention, may begin anywhere; sequences wrap; a new epoch
 // begins at 0.
 func TestX21FirstSequenceWrapAndEpoch(t *testing.T) {
-	topic := subject.Topic(t, subject.Address(t), 1)
-	c := shared(t)
+	topic := subject.CreateTopic(t, subject.Address(t), 1)
+	c := dialShared(t)
 	producer := newProducer(c)
-	written(c, topic, of(producer, 0, math.MaxInt32-2, 3))
-	written(c, topic, of(producer, 0, 0, 1)) // after int32's end
+	mustProduce(c, topic, idempotentBatch(producer, 0, math.MaxInt32-2, 3))
+	mustProduce(c, topic, idempotentBatch(producer, 0, 0, 1)) // after int32's end
 	across := newProducer(c)
-	written(c, topic, of(across, 0, math.MaxInt32-1, 4))
-	written(c, topic, of(across, 0, 2, 1))
-	equal(t, "error of a new epoch that does not begin at 0", produce(c, topic, of(across, 1, 3, 1)).ErrorCode, outOfOrderSequence)
-	written(c, topic, of(across, 1, 0, 1))
-	equal(t, "error of the epoch before", produce(c, topic, of(across, 0, 3, 1)).ErrorCode, invalidProducerEpoch)
+	mustProduce(c, topic, idempotentBatch(across, 0, math.MaxInt32-1, 4))
+	mustProduce(c, topic, idempotentBatch(across, 0, 2, 1))
+	expectEqual(t, "error of a new epoch that does not begin at 0", produce(c, topic, idempotentBatch(across, 1, 3, 1)).ErrorCode, outOfOrderSequence)
+	mustProduce(c, topic, idempotentBatch(across, 1, 0, 1))
+	expectEqual(t, "error of the epoch before", produce(c, topic, idempotentBatch(across, 0, 3, 1)).ErrorCode, invalidProducerEpoch)
 }
 
 // where producer state is lost, every later batch fails with OUT_OF_ORDER_SEQUENCE, or a retry is written twice.
 // It survives clean stops and kills, snapshots of it or not.
 func TestX22ProducerStateSurvivesRestarts(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
-	topic := subject.Topic(t, b.Address, 1)
+	topic := subject.CreateTopic(t, b.Address, 1)
 	producer, sequence := int64(-1), int32(0)
-	restarts(t, b, func(c *client, _ bool) {
+	checkAcrossRestarts(t, b, func(c *client, _ bool) {
 		if producer < 0 {
 			producer = newProducer(c)
 		}
 		for first := max(sequence-10, 0); first < sequence; first += 2 {
-			equal(t, fmt.Sprintf("offset of the retry of sequence %d", first), written(c, topic, of(producer, 0, first, 2)), int64(first))
+			expectEqual(t, fmt.Sprintf("offset of the retry of sequence %d", first), mustProduce(c, topic, idempotentBatch(producer, 0, first, 2)), int64(first))
 		}
-		equal(t, "error of a gap", gapError(c, topic, producer, sequence), outOfOrderSequence)
+		expectEqual(t, "error of a gap", gapError(c, topic, producer, sequence), outOfOrderSequence)
 		for range 3 {
-			equal(t, "offset", written(c, topic, of(producer, 0, sequence, 2)), int64(sequence))
+			expectEqual(t, "offset", mustProduce(c, topic, idempotentBatch(producer, 0, sequence, 2)), int64(sequence))
 			sequence += 2
 		}
-		equal(t, "high watermark", fetch(c, topic, 0).HighWatermark, int64(sequence))
+		expectEqual(t, "high watermark", fetch(c, topic, 0).HighWatermark, int64(sequence))
 	})
 }
 
@@ -134,43 +134,43 @@ func gapError(c *client, topic string, producer int64, sequence int32) int16 {
 	if sequence == 0 {
 		return outOfOrderSequence
 	}
-	return produce(c, topic, of(producer, 0, sequence+2, 2)).ErrorCode
+	return produce(c, topic, idempotentBatch(producer, 0, sequence+2, 2)).ErrorCode
 }
 
 // librdkafka takes OUT_OF_ORDER_SEQUENCE after a change of the leader as fatal: batches in flight when the leader
 // epoch moves can be sent again, known or not, and each is in the log once.
 func TestX23RetryAfterTheLeaderEpochMoved(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
-	topic := subject.Topic(t, b.Address, 1)
+	topic := subject.CreateTopic(t, b.Address, 1)
 	c := dial(t, b.Address)
 	producer := newProducer(c)
-	written(c, topic, of(producer, 0, 0, 1))
-	before := epochOf(c, topic)
+	mustProduce(c, topic, idempotentBatch(producer, 0, 0, 1))
+	before := leaderEpoch(c, topic)
 	for i := range int32(4) { // their answers are lost
-		c.send(9, produceOf(topic, of(producer, 0, 1+i, 1).bytes()))
+		c.send(9, newProduceRequest(topic, idempotentBatch(producer, 0, 1+i, 1).bytes()))
 	}
 	b.Kill()
 	b.Restart(t)
 	c = dial(t, b.Address)
-	if epoch := epochOf(c, topic); epoch <= before {
+	if epoch := leaderEpoch(c, topic); epoch <= before {
 		t.Errorf("the leader epoch is %d, after it was %d", epoch, before)
 	}
 	for i := range int32(4) {
-		equal(t, fmt.Sprintf("offset of sequence %d", 1+i), written(c, topic, of(producer, 0, 1+i, 1)), int64(1+i))
+		expectEqual(t, fmt.Sprintf("offset of sequence %d", 1+i), mustProduce(c, topic, idempotentBatch(producer, 0, 1+i, 1)), int64(1+i))
 	}
-	equal(t, "high watermark", fetch(c, topic, 0).HighWatermark, 5)
+	expectEqual(t, "high watermark", fetch(c, topic, 0).HighWatermark, 5)
 }
 
 // Java is idempotent from 3.0 on: InitProducerId must be there in every version, and no id is given twice, not
 // even after a kill.
-func TestX24ProducerIDsAreNeverGivenTwice(t *testing.T) {
+func TestX24ProducerIDsAreNeverReused(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
 	seen := make(map[int64]bool)
-	restarts(t, b, func(c *client, _ bool) {
+	checkAcrossRestarts(t, b, func(c *client, _ bool) {
 		for v := range int16(6) {
 			req := kmsg.NewPtrInitProducerIDRequest()
 			req.ProducerID, req.ProducerEpoch, req.TransactionTimeoutMillis = -1, -1, 60_000
-			resp := ask[*kmsg.InitProducerIDResponse](c, v, req)
+			resp := roundTrip[*kmsg.InitProducerIDResponse](c, v, req)
 			if resp.ErrorCode != 0 || resp.ProducerID < 0 || resp.ProducerEpoch != 0 || seen[resp.ProducerID] {
 				t.Errorf("InitProducerId v%d: %+v, given before: %v", v, resp, seen[resp.ProducerID])
 			}
@@ -180,54 +180,54 @@ func TestX24ProducerIDsAreNeverGivenTwice(t *testing.T) {
 }
 
 // a producer that was idle for longer than its state is kept goes on with its id and its sequence.
-func TestX24IdleProducerGoesOnAfterItsStateExpired(t *testing.T) {
+func TestX24IdleProducerContinuesAfterStateExpiry(t *testing.T) {
 	b := subject.Start(t, t.TempDir(), "producer.id.expiration.ms=100", "producer.id.expiration.check.interval.ms=20")
-	topic := subject.Topic(t, b.Address, 1)
+	topic := subject.CreateTopic(t, b.Address, 1)
 	c := dial(t, b.Address)
 	producer := newProducer(c)
-	live := of(producer, 0, 0, 3)
-	live.at = 0
-	written(c, topic, live)
+	live := idempotentBatch(producer, 0, 0, 3)
+	live.timestampMs = 0
+	mustProduce(c, topic, live)
 	describe := kmsg.NewPtrDescribeProducersRequest()
 	describe.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: []int32{0}}}
-	within(t, answerTimeout, func() string {
-		p := ask[*kmsg.DescribeProducersResponse](c, 0, describe).Topics[0].Partitions[0]
+	eventually(t, responseTimeout, func() string {
+		p := roundTrip[*kmsg.DescribeProducersResponse](c, 0, describe).Topics[0].Partitions[0]
 		if len(p.ActiveProducers) > 0 {
 			return fmt.Sprintf("the producer is still known: %+v", p.ActiveProducers)
 		}
 		return ""
 	})
-	equal(t, "offset after the state expired", written(c, topic, of(producer, 0, 3, 2)), 3)
+	expectEqual(t, "offset after the state expired", mustProduce(c, topic, idempotentBatch(producer, 0, 3, 2)), 3)
 }
 
 // since 4.0 a record more than an hour ahead is refused, which surprises replays; the topic's setting allows it.
 func TestX25TimestampsMoreThanAnHourAhead(t *testing.T) {
 	address := subject.Address(t)
-	topic := subject.Topic(t, address, 1)
-	c := shared(t)
+	topic := subject.CreateTopic(t, address, 1)
+	c := dialShared(t)
 	ahead := func(d time.Duration) batch {
-		return batch{values: []string{"a", "b"}, at: time.Now().Add(d).UnixMilli()}
+		return batch{values: []string{"a", "b"}, timestampMs: time.Now().Add(d).UnixMilli()}
 	}
-	written(c, topic, ahead(59*time.Minute))
-	written(c, topic, ahead(-50*365*24*time.Hour))
+	mustProduce(c, topic, ahead(59*time.Minute))
+	mustProduce(c, topic, ahead(-50*365*24*time.Hour))
 	p := produce(c, topic, ahead(61*time.Minute))
-	equal(t, "error of a batch 61 minutes ahead", p.ErrorCode, invalidTimestamp)
-	equal(t, "records that failed", len(p.ErrorRecords), 2)
+	expectEqual(t, "error of a batch 61 minutes ahead", p.ErrorCode, invalidTimestamp)
+	expectEqual(t, "records that failed", len(p.ErrorRecords), 2)
 	for v := range int16(14) {
 		if v < 3 {
 			continue
 		}
-		req := produceOf(topic, ahead(2*time.Hour).bytes())
-		req.Topics[0].TopicID = topicOf(c, topic).TopicID
-		resp := ask[*kmsg.ProduceResponse](c, v, req).Topics[0].Partitions[0]
+		req := newProduceRequest(topic, ahead(2*time.Hour).bytes())
+		req.Topics[0].TopicID = topicMetadata(c, topic).TopicID
+		resp := roundTrip[*kmsg.ProduceResponse](c, v, req).Topics[0].Partitions[0]
 		if resp.ErrorCode != invalidTimestamp || resp.BaseOffset != -1 {
 			t.Errorf("Produce v%d of a batch two hours ahead: error %d, offset %d", v, resp.ErrorCode, resp.BaseOffset)
 		}
 	}
-	lenient := subject.Topic(t, address, 1, "message.timestamp.after.max.ms=9223372036854775807")
-	written(c, lenient, ahead(1000*time.Hour))
-	server := subject.Topic(t, address, 1, "message.timestamp.type=LogAppendTime")
-	written(c, server, ahead(1000*time.Hour)) // the client's time is not used
+	lenient := subject.CreateTopic(t, address, 1, "message.timestamp.after.max.ms=9223372036854775807")
+	mustProduce(c, lenient, ahead(1000*time.Hour))
+	server := subject.CreateTopic(t, address, 1, "message.timestamp.type=LogAppendTime")
+	mustProduce(c, server, ahead(1000*time.Hour)) // the client's time is not used
 }
 
 // xerial is snappy in the blocks with which snappy-java frames it.
@@ -281,10 +281,10 @@ func must(err error) {
 // clients write, kept as sent, and opened where the topic asks for it.
 func TestX26EveryFormOfCompression(t *testing.T) {
 	address := subject.Address(t)
-	kept := subject.Topic(t, address, 1)
-	opened := subject.Topic(t, address, 1, "cleanup.policy=compact") // keys must be seen
-	changed := subject.Topic(t, address, 1, "compression.type=uncompressed")
-	c := shared(t)
+	asSent := subject.CreateTopic(t, address, 1)
+	compacted := subject.CreateTopic(t, address, 1, "cleanup.policy=compact") // keys must be seen
+	uncompressed := subject.CreateTopic(t, address, 1, "compression.type=uncompressed")
+	c := dialShared(t)
 	forms := []struct {
 		name     string
 		codec    int16
@@ -300,20 +300,20 @@ func TestX26EveryFormOfCompression(t *testing.T) {
 	}
 	values := []string{strings.Repeat("compressible ", 500), "short", strings.Repeat("x", 70_000)}
 	for _, f := range forms {
-		b := batch{values: values, codec: f.codec, compressed: f.compress}
+		b := batch{values: values, codec: f.codec, compress: f.compress}
 		raw := b.bytes()
-		at := written(c, kept, b)
-		stored := fetch(c, kept, at).RecordBatches
+		at := mustProduce(c, asSent, b)
+		stored := fetch(c, asSent, at).RecordBatches
 		if i := bytes.Index(stored, raw[61:]); i != 61 {
 			t.Errorf("%s: the records were not kept as sent", f.name)
 		}
-		written(c, opened, b)
-		at = written(c, changed, b)
-		plain := batches(c, fetch(c, changed, at).RecordBatches)
+		mustProduce(c, compacted, b)
+		at = mustProduce(c, uncompressed, b)
+		plain := decodeBatches(c, fetch(c, uncompressed, at).RecordBatches)
 		if len(plain) != 1 || plain[0].Attributes&7 != 0 || !bytes.Contains(plain[0].Records, []byte(values[2])) {
 			t.Errorf("%s: the batch was not stored uncompressed", f.name)
 		}
 	}
-	old := produceOf(kept, batch{values: values, codec: 4, compressed: zstandard}.bytes())
-	equal(t, "error of zstd in Produce v6", ask[*kmsg.ProduceResponse](c, 6, old).Topics[0].Partitions[0].ErrorCode, unsupportedCompression)
+	old := newProduceRequest(asSent, batch{values: values, codec: 4, compress: zstandard}.bytes())
+	expectEqual(t, "error of zstd in Produce v6", roundTrip[*kmsg.ProduceResponse](c, 6, old).Topics[0].Partitions[0].ErrorCode, unsupportedCompression)
 }

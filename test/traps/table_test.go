@@ -23,7 +23,7 @@ func TestTable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	told := make(map[string]bool)
+	listed := make(map[string]bool)
 	lines := 0
 	for line := range strings.Lines(string(text)) {
 		id, isTrap := strings.CutPrefix(line, "| X-")
@@ -37,7 +37,7 @@ func TestTable(t *testing.T) {
 			t.Errorf("X-%s has neither a test nor a reason", number)
 		}
 		for _, m := range names {
-			told[m[1]] = true
+			listed[m[1]] = true
 			if trapID.FindStringSubmatch(m[1])[1] != number {
 				t.Errorf("X-%s names %s, which is the test of another trap", number, m[1])
 			}
@@ -46,19 +46,19 @@ func TestTable(t *testing.T) {
 	if lines != 46 {
 		t.Errorf("the table has %d traps, the contract 46", lines)
 	}
-	for name := range testsHere(t) {
-		if !told[name] {
+	for name := range trapTests(t) {
+		if !listed[name] {
 			t.Errorf("%s is not in traps.md", name)
 		}
-		delete(told, name)
+		delete(listed, name)
 	}
-	for name := range told {
+	for name := range listed {
 		t.Errorf("traps.md names %s, which is not there", name)
 	}
 }
 
-// testsHere are the tests of traps in this package.
-func testsHere(t *testing.T) map[string]bool {
+// trapTests are the tests of traps in this package.
+func trapTests(t *testing.T) map[string]bool {
 	t.Helper()
 	files, err := filepath.Glob("*_test.go")
 	if err != nil {

@@ -71,7 +71,7 @@ func TestBeforeTransactions(t *testing.T) {
 		b.Stop(t)
 		b.Restart(t)
 	}
-	if got, want := read(t, b.Address, 5), []string{"one", "two", "three", "first", "second"}; !slices.Equal(got, want) {
+	if got, want := readCommitted(t, b.Address, 5), []string{"one", "two", "three", "first", "second"}; !slices.Equal(got, want) {
 		t.Errorf("the topic has %q, want %q", got, want)
 	}
 	client := connect(t, b.Address)
@@ -133,8 +133,8 @@ func commit(t *testing.T, address, value string) (from, to int16) {
 	return from, to
 }
 
-// read reads n committed values from the start.
-func read(t *testing.T, address string, n int) (values []string) {
+// readCommitted reads n committed values from the start.
+func readCommitted(t *testing.T, address string, n int) (values []string) {
 	t.Helper()
 	client := connect(t, address, kgo.ConsumeTopics("old"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()))

@@ -62,13 +62,13 @@ func run(ctx context.Context, args []string) (err error) {
 		}
 		defer pprof.StopCPUProfile()
 	}
-	kept, err := disk.Open(directory, disk.Options{})
+	state, err := disk.Open(directory, disk.Options{})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, kept.Close()) }()
-	app, err := streams.New(topology, streams.Config{ApplicationID: name, Brokers: []string{address}, State: kept, Workers: workers, CacheBytes: cache,
-		Log: slog.New(slog.NewTextHandler(os.Stderr, nil))})
+	defer func() { err = errors.Join(err, state.Close()) }()
+	app, err := streams.New(topology, streams.Config{ApplicationID: name, Brokers: []string{address}, State: state, Workers: workers, CacheBytes: cache,
+		Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))})
 	if err != nil {
 		return err
 	}
@@ -80,11 +80,11 @@ func build(topology, name string) (*streams.Topology, error) {
 	in, with, out := name+".in", name+".with", name+".out"
 	switch topology {
 	case "count":
-		words(b, in).Count(streams.Store("counts")).Changes().To(out)
+		words(b, in).Count(streams.Materialized("counts")).ToStream().To(out)
 	case "windows":
-		streams.CountWindows(words(b, in), streams.Tumbling(time.Minute, streams.Grace(time.Hour)), streams.Store("counts")).Changes().To(out)
+		streams.CountWindows(words(b, in), streams.Tumbling(time.Minute, streams.Grace(time.Hour)), streams.Materialized("counts")).ToStream().To(out)
 	case "table-join":
-		users := streams.TableSource(b, with, serde.String, serde.String, streams.Store("users"))
+		users := streams.TableSource(b, with, serde.String, serde.String, streams.Materialized("users"))
 		views := streams.Source(b, in, serde.String, serde.String)
 		streams.JoinTable(views, users, func(view, user string) string { return view + " " + user }).WithSerdes(serde.String, serde.String).To(out)
 	case "stream-join":
@@ -94,11 +94,11 @@ func build(topology, name string) (*streams.Topology, error) {
 	case "soak":
 		orders, payments := streams.Source(b, in, serde.String, serde.String), streams.Source(b, with, serde.String, serde.String)
 		articles := streams.GroupBy(orders, func(_, article string) string { return article })
-		streams.CountWindows(articles, streams.Tumbling(time.Minute, streams.Grace(time.Minute)), streams.Store("counts")).Changes().To(name + ".counts")
+		streams.CountWindows(articles, streams.Tumbling(time.Minute, streams.Grace(time.Minute)), streams.Materialized("counts")).ToStream().To(name + ".counts")
 		both := streams.Join(orders, payments, streams.Within(5*time.Second), func(order, payment string) string { return order + " " + payment })
 		both.WithSerdes(serde.String, serde.String).To(out)
 	case "table":
-		streams.TableSource(b, in, serde.String, serde.String, streams.Store("rows"))
+		streams.TableSource(b, in, serde.String, serde.String, streams.Materialized("rows"))
 	default:
 		return nil, fmt.Errorf("there is no topology %q", topology)
 	}
@@ -106,7 +106,7 @@ func build(topology, name string) (*streams.Topology, error) {
 }
 
 // words are those of the lines, grouped by themselves.
-func words(b *streams.Builder, topic string) streams.Grouped[string, string] {
+func words(b *streams.Builder, topic string) streams.GroupedStream[string, string] {
 	all := streams.FlatMapValues(streams.Source(b, topic, serde.String, serde.String), strings.FieldsSeq)
 	return streams.GroupBy(all, func(_, word string) string { return word })
 }

@@ -14,15 +14,15 @@ import (
 	"github.com/moldau/moldau/examples/nexmark"
 )
 
-// Answers are lines of a key and a value for each of the queries, by their numbers. Those for query 12 are of bids that arrive at their times.
-func Answers(m nexmark.Market) map[int][]string {
-	a := answers{Market: m, lines: make(map[int][]string), best: make(map[int64]nexmark.Bid)}
+// Results are lines of a key and a value for each of the queries, by their numbers. Those for query 12 are of bids that arrive at their times.
+func Results(m nexmark.Market) map[int][]string {
+	a := results{Market: m, lines: make(map[int][]string), best: make(map[int64]nexmark.Bid)}
 	for _, b := range m.Bids {
 		if best, ok := a.best[b.Auction]; b.At <= m.Auctions[b.Auction].Expires && (!ok || b.Price > best.Price) {
 			a.best[b.Auction] = b
 		}
 	}
-	a.single()
+	a.perEvent()
 	a.averages()
 	a.windows()
 	a.bidders()
@@ -32,13 +32,13 @@ func Answers(m nexmark.Market) map[int][]string {
 	return a.lines
 }
 
-type answers struct {
+type results struct {
 	nexmark.Market
 	lines map[int][]string
 	best  map[int64]nexmark.Bid // of each auction
 }
 
-func (a *answers) add(query int, key, value any) {
+func (a *results) add(query int, key, value any) {
 	k, err := json.Marshal(key)
 	if err != nil {
 		panic(err) // of a type that cannot be written
@@ -50,8 +50,8 @@ func (a *answers) add(query int, key, value any) {
 	a.lines[query] = append(a.lines[query], fmt.Sprintf("%s %s", k, v))
 }
 
-// single answers the queries that look at each event by itself or at two that belong together.
-func (a *answers) single() {
+// perEvent answers the queries that look at each event by itself or at two that belong together.
+func (a *results) perEvent() {
 	for _, b := range a.Bids {
 		a.add(0, b.Auction, b)
 		if b.Auction%123 == 0 {
@@ -71,7 +71,7 @@ func (a *answers) single() {
 	}
 }
 
-func (a *answers) averages() {
+func (a *results) averages() {
 	byCategory, bySeller := make(map[int64][]int64), make(map[int64][]int64)
 	sold := slices.SortedFunc(maps.Keys(a.best), func(i, j int64) int {
 		return cmp.Or(cmp.Compare(a.Auctions[j].Expires, a.Auctions[i].Expires), cmp.Compare(i, j))
@@ -94,7 +94,7 @@ func (a *answers) averages() {
 	}
 }
 
-func (a *answers) windows() {
+func (a *results) windows() {
 	highest := make(map[int64]nexmark.Bid)
 	counts := make(map[int64]map[int64]int64) // by the start of the window and the auction
 	for _, b := range a.Bids {
@@ -126,7 +126,7 @@ func (a *answers) windows() {
 // span is a time of a bidder.
 type span struct{ Key, Start, End int64 }
 
-func (a *answers) bidders() {
+func (a *results) bidders() {
 	visits, open := make(map[int64][]span), make(map[span]int64)
 	perWindow := make(map[span]int64)
 	for _, b := range a.Bids {

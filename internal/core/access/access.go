@@ -48,11 +48,11 @@ type Authorizer interface {
 	Allowed(Action) bool
 }
 
-// Open allows everything: the answer while no authorizer is configured (S-33).
-type Open struct{}
+// AllowAll allows everything: the answer while no authorizer is configured (S-33).
+type AllowAll struct{}
 
 // Allowed is always true.
-func (Open) Allowed(Action) bool { return true }
+func (AllowAll) Allowed(Action) bool { return true }
 
 // Operations returns the bit set of the operations that exist on a kind of resource, as Metadata and DescribeCluster
 // report it to a principal that may do them all (S-31, S-33).

@@ -14,8 +14,8 @@ func TestOperations(t *testing.T) {
 	}
 }
 
-func TestOpen(t *testing.T) {
-	var a Authorizer = Open{}
+func TestAllowAll(t *testing.T) {
+	var a Authorizer = AllowAll{}
 	if !a.Allowed(Action{Principal: "User:ANONYMOUS", Operation: ClusterAction, Resource: Cluster, Name: ClusterName}) {
 		t.Error("refused while no authorizer is configured (S-33)")
 	}

@@ -10,15 +10,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Standing is what the controller knows of a broker beside the Image when it registers.
-type Standing struct {
-	Fenced     bool // it registers out of service, to be unfenced when it has caught up
-	FormerLive bool // its former incarnation still has a session
+// RegistrationState is what the controller knows of a broker beside the Image when it registers.
+type RegistrationState struct {
+	Fenced                bool // it registers out of service, to be unfenced when it has caught up
+	PreviousSessionActive bool // its former incarnation still has a session
 }
 
 // RegisterBroker makes a broker known, with a new epoch for a new incarnation. The epoch is the offset behind the
 // Image: larger than that of any registration before, since records of the cluster came in between.
-func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s Standing, env Env) (*kmsg.BrokerRegistrationResponse, []schema.Record) {
+func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s RegistrationState, env Env) (*kmsg.BrokerRegistrationResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.BrokerRegistrationResponse)
 	resp.BrokerEpoch = -1
 	if code := checkRegistration(im, req, s, env); code != moldau.None {
@@ -55,7 +55,7 @@ func withElections(im *metadata.Image, rec schema.Record) []schema.Record {
 	return append(recs, electLeaderless(next)...)
 }
 
-func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s Standing, env Env) moldau.Code {
+func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s RegistrationState, env Env) moldau.Code {
 	if req.ClusterID != env.ClusterID {
 		return moldau.InconsistentClusterID
 	}
@@ -64,11 +64,11 @@ func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, 
 	}
 	self := moldau.BrokerID(req.BrokerID)
 	before := im.Broker(self)
-	if before != nil && s.FormerLive && before.Incarnation != req.IncarnationID && !before.ShuttingDown {
+	if before != nil && s.PreviousSessionActive && before.Incarnation != req.IncarnationID && !before.ShuttingDown {
 		return moldau.DuplicateBrokerRegistration
 	}
 	for i, dir := range req.LogDirs {
-		if reserved(dir) || slices.Contains(req.LogDirs[:i], dir) {
+		if isReservedID(dir) || slices.Contains(req.LogDirs[:i], dir) {
 			return moldau.InvalidRegistration
 		}
 	}
@@ -88,8 +88,8 @@ func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, 
 	return moldau.None
 }
 
-// reserved reports whether id is one of the first hundred, to which Kafka gives meanings of their own.
-func reserved(id moldau.DirectoryID) bool {
+// isReservedID reports whether id is one of the first hundred, to which Kafka gives meanings of their own.
+func isReservedID(id moldau.DirectoryID) bool {
 	last := id[len(id)-1]
 	id[len(id)-1] = 0
 	return id.IsZero() && last < 100
@@ -135,8 +135,8 @@ func AssignDirectory(im *metadata.Image, broker moldau.BrokerID, topic moldau.To
 	}}
 }
 
-// producerIDBlock is how many producer ids a broker gets at a time.
-const producerIDBlock = 1000
+// producerIDBlockSize is how many producer ids a broker gets at a time.
+const producerIDBlockSize = 1000
 
 // ProducerIDBlock are producer ids that belong to one broker: Count of them from First on.
 type ProducerIDBlock struct {
@@ -152,9 +152,9 @@ func AllocateProducerIDs(im *metadata.Image, broker moldau.BrokerID, epoch molda
 		return ProducerIDBlock{}, moldau.StaleBrokerEpoch, nil
 	}
 	first := im.NextProducerID()
-	if first > 1<<63-1-producerIDBlock {
+	if first > 1<<63-1-producerIDBlockSize {
 		return ProducerIDBlock{}, moldau.UnknownServerError, nil
 	}
-	rec := &schema.ProducerIDs{Broker: broker, Epoch: epoch, Next: first + producerIDBlock}
-	return ProducerIDBlock{first, producerIDBlock}, moldau.None, []schema.Record{rec}
+	rec := &schema.ProducerIDs{Broker: broker, Epoch: epoch, Next: first + producerIDBlockSize}
+	return ProducerIDBlock{first, producerIDBlockSize}, moldau.None, []schema.Record{rec}
 }

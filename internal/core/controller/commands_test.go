@@ -33,7 +33,7 @@ func oneBroker(t testing.TB) (*metadata.Image, Env) {
 
 // What a response says is so once the records are applied, whatever was asked: topics that it calls made or deleted are,
 // all others are as they were.
-func TestAnswersComeTrue(t *testing.T) {
+func TestResponsesMatchAppliedRecords(t *testing.T) {
 	im0, env := oneBroker(t)
 	rapid.Check(t, func(t *rapid.T) {
 		im := im0
@@ -42,7 +42,7 @@ func TestAnswersComeTrue(t *testing.T) {
 		}
 		for range rapid.IntRange(1, 15).Draw(t, "requests") {
 			var recs []schema.Record
-			gone, made := map[string]bool{}, map[string]int32{}
+			deleted, created := map[string]bool{}, map[string]int32{}
 			if rapid.Bool().Draw(t, "delete") {
 				req := kmsg.NewPtrDeleteTopicsRequest()
 				req.Version = 5
@@ -53,7 +53,7 @@ func TestAnswersComeTrue(t *testing.T) {
 				resp, recs = DeleteTopics(im, req, env)
 				for _, rt := range resp.Topics {
 					if rt.ErrorCode == 0 {
-						gone[*rt.Topic] = true
+						deleted[*rt.Topic] = true
 					}
 				}
 			} else {
@@ -68,29 +68,29 @@ func TestAnswersComeTrue(t *testing.T) {
 				resp, recs = CreateTopics(im, req, env)
 				for _, rt := range resp.Topics {
 					if rt.ErrorCode == 0 && !req.ValidateOnly {
-						made[rt.Topic] = rt.NumPartitions
+						created[rt.Topic] = rt.NumPartitions
 					}
 				}
 			}
 			next, _ := im.Apply(im.Offset()+1, 1, recs)
-			checkTopics(t, im, next, gone, made)
+			checkTopics(t, im, next, deleted, created)
 			im = next
 		}
 	})
 }
 
-func checkTopics(t *rapid.T, before, after *metadata.Image, gone map[string]bool, made map[string]int32) {
-	count := before.TopicCount() - len(gone) + len(made)
+func checkTopics(t *rapid.T, before, after *metadata.Image, deleted map[string]bool, created map[string]int32) {
+	count := before.TopicCount() - len(deleted) + len(created)
 	if after.TopicCount() != count {
 		t.Fatalf("%d topics, want %d", after.TopicCount(), count)
 	}
-	for topic, partitions := range made {
+	for topic, partitions := range created {
 		if got := after.Topic(topic); got == nil || int32(len(got.Partitions)) != partitions || before.Topic(topic) != nil {
 			t.Fatalf("%q with %d partitions: %+v", topic, partitions, got)
 		}
 	}
 	for topic := range before.Topics() {
-		if got := after.Topic(topic.Name); gone[topic.Name] != (got == nil) || got != nil && got != topic {
+		if got := after.Topic(topic.Name); deleted[topic.Name] != (got == nil) || got != nil && got != topic {
 			t.Fatalf("%q was %+v and is %+v", topic.Name, topic, got)
 		}
 	}
@@ -134,20 +134,20 @@ func TestHideConfigs(t *testing.T) {
 		req.Topics = append(req.Topics, rt)
 	}
 	resp, _ := CreateTopics(im, req, env)
-	refused := resp.Topics[1]
+	rejected := resp.Topics[1]
 	HideConfigs(&resp.Topics[0])
 	HideConfigs(&resp.Topics[1])
 	a := resp.Topics[0]
 	if a.ErrorCode != 0 || a.ConfigErrorCode != int16(moldau.TopicAuthorizationFailed) || a.NumPartitions != -1 || a.ReplicationFactor != -1 || a.Configs == nil || len(a.Configs) > 0 {
 		t.Errorf("%+v", a)
 	}
-	if !reflect.DeepEqual(resp.Topics[1], refused) {
+	if !reflect.DeepEqual(resp.Topics[1], rejected) {
 		t.Errorf("a refusal has nothing to hide: %+v", resp.Topics[1])
 	}
 }
 
 // every topic key of Apache Kafka is there, sorted, and what nobody set says so.
-func TestTopicConfigurationIsWhole(t *testing.T) {
+func TestDescribeListsAllTopicConfigs(t *testing.T) {
 	im, env := oneBroker(t)
 	create := kmsg.NewPtrCreateTopicsRequest()
 	rt := kmsg.NewCreateTopicsRequestTopic()

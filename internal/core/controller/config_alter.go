@@ -16,16 +16,16 @@ import (
 // IncrementalAlterConfigs changes single entries of configurations, each resource wholly or not at all (C-30 to C-37).
 // Levels of loggers are no metadata: their broker sets them, and here they are refused.
 func IncrementalAlterConfigs(im *metadata.Image, req *kmsg.IncrementalAlterConfigsRequest, env Env) (*kmsg.IncrementalAlterConfigsResponse, []schema.Record) {
-	b := batch{im: im, env: env}
+	b := alterBatch{im: im, env: env}
 	for _, r := range req.Resources {
-		b.add(r.ResourceType, r.ResourceName, func(a *alteration) *refusal { return a.incremental(r.Configs) })
+		b.add(r.ResourceType, r.ResourceName, func(a *alteration) *apiError { return a.applyIncremental(r.Configs) })
 	}
 	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
-	refusals, recs := b.run(req.ValidateOnly)
+	errs, recs := b.run(req.ValidateOnly)
 	for i, r := range req.Resources {
 		rr := kmsg.NewIncrementalAlterConfigsResponseResource()
 		rr.ResourceType, rr.ResourceName = r.ResourceType, r.ResourceName
-		refusals[i].tell(&rr.ErrorCode, &rr.ErrorMessage)
+		errs[i].writeTo(&rr.ErrorCode, &rr.ErrorMessage)
 		resp.Resources = append(resp.Resources, rr)
 	}
 	return resp, recs
@@ -33,16 +33,16 @@ func IncrementalAlterConfigs(im *metadata.Image, req *kmsg.IncrementalAlterConfi
 
 // AlterConfigs replaces whole configurations: entries that are not listed go.
 func AlterConfigs(im *metadata.Image, req *kmsg.AlterConfigsRequest, env Env) (*kmsg.AlterConfigsResponse, []schema.Record) {
-	b := batch{im: im, env: env}
+	b := alterBatch{im: im, env: env}
 	for _, r := range req.Resources {
-		b.add(r.ResourceType, r.ResourceName, func(a *alteration) *refusal { return a.whole(r.Configs) })
+		b.add(r.ResourceType, r.ResourceName, func(a *alteration) *apiError { return a.replaceAll(r.Configs) })
 	}
 	resp := req.ResponseKind().(*kmsg.AlterConfigsResponse)
-	refusals, recs := b.run(req.ValidateOnly)
+	errs, recs := b.run(req.ValidateOnly)
 	for i, r := range req.Resources {
 		rr := kmsg.NewAlterConfigsResponseResource()
 		rr.ResourceType, rr.ResourceName = r.ResourceType, r.ResourceName
-		refusals[i].tell(&rr.ErrorCode, &rr.ErrorMessage)
+		errs[i].writeTo(&rr.ErrorCode, &rr.ErrorMessage)
 		resp.Resources = append(resp.Resources, rr)
 	}
 	return resp, recs
@@ -52,49 +52,49 @@ func resource(t kmsg.ConfigResourceType, name string) metadata.Resource {
 	return metadata.Resource{Type: schema.ResourceType(t), Name: name}
 }
 
-// batch is the alterations of one request.
-type batch struct {
+// alterBatch is the alterations of one request.
+type alterBatch struct {
 	im      *metadata.Image
 	env     Env
-	changes []change
+	changes []resourceChange
 }
 
-// change is what a request asks of one resource: fill says what its configuration becomes.
-type change struct {
+// resourceChange is what a request asks of one resource: fill says what its configuration becomes.
+type resourceChange struct {
 	resource metadata.Resource
-	fill     func(*alteration) *refusal
+	fill     func(*alteration) *apiError
 }
 
-func (b *batch) add(t kmsg.ConfigResourceType, name string, fill func(*alteration) *refusal) {
-	b.changes = append(b.changes, change{resource(t, name), fill})
+func (b *alterBatch) add(t kmsg.ConfigResourceType, name string, fill func(*alteration) *apiError) {
+	b.changes = append(b.changes, resourceChange{resource(t, name), fill})
 }
 
 // run alters each resource by itself. It returns a refusal or nil for each, and the records of those that were not refused;
 // none where the request only asks whether it would be taken.
-func (b *batch) run(validateOnly bool) (refusals []*refusal, recs []schema.Record) {
-	times := map[metadata.Resource]int{}
+func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Record) {
+	occurrences := map[metadata.Resource]int{}
 	for _, c := range b.changes {
-		times[c.resource]++
+		occurrences[c.resource]++
 	}
 	for _, c := range b.changes {
-		var made []schema.Record
-		no := refuse(moldau.InvalidRequest, "the resource is in the request %d times", times[c.resource])
-		if times[c.resource] == 1 {
-			made, no = b.alter(c)
+		var resourceRecs []schema.Record
+		apiErr := apiErrorf(moldau.InvalidRequest, "the resource is in the request %d times", occurrences[c.resource])
+		if occurrences[c.resource] == 1 {
+			resourceRecs, apiErr = b.alter(c)
 		}
-		refusals = append(refusals, no)
-		recs = append(recs, made...)
+		errs = append(errs, apiErr)
+		recs = append(recs, resourceRecs...)
 	}
 	if len(recs) > operationRecordsMax {
-		for i := range refusals {
-			refusals[i] = tooManyRecords(len(recs))
+		for i := range errs {
+			errs[i] = tooManyRecords(len(recs))
 		}
-		return refusals, nil
+		return errs, nil
 	}
 	if validateOnly {
-		return refusals, nil
+		return errs, nil
 	}
-	return refusals, recs
+	return errs, recs
 }
 
 // alteration is the change of one resource's configuration: its entries before and after.
@@ -108,16 +108,16 @@ type alteration struct {
 }
 
 // alter makes the configuration of one resource what c says and checks it.
-func (b *batch) alter(c change) ([]schema.Record, *refusal) {
+func (b *alterBatch) alter(c resourceChange) ([]schema.Record, *apiError) {
 	a := &alteration{im: b.im, env: b.env, res: c.resource, before: b.im.Config(c.resource), after: map[string]string{}}
-	if no := a.checkResource(); no != nil {
-		return nil, no
+	if apiErr := a.checkResource(); apiErr != nil {
+		return nil, apiErr
 	}
-	if no := c.fill(a); no != nil {
-		return nil, no
+	if apiErr := c.fill(a); apiErr != nil {
+		return nil, apiErr
 	}
-	if no := a.check(); no != nil {
-		return nil, no
+	if apiErr := a.validate(); apiErr != nil {
+		return nil, apiErr
 	}
 	return a.records(), nil
 }
@@ -141,14 +141,14 @@ func (a *alteration) records() []schema.Record {
 	return recs
 }
 
-// whole makes the configuration just what is listed.
-func (a *alteration) whole(entries []kmsg.AlterConfigsRequestResourceConfig) *refusal {
+// replaceAll makes the configuration just what is listed.
+func (a *alteration) replaceAll(entries []kmsg.AlterConfigsRequestResourceConfig) *apiError {
 	for _, e := range entries {
 		if _, ok := a.after[e.Name]; ok {
-			return refuse(moldau.InvalidRequest, "the key %.100q is in the request more than once", e.Name)
+			return apiErrorf(moldau.InvalidRequest, "the key %.100q is in the request more than once", e.Name)
 		}
 		if e.Value == nil {
-			return refuse(moldau.InvalidRequest, "the key %.100q has no value", e.Name)
+			return apiErrorf(moldau.InvalidRequest, "the key %.100q has no value", e.Name)
 		}
 		a.after[e.Name] = *e.Value
 		a.set = append(a.set, e.Name)
@@ -156,13 +156,13 @@ func (a *alteration) whole(entries []kmsg.AlterConfigsRequestResourceConfig) *re
 	return nil
 }
 
-// incremental changes what is listed and leaves the rest.
-func (a *alteration) incremental(entries []kmsg.IncrementalAlterConfigsRequestResourceConfig) *refusal {
+// applyIncremental changes what is listed and leaves the rest.
+func (a *alteration) applyIncremental(entries []kmsg.IncrementalAlterConfigsRequestResourceConfig) *apiError {
 	maps.Copy(a.after, a.before)
 	seen := map[string]bool{}
 	for _, e := range entries {
 		if seen[e.Name] {
-			return refuse(moldau.InvalidRequest, "the key %.100q is in the request more than once", e.Name)
+			return apiErrorf(moldau.InvalidRequest, "the key %.100q is in the request more than once", e.Name)
 		}
 		seen[e.Name] = true
 		if e.Op == kmsg.IncrementalAlterConfigOpDelete {
@@ -170,18 +170,18 @@ func (a *alteration) incremental(entries []kmsg.IncrementalAlterConfigsRequestRe
 			continue
 		}
 		if e.Value == nil {
-			return refuse(moldau.InvalidRequest, "the key %.100q has no value", e.Name)
+			return apiErrorf(moldau.InvalidRequest, "the key %.100q has no value", e.Name)
 		}
 		value := *e.Value
 		switch e.Op {
 		case kmsg.IncrementalAlterConfigOpSet:
 		case kmsg.IncrementalAlterConfigOpAppend, kmsg.IncrementalAlterConfigOpSubtract:
-			var no *refusal
-			if value, no = a.merge(e.Name, value, e.Op); no != nil {
-				return no
+			var apiErr *apiError
+			if value, apiErr = a.mergeList(e.Name, value, e.Op); apiErr != nil {
+				return apiErr
 			}
 		default:
-			return refuse(moldau.InvalidRequest, "there is no operation %d: 0 sets, 1 deletes, 2 appends, 3 subtracts", e.Op)
+			return apiErrorf(moldau.InvalidRequest, "there is no operation %d: 0 sets, 1 deletes, 2 appends, 3 subtracts", e.Op)
 		}
 		a.after[e.Name] = value
 		a.set = append(a.set, e.Name)
@@ -189,22 +189,22 @@ func (a *alteration) incremental(entries []kmsg.IncrementalAlterConfigsRequestRe
 	return nil
 }
 
-// merge adds elements to a list or takes them out, beginning with the value in effect where the resource has none of its
+// mergeList adds elements to a list or takes them out, beginning with the value in effect where the resource has none of its
 // own.
-func (a *alteration) merge(key, elements string, op kmsg.IncrementalAlterConfigOp) (string, *refusal) {
+func (a *alteration) mergeList(key, elements string, op kmsg.IncrementalAlterConfigOp) (string, *apiError) {
 	scope := config.Scope(a.res.Type)
 	k, ok := config.Lookup(scope, key)
 	if !ok {
-		return "", refuse(moldau.InvalidConfig, "unknown %s key %.100q", scope, key)
+		return "", apiErrorf(moldau.InvalidConfig, "unknown %s key %.100q", scope, key)
 	}
 	if k.Type != config.TypeList {
-		return "", refuse(moldau.InvalidConfig, "%s is no list, so nothing can be appended to it or subtracted from it", key)
+		return "", apiErrorf(moldau.InvalidConfig, "%s is no list, so nothing can be appended to it or subtracted from it", key)
 	}
 	value, ok := a.before[key]
 	if !ok {
 		value = a.layers(a.before).Effective(k).Value
 	}
-	list, given := split(value), split(elements)
+	list, given := splitList(value), splitList(elements)
 	for _, e := range given {
 		i := slices.Index(list, e)
 		switch {
@@ -218,21 +218,21 @@ func (a *alteration) merge(key, elements string, op kmsg.IncrementalAlterConfigO
 }
 
 // layers are those of the resource with own as its entries.
-func (a *alteration) layers(own map[string]string) config.Layers {
-	l := topicLayers(a.im, a.env, own)
+func (a *alteration) layers(overrides map[string]string) config.Layers {
+	l := configLayers(a.im, a.env, overrides)
 	if a.res.Type != schema.BrokerResource {
 		return l
 	}
 	l.Resource = nil
 	if a.res.Name == "" {
-		l.Default = own
+		l.Default = overrides
 	} else {
-		l.Broker = own
+		l.Broker = overrides
 	}
 	return l
 }
 
-func split(list string) []string {
+func splitList(list string) []string {
 	var elements []string
 	for e := range strings.SplitSeq(list, ",") {
 		if e = strings.TrimSpace(e); e != "" {
@@ -243,7 +243,7 @@ func split(list string) []string {
 }
 
 // checkResource refuses resources that are not there or have no configuration here.
-func (a *alteration) checkResource() *refusal {
+func (a *alteration) checkResource() *apiError {
 	switch name := a.res.Name; a.res.Type {
 	case schema.TopicResource:
 		return checkTopic(a.im, name, moldau.InvalidRequest)
@@ -251,39 +251,39 @@ func (a *alteration) checkResource() *refusal {
 		return checkBroker(a.env, name)
 	case schema.ClientMetricsResource, schema.GroupResource:
 		if name == "" {
-			return refuse(moldau.InvalidRequest, "the %s resource has no name, and there is none for all", config.Scope(a.res.Type))
+			return apiErrorf(moldau.InvalidRequest, "the %s resource has no name, and there is none for all", config.Scope(a.res.Type))
 		}
 	default:
-		return refuse(moldau.InvalidRequest, "resources of type %d have no configuration that could be altered", a.res.Type)
+		return apiErrorf(moldau.InvalidRequest, "resources of type %d have no configuration that could be altered", a.res.Type)
 	}
 	return nil
 }
 
 // checkTopic refuses a topic that is not there; nameless is the code of one without a name.
-func checkTopic(im *metadata.Image, name string, nameless moldau.Code) *refusal {
+func checkTopic(im *metadata.Image, name string, emptyNameCode moldau.Code) *apiError {
 	if name == "" {
-		return refuse(nameless, "the topic has no name, and there is no resource for all topics")
+		return apiErrorf(emptyNameCode, "the topic has no name, and there is no resource for all topics")
 	}
 	if err := moldau.CheckTopicName(name); err != nil {
-		return refuse(moldau.InvalidTopicException, "%v", err)
+		return apiErrorf(moldau.InvalidTopicException, "%v", err)
 	}
 	if im.Topic(name) == nil {
-		return refuse(moldau.UnknownTopicOrPartition, "there is no topic %q", name)
+		return apiErrorf(moldau.UnknownTopicOrPartition, "there is no topic %q", name)
 	}
 	return nil
 }
 
 // checkBroker refuses the resource of another broker than the one asked; no name means all brokers.
-func checkBroker(env Env, name string) *refusal {
+func checkBroker(env Env, name string) *apiError {
 	if name == "" {
 		return nil
 	}
 	id, err := strconv.ParseInt(name, 10, 32)
 	switch {
 	case err != nil:
-		return refuse(moldau.InvalidRequest, "%.100q is no broker id", name)
+		return apiErrorf(moldau.InvalidRequest, "%.100q is no broker id", name)
 	case moldau.BrokerID(id) != env.Config.NodeID:
-		return refuse(moldau.InvalidRequest, "this is broker %d: send what concerns broker %d to that broker", env.Config.NodeID, id)
+		return apiErrorf(moldau.InvalidRequest, "this is broker %d: send what concerns broker %d to that broker", env.Config.NodeID, id)
 	}
 	return nil
 }

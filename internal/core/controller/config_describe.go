@@ -17,22 +17,22 @@ import (
 // loggers are the levels of the broker's loggers by name. A request with a resource of an unknown type fails as a whole.
 func DescribeConfigs(im *metadata.Image, req *kmsg.DescribeConfigsRequest, env Env, loggers map[string]string) *kmsg.DescribeConfigsResponse {
 	resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
-	d := &description{im: im, env: env, loggers: loggers, synonyms: req.IncludeSynonyms, docs: req.IncludeDocumentation && req.Version >= 3}
-	var unknown *refusal
+	d := &configDescriber{im: im, env: env, loggers: loggers, synonyms: req.IncludeSynonyms, docs: req.IncludeDocumentation && req.Version >= 3}
+	var unknown *apiError
 	for _, r := range req.Resources {
 		if d.entries(resource(r.ResourceType, r.ResourceName)) == nil {
-			unknown = refuse(moldau.InvalidRequest, "there are no resources of type %d", r.ResourceType)
+			unknown = apiErrorf(moldau.InvalidRequest, "there are no resources of type %d", r.ResourceType)
 		}
 	}
 	for _, r := range req.Resources {
 		rr := kmsg.NewDescribeConfigsResponseResource()
 		rr.ResourceType, rr.ResourceName = r.ResourceType, r.ResourceName
-		no := unknown
-		if no == nil {
-			rr.Configs, no = d.describe(resource(r.ResourceType, r.ResourceName), r.ConfigNames)
+		apiErr := unknown
+		if apiErr == nil {
+			rr.Configs, apiErr = d.describe(resource(r.ResourceType, r.ResourceName), r.ConfigNames)
 		}
-		no.tell(&rr.ErrorCode, &rr.ErrorMessage)
-		if no == nil {
+		apiErr.writeTo(&rr.ErrorCode, &rr.ErrorMessage)
+		if apiErr == nil {
 			rr.ErrorMessage = new(string) // empty and not null, as Kafka has it
 		}
 		resp.Resources = append(resp.Resources, rr)
@@ -40,7 +40,7 @@ func DescribeConfigs(im *metadata.Image, req *kmsg.DescribeConfigsRequest, env E
 	return resp
 }
 
-type description struct {
+type configDescriber struct {
 	im             *metadata.Image
 	env            Env
 	loggers        map[string]string
@@ -54,12 +54,12 @@ type description struct {
 // kilobytes, and every name is valid.
 const maxUnconfiguredResources = 10_000
 
-func (d *description) isRequested(key string) bool {
+func (d *configDescriber) isRequested(key string) bool {
 	return len(d.only) == 0 || slices.Contains(d.only, key)
 }
 
 // entries is how to describe a resource of res's type, nil where there is no such type.
-func (d *description) entries(res metadata.Resource) func(metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
+func (d *configDescriber) entries(res metadata.Resource) func(metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	switch res.Type {
 	case schema.TopicResource:
 		return d.topic
@@ -74,33 +74,33 @@ func (d *description) entries(res metadata.Resource) func(metadata.Resource) ([]
 }
 
 // describe is the configuration of one resource, as far as only asks for it: all where that is empty.
-func (d *description) describe(res metadata.Resource, only []string) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
+func (d *configDescriber) describe(res metadata.Resource, only []string) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	d.only = only
 	return d.entries(res)(res)
 }
 
-func (d *description) topic(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
-	if no := checkTopic(d.im, res.Name, moldau.InvalidTopicException); no != nil {
-		return nil, no
+func (d *configDescriber) topic(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
+	if apiErr := checkTopic(d.im, res.Name, moldau.InvalidTopicException); apiErr != nil {
+		return nil, apiErr
 	}
-	return d.keys(config.ScopeTopic, topicLayers(d.im, d.env, d.im.Config(res))), nil
+	return d.keys(config.ScopeTopic, configLayers(d.im, d.env, d.im.Config(res))), nil
 }
 
 // named describes a resource that need not exist: without entries of its own it has the defaults.
-func (d *description) named(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
+func (d *configDescriber) named(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	scope := config.Scope(res.Type)
 	if res.Name == "" {
-		return nil, refuse(moldau.InvalidRequest, "the %s resource has no name", scope)
+		return nil, apiErrorf(moldau.InvalidRequest, "the %s resource has no name", scope)
 	}
 	if d.im.Config(res) == nil {
 		if d.unconfigured++; d.unconfigured > maxUnconfiguredResources {
-			return nil, refuse(moldau.InvalidRequest, "more than %d unconfigured resources; split the request", maxUnconfiguredResources)
+			return nil, apiErrorf(moldau.InvalidRequest, "more than %d unconfigured resources; split the request", maxUnconfiguredResources)
 		}
 	}
-	return d.keys(scope, topicLayers(d.im, d.env, d.im.Config(res))), nil
+	return d.keys(scope, configLayers(d.im, d.env, d.im.Config(res))), nil
 }
 
-func (d *description) keys(scope config.Scope, layers config.Layers) []kmsg.DescribeConfigsResponseResourceConfig {
+func (d *configDescriber) keys(scope config.Scope, layers config.Layers) []kmsg.DescribeConfigsResponseResourceConfig {
 	var entries []kmsg.DescribeConfigsResponseResourceConfig
 	for _, k := range config.Keys(scope) {
 		if d.isRequested(k.Name) {
@@ -111,9 +111,9 @@ func (d *description) keys(scope config.Scope, layers config.Layers) []kmsg.Desc
 }
 
 // broker describes a broker with its static keys and what was set on it or on all, or without a name only the latter.
-func (d *description) broker(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
-	if no := checkBroker(d.env, res.Name); no != nil {
-		return nil, no
+func (d *configDescriber) broker(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
+	if apiErr := checkBroker(d.env, res.Name); apiErr != nil {
+		return nil, apiErr
 	}
 	layers := BrokerConfig(d.im, d.env)
 	var keys []*config.Key
@@ -126,8 +126,8 @@ func (d *description) broker(res metadata.Resource) ([]kmsg.DescribeConfigsRespo
 	for _, k := range keys {
 		listed[k.Name] = true
 	}
-	for _, own := range []map[string]string{layers.Broker, layers.Default} {
-		for _, name := range slices.Sorted(maps.Keys(own)) {
+	for _, dynamic := range []map[string]string{layers.Broker, layers.Default} {
+		for _, name := range slices.Sorted(maps.Keys(dynamic)) {
 			if listed[name] {
 				continue
 			}
@@ -152,12 +152,12 @@ func (d *description) broker(res metadata.Resource) ([]kmsg.DescribeConfigsRespo
 	return entries, nil
 }
 
-func (d *description) logger(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *refusal) {
+func (d *configDescriber) logger(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	if res.Name == "" {
-		return nil, refuse(moldau.InvalidRequest, "the loggers of which broker? The resource has no name")
+		return nil, apiErrorf(moldau.InvalidRequest, "the loggers of which broker? The resource has no name")
 	}
-	if no := checkBroker(d.env, res.Name); no != nil {
-		return nil, no
+	if apiErr := checkBroker(d.env, res.Name); apiErr != nil {
+		return nil, apiErr
 	}
 	var entries []kmsg.DescribeConfigsResponseResourceConfig
 	for _, name := range slices.Sorted(maps.Keys(d.loggers)) {
@@ -175,7 +175,7 @@ func (d *description) logger(res metadata.Resource) ([]kmsg.DescribeConfigsRespo
 	return entries, nil
 }
 
-func (d *description) entry(k *config.Key, e config.Entry) kmsg.DescribeConfigsResponseResourceConfig {
+func (d *configDescriber) entry(k *config.Key, e config.Entry) kmsg.DescribeConfigsResponseResourceConfig {
 	c := kmsg.NewDescribeConfigsResponseResourceConfig()
 	c.Name, c.ReadOnly, c.IsSensitive = k.Name, k.ReadOnly(), k.Sensitive()
 	c.Source, c.ConfigType, c.IsDefault = kmsg.ConfigSource(e.Source), kmsg.ConfigType(k.Type), e.Source == config.SourceDefault
@@ -204,18 +204,18 @@ func (d *description) entry(k *config.Key, e config.Entry) kmsg.DescribeConfigsR
 func ListConfigResources(im *metadata.Image, req *kmsg.ListConfigResourcesRequest) *kmsg.ListConfigResourcesResponse {
 	resp := req.ResponseKind().(*kmsg.ListConfigResourcesResponse)
 	all := []schema.ResourceType{schema.TopicResource, schema.BrokerResource, schema.BrokerLoggerResource, schema.ClientMetricsResource, schema.GroupResource}
-	asked := all
+	requested := all
 	switch {
 	case req.Version == 0:
-		asked = []schema.ResourceType{schema.ClientMetricsResource}
+		requested = []schema.ResourceType{schema.ClientMetricsResource}
 	case len(req.ResourceTypes) > 0:
-		asked = nil
+		requested = nil
 		for _, n := range req.ResourceTypes {
 			if !slices.Contains(all, schema.ResourceType(n)) {
 				resp.ErrorCode = int16(moldau.UnsupportedVersion)
 				return resp
 			}
-			asked = append(asked, schema.ResourceType(n))
+			requested = append(requested, schema.ResourceType(n))
 		}
 	}
 	add := func(t schema.ResourceType, name string) {
@@ -223,7 +223,7 @@ func ListConfigResources(im *metadata.Image, req *kmsg.ListConfigResourcesReques
 		r.Name, r.Type = name, int8(t)
 		resp.ConfigResources = append(resp.ConfigResources, r)
 	}
-	for _, t := range slices.Compact(slices.Sorted(slices.Values(asked))) {
+	for _, t := range slices.Compact(slices.Sorted(slices.Values(requested))) {
 		switch t {
 		case schema.TopicResource:
 			for topic := range im.Topics() {

@@ -29,18 +29,18 @@ type Env struct {
 // operationRecordsMax is the most records that one operation may make (C-3), and the most partitions.
 const operationRecordsMax = 10_000
 
-// refusal is why a request, or one part of it, is not done. A nil refusal refuses nothing.
-type refusal struct {
+// apiError is why a request, or one part of it, is not done. A nil refusal refuses nothing.
+type apiError struct {
 	code    moldau.Code
 	message string
 }
 
-func refuse(code moldau.Code, format string, args ...any) *refusal {
-	return &refusal{code, fmt.Sprintf(format, args...)}
+func apiErrorf(code moldau.Code, format string, args ...any) *apiError {
+	return &apiError{code, fmt.Sprintf(format, args...)}
 }
 
-// tell writes the refusal into the two fields that every response has for it.
-func (r *refusal) tell(code *int16, message **string) {
+// writeTo writes the refusal into the two fields that every response has for it.
+func (r *apiError) writeTo(code *int16, message **string) {
 	if r == nil {
 		*code, *message = int16(moldau.None), nil
 		return
@@ -49,18 +49,18 @@ func (r *refusal) tell(code *int16, message **string) {
 }
 
 // tooLarge refuses a request that would make more than operationRecordsMax partitions or records at once.
-func tooLarge(n int, what string) *refusal {
-	return refuse(moldau.PolicyViolation, "the request makes %d %s, more than the %d of one operation: split it into several", n, what, operationRecordsMax)
+func tooLarge(n int, unit string) *apiError {
+	return apiErrorf(moldau.PolicyViolation, "the request makes %d %s, more than the %d of one operation: split it into several", n, unit, operationRecordsMax)
 }
 
 // tooManyRecords refuses a request for its records. That each topic has one beside those of its partitions is why 10,000 partitions
 // are one too many for a request, as in Apache Kafka.
-func tooManyRecords(n int) *refusal {
+func tooManyRecords(n int) *apiError {
 	return tooLarge(n, "metadata records (one for each topic, partition and configuration)")
 }
 
-// topicLayers are the layers under which the topic's overrides take effect at the broker of env.
-func topicLayers(im *metadata.Image, env Env, overrides map[string]string) config.Layers {
+// configLayers are the layers under which the topic's overrides take effect at the broker of env.
+func configLayers(im *metadata.Image, env Env, overrides map[string]string) config.Layers {
 	return config.Layers{
 		Resource: overrides,
 		Broker:   im.Config(brokerResource(env.Config.NodeID)),
@@ -71,17 +71,17 @@ func topicLayers(im *metadata.Image, env Env, overrides map[string]string) confi
 
 // TopicConfig is what decides the configuration of a topic at the broker of env, on which config.ResolveTopic is called.
 func TopicConfig(im *metadata.Image, topic string, env Env) config.Layers {
-	return topicLayers(im, env, im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic}))
+	return configLayers(im, env, im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic}))
 }
 
 // GroupConfig is what decides the configuration of a group at the broker of env, on which config.ResolveGroup is called.
 func GroupConfig(im *metadata.Image, group string, env Env) config.Layers {
-	return topicLayers(im, env, im.Config(metadata.Resource{Type: schema.GroupResource, Name: group}))
+	return configLayers(im, env, im.Config(metadata.Resource{Type: schema.GroupResource, Name: group}))
 }
 
 // BrokerConfig is what decides the configuration of the broker of env, static and dynamic.
 func BrokerConfig(im *metadata.Image, env Env) config.Layers {
-	return topicLayers(im, env, nil)
+	return configLayers(im, env, nil)
 }
 
 func brokerResource(id moldau.BrokerID) metadata.Resource {

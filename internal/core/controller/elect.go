@@ -19,37 +19,37 @@ const (
 // records. Without a list of topics it looks at all and leaves out the partitions that need no election.
 func ElectLeaders(im *metadata.Image, req *kmsg.ElectLeadersRequest) (*kmsg.ElectLeadersResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.ElectLeadersResponse)
-	asked, all := req.Topics, req.Topics == nil
+	requested, all := req.Topics, req.Topics == nil
 	known := req.ElectionType == electPreferred || req.ElectionType == electUnclean
 	switch {
-	case !known && (all || len(asked) > 0):
+	case !known && (all || len(requested) > 0):
 		resp.ErrorCode = int16(moldau.InvalidRequest)
 	case all:
-		asked = everyPartition(im)
+		requested = allPartitions(im)
 	}
 	var recs []schema.Record
-	for _, topic := range asked {
+	for _, topic := range requested {
 		rt := kmsg.NewElectLeadersResponseTopic()
 		rt.Topic = topic.Topic
 		for _, n := range topic.Partitions {
-			rec, no := electOne(im, topic.Topic, n, req.ElectionType, len(recs))
+			rec, apiErr := electOne(im, topic.Topic, n, req.ElectionType, len(recs))
 			if rec != nil {
 				recs = append(recs, rec)
 			}
-			if all && no != nil && no.code == moldau.ElectionNotNeeded {
+			if all && apiErr != nil && apiErr.code == moldau.ElectionNotNeeded {
 				continue
 			}
 			rp := kmsg.NewElectLeadersResponseTopicPartition()
 			rp.Partition = n
-			no.tell(&rp.ErrorCode, &rp.ErrorMessage)
+			apiErr.writeTo(&rp.ErrorCode, &rp.ErrorMessage)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		resp.Topics = append(resp.Topics, rt)
 	}
-	return resp, onePerPartition(recs)
+	return resp, dedupeElections(recs)
 }
 
-func everyPartition(im *metadata.Image) []kmsg.ElectLeadersRequestTopic {
+func allPartitions(im *metadata.Image) []kmsg.ElectLeadersRequestTopic {
 	var all []kmsg.ElectLeadersRequestTopic
 	for t := range im.Topics() {
 		rt := kmsg.NewElectLeadersRequestTopic()
@@ -62,8 +62,8 @@ func everyPartition(im *metadata.Image) []kmsg.ElectLeadersRequestTopic {
 	return all
 }
 
-// onePerPartition drops the elections of partitions that a request names again.
-func onePerPartition(recs []schema.Record) []schema.Record {
+// dedupeElections drops the elections of partitions that a request names again.
+func dedupeElections(recs []schema.Record) []schema.Record {
 	type partition struct {
 		id moldau.TopicID
 		n  int32
@@ -72,49 +72,49 @@ func onePerPartition(recs []schema.Record) []schema.Record {
 	return slices.DeleteFunc(recs, func(r schema.Record) bool {
 		c := r.(*schema.PartitionChange)
 		p := partition{c.TopicID, c.Partition}
-		again := seen[p]
+		duplicate := seen[p]
 		seen[p] = true
-		return again
+		return duplicate
 	})
 }
 
-func electOne(im *metadata.Image, topic string, n int32, kind int8, made int) (schema.Record, *refusal) {
+func electOne(im *metadata.Image, topic string, n int32, kind int8, numRecords int) (schema.Record, *apiError) {
 	if kind != electPreferred && kind != electUnclean {
-		return nil, refuse(moldau.InvalidRequest, "there is no election of type %d: 0 is the preferred leader, 1 an unclean election", kind)
+		return nil, apiErrorf(moldau.InvalidRequest, "there is no election of type %d: 0 is the preferred leader, 1 an unclean election", kind)
 	}
 	t := im.Topic(topic)
 	if t == nil {
-		return nil, refuse(moldau.UnknownTopicOrPartition, "there is no topic %.260q", topic)
+		return nil, apiErrorf(moldau.UnknownTopicOrPartition, "there is no topic %.260q", topic)
 	}
 	p := im.Partition(moldau.TopicPartition{Topic: topic, Partition: n})
 	if p == nil {
-		return nil, refuse(moldau.UnknownTopicOrPartition, "the topic %q has %d partitions and no partition %d", topic, len(t.Partitions), n)
+		return nil, apiErrorf(moldau.UnknownTopicOrPartition, "the topic %q has %d partitions and no partition %d", topic, len(t.Partitions), n)
 	}
-	if made >= operationRecordsMax {
-		return nil, tooLarge(made+1, "elections")
+	if numRecords >= operationRecordsMax {
+		return nil, tooLarge(numRecords+1, "elections")
 	}
 	if kind == electPreferred && len(p.Replicas) > 0 {
 		preferred := p.Replicas[0]
 		switch {
 		case p.Leader == preferred:
-			return nil, refuse(moldau.ElectionNotNeeded, "broker %d, the preferred leader, leads already", preferred)
-		case !slices.Contains(p.ISR, preferred) || !active(im, preferred):
-			return nil, refuse(moldau.PreferredLeaderNotAvailable, "broker %d, the preferred leader, is not in sync or not in service", preferred)
+			return nil, apiErrorf(moldau.ElectionNotNeeded, "broker %d, the preferred leader, leads already", preferred)
+		case !slices.Contains(p.ISR, preferred) || !isActive(im, preferred):
+			return nil, apiErrorf(moldau.PreferredLeaderNotAvailable, "broker %d, the preferred leader, is not in sync or not in service", preferred)
 		}
 		c := schema.NewPartitionChange()
 		c.TopicID, c.Partition, c.Leader = t.ID, n, preferred
 		return c, nil
 	}
 	if p.Leader != moldau.NoBroker {
-		return nil, refuse(moldau.ElectionNotNeeded, "broker %d leads the partition", p.Leader)
+		return nil, apiErrorf(moldau.ElectionNotNeeded, "broker %d leads the partition", p.Leader)
 	}
 	if c := elect(im, t.ID, n, p, true); c != nil {
 		return c, nil
 	}
-	return nil, refuse(moldau.EligibleLeadersNotAvailable, "none of the replicas %v is in service", p.Replicas)
+	return nil, apiErrorf(moldau.EligibleLeadersNotAvailable, "none of the replicas %v is in service", p.Replicas)
 }
 
-func active(im *metadata.Image, id moldau.BrokerID) bool {
+func isActive(im *metadata.Image, id moldau.BrokerID) bool {
 	b := im.Broker(id)
 	return b != nil && b.Active()
 }
@@ -126,7 +126,7 @@ func active(im *metadata.Image, id moldau.BrokerID) bool {
 func elect(im *metadata.Image, topic moldau.TopicID, n int32, p *metadata.Partition, unclean bool) *schema.PartitionChange {
 	first := func(among []moldau.BrokerID) moldau.BrokerID {
 		for _, id := range p.Replicas {
-			if slices.Contains(among, id) && active(im, id) {
+			if slices.Contains(among, id) && isActive(im, id) {
 				return id
 			}
 		}
@@ -137,15 +137,15 @@ func elect(im *metadata.Image, topic moldau.TopicID, n int32, p *metadata.Partit
 	if c.Leader = first(p.ISR); c.Leader != moldau.NoBroker {
 		return c
 	}
-	if c.Leader = first(p.Exceptional().ELR); c.Leader != moldau.NoBroker {
+	if c.Leader = first(p.ReassignmentAndELR().ELR); c.Leader != moldau.NoBroker {
 		c.ISR = []moldau.BrokerID{c.Leader}
-		c.ELR = slices.DeleteFunc(slices.Clone(p.Exceptional().ELR), func(id moldau.BrokerID) bool { return id == c.Leader })
+		c.ELR = slices.DeleteFunc(slices.Clone(p.ReassignmentAndELR().ELR), func(id moldau.BrokerID) bool { return id == c.Leader })
 		return c
 	}
 	if !unclean {
 		return nil
 	}
-	if c.Leader = first(p.Exceptional().LastKnownELR); c.Leader == moldau.NoBroker {
+	if c.Leader = first(p.ReassignmentAndELR().LastKnownELR); c.Leader == moldau.NoBroker {
 		c.Leader = first(p.Replicas)
 	}
 	if c.Leader == moldau.NoBroker {
@@ -171,7 +171,7 @@ func electLeaderless(im *metadata.Image) []schema.Record {
 	return recs
 }
 
-func numbers(ids []moldau.BrokerID) []int32 {
+func toInt32s(ids []moldau.BrokerID) []int32 {
 	ns := make([]int32, len(ids))
 	for i, id := range ids {
 		ns[i] = int32(id)

@@ -66,7 +66,7 @@ func UpdateFeatures(im *metadata.Image, req *kmsg.UpdateFeaturesRequest) (*kmsg.
 	for _, u := range req.FeatureUpdates {
 		level, ok := levels[u.Feature]
 		if !ok {
-			level = finalised(im, u.Feature)
+			level = finalizedLevel(im, u.Feature)
 		}
 		kind := u.UpgradeType
 		if req.Version == 0 {
@@ -75,8 +75,8 @@ func UpdateFeatures(im *metadata.Image, req *kmsg.UpdateFeaturesRequest) (*kmsg.
 				kind = safeDowngrade
 			}
 		}
-		if no := checkLevel(im, u.Feature, level, u.MaxVersionLevel, kind); no != nil {
-			no.tell(&resp.ErrorCode, &resp.ErrorMessage)
+		if apiErr := checkLevel(im, u.Feature, level, u.MaxVersionLevel, kind); apiErr != nil {
+			apiErr.writeTo(&resp.ErrorCode, &resp.ErrorMessage)
 			resp.Results = nil
 			return resp, nil
 		}
@@ -103,18 +103,18 @@ const (
 	unsafeDowngrade = 3
 )
 
-func finalised(im *metadata.Image, feature string) int16 {
+func finalizedLevel(im *metadata.Image, feature string) int16 {
 	if feature == kraftVersionFeature {
 		return kraftVersion
 	}
 	return im.Feature(feature)
 }
 
-func checkLevel(im *metadata.Image, feature string, level, want int16, kind int8) *refusal {
-	bad := func(format string, args ...any) *refusal {
-		no := refuse(moldau.InvalidUpdateVersion, format, args...)
-		no.message = "nothing was changed: " + no.message
-		return no
+func checkLevel(im *metadata.Image, feature string, level, want int16, kind int8) *apiError {
+	bad := func(format string, args ...any) *apiError {
+		apiErr := apiErrorf(moldau.InvalidUpdateVersion, format, args...)
+		apiErr.message = "nothing was changed: " + apiErr.message
+		return apiErr
 	}
 	supported := SupportedFeatures()
 	i := slices.IndexFunc(supported, func(f schema.Feature) bool { return f.Name == feature })
@@ -133,14 +133,14 @@ func checkLevel(im *metadata.Image, feature string, level, want int16, kind int8
 		return bad("%s cannot go down from %d to %d: it would lose metadata", feature, level, want)
 	}
 	for b := range im.Brokers() {
-		if f, ok := rangeOf(b.Features, feature); !ok || want < f.Min || want > f.Max {
+		if f, ok := findFeature(b.Features, feature); !ok || want < f.Min || want > f.Max {
 			return bad("%s cannot be %d: broker %d does not support it", feature, want, b.ID)
 		}
 	}
 	return nil
 }
 
-func rangeOf(features []schema.Feature, name string) (schema.Feature, bool) {
+func findFeature(features []schema.Feature, name string) (schema.Feature, bool) {
 	i := slices.IndexFunc(features, func(f schema.Feature) bool { return f.Name == name })
 	if i < 0 {
 		return schema.Feature{}, false

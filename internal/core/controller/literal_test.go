@@ -15,7 +15,7 @@ import (
 
 // parseLiteral fills v, which must be addressable, from the literal s.
 func parseLiteral(s string, v reflect.Value) error {
-	p := literal{rest: s}
+	p := literalParser{rest: s}
 	err := p.value(v)
 	if p.skip(); err == nil && p.rest != "" {
 		err = fmt.Errorf("%q follows the literal", p.rest)
@@ -23,12 +23,12 @@ func parseLiteral(s string, v reflect.Value) error {
 	return err
 }
 
-type literal struct{ rest string }
+type literalParser struct{ rest string }
 
-func (p *literal) skip() { p.rest = strings.TrimLeft(p.rest, " \t\n,") }
+func (p *literalParser) skip() { p.rest = strings.TrimLeft(p.rest, " \t\n,") }
 
-// next reports whether c comes next, and consumes it.
-func (p *literal) next(c byte) bool {
+// consume reports whether c comes next, and consumes it.
+func (p *literalParser) consume(c byte) bool {
 	p.skip()
 	if p.rest == "" || p.rest[0] != c {
 		return false
@@ -37,7 +37,7 @@ func (p *literal) next(c byte) bool {
 	return true
 }
 
-func (p *literal) word() (w string, quoted bool, err error) {
+func (p *literalParser) word() (w string, quoted bool, err error) {
 	p.skip()
 	if strings.HasPrefix(p.rest, `"`) {
 		q, err := strconv.QuotedPrefix(p.rest)
@@ -56,7 +56,7 @@ func (p *literal) word() (w string, quoted bool, err error) {
 	return w, false, nil
 }
 
-func (p *literal) value(v reflect.Value) error {
+func (p *literalParser) value(v reflect.Value) error {
 	switch {
 	case v.Kind() == reflect.Array:
 		w, _, err := p.word()
@@ -81,10 +81,10 @@ func (p *literal) value(v reflect.Value) error {
 		v.Set(reflect.New(v.Type().Elem()))
 		v = v.Elem()
 	}
-	return scalar(w, v)
+	return setScalar(w, v)
 }
 
-func scalar(w string, v reflect.Value) error {
+func setScalar(w string, v reflect.Value) error {
 	switch v.Kind() {
 	case reflect.String:
 		v.SetString(w)
@@ -104,17 +104,17 @@ func scalar(w string, v reflect.Value) error {
 	return nil
 }
 
-func (p *literal) fields(v reflect.Value) error {
-	if !p.next('{') {
+func (p *literalParser) fields(v reflect.Value) error {
+	if !p.consume('{') {
 		return fmt.Errorf("no { at %q", p.rest)
 	}
-	for !p.next('}') {
+	for !p.consume('}') {
 		name, _, err := p.word()
 		if err != nil {
 			return err
 		}
 		f := v.FieldByName(name)
-		if !f.IsValid() || !p.next(':') {
+		if !f.IsValid() || !p.consume(':') {
 			return fmt.Errorf("%v has no field %q, or no colon at %q", v.Type(), name, p.rest)
 		}
 		if err := p.value(f); err != nil {
@@ -124,17 +124,17 @@ func (p *literal) fields(v reflect.Value) error {
 	return nil
 }
 
-func (p *literal) elements(v reflect.Value) error {
+func (p *literalParser) elements(v reflect.Value) error {
 	if p.skip(); strings.HasPrefix(p.rest, "null") {
 		p.rest = p.rest[4:]
 		v.SetZero()
 		return nil
 	}
-	if !p.next('[') {
+	if !p.consume('[') {
 		return fmt.Errorf("no [ at %q", p.rest)
 	}
 	v.Set(reflect.MakeSlice(v.Type(), 0, 0))
-	for !p.next(']') {
+	for !p.consume(']') {
 		e := reflect.New(v.Type().Elem()).Elem()
 		if d, ok := e.Addr().Interface().(interface{ Default() }); ok {
 			d.Default()

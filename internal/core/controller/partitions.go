@@ -14,24 +14,24 @@ import (
 func CreatePartitions(im *metadata.Image, req *kmsg.CreatePartitionsRequest, env Env) (*kmsg.CreatePartitionsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.CreatePartitionsResponse)
 	var recs []schema.Record
-	place := newStripes(im)
+	placer := newReplicaPlacer(im)
 	for i, t := range req.Topics {
 		if slices.ContainsFunc(req.Topics[:i], func(o kmsg.CreatePartitionsRequestTopic) bool { return o.Topic == t.Topic }) {
 			continue
 		}
-		made, no := addPartitions(im, place, &t, env)
+		topicRecs, apiErr := addPartitions(im, placer, &t, env)
 		if slices.ContainsFunc(req.Topics[i+1:], func(o kmsg.CreatePartitionsRequestTopic) bool { return o.Topic == t.Topic }) {
-			made, no = nil, refuse(moldau.InvalidRequest, "the topic %.260q is in the request more than once", t.Topic)
+			topicRecs, apiErr = nil, apiErrorf(moldau.InvalidRequest, "the topic %.260q is in the request more than once", t.Topic)
 		}
-		recs = append(recs, made...)
+		recs = append(recs, topicRecs...)
 		rt := kmsg.NewCreatePartitionsResponseTopic()
 		rt.Topic = t.Topic
-		no.tell(&rt.ErrorCode, &rt.ErrorMessage)
+		apiErr.writeTo(&rt.ErrorCode, &rt.ErrorMessage)
 		resp.Topics = append(resp.Topics, rt)
 	}
 	if len(recs) > operationRecordsMax {
 		for i := range resp.Topics {
-			tooManyRecords(len(recs)).tell(&resp.Topics[i].ErrorCode, &resp.Topics[i].ErrorMessage)
+			tooManyRecords(len(recs)).writeTo(&resp.Topics[i].ErrorCode, &resp.Topics[i].ErrorMessage)
 		}
 		recs = nil
 	}
@@ -41,40 +41,40 @@ func CreatePartitions(im *metadata.Image, req *kmsg.CreatePartitionsRequest, env
 	return resp, recs
 }
 
-func addPartitions(im *metadata.Image, place stripes, req *kmsg.CreatePartitionsRequestTopic, env Env) ([]schema.Record, *refusal) {
+func addPartitions(im *metadata.Image, placer replicaPlacer, req *kmsg.CreatePartitionsRequestTopic, env Env) ([]schema.Record, *apiError) {
 	t := im.Topic(req.Topic)
 	if t == nil {
-		return nil, refuse(moldau.UnknownTopicOrPartition, "there is no topic %.260q", req.Topic)
+		return nil, apiErrorf(moldau.UnknownTopicOrPartition, "there is no topic %.260q", req.Topic)
 	}
 	have, want := len(t.Partitions), int(req.Count)
 	switch {
 	case want == have:
-		return nil, refuse(moldau.InvalidPartitions, "the topic %q has %d partitions already", t.Name, have)
+		return nil, apiErrorf(moldau.InvalidPartitions, "the topic %q has %d partitions already", t.Name, have)
 	case want < have:
-		return nil, refuse(moldau.InvalidPartitions, "the topic %q has %d partitions and cannot go down to %d", t.Name, have, want)
+		return nil, apiErrorf(moldau.InvalidPartitions, "the topic %q has %d partitions and cannot go down to %d", t.Name, have, want)
 	case want-have > operationRecordsMax:
 		return nil, tooLarge(want-have, "partitions")
 	case req.Assignment != nil && len(req.Assignment) != want-have:
-		return nil, refuse(moldau.InvalidReplicaAssignment, "the topic %q gets %d new partitions, yet %d assignments", t.Name, want-have, len(req.Assignment))
+		return nil, apiErrorf(moldau.InvalidReplicaAssignment, "the topic %q gets %d new partitions, yet %d assignments", t.Name, want-have, len(req.Assignment))
 	}
 	factor := int(env.Config.DefaultReplicationFactor)
 	if have > 0 {
 		factor = len(t.Partitions[0].Replicas)
 	}
 	if req.Assignment == nil {
-		if no := place.check(factor); no != nil {
-			return nil, no
+		if apiErr := placer.checkReplicationFactor(factor); apiErr != nil {
+			return nil, apiErr
 		}
 	}
 	var recs []schema.Record
 	for n := have; n < want; n++ {
 		var replicas []moldau.BrokerID
 		if req.Assignment == nil {
-			replicas = place.place(env.Seed+uint64(n), factor)
+			replicas = placer.place(env.Seed+uint64(n), factor)
 		} else {
-			var no *refusal
-			if replicas, no = manual(im, int32(n), req.Assignment[n-have].Replicas, factor); no != nil {
-				return nil, no
+			var apiErr *apiError
+			if replicas, apiErr = checkAssignment(im, int32(n), req.Assignment[n-have].Replicas, factor); apiErr != nil {
+				return nil, apiErr
 			}
 		}
 		recs = append(recs, newPartition(im, t.ID, int32(n), replicas))
@@ -82,10 +82,10 @@ func addPartitions(im *metadata.Image, place stripes, req *kmsg.CreatePartitions
 	return recs, nil
 }
 
-// manual checks an assignment by hand. factor is the number of replicas of the partitions before, 0 for the first.
-func manual(im *metadata.Image, partition int32, brokers []int32, factor int) ([]moldau.BrokerID, *refusal) {
-	bad := func(format string, args ...any) ([]moldau.BrokerID, *refusal) {
-		return nil, refuse(moldau.InvalidReplicaAssignment, format, args...)
+// checkAssignment checks an assignment by hand. factor is the number of replicas of the partitions before, 0 for the first.
+func checkAssignment(im *metadata.Image, partition int32, brokers []int32, factor int) ([]moldau.BrokerID, *apiError) {
+	bad := func(format string, args ...any) ([]moldau.BrokerID, *apiError) {
+		return nil, apiErrorf(moldau.InvalidReplicaAssignment, format, args...)
 	}
 	var replicas []moldau.BrokerID
 	live := 0

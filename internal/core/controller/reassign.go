@@ -21,7 +21,7 @@ func AlterPartitionReassignments(im *metadata.Image, req *kmsg.AlterPartitionAss
 			rp := kmsg.NewAlterPartitionAssignmentsResponseTopicPartition()
 			rp.Partition = p.Partition
 			tp := moldau.TopicPartition{Topic: topic.Topic, Partition: p.Partition}
-			reassign(im, tp, p.Replicas, req.AllowReplicationFactorChange).tell(&rp.ErrorCode, &rp.ErrorMessage)
+			checkReassignment(im, tp, p.Replicas, req.AllowReplicationFactorChange).writeTo(&rp.ErrorCode, &rp.ErrorMessage)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		resp.Topics = append(resp.Topics, rt)
@@ -29,23 +29,23 @@ func AlterPartitionReassignments(im *metadata.Image, req *kmsg.AlterPartitionAss
 	return resp
 }
 
-// reassign checks where the replicas of one partition are asked to be; nil ends the reassignment that is under way.
-func reassign(im *metadata.Image, tp moldau.TopicPartition, brokers []int32, anyFactor bool) *refusal {
+// checkReassignment checks where the replicas of one partition are asked to be; nil ends the reassignment that is under way.
+func checkReassignment(im *metadata.Image, tp moldau.TopicPartition, brokers []int32, allowFactorChange bool) *apiError {
 	p := im.Partition(tp)
 	switch {
 	case p == nil:
-		return refuse(moldau.UnknownTopicOrPartition, "there is no partition %d of a topic %.260q", tp.Partition, tp.Topic)
+		return apiErrorf(moldau.UnknownTopicOrPartition, "there is no partition %d of a topic %.260q", tp.Partition, tp.Topic)
 	case brokers == nil:
-		return refuse(moldau.NoReassignmentInProgress, "no replica of %v is on the move", tp)
+		return apiErrorf(moldau.NoReassignmentInProgress, "no replica of %v is on the move", tp)
 	}
-	replicas, no := manual(im, tp.Partition, brokers, 0)
+	replicas, apiErr := checkAssignment(im, tp.Partition, brokers, 0)
 	switch {
-	case no != nil:
-		return no
-	case !anyFactor && len(replicas) != len(p.Replicas):
-		return refuse(moldau.InvalidReplicationFactor, "%v has %d replicas, is to have %d, and the request does not allow that", tp, len(p.Replicas), len(replicas))
+	case apiErr != nil:
+		return apiErr
+	case !allowFactorChange && len(replicas) != len(p.Replicas):
+		return apiErrorf(moldau.InvalidReplicationFactor, "%v has %d replicas, is to have %d, and the request does not allow that", tp, len(p.Replicas), len(replicas))
 	case !slices.Equal(replicas, p.Replicas):
-		return refuse(moldau.InvalidReplicaAssignment, "%v is on the brokers %v and cannot move to others", tp, p.Replicas)
+		return apiErrorf(moldau.InvalidReplicaAssignment, "%v is on the brokers %v and cannot move to others", tp, p.Replicas)
 	}
 	return nil
 }
@@ -53,24 +53,24 @@ func reassign(im *metadata.Image, tp moldau.TopicPartition, brokers []int32, any
 // ListPartitionReassignments tells the partitions among those asked for, or among all, whose replicas are on the move.
 func ListPartitionReassignments(im *metadata.Image, req *kmsg.ListPartitionReassignmentsRequest) *kmsg.ListPartitionReassignmentsResponse {
 	resp := req.ResponseKind().(*kmsg.ListPartitionReassignmentsResponse)
-	asked := req.Topics
-	if asked == nil {
-		for _, t := range everyPartition(im) {
+	requested := req.Topics
+	if requested == nil {
+		for _, t := range allPartitions(im) {
 			rt := kmsg.NewListPartitionReassignmentsRequestTopic()
 			rt.Topic, rt.Partitions = t.Topic, t.Partitions
-			asked = append(asked, rt)
+			requested = append(requested, rt)
 		}
 	}
-	for _, topic := range asked {
+	for _, topic := range requested {
 		rt := kmsg.NewListPartitionReassignmentsResponseTopic()
 		rt.Topic = topic.Topic
 		for _, n := range topic.Partitions {
 			p := im.Partition(moldau.TopicPartition{Topic: topic.Topic, Partition: n})
-			if p == nil || len(p.Exceptional().Adding)+len(p.Exceptional().Removing) == 0 {
+			if p == nil || len(p.ReassignmentAndELR().Adding)+len(p.ReassignmentAndELR().Removing) == 0 {
 				continue
 			}
 			rp := kmsg.NewListPartitionReassignmentsResponseTopicPartition()
-			rp.Partition, rp.Replicas, rp.AddingReplicas, rp.RemovingReplicas = n, numbers(p.Replicas), numbers(p.Exceptional().Adding), numbers(p.Exceptional().Removing)
+			rp.Partition, rp.Replicas, rp.AddingReplicas, rp.RemovingReplicas = n, toInt32s(p.Replicas), toInt32s(p.ReassignmentAndELR().Adding), toInt32s(p.ReassignmentAndELR().Removing)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		if len(rt.Partitions) > 0 {

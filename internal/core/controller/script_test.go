@@ -34,13 +34,13 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts in testdata pr
 // only what is not a default is printed, and the number of all.
 func TestScripts(t *testing.T) {
 	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
-		s := newStage(t)
+		s := newScriptState(t)
 		return func(commands []string) string { return s.run(strings.Join(commands, "\n")) }
 	})
 }
 
-// stage is a cluster on which a script plays.
-type stage struct {
+// scriptState is a cluster on which a script plays.
+type scriptState struct {
 	t      *testing.T
 	im     *metadata.Image
 	delta  *metadata.Delta
@@ -49,13 +49,13 @@ type stage struct {
 	topics int
 }
 
-func newStage(t *testing.T) *stage {
-	s := &stage{t: t, im: metadata.Empty(), static: map[string]string{"node.id": "1", "broker.id": "1"}}
+func newScriptState(t *testing.T) *scriptState {
+	s := &scriptState{t: t, im: metadata.Empty(), static: map[string]string{"node.id": "1", "broker.id": "1"}}
 	s.resolve()
 	return s
 }
 
-func (s *stage) resolve() {
+func (s *scriptState) resolve() {
 	broker, err := config.ResolveBroker(s.static)
 	if err != nil {
 		s.t.Fatal(err)
@@ -67,7 +67,7 @@ func (s *stage) resolve() {
 }
 
 // apply makes recs part of the stage's Image and prints them.
-func (s *stage) apply(recs []schema.Record) string {
+func (s *scriptState) apply(recs []schema.Record) string {
 	if len(recs) == 0 {
 		return ""
 	}
@@ -83,7 +83,7 @@ func (s *stage) apply(recs []schema.Record) string {
 	return out.String()
 }
 
-func (s *stage) run(command string) string {
+func (s *scriptState) run(command string) string {
 	name, args, _ := strings.Cut(command, " ")
 	number := func(text string) moldau.BrokerID {
 		n, err := strconv.Atoi(text)
@@ -112,7 +112,7 @@ func (s *stage) run(command string) string {
 		req := kmsg.NewPtrCreateTopicsRequest()
 		req.Topics = []kmsg.CreateTopicsRequestTopic{AutoTopic(s.im, args, s.env)}
 		resp, recs := CreateTopics(s.im, req, s.env)
-		return respond(resp) + s.apply(recs)
+		return formatResponse(resp) + s.apply(recs)
 	case "record":
 		return s.record(args)
 	case "steps":
@@ -131,14 +131,14 @@ func (s *stage) run(command string) string {
 	return s.request(name, args)
 }
 
-func (s *stage) register(args string) string {
-	var standing Standing
+func (s *scriptState) register(args string) string {
+	var regState RegistrationState
 	for {
 		word, rest, _ := strings.Cut(args, " ")
 		if word == "fenced" {
-			standing.Fenced = true
+			regState.Fenced = true
 		} else if word == "former-live" {
-			standing.FormerLive = true
+			regState.PreviousSessionActive = true
 		} else {
 			break
 		}
@@ -153,11 +153,11 @@ func (s *stage) register(args string) string {
 	if req.LogDirs == nil {
 		req.LogDirs = [][16]byte{{0: 0xd1, 15: byte(req.BrokerID)}}
 	}
-	resp, recs := RegisterBroker(s.im, req, standing, s.env)
-	return respond(resp) + s.apply(recs)
+	resp, recs := RegisterBroker(s.im, req, regState, s.env)
+	return formatResponse(resp) + s.apply(recs)
 }
 
-func (s *stage) record(args string) string {
+func (s *scriptState) record(args string) string {
 	name, text, _ := strings.Cut(args, " ")
 	for _, r := range []schema.Record{new(schema.FenceBroker), schema.NewPartitionChange(), new(schema.BrokerRegistrationChange), new(schema.FeatureLevel)} {
 		if reflect.TypeOf(r).Elem().Name() == name {
@@ -169,13 +169,13 @@ func (s *stage) record(args string) string {
 	return ""
 }
 
-func (s *stage) parse(text string, into any) {
+func (s *scriptState) parse(text string, into any) {
 	if err := parseLiteral(text, reflect.ValueOf(into).Elem()); err != nil {
 		s.t.Fatalf("%s: %v", text, err)
 	}
 }
 
-func (s *stage) request(name, args string) string {
+func (s *scriptState) request(name, args string) string {
 	var req kmsg.Request
 	for key := range int16(100) {
 		if kmsg.NameForKey(key) == name {
@@ -228,20 +228,20 @@ func (s *stage) request(name, args string) string {
 	}
 	must(s.t, before == s.im, "a command changed the image")
 	must(s.t, resp.GetVersion() == req.GetVersion(), "the response has another version than the request")
-	return respond(resp) + s.apply(recs)
+	return formatResponse(resp) + s.apply(recs)
 }
 
-func must(t *testing.T, ok bool, why string) {
+func must(t *testing.T, ok bool, msg string) {
 	t.Helper()
 	if !ok {
-		t.Fatal(why)
+		t.Fatal(msg)
 	}
 }
 
-// respond prints a response: its scalars on one line, its elements on one each.
-func respond(resp kmsg.Response) string {
+// formatResponse prints a response: its scalars on one line, its elements on one each.
+func formatResponse(resp kmsg.Response) string {
 	if c, ok := resp.(*kmsg.CreateTopicsResponse); ok {
-		return respondCreate(c)
+		return formatCreateTopicsResponse(c)
 	}
 	var out strings.Builder
 	v := reflect.ValueOf(resp).Elem()
@@ -262,7 +262,7 @@ func respond(resp kmsg.Response) string {
 	return out.String()
 }
 
-func respondCreate(resp *kmsg.CreateTopicsResponse) string {
+func formatCreateTopicsResponse(resp *kmsg.CreateTopicsResponse) string {
 	var out strings.Builder
 	for _, t := range resp.Topics {
 		n := len(t.Configs)

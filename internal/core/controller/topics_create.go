@@ -17,28 +17,28 @@ import (
 // HideConfigs takes it out for who may not see it.
 func CreateTopics(im *metadata.Image, req *kmsg.CreateTopicsRequest, env Env) (*kmsg.CreateTopicsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
-	c := creation{im: im, env: env, place: newStripes(im)}
+	c := topicCreator{im: im, env: env, placer: newReplicaPlacer(im)}
 	seen := map[string]int{}
 	for _, t := range req.Topics {
 		seen[t.Topic]++
 	}
 	for i := range req.Topics {
 		t := &req.Topics[i]
-		times := seen[t.Topic]
-		if times == 0 {
+		occurrences := seen[t.Topic]
+		if occurrences == 0 {
 			continue // told with the first of its name
 		}
 		seen[t.Topic] = 0
-		rt, no := c.create(t, times)
-		if no != nil {
-			rt = notCreated(t.Topic, no)
+		rt, apiErr := c.create(t, occurrences)
+		if apiErr != nil {
+			rt = notCreated(t.Topic, apiErr)
 		}
 		resp.Topics = append(resp.Topics, rt)
 	}
 	if c.partitions > operationRecordsMax || len(c.recs) > operationRecordsMax {
-		no := tooManyRecords(max(c.partitions, len(c.recs)))
+		apiErr := tooManyRecords(max(c.partitions, len(c.recs)))
 		for i, t := range resp.Topics {
-			resp.Topics[i] = notCreated(t.Topic, no)
+			resp.Topics[i] = notCreated(t.Topic, apiErr)
 		}
 		return resp, nil
 	}
@@ -49,10 +49,10 @@ func CreateTopics(im *metadata.Image, req *kmsg.CreateTopicsRequest, env Env) (*
 }
 
 // notCreated is the response for a topic that was refused: no counts, and no configuration rather than an unknown one.
-func notCreated(topic string, no *refusal) kmsg.CreateTopicsResponseTopic {
+func notCreated(topic string, apiErr *apiError) kmsg.CreateTopicsResponseTopic {
 	rt := kmsg.NewCreateTopicsResponseTopic()
 	rt.Topic, rt.NumPartitions, rt.ReplicationFactor, rt.Configs = topic, -1, -1, []kmsg.CreateTopicsResponseTopicConfig{}
-	no.tell(&rt.ErrorCode, &rt.ErrorMessage)
+	apiErr.writeTo(&rt.ErrorCode, &rt.ErrorMessage)
 	return rt
 }
 
@@ -65,29 +65,29 @@ func HideConfigs(t *kmsg.CreateTopicsResponseTopic) {
 	}
 }
 
-// creation gathers what a request creates.
-type creation struct {
+// topicCreator gathers what a request creates.
+type topicCreator struct {
 	im         *metadata.Image
 	env        Env
-	place      stripes
+	placer     replicaPlacer
 	recs       []schema.Record
 	partitions int               // that the request asks for, made or not
 	collisions map[string]string // topic names by their metric name; filled by the first that needs it
 }
 
 // create makes one topic. times says how often its name is in the request.
-func (c *creation) create(req *kmsg.CreateTopicsRequestTopic, times int) (kmsg.CreateTopicsResponseTopic, *refusal) {
+func (c *topicCreator) create(req *kmsg.CreateTopicsRequestTopic, occurrences int) (kmsg.CreateTopicsResponseTopic, *apiError) {
 	rt := kmsg.NewCreateTopicsResponseTopic()
-	if no := c.checkName(req.Topic, times); no != nil {
-		return rt, no
+	if apiErr := c.checkName(req.Topic, occurrences); apiErr != nil {
+		return rt, apiErr
 	}
-	configs, no := c.configs(req.Configs)
-	if no != nil {
-		return rt, no
+	configs, apiErr := c.parseConfigs(req.Configs)
+	if apiErr != nil {
+		return rt, apiErr
 	}
-	replicas, no := c.replicas(req)
-	if no != nil {
-		return rt, no
+	replicas, apiErr := c.assignReplicas(req)
+	if apiErr != nil {
+		return rt, apiErr
 	}
 	id := c.env.NewTopicID()
 	c.recs = append(c.recs, &schema.Topic{Name: req.Topic, ID: id})
@@ -100,7 +100,7 @@ func (c *creation) create(req *kmsg.CreateTopicsRequestTopic, times int) (kmsg.C
 	}
 	rt.Topic, rt.TopicID = req.Topic, id
 	rt.NumPartitions, rt.ReplicationFactor = int32(len(replicas)), int16(len(replicas[0]))
-	layers := topicLayers(c.im, c.env, configs)
+	layers := configLayers(c.im, c.env, configs)
 	for _, k := range config.Keys(config.ScopeTopic) {
 		e := layers.Effective(k)
 		rc := kmsg.NewCreateTopicsResponseTopicConfig()
@@ -113,18 +113,18 @@ func (c *creation) create(req *kmsg.CreateTopicsRequestTopic, times int) (kmsg.C
 	return rt, nil
 }
 
-func (c *creation) checkName(name string, times int) *refusal {
-	if times > 1 {
-		return refuse(moldau.InvalidRequest, "the topic %.260q is in the request %d times", name, times)
+func (c *topicCreator) checkName(name string, occurrences int) *apiError {
+	if occurrences > 1 {
+		return apiErrorf(moldau.InvalidRequest, "the topic %.260q is in the request %d times", name, occurrences)
 	}
 	if name == moldau.MetadataTopic {
-		return refuse(moldau.InvalidRequest, "the topic %s is the cluster's own metadata log and cannot be created", name)
+		return apiErrorf(moldau.InvalidRequest, "the topic %s is the cluster's own metadata log and cannot be created", name)
 	}
 	if err := moldau.CheckTopicName(name); err != nil {
-		return refuse(moldau.InvalidTopicException, "%v", err)
+		return apiErrorf(moldau.InvalidTopicException, "%v", err)
 	}
 	if c.im.Topic(name) != nil {
-		return refuse(moldau.TopicAlreadyExists, "there is a topic %q already", name)
+		return apiErrorf(moldau.TopicAlreadyExists, "there is a topic %q already", name)
 	}
 	if !strings.ContainsAny(name, "._") {
 		return nil
@@ -136,7 +136,7 @@ func (c *creation) checkName(name string, times int) *refusal {
 		}
 	}
 	if other, ok := c.collisions[metricName(name)]; ok {
-		return refuse(moldau.InvalidTopicException, "the topic %q differs from %q only in '.' and '_', which metrics do not tell apart", name, other)
+		return apiErrorf(moldau.InvalidTopicException, "the topic %q differs from %q only in '.' and '_', which metrics do not tell apart", name, other)
 	}
 	return nil
 }
@@ -144,31 +144,31 @@ func (c *creation) checkName(name string, times int) *refusal {
 // metricName is the topic's name as metrics have it, where '.' is not allowed.
 func metricName(topic string) string { return strings.ReplaceAll(topic, ".", "_") }
 
-// configs are the overrides of a new topic; of several for one key the last counts.
-func (c *creation) configs(req []kmsg.CreateTopicsRequestTopicConfig) (map[string]string, *refusal) {
+// parseConfigs are the overrides of a new topic; of several for one key the last counts.
+func (c *topicCreator) parseConfigs(req []kmsg.CreateTopicsRequestTopicConfig) (map[string]string, *apiError) {
 	configs := map[string]string{}
 	for _, e := range req {
 		if e.Value == nil {
-			return nil, refuse(moldau.InvalidConfig, "the configuration %.100q has no value", e.Name)
+			return nil, apiErrorf(moldau.InvalidConfig, "the configuration %.100q has no value", e.Name)
 		}
 		configs[e.Name] = *e.Value
 	}
-	if err := config.CheckTopic(topicLayers(c.im, c.env, configs)); err != nil {
-		return nil, refuse(moldau.InvalidConfig, "%v", err)
+	if err := config.CheckTopic(configLayers(c.im, c.env, configs)); err != nil {
+		return nil, apiErrorf(moldau.InvalidConfig, "%v", err)
 	}
 	return configs, nil
 }
 
-// replicas are the brokers of each partition of a new topic.
-func (c *creation) replicas(req *kmsg.CreateTopicsRequestTopic) ([][]moldau.BrokerID, *refusal) {
+// assignReplicas are the brokers of each partition of a new topic.
+func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]moldau.BrokerID, *apiError) {
 	if len(req.ReplicaAssignment) > 0 {
-		return c.assigned(req)
+		return c.manualAssignment(req)
 	}
 	if req.ReplicationFactor < -1 || req.ReplicationFactor == 0 {
-		return nil, refuse(moldau.InvalidReplicationFactor, "the replication factor %d is neither positive nor -1 for the default", req.ReplicationFactor)
+		return nil, apiErrorf(moldau.InvalidReplicationFactor, "the replication factor %d is neither positive nor -1 for the default", req.ReplicationFactor)
 	}
 	if req.NumPartitions < -1 || req.NumPartitions == 0 {
-		return nil, refuse(moldau.InvalidPartitions, "the number of partitions %d is neither positive nor -1 for the default", req.NumPartitions)
+		return nil, apiErrorf(moldau.InvalidPartitions, "the number of partitions %d is neither positive nor -1 for the default", req.NumPartitions)
 	}
 	count, factor := int(req.NumPartitions), int(req.ReplicationFactor)
 	if count == -1 {
@@ -177,8 +177,8 @@ func (c *creation) replicas(req *kmsg.CreateTopicsRequestTopic) ([][]moldau.Brok
 	if factor == -1 {
 		factor = int(c.env.Config.DefaultReplicationFactor)
 	}
-	if no := c.place.check(factor); no != nil {
-		return nil, no
+	if apiErr := c.placer.checkReplicationFactor(factor); apiErr != nil {
+		return nil, apiErr
 	}
 	start := c.env.Seed + uint64(c.partitions)
 	if c.partitions += count; c.partitions > operationRecordsMax {
@@ -186,18 +186,18 @@ func (c *creation) replicas(req *kmsg.CreateTopicsRequestTopic) ([][]moldau.Brok
 	}
 	replicas := make([][]moldau.BrokerID, count)
 	for n := range replicas {
-		replicas[n] = c.place.place(start+uint64(n), factor)
+		replicas[n] = c.placer.place(start+uint64(n), factor)
 	}
 	return replicas, nil
 }
 
-// assigned are the brokers of each partition as the request says.
-func (c *creation) assigned(req *kmsg.CreateTopicsRequestTopic) ([][]moldau.BrokerID, *refusal) {
+// manualAssignment are the brokers of each partition as the request says.
+func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][]moldau.BrokerID, *apiError) {
 	switch {
 	case req.ReplicationFactor != -1:
-		return nil, refuse(moldau.InvalidRequest, "replicas are assigned by hand, so the replication factor must be -1, not %d", req.ReplicationFactor)
+		return nil, apiErrorf(moldau.InvalidRequest, "replicas are assigned by hand, so the replication factor must be -1, not %d", req.ReplicationFactor)
 	case req.NumPartitions != -1:
-		return nil, refuse(moldau.InvalidRequest, "replicas are assigned by hand, so the number of partitions must be -1, not %d", req.NumPartitions)
+		return nil, apiErrorf(moldau.InvalidRequest, "replicas are assigned by hand, so the number of partitions must be -1, not %d", req.NumPartitions)
 	}
 	if c.partitions += len(req.ReplicaAssignment); c.partitions > operationRecordsMax {
 		return nil, tooLarge(c.partitions, "partitions")
@@ -205,14 +205,14 @@ func (c *creation) assigned(req *kmsg.CreateTopicsRequestTopic) ([][]moldau.Brok
 	replicas := make([][]moldau.BrokerID, len(req.ReplicaAssignment))
 	factor := 0
 	for _, a := range req.ReplicaAssignment {
-		brokers, no := manual(c.im, a.Partition, a.Replicas, factor)
+		brokers, apiErr := checkAssignment(c.im, a.Partition, a.Replicas, factor)
 		switch {
-		case no != nil:
-			return nil, no
+		case apiErr != nil:
+			return nil, apiErr
 		case a.Partition < 0 || int(a.Partition) >= len(replicas):
-			return nil, refuse(moldau.InvalidReplicaAssignment, "partition %d is assigned, yet with %d assignments partitions are 0 to %d", a.Partition, len(replicas), len(replicas)-1)
+			return nil, apiErrorf(moldau.InvalidReplicaAssignment, "partition %d is assigned, yet with %d assignments partitions are 0 to %d", a.Partition, len(replicas), len(replicas)-1)
 		case replicas[a.Partition] != nil:
-			return nil, refuse(moldau.InvalidReplicaAssignment, "partition %d is assigned more than once", a.Partition)
+			return nil, apiErrorf(moldau.InvalidReplicaAssignment, "partition %d is assigned more than once", a.Partition)
 		}
 		replicas[a.Partition], factor = brokers, len(brokers)
 	}
@@ -240,15 +240,15 @@ func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsReques
 	}
 	t.NumPartitions, t.ReplicationFactor = in.NumPartitions, in.ReplicationFactor
 	if t.ReplicationFactor == 0 {
-		place := newStripes(im)
-		t.ReplicationFactor = int16(min(3, max(1, len(place.active)+len(place.fenced))))
+		placer := newReplicaPlacer(im)
+		t.ReplicationFactor = int16(min(3, max(1, len(placer.active)+len(placer.fenced))))
 	}
 	if name != moldau.OffsetsTopic {
-		least := in.MinInSyncReplicas
-		if least == 0 {
-			least = min(2, int32(t.ReplicationFactor))
+		minISR := in.MinInSyncReplicas
+		if minISR == 0 {
+			minISR = min(2, int32(t.ReplicationFactor))
 		}
-		entries = append(entries, [2]string{"min.insync.replicas", strconv.Itoa(int(least))})
+		entries = append(entries, [2]string{"min.insync.replicas", strconv.Itoa(int(minISR))})
 	}
 	entries = append(entries, [2]string{"segment.bytes", strconv.Itoa(int(in.SegmentBytes))})
 	for _, e := range entries {

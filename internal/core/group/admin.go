@@ -24,13 +24,13 @@ func (s *Groups) sorted() []*group {
 
 // Describe tells of one group. The reply is a kmsg.DescribeGroupsResponseGroup.
 func (s *Groups) Describe(now time.Time, to rsm.Ticket, id string, version int16) Output {
-	return s.step(s.find(id), now, func(t *turn) { t.reply(to, t.describe(version)) })
+	return s.runOp(s.getOrNew(id), now, func(t *groupOp) { t.reply(to, t.describe(version)) })
 }
 
-func (t *turn) describe(version int16) kmsg.DescribeGroupsResponseGroup {
+func (t *groupOp) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 	r := kmsg.NewDescribeGroupsResponseGroup()
 	r.Group = t.id
-	if !t.exists() || t.consumers != nil { // of which ConsumerGroupDescribe tells
+	if !t.exists() || t.consumerGroup != nil { // of which ConsumerGroupDescribe tells
 		r.State = string(Dead)
 		if version >= 6 {
 			message := "there is no classic group " + t.id
@@ -38,16 +38,16 @@ func (t *turn) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 		}
 		return r
 	}
-	c := &t.classic
+	c := &t.classicGroup
 	r.State, r.ProtocolType = string(c.state), c.protocolType
-	settled := c.state == Stable
-	if settled {
+	stable := c.state == Stable
+	if stable {
 		r.Protocol = c.protocol
 	}
 	for _, m := range c.members {
 		d := kmsg.NewDescribeGroupsResponseGroupMember()
 		d.MemberID, d.InstanceID, d.ClientID, d.ClientHost = m.id, m.instance, m.client.ID, m.client.Host
-		if d.MemberAssignment = m.assignment; settled {
+		if d.MemberAssignment = m.assignment; stable {
 			d.ProtocolMetadata = m.metadata(c.protocol)
 		}
 		r.Members = append(r.Members, d)
@@ -60,26 +60,26 @@ type Filter struct{ States, Types []string }
 
 // The types of groups, as listings name them.
 const (
-	classicGroup  = "classic"
-	consumerGroup = "consumer"
+	groupTypeClassic  = "classic"
+	groupTypeConsumer = "consumer"
 )
 
 // List lists groups by id. The reply is a []kmsg.ListGroupsResponseGroup.
 func (s *Groups) List(to rsm.Ticket, f Filter) Output {
-	passes := func(list []string, word string) bool {
-		return len(list) == 0 || slices.ContainsFunc(list, func(w string) bool { return strings.EqualFold(w, word) })
+	matches := func(list []string, value string) bool {
+		return len(list) == 0 || slices.ContainsFunc(list, func(w string) bool { return strings.EqualFold(w, value) })
 	}
 	out := Output{After: noOffset}
 	list := []kmsg.ListGroupsResponseGroup{}
 	for _, g := range s.sorted() {
 		l := kmsg.NewListGroupsResponseGroup()
-		l.Group, l.GroupState = g.id, string(g.membership().condition())
-		l.GroupType, l.ProtocolType = g.membership().kind()
-		if !g.exists() || !passes(f.States, l.GroupState) || !passes(f.Types, l.GroupType) {
+		l.Group, l.GroupState = g.id, string(g.membership().groupState())
+		l.GroupType, l.ProtocolType = g.membership().types()
+		if !g.exists() || !matches(f.States, l.GroupState) || !matches(f.Types, l.GroupType) {
 			continue
 		}
 		list = append(list, l)
-		out.After = max(out.After, g.last)
+		out.After = max(out.After, g.lastRecord)
 	}
 	out.Replies = []rsm.Reply{{To: to, Response: list}}
 	return out
@@ -87,19 +87,19 @@ func (s *Groups) List(to rsm.Ticket, f Filter) Output {
 
 // Delete ends a group that nobody is in, with its offsets. The reply is a moldau.Code.
 func (s *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
-	return s.step(s.find(id), now, func(t *turn) {
+	return s.runOp(s.getOrNew(id), now, func(t *groupOp) {
 		code := moldau.None
 		switch {
 		case !t.exists():
 			code = moldau.GroupIDNotFound
-		case t.membership().condition() != Empty:
+		case t.membership().groupState() != Empty:
 			code = moldau.NonEmptyGroup
 		default:
-			t.out.Loose = true // the group itself goes last
-			for _, at := range t.offsets.all() {
-				t.record(&Committed{ID: t.id, At: at})
+			t.out.NonAtomic = true // the group itself goes last
+			for _, tp := range t.offsets.allPartitions() {
+				t.appendRecord(&OffsetCommitRecord{ID: t.id, Partition: tp})
 			}
-			t.membership().end(t)
+			t.membership().writeTombstones(t)
 		}
 		t.reply(to, code)
 	})
@@ -117,10 +117,10 @@ func (s *Groups) Count() Counts {
 	c := Counts{ByState: map[State]int{}, Consumers: map[State]int{}}
 	for _, g := range s.byID { // order does not matter: they are counted
 		states := c.ByState
-		if g.consumers != nil {
+		if g.consumerGroup != nil {
 			states = c.Consumers
 		}
-		states[g.membership().condition()]++
+		states[g.membership().groupState()]++
 		c.Offsets += len(g.offsets.byPartition)
 	}
 	return c

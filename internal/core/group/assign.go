@@ -19,31 +19,31 @@ type subscriber struct {
 	owned        assignment       // its target assignment until now
 }
 
-// audience is a topic and who subscribes to it.
-type audience struct {
+// topicSubscribers is a topic and who subscribes to it.
+type topicSubscribers struct {
 	topic      moldau.TopicID
 	partitions int32
 	members    []int32 // by their index
 }
 
-// audiences turns subscriptions around: each topic that a member subscribes to, ascending, with its subscribers in the order
+// subscribersByTopic turns subscriptions around: each topic that a member subscribes to, ascending, with its subscribers in the order
 // given. Where all have the same topics, as most groups do, all share one list, so that a group that follows thousands of
 // topics costs no more than one that follows a few.
-func audiences(members []subscriber, order []int32, partitions map[moldau.TopicID]int32) []audience {
+func subscribersByTopic(members []subscriber, order []int32, partitions map[moldau.TopicID]int32) []topicSubscribers {
 	if len(members) == 0 {
 		return nil
 	}
-	if alike(members) {
-		list := make([]audience, len(members[0].topics))
+	if isHomogeneous(members) {
+		list := make([]topicSubscribers, len(members[0].topics))
 		for i, t := range members[0].topics {
-			list[i] = audience{t, partitions[t], order}
+			list[i] = topicSubscribers{t, partitions[t], order}
 		}
 		return list
 	}
-	topics := anybodys(members)
-	list := make([]audience, len(topics))
+	topics := unionOfTopics(members)
+	list := make([]topicSubscribers, len(topics))
 	for i, t := range topics {
-		list[i] = audience{topic: t, partitions: partitions[t]}
+		list[i] = topicSubscribers{topic: t, partitions: partitions[t]}
 	}
 	for _, m := range order {
 		at := 0
@@ -57,8 +57,8 @@ func audiences(members []subscriber, order []int32, partitions map[moldau.TopicI
 	return list
 }
 
-// anybodys is the topics that at least one member subscribes to, ascending.
-func anybodys(members []subscriber) []moldau.TopicID {
+// unionOfTopics is the topics that at least one member subscribes to, ascending.
+func unionOfTopics(members []subscriber) []moldau.TopicID {
 	var all []moldau.TopicID
 	for _, m := range members {
 		known := 0
@@ -76,8 +76,8 @@ func anybodys(members []subscriber) []moldau.TopicID {
 	return all
 }
 
-// alike reports whether all members subscribe to the same topics.
-func alike(members []subscriber) bool {
+// isHomogeneous reports whether all members subscribe to the same topics.
+func isHomogeneous(members []subscriber) bool {
 	first := members[0].topics
 	for _, m := range members[1:] {
 		if len(m.topics) != len(first) {
@@ -93,8 +93,8 @@ func alike(members []subscriber) bool {
 
 func compareTopics(a, b moldau.TopicID) int { return bytes.Compare(a[:], b[:]) }
 
-// upTo is the numbers below n.
-func upTo(n int) []int32 {
+// indexes is the numbers below n.
+func indexes(n int) []int32 {
 	list := make([]int32, n)
 	for i := range list {
 		list[i] = int32(i)
@@ -102,10 +102,10 @@ func upTo(n int) []int32 {
 	return list
 }
 
-// byInstance orders members for assignRange: static ones first, by their instance id, which outlives a restart and the
+// orderByInstanceID orders members for assignRange: static ones first, by their instance id, which outlives a restart and the
 // member id with it; then the others by member id.
-func byInstance(members []subscriber) []int32 {
-	order := upTo(len(members))
+func orderByInstanceID(members []subscriber) []int32 {
+	order := indexes(len(members))
 	slices.SortFunc(order, func(a, b int32) int {
 		x, y := &members[a], &members[b]
 		if (x.instance == "") != (y.instance == "") {

@@ -15,16 +15,16 @@ func assignRange(members []subscriber, partitions map[moldau.TopicID]int32) []as
 		out[i] = assignment{}
 	}
 	var longest int32
-	topics := audiences(members, byInstance(members), partitions)
+	topics := subscribersByTopic(members, orderByInstanceID(members), partitions)
 	for _, t := range topics {
 		longest = max(longest, t.partitions)
 	}
-	all := upTo(int(longest)) // every range is a piece of it
+	all := indexes(int(longest)) // every range is a piece of it
 	for _, t := range topics {
-		each, longer := t.partitions/int32(len(t.members)), t.partitions%int32(len(t.members))
+		quota, extra := t.partitions/int32(len(t.members)), t.partitions%int32(len(t.members))
 		for i, start := 0, int32(0); start < t.partitions; i++ {
-			end := start + each
-			if int32(i) < longer {
+			end := start + quota
+			if int32(i) < extra {
 				end++
 			}
 			out[t.members[i]][t.topic] = all[start:end:end]

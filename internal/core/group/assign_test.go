@@ -16,9 +16,9 @@ import (
 
 var assignors = map[string]func([]subscriber, map[moldau.TopicID]int32) []assignment{"range": assignRange, "uniform": assignUniform}
 
-// TestAssignorsAnswerAsKafka solves the problems that Apache Kafka's own assignors have solved (G-25). They are recorded by
+// TestAssignorsMatchKafka solves the problems that Apache Kafka's own assignors have solved (G-25). They are recorded by
 // go test ./assignors -record in test, which tells their form.
-func TestAssignorsAnswerAsKafka(t *testing.T) {
+func TestAssignorsMatchKafka(t *testing.T) {
 	files, err := filepath.Glob("testdata/assignors/*.txt")
 	if err != nil || len(files) < 2 {
 		t.Fatal(files, err)
@@ -37,15 +37,15 @@ func TestAssignorsAnswerAsKafka(t *testing.T) {
 			if !ok {
 				t.Fatalf("%s has no answer: %s", file, line)
 			}
-			if got := solve(problem); got != want {
+			if got := runAssignor(problem); got != want {
 				t.Errorf("%s\ngot    %s\nKafka  %s", problem, got, want)
 			}
 		}
 	}
 }
 
-// solve reads a problem as "uniform A=3 B=4 id/instance:AB:A0,B1 …" and writes the answer as "id:A0,A1 …".
-func solve(problem string) string {
+// runAssignor reads a problem as "uniform A=3 B=4 id/instance:AB:A0,B1 …" and writes the answer as "id:A0,A1 …".
+func runAssignor(problem string) string {
 	words := strings.Fields(problem)
 	partitions := map[moldau.TopicID]int32{}
 	var members []subscriber
@@ -71,31 +71,31 @@ func solve(problem string) string {
 	}
 	var out []string
 	for i, a := range assignors[words[0]](members, partitions) {
-		var places []string
+		var assigned []string
 		for _, t := range slices.SortedFunc(maps.Keys(a), compareTopics) {
 			for _, p := range a[t] {
-				places = append(places, fmt.Sprintf("%c%d", t[15]+'A'-1, p))
+				assigned = append(assigned, fmt.Sprintf("%c%d", t[15]+'A'-1, p))
 			}
 		}
-		out = append(out, members[i].id+":"+strings.Join(places, ","))
+		out = append(out, members[i].id+":"+strings.Join(assigned, ","))
 	}
 	return strings.Join(out, " ")
 }
 
 func topicNamed(letter byte) moldau.TopicID { return moldau.TopicID{15: letter - 'A' + 1} }
 
-// TestUniformKeepsItsPromises walks through random changes of random groups: each partition has one owner, who subscribes to
+// TestUniformAssignorProperties walks through random changes of random groups: each partition has one owner, who subscribes to
 // its topic; no partition could move and bring balance; none has moved without need. It comes to an end (librdkafka 4783).
-func TestUniformKeepsItsPromises(t *testing.T) {
+func TestUniformAssignorProperties(t *testing.T) {
 	for seed := range uint64(400) {
-		w := newWalk(seed)
+		w := newRandomGroup(seed)
 		for range 15 {
 			w.step()
 			got := assignUniform(w.members, w.partitions)
-			held := w.checkOwners(t, got)
-			w.checkLevel(t, got, held)
-			if w.alike {
-				w.checkMoves(t, got, held)
+			load := w.checkOwners(t, got)
+			w.checkBalance(t, got, load)
+			if w.homogeneous {
+				w.checkMoves(t, got, load)
 			}
 			for i := range w.members {
 				w.members[i].owned = got[i]
@@ -107,11 +107,11 @@ func TestUniformKeepsItsPromises(t *testing.T) {
 	}
 }
 
-// TestRangeKeepsItsPromises: each member has one range of each topic, as long as the others' or one longer, and topics of
+// TestRangeAssignorProperties: each member has one range of each topic, as long as the others' or one longer, and topics of
 // the same length are cut at the same places.
-func TestRangeKeepsItsPromises(t *testing.T) {
+func TestRangeAssignorProperties(t *testing.T) {
 	for seed := range uint64(400) {
-		w := newWalk(seed)
+		w := newRandomGroup(seed)
 		for range 15 {
 			w.step()
 			got := assignRange(w.members, w.partitions)
@@ -126,7 +126,7 @@ func TestRangeKeepsItsPromises(t *testing.T) {
 						t.Fatalf("seed %d: %d partitions where the share is %d", seed, len(list), share)
 					}
 					for other, n := range w.partitions {
-						if w.alike && n == w.partitions[topic] && slices.Contains(w.members[i].topics, other) && !slices.Equal(list, a[other]) {
+						if w.homogeneous && n == w.partitions[topic] && slices.Contains(w.members[i].topics, other) && !slices.Equal(list, a[other]) {
 							t.Fatalf("seed %d: %v and %v cannot be joined", seed, list, a[other])
 						}
 					}
@@ -136,24 +136,24 @@ func TestRangeKeepsItsPromises(t *testing.T) {
 	}
 }
 
-// walk is a group that changes at random.
-type walk struct {
-	seed       uint64
-	random     *rand.Rand
-	alike      bool // all subscribe to the same
-	partitions map[moldau.TopicID]int32
-	members    []subscriber
+// randomGroup is a group that changes at random.
+type randomGroup struct {
+	seed        uint64
+	random      *rand.Rand
+	homogeneous bool // all subscribe to the same
+	partitions  map[moldau.TopicID]int32
+	members     []subscriber
 }
 
-func newWalk(seed uint64) *walk {
-	w := &walk{seed: seed, random: rand.New(rand.NewPCG(seed, 1)), alike: seed%2 == 0, partitions: map[moldau.TopicID]int32{}}
+func newRandomGroup(seed uint64) *randomGroup {
+	w := &randomGroup{seed: seed, random: rand.New(rand.NewPCG(seed, 1)), homogeneous: seed%2 == 0, partitions: map[moldau.TopicID]int32{}}
 	for i := range 1 + w.random.IntN(5) {
 		w.partitions[topicNamed('A'+byte(i))] = w.random.Int32N(30)
 	}
 	return w
 }
 
-func (w *walk) step() {
+func (w *randomGroup) step() {
 	topics := slices.SortedFunc(maps.Keys(w.partitions), compareTopics)
 	changed := topics[w.random.IntN(len(topics))]
 	switch n := w.random.IntN(10); {
@@ -162,9 +162,9 @@ func (w *walk) step() {
 		if w.random.IntN(3) == 0 {
 			m.instance = fmt.Sprint("i", w.random.Uint32())
 		}
-		if w.alike && len(w.members) > 0 {
+		if w.homogeneous && len(w.members) > 0 {
 			m.topics = w.members[0].topics
-		} else if !w.alike {
+		} else if !w.homogeneous {
 			m.topics = slices.DeleteFunc(slices.Clone(topics), func(moldau.TopicID) bool { return w.random.IntN(3) == 0 })
 		}
 		w.members = append(w.members, m)
@@ -176,7 +176,7 @@ func (w *walk) step() {
 		w.partitions[changed] += w.random.Int32N(10)
 	default:
 		for i := range w.members {
-			if m := &w.members[i]; w.alike || w.random.IntN(2) == 0 {
+			if m := &w.members[i]; w.homogeneous || w.random.IntN(2) == 0 {
 				m.topics = slices.Clone(m.topics)
 				if at, found := slices.BinarySearchFunc(m.topics, changed, compareTopics); found {
 					m.topics = slices.Delete(m.topics, at, at+1)
@@ -188,7 +188,7 @@ func (w *walk) step() {
 	}
 }
 
-func (w *walk) subscribers(topic moldau.TopicID) (n int) {
+func (w *randomGroup) subscribers(topic moldau.TopicID) (n int) {
 	for _, m := range w.members {
 		if slices.Contains(m.topics, topic) {
 			n++
@@ -198,7 +198,7 @@ func (w *walk) subscribers(topic moldau.TopicID) (n int) {
 }
 
 // checkOwners sees that each partition that anybody wants is given out once, to one who wants it, and counts what all have.
-func (w *walk) checkOwners(t *testing.T, got []assignment) (held []int) {
+func (w *randomGroup) checkOwners(t *testing.T, got []assignment) (load []int) {
 	t.Helper()
 	for topic, n := range w.partitions {
 		var given []int32
@@ -215,7 +215,7 @@ func (w *walk) checkOwners(t *testing.T, got []assignment) (held []int) {
 		if w.subscribers(topic) == 0 {
 			n = 0
 		}
-		if !slices.Equal(given, upTo(int(n))) {
+		if !slices.Equal(given, indexes(int(n))) {
 			t.Fatalf("seed %d: of %d partitions given out: %v", w.seed, n, given)
 		}
 	}
@@ -224,19 +224,19 @@ func (w *walk) checkOwners(t *testing.T, got []assignment) (held []int) {
 		for _, list := range a {
 			n += len(list)
 		}
-		held = append(held, n)
+		load = append(load, n)
 	}
-	return held
+	return load
 }
 
-// checkLevel sees that nobody has a partition that another who wants it has two less than.
-func (w *walk) checkLevel(t *testing.T, got []assignment, held []int) {
+// checkBalance sees that nobody has a partition that another who wants it has two less than.
+func (w *randomGroup) checkBalance(t *testing.T, got []assignment, load []int) {
 	t.Helper()
 	for i, a := range got {
 		for topic := range a {
 			for j, m := range w.members {
-				if held[i]-held[j] > 1 && slices.Contains(m.topics, topic) {
-					t.Fatalf("seed %d: one has %d partitions and could give to one with %d: %v", w.seed, held[i], held[j], got)
+				if load[i]-load[j] > 1 && slices.Contains(m.topics, topic) {
+					t.Fatalf("seed %d: one has %d partitions and could give to one with %d: %v", w.seed, load[i], load[j], got)
 				}
 			}
 		}
@@ -244,13 +244,13 @@ func (w *walk) checkLevel(t *testing.T, got []assignment, held []int) {
 }
 
 // checkMoves counts the partitions that were taken from members: as few as an even share allows.
-func (w *walk) checkMoves(t *testing.T, got []assignment, held []int) {
+func (w *randomGroup) checkMoves(t *testing.T, got []assignment, load []int) {
 	t.Helper()
 	total := 0
-	for _, n := range held {
+	for _, n := range load {
 		total += n
 	}
-	share, larger := total/len(held), total%len(held)
+	share, larger := total/len(load), total%len(load)
 	moved, need := 0, 0
 	for i, m := range w.members {
 		had := 0

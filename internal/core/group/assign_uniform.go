@@ -7,8 +7,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// nobody owns a partition that is free.
-const nobody = -1
+// noMember owns a partition that is free.
+const noMember = -1
 
 // assignUniform gives all members the same number of partitions, give or take one, and moves no partition without need. Where
 // members subscribe to different topics that may be impossible; then it comes near (G-25).
@@ -16,31 +16,31 @@ const nobody = -1
 // members ascending by id; partitions: the count of each topic. The result has one assignment for each member, in the same
 // order. The same as Apache Kafka's UniformAssignor, where that does not depend on the order of a hash table.
 func assignUniform(members []subscriber, partitions map[moldau.TopicID]int32) []assignment {
-	d := newDeal(members, partitions)
-	if len(members) > 0 && alike(members) {
-		d.even()
+	d := newAssignmentBuilder(members, partitions)
+	if len(members) > 0 && isHomogeneous(members) {
+		d.assignHomogeneous()
 	} else {
-		d.spread()
-		d.level()
+		d.assignUnowned()
+		d.balance()
 	}
 	return d.assignments()
 }
 
-// deal is partitions in the hands of members. Topics and members go by their index.
-type deal struct {
-	topics []audience
+// assignmentBuilder is partitions in the hands of members. Topics and members go by their index.
+type assignmentBuilder struct {
+	topics []topicSubscribers
 	owners [][]int32 // of each partition of each topic: a member, or nobody
-	held   []int32   // how many partitions each member has
+	load   []int32   // how many partitions each member has
 }
 
-// newDeal starts with what members had and still subscribe to.
-func newDeal(members []subscriber, partitions map[moldau.TopicID]int32) *deal {
-	d := &deal{topics: audiences(members, upTo(len(members)), partitions), held: make([]int32, len(members))}
-	at := make(map[moldau.TopicID]int, len(d.topics))
+// newAssignmentBuilder starts with what members had and still subscribe to.
+func newAssignmentBuilder(members []subscriber, partitions map[moldau.TopicID]int32) *assignmentBuilder {
+	d := &assignmentBuilder{topics: subscribersByTopic(members, indexes(len(members)), partitions), load: make([]int32, len(members))}
+	topicIndex := make(map[moldau.TopicID]int, len(d.topics))
 	d.owners = make([][]int32, len(d.topics))
 	for i, t := range d.topics {
-		at[t.topic] = i
-		d.owners[i] = slices.Repeat([]int32{nobody}, int(t.partitions))
+		topicIndex[t.topic] = i
+		d.owners[i] = slices.Repeat([]int32{noMember}, int(t.partitions))
 	}
 	for m := range members {
 		// order does not matter: each topic has owners of its own.
@@ -48,11 +48,11 @@ func newDeal(members []subscriber, partitions map[moldau.TopicID]int32) *deal {
 			if _, ok := slices.BinarySearchFunc(members[m].topics, t, compareTopics); !ok {
 				continue
 			}
-			owners := d.owners[at[t]]
+			owners := d.owners[topicIndex[t]]
 			for _, p := range list {
-				if int(p) < len(owners) && owners[p] == nobody {
+				if int(p) < len(owners) && owners[p] == noMember {
 					owners[p] = int32(m)
-					d.held[m]++
+					d.load[m]++
 				}
 			}
 		}
@@ -60,17 +60,17 @@ func newDeal(members []subscriber, partitions map[moldau.TopicID]int32) *deal {
 	return d
 }
 
-func (d *deal) give(topic int, partition, to int32) {
+func (d *assignmentBuilder) assign(topic int, partition, to int32) {
 	owner := &d.owners[topic][partition]
-	if *owner != nobody {
-		d.held[*owner]--
+	if *owner != noMember {
+		d.load[*owner]--
 	}
 	*owner = to
-	d.held[to]++
+	d.load[to]++
 }
 
-func (d *deal) assignments() []assignment {
-	out := make([]assignment, len(d.held))
+func (d *assignmentBuilder) assignments() []assignment {
+	out := make([]assignment, len(d.load))
 	for m := range out {
 		out[m] = assignment{}
 	}
@@ -83,73 +83,73 @@ func (d *deal) assignments() []assignment {
 	return out
 }
 
-// place is a partition of a topic.
-type place struct {
+// partitionRef is a partition of a topic.
+type partitionRef struct {
 	topic     int
 	partition int32
 }
 
-// even deals for members that all subscribe to the same: everybody keeps what it has up to its share, and the rest goes to
+// assignHomogeneous deals for members that all subscribe to the same: everybody keeps what it has up to its share, and the rest goes to
 // those who have less. Some members have one partition more than the others, namely those who have it already, before
 // any that would have to be given it.
-func (d *deal) even() {
-	var free []place
-	hands := make([][]place, len(d.held))
+func (d *assignmentBuilder) assignHomogeneous() {
+	var free []partitionRef
+	ownedBy := make([][]partitionRef, len(d.load))
 	for t, owners := range d.owners {
 		for p, m := range owners {
-			if m == nobody {
-				free = append(free, place{t, int32(p)})
+			if m == noMember {
+				free = append(free, partitionRef{t, int32(p)})
 			} else {
-				hands[m] = append(hands[m], place{t, int32(p)})
+				ownedBy[m] = append(ownedBy[m], partitionRef{t, int32(p)})
 			}
 		}
 	}
 	total := len(free)
-	for _, h := range hands {
+	for _, h := range ownedBy {
 		total += len(h)
 	}
-	share, larger := total/len(hands), total%len(hands)
-	lacks := make([]int, len(hands))
-	for m, hand := range hands {
-		due := share
+	minQuota, extra := total/len(ownedBy), total%len(ownedBy)
+	deficit := make([]int, len(ownedBy))
+	for m, owned := range ownedBy {
+		quota := minQuota
 		// The last ones have to take a larger share if nobody before them did.
-		if larger > 0 && (len(hand) > share || len(hands)-m <= larger) {
-			due++
-			larger--
+		if extra > 0 && (len(owned) > minQuota || len(ownedBy)-m <= extra) {
+			quota++
+			extra--
 		}
-		if len(hand) > due {
-			free = append(free, hand[due:]...)
+		if len(owned) > quota {
+			free = append(free, owned[quota:]...)
 		}
-		lacks[m] = max(0, due-len(hand))
+		deficit[m] = max(0, quota-len(owned))
 	}
-	for m, n := range lacks {
+	for m, n := range deficit {
 		for _, p := range free[:n] {
-			d.give(p.topic, p.partition, int32(m))
+			d.assign(p.topic, p.partition, int32(m))
 		}
 		free = free[n:]
 	}
 }
 
-// spread deals out what nobody has, always to the subscriber with the fewest partitions. Topics with few subscribers for
+// assignUnowned deals out what nobody has, always to the subscriber with the fewest partitions. Topics with few subscribers for
 // their partitions come first, since those that are left for later even out what the first ones made uneven.
-func (d *deal) spread() {
-	s := scale{held: d.held}
-	for _, t := range d.fewSubscribersFirst() {
-		weighed := false
+func (d *assignmentBuilder) assignUnowned() {
+	s := loadIndex{load: d.load}
+	for _, t := range d.topicsByPartitionsPerSubscriber() {
+		indexed := false
 		for p, owner := range d.owners[t] {
-			if owner != nobody {
+			if owner != noMember {
 				continue
 			}
-			if !weighed {
-				s.weigh(d.topics[t].members)
-				weighed = true
+			if !indexed {
+				s.reset(d.topics[t].members)
+				indexed = true
 			}
-			d.give(t, int32(p), s.lightest())
+			d.assign(t, int32(p), s.nextLeastLoaded())
 		}
 	}
 }
 
-func (d *deal) fewSubscribersFirst() []int {
+func (d *assignmentBuilder) topicsByPartitionsPerSubscriber() []int {
 	order := make([]int, len(d.topics))
 	for i := range order {
 		order[i] = i
@@ -163,48 +163,48 @@ func (d *deal) fewSubscribersFirst() []int {
 	return order
 }
 
-// levelRounds bounds how often level looks at each topic. One round is enough where the subscribers of a topic subscribe to
+// balanceRoundsMax bounds how often level looks at each topic. One round is enough where the subscribers of a topic subscribe to
 // the same topics; others come nearer to balance with each.
-const levelRounds = 16
+const balanceRoundsMax = 16
 
-// level moves partitions of one topic after the other from the subscribers with the most partitions to those with the
+// balance moves partitions of one topic after the other from the subscribers with the most partitions to those with the
 // fewest, until no topic can give more.
-func (d *deal) level() {
-	order := slices.DeleteFunc(d.fewSubscribersFirst(), func(t int) bool { return len(d.topics[t].members) < 2 })
-	s := scale{held: d.held}
-	for i, still := 0, 0; i < levelRounds*len(order) && still < len(order); i++ {
-		still++
-		if d.levelTopic(order[i%len(order)], &s) {
-			still = 1
+func (d *assignmentBuilder) balance() {
+	order := slices.DeleteFunc(d.topicsByPartitionsPerSubscriber(), func(t int) bool { return len(d.topics[t].members) < 2 })
+	s := loadIndex{load: d.load}
+	for i, balanced := 0, 0; i < balanceRoundsMax*len(order) && balanced < len(order); i++ {
+		balanced++
+		if d.balanceTopic(order[i%len(order)], &s) {
+			balanced = 1
 		}
 	}
 }
 
-func (d *deal) levelTopic(t int, s *scale) (moved bool) {
-	if s.gap(d.topics[t].members) <= 1 {
+func (d *assignmentBuilder) balanceTopic(t int, s *loadIndex) (moved bool) {
+	if s.imbalance(d.topics[t].members) <= 1 {
 		return false
 	}
-	s.weigh(d.topics[t].members)
-	hands := map[int32][]int32{} // of this topic alone
+	s.reset(d.topics[t].members)
+	ownedBy := map[int32][]int32{} // of this topic alone
 	for p, m := range d.owners[t] {
-		hands[m] = append(hands[m], int32(p))
+		ownedBy[m] = append(ownedBy[m], int32(p))
 	}
 	for {
-		from := s.heaviest()
-		for from != nobody && len(hands[from]) == 0 {
-			s.exclude()
-			from = s.heaviest()
+		from := s.nextMostLoaded()
+		for from != noMember && len(ownedBy[from]) == 0 {
+			s.excludeLastDonor()
+			from = s.nextMostLoaded()
 		}
-		if from == nobody {
+		if from == noMember {
 			return moved
 		}
-		to := s.lightest()
-		if s.heavy-s.light <= 1 {
+		to := s.nextLeastLoaded()
+		if s.maxLoad-s.minLoad <= 1 {
 			return moved
 		}
-		last := len(hands[from]) - 1
-		d.give(t, hands[from][last], to)
-		hands[from] = hands[from][:last]
+		last := len(ownedBy[from]) - 1
+		d.assign(t, ownedBy[from][last], to)
+		ownedBy[from] = ownedBy[from][:last]
 		moved = true
 	}
 }

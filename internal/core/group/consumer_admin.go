@@ -11,59 +11,59 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// unfencedVersion is the last OffsetCommit version that has no word for a stale member epoch.
-const unfencedVersion = 8
+// lastClassicCommitVersion is the last OffsetCommit version that has no word for a stale member epoch.
+const lastClassicCommitVersion = 8
 
-// mayCommit looks at each partition (G-27): a member that has not heard of its newest epoch may commit for those that it has had since
+// validateCommit looks at each partition (G-27): a member that has not heard of its newest epoch may commit for those that it has had since
 // before (KIP-1251). With one of another kind among them it is refused all, as by Kafka: clients take an error for that of the whole commit.
-func (c *consumers) mayCommit(_ *turn, of *Commit) moldau.Code {
-	for _, o := range of.Offsets {
-		if code := c.checkCommit(of, o); code != moldau.None {
+func (c *consumerGroup) validateCommit(_ *groupOp, commit *Commit) moldau.Code {
+	for _, o := range commit.Offsets {
+		if code := c.checkCommit(commit, o); code != moldau.None {
 			return code
 		}
 	}
 	return moldau.None
 }
 
-func (c *consumers) checkCommit(of *Commit, o CommitOffset) moldau.Code {
-	if of.Generation < 0 && len(c.members) == 0 {
+func (c *consumerGroup) checkCommit(commit *Commit, o CommitOffset) moldau.Code {
+	if commit.Generation < 0 && len(c.members) == 0 {
 		return moldau.None // an administrator, or who does without a membership
 	}
-	if of.Within && of.Generation < 0 && of.Member == "" && of.Instance == nil {
+	if commit.Transactional && commit.Generation < 0 && commit.Member == "" && commit.Instance == nil {
 		return moldau.None // old producers say nothing of the group but its name
 	}
-	m := c.members[of.Member]
+	m := c.members[commit.Member]
 	switch {
 	case m == nil:
 		return moldau.UnknownMemberID
-	case !of.Within && !m.classic() && of.Version <= unfencedVersion:
+	case !commit.Transactional && !m.isClassic() && commit.Version <= lastClassicCommitVersion:
 		return moldau.UnsupportedVersion
-	case of.Generation == m.epoch:
+	case commit.Generation == m.epoch:
 		return moldau.None
 	}
-	since, has := m.assigned.since(o.Topic, o.At.Partition)
-	if !has {
-		since, has = m.revoking.since(o.Topic, o.At.Partition)
+	assignedEpoch, owned := m.assigned.epochOf(o.Topic, o.Partition.Partition)
+	if !owned {
+		assignedEpoch, owned = m.revoking.epochOf(o.Topic, o.Partition.Partition)
 	}
-	if has && of.Generation < m.epoch && of.Generation >= since {
+	if owned && commit.Generation < m.epoch && commit.Generation >= assignedEpoch {
 		return moldau.None
 	}
-	if !of.acceptsGroupErrors() {
+	if !commit.acceptsGroupErrors() {
 		return moldau.IllegalGeneration
 	}
-	return m.stale()
+	return m.staleEpochCode()
 }
 
-// stale is the word for a member epoch that is not the member's any more.
-func (m *consumer) stale() moldau.Code {
-	if m.classic() {
+// staleEpochCode is the word for a member epoch that is not the member's any more.
+func (m *consumer) staleEpochCode() moldau.Code {
+	if m.isClassic() {
 		return moldau.IllegalGeneration
 	}
 	return moldau.StaleMemberEpoch
 }
 
-// mayFetch looks at who it is that asks, which classic groups do not.
-func (c *consumers) mayFetch(f *Fetch) moldau.Code {
+// validateFetch looks at who it is that asks, which classic groups do not.
+func (c *consumerGroup) validateFetch(f *Fetch) moldau.Code {
 	if f.Member == nil && f.Epoch < 0 {
 		return moldau.None
 	}
@@ -72,37 +72,37 @@ func (c *consumers) mayFetch(f *Fetch) moldau.Code {
 	case m == nil:
 		return moldau.UnknownMemberID
 	case m.epoch != f.Epoch:
-		return m.stale()
+		return m.staleEpochCode()
 	}
 	return moldau.None
 }
 
-// DescribeConsumers tells of one group of consumers. The reply is a kmsg.ConsumerGroupDescribeResponseGroup (G-30).
-func (s *Groups) DescribeConsumers(now time.Time, to rsm.Ticket, id string) Output {
-	return s.step(s.find(id), now, func(t *turn) { t.reply(to, t.describeConsumers()) })
+// DescribeConsumerGroup tells of one group of consumers. The reply is a kmsg.ConsumerGroupDescribeResponseGroup (G-30).
+func (s *Groups) DescribeConsumerGroup(now time.Time, to rsm.Ticket, id string) Output {
+	return s.runOp(s.getOrNew(id), now, func(t *groupOp) { t.reply(to, t.describeConsumerGroup()) })
 }
 
-func (t *turn) describeConsumers() kmsg.ConsumerGroupDescribeResponseGroup {
+func (t *groupOp) describeConsumerGroup() kmsg.ConsumerGroupDescribeResponseGroup {
 	r := kmsg.NewConsumerGroupDescribeResponseGroup()
 	r.Group = t.id
-	c := t.consumers
+	c := t.consumerGroup
 	if c == nil {
 		message := "there is no group of consumers " + t.id
 		r.ErrorCode, r.ErrorMessage = int16(moldau.GroupIDNotFound), &message
 		return r
 	}
-	r.State, r.Epoch, r.AssignmentEpoch = string(c.condition()), c.epoch, c.target.Epoch
-	r.AssignorName = c.assignor(t.cfg.Consumers.Assignors)
-	for _, m := range c.sorted() {
+	r.State, r.Epoch, r.AssignmentEpoch = string(c.groupState()), c.epoch, c.target.Epoch
+	r.AssignorName = c.preferredAssignor(t.cfg.Consumers.Assignors)
+	for _, m := range c.sortedMembers() {
 		d := kmsg.NewConsumerGroupDescribeResponseGroupMember()
 		d.MemberID, d.InstanceID, d.RackID, d.MemberEpoch = m.id, m.Instance, m.Rack, m.epoch
 		d.ClientID, d.ClientHost, d.SubscribedTopics, d.SubscribedTopicRegex = m.ClientID, m.ClientHost, m.Topics, m.Expression
-		has := m.assigned.partitions()
+		owned := m.assigned.partitions()
 		for topic, partitions := range m.revoking.partitions() { // order does not matter: into a map
-			has[topic] = slices.Sorted(slices.Values(append(has[topic], partitions...))) // it has them until it has given them up
+			owned[topic] = slices.Sorted(slices.Values(append(owned[topic], partitions...))) // it has them until it has given them up
 		}
-		d.Assignment, d.TargetAssignment = describeAssignment(has, t.cluster), describeAssignment(m.wanted, t.cluster)
-		if d.MemberType = 1; m.classic() {
+		d.Assignment, d.TargetAssignment = describeAssignment(owned, t.cluster), describeAssignment(m.target, t.cluster)
+		if d.MemberType = 1; m.isClassic() {
 			d.MemberType = 0
 		}
 		r.Members = append(r.Members, d)

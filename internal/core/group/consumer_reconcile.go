@@ -8,55 +8,55 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// reconciling is one step of a member towards what it is to have (G-22): it gives up first, and then gets what nobody else has.
-type reconciling struct {
-	wanted     assignment
-	epoch      int32                            // of wanted
-	subscribed func() topicSet                  // the topics that the member subscribes to
-	changed    bool                             // these have just changed
-	says       assignment                       // what the member says it has; nil: it says nothing of that
-	taken      func(moldau.TopicID, int32) bool // another member has the partition, or has not given it up
+// reconciler is one step of a member towards what it is to have (G-22): it gives up first, and then gets what nobody else has.
+type reconciler struct {
+	target              assignment
+	epoch               int32                            // of wanted
+	subscribed          func() topicSet                  // the topics that the member subscribes to
+	subscriptionChanged bool                             // these have just changed
+	reported            assignment                       // what the member says it has; nil: it says nothing of that
+	isOwnedByOther      func(moldau.TopicID, int32) bool // another member has the partition, or has not given it up
 }
 
 type topicSet map[moldau.TopicID]bool
 
 // step returns the member as it is after the step.
-func (r *reconciling) step(m consumer) consumer {
+func (r *reconciler) step(m consumer) consumer {
 	switch {
-	case m.state == schema.MemberRevoking && r.keeps(m.revoking):
-		if r.changed {
-			return r.narrow(m)
+	case m.state == schema.MemberRevoking && r.stillOwnsAny(m.revoking):
+		if r.subscriptionChanged {
+			return r.revokeUnsubscribed(m)
 		}
 		return m
-	case m.settled(r.epoch):
-		if r.changed {
-			return r.narrow(m)
+	case m.isReconciledTo(r.epoch):
+		if r.subscriptionChanged {
+			return r.revokeUnsubscribed(m)
 		}
 		return m
 	}
-	return r.next(m)
+	return r.advance(m)
 }
 
-// keeps reports whether the member still has partitions that it is to give up, as far as it says.
-func (r *reconciling) keeps(revoking held) bool {
-	if r.says == nil {
+// stillOwnsAny reports whether the member still has partitions that it is to give up, as far as it says.
+func (r *reconciler) stillOwnsAny(revoking partitionEpochs) bool {
+	if r.reported == nil {
 		return true
 	}
-	for topic, partitions := range r.says { // order does not matter: any will do
-		if slices.ContainsFunc(partitions, func(p int32) bool { _, has := revoking.since(topic, p); return has }) {
+	for topic, partitions := range r.reported { // order does not matter: any will do
+		if slices.ContainsFunc(partitions, func(p int32) bool { _, has := revoking.epochOf(topic, p); return has }) {
 			return true
 		}
 	}
 	return false
 }
 
-// narrow takes away the topics that the member does not subscribe to any more; what it is to have instead comes with the next
+// revokeUnsubscribed takes away the topics that the member does not subscribe to any more; what it is to have instead comes with the next
 // epoch.
-func (r *reconciling) narrow(m consumer) consumer {
+func (r *reconciler) revokeUnsubscribed(m consumer) consumer {
 	subscribed := r.subscribed()
-	kept, given := held{}, maps.Clone(m.revoking)
-	if given == nil {
-		given = held{}
+	kept, revoked := partitionEpochs{}, maps.Clone(m.revoking)
+	if revoked == nil {
+		revoked = partitionEpochs{}
 	}
 	for topic, partitions := range m.assigned { // order does not matter: topics do not concern one another
 		if subscribed[topic] {
@@ -64,61 +64,61 @@ func (r *reconciling) narrow(m consumer) consumer {
 			continue
 		}
 		union := maps.Clone(partitions)
-		maps.Copy(union, given[topic])
-		given[topic] = union
+		maps.Copy(union, revoked[topic])
+		revoked[topic] = union
 	}
 	if len(kept) == len(m.assigned) {
 		return m
 	}
 	m.assigned = kept
-	if r.keeps(given) {
-		m.state, m.revoking = schema.MemberRevoking, given
+	if r.stillOwnsAny(revoked) {
+		m.state, m.revoking = schema.MemberRevoking, revoked
 	}
 	return m
 }
 
-// next moves the member towards what it is to have. It stays in its epoch for as long as it has to give up something.
-func (r *reconciling) next(m consumer) consumer {
+// advance moves the member towards what it is to have. It stays in its epoch for as long as it has to give up something.
+func (r *reconciler) advance(m consumer) consumer {
 	subscribed := r.subscribed()
-	kept, given, awaits := held{}, held{}, false
+	kept, revoked, hasUnreleased := partitionEpochs{}, partitionEpochs{}, false
 	for topic, partitions := range m.assigned { // order does not matter: topics do not concern one another
 		for p, since := range partitions { // order does not matter here either
-			if _, wanted := slices.BinarySearch(r.wanted[topic], p); wanted && subscribed[topic] {
+			if _, wanted := slices.BinarySearch(r.target[topic], p); wanted && subscribed[topic] {
 				kept.put(topic, p, since)
 			} else {
-				given.put(topic, p, since)
+				revoked.put(topic, p, since)
 			}
 		}
 	}
-	if len(given) > 0 && r.keeps(given) {
-		m.state, m.assigned, m.revoking = schema.MemberRevoking, kept, given
+	if len(revoked) > 0 && r.stillOwnsAny(revoked) {
+		m.state, m.assigned, m.revoking = schema.MemberRevoking, kept, revoked
 		return m
 	}
-	for topic, partitions := range r.wanted { // order does not matter: topics do not concern one another
+	for topic, partitions := range r.target { // order does not matter: topics do not concern one another
 		for _, p := range partitions {
-			if _, has := kept.since(topic, p); has || !subscribed[topic] {
+			if _, has := kept.epochOf(topic, p); has || !subscribed[topic] {
 				continue
 			}
-			if r.taken(topic, p) {
-				awaits = true
+			if r.isOwnedByOther(topic, p) {
+				hasUnreleased = true
 			} else {
 				kept.put(topic, p, r.epoch)
 			}
 		}
 	}
-	m.state, m.assigned, m.revoking = schema.MemberSettled, kept, held{}
-	if awaits {
+	m.state, m.assigned, m.revoking = schema.MemberStable, kept, partitionEpochs{}
+	if hasUnreleased {
 		m.state = schema.MemberAwaiting
 	}
 	if m.epoch != r.epoch {
-		m.previous, m.epoch = m.epoch, r.epoch
+		m.previousEpoch, m.epoch = m.epoch, r.epoch
 	}
 	return m
 }
 
-func (h held) put(topic moldau.TopicID, partition, since int32) {
+func (h partitionEpochs) put(topic moldau.TopicID, partition, epoch int32) {
 	if h[topic] == nil {
 		h[topic] = map[int32]int32{}
 	}
-	h[topic][partition] = since
+	h[topic][partition] = epoch
 }

@@ -41,11 +41,11 @@ type RegexResult struct {
 // UpdateRegex stores the result of a background resolution, and bumps the group epoch if the topics
 // changed. The reply is a bool: false if no member subscribes to the expression any more.
 func (s *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexResult) Output {
-	return s.step(s.find(id), now, func(t *turn) {
-		d := t.draft()
+	return s.runOp(s.getOrNew(id), now, func(t *groupOp) {
+		d := t.consumerOp()
 		subscribed := d.c.hasRegexSubscriber(r.Expression)
 		if subscribed && !d.hasNewerRegex(r) {
-			d.renew(d.storeRegex(r))
+			d.maybeBumpEpoch(d.storeRegex(r))
 		}
 		t.reply(to, subscribed)
 	})
@@ -53,32 +53,32 @@ func (s *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexRe
 
 // hasNewerRegex reports whether a heartbeat has stored a result for later metadata while r was being
 // matched. An offset beyond the current metadata comes from an import and does not count.
-func (d *draft) hasNewerRegex(r *RegexResult) bool {
-	stored := d.c.expressions[r.Expression]
+func (d *consumerOp) hasNewerRegex(r *RegexResult) bool {
+	stored := d.c.regexes[r.Expression]
 	return stored != nil && r.AsOf < stored.AsOf && stored.AsOf <= d.cluster.Offset()
 }
 
 // HasRegexSubscriber replies with a bool: whether a member of the group subscribes to the expression.
 func (s *Groups) HasRegexSubscriber(to rsm.Ticket, id, expression string) Output {
-	c := s.find(id).consumers
+	c := s.getOrNew(id).consumerGroup
 	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: c != nil && c.hasRegexSubscriber(expression)}}}
 }
 
-func (c *consumers) hasRegexSubscriber(expression string) bool {
-	return c.count(func(m *consumer) bool { return deref(m.Expression) == expression }) > 0
+func (c *consumerGroup) hasRegexSubscriber(expression string) bool {
+	return c.countMembers(func(m *consumer) bool { return deref(m.Expression) == expression }) > 0
 }
 
 // acceptRegex stores the result that came with a heartbeat, unless the group has a current one. It
 // reports whether the matching topics changed.
-func (d *draft) acceptRegex(r *RegexResult) (changed bool, no *refusal) {
+func (d *consumerOp) acceptRegex(r *RegexResult) (changed bool, rej *rejection) {
 	if r == nil {
 		return false, nil
 	}
-	stored := d.c.expressions[r.Expression]
+	stored := d.c.regexes[r.Expression]
 	switch {
 	case stored == nil && r.Err != nil:
-		return false, refuse(moldau.InvalidRegularExpression, "%v", r.Err)
-	case stored == nil || stored.AsOf < min(r.AsOf, d.cluster.NewestTopic()):
+		return false, rejectf(moldau.InvalidRegularExpression, "%v", r.Err)
+	case stored == nil || stored.AsOf < min(r.AsOf, d.cluster.LastTopicCreation()):
 		return d.storeRegex(r), nil
 	}
 	return false, nil
@@ -86,28 +86,28 @@ func (d *draft) acceptRegex(r *RegexResult) (changed bool, no *refusal) {
 
 // storeRegex writes a result and reports whether the matching topics changed. An expression that
 // does not compile keeps its topics; it can only come from data imported from Apache Kafka.
-func (d *draft) storeRegex(r *RegexResult) (changed bool) {
+func (d *consumerOp) storeRegex(r *RegexResult) (changed bool) {
 	var before []string
-	if stored := d.c.expressions[r.Expression]; stored != nil {
+	if stored := d.c.regexes[r.Expression]; stored != nil {
 		before = stored.Topics
 	}
 	next := &schema.RegularExpression{Topics: r.Topics, AsOf: r.AsOf, At: moldau.Timestamp(d.now.UnixMilli())}
 	if r.Err != nil {
 		next.Topics = before
 	}
-	d.note(schema.RegularExpressionKind, r.Expression, next)
+	d.write(schema.RegularExpressionKind, r.Expression, next)
 	return !slices.Equal(before, next.Topics)
 }
 
 // requestStaleRegexes requests the resolution of m's expression if it has no result, and of every
 // outdated expression of the group, so that one assignment usually covers a new topic.
-func (d *draft) requestStaleRegexes(m *consumer, canDescribe func(string) bool) {
+func (d *consumerOp) requestStaleRegexes(m *consumer, canDescribe func(string) bool) {
 	own := deref(m.Expression)
 	if own == "" {
 		return
 	}
-	expressions := slices.Sorted(maps.Keys(d.c.expressions))
-	if d.c.expressions[own] == nil {
+	expressions := slices.Sorted(maps.Keys(d.c.regexes))
+	if d.c.regexes[own] == nil {
 		expressions = append(expressions, own)
 	}
 	for _, expression := range expressions {
@@ -119,12 +119,12 @@ func (d *draft) requestStaleRegexes(m *consumer, canDescribe func(string) bool) 
 
 // isRegexStale reports whether an expression has no result, or one that predates a topic. Results
 // also expire after a while, because permissions can change.
-func (d *draft) isRegexStale(expression string) bool {
-	e := d.c.expressions[expression]
+func (d *consumerOp) isRegexStale(expression string) bool {
+	e := d.c.regexes[expression]
 	if e == nil {
 		return expression != ""
 	}
 	at := time.UnixMilli(int64(e.At))
-	newTopics := e.AsOf < d.cluster.NewestTopic() && !d.now.Before(at.Add(regexRefreshMin))
-	return newTopics || !d.now.Before(at.Add(d.cfg.Consumers.ExpressionRefresh))
+	newTopics := e.AsOf < d.cluster.LastTopicCreation() && !d.now.Before(at.Add(regexRefreshMin))
+	return newTopics || !d.now.Before(at.Add(d.cfg.Consumers.RegexRefreshInterval))
 }

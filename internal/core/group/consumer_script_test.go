@@ -18,8 +18,8 @@ import (
 
 // What scripts say of groups of consumers.
 
-// topic makes the cluster's metadata have a topic with so many partitions.
-func (s *stage) topic(name string, partitions int) {
+// setTopic makes the cluster's metadata have a topic with so many partitions.
+func (s *harness) setTopic(name string, partitions int) {
 	var recs []schema.Record
 	t := s.cluster.Topic(name)
 	switch {
@@ -39,16 +39,16 @@ func (s *stage) topic(name string, partitions int) {
 	s.cluster, _ = s.cluster.Apply(s.cluster.Offset()+1, 1, recs)
 }
 
-func (s *stage) topicID(name string) moldau.TopicID {
+func (s *harness) topicID(name string) moldau.TopicID {
 	if t := s.cluster.Topic(name); t != nil {
 		return t.ID
 	}
 	return moldau.TopicID{}
 }
 
-func (s *stage) beat(w words, to rsm.Ticket) Output {
+func (s *harness) consumerHeartbeat(w commandArgs, to rsm.Ticket) Output {
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	req.Group, req.MemberID, req.MemberEpoch, req.InstanceID = w.list[1], memberID(w.list[2]), int32(w.number(w.list[3])), w.instance()
+	req.Group, req.MemberID, req.MemberEpoch, req.InstanceID = w.positional[1], memberID(w.positional[2]), int32(w.number(w.positional[3])), w.instance()
 	text := func(key string) *string {
 		if v, ok := w.keys[key]; ok {
 			return &v
@@ -73,17 +73,17 @@ func (s *stage) beat(w words, to rsm.Ticket) Output {
 		req.RebalanceTimeoutMillis = w.millis("rebalance", time.Minute)
 	}
 	s.ids++
-	b := &Beat{Request: req, Client: Client{"c", "/host"}, May: canDescribe, Unique: "made-" + strconv.Itoa(s.ids)}
+	b := &Heartbeat{Request: req, Client: Client{"c", "/host"}, CanDescribe: canDescribe, NewMemberID: "made-" + strconv.Itoa(s.ids)}
 	if expression := deref(req.SubscribedTopicRegex); expression != "" && w.keys["slow"] == "" {
-		b.Regex = s.match(expression)
+		b.Regex = s.resolveRegex(expression)
 	}
-	return s.m.Beat(s.now, to, b)
+	return s.m.ConsumerHeartbeat(s.now, to, b)
 }
 
 func canDescribe(topic string) bool { return !strings.HasPrefix(topic, "secret") }
 
-// match resolves an expression in place of the broker.
-func (s *stage) match(expression string) *RegexResult {
+// resolveRegex resolves an expression in place of the broker.
+func (s *harness) resolveRegex(expression string) *RegexResult {
 	r := &RegexResult{Expression: expression, AsOf: s.cluster.Offset()}
 	re, err := regexp.Compile(expression)
 	if r.Err = err; err != nil {
@@ -99,7 +99,7 @@ func (s *stage) match(expression string) *RegexResult {
 }
 
 // subscription is what a classic consumer says in a protocol, where the text begins with an at sign.
-func (w words) subscription(text string) []byte {
+func (w commandArgs) subscription(text string) []byte {
 	list, consumer := strings.CutPrefix(text, "@")
 	if !consumer {
 		return []byte(text)
@@ -115,7 +115,7 @@ func (w words) subscription(text string) []byte {
 }
 
 // assignment is what the leader of a classic group of consumers gives to a member, where the text begins with an at sign.
-func (w words) assignment(text string) []byte {
+func (w commandArgs) assignment(text string) []byte {
 	list, consumer := strings.CutPrefix(text, "@")
 	if !consumer {
 		return []byte(text)
@@ -128,19 +128,19 @@ func (w words) assignment(text string) []byte {
 	return a.AppendTo(nil)
 }
 
-// name is that of a topic which is there or was.
-func (s *stage) name(id moldau.TopicID) string {
+// topicName is that of a topic which is there or was.
+func (s *harness) topicName(id moldau.TopicID) string {
 	if t := s.cluster.TopicByID(id); t != nil {
 		return t.Name
 	}
 	return "gone"
 }
 
-func (s *stage) tellAssignment(a assignment) string {
+func (s *harness) formatAssignment(a assignment) string {
 	var out []string
 	for _, id := range sortedTopics(a) {
 		for _, p := range a[id] {
-			out = append(out, fmt.Sprintf("%s-%d", s.name(id), p))
+			out = append(out, fmt.Sprintf("%s-%d", s.topicName(id), p))
 		}
 	}
 	if len(out) == 0 {
@@ -149,11 +149,11 @@ func (s *stage) tellAssignment(a assignment) string {
 	return strings.Join(out, ",")
 }
 
-func (s *stage) tellHeld(list []schema.HeldPartitions) string {
+func (s *harness) formatOwned(list []schema.OwnedPartitions) string {
 	var out []string
 	for _, t := range list {
 		for i, p := range t.Partitions {
-			out = append(out, fmt.Sprintf("%s-%d(%d)", s.name(t.Topic), p, t.Since[i]))
+			out = append(out, fmt.Sprintf("%s-%d(%d)", s.topicName(t.Topic), p, t.AssignmentEpochs[i]))
 		}
 	}
 	if len(out) == 0 {
@@ -162,7 +162,7 @@ func (s *stage) tellHeld(list []schema.HeldPartitions) string {
 	return strings.Join(out, ",")
 }
 
-func (s *stage) tellKept(r *Kept) string {
+func (s *harness) formatConsumerRecord(r *ConsumerGroupRecord) string {
 	switch v := r.Value.(type) {
 	case nil:
 		return fmt.Sprintf("%s kind %d %s forgotten", r.ID, r.Kind, r.Name)
@@ -173,12 +173,12 @@ func (s *stage) tellKept(r *Kept) string {
 	case *schema.TargetEpoch:
 		return fmt.Sprintf("%s assigned for epoch %d", r.ID, v.Epoch)
 	case *schema.TargetAssignment:
-		return fmt.Sprintf("%s %s to have %s", r.ID, r.Name, s.tellAssignment(assignmentOf(v)))
+		return fmt.Sprintf("%s %s to have %s", r.ID, r.Name, s.formatAssignment(assignmentOf(v)))
 	case *schema.CurrentAssignment:
-		out := fmt.Sprintf("%s %s in epoch %d has %s", r.ID, r.Name, v.Epoch, s.tellHeld(v.Assigned))
+		out := fmt.Sprintf("%s %s in epoch %d has %s", r.ID, r.Name, v.Epoch, s.formatOwned(v.Assigned))
 		switch v.State {
 		case schema.MemberRevoking:
-			out += " gives up " + s.tellHeld(v.Revoking)
+			out += " gives up " + s.formatOwned(v.Revoking)
 		case schema.MemberAwaiting:
 			out += " awaits more"
 		}
@@ -189,7 +189,7 @@ func (s *stage) tellKept(r *Kept) string {
 	return "?"
 }
 
-func (s *stage) tellBeat(r *kmsg.ConsumerGroupHeartbeatResponse) string {
+func (s *harness) formatHeartbeatResponse(r *kmsg.ConsumerGroupHeartbeatResponse) string {
 	if r.ErrorCode != 0 {
 		return moldau.Code(r.ErrorCode).String()
 	}
@@ -202,31 +202,31 @@ func (s *stage) tellBeat(r *kmsg.ConsumerGroupHeartbeatResponse) string {
 		for _, t := range r.Assignment.Topics {
 			a[t.TopicID] = t.Partitions
 		}
-		out += " has " + s.tellAssignment(a)
+		out += " has " + s.formatAssignment(a)
 	}
 	return out
 }
 
-func (s *stage) tellLook(r kmsg.ConsumerGroupDescribeResponseGroup) string {
+func (s *harness) formatConsumerDescribe(r kmsg.ConsumerGroupDescribeResponseGroup) string {
 	if r.ErrorCode != 0 {
 		return moldau.Code(r.ErrorCode).String()
 	}
 	out := fmt.Sprintf("%s epoch %d assigned %d by %s", r.State, r.Epoch, r.AssignmentEpoch, r.AssignorName)
-	told := func(a kmsg.Assignment) string {
+	format := func(a kmsg.Assignment) string {
 		list := assignment{}
 		for _, t := range a.TopicPartitions {
 			list[t.TopicID] = t.Partitions
 		}
-		return s.tellAssignment(list)
+		return s.formatAssignment(list)
 	}
 	for _, m := range r.Members {
-		out += fmt.Sprintf("\n    %s type %d epoch %d has %s to have %s", m.MemberID, m.MemberType, m.MemberEpoch, told(m.Assignment), told(m.TargetAssignment))
+		out += fmt.Sprintf("\n    %s type %d epoch %d has %s to have %s", m.MemberID, m.MemberType, m.MemberEpoch, format(m.Assignment), format(m.TargetAssignment))
 	}
 	return out
 }
 
-// readable is an assignment of the classic protocol in words, or what else a script has in its place.
-func readable(bytes []byte) string {
+// formatClassicAssignment is an assignment of the classic protocol in words, or what else a script has in its place.
+func formatClassicAssignment(bytes []byte) string {
 	var a kmsg.ConsumerMemberAssignment
 	if len(bytes) == 0 || bytes[0] != 0 {
 		return string(bytes)
@@ -241,17 +241,17 @@ func readable(bytes []byte) string {
 	return out
 }
 
-// tellConsumers is all that records say of a group of consumers.
-func (s *stage) tellConsumers(c *consumers) string {
-	out := fmt.Sprintf("epoch %d hash %d target %+v outdated %t stored %t\n", c.epoch, c.topicsHash, c.target, c.outdated, c.stored)
-	for _, m := range c.sorted() {
-		out += fmt.Sprintf("%s %x wants %v has %v gives %v epoch %d after %d state %d\n", m.id, schema.AppendGroupValue(nil, m.ConsumerMember), m.wanted, m.assigned, m.revoking, m.epoch, m.previous, m.state)
+// formatConsumerGroup is all that records say of a group of consumers.
+func (s *harness) formatConsumerGroup(c *consumerGroup) string {
+	out := fmt.Sprintf("epoch %d hash %d target %+v outdated %t stored %t\n", c.epoch, c.topicsHash, c.target, c.hasLegacyTopics, c.persisted)
+	for _, m := range c.sortedMembers() {
+		out += fmt.Sprintf("%s %x wants %v has %v gives %v epoch %d after %d state %d\n", m.id, schema.AppendGroupValue(nil, m.ConsumerMember), m.target, m.assigned, m.revoking, m.epoch, m.previousEpoch, m.state)
 	}
-	for _, expression := range slices.Sorted(maps.Keys(c.expressions)) {
-		out += fmt.Sprintf("%s %+v\n", expression, *c.expressions[expression])
+	for _, expression := range slices.Sorted(maps.Keys(c.regexes)) {
+		out += fmt.Sprintf("%s %+v\n", expression, *c.regexes[expression])
 	}
-	for _, topic := range sortedTopics(c.holders) {
-		out += fmt.Sprintf("%v held by %v\n", topic, c.holders[topic])
+	for _, topic := range sortedTopics(c.owners) {
+		out += fmt.Sprintf("%v held by %v\n", topic, c.owners[topic])
 	}
 	return out
 }

@@ -16,16 +16,16 @@ import (
 
 // subscription is the names of the topics that a member subscribes to, there or not: those that it names, and those that its
 // expression matches.
-func (c *consumers) subscription(m *consumer) []string {
-	if m.Expression == nil || c.expressions[*m.Expression] == nil {
+func (c *consumerGroup) subscription(m *consumer) []string {
+	if m.Expression == nil || c.regexes[*m.Expression] == nil {
 		return m.Topics
 	}
-	names := slices.Concat(m.Topics, c.expressions[*m.Expression].Topics)
+	names := slices.Concat(m.Topics, c.regexes[*m.Expression].Topics)
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
-func (c *consumers) subscribed() (topics []string, all bool) {
+func (c *consumerGroup) subscribedTopics() (topics []string, all bool) {
 	var distinct [][]string       // most members subscribe to the same
 	for _, m := range c.members { // order does not matter: the names are sorted below
 		names := c.subscription(m)
@@ -41,8 +41,8 @@ func (c *consumers) subscribed() (topics []string, all bool) {
 	return slices.Compact(topics), true
 }
 
-func (c *consumers) usage(emptied time.Time) func(topic string) (since time.Time, unused bool) {
-	subscribed, _ := c.subscribed()
+func (c *consumerGroup) topicUsage(emptied time.Time) func(topic string) (since time.Time, unused bool) {
+	subscribed, _ := c.subscribedTopics()
 	return func(topic string) (time.Time, bool) { return emptied, !slices.Contains(subscribed, topic) }
 }
 
@@ -62,49 +62,49 @@ func topicIDs(topics *metadata.Image, names []string) []moldau.TopicID {
 // replicas besides, at which none of its assignors looks any more. 0: there are none.
 func hashTopics(topics *metadata.Image, names []string) int64 {
 	hash := fnv.New64a()
-	some := false
+	found := false
 	for _, name := range names {
 		if t := topics.Topic(name); t != nil {
-			some = true
+			found = true
 			hash.Write(t.ID[:])
 			hash.Write(binary.BigEndian.AppendUint32(nil, uint32(len(t.Partitions))))
 		}
 	}
-	if !some {
+	if !found {
 		return 0
 	}
 	return int64(hash.Sum64() | 1)
 }
 
-// assign reckons anew what the members are to have.
-func (d *draft) assign() {
-	members := d.c.sorted()
+// updateTarget reckons anew what the members are to have.
+func (d *consumerOp) updateTarget() {
+	members := d.c.sortedMembers()
 	list := make([]subscriber, len(members))
 	partitions := map[moldau.TopicID]int32{}
-	known := map[string][]moldau.TopicID{} // most members subscribe to the same
+	idsBySubscription := map[string][]moldau.TopicID{} // most members subscribe to the same
 	for i, m := range members {
 		names := d.c.subscription(m)
 		key := strings.Join(names, "/") // which no topic has in its name
-		ids, ok := known[key]
+		ids, ok := idsBySubscription[key]
 		if !ok {
 			ids = topicIDs(d.cluster, names)
-			known[key] = ids
+			idsBySubscription[key] = ids
 			for _, id := range ids {
 				partitions[id] = int32(len(d.cluster.TopicByID(id).Partitions))
 			}
 		}
-		list[i] = subscriber{id: m.id, instance: deref(m.Instance), topics: ids, owned: m.wanted}
+		list[i] = subscriber{id: m.id, instance: deref(m.Instance), topics: ids, owned: m.target}
 	}
 	assignor := assignUniform
-	if d.c.assignor(d.cfg.Consumers.Assignors) == rangeAssignor {
+	if d.c.preferredAssignor(d.cfg.Consumers.Assignors) == rangeAssignor {
 		assignor = assignRange
 	}
 	for i, a := range assignor(list, partitions) {
-		if m := members[i]; m.wanted == nil || !maps.EqualFunc(a, m.wanted, slices.Equal) {
-			d.note(schema.TargetAssignmentKind, m.id, a.value())
+		if m := members[i]; m.target == nil || !maps.EqualFunc(a, m.target, slices.Equal) {
+			d.write(schema.TargetAssignmentKind, m.id, a.toRecord())
 		}
 	}
-	d.note(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: d.c.epoch, MadeAt: moldau.Timestamp(d.now.UnixMilli())})
+	d.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: d.c.epoch, ComputedAt: moldau.Timestamp(d.now.UnixMilli())})
 }
 
 // The assignors that there are, in Kafka's words (G-25).
@@ -113,10 +113,10 @@ const (
 	rangeAssignor   = "range"
 )
 
-// assignor is the one that most members would like; of equals, and where nobody says anything, the first of those on offer.
-func (c *consumers) assignor(offered []string) string {
+// preferredAssignor is the one that most members would like; of equals, and where nobody says anything, the first of those on offer.
+func (c *consumerGroup) preferredAssignor(configured []string) string {
 	votes := func(name string) int {
-		return c.count(func(m *consumer) bool { return m.Assignor != nil && *m.Assignor == name })
+		return c.countMembers(func(m *consumer) bool { return m.Assignor != nil && *m.Assignor == name })
 	}
-	return slices.MaxFunc(offered, func(a, b string) int { return cmp.Compare(votes(a), votes(b)) })
+	return slices.MaxFunc(configured, func(a, b string) int { return cmp.Compare(votes(a), votes(b)) })
 }

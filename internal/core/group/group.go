@@ -23,95 +23,95 @@ const (
 
 // group is a group and its offsets.
 type group struct {
-	id   string
-	last moldau.Offset // of its newest record
+	id         string
+	lastRecord moldau.Offset // of its newest record
 
-	classic   classic    // its members, unless there are consumers
-	consumers *consumers // nil: it is no group of these
-	since     time.Time  // when it lost its last member
+	classicGroup  classicGroup   // its members, unless there are consumers
+	consumerGroup *consumerGroup // nil: it is no group of these
+	emptySince    time.Time      // when it lost its last member
 
-	patience map[string]*patience // with each of the consumers
-	patient  time.Time            // with none does it end before; zero: there is none
-	looked   moldau.Offset        // at the topics that they subscribe to, as of this metadata
+	deadlines        map[string]*memberDeadlines // with each of the consumers
+	earliestDeadline time.Time                   // with none does it end before; zero: there is none
+	topicsHashedAt   moldau.Offset               // at the topics that they subscribe to, as of this metadata
 
-	offsets offsets
-	sweepAt time.Time            // offsets that are not needed any longer are forgotten then; zero: not due
-	lost    map[string]time.Time // topics that were deleted, and when: what was committed before is not needed either
+	offsets       offsets
+	sweepAt       time.Time            // offsets that are not needed any longer are forgotten then; zero: not due
+	deletedTopics map[string]time.Time // topics that were deleted, and when: what was committed before is not needed either
 
-	unrest *unrest // a rebalance under way, for the journal
+	rebalance *activeRebalance // a rebalance under way, for the journal
 
-	alarm rsm.Alarm
+	timer rsm.QueueEntry
 }
 
 // membership is who is in a group: *classic or *consumers, by the protocol that the group has. What a group does whatever its members
 // speak asks it.
 type membership interface {
-	// condition is the state of the group.
-	condition() State
-	// kind is the type of the group and of its protocol, as listings name them.
-	kind() (group, protocol string)
-	// stands reports whether a record says that there is such a group.
-	stands() bool
-	// subscribed is the topics that members subscribe to, sorted; false where these are not all, or cannot be told.
-	subscribed() (topics []string, all bool)
-	// usage returns a function that tells since when nobody uses the offsets in a topic; false where somebody may (G-8). A zero time
+	// groupState is the state of the group.
+	groupState() State
+	// types is the type of the group and of its protocol, as listings name them.
+	types() (group, protocol string)
+	// isPersisted reports whether a record says that there is such a group.
+	isPersisted() bool
+	// subscribedTopics is the topics that members subscribe to, sorted; false where these are not all, or cannot be told.
+	subscribedTopics() (topics []string, all bool)
+	// topicUsage returns a function that tells since when nobody uses the offsets in a topic; false where somebody may (G-8). A zero time
 	// is as long ago as they were committed. emptied is when the group lost its last member.
-	usage(emptied time.Time) func(topic string) (since time.Time, unused bool)
+	topicUsage(emptied time.Time) func(topic string) (since time.Time, unused bool)
 
 	// In a turn of the group, join, sync, heartbeat and leave are the requests of the classic protocol.
-	join(t *turn, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, unique string)
-	sync(t *turn, to rsm.Ticket, req *kmsg.SyncGroupRequest)
-	heartbeat(t *turn, req *kmsg.HeartbeatRequest) moldau.Code
-	leave(t *turn, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse
-	// mayCommit says whether the sender may commit; it is all or nothing.
-	mayCommit(t *turn, c *Commit) moldau.Code
-	// mayFetch says whether the sender may ask for offsets.
-	mayFetch(f *Fetch) moldau.Code
-	// end forgets the group, in which nobody is, but for its offsets.
-	end(t *turn)
+	join(t *groupOp, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, unique string)
+	sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest)
+	heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) moldau.Code
+	leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse
+	// validateCommit says whether the sender may commit; it is all or nothing.
+	validateCommit(t *groupOp, c *Commit) moldau.Code
+	// validateFetch says whether the sender may ask for offsets.
+	validateFetch(f *Fetch) moldau.Code
+	// writeTombstones forgets the group, in which nobody is, but for its offsets.
+	writeTombstones(t *groupOp)
 }
 
 func newGroup(id string) *group {
-	return &group{id: id, last: noOffset, looked: noOffset, classic: classic{state: Empty}}
+	return &group{id: id, lastRecord: noOffset, topicsHashedAt: noOffset, classicGroup: classicGroup{state: Empty}}
 }
 
 func (g *group) membership() membership {
-	if g.consumers != nil {
-		return g.consumers
+	if g.consumerGroup != nil {
+		return g.consumerGroup
 	}
-	return &g.classic
+	return &g.classicGroup
 }
 
 // exists reports whether there is anything to say of the group.
 func (g *group) exists() bool {
-	return g.consumers != nil || len(g.patience) > 0 || g.classic.exists() || g.offsets.any()
+	return g.consumerGroup != nil || len(g.deadlines) > 0 || g.classicGroup.exists() || g.offsets.hasAny()
 }
 
-// Alarm implements rsm.Sleeper.
-func (g *group) Alarm() *rsm.Alarm { return &g.alarm }
+// QueueEntry implements rsm.Scheduled.
+func (g *group) QueueEntry() *rsm.QueueEntry { return &g.timer }
 
-// Due implements rsm.Sleeper.
+// Due implements rsm.Scheduled.
 func (g *group) Due() (at time.Time, ok bool) {
-	sooner := func(t time.Time) {
+	consider := func(t time.Time) {
 		if !t.IsZero() && (!ok || t.Before(at)) {
 			at, ok = t, true
 		}
 	}
-	g.classic.due(sooner)
-	if g.classic.headless() {
-		sooner(g.since)
+	g.classicGroup.forEachDeadline(consider)
+	if g.classicGroup.isLeaderless() {
+		consider(g.emptySince)
 	}
-	sooner(g.patient)
-	sooner(g.sweepAt)
+	consider(g.earliestDeadline)
+	consider(g.sweepAt)
 	return at, ok
 }
 
-// replayStored takes in a record of a classic group; nil: there is none any more.
-func (g *group) replayStored(v *kmsg.GroupMetadataValue) {
-	if g.since = (time.Time{}); v != nil {
-		g.since = time.UnixMilli(v.CurrentStateTimestamp)
+// replayGroupMetadata takes in a record of a classic group; nil: there is none any more.
+func (g *group) replayGroupMetadata(v *kmsg.GroupMetadataValue) {
+	if g.emptySince = (time.Time{}); v != nil {
+		g.emptySince = time.UnixMilli(v.CurrentStateTimestamp)
 	}
-	g.classic.replay(v)
+	g.classicGroup.replay(v)
 }
 
 func deref(s *string) string {

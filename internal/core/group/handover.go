@@ -23,20 +23,20 @@ type handover struct {
 	until      time.Time        // zero: there is no handover
 }
 
-// handoverOf tells whether an assignment begins a handover: a member reads a partition that nobody is given.
-func (t round) handoverOf(assignment func(*member) []byte) handover {
-	after := t.owners(assignment)
+// detectHandover tells whether an assignment begins a handover: a member reads a partition that nobody is given.
+func (t classicOp) detectHandover(assignment func(*member) []byte) handover {
+	after := t.decodeOwners(assignment)
 	if after == nil {
 		return handover{}
 	}
-	given := map[string]bool{}
+	hasPartitions := map[string]bool{}
 	for _, name := range after { // order does not matter: it is a set
-		given[name] = true
+		hasPartitions[name] = true
 	}
 	unassigned, revoked := map[*member]bool{}, false
 	for _, m := range t.members {
-		s, reads := t.subscription(m.protocols)
-		unassigned[m] = reads == 0 && !given[m.who().name()]
+		s, ownedCount := t.decodeSubscription(m.protocols)
+		unassigned[m] = ownedCount == 0 && !hasPartitions[m.identity().name()]
 		for _, topic := range s.OwnedPartitions {
 			for _, p := range topic.Partitions {
 				revoked = revoked || after[moldau.TopicPartition{Topic: topic.Topic, Partition: p}] == ""

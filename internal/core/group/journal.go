@@ -37,28 +37,28 @@ type Rebalance struct {
 	// Triggers are what caused it, and what came to it before it ended; the last of very many are not here.
 	Triggers []Trigger
 	// LastToJoin is whom the others waited for, and how long after the beginning it came.
-	LastToJoin Who
+	LastToJoin MemberIdentity
 	LastJoined time.Duration
 
 	// Partitions is how many are assigned, and Moved how many of all have another owner than before; -1 where the group's
 	// protocol is not that of consumers.
 	Partitions, Moved int
-	Moves             []Move // some of them
-	Stops             []Stop // the longest
-	// Stopped is the sum over partitions of the time that nobody read them.
-	Stopped time.Duration
+	Moves             []Move  // some of them
+	Pauses            []Pause // the longest
+	// TotalPause is the sum over partitions of the time that nobody read them.
+	TotalPause time.Duration
 }
 
 // Trigger is something that a group has to rebalance for.
 type Trigger struct {
 	At     time.Time
 	Cause  Cause
-	Member Who
+	Member MemberIdentity
 	Reason string // in the words of the client (KIP-800), or empty
 }
 
-// Who is a member as a person may know it.
-type Who struct {
+// MemberIdentity is a member as a person may know it.
+type MemberIdentity struct {
 	Member, Instance string // Instance is empty where the member is not static
 	Client
 }
@@ -69,33 +69,33 @@ type Move struct {
 	From, To  string
 }
 
-// Stop is partitions that nobody read, since their owner had let them go or was gone, until the members had their assignment.
-type Stop struct {
-	Member     Who // who had them
+// Pause is partitions that nobody read, since their owner had let them go or was gone, until the members had their assignment.
+type Pause struct {
+	Member     MemberIdentity // who had them
 	Partitions int
-	For        time.Duration
+	Duration   time.Duration
 }
 
 // What an entry has at most of each list, and of what a client says.
 const (
 	triggersMax    = 10
 	movesMax       = 50
-	stopsMax       = 10
+	pausesMax      = 10
 	reasonBytesMax = 200
 )
 
-// unrest is a rebalance under way.
-type unrest struct {
-	entry  Rebalance
-	before owners
-	had    map[string]int // partitions of each owner before
-	idle   []idle
-	free   map[parcel]idle // of a group of consumers: each partition that nobody has
+// activeRebalance is a rebalance under way.
+type activeRebalance struct {
+	entry       Rebalance
+	before      owners
+	ownedBefore map[string]int // partitions of each owner before
+	paused      []pausedPartitions
+	unowned     map[topicIDPartition]pausedPartitions // of a group of consumers: each partition that nobody has
 }
 
-// idle is a member's partitions while nobody reads them.
-type idle struct {
-	who        Who
+// pausedPartitions is a member's partitions while nobody reads them.
+type pausedPartitions struct {
+	owner      MemberIdentity
 	partitions int
 	since      time.Time
 }
@@ -104,69 +104,69 @@ type idle struct {
 type owners map[moldau.TopicPartition]string
 
 // name is what an owner is known by, also when its client has started again.
-func (w Who) name() string {
+func (w MemberIdentity) name() string {
 	if w.Instance != "" {
 		return w.Instance
 	}
 	return w.Member
 }
 
-// newUnrest begins an entry. already is partitions that nobody reads already.
-func newUnrest(group string, now time.Time, before owners, already []idle) *unrest {
-	u := &unrest{entry: Rebalance{Group: group, Began: now}, before: before, had: map[string]int{}, idle: already, free: map[parcel]idle{}}
+// newActiveRebalance begins an entry. already is partitions that nobody reads already.
+func newActiveRebalance(group string, now time.Time, before owners, paused []pausedPartitions) *activeRebalance {
+	u := &activeRebalance{entry: Rebalance{Group: group, Began: now}, before: before, ownedBefore: map[string]int{}, paused: paused, unowned: map[topicIDPartition]pausedPartitions{}}
 	for _, name := range before { // order does not matter: they are counted
-		u.had[name]++
+		u.ownedBefore[name]++
 	}
 	return u
 }
 
-// add notes what the group has to rebalance for.
-func (u *unrest) add(t Trigger) {
+// addTrigger notes what the group has to rebalance for.
+func (u *activeRebalance) addTrigger(t Trigger) {
 	if len(u.entry.Triggers) < triggersMax {
 		t.Reason = t.Reason[:min(len(t.Reason), reasonBytesMax)]
 		u.entry.Triggers = append(u.entry.Triggers, t)
 	}
 }
 
-// joined notes that a member has come and still reads some partitions.
-func (u *unrest) joined(now time.Time, who Who, reads int) {
-	u.entry.LastToJoin, u.entry.LastJoined = who, now.Sub(u.entry.Began)
-	u.stops(who, u.had[who.name()]-reads, now)
+// recordJoin notes that a member has come and still reads some partitions.
+func (u *activeRebalance) recordJoin(now time.Time, member MemberIdentity, stillOwned int) {
+	u.entry.LastToJoin, u.entry.LastJoined = member, now.Sub(u.entry.Began)
+	u.startPause(member, u.ownedBefore[member.name()]-stillOwned, now)
 }
 
-// stops notes that nobody reads some partitions of a member any more.
-func (u *unrest) stops(who Who, partitions int, since time.Time) {
-	if partitions > 0 && !slices.ContainsFunc(u.idle, func(i idle) bool { return i.who.name() == who.name() }) {
-		u.idle = append(u.idle, idle{who, partitions, since})
+// startPause notes that nobody reads some partitions of a member any more.
+func (u *activeRebalance) startPause(member MemberIdentity, partitions int, since time.Time) {
+	if partitions > 0 && !slices.ContainsFunc(u.paused, func(i pausedPartitions) bool { return i.owner.name() == member.name() }) {
+		u.paused = append(u.paused, pausedPartitions{member, partitions, since})
 	}
 }
 
-// end completes the entry: partitions have the owners in after, nil where that is not known.
-func (u *unrest) end(now time.Time, after owners) Rebalance {
+// finish completes the entry: partitions have the owners in after, nil where that is not known.
+func (u *activeRebalance) finish(now time.Time, after owners) Rebalance {
 	e := u.entry
 	e.Ended = now
 	if after == nil {
 		e.Partitions, e.Moved = -1, -1
 	} else {
-		moves := difference(u.before, after)
+		moves := diffOwners(u.before, after)
 		e.Partitions, e.Moved = len(after), len(moves)
 		e.Moves = slices.Clone(moves[:min(len(moves), movesMax)])
 	}
 	if e.Members == 0 { // nobody reads them from now on either
 		return e
 	}
-	for _, i := range u.idle {
-		s := Stop{i.who, i.partitions, now.Sub(i.since)}
-		e.Stops = append(e.Stops, s)
-		e.Stopped = saturate.Add(e.Stopped, saturate.Mul(int64(s.For), time.Duration(s.Partitions)))
+	for _, i := range u.paused {
+		s := Pause{i.owner, i.partitions, now.Sub(i.since)}
+		e.Pauses = append(e.Pauses, s)
+		e.TotalPause = saturate.Add(e.TotalPause, saturate.Mul(int64(s.Duration), time.Duration(s.Partitions)))
 	}
-	slices.SortStableFunc(e.Stops, func(a, b Stop) int { return cmp.Compare(b.For, a.For) })
-	e.Stops = e.Stops[:min(len(e.Stops), stopsMax)]
+	slices.SortStableFunc(e.Pauses, func(a, b Pause) int { return cmp.Compare(b.Duration, a.Duration) })
+	e.Pauses = e.Pauses[:min(len(e.Pauses), pausesMax)]
 	return e
 }
 
-// difference is the partitions that have another owner after than before.
-func difference(before, after owners) (moves []Move) {
+// diffOwners is the partitions that have another owner after than before.
+func diffOwners(before, after owners) (moves []Move) {
 	for at, from := range before { // order does not matter: they are sorted below
 		if to := after[at]; to != from {
 			moves = append(moves, Move{at, from, to})

@@ -9,70 +9,70 @@ import (
 	"github.com/moldau/moldau"
 )
 
-func (m *member) who() Who { return Who{m.id, deref(m.instance), m.client} }
+func (m *member) identity() MemberIdentity { return MemberIdentity{m.id, deref(m.instance), m.client} }
 
-// upset notes in the journal what the group has to rebalance for. It comes before the change itself.
-func (t round) upset(cause Cause, m *member, reason *string) {
-	began := t.unrest == nil
+// recordTrigger notes in the journal what the group has to rebalance for. It comes before the change itself.
+func (t classicOp) recordTrigger(cause Cause, m *member, reason *string) {
+	began := t.rebalance == nil
 	if began {
-		t.unrest = newUnrest(t.id, t.now, t.owners((*member).assigned), t.idle)
-		t.idle = nil
+		t.rebalance = newActiveRebalance(t.id, t.now, t.decodeOwners((*member).currentAssignment), t.unowned)
+		t.unowned = nil
 	}
-	t.unrest.add(Trigger{t.now, cause, m.who(), deref(reason)})
+	t.rebalance.addTrigger(Trigger{t.now, cause, m.identity(), deref(reason)})
 	if began {
-		t.out.Effects = append(t.out.Effects, t.unrest.entry)
+		t.out.Effects = append(t.out.Effects, t.rebalance.entry)
 	}
 }
 
-// came notes that a member has joined, and with it let go of the partitions that it does not name.
-func (t round) came(m *member) {
-	if t.unrest != nil {
-		_, reads := t.subscription(m.protocols)
-		t.unrest.joined(t.now, m.who(), reads)
+// recordJoin notes that a member has joined, and with it let go of the partitions that it does not name.
+func (t classicOp) recordJoin(m *member) {
+	if t.rebalance != nil {
+		_, ownedCount := t.decodeSubscription(m.protocols)
+		t.rebalance.recordJoin(t.now, m.identity(), ownedCount)
 	}
 }
 
-// loses is upset by a member that goes, and whose partitions nobody has read since.
-func (t round) loses(m *member, cause Cause, reason *string, since time.Time) {
-	t.upset(cause, m, reason)
-	t.unrest.stops(m.who(), t.unrest.had[m.who().name()], since)
+// recordDeparture is upset by a member that goes, and whose partitions nobody has read since.
+func (t classicOp) recordDeparture(m *member, cause Cause, reason *string, since time.Time) {
+	t.recordTrigger(cause, m, reason)
+	t.rebalance.startPause(m.identity(), t.rebalance.ownedBefore[m.identity().name()], since)
 }
 
-// settle ends the entry of the journal; assignment is what each member has now.
-func (t round) settle(assignment func(*member) []byte) {
-	if t.unrest == nil {
+// finishJournalEntry ends the entry of the journal; assignment is what each member has now.
+func (t classicOp) finishJournalEntry(assignment func(*member) []byte) {
+	if t.rebalance == nil {
 		return // the group was loaded in the middle of it
 	}
-	u, after := t.unrest, t.owners(assignment)
-	t.unrest = nil
+	u, after := t.rebalance, t.decodeOwners(assignment)
+	t.rebalance = nil
 	u.entry.Generation, u.entry.Members = t.generation, len(t.members)
-	t.out.Effects = append(t.out.Effects, u.end(t.now, after))
+	t.out.Effects = append(t.out.Effects, u.finish(t.now, after))
 	if after == nil {
 		return
 	}
 	// Members that assign cooperatively take a partition away in one generation, and give it to another member in the next.
-	lost := map[string]int{}
+	revoked := map[string]int{}
 	for at, name := range u.before { // order does not matter: they are counted
 		if after[at] == "" {
-			lost[name]++
+			revoked[name]++
 		}
 	}
 	for _, m := range t.members {
-		if n := lost[m.who().name()]; n > 0 {
-			t.idle = append(t.idle, idle{m.who(), n, t.now})
+		if n := revoked[m.identity().name()]; n > 0 {
+			t.unowned = append(t.unowned, pausedPartitions{m.identity(), n, t.now})
 		}
 	}
 }
 
-// owners reads who has what; nil where that cannot be read. What members tell each other is looked at for the journal and to see
+// decodeOwners reads who has what; nil where that cannot be read. What members tell each other is looked at for the journal and to see
 // a handover coming; it is passed on as it is, whatever it says (G-6).
-func (t round) owners(assignment func(*member) []byte) owners {
-	if t.protocolType != consumerType {
+func (t classicOp) decodeOwners(assignment func(*member) []byte) owners {
+	if t.protocolType != consumerProtocolType {
 		return nil
 	}
 	o := owners{}
 	for _, m := range t.members {
-		name, a := m.who().name(), kmsg.ConsumerMemberAssignment{}
+		name, a := m.identity().name(), kmsg.ConsumerMemberAssignment{}
 		if raw := assignment(m); len(raw) == 0 {
 			continue
 		} else if err := a.ReadFrom(raw); err != nil {
@@ -87,30 +87,30 @@ func (t round) owners(assignment func(*member) []byte) owners {
 	return o
 }
 
-// subscription is what a consumer says with its first protocol.
-func (t round) subscription(list []protocol) (s kmsg.ConsumerMemberMetadata, reads int) {
-	if t.protocolType != consumerType || len(list) == 0 || s.ReadFrom(list[0].metadata) != nil {
+// decodeSubscription is what a consumer says with its first protocol.
+func (t classicOp) decodeSubscription(list []protocol) (s kmsg.ConsumerMemberMetadata, ownedCount int) {
+	if t.protocolType != consumerProtocolType || len(list) == 0 || s.ReadFrom(list[0].metadata) != nil {
 		return kmsg.ConsumerMemberMetadata{}, 0
 	}
 	for _, topic := range s.OwnedPartitions {
-		reads += len(topic.Partitions)
+		ownedCount += len(topic.Partitions)
 	}
-	return s, reads
+	return s, ownedCount
 }
 
-// change is why a member that joins again upsets the group.
-func (t round) change(before, after []protocol) Cause {
+// rejoinCause is why a member that joins again upsets the group.
+func (t classicOp) rejoinCause(before, after []protocol) Cause {
 	if !slices.EqualFunc(before, after, func(a, b protocol) bool { return a.name == b.name }) {
 		return CauseAssignor
 	}
-	then, had := t.subscription(before)
-	now, has := t.subscription(after)
-	slices.Sort(then.Topics)
-	slices.Sort(now.Topics)
+	oldSub, oldOwned := t.decodeSubscription(before)
+	newSub, newOwned := t.decodeSubscription(after)
+	slices.Sort(oldSub.Topics)
+	slices.Sort(newSub.Topics)
 	switch {
-	case !slices.Equal(then.Topics, now.Topics):
+	case !slices.Equal(oldSub.Topics, newSub.Topics):
 		return CauseSubscription
-	case has < had:
+	case newOwned < oldOwned:
 		return CauseRelease
 	}
 	return CauseRequest

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// tellJournal prints the rebalances of a group that have begun or ended since the last look.
-func (s *stage) tellJournal(group string) string {
+// formatJournal prints the rebalances of a group that have begun or ended since the last look.
+func (s *harness) formatJournal(group string) string {
 	var out strings.Builder
 	for _, r := range s.journal {
 		if r.Group != group {
@@ -26,8 +26,8 @@ func (s *stage) tellJournal(group string) string {
 			fmt.Fprintf(&out, " %v:%s→%s", m.Partition, m.From, m.To)
 		}
 		out.WriteString("\n")
-		for _, stop := range r.Stops {
-			fmt.Fprintf(&out, "  %s stopped with %d for %v\n", stop.Member.name(), stop.Partitions, stop.For)
+		for _, stop := range r.Pauses {
+			fmt.Fprintf(&out, "  %s stopped with %d for %v\n", stop.Member.name(), stop.Partitions, stop.Duration)
 		}
 	}
 	s.journal = nil

@@ -30,7 +30,7 @@ func (s *Groups) LookedUp(now time.Time, to rsm.Ticket, id string) Output {
 
 // expire forgets clients that have not come within holdMax: they wanted something else.
 func (l *lookups) expire(now time.Time) {
-	*l = slices.DeleteFunc(*l, func(x lookup) bool { return now.Sub(x.at) >= holdMax })
+	*l = slices.DeleteFunc(*l, func(x lookup) bool { return now.Sub(x.at) >= assignmentDelayMax })
 }
 
 // find returns the place of the first client that may be on its way to a group, or -1.

@@ -24,12 +24,12 @@ type member struct {
 	assignment                       []byte
 
 	// expires is when it is given up unless it is heard of, or waits for an answer of ours.
-	expires time.Time
-	joining rsm.Ticket // its JoinGroup that waits
-	joinsAs int16      // the version of that request
-	syncing rsm.Ticket // its SyncGroup that waits
-	owing   bool       // it has to send SyncGroup in this generation
-	fresh   bool       // it joined for the first time and has not heard of it
+	expires     time.Time
+	pendingJoin rsm.Ticket // its JoinGroup that waits
+	joinVersion int16      // the version of that request
+	pendingSync rsm.Ticket // its SyncGroup that waits
+	needsSync   bool       // it has to send SyncGroup in this generation
+	isNew       bool       // it joined for the first time and has not heard of it
 }
 
 // protocol is a way to assign that a member offers, with what it has to say for that.
@@ -53,8 +53,8 @@ func equalProtocols(a, b []protocol) bool {
 	return slices.EqualFunc(a, b, func(a, b protocol) bool { return a.name == b.name && bytes.Equal(a.metadata, b.metadata) })
 }
 
-// take makes the member what a JoinGroup says.
-func (m *member) take(c Client, req *kmsg.JoinGroupRequest) {
+// updateFromJoin makes the member what a JoinGroup says.
+func (m *member) updateFromJoin(c Client, req *kmsg.JoinGroupRequest) {
 	m.client = c
 	m.sessionTimeout = millis(req.SessionTimeoutMillis)
 	m.rebalanceTimeout = millis(req.RebalanceTimeoutMillis)
@@ -66,15 +66,17 @@ func (m *member) take(c Client, req *kmsg.JoinGroupRequest) {
 
 func millis(ms int32) time.Duration { return time.Duration(ms) * time.Millisecond }
 
-func (m *member) assigned() []byte { return m.assignment }
+func (m *member) currentAssignment() []byte { return m.assignment }
 
-// alive notes that the member was heard of.
-func (m *member) alive(now time.Time) { m.expires = now.Add(m.sessionTimeout) }
+// renewSession notes that the member was heard of.
+func (m *member) renewSession(now time.Time) { m.expires = now.Add(m.sessionTimeout) }
 
-// waits reports whether an answer to the member is held back, so that it cannot be expected to speak.
-func (m *member) waits() bool { return m.joining != rsm.NoTicket || m.syncing != rsm.NoTicket }
+// isAwaitingResponse reports whether an answer to the member is held back, so that it cannot be expected to speak.
+func (m *member) isAwaitingResponse() bool {
+	return m.pendingJoin != rsm.NoTicket || m.pendingSync != rsm.NoTicket
+}
 
-func (m *member) static() bool { return m.instance != nil }
+func (m *member) isStatic() bool { return m.instance != nil }
 
 // metadata is what the member says for a protocol.
 func (m *member) metadata(name string) []byte {
@@ -87,16 +89,16 @@ func (m *member) metadata(name string) []byte {
 }
 
 // vote is the protocol that the member likes best among those that all support.
-func (m *member) vote(candidates map[string]int, all int) string {
+func (m *member) vote(supporters map[string]int, memberCount int) string {
 	for _, p := range m.protocols {
-		if candidates[p.name] == all {
+		if supporters[p.name] == memberCount {
 			return p.name
 		}
 	}
 	return ""
 }
 
-func (m *member) stored(protocol string, assignment []byte) kmsg.GroupMetadataValueMember {
+func (m *member) toRecord(protocol string, assignment []byte) kmsg.GroupMetadataValueMember {
 	v := kmsg.NewGroupMetadataValueMember()
 	v.MemberID, v.InstanceID, v.ClientID, v.ClientHost = m.id, m.instance, m.client.ID, m.client.Host
 	v.RebalanceTimeoutMillis, v.SessionTimeoutMillis = int32(m.rebalanceTimeout.Milliseconds()), int32(m.sessionTimeout.Milliseconds())

@@ -19,34 +19,34 @@ type offsets struct {
 
 // Offset is a committed position in a partition.
 type Offset struct {
-	Next     moldau.Offset // the record that the group reads next
-	Epoch    moldau.LeaderEpoch
-	Metadata string
-	At       time.Time // of the commit
-	Expires  time.Time // where the commit came with a retention time of its own; else zero
+	Next       moldau.Offset // the record that the group reads next
+	Epoch      moldau.LeaderEpoch
+	Metadata   string
+	CommitTime time.Time // of the commit
+	Expires    time.Time // where the commit came with a retention time of its own; else zero
 
-	record moldau.Offset // where its record is
+	recordOffset moldau.Offset // where its record is
 }
 
-func (o *offsets) replay(at moldau.TopicPartition, v *kmsg.OffsetCommitValue, record moldau.Offset) {
+func (o *offsets) replay(tp moldau.TopicPartition, v *kmsg.OffsetCommitValue, record moldau.Offset) {
 	if v == nil {
-		delete(o.byPartition, at)
-		o.dropPending(at)
+		delete(o.byPartition, tp)
+		o.dropPending(tp)
 		return
 	}
-	o.set(at, offsetOf(v, record))
+	o.set(tp, offsetOf(v, record))
 }
 
-func (o *offsets) set(at moldau.TopicPartition, c Offset) {
+func (o *offsets) set(tp moldau.TopicPartition, c Offset) {
 	if o.byPartition == nil {
 		o.byPartition = map[moldau.TopicPartition]Offset{}
 	}
-	o.byPartition[at] = c
+	o.byPartition[tp] = c
 }
 
 // offsetOf is what a record says.
 func offsetOf(v *kmsg.OffsetCommitValue, record moldau.Offset) Offset {
-	c := Offset{record: record, Next: moldau.Offset(v.Offset), Epoch: moldau.LeaderEpoch(v.LeaderEpoch), Metadata: v.Metadata, At: time.UnixMilli(v.CommitTimestamp)}
+	c := Offset{recordOffset: record, Next: moldau.Offset(v.Offset), Epoch: moldau.LeaderEpoch(v.LeaderEpoch), Metadata: v.Metadata, CommitTime: time.UnixMilli(v.CommitTimestamp)}
 	if v.Version < offsetValueVersion {
 		c.Epoch = moldau.NoEpoch // which older values cannot say
 	}
@@ -56,16 +56,16 @@ func offsetOf(v *kmsg.OffsetCommitValue, record moldau.Offset) Offset {
 	return c
 }
 
-// any reports whether there is an offset, or one that may come to count.
-func (o *offsets) any() bool { return len(o.byPartition) > 0 || len(o.pending) > 0 }
+// hasAny reports whether there is an offset, or one that may come to count.
+func (o *offsets) hasAny() bool { return len(o.byPartition) > 0 || len(o.pending) > 0 }
 
-// in reports whether there is an offset in the topic, or one that may come to count.
-func (o *offsets) in(topic string) bool {
-	return slices.ContainsFunc(o.all(), func(at moldau.TopicPartition) bool { return at.Topic == topic })
+// hasTopic reports whether there is an offset in the topic, or one that may come to count.
+func (o *offsets) hasTopic(topic string) bool {
+	return slices.ContainsFunc(o.allPartitions(), func(at moldau.TopicPartition) bool { return at.Topic == topic })
 }
 
-// sorted lists the partitions by topic and number.
-func (o *offsets) sorted() []moldau.TopicPartition {
+// committedPartitions lists the partitions by topic and number.
+func (o *offsets) committedPartitions() []moldau.TopicPartition {
 	list := make([]moldau.TopicPartition, 0, len(o.byPartition))
 	for at := range o.byPartition { // order does not matter: they are sorted below
 		list = append(list, at)
@@ -85,14 +85,14 @@ type Commit struct {
 	Generation    int32
 	Version       int16         // of the request
 	Retention     time.Duration // of these offsets alone (versions 2 to 4); negative: as the broker has it
-	Within        bool          // a transaction (TxnOffsetCommit)
+	Transactional bool          // a transaction (TxnOffsetCommit)
 	Offsets       []CommitOffset
 }
 
 // acceptsGroupErrors reports whether the client understands GROUP_ID_NOT_FOUND and
 // STALE_MEMBER_EPOCH. Older clients get ILLEGAL_GENERATION instead.
 func (c *Commit) acceptsGroupErrors() bool {
-	if c.Within {
+	if c.Transactional {
 		return c.Version >= 6
 	}
 	return c.Version >= 9
@@ -100,24 +100,24 @@ func (c *Commit) acceptsGroupErrors() bool {
 
 // CommitOffset is one position in a Commit.
 type CommitOffset struct {
-	At       moldau.TopicPartition
-	Topic    moldau.TopicID // of At
-	Next     moldau.Offset
-	Epoch    moldau.LeaderEpoch
-	Metadata string
+	Partition moldau.TopicPartition
+	Topic     moldau.TopicID // of At
+	Next      moldau.Offset
+	Epoch     moldau.LeaderEpoch
+	Metadata  string
 	// Timestamp is the commit time that the client gave (OffsetCommit v1). It is unset unless positive.
 	Timestamp moldau.Timestamp
 }
 
-// namesBytesMax bounds the names in the records of one commit. A request has those of group and topic once and each record has them
+// commitNameBytesMax bounds the names in the records of one commit. A request has those of group and topic once and each record has them
 // again, so that a megabyte could become gigabytes. It is enough for 100,000 partitions with 160 characters.
-const namesBytesMax = 16 << 20
+const commitNameBytesMax = 16 << 20
 
 // checkSize refuses a commit whose records would be out of all proportion.
 func (c *Commit) checkSize() moldau.Code {
 	size := 0
 	for i := range c.Offsets {
-		if size += len(c.Group) + len(c.Offsets[i].At.Topic); size > namesBytesMax {
+		if size += len(c.Group) + len(c.Offsets[i].Partition.Topic); size > commitNameBytesMax {
 			return moldau.InvalidCommitOffsetSize
 		}
 	}
@@ -126,35 +126,35 @@ func (c *Commit) checkSize() moldau.Code {
 
 // CommitOffsets takes positions. The reply is a code for each, a []moldau.Code (G-8, G-9).
 func (s *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
-	return s.step(s.find(c.Group), now, func(t *turn) {
-		t.out.Loose = true
+	return s.runOp(s.getOrNew(c.Group), now, func(t *groupOp) {
+		t.out.NonAtomic = true
 		codes := make([]moldau.Code, len(c.Offsets))
 		t.out.Records = slices.Grow(t.out.Records, len(c.Offsets))
-		records, values := make([]Committed, len(c.Offsets)), make([]kmsg.OffsetCommitValue, len(c.Offsets)) // not two allocations for each
-		refusal := cmp.Or(t.membership().mayCommit(t, c), c.checkSize())
+		records, values := make([]OffsetCommitRecord, len(c.Offsets)), make([]kmsg.OffsetCommitValue, len(c.Offsets)) // not two allocations for each
+		commitErr := cmp.Or(t.membership().validateCommit(t, c), c.checkSize())
 		for i, o := range c.Offsets {
 			switch {
-			case refusal != moldau.None:
-				codes[i] = refusal
+			case commitErr != moldau.None:
+				codes[i] = commitErr
 			case len(o.Metadata) > t.cfg.OffsetMetadataBytesMax:
 				codes[i] = moldau.OffsetMetadataTooLarge
 			default:
-				values[i] = t.value(c, o)
-				records[i] = Committed{ID: t.id, At: o.At, Value: &values[i]}
-				t.record(&records[i])
+				values[i] = t.newOffsetValue(c, o)
+				records[i] = OffsetCommitRecord{ID: t.id, Partition: o.Partition, Value: &values[i]}
+				t.appendRecord(&records[i])
 			}
 		}
 		t.reply(to, codes)
 	})
 }
 
-func (t *turn) value(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
+func (t *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
 	v := kmsg.NewOffsetCommitValue()
 	v.Version = offsetValueVersion
 	v.Offset, v.LeaderEpoch, v.Metadata, v.CommitTimestamp = int64(o.Next), int32(o.Epoch), o.Metadata, t.now.UnixMilli()
 	if o.Timestamp > 0 {
 		// An offset with a future timestamp would look newer than the deletion of its topic and
-		// survive it; see sweepOffsets.
+		// survive it; see deleteExpiredOffsets.
 		v.CommitTimestamp = min(v.CommitTimestamp, int64(o.Timestamp))
 	}
 	if c.Retention >= 0 {
@@ -163,10 +163,12 @@ func (t *turn) value(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
 	return v
 }
 
-// mayCommit takes a commit for a sign of life. Which offsets there are makes no difference.
-func (c *classic) mayCommit(t *turn, of *Commit) moldau.Code { return t.round().checkCommit(of) }
+// validateCommit takes a commit for a sign of life. Which offsets there are makes no difference.
+func (c *classicGroup) validateCommit(t *groupOp, commit *Commit) moldau.Code {
+	return t.classicOp().checkCommit(commit)
+}
 
-func (t round) checkCommit(c *Commit) moldau.Code {
+func (t classicOp) checkCommit(c *Commit) moldau.Code {
 	if !t.group.exists() {
 		switch {
 		case c.Generation < 0:
@@ -176,8 +178,8 @@ func (t round) checkCommit(c *Commit) moldau.Code {
 		}
 		return moldau.IllegalGeneration
 	}
-	if c.Within {
-		return t.checkCommitWithin(c)
+	if c.Transactional {
+		return t.checkTxnCommit(c)
 	}
 	if c.Generation < 0 && t.state == Empty {
 		return moldau.None
@@ -185,7 +187,7 @@ func (t round) checkCommit(c *Commit) moldau.Code {
 	if c.Generation < 0 && c.Member == "" && c.Instance == nil {
 		return moldau.UnknownMemberID // only members commit for a group that has some
 	}
-	m, code := t.check(c.Member, c.Instance)
+	m, code := t.validateMember(c.Member, c.Instance)
 	switch {
 	case code != moldau.None:
 		return code
@@ -194,7 +196,7 @@ func (t round) checkCommit(c *Commit) moldau.Code {
 	case t.state == Completing:
 		return moldau.RebalanceInProgress
 	}
-	m.alive(t.now)
+	m.renewSession(t.now)
 	return moldau.None
 }
 
@@ -209,8 +211,8 @@ type Fetch struct {
 	Epoch  int32
 }
 
-// Fetched is the reply to a Fetch: a code for all, or an Offset and a code for each partition, Next -1 where there is none.
-type Fetched struct {
+// FetchResult is the reply to a Fetch: a code for all, or an Offset and a code for each partition, Next -1 where there is none.
+type FetchResult struct {
 	Code       moldau.Code
 	Partitions []moldau.TopicPartition
 	Offsets    []Offset
@@ -219,19 +221,19 @@ type Fetched struct {
 
 // FetchOffsets is OffsetFetch for one group. A group that is not there has committed nothing.
 func (s *Groups) FetchOffsets(now time.Time, to rsm.Ticket, f *Fetch) Output {
-	return s.step(s.find(f.Group), now, func(t *turn) {
-		if code := t.membership().mayFetch(f); code != moldau.None {
-			t.reply(to, Fetched{Code: code})
+	return s.runOp(s.getOrNew(f.Group), now, func(t *groupOp) {
+		if code := t.membership().validateFetch(f); code != moldau.None {
+			t.reply(to, FetchResult{Code: code})
 			return
 		}
-		r := Fetched{Partitions: f.Partitions}
+		r := FetchResult{Partitions: f.Partitions}
 		if f.All {
-			r.Partitions = t.offsets.sorted()
+			r.Partitions = t.offsets.committedPartitions()
 		}
-		for _, at := range r.Partitions {
-			o, ok := t.offsets.byPartition[at]
+		for _, tp := range r.Partitions {
+			o, ok := t.offsets.byPartition[tp]
 			code := moldau.None
-			if f.Stable && t.offsets.unstable(at) {
+			if f.Stable && t.offsets.hasPending(tp) {
 				ok, code = false, moldau.UnstableOffsetCommit
 			}
 			if !ok {
@@ -243,8 +245,8 @@ func (s *Groups) FetchOffsets(now time.Time, to rsm.Ticket, f *Fetch) Output {
 	})
 }
 
-// Deleted is the reply to DeleteOffsets: one code for all, or one for each partition.
-type Deleted struct {
+// DeleteOffsetsResult is the reply to DeleteOffsets: one code for all, or one for each partition.
+type DeleteOffsetsResult struct {
 	Code  moldau.Code
 	Codes []moldau.Code
 }
@@ -252,38 +254,38 @@ type Deleted struct {
 // DeleteOffsets is OffsetDelete for one group. Offsets in topics that members subscribe to stay; where it cannot be told what
 // they subscribe to, all do.
 func (s *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partitions []moldau.TopicPartition) Output {
-	return s.step(s.find(id), now, func(t *turn) {
-		subscribed, all := t.membership().subscribed()
-		_, protocol := t.membership().kind()
+	return s.runOp(s.getOrNew(id), now, func(t *groupOp) {
+		subscribed, all := t.membership().subscribedTopics()
+		_, protocol := t.membership().types()
 		switch {
 		case !t.exists():
-			t.reply(to, Deleted{Code: moldau.GroupIDNotFound})
+			t.reply(to, DeleteOffsetsResult{Code: moldau.GroupIDNotFound})
 			return
-		case t.membership().condition() == Empty:
+		case t.membership().groupState() == Empty:
 			subscribed, all = nil, true
-		case protocol != consumerType:
-			t.reply(to, Deleted{Code: moldau.NonEmptyGroup})
+		case protocol != consumerProtocolType:
+			t.reply(to, DeleteOffsetsResult{Code: moldau.NonEmptyGroup})
 			return
 		}
-		t.out.Loose = true
-		codes, gone := make([]moldau.Code, len(partitions)), map[moldau.TopicPartition]bool{}
-		for i, at := range partitions {
-			if _, known := t.offsets.byPartition[at]; !all || slices.Contains(subscribed, at.Topic) {
+		t.out.NonAtomic = true
+		codes, deleted := make([]moldau.Code, len(partitions)), map[moldau.TopicPartition]bool{}
+		for i, tp := range partitions {
+			if _, known := t.offsets.byPartition[tp]; !all || slices.Contains(subscribed, tp.Topic) {
 				codes[i] = moldau.GroupSubscribedToTopic
-			} else if !gone[at] && (known || t.offsets.unstable(at)) {
-				gone[at] = true
-				t.record(&Committed{ID: t.id, At: at})
+			} else if !deleted[tp] && (known || t.offsets.hasPending(tp)) {
+				deleted[tp] = true
+				t.appendRecord(&OffsetCommitRecord{ID: t.id, Partition: tp})
 			}
 		}
-		t.reply(to, Deleted{Codes: codes})
+		t.reply(to, DeleteOffsetsResult{Codes: codes})
 	})
 }
 
-// consumerType is the protocol type of consumers; others have subscriptions that mean nothing here.
-const consumerType = "consumer"
+// consumerProtocolType is the protocol type of consumers; others have subscriptions that mean nothing here.
+const consumerProtocolType = "consumer"
 
-func (c *classic) subscribed() (topics []string, all bool) {
-	all = c.protocolType == consumerType
+func (c *classicGroup) subscribedTopics() (topics []string, all bool) {
+	all = c.protocolType == consumerProtocolType
 	for _, m := range c.members {
 		for _, p := range m.protocols {
 			var s kmsg.ConsumerMemberMetadata
@@ -298,8 +300,8 @@ func (c *classic) subscribed() (topics []string, all bool) {
 	return slices.Compact(topics), all
 }
 
-func (c *classic) usage(emptied time.Time) func(topic string) (since time.Time, unused bool) {
-	subscribed, known := c.subscribed()
+func (c *classicGroup) topicUsage(emptied time.Time) func(topic string) (since time.Time, unused bool) {
+	subscribed, known := c.subscribedTopics()
 	return func(topic string) (time.Time, bool) {
 		switch {
 		case c.protocolType == "": // nobody ever joined
@@ -311,18 +313,18 @@ func (c *classic) usage(emptied time.Time) func(topic string) (since time.Time, 
 	}
 }
 
-// expiry returns a function that tells when an offset of the group is not kept any longer; false while it is needed (G-8).
-func (g *group) expiry(retention time.Duration) func(moldau.TopicPartition, Offset) (time.Time, bool) {
-	usage := g.membership().usage(g.since)
-	return func(at moldau.TopicPartition, o Offset) (time.Time, bool) {
-		if g.offsets.unstable(at) { // what an open transaction has to say of it comes first
+// expiryFunc returns a function that tells when an offset of the group is not kept any longer; false while it is needed (G-8).
+func (g *group) expiryFunc(retention time.Duration) func(moldau.TopicPartition, Offset) (time.Time, bool) {
+	usage := g.membership().topicUsage(g.emptySince)
+	return func(tp moldau.TopicPartition, o Offset) (time.Time, bool) {
+		if g.offsets.hasPending(tp) { // what an open transaction has to say of it comes first
 			return time.Time{}, false
 		}
 		if !o.Expires.IsZero() {
 			return o.Expires, true
 		}
-		since, unused := usage(at.Topic)
-		return later(since, o.At).Add(retention), unused
+		since, unused := usage(tp.Topic)
+		return later(since, o.CommitTime).Add(retention), unused
 	}
 }
 
@@ -333,62 +335,62 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// hollow reports whether there is a record of the group, and nobody in it.
-func (g *group) hollow() bool {
+// isPersistedAndEmpty reports whether there is a record of the group, and nobody in it.
+func (g *group) isPersistedAndEmpty() bool {
 	m := g.membership()
-	return m.condition() == Empty && m.stands()
+	return m.groupState() == Empty && m.isPersisted()
 }
 
-// offsetExpiry is the earliest time at which an offset of the group, or the group itself, is not needed any longer.
-func (g *group) offsetExpiry(retention time.Duration) (first time.Time, ok bool) {
-	if !g.offsets.any() && g.hollow() {
-		return g.since, true
+// earliestExpiry is the earliest time at which an offset of the group, or the group itself, is not needed any longer.
+func (g *group) earliestExpiry(retention time.Duration) (first time.Time, ok bool) {
+	if !g.offsets.hasAny() && g.isPersistedAndEmpty() {
+		return g.emptySince, true
 	}
-	expires := g.expiry(retention)
-	for at, o := range g.offsets.byPartition { // order does not matter: the earliest is looked for
-		if e, is := expires(at, o); is && (!ok || e.Before(first)) {
+	expires := g.expiryFunc(retention)
+	for tp, o := range g.offsets.byPartition { // order does not matter: the earliest is looked for
+		if e, canExpire := expires(tp, o); canExpire && (!ok || e.Before(first)) {
 			first, ok = e, true
 		}
 	}
 	return first, ok
 }
 
-// sweepOffsets forgets the offsets that are not needed any longer or whose topic is gone, and the group with the last of
+// deleteExpiredOffsets forgets the offsets that are not needed any longer or whose topic is gone, and the group with the last of
 // them.
-func (t *turn) sweepOffsets() {
-	expires := t.expiry(t.cfg.OffsetRetention)
-	all := t.offsets.all()
-	left := len(all)
-	for _, at := range all {
-		e, is := expires(at, t.offsets.byPartition[at])
-		deleted, lost := t.lost[at.Topic]
-		if is && !t.now.Before(e) || lost && !t.offsets.latest(at).After(deleted) {
-			t.record(&Committed{ID: t.id, At: at})
-			left--
+func (t *groupOp) deleteExpiredOffsets() {
+	expires := t.expiryFunc(t.cfg.OffsetRetention)
+	all := t.offsets.allPartitions()
+	remaining := len(all)
+	for _, tp := range all {
+		e, canExpire := expires(tp, t.offsets.byPartition[tp])
+		deletedAt, topicDeleted := t.deletedTopics[tp.Topic]
+		if canExpire && !t.now.Before(e) || topicDeleted && !t.offsets.lastCommitTime(tp).After(deletedAt) {
+			t.appendRecord(&OffsetCommitRecord{ID: t.id, Partition: tp})
+			remaining--
 		}
 	}
-	t.lost = nil
-	if left == 0 && t.hollow() && len(t.classic.promised) == 0 {
-		t.membership().end(t)
+	t.deletedTopics = nil
+	if remaining == 0 && t.isPersistedAndEmpty() && len(t.classicGroup.pendingMembers) == 0 {
+		t.membership().writeTombstones(t)
 	}
 }
 
-// ForgetTopic notes that a topic was deleted: the offsets in it from before go, group by group, with the ticks that follow. Another topic
+// OnTopicDeleted notes that a topic was deleted: the offsets in it from before go, group by group, with the ticks that follow. Another topic
 // may have its name by now. The reply is moldau.None.
-func (s *Groups) ForgetTopic(now time.Time, to rsm.Ticket, topic string, deleted time.Time) Output {
+func (s *Groups) OnTopicDeleted(now time.Time, to rsm.Ticket, topic string, deleted time.Time) Output {
 	for _, g := range s.sorted() {
-		if g.offsets.in(topic) {
-			s.lose(g, topic, deleted, now)
+		if g.offsets.hasTopic(topic) {
+			s.scheduleTopicCleanup(g, topic, deleted, now)
 		}
 	}
 	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: moldau.None}}}
 }
 
-// lose has a group forget its offsets in a topic with the next tick.
-func (s *Groups) lose(g *group, topic string, deleted, now time.Time) {
-	if g.lost == nil {
-		g.lost = map[string]time.Time{}
+// scheduleTopicCleanup has a group forget its offsets in a topic with the next tick.
+func (s *Groups) scheduleTopicCleanup(g *group, topic string, deleted, now time.Time) {
+	if g.deletedTopics == nil {
+		g.deletedTopics = map[string]time.Time{}
 	}
-	g.lost[topic], g.sweepAt = deleted, now
-	s.wakeups.Schedule(g)
+	g.deletedTopics[topic], g.sweepAt = deleted, now
+	s.timers.Schedule(g)
 }

@@ -19,31 +19,31 @@ type Record interface {
 	rsm.Record // as Kafka writes it (C-2)
 }
 
-// Stored is a generation of a classic group with its members, or without any; a nil Value ends the group.
-type Stored struct {
+// GroupMetadataRecord is a generation of a classic group with its members, or without any; a nil Value ends the group.
+type GroupMetadataRecord struct {
 	ID    string
 	Value *kmsg.GroupMetadataValue
 }
 
-// Kept is something of a group of consumers, or of a member of it or an expression, by the name of these; a nil Value forgets it.
-type Kept struct {
+// ConsumerGroupRecord is something of a group of consumers, or of a member of it or an expression, by the name of these; a nil Value forgets it.
+type ConsumerGroupRecord struct {
 	ID    string
 	Kind  schema.GroupKind
 	Name  string
 	Value schema.GroupValue
 }
 
-// Committed is an offset that a group has committed; a nil Value forgets it.
-type Committed struct {
-	ID    string
-	At    moldau.TopicPartition
-	Value *kmsg.OffsetCommitValue
-	// Within is whose transaction it belongs to, with whose end it comes to count; nil: it counts at once.
-	Within *rsm.Producer
+// OffsetCommitRecord is an offset that a group has committed; a nil Value forgets it.
+type OffsetCommitRecord struct {
+	ID        string
+	Partition moldau.TopicPartition
+	Value     *kmsg.OffsetCommitValue
+	// TxnProducer is whose transaction it belongs to, with whose end it comes to count; nil: it counts at once.
+	TxnProducer *rsm.Producer
 }
 
-// Ended is the end of a transaction of a producer. It has no key and value: it is the log's own.
-type Ended struct {
+// TxnMarker is the end of a transaction of a producer. It has no key and value: it is the log's own.
+type TxnMarker struct {
 	Producer rsm.Producer
 	Commit   bool
 }
@@ -57,49 +57,49 @@ const (
 	groupValueVersion   = 3
 )
 
-// TextMax is the longest text that a key, or a value of a classic group, can hold. Longer ones would be cut off without a word, and whoever
+// StringBytesMax is the longest text that a key, or a value of a classic group, can hold. Longer ones would be cut off without a word, and whoever
 // loads the log could not read it.
-const TextMax = 1<<15 - 1
+const StringBytesMax = 1<<15 - 1
 
 // Group implements Record.
-func (s *Stored) Group() string { return s.ID }
+func (s *GroupMetadataRecord) Group() string { return s.ID }
 
 // Group implements Record.
-func (k *Kept) Group() string { return k.ID }
+func (k *ConsumerGroupRecord) Group() string { return k.ID }
 
 // Group implements Record.
-func (c *Committed) Group() string { return c.ID }
+func (c *OffsetCommitRecord) Group() string { return c.ID }
 
 // Group implements Record: it concerns all in which the transaction has offsets.
-func (e *Ended) Group() string { return "" }
+func (e *TxnMarker) Group() string { return "" }
 
 // AppendKey implements rsm.Record.
-func (e *Ended) AppendKey(dst []byte) []byte { return dst }
+func (e *TxnMarker) AppendKey(dst []byte) []byte { return dst }
 
 // AppendValue implements rsm.Record.
-func (e *Ended) AppendValue(dst []byte) []byte { return dst }
+func (e *TxnMarker) AppendValue(dst []byte) []byte { return dst }
 
-// Within makes r part of the transaction of by.
-func Within(r Record, by rsm.Producer) Record {
-	if c, ok := r.(*Committed); ok {
-		within := *c
-		within.Within = &by
-		return &within
+// InTransaction makes r part of the transaction of by.
+func InTransaction(r Record, producer rsm.Producer) Record {
+	if c, ok := r.(*OffsetCommitRecord); ok {
+		txnRecord := *c
+		txnRecord.TxnProducer = &producer
+		return &txnRecord
 	}
 	return r
 }
 
-// Marker is the end of the transaction of by.
-func Marker(by rsm.Producer, commit bool) Record { return &Ended{by, commit} }
+// NewTxnMarker is the end of the transaction of by.
+func NewTxnMarker(producer rsm.Producer, commit bool) Record { return &TxnMarker{producer, commit} }
 
 // AppendKey implements rsm.Record.
-func (s *Stored) AppendKey(dst []byte) []byte {
+func (s *GroupMetadataRecord) AppendKey(dst []byte) []byte {
 	k := kmsg.GroupMetadataKey{Version: groupKeyVersion, Group: s.ID}
 	return k.AppendTo(dst)
 }
 
 // AppendValue implements rsm.Record.
-func (s *Stored) AppendValue(dst []byte) []byte {
+func (s *GroupMetadataRecord) AppendValue(dst []byte) []byte {
 	if s.Value == nil {
 		return dst
 	}
@@ -107,10 +107,12 @@ func (s *Stored) AppendValue(dst []byte) []byte {
 }
 
 // AppendKey implements rsm.Record.
-func (k *Kept) AppendKey(dst []byte) []byte { return schema.AppendGroupKey(dst, k.Kind, k.ID, k.Name) }
+func (k *ConsumerGroupRecord) AppendKey(dst []byte) []byte {
+	return schema.AppendGroupKey(dst, k.Kind, k.ID, k.Name)
+}
 
 // AppendValue implements rsm.Record.
-func (k *Kept) AppendValue(dst []byte) []byte {
+func (k *ConsumerGroupRecord) AppendValue(dst []byte) []byte {
 	if k.Value == nil {
 		return dst
 	}
@@ -118,13 +120,13 @@ func (k *Kept) AppendValue(dst []byte) []byte {
 }
 
 // AppendKey implements rsm.Record.
-func (c *Committed) AppendKey(dst []byte) []byte {
-	k := kmsg.OffsetCommitKey{Version: offsetKeyVersion, Group: c.ID, Topic: c.At.Topic, Partition: c.At.Partition}
+func (c *OffsetCommitRecord) AppendKey(dst []byte) []byte {
+	k := kmsg.OffsetCommitKey{Version: offsetKeyVersion, Group: c.ID, Topic: c.Partition.Topic, Partition: c.Partition.Partition}
 	return k.AppendTo(dst)
 }
 
 // AppendValue implements rsm.Record.
-func (c *Committed) AppendValue(dst []byte) []byte {
+func (c *OffsetCommitRecord) AppendValue(dst []byte) []byte {
 	if c.Value == nil {
 		return dst
 	}
@@ -140,21 +142,21 @@ func Decode(key, value []byte) (r Record, known bool, err error) {
 	}
 	switch binary.BigEndian.Uint16(key) {
 	case 0, offsetKeyVersion:
-		r, err = decodeCommitted(key, value)
+		r, err = decodeOffsetCommit(key, value)
 	case groupKeyVersion:
-		r, err = decodeStored(key, value)
+		r, err = decodeGroupMetadata(key, value)
 	default:
-		return decodeKept(key, value)
+		return decodeConsumerGroupRecord(key, value)
 	}
 	return r, err == nil, err
 }
 
-func decodeKept(key, value []byte) (Record, bool, error) {
+func decodeConsumerGroupRecord(key, value []byte) (Record, bool, error) {
 	kind, group, name, known, err := schema.DecodeGroupKey(key)
 	if err != nil || !known {
 		return nil, false, err
 	}
-	k := &Kept{ID: group, Kind: kind, Name: name}
+	k := &ConsumerGroupRecord{ID: group, Kind: kind, Name: name}
 	if value != nil {
 		if k.Value, err = schema.DecodeGroupValue(kind, value); err != nil {
 			return nil, false, fmt.Errorf("group %q, %q: %w", group, name, err)
@@ -163,28 +165,28 @@ func decodeKept(key, value []byte) (Record, bool, error) {
 	return k, true, nil
 }
 
-func decodeCommitted(key, value []byte) (Record, error) {
+func decodeOffsetCommit(key, value []byte) (Record, error) {
 	var k kmsg.OffsetCommitKey
 	if err := k.ReadFrom(key); err != nil {
 		return nil, fmt.Errorf("key of a committed offset: %w", err)
 	}
-	c := &Committed{ID: k.Group, At: moldau.TopicPartition{Topic: k.Topic, Partition: k.Partition}}
+	c := &OffsetCommitRecord{ID: k.Group, Partition: moldau.TopicPartition{Topic: k.Topic, Partition: k.Partition}}
 	if value == nil {
 		return c, nil
 	}
 	c.Value = new(kmsg.OffsetCommitValue)
 	if err := c.Value.ReadFrom(value); err != nil {
-		return nil, fmt.Errorf("offset of group %q for %v: %w", c.ID, c.At, err)
+		return nil, fmt.Errorf("offset of group %q for %v: %w", c.ID, c.Partition, err)
 	}
 	return c, nil
 }
 
-func decodeStored(key, value []byte) (Record, error) {
+func decodeGroupMetadata(key, value []byte) (Record, error) {
 	var k kmsg.GroupMetadataKey
 	if err := k.ReadFrom(key); err != nil {
 		return nil, fmt.Errorf("key of a group: %w", err)
 	}
-	s := &Stored{ID: k.Group}
+	s := &GroupMetadataRecord{ID: k.Group}
 	if value == nil {
 		return s, nil
 	}

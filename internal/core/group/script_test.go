@@ -50,8 +50,8 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts in testdata pr
 // (KAFKA-19233) in consumer_static.txt.
 func TestScripts(t *testing.T) {
 	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
-		s := newStage(t)
-		t.Cleanup(s.checkTold)
+		s := newHarness(t)
+		t.Cleanup(s.checkResponsesUnchanged)
 		return func(commands []string) string {
 			var out strings.Builder
 			for _, c := range commands {
@@ -62,62 +62,62 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// stage is a machine and its log.
-type stage struct {
-	t       rapid.TB
-	cfg     config.Groups
-	m       *Groups
-	log     []Record
-	keys    []string // of the records in log; a marker has none
-	now     time.Time
-	tickets rsm.Ticket
-	ids     int
-	journal []Rebalance
-	by      *rsm.Producer // whose transaction the command's records belong to
-	cluster *metadata.Image
-	pace    config.Group
-	rarely  int // compare after each so many steps only; 0: after each
-	steps   int
-	told    map[kmsg.Response][]byte // answers, as they were when they were told
+// harness is a machine and its log.
+type harness struct {
+	t             rapid.TB
+	cfg           config.Groups
+	m             *Groups
+	log           []Record
+	keys          []string // of the records in log; a marker has none
+	now           time.Time
+	tickets       rsm.Ticket
+	ids           int
+	journal       []Rebalance
+	txnProducer   *rsm.Producer // whose transaction the command's records belong to
+	cluster       *metadata.Image
+	groupConfig   config.Group
+	compareEvery  int // compare after each so many steps only; 0: after each
+	steps         int
+	sentResponses map[kmsg.Response][]byte // answers, as they were when they were told
 }
 
-func newStage(t rapid.TB) *stage {
-	s := &stage{t: t, told: map[kmsg.Response][]byte{}, now: time.Unix(1_000_000, 0), cfg: config.Groups{
+func newHarness(t rapid.TB) *harness {
+	s := &harness{t: t, sentResponses: map[kmsg.Response][]byte{}, now: time.Unix(1_000_000, 0), cfg: config.Groups{
 		SessionTimeoutMin: 6 * time.Second, SessionTimeoutMax: 30 * time.Minute, InitialDelay: 3 * time.Second, MembersMax: 100,
 		OffsetMetadataBytesMax: 20, OffsetRetention: time.Hour, OffsetRetentionCheck: 10 * time.Minute,
 	}}
 	s.cluster = metadata.Empty()
-	s.pace = config.Group{SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second}
+	s.groupConfig = config.Group{SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second}
 	s.cfg.Consumers = config.Consumers{
-		Assignors: []string{uniformAssignor, rangeAssignor}, MembersMax: 100, Upgrade: true, Downgrade: true, ExpressionRefresh: 10 * time.Minute,
+		Assignors: []string{uniformAssignor, rangeAssignor}, MembersMax: 100, Upgrade: true, Downgrade: true, RegexRefreshInterval: 10 * time.Minute,
 	}
-	s.m = New(s.cfg, s.paceOf)
+	s.m = New(s.cfg, s.lookupConfig)
 	s.m.Loaded(s.now)
 	return s
 }
 
-func (s *stage) paceOf(*metadata.Image, string) config.Group { return s.pace }
+func (s *harness) lookupConfig(*metadata.Image, string) config.Group { return s.groupConfig }
 
-// words takes a command apart: positional words, and those with an equals sign that are keys of it.
-type words struct {
-	t    rapid.TB
-	list []string
-	keys map[string]string
+// commandArgs takes a command apart: positional words, and those with an equals sign that are keys of it.
+type commandArgs struct {
+	t          rapid.TB
+	positional []string
+	keys       map[string]string
 }
 
-func (s *stage) parse(command string, keys ...string) words {
-	w := words{t: s.t, keys: map[string]string{}}
+func (s *harness) parse(command string, keys ...string) commandArgs {
+	w := commandArgs{t: s.t, keys: map[string]string{}}
 	for _, word := range strings.Fields(command) {
 		if k, v, ok := strings.Cut(word, "="); ok && slices.Contains(keys, k) {
 			w.keys[k] = v
 		} else {
-			w.list = append(w.list, word)
+			w.positional = append(w.positional, word)
 		}
 	}
 	return w
 }
 
-func (w words) number(text string) int64 {
+func (w commandArgs) number(text string) int64 {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
 		w.t.Fatal(err)
@@ -125,25 +125,25 @@ func (w words) number(text string) int64 {
 	return n
 }
 
-func (w words) int(key string, otherwise int64) int64 {
+func (w commandArgs) int(key string, fallback int64) int64 {
 	if text, ok := w.keys[key]; ok {
 		return w.number(text)
 	}
-	return otherwise
+	return fallback
 }
 
-func (w words) millis(key string, otherwise time.Duration) int32 {
+func (w commandArgs) millis(key string, fallback time.Duration) int32 {
 	if text, ok := w.keys[key]; ok {
 		d, err := time.ParseDuration(text)
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		otherwise = d
+		fallback = d
 	}
-	return int32(otherwise.Milliseconds())
+	return int32(fallback.Milliseconds())
 }
 
-func (w words) instance() *string {
+func (w commandArgs) instance() *string {
 	if as, ok := w.keys["as"]; ok {
 		return &as
 	}
@@ -157,7 +157,7 @@ func memberID(word string) string {
 	return word
 }
 
-func (w words) partition(text string) moldau.TopicPartition {
+func (w commandArgs) partition(text string) moldau.TopicPartition {
 	at, err := moldau.ParseTopicPartition(text)
 	if err != nil {
 		w.t.Fatal(err)
@@ -165,64 +165,64 @@ func (w words) partition(text string) moldau.TopicPartition {
 	return at
 }
 
-func (s *stage) run(command string) string {
+func (s *harness) run(command string) string {
 	w := s.parse(command, "topics", "like", "has", "assignor", "pause", "policy", "as", "client", "v", "session", "rebalance", "type", "keep", "delay", "size", "retention", "check", "by", "stable", "member", "epoch", "ago", "slow", "asof")
-	name := w.list[0]
+	name := w.positional[0]
 	switch name {
 	case "set":
 		s.set(w)
 		return ""
 	case "wait":
-		return s.wait(w.list[1])
+		return s.wait(w.positional[1])
 	case "journal":
-		return s.tellJournal(w.list[1])
+		return s.formatJournal(w.positional[1])
 	case "reload":
-		s.m = s.loaded()
+		s.m = s.loadAll()
 		return ""
 	case "topic":
-		s.topic(w.list[1], int(w.number(w.list[2])))
+		s.setTopic(w.positional[1], int(w.number(w.positional[2])))
 		return ""
 	case "end":
-		e := &Ended{Producer: rsm.Producer{ID: moldau.ProducerID(w.number(w.list[1]))}, Commit: w.list[2] == "commit"}
+		e := &TxnMarker{Producer: rsm.Producer{ID: moldau.ProducerID(w.number(w.positional[1]))}, Commit: w.positional[2] == "commit"}
 		s.replay(e, e)
-		s.compare()
+		s.checkReload()
 		return ""
 	}
-	if s.by = nil; w.keys["by"] != "" {
-		s.by = &rsm.Producer{ID: moldau.ProducerID(w.int("by", 0))}
+	if s.txnProducer = nil; w.keys["by"] != "" {
+		s.txnProducer = &rsm.Producer{ID: moldau.ProducerID(w.int("by", 0))}
 	}
 	s.tickets++
-	return fmt.Sprintf("%d %s\n", s.tickets, name) + s.take(s.request(w, s.tickets))
+	return fmt.Sprintf("%d %s\n", s.tickets, name) + s.applyOutput(s.request(w, s.tickets))
 }
 
-func (s *stage) set(w words) {
+func (s *harness) set(w commandArgs) {
 	duration := func(key string, into *time.Duration) { *into = time.Duration(w.millis(key, *into)) * time.Millisecond }
 	duration("delay", &s.cfg.InitialDelay)
 	duration("retention", &s.cfg.OffsetRetention)
 	duration("check", &s.cfg.OffsetRetentionCheck)
-	duration("pause", &s.pace.AssignmentInterval)
+	duration("pause", &s.groupConfig.AssignmentInterval)
 	if policy, ok := w.keys["policy"]; ok {
 		s.cfg.Consumers.Upgrade, s.cfg.Consumers.Downgrade = policy == "both", policy == "both"
 	}
 	s.cfg.MembersMax = int(w.int("size", int64(s.cfg.MembersMax)))
-	s.m = s.loaded()
+	s.m = s.loadAll()
 }
 
-func (s *stage) request(w words, to rsm.Ticket) Output {
-	s.m.See(s.now, s.cluster)
-	switch group := w.list[min(1, len(w.list)-1)]; w.list[0] {
+func (s *harness) request(w commandArgs, to rsm.Ticket) Output {
+	s.m.OnMetadataUpdate(s.now, s.cluster)
+	switch group := w.positional[min(1, len(w.positional)-1)]; w.positional[0] {
 	case "join":
 		return s.join(w, to)
 	case "resolved":
-		r := s.match(w.list[2])
+		r := s.resolveRegex(w.positional[2])
 		if asOf := w.keys["asof"]; asOf != "" { // the result of another metadata image
 			r.AsOf, r.Topics = moldau.Offset(w.number(asOf)), strings.Split(w.keys["topics"], ",")
 		}
 		return s.m.UpdateRegex(s.now, to, group, r)
 	case "sync":
 		req := kmsg.NewPtrSyncGroupRequest()
-		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.list[2], int32(w.number(w.list[3])), w.instance()
-		for _, word := range w.list[4:] {
+		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.positional[2], int32(w.number(w.positional[3])), w.instance()
+		for _, word := range w.positional[4:] {
 			m, a, _ := strings.Cut(word, "=")
 			req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: m, MemberAssignment: w.assignment(a)})
 		}
@@ -232,56 +232,56 @@ func (s *stage) request(w words, to rsm.Ticket) Output {
 		return Output{After: noOffset}
 	case "heartbeat":
 		req := kmsg.NewPtrHeartbeatRequest()
-		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.list[2], int32(w.number(w.list[3])), w.instance()
+		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.positional[2], int32(w.number(w.positional[3])), w.instance()
 		return s.m.Heartbeat(s.now, to, req)
 	case "leave":
 		req := kmsg.NewPtrLeaveGroupRequest()
 		req.Version, req.Group = 5, group
-		req.Members = []kmsg.LeaveGroupRequestMember{{MemberID: memberID(w.list[2]), InstanceID: w.instance()}}
+		req.Members = []kmsg.LeaveGroupRequestMember{{MemberID: memberID(w.positional[2]), InstanceID: w.instance()}}
 		return s.m.Leave(s.now, to, req)
 	case "commit":
 		return s.commit(w, to)
 	case "fetch":
-		f := &Fetch{Group: group, All: len(w.list) == 2, Stable: w.keys["stable"] != "", Epoch: int32(w.int("epoch", -1))}
+		f := &Fetch{Group: group, All: len(w.positional) == 2, Stable: w.keys["stable"] != "", Epoch: int32(w.int("epoch", -1))}
 		if member, ok := w.keys["member"]; ok {
 			f.Member = &member
 		}
-		for _, word := range w.list[2:] {
+		for _, word := range w.positional[2:] {
 			f.Partitions = append(f.Partitions, w.partition(word))
 		}
 		return s.m.FetchOffsets(s.now, to, f)
 	case "forget":
 		var list []moldau.TopicPartition
-		for _, word := range w.list[2:] {
+		for _, word := range w.positional[2:] {
 			list = append(list, w.partition(word))
 		}
 		return s.m.DeleteOffsets(s.now, to, group, list)
 	case "drop":
-		return s.m.ForgetTopic(s.now, to, group, s.now.Add(-time.Duration(w.millis("ago", 0))*time.Millisecond))
+		return s.m.OnTopicDeleted(s.now, to, group, s.now.Add(-time.Duration(w.millis("ago", 0))*time.Millisecond))
 	case "describe":
 		return s.m.Describe(s.now, to, group, int16(w.int("v", 6)))
 	case "list":
-		return s.m.List(to, Filter{States: w.list[1:]})
+		return s.m.List(to, Filter{States: w.positional[1:]})
 	case "delete":
 		return s.m.Delete(s.now, to, group)
 	case "beat":
-		return s.beat(w, to)
+		return s.consumerHeartbeat(w, to)
 	case "look":
-		return s.m.DescribeConsumers(s.now, to, group)
+		return s.m.DescribeConsumerGroup(s.now, to, group)
 	}
-	s.t.Fatalf("no command %q", w.list)
+	s.t.Fatalf("no command %q", w.positional)
 	return Output{}
 }
 
-func (s *stage) join(w words, to rsm.Ticket) Output {
+func (s *harness) join(w commandArgs, to rsm.Ticket) Output {
 	req := kmsg.NewPtrJoinGroupRequest()
-	req.Version, req.Group, req.MemberID, req.InstanceID = int16(w.int("v", 9)), w.list[1], memberID(w.list[2]), w.instance()
+	req.Version, req.Group, req.MemberID, req.InstanceID = int16(w.int("v", 9)), w.positional[1], memberID(w.positional[2]), w.instance()
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = w.millis("session", 10*time.Second), w.millis("rebalance", time.Minute)
 	req.ProtocolType = "consumer"
 	if kind, ok := w.keys["type"]; ok {
 		req.ProtocolType = kind
 	}
-	for _, word := range w.list[3:] {
+	for _, word := range w.positional[3:] {
 		name, metadata, _ := strings.Cut(word, ":")
 		req.Protocols = append(req.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: w.subscription(metadata)})
 	}
@@ -293,25 +293,25 @@ func (s *stage) join(w words, to rsm.Ticket) Output {
 	return s.m.Join(s.now, to, Client{client, "/host"}, req, strconv.Itoa(s.ids))
 }
 
-func (s *stage) commit(w words, to rsm.Ticket) Output {
+func (s *harness) commit(w commandArgs, to rsm.Ticket) Output {
 	version := int64(9) // of OffsetCommit
-	if s.by != nil {
+	if s.txnProducer != nil {
 		version = 5 // of TxnOffsetCommit
 	}
-	c := &Commit{Group: w.list[1], Member: memberID(w.list[2]), Generation: int32(w.number(w.list[3])), Version: int16(w.int("v", version)), Retention: -1, Within: s.by != nil}
+	c := &Commit{Group: w.positional[1], Member: memberID(w.positional[2]), Generation: int32(w.number(w.positional[3])), Version: int16(w.int("v", version)), Retention: -1, Transactional: s.txnProducer != nil}
 	if _, ok := w.keys["keep"]; ok {
 		c.Retention = time.Duration(w.millis("keep", 0)) * time.Millisecond
 	}
-	for _, word := range w.list[4:] {
+	for _, word := range w.positional[4:] {
 		at, position, _ := strings.Cut(word, "=")
 		next, metadata, _ := strings.Cut(position, "/")
-		c.Offsets = append(c.Offsets, CommitOffset{At: w.partition(at), Topic: s.topicID(w.partition(at).Topic), Next: moldau.Offset(w.number(next)), Epoch: 7, Metadata: metadata})
+		c.Offsets = append(c.Offsets, CommitOffset{Partition: w.partition(at), Topic: s.topicID(w.partition(at).Topic), Next: moldau.Offset(w.number(next)), Epoch: 7, Metadata: metadata})
 	}
 	return s.m.CommitOffsets(s.now, to, c)
 }
 
 // wait lets time pass up to each deadline in turn.
-func (s *stage) wait(text string) string {
+func (s *harness) wait(text string) string {
 	d, err := time.ParseDuration(text)
 	if err != nil {
 		s.t.Fatal(err)
@@ -327,26 +327,26 @@ func (s *stage) wait(text string) string {
 		if at.After(s.now) {
 			s.now = at
 		}
-		out.WriteString(s.take(s.m.Tick(s.now)))
+		out.WriteString(s.applyOutput(s.m.Tick(s.now)))
 	}
 	s.t.Fatal("something is due for ever")
 	return ""
 }
 
-// take does what a coordinator does: replay, then tell.
-func (s *stage) take(o Output) string {
+// applyOutput does what a coordinator does: replay, then tell.
+func (s *harness) applyOutput(o Output) string {
 	var out strings.Builder
 	for _, r := range o.Records {
 		key, value := rsm.Encode(r)
-		back, known, err := Decode(key, value)
+		decoded, known, err := Decode(key, value)
 		if err != nil || !known {
 			s.t.Fatalf("record %+v cannot be read back: %v", r, err)
 		}
-		if s.by != nil {
-			r, back = Within(r, *s.by), Within(back, *s.by)
+		if s.txnProducer != nil {
+			r, decoded = InTransaction(r, *s.txnProducer), InTransaction(decoded, *s.txnProducer)
 		}
-		s.replay(r, back)
-		out.WriteString("+ " + s.tellRecord(r) + "\n")
+		s.replay(r, decoded)
+		out.WriteString("+ " + s.formatRecord(r) + "\n")
 	}
 	if o.After >= moldau.Offset(len(s.log)) {
 		s.t.Errorf("replies wait for offset %d of a log of %d records", o.After, len(s.log))
@@ -359,39 +359,39 @@ func (s *stage) take(o Output) string {
 		s.journal = append(s.journal, e.(Rebalance))
 	}
 	for _, r := range o.Replies {
-		fmt.Fprintf(&out, "%d ← %s\n", r.To, s.tellReply(r.Response))
-		if answer, ok := r.Response.(kmsg.Response); ok {
-			answer.SetVersion(answer.MaxVersion())
-			s.told[answer] = answer.AppendTo(nil)
+		fmt.Fprintf(&out, "%d ← %s\n", r.To, s.formatReply(r.Response))
+		if response, ok := r.Response.(kmsg.Response); ok {
+			response.SetVersion(response.MaxVersion())
+			s.sentResponses[response] = response.AppendTo(nil)
 		}
 	}
-	s.compare()
+	s.checkReload()
 	return out.String()
 }
 
-// checkTold sees that no answer has changed with the group since it was told: another goroutine writes it to the client.
-func (s *stage) checkTold() {
-	for answer, told := range s.told {
-		if !bytes.Equal(answer.AppendTo(nil), told) {
-			s.t.Errorf("an answer has changed since it was told: %+v", answer)
+// checkResponsesUnchanged sees that no answer has changed with the group since it was told: another goroutine writes it to the client.
+func (s *harness) checkResponsesUnchanged() {
+	for response, encoded := range s.sentResponses {
+		if !bytes.Equal(response.AppendTo(nil), encoded) {
+			s.t.Errorf("an answer has changed since it was told: %+v", response)
 		}
 	}
 }
 
 // replay takes a record into the machine, and into the log as it would be read back.
-func (s *stage) replay(r, back Record) {
+func (s *harness) replay(r, decoded Record) {
 	s.m.Replay(moldau.Offset(len(s.log)), r)
-	s.log, s.keys = append(s.log, back), append(s.keys, string(back.AppendKey(nil)))
+	s.log, s.keys = append(s.log, decoded), append(s.keys, string(decoded.AppendKey(nil)))
 }
 
-// loaded is a machine that was loaded from the log.
-func (s *stage) loaded() *Groups { return s.load(func(int) bool { return true }) }
+// loadAll is a machine that was loaded from the log.
+func (s *harness) loadAll() *Groups { return s.load(func(int) bool { return true }) }
 
 // load loads a machine from those records of the log that were kept.
-func (s *stage) load(kept func(i int) bool) *Groups {
-	m := New(s.cfg, s.paceOf)
+func (s *harness) load(keep func(i int) bool) *Groups {
+	m := New(s.cfg, s.lookupConfig)
 	for i, r := range s.log {
-		if kept(i) {
+		if keep(i) {
 			m.Replay(moldau.Offset(i), r)
 		}
 	}
@@ -399,96 +399,100 @@ func (s *stage) load(kept func(i int) bool) *Groups {
 	return m
 }
 
-// compacted tells which records compaction keeps: of each key the newest that was not aborted, up to the first transaction that
+// survivesCompaction tells which records compaction keeps: of each key the newest that was not aborted, up to the first transaction that
 // is open, and all from there on (KAFKA-5247, KAFKA-14505).
-func (s *stage) compacted(i int) bool { return s.compactedTo(i, s.stable()) }
+func (s *harness) survivesCompaction(i int) bool {
+	return s.survivesCompactionTo(i, s.lastStableOffset())
+}
 
-// compactedTo is compacted where the cleaner came as far as end.
-func (s *stage) compactedTo(i, end int) bool {
+// survivesCompactionTo is compacted where the cleaner came as far as end.
+func (s *harness) survivesCompactionTo(i, end int) bool {
 	if i >= end {
 		return true
 	}
-	c, ok := s.log[i].(*Committed)
+	c, ok := s.log[i].(*OffsetCommitRecord)
 	if !ok {
 		return s.keys[i] == "" || !slices.Contains(s.keys[i+1:end], s.keys[i])
 	}
-	aborted := func(c *Committed, i int) bool { return c.Within != nil && !s.ending(c.Within.ID, i).Commit }
+	aborted := func(c *OffsetCommitRecord, i int) bool {
+		return c.TxnProducer != nil && !s.findMarker(c.TxnProducer.ID, i).Commit
+	}
 	for j, r := range s.log[i+1 : end] {
-		if later, ok := r.(*Committed); ok && later.ID == c.ID && later.At == c.At && !aborted(later, i+1+j) {
+		if later, ok := r.(*OffsetCommitRecord); ok && later.ID == c.ID && later.Partition == c.Partition && !aborted(later, i+1+j) {
 			return false
 		}
 	}
 	return !aborted(c, i)
 }
 
-// stable is the first record of a transaction that is open, or the end.
-func (s *stage) stable() int {
+// lastStableOffset is the first record of a transaction that is open, or the end.
+func (s *harness) lastStableOffset() int {
 	for i, r := range s.log {
-		if c, ok := r.(*Committed); ok && c.Within != nil && s.ending(c.Within.ID, i) == nil {
+		if c, ok := r.(*OffsetCommitRecord); ok && c.TxnProducer != nil && s.findMarker(c.TxnProducer.ID, i) == nil {
 			return i
 		}
 	}
 	return len(s.log)
 }
 
-// ending is the marker that ends the transaction of a record, or nil.
-func (s *stage) ending(id moldau.ProducerID, i int) *Ended {
+// findMarker is the marker that ends the transaction of a record, or nil.
+func (s *harness) findMarker(id moldau.ProducerID, i int) *TxnMarker {
 	for _, r := range s.log[i:] {
-		if e, ok := r.(*Ended); ok && e.Producer.ID == id {
+		if e, ok := r.(*TxnMarker); ok && e.Producer.ID == id {
 			return e
 		}
 	}
 	return nil
 }
 
-// compare sees that what the machine remembers is what a restart would find, also in a log that was compacted (O4).
-func (s *stage) compare() {
-	if s.steps++; s.rarely > 0 && s.steps%s.rarely != 0 {
+// checkReload sees that what the machine remembers is what a restart would find, also in a log that was compacted (O4).
+func (s *harness) checkReload() {
+	if s.steps++; s.compareEvery > 0 && s.steps%s.compareEvery != 0 {
 		return
 	}
-	s.compareWith(s.loaded())
-	s.compareWith(s.load(s.compacted))
-	s.compareWith(s.load(func(i int) bool { return s.compactedTo(i, s.stable()/2) }))
+	s.compareWith(s.loadAll())
+	s.compareWith(s.load(s.survivesCompaction))
+	s.compareWith(s.load(func(i int) bool { return s.survivesCompactionTo(i, s.lastStableOffset()/2) }))
 	s.compareWith(s.load(func(i int) bool { // and once tombstones are gone too
 		_, value := rsm.Encode(s.log[i])
-		return s.compacted(i) && (value != nil || i >= s.stable() || s.log[i].Group() == "")
+		return s.survivesCompaction(i) && (value != nil || i >= s.lastStableOffset() || s.log[i].Group() == "")
 	}))
-	s.compareWith(s.load(func(i int) bool { return i < s.stable()/2 || s.compacted(i) })) // a pass came to its end while the load was half way
+	s.compareWith(s.load(func(i int) bool { return i < s.lastStableOffset()/2 || s.survivesCompaction(i) })) // a pass came to its end while the load was half way
 }
 
-func (s *stage) compareWith(again *Groups) {
+func (s *harness) compareWith(reloaded *Groups) {
 	for _, g := range s.m.sorted() {
-		other := again.find(g.id)
-		agreed := g.classic.state == Stable || g.classic.state == Empty // a generation on which members still agree is not written down
-		if live, back := s.remembered(g, agreed), s.remembered(other, agreed); live != back {
-			s.t.Fatalf("group %s is\n%s\nand after a load\n%s", g.id, live, back)
+		other := reloaded.getOrNew(g.id)
+		persisted := g.classicGroup.state == Stable || g.classicGroup.state == Empty // a generation on which members still agree is not written down
+		if live, loaded := s.formatPersistentState(g, persisted), s.formatPersistentState(other, persisted); live != loaded {
+			s.t.Fatalf("group %s is\n%s\nand after a load\n%s", g.id, live, loaded)
 		}
 	}
-	for _, g := range again.sorted() {
+	for _, g := range reloaded.sorted() {
 		if s.m.byID[g.id] == nil {
 			s.t.Fatalf("group %s comes back with a load", g.id)
 		}
 	}
 }
 
-// remembered is what records say of a group: its offsets, and its generation.
-func (s *stage) remembered(g *group, generation bool) string {
+// formatPersistentState is what records say of a group: its offsets, and its generation.
+func (s *harness) formatPersistentState(g *group, generation bool) string {
 	var out strings.Builder
-	for _, at := range g.offsets.sorted() {
+	for _, at := range g.offsets.committedPartitions() {
 		o := g.offsets.byPartition[at]
-		fmt.Fprintf(&out, "%v=%d/%d/%q/%v/%v\n", at, o.Next, o.Epoch, o.Metadata, o.At.UnixMilli(), o.Expires.UnixMilli())
+		fmt.Fprintf(&out, "%v=%d/%d/%q/%v/%v\n", at, o.Next, o.Epoch, o.Metadata, o.CommitTime.UnixMilli(), o.Expires.UnixMilli())
 	}
-	for _, at := range g.offsets.all() {
+	for _, at := range g.offsets.allPartitions() {
 		for _, id := range []moldau.ProducerID{1, 2, 3} {
 			if o, ok := g.offsets.pending[id][at]; ok {
 				fmt.Fprintf(&out, "%v=%d by %d\n", at, o.Next, id)
 			}
 		}
 	}
-	if g.consumers != nil {
-		out.WriteString(s.tellConsumers(g.consumers))
+	if g.consumerGroup != nil {
+		out.WriteString(s.formatConsumerGroup(g.consumerGroup))
 	}
-	if c := g.classic; generation && c.stored {
+	if c := g.classicGroup; generation && c.persisted {
 		fmt.Fprintf(&out, "%s %d %s %q %q\n", c.state, c.generation, c.protocolType, c.protocol, c.leader)
 		for _, m := range c.members {
 			fmt.Fprintf(&out, "%s %q %v %v %v %q %q\n", m.id, deref(m.instance), m.client, m.sessionTimeout, m.rebalanceTimeout, m.metadata(c.protocol), m.assignment)
@@ -497,43 +501,43 @@ func (s *stage) remembered(g *group, generation bool) string {
 	return out.String()
 }
 
-func (s *stage) tellRecord(r Record) string {
+func (s *harness) formatRecord(r Record) string {
 	switch r := r.(type) {
-	case *Kept:
-		return s.tellKept(r)
-	case *Committed:
+	case *ConsumerGroupRecord:
+		return s.formatConsumerRecord(r)
+	case *OffsetCommitRecord:
 		if r.Value == nil {
-			return fmt.Sprintf("%s %v forgotten", r.ID, r.At)
+			return fmt.Sprintf("%s %v forgotten", r.ID, r.Partition)
 		}
-		if r.Within != nil {
-			return fmt.Sprintf("%s %v=%d within %d", r.ID, r.At, r.Value.Offset, r.Within.ID)
+		if r.TxnProducer != nil {
+			return fmt.Sprintf("%s %v=%d within %d", r.ID, r.Partition, r.Value.Offset, r.TxnProducer.ID)
 		}
-		return fmt.Sprintf("%s %v=%d v%d", r.ID, r.At, r.Value.Offset, r.Value.Version)
-	case *Stored:
+		return fmt.Sprintf("%s %v=%d v%d", r.ID, r.Partition, r.Value.Offset, r.Value.Version)
+	case *GroupMetadataRecord:
 		if r.Value == nil {
 			return r.ID + " ended"
 		}
 		out := fmt.Sprintf("%s generation %d protocol %q leader %q", r.ID, r.Value.Generation, deref(r.Value.Protocol), deref(r.Value.Leader))
 		for _, m := range r.Value.Members {
-			out += fmt.Sprintf(" %s=%s", m.MemberID, readable(m.Assignment))
+			out += fmt.Sprintf(" %s=%s", m.MemberID, formatClassicAssignment(m.Assignment))
 		}
 		return out
 	}
 	return "?"
 }
 
-func (s *stage) tellReply(response any) string {
+func (s *harness) formatReply(response any) string {
 	switch r := response.(type) {
 	case bool:
 		return fmt.Sprint(r)
 	case *kmsg.ConsumerGroupHeartbeatResponse:
-		return s.tellBeat(r)
+		return s.formatHeartbeatResponse(r)
 	case kmsg.ConsumerGroupDescribeResponseGroup:
-		return s.tellLook(r)
+		return s.formatConsumerDescribe(r)
 	case *kmsg.JoinGroupResponse:
-		return tellJoin(r)
+		return formatJoinResponse(r)
 	case *kmsg.SyncGroupResponse:
-		return fmt.Sprintf("%s %s", moldau.Code(r.ErrorCode), readable(r.MemberAssignment))
+		return fmt.Sprintf("%s %s", moldau.Code(r.ErrorCode), formatClassicAssignment(r.MemberAssignment))
 	case *kmsg.HeartbeatResponse:
 		return moldau.Code(r.ErrorCode).String()
 	case *kmsg.LeaveGroupResponse:
@@ -542,7 +546,7 @@ func (s *stage) tellReply(response any) string {
 			out += " " + moldau.Code(m.ErrorCode).String()
 		}
 		return out
-	case Fetched:
+	case FetchResult:
 		if r.Code != moldau.None {
 			return r.Code.String()
 		}
@@ -557,7 +561,7 @@ func (s *stage) tellReply(response any) string {
 	case kmsg.DescribeGroupsResponseGroup:
 		out := fmt.Sprintf("%s %s %q %q", moldau.Code(r.ErrorCode), r.State, r.ProtocolType, r.Protocol)
 		for _, m := range r.Members {
-			out += fmt.Sprintf(" %s:%s=%s", m.MemberID, readable(m.ProtocolMetadata), readable(m.MemberAssignment))
+			out += fmt.Sprintf(" %s:%s=%s", m.MemberID, formatClassicAssignment(m.ProtocolMetadata), formatClassicAssignment(m.MemberAssignment))
 		}
 		return out
 	case []kmsg.ListGroupsResponseGroup:
@@ -566,13 +570,13 @@ func (s *stage) tellReply(response any) string {
 			out = append(out, g.Group+" "+g.GroupState)
 		}
 		return strings.Join(out, ", ")
-	case Deleted:
+	case DeleteOffsetsResult:
 		return fmt.Sprint(r.Code, " ", r.Codes)
 	}
 	return fmt.Sprint(response)
 }
 
-func tellJoin(r *kmsg.JoinGroupResponse) string {
+func formatJoinResponse(r *kmsg.JoinGroupResponse) string {
 	if r.ErrorCode != 0 {
 		return fmt.Sprintf("%s %q", moldau.Code(r.ErrorCode), r.MemberID)
 	}
@@ -581,7 +585,7 @@ func tellJoin(r *kmsg.JoinGroupResponse) string {
 		out += ", assignment stands"
 	}
 	for _, m := range r.Members {
-		out += fmt.Sprintf(" %s:%s", m.MemberID, readable(m.ProtocolMetadata))
+		out += fmt.Sprintf(" %s:%s", m.MemberID, formatClassicAssignment(m.ProtocolMetadata))
 	}
 	return out
 }

@@ -12,19 +12,19 @@ import (
 
 // Sync is SyncGroup: the leader brings the assignment, which is written down before anybody is told his part (G-5).
 func (s *Groups) Sync(now time.Time, to rsm.Ticket, req *kmsg.SyncGroupRequest) Output {
-	return s.step(s.find(req.Group), now, func(t *turn) {
+	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) {
 		t.membership().sync(t, to, req)
 	})
 }
 
-func (c *classic) sync(t *turn, to rsm.Ticket, req *kmsg.SyncGroupRequest) {
-	if code := t.round().syncMember(to, req); code != moldau.None {
+func (c *classicGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest) {
+	if code := t.classicOp().syncMember(to, req); code != moldau.None {
 		t.reply(to, &kmsg.SyncGroupResponse{ErrorCode: int16(code)})
 	}
 }
 
-func (t round) syncMember(to rsm.Ticket, req *kmsg.SyncGroupRequest) moldau.Code {
-	m, code := t.check(req.MemberID, req.InstanceID)
+func (t classicOp) syncMember(to rsm.Ticket, req *kmsg.SyncGroupRequest) moldau.Code {
+	m, code := t.validateMember(req.MemberID, req.InstanceID)
 	switch {
 	case code != moldau.None:
 		return code
@@ -37,84 +37,84 @@ func (t round) syncMember(to rsm.Ticket, req *kmsg.SyncGroupRequest) moldau.Code
 	case Preparing:
 		return moldau.RebalanceInProgress
 	case Completing, Stable:
-		t.answerSync(m, moldau.RebalanceInProgress) // a request that the client has given up
-		m.syncing = to
-		t.synced(m)
+		t.failSync(m, moldau.RebalanceInProgress) // a request that the client has given up
+		m.pendingSync = to
+		t.markSynced(m)
 		if t.state == Stable {
-			t.tellAssignment(m, m.assignment)
+			t.sendAssignment(m, m.assignment)
 		} else if m.id == t.leader {
-			t.holdOrAssign(req.GroupAssignment)
+			t.assignOrDelay(req.GroupAssignment)
 		}
 		return moldau.None
 	}
 	return moldau.UnknownMemberID
 }
 
-// synced notes that a member has sent its SyncGroup of this generation.
-func (t round) synced(m *member) {
-	m.owing = false
-	if !slices.ContainsFunc(t.members, func(o *member) bool { return o.owing }) {
-		t.syncBy = time.Time{}
+// markSynced notes that a member has sent its SyncGroup of this generation.
+func (t classicOp) markSynced(m *member) {
+	m.needsSync = false
+	if !slices.ContainsFunc(t.members, func(o *member) bool { return o.needsSync }) {
+		t.syncDeadline = time.Time{}
 	}
 }
 
-// holdMax is how long an assignment waits for clients that are about to join.
-const holdMax = 100 * time.Millisecond
+// assignmentDelayMax is how long an assignment waits for clients that are about to join.
+const assignmentDelayMax = 100 * time.Millisecond
 
-// holdOrAssign takes the leader's assignment. A client that has just asked for the coordinator, or was given an id since the generation began
+// assignOrDelay takes the leader's assignment. A client that has just asked for the coordinator, or was given an id since the generation began
 // (KIP-394), is about to join: members that had their assignment by then would hear of the next rebalance from a heartbeat, seconds later, and all
 // others would wait for them. So they wait for the client, and once it joins are told at once to do so again. One that does not come holds up
 // nobody for long.
-func (t round) holdOrAssign(list []kmsg.SyncGroupRequestGroupAssignment) {
-	if !t.awaits() && t.lookups.find(t.now, t.id) < 0 {
-		t.assign(list)
+func (t classicOp) assignOrDelay(list []kmsg.SyncGroupRequestGroupAssignment) {
+	if !t.awaitsPendingMember() && t.lookups.find(t.now, t.id) < 0 {
+		t.applyAssignment(list)
 		return
 	}
-	t.held, t.heldUntil = list, t.now.Add(holdMax)
+	t.delayedAssignment, t.delayedUntil = list, t.now.Add(assignmentDelayMax)
 }
 
-// assign records the generation with the leader's assignment, and answers those who wait for it.
-func (t round) assign(list []kmsg.SyncGroupRequestGroupAssignment) {
+// applyAssignment records the generation with the leader's assignment, and answers those who wait for it.
+func (t classicOp) applyAssignment(list []kmsg.SyncGroupRequestGroupAssignment) {
 	assignments := map[string][]byte{}
 	for _, a := range list {
 		assignments[a.MemberID] = a.MemberAssignment
 	}
-	t.held, t.heldUntil = nil, time.Time{}
+	t.delayedAssignment, t.delayedUntil = nil, time.Time{}
 	assignment := func(m *member) []byte { return assignments[m.id] }
-	t.settle(assignment)
-	t.store(assignments)
-	t.handover = t.handoverOf(assignment)
+	t.finishJournalEntry(assignment)
+	t.persistGroup(assignments)
+	t.handover = t.detectHandover(assignment)
 	for _, m := range t.members {
-		t.tellAssignment(m, assignment(m))
+		t.sendAssignment(m, assignment(m))
 	}
 }
 
-// tellAssignment answers the SyncGroup of m that waits, unless a handover holds it back.
-func (t round) tellAssignment(m *member, assignment []byte) {
-	if m.syncing == rsm.NoTicket || t.handover.unassigned[m] {
+// sendAssignment answers the SyncGroup of m that waits, unless a handover holds it back.
+func (t classicOp) sendAssignment(m *member, assignment []byte) {
+	if m.pendingSync == rsm.NoTicket || t.handover.unassigned[m] {
 		return
 	}
-	m.alive(t.now)
-	kind, protocol := t.protocolType, t.protocol // see joined
-	t.reply(m.syncing, &kmsg.SyncGroupResponse{ProtocolType: &kind, Protocol: &protocol, MemberAssignment: assignment})
-	m.syncing = rsm.NoTicket
+	m.renewSession(t.now)
+	protocolType, protocol := t.protocolType, t.protocol // see joined
+	t.reply(m.pendingSync, &kmsg.SyncGroupResponse{ProtocolType: &protocolType, Protocol: &protocol, MemberAssignment: assignment})
+	m.pendingSync = rsm.NoTicket
 }
 
-func (t round) answerSync(m *member, code moldau.Code) {
-	to := m.syncing
-	m.syncing = rsm.NoTicket
+func (t classicOp) failSync(m *member, code moldau.Code) {
+	to := m.pendingSync
+	m.pendingSync = rsm.NoTicket
 	t.reply(to, &kmsg.SyncGroupResponse{ErrorCode: int16(code)})
 }
 
 // Heartbeat is Heartbeat: a member says that it lives, and hears whether it has to join again.
 func (s *Groups) Heartbeat(now time.Time, to rsm.Ticket, req *kmsg.HeartbeatRequest) Output {
-	return s.step(s.find(req.Group), now, func(t *turn) {
+	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) {
 		t.reply(to, &kmsg.HeartbeatResponse{ErrorCode: int16(t.membership().heartbeat(t, req))})
 	})
 }
 
-func (c *classic) heartbeat(t *turn, req *kmsg.HeartbeatRequest) moldau.Code {
-	m, code := c.check(req.MemberID, req.InstanceID)
+func (c *classicGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) moldau.Code {
+	m, code := c.validateMember(req.MemberID, req.InstanceID)
 	switch {
 	case code != moldau.None:
 		return code
@@ -123,7 +123,7 @@ func (c *classic) heartbeat(t *turn, req *kmsg.HeartbeatRequest) moldau.Code {
 	case c.state == Empty:
 		return moldau.UnknownMemberID
 	}
-	m.alive(t.now)
+	m.renewSession(t.now)
 	if c.state == Preparing {
 		return moldau.RebalanceInProgress
 	}
@@ -132,105 +132,105 @@ func (c *classic) heartbeat(t *turn, req *kmsg.HeartbeatRequest) moldau.Code {
 
 // Leave is LeaveGroup: members go, each by its id or, where an administrator says so, by its instance id alone (G-7).
 func (s *Groups) Leave(now time.Time, to rsm.Ticket, req *kmsg.LeaveGroupRequest) Output {
-	return s.step(s.find(req.Group), now, func(t *turn) { t.reply(to, t.membership().leave(t, req)) })
+	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) { t.reply(to, t.membership().leave(t, req)) })
 }
 
-func (c *classic) leave(t *turn, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
+func (c *classicGroup) leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
 	r := &kmsg.LeaveGroupResponse{}
 	if req.Version < 3 {
-		r.ErrorCode = int16(t.round().part(req.MemberID, nil, nil))
+		r.ErrorCode = int16(t.classicOp().leaveMember(req.MemberID, nil, nil))
 	}
 	for _, m := range req.Members {
 		lm := kmsg.NewLeaveGroupResponseMember()
 		lm.MemberID, lm.InstanceID = m.MemberID, m.InstanceID
-		lm.ErrorCode = int16(t.round().part(m.MemberID, m.InstanceID, m.Reason))
+		lm.ErrorCode = int16(t.classicOp().leaveMember(m.MemberID, m.InstanceID, m.Reason))
 		r.Members = append(r.Members, lm)
 	}
 	return r
 }
 
-// part is a member that leaves, or an id that nobody will come with.
-func (t round) part(id string, instance, reason *string) moldau.Code {
-	if id != "" && instance == nil && t.breakPromise(id) {
-		t.awaitOneLess()
+// leaveMember is a member that leaves, or an id that nobody will come with.
+func (t classicOp) leaveMember(id string, instance, reason *string) moldau.Code {
+	if id != "" && instance == nil && t.removePendingMember(id) {
+		t.onPendingMemberGone()
 		return moldau.None
 	}
 	cause := CauseLeave
 	if id == "" && instance != nil {
 		cause = CauseRemoval
-		if m := t.instance(*instance); m != nil {
+		if m := t.staticMember(*instance); m != nil {
 			id = m.id
 		}
 	}
-	m, code := t.check(id, instance)
+	m, code := t.validateMember(id, instance)
 	if code != moldau.None {
 		return code
 	}
-	t.loses(m, cause, reason, t.now)
-	t.drop(m)
+	t.recordDeparture(m, cause, reason, t.now)
+	t.removeAndRebalance(m)
 	return moldau.None
 }
 
-// drop takes out a member that has left or is given up, and begins a rebalance, or lets the one under way go on without it.
-func (t round) drop(m *member) {
-	t.remove(m, moldau.UnknownMemberID)
-	t.rebalanceOrGoOn()
+// removeAndRebalance takes out a member that has left or is given up, and begins a rebalance, or lets the one under way go on without it.
+func (t classicOp) removeAndRebalance(m *member) {
+	t.removeMember(m, moldau.UnknownMemberID)
+	t.startOrAdvanceRebalance()
 }
 
-// awaitOneLess goes on where the members that joined waited for one that has an id and will not come with it. Members that have
+// onPendingMemberGone goes on where the members that joined waited for one that has an id and will not come with it. Members that have
 // their assignment are not disturbed: it never was one of them (KIP-394).
-func (t round) awaitOneLess() {
+func (t classicOp) onPendingMemberGone() {
 	if t.state == Preparing {
-		t.goOn()
+		t.maybeCompleteJoin()
 	}
 }
 
-// expire does what is due: members that were not heard of, ids that nobody came back with, the ends of joining, of holding an
+// handleTimeouts does what is due: members that were not heard of, ids that nobody came back with, the ends of joining, of holding an
 // assignment, of a handover and of waiting for SyncGroup.
-func (t round) expire() {
-	if t.headless() {
-		t.lead()
+func (t classicOp) handleTimeouts() {
+	if t.isLeaderless() {
+		t.rebalanceAfterDowngrade()
 	}
-	awaited := t.awaits()
-	for i := range t.promised {
-		if p := &t.promised[i]; !t.now.Before(p.awaited) {
-			p.awaited = time.Time{}
+	awaited := t.awaitsPendingMember()
+	for i := range t.pendingMembers {
+		if p := &t.pendingMembers[i]; !t.now.Before(p.awaitedUntil) {
+			p.awaitedUntil = time.Time{}
 		}
 	}
-	if awaited && !t.awaits() {
-		t.awaitOneLess()
+	if awaited && !t.awaitsPendingMember() {
+		t.onPendingMemberGone()
 	}
-	for _, p := range slices.Clone(t.promised) {
-		if !t.now.Before(p.expires) && t.breakPromise(p.id) {
-			t.awaitOneLess()
+	for _, p := range slices.Clone(t.pendingMembers) {
+		if !t.now.Before(p.expires) && t.removePendingMember(p.id) {
+			t.onPendingMemberGone()
 		}
 	}
 	for _, m := range slices.Clone(t.members) {
-		if (!m.waits() || m.fresh) && !t.now.Before(m.expires) {
-			t.loses(m, CauseSessionTimeout, nil, m.expires.Add(-m.sessionTimeout))
-			t.drop(m)
+		if (!m.isAwaitingResponse() || m.isNew) && !t.now.Before(m.expires) {
+			t.recordDeparture(m, CauseSessionTimeout, nil, m.expires.Add(-m.sessionTimeout))
+			t.removeAndRebalance(m)
 		}
 	}
-	if !t.joinBy.IsZero() && !t.now.Before(t.joinBy) {
-		t.complete()
+	if !t.joinDeadline.IsZero() && !t.now.Before(t.joinDeadline) {
+		t.completeJoin()
 	}
-	if !t.heldUntil.IsZero() && !t.now.Before(t.heldUntil) {
-		t.assign(t.held)
+	if !t.delayedUntil.IsZero() && !t.now.Before(t.delayedUntil) {
+		t.applyAssignment(t.delayedAssignment)
 	}
 	if !t.handover.until.IsZero() && !t.now.Before(t.handover.until) {
 		t.handover = handover{}
 		for _, m := range t.members {
-			t.tellAssignment(m, m.assignment)
+			t.sendAssignment(m, m.assignment)
 		}
 	}
-	if !t.syncBy.IsZero() && !t.now.Before(t.syncBy) {
-		t.syncBy = time.Time{}
+	if !t.syncDeadline.IsZero() && !t.now.Before(t.syncDeadline) {
+		t.syncDeadline = time.Time{}
 		for _, m := range slices.Clone(t.members) {
-			if m.owing && m.syncing == rsm.NoTicket {
-				t.loses(m, CauseRebalanceTimeout, nil, t.now)
-				t.remove(m, moldau.UnknownMemberID)
+			if m.needsSync && m.pendingSync == rsm.NoTicket {
+				t.recordDeparture(m, CauseRebalanceTimeout, nil, t.now)
+				t.removeMember(m, moldau.UnknownMemberID)
 			}
 		}
-		t.rebalanceOrGoOn()
+		t.startOrAdvanceRebalance()
 	}
 }

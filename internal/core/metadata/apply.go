@@ -16,15 +16,15 @@ import (
 func (im *Image) Apply(offset moldau.Offset, epoch moldau.LeaderEpoch, recs []schema.Record) (*Image, *Delta) {
 	next := *im
 	next.offset, next.epoch = offset, epoch
-	e := edit{im: &next, topics: map[moldau.TopicID]*Topic{}, configs: map[Resource]map[string]string{}}
+	e := imageBuilder{im: &next, topics: map[moldau.TopicID]*Topic{}, configs: map[Resource]map[string]string{}}
 	for _, r := range recs {
 		e.apply(r)
 	}
 	return e.im, &Delta{Old: im, New: e.im, topics: e.topicOrder, resources: e.configOrder}
 }
 
-// edit is an Image in the making. What it has copied is its own and may be modified in place until it is published.
-type edit struct {
+// imageBuilder is an Image in the making. What it has copied is its own and may be modified in place until it is published.
+type imageBuilder struct {
 	im          *Image
 	topics      map[moldau.TopicID]*Topic      // own copies; nil: removed
 	topicOrder  []moldau.TopicID               // the keys of topics, as they came
@@ -32,7 +32,7 @@ type edit struct {
 	configOrder []Resource                     // the keys of configs, as they came
 }
 
-func (e *edit) apply(r schema.Record) {
+func (e *imageBuilder) apply(r schema.Record) {
 	switch r := r.(type) {
 	case *schema.RegisterBroker:
 		e.registerBroker(r)
@@ -51,7 +51,7 @@ func (e *edit) apply(r schema.Record) {
 	case *schema.RemoveTopic:
 		e.removeTopic(r.TopicID)
 	case *schema.Partition:
-		e.setPartition(r)
+		e.addPartition(r)
 	case *schema.PartitionChange:
 		e.changePartition(r)
 	case *schema.Config:
@@ -66,11 +66,11 @@ func (e *edit) apply(r schema.Record) {
 // registerBroker also ends every leadership of a former incarnation: the process that comes back may have lost the
 // unsynced tail of its partitions, and only a higher leader epoch lets clients notice (KIP-320). That it is done here
 // makes it one record for a broker, not one for each partition.
-func (e *edit) registerBroker(r *schema.RegisterBroker) {
+func (e *imageBuilder) registerBroker(r *schema.RegisterBroker) {
 	before := e.im.Broker(r.Broker)
 	e.im.brokers = e.im.brokers.set(r.Broker, &Broker{
-		ID: r.Broker, Incarnation: r.Incarnation, Epoch: r.Epoch, Endpoints: some(r.Endpoints), Features: some(r.Features),
-		Rack: r.Rack, Fenced: r.Fenced, ShuttingDown: r.ShuttingDown, LogDirs: some(r.LogDirs), CordonedLogDirs: some(r.CordonedLogDirs),
+		ID: r.Broker, Incarnation: r.Incarnation, Epoch: r.Epoch, Endpoints: nilIfEmpty(r.Endpoints), Features: nilIfEmpty(r.Features),
+		Rack: r.Rack, Fenced: r.Fenced, ShuttingDown: r.ShuttingDown, LogDirs: nilIfEmpty(r.LogDirs), CordonedLogDirs: nilIfEmpty(r.CordonedLogDirs),
 	})
 	if before != nil && before.Incarnation == r.Incarnation {
 		return
@@ -80,16 +80,16 @@ func (e *edit) registerBroker(r *schema.RegisterBroker) {
 			if p.Leader != r.Broker {
 				continue
 			}
-			raised := *p
-			raised.LeaderEpoch++
-			raised.PartitionEpoch++
-			e.topic(id).Partitions[i] = &raised
+			bumped := *p
+			bumped.LeaderEpoch++
+			bumped.PartitionEpoch++
+			e.mutableTopic(id).Partitions[i] = &bumped
 		}
 	}
 }
 
 // changeBroker changes a copy of the broker's registration, if epoch is that of the registration.
-func (e *edit) changeBroker(id moldau.BrokerID, epoch moldau.BrokerEpoch, change func(*Broker)) {
+func (e *imageBuilder) changeBroker(id moldau.BrokerID, epoch moldau.BrokerEpoch, change func(*Broker)) {
 	b := e.im.Broker(id)
 	if b == nil || b.Epoch != epoch {
 		return
@@ -113,12 +113,12 @@ func changeRegistration(b *Broker, r *schema.BrokerRegistrationChange) {
 		b.LogDirs = r.LogDirs
 	}
 	if r.CordonedLogDirs != nil {
-		b.CordonedLogDirs = some(r.CordonedLogDirs)
+		b.CordonedLogDirs = nilIfEmpty(r.CordonedLogDirs)
 	}
 }
 
-// topic is the edit's own copy of a topic, or nil where there is none.
-func (e *edit) topic(id moldau.TopicID) *Topic {
+// mutableTopic is the edit's own copy of a topic, or nil where there is none.
+func (e *imageBuilder) mutableTopic(id moldau.TopicID) *Topic {
 	if t, ok := e.topics[id]; ok {
 		return t
 	}
@@ -126,33 +126,33 @@ func (e *edit) topic(id moldau.TopicID) *Topic {
 	if t == nil {
 		return nil
 	}
-	own := &Topic{t.Name, t.ID, slices.Clone(t.Partitions)}
-	e.setTopic(own)
-	return own
+	clone := &Topic{t.Name, t.ID, slices.Clone(t.Partitions)}
+	e.setTopic(clone)
+	return clone
 }
 
-func (e *edit) setTopic(t *Topic) {
+func (e *imageBuilder) setTopic(t *Topic) {
 	e.touchTopic(t.ID, t)
 	e.im.topics = e.im.topics.set(t.Name, t)
 	e.im.topicsByID = e.im.topicsByID.set(t.ID, t)
 }
 
-func (e *edit) touchTopic(id moldau.TopicID, t *Topic) {
+func (e *imageBuilder) touchTopic(id moldau.TopicID, t *Topic) {
 	if _, ok := e.topics[id]; !ok {
 		e.topicOrder = append(e.topicOrder, id)
 	}
 	e.topics[id] = t
 }
 
-func (e *edit) createTopic(r *schema.Topic) {
+func (e *imageBuilder) createTopic(r *schema.Topic) {
 	if e.im.Topic(r.Name) != nil || e.im.TopicByID(r.ID) != nil {
 		return
 	}
 	e.setTopic(&Topic{Name: r.Name, ID: r.ID})
-	e.im.newestTopic = e.im.offset
+	e.im.lastTopicCreation = e.im.offset
 }
 
-func (e *edit) removeTopic(id moldau.TopicID) {
+func (e *imageBuilder) removeTopic(id moldau.TopicID) {
 	t := e.im.TopicByID(id)
 	if t == nil {
 		return
@@ -167,22 +167,22 @@ func (e *edit) removeTopic(id moldau.TopicID) {
 	}
 }
 
-// setPartition adds a partition behind the ones that the topic has: ids are given out without holes, in ascending order.
-func (e *edit) setPartition(r *schema.Partition) {
-	t := e.topic(r.TopicID)
+// addPartition adds a partition behind the ones that the topic has: ids are given out without holes, in ascending order.
+func (e *imageBuilder) addPartition(r *schema.Partition) {
+	t := e.mutableTopic(r.TopicID)
 	if t == nil || int(r.Partition) != len(t.Partitions) {
 		return
 	}
 	p := &Partition{
-		Leader: r.Leader, LeaderEpoch: r.LeaderEpoch, PartitionEpoch: r.PartitionEpoch, Replicas: some(r.Replicas), ISR: some(r.ISR),
-		Directories: some(r.Directories), Recovering: r.Recovering == 1,
+		Leader: r.Leader, LeaderEpoch: r.LeaderEpoch, PartitionEpoch: r.PartitionEpoch, Replicas: nilIfEmpty(r.Replicas), ISR: nilIfEmpty(r.ISR),
+		Directories: nilIfEmpty(r.Directories), Recovering: r.Recovering == 1,
 	}
-	p.setExceptional(Rare{some(r.Removing), some(r.Adding), some(r.ELR), some(r.LastKnownELR)})
+	p.setReassignmentAndELR(ReassignmentAndELR{nilIfEmpty(r.Removing), nilIfEmpty(r.Adding), nilIfEmpty(r.ELR), nilIfEmpty(r.LastKnownELR)})
 	t.Partitions = append(t.Partitions, p)
 	e.im.partitions++
 }
 
-func (e *edit) changePartition(r *schema.PartitionChange) {
+func (e *imageBuilder) changePartition(r *schema.PartitionChange) {
 	t := e.im.TopicByID(r.TopicID)
 	if t == nil || r.Partition < 0 || int(r.Partition) >= len(t.Partitions) {
 		return
@@ -199,24 +199,24 @@ func (e *edit) changePartition(r *schema.PartitionChange) {
 	replace(&p.Replicas, r.Replicas)
 	replace(&p.ISR, r.ISR)
 	replace(&p.Directories, r.Directories)
-	rare := p.Exceptional()
-	replace(&rare.Removing, r.Removing)
-	replace(&rare.Adding, r.Adding)
-	replace(&rare.ELR, r.ELR)
-	replace(&rare.LastKnownELR, r.LastKnownELR)
-	p.setExceptional(rare)
-	e.topic(r.TopicID).Partitions[r.Partition] = &p
+	extra := p.ReassignmentAndELR()
+	replace(&extra.Removing, r.Removing)
+	replace(&extra.Adding, r.Adding)
+	replace(&extra.ELR, r.ELR)
+	replace(&extra.LastKnownELR, r.LastKnownELR)
+	p.setReassignmentAndELR(extra)
+	e.mutableTopic(r.TopicID).Partitions[r.Partition] = &p
 }
 
 // replace sets *old to new unless new is nil, which in a change means "as it is".
 func replace[T any](old *[]T, new []T) {
 	if new != nil {
-		*old = some(new)
+		*old = nilIfEmpty(new)
 	}
 }
 
-// some is s, or nil where s is empty: in an Image nothing tells the two apart.
-func some[T any](s []T) []T {
+// nilIfEmpty is s, or nil where s is empty: in an Image nothing tells the two apart.
+func nilIfEmpty[T any](s []T) []T {
 	if len(s) == 0 {
 		return nil
 	}
@@ -224,32 +224,32 @@ func some[T any](s []T) []T {
 }
 
 // setConfig binds key to *value, or unbinds it where value is nil.
-func (e *edit) setConfig(r Resource, key string, value *string) {
-	own := e.configs[r]
-	if own == nil {
+func (e *imageBuilder) setConfig(r Resource, key string, value *string) {
+	entries := e.configs[r]
+	if entries == nil {
 		before := e.im.Config(r)
 		if _, ok := before[key]; !ok && value == nil {
 			return
 		}
-		own = maps.Clone(before)
-		if own == nil {
-			own = map[string]string{}
+		entries = maps.Clone(before)
+		if entries == nil {
+			entries = map[string]string{}
 		}
-		e.touchConfig(r, own)
-		e.im.configs = e.im.configs.set(r, own)
+		e.touchConfig(r, entries)
+		e.im.configs = e.im.configs.set(r, entries)
 	}
 	if value != nil {
-		own[key] = *value
+		entries[key] = *value
 		return
 	}
-	delete(own, key)
-	if len(own) == 0 {
+	delete(entries, key)
+	if len(entries) == 0 {
 		e.touchConfig(r, nil)
 		e.im.configs = e.im.configs.remove(r)
 	}
 }
 
-func (e *edit) touchConfig(r Resource, m map[string]string) {
+func (e *imageBuilder) touchConfig(r Resource, m map[string]string) {
 	if _, ok := e.configs[r]; !ok {
 		e.configOrder = append(e.configOrder, r)
 	}

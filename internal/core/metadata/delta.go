@@ -95,35 +95,35 @@ func Diff(old, new *Image) *Delta {
 // followerships, both by topic name and partition, then configurations by resource.
 func (d *Delta) Steps(self moldau.BrokerID) []Step {
 	var steps []Step
-	changes := d.changes()
+	changes := d.topicChanges()
 	for _, c := range changes {
-		steps = c.deletes(steps, self)
+		steps = c.appendDeletes(steps, self)
 	}
 	for _, c := range changes {
-		steps = c.becomes(steps, self)
+		steps = c.appendTransitions(steps, self)
 	}
 	resources := slices.Clone(d.resources)
 	slices.SortFunc(resources, compareResources)
 	for _, r := range resources {
-		if d.concerns(r, self) && !maps.Equal(d.Old.Config(r), d.New.Config(r)) {
+		if d.needsReconfigure(r, self) && !maps.Equal(d.Old.Config(r), d.New.Config(r)) {
 			steps = append(steps, Reconfigure{r})
 		}
 	}
 	return steps
 }
 
-// change is a topic before and after, nil where it was not or is no more.
-type change struct {
+// topicChange is a topic before and after, nil where it was not or is no more.
+type topicChange struct {
 	id            moldau.TopicID
 	name          string
 	before, after *Topic
 }
 
-// changes are the topics that may differ, by name; of two with one name, the deleted and its successor, by id.
-func (d *Delta) changes() []change {
-	var changes []change
+// topicChanges are the topics that may differ, by name; of two with one name, the deleted and its successor, by id.
+func (d *Delta) topicChanges() []topicChange {
+	var changes []topicChange
 	for _, id := range d.topics {
-		c := change{id: id, before: d.Old.TopicByID(id), after: d.New.TopicByID(id)}
+		c := topicChange{id: id, before: d.Old.TopicByID(id), after: d.New.TopicByID(id)}
 		switch {
 		case c.after != nil:
 			c.name = c.after.Name
@@ -132,33 +132,33 @@ func (d *Delta) changes() []change {
 		}
 		changes = append(changes, c)
 	}
-	slices.SortFunc(changes, func(a, b change) int {
+	slices.SortFunc(changes, func(a, b topicChange) int {
 		return cmp.Or(strings.Compare(a.name, b.name), bytes.Compare(a.id[:], b.id[:]))
 	})
 	return changes
 }
 
-func (c change) deletes(steps []Step, self moldau.BrokerID) []Step {
+func (c topicChange) appendDeletes(steps []Step, self moldau.BrokerID) []Step {
 	if c.before == nil {
 		return steps
 	}
 	for i, p := range c.before.Partitions {
-		stays := c.after != nil && i < len(c.after.Partitions) && c.after.Partitions[i].Has(self)
-		if p.Has(self) && !stays {
+		stays := c.after != nil && i < len(c.after.Partitions) && c.after.Partitions[i].HasReplica(self)
+		if p.HasReplica(self) && !stays {
 			steps = append(steps, Delete{c.id, c.before.Name, int32(i)})
 		}
 	}
 	return steps
 }
 
-func (c change) becomes(steps []Step, self moldau.BrokerID) []Step {
+func (c topicChange) appendTransitions(steps []Step, self moldau.BrokerID) []Step {
 	if c.after == nil {
 		return steps
 	}
 	for i, p := range c.after.Partitions {
 		same := c.before != nil && i < len(c.before.Partitions) && c.before.Partitions[i].equal(p)
 		switch {
-		case same || !p.Has(self):
+		case same || !p.HasReplica(self):
 		case p.Leader == self:
 			steps = append(steps, BecomeLeader{c.id, c.name, int32(i), p.LeaderEpoch, p.PartitionEpoch, p.ISR, p.Replicas, p.Directory(self)})
 		default:
@@ -168,9 +168,9 @@ func (c change) becomes(steps []Step, self moldau.BrokerID) []Step {
 	return steps
 }
 
-// concerns reports whether a change of r is a step of its own for self. A topic that begins or ends with this Delta
+// needsReconfigure reports whether a change of r is a step of its own for self. A topic that begins or ends with this Delta
 // takes its configuration with it.
-func (d *Delta) concerns(r Resource, self moldau.BrokerID) bool {
+func (d *Delta) needsReconfigure(r Resource, self moldau.BrokerID) bool {
 	switch r.Type {
 	case schema.TopicResource:
 		before, after := d.Old.Topic(r.Name), d.New.Topic(r.Name)

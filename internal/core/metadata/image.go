@@ -19,16 +19,16 @@ import (
 // Image is the state of the cluster after some record of the metadata log. What its methods return belongs to the Image
 // and must not be modified.
 type Image struct {
-	offset         moldau.Offset
-	epoch          moldau.LeaderEpoch
-	brokers        tree[moldau.BrokerID, *Broker]
-	topics         tree[string, *Topic]
-	topicsByID     tree[moldau.TopicID, *Topic]
-	configs        tree[Resource, map[string]string]
-	features       tree[string, int16]
-	partitions     int
-	newestTopic    moldau.Offset
-	nextProducerID moldau.ProducerID
+	offset            moldau.Offset
+	epoch             moldau.LeaderEpoch
+	brokers           tree[moldau.BrokerID, *Broker]
+	topics            tree[string, *Topic]
+	topicsByID        tree[moldau.TopicID, *Topic]
+	configs           tree[Resource, map[string]string]
+	features          tree[string, int16]
+	partitions        int
+	lastTopicCreation moldau.Offset
+	nextProducerID    moldau.ProducerID
 }
 
 // Empty is the Image before the first record: its offset is -1.
@@ -52,42 +52,44 @@ type Topic struct {
 
 // Partition is the registration of one partition. The first replica is the preferred leader.
 type Partition struct {
-	Leader         moldau.BrokerID    // NoBroker: none can lead
-	LeaderEpoch    moldau.LeaderEpoch // rises with each leadership, never falls
-	PartitionEpoch int32              // rises with each change
-	Recovering     bool               // elected uncleanly and not recovered from it yet
-	Replicas       []moldau.BrokerID
-	ISR            []moldau.BrokerID
-	Directories    []moldau.DirectoryID // one per replica, or none where nobody assigned them
-	rare           *Rare                // nil, in most, where Exceptional has nothing
+	Leader             moldau.BrokerID    // NoBroker: none can lead
+	LeaderEpoch        moldau.LeaderEpoch // rises with each leadership, never falls
+	PartitionEpoch     int32              // rises with each change
+	Recovering         bool               // elected uncleanly and not recovered from it yet
+	Replicas           []moldau.BrokerID
+	ISR                []moldau.BrokerID
+	Directories        []moldau.DirectoryID // one per replica, or none where nobody assigned them
+	reassignmentAndELR *ReassignmentAndELR  // nil, in most, where Exceptional has nothing
 }
 
-// Rare is what partitions have while something is the matter with them. It is apart since there are many that are well.
-type Rare struct {
+// ReassignmentAndELR is what partitions have while something is the matter with them. It is apart since there are many that are well.
+type ReassignmentAndELR struct {
 	Removing     []moldau.BrokerID // of a reassignment under way
 	Adding       []moldau.BrokerID // of a reassignment under way
 	ELR          []moldau.BrokerID // out of the ISR, yet with all that was committed. KIP-966
 	LastKnownELR []moldau.BrokerID
 }
 
-// Exceptional is what is rare of p, empty in most.
-func (p *Partition) Exceptional() Rare {
-	if p.rare == nil {
-		return Rare{}
+// ReassignmentAndELR is what is rare of p, empty in most.
+func (p *Partition) ReassignmentAndELR() ReassignmentAndELR {
+	if p.reassignmentAndELR == nil {
+		return ReassignmentAndELR{}
 	}
-	return *p.rare
+	return *p.reassignmentAndELR
 }
 
-// setExceptional keeps r of p, if there is anything in it.
-func (p *Partition) setExceptional(r Rare) {
-	p.rare = nil
+// setReassignmentAndELR keeps r of p, if there is anything in it.
+func (p *Partition) setReassignmentAndELR(r ReassignmentAndELR) {
+	p.reassignmentAndELR = nil
 	if len(r.Removing)+len(r.Adding)+len(r.ELR)+len(r.LastKnownELR) > 0 {
-		p.rare = &r
+		p.reassignmentAndELR = &r
 	}
 }
 
-// Has reports whether broker holds a replica of the partition.
-func (p *Partition) Has(broker moldau.BrokerID) bool { return slices.Contains(p.Replicas, broker) }
+// HasReplica reports whether broker holds a replica of the partition.
+func (p *Partition) HasReplica(broker moldau.BrokerID) bool {
+	return slices.Contains(p.Replicas, broker)
+}
 
 // Directory is where broker keeps its replica; the zero id where that is open.
 func (p *Partition) Directory(broker moldau.BrokerID) moldau.DirectoryID {
@@ -98,7 +100,7 @@ func (p *Partition) Directory(broker moldau.BrokerID) moldau.DirectoryID {
 }
 
 func (p *Partition) equal(o *Partition) bool {
-	a, b := p.Exceptional(), o.Exceptional()
+	a, b := p.ReassignmentAndELR(), o.ReassignmentAndELR()
 	return p == o || p.Leader == o.Leader && p.LeaderEpoch == o.LeaderEpoch && p.PartitionEpoch == o.PartitionEpoch &&
 		slices.Equal(p.Replicas, o.Replicas) && slices.Equal(p.ISR, o.ISR) && slices.Equal(a.Removing, b.Removing) &&
 		slices.Equal(a.Adding, b.Adding) && slices.Equal(a.ELR, b.ELR) && slices.Equal(a.LastKnownELR, b.LastKnownELR) &&
@@ -176,9 +178,9 @@ func (im *Image) Topics() iter.Seq[*Topic] { return values(im.topics.all()) }
 // TopicsFrom walks the topics in the order of their names, beginning with the first whose name is not before name.
 func (im *Image) TopicsFrom(name string) iter.Seq[*Topic] { return values(im.topics.from(name)) }
 
-// NewestTopic is where the last topic was made: no later Image has one that this one has not, unless it says more. One that was
+// LastTopicCreation is where the last topic was made: no later Image has one that this one has not, unless it says more. One that was
 // loaded from a snapshot may say more than it has to.
-func (im *Image) NewestTopic() moldau.Offset { return im.newestTopic }
+func (im *Image) LastTopicCreation() moldau.Offset { return im.lastTopicCreation }
 
 // TopicCount is the number of topics.
 func (im *Image) TopicCount() int { return im.topics.len() }

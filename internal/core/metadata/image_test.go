@@ -28,8 +28,8 @@ func dump(im *Image) string {
 
 func topicID(n int) moldau.TopicID { return moldau.TopicID{15: byte(n)} }
 
-// draw makes a random record over a few topics, brokers and keys, so that records meet each other.
-func draw(t *rapid.T) schema.Record {
+// drawRecord makes a random record over a few topics, brokers and keys, so that records meet each other.
+func drawRecord(t *rapid.T) schema.Record {
 	small := func(label string, max int) int { return rapid.IntRange(1, max).Draw(t, label) }
 	broker := moldau.BrokerID(small("broker", 3))
 	epoch := moldau.BrokerEpoch(small("broker epoch", 2))
@@ -85,13 +85,13 @@ func draw(t *rapid.T) schema.Record {
 func drawBatch(t *rapid.T) []schema.Record {
 	recs := make([]schema.Record, rapid.IntRange(0, 8).Draw(t, "records"))
 	for i := range recs {
-		recs[i] = draw(t)
+		recs[i] = drawRecord(t)
 	}
 	return recs
 }
 
 // Apply equals a fold over plain maps, whatever the batches, and leaves the Images before as they were.
-func TestImageIsAFold(t *testing.T) {
+func TestApplyMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newModel()
 		images, dumps := []*Image{Empty()}, []string{dump(Empty())}
@@ -145,46 +145,46 @@ func TestSnapshotRoundTrip(t *testing.T) {
 
 // Steps says the same whether the Delta comes from Apply or from Diff, and a broker that follows them holds what the
 // Image says.
-func TestStepsLeadToTheImage(t *testing.T) {
+func TestStepsConvergeToImage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const self = moldau.BrokerID(1)
-		im, held := Empty(), map[string]Step{}
+		im, replicas := Empty(), map[string]Step{}
 		for range rapid.IntRange(1, 20).Draw(t, "batches") {
 			next, delta := im.Apply(im.Offset()+1, 3, drawBatch(t))
 			steps := delta.Steps(self)
 			if other := Diff(im, next).Steps(self); !reflect.DeepEqual(steps, other) {
 				t.Fatalf("apply: %+v\ndiff: %+v", steps, other)
 			}
-			follow(held, steps)
+			applySteps(replicas, steps)
 			im = next
 			want := map[string]Step{}
-			follow(want, Diff(Empty(), im).Steps(self))
-			if !reflect.DeepEqual(held, want) {
-				t.Fatalf("holds %+v\nwant %+v", held, want)
+			applySteps(want, Diff(Empty(), im).Steps(self))
+			if !reflect.DeepEqual(replicas, want) {
+				t.Fatalf("holds %+v\nwant %+v", replicas, want)
 			}
 		}
 	})
 }
 
-func follow(held map[string]Step, steps []Step) {
+func applySteps(replicas map[string]Step, steps []Step) {
 	for _, s := range steps {
 		switch s := s.(type) {
 		case BecomeLeader:
-			held[fmt.Sprint(s.TopicID, s.Partition)] = s
+			replicas[fmt.Sprint(s.TopicID, s.Partition)] = s
 		case BecomeFollower:
-			held[fmt.Sprint(s.TopicID, s.Partition)] = s
+			replicas[fmt.Sprint(s.TopicID, s.Partition)] = s
 		case Delete:
-			delete(held, fmt.Sprint(s.TopicID, s.Partition))
+			delete(replicas, fmt.Sprint(s.TopicID, s.Partition))
 		}
 	}
 }
 
 // a partition's leader epoch never falls, and another leader has another epoch.
-func TestLeaderEpochsRise(t *testing.T) {
+func TestLeaderEpochsAreMonotonic(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		im := Empty()
 		for range rapid.IntRange(1, 60).Draw(t, "records") {
-			next, _ := im.Apply(im.Offset()+1, 3, []schema.Record{draw(t)})
+			next, _ := im.Apply(im.Offset()+1, 3, []schema.Record{drawRecord(t)})
 			for topic := range im.Topics() {
 				after := next.TopicByID(topic.ID)
 				if after == nil {
@@ -206,7 +206,7 @@ func TestLeaderEpochsRise(t *testing.T) {
 }
 
 // The cost of one partition's change does not grow with the number of topics.
-func TestChangeCostsWhatItChanges(t *testing.T) {
+func TestApplyCostIsIndependentOfClusterSize(t *testing.T) {
 	var recs []schema.Record
 	for i := range 20000 {
 		id := moldau.TopicID{byte(i >> 8), byte(i)}
@@ -241,7 +241,7 @@ func TestAccessors(t *testing.T) {
 		&schema.FeatureLevel{Name: "metadata.version", Level: 30},
 	})
 	p := im.Partition(moldau.TopicPartition{Topic: "b"})
-	if p == nil || p.Directory(1) != (moldau.UUID{9}) || !p.Directory(3).IsZero() || !p.Has(2) || p.Has(3) {
+	if p == nil || p.Directory(1) != (moldau.UUID{9}) || !p.Directory(3).IsZero() || !p.HasReplica(2) || p.HasReplica(3) {
 		t.Errorf("partition %+v", p)
 	}
 	for _, tp := range []moldau.TopicPartition{{Topic: "b", Partition: 1}, {Topic: "b", Partition: -1}, {Topic: "x"}, {Topic: "d"}} {

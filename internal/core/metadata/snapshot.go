@@ -56,11 +56,11 @@ func (im *Image) topicRecords(yield func(schema.Record) bool) bool {
 
 // record is the partition as the record that creates it.
 func (p *Partition) record(topic moldau.TopicID, partition int32) *schema.Partition {
-	rare := p.Exceptional()
+	extra := p.ReassignmentAndELR()
 	r := &schema.Partition{
-		Partition: partition, TopicID: topic, Replicas: p.Replicas, ISR: p.ISR, Removing: rare.Removing, Adding: rare.Adding,
+		Partition: partition, TopicID: topic, Replicas: p.Replicas, ISR: p.ISR, Removing: extra.Removing, Adding: extra.Adding,
 		Leader: p.Leader, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch, Directories: p.Directories,
-		ELR: rare.ELR, LastKnownELR: rare.LastKnownELR,
+		ELR: extra.ELR, LastKnownELR: extra.LastKnownELR,
 	}
 	if p.Recovering {
 		r.Recovering = 1

@@ -55,13 +55,13 @@ func NewLeader(cfg Config, end, durable, highWatermark moldau.Offset) *Leader {
 	must.True(highWatermark <= end, "the high watermark %d is beyond the end %d of the log", highWatermark, end)
 	must.True(durable <= end, "synced %d beyond the end %d of the log", durable, end)
 	l := &Leader{cfg: cfg, end: end, durable: durable, highWatermark: highWatermark}
-	l.follow(cfg.Replicas)
-	l.advance()
+	l.setFollowers(cfg.Replicas)
+	l.maybeAdvanceHighWatermark()
 	return l
 }
 
-// follow makes the replicas but the own one the followers; of those who stay what is known stays.
-func (l *Leader) follow(replicas []moldau.BrokerID) {
+// setFollowers makes the replicas but the own one the followers; of those who stay what is known stays.
+func (l *Leader) setFollowers(replicas []moldau.BrokerID) {
 	known := l.followers
 	l.followers = nil
 	for _, id := range replicas {
@@ -69,7 +69,7 @@ func (l *Leader) follow(replicas []moldau.BrokerID) {
 			continue
 		}
 		f := follower{id: id, end: -1}
-		if i, ok := find(known, id); ok {
+		if i, ok := findFollower(known, id); ok {
 			f = known[i]
 		} else if slices.Contains(l.cfg.InSync, id) {
 			f.caughtUpAt = l.cfg.Began
@@ -79,7 +79,7 @@ func (l *Leader) follow(replicas []moldau.BrokerID) {
 	slices.SortFunc(l.followers, func(a, b follower) int { return cmp.Compare(a.id, b.id) })
 }
 
-func find(followers []follower, id moldau.BrokerID) (int, bool) {
+func findFollower(followers []follower, id moldau.BrokerID) (int, bool) {
 	return slices.BinarySearchFunc(followers, id, func(f follower, id moldau.BrokerID) int { return cmp.Compare(f.id, id) })
 }
 
@@ -112,21 +112,21 @@ func (l *Leader) RequireSync(end moldau.Offset) { l.syncEnd = max(l.syncEnd, end
 func (l *Leader) Appended(end moldau.Offset) Output {
 	must.True(end >= l.end, "the log's end went back from %d to %d during a leadership", l.end, end)
 	l.end = end
-	return l.advance()
+	return l.maybeAdvanceHighWatermark()
 }
 
 // Flushed tells that the own log is synced below end.
 func (l *Leader) Flushed(end moldau.Offset) Output {
 	must.True(end <= l.end, "synced %d beyond the end %d of the log", end, l.end)
 	l.durable = max(l.durable, end)
-	return l.advance()
+	return l.maybeAdvanceHighWatermark()
 }
 
 // Fetched tells that follower by asked for records from at on, which says that its log has all below. A follower
 // in durable mode asks on only after its own sync. An offset beyond the own end says nothing: that log is not a copy of
 // this one.
-func (l *Leader) Fetched(by moldau.BrokerID, at moldau.Offset, now time.Time) Output {
-	i, ok := find(l.followers, by)
+func (l *Leader) Fetched(replicaID moldau.BrokerID, at moldau.Offset, now time.Time) Output {
+	i, ok := findFollower(l.followers, replicaID)
 	if !ok || at > l.end {
 		return Output{}
 	}
@@ -138,7 +138,7 @@ func (l *Leader) Fetched(by moldau.BrokerID, at moldau.Offset, now time.Time) Ou
 		f.caughtUpAt = f.fetchedAt // it now has what was the end at its fetch before
 	}
 	f.end, f.fetchedAt, f.endAtFetch = at, now, l.end
-	return l.advance()
+	return l.maybeAdvanceHighWatermark()
 }
 
 // Reconfigured takes new metadata of the same epoch: replicas, in-sync set, minimum, durability.
@@ -147,8 +147,8 @@ func (l *Leader) Reconfigured(cfg Config) Output {
 		"broker %d, epoch %d: reconfigured as broker %d, epoch %d", l.cfg.Self, l.cfg.Epoch, cfg.Self, cfg.Epoch)
 	cfg.Began = l.cfg.Began
 	l.cfg = cfg
-	l.follow(cfg.Replicas)
-	return l.advance()
+	l.setFollowers(cfg.Replicas)
+	return l.maybeAdvanceHighWatermark()
 }
 
 // Lagging returns the in-sync followers that were not caught up at any time since the deadline, by id.
@@ -162,9 +162,9 @@ func (l *Leader) Lagging(deadline time.Time) []moldau.BrokerID {
 	return ids
 }
 
-// advance recomputes the high watermark: the lowest end in the in-sync set. It stands still while the set is too small
+// maybeAdvanceHighWatermark recomputes the high watermark: the lowest end in the in-sync set. It stands still while the set is too small
 // and it never goes back during a leadership.
-func (l *Leader) advance() Output {
+func (l *Leader) maybeAdvanceHighWatermark() Output {
 	if !l.EnoughInSync() {
 		return Output{}
 	}

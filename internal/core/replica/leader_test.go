@@ -78,8 +78,8 @@ func (m *model) check(t *rapid.T, l *Leader, before moldau.Offset) {
 		committed = m.durable
 	}
 	for _, id := range m.cfg.InSync[1:] {
-		end, asked := m.ends[id]
-		if !asked {
+		end, fetched := m.ends[id]
+		if !fetched {
 			end = -1
 		}
 		committed = min(committed, end)
@@ -94,7 +94,7 @@ func (m *model) check(t *rapid.T, l *Leader, before moldau.Offset) {
 	}
 }
 
-func TestReconfiguredOfAnotherEpoch(t *testing.T) {
+func TestReconfiguredPanicsOnEpochChange(t *testing.T) {
 	l := NewLeader(Config{Self: 1, Epoch: 1, Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}}, 0, 0, 0)
 	defer func() {
 		if recover() == nil {

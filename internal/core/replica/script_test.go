@@ -28,7 +28,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts in testdata pr
 // After a block the high watermark is printed, with a + where the last command advanced it.
 func TestScripts(t *testing.T) {
 	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
-		s := stage{now: time.Unix(1000, 0)}
+		s := scriptState{now: time.Unix(1000, 0)}
 		return func(commands []string) string {
 			var out strings.Builder
 			for _, command := range commands {
@@ -40,15 +40,15 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// stage is a leadership on which a script plays.
-type stage struct {
+// scriptState is a leadership on which a script plays.
+type scriptState struct {
 	leader *Leader
 	cfg    Config
 	now    time.Time
 	out    Output
 }
 
-func (s *stage) run(t *testing.T, command string) string {
+func (s *scriptState) run(t *testing.T, command string) string {
 	t.Helper()
 	words := strings.Fields(command)
 	arg := func(i int) int64 {
@@ -93,7 +93,7 @@ func (s *stage) run(t *testing.T, command string) string {
 }
 
 // configure takes KEY=VALUE words into the configuration, and returns those that are offsets.
-func (s *stage) configure(t *testing.T, words []string) map[string]moldau.Offset {
+func (s *scriptState) configure(t *testing.T, words []string) map[string]moldau.Offset {
 	t.Helper()
 	offsets := make(map[string]moldau.Offset)
 	for _, word := range words {

@@ -53,7 +53,7 @@ type Output[R any] struct {
 	Records []R
 	// Loose: where the records are too large for one batch they may go into several, of which the last may be missing after a failure.
 	// Else they are refused.
-	Loose bool
+	NonAtomic bool
 	// Sync: the records count as committed only once they are on disk, whatever flush.messages says.
 	Sync bool
 	// After is an offset whose record the replies build upon: they wait until it is committed, also where this step has no

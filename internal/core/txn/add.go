@@ -20,38 +20,38 @@ type Add struct {
 
 // AddPartitions is Add. The reply is a code for each partition, a []moldau.Code (T-4).
 func (s *Transactions) AddPartitions(now time.Time, to rsm.Ticket, q *Add) Output {
-	return s.step(s.find(q.ID), now, func(t *turn) { t.add(to, q) })
+	return s.step(s.find(q.ID), now, func(t *txnOp) { t.add(to, q) })
 }
 
-func (t *turn) add(to rsm.Ticket, q *Add) {
+func (t *txnOp) add(to rsm.Ticket, q *Add) {
 	all := func(code moldau.Code) []moldau.Code { return slices.Repeat([]moldau.Code{code}, len(q.Partitions)) }
-	code := t.check(q)
+	code := t.checkProducer(q)
 	switch {
 	case code == moldau.ConcurrentTransactions && !q.VerifyOnly:
-		t.hold(to, all(code), func(t *turn) { t.add(to, q) })
+		t.deferRequest(to, all(code), func(t *txnOp) { t.add(to, q) })
 	case code != moldau.None:
 		t.reply(to, all(code))
 	case q.VerifyOnly:
 		t.reply(to, t.verify(q.Partitions))
-	case t.state == Ongoing && t.has(q.Partitions...):
+	case t.state == Ongoing && t.hasPartitions(q.Partitions...):
 		t.reply(to, all(moldau.None))
 	default:
-		t.enter(q)
+		t.addToTransaction(q)
 		t.reply(to, all(moldau.None))
 	}
 }
 
-// check says whether the producer may do something with the transaction, and ConcurrentTransactions where it may once the markers
+// checkProducer says whether the producer may do something with the transaction, and ConcurrentTransactions where it may once the markers
 // of the one before are written.
-func (t *turn) check(q *Add) moldau.Code {
+func (t *txnOp) checkProducer(q *Add) moldau.Code {
 	switch p := q.Producer; {
-	case t.promised(p):
+	case t.isNextProducer(p):
 		return moldau.ConcurrentTransactions
-	case t.holds(p):
+	case t.isCurrentProducer(p):
 		return moldau.None
-	case t.stray(p) && q.Version >= bumping && !q.VerifyOnly:
+	case t.isFencedByRecovery(p) && q.Version >= transactionV2 && !q.VerifyOnly:
 		return moldau.TransactionAbortable // clients of version 1 go on after the next code
-	case t.stray(p):
+	case t.isFencedByRecovery(p):
 		return moldau.InvalidProducerIDMapping
 	case !t.stored || p.ID != t.producer.ID:
 		return moldau.InvalidProducerIDMapping
@@ -60,23 +60,23 @@ func (t *turn) check(q *Add) moldau.Code {
 }
 
 // verify answers whether each partition is in the transaction.
-func (t *turn) verify(partitions []moldau.TopicPartition) []moldau.Code {
+func (t *txnOp) verify(partitions []moldau.TopicPartition) []moldau.Code {
 	codes := make([]moldau.Code, len(partitions))
 	for i, at := range partitions {
-		if t.state != Ongoing || !t.has(at) {
+		if t.state != Ongoing || !t.hasPartitions(at) {
 			codes[i] = moldau.TransactionAbortable
 		}
 	}
 	return codes
 }
 
-// enter takes the partitions into the transaction, which begins with the first of them.
-func (t *turn) enter(q *Add) {
+// addToTransaction takes the partitions into the transaction, which begins with the first of them.
+func (t *txnOp) addToTransaction(q *Add) {
 	// A version 1 client uses the epoch of a committed transaction again. If a crash removed this
 	// record, the commit of the new transaction would look like a retry, and markers of the old one
 	// could commit a part of the new one.
-	t.out.Sync = t.state == CompleteCommit && t.version < bumping
-	t.store(func(x *txn) {
+	t.out.Sync = t.state == CompleteCommit && t.version < transactionV2
+	t.emitRecord(func(x *txn) {
 		if x.state != Ongoing {
 			x.started, x.partitions = t.now, nil
 		}

@@ -12,10 +12,10 @@ import (
 
 // Describe tells of one transactional id. The reply is a kmsg.DescribeTransactionsResponseTransactionState (T-14).
 func (s *Transactions) Describe(now time.Time, to rsm.Ticket, id string) Output {
-	return s.step(s.find(id), now, func(t *turn) { t.reply(to, t.describe()) })
+	return s.step(s.find(id), now, func(t *txnOp) { t.reply(to, t.describe()) })
 }
 
-func (t *turn) describe() kmsg.DescribeTransactionsResponseTransactionState {
+func (t *txnOp) describe() kmsg.DescribeTransactionsResponseTransactionState {
 	r := kmsg.NewDescribeTransactionsResponseTransactionState()
 	r.TransactionalID = t.id
 	if !t.stored {
@@ -27,11 +27,11 @@ func (t *turn) describe() kmsg.DescribeTransactionsResponseTransactionState {
 	if !t.started.IsZero() {
 		r.StartTimestamp = t.started.UnixMilli()
 	}
-	left := t.partitions
-	if t.preparing() {
-		left = t.unmarked
+	pending := t.partitions
+	if t.isPreparing() {
+		pending = t.unmarked
 	}
-	for _, topic := range topicsOf(left) {
+	for _, topic := range groupByTopic(pending) {
 		r.Topics = append(r.Topics, kmsg.DescribeTransactionsResponseTransactionStateTopic{Topic: topic.Topic, Partitions: topic.Partitions})
 	}
 	return r
@@ -39,9 +39,9 @@ func (t *turn) describe() kmsg.DescribeTransactionsResponseTransactionState {
 
 // Filter says which transactional ids a listing has; what is empty lets all pass.
 type Filter struct {
-	States    []string
-	Producers []int64
-	Longer    time.Duration // than this a transaction is open; negative: all pass
+	States      []string
+	Producers   []int64
+	MinDuration time.Duration // than this a transaction is open; negative: all pass
 }
 
 // List lists transactional ids. The reply is a []kmsg.ListTransactionsResponseTransactionState (T-14).
@@ -49,22 +49,22 @@ func (s *Transactions) List(now time.Time, to rsm.Ticket, f *Filter) Output {
 	out := Output{After: noOffset}
 	list := []kmsg.ListTransactionsResponseTransactionState{}
 	for _, x := range s.sorted() {
-		if !f.passes(x, now) {
+		if !f.matches(x, now) {
 			continue
 		}
 		list = append(list, kmsg.ListTransactionsResponseTransactionState{
 			TransactionalID: x.id, ProducerID: int64(x.producer.ID), TransactionState: x.state.String(),
 		})
-		out.After = max(out.After, x.last)
+		out.After = max(out.After, x.lastOffset)
 	}
 	out.Replies = []rsm.Reply{{To: to, Response: list}}
 	return out
 }
 
-func (f *Filter) passes(x *txn, now time.Time) bool {
+func (f *Filter) matches(x *txn, now time.Time) bool {
 	return (len(f.States) == 0 || slices.Contains(f.States, x.state.String())) &&
 		(len(f.Producers) == 0 || slices.Contains(f.Producers, int64(x.producer.ID))) &&
-		(f.Longer < 0 || now.Sub(x.started) > f.Longer)
+		(f.MinDuration < 0 || now.Sub(x.started) > f.MinDuration)
 }
 
 // Participant is a partition in which a producer has a transaction open.
@@ -73,18 +73,18 @@ type Participant struct {
 	Partition moldau.TopicPartition
 }
 
-// Known tells which of the transactions in list a transactional id has, open or with markers to come. The reply is a []bool, and waits
+// CheckParticipants tells which of the transactions in list a transactional id has, open or with markers to come. The reply is a []bool, and waits
 // until all that it builds upon is committed.
-func (s *Transactions) Known(_ time.Time, to rsm.Ticket, list []Participant) Output {
+func (s *Transactions) CheckParticipants(_ time.Time, to rsm.Ticket, list []Participant) Output {
 	out := Output{After: noOffset}
 	known := make([]bool, len(list))
 	for _, x := range s.byID { // order does not matter: each is looked at by itself
-		out.After = max(out.After, x.last)
-		if x.state != Ongoing && !x.preparing() {
+		out.After = max(out.After, x.lastOffset)
+		if x.state != Ongoing && !x.isPreparing() {
 			continue
 		}
 		for i, o := range list {
-			known[i] = known[i] || x.producer.ID == o.Producer && x.has(o.Partition)
+			known[i] = known[i] || x.producer.ID == o.Producer && x.hasPartitions(o.Partition)
 		}
 	}
 	out.Replies = []rsm.Reply{{To: to, Response: known}}
@@ -93,8 +93,8 @@ func (s *Transactions) Known(_ time.Time, to rsm.Ticket, list []Participant) Out
 
 // Counts are how many transactional ids are in each state, and how many requests wait for markers.
 type Counts struct {
-	ByState map[State]int
-	Held    int
+	ByState  map[State]int
+	Deferred int
 }
 
 // Count counts the transactional ids, for metrics.
@@ -102,7 +102,7 @@ func (s *Transactions) Count() Counts {
 	c := Counts{ByState: map[State]int{}}
 	for _, x := range s.byID { // order does not matter: they are counted
 		c.ByState[x.state]++
-		c.Held += len(x.held)
+		c.Deferred += len(x.deferred)
 	}
 	return c
 }

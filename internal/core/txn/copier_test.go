@@ -12,7 +12,7 @@ import (
 
 // copier is a client that copies an input exactly once, over a network that loses requests and answers, and brings some again late.
 type copier struct {
-	*world
+	*simulation
 	input    int32
 	name     string
 	version  int16 // of transactions: 0 or 2
@@ -22,11 +22,11 @@ type copier struct {
 }
 
 // spawn starts a copier, who fences those before.
-func (w *world) spawn(input int32) {
-	c := &copier{world: w, input: input, name: fmt.Sprint("copier ", len(w.copiers)), version: int16(2 * w.rand.IntN(2)), producer: rsm.NoProducer()}
+func (w *simulation) spawn(input int32) {
+	c := &copier{simulation: w, input: input, name: fmt.Sprint("copier ", len(w.copiers)), version: int16(2 * w.rand.IntN(2)), producer: rsm.NoProducer()}
 	w.copiers = append(w.copiers, c)
-	w.tell("%s of input %d begins, version %d", c.name, input, c.version)
-	c.begin(rsm.NoProducer())
+	w.tracef("%s of input %d begins, version %d", c.name, input, c.version)
+	c.initProducer(rsm.NoProducer())
 }
 
 // die ends the copier. Another one comes where nobody is left, and at times where somebody is.
@@ -35,10 +35,10 @@ func (c *copier) die(why string) {
 		return
 	}
 	c.dead = true
-	c.tell("%s ends: %s", c.name, why)
+	c.tracef("%s ends: %s", c.name, why)
 	c.after(c.upTo(10*time.Second), func() {
 		for _, o := range c.copiers {
-			if o.input == c.input && !o.dead && !c.unlucky(3) {
+			if o.input == c.input && !o.dead && !c.injectFault(3) {
 				return
 			}
 		}
@@ -51,33 +51,33 @@ const requestTimeout = 10 * time.Second
 
 // call sends a request until there is an answer, and goes on with it. Of clients of version 1 nothing comes late: that protocol cannot
 // tell what is from a transaction before (KAFKA-17754).
-func call[T any](c *copier, request func(answer func(T)), then func(T)) {
-	answered := false
+func call[T any](c *copier, request func(respond func(T)), then func(T)) {
+	responded := false
 	var send func()
 	send = func() {
-		if c.dead || answered {
+		if c.dead || responded {
 			return
 		}
-		if c.unlucky(200) {
+		if c.injectFault(200) {
 			c.die("kill -9")
 			return
 		}
-		if !c.unlucky(30) {
+		if !c.injectFault(30) {
 			c.after(c.upTo(3*time.Millisecond), func() {
 				request(func(r T) {
-					if c.unlucky(30) {
+					if c.injectFault(30) {
 						return
 					}
 					c.after(c.upTo(3*time.Millisecond), func() {
-						if !c.dead && !answered {
-							answered = true
+						if !c.dead && !responded {
+							responded = true
 							then(r)
 						}
 					})
 				})
 			})
 		}
-		if c.version >= 2 && c.unlucky(20) {
+		if c.version >= 2 && c.injectFault(20) {
 			c.after(c.upTo(2*time.Minute), func() { request(func(T) {}) })
 		}
 		c.after(requestTimeout, send)
@@ -85,44 +85,44 @@ func call[T any](c *copier, request func(answer func(T)), then func(T)) {
 	send()
 }
 
-// begin takes the transactional id, or goes on as who it was (KIP-360).
-func (c *copier) begin(expected rsm.Producer) {
-	call(c, func(answer func(txn.Granted)) {
-		c.grant(func(s *txn.Transactions, to rsm.Ticket, fresh moldau.ProducerID) txn.Output {
-			return s.InitProducer(c.now, to, &txn.Init{ID: idOf(c.input), Timeout: time.Minute, Expected: expected, Fresh: fresh})
+// initProducer takes the transactional id, or goes on as who it was (KIP-360).
+func (c *copier) initProducer(expected rsm.Producer) {
+	call(c, func(answer func(txn.ProducerReply)) {
+		c.submitWithProducerID(func(s *txn.Transactions, to rsm.Ticket, fresh moldau.ProducerID) txn.Output {
+			return s.InitProducer(c.now, to, &txn.Init{ID: idOf(c.input), Timeout: time.Minute, Expected: expected, NewProducerID: fresh})
 		}, answer)
-	}, func(g txn.Granted) {
+	}, func(g txn.ProducerReply) {
 		switch g.Code {
 		case moldau.None:
-			c.goOn(g.Producer)
+			c.setProducer(g.Producer)
 			c.copy()
 		case moldau.ProducerFenced:
 			c.die("fenced")
 		default:
-			c.later(func() { c.begin(expected) })
+			c.later(func() { c.initProducer(expected) })
 		}
 	})
 }
 
-// grant asks for something that may need a fresh producer id.
-func (w *world) grant(decide func(*txn.Transactions, rsm.Ticket, moldau.ProducerID) txn.Output, answer func(txn.Granted)) {
-	var ask func(fresh moldau.ProducerID)
-	ask = func(fresh moldau.ProducerID) {
-		w.txns.do(func(s *txn.Transactions, to rsm.Ticket) txn.Output { return decide(s, to, fresh) }, func(r any, ok bool) {
+// submitWithProducerID asks for something that may need a fresh producer id.
+func (w *simulation) submitWithProducerID(decide func(*txn.Transactions, rsm.Ticket, moldau.ProducerID) txn.Output, respond func(txn.ProducerReply)) {
+	var submit func(fresh moldau.ProducerID)
+	submit = func(fresh moldau.ProducerID) {
+		w.txns.submit(func(s *txn.Transactions, to rsm.Ticket) txn.Output { return decide(s, to, fresh) }, func(r any, ok bool) {
 			switch {
 			case !ok:
-				answer(txn.Granted{Code: moldau.CoordinatorNotAvailable})
-			case r.(txn.Granted).NeedsFresh:
-				ask(w.freshID())
+				respond(txn.ProducerReply{Code: moldau.CoordinatorNotAvailable})
+			case r.(txn.ProducerReply).NeedsProducerID:
+				submit(w.freshID())
 			default:
-				answer(r.(txn.Granted))
+				respond(r.(txn.ProducerReply))
 			}
 		})
 	}
-	ask(moldau.NoProducer)
+	submit(moldau.NoProducer)
 }
 
-func (c *copier) goOn(p rsm.Producer) {
+func (c *copier) setProducer(p rsm.Producer) {
 	if p != c.producer {
 		c.sequence = [outputs]int{}
 	}
@@ -130,28 +130,28 @@ func (c *copier) goOn(p rsm.Producer) {
 		c.fail("%s is given the epoch for fencing: %v", c.name, p)
 	}
 	c.producer = p
-	c.tell("%s is %v", c.name, p)
+	c.tracef("%s is %v", c.name, p)
 }
 
 func (c *copier) later(fn func()) { c.after(c.upTo(200*time.Millisecond), fn) }
 
 // copy reads the group's position and copies some of what is behind it.
 func (c *copier) copy() {
-	call(c, func(answer func(group.Fetched)) {
-		c.groups.do(func(g *group.Groups, to rsm.Ticket) group.Output {
+	call(c, func(answer func(group.FetchResult)) {
+		c.groups.submit(func(g *group.Groups, to rsm.Ticket) group.Output {
 			return g.FetchOffsets(c.now, to, &group.Fetch{Group: "g", Stable: true, Partitions: []moldau.TopicPartition{inputOf(c.input)}})
 		}, func(r any, ok bool) {
 			if ok {
-				answer(r.(group.Fetched))
+				answer(r.(group.FetchResult))
 			}
 		})
-	}, func(f group.Fetched) {
+	}, func(f group.FetchResult) {
 		from := max(int(f.Offsets[0].Next), 0)
-		switch to := min(from+1+c.rand.IntN(4), c.course.records); {
+		switch to := min(from+1+c.rand.IntN(4), c.scenario.records); {
 		case f.Codes[0] != moldau.None:
 			c.later(c.copy)
-		case from == c.course.records:
-			c.tell("%s is done", c.name)
+		case from == c.scenario.records:
+			c.tracef("%s is done", c.name)
 		default:
 			c.send(from, to, from)
 		}
@@ -164,7 +164,7 @@ func (c *copier) send(from, to, n int) {
 		c.commit(to)
 		return
 	}
-	if c.unlucky(100) {
+	if c.injectFault(100) {
 		c.after(c.upTo(3*time.Minute), func() { c.send(from, to, n) }) // a long pause
 		return
 	}
@@ -174,47 +174,47 @@ func (c *copier) send(from, to, n int) {
 	var produce func()
 	produce = func() {
 		call(c, func(answer func(moldau.Code)) {
-			c.join(by, out, c.version < 2, func(code moldau.Code, leave int) {
+			c.verifyOrAdd(by, out, c.version < 2, func(code moldau.Code, guard int) {
 				if code == moldau.None {
-					code = out.append(by, leave, sequence, value)
+					code = out.append(by, guard, sequence, value)
 				}
-				c.tell("%s, %v: %s to %v: %v", c.name, by, value, out.at, code)
+				c.tracef("%s, %v: %s to %v: %v", c.name, by, value, out.at, code)
 				answer(code)
 			})
-		}, func(code moldau.Code) { c.check(code, produce, func() { c.send(from, to, n+1) }) })
+		}, func(code moldau.Code) { c.handleCode(code, produce, func() { c.send(from, to, n+1) }) })
 	}
-	c.announce(out.at, produce)
+	c.addPartitionV1(out.at, produce)
 }
 
-// announce has a partition join, as clients of version 1 do.
-func (c *copier) announce(at moldau.TopicPartition, then func()) {
+// addPartitionV1 has a partition join, as clients of version 1 do.
+func (c *copier) addPartitionV1(at moldau.TopicPartition, then func()) {
 	if c.version >= 2 {
 		then()
 		return
 	}
 	call(c, func(answer func(moldau.Code)) { c.add(c.producer, at, false, answer) }, func(code moldau.Code) {
-		c.check(code, func() { c.announce(at, then) }, then)
+		c.handleCode(code, func() { c.addPartitionV1(at, then) }, then)
 	})
 }
 
-// join asks a partition for leave, and the coordinator whether the partition has joined; of clients of version 2 it does so now.
-func (c *copier) join(by rsm.Producer, p *partition, verify bool, then func(moldau.Code, int)) {
-	leave, needed := p.enter(by)
+// verifyOrAdd asks a partition for leave, and the coordinator whether the partition has joined; of clients of version 2 it does so now.
+func (c *copier) verifyOrAdd(by rsm.Producer, p *partition, verify bool, then func(moldau.Code, int)) {
+	guard, needed := p.startVerification(by)
 	if !needed {
 		then(moldau.None, 0)
 		return
 	}
-	c.add(by, p.at, verify, func(code moldau.Code) { then(code, leave) })
+	c.add(by, p.at, verify, func(code moldau.Code) { then(code, guard) })
 }
 
-func (c *copier) add(by rsm.Producer, at moldau.TopicPartition, verify bool, answer func(moldau.Code)) {
+func (c *copier) add(by rsm.Producer, at moldau.TopicPartition, verify bool, respond func(moldau.Code)) {
 	add := &txn.Add{ID: idOf(c.input), Producer: by, Partitions: []moldau.TopicPartition{at}, VerifyOnly: verify, Version: c.version}
-	c.txns.do(func(s *txn.Transactions, to rsm.Ticket) txn.Output { return s.AddPartitions(c.now, to, add) }, func(r any, ok bool) {
+	c.txns.submit(func(s *txn.Transactions, to rsm.Ticket) txn.Output { return s.AddPartitions(c.now, to, add) }, func(r any, ok bool) {
 		if !ok {
-			answer(moldau.CoordinatorNotAvailable)
+			respond(moldau.CoordinatorNotAvailable)
 			return
 		}
-		answer(r.([]moldau.Code)[0])
+		respond(r.([]moldau.Code)[0])
 	})
 }
 
@@ -224,78 +224,78 @@ func (c *copier) commit(next int) {
 	var offsets func()
 	offsets = func() {
 		call(c, func(answer func(moldau.Code)) {
-			c.join(by, c.world.offsets, c.version < 2, func(code moldau.Code, leave int) {
+			c.verifyOrAdd(by, c.simulation.offsets, c.version < 2, func(code moldau.Code, guard int) {
 				if code == moldau.None {
-					code = c.world.offsets.append(by, leave, -1, "")
+					code = c.simulation.offsets.append(by, guard, -1, "")
 				}
 				if code != moldau.None {
 					answer(code)
 					return
 				}
-				c.commitWithin(by, next, answer)
+				c.txnOffsetCommit(by, next, answer)
 			})
-		}, func(code moldau.Code) { c.check(code, offsets, func() { c.end(!c.unlucky(10)) }) })
+		}, func(code moldau.Code) { c.handleCode(code, offsets, func() { c.end(!c.injectFault(10)) }) })
 	}
-	c.announce(c.world.offsets.at, offsets)
+	c.addPartitionV1(c.simulation.offsets.at, offsets)
 }
 
-func (c *copier) commitWithin(by rsm.Producer, next int, answer func(moldau.Code)) {
-	c.groups.do(func(g *group.Groups, to rsm.Ticket) group.Output {
+func (c *copier) txnOffsetCommit(by rsm.Producer, next int, respond func(moldau.Code)) {
+	c.groups.submit(func(g *group.Groups, to rsm.Ticket) group.Output {
 		out := g.CommitOffsets(c.now, to, &group.Commit{
-			Group: "g", Generation: -1, Version: 5, Retention: -1, Within: true, Offsets: []group.CommitOffset{{At: inputOf(c.input), Next: moldau.Offset(next)}},
+			Group: "g", Generation: -1, Version: 5, Retention: -1, Transactional: true, Offsets: []group.CommitOffset{{Partition: inputOf(c.input), Next: moldau.Offset(next)}},
 		})
 		for i, r := range out.Records {
-			out.Records[i] = group.Within(r, by)
+			out.Records[i] = group.InTransaction(r, by)
 		}
 		return out
 	}, func(r any, ok bool) {
 		if !ok {
-			answer(moldau.CoordinatorNotAvailable)
+			respond(moldau.CoordinatorNotAvailable)
 			return
 		}
-		answer(r.([]moldau.Code)[0])
+		respond(r.([]moldau.Code)[0])
 	})
 }
 
 // end commits or aborts, and goes on with what is committed.
 func (c *copier) end(commit bool) {
 	by := c.producer
-	call(c, func(answer func(txn.Granted)) {
-		c.grant(func(s *txn.Transactions, to rsm.Ticket, fresh moldau.ProducerID) txn.Output {
-			return s.EndTransaction(c.now, to, &txn.End{ID: idOf(c.input), Producer: by, Commit: commit, Version: c.version, Fresh: fresh})
+	call(c, func(answer func(txn.ProducerReply)) {
+		c.submitWithProducerID(func(s *txn.Transactions, to rsm.Ticket, fresh moldau.ProducerID) txn.Output {
+			return s.EndTransaction(c.now, to, &txn.End{ID: idOf(c.input), Producer: by, Commit: commit, Version: c.version, NewProducerID: fresh})
 		}, answer)
-	}, func(g txn.Granted) {
-		c.tell("%s, %v: commit=%t: %+v", c.name, by, commit, g)
+	}, func(g txn.ProducerReply) {
+		c.tracef("%s, %v: commit=%t: %+v", c.name, by, commit, g)
 		switch g.Code {
 		case moldau.None:
-			c.goOn(g.Producer)
+			c.setProducer(g.Producer)
 			c.copy()
 		case moldau.ConcurrentTransactions, moldau.CoordinatorNotAvailable:
 			c.later(func() { c.end(commit) })
 		case moldau.InvalidTxnState: // it has timed out
-			c.begin(by)
+			c.initProducer(by)
 		default:
 			c.die(g.Code.String())
 		}
 	})
 }
 
-// check goes on after an answer, sends the request again, or gives up the transaction.
-func (c *copier) check(code moldau.Code, again, then func()) {
+// handleCode goes on after an answer, sends the request again, or gives up the transaction.
+func (c *copier) handleCode(code moldau.Code, retry, then func()) {
 	switch code {
 	case moldau.None:
 		then()
 	case moldau.ConcurrentTransactions, moldau.CoordinatorNotAvailable:
-		c.later(again)
+		c.later(retry)
 	case moldau.InvalidProducerEpoch, moldau.ProducerFenced:
-		c.begin(c.producer) // fenced, or its transaction has timed out
+		c.initProducer(c.producer) // fenced, or its transaction has timed out
 	case moldau.InvalidProducerIDMapping:
 		c.die(code.String())
 	default:
 		if c.version >= 2 {
 			c.end(false)
 		} else {
-			c.begin(c.producer)
+			c.initProducer(c.producer)
 		}
 	}
 }

@@ -56,7 +56,7 @@ func (s *Transactions) Recover(now time.Time, loss *DataLoss) Output {
 		// That is not a reason to abort an intact transaction unless such a transaction is known.
 		markerLost := open[x.producer.ID] || unreadable && x.state != Ongoing
 		affected := !loss.StateIntact || markerLost || slices.ContainsFunc(x.partitions, loss.affects)
-		if !commitLost && (!affected || x.doubted() && x.state != Ongoing) {
+		if !commitLost && (!affected || x.needsNewProducerID() && x.state != Ongoing) {
 			continue
 		}
 		after := *x
@@ -100,7 +100,7 @@ func (l *DataLoss) openProducers() (open map[moldau.ProducerID]bool, unreadable 
 
 // affectsCommit reports whether success could be the wrong response to a repeated commit of x.
 func (l *DataLoss) affectsCommit(x *txn, now time.Time) bool {
-	if l.Restored && x.version < bumping {
+	if l.Restored && x.version < transactionV2 {
 		return true // the request may be for a later transaction at the same epoch; see enter
 	}
 	return slices.ContainsFunc(x.commit.partitions, func(at moldau.TopicPartition) bool {
@@ -139,7 +139,7 @@ func (c commit) dataEpoch() moldau.ProducerEpoch {
 // confirmsCommit reports whether the last transaction was committed and a repeated commit may be
 // told so. Recover withdraws the confirmation by removing the start time from the record.
 func (x *txn) confirmsCommit() bool {
-	return x.isCommitted() && !(x.doubted() && x.started.IsZero())
+	return x.isCommitted() && !(x.needsNewProducerID() && x.started.IsZero())
 }
 
 func (x *txn) isCommitted() bool { return x.state == PrepareCommit || x.state == CompleteCommit }

@@ -23,38 +23,38 @@ type Markers struct {
 
 // Pause between two attempts to write the markers of a transaction, doubled with each up to the second.
 const (
-	pauseMin = 10 * time.Millisecond
-	pauseMax = time.Second
+	minMarkerBackoff = 10 * time.Millisecond
+	maxMarkerBackoff = time.Second
 )
 
-// mark has the markers written that are missing; without any the transaction is over.
-func (t *turn) mark() {
+// sendMarkers has the markers written that are missing; without any the transaction is over.
+func (t *txnOp) sendMarkers() {
 	if len(t.unmarked) == 0 {
 		t.complete()
 		return
 	}
 	t.sending = true
 	t.out.Effects = append(t.out.Effects, &Markers{
-		ID: t.id, At: t.last, Producer: t.producer, Commit: t.state == PrepareCommit, Version: t.version, Partitions: slices.Clone(t.unmarked), Attempt: t.attempts,
+		ID: t.id, At: t.lastOffset, Producer: t.producer, Commit: t.state == PrepareCommit, Version: t.version, Partitions: slices.Clone(t.unmarked), Attempt: t.attempts,
 	})
 }
 
 // complete records that all markers are written (T-9).
-func (t *turn) complete() {
-	t.store(func(x *txn) {
-		x.state, x.partitions = completed(x.state == PrepareCommit), nil
+func (t *txnOp) complete() {
+	t.emitRecord(func(x *txn) {
+		x.state, x.partitions = completeState(x.state == PrepareCommit), nil
 		if x.next != moldau.NoProducer {
 			x.producer, x.next = rsm.Producer{ID: x.next}, moldau.NoProducer
 		}
 	})
 }
 
-// Marked tells which of the markers m are written, or not needed since their partition is gone. What is missing is tried
+// OnMarkersWritten tells which of the markers m are written, or not needed since their partition is gone. What is missing is tried
 // again until it is there. The reply is moldau.None.
-func (s *Transactions) Marked(now time.Time, to rsm.Ticket, m *Markers, written []moldau.TopicPartition) Output {
-	return s.step(s.find(m.ID), now, func(t *turn) {
+func (s *Transactions) OnMarkersWritten(now time.Time, to rsm.Ticket, m *Markers, written []moldau.TopicPartition) Output {
+	return s.step(s.find(m.ID), now, func(t *txnOp) {
 		t.reply(to, moldau.None)
-		if !t.preparing() || t.last != m.At && !plant.Has(plant.LateMarkersCount) {
+		if !t.isPreparing() || t.lastOffset != m.At && !plant.Has(plant.LateMarkersCount) {
 			return // of a transaction that is over; the next may have the same producer and partitions
 		}
 		done := make(map[moldau.TopicPartition]struct{}, len(written))
@@ -67,7 +67,7 @@ func (s *Transactions) Marked(now time.Time, to rsm.Ticket, m *Markers, written 
 			return
 		}
 		t.sending = false
-		t.markAt = t.now.Add(min(pauseMin<<min(t.attempts, 10), pauseMax))
+		t.retryAt = t.now.Add(min(minMarkerBackoff<<min(t.attempts, 10), maxMarkerBackoff))
 		t.attempts++
 	})
 }

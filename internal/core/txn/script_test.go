@@ -39,7 +39,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts in testdata pr
 // loop, and the machine is compared with one that is loaded from the records (O4).
 func TestScripts(t *testing.T) {
 	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
-		s := newStage(t)
+		s := newHarness(t)
 		return func(commands []string) string {
 			var out strings.Builder
 			for _, c := range commands {
@@ -50,29 +50,29 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// stage is a machine and its log.
-type stage struct {
-	t       rapid.TB
-	cfg     Config
-	m       *Transactions
-	log     []Record
-	now     time.Time
-	tickets rsm.Ticket
-	fresh   moldau.ProducerID
-	asked   map[string]*Markers // markers that were asked for last, by transactional id
-	grammar map[moldau.ProducerID]moldau.ProducerEpoch
+// harness is a machine and its log.
+type harness struct {
+	t              rapid.TB
+	cfg            Config
+	m              *Transactions
+	log            []Record
+	now            time.Time
+	tickets        rsm.Ticket
+	lastProducerID moldau.ProducerID
+	lastMarkers    map[string]*Markers // markers that were asked for last, by transactional id
+	epochs         map[moldau.ProducerID]moldau.ProducerEpoch
 }
 
-func newStage(t rapid.TB) *stage {
-	s := &stage{t: t, now: time.Unix(1_000_000, 0), fresh: 99, asked: map[string]*Markers{}, grammar: map[moldau.ProducerID]moldau.ProducerEpoch{}, cfg: Config{
-		TimeoutMax: 15 * time.Minute, Expiration: 7 * 24 * time.Hour, Hold: 5 * time.Second,
+func newHarness(t rapid.TB) *harness {
+	s := &harness{t: t, now: time.Unix(1_000_000, 0), lastProducerID: 99, lastMarkers: map[string]*Markers{}, epochs: map[moldau.ProducerID]moldau.ProducerEpoch{}, cfg: Config{
+		TimeoutMax: 15 * time.Minute, Expiration: 7 * 24 * time.Hour, MaxMarkerWait: 5 * time.Second,
 	}}
 	s.m = New(s.cfg)
 	s.m.Loaded(s.now)
 	return s
 }
 
-func (s *stage) run(command string) string {
+func (s *harness) run(command string) string {
 	keys := map[string]string{}
 	var words []string
 	for _, word := range strings.Fields(command) {
@@ -86,30 +86,30 @@ func (s *stage) run(command string) string {
 	case "wait":
 		return s.wait(duration(s.t, words[1]))
 	case "outage":
-		s.m = s.loaded()
-		return s.take(s.m.Recover(s.now, s.parseDataLoss(words[1:], keys))) + s.wait(0)
+		s.m = s.reload()
+		return s.apply(s.m.Recover(s.now, s.parseDataLoss(words[1:], keys))) + s.wait(0)
 	case "reload":
-		s.m = s.loaded()
+		s.m = s.reload()
 		return s.wait(0)
 	case "exhaust":
-		v := *s.log[s.m.byID[words[1]].last].Value
-		v.ProducerEpoch = int16(epochLast)
-		return s.take(Output{Records: []Record{{words[1], &v}}, After: noOffset})
+		v := *s.log[s.m.byID[words[1]].lastOffset].Value
+		v.ProducerEpoch = int16(maxClientEpoch)
+		return s.apply(Output{Records: []Record{{words[1], &v}}, After: noOffset})
 	}
 	s.tickets++
 	out := fmt.Sprintf("%d %s\n", s.tickets, words[0])
 	o := s.request(words, keys, s.tickets)
 	if len(o.Replies) == 1 {
-		if g, ok := o.Replies[0].Response.(Granted); ok && g.NeedsFresh {
-			s.fresh++
-			keys["fresh"] = strconv.Itoa(int(s.fresh))
+		if g, ok := o.Replies[0].Response.(ProducerReply); ok && g.NeedsProducerID {
+			s.lastProducerID++
+			keys["fresh"] = strconv.Itoa(int(s.lastProducerID))
 			o = s.request(words, keys, s.tickets)
 		}
 	}
-	return out + s.take(o) + s.wait(0)
+	return out + s.apply(o) + s.wait(0)
 }
 
-func (s *stage) request(words []string, keys map[string]string, to rsm.Ticket) Output {
+func (s *harness) request(words []string, keys map[string]string, to rsm.Ticket) Output {
 	id := ""
 	if len(words) > 1 {
 		id = words[1]
@@ -124,7 +124,7 @@ func (s *stage) request(words []string, keys map[string]string, to rsm.Ticket) O
 	}
 	switch words[0] {
 	case "init":
-		q := &Init{ID: id, Timeout: time.Minute, Expected: rsm.NoProducer(), Fresh: fresh}
+		q := &Init{ID: id, Timeout: time.Minute, Expected: rsm.NoProducer(), NewProducerID: fresh}
 		if text, ok := keys["timeout"]; ok {
 			q.Timeout = duration(s.t, text)
 		}
@@ -137,14 +137,14 @@ func (s *stage) request(words []string, keys map[string]string, to rsm.Ticket) O
 			ID: id, Producer: producer(s.t, words[2]), Partitions: partitions(s.t, words[3:]), VerifyOnly: words[0] == "verify", Version: version,
 		})
 	case "commit", "abort":
-		return s.m.EndTransaction(s.now, to, &End{ID: id, Producer: producer(s.t, words[2]), Commit: words[0] == "commit", Version: version, Fresh: fresh})
+		return s.m.EndTransaction(s.now, to, &End{ID: id, Producer: producer(s.t, words[2]), Commit: words[0] == "commit", Version: version, NewProducerID: fresh})
 	case "marked":
-		m := s.asked[id]
+		m := s.lastMarkers[id]
 		written := m.Partitions
 		if len(words) > 2 {
 			written = partitions(s.t, words[2:])
 		}
-		return s.m.Marked(s.now, to, m, written)
+		return s.m.OnMarkersWritten(s.now, to, m, written)
 	case "describe":
 		return s.m.Describe(s.now, to, id)
 	case "known":
@@ -152,11 +152,11 @@ func (s *stage) request(words []string, keys map[string]string, to rsm.Ticket) O
 		for _, at := range partitions(s.t, words[2:]) {
 			open = append(open, Participant{moldau.ProducerID(number(s.t, id)), at})
 		}
-		return s.m.Known(s.now, to, open)
+		return s.m.CheckParticipants(s.now, to, open)
 	case "list":
-		f := &Filter{States: words[1:], Longer: -1}
+		f := &Filter{States: words[1:], MinDuration: -1}
 		if text, ok := keys["longer"]; ok {
-			f.Longer = duration(s.t, text)
+			f.MinDuration = duration(s.t, text)
 		}
 		return s.m.List(s.now, to, f)
 	}
@@ -167,7 +167,7 @@ func (s *stage) request(words []string, keys map[string]string, to rsm.Ticket) O
 // parseDataLoss reads the partitions that are not intact: PARTITION is empty, PARTITION:offline cannot
 // be read, and PARTITION:PRODUCER/EPOCH:HOW knows one producer, whose transaction is "open", was
 // "ended" just now, or ended "earlier".
-func (s *stage) parseDataLoss(words []string, keys map[string]string) *DataLoss {
+func (s *harness) parseDataLoss(words []string, keys map[string]string) *DataLoss {
 	loss := &DataLoss{
 		StateIntact: keys["intact"] != "", Restored: keys["restored"] != "", ProducerExpiration: 24 * time.Hour,
 		Partitions: map[moldau.TopicPartition]map[moldau.ProducerID]ProducerState{},
@@ -224,7 +224,7 @@ func partitions(t rapid.TB, words []string) (list []moldau.TopicPartition) {
 }
 
 // wait lets time pass up to each deadline in turn.
-func (s *stage) wait(d time.Duration) string {
+func (s *harness) wait(d time.Duration) string {
 	var out strings.Builder
 	end := s.now.Add(d)
 	for range 10_000 {
@@ -236,14 +236,14 @@ func (s *stage) wait(d time.Duration) string {
 		if at.After(s.now) {
 			s.now = at
 		}
-		out.WriteString(s.take(s.m.Tick(s.now)))
+		out.WriteString(s.apply(s.m.Tick(s.now)))
 	}
 	s.t.Fatal("something is due for ever")
 	return ""
 }
 
-// take does what a coordinator does: replay, then tell.
-func (s *stage) take(o Output) string {
+// apply does what a coordinator does: replay, then tell.
+func (s *harness) apply(o Output) string {
 	var out strings.Builder
 	for _, r := range o.Records {
 		back, known, err := Decode(rsm.Encode(r))
@@ -252,7 +252,7 @@ func (s *stage) take(o Output) string {
 		}
 		s.m.Replay(moldau.Offset(len(s.log)), r)
 		s.log = append(s.log, back)
-		out.WriteString("+ " + tellRecord(r) + "\n")
+		out.WriteString("+ " + formatRecord(r) + "\n")
 		s.checkEpoch(r)
 	}
 	if o.Sync && len(o.Effects) == 0 {
@@ -262,34 +262,34 @@ func (s *stage) take(o Output) string {
 		s.t.Errorf("replies wait for offset %d of a log of %d records", o.After, len(s.log))
 	}
 	for _, r := range o.Replies {
-		fmt.Fprintf(&out, "%d ← %s\n", r.To, tellReply(r.Response))
+		fmt.Fprintf(&out, "%d ← %s\n", r.To, formatReply(r.Response))
 	}
 	for _, e := range o.Effects {
 		m, ok := e.(*Markers)
 		if !ok {
 			continue
 		}
-		s.asked[m.ID] = m
+		s.lastMarkers[m.ID] = m
 		fmt.Fprintf(&out, "! %s %d/%d commit=%t v%d %v\n", m.ID, m.Producer.ID, m.Producer.Epoch, m.Commit, m.Version, m.Partitions)
 	}
-	s.compare()
+	s.checkReplay()
 	return out.String()
 }
 
 // checkEpoch: the epochs of a producer id never go back (T7).
-func (s *stage) checkEpoch(r Record) {
+func (s *harness) checkEpoch(r Record) {
 	if r.Value == nil {
 		return
 	}
 	id, epoch := moldau.ProducerID(r.Value.ProducerID), moldau.ProducerEpoch(r.Value.ProducerEpoch)
-	if before, ok := s.grammar[id]; ok && epoch < before {
+	if before, ok := s.epochs[id]; ok && epoch < before {
 		s.t.Fatalf("the epoch of producer %d goes back from %d to %d", id, before, epoch)
 	}
-	s.grammar[id] = epoch
+	s.epochs[id] = epoch
 }
 
-// loaded is a machine that was loaded from the log.
-func (s *stage) loaded() *Transactions {
+// reload is a machine that was loaded from the log.
+func (s *harness) reload() *Transactions {
 	m := New(s.cfg)
 	for i, r := range s.log {
 		m.Replay(moldau.Offset(i), r)
@@ -298,9 +298,9 @@ func (s *stage) loaded() *Transactions {
 	return m
 }
 
-// compare sees that what the machine remembers is what a restart would find, also from a log that was compacted (O4).
-func (s *stage) compare() {
-	again := s.loaded()
+// checkReplay sees that what the machine remembers is what a restart would find, also from a log that was compacted (O4).
+func (s *harness) checkReplay() {
+	again := s.reload()
 	compacted := New(s.cfg)
 	newest := map[string]int{}
 	for i, r := range s.log {
@@ -311,25 +311,25 @@ func (s *stage) compare() {
 			compacted.Replay(moldau.Offset(i), r)
 		}
 	}
-	live := remembered(s.m)
+	live := persistentState(s.m)
 	for _, m := range []*Transactions{again, compacted} {
-		if back := remembered(m); back != live {
+		if back := persistentState(m); back != live {
 			s.t.Fatalf("the machine is\n%s\nand after a load\n%s", live, back)
 		}
 	}
 }
 
-// remembered is what records say of all transactional ids.
-func remembered(m *Transactions) string {
+// persistentState is what records say of all transactional ids.
+func persistentState(m *Transactions) string {
 	var out strings.Builder
 	for _, x := range m.sorted() {
-		fmt.Fprintf(&out, "%s %d %v %d %d %v %v %v %v %v v%d\n", x.id, x.last, x.producer, x.previous, x.next, x.timeout, x.state, x.partitions,
+		fmt.Fprintf(&out, "%s %d %v %d %d %v %v %v %v %v v%d\n", x.id, x.lastOffset, x.producer, x.previous, x.next, x.timeout, x.state, x.partitions,
 			x.started.UnixMilli(), x.updated.UnixMilli(), x.version)
 	}
 	return out.String()
 }
 
-func tellRecord(r Record) string {
+func formatRecord(r Record) string {
 	if r.Value == nil {
 		return r.ID + " forgotten"
 	}
@@ -346,13 +346,13 @@ func tellRecord(r Record) string {
 	return out
 }
 
-func tellReply(response any) string {
+func formatReply(response any) string {
 	switch r := response.(type) {
-	case Granted:
+	case ProducerReply:
 		if r.Code != moldau.None {
 			return r.Code.String()
 		}
-		if r.NeedsFresh {
+		if r.NeedsProducerID {
 			return "with a fresh id"
 		}
 		return fmt.Sprintf("%d/%d", r.Producer.ID, r.Producer.Epoch)

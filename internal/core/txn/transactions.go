@@ -13,8 +13,8 @@ import (
 type Config struct {
 	TimeoutMax time.Duration // of a transaction
 	Expiration time.Duration // of a transactional id that is not used
-	// Hold is how long a request waits at most for the markers of the transaction before it (T-9).
-	Hold time.Duration
+	// MaxMarkerWait is how long a request waits at most for the markers of the transaction before it (T-9).
+	MaxMarkerWait time.Duration
 }
 
 // Output is what a step of Transactions leads to. Its effects are *Markers and Recovered.
@@ -22,9 +22,9 @@ type Output = rsm.Output[Record]
 
 // Transactions is the transactional ids of one partition of __transaction_state. It is an rsm.Machine.
 type Transactions struct {
-	cfg     Config
-	byID    map[string]*txn
-	wakeups rsm.Wakeups[sleeper]
+	cfg       Config
+	byID      map[string]*txn
+	deadlines rsm.DeadlineQueue[scheduledTxn]
 }
 
 var _ rsm.Machine[Record] = (*Transactions)(nil)
@@ -40,40 +40,40 @@ func (s *Transactions) Replay(at moldau.Offset, r Record) {
 	x := s.find(r.ID)
 	if r.Value == nil {
 		delete(s.byID, r.ID)
-		s.wakeups.Cancel(s.sleeper(x))
+		s.deadlines.Cancel(s.scheduled(x))
 		return
 	}
 	s.byID[r.ID] = x
 	x.replay(r.Value)
-	x.last = at
-	s.wakeups.Schedule(s.sleeper(x))
+	x.lastOffset = at
+	s.deadlines.Schedule(s.scheduled(x))
 }
 
 // Loaded implements rsm.Machine. Every transaction whose markers may not be written is due.
 func (s *Transactions) Loaded(time.Time) {}
 
 // Deadline implements rsm.Machine.
-func (s *Transactions) Deadline() (time.Time, bool) { return s.wakeups.Next() }
+func (s *Transactions) Deadline() (time.Time, bool) { return s.deadlines.Next() }
 
 // Tick implements rsm.Machine. It deals with one transactional id.
 func (s *Transactions) Tick(now time.Time) Output {
-	if x, ok := s.wakeups.Take(now); ok {
-		return s.step(x.txn, now, (*turn).expire)
+	if x, ok := s.deadlines.PopExpired(now); ok {
+		return s.step(x.txn, now, (*txnOp).handleDeadline)
 	}
 	return Output{After: noOffset}
 }
 
 // step runs fn on a transactional id.
-func (s *Transactions) step(x *txn, now time.Time, fn func(*turn)) Output {
-	t := &turn{txn: x, cfg: &s.cfg, now: now, out: Output{After: x.last}}
+func (s *Transactions) step(x *txn, now time.Time, fn func(*txnOp)) Output {
+	t := &txnOp{txn: x, cfg: &s.cfg, now: now, out: Output{After: x.lastOffset}}
 	fn(t)
 	if x.stored {
-		s.wakeups.Schedule(s.sleeper(x))
+		s.deadlines.Schedule(s.scheduled(x))
 	}
 	return t.out
 }
 
-func (s *Transactions) sleeper(x *txn) sleeper { return sleeper{x, &s.cfg} }
+func (s *Transactions) scheduled(x *txn) scheduledTxn { return scheduledTxn{x, &s.cfg} }
 
 // find returns a transactional id, or one that is not there yet.
 func (s *Transactions) find(id string) *txn {
@@ -93,24 +93,24 @@ func (s *Transactions) sorted() []*txn {
 	return list
 }
 
-// turn is one step of one transactional id, and what it leads to.
-type turn struct {
+// txnOp is one step of one transactional id, and what it leads to.
+type txnOp struct {
 	*txn
 	cfg *Config
 	now time.Time
 	out Output
 }
 
-func (t *turn) reply(to rsm.Ticket, response any) {
+func (t *txnOp) reply(to rsm.Ticket, response any) {
 	if to != rsm.NoTicket {
 		t.out.Replies = append(t.out.Replies, rsm.Reply{To: to, Response: response})
 	}
 }
 
-// store records what change makes of the transactional id; it takes effect when it is replayed.
-func (t *turn) store(change func(*txn)) {
+// emitRecord records what change makes of the transactional id; it takes effect when it is replayed.
+func (t *txnOp) emitRecord(change func(*txn)) {
 	after := *t.txn
-	if !t.doubted() { // which lasts until somebody is told of another producer
+	if !t.needsNewProducerID() { // which lasts until somebody is told of another producer
 		after.previous = t.producer.ID
 	}
 	if change(&after); !t.stored {
@@ -119,38 +119,38 @@ func (t *turn) store(change func(*txn)) {
 	t.out.Records = append(t.out.Records, Record{t.id, after.value(t.now)})
 }
 
-// heldMax bounds the requests of one transactional id that wait: its client has one under way at a time, and a few more may
+// maxDeferredRequests bounds the requests of one transactional id that wait: its client has one under way at a time, and a few more may
 // come from those who want its place.
-const heldMax = 16
+const maxDeferredRequests = 16
 
-// hold keeps a request until the markers are written, or answers late where that takes too long (T-9).
-func (t *turn) hold(to rsm.Ticket, late any, again func(*turn)) {
-	if len(t.held) >= heldMax {
-		t.reply(to, late)
+// deferRequest keeps a request until the markers are written, or answers late where that takes too long (T-9).
+func (t *txnOp) deferRequest(to rsm.Ticket, timeoutReply any, retry func(*txnOp)) {
+	if len(t.deferred) >= maxDeferredRequests {
+		t.reply(to, timeoutReply)
 		return
 	}
-	t.held = append(t.held, held{to: to, since: t.now, until: t.now.Add(t.cfg.Hold), again: again, late: late})
+	t.deferred = append(t.deferred, deferredRequest{to: to, since: t.now, deadline: t.now.Add(t.cfg.MaxMarkerWait), retry: retry, timeoutReply: timeoutReply})
 }
 
-// expire does what is due.
-func (t *turn) expire() {
-	for len(t.held) > 0 && !t.now.Before(t.held[0].until) {
-		t.reply(t.held[0].to, t.held[0].late)
-		t.held = t.held[1:]
+// handleDeadline does what is due.
+func (t *txnOp) handleDeadline() {
+	for len(t.deferred) > 0 && !t.now.Before(t.deferred[0].deadline) {
+		t.reply(t.deferred[0].to, t.deferred[0].timeoutReply)
+		t.deferred = t.deferred[1:]
 	}
 	switch {
-	case t.preparing():
-		if !t.sending && !t.now.Before(t.markAt) {
-			t.mark()
+	case t.isPreparing():
+		if !t.sending && !t.now.Before(t.retryAt) {
+			t.sendMarkers()
 		}
-	case len(t.held) > 0:
+	case len(t.deferred) > 0:
 		// One at a time: the next is to see what this one has led to.
-		h := t.held[0]
-		t.held = t.held[1:]
-		h.again(t)
+		h := t.deferred[0]
+		t.deferred = t.deferred[1:]
+		h.retry(t)
 	case t.state == Ongoing:
 		if !t.now.Before(t.started.Add(t.timeout)) {
-			t.fence()
+			t.abortAndFence()
 		}
 	case !t.now.Before(t.updated.Add(t.cfg.Expiration)):
 		t.out.Records = append(t.out.Records, Record{ID: t.id})

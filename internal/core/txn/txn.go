@@ -32,16 +32,16 @@ const (
 )
 
 const (
-	// epochLast is the highest epoch that a client is given. The one above is for fencing its holder, and nobody's.
-	epochLast moldau.ProducerEpoch = math.MaxInt16 - 1
-	// bumping is the transaction version from which on every end raises the epoch (KIP-890).
-	bumping = 2
+	// maxClientEpoch is the highest epoch that a client is given. The one above is for fencing its holder, and nobody's.
+	maxClientEpoch moldau.ProducerEpoch = math.MaxInt16 - 1
+	// transactionV2 is the transaction version from which on every end raises the epoch (KIP-890).
+	transactionV2 = 2
 )
 
 // txn is a transactional id.
 type txn struct {
-	id   string
-	last moldau.Offset // of its newest record
+	id         string
+	lastOffset moldau.Offset // of its newest record
 
 	// What the newest record says.
 	stored     bool
@@ -57,7 +57,7 @@ type txn struct {
 
 	// A client that went on from one producer to the next may not have heard of it: it is known by what it was, while what it
 	// became is the current producer.
-	was, became rsm.Producer
+	bumpedFrom, bumpedTo rsm.Producer
 
 	// commit is known from the PrepareCommit record, until compaction removes that record.
 	commit commit
@@ -66,62 +66,62 @@ type txn struct {
 	unmarked []moldau.TopicPartition // whose markers are not known to be written
 	sending  bool                    // the markers are being written
 	attempts int                     // that did not write all
-	markAt   time.Time               // then it is tried again
-	held     []held                  // requests that wait for the markers
+	retryAt  time.Time               // then it is tried again
+	deferred []deferredRequest       // requests that wait for the markers
 
-	alarm rsm.Alarm
+	alarm rsm.QueueEntry
 }
 
-// held is a request that is decided once the markers are written.
-type held struct {
-	to    rsm.Ticket
-	since time.Time
-	until time.Time // then it gets the answer late
-	again func(*turn)
-	late  any
+// deferredRequest is a request that is decided once the markers are written.
+type deferredRequest struct {
+	to           rsm.Ticket
+	since        time.Time
+	deadline     time.Time // then it gets the answer late
+	retry        func(*txnOp)
+	timeoutReply any
 }
 
 func newTxn(id string) *txn {
 	return &txn{
-		id: id, last: noOffset, producer: rsm.NoProducer(), previous: moldau.NoProducer, next: moldau.NoProducer,
-		was: rsm.NoProducer(), became: rsm.NoProducer(),
+		id: id, lastOffset: noOffset, producer: rsm.NoProducer(), previous: moldau.NoProducer, next: moldau.NoProducer,
+		bumpedFrom: rsm.NoProducer(), bumpedTo: rsm.NoProducer(),
 	}
 }
 
-// preparing reports whether it is decided how the transaction ends, and markers are to be written.
-func (x *txn) preparing() bool { return x.state == PrepareCommit || x.state == PrepareAbort }
+// isPreparing reports whether it is decided how the transaction ends, and markers are to be written.
+func (x *txn) isPreparing() bool { return x.state == PrepareCommit || x.state == PrepareAbort }
 
-func (x *txn) exhausted() bool { return x.producer.Epoch >= epochLast }
+func (x *txn) isEpochExhausted() bool { return x.producer.Epoch >= maxClientEpoch }
 
-// doubted reports whether the newest record may not tell the last of the transactional id (Transactions.Recover). Nobody goes on as its producer: that
+// needsNewProducerID reports whether the newest record may not tell the last of the transactional id (Transactions.Recover). Nobody goes on as its producer: that
 // may have a transaction of which nothing is known here.
-func (x *txn) doubted() bool { return x.stored && x.previous == moldau.NoProducer }
+func (x *txn) needsNewProducerID() bool { return x.stored && x.previous == moldau.NoProducer }
 
-// stray reports whether p may be who had the transactional id when it was doubted, at an epoch that is told or a later one.
-func (x *txn) stray(p rsm.Producer) bool {
-	return x.doubted() && p.ID == x.producer.ID && p.Epoch >= x.producer.Epoch
+// isFencedByRecovery reports whether p may be who had the transactional id when it was doubted, at an epoch that is told or a later one.
+func (x *txn) isFencedByRecovery(p rsm.Producer) bool {
+	return x.needsNewProducerID() && p.ID == x.producer.ID && p.Epoch >= x.producer.Epoch
 }
 
-// holds reports whether p is the current producer, and somebody was told so.
-func (x *txn) holds(p rsm.Producer) bool {
-	return x.stored && !x.doubted() && p == x.producer && p.Epoch <= epochLast
+// isCurrentProducer reports whether p is the current producer, and somebody was told so.
+func (x *txn) isCurrentProducer(p rsm.Producer) bool {
+	return x.stored && !x.needsNewProducerID() && p == x.producer && p.Epoch <= maxClientEpoch
 }
 
-// unaware reports whether p is who the client of the current producer was before, so that it may not have heard of that.
-func (x *txn) unaware(p rsm.Producer) bool {
-	return p != rsm.NoProducer() && p == x.was && x.became == x.producer
+// isRetryOfEpochBump reports whether p is who the client of the current producer was before, so that it may not have heard of that.
+func (x *txn) isRetryOfEpochBump(p rsm.Producer) bool {
+	return p != rsm.NoProducer() && p == x.bumpedFrom && x.bumpedTo == x.producer
 }
 
-// promised reports whether p is who the client goes on as once the markers are written. It may have heard of that already.
-func (x *txn) promised(p rsm.Producer) bool {
+// isNextProducer reports whether p is who the client goes on as once the markers are written. It may have heard of that already.
+func (x *txn) isNextProducer(p rsm.Producer) bool {
 	if x.next != moldau.NoProducer {
-		return x.preparing() && p == rsm.Producer{ID: x.next}
+		return x.isPreparing() && p == rsm.Producer{ID: x.next}
 	}
-	return x.preparing() && x.holds(p)
+	return x.isPreparing() && x.isCurrentProducer(p)
 }
 
-// has reports whether all partitions are in the transaction.
-func (x *txn) has(partitions ...moldau.TopicPartition) bool {
+// hasPartitions reports whether all partitions are in the transaction.
+func (x *txn) hasPartitions(partitions ...moldau.TopicPartition) bool {
 	for _, at := range partitions {
 		if _, ok := slices.BinarySearchFunc(x.partitions, at, comparePartitions); !ok {
 			return false
@@ -134,17 +134,17 @@ func comparePartitions(a, b moldau.TopicPartition) int {
 	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
-// Alarm implements rsm.Sleeper.
-func (x *txn) Alarm() *rsm.Alarm { return &x.alarm }
+// QueueEntry implements rsm.Scheduled.
+func (x *txn) QueueEntry() *rsm.QueueEntry { return &x.alarm }
 
-// sleeper is a transactional id with what settings say of its deadlines.
-type sleeper struct {
+// scheduledTxn is a transactional id with what settings say of its deadlines.
+type scheduledTxn struct {
 	*txn
 	cfg *Config
 }
 
-// Due implements rsm.Sleeper.
-func (s sleeper) Due() (at time.Time, ok bool) {
+// Due implements rsm.Scheduled.
+func (s scheduledTxn) Due() (at time.Time, ok bool) {
 	sooner := func(t time.Time) {
 		if !ok || t.Before(at) {
 			at, ok = t, true
@@ -154,18 +154,18 @@ func (s sleeper) Due() (at time.Time, ok bool) {
 	switch {
 	case !x.stored:
 		return at, false
-	case x.preparing() && !x.sending:
-		sooner(x.markAt)
-	case x.preparing():
-	case len(x.held) > 0:
-		sooner(x.held[0].since) // the markers are written
+	case x.isPreparing() && !x.sending:
+		sooner(x.retryAt)
+	case x.isPreparing():
+	case len(x.deferred) > 0:
+		sooner(x.deferred[0].since) // the markers are written
 	case x.state == Ongoing:
 		sooner(x.started.Add(x.timeout))
 	default:
 		sooner(x.updated.Add(s.cfg.Expiration))
 	}
-	for _, h := range x.held {
-		sooner(h.until)
+	for _, h := range x.deferred {
+		sooner(h.deadline)
 	}
 	return at, ok
 }
@@ -187,23 +187,23 @@ func (x *txn) replay(v *kmsg.TxnMetadataValue) {
 		}
 	}
 	slices.SortFunc(x.partitions, comparePartitions)
-	x.unmarked, x.sending, x.attempts, x.markAt = nil, false, 0, time.Time{}
-	if x.preparing() {
+	x.unmarked, x.sending, x.attempts, x.retryAt = nil, false, 0, time.Time{}
+	if x.isPreparing() {
 		x.unmarked = slices.Clone(x.partitions)
 	}
 	if x.state == PrepareCommit {
-		x.commit = commit{x.producer, x.version >= bumping, x.partitions}
+		x.commit = commit{x.producer, x.version >= transactionV2, x.partitions}
 	} else if x.state != CompleteCommit {
 		x.commit = commit{}
 	}
 	switch {
 	case x.state == Ongoing:
-		x.was = rsm.NoProducer() // whoever began it knows who it is
-	case x.state == Empty || x.version < bumping:
+		x.bumpedFrom = rsm.NoProducer() // whoever began it knows who it is
+	case x.state == Empty || x.version < transactionV2:
 	case x.producer.Epoch > 0:
-		x.was, x.became = rsm.Producer{ID: x.producer.ID, Epoch: x.producer.Epoch - 1}, x.producer
-	case x.became != x.producer: // else it is known who he was
-		x.was, x.became = rsm.Producer{ID: x.previous, Epoch: epochLast}, x.producer
+		x.bumpedFrom, x.bumpedTo = rsm.Producer{ID: x.producer.ID, Epoch: x.producer.Epoch - 1}, x.producer
+	case x.bumpedTo != x.producer: // else it is known who he was
+		x.bumpedFrom, x.bumpedTo = rsm.Producer{ID: x.previous, Epoch: maxClientEpoch}, x.producer
 	}
 }
 
@@ -219,13 +219,13 @@ func (x *txn) value(now time.Time) *kmsg.TxnMetadataValue {
 		v.StartTimestamp = x.started.UnixMilli()
 	}
 	if x.state != Empty {
-		v.Topics = topicsOf(x.partitions)
+		v.Topics = groupByTopic(x.partitions)
 	}
 	return &v
 }
 
-// topicsOf gathers ascending partitions by topic; never nil.
-func topicsOf(partitions []moldau.TopicPartition) []kmsg.TxnMetadataValueTopic {
+// groupByTopic gathers ascending partitions by topic; never nil.
+func groupByTopic(partitions []moldau.TopicPartition) []kmsg.TxnMetadataValueTopic {
 	topics := []kmsg.TxnMetadataValueTopic{}
 	for _, at := range partitions {
 		if n := len(topics); n == 0 || topics[n-1].Topic != at.Topic {

@@ -19,7 +19,7 @@ const copyBuffer = 1 << 20
 
 // CopyFile makes the new file to of the first n bytes of from, and syncs its content. told, where not nil, is called with
 // the bytes of each step; its error ends the copy. What is there of an unfinished copy stays.
-func CopyFile(fsys FS, from, to string, n int64, told func(p []byte) error) error {
+func CopyFile(fsys FS, from, to string, n int64, onChunk func(p []byte) error) error {
 	in, err := fsys.OpenRead(from)
 	if err != nil {
 		return err
@@ -29,7 +29,7 @@ func CopyFile(fsys FS, from, to string, n int64, told func(p []byte) error) erro
 	if err != nil {
 		return err
 	}
-	if err = copyBytes(in, out, n, told); err == nil {
+	if err = copyBytes(in, out, n, onChunk); err == nil {
 		err = out.Sync()
 	}
 	if err = errors.Join(err, out.Close()); err != nil {
@@ -38,7 +38,7 @@ func CopyFile(fsys FS, from, to string, n int64, told func(p []byte) error) erro
 	return nil
 }
 
-func copyBytes(in io.ReaderAt, out io.WriterAt, n int64, told func(p []byte) error) error {
+func copyBytes(in io.ReaderAt, out io.WriterAt, n int64, onChunk func(p []byte) error) error {
 	buf := make([]byte, min(n, copyBuffer))
 	for at := int64(0); at < n; {
 		p := buf[:min(n-at, copyBuffer)]
@@ -51,8 +51,8 @@ func copyBytes(in io.ReaderAt, out io.WriterAt, n int64, told func(p []byte) err
 		if _, err := out.WriteAt(p, at); err != nil {
 			return err
 		}
-		if told != nil {
-			if err := told(p); err != nil {
+		if onChunk != nil {
+			if err := onChunk(p); err != nil {
 				return err
 			}
 		}

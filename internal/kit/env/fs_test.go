@@ -25,41 +25,41 @@ func TestFS(t *testing.T) {
 			for name, check := range suite {
 				t.Run(name, func(t *testing.T) {
 					fsys, dir := make(t)
-					check(&world{t, fsys, dir})
+					check(&fsFixture{t, fsys, dir})
 				})
 			}
 		})
 	}
 }
 
-// world is a file system under test and an empty directory in it.
-type world struct {
+// fsFixture is a file system under test and an empty directory in it.
+type fsFixture struct {
 	*testing.T
 	env.FS
 	dir string
 }
 
-func (w *world) path(name string) string { return filepath.Join(w.dir, name) }
+func (w *fsFixture) path(name string) string { return filepath.Join(w.dir, name) }
 
-func (w *world) ok(err error) {
+func (w *fsFixture) requireNoError(err error) {
 	w.Helper()
 	if err != nil {
 		w.Fatal(err)
 	}
 }
 
-func (w *world) is(err, want error) {
+func (w *fsFixture) wantError(err, want error) {
 	w.Helper()
 	if !errors.Is(err, want) {
 		w.Errorf("got %v, want %v", err, want)
 	}
 }
 
-// file creates a file with this content.
-func (w *world) file(name, content string) env.File {
+// createFile creates a file with this content.
+func (w *fsFixture) createFile(name, content string) env.File {
 	w.Helper()
 	f, err := w.Create(w.path(name))
-	w.ok(err)
+	w.requireNoError(err)
 	w.Cleanup(func() { _ = f.Close() }) // some tests close it themselves
 	if _, err := f.WriteAt([]byte(content), 0); err != nil {
 		w.Fatal(err)
@@ -67,8 +67,8 @@ func (w *world) file(name, content string) env.File {
 	return f
 }
 
-// holds checks the content of a file.
-func (w *world) holds(name, want string) {
+// wantContent checks the content of a file.
+func (w *fsFixture) wantContent(name, want string) {
 	w.Helper()
 	got, err := env.ReadFile(w.FS, w.path(name), 1<<20)
 	if err != nil || string(got) != want {
@@ -76,11 +76,11 @@ func (w *world) holds(name, want string) {
 	}
 }
 
-// names checks what a directory lists.
-func (w *world) names(dir string, want ...string) {
+// wantEntries checks what a directory lists.
+func (w *fsFixture) wantEntries(dir string, want ...string) {
 	w.Helper()
 	list, err := w.ReadDir(w.path(dir))
-	w.ok(err)
+	w.requireNoError(err)
 	var got []string
 	for _, e := range list {
 		got = append(got, e.Name())
@@ -90,53 +90,53 @@ func (w *world) names(dir string, want ...string) {
 	}
 }
 
-var suite = map[string]func(*world){
-	"create": func(w *world) {
-		f := w.file("a", "alpha")
+var suite = map[string]func(*fsFixture){
+	"create": func(w *fsFixture) {
+		f := w.createFile("a", "alpha")
 		if f.Name() != w.path("a") {
 			w.Errorf("the file is named %q", f.Name())
 		}
 		_, err := w.Create(w.path("a"))
-		w.is(err, fs.ErrExist)
+		w.wantError(err, fs.ErrExist)
 		_, err = w.Create(w.path("no/a"))
-		w.is(err, fs.ErrNotExist)
-		w.holds("a", "alpha")
+		w.wantError(err, fs.ErrNotExist)
+		w.wantContent("a", "alpha")
 	},
-	"open": func(w *world) {
+	"open": func(w *fsFixture) {
 		_, err := w.Open(w.path("a"))
-		w.is(err, fs.ErrNotExist)
-		w.ok(w.file("a", "alpha").Close())
+		w.wantError(err, fs.ErrNotExist)
+		w.requireNoError(w.createFile("a", "alpha").Close())
 		f, err := w.Open(w.path("a"))
-		w.ok(err)
+		w.requireNoError(err)
 		if _, err := f.WriteAt([]byte("A"), 0); err != nil {
 			w.Error(err)
 		}
-		w.ok(f.Close())
-		w.holds("a", "Alpha")
+		w.requireNoError(f.Close())
+		w.wantContent("a", "Alpha")
 	},
-	"open for reading": func(w *world) {
+	"open for reading": func(w *fsFixture) {
 		_, err := w.OpenRead(w.path("a"))
-		w.is(err, fs.ErrNotExist)
-		w.ok(w.file("a", "alpha").Close())
+		w.wantError(err, fs.ErrNotExist)
+		w.requireNoError(w.createFile("a", "alpha").Close())
 		f, err := w.OpenRead(w.path("a"))
-		w.ok(err)
+		w.requireNoError(err)
 		if _, err := f.WriteAt([]byte("A"), 0); err == nil {
 			w.Error("what is open for reading was written")
 		}
-		w.ok(f.Close())
-		w.holds("a", "alpha")
+		w.requireNoError(f.Close())
+		w.wantContent("a", "alpha")
 	},
-	"link": func(w *world) {
-		w.is(w.Link(w.path("a"), w.path("b")), fs.ErrNotExist)
-		w.file("a", "alpha")
-		w.ok(w.Link(w.path("a"), w.path("b")))
-		w.is(w.Link(w.path("a"), w.path("b")), fs.ErrExist)
-		w.ok(w.Remove(w.path("a")))
-		w.holds("b", "alpha")
-		w.names("", "b")
+	"link": func(w *fsFixture) {
+		w.wantError(w.Link(w.path("a"), w.path("b")), fs.ErrNotExist)
+		w.createFile("a", "alpha")
+		w.requireNoError(w.Link(w.path("a"), w.path("b")))
+		w.wantError(w.Link(w.path("a"), w.path("b")), fs.ErrExist)
+		w.requireNoError(w.Remove(w.path("a")))
+		w.wantContent("b", "alpha")
+		w.wantEntries("", "b")
 	},
-	"read": func(w *world) {
-		f := w.file("a", "alphabet")
+	"read": func(w *fsFixture) {
+		f := w.createFile("a", "alphabet")
 		b := make([]byte, 5)
 		for _, c := range []struct {
 			at, n int
@@ -154,24 +154,24 @@ var suite = map[string]func(*world){
 			w.Errorf("read at -1: %v", err)
 		}
 	},
-	"write beyond the end": func(w *world) {
-		f := w.file("a", "al")
+	"write beyond the end": func(w *fsFixture) {
+		f := w.createFile("a", "al")
 		_, err := f.WriteAt([]byte("pha"), 5)
-		w.ok(err)
-		w.holds("a", "al\x00\x00\x00pha")
+		w.requireNoError(err)
+		w.wantContent("a", "al\x00\x00\x00pha")
 		_, err = f.WriteAt([]byte("p"), 2)
-		w.ok(err)
-		w.holds("a", "alp\x00\x00pha")
+		w.requireNoError(err)
+		w.wantContent("a", "alp\x00\x00pha")
 		if _, err := f.WriteAt([]byte("x"), -1); err == nil {
 			w.Error("wrote at -1")
 		}
 	},
-	"truncate": func(w *world) {
-		f := w.file("a", "alphabet")
-		w.ok(f.Truncate(5))
-		w.holds("a", "alpha")
-		w.ok(f.Truncate(7))
-		w.holds("a", "alpha\x00\x00")
+	"truncate": func(w *fsFixture) {
+		f := w.createFile("a", "alphabet")
+		w.requireNoError(f.Truncate(5))
+		w.wantContent("a", "alpha")
+		w.requireNoError(f.Truncate(7))
+		w.wantContent("a", "alpha\x00\x00")
 		if size, err := f.Size(); size != 7 || err != nil {
 			w.Errorf("size %d, %v", size, err)
 		}
@@ -179,99 +179,99 @@ var suite = map[string]func(*world){
 			w.Error("truncated to -1")
 		}
 	},
-	"close": func(w *world) {
-		f := w.file("a", "alpha")
-		w.ok(f.Sync())
-		w.ok(f.Close())
-		w.is(f.Close(), fs.ErrClosed)
-		w.is(f.Sync(), fs.ErrClosed)
-		w.is(f.Truncate(0), fs.ErrClosed)
+	"close": func(w *fsFixture) {
+		f := w.createFile("a", "alpha")
+		w.requireNoError(f.Sync())
+		w.requireNoError(f.Close())
+		w.wantError(f.Close(), fs.ErrClosed)
+		w.wantError(f.Sync(), fs.ErrClosed)
+		w.wantError(f.Truncate(0), fs.ErrClosed)
 		_, err := f.ReadAt(make([]byte, 1), 0)
-		w.is(err, fs.ErrClosed)
+		w.wantError(err, fs.ErrClosed)
 		_, err = f.WriteAt(make([]byte, 1), 0)
-		w.is(err, fs.ErrClosed)
+		w.wantError(err, fs.ErrClosed)
 		_, err = f.Size()
-		w.is(err, fs.ErrClosed)
-		w.holds("a", "alpha")
+		w.wantError(err, fs.ErrClosed)
+		w.wantContent("a", "alpha")
 	},
-	"rename": func(w *world) {
-		w.ok(w.file("a", "alpha").Close())
-		w.ok(w.file("b", "beta").Close())
-		w.ok(w.Rename(w.path("a"), w.path("b")))
-		w.holds("b", "alpha")
-		w.ok(w.Rename(w.path("b"), w.path("b")))
-		w.holds("b", "alpha")
-		w.names(".", "b")
-		w.is(w.Rename(w.path("a"), w.path("c")), fs.ErrNotExist)
-		w.is(w.Rename(w.path("b"), w.path("no/b")), fs.ErrNotExist)
+	"rename": func(w *fsFixture) {
+		w.requireNoError(w.createFile("a", "alpha").Close())
+		w.requireNoError(w.createFile("b", "beta").Close())
+		w.requireNoError(w.Rename(w.path("a"), w.path("b")))
+		w.wantContent("b", "alpha")
+		w.requireNoError(w.Rename(w.path("b"), w.path("b")))
+		w.wantContent("b", "alpha")
+		w.wantEntries(".", "b")
+		w.wantError(w.Rename(w.path("a"), w.path("c")), fs.ErrNotExist)
+		w.wantError(w.Rename(w.path("b"), w.path("no/b")), fs.ErrNotExist)
 	},
-	"rename a directory": func(w *world) {
-		w.ok(w.MkdirAll(w.path("d")))
-		w.ok(w.file("d/a", "alpha").Close())
-		w.ok(w.Rename(w.path("d"), w.path("e")))
-		w.holds("e/a", "alpha")
-		w.ok(w.MkdirAll(w.path("d")))
+	"rename a directory": func(w *fsFixture) {
+		w.requireNoError(w.MkdirAll(w.path("d")))
+		w.requireNoError(w.createFile("d/a", "alpha").Close())
+		w.requireNoError(w.Rename(w.path("d"), w.path("e")))
+		w.wantContent("e/a", "alpha")
+		w.requireNoError(w.MkdirAll(w.path("d")))
 		if w.Rename(w.path("d"), w.path("e")) == nil {
 			w.Error("a directory took the place of one that is not empty")
 		}
-		w.ok(w.file("f", "").Close())
+		w.requireNoError(w.createFile("f", "").Close())
 		if w.Rename(w.path("f"), w.path("d")) == nil {
 			w.Error("a file took the place of a directory")
 		}
-		w.holds("e/a", "alpha")
+		w.wantContent("e/a", "alpha")
 	},
-	"remove": func(w *world) {
-		w.ok(w.MkdirAll(w.path("d/e")))
-		w.ok(w.file("d/a", "alpha").Close())
+	"remove": func(w *fsFixture) {
+		w.requireNoError(w.MkdirAll(w.path("d/e")))
+		w.requireNoError(w.createFile("d/a", "alpha").Close())
 		if w.Remove(w.path("d")) == nil {
 			w.Error("removed a directory that is not empty")
 		}
-		w.ok(w.Remove(w.path("d/a")))
-		w.is(w.Remove(w.path("d/a")), fs.ErrNotExist)
-		w.ok(w.Remove(w.path("d/e")))
-		w.ok(w.Remove(w.path("d")))
-		w.names(".")
+		w.requireNoError(w.Remove(w.path("d/a")))
+		w.wantError(w.Remove(w.path("d/a")), fs.ErrNotExist)
+		w.requireNoError(w.Remove(w.path("d/e")))
+		w.requireNoError(w.Remove(w.path("d")))
+		w.wantEntries(".")
 	},
-	"remove all": func(w *world) {
-		w.ok(w.MkdirAll(w.path("d/e")))
-		w.ok(w.file("d/e/a", "alpha").Close())
-		w.ok(w.RemoveAll(w.path("d")))
-		w.ok(w.RemoveAll(w.path("d")))
-		w.ok(w.RemoveAll(w.path("no/d")))
-		w.names(".")
+	"remove all": func(w *fsFixture) {
+		w.requireNoError(w.MkdirAll(w.path("d/e")))
+		w.requireNoError(w.createFile("d/e/a", "alpha").Close())
+		w.requireNoError(w.RemoveAll(w.path("d")))
+		w.requireNoError(w.RemoveAll(w.path("d")))
+		w.requireNoError(w.RemoveAll(w.path("no/d")))
+		w.wantEntries(".")
 	},
-	"an open file outlives its name": func(w *world) {
+	"an open file outlives its name": func(w *fsFixture) {
 		if runtime.GOOS == "windows" {
 			w.Skip("open files keep their names there")
 		}
-		f := w.file("a", "alpha")
-		w.ok(w.Rename(w.path("a"), w.path("b")))
-		w.ok(w.Remove(w.path("b")))
+		f := w.createFile("a", "alpha")
+		w.requireNoError(w.Rename(w.path("a"), w.path("b")))
+		w.requireNoError(w.Remove(w.path("b")))
 		b := make([]byte, 5)
 		if n, err := f.ReadAt(b, 0); n != 5 || err != nil {
 			w.Errorf("read %q, %v", b[:n], err)
 		}
 	},
-	"directories": func(w *world) {
-		w.ok(w.MkdirAll(w.path("d/e")))
-		w.ok(w.MkdirAll(w.path("d/e")))
+	"directories": func(w *fsFixture) {
+		w.requireNoError(w.MkdirAll(w.path("d/e")))
+		w.requireNoError(w.MkdirAll(w.path("d/e")))
 		for _, name := range []string{"b", "a", "c"} {
-			w.ok(w.file("d/"+name, name).Close())
+			w.requireNoError(w.createFile("d/"+name, name).Close())
 		}
-		w.names("d", "a", "b", "c", "e")
+		w.wantEntries("d", "a", "b", "c", "e")
 		_, err := w.ReadDir(w.path("no"))
-		w.is(err, fs.ErrNotExist)
+		w.wantError(err, fs.ErrNotExist)
 		if w.MkdirAll(w.path("d/a")) == nil {
 			w.Error("made a directory where a file is")
 		}
-		w.ok(w.SyncDir(w.path("d")))
-		w.is(w.SyncDir(w.path("no")), fs.ErrNotExist)
+		w.requireNoError(w.SyncDir(w.path("d")))
+		w.wantError(w.SyncDir(w.path("no")), fs.ErrNotExist)
 	},
-	"stat": func(w *world) {
-		w.ok(w.MkdirAll(w.path("d")))
-		w.ok(w.file("d/a", "alpha").Close())
+	"stat": func(w *fsFixture) {
+		w.requireNoError(w.MkdirAll(w.path("d")))
+		w.requireNoError(w.createFile("d/a", "alpha").Close())
 		info, err := w.Stat(w.path("d/a"))
-		w.ok(err)
+		w.requireNoError(err)
 		if info.Name() != "a" || info.Size() != 5 || info.IsDir() {
 			w.Errorf("%s: %d bytes, directory %v", info.Name(), info.Size(), info.IsDir())
 		}
@@ -279,65 +279,65 @@ var suite = map[string]func(*world){
 			w.Errorf("%v, %v", info, err)
 		}
 		_, err = w.Stat(w.path("no"))
-		w.is(err, fs.ErrNotExist)
+		w.wantError(err, fs.ErrNotExist)
 	},
-	"lock": func(w *world) {
+	"lock": func(w *fsFixture) {
 		first, err := w.Lock(w.path(".lock"))
-		w.ok(err)
+		w.requireNoError(err)
 		_, err = w.Lock(w.path(".lock"))
-		w.is(err, env.ErrLocked)
+		w.wantError(err, env.ErrLocked)
 		other, err := w.Lock(w.path(".other"))
-		w.ok(err)
-		w.ok(other.Close())
-		w.ok(first.Close())
+		w.requireNoError(err)
+		w.requireNoError(other.Close())
+		w.requireNoError(first.Close())
 		second, err := w.Lock(w.path(".lock"))
-		w.ok(err)
+		w.requireNoError(err)
 		if first.Close() == nil {
 			w.Error("a lock was given back twice")
 		}
 		_, err = w.Lock(w.path(".lock"))
-		w.is(err, env.ErrLocked)
-		w.ok(second.Close())
+		w.wantError(err, env.ErrLocked)
+		w.requireNoError(second.Close())
 		_, err = w.Lock(w.path("no/.lock"))
-		w.is(err, fs.ErrNotExist)
+		w.wantError(err, fs.ErrNotExist)
 	},
-	"space": func(w *world) {
+	"space": func(w *fsFixture) {
 		if total, free, err := w.Space(w.dir); err != nil || total <= 0 || free < 0 || free > total {
 			w.Errorf("%d bytes, %d free, %v", total, free, err)
 		}
 	},
-	"volume": func(w *world) {
+	"volume": func(w *fsFixture) {
 		_, err := w.OpenVolume(w.path("no"))
 		if !errors.Is(err, errors.ErrUnsupported) {
-			w.is(err, fs.ErrNotExist)
+			w.wantError(err, fs.ErrNotExist)
 		}
 		v, err := w.OpenVolume(w.dir)
 		if errors.Is(err, errors.ErrUnsupported) {
 			w.Skip(err)
 		}
-		w.ok(err)
-		w.file("a", "alpha")
-		w.ok(v.Sync())
-		w.ok(v.Sync())
-		w.holds("a", "alpha")
-		w.ok(v.Close())
-		w.is(v.Sync(), fs.ErrClosed)
-		w.is(v.Close(), fs.ErrClosed)
+		w.requireNoError(err)
+		w.createFile("a", "alpha")
+		w.requireNoError(v.Sync())
+		w.requireNoError(v.Sync())
+		w.wantContent("a", "alpha")
+		w.requireNoError(v.Close())
+		w.wantError(v.Sync(), fs.ErrClosed)
+		w.wantError(v.Close(), fs.ErrClosed)
 	},
-	"whole files": func(w *world) {
-		w.ok(w.file("a.tmp", "left by a crash, and longer than what comes").Close())
-		w.ok(env.WriteFile(w.FS, w.dir, "a", []byte("alpha")))
-		w.ok(env.WriteFile(w.FS, w.dir, "a", []byte("beta")))
-		w.holds("a", "beta")
-		w.names(".", "a")
+	"whole files": func(w *fsFixture) {
+		w.requireNoError(w.createFile("a.tmp", "left by a crash, and longer than what comes").Close())
+		w.requireNoError(env.WriteFile(w.FS, w.dir, "a", []byte("alpha")))
+		w.requireNoError(env.WriteFile(w.FS, w.dir, "a", []byte("beta")))
+		w.wantContent("a", "beta")
+		w.wantEntries(".", "a")
 		_, err := env.ReadFile(w.FS, w.path("a"), 3)
 		if err == nil {
 			w.Error("read a file that is larger than allowed")
 		}
 		_, err = env.ReadFile(w.FS, w.path("no"), 3)
-		w.is(err, fs.ErrNotExist)
-		w.ok(env.WriteFile(w.FS, w.dir, "a", nil))
-		w.holds("a", "")
+		w.wantError(err, fs.ErrNotExist)
+		w.requireNoError(env.WriteFile(w.FS, w.dir, "a", nil))
+		w.wantContent("a", "")
 	},
 }
 
@@ -345,7 +345,7 @@ var suite = map[string]func(*world){
 // it is the new, whatever was not synced.
 func TestWriteFileIsAtomic(t *testing.T) {
 	old, next := bytes.Repeat([]byte("old "), 400), bytes.Repeat([]byte("next"), 500)
-	errCut := errors.New("cut")
+	errInjected := errors.New("cut")
 	for calls := 0; ; calls++ {
 		fsys := memfs.New()
 		if err := env.WriteFile(fsys, "/", "a", old); err != nil {
@@ -354,7 +354,7 @@ func TestWriteFileIsAtomic(t *testing.T) {
 		left := calls
 		fsys.Hook = func(memfs.Op) error {
 			if left--; left < 0 {
-				return errCut
+				return errInjected
 			}
 			return nil
 		}
@@ -374,7 +374,7 @@ func TestWriteFileIsAtomic(t *testing.T) {
 		if err == nil {
 			return
 		}
-		if !errors.Is(err, errCut) {
+		if !errors.Is(err, errInjected) {
 			t.Fatal(fmt.Errorf("call %d: %w", calls, err))
 		}
 	}

@@ -34,12 +34,12 @@ type ReadOnlyOS struct{ OS }
 var errReadOnly = errors.New("this program only reads here")
 
 func (ReadOnlyOS) Open(name string) (File, error)   { return open(name, os.O_RDONLY) }
-func (ReadOnlyOS) Create(name string) (File, error) { return nil, refuse("create", name) }
-func (ReadOnlyOS) Link(from, _ string) error        { return refuse("link", from) }
-func (ReadOnlyOS) Rename(from, _ string) error      { return refuse("rename", from) }
-func (ReadOnlyOS) Remove(name string) error         { return refuse("remove", name) }
-func (ReadOnlyOS) RemoveAll(name string) error      { return refuse("remove", name) }
-func (ReadOnlyOS) MkdirAll(dir string) error        { return refuse("mkdir", dir) }
+func (ReadOnlyOS) Create(name string) (File, error) { return nil, readOnlyError("create", name) }
+func (ReadOnlyOS) Link(from, _ string) error        { return readOnlyError("link", from) }
+func (ReadOnlyOS) Rename(from, _ string) error      { return readOnlyError("rename", from) }
+func (ReadOnlyOS) Remove(name string) error         { return readOnlyError("remove", name) }
+func (ReadOnlyOS) RemoveAll(name string) error      { return readOnlyError("remove", name) }
+func (ReadOnlyOS) MkdirAll(dir string) error        { return readOnlyError("mkdir", dir) }
 
 // Lock locks a file that is there; an absent one is fs.ErrNotExist.
 func (ReadOnlyOS) Lock(name string) (io.Closer, error) {
@@ -53,7 +53,7 @@ func (ReadOnlyOS) Lock(name string) (io.Closer, error) {
 	return f, nil
 }
 
-func refuse(op, name string) error { return &fs.PathError{Op: op, Path: name, Err: errReadOnly} }
+func readOnlyError(op, name string) error { return &fs.PathError{Op: op, Path: name, Err: errReadOnly} }
 
 func (OS) Link(from, to string) error                { return os.Link(from, to) }
 func (OS) Rename(from, to string) error              { return os.Rename(from, to) }

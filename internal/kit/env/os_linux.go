@@ -23,12 +23,12 @@ func withDescriptor(f *os.File, op string, fn func(fd int) error) error {
 	if err != nil {
 		return err
 	}
-	failed := c.Control(func(fd uintptr) {
+	controlErr := c.Control(func(fd uintptr) {
 		for err = fn(int(fd)); errors.Is(err, unix.EINTR); {
 			err = fn(int(fd))
 		}
 	})
-	if failed != nil { // of an open file it does not fail
+	if controlErr != nil { // of an open file it does not fail
 		err = fs.ErrClosed
 	}
 	if err != nil {
@@ -37,9 +37,9 @@ func withDescriptor(f *os.File, op string, fn func(fd int) error) error {
 	return nil
 }
 
-// wholeVolumes are file systems whose syncfs makes durable what fsync would, and tells of errors. FUSE and network file
+// syncfsFileSystems are file systems whose syncfs makes durable what fsync would, and tells of errors. FUSE and network file
 // systems do not pass it on to whoever keeps the bytes.
-var wholeVolumes = [...]int64{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC}
+var syncfsFileSystems = [...]int64{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC}
 
 // volume is a descriptor of a directory. It is opened once: syncfs tells of what has failed since.
 type volume struct{ dir *os.File }
@@ -50,10 +50,10 @@ func openVolume(dir string) (Volume, error) {
 		return nil, &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}
 	known := false
-	for _, magic := range wholeVolumes {
+	for _, magic := range syncfsFileSystems {
 		known = known || int64(st.Type) == magic
 	}
-	if !known || !syncfsTells() {
+	if !known || !syncfsReportsErrors() {
 		return nil, &fs.PathError{Op: "syncfs", Path: dir, Err: errors.ErrUnsupported}
 	}
 	d, err := os.Open(dir)
@@ -63,8 +63,8 @@ func openVolume(dir string) (Volume, error) {
 	return volume{d}, nil
 }
 
-// syncfsTells reports whether the kernel's syncfs returns errors of writing back: Linux 5.8 and later.
-func syncfsTells() bool {
+// syncfsReportsErrors reports whether the kernel's syncfs returns errors of writing back: Linux 5.8 and later.
+func syncfsReportsErrors() bool {
 	var u unix.Utsname
 	if unix.Uname(&u) != nil {
 		return false

@@ -6,30 +6,30 @@ import "sync"
 // returned. After an error none is called any more; the first error is returned.
 func (e Env) Parallel(name string, n, workers int, fn func(i int) error) error {
 	var mu sync.Mutex
-	next, failed := 0, error(nil)
-	take := func() (i int, ok bool) {
+	next, firstErr := 0, error(nil)
+	nextIndex := func() (i int, ok bool) {
 		mu.Lock()
 		defer mu.Unlock()
-		i, ok = next, next < n && failed == nil
+		i, ok = next, next < n && firstErr == nil
 		next++
 		return i, ok
 	}
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for range min(workers, n) {
-		all.Add(1)
+		wg.Add(1)
 		e.Go(name, func() { // ends when there is no number left
-			defer all.Done()
-			for i, ok := take(); ok; i, ok = take() {
+			defer wg.Done()
+			for i, ok := nextIndex(); ok; i, ok = nextIndex() {
 				if err := fn(i); err != nil {
 					mu.Lock()
-					if failed == nil {
-						failed = err
+					if firstErr == nil {
+						firstErr = err
 					}
 					mu.Unlock()
 				}
 			}
 		})
 	}
-	all.Wait()
-	return failed
+	wg.Wait()
+	return firstErr
 }

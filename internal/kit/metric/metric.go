@@ -37,8 +37,8 @@ func bucketOf(us uint64) int {
 	return min((exp+1)<<subBits|int(us>>exp)&(1<<subBits-1), bucketCount-1)
 }
 
-// upper is the largest number of microseconds that falls into bucket i.
-func upper(i int) uint64 {
+// upperBound is the largest number of microseconds that falls into bucket i.
+func upperBound(i int) uint64 {
 	if i < 1<<subBits {
 		return uint64(i)
 	}
@@ -75,7 +75,7 @@ func (h *Histogram) quantile(q float64, zeros uint64) time.Duration {
 	}
 	for i := range h.buckets {
 		if seen += h.buckets[i].Load(); seen > 0 && seen >= want {
-			return time.Duration(upper(i)) * time.Microsecond
+			return time.Duration(upperBound(i)) * time.Microsecond
 		}
 	}
 	return 0
@@ -97,42 +97,42 @@ func (w *Writer) Err() error { return w.err }
 
 // Counter writes a number that only rises. labels are pairs of name and value.
 func (w *Writer) Counter(name, help string, value int64, labels ...string) {
-	w.line(name, "counter", help, name, strconv.FormatInt(value, 10), labels)
+	w.writeSample(name, "counter", help, name, strconv.FormatInt(value, 10), labels)
 }
 
 // Gauge writes a number that goes up and down.
 func (w *Writer) Gauge(name, help string, value float64, labels ...string) {
-	w.line(name, "gauge", help, name, strconv.FormatFloat(value, 'g', -1, 64), labels)
+	w.writeSample(name, "gauge", help, name, strconv.FormatFloat(value, 'g', -1, 64), labels)
 }
 
-// Total writes a number that only rises, and may have a fraction.
-func (w *Writer) Total(name, help string, value float64, labels ...string) {
-	w.line(name, "counter", help, name, strconv.FormatFloat(value, 'g', -1, 64), labels)
+// FloatCounter writes a number that only rises, and may have a fraction.
+func (w *Writer) FloatCounter(name, help string, value float64, labels ...string) {
+	w.writeSample(name, "counter", help, name, strconv.FormatFloat(value, 'g', -1, 64), labels)
 }
 
 // Seconds writes a time that only rises, in seconds.
 func (w *Writer) Seconds(name, help string, value time.Duration, labels ...string) {
-	w.Total(name, help, value.Seconds(), labels...)
+	w.FloatCounter(name, help, value.Seconds(), labels...)
 }
 
 // Summary writes the quantiles, the count and the sum of h, in milliseconds as Kafka's dashboards expect.
 func (w *Writer) Summary(name, help string, h *Histogram, labels ...string) {
-	w.SummaryAmong(name, help, h, h.Count(), labels...)
+	w.SparseSummary(name, help, h, h.Count(), labels...)
 }
 
-// SummaryAmong is Summary of count durations, of which h has those that were not 0: what is rare is not observed where it does not
+// SparseSummary is Summary of count durations, of which h has those that were not 0: what is rare is not observed where it does not
 // happen.
-func (w *Writer) SummaryAmong(name, help string, h *Histogram, count int64, labels ...string) {
+func (w *Writer) SparseSummary(name, help string, h *Histogram, count int64, labels ...string) {
 	zeros := uint64(max(count-h.Count(), 0))
 	for _, q := range [...]float64{0.5, 0.95, 0.99, 0.999} {
 		v := strconv.FormatFloat(float64(h.quantile(q, zeros))/float64(time.Millisecond), 'g', -1, 64)
-		w.line(name, "summary", help, name, v, append(labels[:len(labels):len(labels)], "quantile", strconv.FormatFloat(q, 'g', -1, 64)))
+		w.writeSample(name, "summary", help, name, v, append(labels[:len(labels):len(labels)], "quantile", strconv.FormatFloat(q, 'g', -1, 64)))
 	}
-	w.line(name, "summary", help, name+"_sum", strconv.FormatFloat(float64(h.Sum())/float64(time.Millisecond), 'g', -1, 64), labels)
-	w.line(name, "summary", help, name+"_count", strconv.FormatInt(max(count, h.Count()), 10), labels)
+	w.writeSample(name, "summary", help, name+"_sum", strconv.FormatFloat(float64(h.Sum())/float64(time.Millisecond), 'g', -1, 64), labels)
+	w.writeSample(name, "summary", help, name+"_count", strconv.FormatInt(max(count, h.Count()), 10), labels)
 }
 
-func (w *Writer) line(family, kind, help, name, value string, labels []string) {
+func (w *Writer) writeSample(family, kind, help, name, value string, labels []string) {
 	if w.err != nil {
 		return
 	}

@@ -47,7 +47,7 @@ func TestBuckets(t *testing.T) {
 	t.Parallel()
 	last := uint64(0)
 	for i := range bucketCount - 1 {
-		top := upper(i)
+		top := upperBound(i)
 		if bucketOf(top) != i || bucketOf(top+1) != i+1 {
 			t.Fatalf("bucket %d ends at %d, which belongs to %d, and the next to %d", i, top, bucketOf(top), bucketOf(top+1))
 		}
@@ -131,14 +131,14 @@ time_ms_count{request="Produce"} 1000
 }
 
 // What was 0 is not observed, and counts all the same.
-func TestSummaryAmong(t *testing.T) {
+func TestSparseSummary(t *testing.T) {
 	t.Parallel()
 	var text strings.Builder
 	var h Histogram
 	for range 20 {
 		h.Observe(7 * time.Microsecond)
 	}
-	NewWriter(&text).SummaryAmong("rare_ms", "Rare", &h, 1000)
+	NewWriter(&text).SparseSummary("rare_ms", "Rare", &h, 1000)
 	want := `# HELP rare_ms Rare
 # TYPE rare_ms summary
 rare_ms{quantile="0.5"} 0
@@ -153,15 +153,15 @@ rare_ms_count 1000
 	}
 }
 
-type full struct{}
+type failingWriter struct{}
 
 var errFull = errors.New("no space")
 
-func (full) Write([]byte) (int, error) { return 0, errFull }
+func (failingWriter) Write([]byte) (int, error) { return 0, errFull }
 
 func TestWriterKeepsTheFirstError(t *testing.T) {
 	t.Parallel()
-	w := NewWriter(full{})
+	w := NewWriter(failingWriter{})
 	w.Counter("a_total", "Things", 3)
 	w.Counter("a_total", "Things", 3)
 	if !errors.Is(w.Err(), errFull) {

@@ -42,63 +42,63 @@ const (
 func (b *Broker) produce(c *server.Call) server.Pending {
 	req, err := wire.ParseProduce(c.Version, c.Body)
 	if err != nil {
-		return server.HangUp(err)
+		return server.CloseConnection(err)
 	}
-	p := newProduction(b, c, req)
-	p.refusal = p.refusalOfAll(&req)
+	p := newProduceOp(b, c, req)
+	p.requestCode = p.validateRequest(&req)
 	for t := range req.Topics() {
-		topic, code := p.resolve(t)
+		topic, code := p.resolveTopic(t)
 		p.topics = append(p.topics, producedTopic{name: slices.Clone(t.Name), id: t.ID, partitions: t.PartitionCount})
 		for part := range t.Partitions() {
-			p.append(topic, code, part)
+			p.appendPartition(topic, code, part)
 		}
 	}
-	p.joinTransaction(c)
+	p.verifyAndAppend(c)
 	if req.Acks == acksNone {
-		failed := p.failure()
+		failed := p.firstError()
 		p.recycle()
 		if failed != nil {
-			return server.HangUp(failed)
+			return server.CloseConnection(failed)
 		}
-		return server.Nothing()
+		return server.NoResponse()
 	}
-	if len(p.parked) == 0 {
+	if len(p.waiting) == 0 {
 		return server.Now(p.reply)
 	}
 	return p.wait()
 }
 
-// production is one Produce request under way.
-type production struct {
-	b         *Broker
-	im        *metadata.Image
-	version   int16
-	acks      int16
-	txnID     []byte
-	listener  *server.Listener
-	call      *server.Call // only until the handler returns
-	deadline  time.Time
-	refusal   moldau.Code // of the whole request
-	prepared  bool        // partitions that were never written have been asked to get ready
-	topics    []producedTopic
-	results   []wire.ProduceResult
-	endpoints []wire.NodeEndpoint
-	joining   []joiningBatch
-	throttle  time.Duration       // for which the client is to wait, since the disk is nearly full
-	reply     func(*server.Reply) // writes the response; bound once
+// produceOp is one Produce request under way.
+type produceOp struct {
+	b              *Broker
+	im             *metadata.Image
+	version        int16
+	acks           int16
+	txnID          []byte
+	listener       *server.Listener
+	call           *server.Call // only until the handler returns
+	deadline       time.Time
+	requestCode    moldau.Code // of the whole request
+	filesRequested bool        // partitions that were never written have been asked to get ready
+	topics         []producedTopic
+	results        []wire.ProduceResult
+	endpoints      []wire.NodeEndpoint
+	unverified     []unverifiedBatch
+	throttle       time.Duration       // for which the client is to wait, since the disk is nearly full
+	reply          func(*server.Reply) // writes the response; bound once
 
 	// Appends that wait for the high watermark report through Committed, on goroutines of others.
-	parked []int        // indexes of their results
-	left   atomic.Int32 // appends without an outcome, and one for the handler itself
-	ready  chan struct{}
-	done   sync.Once // closes ready
-	mu     sync.Mutex
+	waiting []int        // indexes of their results
+	pending atomic.Int32 // appends without an outcome, and one for the handler itself
+	ready   chan struct{}
+	done    sync.Once // closes ready
+	mu      sync.Mutex
 	// Guarded by mu.
-	outcomes []outcome
+	outcomes []appendOutcome
 	closed   bool // the response was made: outcomes do not matter any more
 }
 
-type outcome struct {
+type appendOutcome struct {
 	index int
 	code  moldau.Code
 }
@@ -109,17 +109,17 @@ type producedTopic struct {
 	partitions int
 }
 
-var productions sync.Pool // of *production
+var produceOpPool sync.Pool // of *production
 
-func newProduction(b *Broker, c *server.Call, req wire.ProduceRequest) *production {
-	p, ok := productions.Get().(*production)
+func newProduceOp(b *Broker, c *server.Call, req wire.ProduceRequest) *produceOp {
+	p, ok := produceOpPool.Get().(*produceOp)
 	if !ok {
-		p = new(production)
+		p = new(produceOp)
 		p.reply = p.write
 	}
 	p.b, p.im, p.call, p.version, p.acks, p.txnID = b, b.Metadata.Image(), c, c.Version, req.Acks, req.TransactionalID
 	p.listener = c.Listener
-	p.left.Store(1)
+	p.pending.Store(1)
 	wait := min(time.Duration(max(req.TimeoutMs, 0))*time.Millisecond, maxWait)
 	p.deadline = c.Arrived.Add(wait)
 	p.results = slices.Grow(p.results[:0], req.PartitionCount) // parked appends hold indexes, never pointers
@@ -130,22 +130,22 @@ func newProduction(b *Broker, c *server.Call, req wire.ProduceRequest) *producti
 const maxWait = 10 * time.Minute
 
 // recycle gives the production back; nobody else may hold it.
-func (p *production) recycle() {
+func (p *produceOp) recycle() {
 	clear(p.topics)
 	clear(p.results)
-	*p = production{topics: p.topics[:0], results: p.results[:0], endpoints: p.endpoints[:0], joining: p.joining[:0], reply: p.reply}
-	productions.Put(p)
+	*p = produceOp{topics: p.topics[:0], results: p.results[:0], endpoints: p.endpoints[:0], unverified: p.unverified[:0], reply: p.reply}
+	produceOpPool.Put(p)
 }
 
-// refusalOfAll is the code with which the request as a whole is refused.
-func (p *production) refusalOfAll(req *wire.ProduceRequest) moldau.Code {
+// validateRequest is the code with which the request as a whole is refused.
+func (p *produceOp) validateRequest(req *wire.ProduceRequest) moldau.Code {
 	if p.acks != acksNone && p.acks != acksOne && p.acks != acksAll {
 		return moldau.InvalidRequiredAcks
 	}
 	if p.txnID != nil && !p.b.allowed(p.call, access.Write, access.TransactionalID, string(p.txnID)) {
 		return moldau.TransactionalIDAuthorizationFailed
 	}
-	switch producers := transactional(req); {
+	switch producers := countTxnProducers(req); {
 	case producers > 0 && p.txnID == nil:
 		return moldau.TransactionalIDAuthorizationFailed // as for an id that may not be used: there is none
 	case producers > 1:
@@ -154,8 +154,8 @@ func (p *production) refusalOfAll(req *wire.ProduceRequest) moldau.Code {
 	return moldau.None
 }
 
-// transactional counts the producers whose transactions batches of the request belong to: 0, 1 or more. One at two epochs is two.
-func transactional(req *wire.ProduceRequest) (producers int) {
+// countTxnProducers counts the producers whose transactions batches of the request belong to: 0, 1 or more. One at two epochs is two.
+func countTxnProducers(req *wire.ProduceRequest) (producers int) {
 	first := rsm.NoProducer()
 	for t := range req.Topics() {
 		for part := range t.Partitions() {
@@ -163,9 +163,9 @@ func transactional(req *wire.ProduceRequest) (producers int) {
 				continue
 			}
 			b := record.Batch(part.Records)
-			by := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
-			if b.IsTransactional() && (producers == 0 || by != first) {
-				first = by
+			producer := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
+			if b.IsTransactional() && (producers == 0 || producer != first) {
+				first = producer
 				producers++
 			}
 		}
@@ -173,10 +173,10 @@ func transactional(req *wire.ProduceRequest) (producers int) {
 	return producers
 }
 
-// resolve finds the topic that a part of the request is for, or says why nothing can be appended to it.
-func (p *production) resolve(t wire.ProduceTopic) (*metadata.Topic, moldau.Code) {
-	if p.refusal != moldau.None {
-		return nil, p.refusal
+// resolveTopic finds the topic that a part of the request is for, or says why nothing can be appended to it.
+func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, moldau.Code) {
+	if p.requestCode != moldau.None {
+		return nil, p.requestCode
 	}
 	var topic *metadata.Topic
 	if p.version >= 13 {
@@ -201,55 +201,55 @@ func (p *production) resolve(t wire.ProduceTopic) (*metadata.Topic, moldau.Code)
 	return topic, moldau.None
 }
 
-// append checks and appends the records for one partition, and notes the outcome.
-func (p *production) append(topic *metadata.Topic, code moldau.Code, req wire.ProducePartition) {
+// appendPartition checks and appends the records for one partition, and notes the outcome.
+func (p *produceOp) appendPartition(topic *metadata.Topic, code moldau.Code, req wire.ProducePartition) {
 	p.results = append(p.results, wire.ProduceResult{
 		Index: req.Index, Code: code, BaseOffset: -1, LogAppendTime: moldau.NoTimestamp, LogStart: -1,
 	})
 	res := &p.results[len(p.results)-1]
 	if code != moldau.None {
-		if p.refusal == moldau.InvalidProducerIDMapping {
+		if p.requestCode == moldau.InvalidProducerIDMapping {
 			res.ErrorMessage = "the request has batches of the transactions of several producers"
 		}
 		return
 	}
-	part, code := p.b.lookup(topic, req.Index)
+	part, code := p.b.leaderPartition(topic, req.Index)
 	if code != moldau.None {
-		p.refuse(res, topic, code, "")
+		p.reject(res, topic, code, "")
 		return
 	}
 	stats := part.Stats()
 	stats.ProduceRequests.Add(1)
-	if !p.b.settled(p.call, part, p.deadline) {
-		p.refuse(res, topic, moldau.NotLeaderOrFollower, "the partition is being recovered, see /readyz")
+	if !p.b.awaitLoaded(p.call, part, p.deadline) {
+		p.reject(res, topic, moldau.NotLeaderOrFollower, "the partition is being recovered, see /readyz")
 		stats.FailedProduce.Add(1)
 		return
 	}
-	switch space := part.Home().Space(); {
-	case space.Level == partition.Refusing:
+	switch space := part.LogDir().Space(); {
+	case space.Level == partition.SpaceFull:
 		p.throttle = max(p.throttle, space.Delay)
-		p.refuse(res, topic, moldau.NotEnoughReplicas, part.Home().Full())
+		p.reject(res, topic, moldau.NotEnoughReplicas, part.LogDir().FullMessage())
 		stats.FailedProduce.Add(1)
 		return
-	case space.Level == partition.Throttled:
+	case space.Level == partition.SpaceThrottled:
 		p.throttle = max(p.throttle, space.Delay)
 	}
-	if !p.b.closes(p.call, p.writable(part), p.deadline) {
-		p.refuse(res, topic, moldau.NotLeaderOrFollower, "the partition's files are being made")
+	if !p.b.awaitSignal(p.call, p.writable(part), p.deadline) {
+		p.reject(res, topic, moldau.NotLeaderOrFollower, "the partition's files are being made")
 		stats.FailedProduce.Add(1)
 		return
 	}
-	batch, refusal := record.Validate(req.Records, moldau.Timestamp(p.call.Arrived.UnixMilli()), p.version, &part.Settings().Checks)
-	if refusal != nil {
-		p.refuseBatch(res, refusal)
-		stats.Rejected(refusal, len(req.Records))
+	batch, rejection := record.Validate(req.Records, moldau.Timestamp(p.call.Arrived.UnixMilli()), p.version, &part.Settings().Checks)
+	if rejection != nil {
+		p.rejectBatch(res, rejection)
+		stats.CountRejected(rejection, len(req.Records))
 		return
 	}
 	guard := partition.NoGuard
 	if batch.IsTransactional() {
-		joins, needed := p.version >= implicitJoin, false
-		if guard, needed = part.Enter(batch, joins); needed && (joins || !part.Settings().Unverified) {
-			p.joining = append(p.joining, joiningBatch{len(p.results) - 1, topic, part, batch, guard})
+		addsImplicitly, needed := p.version >= implicitAddPartitionsVersion, false
+		if guard, needed = part.StartVerification(batch, addsImplicitly); needed && (addsImplicitly || !part.Settings().SkipTxnVerification) {
+			p.unverified = append(p.unverified, unverifiedBatch{len(p.results) - 1, topic, part, batch, guard})
 			return
 		}
 	}
@@ -258,14 +258,14 @@ func (p *production) append(topic *metadata.Topic, code moldau.Code, req wire.Pr
 
 // writable is closed once part takes records. With the first of the request's partitions that has to wait for that all of them
 // are asked, so that they wait together.
-func (p *production) writable(part *partition.Partition) <-chan struct{} {
-	if log := part.Log(); log != nil && log.Unwritten() && !p.prepared {
-		p.prepared = true
+func (p *produceOp) writable(part *partition.Partition) <-chan struct{} {
+	if log := part.Log(); log != nil && log.NeedsCreate() && !p.filesRequested {
+		p.filesRequested = true
 		req, _ := wire.ParseProduce(p.version, p.call.Body) // it was parsed before
 		for t := range req.Topics() {
-			topic, _ := p.resolve(t)
+			topic, _ := p.resolveTopic(t)
 			for each := range t.Partitions() {
-				if other, code := p.b.lookup(topic, each.Index); code == moldau.None {
+				if other, code := p.b.leaderPartition(topic, each.Index); code == moldau.None {
 					other.Writable()
 				}
 			}
@@ -275,55 +275,55 @@ func (p *production) writable(part *partition.Partition) <-chan struct{} {
 }
 
 // appendBatch appends the batch whose result has this index.
-func (p *production) appendBatch(index int, topic *metadata.Topic, part *partition.Partition, batch record.Batch, guard partition.Guard) {
+func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partition.Partition, batch record.Batch, guard partition.VerificationGuard) {
 	res := &p.results[index]
 	stats := part.Stats()
-	var waits partition.Waiter
+	var waiter partition.Waiter
 	if p.acks != acksNone {
-		waits = p
-		p.left.Add(1) // before the append: its outcome may come before Append returns
+		waiter = p
+		p.pending.Add(1) // before the append: its outcome may come before Append returns
 	}
-	at, code, err := part.AppendWith(partition.Leave{Guard: guard}, batch, p.acks == acksAll, waits, index)
-	if waits != nil && !at.Parked {
-		p.left.Add(-1)
+	appended, code, err := part.AppendWith(partition.AppendOptions{Guard: guard}, batch, p.acks == acksAll, waiter, index)
+	if waiter != nil && !appended.Pending {
+		p.pending.Add(-1)
 	}
 	if code != moldau.None {
 		message := ""
-		if err != nil && (code != moldau.KafkaStorageError || errors.Is(err, commitlog.ErrDamaged)) { // other causes are for the operator
+		if err != nil && (code != moldau.KafkaStorageError || errors.Is(err, commitlog.ErrCorrupt)) { // other causes are for the operator
 			message = err.Error()
 		}
 		if errors.Is(err, commitlog.ErrNoSpace) {
-			message = part.Home().Full()
+			message = part.LogDir().FullMessage()
 		}
-		p.refuse(res, topic, code, message)
-		stats.Failed(code)
+		p.reject(res, topic, code, message)
+		stats.CountFailed(code)
 		return
 	}
 	stats.MessagesIn.Add(int64(batch.Count()))
 	stats.BytesIn.Add(int64(len(batch)))
-	res.BaseOffset, res.LogAppendTime, res.LogStart = at.Base, at.Timestamp, at.LogStart
-	if at.Parked {
-		p.parked = append(p.parked, index)
+	res.BaseOffset, res.LogAppendTime, res.LogStart = appended.Base, appended.Timestamp, appended.LogStart
+	if appended.Pending {
+		p.waiting = append(p.waiting, index)
 	}
 }
 
 // Committed implements partition.Waiter: a parked append has its outcome.
-func (p *production) Committed(index int, code moldau.Code) {
+func (p *produceOp) Committed(index int, code moldau.Code) {
 	p.mu.Lock()
 	if !p.closed {
-		p.outcomes = append(p.outcomes, outcome{index, code})
+		p.outcomes = append(p.outcomes, appendOutcome{index, code})
 	}
 	p.mu.Unlock()
-	if p.left.Add(-1) == 0 {
+	if p.pending.Add(-1) == 0 {
 		p.done.Do(func() { close(p.ready) })
 	}
 }
 
 // wait answers once every parked append has its outcome, or the client's time is up.
-func (p *production) wait() server.Pending {
+func (p *produceOp) wait() server.Pending {
 	p.call = nil
 	p.ready = make(chan struct{})
-	if p.left.Add(-1) == 0 { // the handler's own share
+	if p.pending.Add(-1) == 0 { // the handler's own share
 		return server.Now(p.write)
 	}
 	timer := p.b.Env.Clock.AfterFunc(p.deadline.Sub(p.b.Env.Clock.Now()), func() {
@@ -335,10 +335,10 @@ func (p *production) wait() server.Pending {
 	}, func() { timer.Stop() })
 }
 
-// settle puts the outcomes of parked appends into the results. What has none by now has timed out: it may be committed
+// applyOutcomes puts the outcomes of parked appends into the results. What has none by now has timed out: it may be committed
 // later all the same, and the client must treat it as unknown.
-func (p *production) settle() {
-	if len(p.parked) == 0 {
+func (p *produceOp) applyOutcomes() {
+	if len(p.waiting) == 0 {
 		return
 	}
 	p.mu.Lock()
@@ -348,7 +348,7 @@ func (p *production) settle() {
 	for _, o := range p.outcomes {
 		known[o.index] = o.code
 	}
-	for _, i := range p.parked {
+	for _, i := range p.waiting {
 		r := &p.results[i]
 		if code, ok := known[i]; !ok {
 			r.Code = moldau.RequestTimedOut
@@ -359,8 +359,8 @@ func (p *production) settle() {
 }
 
 // write encodes the response. A production that never waited goes back to the pool: nobody else knows it.
-func (p *production) write(r *server.Reply) {
-	p.settle()
+func (p *produceOp) write(r *server.Reply) {
+	p.applyOutcomes()
 	w := wire.NewProduceResponse(r.Buf, p.version, len(p.topics))
 	results := p.results
 	for _, t := range p.topics {
@@ -373,13 +373,13 @@ func (p *production) write(r *server.Reply) {
 	}
 	r.Mute(p.throttle)
 	r.Buf = w.End(int32(p.throttle.Milliseconds()), p.endpoints)
-	if len(p.parked) == 0 {
+	if len(p.waiting) == 0 {
 		p.recycle()
 	}
 }
 
-// refuse notes that nothing was appended. From v10 on a client that came to the wrong broker is told the right one.
-func (p *production) refuse(res *wire.ProduceResult, topic *metadata.Topic, code moldau.Code, message string) {
+// reject notes that nothing was appended. From v10 on a client that came to the wrong broker is told the right one.
+func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code moldau.Code, message string) {
 	res.Code, res.ErrorMessage = code, message
 	if code != moldau.NotLeaderOrFollower || p.version < 10 {
 		return
@@ -394,15 +394,15 @@ func (p *production) refuse(res *wire.ProduceResult, topic *metadata.Topic, code
 	}
 }
 
-func (p *production) refuseBatch(res *wire.ProduceResult, why *record.Refusal) {
-	res.Code, res.ErrorMessage = why.Code, why.Message
-	for _, r := range why.Records {
+func (p *produceOp) rejectBatch(res *wire.ProduceResult, rejection *record.Rejection) {
+	res.Code, res.ErrorMessage = rejection.Code, rejection.Message
+	for _, r := range rejection.Records {
 		res.RecordErrors = append(res.RecordErrors, wire.RecordError{BatchIndex: r.Index, Message: r.Message})
 	}
 }
 
-// failure is the first error of the request, for a client that gets no response.
-func (p *production) failure() error {
+// firstError is the first error of the request, for a client that gets no response.
+func (p *produceOp) firstError() error {
 	for _, r := range p.results {
 		if r.Code != moldau.None {
 			return fmt.Errorf("a Produce request with acks=0 failed for partition %d: %s %s", r.Index, r.Code, r.ErrorMessage)

@@ -24,101 +24,101 @@ import (
 func (b *Broker) fetch(c *server.Call) server.Pending {
 	req, err := wire.ParseFetch(c.Version, c.Body)
 	if err != nil {
-		return server.HangUp(err)
+		return server.CloseConnection(err)
 	}
 	if req.Replica >= 0 && !b.allowedCluster(c, access.ClusterAction) {
-		return server.HangUp(fmt.Errorf("a Fetch as replica %d without CLUSTER_ACTION (CVE-2018-1288)", req.Replica))
+		return server.CloseConnection(fmt.Errorf("a Fetch as replica %d without CLUSTER_ACTION (CVE-2018-1288)", req.Replica))
 	}
-	f := &fetch{
+	f := &fetchOp{
 		b: b, version: c.Version, caller: *c.Peer, clientID: c.ClientID, replica: req.Replica,
-		committed: req.Isolation == 1, minBytes: int(req.MinBytes), arrived: c.Arrived,
+		readCommitted: req.Isolation == 1, minBytes: int(req.MinBytes), arrived: c.Arrived,
 		maxBytes: min(int(max(req.MaxBytes, 0)), b.Config.FetchMaxBytes),
 		deadline: c.Arrived.Add(min(time.Duration(max(req.MaxWaitMs, 0))*time.Millisecond, maxWait)),
 	}
 	f.minBytes = min(f.minBytes, f.maxBytes)
-	if code := f.begin(req); code != moldau.None {
+	if code := f.attachSession(req); code != moldau.None {
 		f.code = code
 		return server.Now(f.write)
 	}
-	if f.collect(f.minBytes <= 0 || req.MaxWaitMs <= 0) {
+	if f.tryComplete(f.minBytes <= 0 || req.MaxWaitMs <= 0) {
 		return server.Now(f.write)
 	}
 	return server.Poll(f.wait, f.write, f.abandon)
 }
 
-// fetch is one Fetch request under way.
-type fetch struct {
-	b         *Broker
-	version   int16
-	caller    server.Peer
-	clientID  string
-	replica   moldau.BrokerID
-	committed bool
-	minBytes  int
-	maxBytes  int
-	arrived   time.Time
-	deadline  time.Time
+// fetchOp is one Fetch request under way.
+type fetchOp struct {
+	b             *Broker
+	version       int16
+	caller        server.Peer
+	clientID      string
+	replica       moldau.BrokerID
+	readCommitted bool
+	minBytes      int
+	maxBytes      int
+	arrived       time.Time
+	deadline      time.Time
 
-	set     *interest
-	session *session // nil: sessionless
-	full    bool     // the response names every partition, not only those with news
+	partitions *fetchPartitions
+	session    *fetchSession // nil: sessionless
+	full       bool          // the response names every partition, not only those with news
 
-	code    moldau.Code // of the whole request
-	results []fetched
-	bytes   int
-	taken   []*partition.Watch
-	loading []*interested // their logs are still being opened
-	again   []unfinished
+	code         moldau.Code // of the whole request
+	results      []partitionResult
+	bytes        int
+	readyWatches []*partition.Watch
+	loading      []*cachedPartition // their logs are still being opened
+	unfinished   []unfinishedPartition
 }
 
-// unfinished is a partition that has more to say after this response: its watch must stay on the list of its session,
+// unfinishedPartition is a partition that has more to say after this response: its watch must stay on the list of its session,
 // since nothing may ever happen to it again.
-type unfinished struct {
-	of    *interested
+type unfinishedPartition struct {
+	entry *cachedPartition
 	bytes int // of records that this response would carry
 }
 
-// fetched is what the response says of one partition.
-type fetched struct {
-	of  *interested
-	res partition.ReadResult
+// partitionResult is what the response says of one partition.
+type partitionResult struct {
+	entry *cachedPartition
+	res   partition.ReadResult
 }
 
-// collect reads what there is for the response. Unless it is the last try, it reports false where the client would
+// tryComplete reads what there is for the response. Unless it is the last try, it reports false where the client would
 // rather wait, and then leaves everything as if it had not looked.
-func (f *fetch) collect(last bool) bool {
-	f.results, f.bytes, f.loading, f.again = f.results[:0], 0, f.loading[:0], f.again[:0]
+func (f *fetchOp) tryComplete(force bool) bool {
+	f.results, f.bytes, f.loading, f.unfinished = f.results[:0], 0, f.loading[:0], f.unfinished[:0]
 	if f.full {
-		for _, e := range f.set.order {
-			f.read(e, last)
+		for _, e := range f.partitions.order {
+			f.addResult(e, force)
 		}
 	} else {
-		f.taken = f.set.ready.Take(f.taken)
-		for i, w := range f.taken {
+		f.readyWatches = f.partitions.ready.Drain(f.readyWatches)
+		for i, w := range f.readyWatches {
 			if f.bytes >= f.maxBytes && f.bytes > 0 {
-				for _, rest := range f.taken[i:] {
+				for _, rest := range f.readyWatches[i:] {
 					rest.Mark(1) // there may be more, for the next response
 				}
 				break
 			}
-			f.read(w.Entry.(*interested), last)
+			f.addResult(w.Entry.(*cachedPartition), force)
 		}
-		if last {
+		if force {
 			for _, e := range f.loading {
-				f.read(e, true)
+				f.addResult(e, true)
 			}
 		}
 	}
-	if last || f.bytes >= f.minBytes && f.bytes > 0 || f.failed() {
-		f.tell()
+	if force || f.bytes >= f.minBytes && f.bytes > 0 || f.hasErrorOrDivergence() {
+		f.commitResults()
 		return true
 	}
-	f.drop()
+	f.discardResults()
 	return false
 }
 
-// failed reports whether a partition has something to say that does not wait for bytes (W-45).
-func (f *fetch) failed() bool {
+// hasErrorOrDivergence reports whether a partition has something to say that does not wait for bytes (W-45).
+func (f *fetchOp) hasErrorOrDivergence() bool {
 	for i := range f.results {
 		if r := &f.results[i].res; r.Code != moldau.None || r.Diverging {
 			return true
@@ -127,128 +127,128 @@ func (f *fetch) failed() bool {
 	return false
 }
 
-// read asks one partition. In a full response every partition appears, otherwise those with news (W-41).
-func (f *fetch) read(e *interested, last bool) {
-	res, waits := f.readPartition(e)
-	if waits && !last {
+// addResult asks one partition. In a full response every partition appears, otherwise those with news (W-41).
+func (f *fetchOp) addResult(e *cachedPartition, force bool) {
+	res, loading := f.readPartition(e)
+	if loading && !force {
 		if !f.full {
 			f.loading = append(f.loading, e)
 		}
 		return
 	}
-	if waits {
-		res = partition.Refused(moldau.NotLeaderOrFollower)
+	if loading {
+		res = partition.ErrorResult(moldau.NotLeaderOrFollower)
 	}
 	f.bytes += res.Region.Len
 	// Records that the client has not asked beyond stay unread, those in this response too: it may not move on.
-	if end := f.end(&res); res.Code != moldau.None || res.Diverging || e.Offset < end {
-		f.again = append(f.again, unfinished{e, res.Region.Len})
+	if end := f.readableEnd(&res); res.Code != moldau.None || res.Diverging || e.Offset < end {
+		f.unfinished = append(f.unfinished, unfinishedPartition{e, res.Region.Len})
 	}
-	news := res.Code != moldau.None || res.Diverging || res.Region.Len > 0 ||
-		res.HighWatermark != e.toldHighWatermark || res.Start != e.toldStart
-	if f.full || news {
-		f.results = append(f.results, fetched{e, res})
+	changed := res.Code != moldau.None || res.Diverging || res.Region.Len > 0 ||
+		res.HighWatermark != e.sentHighWatermark || res.LogStartOffset != e.sentLogStart
+	if f.full || changed {
+		f.results = append(f.results, partitionResult{e, res})
 	}
 }
 
-// end is how far the client may read.
-func (f *fetch) end(res *partition.ReadResult) moldau.Offset {
-	if f.committed {
-		return res.Stable
+// readableEnd is how far the client may read.
+func (f *fetchOp) readableEnd(res *partition.ReadResult) moldau.Offset {
+	if f.readCommitted {
+		return res.LastStableOffset
 	}
 	return res.HighWatermark
 }
 
 // readPartition reads from one partition; waits says that its log is still being opened.
-func (f *fetch) readPartition(e *interested) (res partition.ReadResult, waits bool) {
-	p, code := f.b.resolveInterest(f, e)
+func (f *fetchOp) readPartition(e *cachedPartition) (res partition.ReadResult, loading bool) {
+	p, code := f.b.resolveFetchPartition(f, e)
 	if code != moldau.None {
-		return partition.Refused(code), false
+		return partition.ErrorResult(code), false
 	}
 	if p.Loading() {
 		return res, true
 	}
 	return p.Read(partition.ReadRequest{
-		At: e.Offset, Epoch: e.LeaderEpoch, LastRead: e.LastFetchedEpoch,
-		MaxBytes:   min(int(max(e.MaxBytes, 0)), max(f.maxBytes-f.bytes, 0)),
-		WholeBatch: f.bytes == 0, Committed: f.committed,
+		Offset: e.Offset, Epoch: e.LeaderEpoch, LastFetchedEpoch: e.LastFetchedEpoch,
+		MaxBytes:    min(int(max(e.MaxBytes, 0)), max(f.maxBytes-f.bytes, 0)),
+		MinOneBatch: f.bytes == 0, Committed: f.readCommitted,
 	}), false
 }
 
-// tell makes what was read the response: the session remembers what the client will know, and partitions that have more
+// commitResults makes what was read the response: the session remembers what the client will know, and partitions that have more
 // to say stay on the list.
-func (f *fetch) tell() {
+func (f *fetchOp) commitResults() {
 	for i := range f.results {
-		f.results[i].of.told(&f.results[i].res)
+		f.results[i].entry.recordSent(&f.results[i].res)
 	}
 	if f.session == nil {
-		f.set.unwatch()
+		f.partitions.unwatch()
 		return
 	}
-	for _, u := range f.again {
-		u.of.watch.Mark(u.bytes)
+	for _, u := range f.unfinished {
+		u.entry.watch.Mark(u.bytes)
 	}
 }
 
-// drop gives back what was read for a response that is not made yet.
-func (f *fetch) drop() {
+// discardResults gives back what was read for a response that is not made yet.
+func (f *fetchOp) discardResults() {
 	for i := range f.results {
 		f.results[i].res.Region.Release()
 	}
 	clear(f.results)
 	f.results = f.results[:0]
 	if !f.full {
-		for _, u := range f.again {
-			u.of.watch.Mark(u.bytes)
+		for _, u := range f.unfinished {
+			u.entry.watch.Mark(u.bytes)
 		}
 	}
 }
 
 // wait runs until the response can be made, or the connection is closed.
-func (f *fetch) wait(closed <-chan struct{}) {
+func (f *fetchOp) wait(closed <-chan struct{}) {
 	timer := f.b.Env.Clock.NewTimer(f.deadline.Sub(f.b.Env.Clock.Now()))
 	defer timer.Stop()
-	f.set.watch() // from here on nothing is missed; a session's are watched already
+	f.partitions.watch() // from here on nothing is missed; a session's are watched already
 	for {
 		want := f.minBytes // what is there already is on the list again
 		if f.full {
-			f.taken = f.set.ready.Take(f.taken) // the order is that of the request, not of the marks
+			f.readyWatches = f.partitions.ready.Drain(f.readyWatches) // the order is that of the request, not of the marks
 		}
-		if f.collect(false) {
+		if f.tryComplete(false) {
 			return
 		}
 		if f.full {
 			want -= f.bytes
 		}
-		if wake := f.set.ready.Wait(want); wake != nil {
+		if wake := f.partitions.ready.Wait(want); wake != nil {
 			select {
 			case <-wake:
 			case <-timer.C():
-				f.collect(true)
+				f.tryComplete(true)
 				return
 			case <-closed:
 				return
 			}
 		}
 		if !f.b.Env.Clock.Now().Before(f.deadline) {
-			f.collect(true)
+			f.tryComplete(true)
 			return
 		}
 	}
 }
 
 // abandon forgets a request whose connection has ended.
-func (f *fetch) abandon() {
-	f.drop()
+func (f *fetchOp) abandon() {
+	f.discardResults()
 	if f.session == nil {
-		f.set.unwatch()
+		f.partitions.unwatch()
 	} else {
-		f.session.finish()
+		f.session.release()
 	}
 }
 
 // write encodes the response.
-func (f *fetch) write(r *server.Reply) {
+func (f *fetchOp) write(r *server.Reply) {
 	var w wire.FetchResponse
 	sessionID := int32(0)
 	if f.session != nil {
@@ -258,10 +258,10 @@ func (f *fetch) write(r *server.Reply) {
 	var endpoints []wire.NodeEndpoint
 	for i := 0; i < len(f.results); {
 		n := 1
-		for i+n < len(f.results) && f.results[i+n].of.sameTopic(f.results[i].of) {
+		for i+n < len(f.results) && f.results[i+n].entry.sameTopic(f.results[i].entry) {
 			n++
 		}
-		w.Topic(f.results[i].of.name, f.results[i].of.id, n)
+		w.Topic(f.results[i].entry.name, f.results[i].entry.id, n)
 		for _, one := range f.results[i : i+n] {
 			r.Outcome(one.res.Code)
 			endpoints = f.writePartition(&w, one, endpoints)
@@ -269,38 +269,38 @@ func (f *fetch) write(r *server.Reply) {
 		i += n
 	}
 	r.Buf = w.End(endpoints)
-	cut := 0
+	splice := 0
 	for i := range f.results {
 		region := f.results[i].res.Region
 		if region.Len == 0 {
 			continue
 		}
-		r.SpliceAt(w.Cuts[cut].At, server.Region{
-			File: region.File(), Pos: region.Pos, Len: region.Len, Traces: region.Traces(), Release: region.Release,
+		r.SpliceAt(w.Splices[splice].At, server.Region{
+			File: region.File(), Pos: region.Pos, Len: region.Len, Reads: region.Traces(), Release: region.Release,
 		})
-		cut++
+		splice++
 	}
 	if f.session != nil {
-		f.session.finish()
+		f.session.release()
 	}
 }
 
-func countTopics(results []fetched) int {
+func countTopics(results []partitionResult) int {
 	n := 0
 	for i := range results {
-		if i == 0 || !results[i].of.sameTopic(results[i-1].of) {
+		if i == 0 || !results[i].entry.sameTopic(results[i-1].entry) {
 			n++
 		}
 	}
 	return n
 }
 
-func (f *fetch) writePartition(w *wire.FetchResponse, r fetched, endpoints []wire.NodeEndpoint) []wire.NodeEndpoint {
+func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpoints []wire.NodeEndpoint) []wire.NodeEndpoint {
 	out := wire.FetchResult{
-		Index: r.of.Index, Code: r.res.Code, HighWatermark: r.res.HighWatermark, LastStable: r.res.Stable,
-		LogStart: r.res.Start, PreferredReplica: moldau.NoBroker,
+		Index: r.entry.Index, Code: r.res.Code, HighWatermark: r.res.HighWatermark, LastStable: r.res.LastStableOffset,
+		LogStart: r.res.LogStartOffset, PreferredReplica: moldau.NoBroker,
 	}
-	if f.committed && r.res.Code == moldau.None {
+	if f.readCommitted && r.res.Code == moldau.None {
 		out.Aborted = make([]wire.AbortedTransaction, len(r.res.Aborted)) // empty, not null (L-29)
 		for i, a := range r.res.Aborted {
 			out.Aborted[i] = wire.AbortedTransaction{ProducerID: a.Producer, FirstOffset: a.First}
@@ -309,8 +309,8 @@ func (f *fetch) writePartition(w *wire.FetchResponse, r fetched, endpoints []wir
 	if r.res.Diverging {
 		out.Diverging = &wire.EpochEndOffset{Epoch: r.res.DivergeEpoch, EndOffset: r.res.DivergeEnd}
 	}
-	if r.of.part != nil {
-		stats := r.of.part.Stats()
+	if r.entry.part != nil {
+		stats := r.entry.part.Stats()
 		stats.FetchRequests.Add(1)
 		stats.BytesOut.Add(int64(r.res.Region.Len))
 		if r.res.Code != moldau.None {
@@ -319,7 +319,7 @@ func (f *fetch) writePartition(w *wire.FetchResponse, r fetched, endpoints []wir
 	}
 	if (r.res.Code == moldau.NotLeaderOrFollower || r.res.Code == moldau.FencedLeaderEpoch) && f.version >= 16 {
 		im := f.b.Metadata.Image()
-		if leader, node, ok := leaderOf(im, f.caller.Listener, im.TopicByID(r.of.topicID), r.of.Index); ok {
+		if leader, node, ok := leaderOf(im, f.caller.Listener, im.TopicByID(r.entry.topicID), r.entry.Index); ok {
 			out.Leader = &leader
 			if !slices.ContainsFunc(endpoints, func(n wire.NodeEndpoint) bool { return n.ID == node.ID }) {
 				endpoints = append(endpoints, node)

@@ -38,8 +38,8 @@ const (
 	earliestPendingUpload  = -6
 )
 
-// sinceVersion is the version that brought each of them.
-var sinceVersion = map[int64]int16{
+// timestampMinVersion is the version that brought each of them.
+var timestampMinVersion = map[int64]int16{
 	latestTimestamp: 0, earliestTimestamp: 0, maxTimestamp: 7, earliestLocalTimestamp: 8, latestTieredTimestamp: 9,
 	earliestPendingUpload: 11,
 }
@@ -58,7 +58,7 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 		}
 	}
 	deadline := c.Arrived.Add(b.Config.RequestTimeout)
-	ends, whole := b.cut(c, im, req, deadline)
+	ends, consistent := b.backupOffsets(c, im, req, deadline)
 	for _, t := range req.Topics {
 		out := kmsg.NewListOffsetsResponseTopic()
 		out.Topic = t.Topic
@@ -70,12 +70,12 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 				p = offsetsError(rp.Partition, moldau.TopicAuthorizationFailed)
 			case seen[slot{t.Topic, rp.Partition}] > 1:
 				p = offsetsError(rp.Partition, moldau.InvalidRequest)
-			case !whole && t.Topic == moldau.TransactionTopic:
+			case !consistent && t.Topic == moldau.TransactionTopic:
 				p = offsetsError(rp.Partition, moldau.RequestTimedOut)
 			default:
-				part, code := b.lookup(im.Topic(t.Topic), rp.Partition)
+				part, code := b.leaderPartition(im.Topic(t.Topic), rp.Partition)
 				if code == moldau.None {
-					p = b.offsetFor(c, part, rp, req.IsolationLevel == 1, c.Version, deadline)
+					p = b.listPartitionOffset(c, part, rp, req.IsolationLevel == 1, c.Version, deadline)
 				} else {
 					p = offsetsError(rp.Partition, code)
 				}
@@ -87,7 +87,7 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	return answer(resp, c.Version)
+	return respondNow(resp, c.Version)
 }
 
 func offsetsError(index int32, code moldau.Code) kmsg.ListOffsetsResponseTopicPartition {
@@ -96,12 +96,12 @@ func offsetsError(index int32, code moldau.Code) kmsg.ListOffsetsResponseTopicPa
 	return p
 }
 
-func (b *Broker) offsetFor(c *server.Call, p *partition.Partition, req kmsg.ListOffsetsRequestTopicPartition, committed bool, version int16, deadline time.Time) kmsg.ListOffsetsResponseTopicPartition {
-	since, special := sinceVersion[req.Timestamp]
+func (b *Broker) listPartitionOffset(c *server.Call, p *partition.Partition, req kmsg.ListOffsetsRequestTopicPartition, readCommitted bool, version int16, deadline time.Time) kmsg.ListOffsetsResponseTopicPartition {
+	since, special := timestampMinVersion[req.Timestamp]
 	if special && version < since || !special && req.Timestamp < 0 {
 		return offsetsError(req.Partition, moldau.UnsupportedVersion)
 	}
-	if !b.settled(c, p, deadline) {
+	if !b.awaitLoaded(c, p, deadline) {
 		return offsetsError(req.Partition, moldau.NotLeaderOrFollower)
 	}
 	log := p.Log()
@@ -116,20 +116,20 @@ func (b *Broker) offsetFor(c *server.Call, p *partition.Partition, req kmsg.List
 	}
 	out := offsetsError(req.Partition, moldau.None)
 	var (
-		stamp commitlog.Stamp
+		stamp commitlog.TimestampAndOffset
 		found bool
 		err   error
 	)
 	if version == 0 {
 		out.OldStyleOffsets, err = offsetsBefore(log, p.HighWatermark(), req, c.Arrived)
 	} else {
-		stamp, found, err = findOffset(p, log, req.Timestamp, committed)
+		stamp, found, err = findOffset(p, log, req.Timestamp, readCommitted)
 	}
 	if err != nil {
 		b.Logger.Error("cannot look up an offset by time", "partition", p.Name.String(), "timestamp", req.Timestamp, "error", err)
 		return offsetsError(req.Partition, moldau.KafkaStorageError)
 	}
-	if !p.Caught() && (req.Timestamp == latestTimestamp || req.Timestamp == maxTimestamp || !special && !found) {
+	if !p.HighWatermarkCaughtUp() && (req.Timestamp == latestTimestamp || req.Timestamp == maxTimestamp || !special && !found) {
 		code := moldau.OffsetNotAvailable
 		if version < 5 {
 			code = moldau.LeaderNotAvailable // W-11
@@ -142,13 +142,13 @@ func (b *Broker) offsetFor(c *server.Call, p *partition.Partition, req kmsg.List
 	return out
 }
 
-func findOffset(p *partition.Partition, log *commitlog.Log, timestamp int64, committed bool) (commitlog.Stamp, bool, error) {
+func findOffset(p *partition.Partition, log *commitlog.Log, timestamp int64, readCommitted bool) (commitlog.TimestampAndOffset, bool, error) {
 	end := p.HighWatermark()
-	if committed {
-		end = p.Stable()
+	if readCommitted {
+		end = p.LastStableOffset()
 	}
-	at := func(o moldau.Offset, epoch moldau.LeaderEpoch) (commitlog.Stamp, bool, error) {
-		return commitlog.Stamp{Offset: o, Timestamp: moldau.NoTimestamp, Epoch: epoch}, true, nil
+	at := func(o moldau.Offset, epoch moldau.LeaderEpoch) (commitlog.TimestampAndOffset, bool, error) {
+		return commitlog.TimestampAndOffset{Offset: o, Timestamp: moldau.NoTimestamp, Epoch: epoch}, true, nil
 	}
 	switch timestamp {
 	case latestTimestamp:
@@ -160,7 +160,7 @@ func findOffset(p *partition.Partition, log *commitlog.Log, timestamp int64, com
 		stamp, found, err := log.MaxTimestamp()
 		return stamp, found && stamp.Offset < end, err // what a reader cannot have yet is not named, and no other in its place
 	case latestTieredTimestamp, earliestPendingUpload:
-		return commitlog.Stamp{}, false, nil
+		return commitlog.TimestampAndOffset{}, false, nil
 	default:
 		return log.OffsetForTimestamp(moldau.Timestamp(timestamp), end)
 	}
@@ -178,7 +178,7 @@ func offsetsBefore(log *commitlog.Log, end moldau.Offset, req kmsg.ListOffsetsRe
 	case latestTimestamp:
 		timestamp = math.MaxInt64
 	}
-	var newer commitlog.Stamp
+	var newer commitlog.TimestampAndOffset
 	var hasNewer bool
 	if timestamp < math.MaxInt64 {
 		var err error

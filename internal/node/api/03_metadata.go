@@ -22,51 +22,51 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// noOperations stands where authorized operations were not asked for.
-const noOperations = -1 << 31
+// operationsOmitted stands where authorized operations were not asked for.
+const operationsOmitted = -1 << 31
 
 func describeMetadata(b *Broker, c *server.Call, req *kmsg.MetadataRequest) server.Pending {
-	if bad := checkMetadata(req, c.Version); bad {
-		return answer(refuseMetadata(req), c.Version)
+	if bad := hasUnsupportedTopicIDs(req, c.Version); bad {
+		return respondNow(invalidMetadataResponse(req), c.Version)
 	}
-	missing := b.missingTopics(c, req)
+	missing := b.topicsToAutoCreate(c, req)
 	if len(missing) == 0 {
-		return answer(b.metadataResponse(c, req, nil), c.Version)
+		return respondNow(b.metadataResponse(c, req, nil), c.Version)
 	}
 	create := kmsg.NewPtrCreateTopicsRequest()
 	create.TimeoutMillis = int32(b.Config.RequestTimeout.Milliseconds())
-	refusals := make(map[string]moldau.Code)
-	late := *c // the response may queue behind others, and c is for the next request then
-	deadline := c.Arrived.Add(openWait)
-	return changeThen(b, c, func(head *metadata.Image) (*lateMetadata, []schema.Record) {
+	createErrors := make(map[string]moldau.Code)
+	caller := *c // the response may queue behind others, and c is for the next request then
+	deadline := c.Arrived.Add(maxNewLogWait)
+	return changeMetadataThen(b, c, func(head *metadata.Image) (*lazyMetadataResponse, []schema.Record) {
 		for _, name := range missing {
-			create.Topics = append(create.Topics, controller.AutoTopic(head, name, b.command()))
+			create.Topics = append(create.Topics, controller.AutoTopic(head, name, b.controllerEnv()))
 		}
-		resp, recs := controller.CreateTopics(head, create, b.command())
+		resp, recs := controller.CreateTopics(head, create, b.controllerEnv())
 		for _, t := range resp.Topics {
 			if code := moldau.Code(t.ErrorCode); code != moldau.None && code != moldau.TopicAlreadyExists {
-				refusals[t.Topic] = code
+				createErrors[t.Topic] = code
 			}
 		}
-		return &lateMetadata{fill: func() *kmsg.MetadataResponse { return b.metadataResponse(&late, req, refusals) }}, recs
-	}, func(_ *lateMetadata, closed <-chan struct{}) { b.awaitOpen(missing, deadline, closed) })
+		return &lazyMetadataResponse{build: func() *kmsg.MetadataResponse { return b.metadataResponse(&caller, req, createErrors) }}, recs
+	}, func(_ *lazyMetadataResponse, closed <-chan struct{}) { b.awaitLogsLoaded(missing, deadline, closed) })
 }
 
-// lateMetadata is a response that is made from the Image only when the topics that it waited for are in it.
-type lateMetadata struct {
+// lazyMetadataResponse is a response that is made from the Image only when the topics that it waited for are in it.
+type lazyMetadataResponse struct {
 	kmsg.MetadataResponse
-	fill func() *kmsg.MetadataResponse
+	build func() *kmsg.MetadataResponse
 }
 
 // AppendTo implements kmsg.Response.
-func (r *lateMetadata) AppendTo(dst []byte) []byte {
-	resp := r.fill()
+func (r *lazyMetadataResponse) AppendTo(dst []byte) []byte {
+	resp := r.build()
 	resp.SetVersion(r.GetVersion())
 	return resp.AppendTo(dst)
 }
 
-// checkMetadata finds topic ids and null names where the version does not have them yet (v10 and v11).
-func checkMetadata(req *kmsg.MetadataRequest, version int16) (bad bool) {
+// hasUnsupportedTopicIDs finds topic ids and null names where the version does not have them yet (v10 and v11).
+func hasUnsupportedTopicIDs(req *kmsg.MetadataRequest, version int16) (bad bool) {
 	if version >= 12 {
 		return false
 	}
@@ -75,7 +75,7 @@ func checkMetadata(req *kmsg.MetadataRequest, version int16) (bad bool) {
 	})
 }
 
-func refuseMetadata(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
+func invalidMetadataResponse(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	resp := kmsg.NewPtrMetadataResponse() // without brokers: the client is to see that the request was bad
 	for _, t := range req.Topics {
 		name := t.Topic
@@ -87,8 +87,8 @@ func refuseMetadata(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	return resp
 }
 
-// missingTopics are the names in the request that are to be created.
-func (b *Broker) missingTopics(c *server.Call, req *kmsg.MetadataRequest) []string {
+// topicsToAutoCreate are the names in the request that are to be created.
+func (b *Broker) topicsToAutoCreate(c *server.Call, req *kmsg.MetadataRequest) []string {
 	if !b.Config.AutoCreateTopics || c.Version >= 4 && !req.AllowAutoTopicCreation {
 		return nil
 	}
@@ -117,7 +117,7 @@ func (b *Broker) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kms
 	resp := kmsg.NewPtrMetadataResponse()
 	resp.ClusterID = kmsg.StringPtr(b.Config.ClusterID)
 	resp.ControllerID = int32(b.Config.Self)
-	resp.AuthorizedOperations = noOperations
+	resp.AuthorizedOperations = operationsOmitted
 	if req.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = b.clusterOperations(c)
 	}
@@ -140,7 +140,7 @@ func (b *Broker) clusterOperations(c *server.Call) int32 {
 	return access.Operations(access.Cluster)
 }
 
-func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, refusals map[string]moldau.Code) *kmsg.MetadataResponse {
+func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]moldau.Code) *kmsg.MetadataResponse {
 	im := b.Metadata.Image()
 	resp := b.metadataBrokers(c, req)
 	if req.Topics == nil || c.Version == 0 && len(req.Topics) == 0 {
@@ -151,21 +151,21 @@ func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, ref
 		}
 		return resp
 	}
-	asked, askedIDs := make(map[string]bool, len(req.Topics)), make(map[moldau.TopicID]bool)
+	seenNames, seenIDs := make(map[string]bool, len(req.Topics)), make(map[moldau.TopicID]bool)
 	for _, t := range req.Topics {
 		if t.Topic == nil || !moldau.TopicID(t.TopicID).IsZero() {
-			if !askedIDs[t.TopicID] {
+			if !seenIDs[t.TopicID] {
 				resp.Topics = append(resp.Topics, b.metadataByID(c, req, im, t.TopicID))
 			}
-			askedIDs[t.TopicID] = true
+			seenIDs[t.TopicID] = true
 			continue
 		}
 		name := *t.Topic
-		if asked[name] {
+		if seenNames[name] {
 			continue
 		}
-		asked[name] = true
-		resp.Topics = append(resp.Topics, b.metadataByName(c, req, im, name, refusals))
+		seenNames[name] = true
+		resp.Topics = append(resp.Topics, b.metadataByName(c, req, im, name, createErrors))
 	}
 	return resp
 }
@@ -178,7 +178,7 @@ func (b *Broker) metadataByID(c *server.Call, req *kmsg.MetadataRequest, im *met
 	return b.metadataTopic(c, req, im, t)
 }
 
-func (b *Broker) metadataByName(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, name string, refusals map[string]moldau.Code) kmsg.MetadataResponseTopic {
+func (b *Broker) metadataByName(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, name string, createErrors map[string]moldau.Code) kmsg.MetadataResponseTopic {
 	if !b.allowedTopic(c, access.Describe, name) {
 		return metadataError(&name, moldau.TopicID{}, moldau.TopicAuthorizationFailed)
 	}
@@ -186,7 +186,7 @@ func (b *Broker) metadataByName(c *server.Call, req *kmsg.MetadataRequest, im *m
 		return b.metadataTopic(c, req, im, t)
 	}
 	code := moldau.UnknownTopicOrPartition
-	if r, ok := refusals[name]; ok {
+	if r, ok := createErrors[name]; ok {
 		code = r
 	} else if moldau.CheckTopicName(name) != nil {
 		code = moldau.InvalidTopicException
@@ -202,7 +202,7 @@ func metadataError(name *string, id moldau.TopicID, code moldau.Code) kmsg.Metad
 	t := kmsg.NewMetadataResponseTopic()
 	t.Topic, t.TopicID, t.ErrorCode = name, id, int16(code)
 	t.IsInternal = name != nil && moldau.IsInternalTopic(*name)
-	t.AuthorizedOperations = noOperations
+	t.AuthorizedOperations = operationsOmitted
 	return t
 }
 
@@ -215,13 +215,13 @@ func (b *Broker) metadataTopic(c *server.Call, req *kmsg.MetadataRequest, im *me
 	for i, p := range t.Partitions {
 		out.Partitions[i] = kmsg.MetadataResponseTopicPartition{
 			ErrorCode: int16(leaderCode(im, c, p)), Partition: int32(i), Leader: int32(p.Leader),
-			LeaderEpoch: int32(p.LeaderEpoch), Replicas: ids(p.Replicas), ISR: ids(p.ISR), OfflineReplicas: offline(im, p),
+			LeaderEpoch: int32(p.LeaderEpoch), Replicas: toInt32s(p.Replicas), ISR: toInt32s(p.ISR), OfflineReplicas: offlineReplicas(im, p),
 		}
 	}
 	return out
 }
 
-func offline(im *metadata.Image, p *metadata.Partition) []int32 {
+func offlineReplicas(im *metadata.Image, p *metadata.Partition) []int32 {
 	out := []int32{}
 	for _, id := range p.Replicas {
 		if node := im.Broker(id); node == nil || node.Fenced {
@@ -231,7 +231,7 @@ func offline(im *metadata.Image, p *metadata.Partition) []int32 {
 	return out
 }
 
-func ids(brokers []moldau.BrokerID) []int32 {
+func toInt32s(brokers []moldau.BrokerID) []int32 {
 	out := make([]int32, len(brokers))
 	for i, id := range brokers {
 		out[i] = int32(id)

@@ -29,13 +29,13 @@ import (
 func (b *Broker) offsetCommit(c *server.Call) server.Pending {
 	req, err := wire.DecodeOffsetCommit(c.Version, c.Body, decodeBudget(len(c.Body)))
 	if err != nil {
-		return server.HangUp(err)
+		return server.CloseConnection(err)
 	}
-	k := &committing{req: req, im: b.Metadata.Image(), commit: commitOf(&req)}
-	refusal := b.groupAccess(c, access.Read, req.Group)
+	k := &offsetCommitOp{req: req, im: b.Metadata.Image(), commit: commitOf(&req)}
+	groupCode := b.authorizeGroup(c, access.Read, req.Group)
 	for _, t := range req.Topics {
-		topic, code := b.committedTopic(c, k.im, t.Name, t.ID, c.Version >= 10)
-		k.add(topic, t, cmp.Or(refusal, code))
+		topic, code := b.resolveCommitTopic(c, k.im, t.Name, t.ID, c.Version >= 10)
+		k.addTopic(topic, t, cmp.Or(groupCode, code))
 	}
 	if len(k.commit.Offsets) == 0 {
 		return server.Now(k.write)
@@ -45,11 +45,11 @@ func (b *Broker) offsetCommit(c *server.Call) server.Pending {
 	}
 	index, code := b.coordinatorPartition(moldau.OffsetsTopic, req.Group)
 	if code != moldau.None {
-		k.refuse(code)
+		k.reject(code)
 		return server.Now(k.write)
 	}
 	k.ready = make(chan struct{})
-	cancel := b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{Decide: k.decide, Done: k.done, Inline: true})
+	cancel := b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{Execute: k.decide, Done: k.done, Inline: true})
 	select {
 	case <-k.ready:
 		return server.Now(k.write)
@@ -67,8 +67,8 @@ func commitOf(req *wire.OffsetCommitRequest) group.Commit {
 	return commit
 }
 
-// committedTopic finds a topic of the request, or why the caller commits nothing in it.
-func (b *Broker) committedTopic(c *server.Call, im *metadata.Image, name string, id moldau.TopicID, byID bool) (*metadata.Topic, moldau.Code) {
+// resolveCommitTopic finds a topic of the request, or why the caller commits nothing in it.
+func (b *Broker) resolveCommitTopic(c *server.Call, im *metadata.Image, name string, id moldau.TopicID, byID bool) (*metadata.Topic, moldau.Code) {
 	topic := im.Topic(name)
 	if byID {
 		if topic = im.TopicByID(id); topic == nil {
@@ -85,54 +85,54 @@ func (b *Broker) committedTopic(c *server.Call, im *metadata.Image, name string,
 	return topic, moldau.None
 }
 
-// committing is an OffsetCommit on its way: what the coordinator is asked, and where its answers go.
-type committing struct {
+// offsetCommitOp is an OffsetCommit on its way: what the coordinator is asked, and where its answers go.
+type offsetCommitOp struct {
 	req    wire.OffsetCommitRequest // its partitions without a code are those of commit, in the same order
 	im     *metadata.Image
 	commit group.Commit
 	ready  chan struct{} // closed when the coordinator has answered
 }
 
-// add takes in the positions of one topic. refusal, if there is one, is the answer to all of them.
-func (k *committing) add(topic *metadata.Topic, t wire.OffsetCommitTopic, refusal moldau.Code) {
+// addTopic takes in the positions of one topic. refusal, if there is one, is the answer to all of them.
+func (k *offsetCommitOp) addTopic(topic *metadata.Topic, t wire.OffsetCommitTopic, topicCode moldau.Code) {
 	k.commit.Offsets = slices.Grow(k.commit.Offsets, len(t.Partitions))
 	for i, p := range t.Partitions {
 		switch {
-		case refusal != moldau.None:
-			t.Partitions[i].Code = refusal
+		case topicCode != moldau.None:
+			t.Partitions[i].Code = topicCode
 		case p.Index < 0 || int(p.Index) >= len(topic.Partitions):
 			t.Partitions[i].Code = moldau.UnknownTopicOrPartition
 		default:
 			k.commit.Offsets = append(k.commit.Offsets, group.CommitOffset{
-				At: moldau.TopicPartition{Topic: topic.Name, Partition: p.Index}, Topic: topic.ID,
+				Partition: moldau.TopicPartition{Topic: topic.Name, Partition: p.Index}, Topic: topic.ID,
 				Next: p.Next, Epoch: p.Epoch, Metadata: p.Metadata, Timestamp: p.Timestamp,
 			})
 		}
 	}
 }
 
-func (k *committing) decide(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-	g.See(now, k.im)
+func (k *offsetCommitOp) decide(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+	g.OnMetadataUpdate(now, k.im)
 	return g.CommitOffsets(now, to, &k.commit)
 }
 
 // done takes the answer of the coordinator.
-func (k *committing) done(response any, err error) {
+func (k *offsetCommitOp) done(response any, err error) {
 	defer close(k.ready)
 	if err != nil {
-		k.refuse(coordinatorCode(err))
+		k.reject(coordinatorCode(err))
 		return
 	}
-	answers := response.([]moldau.Code)
+	codes := response.([]moldau.Code)
 	for p := range k.req.Partitions() {
 		if p.Code == moldau.None {
-			p.Code, answers = answers[0], answers[1:]
+			p.Code, codes = codes[0], codes[1:]
 		}
 	}
 }
 
-// refuse answers with code where there is no answer yet.
-func (k *committing) refuse(code moldau.Code) {
+// reject answers with code where there is no answer yet.
+func (k *offsetCommitOp) reject(code moldau.Code) {
 	if code == moldau.UnknownServerError {
 		code = moldau.InvalidCommitOffsetSize // that is what it means here: more than a batch can hold
 	}
@@ -141,7 +141,7 @@ func (k *committing) refuse(code moldau.Code) {
 	}
 }
 
-func (k *committing) write(r *server.Reply) {
+func (k *offsetCommitOp) write(r *server.Reply) {
 	r.Buf = k.req.AppendResponse(r.Buf, 0)
 	for p := range k.req.Partitions() {
 		r.Outcome(p.Code)

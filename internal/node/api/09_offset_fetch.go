@@ -38,15 +38,15 @@ func offsetFetch(b *Broker, c *server.Call, req *kmsg.OffsetFetchRequest) server
 	}
 	req.Groups = distinctOffsets(req.Groups)
 	im := b.Metadata.Image()
-	answers := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
+	results := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
 	var visible func(topic string) bool // shared by the groups, since it holds every topic
 	if slices.ContainsFunc(req.Groups, func(g kmsg.OffsetFetchRequestGroup) bool { return g.Topics == nil }) {
 		visible = b.visibleTopics(c, im)
 	}
-	return inquire(len(req.Groups), func(i int, done func()) func() {
-		f := &fetchingOffsets{b: b, call: c, im: im, visible: visible, req: &req.Groups[i], out: &answers[i], version: c.Version, stable: c.Version >= 7 && req.RequireStable}
-		return f.ask(done)
-	}).respond(c, func() kmsg.Response { return offsetFetchResponse(req.Version, answers) })
+	return startFanOut(len(req.Groups), func(i int, done func()) func() {
+		f := &offsetFetchOp{b: b, call: c, im: im, visible: visible, req: &req.Groups[i], out: &results[i], version: c.Version, requireStable: c.Version >= 7 && req.RequireStable}
+		return f.start(done)
+	}).respond(c, func() kmsg.Response { return offsetFetchResponse(req.Version, results) })
 }
 
 // distinctOffsets removes the partitions that a request repeats for a group, and repeated requests
@@ -74,13 +74,13 @@ func distinctOffsets(groups []kmsg.OffsetFetchRequestGroup) []kmsg.OffsetFetchRe
 }
 
 // offsetFetchResponse is the response in the shape of its version.
-func offsetFetchResponse(version int16, answers []kmsg.OffsetFetchResponseGroup) *kmsg.OffsetFetchResponse {
+func offsetFetchResponse(version int16, results []kmsg.OffsetFetchResponseGroup) *kmsg.OffsetFetchResponse {
 	resp := kmsg.NewPtrOffsetFetchResponse()
 	if version >= 8 {
-		resp.Groups = answers
+		resp.Groups = results
 		return resp
 	}
-	one := answers[0]
+	one := results[0]
 	resp.ErrorCode = one.ErrorCode
 	for _, t := range one.Topics {
 		rt := kmsg.NewOffsetFetchResponseTopic()
@@ -95,24 +95,24 @@ func offsetFetchResponse(version int16, answers []kmsg.OffsetFetchResponseGroup)
 	return resp
 }
 
-// fetchingOffsets is the part of an OffsetFetch that concerns one group.
-type fetchingOffsets struct {
-	b       *Broker
-	call    *server.Call // only until ask returns
-	im      *metadata.Image
-	req     *kmsg.OffsetFetchRequestGroup
-	out     *kmsg.OffsetFetchResponseGroup
-	version int16
-	stable  bool // no offset that an open transaction may replace (KIP-447)
-	fetch   group.Fetch
-	visible func(topic string) bool // may be told of, where all offsets were asked for
-	places  [][2]int                // of each partition asked for: topic and partition in the answer
+// offsetFetchOp is the part of an OffsetFetch that concerns one group.
+type offsetFetchOp struct {
+	b               *Broker
+	call            *server.Call // only until ask returns
+	im              *metadata.Image
+	req             *kmsg.OffsetFetchRequestGroup
+	out             *kmsg.OffsetFetchResponseGroup
+	version         int16
+	requireStable   bool // no offset that an open transaction may replace (KIP-447)
+	fetch           group.Fetch
+	visible         func(topic string) bool // may be told of, where all offsets were asked for
+	responseIndexes [][2]int                // of each partition asked for: topic and partition in the answer
 }
 
-func (f *fetchingOffsets) ask(done func()) (cancel func()) {
+func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	f.out.Default()
 	f.out.Group = f.req.Group
-	if code := f.b.groupAccess(f.call, access.Describe, f.req.Group); code != moldau.None {
+	if code := f.b.authorizeGroup(f.call, access.Describe, f.req.Group); code != moldau.None {
 		f.out.ErrorCode = int16(code)
 		done()
 		return nil
@@ -120,14 +120,14 @@ func (f *fetchingOffsets) ask(done func()) (cancel func()) {
 	if f.version == 0 {
 		f.b.ensureOffsetsTopic(f.call)
 	}
-	f.fetch = group.Fetch{Group: f.req.Group, All: f.req.Topics == nil, Stable: f.stable, Member: f.req.MemberID, Epoch: f.req.MemberEpoch}
+	f.fetch = group.Fetch{Group: f.req.Group, All: f.req.Topics == nil, Stable: f.requireStable, Member: f.req.MemberID, Epoch: f.req.MemberEpoch}
 	for _, t := range f.req.Topics {
-		f.topic(t)
+		f.addTopic(t)
 	}
-	return askGroup(f.b, f.req.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+	return submitGroupCommand(f.b, f.req.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
 		return g.FetchOffsets(now, to, &f.fetch)
-	}, func(r group.Fetched, code moldau.Code) {
-		f.tell(r, code)
+	}, func(r group.FetchResult, code moldau.Code) {
+		f.setResult(r, code)
 		done()
 	})
 }
@@ -139,13 +139,13 @@ func (b *Broker) visibleTopics(c *server.Call, im *metadata.Image) func(string) 
 		allowed[t.Name] = b.allowedTopic(c, access.Describe, t.Name)
 	}
 	return func(topic string) bool {
-		may, there := allowed[topic]
-		return may || !there
+		isAllowed, exists := allowed[topic]
+		return isAllowed || !exists
 	}
 }
 
-// topic takes in the partitions of one topic, or refuses them.
-func (f *fetchingOffsets) topic(t kmsg.OffsetFetchRequestGroupTopic) {
+// addTopic takes in the partitions of one topic, or refuses them.
+func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic) {
 	out := kmsg.NewOffsetFetchResponseGroupTopic()
 	out.Topic, out.TopicID = t.Topic, t.TopicID
 	name, code := t.Topic, moldau.None
@@ -165,21 +165,21 @@ func (f *fetchingOffsets) topic(t kmsg.OffsetFetchRequestGroupTopic) {
 	for _, index := range t.Partitions {
 		if lookUp {
 			f.fetch.Partitions = append(f.fetch.Partitions, moldau.TopicPartition{Topic: name, Partition: index})
-			f.places = append(f.places, [2]int{len(f.out.Topics), len(out.Partitions)})
+			f.responseIndexes = append(f.responseIndexes, [2]int{len(f.out.Topics), len(out.Partitions)})
 		}
-		out.Partitions = append(out.Partitions, noOffsetOf(index, code))
+		out.Partitions = append(out.Partitions, emptyOffsetResult(index, code))
 	}
 	f.out.Topics = append(f.out.Topics, out)
 }
 
-func noOffsetOf(index int32, code moldau.Code) kmsg.OffsetFetchResponseGroupTopicPartition {
+func emptyOffsetResult(index int32, code moldau.Code) kmsg.OffsetFetchResponseGroupTopicPartition {
 	p := kmsg.NewOffsetFetchResponseGroupTopicPartition()
 	p.Partition, p.Offset, p.LeaderEpoch, p.Metadata, p.ErrorCode = index, -1, -1, new(string), int16(code)
 	return p
 }
 
-// tell puts the coordinator's answer into the response.
-func (f *fetchingOffsets) tell(r group.Fetched, code moldau.Code) {
+// setResult puts the coordinator's answer into the response.
+func (f *offsetFetchOp) setResult(r group.FetchResult, code moldau.Code) {
 	if code == moldau.None {
 		code = r.Code
 	}
@@ -187,14 +187,14 @@ func (f *fetchingOffsets) tell(r group.Fetched, code moldau.Code) {
 		code = moldau.NotCoordinator // many a Java consumer gives up at the other one, and comes again after this
 	}
 	if code != moldau.None {
-		f.refuse(code)
+		f.reject(code)
 		return
 	}
 	if f.fetch.All {
-		f.tellAll(r)
+		f.setAllOffsets(r)
 		return
 	}
-	for i, at := range f.places {
+	for i, at := range f.responseIndexes {
 		fillOffset(&f.out.Topics[at[0]].Partitions[at[1]], r.Offsets[i], r.Codes[i])
 	}
 }
@@ -204,8 +204,8 @@ func fillOffset(p *kmsg.OffsetFetchResponseGroupTopicPartition, o group.Offset, 
 	p.Offset, p.LeaderEpoch, p.Metadata = int64(o.Next), int32(o.Epoch), &o.Metadata
 }
 
-// refuse answers with a code: once for the group, and before version 2 at each partition, where there is no other place.
-func (f *fetchingOffsets) refuse(code moldau.Code) {
+// reject answers with a code: once for the group, and before version 2 at each partition, where there is no other place.
+func (f *offsetFetchOp) reject(code moldau.Code) {
 	if f.version >= 2 {
 		f.out.ErrorCode, f.out.Topics = int16(code), nil
 		return
@@ -217,8 +217,8 @@ func (f *fetchingOffsets) refuse(code moldau.Code) {
 	}
 }
 
-// tellAll lists all offsets, by topic; with ids a topic that is not there any more is left out.
-func (f *fetchingOffsets) tellAll(r group.Fetched) {
+// setAllOffsets lists all offsets, by topic; with ids a topic that is not there any more is left out.
+func (f *offsetFetchOp) setAllOffsets(r group.FetchResult) {
 	for i, at := range r.Partitions {
 		topic := f.im.Topic(at.Topic)
 		if !f.visible(at.Topic) || f.version >= 10 && topic == nil {
@@ -232,7 +232,7 @@ func (f *fetchingOffsets) tellAll(r group.Fetched) {
 			f.out.Topics = append(f.out.Topics, t)
 		}
 		t := &f.out.Topics[len(f.out.Topics)-1]
-		p := noOffsetOf(at.Partition, moldau.None)
+		p := emptyOffsetResult(at.Partition, moldau.None)
 		fillOffset(&p, r.Offsets[i], r.Codes[i])
 		t.Partitions = append(t.Partitions, p)
 	}

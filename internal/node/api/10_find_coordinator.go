@@ -35,23 +35,23 @@ const (
 	shareCoordinator = 2
 )
 
-const noCoordinator = "this broker does not serve share groups yet"
+const shareGroupsUnsupported = "this broker does not serve share groups yet"
 
 func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest) server.Pending {
 	resp := kmsg.NewPtrFindCoordinatorResponse()
-	name := b.wantedTopic(c, req)
+	name := b.coordinatorTopic(c, req)
 	if name == "" || b.Metadata.Image().Topic(name) != nil {
 		if name == moldau.OffsetsTopic && len(req.CoordinatorKeys) == 1 { // who asks for many is a tool
 			b.expectMember(req.CoordinatorKeys[0])
 		}
 		b.fillCoordinators(c, req, resp)
-		return answer(resp, c.Version)
+		return respondNow(resp, c.Version)
 	}
-	caller, deadline := *c, c.Arrived.Add(openWait) // the handler is over when the topic is there
-	return changeThen(b, c, func(head *metadata.Image) (*kmsg.FindCoordinatorResponse, []schema.Record) {
-		return resp, b.internalTopic(head, name)
+	caller, deadline := *c, c.Arrived.Add(maxNewLogWait) // the handler is over when the topic is there
+	return changeMetadataThen(b, c, func(head *metadata.Image) (*kmsg.FindCoordinatorResponse, []schema.Record) {
+		return resp, b.createInternalTopic(head, name)
 	}, func(resp *kmsg.FindCoordinatorResponse, closed <-chan struct{}) {
-		b.awaitOpen([]string{name}, deadline, closed)
+		b.awaitLogsLoaded([]string{name}, deadline, closed)
 		b.fillCoordinators(&caller, req, resp)
 	})
 }
@@ -63,20 +63,20 @@ func (b *Broker) ensureOffsetsTopic(c *server.Call) {
 	if b.Metadata.Image().Topic(moldau.OffsetsTopic) != nil {
 		return
 	}
-	closed := c.Waits()
-	create := func(head *metadata.Image) []schema.Record { return b.internalTopic(head, moldau.OffsetsTopic) }
-	if b.changeNow(closed, create) == nil {
-		b.awaitOpen([]string{moldau.OffsetsTopic}, c.Arrived.Add(openWait), closed)
+	closed := c.PrepareToBlock()
+	create := func(head *metadata.Image) []schema.Record { return b.createInternalTopic(head, moldau.OffsetsTopic) }
+	if b.changeMetadataSync(closed, create) == nil {
+		b.awaitLogsLoaded([]string{moldau.OffsetsTopic}, c.Arrived.Add(maxNewLogWait), closed)
 	}
 }
 
 // expectMember tells the coordinator of a group, if that is here, that a client may be about to join. It does not wait.
 func (b *Broker) expectMember(id string) {
-	askGroup(b, id, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output { return g.LookedUp(now, to, id) }, func(struct{}, moldau.Code) {})
+	submitGroupCommand(b, id, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output { return g.LookedUp(now, to, id) }, func(struct{}, moldau.Code) {})
 }
 
-// wantedTopic is the internal topic of the coordinators that are asked for, where the caller may know of one of them.
-func (b *Broker) wantedTopic(c *server.Call, req *kmsg.FindCoordinatorRequest) string {
+// coordinatorTopic is the internal topic of the coordinators that are asked for, where the caller may know of one of them.
+func (b *Broker) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorRequest) string {
 	if c.Version < 4 {
 		req.CoordinatorKeys = []string{req.CoordinatorKey}
 	}
@@ -94,12 +94,12 @@ func (b *Broker) wantedTopic(c *server.Call, req *kmsg.FindCoordinatorRequest) s
 	return name
 }
 
-// internalTopic makes a coordinator's topic where it is not there; none where no broker can take it.
-func (b *Broker) internalTopic(head *metadata.Image, name string) []schema.Record {
+// createInternalTopic makes a coordinator's topic where it is not there; none where no broker can take it.
+func (b *Broker) createInternalTopic(head *metadata.Image, name string) []schema.Record {
 	if head.Topic(name) != nil {
 		return nil
 	}
-	env := b.command()
+	env := b.controllerEnv()
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = []kmsg.CreateTopicsRequestTopic{controller.AutoTopic(head, name, env)}
 	resp, recs := controller.CreateTopics(head, req, env)
@@ -111,55 +111,55 @@ func (b *Broker) internalTopic(head *metadata.Image, name string) []schema.Recor
 
 func (b *Broker) fillCoordinators(c *server.Call, req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
 	if c.Version < 4 {
-		one := b.coordinator(c, req.CoordinatorType, req.CoordinatorKey)
+		one := b.findCoordinatorForKey(c, req.CoordinatorType, req.CoordinatorKey)
 		if one.ErrorCode == 0 {
-			one.ErrorMessage = text("%s", moldau.None) // as Kafka has it in these versions
+			one.ErrorMessage = messagef("%s", moldau.None) // as Kafka has it in these versions
 		}
 		resp.ErrorCode, resp.ErrorMessage, resp.NodeID, resp.Host, resp.Port = one.ErrorCode, one.ErrorMessage, one.NodeID, one.Host, one.Port
 		return
 	}
 	for _, key := range req.CoordinatorKeys {
-		resp.Coordinators = append(resp.Coordinators, b.coordinator(c, req.CoordinatorType, key))
+		resp.Coordinators = append(resp.Coordinators, b.findCoordinatorForKey(c, req.CoordinatorType, key))
 	}
 }
 
-func (b *Broker) coordinator(c *server.Call, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
+func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.NewFindCoordinatorResponseCoordinator()
 	out.Key, out.NodeID, out.Port = key, -1, -1
-	refuse := func(code moldau.Code, message string) kmsg.FindCoordinatorResponseCoordinator {
+	reject := func(code moldau.Code, message string) kmsg.FindCoordinatorResponseCoordinator {
 		out.ErrorCode, out.ErrorMessage = int16(code), &message
 		return out
 	}
 	switch {
 	case kind == groupCoordinator && !b.allowed(c, access.Describe, access.Group, key):
-		return refuse(moldau.GroupAuthorizationFailed, "DESCRIBE on the group is needed")
+		return reject(moldau.GroupAuthorizationFailed, "DESCRIBE on the group is needed")
 	case kind == txnCoordinator && !b.allowed(c, access.Describe, access.TransactionalID, key):
-		return refuse(moldau.TransactionalIDAuthorizationFailed, "DESCRIBE on the transactional id is needed")
+		return reject(moldau.TransactionalIDAuthorizationFailed, "DESCRIBE on the transactional id is needed")
 	case kind == shareCoordinator && !b.allowedCluster(c, access.ClusterAction):
-		return refuse(moldau.ClusterAuthorizationFailed, "CLUSTER_ACTION is needed")
+		return reject(moldau.ClusterAuthorizationFailed, "CLUSTER_ACTION is needed")
 	case kind < groupCoordinator || kind > shareCoordinator || kind == shareCoordinator && c.Version < 6:
-		return refuse(moldau.InvalidRequest, "unknown type of coordinator")
-	case kind == shareCoordinator && !isSharePartition(key):
-		return refuse(moldau.InvalidRequest, "the key of a share partition is group:topicId:partition")
+		return reject(moldau.InvalidRequest, "unknown type of coordinator")
+	case kind == shareCoordinator && !isSharePartitionKey(key):
+		return reject(moldau.InvalidRequest, "the key of a share partition is group:topicId:partition")
 	case kind != shareCoordinator:
 		name := moldau.OffsetsTopic
 		if kind == txnCoordinator {
 			name = moldau.TransactionTopic
 		}
-		leader, at, ok := b.coordinates(c, name, key)
+		leader, endpoint, ok := b.coordinatorEndpoint(c, name, key)
 		if !ok {
-			return refuse(moldau.CoordinatorNotAvailable, "the partition of "+name+" that holds "+key+" has no leader")
+			return reject(moldau.CoordinatorNotAvailable, "the partition of "+name+" that holds "+key+" has no leader")
 		}
-		out.NodeID, out.Host, out.Port = int32(leader.ID), at.Host, at.Port
+		out.NodeID, out.Host, out.Port = int32(leader.ID), endpoint.Host, endpoint.Port
 		return out
 	}
-	b.asked.tell(b, c, key)
-	return refuse(moldau.CoordinatorNotAvailable, noCoordinator)
+	b.shareWarnings.maybeLog(b, c, key)
+	return reject(moldau.CoordinatorNotAvailable, shareGroupsUnsupported)
 }
 
-// coordinates finds the broker that leads the partition of an internal topic which holds a key, and where it is on the
+// coordinatorEndpoint finds the broker that leads the partition of an internal topic which holds a key, and where it is on the
 // caller's listener (W-8).
-func (b *Broker) coordinates(c *server.Call, name, key string) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
+func (b *Broker) coordinatorEndpoint(c *server.Call, name, key string) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
 	im := b.Metadata.Image()
 	topic := im.Topic(name)
 	if topic == nil {
@@ -168,34 +168,34 @@ func (b *Broker) coordinates(c *server.Call, name, key string) (wire.CurrentLead
 	return leaderOf(im, c.Listener, topic, partitionOf(key, len(topic.Partitions)))
 }
 
-// asked remembers which keys coordinators were asked for. Clients ask again and again without a word to their users, so
+// shareGroupWarnings remembers which keys coordinators were asked for. Clients ask again and again without a word to their users, so
 // that the broker's log is where a person learns why nothing happens.
-type asked struct {
-	mu    sync.Mutex
-	since map[string]time.Time
+type shareGroupWarnings struct {
+	mu         sync.Mutex
+	lastLogged map[string]time.Time
 }
 
 // A key is told of again after a while; so many are remembered.
 const (
-	askedAgain = 10 * time.Minute
-	askedMax   = 1000
+	shareWarningInterval = 10 * time.Minute
+	maxShareWarningKeys  = 1000
 )
 
-func (a *asked) tell(b *Broker, c *server.Call, key string) {
+func (a *shareGroupWarnings) maybeLog(b *Broker, c *server.Call, key string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if at, ok := a.since[key]; ok && c.Arrived.Sub(at) < askedAgain {
+	if at, ok := a.lastLogged[key]; ok && c.Arrived.Sub(at) < shareWarningInterval {
 		return
 	}
-	if a.since == nil || len(a.since) >= askedMax {
-		a.since = make(map[string]time.Time)
+	if a.lastLogged == nil || len(a.lastLogged) >= maxShareWarningKeys {
+		a.lastLogged = make(map[string]time.Time)
 	}
-	a.since[key] = c.Arrived
-	b.Logger.Warn("a client asks for a coordinator, and will go on asking: "+noCoordinator, "client", c.ClientID, "remote", c.Remote, "key", key)
+	a.lastLogged[key] = c.Arrived
+	b.Logger.Warn("a client asks for a coordinator, and will go on asking: "+shareGroupsUnsupported, "client", c.ClientID, "remote", c.Remote, "key", key)
 }
 
-// isSharePartition: a group, the id of a topic and the number of a partition, with colons between (KIP-932).
-func isSharePartition(key string) bool {
+// isSharePartitionKey: a group, the id of a topic and the number of a partition, with colons between (KIP-932).
+func isSharePartitionKey(key string) bool {
 	parts := strings.Split(key, ":")
 	if len(parts) != 3 || strings.TrimSpace(parts[0]) == "" {
 		return false

@@ -27,12 +27,12 @@ func joinGroup(b *Broker, c *server.Call, req *kmsg.JoinGroupRequest) server.Pen
 		req.Protocols[i].Metadata = bytes.Clone(req.Protocols[i].Metadata) // the group outlives the frame
 	}
 	client := clientOf(c)
-	unique := b.NewUUID().String()
-	refuse := func(code moldau.Code) *kmsg.JoinGroupResponse {
+	memberIDSuffix := b.NewUUID().String()
+	reject := func(code moldau.Code) *kmsg.JoinGroupResponse {
 		return &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: req.MemberID, Generation: -1}
 	}
-	return groupRequest(b, c, req.Group, refuse, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.Join(now, to, client, req, unique)
+	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+		return g.Join(now, to, client, req, memberIDSuffix)
 	})
 }
 

@@ -17,8 +17,8 @@ import (
 )
 
 func heartbeat(b *Broker, c *server.Call, req *kmsg.HeartbeatRequest) server.Pending {
-	refuse := func(code moldau.Code) *kmsg.HeartbeatResponse { return &kmsg.HeartbeatResponse{ErrorCode: int16(code)} }
-	return groupRequest(b, c, req.Group, refuse, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+	reject := func(code moldau.Code) *kmsg.HeartbeatResponse { return &kmsg.HeartbeatResponse{ErrorCode: int16(code)} }
+	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
 		return g.Heartbeat(now, to, req)
 	})
 }

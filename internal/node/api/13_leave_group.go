@@ -17,10 +17,10 @@ import (
 )
 
 func leaveGroup(b *Broker, c *server.Call, req *kmsg.LeaveGroupRequest) server.Pending {
-	refuse := func(code moldau.Code) *kmsg.LeaveGroupResponse {
+	reject := func(code moldau.Code) *kmsg.LeaveGroupResponse {
 		return &kmsg.LeaveGroupResponse{ErrorCode: int16(code)}
 	}
-	return groupRequest(b, c, req.Group, refuse, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
 		return g.Leave(now, to, req)
 	})
 }

@@ -25,11 +25,11 @@ func syncGroup(b *Broker, c *server.Call, req *kmsg.SyncGroupRequest) server.Pen
 		a := &req.GroupAssignment[i].MemberAssignment
 		*a = bytes.Clone(*a) // the group outlives the frame
 	}
-	refuse := func(code moldau.Code) *kmsg.SyncGroupResponse { return &kmsg.SyncGroupResponse{ErrorCode: int16(code)} }
+	reject := func(code moldau.Code) *kmsg.SyncGroupResponse { return &kmsg.SyncGroupResponse{ErrorCode: int16(code)} }
 	if c.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
-		return answer(refuse(moldau.InconsistentGroupProtocol), c.Version)
+		return respondNow(reject(moldau.InconsistentGroupProtocol), c.Version)
 	}
-	return groupRequest(b, c, req.Group, refuse, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
 		return g.Sync(now, to, req)
 	})
 }

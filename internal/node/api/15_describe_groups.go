@@ -24,26 +24,26 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 	resp := kmsg.NewPtrDescribeGroupsResponse()
 	resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, len(req.Groups))
 	version := c.Version
-	return inquire(len(req.Groups), func(i int, done func()) func() {
+	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
-		refuse := func(code moldau.Code) {
+		reject := func(code moldau.Code) {
 			*out = kmsg.NewDescribeGroupsResponseGroup()
 			out.Group, out.ErrorCode = req.Groups[i], int16(code)
 		}
-		if code := b.groupAccess(c, access.Describe, req.Groups[i]); code != moldau.None {
-			refuse(code)
+		if code := b.authorizeGroup(c, access.Describe, req.Groups[i]); code != moldau.None {
+			reject(code)
 			done()
 			return nil
 		}
-		operations := int32(noOperations)
+		operations := int32(operationsOmitted)
 		if req.IncludeAuthorizedOperations {
 			operations = access.Operations(access.Group)
 		}
-		return askGroup(b, req.Groups[i], func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+		return submitGroupCommand(b, req.Groups[i], func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
 			return g.Describe(now, to, req.Groups[i], version)
 		}, func(r kmsg.DescribeGroupsResponseGroup, code moldau.Code) {
 			if *out = r; code != moldau.None {
-				refuse(code)
+				reject(code)
 			}
 			if out.ErrorCode == 0 {
 				out.AuthorizedOperations = operations

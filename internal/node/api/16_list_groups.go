@@ -21,13 +21,13 @@ import (
 
 func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.Pending {
 	filter := group.Filter{States: req.StatesFilter, Types: req.TypesFilter}
-	mine, partitions := b.ledPartitions(moldau.OffsetsTopic)
-	lists := make([][]kmsg.ListGroupsResponseGroup, len(mine))
-	codes := make([]moldau.Code, len(mine))
-	all := b.allowedCluster(c, access.Describe)
+	led, partitions := b.ledPartitions(moldau.OffsetsTopic)
+	lists := make([][]kmsg.ListGroupsResponseGroup, len(led))
+	codes := make([]moldau.Code, len(led))
+	canDescribeAll := b.allowedCluster(c, access.Describe)
 	caller := *c // what is asked of the authorizer after the handler has returned
-	return inquire(len(mine), func(i int, done func()) func() {
-		return b.askPartition(mine[i], func(g *group.Groups, _ time.Time, to rsm.Ticket) group.Output {
+	return startFanOut(len(led), func(i int, done func()) func() {
+		return b.submitToGroupPartition(led[i], func(g *group.Groups, _ time.Time, to rsm.Ticket) group.Output {
 			return g.List(to, filter)
 		}, func(response any, err error) {
 			if err != nil {
@@ -44,10 +44,10 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 				resp.ErrorCode = int16(codes[i])
 			}
 			for _, g := range list {
-				if partitionOf(g.Group, partitions) != mine[i] {
+				if partitionOf(g.Group, partitions) != led[i] {
 					continue // it was written when groups were spread in another way: nobody finds it there, and it expires
 				}
-				if all || b.allowed(&caller, access.Describe, access.Group, g.Group) {
+				if canDescribeAll || b.allowed(&caller, access.Describe, access.Group, g.Group) {
 					resp.Groups = append(resp.Groups, g)
 				}
 			}
@@ -58,15 +58,15 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 }
 
 // ledPartitions are the partitions of a topic that this broker leads, and how many it has; none of a topic that is not there.
-func (b *Broker) ledPartitions(name string) (mine []int32, all int) {
+func (b *Broker) ledPartitions(name string) (led []int32, total int) {
 	topic := b.Metadata.Image().Topic(name)
 	if topic == nil {
 		return nil, 0
 	}
 	for i, p := range topic.Partitions {
 		if p.Leader == b.Config.Self {
-			mine = append(mine, int32(i))
+			led = append(led, int32(i))
 		}
 	}
-	return mine, len(topic.Partitions)
+	return led, len(topic.Partitions)
 }

@@ -25,18 +25,18 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 		resp.ErrorCode = int16(moldau.UnsupportedVersion)
 		own := wire.ApiVersions.Apache()
 		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{{ApiKey: int16(wire.ApiVersions), MinVersion: own.Min, MaxVersion: own.Max}}
-		return answer(resp, 0)
+		return respondNow(resp, 0)
 	}
 	req, err := wire.Decode(c.Key, c.Version, c.Body, decodeBudget(len(c.Body)))
 	if err != nil {
-		return server.HangUp(fmt.Errorf("malformed ApiVersions request, version %d: %w", c.Version, err))
+		return server.CloseConnection(fmt.Errorf("malformed ApiVersions request, version %d: %w", c.Version, err))
 	}
 	if q := req.(*kmsg.ApiVersionsRequest); c.Version >= 3 {
 		if code := b.checkAPIVersionsRequest(q); code != moldau.None {
 			resp.ErrorCode = int16(code)
-			return answer(resp, c.Version)
+			return respondNow(resp, c.Version)
 		}
-		c.Introduce(q.ClientSoftwareName, q.ClientSoftwareVersion)
+		c.SetClientSoftware(q.ClientSoftwareName, q.ClientSoftwareVersion)
 	}
 	for i := range b.routes {
 		if r := &b.routes[i]; r.On&c.Listener.Kind != 0 {
@@ -48,7 +48,7 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 	if c.Version >= 3 {
 		b.addFeatures(resp, c.Version)
 	}
-	return answer(resp, c.Version)
+	return respondNow(resp, c.Version)
 }
 
 // checkAPIVersionsRequest validates the client's software name and version, and checks that the

@@ -24,37 +24,37 @@ import (
 )
 
 func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) server.Pending {
-	var refused []kmsg.CreateTopicsResponseTopic
+	var rejected []kmsg.CreateTopicsResponseTopic
 	if !b.allowedCluster(c, access.Create) {
 		req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.CreateTopicsRequestTopic) bool {
 			if b.allowedTopic(c, access.Create, t.Topic) {
 				return false
 			}
 			out := kmsg.NewCreateTopicsResponseTopic()
-			out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(moldau.TopicAuthorizationFailed), text("CREATE on the topic is needed")
+			out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(moldau.TopicAuthorizationFailed), messagef("CREATE on the topic is needed")
 			out.Configs = []kmsg.CreateTopicsResponseTopicConfig{}
-			refused = append(refused, out)
+			rejected = append(rejected, out)
 			return true
 		})
 	}
-	env := b.command()
-	deadline := c.Arrived.Add(min(time.Duration(max(req.TimeoutMillis, 0))*time.Millisecond, openWait))
-	return changeThen(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
+	env := b.controllerEnv()
+	deadline := c.Arrived.Add(min(time.Duration(max(req.TimeoutMillis, 0))*time.Millisecond, maxNewLogWait))
+	return changeMetadataThen(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
 		resp, recs := controller.CreateTopics(head, req, env)
 		for i := range resp.Topics {
 			if !b.allowedTopic(c, access.DescribeConfigs, resp.Topics[i].Topic) {
 				controller.HideConfigs(&resp.Topics[i])
 			}
 		}
-		resp.Topics = append(resp.Topics, refused...)
+		resp.Topics = append(resp.Topics, rejected...)
 		return resp, recs
 	}, func(resp *kmsg.CreateTopicsResponse, closed <-chan struct{}) {
-		var made []string
+		var created []string
 		for _, t := range resp.Topics {
 			if t.ErrorCode == 0 {
-				made = append(made, t.Topic)
+				created = append(created, t.Topic)
 			}
 		}
-		b.awaitOpen(made, deadline, closed)
+		b.awaitLogsLoaded(created, deadline, closed)
 	})
 }

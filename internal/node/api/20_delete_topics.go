@@ -21,45 +21,45 @@ import (
 )
 
 func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) server.Pending {
-	var refused []kmsg.DeleteTopicsResponseTopic
-	refuse := func(name *string, id moldau.TopicID, code moldau.Code) {
+	var rejected []kmsg.DeleteTopicsResponseTopic
+	reject := func(name *string, id moldau.TopicID, code moldau.Code) {
 		out := kmsg.NewDeleteTopicsResponseTopic()
 		out.Topic, out.TopicID, out.ErrorCode = name, id, int16(code)
-		refused = append(refused, out)
+		rejected = append(rejected, out)
 	}
 	if !b.allowedCluster(c, access.Delete) {
 		im := b.Metadata.Image()
 		req.TopicNames = slices.DeleteFunc(req.TopicNames, func(name string) bool {
-			bad := !b.allowedTopic(c, access.Delete, name)
-			if bad {
-				refuse(&name, moldau.TopicID{}, moldau.TopicAuthorizationFailed)
+			denied := !b.allowedTopic(c, access.Delete, name)
+			if denied {
+				reject(&name, moldau.TopicID{}, moldau.TopicAuthorizationFailed)
 			}
-			return bad
+			return denied
 		})
 		req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.DeleteTopicsRequestTopic) bool {
 			if t.Topic != nil {
-				bad := !b.allowedTopic(c, access.Delete, *t.Topic)
-				if bad {
-					refuse(t.Topic, moldau.TopicID{}, moldau.TopicAuthorizationFailed)
+				denied := !b.allowedTopic(c, access.Delete, *t.Topic)
+				if denied {
+					reject(t.Topic, moldau.TopicID{}, moldau.TopicAuthorizationFailed)
 				}
-				return bad
+				return denied
 			}
 			topic := im.TopicByID(t.TopicID)
 			switch {
 			case topic == nil || !b.allowedTopic(c, access.Describe, topic.Name):
-				refuse(nil, t.TopicID, moldau.UnknownTopicID)
+				reject(nil, t.TopicID, moldau.UnknownTopicID)
 			case !b.allowedTopic(c, access.Delete, topic.Name):
-				refuse(&topic.Name, t.TopicID, moldau.TopicAuthorizationFailed)
+				reject(&topic.Name, t.TopicID, moldau.TopicAuthorizationFailed)
 			default:
 				return false
 			}
 			return true
 		})
 	}
-	env := b.command()
-	return change(b, c, func(head *metadata.Image) (*kmsg.DeleteTopicsResponse, []schema.Record) {
+	env := b.controllerEnv()
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.DeleteTopicsResponse, []schema.Record) {
 		resp, recs := controller.DeleteTopics(head, req, env)
-		resp.Topics = append(resp.Topics, refused...)
+		resp.Topics = append(resp.Topics, rejected...)
 		return resp, recs
 	})
 }

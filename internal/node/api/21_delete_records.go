@@ -32,37 +32,37 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 			p.Partition, p.LowWatermark = rp.Partition, -1
 			code := moldau.TopicAuthorizationFailed
 			if allowed {
-				p.LowWatermark, code = b.deleteRecordsOf(c, im.Topic(t.Topic), rp, deadline)
+				p.LowWatermark, code = b.deletePartitionRecords(c, im.Topic(t.Topic), rp, deadline)
 			}
 			p.ErrorCode = int16(code)
 			out.Partitions = append(out.Partitions, p)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	unsaved := b.SaveLogStarts()
+	checkpointErrors := b.SaveLogStarts()
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			if p.ErrorCode != 0 {
 				continue
 			}
-			if part, code := b.lookup(im.Topic(t.Topic), p.Partition); code == moldau.None && unsaved[part.Home()] != nil {
+			if part, code := b.leaderPartition(im.Topic(t.Topic), p.Partition); code == moldau.None && checkpointErrors[part.LogDir()] != nil {
 				p.ErrorCode, p.LowWatermark = int16(moldau.KafkaStorageError), -1
 			}
 		}
 	}
-	return answer(resp, c.Version)
+	return respondNow(resp, c.Version)
 }
 
-func (b *Broker) deleteRecordsOf(c *server.Call, topic *metadata.Topic, req kmsg.DeleteRecordsRequestTopicPartition, deadline time.Time) (int64, moldau.Code) {
-	p, code := b.lookup(topic, req.Partition)
+func (b *Broker) deletePartitionRecords(c *server.Call, topic *metadata.Topic, req kmsg.DeleteRecordsRequestTopicPartition, deadline time.Time) (int64, moldau.Code) {
+	p, code := b.leaderPartition(topic, req.Partition)
 	if code != moldau.None {
 		return -1, code
 	}
 	if moldau.IsInternalTopic(topic.Name) { // a coordinator would lose groups with its next load
 		return -1, moldau.InvalidTopicException
 	}
-	if !b.settled(c, p, deadline) {
+	if !b.awaitLoaded(c, p, deadline) {
 		return -1, moldau.RequestTimedOut
 	}
 	if !p.Settings().DeleteAllowed {

@@ -30,14 +30,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// producerIDs hands out the ids of a block; the block was committed before, so that no id is given twice (T-2).
-type producerIDs struct {
+// producerIDPool hands out the ids of a block; the block was committed before, so that no id is given twice (T-2).
+type producerIDPool struct {
 	mu   sync.Mutex
 	next moldau.ProducerID
 	end  moldau.ProducerID
 }
 
-func (p *producerIDs) take() (moldau.ProducerID, bool) {
+func (p *producerIDPool) tryAllocate() (moldau.ProducerID, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.next == p.end {
@@ -48,7 +48,7 @@ func (p *producerIDs) take() (moldau.ProducerID, bool) {
 }
 
 // refill takes a new block; where two requests fetched one at the same time, the ids of the first are skipped.
-func (p *producerIDs) refill(first moldau.ProducerID, count int32) {
+func (p *producerIDPool) refill(first moldau.ProducerID, count int32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.next, p.end = first, first+moldau.ProducerID(count)
@@ -56,14 +56,14 @@ func (p *producerIDs) refill(first moldau.ProducerID, count int32) {
 
 func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) server.Pending {
 	version := c.Version
-	write := func(g txn.Granted) kmsg.Response {
+	write := func(g txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrInitProducerIDResponse()
 		resp.ErrorCode = int16(fencedCode(g.Code, version, 4))
 		resp.ProducerID, resp.ProducerEpoch = int64(g.Producer.ID), int16(g.Producer.Epoch)
 		return resp
 	}
-	refuse := func(code moldau.Code) server.Pending {
-		return answer(write(txn.Granted{Code: code, Producer: rsm.NoProducer()}), version)
+	reject := func(code moldau.Code) server.Pending {
+		return respondNow(write(txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}), version)
 	}
 	expected := rsm.NoProducer()
 	if version >= 3 {
@@ -73,37 +73,37 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 		code := b.checkTransactionalID(c, *req.TransactionalID)
 		switch {
 		case code != moldau.None:
-			return refuse(code)
+			return reject(code)
 		case (expected.ID == moldau.NoProducer) != (expected.Epoch == -1):
-			return refuse(moldau.InvalidRequest)
+			return reject(moldau.InvalidRequest)
 		}
-		return b.grant(c, *req.TransactionalID, func(fresh moldau.ProducerID) decideTransaction {
+		return b.respondWithProducer(c, *req.TransactionalID, func(fresh moldau.ProducerID) txnCommand {
 			q := &txn.Init{
-				ID: *req.TransactionalID, Timeout: time.Duration(req.TransactionTimeoutMillis) * time.Millisecond, Expected: expected, Fresh: fresh,
+				ID: *req.TransactionalID, Timeout: time.Duration(req.TransactionTimeoutMillis) * time.Millisecond, Expected: expected, NewProducerID: fresh,
 			}
 			return func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output { return s.InitProducer(now, to, q) }
 		}, write)
 	}
 	if !b.allowedCluster(c, access.IdempotentWrite) && !b.allowed(c, access.Write, access.Topic, "") {
-		return refuse(moldau.ClusterAuthorizationFailed)
+		return reject(moldau.ClusterAuthorizationFailed)
 	}
 	if (expected.ID == moldau.NoProducer) != (expected.Epoch == -1) {
-		return refuse(moldau.InvalidRequest)
+		return reject(moldau.InvalidRequest)
 	}
-	id, err := b.freshProducer(c.Waits())
+	id, err := b.allocateProducerID(c.PrepareToBlock())
 	switch {
 	case errors.Is(err, quorum.ErrNoSpace):
-		return refuse(moldau.CoordinatorLoadInProgress)
+		return reject(moldau.CoordinatorLoadInProgress)
 	case err != nil:
-		return server.HangUp(fmt.Errorf("cannot get producer ids: %w", err))
+		return server.CloseConnection(fmt.Errorf("cannot get producer ids: %w", err))
 	}
-	return answer(write(txn.Granted{Producer: rsm.Producer{ID: id}}), version)
+	return respondNow(write(txn.ProducerReply{Producer: rsm.Producer{ID: id}}), version)
 }
 
-// freshProducer returns a producer id that nobody has had; it waits for a new block where there is none left.
-func (b *Broker) freshProducer(closed <-chan struct{}) (moldau.ProducerID, error) {
+// allocateProducerID returns a producer id that nobody has had; it waits for a new block where there is none left.
+func (b *Broker) allocateProducerID(closed <-chan struct{}) (moldau.ProducerID, error) {
 	for {
-		if id, ok := b.producers.take(); ok {
+		if id, ok := b.producers.tryAllocate(); ok {
 			return id, nil
 		}
 		if err := b.refillProducerIDs(closed); err != nil {
@@ -115,7 +115,7 @@ func (b *Broker) freshProducer(closed <-chan struct{}) (moldau.ProducerID, error
 func (b *Broker) refillProducerIDs(closed <-chan struct{}) error {
 	var block controller.ProducerIDBlock
 	code := moldau.None
-	err := b.changeNow(closed, func(head *metadata.Image) (recs []schema.Record) {
+	err := b.changeMetadataSync(closed, func(head *metadata.Image) (recs []schema.Record) {
 		self := head.Broker(b.Config.Self)
 		if self == nil {
 			code = moldau.BrokerIDNotRegistered

@@ -31,7 +31,7 @@ func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEp
 			p.Partition, p.LeaderEpoch, p.EndOffset = rp.Partition, -1, -1
 			code := moldau.TopicAuthorizationFailed
 			if allowed {
-				code = b.epochEnd(c, im.Topic(t.Topic), rp, &p, deadline)
+				code = b.fillEpochEnd(c, im.Topic(t.Topic), rp, &p, deadline)
 			}
 			p.ErrorCode = int16(code)
 			out.Partitions = append(out.Partitions, p)
@@ -41,13 +41,13 @@ func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEp
 	return resp
 }
 
-// epochEnd fills in where the epoch asked for ended, or returns the code that says why it does not.
-func (b *Broker) epochEnd(c *server.Call, topic *metadata.Topic, req kmsg.OffsetForLeaderEpochRequestTopicPartition, out *kmsg.OffsetForLeaderEpochResponseTopicPartition, deadline time.Time) moldau.Code {
-	p, code := b.lookup(topic, req.Partition)
+// fillEpochEnd fills in where the epoch asked for ended, or returns the code that says why it does not.
+func (b *Broker) fillEpochEnd(c *server.Call, topic *metadata.Topic, req kmsg.OffsetForLeaderEpochRequestTopicPartition, out *kmsg.OffsetForLeaderEpochResponseTopicPartition, deadline time.Time) moldau.Code {
+	p, code := b.leaderPartition(topic, req.Partition)
 	if code != moldau.None {
 		return code
 	}
-	if !b.settled(c, p, deadline) {
+	if !b.awaitLoaded(c, p, deadline) {
 		return moldau.NotLeaderOrFollower
 	}
 	log := p.Log()
@@ -57,12 +57,12 @@ func (b *Broker) epochEnd(c *server.Call, topic *metadata.Topic, req kmsg.Offset
 	if code := p.CheckEpoch(moldau.LeaderEpoch(req.CurrentLeaderEpoch)); code != moldau.None {
 		return code
 	}
-	asked := moldau.LeaderEpoch(req.LeaderEpoch)
-	if asked == p.Epoch() {
-		out.LeaderEpoch, out.EndOffset = int32(asked), int64(log.End())
+	requestedEpoch := moldau.LeaderEpoch(req.LeaderEpoch)
+	if requestedEpoch == p.Epoch() {
+		out.LeaderEpoch, out.EndOffset = int32(requestedEpoch), int64(log.End())
 		return moldau.None
 	}
-	epoch, end := log.EpochEnd(asked)
+	epoch, end := log.EpochEnd(requestedEpoch)
 	out.LeaderEpoch, out.EndOffset = int32(epoch), int64(end)
 	return moldau.None
 }

@@ -25,13 +25,13 @@ import (
 
 func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnRequest) server.Pending {
 	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
-	version := int16(0)
+	txnVersion := int16(0)
 	if c.Version >= 4 {
 		if !b.allowedCluster(c, access.ClusterAction) {
 			resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
-			return answer(resp, c.Version)
+			return respondNow(resp, c.Version)
 		}
-		version = bumping
+		txnVersion = transactionV2
 	} else {
 		one := kmsg.AddPartitionsToTxnRequestTransaction{TransactionalID: req.TransactionalID, ProducerID: req.ProducerID, ProducerEpoch: req.ProducerEpoch}
 		for _, t := range req.Topics {
@@ -40,29 +40,29 @@ func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnR
 		req.Transactions = []kmsg.AddPartitionsToTxnRequestTransaction{one}
 	}
 	im := b.Metadata.Image()
-	all := make([]*joining, len(req.Transactions))
-	return inquire(len(all), func(i int, done func()) func() {
-		all[i] = b.newJoining(c, im, &req.Transactions[i], version)
-		return all[i].ask(b, done)
+	ops := make([]*addPartitionsOp, len(req.Transactions))
+	return startFanOut(len(ops), func(i int, done func()) func() {
+		ops[i] = b.newAddPartitionsOp(c, im, &req.Transactions[i], txnVersion)
+		return ops[i].start(b, done)
 	}).respond(c, func() kmsg.Response {
-		for _, j := range all {
-			j.fill(resp, req.Version)
+		for _, j := range ops {
+			j.appendResults(resp, req.Version)
 		}
 		return resp
 	})
 }
 
-// joining is partitions that are to join one transaction.
-type joining struct {
+// addPartitionsOp is partitions that are to join one transaction.
+type addPartitionsOp struct {
 	req   *kmsg.AddPartitionsToTxnRequestTransaction
 	add   txn.Add
 	codes map[moldau.TopicPartition]moldau.Code
 	code  moldau.Code // of those that have none of their own
 }
 
-func (b *Broker) newJoining(c *server.Call, im *metadata.Image, req *kmsg.AddPartitionsToTxnRequestTransaction, version int16) *joining {
-	j := &joining{req: req, codes: map[moldau.TopicPartition]moldau.Code{}, add: txn.Add{
-		ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), VerifyOnly: req.VerifyOnly, Version: version,
+func (b *Broker) newAddPartitionsOp(c *server.Call, im *metadata.Image, req *kmsg.AddPartitionsToTxnRequestTransaction, txnVersion int16) *addPartitionsOp {
+	j := &addPartitionsOp{req: req, codes: map[moldau.TopicPartition]moldau.Code{}, add: txn.Add{
+		ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), VerifyOnly: req.VerifyOnly, Version: txnVersion,
 	}}
 	if c.Version < 4 {
 		j.code = b.checkTransactionalID(c, req.TransactionalID)
@@ -79,14 +79,14 @@ func (b *Broker) newJoining(c *server.Call, im *metadata.Image, req *kmsg.AddPar
 			allowed = c.Version >= 4 || b.allowedTopic(c, access.Write, t.Topic)
 		}
 		for _, index := range t.Partitions {
-			at := moldau.TopicPartition{Topic: t.Topic, Partition: index}
+			tp := moldau.TopicPartition{Topic: t.Topic, Partition: index}
 			switch {
 			case !allowed:
-				j.codes[at] = moldau.TopicAuthorizationFailed
+				j.codes[tp] = moldau.TopicAuthorizationFailed
 			case topic == nil || index < 0 || int(index) >= len(topic.Partitions):
-				j.codes[at] = moldau.UnknownTopicOrPartition
+				j.codes[tp] = moldau.UnknownTopicOrPartition
 			default:
-				j.add.Partitions = append(j.add.Partitions, at)
+				j.add.Partitions = append(j.add.Partitions, tp)
 			}
 		}
 	}
@@ -96,12 +96,12 @@ func (b *Broker) newJoining(c *server.Call, im *metadata.Image, req *kmsg.AddPar
 	return j
 }
 
-func (j *joining) ask(b *Broker, done func()) (cancel func()) {
+func (j *addPartitionsOp) start(b *Broker, done func()) (cancel func()) {
 	if j.code != moldau.None || len(j.add.Partitions) == 0 {
 		done()
 		return nil
 	}
-	return askTransaction(b, j.add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
+	return submitTxnCommand(b, j.add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
 		return s.AddPartitions(now, to, &j.add)
 	}, func(codes []moldau.Code, code moldau.Code) {
 		j.code = code
@@ -112,8 +112,8 @@ func (j *joining) ask(b *Broker, done func()) (cancel func()) {
 	})
 }
 
-// fill writes the answers in the shape of the version.
-func (j *joining) fill(resp *kmsg.AddPartitionsToTxnResponse, version int16) {
+// appendResults writes the answers in the shape of the version.
+func (j *addPartitionsOp) appendResults(resp *kmsg.AddPartitionsToTxnResponse, version int16) {
 	out := kmsg.AddPartitionsToTxnResponseTransaction{TransactionalID: j.req.TransactionalID}
 	for _, t := range j.req.Topics {
 		topic := kmsg.AddPartitionsToTxnResponseTransactionTopic{Topic: t.Topic}

@@ -22,11 +22,11 @@ func addOffsetsToTxn(b *Broker, c *server.Call, req *kmsg.AddOffsetsToTxnRequest
 	resp := kmsg.NewPtrAddOffsetsToTxnResponse()
 	code := b.checkTransactionalID(c, req.TransactionalID)
 	if code == moldau.None {
-		code = b.groupAccess(c, access.Read, req.Group)
+		code = b.authorizeGroup(c, access.Read, req.Group)
 	}
 	if code != moldau.None {
 		resp.ErrorCode = int16(code)
-		return answer(resp, c.Version)
+		return respondNow(resp, c.Version)
 	}
 	partitions := int(b.Config.Broker.OffsetsTopic.NumPartitions) // that the topic is going to have: clients look for the group's coordinator later
 	if offsets := b.Metadata.Image().Topic(moldau.OffsetsTopic); offsets != nil {
@@ -35,8 +35,8 @@ func addOffsetsToTxn(b *Broker, c *server.Call, req *kmsg.AddOffsetsToTxnRequest
 	add := &txn.Add{ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), Partitions: []moldau.TopicPartition{
 		{Topic: moldau.OffsetsTopic, Partition: partitionOf(req.Group, partitions)},
 	}}
-	return inquire(1, func(_ int, done func()) func() {
-		return askTransaction(b, add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
+	return startFanOut(1, func(_ int, done func()) func() {
+		return submitTxnCommand(b, add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
 			return s.AddPartitions(now, to, add)
 		}, func(codes []moldau.Code, code moldau.Code) {
 			if code == moldau.None {

@@ -20,23 +20,23 @@ import (
 
 func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
 	version := c.Version
-	write := func(g txn.Granted) kmsg.Response {
+	write := func(g txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrEndTxnResponse()
 		resp.ErrorCode = int16(fencedCode(g.Code, version, 2))
 		resp.ProducerID, resp.ProducerEpoch = int64(g.Producer.ID), int16(g.Producer.Epoch)
 		return resp
 	}
 	if code := b.checkTransactionalID(c, req.TransactionalID); code != moldau.None {
-		return answer(write(txn.Granted{Code: code, Producer: rsm.NoProducer()}), version)
+		return respondNow(write(txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}), version)
 	}
-	speaks := int16(0)
+	txnVersion := int16(0)
 	if version >= 5 {
-		speaks = bumping
+		txnVersion = transactionV2
 	}
-	return b.grant(c, req.TransactionalID, func(fresh moldau.ProducerID) decideTransaction {
+	return b.respondWithProducer(c, req.TransactionalID, func(fresh moldau.ProducerID) txnCommand {
 		q := &txn.End{
-			ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), Commit: req.Commit, Version: speaks, Fresh: fresh,
-			Renews: version < 2, // librdkafka; Java clients have asked in later versions since 2.7
+			ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), Commit: req.Commit, Version: txnVersion, NewProducerID: fresh,
+			ReinitsOnAbortError: version < 2, // librdkafka; Java clients have asked in later versions since 2.7
 		}
 		return func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
 			return s.EndTransaction(now, to, q)

@@ -24,39 +24,39 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 		return !slices.ContainsFunc(m.Topics, func(t kmsg.WriteTxnMarkersRequestMarkerTopic) bool { return len(t.Partitions) > 0 })
 	})
 	if allowed {
-		b.awaitMarkable(c, req)
+		b.awaitMarkerPartitions(c, req)
 	}
 	resp := kmsg.NewPtrWriteTxnMarkersResponse()
-	return inquire(len(req.Markers), func(i int, done func()) func() {
+	return startFanOut(len(req.Markers), func(i int, done func()) func() {
 		m := &req.Markers[i]
 		resp.Markers = append(resp.Markers, kmsg.WriteTxnMarkersResponseMarker{ProducerID: m.ProducerID})
-		refusal := moldau.None
+		rejectCode := moldau.None
 		if !allowed {
-			refusal = moldau.ClusterAuthorizationFailed
+			rejectCode = moldau.ClusterAuthorizationFailed
 		} else if m.ProducerID < 0 || m.ProducerEpoch < 0 {
-			refusal = moldau.InvalidRequest
+			rejectCode = moldau.InvalidRequest
 		}
 		var partitions []moldau.TopicPartition
-		var outs []*int16
+		var codeFields []*int16
 		for _, t := range m.Topics {
 			out := kmsg.WriteTxnMarkersResponseMarkerTopic{Topic: t.Topic, Partitions: make([]kmsg.WriteTxnMarkersResponseMarkerTopicPartition, len(t.Partitions))}
 			for j, index := range t.Partitions {
 				partitions = append(partitions, moldau.TopicPartition{Topic: t.Topic, Partition: index})
-				out.Partitions[j].Partition, out.Partitions[j].ErrorCode = index, int16(refusal)
-				outs = append(outs, &out.Partitions[j].ErrorCode)
+				out.Partitions[j].Partition, out.Partitions[j].ErrorCode = index, int16(rejectCode)
+				codeFields = append(codeFields, &out.Partitions[j].ErrorCode)
 			}
 			resp.Markers[i].Topics = append(resp.Markers[i].Topics, out)
 		}
-		if refusal != moldau.None {
+		if rejectCode != moldau.None {
 			done()
 			return nil
 		}
-		b.mark(coordinator.Marker{
+		b.appendMarkers(coordinator.Marker{
 			Producer: producerOf(m.ProducerID, m.ProducerEpoch), Commit: m.Committed, CoordinatorEpoch: m.CoordinatorEpoch,
-			Bumped: int16(m.TransactionVersion) >= bumping,
+			Bumped: int16(m.TransactionVersion) >= transactionV2,
 		}, partitions, func(codes []moldau.Code) {
 			for j, code := range codes {
-				*outs[j] = int16(code)
+				*codeFields[j] = int16(code)
 			}
 			done()
 		})
@@ -64,13 +64,13 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 	}).respond(c, func() kmsg.Response { return resp })
 }
 
-// awaitMarkable waits until the partitions that markers are for can take them: one that was never written has its files made first.
-func (b *Broker) awaitMarkable(c *server.Call, req *kmsg.WriteTxnMarkersRequest) {
+// awaitMarkerPartitions waits until the partitions that markers are for can take them: one that was never written has its files made first.
+func (b *Broker) awaitMarkerPartitions(c *server.Call, req *kmsg.WriteTxnMarkersRequest) {
 	im, deadline := b.Metadata.Image(), c.Arrived.Add(b.Config.RequestTimeout)
 	for _, m := range req.Markers {
 		for _, t := range m.Topics {
 			for _, index := range t.Partitions {
-				if p, code := b.lookup(im.Topic(t.Topic), index); code == moldau.None && !b.closes(c, p.Writable(), deadline) {
+				if p, code := b.leaderPartition(im.Topic(t.Topic), index); code == moldau.None && !b.awaitSignal(c, p.Writable(), deadline) {
 					return
 				}
 			}

@@ -29,106 +29,106 @@ import (
 )
 
 func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest) server.Pending {
-	k := &committingWithin{b: b, req: req, version: c.Version, resp: kmsg.NewPtrTxnOffsetCommitResponse(), by: producerOf(req.ProducerID, req.ProducerEpoch)}
-	k.commit = group.Commit{Group: req.Group, Member: "", Generation: -1, Version: c.Version, Retention: -1, Within: true}
+	k := &txnOffsetCommitOp{b: b, req: req, version: c.Version, resp: kmsg.NewPtrTxnOffsetCommitResponse(), producer: producerOf(req.ProducerID, req.ProducerEpoch)}
+	k.commit = group.Commit{Group: req.Group, Member: "", Generation: -1, Version: c.Version, Retention: -1, Transactional: true}
 	if c.Version >= 3 {
 		k.commit.Member, k.commit.Generation, k.commit.Instance = req.MemberID, req.Generation, req.InstanceID
 	}
-	refusal := b.checkTransactionalID(c, req.TransactionalID)
-	if refusal == moldau.None {
-		refusal = b.groupAccess(c, access.Read, req.Group)
+	requestCode := b.checkTransactionalID(c, req.TransactionalID)
+	if requestCode == moldau.None {
+		requestCode = b.authorizeGroup(c, access.Read, req.Group)
 	}
-	if refusal == moldau.None && req.Group == "" {
-		refusal = moldau.InvalidGroupID
+	if requestCode == moldau.None && req.Group == "" {
+		requestCode = moldau.InvalidGroupID
 	}
 	im := b.Metadata.Image()
 	for _, t := range req.Topics {
-		topic, code := b.committedTopic(c, im, t.Topic, t.TopicID, c.Version >= 6)
-		k.topic(topic, t, cmp.Or(refusal, code))
+		topic, code := b.resolveCommitTopic(c, im, t.Topic, t.TopicID, c.Version >= 6)
+		k.addTopic(topic, t, cmp.Or(requestCode, code))
 	}
 	if len(k.commit.Offsets) == 0 {
-		return answer(k.resp, c.Version)
+		return respondNow(k.resp, c.Version)
 	}
 	version := c.Version
 	return server.Poll(func(closed <-chan struct{}) {
 		k.run(closed)
 	}, func(r *server.Reply) {
 		k.resp.SetVersion(version)
-		encode(r, k.resp)
+		encodeResponse(r, k.resp)
 	}, nil)
 }
 
-// committingWithin is a TxnOffsetCommit on its way.
-type committingWithin struct {
-	b       *Broker
-	req     *kmsg.TxnOffsetCommitRequest
-	version int16
-	resp    *kmsg.TxnOffsetCommitResponse
-	by      rsm.Producer
-	commit  group.Commit
-	places  [][2]int // of each offset: topic and partition in the response
+// txnOffsetCommitOp is a TxnOffsetCommit on its way.
+type txnOffsetCommitOp struct {
+	b               *Broker
+	req             *kmsg.TxnOffsetCommitRequest
+	version         int16
+	resp            *kmsg.TxnOffsetCommitResponse
+	producer        rsm.Producer
+	commit          group.Commit
+	responseIndexes [][2]int // of each offset: topic and partition in the response
 }
 
-// topic takes in the positions of one topic. refusal, if there is one, is the answer to all of them.
-func (k *committingWithin) topic(topic *metadata.Topic, t kmsg.TxnOffsetCommitRequestTopic, refusal moldau.Code) {
+// addTopic takes in the positions of one topic. refusal, if there is one, is the answer to all of them.
+func (k *txnOffsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.TxnOffsetCommitRequestTopic, topicCode moldau.Code) {
 	out := kmsg.NewTxnOffsetCommitResponseTopic()
 	out.Topic, out.TopicID = t.Topic, t.TopicID
 	for _, p := range t.Partitions {
 		rp := kmsg.NewTxnOffsetCommitResponseTopicPartition()
-		rp.Partition, rp.ErrorCode = p.Partition, int16(refusal)
+		rp.Partition, rp.ErrorCode = p.Partition, int16(topicCode)
 		switch {
-		case refusal != moldau.None:
+		case topicCode != moldau.None:
 		case p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
 			rp.ErrorCode = int16(moldau.UnknownTopicOrPartition)
 		default:
 			o := group.CommitOffset{
-				At: moldau.TopicPartition{Topic: topic.Name, Partition: p.Partition}, Topic: topic.ID,
+				Partition: moldau.TopicPartition{Topic: topic.Name, Partition: p.Partition}, Topic: topic.ID,
 				Next: moldau.Offset(p.Offset), Epoch: moldau.LeaderEpoch(p.LeaderEpoch),
 			}
 			if p.Metadata != nil {
 				o.Metadata = *p.Metadata
 			}
 			k.commit.Offsets = append(k.commit.Offsets, o)
-			k.places = append(k.places, [2]int{len(k.resp.Topics), len(out.Partitions)})
+			k.responseIndexes = append(k.responseIndexes, [2]int{len(k.resp.Topics), len(out.Partitions)})
 		}
 		out.Partitions = append(out.Partitions, rp)
 	}
 	k.resp.Topics = append(k.resp.Topics, out)
 }
 
-// implicitOffsets is the version from which on a group's offsets join the transaction by themselves; clients before that have said
+// implicitAddOffsetsVersion is the version from which on a group's offsets join the transaction by themselves; clients before that have said
 // so in AddOffsetsToTxn (T-7).
-const implicitOffsets = 5
+const implicitAddOffsetsVersion = 5
 
 // run asks both coordinators, that of the transaction first.
-func (k *committingWithin) run(closed <-chan struct{}) {
+func (k *txnOffsetCommitOp) run(closed <-chan struct{}) {
 	index, code := k.b.coordinatorPartition(moldau.OffsetsTopic, k.commit.Group)
 	if code != moldau.None {
-		k.tell(nil, code)
+		k.setResults(nil, code)
 		return
 	}
-	p, code := k.b.lookup(k.b.Metadata.Image().Topic(moldau.OffsetsTopic), index)
+	p, code := k.b.leaderPartition(k.b.Metadata.Image().Topic(moldau.OffsetsTopic), index)
 	if code != moldau.None {
-		k.tell(nil, moldau.NotCoordinator)
+		k.setResults(nil, moldau.NotCoordinator)
 		return
 	}
-	guard, needed := p.EnterCoordinated(k.by.ID, k.by.Epoch)
-	if needed && (k.version >= implicitOffsets || !p.Settings().Unverified) {
-		code = k.join(moldau.TopicPartition{Topic: moldau.OffsetsTopic, Partition: index}, closed)
+	guard, needed := p.StartCoordinatorVerification(k.producer.ID, k.producer.Epoch)
+	if needed && (k.version >= implicitAddOffsetsVersion || !p.Settings().SkipTxnVerification) {
+		code = k.addOrVerifyPartition(moldau.TopicPartition{Topic: moldau.OffsetsTopic, Partition: index}, closed)
 	}
 	if code != moldau.None {
-		k.tell(nil, code)
+		k.setResults(nil, code)
 		return
 	}
-	k.write(index, guard, closed)
+	k.commitOffsets(index, guard, closed)
 }
 
-// join has the group's offsets join the transaction, or sees that they have.
-func (k *committingWithin) join(at moldau.TopicPartition, closed <-chan struct{}) moldau.Code {
+// addOrVerifyPartition has the group's offsets join the transaction, or sees that they have.
+func (k *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, closed <-chan struct{}) moldau.Code {
 	add := &txn.Add{
-		ID: k.req.TransactionalID, Producer: k.by, Partitions: []moldau.TopicPartition{at}, VerifyOnly: k.version < implicitOffsets, Version: bumping,
+		ID: k.req.TransactionalID, Producer: k.producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: k.version < implicitAddOffsetsVersion, Version: transactionV2,
 	}
-	codes, code := awaitTransaction[[]moldau.Code](k.b, add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
+	codes, code := awaitTxnCommand[[]moldau.Code](k.b, add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
 		return s.AddPartitions(now, to, add)
 	}, closed, nil)
 	if code == moldau.None {
@@ -144,15 +144,15 @@ func (k *committingWithin) join(at moldau.TopicPartition, closed <-chan struct{}
 		switch {
 		case k.version < 4:
 			return moldau.IllegalGeneration
-		case k.version < implicitOffsets:
+		case k.version < implicitAddOffsetsVersion:
 			return moldau.TransactionAbortable
 		}
 	}
 	return code
 }
 
-// write has the group take the offsets.
-func (k *committingWithin) write(index int32, guard partition.Guard, closed <-chan struct{}) {
+// commitOffsets has the group take the offsets.
+func (k *txnOffsetCommitOp) commitOffsets(index int32, guard partition.VerificationGuard, closed <-chan struct{}) {
 	type outcome struct {
 		response any
 		err      error
@@ -160,9 +160,9 @@ func (k *committingWithin) write(index int32, guard partition.Guard, closed <-ch
 	done := make(chan outcome, 1)
 	im := k.b.Metadata.Image()
 	cancel := k.b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
-		Within: &k.by, Guard: guard,
-		Decide: func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			g.See(now, im)
+		TxnProducer: &k.producer, Guard: guard,
+		Execute: func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+			g.OnMetadataUpdate(now, im)
 			return g.CommitOffsets(now, to, &k.commit)
 		},
 		Done: func(response any, err error) { done <- outcome{response, err} },
@@ -170,22 +170,22 @@ func (k *committingWithin) write(index int32, guard partition.Guard, closed <-ch
 	select {
 	case o := <-done:
 		if o.err != nil {
-			k.tell(nil, commitCode(o.err))
+			k.setResults(nil, txnCommitErrorCode(o.err))
 			return
 		}
-		k.tell(o.response.([]moldau.Code), moldau.None)
+		k.setResults(o.response.([]moldau.Code), moldau.None)
 	case <-closed:
 		cancel()
 	}
 }
 
-// commitCode is the wire's word for why offsets were not taken.
-func commitCode(err error) moldau.Code {
-	var refusal *coordinator.Refusal
-	if !errors.As(err, &refusal) {
+// txnCommitErrorCode is the wire's word for why offsets were not taken.
+func txnCommitErrorCode(err error) moldau.Code {
+	var rejection *coordinator.AppendError
+	if !errors.As(err, &rejection) {
 		return coordinatorCode(err)
 	}
-	switch refusal.Code {
+	switch rejection.Code {
 	case moldau.MessageTooLarge:
 		return moldau.InvalidCommitOffsetSize
 	case moldau.NotEnoughReplicas:
@@ -193,19 +193,19 @@ func commitCode(err error) moldau.Code {
 	case moldau.NotLeaderOrFollower, moldau.KafkaStorageError:
 		return moldau.NotCoordinator
 	}
-	return refusal.Code
+	return rejection.Code
 }
 
-// tell puts the answers into the response.
-func (k *committingWithin) tell(codes []moldau.Code, code moldau.Code) {
-	for i, at := range k.places {
-		each := code
+// setResults puts the answers into the response.
+func (k *txnOffsetCommitOp) setResults(codes []moldau.Code, code moldau.Code) {
+	for i, at := range k.responseIndexes {
+		partitionCode := code
 		if code == moldau.None {
-			each = codes[i]
+			partitionCode = codes[i]
 		}
-		if each == moldau.CoordinatorLoadInProgress && k.version < 2 {
-			each = moldau.CoordinatorNotAvailable // the producers of that time know no other (W-11, KAFKA-7296)
+		if partitionCode == moldau.CoordinatorLoadInProgress && k.version < 2 {
+			partitionCode = moldau.CoordinatorNotAvailable // the producers of that time know no other (W-11, KAFKA-7296)
 		}
-		k.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(abortableCode(each, k.version, 4))
+		k.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(abortableCode(partitionCode, k.version, 4))
 	}
 }

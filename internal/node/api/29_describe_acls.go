@@ -19,6 +19,6 @@ func describeACLs(b *Broker, c *server.Call, _ *kmsg.DescribeACLsRequest) kmsg.R
 		return resp
 	}
 	resp.ErrorCode = int16(moldau.SecurityDisabled)
-	resp.ErrorMessage = text("no authorizer is configured (authorizer.class.name)")
+	resp.ErrorMessage = messagef("no authorizer is configured (authorizer.class.name)")
 	return resp
 }

@@ -22,20 +22,20 @@ import (
 )
 
 func describeConfigs(b *Broker, c *server.Call, req *kmsg.DescribeConfigsRequest) kmsg.Response {
-	var refused []kmsg.DescribeConfigsResponseResource
+	var rejected []kmsg.DescribeConfigsResponseResource
 	req.Resources = slices.DeleteFunc(distinctConfigs(req.Resources), func(r kmsg.DescribeConfigsRequestResource) bool {
-		code := b.configAccess(c, access.DescribeConfigs, schema.ResourceType(r.ResourceType), r.ResourceName)
+		code := b.authorizeConfig(c, access.DescribeConfigs, schema.ResourceType(r.ResourceType), r.ResourceName)
 		if code == moldau.None {
 			return false
 		}
 		out := kmsg.NewDescribeConfigsResponseResource()
-		out.ErrorCode, out.ErrorMessage = int16(code), text("DESCRIBE_CONFIGS is needed")
+		out.ErrorCode, out.ErrorMessage = int16(code), messagef("DESCRIBE_CONFIGS is needed")
 		out.ResourceType, out.ResourceName = r.ResourceType, r.ResourceName
-		refused = append(refused, out)
+		rejected = append(rejected, out)
 		return true
 	})
-	resp := controller.DescribeConfigs(b.Metadata.Image(), req, b.command(), nil)
-	resp.Resources = append(resp.Resources, refused...)
+	resp := controller.DescribeConfigs(b.Metadata.Image(), req, b.controllerEnv(), nil)
+	resp.Resources = append(resp.Resources, rejected...)
 	return resp
 }
 

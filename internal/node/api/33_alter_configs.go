@@ -17,18 +17,18 @@ import (
 )
 
 func alterConfigs(b *Broker, c *server.Call, req *kmsg.AlterConfigsRequest) server.Pending {
-	var refused []kmsg.AlterConfigsResponseResource
+	var rejected []kmsg.AlterConfigsResponseResource
 	req.Resources = slices.DeleteFunc(req.Resources, func(r kmsg.AlterConfigsRequestResource) bool {
-		no := b.refuseAlter(c, r.ResourceType, r.ResourceName)
-		if no != nil {
-			refused = append(refused, *no)
+		rejection := b.checkAlterConfig(c, r.ResourceType, r.ResourceName)
+		if rejection != nil {
+			rejected = append(rejected, *rejection)
 		}
-		return no != nil
+		return rejection != nil
 	})
-	env := b.command()
-	return change(b, c, func(head *metadata.Image) (*kmsg.AlterConfigsResponse, []schema.Record) {
+	env := b.controllerEnv()
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.AlterConfigsResponse, []schema.Record) {
 		resp, recs := controller.AlterConfigs(head, req, env)
-		resp.Resources = append(resp.Resources, refused...)
+		resp.Resources = append(resp.Resources, rejected...)
 		return resp, recs
 	})
 }

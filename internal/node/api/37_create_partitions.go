@@ -20,29 +20,29 @@ import (
 )
 
 func createPartitions(b *Broker, c *server.Call, req *kmsg.CreatePartitionsRequest) server.Pending {
-	var refused []kmsg.CreatePartitionsResponseTopic
+	var rejected []kmsg.CreatePartitionsResponseTopic
 	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.CreatePartitionsRequestTopic) bool {
 		if b.allowedTopic(c, access.Alter, t.Topic) {
 			return false
 		}
 		out := kmsg.NewCreatePartitionsResponseTopic()
-		out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(moldau.TopicAuthorizationFailed), text("ALTER on the topic is needed")
-		refused = append(refused, out)
+		out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(moldau.TopicAuthorizationFailed), messagef("ALTER on the topic is needed")
+		rejected = append(rejected, out)
 		return true
 	})
-	env := b.command()
-	deadline := c.Arrived.Add(min(time.Duration(max(req.TimeoutMillis, 0))*time.Millisecond, openWait))
-	return changeThen(b, c, func(head *metadata.Image) (*kmsg.CreatePartitionsResponse, []schema.Record) {
+	env := b.controllerEnv()
+	deadline := c.Arrived.Add(min(time.Duration(max(req.TimeoutMillis, 0))*time.Millisecond, maxNewLogWait))
+	return changeMetadataThen(b, c, func(head *metadata.Image) (*kmsg.CreatePartitionsResponse, []schema.Record) {
 		resp, recs := controller.CreatePartitions(head, req, env)
-		resp.Topics = append(resp.Topics, refused...)
+		resp.Topics = append(resp.Topics, rejected...)
 		return resp, recs
 	}, func(resp *kmsg.CreatePartitionsResponse, closed <-chan struct{}) {
-		var grown []string
+		var expanded []string
 		for _, t := range resp.Topics {
 			if t.ErrorCode == 0 {
-				grown = append(grown, t.Topic)
+				expanded = append(expanded, t.Topic)
 			}
 		}
-		b.awaitOpen(grown, deadline, closed)
+		b.awaitLogsLoaded(expanded, deadline, closed)
 	})
 }

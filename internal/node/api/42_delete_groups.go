@@ -21,18 +21,18 @@ import (
 func deleteGroups(b *Broker, c *server.Call, req *kmsg.DeleteGroupsRequest) server.Pending {
 	resp := kmsg.NewPtrDeleteGroupsResponse()
 	resp.Groups = make([]kmsg.DeleteGroupsResponseGroup, len(req.Groups))
-	return inquire(len(req.Groups), func(i int, done func()) func() {
+	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		out.Group = req.Groups[i]
-		if code := b.groupAccess(c, access.Delete, out.Group); code != moldau.None {
+		if code := b.authorizeGroup(c, access.Delete, out.Group); code != moldau.None {
 			out.ErrorCode = int16(code)
 			done()
 			return nil
 		}
-		return askGroup(b, out.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+		return submitGroupCommand(b, out.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
 			return g.Delete(now, to, req.Groups[i])
-		}, func(told, code moldau.Code) {
-			if out.ErrorCode = int16(told); code != moldau.None {
+		}, func(result, code moldau.Code) {
+			if out.ErrorCode = int16(result); code != moldau.None {
 				out.ErrorCode = int16(code)
 			}
 			done()

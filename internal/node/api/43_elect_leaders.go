@@ -19,9 +19,9 @@ func electLeaders(b *Broker, c *server.Call, req *kmsg.ElectLeadersRequest) serv
 	if !b.allowedCluster(c, access.Alter) {
 		resp := kmsg.NewPtrElectLeadersResponse()
 		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
-		return answer(resp, c.Version)
+		return respondNow(resp, c.Version)
 	}
-	return change(b, c, func(head *metadata.Image) (*kmsg.ElectLeadersResponse, []schema.Record) {
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.ElectLeadersResponse, []schema.Record) {
 		return controller.ElectLeaders(head, req)
 	})
 }

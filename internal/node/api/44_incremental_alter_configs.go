@@ -16,18 +16,18 @@ import (
 )
 
 func incrementalAlterConfigs(b *Broker, c *server.Call, req *kmsg.IncrementalAlterConfigsRequest) server.Pending {
-	var refused []kmsg.IncrementalAlterConfigsResponseResource
+	var rejected []kmsg.IncrementalAlterConfigsResponseResource
 	req.Resources = slices.DeleteFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
-		no := b.refuseAlter(c, r.ResourceType, r.ResourceName)
-		if no != nil {
-			refused = append(refused, kmsg.IncrementalAlterConfigsResponseResource(*no))
+		rejection := b.checkAlterConfig(c, r.ResourceType, r.ResourceName)
+		if rejection != nil {
+			rejected = append(rejected, kmsg.IncrementalAlterConfigsResponseResource(*rejection))
 		}
-		return no != nil
+		return rejection != nil
 	})
-	env := b.command()
-	return change(b, c, func(head *metadata.Image) (*kmsg.IncrementalAlterConfigsResponse, []schema.Record) {
+	env := b.controllerEnv()
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.IncrementalAlterConfigsResponse, []schema.Record) {
 		resp, recs := controller.IncrementalAlterConfigs(head, req, env)
-		resp.Resources = append(resp.Resources, refused...)
+		resp.Resources = append(resp.Resources, rejected...)
 		return resp, recs
 	})
 }

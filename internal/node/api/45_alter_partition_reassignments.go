@@ -19,7 +19,7 @@ import (
 func alterPartitionReassignments(b *Broker, c *server.Call, req *kmsg.AlterPartitionAssignmentsRequest) kmsg.Response {
 	if !b.allowedCluster(c, access.Alter) {
 		resp := kmsg.NewPtrAlterPartitionAssignmentsResponse()
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), text("ALTER on the cluster is needed")
+		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("ALTER on the cluster is needed")
 		return resp
 	}
 	return controller.AlterPartitionReassignments(b.Metadata.Image(), req)

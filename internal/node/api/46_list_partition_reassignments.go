@@ -16,7 +16,7 @@ import (
 func listPartitionReassignments(b *Broker, c *server.Call, req *kmsg.ListPartitionReassignmentsRequest) kmsg.Response {
 	if !b.allowedCluster(c, access.Describe) {
 		resp := kmsg.NewPtrListPartitionReassignmentsResponse()
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), text("DESCRIBE on the cluster is needed")
+		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("DESCRIBE on the cluster is needed")
 		return resp
 	}
 	return controller.ListPartitionReassignments(b.Metadata.Image(), req)

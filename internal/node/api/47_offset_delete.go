@@ -18,13 +18,13 @@ import (
 
 func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) server.Pending {
 	resp := kmsg.NewPtrOffsetDeleteResponse()
-	if code := b.groupAccess(c, access.Delete, req.Group); code != moldau.None {
+	if code := b.authorizeGroup(c, access.Delete, req.Group); code != moldau.None {
 		resp.ErrorCode = int16(code)
-		return answer(resp, c.Version)
+		return respondNow(resp, c.Version)
 	}
 	im := b.Metadata.Image()
-	var asked []moldau.TopicPartition
-	var places [][2]int
+	var partitions []moldau.TopicPartition
+	var responseIndexes [][2]int
 	for _, t := range req.Topics {
 		out := kmsg.NewOffsetDeleteResponseTopic()
 		out.Topic = t.Topic
@@ -38,24 +38,24 @@ func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) serv
 			case topic == nil || p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
 				rp.ErrorCode = int16(moldau.UnknownTopicOrPartition)
 			default:
-				asked = append(asked, moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition})
-				places = append(places, [2]int{len(resp.Topics), len(out.Partitions)})
+				partitions = append(partitions, moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition})
+				responseIndexes = append(responseIndexes, [2]int{len(resp.Topics), len(out.Partitions)})
 			}
 			out.Partitions = append(out.Partitions, rp)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	return inquire(1, func(_ int, done func()) func() {
-		return askGroup(b, req.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			return g.DeleteOffsets(now, to, req.Group, asked)
-		}, func(r group.Deleted, code moldau.Code) {
+	return startFanOut(1, func(_ int, done func()) func() {
+		return submitGroupCommand(b, req.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+			return g.DeleteOffsets(now, to, req.Group, partitions)
+		}, func(r group.DeleteOffsetsResult, code moldau.Code) {
 			if code == moldau.None {
 				code = r.Code
 			}
 			if resp.ErrorCode = int16(code); code != moldau.None {
 				resp.Topics = nil
 			}
-			for i, at := range places[:len(r.Codes)] {
+			for i, at := range responseIndexes[:len(r.Codes)] {
 				resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(r.Codes[i])
 			}
 			done()

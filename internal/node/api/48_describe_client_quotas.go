@@ -19,33 +19,33 @@ func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuo
 		return resp
 	}
 	const (
-		exactly   = 0 // the entity of that name
-		byDefault = 1 // the default entity
-		any       = 2
+		matchExact   = 0 // the entity of that name
+		matchDefault = 1 // the default entity
+		matchAny     = 2
 	)
 	seen := make(map[string]bool)
 	for _, f := range req.Components {
 		switch {
 		case f.EntityType == "":
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), text("a filter component has an empty entity type")
+			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("a filter component has an empty entity type")
 			return resp
 		case seen[f.EntityType]:
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), text("the entity type %q stands twice in the filter", f.EntityType)
+			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("the entity type %q stands twice in the filter", f.EntityType)
 			return resp
 		case f.EntityType != "user" && f.EntityType != "client-id" && f.EntityType != "ip":
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.UnsupportedVersion), text("unknown entity type %.100q", f.EntityType)
+			resp.ErrorCode, resp.ErrorMessage = int16(moldau.UnsupportedVersion), messagef("unknown entity type %.100q", f.EntityType)
 			return resp
-		case f.MatchType < exactly || f.MatchType > any:
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), text("unknown match type %d", f.MatchType)
+		case f.MatchType < matchExact || f.MatchType > matchAny:
+			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("unknown match type %d", f.MatchType)
 			return resp
-		case (f.MatchType == exactly) != (f.Match != nil):
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), text("a name is for match type 0 alone, and needed there")
+		case (f.MatchType == matchExact) != (f.Match != nil):
+			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("a name is for match type 0 alone, and needed there")
 			return resp
 		}
 		seen[f.EntityType] = true
 	}
 	if seen["ip"] && len(seen) > 1 {
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), text("ip cannot be combined with other entity types")
+		resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("ip cannot be combined with other entity types")
 		return resp
 	}
 	resp.Entries = []kmsg.DescribeClientQuotasResponseEntry{}

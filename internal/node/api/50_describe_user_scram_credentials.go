@@ -18,24 +18,24 @@ func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeU
 		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
 		return resp
 	}
-	times := make(map[string]int)
+	counts := make(map[string]int)
 	for _, u := range req.Users {
-		times[u.Name]++
+		counts[u.Name]++
 	}
 	for _, u := range req.Users {
-		if times[u.Name] == 0 {
+		if counts[u.Name] == 0 {
 			continue
 		}
 		r := kmsg.NewDescribeUserSCRAMCredentialsResponseResult()
 		r.User = u.Name
-		if times[u.Name] > 1 {
+		if counts[u.Name] > 1 {
 			r.ErrorCode = int16(moldau.DuplicateResource)
-			r.ErrorMessage = text("the user %.100q stands twice in the request", u.Name)
+			r.ErrorMessage = messagef("the user %.100q stands twice in the request", u.Name)
 		} else {
 			r.ErrorCode = int16(moldau.ResourceNotFound)
-			r.ErrorMessage = text("the user %.100q has no SCRAM credentials", u.Name)
+			r.ErrorMessage = messagef("the user %.100q has no SCRAM credentials", u.Name)
 		}
-		times[u.Name] = 0
+		counts[u.Name] = 0
 		resp.Results = append(resp.Results, r)
 	}
 	return resp

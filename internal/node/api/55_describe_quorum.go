@@ -18,33 +18,33 @@ import (
 func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeQuorumResponse()
 	if !b.allowedCluster(c, access.Describe) {
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), text("DESCRIBE on the cluster is needed")
+		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("DESCRIBE on the cluster is needed")
 		return resp
 	}
-	quorums, status := asksForQuorum(req), b.Metadata.Quorum()
+	valid, status := namesOnlyMetadataPartition(req), b.Metadata.Quorum()
 	for _, t := range req.Topics {
 		out := kmsg.NewDescribeQuorumResponseTopic()
 		out.Topic = t.Topic
 		for _, p := range t.Partitions {
-			if quorums {
+			if valid {
 				out.Partitions = append(out.Partitions, quorumPartition(status))
 				continue
 			}
-			no := kmsg.NewDescribeQuorumResponseTopicPartition()
-			no.Partition, no.ErrorCode = p.Partition, int16(moldau.UnknownTopicOrPartition)
-			no.ErrorMessage = text("the one quorum is that of %s, partition 0, to be asked for alone", moldau.MetadataTopic)
-			out.Partitions = append(out.Partitions, no)
+			rejection := kmsg.NewDescribeQuorumResponseTopicPartition()
+			rejection.Partition, rejection.ErrorCode = p.Partition, int16(moldau.UnknownTopicOrPartition)
+			rejection.ErrorMessage = messagef("the one quorum is that of %s, partition 0, to be asked for alone", moldau.MetadataTopic)
+			out.Partitions = append(out.Partitions, rejection)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	if quorums {
+	if valid {
 		b.addQuorumNodes(resp, status)
 	}
 	return resp
 }
 
-// asksForQuorum reports whether the request names partition 0 of the metadata log and nothing else.
-func asksForQuorum(req *kmsg.DescribeQuorumRequest) bool {
+// namesOnlyMetadataPartition reports whether the request names partition 0 of the metadata log and nothing else.
+func namesOnlyMetadataPartition(req *kmsg.DescribeQuorumRequest) bool {
 	if len(req.Topics) != 1 || req.Topics[0].Topic != moldau.MetadataTopic {
 		return false
 	}

@@ -18,10 +18,10 @@ import (
 func updateFeatures(b *Broker, c *server.Call, req *kmsg.UpdateFeaturesRequest) server.Pending {
 	if !b.allowedCluster(c, access.Alter) {
 		resp := kmsg.NewPtrUpdateFeaturesResponse()
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), text("ALTER on the cluster is needed")
-		return answer(resp, c.Version)
+		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("ALTER on the cluster is needed")
+		return respondNow(resp, c.Version)
 	}
-	return change(b, c, func(head *metadata.Image) (*kmsg.UpdateFeaturesResponse, []schema.Record) {
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.UpdateFeaturesResponse, []schema.Record) {
 		return controller.UpdateFeatures(head, req)
 	})
 }

@@ -20,31 +20,31 @@ const (
 
 func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeClusterResponse()
-	resp.ClusterAuthorizedOperations = noOperations
+	resp.ClusterAuthorizedOperations = operationsOmitted
 	kind, other := int8(brokerEndpoints), int8(controllerEndpoints)
 	if c.Listener.Kind&server.ForBrokers == 0 {
 		kind, other = other, kind
 	}
-	asked := req.EndpointType
+	requestedType := req.EndpointType
 	if c.Version == 0 {
-		asked = brokerEndpoints
+		requestedType = brokerEndpoints
 	}
-	if asked != kind {
-		code, message := moldau.UnsupportedEndpointType, text("unknown endpoint type %d", asked)
-		if asked == other {
-			code, message = moldau.MismatchedEndpointType, text("the request asks for endpoints of type %d on a listener of type %d", asked, kind)
+	if requestedType != kind {
+		code, message := moldau.UnsupportedEndpointType, messagef("unknown endpoint type %d", requestedType)
+		if requestedType == other {
+			code, message = moldau.MismatchedEndpointType, messagef("the request asks for endpoints of type %d on a listener of type %d", requestedType, kind)
 		}
 		resp.ErrorCode, resp.ErrorMessage = int16(code), message
 		return resp
 	}
-	resp.EndpointType = asked
+	resp.EndpointType = requestedType
 	resp.ClusterID = b.Config.ClusterID
 	resp.ControllerID = int32(b.Config.Self)
 	if req.IncludeClusterAuthorizedOperations {
 		resp.ClusterAuthorizedOperations = b.clusterOperations(c)
 	}
 	if kind == controllerEndpoints {
-		resp.Brokers = b.controllersAt(c.Listener.Name)
+		resp.Brokers = b.controllerNodes(c.Listener.Name)
 		return resp
 	}
 	for node := range b.Metadata.Image().Brokers() {
@@ -59,9 +59,9 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 	return resp
 }
 
-// controllersAt is the nodes of the metadata quorum as they are reached on a listener for controllers. Of one node that is
+// controllerNodes is the nodes of the metadata quorum as they are reached on a listener for controllers. Of one node that is
 // this one.
-func (b *Broker) controllersAt(listener string) []kmsg.DescribeClusterResponseBroker {
+func (b *Broker) controllerNodes(listener string) []kmsg.DescribeClusterResponseBroker {
 	for _, l := range b.Controllers() {
 		if l.Name == listener {
 			node := kmsg.DescribeClusterResponseBroker{NodeID: int32(b.Config.Self), Host: l.Host, Port: l.Port}

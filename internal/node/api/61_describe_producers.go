@@ -35,10 +35,10 @@ func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersReq
 			case moldau.CheckTopicName(t.Topic) != nil:
 				code = moldau.InvalidTopicException
 			default:
-				p.ActiveProducers, code = b.producersOf(im.Topic(t.Topic), index)
+				p.ActiveProducers, code = b.activeProducers(im.Topic(t.Topic), index)
 			}
 			if p.ErrorCode = int16(code); code != moldau.None {
-				p.ErrorMessage = text("cannot describe the producers of partition %d: %s", index, code)
+				p.ErrorMessage = messagef("cannot describe the producers of partition %d: %s", index, code)
 			}
 			out.Partitions = append(out.Partitions, p)
 		}
@@ -47,13 +47,13 @@ func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersReq
 	return resp
 }
 
-func (b *Broker) producersOf(topic *metadata.Topic, index int32) ([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, moldau.Code) {
-	p, code := b.lookup(topic, index)
+func (b *Broker) activeProducers(topic *metadata.Topic, index int32) ([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, moldau.Code) {
+	p, code := b.leaderPartition(topic, index)
 	if code != moldau.None {
 		return nil, code
 	}
 	var active []kmsg.DescribeProducersResponseTopicPartitionActiveProducer
-	err := p.Locked(func(log *commitlog.Log) error {
+	err := p.WithLog(func(log *commitlog.Log) error {
 		for _, s := range log.Producers() {
 			active = append(active, kmsg.DescribeProducersResponseTopicPartitionActiveProducer{
 				ProducerID: int64(s.ID), ProducerEpoch: int32(s.Epoch), LastSequence: int32(s.LastSequence),

@@ -24,27 +24,27 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 	resp := kmsg.NewPtrDescribeTransactionsResponse()
 	resp.TransactionStates = make([]kmsg.DescribeTransactionsResponseTransactionState, len(req.TransactionalIDs))
 	caller := *c // what is asked of the authorizer after the handler has returned
-	return inquire(len(req.TransactionalIDs), func(i int, done func()) func() {
+	return startFanOut(len(req.TransactionalIDs), func(i int, done func()) func() {
 		id, out := req.TransactionalIDs[i], &resp.TransactionStates[i]
-		refuse := func(code moldau.Code) {
+		reject := func(code moldau.Code) {
 			*out = kmsg.NewDescribeTransactionsResponseTransactionState()
 			out.TransactionalID, out.ErrorCode = id, int16(code)
 		}
 		switch {
 		case !b.allowed(c, access.Describe, access.TransactionalID, id):
-			refuse(moldau.TransactionalIDAuthorizationFailed)
+			reject(moldau.TransactionalIDAuthorizationFailed)
 			done()
 			return nil
 		case id == "":
-			refuse(moldau.InvalidRequest)
+			reject(moldau.InvalidRequest)
 			done()
 			return nil
 		}
-		return askTransaction(b, id, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
+		return submitTxnCommand(b, id, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
 			return s.Describe(now, to, id)
 		}, func(r kmsg.DescribeTransactionsResponseTransactionState, code moldau.Code) {
 			if *out = r; code != moldau.None {
-				refuse(code)
+				reject(code)
 			}
 			done()
 		})

@@ -24,13 +24,13 @@ import (
 func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsRequest) server.Pending {
 	resp := kmsg.NewPtrListTransactionsResponse()
 	filter := transactionFilter(req, resp)
-	mine, partitions := b.ledPartitions(moldau.TransactionTopic)
-	lists := make([][]kmsg.ListTransactionsResponseTransactionState, len(mine))
-	codes := make([]moldau.Code, len(mine))
+	led, partitions := b.ledPartitions(moldau.TransactionTopic)
+	lists := make([][]kmsg.ListTransactionsResponseTransactionState, len(led))
+	codes := make([]moldau.Code, len(led))
 	caller := *c // what is asked of the authorizer after the handler has returned
-	q := inquire(len(mine), func(i int, done func()) func() {
-		return b.Transactions.Do(mine[i], coordinator.Command[*txn.Transactions, txn.Record]{
-			Decide: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output { return s.List(now, to, filter) },
+	q := startFanOut(len(led), func(i int, done func()) func() {
+		return b.Transactions.Do(led[i], coordinator.Command[*txn.Transactions, txn.Record]{
+			Execute: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output { return s.List(now, to, filter) },
 			Done: func(response any, err error) {
 				if err != nil {
 					codes[i] = coordinatorCode(err)
@@ -50,7 +50,7 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 				resp.ErrorCode = int16(codes[i])
 			}
 			for _, x := range list {
-				if partitionOf(x.TransactionalID, partitions) != mine[i] {
+				if partitionOf(x.TransactionalID, partitions) != led[i] {
 					continue // as in listGroups
 				}
 				if b.allowed(&caller, access.Describe, access.TransactionalID, x.TransactionalID) {
@@ -73,9 +73,9 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 
 // transactionFilter reads the filters; states that do not exist are told in the response.
 func transactionFilter(req *kmsg.ListTransactionsRequest, resp *kmsg.ListTransactionsResponse) *txn.Filter {
-	f := &txn.Filter{Producers: req.ProducerIDFilters, Longer: -1}
+	f := &txn.Filter{Producers: req.ProducerIDFilters, MinDuration: -1}
 	if req.Version >= 1 && req.DurationFilterMillis >= 0 {
-		f.Longer = saturate.Millis(req.DurationFilterMillis)
+		f.MinDuration = saturate.Millis(req.DurationFilterMillis)
 	}
 	for _, state := range req.StateFilters {
 		if !slices.Contains(kmsg.TransactionStateStrings(), state) {

@@ -26,55 +26,57 @@ import (
 )
 
 func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHeartbeatRequest) server.Pending {
-	refuse := func(code moldau.Code) *kmsg.ConsumerGroupHeartbeatResponse {
+	reject := func(code moldau.Code) *kmsg.ConsumerGroupHeartbeatResponse {
 		return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: int16(code)}
 	}
-	if !b.Config.Broker.Groups.Consumers.Served {
-		resp, why := refuse(moldau.UnsupportedVersion), "the consumer protocol is turned off here: group.coordinator.rebalance.protocols does not list it"
-		resp.ErrorMessage = &why
-		return answer(resp, c.Version)
+	if !b.Config.Broker.Groups.Consumers.Enabled {
+		resp, message := reject(moldau.UnsupportedVersion), "the consumer protocol is turned off here: group.coordinator.rebalance.protocols does not list it"
+		resp.ErrorMessage = &message
+		return respondNow(resp, c.Version)
 	}
-	if code := b.groupAccess(c, access.Read, req.Group); code != moldau.None {
-		return answer(refuse(code), c.Version)
+	if code := b.authorizeGroup(c, access.Read, req.Group); code != moldau.None {
+		return respondNow(reject(code), c.Version)
 	}
 	for _, topic := range req.SubscribedTopicNames {
 		if !b.allowedTopic(c, access.Describe, topic) {
-			return answer(refuse(moldau.TopicAuthorizationFailed), c.Version)
+			return respondNow(reject(moldau.TopicAuthorizationFailed), c.Version)
 		}
 	}
-	if code, why := checkBeat(req, b.Config.Broker.Groups.Consumers.Assignors); code != moldau.None {
-		resp := refuse(code)
-		resp.ErrorMessage = &why
-		return answer(resp, c.Version)
+	if code, message := validateConsumerHeartbeat(req, b.Config.Broker.Groups.Consumers.Assignors); code != moldau.None {
+		resp := reject(code)
+		resp.ErrorMessage = &message
+		return respondNow(resp, c.Version)
 	}
 	caller := *c // what is asked of the authorizer after the handler has returned
-	beat := &group.Beat{
-		Request: req, Client: clientOf(c), Unique: b.NewUUID().String(),
-		May: func(topic string) bool { return b.allowedTopic(&caller, access.Describe, topic) },
+	beat := &group.Heartbeat{
+		Request: req, Client: clientOf(c), NewMemberID: b.NewUUID().String(),
+		CanDescribe: func(topic string) bool { return b.allowedTopic(&caller, access.Describe, topic) },
 	}
-	decide := func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output { return g.Beat(now, to, beat) }
+	decide := func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+		return g.ConsumerHeartbeat(now, to, beat)
+	}
 	if req.SubscribedTopicRegex == nil || *req.SubscribedTopicRegex == "" || req.MemberEpoch < group.JoinEpoch {
-		return askForGroup(b, c, req.Group, refuse, decide)
+		return respondFromGroup(b, c, req.Group, reject, decide)
 	}
 	// The response must say whether the expression is valid, so the first time slice runs here.
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		var err error
-		if beat.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, beat.May), closed); err != nil {
-			return refuse(moldau.CoordinatorNotAvailable)
+		if beat.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, beat.CanDescribe), closed); err != nil {
+			return reject(moldau.CoordinatorNotAvailable)
 		}
-		q, response := inquireGroup(b, req.Group, refuse, decide)
+		q, response := startGroupCommand(b, req.Group, reject, decide)
 		if !q.wait(closed) {
-			return refuse(moldau.CoordinatorNotAvailable)
+			return reject(moldau.CoordinatorNotAvailable)
 		}
 		return response()
 	})
 }
 
-// checkBeat says what is wrong with a request, whatever the state of its group (G-20).
-func checkBeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignors []string) (moldau.Code, string) {
+// validateConsumerHeartbeat says what is wrong with a request, whatever the state of its group (G-20).
+func validateConsumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignors []string) (moldau.Code, string) {
 	empty := func(s *string) bool { return s != nil && *s == "" }
 	switch {
-	case req.MemberID == "" && (req.Version >= 1 || req.MemberEpoch > group.JoinEpoch || req.MemberEpoch == group.LeaveForGood):
+	case req.MemberID == "" && (req.Version >= 1 || req.MemberEpoch > group.JoinEpoch || req.MemberEpoch == group.LeaveEpoch):
 		return moldau.InvalidRequest, "the member id is empty"
 	case req.Group == "":
 		return moldau.InvalidRequest, "the group id is empty"
@@ -82,9 +84,9 @@ func checkBeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignors []string) (mol
 		return moldau.InvalidRequest, "the instance id is empty; leave it out for a dynamic member"
 	case empty(req.RackID):
 		return moldau.InvalidRequest, "the rack id is empty; leave it out where there is none"
-	case req.MemberEpoch == group.LeaveForAWhile && req.InstanceID == nil:
+	case req.MemberEpoch == group.StaticLeaveEpoch && req.InstanceID == nil:
 		return moldau.InvalidRequest, "only a static member leaves for a while: the instance id is missing"
-	case req.MemberEpoch < group.LeaveForAWhile:
+	case req.MemberEpoch < group.StaticLeaveEpoch:
 		return moldau.InvalidRequest, "the member epoch is invalid"
 	case req.MemberEpoch == group.JoinEpoch && req.RebalanceTimeoutMillis == -1:
 		return moldau.InvalidRequest, "a member that joins says its rebalance time-out"

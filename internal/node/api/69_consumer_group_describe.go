@@ -23,44 +23,44 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
 	resp.Groups = make([]kmsg.ConsumerGroupDescribeResponseGroup, len(req.Groups))
 	caller := *c // what is asked of the authorizer after the handler has returned
-	operations := int32(noOperations)
+	operations := int32(operationsOmitted)
 	if req.IncludeAuthorizedOperations {
 		operations = access.Operations(access.Group)
 	}
-	return inquire(len(req.Groups), func(i int, done func()) func() {
+	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
-		refuse := func(code moldau.Code) {
+		reject := func(code moldau.Code) {
 			*out = kmsg.NewConsumerGroupDescribeResponseGroup()
 			out.Group, out.ErrorCode = req.Groups[i], int16(code)
 		}
-		code := b.groupAccess(c, access.Describe, req.Groups[i])
+		code := b.authorizeGroup(c, access.Describe, req.Groups[i])
 		switch {
-		case !b.Config.Broker.Groups.Consumers.Served:
+		case !b.Config.Broker.Groups.Consumers.Enabled:
 			code = moldau.UnsupportedVersion
 		case code == moldau.None && req.Groups[i] == "":
 			code = moldau.InvalidGroupID
 		}
 		if code != moldau.None {
-			refuse(code)
+			reject(code)
 			done()
 			return nil
 		}
-		return askGroup(b, req.Groups[i], func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			return g.DescribeConsumers(now, to, req.Groups[i])
+		return submitGroupCommand(b, req.Groups[i], func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+			return g.DescribeConsumerGroup(now, to, req.Groups[i])
 		}, func(r kmsg.ConsumerGroupDescribeResponseGroup, code moldau.Code) {
 			if *out = r; code != moldau.None {
-				refuse(code)
+				reject(code)
 			} else if out.ErrorCode == 0 {
 				out.AuthorizedOperations = operations
-				b.hideTopics(&caller, out)
+				b.redactUnauthorizedGroup(&caller, out)
 			}
 			done()
 		})
 	}).respond(c, func() kmsg.Response { return resp })
 }
 
-// hideTopics tells nothing of the members of a group where the caller may not be told of all their topics.
-func (b *Broker) hideTopics(c *server.Call, g *kmsg.ConsumerGroupDescribeResponseGroup) {
+// redactUnauthorizedGroup tells nothing of the members of a group where the caller may not be told of all their topics.
+func (b *Broker) redactUnauthorizedGroup(c *server.Call, g *kmsg.ConsumerGroupDescribeResponseGroup) {
 	for _, m := range g.Members {
 		for _, topics := range [][]kmsg.AssignmentTopicPartition{m.Assignment.TopicPartitions, m.TargetAssignment.TopicPartitions} {
 			for _, t := range topics {

@@ -23,13 +23,13 @@ func describeTopicPartitions(b *Broker, c *server.Call, req *kmsg.DescribeTopicP
 	im := b.Metadata.Image()
 	from, first := "", int32(0)
 	if req.Cursor != nil {
-		if !isCursor(req) {
-			return refusePage(req)
+		if !hasValidCursor(req) {
+			return invalidCursorResponse(req)
 		}
 		from, first = req.Cursor.Topic, req.Cursor.Partition
 	}
 	page := topicPage{b: b, c: c, im: im, resp: resp}
-	page.left = min(max(int(req.ResponsePartitionLimit), 1), b.Config.PartitionsPerResponse)
+	page.remaining = min(max(int(req.ResponsePartitionLimit), 1), b.Config.PartitionsPerResponse)
 	for name := range b.pagedTopics(c, im, req, from) {
 		start := int32(0)
 		if name == from {
@@ -42,18 +42,18 @@ func describeTopicPartitions(b *Broker, c *server.Call, req *kmsg.DescribeTopicP
 	return resp
 }
 
-// isCursor reports whether the cursor is one that an answer to this request can have given: on one of its topics, where it
+// hasValidCursor reports whether the cursor is one that an answer to this request can have given: on one of its topics, where it
 // names any.
-func isCursor(req *kmsg.DescribeTopicPartitionsRequest) bool {
+func hasValidCursor(req *kmsg.DescribeTopicPartitionsRequest) bool {
 	return req.Cursor.Partition >= 0 && (len(req.Topics) == 0 ||
 		slices.ContainsFunc(req.Topics, func(t kmsg.DescribeTopicPartitionsRequestTopic) bool { return t.Topic == req.Cursor.Topic }))
 }
 
-func refusePage(req *kmsg.DescribeTopicPartitionsRequest) *kmsg.DescribeTopicPartitionsResponse {
+func invalidCursorResponse(req *kmsg.DescribeTopicPartitionsRequest) *kmsg.DescribeTopicPartitionsResponse {
 	resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
 	for _, t := range req.Topics {
 		out := kmsg.NewDescribeTopicPartitionsResponseTopic()
-		out.Topic, out.ErrorCode, out.AuthorizedOperations = &t.Topic, int16(moldau.InvalidRequest), noOperations
+		out.Topic, out.ErrorCode, out.AuthorizedOperations = &t.Topic, int16(moldau.InvalidRequest), operationsOmitted
 		resp.Topics = append(resp.Topics, out)
 	}
 	return resp
@@ -81,17 +81,17 @@ func (b *Broker) pagedTopics(c *server.Call, im *metadata.Image, req *kmsg.Descr
 
 // topicPage fills one response.
 type topicPage struct {
-	b    *Broker
-	c    *server.Call
-	im   *metadata.Image
-	resp *kmsg.DescribeTopicPartitionsResponse
-	left int
+	b         *Broker
+	c         *server.Call
+	im        *metadata.Image
+	resp      *kmsg.DescribeTopicPartitionsResponse
+	remaining int
 }
 
 // add adds a topic from one of its partitions on; it reports false once the page is full and the cursor is set.
 func (p *topicPage) add(name string, start int32) bool {
-	if p.left == 0 {
-		p.cursor(name, start)
+	if p.remaining == 0 {
+		p.setCursor(name, start)
 		return false
 	}
 	topic := p.im.Topic(name)
@@ -101,21 +101,21 @@ func (p *topicPage) add(name string, start int32) bool {
 	out.AuthorizedOperations = access.Operations(access.Topic)
 	switch {
 	case !p.b.allowedTopic(p.c, access.Describe, name):
-		out.ErrorCode, out.AuthorizedOperations = int16(moldau.TopicAuthorizationFailed), noOperations
+		out.ErrorCode, out.AuthorizedOperations = int16(moldau.TopicAuthorizationFailed), operationsOmitted
 	case topic == nil && moldau.CheckTopicName(name) != nil:
 		out.ErrorCode = int16(moldau.InvalidTopicException)
 	case topic == nil:
 		out.ErrorCode = int16(moldau.UnknownTopicOrPartition)
 	default:
 		out.TopicID = topic.ID
-		end := min(int(start)+p.left, len(topic.Partitions))
+		end := min(int(start)+p.remaining, len(topic.Partitions))
 		for i := int(start); i < end; i++ {
 			out.Partitions = append(out.Partitions, p.describe(int32(i), topic.Partitions[i]))
 		}
-		p.left -= len(out.Partitions)
+		p.remaining -= len(out.Partitions)
 		p.resp.Topics = append(p.resp.Topics, out)
 		if end < len(topic.Partitions) {
-			p.cursor(name, int32(end))
+			p.setCursor(name, int32(end))
 			return false
 		}
 		return true
@@ -124,7 +124,7 @@ func (p *topicPage) add(name string, start int32) bool {
 	return true
 }
 
-func (p *topicPage) cursor(topic string, partition int32) {
+func (p *topicPage) setCursor(topic string, partition int32) {
 	next := kmsg.NewDescribeTopicPartitionsResponseNextCursor()
 	next.Topic, next.Partition = topic, partition
 	p.resp.NextCursor = &next
@@ -133,8 +133,8 @@ func (p *topicPage) cursor(topic string, partition int32) {
 func (p *topicPage) describe(index int32, state *metadata.Partition) kmsg.DescribeTopicPartitionsResponseTopicPartition {
 	return kmsg.DescribeTopicPartitionsResponseTopicPartition{
 		ErrorCode: int16(leaderCode(p.im, p.c, state)), Partition: index, LeaderID: int32(state.Leader), LeaderEpoch: int32(state.LeaderEpoch),
-		Replicas: ids(state.Replicas), ISR: ids(state.ISR), EligibleLeaderReplicas: ids(state.Exceptional().ELR),
-		LastKnownELR: ids(state.Exceptional().LastKnownELR), OfflineReplicas: offline(p.im, state),
+		Replicas: toInt32s(state.Replicas), ISR: toInt32s(state.ISR), EligibleLeaderReplicas: toInt32s(state.ReassignmentAndELR().ELR),
+		LastKnownELR: toInt32s(state.ReassignmentAndELR().LastKnownELR), OfflineReplicas: offlineReplicas(p.im, state),
 	}
 }
 

@@ -10,11 +10,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// needs is what each route must ask the authorizer for, from the table in section 7.3 of the contract. A route without a
+// requiredPermissions is what each route must ask the authorizer for, from the table in section 7.3 of the contract. A route without a
 // row fails the test.
-var needs = map[wire.Key]struct {
+var requiredPermissions = map[wire.Key]struct {
 	request func() kmsg.Request
-	asks    []access.Action
+	actions []access.Action
 }{
 	wire.Produce: {func() kmsg.Request { return produceRequest("t", 0, 1, []byte("x")) }, topicAction(access.Write)},
 	wire.Fetch: {func() kmsg.Request {
@@ -231,32 +231,32 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 	h.auth.deny = func(access.Action) bool { return true }
 	before := h.Image()
 	for _, r := range Routes() {
-		need, ok := needs[r.Key]
+		need, ok := requiredPermissions[r.Key]
 		if !ok {
 			t.Errorf("%s has no row in the table of rights", r.Key)
 			continue
 		}
 		for _, version := range []int16{r.ServedFrom, min(r.Advertised.Max, 12)} {
-			need := need
+			required := need
 			if r.Key == wire.AddPartitionsToTxn && version >= 4 { // these are for brokers
-				need.asks = clusterAction(access.ClusterAction)
+				required.actions = clusterAction(access.ClusterAction)
 			}
-			h.auth.take()
-			req := need.request()
+			h.auth.drain()
+			req := required.request()
 			req.SetVersion(version)
 			body, err := h.start(req).Await(t.Context().Done())
 			if err != nil || body == nil {
 				t.Errorf("%s v%d: no response: %v", r.Key, version, err)
 			}
-			asked := h.auth.take()
-			for _, want := range need.asks {
+			checked := h.auth.drain()
+			for _, want := range required.actions {
 				want.Principal, want.Host, want.Listener = "User:ANONYMOUS", "127.0.0.1", "PLAINTEXT"
-				if !slices.Contains(asked, want) {
-					t.Errorf("%s v%d did not ask for %+v, but for %+v", r.Key, version, want, asked)
+				if !slices.Contains(checked, want) {
+					t.Errorf("%s v%d did not ask for %+v, but for %+v", r.Key, version, want, checked)
 				}
 			}
-			if len(need.asks) == 0 && len(asked) > 0 {
-				t.Errorf("%s v%d needs no right and asked for %+v", r.Key, version, asked)
+			if len(required.actions) == 0 && len(checked) > 0 {
+				t.Errorf("%s v%d needs no right and asked for %+v", r.Key, version, checked)
 			}
 		}
 	}
@@ -268,9 +268,9 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 	}
 }
 
-// TestRoutesAreThoseOfKafka checks that each route advertises the versions of Apache Kafka and,
+// TestRoutesMatchKafka checks that each route advertises the versions of Apache Kafka and,
 // except for Fetch, the older ones that Kafka 4.0 removed.
-func TestRoutesAreThoseOfKafka(t *testing.T) {
+func TestRoutesMatchKafka(t *testing.T) {
 	last := wire.Key(-1)
 	for _, r := range Routes() {
 		if r.Key <= last {

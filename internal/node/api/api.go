@@ -92,14 +92,14 @@ type Options struct {
 // Broker answers requests. It is a server.Router.
 type Broker struct {
 	Options
-	routes    []Route
-	byKey     [keyEnd]*Route
-	served    [keyEnd]server.Route
-	sessions  *sessions
-	producers producerIDs
-	asked     asked
-	markers   *markerGate
-	hanging   atomic.Int64 // see HangingAborted
+	routes         []Route
+	byKey          [keyEnd]*Route
+	serverRoutes   [keyEnd]server.Route
+	sessions       *fetchSessionCache
+	producers      producerIDPool
+	shareWarnings  shareGroupWarnings
+	markers        *markerBarrier
+	hangingAborted atomic.Int64 // see HangingAborted
 
 	regexes     *regexLanes
 	resolutions *regexResolutions
@@ -107,10 +107,10 @@ type Broker struct {
 
 // New returns a Broker.
 func New(opt Options) *Broker {
-	b := &Broker{Options: opt, markers: newMarkerGate()}
+	b := &Broker{Options: opt, markers: newMarkerBarrier()}
 	b.regexes, b.resolutions = newRegexLanes(opt.Env.Clock), newRegexResolutions()
-	b.sessions = newSessions(opt.Config.FetchSessions)
-	b.bind(routes[:])
+	b.sessions = newFetchSessionCache(opt.Config.FetchSessions)
+	b.bindRoutes(routes[:])
 	return b
 }
 
@@ -132,17 +132,17 @@ func (b *Broker) allowedTopic(c *server.Call, op access.Operation, topic string)
 // handler is a handler of a route.
 type handler func(*Broker, *server.Call) server.Pending
 
-// typed decodes the request for a handler that answers it at once.
-func typed[Q kmsg.Request](h func(*Broker, *server.Call, Q) kmsg.Response) handler {
-	return deferred(func(b *Broker, c *server.Call, req Q) server.Pending { return answer(h(b, c, req), c.Version) })
+// syncHandler decodes the request for a handler that answers it at once.
+func syncHandler[Q kmsg.Request](h func(*Broker, *server.Call, Q) kmsg.Response) handler {
+	return asyncHandler(func(b *Broker, c *server.Call, req Q) server.Pending { return respondNow(h(b, c, req), c.Version) })
 }
 
-// deferred decodes the request for a handler that may answer later.
-func deferred[Q kmsg.Request](h func(*Broker, *server.Call, Q) server.Pending) handler {
+// asyncHandler decodes the request for a handler that may answer later.
+func asyncHandler[Q kmsg.Request](h func(*Broker, *server.Call, Q) server.Pending) handler {
 	return func(b *Broker, c *server.Call) server.Pending {
 		req, err := wire.Decode(c.Key, c.Version, c.Body, decodeBudget(len(c.Body)))
 		if err != nil {
-			return server.HangUp(fmt.Errorf("malformed %s request, version %d: %w", c.Key, c.Version, err))
+			return server.CloseConnection(fmt.Errorf("malformed %s request, version %d: %w", c.Key, c.Version, err))
 		}
 		return h(b, c, req.(Q))
 	}
@@ -153,53 +153,53 @@ func deferred[Q kmsg.Request](h func(*Broker, *server.Call, Q) server.Pending) h
 // a list in any request of up to 100 KiB.
 func decodeBudget(n int) int64 { return 8<<20 + 16*int64(n) }
 
-// answer is a response that is complete.
-func answer(resp kmsg.Response, version int16) server.Pending {
+// respondNow is a response that is complete.
+func respondNow(resp kmsg.Response, version int16) server.Pending {
 	resp.SetVersion(version)
-	return server.Now(func(r *server.Reply) { encode(r, resp) })
+	return server.Now(func(r *server.Reply) { encodeResponse(r, resp) })
 }
 
-// encode writes a response and counts the codes that it tells.
-func encode(r *server.Reply, resp kmsg.Response) {
+// encodeResponse writes a response and counts the codes that it tells.
+func encodeResponse(r *server.Reply, resp kmsg.Response) {
 	r.Buf = resp.AppendTo(r.Buf)
-	eachCode(resp, r.Outcome)
+	forEachErrorCode(resp, r.Outcome)
 }
 
-// refuseAll makes every success that a response of a change tells a refusal, since the change has not been made. A response that
+// markResponseFailed makes every success that a response of a change tells a refusal, since the change has not been made. A response that
 // only looks, and would have made something on the way, stays as it is.
-func refuseAll(resp kmsg.Response, why error) {
+func markResponseFailed(resp kmsg.Response, cause error) {
 	switch resp.(type) {
-	case *lateMetadata, *kmsg.FindCoordinatorResponse:
+	case *lazyMetadataResponse, *kmsg.FindCoordinatorResponse:
 	default:
-		refuseEach(reflect.ValueOf(resp).Elem(), why.Error())
+		markStructFailed(reflect.ValueOf(resp).Elem(), cause.Error())
 	}
 }
 
-func refuseEach(v reflect.Value, why string) {
+func markStructFailed(v reflect.Value, reason string) {
 	code, message := v.FieldByName("ErrorCode"), v.FieldByName("ErrorMessage")
 	if code.IsValid() && code.Int() == 0 {
 		code.SetInt(int64(moldau.KafkaStorageError))
 		if message.IsValid() {
-			message.Set(reflect.ValueOf(&why))
+			message.Set(reflect.ValueOf(&reason))
 		}
 	}
 	for i := range v.NumField() {
 		if f := v.Field(i); f.Kind() == reflect.Slice && f.Type().Elem().Kind() == reflect.Struct {
 			for j := range f.Len() {
-				refuseEach(f.Index(j), why)
+				markStructFailed(f.Index(j), reason)
 			}
 		}
 	}
 }
 
-// change has the controller run a command and answers with its response once that is committed.
-func change[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record)) server.Pending {
-	return changeThen(b, c, command, nil)
+// changeMetadata has the controller run a command and answers with its response once that is committed.
+func changeMetadata[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record)) server.Pending {
+	return changeMetadataThen(b, c, command, nil)
 }
 
-// changeThen is change with something to wait for after the commit; then gets the response, and a channel that is closed
+// changeMetadataThen is change with something to wait for after the commit; then gets the response, and a channel that is closed
 // where nobody waits for it any more.
-func changeThen[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record), then func(R, <-chan struct{})) server.Pending {
+func changeMetadataThen[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record), afterCommit func(R, <-chan struct{})) server.Pending {
 	var resp R
 	var failure error
 	version := c.Version
@@ -214,7 +214,7 @@ func changeThen[R kmsg.Response](b *Broker, c *server.Call, command func(head *m
 	write := func(r *server.Reply) {
 		if errors.Is(failure, quorum.ErrNoSpace) && !errors.Is(failure, quorum.ErrUnknownOutcome) {
 			resp, _ = command(b.Metadata.Image()) // what it would have been
-			refuseAll(resp, failure)
+			markResponseFailed(resp, failure)
 			failure = nil
 		}
 		if failure != nil {
@@ -222,9 +222,9 @@ func changeThen[R kmsg.Response](b *Broker, c *server.Call, command func(head *m
 			return
 		}
 		resp.SetVersion(version)
-		encode(r, resp)
+		encodeResponse(r, resp)
 	}
-	if then == nil {
+	if afterCommit == nil {
 		return server.Later(ready, write, nil)
 	}
 	return server.Poll(func(closed <-chan struct{}) {
@@ -234,13 +234,13 @@ func changeThen[R kmsg.Response](b *Broker, c *server.Call, command func(head *m
 			return
 		}
 		if failure == nil {
-			then(resp, closed)
+			afterCommit(resp, closed)
 		}
 	}, write, nil)
 }
 
-// changeNow is change for a caller that needs the outcome before it goes on; it waits for the commit.
-func (b *Broker) changeNow(closed <-chan struct{}, command func(head *metadata.Image) []schema.Record) error {
+// changeMetadataSync is change for a caller that needs the outcome before it goes on; it waits for the commit.
+func (b *Broker) changeMetadataSync(closed <-chan struct{}, command func(head *metadata.Image) []schema.Record) error {
 	done := make(chan error, 1)
 	b.Metadata.Change(command, func(err error) { done <- err })
 	select {
@@ -251,9 +251,9 @@ func (b *Broker) changeNow(closed <-chan struct{}, command func(head *metadata.I
 	}
 }
 
-// awaitOpen waits until the logs of topics that were just made are open, so that who is told of a topic can use it. It
+// awaitLogsLoaded waits until the logs of topics that were just made are open, so that who is told of a topic can use it. It
 // gives up at the deadline: requests for the partitions wait for themselves then.
-func (b *Broker) awaitOpen(topics []string, deadline time.Time, closed <-chan struct{}) {
+func (b *Broker) awaitLogsLoaded(topics []string, deadline time.Time, closed <-chan struct{}) {
 	im := b.Metadata.Image()
 	timer := b.Env.Clock.NewTimer(deadline.Sub(b.Env.Clock.Now()))
 	defer timer.Stop()
@@ -268,7 +268,7 @@ func (b *Broker) awaitOpen(topics []string, deadline time.Time, closed <-chan st
 				continue
 			}
 			select {
-			case <-p.Settled():
+			case <-p.Loaded():
 			case <-timer.C():
 				return
 			case <-closed:
@@ -278,11 +278,11 @@ func (b *Broker) awaitOpen(topics []string, deadline time.Time, closed <-chan st
 	}
 }
 
-// openWait bounds how long the answer to a change waits for the logs that it made necessary.
-const openWait = 10 * time.Second
+// maxNewLogWait bounds how long the answer to a change waits for the logs that it made necessary.
+const maxNewLogWait = 10 * time.Second
 
-// command is what the controller's functions need to know of this broker.
-func (b *Broker) command() controller.Env {
+// controllerEnv is what the controller's functions need to know of this broker.
+func (b *Broker) controllerEnv() controller.Env {
 	var seed [8]byte
 	b.Env.Rand(seed[:])
 	return controller.Env{
@@ -291,9 +291,9 @@ func (b *Broker) command() controller.Env {
 	}
 }
 
-// lookup finds the partition that a request names in im: the replica on this broker, or why there is none. The topic
+// leaderPartition finds the partition that a request names in im: the replica on this broker, or why there is none. The topic
 // may be nil.
-func (b *Broker) lookup(topic *metadata.Topic, index int32) (*partition.Partition, moldau.Code) {
+func (b *Broker) leaderPartition(topic *metadata.Topic, index int32) (*partition.Partition, moldau.Code) {
 	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
 		return nil, moldau.UnknownTopicOrPartition
 	}
@@ -304,32 +304,32 @@ func (b *Broker) lookup(topic *metadata.Topic, index int32) (*partition.Partitio
 	return p, moldau.None
 }
 
-// settled waits until the partition's log was opened, at most until the deadline, and reports whether it was.
-func (b *Broker) settled(c *server.Call, p *partition.Partition, deadline time.Time) bool {
-	return !p.Loading() || b.closes(c, p.Settled(), deadline)
+// awaitLoaded waits until the partition's log was opened, at most until the deadline, and reports whether it was.
+func (b *Broker) awaitLoaded(c *server.Call, p *partition.Partition, deadline time.Time) bool {
+	return !p.Loading() || b.awaitSignal(c, p.Loaded(), deadline)
 }
 
-// closes waits until the channel is closed, at most until the deadline, and reports whether it was.
-func (b *Broker) closes(c *server.Call, what <-chan struct{}, deadline time.Time) bool {
+// awaitSignal waits until the channel is closed, at most until the deadline, and reports whether it was.
+func (b *Broker) awaitSignal(c *server.Call, signal <-chan struct{}, deadline time.Time) bool {
 	select {
-	case <-what:
+	case <-signal:
 		return true
 	default:
 	}
 	t := b.Env.Clock.NewTimer(deadline.Sub(b.Env.Clock.Now()))
 	defer t.Stop()
 	select {
-	case <-what:
+	case <-signal:
 		return true
 	case <-t.C():
 		return false
-	case <-c.Waits():
+	case <-c.PrepareToBlock():
 		return false
 	}
 }
 
-// text is a message for a nullable field.
-func text(format string, args ...any) *string {
+// messagef is a message for a nullable field.
+func messagef(format string, args ...any) *string {
 	s := fmt.Sprintf(format, args...)
 	return &s
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// configAccess is the code with which an operation on a resource's configuration is refused, or None (7.3).
-func (b *Broker) configAccess(c *server.Call, op access.Operation, t schema.ResourceType, name string) moldau.Code {
+// authorizeConfig is the code with which an operation on a resource's configuration is refused, or None (7.3).
+func (b *Broker) authorizeConfig(c *server.Call, op access.Operation, t schema.ResourceType, name string) moldau.Code {
 	switch t {
 	case schema.TopicResource:
 		if !b.allowedTopic(c, op, name) {
@@ -28,17 +28,17 @@ func (b *Broker) configAccess(c *server.Call, op access.Operation, t schema.Reso
 	return moldau.None
 }
 
-// refuseAlter is the answer for a resource that the caller may not alter, and for the levels of loggers, which are not
+// checkAlterConfig is the answer for a resource that the caller may not alter, and for the levels of loggers, which are not
 // records; nil where the controller is to decide.
-func (b *Broker) refuseAlter(c *server.Call, t kmsg.ConfigResourceType, name string) *kmsg.AlterConfigsResponseResource {
+func (b *Broker) checkAlterConfig(c *server.Call, t kmsg.ConfigResourceType, name string) *kmsg.AlterConfigsResponseResource {
 	out := kmsg.NewAlterConfigsResponseResource()
 	out.ResourceType, out.ResourceName = t, name
-	code := b.configAccess(c, access.AlterConfigs, schema.ResourceType(t), name)
+	code := b.authorizeConfig(c, access.AlterConfigs, schema.ResourceType(t), name)
 	switch {
 	case code != moldau.None:
-		out.ErrorMessage = text("ALTER_CONFIGS is needed")
+		out.ErrorMessage = messagef("ALTER_CONFIGS is needed")
 	case schema.ResourceType(t) == schema.BrokerLoggerResource:
-		code, out.ErrorMessage = moldau.InvalidRequest, text("there are no loggers by name; set moldau.log.level and restart the broker")
+		code, out.ErrorMessage = moldau.InvalidRequest, messagef("there are no loggers by name; set moldau.log.level and restart the broker")
 	default:
 		return nil
 	}

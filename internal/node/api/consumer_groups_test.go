@@ -10,16 +10,16 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 )
 
-// beat sends a ConsumerGroupHeartbeat; change says what it has besides group, member and epoch.
-func (h *harness) beat(id, member string, epoch int32, change func(*kmsg.ConsumerGroupHeartbeatRequest)) *kmsg.ConsumerGroupHeartbeatResponse {
+// consumerHeartbeat sends a ConsumerGroupHeartbeat; change says what it has besides group, member and epoch.
+func (h *harness) consumerHeartbeat(id, member string, epoch int32, modify func(*kmsg.ConsumerGroupHeartbeatRequest)) *kmsg.ConsumerGroupHeartbeatResponse {
 	h.t.Helper()
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	req.Group, req.MemberID, req.MemberEpoch = id, member, epoch
 	if epoch == 0 {
 		req.RebalanceTimeoutMillis, req.SubscribedTopicNames, req.Topics = 10_000, []string{"t"}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 	}
-	if change != nil {
-		change(req)
+	if modify != nil {
+		modify(req)
 	}
 	return retry(h, req, 1, func(r *kmsg.ConsumerGroupHeartbeatResponse) int16 { return r.ErrorCode })
 }
@@ -29,12 +29,12 @@ func TestConsumerGroup(t *testing.T) {
 	h := newHarness(t)
 	topic := h.createTopic("t", 2)
 	h.findGroup("g")
-	joined := h.beat("g", "m", 0, nil)
+	joined := h.consumerHeartbeat("g", "m", 0, nil)
 	if joined.ErrorCode != 0 || joined.MemberEpoch != 2 || joined.Assignment == nil || len(joined.Assignment.Topics) != 1 ||
 		joined.Assignment.Topics[0].TopicID != topic || !slices.Equal(joined.Assignment.Topics[0].Partitions, []int32{0, 1}) {
 		t.Fatalf("join: %+v", joined)
 	}
-	if r := h.beat("g", "m", 2, nil); r.ErrorCode != 0 || r.Assignment != nil {
+	if r := h.consumerHeartbeat("g", "m", 2, nil); r.ErrorCode != 0 || r.Assignment != nil {
 		t.Errorf("a heartbeat that changes nothing: %+v", r)
 	}
 	if code := h.commitOffset("g", "m", 2, "t", 0, 5, 9); code != moldau.None {
@@ -56,13 +56,13 @@ func TestConsumerGroup(t *testing.T) {
 	if codes := []int16{described.Groups[1].ErrorCode, described.Groups[2].ErrorCode}; !slices.Equal(codes, []int16{int16(moldau.GroupIDNotFound), int16(moldau.InvalidGroupID)}) {
 		t.Errorf("describe what is not there: %v", codes)
 	}
-	if r := h.beat("g", "m", -1, nil); r.ErrorCode != 0 || r.MemberEpoch != -1 {
+	if r := h.consumerHeartbeat("g", "m", -1, nil); r.ErrorCode != 0 || r.MemberEpoch != -1 {
 		t.Errorf("leave: %+v", r)
 	}
 }
 
-// TestBeatRefused sends heartbeats that no group would take (G-20).
-func TestBeatRefused(t *testing.T) {
+// TestConsumerHeartbeatValidation sends heartbeats that no group would take (G-20).
+func TestConsumerHeartbeatValidation(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")
 	empty, unknown := "", "clever"
@@ -88,22 +88,22 @@ func TestBeatRefused(t *testing.T) {
 		{"bad expression", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicRegex = kmsg.StringPtr("(") }, moldau.InvalidRegularExpression},
 		{"no such group", "m", 1, nil, moldau.GroupIDNotFound},
 	} {
-		if r := h.beat("g", c.member, c.epoch, c.change); moldau.Code(r.ErrorCode) != c.want || r.ErrorMessage == nil {
+		if r := h.consumerHeartbeat("g", c.member, c.epoch, c.change); moldau.Code(r.ErrorCode) != c.want || r.ErrorMessage == nil {
 			t.Errorf("%s: %v, want %v", c.name, moldau.Code(r.ErrorCode), c.want)
 		}
 	}
 	h.auth.deny = func(a access.Action) bool { return a.Name == "t" }
-	if r := h.beat("g", "m", 0, nil); moldau.Code(r.ErrorCode) != moldau.TopicAuthorizationFailed {
+	if r := h.consumerHeartbeat("g", "m", 0, nil); moldau.Code(r.ErrorCode) != moldau.TopicAuthorizationFailed {
 		t.Errorf("a topic that may not be told of: %v", moldau.Code(r.ErrorCode))
 	}
 }
 
-// TestConsumersNotServed: a broker without the consumer protocol says so, in Kafka's word for it.
-func TestConsumersNotServed(t *testing.T) {
+// TestConsumerProtocolDisabled: a broker without the consumer protocol says so, in Kafka's word for it.
+func TestConsumerProtocolDisabled(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")
-	h.Config.Broker.Groups.Consumers.Served = false
-	if r := h.beat("g", "m", 0, nil); moldau.Code(r.ErrorCode) != moldau.UnsupportedVersion || r.ErrorMessage == nil {
+	h.Config.Broker.Groups.Consumers.Enabled = false
+	if r := h.consumerHeartbeat("g", "m", 0, nil); moldau.Code(r.ErrorCode) != moldau.UnsupportedVersion || r.ErrorMessage == nil {
 		t.Errorf("heartbeat: %v", moldau.Code(r.ErrorCode))
 	}
 	described := call[*kmsg.ConsumerGroupDescribeResponse](h, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g"}}, 1)

@@ -20,8 +20,8 @@ import (
 // GroupCoordinator runs the groups of the partitions of __consumer_offsets that this broker leads.
 type GroupCoordinator = coordinator.Coordinator[*group.Groups, group.Record]
 
-// decideGroup is what a request asks of the machine that has the group.
-type decideGroup func(*group.Groups, time.Time, rsm.Ticket) group.Output
+// groupCommand is what a request asks of the machine that has the group.
+type groupCommand func(*group.Groups, time.Time, rsm.Ticket) group.Output
 
 // coordinatorPartition is the partition of an internal topic that holds a key, where this broker coordinates it.
 func (b *Broker) coordinatorPartition(name, key string) (int32, moldau.Code) {
@@ -58,32 +58,32 @@ func coordinatorCode(err error) moldau.Code {
 	case errors.Is(err, coordinator.ErrNotCoordinator):
 		return moldau.NotCoordinator
 	}
-	var refusal *coordinator.Refusal
-	if errors.As(err, &refusal) && refusal.Code == moldau.MessageTooLarge {
+	var rejection *coordinator.AppendError
+	if errors.As(err, &rejection) && rejection.Code == moldau.MessageTooLarge {
 		return moldau.UnknownServerError // nothing that gets better when it is asked again
 	}
 	return moldau.CoordinatorNotAvailable
 }
 
-// inquiry is questions to coordinators that one response waits for.
-type inquiry struct {
-	left    atomic.Int32
+// fanOut is questions to coordinators that one response waits for.
+type fanOut struct {
+	pending atomic.Int32
 	ready   chan struct{}
 	cancels []func()
 }
 
-// inquire asks n questions. ask puts the question i, and calls done once when it is answered, on whatever goroutine; it
+// startFanOut asks n questions. ask puts the question i, and calls done once when it is answered, on whatever goroutine; it
 // returns what makes the coordinator forget it, or nil.
-func inquire(n int, ask func(i int, done func()) (cancel func())) *inquiry {
-	q := &inquiry{ready: make(chan struct{})}
-	q.left.Store(int32(n) + 1)
+func startFanOut(n int, start func(i int, done func()) (cancel func())) *fanOut {
+	q := &fanOut{ready: make(chan struct{})}
+	q.pending.Store(int32(n) + 1)
 	done := func() {
-		if q.left.Add(-1) == 0 {
+		if q.pending.Add(-1) == 0 {
 			close(q.ready)
 		}
 	}
 	for i := range n {
-		if cancel := ask(i, done); cancel != nil {
+		if cancel := start(i, done); cancel != nil {
 			q.cancels = append(q.cancels, cancel)
 		}
 	}
@@ -92,17 +92,17 @@ func inquire(n int, ask func(i int, done func()) (cancel func())) *inquiry {
 }
 
 // respond answers with what write makes when all is answered.
-func (q *inquiry) respond(c *server.Call, write func() kmsg.Response) server.Pending {
+func (q *fanOut) respond(c *server.Call, build func() kmsg.Response) server.Pending {
 	version := c.Version
 	return server.Later(q.ready, func(r *server.Reply) {
-		resp := write()
+		resp := build()
 		resp.SetVersion(version)
-		encode(r, resp)
+		encodeResponse(r, resp)
 	}, q.cancel)
 }
 
 // wait reports whether all questions were answered before closed was closed.
-func (q *inquiry) wait(closed <-chan struct{}) bool {
+func (q *fanOut) wait(closed <-chan struct{}) bool {
 	select {
 	case <-q.ready:
 		return true
@@ -112,7 +112,7 @@ func (q *inquiry) wait(closed <-chan struct{}) bool {
 	}
 }
 
-func (q *inquiry) cancel() {
+func (q *fanOut) cancel() {
 	for _, cancel := range q.cancels {
 		cancel()
 	}
@@ -125,70 +125,70 @@ func respondAfter(c *server.Call, work func(closed <-chan struct{}) kmsg.Respons
 	var resp kmsg.Response
 	return server.Poll(func(closed <-chan struct{}) { resp = work(closed) }, func(r *server.Reply) {
 		resp.SetVersion(version)
-		encode(r, resp)
+		encodeResponse(r, resp)
 	}, nil)
 }
 
-// askGroup has the coordinator of a group decide. told gets the response, or the code that says why there is none.
-func askGroup[T any](b *Broker, id string, decide decideGroup, told func(T, moldau.Code)) (cancel func()) {
+// submitGroupCommand has the coordinator of a group decide. told gets the response, or the code that says why there is none.
+func submitGroupCommand[T any](b *Broker, id string, decide groupCommand, done func(T, moldau.Code)) (cancel func()) {
 	var none T
 	index, code := b.coordinatorPartition(moldau.OffsetsTopic, id)
 	if code != moldau.None {
-		told(none, code)
+		done(none, code)
 		return nil
 	}
-	return b.askPartition(index, decide, func(response any, err error) {
+	return b.submitToGroupPartition(index, decide, func(response any, err error) {
 		if err != nil {
-			told(none, coordinatorCode(err))
+			done(none, coordinatorCode(err))
 			return
 		}
-		told(response.(T), moldau.None)
+		done(response.(T), moldau.None)
 	})
 }
 
-func (b *Broker) askPartition(index int32, decide decideGroup, done func(any, error)) (cancel func()) {
+func (b *Broker) submitToGroupPartition(index int32, decide groupCommand, done func(any, error)) (cancel func()) {
 	im := b.Metadata.Image()
 	return b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
-		Decide: func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			g.See(now, im)
+		Execute: func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+			g.OnMetadataUpdate(now, im)
 			return decide(g, now, to)
 		},
 		Done: done,
 	})
 }
 
-// groupRequest answers a request that concerns one group: refuse makes a response of a code.
-func groupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, refuse func(moldau.Code) T, decide decideGroup) server.Pending {
-	code := b.groupAccess(c, access.Read, id)
+// handleGroupRequest answers a request that concerns one group: refuse makes a response of a code.
+func handleGroupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, reject func(moldau.Code) T, decide groupCommand) server.Pending {
+	code := b.authorizeGroup(c, access.Read, id)
 	if code == moldau.None && id == "" {
 		code = moldau.InvalidGroupID
 	}
 	if code != moldau.None {
-		return answer(refuse(code), c.Version)
+		return respondNow(reject(code), c.Version)
 	}
-	return askForGroup(b, c, id, refuse, decide)
+	return respondFromGroup(b, c, id, reject, decide)
 }
 
-// askForGroup is groupRequest for a request that was looked at.
-func askForGroup[T kmsg.Response](b *Broker, c *server.Call, id string, refuse func(moldau.Code) T, decide decideGroup) server.Pending {
-	q, response := inquireGroup(b, id, refuse, decide)
+// respondFromGroup is handleGroupRequest for a request that was looked at.
+func respondFromGroup[T kmsg.Response](b *Broker, c *server.Call, id string, reject func(moldau.Code) T, decide groupCommand) server.Pending {
+	q, response := startGroupCommand(b, id, reject, decide)
 	return q.respond(c, response)
 }
 
-// inquireGroup sends a command to a group's coordinator. response is valid once q is answered.
-func inquireGroup[T kmsg.Response](b *Broker, id string, refuse func(moldau.Code) T, decide decideGroup) (q *inquiry, response func() kmsg.Response) {
+// startGroupCommand sends a command to a group's coordinator. response is valid once q is answered.
+func startGroupCommand[T kmsg.Response](b *Broker, id string, reject func(moldau.Code) T, decide groupCommand) (q *fanOut, response func() kmsg.Response) {
 	var resp T
-	return inquire(1, func(_ int, done func()) func() {
-		return askGroup(b, id, decide, func(r T, code moldau.Code) {
+	return startFanOut(1, func(_ int, done func()) func() {
+		return submitGroupCommand(b, id, decide, func(r T, code moldau.Code) {
 			if resp = r; code != moldau.None {
-				resp = refuse(code)
+				resp = reject(code)
 			}
 			done()
 		})
 	}), func() kmsg.Response { return resp }
 }
 
-func (b *Broker) groupAccess(c *server.Call, op access.Operation, id string) moldau.Code {
+func (b *Broker) authorizeGroup(c *server.Call, op access.Operation, id string) moldau.Code {
 	if !b.allowed(c, op, access.Group, id) {
 		return moldau.GroupAuthorizationFailed
 	}

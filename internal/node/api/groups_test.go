@@ -45,8 +45,8 @@ func (h *harness) join(id, member string, version int16) *kmsg.JoinGroupResponse
 	return retry(h, req, version, func(r *kmsg.JoinGroupResponse) int16 { return r.ErrorCode })
 }
 
-// member joins a group alone and takes its assignment.
-func (h *harness) member(id string) (member string, generation int32) {
+// joinAndSync joins a group alone and takes its assignment.
+func (h *harness) joinAndSync(id string) (member string, generation int32) {
 	h.t.Helper()
 	first := h.join(id, "", 9)
 	if moldau.Code(first.ErrorCode) != moldau.MemberIDRequired {
@@ -84,12 +84,12 @@ func (h *harness) commitOffset(id, member string, generation int32, topic string
 	return moldau.Code(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
-// TestGroupLives goes through the life of a group of one member: G-1, G-5, G-8, G-9.
-func TestGroupLives(t *testing.T) {
+// TestClassicGroupLifecycle goes through the life of a group of one member: G-1, G-5, G-8, G-9.
+func TestClassicGroupLifecycle(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 2)
 	h.findGroup("g")
-	member, generation := h.member("g")
+	member, generation := h.joinAndSync("g")
 
 	beat := kmsg.NewPtrHeartbeatRequest()
 	beat.Group, beat.MemberID, beat.Generation = "g", member, generation
@@ -113,11 +113,11 @@ func TestGroupLives(t *testing.T) {
 
 	describe := kmsg.NewPtrDescribeGroupsRequest()
 	describe.Groups, describe.IncludeAuthorizedOperations = []string{"g", "none"}, true
-	told := call[*kmsg.DescribeGroupsResponse](h, describe, 6)
-	if g := told.Groups[0]; g.State != "Stable" || g.Members[0].ClientHost != "/127.0.0.1" || g.AuthorizedOperations == noOperations {
+	described := call[*kmsg.DescribeGroupsResponse](h, describe, 6)
+	if g := described.Groups[0]; g.State != "Stable" || g.Members[0].ClientHost != "/127.0.0.1" || g.AuthorizedOperations == operationsOmitted {
 		t.Errorf("described as %+v", g)
 	}
-	if g := told.Groups[1]; moldau.Code(g.ErrorCode) != moldau.GroupIDNotFound {
+	if g := described.Groups[1]; moldau.Code(g.ErrorCode) != moldau.GroupIDNotFound {
 		t.Errorf("a group that is not there is described as %+v", g)
 	}
 
@@ -141,8 +141,8 @@ func TestGroupLives(t *testing.T) {
 	}
 }
 
-// TestOffsetsAreFetched in every version: one group or several, named partitions or all, by name or by id.
-func TestOffsetsAreFetched(t *testing.T) {
+// TestOffsetFetchAllVersions in every version: one group or several, named partitions or all, by name or by id.
+func TestOffsetFetchAllVersions(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 2)
 	h.findGroup("g")
@@ -228,8 +228,8 @@ func TestUnknownGroups(t *testing.T) {
 	}
 }
 
-// TestOffsetsGoWithForgottenPartitions: OffsetDelete forgets what it names.
-func TestOffsetsGoWithForgottenPartitions(t *testing.T) {
+// TestOffsetDelete: OffsetDelete forgets what it names.
+func TestOffsetDelete(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 2)
 	h.findGroup("g")
@@ -272,8 +272,8 @@ func TestMisplacedGroups(t *testing.T) {
 		t.Fatal(code)
 	}
 	written := make(chan error, 1)
-	h.askPartition(1-partitionOf("g", 2), func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.CommitOffsets(now, to, &group.Commit{Group: "g", Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{At: moldau.TopicPartition{Topic: "t"}, Next: 3}}})
+	h.submitToGroupPartition(1-partitionOf("g", 2), func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+		return g.CommitOffsets(now, to, &group.Commit{Group: "g", Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Partition: moldau.TopicPartition{Topic: "t"}, Next: 3}}})
 	}, func(_ any, err error) { written <- err })
 	if err := <-written; err != nil {
 		t.Fatal(err)
@@ -289,11 +289,11 @@ func TestMisplacedGroups(t *testing.T) {
 	}
 }
 
-// TestTextsFitIntoRecords checks that no string reaches a coordinator that its records cannot hold.
+// TestRequestStringsFitIntoRecords checks that no string reaches a coordinator that its records cannot hold.
 // A truncated string would prevent the coordinator from loading its partition again.
-func TestTextsFitIntoRecords(t *testing.T) {
-	h := newTransactional(t).harness
-	longest := strings.Repeat("x", group.TextMax)
+func TestRequestStringsFitIntoRecords(t *testing.T) {
+	h := newTransactionalClient(t).harness
+	longest := strings.Repeat("x", group.StringBytesMax)
 	tooLong := longest + "x"
 	for _, req := range []kmsg.Request{
 		&kmsg.OffsetCommitRequest{Version: 9, Group: tooLong},
@@ -320,8 +320,8 @@ func TestTextsFitIntoRecords(t *testing.T) {
 	}
 }
 
-// TestRecordsOfGroupsStay: nobody deletes what a coordinator needs to be loaded.
-func TestRecordsOfGroupsStay(t *testing.T) {
+// TestDeleteRecordsRejectsOffsetsTopic: nobody deletes what a coordinator needs to be loaded.
+func TestDeleteRecordsRejectsOffsetsTopic(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")
 	req := kmsg.NewPtrDeleteRecordsRequest()

@@ -14,81 +14,81 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// newUnverified is a client of a broker that lets one of version 1 write what no coordinator knows of.
-func newUnverified(t *testing.T) *transactionalClient {
+// newUnverifiedClient is a client of a broker that lets one of version 1 write what no coordinator knows of.
+func newUnverifiedClient(t *testing.T) *transactionalClient {
 	x := &transactionalClient{harness: newHarness(t), Producer: rsm.NoProducer()}
 	x.runFlusher()
 	usual := x.settings
 	x.settings = func(topic string) *partition.Settings {
 		s := usual(topic)
-		s.Unverified = true
+		s.SkipTxnVerification = true
 		return s
 	}
 	x.createTopic("t", 2)
-	x.find(txnCoordinator, groupCoordinator)
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
+	x.findCoordinators(txnCoordinator, groupCoordinator)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
 	return x
 }
 
-// look lets a second pass in which nobody is heard of, looks for transactions that hang, and wants that many to have been aborted so far.
-func (x *transactionalClient) look(what string, aborted int) {
+// checkAbortHanging lets a second pass in which nobody is heard of, looks for transactions that hang, and wants that many to have been aborted so far.
+func (x *transactionalClient) checkAbortHanging(step string, aborted int) {
 	x.t.Helper()
 	time.Sleep(time.Second)
 	x.AbortHanging(time.Now())
 	synctest.Wait() // the loop of the groups writes markers too
 	if n := x.HangingAborted(); n != aborted {
-		x.t.Errorf("%s: %d transactions are aborted, want %d", what, n, aborted)
+		x.t.Errorf("%s: %d transactions are aborted, want %d", step, n, aborted)
 	}
 }
 
-// TestHangingTransactionsEnd: what is open in partitions and no transactional id has is aborted, records and offsets of groups. What one has
+// TestHangingTransactionsAreAborted: what is open in partitions and no transactional id has is aborted, records and offsets of groups. What one has
 // is left alone, for however long it is silent, also while its markers are on their way.
-func TestHangingTransactionsEnd(t *testing.T) {
+func TestHangingTransactionsAreAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		x := newUnverified(t)
-		x.want("a record that hangs", x.send(0, "lost", 11), moldau.None)
-		x.want("offsets that hang", x.commit(7, 3), moldau.None)
-		x.want("a record in a transaction", x.send(1, "a", 12), moldau.None)
+		x := newUnverifiedClient(t)
+		x.expectCode("a record that hangs", x.send(0, "lost", 11), moldau.None)
+		x.expectCode("offsets that hang", x.commit(7, 3), moldau.None)
+		x.expectCode("a record in a transaction", x.send(1, "a", 12), moldau.None)
 		x.AbortHanging(time.Now().Add(-time.Second))
 		if n := x.HangingAborted(); n != 0 {
 			t.Errorf("%d transactions are aborted as soon as they have begun", n)
 		}
-		x.look("after a second", 2)
-		if values, stable := x.read(0); len(values) != 0 || stable != 2 {
+		x.checkAbortHanging("after a second", 2)
+		if values, stable := x.readCommitted(0); len(values) != 0 || stable != 2 {
 			t.Errorf("committed is %q up to %d, want nothing and all", values, stable)
 		}
-		if next, code := x.committed(true); next != -1 || code != moldau.None {
+		if next, code := x.committedOffset(true); next != -1 || code != moldau.None {
 			t.Errorf("the position is %d, %s", next, code)
 		}
 
 		var withheld *txn.Markers
 		x.withhold = func(m *txn.Markers) bool { withheld = m; return true }
-		x.want("end", x.end(true, 5), moldau.None)
-		x.look("before the markers", 2)
+		x.expectCode("end", x.endTxn(true, 5), moldau.None)
+		x.checkAbortHanging("before the markers", 2)
 		index, _ := x.coordinatorPartition(moldau.TransactionTopic, "x")
 		x.withhold = nil
 		x.WriteMarkers(index, 0, withheld)
 		synctest.Wait()
-		if values, stable := x.read(1); !slices.Equal(values, []string{"a"}) || stable != 2 {
+		if values, stable := x.readCommitted(1); !slices.Equal(values, []string{"a"}) || stable != 2 {
 			t.Errorf("committed is %q up to %d", values, stable)
 		}
-		x.want("the next transaction where one has hung", x.send(0, "b", 12), moldau.None)
-		x.want("end", x.end(true, 5), moldau.None)
+		x.expectCode("the next transaction where one has hung", x.send(0, "b", 12), moldau.None)
+		x.expectCode("end", x.endTxn(true, 5), moldau.None)
 		synctest.Wait()
-		if values, _ := x.read(0); !slices.Equal(values, []string{"b"}) {
+		if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"b"}) {
 			t.Errorf("committed is %q", values)
 		}
 	})
 }
 
-// TestWhoMayKnowOfATransactionIsAsked: one coordinator that does not answer, or has lost what it knew, keeps every transaction open.
-func TestWhoMayKnowOfATransactionIsAsked(t *testing.T) {
+// TestAbortHangingNeedsAllCoordinators: one coordinator that does not answer, or has lost what it knew, keeps every transaction open.
+func TestAbortHangingNeedsAllCoordinators(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		x := newUnverified(t)
-		x.want("a record that hangs", x.send(0, "lost", 11), moldau.None)
+		x := newUnverifiedClient(t)
+		x.expectCode("a record that hangs", x.send(0, "lost", 11), moldau.None)
 		state := x.Partitions.Get(x.Image().Topic(moldau.TransactionTopic).ID, 1)
 		x.Transactions.Resign(1)
-		x.look("a coordinator is away", 0)
+		x.checkAbortHanging("a coordinator is away", 0)
 		end := state.Log().End()
 		key, _ := rsm.Encode(txn.Record{ID: "y"})
 		b := record.NewBuilder(end)
@@ -102,58 +102,58 @@ func TestWhoMayKnowOfATransactionIsAsked(t *testing.T) {
 		}
 		x.Transactions.Lead(state)
 		synctest.Wait()
-		x.look("a record of a coordinator cannot be read", 0)
+		x.checkAbortHanging("a record of a coordinator cannot be read", 0)
 	})
 }
 
-// TestNextTransactionIsNotTakenForOneLeftOpen: a producer of version 1 ends what was open at the start, and begins the next transaction while a
+// TestAbortOrphanedSparesNextTransaction: a producer of version 1 ends what was open at the start, and begins the next transaction while a
 // coordinator is still being asked. It was not fenced, because it lost nothing.
-func TestNextTransactionIsNotTakenForOneLeftOpen(t *testing.T) {
+func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		x := newTransactional(t)
-		x.want("init", x.init(rsm.NoProducer()), moldau.None)
+		x := newTransactionalClient(t)
+		x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
 		write := func(value string) {
-			x.want("join", x.join(3, 0)[0], moldau.None)
-			x.want(value, x.send(0, value, 11), moldau.None)
+			x.expectCode("join", x.addPartitions(3, 0)[0], moldau.None)
+			x.expectCode(value, x.send(0, value, 11), moldau.None)
 		}
 		write("a")
 		var withheld *txn.Markers
 		x.withhold = func(m *txn.Markers) bool { withheld = m; return true }
-		x.want("end", x.end(true, 3), moldau.None)
+		x.expectCode("end", x.endTxn(true, 3), moldau.None)
 		synctest.Wait()
 		x.withhold = nil
 		p, self := x.Partitions.Get(x.Image().Topic("t").ID, 0), []moldau.BrokerID{1}
-		if err := p.Lead(partition.Leadership{Self: 1, Epoch: p.Epoch() + 1, Replicas: self, InSync: self}); err != nil {
+		if err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: p.Epoch() + 1, Replicas: self, InSync: self}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 
 		own, _ := x.coordinatorPartition(moldau.TransactionTopic, "x")
 		other, ownGoesOn, otherGoesOn := 1-own%2, make(chan struct{}), make(chan struct{})
-		x.occupy(other, func(*txn.Transactions, time.Time) txn.Output { <-otherGoesOn; return txn.Output{} })
-		x.occupy(own, func(s *txn.Transactions, now time.Time) txn.Output {
+		x.runOnCoordinator(other, func(*txn.Transactions, time.Time) txn.Output { <-otherGoesOn; return txn.Output{} })
+		x.runOnCoordinator(own, func(s *txn.Transactions, now time.Time) txn.Output {
 			<-ownGoesOn
-			return s.Marked(now, rsm.NoTicket, withheld, withheld.Partitions)
+			return s.OnMarkersWritten(now, rsm.NoTicket, withheld, withheld.Partitions)
 		})
-		go x.AbortLeft() // ends when both have gone on
+		go x.AbortOrphanedTransactions() // ends when both have gone on
 		synctest.Wait()
 		x.WriteMarkers(own, 0, withheld)
 		close(ownGoesOn)
 		write("b")
 		close(otherGoesOn)
 		synctest.Wait()
-		x.want("end", x.end(true, 3), moldau.None)
+		x.expectCode("end", x.endTxn(true, 3), moldau.None)
 		synctest.Wait()
-		if values, _ := x.read(0); !slices.Equal(values, []string{"a", "b"}) {
+		if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a", "b"}) {
 			t.Errorf("committed is %q", values)
 		}
 	})
 }
 
-// occupy has the loop of a partition of __transaction_state run fn.
-func (x *transactionalClient) occupy(index int32, fn func(*txn.Transactions, time.Time) txn.Output) {
+// runOnCoordinator has the loop of a partition of __transaction_state run fn.
+func (x *transactionalClient) runOnCoordinator(index int32, fn func(*txn.Transactions, time.Time) txn.Output) {
 	x.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
-		Decide: func(s *txn.Transactions, now time.Time, _ rsm.Ticket) txn.Output { return fn(s, now) },
-		Done:   func(any, error) {},
+		Execute: func(s *txn.Transactions, now time.Time, _ rsm.Ticket) txn.Output { return fn(s, now) },
+		Done:    func(any, error) {},
 	})
 }

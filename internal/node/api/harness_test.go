@@ -29,11 +29,11 @@ import (
 
 // harness is a Broker over real partitions and a metadata log that commits at once, driven without sockets.
 type harness struct {
-	refusal error // of every change
+	changeErr error // of every change
 	*Broker
 	t        testing.TB
 	dir      string
-	auth     *recorder
+	auth     *recordingAuthorizer
 	flusher  *partition.Flusher
 	codecs   record.Codecs
 	listener server.Listener
@@ -41,33 +41,33 @@ type harness struct {
 	// holdOpening keeps logs of new partitions closed, as during recovery.
 	holdOpening bool
 	// withhold keeps markers back for which it is true.
-	withhold func(*txn.Markers) bool
-	held     []func()
+	withhold      func(*txn.Markers) bool
+	deferredOpens []func()
 
 	mu    sync.Mutex
 	image *metadata.Image
 }
 
-// recorder allows what deny does not name, and remembers what it was asked.
-type recorder struct {
-	mu    sync.Mutex
-	asked []access.Action
-	deny  func(access.Action) bool
+// recordingAuthorizer allows what deny does not name, and remembers what it was asked.
+type recordingAuthorizer struct {
+	mu      sync.Mutex
+	actions []access.Action
+	deny    func(access.Action) bool
 }
 
-func (r *recorder) Allowed(a access.Action) bool {
+func (r *recordingAuthorizer) Allowed(a access.Action) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.asked = append(r.asked, a)
+	r.actions = append(r.actions, a)
 	return r.deny == nil || !r.deny(a)
 }
 
-func (r *recorder) take() []access.Action {
+func (r *recordingAuthorizer) drain() []access.Action {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	asked := r.asked
-	r.asked = nil
-	return asked
+	actions := r.actions
+	r.actions = nil
+	return actions
 }
 
 func newHarness(t testing.TB) *harness {
@@ -79,7 +79,7 @@ func newHarness(t testing.TB) *harness {
 	}
 	logger := slog.New(slog.NewTextHandler(io.Discard, nil))
 	h := &harness{
-		t: t, dir: t.TempDir(), auth: &recorder{}, flusher: partition.NewFlusher(env.Real(), logger, nil), image: metadata.Empty(),
+		t: t, dir: t.TempDir(), auth: &recordingAuthorizer{}, flusher: partition.NewFlusher(env.Real(), logger, nil), image: metadata.Empty(),
 		listener: server.Listener{Name: "PLAINTEXT", Kind: server.ForBrokers},
 	}
 	h.settings = func(string) *partition.Settings {
@@ -96,7 +96,7 @@ func newHarness(t testing.TB) *harness {
 	}
 	groups := coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
 		Name: "groups", New: func() *group.Groups { return group.New(settings, pace) }, Decode: group.Decode,
-		Within: group.Within, Marker: group.Marker,
+		InTransaction: group.InTransaction, Marker: group.NewTxnMarker,
 		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) {
 			if stale, ok := effect.(*group.StaleRegex); ok { // the journal is the broker's
 				h.ResolveRegex(stale)
@@ -106,7 +106,7 @@ func newHarness(t testing.TB) *harness {
 	transactions := coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transactions", Decode: txn.Decode,
 		New: func() *txn.Transactions {
-			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: time.Hour, Hold: 5 * time.Second})
+			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: time.Hour, MaxMarkerWait: 5 * time.Second})
 		},
 		Effect: func(index int32, epoch moldau.LeaderEpoch, effect any) {
 			if h.withhold == nil || !h.withhold(effect.(*txn.Markers)) {
@@ -135,7 +135,7 @@ func newHarness(t testing.TB) *harness {
 	}
 	h.commit(func(*metadata.Image) []schema.Record { return controller.Bootstrap() })
 	h.commit(func(head *metadata.Image) []schema.Record {
-		resp, recs := controller.RegisterBroker(head, registration, controller.Standing{}, h.command())
+		resp, recs := controller.RegisterBroker(head, registration, controller.RegistrationState{}, h.controllerEnv())
 		if resp.ErrorCode != 0 {
 			t.Fatalf("registration refused: %s", moldau.Code(resp.ErrorCode))
 		}
@@ -149,7 +149,7 @@ func newHarness(t testing.TB) *harness {
 		groups.Stop()
 		h.StopRegexResolutions()
 		for _, p := range h.Partitions.All() {
-			if log := p.Gone(); log != nil {
+			if log := p.MarkGone(); log != nil {
 				_ = log.Close()
 			}
 		}
@@ -166,13 +166,13 @@ func (h *harness) commit(decide func(*metadata.Image) []schema.Record) {
 	for _, step := range delta.Steps(1) {
 		switch s := step.(type) {
 		case metadata.BecomeLeader:
-			h.lead(s)
+			h.becomeLeader(s)
 		case metadata.Delete:
 			if s.Topic == moldau.OffsetsTopic {
 				h.Groups.Resign(s.Partition)
 			}
 			if p := h.Partitions.Remove(s.TopicID, s.Partition); p != nil {
-				if log := p.Gone(); log != nil {
+				if log := p.MarkGone(); log != nil {
 					_ = log.Close()
 				}
 			}
@@ -180,8 +180,8 @@ func (h *harness) commit(decide func(*metadata.Image) []schema.Record) {
 	}
 }
 
-// durable gives topics made from now on flush.messages=1.
-func (h *harness) durable() {
+// enableDurableMode gives topics made from now on flush.messages=1.
+func (h *harness) enableDurableMode() {
 	usual := h.settings
 	h.settings = func(topic string) *partition.Settings {
 		s := usual(topic)
@@ -190,14 +190,14 @@ func (h *harness) durable() {
 	}
 }
 
-func (h *harness) lead(s metadata.BecomeLeader) {
+func (h *harness) becomeLeader(s metadata.BecomeLeader) {
 	tp := moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}
 	p := h.Partitions.Get(s.TopicID, s.Partition)
 	if p == nil {
 		p = partition.New(tp, s.TopicID, partition.NewDirectory(h.dir), h.flusher, new(partition.TopicStats), h.settings(s.Topic))
 		h.Partitions.Add(p)
 	}
-	if err := p.Lead(partition.Leadership{Self: 1, Epoch: s.LeaderEpoch, Replicas: s.Replicas, InSync: s.ISR}); err != nil {
+	if err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: s.LeaderEpoch, Replicas: s.Replicas, InSync: s.ISR}); err != nil {
 		h.t.Error(err)
 	}
 	switch s.Topic {
@@ -218,12 +218,12 @@ func (h *harness) lead(s metadata.BecomeLeader) {
 			h.t.Error(err)
 			return
 		}
-		if err := p.Opened(log, 0); err != nil {
+		if err := p.FinishLoading(log, 0); err != nil {
 			h.t.Error(err)
 		}
 	}
 	if h.holdOpening {
-		h.held = append(h.held, open)
+		h.deferredOpens = append(h.deferredOpens, open)
 		return
 	}
 	open()
@@ -238,8 +238,8 @@ func (h *harness) Image() *metadata.Image {
 
 // Change implements Metadata.
 func (h *harness) Change(decide func(*metadata.Image) []schema.Record, done func(error)) {
-	if h.refusal != nil {
-		done(h.refusal)
+	if h.changeErr != nil {
+		done(h.changeErr)
 		return
 	}
 	h.commit(decide)

@@ -17,11 +17,11 @@ func leaderOf(im *metadata.Image, l *server.Listener, topic *metadata.Topic, ind
 	if node == nil {
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
-	at, ok := node.Endpoint(l.Name)
+	addr, ok := node.Endpoint(l.Name)
 	if !ok {
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
-	endpoint := wire.NodeEndpoint{ID: node.ID, Host: at.Host, Port: int32(at.Port)}
+	endpoint := wire.NodeEndpoint{ID: node.ID, Host: addr.Host, Port: int32(addr.Port)}
 	if node.Rack != nil {
 		endpoint.Rack = *node.Rack
 	}

@@ -20,8 +20,8 @@ func (b *Broker) WriteMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Mark
 }
 
 func (b *Broker) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
-	b.mark(coordinator.Marker{
-		Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), Bumped: m.Version >= bumping,
+	b.appendMarkers(coordinator.Marker{
+		Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), Bumped: m.Version >= transactionV2,
 	}, m.Partitions, func(codes []moldau.Code) {
 		var written []moldau.TopicPartition
 		for i, at := range m.Partitions {
@@ -32,32 +32,32 @@ func (b *Broker) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Mark
 				written = append(written, at)
 			case moldau.NotLeaderOrFollower, moldau.CoordinatorLoadInProgress, moldau.NotCoordinator: // it is on its way
 			default:
-				if m.Attempt%attemptsTold == 0 {
+				if m.Attempt%markerWarnAttempts == 0 {
 					b.Logger.Warn("the marker of a transaction is not written, and its transactional id waits for it; it is tried again and again",
 						"transactional-id", m.ID, "partition", at.String(), "code", codes[i].String())
 				}
 			}
 		}
-		b.tellMarked(index, m, written)
+		b.reportMarkersWritten(index, m, written)
 	})
 }
 
-// attemptsTold is after how many attempts the log tells of a missing marker again: about a minute.
-const attemptsTold = 60
+// markerWarnAttempts is after how many attempts the log tells of a missing marker again: about a minute.
+const markerWarnAttempts = 60
 
-// markedAgain is how long the outcome of markers waits where the machine cannot be told of it.
-const markedAgain = time.Second
+// markerReportBackoff is how long the outcome of markers waits where the machine cannot be told of it.
+const markerReportBackoff = time.Second
 
-// tellMarked tells the machine the outcome. One that is loaded again meanwhile asks for the markers itself.
-func (b *Broker) tellMarked(index int32, m *txn.Markers, written []moldau.TopicPartition) {
+// reportMarkersWritten tells the machine the outcome. One that is loaded again meanwhile asks for the markers itself.
+func (b *Broker) reportMarkersWritten(index int32, m *txn.Markers, written []moldau.TopicPartition) {
 	b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
-		Own: true,
-		Decide: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
-			return s.Marked(now, to, m, written)
+		Internal: true,
+		Execute: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
+			return s.OnMarkersWritten(now, to, m, written)
 		},
 		Done: func(_ any, err error) {
-			if errors.Is(err, coordinator.ErrNotTaken) {
-				b.Env.Clock.AfterFunc(markedAgain, func() { b.tellMarked(index, m, written) })
+			if errors.Is(err, coordinator.ErrAppendFailed) {
+				b.Env.Clock.AfterFunc(markerReportBackoff, func() { b.reportMarkersWritten(index, m, written) })
 				return
 			}
 			b.markers.leave() // not sooner: a cut that has the markers has the record that they are written
@@ -65,49 +65,49 @@ func (b *Broker) tellMarked(index int32, m *txn.Markers, written []moldau.TopicP
 	})
 }
 
-// marking is markers on their way to several partitions.
-type marking struct {
-	codes []moldau.Code
-	left  atomic.Int32
-	done  func([]moldau.Code)
+// markerWrite is markers on their way to several partitions.
+type markerWrite struct {
+	codes   []moldau.Code
+	pending atomic.Int32
+	done    func([]moldau.Code)
 }
 
-// mark writes the marker m to partitions and calls done once with the codes of all, on whatever goroutine. It does not block: a
+// appendMarkers writes the marker m to partitions and calls done once with the codes of all, on whatever goroutine. It does not block: a
 // partition that is not ready yet is NOT_LEADER_OR_FOLLOWER, and who wants the marker there comes again.
-func (b *Broker) mark(m coordinator.Marker, partitions []moldau.TopicPartition, done func([]moldau.Code)) {
-	k := &marking{codes: make([]moldau.Code, len(partitions)), done: done}
-	k.left.Store(int32(len(partitions)) + 1)
+func (b *Broker) appendMarkers(m coordinator.Marker, partitions []moldau.TopicPartition, done func([]moldau.Code)) {
+	k := &markerWrite{codes: make([]moldau.Code, len(partitions)), done: done}
+	k.pending.Store(int32(len(partitions)) + 1)
 	for i, at := range partitions {
-		b.markOne(k, i, m, at)
+		b.routeMarker(k, i, m, at)
 	}
-	k.finish()
+	k.completeOne()
 }
 
-func (k *marking) finish() {
-	if k.left.Add(-1) == 0 {
+func (k *markerWrite) completeOne() {
+	if k.pending.Add(-1) == 0 {
 		k.done(k.codes)
 	}
 }
 
 // Committed implements partition.Waiter.
-func (k *marking) Committed(index int, code moldau.Code) {
+func (k *markerWrite) Committed(index int, code moldau.Code) {
 	k.codes[index] = code
-	k.finish()
+	k.completeOne()
 }
 
-func (b *Broker) markOne(k *marking, i int, m coordinator.Marker, at moldau.TopicPartition) {
-	topic := b.Metadata.Image().Topic(at.Topic)
-	p, code := b.lookup(topic, at.Partition)
+func (b *Broker) routeMarker(k *markerWrite, i int, m coordinator.Marker, tp moldau.TopicPartition) {
+	topic := b.Metadata.Image().Topic(tp.Topic)
+	p, code := b.leaderPartition(topic, tp.Partition)
 	switch {
 	case code != moldau.None:
-	case at.Topic == moldau.OffsetsTopic:
+	case tp.Topic == moldau.OffsetsTopic:
 		// Only the coordinator of the groups there appends to it, and its machine has to see the marker.
-		b.Groups.Mark(at.Partition, m, func(err error) { k.Committed(i, markCode(err)) })
+		b.Groups.WriteMarker(tp.Partition, m, func(err error) { k.Committed(i, markerErrorCode(err)) })
 		return
-	case moldau.IsInternalTopic(at.Topic):
+	case moldau.IsInternalTopic(tp.Topic):
 		code = moldau.InvalidTopicException
 	default:
-		code = b.markPartition(k, i, m, p)
+		code = b.appendMarker(k, i, m, p)
 		if code == moldau.None {
 			return
 		}
@@ -115,8 +115,8 @@ func (b *Broker) markOne(k *marking, i int, m coordinator.Marker, at moldau.Topi
 	k.Committed(i, code)
 }
 
-// markPartition appends the marker. None: k is told.
-func (b *Broker) markPartition(k *marking, i int, m coordinator.Marker, p *partition.Partition) moldau.Code {
+// appendMarker appends the marker. None: k is told.
+func (b *Broker) appendMarker(k *markerWrite, i int, m coordinator.Marker, p *partition.Partition) moldau.Code {
 	select {
 	case <-p.Writable():
 	default:
@@ -124,24 +124,24 @@ func (b *Broker) markPartition(k *marking, i int, m coordinator.Marker, p *parti
 	}
 	batch := record.BuildMarker(0, moldau.Timestamp(b.Env.Clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
 		record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch})
-	at, code, err := p.AppendWith(m.Leave(), batch, true, k, i)
+	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true, k, i)
 	if err != nil && code != moldau.KafkaStorageError && m.SilentSince.IsZero() { // else the producer was heard of meanwhile
 		b.Logger.Warn("a marker was refused", "partition", p.Name.String(), "error", err)
 	}
-	if code == moldau.None && !at.Parked {
+	if code == moldau.None && !appended.Pending {
 		k.Committed(i, moldau.None)
 	}
 	return code
 }
 
-// markCode is the wire's word for what became of a marker for groups.
-func markCode(err error) moldau.Code {
-	var refusal *coordinator.Refusal
+// markerErrorCode is the wire's word for what became of a marker for groups.
+func markerErrorCode(err error) moldau.Code {
+	var rejection *coordinator.AppendError
 	switch {
 	case err == nil:
 		return moldau.None
-	case errors.As(err, &refusal):
-		return refusal.Code
+	case errors.As(err, &rejection):
+		return rejection.Code
 	}
 	return coordinatorCode(err)
 }

@@ -24,21 +24,21 @@ func commitRequest(id string, partitions ...int32) *kmsg.OffsetCommitRequest {
 }
 
 // G-9
-func TestOffsetCommitAnswersEachPartition(t *testing.T) {
+func TestOffsetCommitReturnsCodePerPartition(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 3)
 	h.findGroup("g")
 	req := commitRequest("g", 7, 0, -1, 1, 2)
 	req.Topics[0].Partitions[3].Metadata = kmsg.StringPtr(strings.Repeat("m", 5000))
 	var got []moldau.Code
-	eachCode(call[*kmsg.OffsetCommitResponse](h, req, 9), func(code moldau.Code) { got = append(got, code) })
+	forEachErrorCode(call[*kmsg.OffsetCommitResponse](h, req, 9), func(code moldau.Code) { got = append(got, code) })
 	want := []moldau.Code{moldau.UnknownTopicOrPartition, moldau.None, moldau.UnknownTopicOrPartition, moldau.OffsetMetadataTooLarge, moldau.None}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
-func TestOffsetsForEverDoNotExpireAtOnce(t *testing.T) {
+func TestOffsetRetentionDoesNotOverflow(t *testing.T) {
 	for _, ms := range []int64{math.MaxInt64, 1 << 62} {
 		if got := commitOf(&wire.OffsetCommitRequest{RetentionMs: ms}).Retention; got < 100*365*24*time.Hour {
 			t.Errorf("a retention time of %d ms is %v", ms, got)

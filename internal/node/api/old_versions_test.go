@@ -61,7 +61,7 @@ func TestOldOffsetCommitsRespectMembership(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
 	h.findGroup("g")
-	member, generation := h.member("g")
+	member, generation := h.joinAndSync("g")
 	for _, c := range []struct {
 		version    int16
 		generation int32
@@ -86,11 +86,11 @@ func TestOffsetCommitV1StoresItsTimestamp(t *testing.T) {
 		{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 5, Timestamp: want}}},
 	}}
 	retry(h, req, 1, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
-	fetched := make(chan group.Fetched, 1)
-	askGroup(h.Broker, "g", func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+	fetched := make(chan group.FetchResult, 1)
+	submitGroupCommand(h.Broker, "g", func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
 		return g.FetchOffsets(now, to, &group.Fetch{Group: "g", All: true})
-	}, func(r group.Fetched, _ moldau.Code) { fetched <- r })
-	if got := (<-fetched).Offsets; len(got) != 1 || got[0].At.UnixMilli() != want || !got[0].Expires.IsZero() {
+	}, func(r group.FetchResult, _ moldau.Code) { fetched <- r })
+	if got := (<-fetched).Offsets; len(got) != 1 || got[0].CommitTime.UnixMilli() != want || !got[0].Expires.IsZero() {
 		t.Errorf("stored %+v, want one offset with commit time %d and the broker's retention", got, want)
 	}
 }
@@ -106,12 +106,12 @@ func TestOffsetCommitV1WithExtremeTimestamps(t *testing.T) {
 		}}
 		before := time.Now().Add(-time.Minute)
 		retry(h, req, 1, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
-		fetched := make(chan group.Fetched, 1)
-		askGroup(h.Broker, "g", func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+		fetched := make(chan group.FetchResult, 1)
+		submitGroupCommand(h.Broker, "g", func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
 			return g.FetchOffsets(now, to, &group.Fetch{Group: "g", All: true})
-		}, func(r group.Fetched, _ moldau.Code) { fetched <- r })
+		}, func(r group.FetchResult, _ moldau.Code) { fetched <- r })
 		got := (<-fetched).Offsets
-		if len(got) != 1 || got[0].At.Before(before) || got[0].At.After(time.Now().Add(time.Minute)) {
+		if len(got) != 1 || got[0].CommitTime.Before(before) || got[0].CommitTime.After(time.Now().Add(time.Minute)) {
 			t.Errorf("timestamp %d: stored %+v, want one offset that was committed now", timestamp, got)
 		}
 	}

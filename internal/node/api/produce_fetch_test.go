@@ -33,8 +33,8 @@ func fetchRequest(id moldau.TopicID, session, epoch int32, offsets map[int32]mol
 	return r
 }
 
-// told lists the partitions of a response with how many bytes of records each has.
-func told(resp *kmsg.FetchResponse) map[int32]string {
+// summarizeFetch lists the partitions of a response with how many bytes of records each has.
+func summarizeFetch(resp *kmsg.FetchResponse) map[int32]string {
 	m := make(map[int32]string)
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
@@ -83,7 +83,7 @@ func TestFetchSession(t *testing.T) {
 	h.produce("t", 0, "a")
 	full := call[*kmsg.FetchResponse](h, fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0, 1: 0, 2: 0}), 13)
 	if full.SessionID == 0 || len(full.Topics[0].Partitions) != 3 {
-		t.Fatalf("session %d, %v", full.SessionID, told(full))
+		t.Fatalf("session %d, %v", full.SessionID, summarizeFetch(full))
 	}
 	next := int32(1)
 	step := func(offsets map[int32]moldau.Offset) map[int32]string {
@@ -93,7 +93,7 @@ func TestFetchSession(t *testing.T) {
 			t.Fatalf("epoch %d: %s", next, moldau.Code(resp.ErrorCode))
 		}
 		next++
-		return told(resp)
+		return summarizeFetch(resp)
 	}
 	// The client has not moved on: the same records come again.
 	if got := step(nil); got[0] != "NONE 1 records" || len(got) != 1 {
@@ -124,7 +124,7 @@ func TestFetchSession(t *testing.T) {
 }
 
 // What a response had no room for comes with the next ones, though nothing happens to those partitions any more.
-func TestFetchSessionKeepsWhatDidNotFit(t *testing.T) {
+func TestFetchSessionResumesAfterByteLimit(t *testing.T) {
 	h := newHarness(t)
 	const partitions = 5
 	id := h.createTopic("t", partitions)
@@ -172,7 +172,7 @@ func TestFetchSessionForgets(t *testing.T) {
 	}
 	h.produce("t", 0, "unseen")
 	if resp := forget(2, 1); resp.SessionID != 0 || len(resp.Topics) != 0 {
-		t.Errorf("session %d, %v", resp.SessionID, told(resp))
+		t.Errorf("session %d, %v", resp.SessionID, summarizeFetch(resp))
 	}
 	if count, _, _ := h.FetchSessions(); count != 0 {
 		t.Errorf("%d sessions are left", count)
@@ -183,7 +183,7 @@ func TestFetchSessionForgets(t *testing.T) {
 }
 
 // W-43, X-31: what a session says of a topic that it knew and that is gone, or has come again with another id.
-func TestFetchSessionVanishedTopic(t *testing.T) {
+func TestFetchSessionDeletedTopic(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 1)
 	full := call[*kmsg.FetchResponse](h, fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0}), 13)
@@ -192,15 +192,15 @@ func TestFetchSessionVanishedTopic(t *testing.T) {
 	call[*kmsg.DeleteTopicsResponse](h, del, 6)
 	for epoch := range int32(2) {
 		resp := call[*kmsg.FetchResponse](h, fetchRequest(id, full.SessionID, epoch+1, nil), 13)
-		if got := told(resp); got[0] != "UNKNOWN_TOPIC_OR_PARTITION 0 records" {
+		if got := summarizeFetch(resp); got[0] != "UNKNOWN_TOPIC_OR_PARTITION 0 records" {
 			t.Errorf("deleted topic: %v", got)
 		}
 	}
 	h.createTopic("t", 1)
-	if got := told(call[*kmsg.FetchResponse](h, fetchRequest(id, full.SessionID, 3, nil), 13)); got[0] != "INCONSISTENT_TOPIC_ID 0 records" {
+	if got := summarizeFetch(call[*kmsg.FetchResponse](h, fetchRequest(id, full.SessionID, 3, nil), 13)); got[0] != "INCONSISTENT_TOPIC_ID 0 records" {
 		t.Errorf("topic made anew: %v", got)
 	}
-	if got := told(call[*kmsg.FetchResponse](h, fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0}), 13)); got[0] != "UNKNOWN_TOPIC_ID 0 records" {
+	if got := summarizeFetch(call[*kmsg.FetchResponse](h, fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0}), 13)); got[0] != "UNKNOWN_TOPIC_ID 0 records" {
 		t.Errorf("an id that the session never knew: %v", got)
 	}
 }
@@ -211,7 +211,7 @@ func TestFetchWaitsForBytes(t *testing.T) {
 	id := h.createTopic("t", 2)
 	for _, session := range []bool{false, true} {
 		t.Run(fmt.Sprint("session ", session), func(t *testing.T) {
-			end0, end1 := h.end(id, 0), h.end(id, 1)
+			end0, end1 := h.endOffset(id, 0), h.endOffset(id, 1)
 			req := fetchRequest(id, 0, -1, map[int32]moldau.Offset{0: end0, 1: end1})
 			if session {
 				req.SessionEpoch = 0
@@ -225,13 +225,13 @@ func TestFetchWaitsForBytes(t *testing.T) {
 			h.produce("t", 0, "0123456789")
 			select {
 			case resp := <-done:
-				t.Fatalf("answered with half of the bytes: %v", told(resp))
+				t.Fatalf("answered with half of the bytes: %v", summarizeFetch(resp))
 			case <-time.After(30 * time.Millisecond):
 			}
 			h.produce("t", 1, "0123456789")
 			select {
 			case resp := <-done:
-				if got := told(resp); got[0] != "NONE 1 records" || got[1] != "NONE 1 records" {
+				if got := summarizeFetch(resp); got[0] != "NONE 1 records" || got[1] != "NONE 1 records" {
 					t.Errorf("%v", got)
 				}
 			case <-time.After(5 * time.Second):
@@ -241,7 +241,7 @@ func TestFetchWaitsForBytes(t *testing.T) {
 	}
 }
 
-func (h *harness) end(id moldau.TopicID, index int32) moldau.Offset {
+func (h *harness) endOffset(id moldau.TopicID, index int32) moldau.Offset {
 	return h.Partitions.Get(id, index).HighWatermark()
 }
 
@@ -256,7 +256,7 @@ func TestFetchTimesOut(t *testing.T) {
 	if took := time.Since(start); took < 25*time.Millisecond {
 		t.Errorf("answered after %s", took)
 	}
-	if got := told(resp); got[0] != "NONE 0 records" {
+	if got := summarizeFetch(resp); got[0] != "NONE 0 records" {
 		t.Errorf("%v", got)
 	}
 }
@@ -292,7 +292,7 @@ func TestRequestsWaitForRecovery(t *testing.T) {
 	}
 	poll := fetchRequest(id, 0, -1, map[int32]moldau.Offset{0: 0})
 	poll.MaxWaitMillis = 20
-	if got := told(call[*kmsg.FetchResponse](h, poll, 13)); got[0] != "NOT_LEADER_OR_FOLLOWER 0 records" {
+	if got := summarizeFetch(call[*kmsg.FetchResponse](h, poll, 13)); got[0] != "NOT_LEADER_OR_FOLLOWER 0 records" {
 		t.Errorf("fetch during recovery: %v", got)
 	}
 	produced := make(chan int16, 1)
@@ -305,8 +305,8 @@ func TestRequestsWaitForRecovery(t *testing.T) {
 	wait.MaxWaitMillis = 5000
 	wait.SetVersion(13)
 	pending := h.start(wait)
-	go func() { fetched <- told(h.finish(pending, wait).(*kmsg.FetchResponse)) }()
-	for _, open := range h.held {
+	go func() { fetched <- summarizeFetch(h.finish(pending, wait).(*kmsg.FetchResponse)) }()
+	for _, open := range h.deferredOpens {
 		open()
 	}
 	if code := <-produced; code != 0 {
@@ -320,12 +320,12 @@ func TestRequestsWaitForRecovery(t *testing.T) {
 // In durable mode (flush.messages=1) acks=all waits for the sync, and nobody reads before it.
 func TestDurableProduceWaitsForFlush(t *testing.T) {
 	h := newHarness(t)
-	h.durable()
+	h.enableDurableMode()
 	id := h.createTopic("t", 1)
 	req := produceRequest("t", 0, -1, batchOf(t, "a"))
 	req.SetVersion(9)
 	pending := h.start(req)
-	if hw := h.end(id, 0); hw != 0 {
+	if hw := h.endOffset(id, 0); hw != 0 {
 		t.Fatalf("high watermark %d before any sync", hw)
 	}
 	stop := make(chan struct{})
@@ -335,7 +335,7 @@ func TestDurableProduceWaitsForFlush(t *testing.T) {
 	if p := resp.Topics[0].Partitions[0]; p.ErrorCode != 0 || p.BaseOffset != 0 {
 		t.Errorf("%s at %d", moldau.Code(p.ErrorCode), p.BaseOffset)
 	}
-	if hw := h.end(id, 0); hw != 1 {
+	if hw := h.endOffset(id, 0); hw != 1 {
 		t.Errorf("high watermark %d after the sync", hw)
 	}
 }
@@ -343,7 +343,7 @@ func TestDurableProduceWaitsForFlush(t *testing.T) {
 // after a restart no end is told that is below one that was told before it.
 func TestEndIsUnknownUntilSynced(t *testing.T) {
 	h := newHarness(t)
-	h.durable()
+	h.enableDurableMode()
 	h.holdOpening = true
 	id := h.createTopic("t", 1)
 	p := h.Partitions.Get(id, 0)
@@ -356,7 +356,7 @@ func TestEndIsUnknownUntilSynced(t *testing.T) {
 	if _, err := log.Append(batchOf(t, "a"), 0); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.Opened(log, 0); err != nil {
+	if err := p.FinishLoading(log, 0); err != nil {
 		t.Fatal(err)
 	}
 	ask := func(version int16, timestamp int64) kmsg.ListOffsetsResponseTopicPartition {
@@ -390,7 +390,7 @@ func TestEndIsUnknownUntilSynced(t *testing.T) {
 // Without a flush the answer is a time-out: the outcome is unknown. That of acks=1 waits for it, too.
 func TestDurableProduceTimesOut(t *testing.T) {
 	h := newHarness(t)
-	h.durable()
+	h.enableDurableMode()
 	h.createTopic("t", 1)
 	for _, acks := range []int16{acksAll, acksOne} {
 		req := produceRequest("t", 0, acks, batchOf(t, "a"))
@@ -418,7 +418,7 @@ func TestProduceWithoutAcks(t *testing.T) {
 	}
 }
 
-func TestProduceRefusals(t *testing.T) {
+func TestProduceRejections(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
 	h.createTopic(moldau.OffsetsTopic, 1)
@@ -478,7 +478,7 @@ func TestProduceIdempotent(t *testing.T) {
 	if p := send(9); moldau.Code(p.ErrorCode) != moldau.OutOfOrderSequenceNumber {
 		t.Errorf("gap: %s", moldau.Code(p.ErrorCode))
 	}
-	if end := h.end(id, 0); end != 3 {
+	if end := h.endOffset(id, 0); end != 3 {
 		t.Errorf("end %d", end)
 	}
 }

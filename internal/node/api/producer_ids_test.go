@@ -7,16 +7,16 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// TestKAFKA15552NoProducerIDTwice: requests that need a new block of ids at the same time get ids of their own.
-func TestKAFKA15552NoProducerIDTwice(t *testing.T) {
+// TestKAFKA15552NoDuplicateProducerIDs: requests that need a new block of ids at the same time get ids of their own.
+func TestKAFKA15552NoDuplicateProducerIDs(t *testing.T) {
 	h := newHarness(t)
 	const askers, each = 8, 700
 	taken := make([][]moldau.ProducerID, askers)
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range taken {
-		asking.Go(func() { // ends with its last id
+		wg.Go(func() { // ends with its last id
 			for range each {
-				id, err := h.freshProducer(nil)
+				id, err := h.allocateProducerID(nil)
 				if err != nil {
 					t.Error(err)
 					return
@@ -25,7 +25,7 @@ func TestKAFKA15552NoProducerIDTwice(t *testing.T) {
 			}
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	by := map[moldau.ProducerID]int{}
 	for i, ids := range taken {
 		for _, id := range ids {

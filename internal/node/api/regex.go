@@ -28,7 +28,7 @@ const (
 
 	// regexInstructionsMax limits memory. Package regexp accepts short expressions whose counted
 	// repetitions compile to hundreds of megabytes.
-	regexInstructionsMax = 4 * group.TextMax
+	regexInstructionsMax = 4 * group.StringBytesMax
 )
 
 // wideClass finds classes and ranges beyond ASCII. In a case-insensitive expression the parser
@@ -121,8 +121,8 @@ func (l *regexLanes) matchAll(expression string, names []string, cancel <-chan s
 // compileRegex compiles an RE2 expression that must match a whole name (G-26). It also returns the
 // approximate size of the program.
 func compileRegex(expression string) (re *regexp.Regexp, instructions int, err error) {
-	if len(expression) > group.TextMax {
-		return nil, 0, fmt.Errorf("the regular expression has %d bytes, and the limit is %d", len(expression), group.TextMax)
+	if len(expression) > group.StringBytesMax {
+		return nil, 0, fmt.Errorf("the regular expression has %d bytes, and the limit is %d", len(expression), group.StringBytesMax)
 	}
 	tree, err := syntax.Parse(expression, syntax.Perl)
 	if err != nil {

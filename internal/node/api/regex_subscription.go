@@ -94,7 +94,7 @@ func (b *Broker) resolveRegex(stale *group.StaleRegex) {
 	_, err = b.awaitGroup(stale.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
 		return g.UpdateRegex(now, to, stale.Group, result)
 	})
-	if _, rejected := errors.AsType[*coordinator.Refusal](err); rejected {
+	if _, rejected := errors.AsType[*coordinator.AppendError](err); rejected {
 		b.Logger.Warn("cannot store the topics of a regex subscription; retrying", "group", stale.Group, "error", err)
 		waitOrStop(b.Env.Clock, regexRejectedBackoff, b.resolutions.stop)
 	}
@@ -131,13 +131,13 @@ func (b *Broker) matchTopics(m topicMatch, cancel <-chan struct{}) (*group.Regex
 }
 
 // awaitGroup runs a command that replies with a bool, and waits for the reply.
-func (b *Broker) awaitGroup(id string, decide decideGroup) (reply bool, err error) {
+func (b *Broker) awaitGroup(id string, decide groupCommand) (reply bool, err error) {
 	index, code := b.coordinatorPartition(moldau.OffsetsTopic, id)
 	if code != moldau.None {
 		return false, coordinator.ErrNotCoordinator
 	}
 	done := make(chan struct{})
-	b.askPartition(index, decide, func(response any, failure error) {
+	b.submitToGroupPartition(index, decide, func(response any, failure error) {
 		reply, _ = response.(bool)
 		err = failure
 		close(done)

@@ -83,7 +83,7 @@ var expensiveRegex = strings.Repeat("(?:x?){1000}", 15) + "t+"
 // joinByRegex joins group g with a regex subscription and returns the first response.
 func (h *harness) joinByRegex(member, expression string) *kmsg.ConsumerGroupHeartbeatResponse {
 	h.t.Helper()
-	resp := h.beat("g", member, 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
+	resp := h.consumerHeartbeat("g", member, 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 		r.SubscribedTopicNames, r.SubscribedTopicRegex = nil, &expression
 	})
 	if resp.ErrorCode != 0 {
@@ -99,7 +99,7 @@ func (h *harness) awaitAssignment(resp *kmsg.ConsumerGroupHeartbeatResponse, top
 		if resp.ErrorCode != 0 || time.Now().After(deadline) {
 			h.t.Fatalf("no assignment: %+v", resp)
 		}
-		resp = h.beat("g", *resp.MemberID, resp.MemberEpoch, nil)
+		resp = h.consumerHeartbeat("g", *resp.MemberID, resp.MemberEpoch, nil)
 	}
 	if got := resp.Assignment.Topics; len(got) != 1 || got[0].TopicID != topic {
 		h.t.Fatalf("assignment %+v, want topic %v", got, topic)
@@ -119,9 +119,9 @@ func TestExpensiveRegexDoesNotBlockItsGroup(t *testing.T) {
 	if len(expensive.Assignment.Topics) > 0 {
 		t.Fatalf("the expression ran outside the slow lane: %+v", expensive.Assignment)
 	}
-	ordinary := h.beat("g", "ordinary", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = []string{"a"} })
+	ordinary := h.consumerHeartbeat("g", "ordinary", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = []string{"a"} })
 	h.awaitAssignment(ordinary, short)
-	expensive = h.beat("g", "expensive", expensive.MemberEpoch, nil)
+	expensive = h.consumerHeartbeat("g", "expensive", expensive.MemberEpoch, nil)
 	if n := h.PendingRegexResolutions(); n != 1 {
 		t.Errorf("%d resolutions after two heartbeats, want 1", n)
 	}

@@ -22,8 +22,8 @@ func (h *harness) responseBytes(req kmsg.Request) []byte {
 	return body
 }
 
-func TestRepeatedNamesAreAnsweredOnce(t *testing.T) {
-	h := newTransactional(t).harness
+func TestRepeatedNamesAreDeduplicated(t *testing.T) {
+	h := newTransactionalClient(t).harness
 	if code := h.commitOffset("g", "", -1, "t", 0, 5, 9); code != moldau.None {
 		t.Fatal(code)
 	}

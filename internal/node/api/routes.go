@@ -33,54 +33,54 @@ type Route struct {
 var routes = [...]Route{
 	{wire.Produce, wire.Range{Min: 0, Max: 13}, 3, onBroker, true, (*Broker).produce},
 	{wire.Fetch, wire.Range{Min: 4, Max: 18}, 4, onBroker, true, (*Broker).fetch},
-	{wire.ListOffsets, wire.Range{Min: 0, Max: 11}, 0, onBroker, false, deferred(listOffsets)},
-	{wire.Metadata, wire.Range{Min: 0, Max: 13}, 0, onBroker, false, deferred(describeMetadata)},
+	{wire.ListOffsets, wire.Range{Min: 0, Max: 11}, 0, onBroker, false, asyncHandler(listOffsets)},
+	{wire.Metadata, wire.Range{Min: 0, Max: 13}, 0, onBroker, false, asyncHandler(describeMetadata)},
 	{wire.OffsetCommit, wire.Range{Min: 0, Max: 10}, 0, onBroker, false, (*Broker).offsetCommit},
-	{wire.OffsetFetch, wire.Range{Min: 0, Max: 10}, 0, onBroker, false, deferred(offsetFetch)},
-	{wire.FindCoordinator, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, deferred(findCoordinator)},
-	{wire.JoinGroup, wire.Range{Min: 0, Max: 9}, 0, onBroker, false, deferred(joinGroup)},
-	{wire.Heartbeat, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, deferred(heartbeat)},
-	{wire.LeaveGroup, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, deferred(leaveGroup)},
-	{wire.SyncGroup, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, deferred(syncGroup)},
-	{wire.DescribeGroups, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, deferred(describeGroups)},
-	{wire.ListGroups, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, deferred(listGroups)},
-	{wire.SaslHandshake, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, typed(saslHandshake)},
+	{wire.OffsetFetch, wire.Range{Min: 0, Max: 10}, 0, onBroker, false, asyncHandler(offsetFetch)},
+	{wire.FindCoordinator, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, asyncHandler(findCoordinator)},
+	{wire.JoinGroup, wire.Range{Min: 0, Max: 9}, 0, onBroker, false, asyncHandler(joinGroup)},
+	{wire.Heartbeat, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, asyncHandler(heartbeat)},
+	{wire.LeaveGroup, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(leaveGroup)},
+	{wire.SyncGroup, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(syncGroup)},
+	{wire.DescribeGroups, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, asyncHandler(describeGroups)},
+	{wire.ListGroups, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(listGroups)},
+	{wire.SaslHandshake, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, syncHandler(saslHandshake)},
 	{wire.ApiVersions, wire.Range{Min: 0, Max: 5}, 0, onBoth, false, apiVersions},
-	{wire.CreateTopics, wire.Range{Min: 0, Max: 7}, 0, onBoth, false, deferred(createTopics)},
-	{wire.DeleteTopics, wire.Range{Min: 0, Max: 6}, 0, onBoth, false, deferred(deleteTopics)},
-	{wire.DeleteRecords, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, deferred(deleteRecords)},
-	{wire.InitProducerID, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, deferred(initProducerID)},
-	{wire.OffsetForLeaderEpoch, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, typed(offsetForLeaderEpoch)},
-	{wire.AddPartitionsToTxn, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, deferred(addPartitionsToTxn)},
-	{wire.AddOffsetsToTxn, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, deferred(addOffsetsToTxn)},
-	{wire.EndTxn, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, deferred(endTxn)},
-	{wire.WriteTxnMarkers, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, deferred(writeTxnMarkers)},
-	{wire.TxnOffsetCommit, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, deferred(txnOffsetCommit)},
-	{wire.DescribeAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, typed(describeACLs)},
-	{wire.DescribeConfigs, wire.Range{Min: 0, Max: 4}, 0, onBoth, false, typed(describeConfigs)},
-	{wire.AlterConfigs, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, deferred(alterConfigs)},
-	{wire.AlterReplicaLogDirs, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, typed(alterReplicaLogDirs)},
-	{wire.DescribeLogDirs, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, typed(describeLogDirs)},
-	{wire.CreatePartitions, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, deferred(createPartitions)},
-	{wire.DescribeDelegationToken, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, typed(describeDelegationToken)},
-	{wire.DeleteGroups, wire.Range{Min: 0, Max: 3}, 0, onBroker, false, deferred(deleteGroups)},
-	{wire.ElectLeaders, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, deferred(electLeaders)},
-	{wire.IncrementalAlterConfigs, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, deferred(incrementalAlterConfigs)},
-	{wire.AlterPartitionReassignments, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, typed(alterPartitionReassignments)},
-	{wire.ListPartitionReassignments, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, typed(listPartitionReassignments)},
-	{wire.OffsetDelete, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, deferred(offsetDelete)},
-	{wire.DescribeClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, typed(describeClientQuotas)},
-	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, typed(describeUserScramCredentials)},
-	{wire.DescribeQuorum, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, typed(describeQuorum)},
-	{wire.UpdateFeatures, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, deferred(updateFeatures)},
-	{wire.DescribeCluster, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, typed(describeCluster)},
-	{wire.DescribeProducers, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, typed(describeProducers)},
-	{wire.DescribeTransactions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, deferred(describeTransactions)},
-	{wire.ListTransactions, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, deferred(listTransactions)},
-	{wire.ConsumerGroupHeartbeat, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, deferred(consumerGroupHeartbeat)},
-	{wire.ConsumerGroupDescribe, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, deferred(consumerGroupDescribe)},
-	{wire.ListConfigResources, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, typed(listConfigResources)},
-	{wire.DescribeTopicPartitions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, typed(describeTopicPartitions)},
+	{wire.CreateTopics, wire.Range{Min: 0, Max: 7}, 0, onBoth, false, asyncHandler(createTopics)},
+	{wire.DeleteTopics, wire.Range{Min: 0, Max: 6}, 0, onBoth, false, asyncHandler(deleteTopics)},
+	{wire.DeleteRecords, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, asyncHandler(deleteRecords)},
+	{wire.InitProducerID, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(initProducerID)},
+	{wire.OffsetForLeaderEpoch, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, syncHandler(offsetForLeaderEpoch)},
+	{wire.AddPartitionsToTxn, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(addPartitionsToTxn)},
+	{wire.AddOffsetsToTxn, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, asyncHandler(addOffsetsToTxn)},
+	{wire.EndTxn, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(endTxn)},
+	{wire.WriteTxnMarkers, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, asyncHandler(writeTxnMarkers)},
+	{wire.TxnOffsetCommit, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, asyncHandler(txnOffsetCommit)},
+	{wire.DescribeAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, syncHandler(describeACLs)},
+	{wire.DescribeConfigs, wire.Range{Min: 0, Max: 4}, 0, onBoth, false, syncHandler(describeConfigs)},
+	{wire.AlterConfigs, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(alterConfigs)},
+	{wire.AlterReplicaLogDirs, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, syncHandler(alterReplicaLogDirs)},
+	{wire.DescribeLogDirs, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, syncHandler(describeLogDirs)},
+	{wire.CreatePartitions, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, asyncHandler(createPartitions)},
+	{wire.DescribeDelegationToken, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, syncHandler(describeDelegationToken)},
+	{wire.DeleteGroups, wire.Range{Min: 0, Max: 3}, 0, onBroker, false, asyncHandler(deleteGroups)},
+	{wire.ElectLeaders, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(electLeaders)},
+	{wire.IncrementalAlterConfigs, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(incrementalAlterConfigs)},
+	{wire.AlterPartitionReassignments, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, syncHandler(alterPartitionReassignments)},
+	{wire.ListPartitionReassignments, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, syncHandler(listPartitionReassignments)},
+	{wire.OffsetDelete, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(offsetDelete)},
+	{wire.DescribeClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(describeClientQuotas)},
+	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeUserScramCredentials)},
+	{wire.DescribeQuorum, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeQuorum)},
+	{wire.UpdateFeatures, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(updateFeatures)},
+	{wire.DescribeCluster, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeCluster)},
+	{wire.DescribeProducers, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeProducers)},
+	{wire.DescribeTransactions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(describeTransactions)},
+	{wire.ListTransactions, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, asyncHandler(listTransactions)},
+	{wire.ConsumerGroupHeartbeat, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, asyncHandler(consumerGroupHeartbeat)},
+	{wire.ConsumerGroupDescribe, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, asyncHandler(consumerGroupDescribe)},
+	{wire.ListConfigResources, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(listConfigResources)},
+	{wire.DescribeTopicPartitions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeTopicPartitions)},
 }
 
 // Routes returns the routes by rising key.
@@ -89,13 +89,13 @@ func Routes() []Route { return routes[:] }
 // keyEnd is above every key that is served.
 const keyEnd = 128
 
-// bind ties the routes to b, by key. Handlers come to the table through b: it refers to them.
-func (b *Broker) bind(routes []Route) {
+// bindRoutes ties the routes to b, by key. Handlers come to the table through b: it refers to them.
+func (b *Broker) bindRoutes(routes []Route) {
 	b.routes = routes
 	for i := range routes {
 		r := &routes[i]
 		b.byKey[r.Key] = r
-		b.served[r.Key] = server.Route{Handle: func(c *server.Call) server.Pending { return r.handle(b, c) }, Overlap: r.Overlap}
+		b.serverRoutes[r.Key] = server.Route{Handle: func(c *server.Call) server.Pending { return r.handle(b, c) }, Overlap: r.Overlap}
 	}
 }
 
@@ -112,5 +112,5 @@ func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 	if (version < r.ServedFrom || version > r.Advertised.Max) && key != wire.ApiVersions {
 		return server.Route{}, &server.UnsupportedVersionError{Key: key, Version: version, Served: wire.Range{Min: r.ServedFrom, Max: r.Advertised.Max}}
 	}
-	return b.served[key], nil
+	return b.serverRoutes[key], nil
 }

@@ -19,47 +19,47 @@ import (
 // TransactionCoordinator runs the transactional ids of the partitions of __transaction_state that this broker leads.
 type TransactionCoordinator = coordinator.Coordinator[*txn.Transactions, txn.Record]
 
-// decideTransaction is what a request asks of the machine that has the transactional id.
-type decideTransaction func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output
+// txnCommand is what a request asks of the machine that has the transactional id.
+type txnCommand func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output
 
-// bumping is the transaction version from which on clients have the epoch raised with each end, and partitions join with the
+// transactionV2 is the transaction version from which on clients have the epoch raised with each end, and partitions join with the
 // first record (KIP-890).
-const bumping = 2
+const transactionV2 = 2
 
-// askTransaction has the coordinator of a transactional id decide. told gets the response, or the code that says why there is
+// submitTxnCommand has the coordinator of a transactional id decide. told gets the response, or the code that says why there is
 // none.
-func askTransaction[T any](b *Broker, id string, decide decideTransaction, told func(T, moldau.Code)) (cancel func()) {
+func submitTxnCommand[T any](b *Broker, id string, decide txnCommand, done func(T, moldau.Code)) (cancel func()) {
 	var none T
 	index, code := b.coordinatorPartition(moldau.TransactionTopic, id)
 	if code != moldau.None {
-		told(none, code)
+		done(none, code)
 		return nil
 	}
-	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{Decide: decide, Done: func(response any, err error) {
+	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{Execute: decide, Done: func(response any, err error) {
 		if err != nil {
-			told(none, coordinatorCode(err))
+			done(none, coordinatorCode(err))
 			return
 		}
-		told(response.(T), moldau.None)
+		done(response.(T), moldau.None)
 	}})
 }
 
-// reply is what a coordinator has answered.
-type reply[T any] struct {
+// commandResult is what a coordinator has answered.
+type commandResult[T any] struct {
 	response T
 	code     moldau.Code
 }
 
-// awaitTransaction is askTransaction for a caller that waits, until one of the channels is closed: then the answer is
+// awaitTxnCommand is submitTxnCommand for a caller that waits, until one of the channels is closed: then the answer is
 // REQUEST_TIMED_OUT.
-func awaitTransaction[T any](b *Broker, id string, decide decideTransaction, closed, late <-chan struct{}) (response T, code moldau.Code) {
-	replies := make(chan reply[T], 1)
-	cancel := askTransaction(b, id, decide, func(r T, code moldau.Code) { replies <- reply[T]{r, code} })
+func awaitTxnCommand[T any](b *Broker, id string, decide txnCommand, closed, timeout <-chan struct{}) (response T, code moldau.Code) {
+	replies := make(chan commandResult[T], 1)
+	cancel := submitTxnCommand(b, id, decide, func(r T, code moldau.Code) { replies <- commandResult[T]{r, code} })
 	select {
 	case r := <-replies:
 		return r.response, r.code
 	case <-closed:
-	case <-late:
+	case <-timeout:
 	}
 	if cancel != nil {
 		cancel()
@@ -67,24 +67,24 @@ func awaitTransaction[T any](b *Broker, id string, decide decideTransaction, clo
 	return response, moldau.RequestTimedOut
 }
 
-// grant has the coordinator decide something that may need a fresh producer id. decide gets one when it was asked for.
-func (b *Broker) grant(c *server.Call, id string, decide func(fresh moldau.ProducerID) decideTransaction, write func(txn.Granted) kmsg.Response) server.Pending {
-	var granted txn.Granted
+// respondWithProducer has the coordinator decide something that may need a fresh producer id. decide gets one when it was asked for.
+func (b *Broker) respondWithProducer(c *server.Call, id string, decide func(fresh moldau.ProducerID) txnCommand, write func(txn.ProducerReply) kmsg.Response) server.Pending {
+	var granted txn.ProducerReply
 	var failure error
 	version := c.Version
 	return server.Poll(func(closed <-chan struct{}) {
 		fresh := moldau.NoProducer
 		for {
 			var code moldau.Code
-			granted, code = awaitTransaction[txn.Granted](b, id, decide(fresh), closed, nil)
+			granted, code = awaitTxnCommand[txn.ProducerReply](b, id, decide(fresh), closed, nil)
 			if code != moldau.None {
-				granted = txn.Granted{Code: code, Producer: rsm.NoProducer()}
+				granted = txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}
 			}
-			if !granted.NeedsFresh {
+			if !granted.NeedsProducerID {
 				return
 			}
-			if fresh, failure = b.freshProducer(closed); errors.Is(failure, quorum.ErrNoSpace) {
-				granted, failure = txn.Granted{Code: moldau.CoordinatorLoadInProgress, Producer: rsm.NoProducer()}, nil
+			if fresh, failure = b.allocateProducerID(closed); errors.Is(failure, quorum.ErrNoSpace) {
+				granted, failure = txn.ProducerReply{Code: moldau.CoordinatorLoadInProgress, Producer: rsm.NoProducer()}, nil
 				return
 			} else if failure != nil {
 				return
@@ -97,7 +97,7 @@ func (b *Broker) grant(c *server.Call, id string, decide func(fresh moldau.Produ
 		}
 		resp := write(granted)
 		resp.SetVersion(version)
-		encode(r, resp)
+		encodeResponse(r, resp)
 	}, nil)
 }
 

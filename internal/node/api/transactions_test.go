@@ -22,12 +22,12 @@ type transactionalClient struct {
 	sequences map[moldau.TopicPartition]moldau.Sequence
 }
 
-func newTransactional(t *testing.T) *transactionalClient {
+func newTransactionalClient(t *testing.T) *transactionalClient {
 	h := newHarness(t)
 	h.runFlusher()
 	h.createTopic("t", 2)
 	x := &transactionalClient{harness: h, Producer: rsm.NoProducer()}
-	x.find(txnCoordinator, groupCoordinator)
+	x.findCoordinators(txnCoordinator, groupCoordinator)
 	return x
 }
 
@@ -39,8 +39,8 @@ func (h *harness) runFlusher() {
 	h.t.Cleanup(func() { close(stop); flusher.Wait() })
 }
 
-// find has the coordinators' topics made, and waits until they are loaded.
-func (x *transactionalClient) find(kinds ...int8) {
+// findCoordinators has the coordinators' topics made, and waits until they are loaded.
+func (x *transactionalClient) findCoordinators(kinds ...int8) {
 	x.t.Helper()
 	for _, kind := range kinds {
 		req := kmsg.NewPtrFindCoordinatorRequest()
@@ -53,20 +53,20 @@ func (x *transactionalClient) find(kinds ...int8) {
 	}
 }
 
-// init begins anew, or goes on as a producer.
-func (x *transactionalClient) init(expected rsm.Producer) moldau.Code {
+// initProducer begins anew, or goes on as a producer.
+func (x *transactionalClient) initProducer(expected rsm.Producer) moldau.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = kmsg.StringPtr("x"), 60_000
 	req.ProducerID, req.ProducerEpoch = int64(expected.ID), int16(expected.Epoch)
 	r := retry(x.harness, req, 5, func(r *kmsg.InitProducerIDResponse) int16 { return r.ErrorCode })
 	if r.ErrorCode == 0 {
-		x.goOn(producerOf(r.ProducerID, r.ProducerEpoch))
+		x.setProducer(producerOf(r.ProducerID, r.ProducerEpoch))
 	}
 	return moldau.Code(r.ErrorCode)
 }
 
-func (x *transactionalClient) goOn(p rsm.Producer) {
+func (x *transactionalClient) setProducer(p rsm.Producer) {
 	if p != x.Producer {
 		x.sequences = map[moldau.TopicPartition]moldau.Sequence{}
 	}
@@ -98,8 +98,8 @@ func (x *transactionalClient) send(index int32, value string, version int16) mol
 	return moldau.Code(p.ErrorCode)
 }
 
-// join is AddPartitionsToTxn.
-func (x *transactionalClient) join(version int16, partitions ...int32) []moldau.Code {
+// addPartitions is AddPartitionsToTxn.
+func (x *transactionalClient) addPartitions(version int16, partitions ...int32) []moldau.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch = "x", int64(x.ID), int16(x.Epoch)
@@ -111,20 +111,20 @@ func (x *transactionalClient) join(version int16, partitions ...int32) []moldau.
 	return codes
 }
 
-// end commits or aborts, and goes on as the answer says.
-func (x *transactionalClient) end(commit bool, version int16) moldau.Code {
+// endTxn commits or aborts, and goes on as the answer says.
+func (x *transactionalClient) endTxn(commit bool, version int16) moldau.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrEndTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = "x", int64(x.ID), int16(x.Epoch), commit
 	r := call[*kmsg.EndTxnResponse](x.harness, req, version)
 	if r.ErrorCode == 0 && version >= 5 {
-		x.goOn(producerOf(r.ProducerID, r.ProducerEpoch))
+		x.setProducer(producerOf(r.ProducerID, r.ProducerEpoch))
 	}
 	return moldau.Code(r.ErrorCode)
 }
 
-// announce has the offsets of the group g join, as clients of version 1 do.
-func (x *transactionalClient) announce() moldau.Code {
+// addOffsets has the offsets of the group g join, as clients of version 1 do.
+func (x *transactionalClient) addOffsets() moldau.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
 	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = "x", "g", int64(x.ID), int16(x.Epoch)
@@ -132,22 +132,22 @@ func (x *transactionalClient) announce() moldau.Code {
 }
 
 // commit commits that the group g has read up to next in t-0, as nobody unless change says more.
-func (x *transactionalClient) commit(next int64, version int16, change ...func(*kmsg.TxnOffsetCommitRequest)) moldau.Code {
+func (x *transactionalClient) commit(next int64, version int16, modify ...func(*kmsg.TxnOffsetCommitRequest)) moldau.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch, req.Generation = "x", "g", int64(x.ID), int16(x.Epoch), -1
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = next
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", TopicID: x.Image().Topic("t").ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
-	for _, fn := range change {
+	for _, fn := range modify {
 		fn(req)
 	}
 	code := func(r *kmsg.TxnOffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode }
 	return moldau.Code(code(retry(x.harness, req, version, code)))
 }
 
-// committed is the position of the group g in t-0.
-func (x *transactionalClient) committed(stable bool) (int64, moldau.Code) {
+// committedOffset is the position of the group g in t-0.
+func (x *transactionalClient) committedOffset(stable bool) (int64, moldau.Code) {
 	x.t.Helper()
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.RequireStable = stable
@@ -158,8 +158,8 @@ func (x *transactionalClient) committed(stable bool) (int64, moldau.Code) {
 	return p.Offset, moldau.Code(p.ErrorCode)
 }
 
-// read is what a reader of committed records reads of a partition: values, without those of aborted transactions.
-func (x *transactionalClient) read(index int32) (values []string, stable int64) {
+// readCommitted is what a reader of committed records reads of a partition: values, without those of aborted transactions.
+func (x *transactionalClient) readCommitted(index int32) (values []string, stable int64) {
 	x.t.Helper()
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxBytes, req.IsolationLevel, req.SessionEpoch = 1<<20, 1, -1
@@ -201,113 +201,113 @@ func (x *transactionalClient) read(index int32) (values []string, stable int64) 
 	return values, r.LastStableOffset
 }
 
-func (x *transactionalClient) described() kmsg.DescribeTransactionsResponseTransactionState {
+func (x *transactionalClient) describeTxn() kmsg.DescribeTransactionsResponseTransactionState {
 	x.t.Helper()
 	req := kmsg.NewPtrDescribeTransactionsRequest()
 	req.TransactionalIDs = []string{"x"}
 	return call[*kmsg.DescribeTransactionsResponse](x.harness, req, 0).TransactionStates[0]
 }
 
-func (x *transactionalClient) want(what string, got, want moldau.Code) {
+func (x *transactionalClient) expectCode(step string, got, want moldau.Code) {
 	x.t.Helper()
 	if got != want {
-		x.t.Errorf("%s: %s, want %s", what, got, want)
+		x.t.Errorf("%s: %s, want %s", step, got, want)
 	}
 }
 
-// TestTransactionsOfVersion2: partitions join with their first record, each end raises the epoch, and the next transaction begins
+// TestTransactionsV2: partitions join with their first record, each end raises the epoch, and the next transaction begins
 // at once (T-6, T-7, T-9).
-func TestTransactionsOfVersion2(t *testing.T) {
-	x := newTransactional(t)
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
+func TestTransactionsV2(t *testing.T) {
+	x := newTransactionalClient(t)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
 	begun := x.Producer
 	for round, commit := range []bool{true, false, true} {
 		for index := range int32(2) {
-			x.want("produce", x.send(index, string(rune('a'+round)), 12), moldau.None)
+			x.expectCode("produce", x.send(index, string(rune('a'+round)), 12), moldau.None)
 		}
-		x.want("produce again", x.send(0, string(rune('A'+round)), 12), moldau.None)
-		if _, stable := x.read(0); stable != int64(3*round) {
+		x.expectCode("produce again", x.send(0, string(rune('A'+round)), 12), moldau.None)
+		if _, stable := x.readCommitted(0); stable != int64(3*round) {
 			t.Errorf("in transaction %d the last stable offset is %d", round, stable)
 		}
-		x.want("end", x.end(commit, 5), moldau.None)
+		x.expectCode("end", x.endTxn(commit, 5), moldau.None)
 	}
 	if want := (rsm.Producer{ID: begun.ID, Epoch: begun.Epoch + 3}); x.Producer != want {
 		t.Errorf("after three ends the producer is %v, want %v", x.Producer, want)
 	}
-	x.want("the next transaction", x.send(0, "open", 12), moldau.None) // and so the markers are there
-	if values, stable := x.read(0); !slices.Equal(values, []string{"a", "A", "c", "C"}) || stable != 9 {
+	x.expectCode("the next transaction", x.send(0, "open", 12), moldau.None) // and so the markers are there
+	if values, stable := x.readCommitted(0); !slices.Equal(values, []string{"a", "A", "c", "C"}) || stable != 9 {
 		t.Errorf("committed is %q up to %d", values, stable)
 	}
-	if values, _ := x.read(1); !slices.Equal(values, []string{"a", "c"}) {
+	if values, _ := x.readCommitted(1); !slices.Equal(values, []string{"a", "c"}) {
 		t.Errorf("committed in the other partition is %q", values)
 	}
 }
 
-// TestTransactionsOfVersion1: partitions are added by name, and a record for another is refused (L-23).
-func TestTransactionsOfVersion1(t *testing.T) {
-	x := newTransactional(t)
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
-	if codes := x.join(3, 0, 7); !slices.Equal(codes, []moldau.Code{moldau.OperationNotAttempted, moldau.UnknownTopicOrPartition}) {
+// TestTransactionsV1: partitions are added by name, and a record for another is refused (L-23).
+func TestTransactionsV1(t *testing.T) {
+	x := newTransactionalClient(t)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	if codes := x.addPartitions(3, 0, 7); !slices.Equal(codes, []moldau.Code{moldau.OperationNotAttempted, moldau.UnknownTopicOrPartition}) {
 		t.Errorf("a partition that does not exist: %s", codes)
 	}
-	if codes := x.join(3, 0); codes[0] != moldau.None {
+	if codes := x.addPartitions(3, 0); codes[0] != moldau.None {
 		t.Errorf("the partition joins: %s", codes)
 	}
-	x.want("produce", x.send(0, "a", 11), moldau.None)
-	x.want("to a partition that has not joined", x.send(1, "a", 11), moldau.TransactionAbortable)
-	x.want("the same, of an older client", x.send(1, "a", 9), moldau.InvalidTxnState)
-	x.want("commit", x.end(true, 4), moldau.None)
-	if codes := x.join(3, 1); codes[0] != moldau.None { // waits for the markers
+	x.expectCode("produce", x.send(0, "a", 11), moldau.None)
+	x.expectCode("to a partition that has not joined", x.send(1, "a", 11), moldau.TransactionAbortable)
+	x.expectCode("the same, of an older client", x.send(1, "a", 9), moldau.InvalidTxnState)
+	x.expectCode("commit", x.endTxn(true, 4), moldau.None)
+	if codes := x.addPartitions(3, 1); codes[0] != moldau.None { // waits for the markers
 		t.Errorf("the next transaction begins: %s", codes)
 	}
-	x.want("to the partition of the transaction before", x.send(0, "late", 11), moldau.TransactionAbortable)
-	x.want("abort", x.end(false, 4), moldau.None)
-	x.want("commit what was aborted", x.end(true, 4), moldau.InvalidTxnState)
-	if values, _ := x.read(0); !slices.Equal(values, []string{"a"}) {
+	x.expectCode("to the partition of the transaction before", x.send(0, "late", 11), moldau.TransactionAbortable)
+	x.expectCode("abort", x.endTxn(false, 4), moldau.None)
+	x.expectCode("commit what was aborted", x.endTxn(true, 4), moldau.InvalidTxnState)
+	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
 		t.Errorf("committed is %q", values)
 	}
 }
 
-// TestOffsetsWithinTransactions (T-10, T-11): they count with the commit, whatever the client speaks.
-func TestOffsetsWithinTransactions(t *testing.T) {
-	x := newTransactional(t)
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
+// TestTxnOffsetCommit (T-10, T-11): they count with the commit, whatever the client speaks.
+func TestTxnOffsetCommit(t *testing.T) {
+	x := newTransactionalClient(t)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
 	expect := func(next int64, code moldau.Code) {
 		t.Helper()
-		if n, c := x.committed(true); n != next || c != code {
+		if n, c := x.committedOffset(true); n != next || c != code {
 			t.Errorf("the stable position is %d, %s; want %d, %s", n, c, next, code)
 		}
 	}
-	x.want("offsets", x.commit(5, 5), moldau.None)
+	x.expectCode("offsets", x.commit(5, 5), moldau.None)
 	expect(-1, moldau.UnstableOffsetCommit)
-	if n, c := x.committed(false); n != -1 || c != moldau.None {
+	if n, c := x.committedOffset(false); n != -1 || c != moldau.None {
 		t.Errorf("the position is %d, %s", n, c)
 	}
-	x.want("end", x.end(true, 5), moldau.None)
-	x.want("offsets of the next transaction", x.commit(6, 5), moldau.None)
-	if n, _ := x.committed(false); n != 5 {
+	x.expectCode("end", x.endTxn(true, 5), moldau.None)
+	x.expectCode("offsets of the next transaction", x.commit(6, 5), moldau.None)
+	if n, _ := x.committedOffset(false); n != 5 {
 		t.Errorf("the position is %d after the commit", n)
 	}
-	x.want("end", x.end(false, 5), moldau.None)
+	x.expectCode("end", x.endTxn(false, 5), moldau.None)
 
-	for strings.HasPrefix(x.described().State, "Prepare") { // until the markers are written
+	for strings.HasPrefix(x.describeTxn().State, "Prepare") { // until the markers are written
 	}
-	x.want("offsets that were not announced", x.commit(7, 3), moldau.InvalidTxnState)
-	x.want("announce", x.announce(), moldau.None)
+	x.expectCode("offsets that were not announced", x.commit(7, 3), moldau.InvalidTxnState)
+	x.expectCode("announce", x.addOffsets(), moldau.None)
 	expect(5, moldau.None)
-	x.want("offsets", x.commit(7, 3), moldau.None)
-	x.want("end", x.end(true, 4), moldau.None)
-	x.want("announce again", x.announce(), moldau.None)
+	x.expectCode("offsets", x.commit(7, 3), moldau.None)
+	x.expectCode("end", x.endTxn(true, 4), moldau.None)
+	x.expectCode("announce again", x.addOffsets(), moldau.None)
 	expect(7, moldau.None)
-	x.want("end", x.end(true, 4), moldau.None)
+	x.expectCode("end", x.endTxn(true, 4), moldau.None)
 }
 
-// TestOffsetsOfAMemberThatIsBehind: a producer knows ILLEGAL_GENERATION, aborts and goes on. It takes STALE_MEMBER_EPOCH, which consumers are
+// TestTxnOffsetCommitWithStaleMemberEpoch: a producer knows ILLEGAL_GENERATION, aborts and goes on. It takes STALE_MEMBER_EPOCH, which consumers are
 // told, for its end (T-11). Producers that send version 6 know both.
-func TestOffsetsOfAMemberThatIsBehind(t *testing.T) {
-	x := newTransactional(t)
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
-	joined := x.beat("g", "m", 0, nil)
+func TestTxnOffsetCommitWithStaleMemberEpoch(t *testing.T) {
+	x := newTransactionalClient(t)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	joined := x.consumerHeartbeat("g", "m", 0, nil)
 	for _, c := range []struct {
 		member string
 		epoch  int32
@@ -315,47 +315,47 @@ func TestOffsetsOfAMemberThatIsBehind(t *testing.T) {
 	}{{"m", joined.MemberEpoch, moldau.None}, {"m", joined.MemberEpoch - 1, moldau.IllegalGeneration}, {"m", joined.MemberEpoch + 1, moldau.IllegalGeneration},
 		{"stranger", joined.MemberEpoch, moldau.UnknownMemberID}} {
 		got := x.commit(5, 5, func(r *kmsg.TxnOffsetCommitRequest) { r.MemberID, r.Generation = c.member, c.epoch })
-		x.want(c.member+"'s offsets", got, c.want)
+		x.expectCode(c.member+"'s offsets", got, c.want)
 	}
 	got := x.commit(5, 6, func(r *kmsg.TxnOffsetCommitRequest) { r.MemberID, r.Generation = "m", joined.MemberEpoch-1 })
-	x.want("offsets with a stale epoch in version 6", got, moldau.StaleMemberEpoch)
+	x.expectCode("offsets with a stale epoch in version 6", got, moldau.StaleMemberEpoch)
 }
 
 // TestFencing (T-3, T4): who begins anew with the id ends the transaction of who had it.
 func TestFencing(t *testing.T) {
-	x := newTransactional(t)
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
-	x.want("produce", x.send(0, "lost", 12), moldau.None)
+	x := newTransactionalClient(t)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	x.expectCode("produce", x.send(0, "lost", 12), moldau.None)
 	old := *x
-	x.want("init", x.init(rsm.NoProducer()), moldau.None) // it waits for the abort
-	old.want("produce of who was fenced", old.send(0, "late", 12), moldau.InvalidProducerEpoch)
-	old.want("to another partition", old.send(1, "late", 12), moldau.InvalidProducerEpoch)
-	old.want("its end", old.end(true, 5), moldau.ProducerFenced)
-	old.want("its end, in the words of old clients", old.end(true, 1), moldau.InvalidProducerEpoch)
-	old.want("its offsets", old.commit(1, 5), moldau.InvalidProducerEpoch)
-	if codes := old.join(3, 0); codes[0] != moldau.ProducerFenced {
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None) // it waits for the abort
+	old.expectCode("produce of who was fenced", old.send(0, "late", 12), moldau.InvalidProducerEpoch)
+	old.expectCode("to another partition", old.send(1, "late", 12), moldau.InvalidProducerEpoch)
+	old.expectCode("its end", old.endTxn(true, 5), moldau.ProducerFenced)
+	old.expectCode("its end, in the words of old clients", old.endTxn(true, 1), moldau.InvalidProducerEpoch)
+	old.expectCode("its offsets", old.commit(1, 5), moldau.InvalidProducerEpoch)
+	if codes := old.addPartitions(3, 0); codes[0] != moldau.ProducerFenced {
 		t.Errorf("its partitions: %s", codes)
 	}
-	x.want("produce of the new owner", x.send(0, "a", 12), moldau.None)
-	x.want("end", x.end(true, 5), moldau.None)
-	x.want("the next", x.send(0, "b", 12), moldau.None)
-	if values, _ := x.read(0); !slices.Equal(values, []string{"a"}) {
+	x.expectCode("produce of the new owner", x.send(0, "a", 12), moldau.None)
+	x.expectCode("end", x.endTxn(true, 5), moldau.None)
+	x.expectCode("the next", x.send(0, "b", 12), moldau.None)
+	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
 		t.Errorf("committed is %q", values)
 	}
 }
 
-// TestOperators see a transaction that hangs, and end it in a partition (T-14), whose end is behind the marker then (Redpanda 13364,
+// TestOperatorAbortsHangingTransaction see a transaction that hangs, and end it in a partition (T-14), whose end is behind the marker then (Redpanda 13364,
 // Redpanda 17966).
-func TestOperators(t *testing.T) {
-	x := newTransactional(t)
+func TestOperatorAbortsHangingTransaction(t *testing.T) {
+	x := newTransactionalClient(t)
 	x.withhold = func(*txn.Markers) bool { return true }
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
-	x.want("produce", x.send(0, "a", 12), moldau.None)
-	if d := x.described(); d.State != "Ongoing" || len(d.Topics) != 1 || d.ProducerID != int64(x.ID) || d.TimeoutMillis != 60_000 {
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	x.expectCode("produce", x.send(0, "a", 12), moldau.None)
+	if d := x.describeTxn(); d.State != "Ongoing" || len(d.Topics) != 1 || d.ProducerID != int64(x.ID) || d.TimeoutMillis != 60_000 {
 		t.Errorf("described as %+v", d)
 	}
-	x.want("end", x.end(true, 5), moldau.None)
-	if d := x.described(); d.State != "PrepareCommit" {
+	x.expectCode("end", x.endTxn(true, 5), moldau.None)
+	if d := x.describeTxn(); d.State != "PrepareCommit" {
 		t.Errorf("described as %+v", d)
 	}
 	listed := func(pattern string, states ...string) int {
@@ -387,65 +387,65 @@ func TestOperators(t *testing.T) {
 		}}
 		return moldau.Code(call[*kmsg.WriteTxnMarkersResponse](x.harness, req, 2).Markers[0].Topics[0].Partitions[0].ErrorCode)
 	}
-	x.want("the marker of an operator", mark(5), moldau.None)
-	x.want("a marker of a coordinator before", mark(4), moldau.TransactionCoordinatorFenced)
-	if values, stable := x.read(0); len(values) != 0 || stable != 2 {
+	x.expectCode("the marker of an operator", mark(5), moldau.None)
+	x.expectCode("a marker of a coordinator before", mark(4), moldau.TransactionCoordinatorFenced)
+	if values, stable := x.readCommitted(0); len(values) != 0 || stable != 2 {
 		t.Errorf("after the abort of the operator %q is committed up to %d", values, stable)
 	}
 }
 
-// TestHeldRequestsEnd: a client that begins the next transaction while the markers cannot be written waits, and goes on with
+// TestNextTransactionWaitsForMarkers: a client that begins the next transaction while the markers cannot be written waits, and goes on with
 // them.
-func TestHeldRequestsEnd(t *testing.T) {
-	x := newTransactional(t)
+func TestNextTransactionWaitsForMarkers(t *testing.T) {
+	x := newTransactionalClient(t)
 	withheld := make(chan *txn.Markers, 1)
 	x.withhold = func(m *txn.Markers) bool { withheld <- m; return true }
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
-	x.want("produce", x.send(0, "a", 12), moldau.None)
-	x.want("end", x.end(true, 5), moldau.None)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	x.expectCode("produce", x.send(0, "a", 12), moldau.None)
+	x.expectCode("end", x.endTxn(true, 5), moldau.None)
 	m := <-withheld
 	next := make(chan moldau.Code)
 	go func() { next <- x.send(0, "b", 12) }() // ends with the answer
 	index, _ := x.coordinatorPartition(moldau.TransactionTopic, "x")
 	for held := 0; held == 0; { // until the request is there
-		x.Transactions.Each(func(_ int32, s *txn.Transactions) { held += s.Count().Held })
+		x.Transactions.Each(func(_ int32, s *txn.Transactions) { held += s.Count().Deferred })
 	}
 	x.WriteMarkers(index, 0, m)
-	x.want("the next transaction", <-next, moldau.None)
-	if values, _ := x.read(0); !slices.Equal(values, []string{"a"}) {
+	x.expectCode("the next transaction", <-next, moldau.None)
+	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
 		t.Errorf("committed is %q", values)
 	}
 }
 
-// TestOffsetsOfTheFirstGroup: a producer of version 1 names the group in its transaction before it looks for that one's coordinator,
+// TestAddOffsetsBeforeOffsetsTopicExists: a producer of version 1 names the group in its transaction before it looks for that one's coordinator,
 // whose topic nobody may have needed yet.
-func TestOffsetsOfTheFirstGroup(t *testing.T) {
+func TestAddOffsetsBeforeOffsetsTopicExists(t *testing.T) {
 	x := &transactionalClient{harness: newHarness(t), Producer: rsm.NoProducer()}
 	x.runFlusher()
 	x.createTopic("t", 1)
-	x.find(txnCoordinator)
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
-	x.want("announce", x.announce(), moldau.None)
-	x.find(groupCoordinator)
-	x.want("offsets", x.commit(7, 3), moldau.None)
-	x.want("end", x.end(true, 4), moldau.None)
-	x.want("announce again", x.announce(), moldau.None) // waits for the markers
-	if n, code := x.committed(true); n != 7 || code != moldau.None {
+	x.findCoordinators(txnCoordinator)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	x.expectCode("announce", x.addOffsets(), moldau.None)
+	x.findCoordinators(groupCoordinator)
+	x.expectCode("offsets", x.commit(7, 3), moldau.None)
+	x.expectCode("end", x.endTxn(true, 4), moldau.None)
+	x.expectCode("announce again", x.addOffsets(), moldau.None) // waits for the markers
+	if n, code := x.committedOffset(true); n != 7 || code != moldau.None {
 		t.Errorf("the position is %d, %s", n, code)
 	}
 }
 
-// TestVerificationCanBeOff (transaction.partition.verification.enable): what a client of version 1 has not announced begins a
+// TestVerificationDisabled (transaction.partition.verification.enable): what a client of version 1 has not announced begins a
 // transaction all the same, which hangs (AbortHanging). Others ask the coordinator in any case.
-func TestVerificationCanBeOff(t *testing.T) {
-	x := newUnverified(t)
-	x.want("produce", x.send(0, "a", 11), moldau.None)
-	x.want("offsets", x.commit(7, 3), moldau.None)
-	if d := x.described(); d.State != "Empty" {
+func TestVerificationDisabled(t *testing.T) {
+	x := newUnverifiedClient(t)
+	x.expectCode("produce", x.send(0, "a", 11), moldau.None)
+	x.expectCode("offsets", x.commit(7, 3), moldau.None)
+	if d := x.describeTxn(); d.State != "Empty" {
 		t.Errorf("the coordinator has heard of it: %+v", d)
 	}
-	x.want("a record that joins", x.send(1, "a", 12), moldau.None)
-	if d := x.described(); d.State != "Ongoing" || len(d.Topics) != 1 || !slices.Equal(d.Topics[0].Partitions, []int32{1}) {
+	x.expectCode("a record that joins", x.send(1, "a", 12), moldau.None)
+	if d := x.describeTxn(); d.State != "Ongoing" || len(d.Topics) != 1 || !slices.Equal(d.Topics[0].Partitions, []int32{1}) {
 		t.Errorf("the coordinator has heard of %+v", d)
 	}
 }
@@ -453,25 +453,25 @@ func TestVerificationCanBeOff(t *testing.T) {
 // TestMarkersThatCannotBeWritten (T-9, T-10): a topic that was deleted needs none, a partition whose directory has failed keeps the
 // transaction from its end, and neither keeps the markers from the others.
 func TestMarkersThatCannotBeWritten(t *testing.T) {
-	x := newTransactional(t)
+	x := newTransactionalClient(t)
 	x.createTopic("u", 1)
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
-	x.want("produce", x.send(0, "a", 12), moldau.None)
-	x.want("produce", x.send(1, "a", 12), moldau.None)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	x.expectCode("produce", x.send(0, "a", 12), moldau.None)
+	x.expectCode("produce", x.send(1, "a", 12), moldau.None)
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch = "x", int64(x.ID), int16(x.Epoch)
 	req.Topics = []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "u", Partitions: []int32{0}}}
 	call[*kmsg.AddPartitionsToTxnResponse](x.harness, req, 3)
 	x.deleteTopic("u")
 	x.Partitions.Get(x.Image().Topic("t").ID, 1).Fail(errors.New("the disk has failed"))
-	x.want("end", x.end(true, 5), moldau.None)
-	for len(x.described().Topics) != 1 || !slices.Equal(x.described().Topics[0].Partitions, []int32{1}) { // what is left of the three
+	x.expectCode("end", x.endTxn(true, 5), moldau.None)
+	for len(x.describeTxn().Topics) != 1 || !slices.Equal(x.describeTxn().Topics[0].Partitions, []int32{1}) { // what is left of the three
 	}
-	if values, stable := x.read(0); !slices.Equal(values, []string{"a"}) || stable != 2 {
+	if values, stable := x.readCommitted(0); !slices.Equal(values, []string{"a"}) || stable != 2 {
 		t.Errorf("committed is %q up to %d", values, stable)
 	}
 	x.deleteTopic("t")
-	for x.described().State != "CompleteCommit" {
+	for x.describeTxn().State != "CompleteCommit" {
 	}
 }
 
@@ -484,10 +484,10 @@ func (h *harness) deleteTopic(name string) {
 	}
 }
 
-// TestOneProducerARequest (L-25): a batch with a later epoch, beside one that may join, would begin a transaction that no marker can end.
-func TestOneProducerARequest(t *testing.T) {
-	x := newTransactional(t)
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
+// TestProduceRejectsMixedProducers (L-25): a batch with a later epoch, beside one that may join, would begin a transaction that no marker can end.
+func TestProduceRejectsMixedProducers(t *testing.T) {
+	x := newTransactionalClient(t)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
 	req := produceRequest("t", 0, -1, x.batch(0, "a"))
 	req.TransactionID = kmsg.StringPtr("x")
 	x.Epoch += 5
@@ -495,17 +495,17 @@ func TestOneProducerARequest(t *testing.T) {
 	later.Partition, later.Records = 1, x.batch(1, "a")
 	req.Topics[0].Partitions = append(req.Topics[0].Partitions, later)
 	for _, p := range call[*kmsg.ProduceResponse](x.harness, req, 12).Topics[0].Partitions {
-		x.want("a request with two epochs", moldau.Code(p.ErrorCode), moldau.InvalidProducerIDMapping)
+		x.expectCode("a request with two epochs", moldau.Code(p.ErrorCode), moldau.InvalidProducerIDMapping)
 	}
 }
 
-// TestMarkerBehindALaterEpoch: somebody writes with the producer id of a client, at a later epoch, to a partition that has joined and has no
+// TestMarkerSkippedAfterLaterEpoch: somebody writes with the producer id of a client, at a later epoch, to a partition that has joined and has no
 // record yet. There is nothing that a marker could end, and the transaction does not wait for one.
-func TestMarkerBehindALaterEpoch(t *testing.T) {
-	x := newTransactional(t)
-	x.want("init", x.init(rsm.NoProducer()), moldau.None)
-	x.want("produce", x.send(0, "a", 12), moldau.None)
-	if codes := x.join(3, 1); codes[0] != moldau.None {
+func TestMarkerSkippedAfterLaterEpoch(t *testing.T) {
+	x := newTransactionalClient(t)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	x.expectCode("produce", x.send(0, "a", 12), moldau.None)
+	if codes := x.addPartitions(3, 1); codes[0] != moldau.None {
 		t.Fatal(codes)
 	}
 	b := record.NewBuilder(0)
@@ -515,22 +515,22 @@ func TestMarkerBehindALaterEpoch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	x.want("foreign record", moldau.Code(call[*kmsg.ProduceResponse](x.harness, produceRequest("t", 1, -1, foreign), 12).Topics[0].Partitions[0].ErrorCode), moldau.None)
-	x.want("end", x.end(true, 5), moldau.None)
-	x.want("the next transaction", x.send(0, "b", 12), moldau.None) // waits for the markers
-	if values, _ := x.read(0); !slices.Equal(values, []string{"a"}) {
+	x.expectCode("foreign record", moldau.Code(call[*kmsg.ProduceResponse](x.harness, produceRequest("t", 1, -1, foreign), 12).Topics[0].Partitions[0].ErrorCode), moldau.None)
+	x.expectCode("end", x.endTxn(true, 5), moldau.None)
+	x.expectCode("the next transaction", x.send(0, "b", 12), moldau.None) // waits for the markers
+	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
 		t.Errorf("committed is %q", values)
 	}
 }
 
-// TestLoadingIsToldByVersion (W-11).
-func TestLoadingIsToldByVersion(t *testing.T) {
+// TestLoadingErrorCodeByVersion (W-11).
+func TestLoadingErrorCodeByVersion(t *testing.T) {
 	for version, want := range []moldau.Code{
 		moldau.CoordinatorNotAvailable, moldau.CoordinatorNotAvailable, moldau.CoordinatorLoadInProgress, moldau.CoordinatorLoadInProgress,
 	} {
-		k := &committingWithin{version: int16(version), resp: kmsg.NewPtrTxnOffsetCommitResponse(), places: [][2]int{{0, 0}}}
+		k := &txnOffsetCommitOp{version: int16(version), resp: kmsg.NewPtrTxnOffsetCommitResponse(), responseIndexes: [][2]int{{0, 0}}}
 		k.resp.Topics = []kmsg.TxnOffsetCommitResponseTopic{{Partitions: make([]kmsg.TxnOffsetCommitResponseTopicPartition, 1)}}
-		k.tell(nil, moldau.CoordinatorLoadInProgress)
+		k.setResults(nil, moldau.CoordinatorLoadInProgress)
 		if got := moldau.Code(k.resp.Topics[0].Partitions[0].ErrorCode); got != want {
 			t.Errorf("version %d is told %s, want %s", version, got, want)
 		}

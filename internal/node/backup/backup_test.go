@@ -31,43 +31,43 @@ func sequence(from, to int) (list []string) {
 // A backup of a running broker holds what was acknowledged before, and what is written after it began is not in it. What was
 // restored goes on where it ended; the leader epoch is above all that clients can have seen.
 func TestBackupAndRestore(t *testing.T) {
-	w := newWorld(t)
-	w.create("orders", 2, "segment.bytes", "1048576", "retention.ms", "123456789")
-	w.create("empty", 3)
-	w.write("orders", 0, 0, 35) // four segments
-	w.write("orders", 1, 0, 3)
+	w := newHarness(t)
+	w.createTopic("orders", 2, "segment.bytes", "1048576", "retention.ms", "123456789")
+	w.createTopic("empty", 3)
+	w.produce("orders", 0, 0, 35) // four segments
+	w.produce("orders", 1, 0, 3)
 	var offsets kadm.Offsets
 	offsets.Add(kadm.Offset{Topic: "orders", Partition: 0, At: 5, LeaderEpoch: -1})
 	if _, err := kadm.NewClient(w.cl).DeleteRecords(t.Context(), offsets); err != nil {
 		t.Fatal(err)
 	}
 	o := w.options()
-	asked := false
-	o.Ask = func(ctx context.Context) (Live, error) {
-		live, err := w.ask(ctx)
-		if !asked {
-			asked = true
-			w.write("orders", 0, 35, 12) // rolls the segment that was the active one
-			w.write("orders", 1, 3, 1)
+	queried := false
+	o.QueryBroker = func(ctx context.Context) (BrokerOffsets, error) {
+		live, err := w.queryBroker(ctx)
+		if !queried {
+			queried = true
+			w.produce("orders", 0, 35, 12) // rolls the segment that was the active one
+			w.produce("orders", 1, 3, 1)
 		}
 		return live, err
 	}
-	made := w.backup(o)
-	if got := made.Partitions[len(made.Partitions)-2]; got.Start != 5 || got.End != 35 {
+	result := w.backup(o)
+	if got := result.Partitions[len(result.Partitions)-2]; got.Start != 5 || got.End != 35 {
 		t.Errorf("orders-0 is in it from %d to %d", got.Start, got.End)
 	}
-	if problems, err := Verify(t.Context(), w.fs, "/repo", made.Manifest, nil); err != nil || len(problems) > 0 {
+	if problems, err := Verify(t.Context(), w.fs, "/repo", result.Manifest, nil); err != nil || len(problems) > 0 {
 		t.Errorf("%v, %v", problems, err)
 	}
 	topic := w.topic("orders")
-	b := w.restored(made.Manifest, "/restored")
-	if info := b.Info(); info.ClusterID != made.ClusterID || !info.Recovered { // its transactions are mended
+	b := w.restoreAndStart(result.Manifest, "/restored")
+	if info := b.Info(); info.ClusterID != result.ClusterID || !info.Recovered { // its transactions are mended
 		t.Errorf("restored as %+v", info)
 	}
-	if got := w.numbers(b, "orders", 0); !slices.Equal(got, sequence(5, 35)) {
+	if got := w.readNumbers(b, "orders", 0); !slices.Equal(got, sequence(5, 35)) {
 		t.Errorf("orders-0 has %v", got)
 	}
-	if got := w.numbers(b, "orders", 1); !slices.Equal(got, sequence(0, 3)) {
+	if got := w.readNumbers(b, "orders", 1); !slices.Equal(got, sequence(0, 3)) {
 		t.Errorf("orders-1 has %v", got)
 	}
 	w.cl = w.client(b)
@@ -78,17 +78,17 @@ func TestBackupAndRestore(t *testing.T) {
 	if err != nil || !slices.ContainsFunc(configs[0].Configs, func(c kadm.Config) bool { return c.Key == "retention.ms" && c.MaybeValue() == "123456789" }) {
 		t.Errorf("configs %+v, %v", configs, err)
 	}
-	w.write("orders", 1, 3, 2)
-	if got := w.numbers(b, "orders", 1); !slices.Equal(got, sequence(0, 5)) {
+	w.produce("orders", 1, 3, 2)
+	if got := w.readNumbers(b, "orders", 1); !slices.Equal(got, sequence(0, 5)) {
 		t.Errorf("after more was written orders-1 has %v", got)
 	}
 }
 
 // What was open as the backup was taken is told, for the coordinator may know of no such transaction.
-func TestOpenTransactionsAreTold(t *testing.T) {
-	w := newWorld(t)
-	w.create("orders", 1)
-	w.write("orders", 0, 0, 3)
+func TestRestoreReportsOpenTransactions(t *testing.T) {
+	w := newHarness(t)
+	w.createTopic("orders", 1)
+	w.produce("orders", 0, 0, 3)
 	cl := w.client(w.node, kgo.TransactionalID("teller"))
 	if err := cl.BeginTransaction(); err != nil {
 		t.Fatal(err)
@@ -102,7 +102,7 @@ func TestOpenTransactionsAreTold(t *testing.T) {
 	}
 	var open []string
 	o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: "/repo", To: "/restored", Command: "restore it"}
-	o.Open = func(line string) { open = append(open, line) }
+	o.OnOpenTransaction = func(line string) { open = append(open, line) }
 	if err := w.backup(w.options()).Restore(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ func TestOpenTransactionsAreTold(t *testing.T) {
 	}
 }
 
-func (w *world) topic(name string) kadm.TopicDetail {
+func (w *harness) topic(name string) kadm.TopicDetail {
 	w.Helper()
 	topics, err := kadm.NewClient(w.cl).ListTopics(w.Context(), name)
 	if err != nil {
@@ -122,11 +122,11 @@ func (w *world) topic(name string) kadm.TopicDetail {
 
 // The second backup copies what is new, shares the rest, and needs the first one no more.
 func TestIncremental(t *testing.T) {
-	w := newWorld(t)
-	w.create("orders", 1, "segment.bytes", "1048576")
-	w.write("orders", 0, 0, 35)
+	w := newHarness(t)
+	w.createTopic("orders", 1, "segment.bytes", "1048576")
+	w.produce("orders", 0, 0, 35)
 	first := w.backup(w.options())
-	w.write("orders", 0, 35, 10)
+	w.produce("orders", 0, 35, 10)
 	second := w.backup(w.options())
 	if second.Shared < 3_000_000 || second.Copied > 2_000_000 || first.Shared != 0 {
 		t.Errorf("first %d copied, %d shared; second %d copied, %d shared", first.Copied, first.Shared, second.Copied, second.Shared)
@@ -141,48 +141,48 @@ func TestIncremental(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := w.numbers(w.restored(m, "/restored"), "orders", 0); !slices.Equal(got, sequence(0, 45)) {
+	if got := w.readNumbers(w.restoreAndStart(m, "/restored"), "orders", 0); !slices.Equal(got, sequence(0, 45)) {
 		t.Errorf("restored %v", got)
 	}
 }
 
 // A byte that changed, in any file, is found and named; a restore does not take it either.
 func TestVerifyFindsEveryFlippedByte(t *testing.T) {
-	w := newWorld(t)
-	w.create("orders", 1, "segment.bytes", "1048576")
-	w.write("orders", 0, 0, 15)
-	made := w.backup(w.options())
-	for i, f := range made.files() {
-		name := filepath.Join("/repo", made.ID, f.Name)
+	w := newHarness(t)
+	w.createTopic("orders", 1, "segment.bytes", "1048576")
+	w.produce("orders", 0, 0, 15)
+	result := w.backup(w.options())
+	for i, f := range result.files() {
+		name := filepath.Join("/repo", result.ID, f.Name)
 		if f.Bytes == 0 {
 			continue
 		}
 		flip := func(b []byte) []byte { b[len(b)/2] ^= 1; return b }
 		w.rewrite(name, flip)
-		problems, err := Verify(t.Context(), w.fs, "/repo", made.Manifest, nil)
+		problems, err := Verify(t.Context(), w.fs, "/repo", result.Manifest, nil)
 		if err != nil || len(problems) != 1 || problems[0].File != name {
 			t.Errorf("%s: %v, %v", f.Name, problems, err)
 		}
 		o := RestoreOptions{Env: w.env, Repo: "/repo", To: fmt.Sprintf("/restored%d", i), Command: "it"}
-		if err := made.Restore(t.Context(), o); err == nil || !strings.Contains(err.Error(), filepath.Base(f.Name)) {
+		if err := result.Restore(t.Context(), o); err == nil || !strings.Contains(err.Error(), filepath.Base(f.Name)) {
 			t.Errorf("%s: restored, %v", f.Name, err)
 		}
 		w.rewrite(name, flip)
 	}
-	w.rewrite(filepath.Join("/repo", made.ID, manifestName), func(b []byte) []byte { return slices.Replace(b, 40, 41, 'x') })
-	if _, err := ReadManifest(w.fs, "/repo", made.ID); err == nil || !strings.Contains(err.Error(), "is damaged") {
+	w.rewrite(filepath.Join("/repo", result.ID, manifestName), func(b []byte) []byte { return slices.Replace(b, 40, 41, 'x') })
+	if _, err := ReadManifest(w.fs, "/repo", result.ID); err == nil || !strings.Contains(err.Error(), "is damaged") {
 		t.Errorf("a manifest that changed: %v", err)
 	}
 }
 
 // A crash at any change of a backup leaves those that were complete as they were, and none that looks complete and is not.
 func TestCrashAnywhere(t *testing.T) {
-	w := newWorld(t)
-	w.create("orders", 2, "segment.bytes", "1048576")
-	w.write("orders", 0, 0, 15)
+	w := newHarness(t)
+	w.createTopic("orders", 2, "segment.bytes", "1048576")
+	w.produce("orders", 0, 0, 15)
 	w.backup(w.options())
-	w.write("orders", 0, 15, 10)
-	w.write("orders", 1, 0, 1)
+	w.produce("orders", 0, 15, 10)
+	w.produce("orders", 1, 0, 1)
 	if err := w.node.Stop(); err != nil {
 		t.Fatal(err)
 	}
@@ -227,8 +227,8 @@ func TestCrashAnywhere(t *testing.T) {
 				}
 			}
 			w.env.FS = after
-			if made := w.backup(w.options()); made.Partitions[0].End != 25 {
-				t.Fatalf("change %d, %v: the next backup reaches %d", at, keep, made.Partitions[0].End)
+			if result := w.backup(w.options()); result.Partitions[0].End != 25 {
+				t.Fatalf("change %d, %v: the next backup reaches %d", at, keep, result.Partitions[0].End)
 			}
 		}
 	}
@@ -236,10 +236,10 @@ func TestCrashAnywhere(t *testing.T) {
 
 // A crash at any change of a restore leaves a directory that no broker takes for whole; the same restore then succeeds.
 func TestRestoreCrashAnywhere(t *testing.T) {
-	w := newWorld(t)
-	w.create("orders", 2)
-	w.write("orders", 0, 0, 2)
-	made := w.backup(w.options())
+	w := newHarness(t)
+	w.createTopic("orders", 2)
+	w.produce("orders", 0, 0, 2)
+	result := w.backup(w.options())
 	if err := w.node.Stop(); err != nil {
 		t.Fatal(err)
 	}
@@ -259,7 +259,7 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 		}
 		o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: "/repo", To: "/restored", Command: "restore it"}
 		o.Env.FS = fsys
-		err := made.Restore(t.Context(), o)
+		err := result.Restore(t.Context(), o)
 		fsys.Hook = nil
 		if err == nil {
 			if at < 50 {
@@ -278,7 +278,7 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 				if formatted { // the mark was the last that had to go, and went
 					w.env.FS = o.Env.FS
 					b := w.start("/restored")
-					if got := w.numbers(b, "orders", 0); !slices.Equal(got, sequence(0, 2)) {
+					if got := w.readNumbers(b, "orders", 0); !slices.Equal(got, sequence(0, 2)) {
 						t.Fatalf("change %d, %v: a broker takes the directory for whole, and has %v", at, keep, got)
 					}
 					if err := b.Stop(); err != nil {
@@ -287,7 +287,7 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 					continue
 				}
 			}
-			if err := made.Restore(t.Context(), o); err != nil {
+			if err := result.Restore(t.Context(), o); err != nil {
 				t.Fatalf("change %d, %v: the second try: %v", at, keep, err)
 			}
 		}
@@ -295,23 +295,23 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 }
 
 // Compaction replaces a segment, and retention takes the first ones, while they are copied: what is taken is of one time.
-func TestSegmentsThatChangeMeanwhile(t *testing.T) {
+func TestSegmentsChangeDuringBackup(t *testing.T) {
 	const first, second = "/data/orders-0/00000000000000000000.log", "/data/orders-0/00000000000000000010.log"
 	for name, c := range map[string]struct {
-		change func(w *world)
+		change func(w *harness)
 		want   moldau.Offset // where the partition begins
 	}{
-		"retention": {func(w *world) {
+		"retention": {func(w *harness) {
 			if err := w.fs.Rename(first, first+".1.deleted"); err != nil {
 				t.Error(err)
 			}
 		}, 10},
-		"compaction": {func(w *world) { w.rewrite(first, func(b []byte) []byte { return b[len(b)/10*9:] }) }, 0},
+		"compaction": {func(w *harness) { w.rewrite(first, func(b []byte) []byte { return b[len(b)/10*9:] }) }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			w.create("orders", 1, "segment.bytes", "1048576")
-			w.write("orders", 0, 0, 25)
+			w := newHarness(t)
+			w.createTopic("orders", 1, "segment.bytes", "1048576")
+			w.produce("orders", 0, 0, 25)
 			opened := 0
 			w.fs.Hook = func(op memfs.Op) error {
 				if op.Kind == "open" && op.Name == second {
@@ -322,12 +322,12 @@ func TestSegmentsThatChangeMeanwhile(t *testing.T) {
 				}
 				return nil
 			}
-			made := w.backup(w.options())
-			if p := made.Partitions[0]; opened != 1 || p.Start > c.want || p.End != 25 {
+			result := w.backup(w.options())
+			if p := result.Partitions[0]; opened != 1 || p.Start > c.want || p.End != 25 {
 				t.Errorf("after %d looks it is from %d to %d", opened, p.Start, p.End)
 			}
 			size := int64(0)
-			for _, f := range made.Partitions[0].Files {
+			for _, f := range result.Partitions[0].Files {
 				if strings.HasSuffix(f.Name, "00000000000000000000.log") {
 					size = f.Bytes
 				}
@@ -335,33 +335,33 @@ func TestSegmentsThatChangeMeanwhile(t *testing.T) {
 			if name == "compaction" && size > 200_000 {
 				t.Errorf("the segment that was replaced has %d bytes in the backup", size)
 			}
-			w.restored(made.Manifest, "/restored")
+			w.restoreAndStart(result.Manifest, "/restored")
 		})
 	}
 }
 
 // A compaction drops what newer records supersede, which the backup has not, before the partition has its turn.
 func TestKeysAreNotLostToALaterCompaction(t *testing.T) {
-	w := newWorld(t)
-	w.create("a", 1)
-	w.create("b", 1, "segment.bytes", "1048576", "cleanup.policy", "compact", "min.compaction.lag.ms", "3600000")
-	w.write("b", 0, 0, 25)
+	w := newHarness(t)
+	w.createTopic("a", 1)
+	w.createTopic("b", 1, "segment.bytes", "1048576", "cleanup.policy", "compact", "min.compaction.lag.ms", "3600000")
+	w.produce("b", 0, 0, 25)
 	o := w.options()
 	compact := sync.OnceFunc(func() {
 		w.rewrite("/data/b-0/00000000000000000000.log", func(b []byte) []byte { return b[len(b)/10*9:] })
 	})
 	o.Progress = func(int, int, int64) { compact() }
-	if got := w.numbers(w.restored(w.backup(o).Manifest, "/restored"), "b", 0); len(got) != 25 {
+	if got := w.readNumbers(w.restoreAndStart(w.backup(o).Manifest, "/restored"), "b", 0); len(got) != 25 {
 		t.Errorf("of 25 records the backup has %v", got)
 	}
 }
 
 // A compaction is putting its segment in place when the log is looked at: for that moment none has the name.
-func TestSegmentOnItsWay(t *testing.T) {
+func TestBackupDuringSegmentSwap(t *testing.T) {
 	const first = "/data/orders-0/00000000000000000000.log"
-	w := newWorld(t)
-	w.create("orders", 1, "segment.bytes", "1048576")
-	w.write("orders", 0, 0, 25)
+	w := newHarness(t)
+	w.createTopic("orders", 1, "segment.bytes", "1048576")
+	w.produce("orders", 0, 0, 25)
 	if err := w.node.Stop(); err != nil {
 		t.Fatal(err)
 	}
@@ -379,10 +379,10 @@ func TestSegmentOnItsWay(t *testing.T) {
 }
 
 // A topic that is deleted and made again while it is copied: nothing of the second is taken for the first's.
-func TestTopicMadeAgainMeanwhile(t *testing.T) {
-	w := newWorld(t)
-	w.create("orders", 1)
-	w.write("orders", 0, 0, 3)
+func TestTopicRecreatedDuringBackup(t *testing.T) {
+	w := newHarness(t)
+	w.createTopic("orders", 1)
+	w.produce("orders", 0, 0, 3)
 	opened := 0
 	w.fs.Hook = func(op memfs.Op) error {
 		if op.Kind == "create" && strings.HasPrefix(op.Name, "/repo") && strings.HasSuffix(op.Name, ".log") {
@@ -392,32 +392,32 @@ func TestTopicMadeAgainMeanwhile(t *testing.T) {
 				t.Error(err)
 			}
 			w.cl = w.client(w.node) // the other one knows the topic that is gone
-			w.create("orders", 1)
-			w.write("orders", 0, 100, 3)
+			w.createTopic("orders", 1)
+			w.produce("orders", 0, 100, 3)
 		}
 		return nil
 	}
-	made := w.backup(w.options())
-	if opened != 1 || len(made.Partitions) != 0 {
-		t.Errorf("after %d changes taken %+v", opened, made.Partitions)
+	result := w.backup(w.options())
+	if opened != 1 || len(result.Partitions) != 0 {
+		t.Errorf("after %d changes taken %+v", opened, result.Partitions)
 	}
 }
 
 // A topic that is made between the two answers of the broker is asked for again; one that is deleted while it is copied
 // is in the backup neither as data nor as missing.
-func TestTopicsThatComeAndGo(t *testing.T) {
-	w := newWorld(t)
-	w.create("kept", 1)
-	w.create("dropped", 1)
-	w.write("kept", 0, 0, 3)
-	w.write("dropped", 0, 0, 3)
+func TestTopicsCreatedAndDeletedDuringBackup(t *testing.T) {
+	w := newHarness(t)
+	w.createTopic("kept", 1)
+	w.createTopic("dropped", 1)
+	w.produce("kept", 0, 0, 3)
+	w.produce("dropped", 0, 0, 3)
 	o := w.options()
-	asked := 0
-	o.Ask = func(ctx context.Context) (Live, error) {
-		live, err := w.ask(ctx)
-		if asked++; asked == 1 {
-			w.create("late", 1)
-			w.write("late", 0, 0, 2)
+	queries := 0
+	o.QueryBroker = func(ctx context.Context) (BrokerOffsets, error) {
+		live, err := w.queryBroker(ctx)
+		if queries++; queries == 1 {
+			w.createTopic("late", 1)
+			w.produce("late", 0, 0, 2)
 		}
 		return live, err
 	}
@@ -427,7 +427,7 @@ func TestTopicsThatComeAndGo(t *testing.T) {
 			if _, err := kadm.NewClient(w.cl).DeleteTopic(t.Context(), "dropped"); err != nil {
 				t.Error(err)
 			}
-			for begun := time.Now(); time.Since(begun) < 10*time.Second; { // the directory is renamed in the background
+			for start := time.Now(); time.Since(start) < 10*time.Second; { // the directory is renamed in the background
 				if _, err := w.fs.Stat("/data/dropped-0"); err != nil {
 					break
 				}
@@ -435,11 +435,11 @@ func TestTopicsThatComeAndGo(t *testing.T) {
 		}
 		return nil
 	}
-	made := w.backup(o)
-	if asked != 2 || len(made.Partitions) != 2 || made.Partitions[1].Topic != "late" || made.Partitions[1].End != 2 {
-		t.Errorf("asked %d times, taken %+v", asked, made.Partitions)
+	result := w.backup(o)
+	if queries != 2 || len(result.Partitions) != 2 || result.Partitions[1].Topic != "late" || result.Partitions[1].End != 2 {
+		t.Errorf("asked %d times, taken %+v", queries, result.Partitions)
 	}
-	b := w.restored(made.Manifest, "/restored")
+	b := w.restoreAndStart(result.Manifest, "/restored")
 	if topics, err := kadm.NewClient(w.client(b)).ListTopics(t.Context()); err != nil || len(topics) != 2 {
 		t.Errorf("restored %v, %v", topics.Names(), err)
 	}
@@ -447,32 +447,32 @@ func TestTopicsThatComeAndGo(t *testing.T) {
 
 // A partition whose files cannot be read costs the backup that partition, is told, and comes back offline, never empty.
 func TestMissingPartitions(t *testing.T) {
-	w := newWorld(t)
-	w.create("orders", 2)
-	w.write("orders", 0, 0, 3)
-	w.write("orders", 1, 0, 3)
+	w := newHarness(t)
+	w.createTopic("orders", 2)
+	w.produce("orders", 0, 0, 3)
+	w.produce("orders", 1, 0, 3)
 	o := w.options()
-	o.Ask = func(ctx context.Context) (Live, error) {
-		live, err := w.ask(ctx)
+	o.QueryBroker = func(ctx context.Context) (BrokerOffsets, error) {
+		live, err := w.queryBroker(ctx)
 		tp := moldau.TopicPartition{Topic: "orders", Partition: 1}
 		delete(live.Ends, tp)
 		live.Failed[tp] = "its disk failed"
 		return live, err
 	}
-	made, err := Create(t.Context(), o)
-	if err != nil || len(made.Partitions) != 1 || len(made.Missing) != 1 || made.Missing[0].Why != "its disk failed" {
-		t.Fatalf("%+v, %v", made.Manifest, err)
+	result, err := Create(t.Context(), o)
+	if err != nil || len(result.Partitions) != 1 || len(result.Missing) != 1 || result.Missing[0].Reason != "its disk failed" {
+		t.Fatalf("%+v, %v", result.Manifest, err)
 	}
 	r := RestoreOptions{Env: w.env, Repo: "/repo", To: "/restored", Command: "it"}
-	if err := made.Restore(t.Context(), r); !errors.Is(err, ErrIncomplete) {
+	if err := result.Restore(t.Context(), r); !errors.Is(err, ErrIncomplete) {
 		t.Errorf("restored in silence: %v", err)
 	}
 	r.Incomplete = true
-	if err := made.Restore(t.Context(), r); err != nil {
+	if err := result.Restore(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}
 	b := w.start("/restored")
-	if got := w.numbers(b, "orders", 0); !slices.Equal(got, sequence(0, 3)) {
+	if got := w.readNumbers(b, "orders", 0); !slices.Equal(got, sequence(0, 3)) {
 		t.Errorf("orders-0 has %v", got)
 	}
 	w.cl = w.client(b)
@@ -483,10 +483,10 @@ func TestMissingPartitions(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
-	w := newWorld(t)
+func TestInvalidOptionsAreRejected(t *testing.T) {
+	w := newHarness(t)
 	o := w.options()
-	o.Ask = func(context.Context) (Live, error) { return Live{ClusterID: "another"}, nil }
+	o.QueryBroker = func(context.Context) (BrokerOffsets, error) { return BrokerOffsets{ClusterID: "another"}, nil }
 	if _, err := Create(t.Context(), o); err == nil || !strings.Contains(err.Error(), "is of cluster another") {
 		t.Errorf("a broker of another cluster: %v", err)
 	}
@@ -511,9 +511,9 @@ func TestRefusals(t *testing.T) {
 	if err := lock.Close(); err != nil {
 		t.Fatal(err)
 	}
-	made := w.backup(w.options())
+	result := w.backup(w.options())
 	r := RestoreOptions{Env: w.env, Repo: "/repo", To: "/data", Command: "it"}
-	if err := made.Restore(t.Context(), r); !errors.Is(err, commitlog.ErrNotEmpty) {
+	if err := result.Restore(t.Context(), r); !errors.Is(err, commitlog.ErrNotEmpty) {
 		t.Errorf("into the directory of a broker: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -529,7 +529,7 @@ func TestRefusals(t *testing.T) {
 func TestIDsAscend(t *testing.T) {
 	id := "20261127T110000Z"
 	for range 12 {
-		after := next(id)
+		after := nextID(id)
 		if after <= id {
 			t.Errorf("%s comes behind %s", after, id)
 		}

@@ -23,9 +23,9 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Live is what a running broker says of itself: first the offsets, then how far its metadata is, so that the metadata of a
+// BrokerOffsets is what a running broker says of itself: first the offsets, then how far its metadata is, so that the metadata of a
 // backup is not older than its partitions.
-type Live struct {
+type BrokerOffsets struct {
 	ClusterID string
 	Starts    map[moldau.TopicPartition]moldau.Offset
 	Ends      map[moldau.TopicPartition]moldau.Offset // high watermarks
@@ -41,79 +41,79 @@ type Options struct {
 	Repo string
 	// From are the log directories of the broker, that of the metadata among them.
 	From []string
-	// Ask asks the running broker.
-	Ask func(context.Context) (Live, error)
+	// QueryBroker asks the running broker.
+	QueryBroker func(context.Context) (BrokerOffsets, error)
 	// BytesPerSecond bounds what is copied; 0: no bound.
 	BytesPerSecond int64
 	// Progress is told how many partitions of how many are done, and the bytes that were copied.
 	Progress func(done, total int, bytes int64)
 }
 
-// Created is what Create has done.
-type Created struct {
+// CreateResult is what Create has done.
+type CreateResult struct {
 	*Manifest
 	Copied int64 // bytes
 	Shared int64 // bytes that the backup before has too, as names of the same files
 }
 
-// askTries bounds how often the broker is asked: a topic that is made between its two answers asks for another pair.
-const askTries = 10
+// queryAttemptsMax bounds how often the broker is asked: a topic that is made between its two answers asks for another pair.
+const queryAttemptsMax = 10
 
 // Create takes a backup. It is complete once Create returns without an error, which tells of partitions that could not be
 // taken in Missing, and of damaged ones in Damaged; until then, and where it is cut short, it bears a name that says so.
 //
 // Each partition is taken up to the high watermark that the broker told: all that was acknowledged before is in it, and what
 // it holds was there together at that moment. Where From are the directories of a broker that has stopped, all is taken.
-func Create(ctx context.Context, o Options) (Created, error) {
+func Create(ctx context.Context, o Options) (CreateResult, error) {
 	for _, dir := range o.From {
 		if env.Within(o.Repo, dir) || env.Within(dir, o.Repo) {
-			return Created{}, fmt.Errorf("the repository %s and the log directory %s lie in each other: name a directory elsewhere, best on another disk", o.Repo, dir)
+			return CreateResult{}, fmt.Errorf("the repository %s and the log directory %s lie in each other: name a directory elsewhere, best on another disk", o.Repo, dir)
 		}
 	}
-	t := &taking{o: o, fsys: o.Env.FS, reuse: make(map[string]File), ahead: make(map[moldau.TopicPartition]held)}
+	t := &creator{o: o, fsys: o.Env.FS, reuse: make(map[string]File), preopened: make(map[moldau.TopicPartition]segmentSet)}
 	if err := t.begin(); err != nil {
-		return Created{}, err
+		return CreateResult{}, err
 	}
-	defer t.end()
-	if err := t.look(ctx); err != nil {
-		return Created{}, err
+	defer t.release()
+	if err := t.inspectSources(ctx); err != nil {
+		return CreateResult{}, err
 	}
-	if err := t.partitions(ctx); err != nil {
-		return Created{}, err
+	if err := t.copyPartitions(ctx); err != nil {
+		return CreateResult{}, err
 	}
 	if err := t.finish(); err != nil {
-		return Created{}, err
+		return CreateResult{}, err
 	}
-	return Created{&t.manifest, t.copied, t.shared}, nil
+	return CreateResult{&t.manifest, t.copied, t.shared}, nil
 }
 
-// taking is a backup under way.
-type taking struct {
-	o        Options
-	fsys     env.FS
-	locks    []interface{ Close() error }
-	sources  []*commitlog.Directory
-	home     string // the log directory with the metadata
-	live     Live
-	offline  bool // no broker runs on the sources; they are locked
-	image    *metadata.Image
-	found    map[moldau.TopicPartition]commitlog.PartitionDir
-	ahead    map[moldau.TopicPartition]held // segments that were opened before the turn of their log
-	manifest Manifest
-	dir      string          // of the backup, while it is made
-	before   string          // of the backup before
-	reuse    map[string]File // the files of the backup before that may be shared, by topic id and name
+// creator is a backup under way.
+type creator struct {
+	o             Options
+	fsys          env.FS
+	locks         []interface{ Close() error }
+	sources       []*commitlog.Directory
+	metadataDir   string // the log directory with the metadata
+	live          BrokerOffsets
+	offline       bool // no broker runs on the sources; they are locked
+	image         *metadata.Image
+	partitionDirs map[moldau.TopicPartition]commitlog.PartitionDir
+	preopened     map[moldau.TopicPartition]segmentSet // segments that were opened before the turn of their log
+	manifest      Manifest
+	dir           string          // of the backup, while it is made
+	previousDir   string          // of the backup before
+	reuse         map[string]File // the files of the backup before that may be shared, by topic id and name
 
 	starts, recoveryPoints, firstDirty map[moldau.TopicPartition]moldau.Offset // as checkpointed
 
-	started        time.Time
-	copied, shared int64
-	done, told     int // partitions, and MiB copied when the progress was told
+	started           time.Time
+	copied, shared    int64
+	done, reportedMiB int // partitions, and MiB copied when the progress was told
 }
 
-// end gives the files and locks back. A lock that cannot be given back goes with the process.
-func (t *taking) end() {
-	for _, h := range t.ahead {
+// release gives the files and locks back. A lock that cannot be given back goes with the process.
+func (t *creator) release() {
+	for _, h := range t.preopened {
 		h.release()
 	}
 	for _, l := range slices.Backward(t.locks) {
@@ -122,7 +122,7 @@ func (t *taking) end() {
 }
 
 // begin locks the repository, clears away what an earlier try has left, and makes the directory of the new backup.
-func (t *taking) begin() error {
+func (t *creator) begin() error {
 	if err := t.fsys.MkdirAll(t.o.Repo); err != nil {
 		return err
 	}
@@ -143,16 +143,16 @@ func (t *taking) begin() error {
 		}
 	}
 	if err == nil {
-		err = t.name()
+		err = t.createBackupDir()
 	}
 	if err != nil {
-		t.end()
+		t.release()
 	}
 	return err
 }
 
-// name gives the backup its id, the time, later than that of every other.
-func (t *taking) name() error {
+// createBackupDir gives the backup its id, the time, later than that of every other.
+func (t *creator) createBackupDir() error {
 	now := t.o.Env.Clock.Now().UTC()
 	t.started = now
 	ids, err := List(t.fsys, t.o.Repo)
@@ -161,7 +161,7 @@ func (t *taking) name() error {
 	}
 	id := now.Format("20060102T150405Z")
 	if n := len(ids); n > 0 && ids[n-1] >= id {
-		id = next(ids[n-1])
+		id = nextID(ids[n-1])
 	}
 	t.manifest = Manifest{
 		Magic: manifestMagic, Version: manifestVersion, ID: id, CreatedMs: now.UnixMilli(), Partitions: []Partition{}, Missing: []Missing{},
@@ -170,8 +170,8 @@ func (t *taking) name() error {
 	return t.fsys.MkdirAll(t.dir)
 }
 
-// next is an id that is sorted behind id: 20261127T110000Z, 20261127T110000Z-002, -003.
-func next(id string) string {
+// nextID is an id that is sorted behind id: 20261127T110000Z, 20261127T110000Z-002, -003.
+func nextID(id string) string {
 	stem, n, found := strings.Cut(id, "-")
 	count := 2
 	if found {
@@ -181,12 +181,12 @@ func next(id string) string {
 	return fmt.Sprintf("%s-%03d", stem, count)
 }
 
-// look opens the sources, asks the broker, and reads the metadata and the backup before.
-func (t *taking) look(ctx context.Context) error {
+// inspectSources opens the sources, asks the broker, and reads the metadata and the backup before.
+func (t *creator) inspectSources(ctx context.Context) error {
 	for _, path := range t.o.From {
 		d, err := commitlog.Inspect(t.fsys, path)
 		if err != nil && broker.HasMetadata(t.fsys, path) { // metadata.log.dir, where it is none of log.dirs
-			t.home = path
+			t.metadataDir = path
 			continue
 		}
 		if err != nil {
@@ -205,31 +205,31 @@ func (t *taking) look(ctx context.Context) error {
 		}
 		t.sources = append(t.sources, d)
 		if broker.HasMetadata(t.fsys, path) {
-			t.home = path
+			t.metadataDir = path
 		}
 	}
-	if t.home == "" || len(t.sources) == 0 {
+	if t.metadataDir == "" || len(t.sources) == 0 {
 		return fmt.Errorf("none of %s holds the metadata log: name the directory of metadata.log.dir too", strings.Join(t.o.From, ", "))
 	}
-	if err := t.hold(); err != nil {
+	if err := t.lockSourcesIfStopped(); err != nil {
 		return err
 	}
-	if err := t.agree(ctx); err != nil {
+	if err := t.loadMetadata(ctx); err != nil {
 		return err
 	}
-	if err := t.find(); err != nil {
+	if err := t.locatePartitions(); err != nil {
 		return err
 	}
-	if err := t.holdCompacted(ctx); err != nil {
+	if err := t.preopenCompactedLogs(ctx); err != nil {
 		return err
 	}
-	return t.readBefore()
+	return t.loadPreviousBackup()
 }
 
-// hold locks the sources where no broker does.
-func (t *taking) hold() error {
+// lockSourcesIfStopped locks the sources where no broker does.
+func (t *creator) lockSourcesIfStopped() error {
 	for i, d := range t.sources {
-		err := d.Hold()
+		err := d.AcquireLock()
 		if errors.Is(err, env.ErrLocked) && i == 0 {
 			return nil
 		}
@@ -242,34 +242,34 @@ func (t *taking) hold() error {
 	return nil
 }
 
-// agree asks the broker and reads the metadata until the two know the same partitions.
-func (t *taking) agree(ctx context.Context) (err error) {
+// loadMetadata asks the broker and reads the metadata until the two know the same partitions.
+func (t *creator) loadMetadata(ctx context.Context) (err error) {
 	if t.offline {
-		t.image, err = broker.Peek(t.fsys, t.home, 0)
+		t.image, err = broker.ReadMetadata(t.fsys, t.metadataDir, 0)
 		return err
 	}
-	if t.o.Ask == nil {
-		return fmt.Errorf("a broker runs on %s, and nobody can ask it", t.home)
+	if t.o.QueryBroker == nil {
+		return fmt.Errorf("a broker runs on %s, and nobody can ask it", t.metadataDir)
 	}
-	for range askTries {
-		if t.live, err = t.o.Ask(ctx); err != nil {
-			return fmt.Errorf("ask the broker that runs on %s: %w", t.home, err)
+	for range queryAttemptsMax {
+		if t.live, err = t.o.QueryBroker(ctx); err != nil {
+			return fmt.Errorf("ask the broker that runs on %s: %w", t.metadataDir, err)
 		}
 		if t.live.ClusterID != t.manifest.ClusterID {
-			return fmt.Errorf("the broker that was asked is of cluster %s, and %s is of %s", t.live.ClusterID, t.home, t.manifest.ClusterID)
+			return fmt.Errorf("the broker that was asked is of cluster %s, and %s is of %s", t.live.ClusterID, t.metadataDir, t.manifest.ClusterID)
 		}
-		if t.image, err = broker.Peek(t.fsys, t.home, t.live.MetadataEnd); err != nil {
+		if t.image, err = broker.ReadMetadata(t.fsys, t.metadataDir, t.live.MetadataEnd); err != nil {
 			return err
 		}
-		if t.known() {
+		if t.hasAllOffsets() {
 			return nil
 		}
 	}
-	return fmt.Errorf("topics were made each time that the broker was asked, %d times", askTries)
+	return fmt.Errorf("topics were made each time that the broker was asked, %d times", queryAttemptsMax)
 }
 
-// known reports whether the broker told of every partition of the image.
-func (t *taking) known() bool {
+// hasAllOffsets reports whether the broker told of every partition of the image.
+func (t *creator) hasAllOffsets() bool {
 	for topic := range t.image.Topics() {
 		for i := range topic.Partitions {
 			tp := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}
@@ -284,9 +284,9 @@ func (t *taking) known() bool {
 	return true
 }
 
-// find notes where the logs are, and what the checkpoints say of them.
-func (t *taking) find() error {
-	t.found = make(map[moldau.TopicPartition]commitlog.PartitionDir)
+// locatePartitions notes where the logs are, and what the checkpoints say of them.
+func (t *creator) locatePartitions() error {
+	t.partitionDirs = make(map[moldau.TopicPartition]commitlog.PartitionDir)
 	t.starts, t.recoveryPoints = make(map[moldau.TopicPartition]moldau.Offset), make(map[moldau.TopicPartition]moldau.Offset)
 	t.firstDirty = make(map[moldau.TopicPartition]moldau.Offset)
 	for _, d := range t.sources {
@@ -296,20 +296,20 @@ func (t *taking) find() error {
 		}
 		for _, p := range parts {
 			topic := t.image.Topic(p.Partition.Topic)
-			if topic != nil && (p.TopicID == topic.ID || p.TopicID.IsZero() && t.found[p.Partition].Dir == "") {
-				t.found[p.Partition] = p
+			if topic != nil && (p.TopicID == topic.ID || p.TopicID.IsZero() && t.partitionDirs[p.Partition].Dir == "") {
+				t.partitionDirs[p.Partition] = p
 			}
 		}
-		_ = raise(t.firstDirty, d, commitlog.FirstDirty) // a hint, for whose lack no backup is to fail
-		if err := errors.Join(raise(t.starts, d, commitlog.LogStarts), raise(t.recoveryPoints, d, commitlog.RecoveryPoints)); err != nil {
+		_ = mergeCheckpoint(t.firstDirty, d, commitlog.FirstDirty) // a hint, for whose lack no backup is to fail
+		if err := errors.Join(mergeCheckpoint(t.starts, d, commitlog.LogStarts), mergeCheckpoint(t.recoveryPoints, d, commitlog.RecoveryPoints)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// raise raises offsets to those of a checkpoint of d.
-func raise(offsets map[moldau.TopicPartition]moldau.Offset, d *commitlog.Directory, c commitlog.Checkpoint) error {
+// mergeCheckpoint raises offsets to those of a checkpoint of d.
+func mergeCheckpoint(offsets map[moldau.TopicPartition]moldau.Offset, d *commitlog.Directory, c commitlog.Checkpoint) error {
 	saved, err := d.ReadCheckpoint(c)
 	for tp, o := range saved {
 		offsets[tp] = max(offsets[tp], o)
@@ -317,8 +317,8 @@ func raise(offsets map[moldau.TopicPartition]moldau.Offset, d *commitlog.Directo
 	return err
 }
 
-// readBefore finds the newest backup of the same broker, whose sealed segments need not be copied again.
-func (t *taking) readBefore() error {
+// loadPreviousBackup finds the newest backup of the same broker, whose sealed segments need not be copied again.
+func (t *creator) loadPreviousBackup() error {
 	ids, err := List(t.fsys, t.o.Repo)
 	if err != nil {
 		return err
@@ -328,7 +328,7 @@ func (t *taking) readBefore() error {
 		if err != nil || m.ClusterID != t.manifest.ClusterID || m.NodeID != t.manifest.NodeID {
 			continue // verify tells of a damaged one; here it is only of no use
 		}
-		t.before = filepath.Join(t.o.Repo, id)
+		t.previousDir = filepath.Join(t.o.Repo, id)
 		for _, p := range m.Partitions {
 			for _, f := range p.Files {
 				if f.Source != nil {
@@ -341,17 +341,17 @@ func (t *taking) readBefore() error {
 	return nil
 }
 
-// partitions takes every partition of the image.
-func (t *taking) partitions(ctx context.Context) error {
+// copyPartitions takes every partition of the image.
+func (t *creator) copyPartitions(ctx context.Context) error {
 	for topic := range t.image.Topics() {
 		for i := range topic.Partitions {
 			tp := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}
-			p, err := t.partition(ctx, tp, topic.ID)
+			p, err := t.copyPartition(ctx, tp, topic.ID)
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			var own *repoError
-			if errors.As(err, &own) {
+			var repoErr *repoError
+			if errors.As(err, &repoErr) {
 				return err
 			}
 			if err != nil {
@@ -360,30 +360,30 @@ func (t *taking) partitions(ctx context.Context) error {
 				t.manifest.Partitions = append(t.manifest.Partitions, p)
 			}
 			t.done++
-			t.progress()
+			t.reportProgress()
 		}
 	}
-	return t.forgetDeleted()
+	return t.dropDeletedTopics()
 }
 
-func (t *taking) progress() {
+func (t *creator) reportProgress() {
 	if t.o.Progress != nil {
 		t.o.Progress(t.done, t.image.PartitionCount(), t.copied)
 	}
 }
 
-// forgetDeleted drops the topics that were deleted while their partitions were copied: they are none that is missing.
-func (t *taking) forgetDeleted() error {
+// dropDeletedTopics drops the topics that were deleted while their partitions were copied: they are none that is missing.
+func (t *creator) dropDeletedTopics() error {
 	if t.offline || len(t.manifest.Missing) == 0 {
 		return nil
 	}
-	now, err := broker.Peek(t.fsys, t.home, 0)
+	current, err := broker.ReadMetadata(t.fsys, t.metadataDir, 0)
 	if err != nil {
 		return err
 	}
 	gone := make(map[string]bool)
 	for topic := range t.image.Topics() {
-		if now.TopicByID(topic.ID) == nil {
+		if current.TopicByID(topic.ID) == nil {
 			gone[topic.ID.String()] = true
 			t.image, _ = t.image.Apply(t.image.Offset(), t.image.Epoch(), []schema.Record{&schema.RemoveTopic{TopicID: topic.ID}})
 		}
@@ -394,12 +394,12 @@ func (t *taking) forgetDeleted() error {
 }
 
 // finish writes the metadata and the manifest, and gives the backup its name.
-func (t *taking) finish() error {
+func (t *creator) finish() error {
 	b := broker.EncodeRecords(t.image.Records())
 	if err := env.WriteFile(t.fsys, t.dir, recordsName, b); err != nil {
 		return err
 	}
-	t.manifest.Metadata = File{Name: recordsName, Bytes: int64(len(b)), SHA256: sum(b)}
+	t.manifest.Metadata = File{Name: recordsName, Bytes: int64(len(b)), SHA256: sha256Hex(b)}
 	t.manifest.MetadataEnd = t.image.Offset() + 1
 	if err := t.manifest.write(t.fsys, t.dir); err != nil {
 		return err
@@ -410,13 +410,13 @@ func (t *taking) finish() error {
 	return t.fsys.SyncDir(t.o.Repo)
 }
 
-// bounds are the offsets between which a partition is taken. Of a broker that has stopped all is taken that is whole.
-func (t *taking) bounds(tp moldau.TopicPartition) (start, end moldau.Offset, err error) {
+// offsetRange are the offsets between which a partition is taken. Of a broker that has stopped all is taken that is whole.
+func (t *creator) offsetRange(tp moldau.TopicPartition) (start, end moldau.Offset, err error) {
 	if t.offline {
 		return t.starts[tp], math.MaxInt64, nil
 	}
-	if why, failed := t.live.Failed[tp]; failed {
-		return 0, 0, errors.New(why)
+	if reason, failed := t.live.Failed[tp]; failed {
+		return 0, 0, errors.New(reason)
 	}
 	return t.live.Starts[tp], t.live.Ends[tp], nil
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // docs/format/backup.md names every file and every name of the manifest.
-func TestFormatIsDrawn(t *testing.T) {
+func TestFormatIsDocumented(t *testing.T) {
 	b, err := os.ReadFile("../../../docs/format/backup.md")
 	if err != nil {
 		t.Fatal(err)

@@ -21,8 +21,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// world is a broker in memory, which the tests write to and back up.
-type world struct {
+// harness is a broker in memory, which the tests write to and back up.
+type harness struct {
 	*testing.T
 	fs   *memfs.FS
 	env  env.Env
@@ -30,9 +30,9 @@ type world struct {
 	cl   *kgo.Client
 }
 
-// newWorld starts a broker on /data.
-func newWorld(t *testing.T) *world {
-	w := &world{T: t, fs: memfs.New(), env: env.Real()}
+// newHarness starts a broker on /data.
+func newHarness(t *testing.T) *harness {
+	w := &harness{T: t, fs: memfs.New(), env: env.Real()}
 	w.fs.Now = time.Now
 	w.env.FS = w.fs
 	w.node = w.start("/data")
@@ -40,7 +40,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) start(dir string) *broker.Broker {
+func (w *harness) start(dir string) *broker.Broker {
 	w.Helper()
 	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
 	if err != nil {
@@ -54,7 +54,7 @@ func (w *world) start(dir string) *broker.Broker {
 	return b
 }
 
-func (w *world) client(b *broker.Broker, opts ...kgo.Opt) *kgo.Client {
+func (w *harness) client(b *broker.Broker, opts ...kgo.Opt) *kgo.Client {
 	w.Helper()
 	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(b.Info().Bootstrap), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(10 * time.Millisecond)}, opts...)...)
@@ -65,7 +65,7 @@ func (w *world) client(b *broker.Broker, opts ...kgo.Opt) *kgo.Client {
 	return c
 }
 
-func (w *world) create(topic string, partitions int32, set ...string) {
+func (w *harness) createTopic(topic string, partitions int32, set ...string) {
 	w.Helper()
 	configs := map[string]*string{}
 	for i := 0; i < len(set); i += 2 {
@@ -76,8 +76,8 @@ func (w *world) create(topic string, partitions int32, set ...string) {
 	}
 }
 
-// write appends n records of about 100 kB, whose values begin with their number.
-func (w *world) write(topic string, partition int32, from, n int) {
+// produce appends n records of about 100 kB, whose values begin with their number.
+func (w *harness) produce(topic string, partition int32, from, n int) {
 	w.Helper()
 	for i := from; i < from+n; i++ {
 		value := append(strconv.AppendInt(nil, int64(i), 10), ' ')
@@ -88,9 +88,9 @@ func (w *world) write(topic string, partition int32, from, n int) {
 	}
 }
 
-// ask is what the command line asks a broker.
-func (w *world) ask(ctx context.Context) (Live, error) {
-	live := Live{
+// queryBroker is what the command line asks a broker.
+func (w *harness) queryBroker(ctx context.Context) (BrokerOffsets, error) {
+	live := BrokerOffsets{
 		Starts: map[moldau.TopicPartition]moldau.Offset{}, Ends: map[moldau.TopicPartition]moldau.Offset{},
 		Failed: map[moldau.TopicPartition]string{}, ClusterID: w.node.Info().ClusterID,
 	}
@@ -116,25 +116,25 @@ func (w *world) ask(ctx context.Context) (Live, error) {
 	return live, nil
 }
 
-func (w *world) options() Options {
-	return Options{Env: w.env, Repo: "/repo", From: []string{"/data"}, Ask: w.ask}
+func (w *harness) options() Options {
+	return Options{Env: w.env, Repo: "/repo", From: []string{"/data"}, QueryBroker: w.queryBroker}
 }
 
 // backup takes a backup that must be complete.
-func (w *world) backup(o Options) Created {
+func (w *harness) backup(o Options) CreateResult {
 	w.Helper()
-	made, err := Create(w.Context(), o)
+	result, err := Create(w.Context(), o)
 	if err != nil {
 		w.Fatal(err)
 	}
-	if len(made.Missing)+len(made.Damaged()) > 0 {
-		w.Fatalf("missing: %+v, damaged: %q", made.Missing, made.Damaged())
+	if len(result.Missing)+len(result.CorruptPartitions()) > 0 {
+		w.Fatalf("missing: %+v, damaged: %q", result.Missing, result.CorruptPartitions())
 	}
-	return made
+	return result
 }
 
-// restored restores a backup to a directory and starts a broker there.
-func (w *world) restored(m *Manifest, to string) *broker.Broker {
+// restoreAndStart restores a backup to a directory and starts a broker there.
+func (w *harness) restoreAndStart(m *Manifest, to string) *broker.Broker {
 	w.Helper()
 	o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: "/repo", To: to, Command: "restore it"}
 	if err := m.Restore(w.Context(), o); err != nil {
@@ -143,8 +143,8 @@ func (w *world) restored(m *Manifest, to string) *broker.Broker {
 	return w.start(to)
 }
 
-// numbers reads the numbers of the records of a partition, with their offsets.
-func (w *world) numbers(b *broker.Broker, topic string, partition int32) (list []string) {
+// readNumbers reads the numbers of the records of a partition, with their offsets.
+func (w *harness) readNumbers(b *broker.Broker, topic string, partition int32) (list []string) {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), 20*time.Second)
 	defer cancel()
@@ -173,18 +173,18 @@ func (w *world) numbers(b *broker.Broker, topic string, partition int32) (list [
 }
 
 // rewrite changes the bytes of a file.
-func (w *world) rewrite(name string, change func([]byte) []byte) {
+func (w *harness) rewrite(name string, change func([]byte) []byte) {
 	w.Helper()
 	b, err := env.ReadFile(w.fs, name, 1<<30)
 	if err == nil {
-		err = put(w.fs, name, change(b))
+		err = replaceFile(w.fs, name, change(b))
 	}
 	if err != nil {
 		w.Fatal(err)
 	}
 }
 
-func put(fsys *memfs.FS, name string, content []byte) error {
+func replaceFile(fsys *memfs.FS, name string, content []byte) error {
 	if err := fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

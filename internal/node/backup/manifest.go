@@ -54,8 +54,8 @@ type Partition struct {
 	Start     moldau.Offset `json:"start"`
 	End       moldau.Offset `json:"end"`
 	Files     []File        `json:"files"`
-	// Damage says what is wrong with a log whose files were copied as they were. End is then how far it should reach at least.
-	Damage string `json:"damage,omitempty"`
+	// Corruption says what is wrong with a log whose files were copied as they were. End is then how far it should reach at least.
+	Corruption string `json:"damage,omitempty"`
 }
 
 // File is a file of a backup, by its name from the backup's directory.
@@ -80,20 +80,20 @@ type Missing struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	TopicID   string `json:"topic_id"`
-	Why       string `json:"why"`
+	Reason    string `json:"why"`
 }
 
-// name is that of the partition's directory.
-func (p Partition) name() moldau.TopicPartition {
+// topicPartition is that of the partition's directory.
+func (p Partition) topicPartition() moldau.TopicPartition {
 	return moldau.TopicPartition{Topic: p.Topic, Partition: p.Partition}
 }
 
-// Damaged tells of each partition that was damaged when it was taken, for a person to read.
-func (m *Manifest) Damaged() []string {
+// CorruptPartitions tells of each partition that was damaged when it was taken, for a person to read.
+func (m *Manifest) CorruptPartitions() []string {
 	lines := []string{}
 	for _, p := range m.Partitions {
-		if p.Damage != "" {
-			lines = append(lines, fmt.Sprintf("%v: %s", p.name(), p.Damage))
+		if p.Corruption != "" {
+			lines = append(lines, fmt.Sprintf("%v: %s", p.topicPartition(), p.Corruption))
 		}
 	}
 	return lines
@@ -110,7 +110,7 @@ func (m *Manifest) Bytes() int64 {
 	return n
 }
 
-func sum(b []byte) string {
+func sha256Hex(b []byte) string {
 	s := sha256.Sum256(b)
 	return hex.EncodeToString(s[:])
 }
@@ -119,7 +119,7 @@ func sum(b []byte) string {
 func (m *Manifest) write(fsys env.FS, dir string) error {
 	b, err := json.MarshalIndent(m, "", " ")
 	if err == nil {
-		err = env.WriteFile(fsys, dir, manifestSum, fmt.Appendf(nil, "%s  %s\n", sum(b), manifestName))
+		err = env.WriteFile(fsys, dir, manifestSum, fmt.Appendf(nil, "%s  %s\n", sha256Hex(b), manifestName))
 	}
 	if err == nil {
 		err = env.WriteFile(fsys, dir, manifestName, b)
@@ -141,7 +141,7 @@ func ReadManifest(fsys env.FS, repo, id string) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	if got := sum(b); !bytes.HasPrefix(want, []byte(got)) {
+	if got := sha256Hex(b); !bytes.HasPrefix(want, []byte(got)) {
 		return nil, fmt.Errorf("%s is damaged: its SHA-256 is %s, and %s says %.64s", filepath.Join(dir, manifestName), got, manifestSum, want)
 	}
 	var m Manifest
@@ -152,11 +152,11 @@ func ReadManifest(fsys env.FS, repo, id string) (*Manifest, error) {
 		return nil, fmt.Errorf("%s is of version %d of %q, and this program reads version %d of %q: use the one that wrote it, or a later one",
 			filepath.Join(dir, manifestName), m.Version, m.Magic, manifestVersion, manifestMagic)
 	}
-	return &m, m.check()
+	return &m, m.validate()
 }
 
-// check refuses names that lead out of the backup, and partitions that are none.
-func (m *Manifest) check() error {
+// validate refuses names that lead out of the backup, and partitions that are none.
+func (m *Manifest) validate() error {
 	files := []File{m.Metadata}
 	for _, p := range m.Partitions {
 		if err := moldau.CheckTopicName(p.Topic); err != nil {
@@ -166,8 +166,8 @@ func (m *Manifest) check() error {
 			return err
 		}
 		for _, f := range p.Files {
-			if filepath.Dir(f.Name) != p.name().String() {
-				return fmt.Errorf("the manifest has the file %q for partition %v", f.Name, p.name())
+			if filepath.Dir(f.Name) != p.topicPartition().String() {
+				return fmt.Errorf("the manifest has the file %q for partition %v", f.Name, p.topicPartition())
 			}
 		}
 		files = append(files, p.Files...)

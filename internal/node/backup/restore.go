@@ -37,8 +37,8 @@ type RestoreOptions struct {
 	Incomplete bool
 	// Progress is told how many bytes of how many are in place, by one caller at a time.
 	Progress func(done, total int64)
-	// Open is told of each transaction that is open in the backup, by one caller at a time; nil does not want to know.
-	Open func(line string)
+	// OnOpenTransaction is told of each transaction that is open in the backup, by one caller at a time; nil does not want to know.
+	OnOpenTransaction func(line string)
 }
 
 // ErrIncomplete is the error of a backup that lacks partitions.
@@ -47,9 +47,9 @@ var ErrIncomplete = errors.New("the backup is not complete")
 // Check returns why Restore would refuse, or nil; it changes nothing.
 func (m *Manifest) Check(o RestoreOptions) error {
 	if n := len(m.Missing); n > 0 && !o.Incomplete {
-		return fmt.Errorf("%w: it lacks %d partitions, such as %s-%d: %s", ErrIncomplete, n, m.Missing[0].Topic, m.Missing[0].Partition, m.Missing[0].Why)
+		return fmt.Errorf("%w: it lacks %d partitions, such as %s-%d: %s", ErrIncomplete, n, m.Missing[0].Topic, m.Missing[0].Partition, m.Missing[0].Reason)
 	}
-	return commitlog.CheckFill(o.Env.FS, o.To)
+	return commitlog.CheckCanPopulate(o.Env.FS, o.To)
 }
 
 // Restore makes a log directory of the backup, on which a broker starts as after a loss of power. Every file is compared with its
@@ -59,17 +59,17 @@ func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
 	if err := m.Check(o); err != nil {
 		return err
 	}
-	dir, err := commitlog.FillDirectory(o.Env.FS, o.To, o.Command)
+	dir, err := commitlog.BeginPopulate(o.Env.FS, o.To, o.Command)
 	if err != nil {
 		return err
 	}
-	r := restoring{m: m, o: o, dir: dir, total: m.Bytes()}
-	r.mu.logs = make(map[moldau.TopicPartition]broker.FoundLog)
-	return errors.Join(r.all(ctx), dir.Close())
+	r := restorer{m: m, o: o, dir: dir, total: m.Bytes()}
+	r.mu.logs = make(map[moldau.TopicPartition]broker.BootstrapLog)
+	return errors.Join(r.restoreAll(ctx), dir.Close())
 }
 
-// restoring is a restore under way.
-type restoring struct {
+// restorer is a restore under way.
+type restorer struct {
 	m     *Manifest
 	o     RestoreOptions
 	dir   *commitlog.Directory
@@ -78,16 +78,16 @@ type restoring struct {
 	mu struct {
 		sync.Mutex
 		done int64
-		logs map[moldau.TopicPartition]broker.FoundLog
+		logs map[moldau.TopicPartition]broker.BootstrapLog
 	}
 }
 
-// restoredAtOnce is how many partitions are put in place at a time. Each waits for its syncs, and the file system makes one
+// restoreConcurrency is how many partitions are put in place at a time. Each waits for its syncs, and the file system makes one
 // journal commit of those that wait together.
-const restoredAtOnce = 16
+const restoreConcurrency = 16
 
-func (r *restoring) all(ctx context.Context) error {
-	recs, err := r.records()
+func (r *restorer) restoreAll(ctx context.Context) error {
+	recs, err := r.metadataRecords()
 	if err != nil {
 		return err
 	}
@@ -97,10 +97,10 @@ func (r *restoring) all(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = r.o.Env.Parallel("restore", len(r.m.Partitions), restoredAtOnce, func(i int) error {
+	err = r.o.Env.Parallel("restore", len(r.m.Partitions), restoreConcurrency, func(i int) error {
 		p := r.m.Partitions[i]
-		if err := r.partition(ctx, p); err != nil {
-			return fmt.Errorf("restore partition %v: %w", p.name(), err)
+		if err := r.restorePartition(ctx, p); err != nil {
+			return fmt.Errorf("restore partition %v: %w", p.topicPartition(), err)
 		}
 		return nil
 	})
@@ -115,15 +115,15 @@ func (r *restoring) all(ctx context.Context) error {
 		}
 		lost[moldau.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = id
 	}
-	return broker.Found(r.o.Env, r.o.Logger, r.dir, broker.Founding{
+	return broker.Bootstrap(r.o.Env, r.o.Logger, r.dir, broker.BootstrapState{
 		Records: recs, Logs: r.mu.logs, Lost: lost,
 		// Clients may have done more than the backup has. Their transactions are ended as after a loss of power.
 		Clean: false,
 	})
 }
 
-// records are the metadata of the backup, without what the life that it is of had to itself.
-func (r *restoring) records() ([]schema.Record, error) {
+// metadataRecords are the metadata of the backup, without what the life that it is of had to itself.
+func (r *restorer) metadataRecords() ([]schema.Record, error) {
 	dir := filepath.Join(r.o.Repo, r.m.ID)
 	var data []byte
 	err := r.m.Metadata.read(r.o.Env.FS, dir, func(p []byte) error {
@@ -156,15 +156,15 @@ func (r *restoring) records() ([]schema.Record, error) {
 	return append(kept, ids), nil
 }
 
-// partition puts one log in place, and recovers it.
-func (r *restoring) partition(ctx context.Context, p Partition) error {
-	fsys, tp := r.o.Env.FS, p.name()
+// restorePartition puts one log in place, and recovers it.
+func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
+	fsys, tp := r.o.Env.FS, p.topicPartition()
 	to := r.dir.PartitionDir(tp)
 	if err := fsys.MkdirAll(to); err != nil {
 		return err
 	}
 	for _, f := range p.Files {
-		if err := r.file(ctx, f, filepath.Join(to, path.Base(f.Name))); err != nil {
+		if err := r.restoreFile(ctx, f, filepath.Join(to, path.Base(f.Name))); err != nil {
 			return err
 		}
 	}
@@ -175,10 +175,10 @@ func (r *restoring) partition(ctx context.Context, p Partition) error {
 	if err != nil {
 		return err
 	}
-	if p.Damage != "" { // it is for the broker to judge, by the same checkpoints, and for a person to repair
+	if p.Corruption != "" { // it is for the broker to judge, by the same checkpoints, and for a person to repair
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.mu.logs[tp] = broker.FoundLog{TopicID: id, RecoveryPoint: p.End, HighWatermark: p.End, Start: p.Start}
+		r.mu.logs[tp] = broker.BootstrapLog{TopicID: id, RecoveryPoint: p.End, HighWatermark: p.End, Start: p.Start}
 		return nil
 	}
 	// There are no indexes, and so every segment is read. What a checkpoint would call synced is: offsets may be missing where
@@ -190,11 +190,11 @@ func (r *restoring) partition(ctx context.Context, p Partition) error {
 	if err != nil {
 		return err
 	}
-	start, end, damage, producers := log.Start(), log.End(), log.Damage(), log.Producers()
+	start, end, corruption, producers := log.Start(), log.End(), log.Corruption(), log.Producers()
 	err = log.Close()
 	switch {
-	case damage != nil:
-		return damage
+	case corruption != nil:
+		return corruption
 	case err != nil:
 		return err
 	case end != p.End || start != p.Start:
@@ -202,16 +202,16 @@ func (r *restoring) partition(ctx context.Context, p Partition) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.logs[tp] = broker.FoundLog{TopicID: id, RecoveryPoint: end, HighWatermark: end, Start: start}
+	r.mu.logs[tp] = broker.BootstrapLog{TopicID: id, RecoveryPoint: end, HighWatermark: end, Start: start}
 	for _, line := range broker.OpenTransactions(tp, producers) {
-		if r.o.Open != nil {
-			r.o.Open(line)
+		if r.o.OnOpenTransaction != nil {
+			r.o.OnOpenTransaction(line)
 		}
 	}
 	return nil
 }
 
-func (r *restoring) progress(n int64) {
+func (r *restorer) reportProgress(n int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.done += n
@@ -220,8 +220,8 @@ func (r *restoring) progress(n int64) {
 	}
 }
 
-// file copies a file of the backup, compared with its checksum on the way.
-func (r *restoring) file(ctx context.Context, f File, to string) error {
+// restoreFile copies a file of the backup, compared with its checksum on the way.
+func (r *restorer) restoreFile(ctx context.Context, f File, to string) error {
 	fsys := r.o.Env.FS
 	out, err := fsys.Create(to)
 	if err != nil {
@@ -231,7 +231,7 @@ func (r *restoring) file(ctx context.Context, f File, to string) error {
 	err = f.read(fsys, filepath.Join(r.o.Repo, r.m.ID), func(b []byte) error {
 		_, err := out.WriteAt(b, at)
 		at += int64(len(b))
-		r.progress(int64(len(b)))
+		r.reportProgress(int64(len(b)))
 		return errors.Join(err, ctx.Err())
 	})
 	if err == nil {

@@ -15,8 +15,8 @@ import (
 
 // Problem is what is wrong with a file of a backup.
 type Problem struct {
-	File string `json:"file"`
-	What string `json:"what"`
+	File        string `json:"file"`
+	Description string `json:"what"`
 }
 
 // Verify reads every file of the backup that m describes and tells what is not as it was written. progress, where not nil,
@@ -25,13 +25,13 @@ func Verify(ctx context.Context, fsys env.FS, repo string, m *Manifest, progress
 	problems := []Problem{}
 	done, total := int64(0), m.Bytes()
 	for _, f := range m.files() {
-		told := func(p []byte) error {
+		onChunk := func(p []byte) error {
 			if done += int64(len(p)); progress != nil {
 				progress(done, total)
 			}
 			return ctx.Err()
 		}
-		err := f.read(fsys, filepath.Join(repo, m.ID), told)
+		err := f.read(fsys, filepath.Join(repo, m.ID), onChunk)
 		if ctx.Err() != nil {
 			return problems, ctx.Err()
 		}
@@ -54,7 +54,7 @@ func (m *Manifest) files() []File {
 const readBuffer = 1 << 20
 
 // read passes the content of the file to told, and returns an error where it is not what the manifest says.
-func (f File) read(fsys env.FS, dir string, told func([]byte) error) error {
+func (f File) read(fsys env.FS, dir string, onChunk func([]byte) error) error {
 	in, err := fsys.OpenRead(filepath.Join(dir, filepath.FromSlash(f.Name)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New("it is missing")
@@ -78,7 +78,7 @@ func (f File) read(fsys env.FS, dir string, told func([]byte) error) error {
 			return fmt.Errorf("it cannot be read at byte %d: %w", at, errors.Join(err, io.ErrUnexpectedEOF))
 		}
 		sum.Write(p) // a hash returns no error
-		if err := told(p); err != nil {
+		if err := onChunk(p); err != nil {
 			return err
 		}
 		at += int64(len(p))

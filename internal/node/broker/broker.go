@@ -56,47 +56,47 @@ type Broker struct {
 	config config.Broker
 	static map[string]string
 
-	identity    commitlog.Identity
-	incarnation moldau.UUID
-	epoch       moldau.BrokerEpoch
-	clean       bool // the last stop was clean
-	served      bool // there was a last stop: the directories are not new
-	opensLogs   bool // the start came so far that logs may be open
+	identity      commitlog.Identity
+	incarnation   moldau.UUID
+	epoch         moldau.BrokerEpoch
+	cleanShutdown bool // the last stop was clean
+	ranBefore     bool // there was a last stop: the directories are not new
+	logsMayBeOpen bool // the start came so far that logs may be open
 
 	storage    *storage
 	cluster    *cluster
 	partitions *partition.Table
-	// synced are the topics that wait for the disk: while there are some, groups and transactions do too. The quorum's loop has it.
-	synced map[string]bool
+	// flushingTopics are the topics that wait for the disk: while there are some, groups and transactions do too. The quorum's loop has it.
+	flushingTopics map[string]bool
 	// syncedTopics, crash and atStart, the metadata as of the start, serve recovery from a machine crash.
 	syncedTopics *syncedTopics
 	crash        *crashRecovery
-	atStart      *metadata.Image
+	startupImage *metadata.Image
 
-	cleaner      *cleaner
-	groups       *api.GroupCoordinator
-	journal      groupJournal // of the groups' rebalances
-	transactions *api.TransactionCoordinator
-	stats        topicStats
-	scrubs       atomic.Pointer[[]*scrub]
-	codecs       record.Codecs
-	api          *api.Broker
-	server       *server.Server
-	bound        map[string]bound // by listener name
-	status       net.Listener     // of the status pages, nil where they are off
-	version      string
-	stage        atomic.Int32 // a status.Stage
+	cleaner        *cleaner
+	groups         *api.GroupCoordinator
+	journal        groupJournal // of the groups' rebalances
+	transactions   *api.TransactionCoordinator
+	stats          topicStats
+	scrubbers      atomic.Pointer[[]*scrubber]
+	codecs         record.Codecs
+	api            *api.Broker
+	server         *server.Server
+	boundListeners map[string]boundListener // by listener name
+	statusListener net.Listener             // of the status pages, nil where they are off
+	version        string
+	stage          atomic.Int32 // a status.Stage
 
-	moves        *moves
+	moves        *moveQueue
 	retentionDue chan struct{} // has retention run before its time
 
-	startedAt time.Time
-	opening   time.Duration // from the start to the open port
-	stops     []func()      // what undoes the start, to be run from the last to the first
-	failed    chan error    // why the broker cannot go on; room for one
+	startedAt   time.Time
+	startupTime time.Duration // from the start to the open port
+	stopFuncs   []func()      // what undoes the start, to be run from the last to the first
+	failed      chan error    // why the broker cannot go on; room for one
 }
 
-type bound struct {
+type boundListener struct {
 	listener config.Listener
 	kind     server.Kind
 	port     int
@@ -124,8 +124,8 @@ func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 func Start(opt Options) (*Broker, error) {
 	b := &Broker{
 		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
-		incarnation: moldau.NewUUID(opt.Env.Rand), cluster: newCluster(), partitions: partition.NewTable(), synced: make(map[string]bool),
-		bound: make(map[string]bound), failed: make(chan error, 1), retentionDue: make(chan struct{}, 1), moves: newMoves(), version: opt.Version,
+		incarnation: moldau.NewUUID(opt.Env.Rand), cluster: newCluster(), partitions: partition.NewTable(), flushingTopics: make(map[string]bool),
+		boundListeners: make(map[string]boundListener), failed: make(chan error, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(), version: opt.Version,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
@@ -135,85 +135,85 @@ func Start(opt Options) (*Broker, error) {
 	b.crash = newCrashRecovery()
 	authorizer := opt.Authorizer
 	if authorizer == nil {
-		authorizer = access.Open{}
+		authorizer = access.AllowAll{}
 	}
 	for _, step := range []func() error{b.openStorage, func() error { return b.bind(authorizer) }, b.startQuorum, b.openStatus, b.register, b.serve} {
 		if err := step(); err != nil {
-			b.undo()
+			b.runStopFuncs()
 			return nil, err
 		}
 	}
-	b.opening = b.env.Clock.Now().Sub(b.startedAt)
+	b.startupTime = b.env.Clock.Now().Sub(b.startedAt)
 	b.stage.Store(int32(status.Serving))
 	return b, nil
 }
 
-// undo runs the stops from the last to the first.
-func (b *Broker) undo() {
-	for i := len(b.stops) - 1; i >= 0; i-- {
-		b.stops[i]()
+// runStopFuncs runs the stops from the last to the first.
+func (b *Broker) runStopFuncs() {
+	for i := len(b.stopFuncs) - 1; i >= 0; i-- {
+		b.stopFuncs[i]()
 	}
-	b.stops = nil
+	b.stopFuncs = nil
 }
 
 // onStop adds what undoes a step of the start.
-func (b *Broker) onStop(fn func()) { b.stops = append(b.stops, fn) }
+func (b *Broker) onStop(fn func()) { b.stopFuncs = append(b.stopFuncs, fn) }
 
-// logFilesMax is how many files logs may keep open of those that the process may: half, for the other half is for
+// maxOpenLogFiles is how many files logs may keep open of those that the process may: half, for the other half is for
 // connections, and no more than so many partitions as one broker can have busy.
-func logFilesMax(processMax int) int {
-	const most = 64 << 10
+func maxOpenLogFiles(processMax int) int {
+	const limit = 64 << 10
 	if processMax <= 0 {
-		return most
+		return limit
 	}
-	return max(min(processMax/2, most), 16)
+	return max(min(processMax/2, limit), 16)
 }
 
 // openStorage takes the log directories: locks, identity, clean markers, checkpoints.
 func (b *Broker) openStorage() error {
 	b.storage = &storage{
-		env: b.env, logger: b.logger, partitions: b.partitions, alarm: make(chan struct{}, 1), files: filecache.New(logFilesMax(b.env.FilesMax())),
+		env: b.env, logger: b.logger, partitions: b.partitions, alarm: make(chan struct{}, 1), files: filecache.New(maxOpenLogFiles(b.env.FilesMax())),
 	}
-	b.clean = true
+	b.cleanShutdown = true
 	var opened []*logDir
 	for _, path := range b.config.LogDirs {
 		d, err := b.storage.openDir(path)
 		if err == nil {
 			opened = append(opened, d)
 			b.onStop(d.release)
-		} else if err := b.doWithout(path, err); err != nil {
+		} else if err := b.markDirOffline(path, err); err != nil {
 			return err
 		}
 	}
-	if err := b.identify(opened); err != nil {
+	if err := b.resolveIdentity(opened); err != nil {
 		return err
 	}
 	for _, d := range opened {
-		err := b.takeDir(d)
+		err := b.loadDir(d)
 		if err == nil {
 			b.storage.dirs = append(b.storage.dirs, d)
-		} else if err := b.doWithout(d.path, err); err != nil {
+		} else if err := b.markDirOffline(d.path, err); err != nil {
 			return err
 		}
 	}
-	return b.storage.settleMoves()
+	return b.storage.recoverMoves()
 }
 
-// doWithout goes on without a directory that cannot be opened, unless it is the one that holds the metadata, or one that
+// markDirOffline goes on without a directory that cannot be opened, unless it is the one that holds the metadata, or one that
 // is not this broker's, which is a mistake to be seen at once.
-func (b *Broker) doWithout(path string, why error) error {
-	if path == b.metadataHome() || len(b.storage.unopened) == len(b.config.LogDirs)-1 ||
-		errors.Is(why, env.ErrLocked) || errors.Is(why, commitlog.ErrForeign) {
-		return why
+func (b *Broker) markDirOffline(path string, cause error) error {
+	if path == b.metadataLogDirPath() || len(b.storage.unopened) == len(b.config.LogDirs)-1 ||
+		errors.Is(cause, env.ErrLocked) || errors.Is(cause, commitlog.ErrForeign) {
+		return cause
 	}
-	b.clean = false
-	b.storage.unopened = append(b.storage.unopened, api.LogDir{Path: path, Total: -1, Free: -1, Failure: why})
-	b.logger.Error("a log directory cannot be opened; its partitions are offline, the others are served", "directory", path, "error", why)
+	b.cleanShutdown = false
+	b.storage.unopened = append(b.storage.unopened, api.LogDir{Path: path, Total: -1, Free: -1, Failure: cause})
+	b.logger.Error("a log directory cannot be opened; its partitions are offline, the others are served", "directory", path, "error", cause)
 	return nil
 }
 
-// identify finds the cluster that the directories belong to. In a set of new directories a new cluster begins.
-func (b *Broker) identify(opened []*logDir) error {
+// resolveIdentity finds the cluster that the directories belong to. In a set of new directories a new cluster begins.
+func (b *Broker) resolveIdentity(opened []*logDir) error {
 	b.identity = commitlog.Identity{NodeID: b.config.NodeID, ClusterID: b.config.ClusterID}
 	for _, d := range opened {
 		if id, ok := d.Identity(); ok {
@@ -221,7 +221,7 @@ func (b *Broker) identify(opened []*logDir) error {
 				return fmt.Errorf("%w: log directory %s belongs to cluster %s, but CLUSTER_ID or moldau.cluster.id is %s: correct or unset it",
 					commitlog.ErrForeign, d.path, id.ClusterID, b.config.ClusterID)
 			}
-			b.identity.ClusterID, b.served = id.ClusterID, true
+			b.identity.ClusterID, b.ranBefore = id.ClusterID, true
 			return nil
 		}
 	}
@@ -231,8 +231,8 @@ func (b *Broker) identify(opened []*logDir) error {
 	return nil
 }
 
-// takeDir makes a new directory a member of the cluster, or checks that an old one is, and reads what it holds.
-func (b *Broker) takeDir(d *logDir) error {
+// loadDir makes a new directory a member of the cluster, or checks that an old one is, and reads what it holds.
+func (b *Broker) loadDir(d *logDir) error {
 	want := b.identity
 	want.DirectoryID = moldau.NewUUID(b.env.Rand)
 	if err := d.Claim(want); err != nil {
@@ -251,24 +251,24 @@ func (b *Broker) takeDir(d *logDir) error {
 		return err
 	}
 	if clean || !d.formatted {
-		b.onStop(func() { b.giveBack(d, epoch) })
+		b.onStop(func() { b.restoreCleanMarker(d, epoch) })
 	}
 	d.clean = clean
-	b.clean = b.clean && clean
+	b.cleanShutdown = b.cleanShutdown && clean
 	if d.ManifestLost() {
 		b.logger.Warn("a log directory has lost its manifest: a partition whose directory was lost too is missed only where a checkpoint tells of it",
 			"directory", d.path)
 	}
-	if d.outage, err = d.BeginBoot(b.env.BootID(), clean || !d.formatted); err != nil {
+	if d.lastShutdown, err = d.BeginBoot(b.env.BootID(), clean || !d.formatted); err != nil {
 		return err
 	}
 	return d.load()
 }
 
-// giveBack marks a directory as clean again where the start fails before any log was opened, such as for a port that is
+// restoreCleanMarker marks a directory as clean again where the start fails before any log was opened, such as for a port that is
 // taken: what was closed cleanly still is, and the next start need not read it all.
-func (b *Broker) giveBack(d *logDir, epoch moldau.BrokerEpoch) {
-	if b.opensLogs {
+func (b *Broker) restoreCleanMarker(d *logDir, epoch moldau.BrokerEpoch) {
+	if b.logsMayBeOpen {
 		return // closeLogs decides
 	}
 	if err := d.WriteCleanMarker(epoch); err != nil {
@@ -278,7 +278,7 @@ func (b *Broker) giveBack(d *logDir, epoch moldau.BrokerEpoch) {
 
 // bind makes the API and takes the ports, so that their numbers are known. Nothing is accepted yet.
 func (b *Broker) bind(authorizer access.Authorizer) error {
-	b.groups, b.transactions = b.newGroups(), b.newTransactions()
+	b.groups, b.transactions = b.newGroupCoordinator(), b.newTxnCoordinator()
 	b.onStop(b.stopCoordinators)
 	if err := b.bindStatus(); err != nil {
 		return err
@@ -289,7 +289,7 @@ func (b *Broker) bind(authorizer access.Authorizer) error {
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		LogDirs:     b.describeDirs, MoveReplica: b.moveReplica, SaveLogStarts: func() map[*partition.Directory]error { return b.storage.checkpoint(logStarts) }, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
 		Config: api.Config{
-			ClusterID: b.identity.ClusterID, Self: b.config.NodeID, Broker: &b.config, Static: b.staticAsBound(),
+			ClusterID: b.identity.ClusterID, Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
 			AutoCreateTopics: b.config.AutoCreateTopics, FetchMaxBytes: int(b.config.FetchMaxBytes),
 			FetchSessions: int(b.config.FetchSessionSlots), PartitionsPerResponse: int(b.config.MaxRequestPartitionSizeLimit),
 			RequestTimeout: b.config.RequestTimeout,
@@ -320,7 +320,7 @@ func (b *Broker) listen(l config.Listener, kind server.Kind) error {
 	if err != nil {
 		return err
 	}
-	b.bound[l.Name] = bound{l, kind, port}
+	b.boundListeners[l.Name] = boundListener{l, kind, port}
 	return nil
 }
 
@@ -335,8 +335,8 @@ func (b *Broker) limits() server.Limits {
 
 func connectionLimits(c *config.Broker) server.ConnectionLimits {
 	l := server.ConnectionLimits{
-		Connections: unlimited(c.MaxConnections), ConnectionsPerIP: unlimited(c.MaxConnectionsPerIP),
-		ConnectionRate: unlimited(c.MaxConnectionCreationRate), ConnectionsOf: make(map[string]int),
+		Connections: translateLimit(c.MaxConnections), ConnectionsPerIP: translateLimit(c.MaxConnectionsPerIP),
+		ConnectionRate: translateLimit(c.MaxConnectionCreationRate), ConnectionsOf: make(map[string]int),
 		ListenerConnections: make(map[string]int), ListenerConnectionRate: make(map[string]int),
 	}
 	if c.MaxConnectionsPerIP == 0 {
@@ -352,13 +352,13 @@ func connectionLimits(c *config.Broker) server.ConnectionLimits {
 		l.ListenerConnections[name] = int(n)
 	}
 	for name, n := range c.ListenerConnectionCreationRate {
-		l.ListenerConnectionRate[name] = unlimited(n)
+		l.ListenerConnectionRate[name] = translateLimit(n)
 	}
 	return l
 }
 
-// unlimited turns Kafka's word for no limit into ours.
-func unlimited(n int32) int {
+// translateLimit turns Kafka's word for no limit into ours.
+func translateLimit(n int32) int {
 	if n == math.MaxInt32 {
 		return 0
 	}
@@ -368,8 +368,8 @@ func unlimited(n int32) int {
 // startQuorum opens the metadata log and waits until this replica leads it.
 func (b *Broker) startQuorum() error {
 	dir := filepath.Join(b.config.MetadataLogDir, metadataDir)
-	home, world, outage := b.metadataPlace()
-	log, err := quorum.OpenLog(world, dir, outage)
+	home, logEnv, shutdown := b.metadataLogDir()
+	log, err := quorum.OpenLog(logEnv, dir, shutdown)
 	if err != nil {
 		return fmt.Errorf("metadata log %s: %w", dir, err)
 	}
@@ -378,9 +378,9 @@ func (b *Broker) startQuorum() error {
 			b.logger.Error("the metadata log could not be closed", "error", err)
 		}
 	})
-	b.storage.report("the metadata log", dir, log.Recovery())
+	b.storage.logRecoveryResult("the metadata log", dir, log.Recovery())
 	self := quorum.Voter{ID: b.config.NodeID, Directory: home.id}
-	stop, err := b.cluster.lead(quorum.Options{Env: world, Dir: dir, Self: self, Log: log, Logger: b.logger}, b.fail)
+	stop, err := b.cluster.startSingleVoter(quorum.Options{Env: logEnv, Dir: dir, Self: self, Log: log, Logger: b.logger}, b.fail)
 	if err != nil {
 		return err
 	}
@@ -388,24 +388,24 @@ func (b *Broker) startQuorum() error {
 	return nil
 }
 
-// metadataHome is the log directory that holds the metadata log, or stands for it where that lies elsewhere: without it there is no
+// metadataLogDirPath is the log directory that holds the metadata log, or stands for it where that lies elsewhere: without it there is no
 // broker.
-func (b *Broker) metadataHome() string {
+func (b *Broker) metadataLogDirPath() string {
 	if slices.Contains(b.config.LogDirs, b.config.MetadataLogDir) {
 		return b.config.MetadataLogDir
 	}
 	return b.config.LogDirs[0]
 }
 
-// metadataPlace is that directory, the world as its metadata log sees it, and how the last life of that log ended.
-func (b *Broker) metadataPlace() (d *logDir, e env.Env, outage commitlog.Outage) {
+// metadataLogDir is that directory, the world as its metadata log sees it, and how the last life of that log ended.
+func (b *Broker) metadataLogDir() (d *logDir, e env.Env, shutdown commitlog.ShutdownKind) {
 	e = b.env
-	d = b.storage.dirs[slices.IndexFunc(b.storage.dirs, func(d *logDir) bool { return d.path == b.metadataHome() })]
+	d = b.storage.dirs[slices.IndexFunc(b.storage.dirs, func(d *logDir) bool { return d.path == b.metadataLogDirPath() })]
 	if d.path != b.config.MetadataLogDir {
-		return d, e, commitlog.Unknown
+		return d, e, commitlog.ShutdownUnknown
 	}
 	e.FS = d.fs
-	return d, e, d.outage
+	return d, e, d.lastShutdown
 }
 
 // fail notes why the broker cannot go on; the first reason counts.
@@ -423,14 +423,14 @@ func (b *Broker) register() error {
 		if err := b.storage.checkUnused(); err != nil {
 			return err
 		}
-		if err := b.cluster.changeNow(func(*metadata.Image) []schema.Record { return controller.Bootstrap() }); err != nil {
+		if err := b.cluster.changeAndWait(func(*metadata.Image) []schema.Record { return controller.Bootstrap() }); err != nil {
 			return fmt.Errorf("cannot begin the metadata: %w", err)
 		}
 	}
 	req := b.registration()
 	var code moldau.Code
-	err := b.cluster.changeNow(func(head *metadata.Image) []schema.Record {
-		resp, recs := controller.RegisterBroker(head, req, controller.Standing{}, controller.Env{
+	err := b.cluster.changeAndWait(func(head *metadata.Image) []schema.Record {
+		resp, recs := controller.RegisterBroker(head, req, controller.RegistrationState{}, controller.Env{
 			ClusterID: b.identity.ClusterID, Config: &b.config, Static: b.static,
 		})
 		code, b.epoch = moldau.Code(resp.ErrorCode), moldau.BrokerEpoch(resp.BrokerEpoch)
@@ -442,7 +442,7 @@ func (b *Broker) register() error {
 	if code != moldau.None {
 		return fmt.Errorf("cannot register broker %d: %s", b.config.NodeID, code)
 	}
-	if err := b.cluster.changeNow(controller.Upgrade); err != nil {
+	if err := b.cluster.changeAndWait(controller.Upgrade); err != nil {
 		return fmt.Errorf("cannot finalise the features that are new: %w", err)
 	}
 	return nil
@@ -471,9 +471,9 @@ func (b *Broker) registration() *kmsg.BrokerRegistrationRequest {
 
 // serve opens the logs in the background and the ports at once.
 func (b *Broker) serve() error {
-	b.opensLogs = true
-	b.atStart = b.cluster.Image()
-	b.syncedTopics = newSyncedTopics(b.storage, b.atStart)
+	b.logsMayBeOpen = true
+	b.startupImage = b.cluster.Image()
+	b.syncedTopics = newSyncedTopics(b.storage, b.startupImage)
 	b.storage.start(int(b.config.RecoveryThreadsPerDir))
 	b.onStop(b.closeLogs)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -481,7 +481,7 @@ func (b *Broker) serve() error {
 	tasks.Add(1)
 	b.env.Go("log directories", func() { // ends with ctx
 		defer tasks.Done()
-		b.watch(ctx)
+		b.monitorLogDirs(ctx)
 	})
 	for _, d := range b.storage.dirs {
 		tasks.Add(1)
@@ -492,25 +492,25 @@ func (b *Broker) serve() error {
 	}
 	b.onStop(func() { cancel(); tasks.Wait() })
 	b.onStop(b.stopCoordinators) // before the logs, for they write to them
-	if err := b.cluster.follow(b.reconcile); err != nil {
+	if err := b.cluster.subscribe(b.reconcile); err != nil {
 		return err
 	}
-	if b.served && !b.clean {
+	if b.ranBefore && !b.cleanShutdown {
 		b.logger.Warn("the last stop was not clean, or this is the first start after a restore: logs are recovered before they serve, see /readyz", "partitions", b.partitions.Len())
 	}
-	b.every(ctx, &tasks, "checkpoint high watermarks", b.config.HWCheckpointInterval, func() {
+	b.runPeriodically(ctx, &tasks, "checkpoint high watermarks", b.config.HWCheckpointInterval, func() {
 		b.storage.checkpoint(highWatermarks)
 	})
-	b.every(ctx, &tasks, "checkpoint recovery points", b.config.FlushCheckpointInterval, b.storage.saveRecoveryPoints)
-	b.every(ctx, &tasks, "checkpoint log starts", b.config.StartOffsetCheckpointInterval, func() {
+	b.runPeriodically(ctx, &tasks, "checkpoint recovery points", b.config.FlushCheckpointInterval, b.storage.saveRecoveryPoints)
+	b.runPeriodically(ctx, &tasks, "checkpoint log starts", b.config.StartOffsetCheckpointInterval, func() {
 		b.storage.checkpoint(logStarts)
 	})
 	tasks.Add(1)
 	b.env.Go("retention", func() { // ends with ctx
 		defer tasks.Done()
-		b.retainEach(ctx, b.config.RetentionCheckInterval)
+		b.runRetentionLoop(ctx, b.config.RetentionCheckInterval)
 	})
-	b.startScrubs(ctx, &tasks)
+	b.startScrubbers(ctx, &tasks)
 	if b.config.Cleaner.Enabled {
 		tasks.Add(1)
 		b.env.Go("cleaner", func() { // ends with ctx
@@ -518,8 +518,8 @@ func (b *Broker) serve() error {
 			b.cleaner.run(ctx)
 		})
 	}
-	b.every(ctx, &tasks, "producer expiry", b.config.ProducerExpiryCheckInterval, b.expireProducers)
-	b.every(ctx, &tasks, "hanging transactions", b.lateMargin(), b.abortHanging)
+	b.runPeriodically(ctx, &tasks, "producer expiry", b.config.ProducerExpiryCheckInterval, b.expireProducers)
+	b.runPeriodically(ctx, &tasks, "hanging transactions", b.hangingTxnMargin(), b.abortHanging)
 	tasks.Add(1)
 	b.env.Go("crash recovery", func() { // ends with ctx
 		defer tasks.Done()
@@ -528,7 +528,7 @@ func (b *Broker) serve() error {
 	tasks.Add(1)
 	b.env.Go("move replicas", func() { // ends with ctx
 		defer tasks.Done()
-		b.moveReplicas(ctx)
+		b.runMoveLoop(ctx)
 	})
 	b.server.Serve()
 	b.onStop(b.server.Close) // before the logs: nobody is told of a failure that is only our end
@@ -542,18 +542,18 @@ func (b *Broker) closeLogs() {
 	var mu sync.Mutex
 	dirty := make(map[*partition.Directory]bool)
 	all := b.partitions.All()
-	b.storage.each(len(all), func(i int) {
+	b.storage.forEachParallel(len(all), func(i int) {
 		p := all[i]
-		err := p.Locked(func(log *commitlog.Log) error { return log.Close() })
+		err := p.WithLog(func(log *commitlog.Log) error { return log.Close() })
 		if err == nil {
 			return
 		}
-		if !errors.Is(err, partition.ErrOffline) && !errors.Is(err, commitlog.ErrDamaged) { // told before, or not opened yet
+		if !errors.Is(err, partition.ErrOffline) && !errors.Is(err, commitlog.ErrCorrupt) { // told before, or not opened yet
 			b.logger.Error("a log could not be closed; it will be recovered at the next start", "partition", p.Name.String(), "error", err)
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		dirty[p.Home()] = true
+		dirty[p.LogDir()] = true
 	})
 	b.storage.checkpoint(recoveryPoints)
 	b.storage.checkpoint(logStarts)
@@ -571,6 +571,6 @@ func (b *Broker) closeLogs() {
 // Stop ends the broker cleanly: no new connections, those that are open closed, logs closed and marked clean.
 func (b *Broker) Stop() error {
 	b.stage.Store(int32(status.Stopping))
-	b.undo()
+	b.runStopFuncs()
 	return nil
 }

@@ -182,8 +182,8 @@ func TestSeveralLogDirectories(t *testing.T) {
 	dirOf := make(map[int32]string)
 	count := make(map[string]int)
 	for _, p := range b.partitions.All() {
-		dirOf[p.Name.Partition] = p.Home().Path
-		count[p.Home().Path]++
+		dirOf[p.Name.Partition] = p.LogDir().Path
+		count[p.LogDir().Path]++
 	}
 	if len(count) != 2 || count[filepath.Join(root, "a")] != 3 {
 		t.Errorf("partitions are spread %v", count)
@@ -191,8 +191,8 @@ func TestSeveralLogDirectories(t *testing.T) {
 	stop()
 	b, _ = start(t, dirs)
 	for _, p := range b.partitions.All() {
-		if p.Home().Path != dirOf[p.Name.Partition] {
-			t.Errorf("partition %d was in %s and is looked for in %s", p.Name.Partition, dirOf[p.Name.Partition], p.Home().Path)
+		if p.LogDir().Path != dirOf[p.Name.Partition] {
+			t.Errorf("partition %d was in %s and is looked for in %s", p.Name.Partition, dirOf[p.Name.Partition], p.LogDir().Path)
 		}
 	}
 }
@@ -201,7 +201,7 @@ func TestSeveralLogDirectories(t *testing.T) {
 func TestControllerListener(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
 		"controller.listener.names=CONTROLLER", "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT")
-	at := b.bound["CONTROLLER"]
+	at := b.boundListeners["CONTROLLER"]
 	c, err := kgo.NewClient(kgo.SeedBrokers(net.JoinHostPort("127.0.0.1", fmt.Sprint(at.port))))
 	if err != nil {
 		t.Fatal(err)

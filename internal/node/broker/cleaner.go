@@ -27,27 +27,27 @@ type cleaner struct {
 
 	mu struct {
 		sync.Mutex
-		underway map[*partition.Partition]bool
-		failed   map[*partition.Partition]error // uncleanable until the next start
+		active map[*partition.Partition]bool
+		failed map[*partition.Partition]error // uncleanable until the next start
 		// unreadable holds what the last pass over each partition could not decode.
-		unreadable map[*partition.Partition]*commitlog.UnreadableBatch
-		status     status.Cleaner
-		last       time.Time
+		unreadable  map[*partition.Partition]*commitlog.UnreadableBatch
+		status      status.Cleaner
+		lastPassEnd time.Time
 	}
 }
 
 func newCleaner(b *Broker) *cleaner {
 	c := &cleaner{b: b, wake: make(chan struct{}, 1)}
 	b.env.Rand(c.secret[:])
-	c.mu.underway = make(map[*partition.Partition]bool)
+	c.mu.active = make(map[*partition.Partition]bool)
 	c.mu.failed = make(map[*partition.Partition]error)
 	c.mu.unreadable = make(map[*partition.Partition]*commitlog.UnreadableBatch)
-	c.mu.last = b.env.Clock.Now()
+	c.mu.lastPassEnd = b.env.Clock.Now()
 	return c
 }
 
-// nudge has the cleaner look at once.
-func (c *cleaner) nudge() {
+// wakeUp has the cleaner look at once.
+func (c *cleaner) wakeUp() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
@@ -61,13 +61,13 @@ func (c *cleaner) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		live := c.b.liveConfig()
 		c.pace.set(live.Cleaner.BytesPerSecond)
-		p := c.choose(live.Cleaner)
+		p := c.selectDirtiestLog(live.Cleaner)
 		if p != nil {
 			passes.Add(1)
 			c.b.env.Go("compaction", func() { // ends with its pass, which ends with ctx
 				defer passes.Done()
-				c.pass(ctx, p, live.Cleaner)
-				c.nudge()
+				c.runPass(ctx, p, live.Cleaner)
+				c.wakeUp()
 			})
 			continue
 		}
@@ -81,8 +81,8 @@ func (c *cleaner) run(ctx context.Context) {
 	}
 }
 
-// choose takes the log with the highest share of dirty bytes of those that are dirty enough, or have dirty records for too long.
-func (c *cleaner) choose(o config.Cleaner) *partition.Partition {
+// selectDirtiestLog takes the log with the highest share of dirty bytes of those that are dirty enough, or have dirty records for too long.
+func (c *cleaner) selectDirtiestLog(o config.Cleaner) *partition.Partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.b.env.Clock.Now()
@@ -90,10 +90,10 @@ func (c *cleaner) choose(o config.Cleaner) *partition.Partition {
 	highest, delay := 0.0, time.Duration(0)
 	c.mu.status.DirtyRatioMax = 0
 	for _, p := range c.b.partitions.All() {
-		if c.mu.underway[p] || c.mu.failed[p] != nil {
+		if c.mu.active[p] || c.mu.failed[p] != nil {
 			continue
 		}
-		d, ok, err := p.Dirt(now, math.MaxInt64)
+		d, ok, err := p.CleanableRange(now, math.MaxInt64)
 		if err != nil {
 			c.b.logger.Debug("the dirty part of a log cannot be told", "partition", p.Name.String(), "error", err)
 		}
@@ -111,37 +111,37 @@ func (c *cleaner) choose(o config.Cleaner) *partition.Partition {
 		}
 	}
 	c.mu.status.DelayMax = delay
-	if best == nil || len(c.mu.underway) >= int(o.Threads) {
+	if best == nil || len(c.mu.active) >= int(o.Threads) {
 		return nil
 	}
-	c.mu.underway[best] = true
+	c.mu.active[best] = true
 	return best
 }
 
-// pass compacts one log.
-func (c *cleaner) pass(ctx context.Context, p *partition.Partition, o config.Cleaner) {
-	begun := c.b.env.Clock.Now()
-	done, err := c.compact(ctx, p, o)
-	took := c.b.env.Clock.Now().Sub(begun)
+// runPass compacts one log.
+func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, o config.Cleaner) {
+	start := c.b.env.Clock.Now()
+	result, err := c.compact(ctx, p, o)
+	took := c.b.env.Clock.Now().Sub(start)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.mu.underway, p)
-	c.mu.last = c.b.env.Clock.Now()
+	delete(c.mu.active, p)
+	c.mu.lastPassEnd = c.b.env.Clock.Now()
 	s := &c.mu.status
-	s.BytesRead += done.BytesRead
-	s.BytesWritten += done.BytesWritten
-	s.RecordsDropped += done.RecordsDropped
-	if err == nil || done.Unreadable != nil {
-		c.noteUnreadableLocked(p, done.Unreadable)
+	s.BytesRead += result.BytesRead
+	s.BytesWritten += result.BytesWritten
+	s.RecordsDropped += result.RecordsDropped
+	if err == nil || result.Unreadable != nil {
+		c.recordUnreadableLocked(p, result.Unreadable)
 	}
 	if err == nil {
 		s.Passes++
-		s.TookLast, s.MapFillLast = took, done.MapFill
-		if done.BytesRead > 0 {
-			s.RecopyLast = float64(done.BytesWritten) / float64(done.BytesRead)
+		s.LastDuration, s.MapFillLast = took, result.MapFill
+		if result.BytesRead > 0 {
+			s.RecopyLast = float64(result.BytesWritten) / float64(result.BytesRead)
 		}
-		c.b.logger.Debug("a log was compacted", "partition", p.Name.String(), "from", int64(done.From), "to", int64(done.End),
-			"read", done.BytesRead, "written", done.BytesWritten, "dropped", done.RecordsDropped, "took", took)
+		c.b.logger.Debug("a log was compacted", "partition", p.Name.String(), "from", int64(result.From), "to", int64(result.End),
+			"read", result.BytesRead, "written", result.BytesWritten, "dropped", result.RecordsDropped, "took", took)
 		return
 	}
 	switch {
@@ -162,11 +162,11 @@ func (c *cleaner) pass(ctx context.Context, p *partition.Partition, o config.Cle
 }
 
 func isRetriableCompaction(err error) bool {
-	return commitlog.Transient(err) || errors.Is(err, errNotDurable)
+	return commitlog.IsTransient(err) || errors.Is(err, errNotDurable)
 }
 
-// noteUnreadableLocked records the first unreadable batch of p, or nil, and logs each batch once.
-func (c *cleaner) noteUnreadableLocked(p *partition.Partition, batch *commitlog.UnreadableBatch) {
+// recordUnreadableLocked records the first unreadable batch of p, or nil, and logs each batch once.
+func (c *cleaner) recordUnreadableLocked(p *partition.Partition, batch *commitlog.UnreadableBatch) {
 	if batch == nil {
 		delete(c.mu.unreadable, p)
 		return
@@ -183,50 +183,50 @@ var errNotDurable = errors.New("what it relies on could not be made durable")
 
 // compact makes durable what the pass relies on, and runs it: only what is synced, and checkpointed so, is compacted, since a start
 // takes a gap behind the checkpointed recovery point for a loss.
-func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.Cleaner) (commitlog.Compacted, error) {
+func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.Cleaner) (commitlog.CompactionStats, error) {
 	b := c.b
 	if err := p.Flush(); err != nil {
-		return commitlog.Compacted{}, err
+		return commitlog.CompactionStats{}, err
 	}
-	home := p.Home()
+	home := p.LogDir()
 	err := errors.Join(b.storage.checkpoint(recoveryPoints)[home], b.storage.checkpoint(firstDirty)[home])
 	if err != nil {
-		return commitlog.Compacted{}, errors.Join(errNotDurable, err)
+		return commitlog.CompactionStats{}, errors.Join(errNotDurable, err)
 	}
-	limit := b.storage.saved(recoveryPoints, p)
+	limit := b.storage.savedOffset(recoveryPoints, p)
 	if limit < 0 {
-		return commitlog.Compacted{}, partition.ErrOffline
+		return commitlog.CompactionStats{}, partition.ErrOffline
 	}
 	threads := int64(max(o.Threads, 1))
 	clock := b.env.Clock
-	polite := &courtesy{clock: clock, yieldProcessor: env.YieldProcessor, requests: b.server.Metrics().Transfers, since: clock.Now()}
-	done, err := p.Compact(commitlog.CompactionOptions{
+	yielder := &cpuYielder{clock: clock, yieldProcessor: env.YieldProcessor, requests: b.server.Metrics().Transfers, since: clock.Now()}
+	result, err := p.Compact(commitlog.CompactionOptions{
 		Limit: limit, Now: clock.Now(), MapBytes: min(o.MapBytes/threads, math.MaxInt32), MapLoad: o.MapLoad,
-		BufferBytes: int(int64(o.BufferBytes) / threads / 2), Secret: c.secret, Yield: polite.yield,
+		BufferBytes: int(int64(o.BufferBytes) / threads / 2), Secret: c.secret, Yield: yielder.yield,
 	}, func(moved int64) error {
-		if err := polite.rest(ctx); err != nil {
+		if err := yielder.maybeSleep(ctx); err != nil {
 			return err
 		}
-		defer polite.lap() // to wait for the throttle is no work
+		defer yielder.lap() // to wait for the throttle is no work
 		return c.pace.wait(ctx, clock, moved)
 	})
-	if err == nil && done.End <= done.From {
-		return done, errNotDurable // a full volume could not be synced, perhaps: at once it would be chosen for nothing again
+	if err == nil && result.End <= result.From {
+		return result, errNotDurable // a full volume could not be synced, perhaps: at once it would be chosen for nothing again
 	}
 	if err == nil {
 		b.storage.checkpoint(firstDirty) // told there, and tried again before the next pass
 	}
-	return done, err
+	return result, err
 }
 
-// told is what the status pages tell of the cleaner.
-func (c *cleaner) told() status.Cleaner {
+// currentStatus is what the status pages tell of the cleaner.
+func (c *cleaner) currentStatus() status.Cleaner {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.mu.status
 	s.Now = c.b.env.Clock.Now()
-	s.SinceLast = s.Now.Sub(c.mu.last)
-	s.Underway = len(c.mu.underway)
+	s.SinceLast = s.Now.Sub(c.mu.lastPassEnd)
+	s.ActivePasses = len(c.mu.active)
 	s.Uncleanable = make(map[*partition.Partition]error, len(c.mu.failed))
 	s.Incomplete = make(map[*partition.Partition]error)
 	for p, err := range c.mu.failed {

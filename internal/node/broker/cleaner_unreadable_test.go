@@ -17,7 +17,7 @@ import (
 
 // The cleaner continues past an unreadable batch, logs it once, and fails the health check.
 func TestUnreadableBatchIsReported(t *testing.T) {
-	var lines journal
+	var lines logBuffer
 	dir := t.TempDir()
 	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=127.0.0.1:0",
 		"log.segment.bytes=1048576", "log.cleaner.backoff.ms=5", "log.cleaner.min.compaction.lag.ms=3600000"})
@@ -29,7 +29,7 @@ func TestUnreadableBatchIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = b.Stop() })
-	p := filthy(t, b, "old", 8)
+	p := createDirtyTopic(t, b, "old", 8)
 
 	file := filepath.Join(dir, "old-0", "00000000000000000003.log")
 	segment, err := os.ReadFile(file)
@@ -50,7 +50,7 @@ func TestUnreadableBatchIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	set(p, func(s *partition.Settings) { s.Log.MinCompactionLagMs = 0 })
+	changeSettings(p, func(s *partition.Settings) { s.Log.MinCompactionLagMs = 0 })
 	eventually(t, "the health check names the batch", func() bool {
 		resp, err := http.Get("http://" + b.Info().HTTP + "/healthz")
 		if err != nil {

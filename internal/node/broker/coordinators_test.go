@@ -21,8 +21,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// crowded is a disk in memory on which logs have no room whose names begin as full says.
-func crowded(t *testing.T) (disk *memfs.FS, full *atomic.Value) {
+// newFillableDisk is a disk in memory on which logs have no room whose names begin as full says.
+func newFillableDisk(t *testing.T) (disk *memfs.FS, full *atomic.Value) {
 	t.Helper()
 	disk, full = memfs.New(), new(atomic.Value)
 	full.Store("none")
@@ -42,15 +42,15 @@ func crowded(t *testing.T) (disk *memfs.FS, full *atomic.Value) {
 func partition0(t *testing.T, b *Broker, topic string) *partition.Partition {
 	t.Helper()
 	p := b.partitions.Get(b.cluster.Image().Topic(topic).ID, 0)
-	<-p.Settled()
+	<-p.Loaded()
 	return p
 }
 
-// TestDamagedCoordinatorLogs: where the logs of groups and of transactions are damaged, a coordinator that believed what is before the damage
+// TestCorruptCoordinatorLogs: where the logs of groups and of transactions are damaged, a coordinator that believed what is before the damage
 // would send groups back to where they were long ago, and abort what is half committed. It serves nobody until the log is mended, says so, and
 // then goes on where it was.
-func TestDamagedCoordinatorLogs(t *testing.T) {
-	disk, full := crowded(t)
+func TestCorruptCoordinatorLogs(t *testing.T) {
+	disk, full := newFillableDisk(t)
 	b, stop := startOnDisk(t, disk, "first")
 	cl := client(t, b)
 	create(t, cl, "orders", 1)
@@ -60,17 +60,17 @@ func TestDamagedCoordinatorLogs(t *testing.T) {
 	for _, at := range []int64{5, 7} {
 		commit(t, cl, at)
 	}
-	teller := client(t, b, kgo.TransactionalID("teller"))
-	if _, _, err := teller.ProducerID(t.Context()); err != nil {
+	txnClient := client(t, b, kgo.TransactionalID("teller"))
+	if _, _, err := txnClient.ProducerID(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	stateAt := partition0(t, b, moldau.TransactionTopic).Log().Size()
-	if err := teller.BeginTransaction(); err != nil {
+	if err := txnClient.BeginTransaction(); err != nil {
 		t.Fatal(err)
 	}
-	produce(t, teller, "transfers", "half committed")
+	produce(t, txnClient, "transfers", "half committed")
 	full.Store("transfers") // so that the end is decided, and its marker is not there
-	if err := teller.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
+	if err := txnClient.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
 		t.Fatal(err)
 	}
 	after := disk.Crash(memfs.All, 0)
@@ -87,11 +87,11 @@ func TestDamagedCoordinatorLogs(t *testing.T) {
 	}
 
 	b, stop = startOnDisk(t, after, "first", "moldau.http.listener=127.0.0.1:0")
-	impatient := client(t, b, kgo.RetryTimeout(time.Millisecond), kgo.RequestRetries(0))
-	if at, err := committed(t, impatient); !errors.Is(err, kerr.NotCoordinator) {
+	noRetries := client(t, b, kgo.RetryTimeout(time.Millisecond), kgo.RequestRetries(0))
+	if at, err := committed(t, noRetries); !errors.Is(err, kerr.NotCoordinator) {
 		t.Errorf("the group's offset is %d: %v", at, err)
 	}
-	if list, err := kadm.NewClient(impatient).ListGroups(t.Context()); !errors.Is(err, kerr.CoordinatorNotAvailable) {
+	if list, err := kadm.NewClient(noRetries).ListGroups(t.Context()); !errors.Is(err, kerr.CoordinatorNotAvailable) {
 		t.Errorf("groups are listed as %v: %v", list, err)
 	}
 	partition0(t, b, "transfers")
@@ -107,7 +107,7 @@ func TestDamagedCoordinatorLogs(t *testing.T) {
 	}
 	stop()
 
-	leaveOut(t, after)
+	repairSkippingCorrupt(t, after)
 	b, _ = startOnDisk(t, after, "first")
 	if at, err := committed(t, client(t, b)); err != nil || at != 7 {
 		t.Errorf("after the repair the group's offset is %d: %v", at, err)
@@ -117,10 +117,10 @@ func TestDamagedCoordinatorLogs(t *testing.T) {
 	}
 }
 
-// leaveOut is moldau log repair /data --leave-out --apply.
-func leaveOut(t *testing.T, disk *memfs.FS) {
+// repairSkippingCorrupt is moldau log repair /data --leave-out --apply.
+func repairSkippingCorrupt(t *testing.T, disk *memfs.FS) {
 	t.Helper()
-	place, err := offline.Find(disk, "/data", "first")
+	place, err := offline.Open(disk, "/data", "first")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,56 +128,56 @@ func leaveOut(t *testing.T, disk *memfs.FS) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plan, err := place.Plan(report, commitlog.LeaveOut)
+	plan, err := place.PlanRepair(report, commitlog.RepairSkipCorrupt)
 	if err == nil {
-		err = errors.Join(plan.Do(), place.Close())
+		err = errors.Join(plan.Apply(), place.Close())
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestCoordinatorsOutlastAFullDisk: while there is no room for what they decide, clients are told to come again. Then a member is still one,
+// TestCoordinatorsSurviveFullDisk: while there is no room for what they decide, clients are told to come again. Then a member is still one,
 // though nobody could hear of it for longer than its session, and a commit is done, with one marker.
-func TestCoordinatorsOutlastAFullDisk(t *testing.T) {
+func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for seconds until it is tried again")
 	}
-	disk, full := crowded(t)
+	disk, full := newFillableDisk(t)
 	b, _ := startOnDisk(t, disk, "first", "group.min.session.timeout.ms=1", "group.initial.rebalance.delay.ms=0", "moldau.http.listener=127.0.0.1:0")
 	cl := client(t, b)
 	create(t, cl, "orders", 1)
 	create(t, cl, "transfers", 1)
 	commit(t, cl, 3)
-	teller := client(t, b, kgo.TransactionalID("teller"))
-	if err := teller.BeginTransaction(); err != nil {
+	txnClient := client(t, b, kgo.TransactionalID("teller"))
+	if err := txnClient.BeginTransaction(); err != nil {
 		t.Fatal(err)
 	}
-	produce(t, teller, "transfers", "a")
-	beat := member(t, cl, time.Second)
+	produce(t, txnClient, "transfers", "a")
+	heartbeat := joinGroup(t, cl, time.Second)
 
 	full.Store("__")
 	done := make(chan error, 1)
-	go func() { done <- teller.EndTransaction(t.Context(), kgo.TryCommit) }() // ends with the test at the latest
+	go func() { done <- txnClient.EndTransaction(t.Context(), kgo.TryCommit) }() // ends with the test at the latest
 	var offsets kadm.Offsets
 	offsets.AddOffset("orders", 0, 9, -1)
-	impatient := client(t, b, kgo.RetryTimeout(time.Millisecond), kgo.RequestRetries(0))
-	if r, err := kadm.NewClient(impatient).CommitOffsets(t.Context(), "others", offsets); !errors.Is(errors.Join(err, r.Error()), kerr.CoordinatorNotAvailable) {
+	noRetries := client(t, b, kgo.RetryTimeout(time.Millisecond), kgo.RequestRetries(0))
+	if r, err := kadm.NewClient(noRetries).CommitOffsets(t.Context(), "others", offsets); !errors.Is(errors.Join(err, r.Error()), kerr.CoordinatorNotAvailable) {
 		t.Errorf("a commit without room: %v, %v", err, r)
 	}
-	if at, err := committed(t, impatient); !errors.Is(err, kerr.NotCoordinator) { // at the other code many Java consumers give up
+	if at, err := committed(t, noRetries); !errors.Is(err, kerr.NotCoordinator) { // at the other code many Java consumers give up
 		t.Errorf("the group's offset is %d: %v", at, err)
 	}
-	if code := beat(); code != moldau.CoordinatorNotAvailable {
+	if code := heartbeat(); code != moldau.CoordinatorNotAvailable {
 		t.Errorf("the member hears %v", code)
 	}
-	await(t, "appends are tried again", func() bool { return b.groups.Stats().Refused > 2 && b.transactions.Stats().Refused > 2 })
+	await(t, "appends are tried again", func() bool { return b.groups.Stats().Rejected > 2 && b.transactions.Stats().Rejected > 2 })
 	if page := httpGet(t, "http://"+b.Info().HTTP+"/metrics"); strings.Contains(page, "moldau_group_appends_refused_total 0") || strings.Contains(page, "moldau_transaction_appends_refused_total 0") {
 		t.Error("metrics tell nothing of it")
 	}
 	full.Store("none")
-	await(t, "the member is heard", func() bool { return beat() != moldau.CoordinatorNotAvailable })
-	if code := beat(); code != moldau.None {
+	await(t, "the member is heard", func() bool { return heartbeat() != moldau.CoordinatorNotAvailable })
+	if code := heartbeat(); code != moldau.None {
 		t.Errorf("the member hears %v", code)
 	}
 	if err := <-done; err != nil {
@@ -191,8 +191,8 @@ func TestCoordinatorsOutlastAFullDisk(t *testing.T) {
 	}
 }
 
-// member joins a group alone; beat is its Heartbeat.
-func member(t *testing.T, cl *kgo.Client, session time.Duration) (beat func() moldau.Code) {
+// joinGroup joins a group alone; beat is its Heartbeat.
+func joinGroup(t *testing.T, cl *kgo.Client, session time.Duration) (heartbeat func() moldau.Code) {
 	t.Helper()
 	broker := cl.Broker(int(broker0(t, cl)))
 	join := kmsg.NewPtrJoinGroupRequest()
@@ -232,7 +232,7 @@ func TestPowerLossIsNotForgottenWhileTransactionsAreOffline(t *testing.T) {
 	for name, missing := range map[string]string{"its directory is away": state, "its segment is away": state + "/00000000000000000000.log"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			disk, _ := crowded(t)
+			disk, _ := newFillableDisk(t)
 			b, stop := startOnDisk(t, disk, "first")
 			create(t, client(t, b), "orders", 1)
 			create(t, client(t, b), "copies", 1)
@@ -250,7 +250,7 @@ func TestPowerLossIsNotForgottenWhileTransactionsAreOffline(t *testing.T) {
 				t.Fatal(err)
 			}
 			b, stop = startOnDisk(t, after, "second")
-			await(t, "all logs were looked at", b.storage.dirs[0].settled.Load)
+			await(t, "all logs were looked at", b.storage.dirs[0].loaded.Load)
 			stop()
 			if err := after.Rename("/away", missing); err != nil {
 				t.Fatal(err)

@@ -7,23 +7,23 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// create makes the files of partitions that are to be written for the first time. What the checkpoints say of others of the
+// createLogs makes the files of partitions that are to be written for the first time. What the checkpoints say of others of the
 // same names, whose topics were deleted, is forgotten first: it would be taken for theirs. The syncs of each are waited for
 // side by side.
-func (s *storage) create(d *logDir, partitions []*partition.Partition) {
+func (s *storage) createLogs(d *logDir, partitions []*partition.Partition) {
 	ids := make(map[moldau.TopicPartition]moldau.TopicID, len(partitions))
 	for _, p := range partitions {
 		if !p.IsGone() {
 			ids[p.Name] = p.ID
 		}
 	}
-	err := s.forget(d, ids)
+	err := s.purgeStaleCheckpoints(d, ids)
 	if err == nil {
-		d.manifest.Lock()
-		err = d.MakePartitions(ids)
-		d.manifest.Unlock()
+		d.manifestMu.Lock()
+		err = d.CreatePartitionDirs(ids)
+		d.manifestMu.Unlock()
 	}
-	s.each(len(partitions), func(i int) {
+	s.forEachParallel(len(partitions), func(i int) {
 		p := partitions[i]
 		failed := err
 		if log := p.Log(); failed == nil && log != nil {
@@ -32,33 +32,33 @@ func (s *storage) create(d *logDir, partitions []*partition.Partition) {
 		if failed != nil && !p.IsGone() {
 			s.logger.Error("the files of a partition cannot be made", "partition", p.Name.String(), "directory", d.path, "error", failed)
 		}
-		p.Created(failed)
+		p.FinishCreate(failed)
 	})
 }
 
-// each calls fn for the numbers below n on some goroutines and returns once all calls have. Calls that wait for syncs do so
+// forEachParallel calls fn for the numbers below n on some goroutines and returns once all calls have. Calls that wait for syncs do so
 // together: the file system makes one journal commit of those.
-func (s *storage) each(n int, fn func(i int)) {
-	places := make(chan struct{}, syncersMax)
+func (s *storage) forEachParallel(n int, fn func(i int)) {
+	slots := make(chan struct{}, maxParallelLogOps)
 	var running sync.WaitGroup
 	for i := range n {
-		places <- struct{}{}
+		slots <- struct{}{}
 		running.Add(1)
 		s.env.Go("log files", func() { // ends with its call; waited for below
-			defer func() { <-places; running.Done() }()
+			defer func() { <-slots; running.Done() }()
 			fn(i)
 		})
 	}
 	running.Wait()
 }
 
-// syncersMax is how many logs are created or closed at a time.
-const syncersMax = 64
+// maxParallelLogOps is how many logs are created or closed at a time.
+const maxParallelLogOps = 64
 
-// forget takes what is said of namesakes of partitions out of the checkpoints, durably.
-func (s *storage) forget(d *logDir, partitions map[moldau.TopicPartition]moldau.TopicID) error {
-	s.checkpoints.Lock()
-	defer s.checkpoints.Unlock()
+// purgeStaleCheckpoints takes what is said of namesakes of partitions out of the checkpoints, durably.
+func (s *storage) purgeStaleCheckpoints(d *logDir, partitions map[moldau.TopicPartition]moldau.TopicID) error {
+	s.checkpointMu.Lock()
+	defer s.checkpointMu.Unlock()
 	var stale uint8
 	for tp := range partitions {
 		stale |= d.stale[tp]
@@ -67,11 +67,11 @@ func (s *storage) forget(d *logDir, partitions map[moldau.TopicPartition]moldau.
 		return nil
 	}
 	all := s.partitions.All()
-	for c := range column(len(columns)) {
+	for c := range checkpointKind(len(checkpointFiles)) {
 		if stale&(1<<c) == 0 {
 			continue
 		}
-		if err := d.save(c, all, column.saved); err != nil {
+		if err := d.writeCheckpointLocked(c, all, checkpointKind.savedOffsetLocked); err != nil {
 			return err
 		}
 	}

@@ -38,7 +38,7 @@ func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
 	create(t, client(t, b), "t", 3)
-	ask := func(wrote bool) {
+	check := func(wrote bool) {
 		t.Helper()
 		admin := kadm.NewClient(client(t, b))
 		if starts, err := admin.ListStartOffsets(t.Context(), "t"); err != nil || starts.Error() != nil {
@@ -76,7 +76,7 @@ func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 			t.Errorf("there are %q, want %q", got, want)
 		}
 	}
-	ask(false)
+	check(false)
 	stop()
 	for _, name := range []string{"recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint", "moldau.manifest"} {
 		if text, err := os.ReadFile(filepath.Join(dir, name)); strings.Contains(string(text), "t") && name != "moldau.manifest" {
@@ -86,26 +86,26 @@ func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 		}
 	}
 	b, stop = start(t, dir)
-	ask(false)
+	check(false)
 	if err := produceTo(t.Context(), client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner())), "t", 1, "a"); err != nil {
 		t.Fatal(err)
 	}
-	ask(true)
+	check(true)
 	stop()
 	if err := os.Remove(filepath.Join(dir, ".kafka_cleanshutdown")); err != nil { // as after a kill
 		t.Fatal(err)
 	}
 	b, _ = start(t, dir)
-	ask(true)
+	check(true)
 	for _, p := range b.partitions.All() {
-		if <-p.Settled(); !p.Online() || (p.Name.Partition == 1) == p.Log().Unwritten() {
+		if <-p.Loaded(); !p.Online() || (p.Name.Partition == 1) == p.Log().NeedsCreate() {
 			t.Errorf("partition %v: %v", p.Name, p.Failure())
 		}
 	}
 }
 
 // A topic that is written, deleted and made again over and over has the records of its last life only.
-func TestRecreatedTopicIsWrittenAnew(t *testing.T) {
+func TestRecreatedTopicHasOnlyNewRecords(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
 	for range 20 {

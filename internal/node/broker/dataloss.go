@@ -55,7 +55,7 @@ func (b *Broker) recoverFromCrash(ctx context.Context) {
 	if b.storage.forgetCrash() {
 		b.syncedTopics.finishRecovery()
 	}
-	for pause := abortPause; crashed && b.api.AbortLeft() && env.Sleep(ctx, b.env.Clock, pause) == nil; {
+	for pause := abortPause; crashed && b.api.AbortOrphanedTransactions() && env.Sleep(ctx, b.env.Clock, pause) == nil; {
 		pause = min(2*pause, abortPauseMax)
 	}
 }
@@ -72,9 +72,9 @@ func (b *Broker) dataLoss() map[int32]*txn.DataLoss {
 	byCoordinator := make(map[int32]*txn.DataLoss)
 	expiration := b.liveConfig().ProducerIDExpiration
 	for _, p := range b.partitions.All() {
-		d := b.storage.dirOf(p.Home())
-		readable := d != nil && p.Online() && p.Damage() == nil
-		intact := readable && (!d.lostPower() || d.syncedAtStart[p.ID] || b.atStart.TopicByID(p.ID) == nil)
+		d := b.storage.dirOf(p.LogDir())
+		readable := d != nil && p.Online() && p.Corruption() == nil
+		intact := readable && (!d.lostPower() || d.syncedAtStart[p.ID] || b.startupImage.TopicByID(p.ID) == nil)
 		switch {
 		case p.Name.Topic == moldau.TransactionTopic:
 			byCoordinator[p.Name.Partition] = &txn.DataLoss{
@@ -92,7 +92,7 @@ func (b *Broker) dataLoss() map[int32]*txn.DataLoss {
 
 // producerStates returns nil if the partition is offline.
 func producerStates(p *partition.Partition) (states map[moldau.ProducerID]txn.ProducerState) {
-	_ = p.Locked(func(log *commitlog.Log) error { // the only error is that it is offline
+	_ = p.WithLog(func(log *commitlog.Log) error { // the only error is that it is offline
 		states = make(map[moldau.ProducerID]txn.ProducerState)
 		for _, s := range log.Producers() {
 			if s.TxnStart >= 0 || s.CoordinatorEpoch >= 0 { // else it is not transactional
@@ -158,7 +158,7 @@ func (b *Broker) transactionsRecovered(index int32, e txn.Recovered) {
 func (s *storage) forgetCrash() bool {
 	forgotten := true
 	for _, d := range s.dirs {
-		if err := d.SettleBoot(s.env.BootID()); err != nil {
+		if err := d.ForgetEarlierBoots(s.env.BootID()); err != nil {
 			s.logger.Error("the end of a recovery could not be noted", "directory", d.path, "error", err)
 			forgotten = forgotten && d.home.Failure() != nil
 		}
@@ -170,7 +170,7 @@ func (s *storage) forgetCrash() bool {
 // moveHidesCrash reports whether p would look intact in the directory to, although it may have lost
 // records in a crash whose recovery has not finished.
 func (s *storage) moveHidesCrash(p *partition.Partition, to *logDir) bool {
-	return !s.recovered.Load() && s.dirOf(p.Home()).lostPower() && !to.lostPower()
+	return !s.recovered.Load() && s.dirOf(p.LogDir()).lostPower() && !to.lostPower()
 }
 
 // lostPower reports whether any log directory may have lost unsynced writes before this start.

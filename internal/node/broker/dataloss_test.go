@@ -35,7 +35,7 @@ type crashTest struct {
 
 func newCrashTest(t *testing.T, versions *kversion.Versions) *crashTest {
 	c := &crashTest{t: t, versions: versions}
-	c.disk, c.full = crowded(t)
+	c.disk, c.full = newFillableDisk(t)
 	c.b, c.stop = startOnDisk(t, c.disk, "boot 0")
 	create(t, client(t, c.b), "orders", 1)
 	create(t, client(t, c.b), "ledger", 1)
@@ -146,7 +146,7 @@ func forEachTransactionVersion(t *testing.T, name string, test func(*crashTest))
 func TestIntactTransactionsSurviveAMachineCrash(t *testing.T) {
 	forEachTransactionVersion(t, "open, with offsets", func(c *crashTest) {
 		c.begin("ledger")
-		c.check(c.producer.place(7))
+		c.check(c.producer.sendOffset(7))
 		c.crash()
 		c.crash()
 		c.wantCommitted("ledger", "a")
@@ -207,7 +207,7 @@ func TestCommitsOfLostRecordsAreRejected(t *testing.T) {
 			commit(c.t, client(c.t, c.b), 1)
 			c.setFlushMessages(moldau.OffsetsTopic, "1000")
 			c.begin("ledger")
-			c.check(c.producer.place(7))
+			c.check(c.producer.sendOffset(7))
 		},
 		"a partition is missing from an unsynced state log": func(c *crashTest) {
 			c.begin("ledger")
@@ -334,7 +334,7 @@ func TestReplicaMoveDuringRecoveryDoesNotHideTheCrash(t *testing.T) {
 		p := partition0(t, c.b, "orders")
 		accepted := c.b.moveReplica(p, "/new") == moldau.None
 		await(t, "the move has ended", func() bool { return c.b.moves.oldest() == nil })
-		return accepted && p.Home() == c.b.storage.dirs[1].home
+		return accepted && p.LogDir() == c.b.storage.dirs[1].home
 	}
 	c.restartOn(disk, dirs)
 	<-c.b.crash.assessed

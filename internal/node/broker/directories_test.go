@@ -23,24 +23,24 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// faulty is a disk whose writes and syncs fail where fail says so.
-type faulty struct {
+// faultyDisk is a disk whose writes and syncs fail where fail says so.
+type faultyDisk struct {
 	env.FS
 	fail *atomic.Pointer[func(kind, name string) error]
 	boot string // the life of the operating system, where it is another
 }
 
-func (f faulty) ask(kind, name string) error {
+func (f faultyDisk) injectedError(kind, name string) error {
 	if fail := f.fail.Load(); fail != nil {
 		return (*fail)(kind, name)
 	}
 	return nil
 }
 
-func (f faulty) Create(name string) (env.File, error) { return f.file(f.FS.Create(name)) }
-func (f faulty) Open(name string) (env.File, error)   { return f.file(f.FS.Open(name)) }
+func (f faultyDisk) Create(name string) (env.File, error) { return f.file(f.FS.Create(name)) }
+func (f faultyDisk) Open(name string) (env.File, error)   { return f.file(f.FS.Open(name)) }
 
-func (f faulty) file(file env.File, err error) (env.File, error) {
+func (f faultyDisk) file(file env.File, err error) (env.File, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -49,25 +49,25 @@ func (f faulty) file(file env.File, err error) (env.File, error) {
 
 type faultyFile struct {
 	env.File
-	disk faulty
+	disk faultyDisk
 }
 
 func (f faultyFile) WriteAt(p []byte, off int64) (int, error) {
-	if err := f.disk.ask("write", f.Name()); err != nil {
+	if err := f.disk.injectedError("write", f.Name()); err != nil {
 		return 0, err
 	}
 	return f.File.WriteAt(p, off)
 }
 
 func (f faultyFile) Sync() error {
-	if err := f.disk.ask("sync", f.Name()); err != nil {
+	if err := f.disk.injectedError("sync", f.Name()); err != nil {
 		return err
 	}
 	return f.File.Sync()
 }
 
 // startOn runs a broker over directories of a disk that may fail. It ends with the test, or when done is read.
-func startOn(t *testing.T, disk faulty, dirs string) (b *Broker, done chan error) {
+func startOn(t *testing.T, disk faultyDisk, dirs string) (b *Broker, done chan error) {
 	t.Helper()
 	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dirs, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
 	if err != nil {
@@ -95,8 +95,8 @@ func startOn(t *testing.T, disk faulty, dirs string) (b *Broker, done chan error
 	return b, done
 }
 
-func healthyDisk() faulty {
-	return faulty{FS: env.OS{}, fail: new(atomic.Pointer[func(kind, name string) error])}
+func healthyDisk() faultyDisk {
+	return faultyDisk{FS: env.OS{}, fail: new(atomic.Pointer[func(kind, name string) error])}
 }
 
 // awaitState waits for the partition to be as it should.
@@ -114,7 +114,7 @@ func await(t *testing.T, what string, ok func() bool) {
 func replicaIn(t *testing.T, b *Broker, topic, dir string) *partition.Partition {
 	t.Helper()
 	for _, p := range b.partitions.All() {
-		if p.Name.Topic == topic && p.Home().Path == dir {
+		if p.Name.Topic == topic && p.LogDir().Path == dir {
 			return p
 		}
 	}
@@ -144,10 +144,10 @@ func TestOneDirectoryFails(t *testing.T) {
 			if _, err := admin.CreateTopic(t.Context(), 8, 1, map[string]*string{"flush.messages": &durable}, "t"); err != nil {
 				t.Fatal(err)
 			}
-			home := replicaIn(t, b, "t", bad).Home()
+			home := replicaIn(t, b, "t", bad).LogDir()
 			homes := map[int32]*partition.Directory{}
 			for _, p := range b.partitions.All() {
-				homes[p.Name.Partition] = p.Home()
+				homes[p.Name.Partition] = p.LogDir()
 			}
 			ctx, cancel := context.WithCancel(t.Context())
 			var acked [8]atomic.Int64
@@ -210,7 +210,7 @@ func TestOneDirectoryFails(t *testing.T) {
 			}
 			b, _ = start(t, good+","+bad)
 			for _, p := range b.partitions.All() {
-				<-p.Settled()
+				<-p.Loaded()
 				if !p.Online() {
 					t.Errorf("partition %v is offline: %v", p.Name, p.Failure())
 				} else if want := acked[p.Name.Partition].Load(); p.Name.Topic == "t" && int64(p.Log().End()) < want {
@@ -234,14 +234,14 @@ func checkOffline(t *testing.T, b *Broker, dir string) {
 			t.Errorf("DescribeLogDirs says of %s: %v", d.Dir, d.Err)
 		}
 	})
-	complaints := 0
-	for _, d := range (source{b}).LogDirs() {
+	failedDirs := 0
+	for _, d := range (statusSource{b}).LogDirs() {
 		if d.Failure != nil {
-			complaints++
+			failedDirs++
 		}
 	}
-	if complaints != 1 {
-		t.Errorf("%d directories are told to have failed", complaints)
+	if failedDirs != 1 {
+		t.Errorf("%d directories are told to have failed", failedDirs)
 	}
 	await(t, "the metadata knows of the directory", func() bool { return len(b.cluster.Image().Broker(b.config.NodeID).LogDirs) == 1 })
 	c := client(t, b)
@@ -303,7 +303,7 @@ func TestDirectoryMissingAtTheStart(t *testing.T) {
 				}
 			}
 			for _, p := range b.partitions.All() {
-				in[p.Name.Partition] = p.Home().Path
+				in[p.Name.Partition] = p.LogDir().Path
 			}
 			stop()
 			if err := os.Rename(lost, lost+".away"); err != nil {
@@ -314,7 +314,7 @@ func TestDirectoryMissingAtTheStart(t *testing.T) {
 			}
 			b, stop = start(t, dirs)
 			for _, p := range b.partitions.All() {
-				<-p.Settled()
+				<-p.Loaded()
 				if p.Online() != (in[p.Name.Partition] == a) {
 					t.Errorf("partition %v, of %s, is online: %v (%v)", p.Name, in[p.Name.Partition], p.Online(), p.Failure())
 				}
@@ -330,7 +330,7 @@ func TestDirectoryMissingAtTheStart(t *testing.T) {
 			}
 			b, _ = start(t, dirs)
 			for _, p := range b.partitions.All() {
-				<-p.Settled()
+				<-p.Loaded()
 				if !p.Online() {
 					if name == "not mounted" && p.Name.Topic == "new" {
 						continue // its files are in the directory that was taken away
@@ -345,7 +345,7 @@ func TestDirectoryMissingAtTheStart(t *testing.T) {
 }
 
 // A directory that is another's is a mistake, and no disk that has failed.
-func TestForeignDirectoryStopsTheStart(t *testing.T) {
+func TestForeignDirectoryFailsStartup(t *testing.T) {
 	root := t.TempDir()
 	a, foreign := filepath.Join(root, "a"), filepath.Join(root, "b")
 	_, stop := start(t, foreign)

@@ -453,16 +453,16 @@ func (w *workload) joinConsumerGroup() error {
 // maintain runs the periodic tasks now instead of waiting for their intervals.
 func (w *workload) maintain() error {
 	for _, p := range w.b.partitions.All() {
-		<-p.Settled()
+		<-p.Loaded()
 	}
-	upkeep(w.t, w.b)
+	runMaintenance(w.t, w.b)
 	w.b.expireProducers()
 	w.b.abortHanging()
 	live := w.b.liveConfig().Cleaner
-	if p := w.b.cleaner.choose(live); p != nil {
-		w.b.cleaner.pass(w.ctx, p, live)
+	if p := w.b.cleaner.selectDirtiestLog(live); p != nil {
+		w.b.cleaner.runPass(w.ctx, p, live)
 	}
-	for p, err := range w.b.cleaner.told().Uncleanable {
+	for p, err := range w.b.cleaner.currentStatus().Uncleanable {
 		return fmt.Errorf("compact %v: %w", p.Name, err)
 	}
 	return w.awaitOffsetCheck()

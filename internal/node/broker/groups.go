@@ -17,12 +17,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// newGroups makes the coordinator of groups; it coordinates nothing before partitions of __consumer_offsets are led.
-func (b *Broker) newGroups() *api.GroupCoordinator {
+// newGroupCoordinator makes the coordinator of groups; it coordinates nothing before partitions of __consumer_offsets are led.
+func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 	return coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
-		Name: "group coordinator", New: func() *group.Groups { return group.New(b.config.Groups, b.paceOfGroup) }, Decode: group.Decode,
-		Remedy: "the groups go on from what they had committed before; moldau group describe shows from where, and moldau group seek changes it",
-		Within: group.Within, Marker: group.Marker, Unheard: (*group.Groups).Loaded, Codec: record.Codec(b.config.Groups.OffsetsCodec),
+		Name: "group coordinator", New: func() *group.Groups { return group.New(b.config.Groups, b.groupConfig) }, Decode: group.Decode,
+		Remedy:        "the groups go on from what they had committed before; moldau group describe shows from where, and moldau group seek changes it",
+		InTransaction: group.InTransaction, Marker: group.NewTxnMarker, ResetTimeouts: (*group.Groups).Loaded, Codec: record.Codec(b.config.Groups.OffsetsCodec),
 		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) {
 			switch e := effect.(type) {
 			case group.Rebalance:
@@ -34,13 +34,13 @@ func (b *Broker) newGroups() *api.GroupCoordinator {
 	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})
 }
 
-// paceOfGroup is how a group of consumers is timed, by what was set for it and for all.
-func (b *Broker) paceOfGroup(im *metadata.Image, id string) config.Group {
+// groupConfig is how a group of consumers is timed, by what was set for it and for all.
+func (b *Broker) groupConfig(im *metadata.Image, id string) config.Group {
 	return config.ResolveGroup(controller.GroupConfig(im, id, controller.Env{Config: &b.config, Static: b.static}))
 }
 
 // Groups implements status.Source.
-func (s source) Groups() status.Groups {
+func (s statusSource) Groups() status.Groups {
 	g := status.Groups{ByState: make(map[group.State]int), Consumers: make(map[group.State]int)}
 	g.Coordinator = s.b.groups.Stats()
 	s.b.groups.Each(func(_ int32, m *group.Groups) {
@@ -53,7 +53,7 @@ func (s source) Groups() status.Groups {
 		}
 		g.Offsets += c.Offsets
 	})
-	g.Rebalances = s.b.journal.sums()
+	g.Rebalances = s.b.journal.totals()
 	g.PendingRegexes = s.b.api.PendingRegexResolutions()
 	return g
 }
@@ -64,8 +64,8 @@ func (b *Broker) stopCoordinators() {
 	b.groups.Stop()
 }
 
-// coordinate puts a partition that this broker has begun to lead into the hands of its coordinator, if it has one.
-func (b *Broker) coordinate(p *partition.Partition) {
+// electCoordinator puts a partition that this broker has begun to lead into the hands of its coordinator, if it has one.
+func (b *Broker) electCoordinator(p *partition.Partition) {
 	switch p.Name.Topic {
 	case moldau.OffsetsTopic:
 		b.groups.Lead(p)
@@ -74,8 +74,8 @@ func (b *Broker) coordinate(p *partition.Partition) {
 	}
 }
 
-// resign ends what a coordinator has to do with a partition that is not here any more.
-func (b *Broker) resign(topic string, index int32) {
+// resignCoordinator ends what a coordinator has to do with a partition that is not here any more.
+func (b *Broker) resignCoordinator(topic string, index int32) {
 	switch topic {
 	case moldau.OffsetsTopic:
 		b.groups.Resign(index)
@@ -84,31 +84,31 @@ func (b *Broker) resign(topic string, index int32) {
 	}
 }
 
-// forgetOffsets has all groups forget their offsets in a topic that was deleted: a new one of that name is read from its start.
-func (b *Broker) forgetOffsets(topic string) {
+// deleteTopicOffsets has all groups forget their offsets in a topic that was deleted: a new one of that name is read from its start.
+func (b *Broker) deleteTopicOffsets(topic string) {
 	offsets := b.cluster.Image().Topic(moldau.OffsetsTopic)
 	if offsets == nil {
 		return
 	}
 	deleted := b.env.Clock.Now()
 	for index := range offsets.Partitions {
-		b.forgetOffsetsIn(int32(index), topic, deleted)
+		b.deleteTopicOffsetsIn(int32(index), topic, deleted)
 	}
 }
 
-// forgetAgain is how long the news of a deleted topic waits where the groups of a partition cannot be told of it.
-const forgetAgain = time.Second
+// deleteOffsetsBackoff is how long the news of a deleted topic waits where the groups of a partition cannot be told of it.
+const deleteOffsetsBackoff = time.Second
 
-// forgetOffsetsIn tells the groups of one partition.
-func (b *Broker) forgetOffsetsIn(index int32, topic string, deleted time.Time) {
+// deleteTopicOffsetsIn tells the groups of one partition.
+func (b *Broker) deleteTopicOffsetsIn(index int32, topic string, deleted time.Time) {
 	b.groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
-		Own: true,
-		Decide: func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			return g.ForgetTopic(now, to, topic, deleted)
+		Internal: true,
+		Execute: func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+			return g.OnTopicDeleted(now, to, topic, deleted)
 		},
 		Done: func(_ any, err error) {
-			if errors.Is(err, coordinator.ErrLoading) || errors.Is(err, coordinator.ErrNotTaken) {
-				b.env.Clock.AfterFunc(forgetAgain, func() { b.forgetOffsetsIn(index, topic, deleted) })
+			if errors.Is(err, coordinator.ErrLoading) || errors.Is(err, coordinator.ErrAppendFailed) {
+				b.env.Clock.AfterFunc(deleteOffsetsBackoff, func() { b.deleteTopicOffsetsIn(index, topic, deleted) })
 			}
 		},
 	})

@@ -23,7 +23,7 @@ func portOf(addr net.Addr) (int, error) {
 func (b *Broker) advertised(listeners []config.Listener) []config.Listener {
 	var all []config.Listener
 	for _, l := range listeners {
-		bound, ok := b.bound[l.Name]
+		bound, ok := b.boundListeners[l.Name]
 		if !ok {
 			continue
 		}
@@ -48,24 +48,24 @@ func (b *Broker) hostname() string {
 
 // Info is what a person wants to know of a broker that runs.
 type Info struct {
-	ClusterID string
-	NodeID    int32
-	Listeners []string // NAME://host:port as bound, clients' first
-	Bootstrap string   // host:port for a client on this machine
-	HTTP      string   // host:port of /metrics, empty where it is off
-	LogDirs   []string
-	Opening   time.Duration // from the start to the open ports
-	Recovered bool          // the last stop was not clean
+	ClusterID   string
+	NodeID      int32
+	Listeners   []string // NAME://host:port as bound, clients' first
+	Bootstrap   string   // host:port for a client on this machine
+	HTTP        string   // host:port of /metrics, empty where it is off
+	LogDirs     []string
+	StartupTime time.Duration // from the start to the open ports
+	Recovered   bool          // the last stop was not clean
 }
 
 // Info tells about the broker.
 func (b *Broker) Info() Info {
 	info := Info{
 		ClusterID: b.identity.ClusterID, NodeID: int32(b.config.NodeID), LogDirs: slices.Clone(b.config.LogDirs),
-		HTTP: b.statusAddress(), Opening: b.opening, Recovered: b.served && !b.clean,
+		HTTP: b.statusAddress(), StartupTime: b.startupTime, Recovered: b.ranBefore && !b.cleanShutdown,
 	}
 	for _, l := range slices.Concat(b.config.Listeners, b.config.ControllerListeners) {
-		at := b.bound[l.Name]
+		at := b.boundListeners[l.Name]
 		l.Port = int32(at.port)
 		info.Listeners = append(info.Listeners, l.String())
 		if info.Bootstrap == "" && at.kind == server.ForBrokers {

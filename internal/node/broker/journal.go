@@ -21,7 +21,7 @@ type groupJournal struct {
 	mu struct {
 		sync.Mutex
 		entries []*group.Rebalance
-		sums    status.Rebalances
+		totals  status.Rebalances
 	}
 }
 
@@ -30,7 +30,7 @@ func (j *groupJournal) add(r group.Rebalance) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if !r.Ended.IsZero() {
-		j.sumLocked(r)
+		j.addToTotalsLocked(r)
 	}
 	oldest, entries := 0, 0 // of this group
 	for i, o := range slices.Backward(j.mu.entries) {
@@ -52,19 +52,19 @@ func (j *groupJournal) add(r group.Rebalance) {
 	j.mu.entries = append(j.mu.entries, &r)
 }
 
-func (j *groupJournal) sumLocked(r group.Rebalance) {
-	s := &j.mu.sums
+func (j *groupJournal) addToTotalsLocked(r group.Rebalance) {
+	s := &j.mu.totals
 	if s.ByCause == nil {
 		s.ByCause = map[group.Cause]int64{}
 	}
 	s.ByCause[r.Triggers[0].Cause]++
-	s.Took += r.Ended.Sub(r.Began)
+	s.Duration += r.Ended.Sub(r.Began)
 	s.Moved += int64(max(r.Moved, 0))
-	s.Stopped += r.Stopped
+	s.TotalPause += r.TotalPause
 }
 
-// of is the entries of a group.
-func (j *groupJournal) of(name string) []group.Rebalance {
+// forGroup is the entries of a group.
+func (j *groupJournal) forGroup(name string) []group.Rebalance {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	var list []group.Rebalance
@@ -76,13 +76,13 @@ func (j *groupJournal) of(name string) []group.Rebalance {
 	return list
 }
 
-func (j *groupJournal) sums() status.Rebalances {
+func (j *groupJournal) totals() status.Rebalances {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	s := j.mu.sums
+	s := j.mu.totals
 	s.ByCause = maps.Clone(s.ByCause)
 	return s
 }
 
 // Journal implements status.Source.
-func (s source) Journal(name string) []group.Rebalance { return s.b.journal.of(name) }
+func (s statusSource) Journal(name string) []group.Rebalance { return s.b.journal.forGroup(name) }

@@ -16,26 +16,26 @@ func TestJournalIsBounded(t *testing.T) {
 		now = now.Add(time.Second)
 		r := group.Rebalance{Group: name, Began: now, Triggers: []group.Trigger{{Cause: group.CauseJoin}}}
 		j.add(r)
-		if last := j.of(name); !last[len(last)-1].Ended.IsZero() {
+		if last := j.forGroup(name); !last[len(last)-1].Ended.IsZero() {
 			t.Fatal("a rebalance that has begun is not the last of its group's journal")
 		}
-		r.Ended, r.Generation, r.Moved, r.Stopped = now.Add(time.Second), generation, 2, time.Minute
+		r.Ended, r.Generation, r.Moved, r.TotalPause = now.Add(time.Second), generation, 2, time.Minute
 		j.add(r)
 	}
 	rebalance("quiet", 1)
 	for g := range int32(journalGroupMax + 10) {
 		rebalance("restless", g)
 	}
-	if list := j.of("restless"); len(list) != journalGroupMax || list[0].Generation != 10 || len(j.of("quiet")) != 1 {
-		t.Errorf("%d entries from generation %d on, and %d of another group", len(list), list[0].Generation, len(j.of("quiet")))
+	if list := j.forGroup("restless"); len(list) != journalGroupMax || list[0].Generation != 10 || len(j.forGroup("quiet")) != 1 {
+		t.Errorf("%d entries from generation %d on, and %d of another group", len(list), list[0].Generation, len(j.forGroup("quiet")))
 	}
 	for g := range journalMax {
 		rebalance(fmt.Sprint("one of many ", g), 1)
 	}
-	if n := len(j.mu.entries); n != journalMax || len(j.of("quiet")) != 0 || len(j.of("one of many 0")) != 1 {
+	if n := len(j.mu.entries); n != journalMax || len(j.forGroup("quiet")) != 0 || len(j.forGroup("one of many 0")) != 1 {
 		t.Errorf("%d entries in all", n)
 	}
-	if s := j.sums(); s.ByCause[group.CauseJoin] != journalMax+journalGroupMax+11 || s.Moved != 2*s.ByCause[group.CauseJoin] || s.Stopped < time.Hour {
+	if s := j.totals(); s.ByCause[group.CauseJoin] != journalMax+journalGroupMax+11 || s.Moved != 2*s.ByCause[group.CauseJoin] || s.TotalPause < time.Hour {
 		t.Errorf("sums: %+v", s)
 	}
 }

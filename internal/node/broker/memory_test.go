@@ -25,11 +25,11 @@ const idleGoroutinesMax = 50
 
 func TestMemoryOfUnwrittenPartitions(t *testing.T) {
 	const n = 5000
-	before := used()
-	b := startFrugal(t, t.TempDir())
-	own := used().less(before)
+	before := currentUsage()
+	b := startWithFewFiles(t, t.TempDir())
+	own := currentUsage().minus(before)
 	createIdle(t, b, n)
-	used().less(before).less(own).expectIdle(t, n)
+	currentUsage().minus(before).minus(own).expectIdle(t, n)
 }
 
 // TestMemoryOfIdlePartitions is about partitions that were written to, a while ago, and a little; before a restart and after it.
@@ -41,14 +41,14 @@ func TestMemoryOfIdlePartitions(t *testing.T) {
 	dir, own := t.TempDir(), usage{}
 	run := func(name string, prepare func(t *testing.T, b *Broker)) {
 		t.Run(name, func(t *testing.T) {
-			before := used()
-			b := startFrugal(t, dir)
+			before := currentUsage()
+			b := startWithFewFiles(t, dir)
 			if own == (usage{}) {
-				own = used().less(before)
+				own = currentUsage().minus(before)
 			}
 			prepare(t, b)
-			upkeep(t, b)
-			used().less(before).less(own).expectIdle(t, n)
+			runMaintenance(t, b)
+			currentUsage().minus(before).minus(own).expectIdle(t, n)
 		})
 	}
 	run("written", func(t *testing.T, b *Broker) {
@@ -57,16 +57,16 @@ func TestMemoryOfIdlePartitions(t *testing.T) {
 	})
 	run("opened", func(t *testing.T, b *Broker) {
 		for _, p := range b.partitions.All() {
-			if <-p.Settled(); p.Log().End() != 2 {
+			if <-p.Loaded(); p.Log().End() != 2 {
 				t.Fatalf("partition %v ends at %d", p.Name, p.Log().End())
 			}
 		}
 	})
 }
 
-// startFrugal starts a broker that has only some files open at a time: what those cost is bounded, however many partitions
+// startWithFewFiles starts a broker that has only some files open at a time: what those cost is bounded, however many partitions
 // there are.
-func startFrugal(t *testing.T, dir string) *Broker {
+func startWithFewFiles(t *testing.T, dir string) *Broker {
 	t.Helper()
 	e := env.Real()
 	e.FilesMax = func() int { return 64 }
@@ -74,8 +74,8 @@ func startFrugal(t *testing.T, dir string) *Broker {
 	return b
 }
 
-// used is what is in use. Stacks are told by their goroutines: the runtime keeps some MiB of those that have ended.
-func used() usage {
+// currentUsage is what is in use. Stacks are told by their goroutines: the runtime keeps some MiB of those that have ended.
+func currentUsage() usage {
 	runtime.GC()
 	runtime.GC() // pools are emptied by the second
 	var m runtime.MemStats
@@ -83,7 +83,7 @@ func used() usage {
 	return usage{int(m.HeapAlloc), runtime.NumGoroutine()}
 }
 
-func (u usage) less(other usage) usage {
+func (u usage) minus(other usage) usage {
 	return usage{u.bytes - other.bytes, u.goroutines - other.goroutines}
 }
 
@@ -133,8 +133,8 @@ func writeIdle(t *testing.T, all []*partition.Partition) {
 	}
 }
 
-// upkeep does what the tasks of a broker do now and then.
-func upkeep(t *testing.T, b *Broker) {
+// runMaintenance does what the tasks of a broker do now and then.
+func runMaintenance(t *testing.T, b *Broker) {
 	t.Helper()
 	for range 2 {
 		for _, p := range b.partitions.All() {
@@ -142,8 +142,8 @@ func upkeep(t *testing.T, b *Broker) {
 				t.Fatal(err)
 			}
 		}
-		b.retain()
-		for c := range column(len(columns)) {
+		b.applyRetention()
+		for c := range checkpointKind(len(checkpointFiles)) {
 			if failed := b.storage.checkpoint(c); len(failed) > 0 {
 				t.Fatal(failed)
 			}

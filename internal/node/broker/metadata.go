@@ -18,10 +18,10 @@ type cluster struct {
 	quorum    *quorum.Quorum
 	committed atomic.Pointer[metadata.Image]
 	head      *metadata.Image // touched by the quorum's loop only; nil while not leading
-	// changed is told of every committed change, on the quorum's loop. Nil before the broker follows.
-	changed atomic.Pointer[func(*metadata.Delta)]
-	leading chan struct{} // closed when this replica leads for the first time
-	led     bool
+	// onChange is told of every committed change, on the quorum's loop. Nil before the broker follows.
+	onChange atomic.Pointer[func(*metadata.Delta)]
+	leading  chan struct{} // closed when this replica leads for the first time
+	hasLed   bool
 }
 
 func newCluster() *cluster {
@@ -58,19 +58,19 @@ func (c *cluster) Change(decide func(head *metadata.Image) []schema.Record, done
 	}
 }
 
-// changeNow is Change for a caller that may wait.
-func (c *cluster) changeNow(decide func(head *metadata.Image) []schema.Record) error {
+// changeAndWait is Change for a caller that may wait.
+func (c *cluster) changeAndWait(decide func(head *metadata.Image) []schema.Record) error {
 	done := make(chan error, 1)
 	c.Change(decide, func(err error) { done <- err })
 	return <-done
 }
 
-// follow calls fn with everything that is there and then with every change.
-func (c *cluster) follow(fn func(*metadata.Delta)) error {
-	return c.changeNow(func(*metadata.Image) []schema.Record {
+// subscribe calls fn with everything that is there and then with every change.
+func (c *cluster) subscribe(fn func(*metadata.Delta)) error {
+	return c.changeAndWait(func(*metadata.Image) []schema.Record {
 		// On the loop: no change can come between the two lines.
 		fn(metadata.Diff(metadata.Empty(), c.Image()))
-		c.changed.Store(&fn)
+		c.onChange.Store(&fn)
 		return nil
 	})
 }
@@ -105,7 +105,7 @@ func decode(data []byte) ([]schema.Record, error) {
 	return recs, nil
 }
 
-// Restore implements quorum.Machine.
+// Restore implements quorum.StateMachine.
 func (c *cluster) Restore(s quorum.Snapshot) error {
 	recs, err := decode(s.Data)
 	if err != nil {
@@ -117,7 +117,7 @@ func (c *cluster) Restore(s quorum.Snapshot) error {
 	return nil
 }
 
-// Apply implements quorum.Machine.
+// Apply implements quorum.StateMachine.
 func (c *cluster) Apply(e quorum.Entry) error {
 	recs, err := decode(e.Data)
 	if err != nil {
@@ -130,7 +130,7 @@ func (c *cluster) Apply(e quorum.Entry) error {
 
 func (c *cluster) publish(im *metadata.Image, delta *metadata.Delta) {
 	// Partitions first: who sees a topic in the Image finds its partitions.
-	if fn := c.changed.Load(); fn != nil {
+	if fn := c.onChange.Load(); fn != nil {
 		(*fn)(delta)
 	}
 	c.committed.Store(im)
@@ -139,20 +139,20 @@ func (c *cluster) publish(im *metadata.Image, delta *metadata.Delta) {
 	}
 }
 
-// Snapshot implements quorum.Machine.
+// Snapshot implements quorum.StateMachine.
 func (c *cluster) Snapshot() func() []byte {
 	im := c.Image()
 	return func() []byte { return EncodeRecords(im.Records()) }
 }
 
-// Lead implements quorum.Machine.
-func (c *cluster) Lead(moldau.LeaderEpoch) {
+// BecomeLeader implements quorum.StateMachine.
+func (c *cluster) BecomeLeader(moldau.LeaderEpoch) {
 	c.head = c.Image()
-	if !c.led {
-		c.led = true
+	if !c.hasLed {
+		c.hasLed = true
 		close(c.leading)
 	}
 }
 
-// Follow implements quorum.Machine.
-func (c *cluster) Follow() { c.head = nil }
+// BecomeFollower implements quorum.StateMachine.
+func (c *cluster) BecomeFollower() { c.head = nil }

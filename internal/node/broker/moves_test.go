@@ -19,8 +19,8 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// askMove asks for partition 0 of a topic to be moved, and returns the code.
-func askMove(t *testing.T, b *Broker, topic, dir string) error {
+// requestMove asks for partition 0 of a topic to be moved, and returns the code.
+func requestMove(t *testing.T, b *Broker, topic, dir string) error {
 	t.Helper()
 	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
 	d := kmsg.NewAlterReplicaLogDirsRequestDir()
@@ -39,12 +39,12 @@ func askMove(t *testing.T, b *Broker, topic, dir string) error {
 func onlyPartition(t *testing.T, b *Broker, topic string) *partition.Partition {
 	t.Helper()
 	p := b.partitions.Get(b.cluster.Image().Topic(topic).ID, 0)
-	<-p.Settled()
+	<-p.Loaded()
 	return p
 }
 
-// settledIn waits until the metadata says that the partition is in the directory, and its list of moves is empty.
-func settledIn(t *testing.T, b *Broker, p *partition.Partition, path string) {
+// awaitMove waits until the metadata says that the partition is in the directory, and its list of moves is empty.
+func awaitMove(t *testing.T, b *Broker, p *partition.Partition, path string) {
 	t.Helper()
 	await(t, "the move has ended", func() bool {
 		id := moldau.DirectoryID{}
@@ -52,11 +52,11 @@ func settledIn(t *testing.T, b *Broker, p *partition.Partition, path string) {
 			if d.path == path {
 				id = d.id
 			}
-			if d.moved(p) {
+			if d.hasMoveEntry(p) {
 				return false
 			}
 		}
-		return p.Home().Path == path && b.cluster.Image().TopicByID(p.ID).Partitions[0].Directory(b.config.NodeID) == id
+		return p.LogDir().Path == path && b.cluster.Image().TopicByID(p.ID).Partitions[0].Directory(b.config.NodeID) == id
 	})
 }
 
@@ -94,24 +94,24 @@ func TestReplicaMovesUnderLoad(t *testing.T) {
 	}
 	for range 4 {
 		to := dirs[0]
-		if p.Home().Path == to {
+		if p.LogDir().Path == to {
 			to = dirs[1]
 		}
 		before := sent.Load()
-		if err := askMove(t, b, "t", to); err != nil {
+		if err := requestMove(t, b, "t", to); err != nil {
 			t.Fatal(err)
 		}
-		settledIn(t, b, p, to)
+		awaitMove(t, b, p, to)
 		await(t, "records behind the move", func() bool { return sent.Load() > before+50 })
 	}
 	cancel()
 	writers.Wait()
 	checkOrder(t, b, int(sent.Load()))
-	where := p.Home().Path
+	where := p.LogDir().Path
 	stop()
 	b, _ = start(t, strings.Join(dirs, ","))
-	if p = onlyPartition(t, b, "t"); !p.Online() || p.Home().Path != where {
-		t.Fatalf("after a start it is in %s, not in %s: %v", p.Home().Path, where, p.Failure())
+	if p = onlyPartition(t, b, "t"); !p.Online() || p.LogDir().Path != where {
+		t.Fatalf("after a start it is in %s, not in %s: %v", p.LogDir().Path, where, p.Failure())
 	}
 	checkOrder(t, b, int(sent.Load()))
 	for _, d := range dirs {
@@ -147,17 +147,17 @@ func checkOrder(t *testing.T, b *Broker, n int) {
 // records, in one directory or the other; and where one of them is gone, it has all or is offline, and never begins anew.
 func TestCrashAtEveryStepOfAMove(t *testing.T) {
 	disk := memfs.New()
-	b, _ := startOn(t, faulty{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
+	b, _ := startOn(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
 	durable := "1"
 	if _, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &durable}, "t"); err != nil {
 		t.Fatal(err)
 	}
 	p := onlyPartition(t, b, "t")
-	if p.Home().Path != "/a" { // what is lost later is /b: the metadata is in /a
-		if err := askMove(t, b, "t", "/a"); err != nil {
+	if p.LogDir().Path != "/a" { // what is lost later is /b: the metadata is in /a
+		if err := requestMove(t, b, "t", "/a"); err != nil {
 			t.Fatal(err)
 		}
-		settledIn(t, b, p, "/a")
+		awaitMove(t, b, p, "/a")
 	}
 	const records = 20
 	c := client(t, b)
@@ -191,21 +191,21 @@ func TestCrashAtEveryStepOfAMove(t *testing.T) {
 			}
 			return nil
 		}
-		if err := askMove(t, b, "t", to); err != nil {
+		if err := requestMove(t, b, "t", to); err != nil {
 			t.Fatal(err)
 		}
-		settledIn(t, b, p, to)
+		awaitMove(t, b, p, to)
 		disk.Hook = nil
 	}
 	t.Logf("%d images", len(images))
 	for _, im := range images {
 		for _, lost := range []bool{false, true} {
-			checkImage(t, faulty{FS: im.fs.Crash(memfs.All, 0), fail: new(atomic.Pointer[func(kind, name string) error]), boot: im.boot}, im.at, lost, records)
+			checkImage(t, faultyDisk{FS: im.fs.Crash(memfs.All, 0), fail: new(atomic.Pointer[func(kind, name string) error]), boot: im.boot}, im.at, lost, records)
 		}
 	}
 }
 
-func checkImage(t *testing.T, disk faulty, at string, lost bool, records moldau.Offset) {
+func checkImage(t *testing.T, disk faultyDisk, at string, lost bool, records moldau.Offset) {
 	t.Helper()
 	if lost {
 		if err := disk.RemoveAll("/b"); err != nil {
@@ -230,70 +230,70 @@ func checkImage(t *testing.T, disk faulty, at string, lost bool, records moldau.
 
 // A replica is asked back, and then again to where it goes, while its copy is put in place: it is too late to cancel that. The last
 // wish holds, and a start finds all records.
-func TestMoveIsAskedForInTheMidstOfIt(t *testing.T) {
+func TestMoveRequestedDuringPromotion(t *testing.T) {
 	for _, last := range []string{"/a", "/b"} {
 		disk := memfs.New()
-		b, _ := startOn(t, faulty{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
+		b, _ := startOn(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
 		c := client(t, b)
 		create(t, c, "t", 1)
 		produce(t, c, "t", "one", "two")
 		p := onlyPartition(t, b, "t")
-		if p.Home().Path != "/a" {
-			if err := askMove(t, b, "t", "/a"); err != nil {
+		if p.LogDir().Path != "/a" {
+			if err := requestMove(t, b, "t", "/a"); err != nil {
 				t.Fatal(err)
 			}
-			settledIn(t, b, p, "/a")
+			awaitMove(t, b, p, "/a")
 		}
 		var once sync.Once
 		disk.Hook = func(op memfs.Op) error {
 			if op.Kind == "rename" && strings.HasSuffix(op.Name, "-future") {
 				once.Do(func() {
-					b.moves.ask(p, b.storage.dirs[0], b.env.Clock.Now())
+					b.moves.enqueue(p, b.storage.dirs[0], b.env.Clock.Now())
 					if last == "/b" {
-						b.moves.ask(p, b.storage.dirs[1], b.env.Clock.Now())
+						b.moves.enqueue(p, b.storage.dirs[1], b.env.Clock.Now())
 					}
 				})
 			}
 			return nil
 		}
-		if err := askMove(t, b, "t", "/b"); err != nil {
+		if err := requestMove(t, b, "t", "/b"); err != nil {
 			t.Fatal(err)
 		}
 		await(t, "no move is left", func() bool { return b.moves.oldest() == nil })
-		settledIn(t, b, p, last)
+		awaitMove(t, b, p, last)
 		if !p.Online() {
 			t.Errorf("asked to be in %s, it is offline: %v", last, p.Failure())
 		}
 		if err := b.Stop(); err != nil {
 			t.Error(err)
 		}
-		b, _ = startOn(t, faulty{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
-		if p = onlyPartition(t, b, "t"); !p.Online() || p.Home().Path != last || p.Log().End() != 2 {
-			t.Errorf("asked to be in %s, after a start it is in %s: %v", last, p.Home().Path, p.Failure())
+		b, _ = startOn(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
+		if p = onlyPartition(t, b, "t"); !p.Online() || p.LogDir().Path != last || p.Log().End() != 2 {
+			t.Errorf("asked to be in %s, after a start it is in %s: %v", last, p.LogDir().Path, p.Failure())
 		}
 	}
 }
 
 // What cannot be done is refused with Kafka's codes, and naming the place where a replica is changes nothing.
-func TestMovesThatAreRefused(t *testing.T) {
+func TestInvalidMovesAreRejected(t *testing.T) {
 	root := t.TempDir()
 	a, other := filepath.Join(root, "a"), filepath.Join(root, "b")
 	b, _ := start(t, a+","+other)
 	create(t, client(t, b), "t", 1)
 	produce(t, client(t, b), "t", "x")
 	p := onlyPartition(t, b, "t")
-	home := p.Home()
+	home := p.LogDir()
 	for _, c := range []struct {
 		topic, dir string
 		want       error
 	}{
 		{"t", "/nowhere", kerr.LogDirNotFound}, {"nothing", "/nowhere", kerr.LogDirNotFound}, {"nothing", a, kerr.UnknownTopicOrPartition}, {"t", home.Path, nil},
 	} {
-		if err := askMove(t, b, c.topic, c.dir); err != c.want {
+		if err := requestMove(t, b, c.topic, c.dir); err != c.want {
 			t.Errorf("move %s to %s: %v, want %v", c.topic, c.dir, err, c.want)
 		}
 	}
-	if p.Home() != home || len(b.describeDirs()[0].Futures)+len(b.describeDirs()[1].Futures) > 0 {
+	if p.LogDir() != home || len(b.describeDirs()[0].Futures)+len(b.describeDirs()[1].Futures) > 0 {
 		t.Error("something is moved")
 	}
 }
@@ -308,32 +308,32 @@ func TestCheckpointsFollowAMove(t *testing.T) {
 	produce(t, c, "t", "one", "two")
 	p := onlyPartition(t, b, "t")
 	save := func() {
-		for c := range column(len(columns)) {
+		for c := range checkpointKind(len(checkpointFiles)) {
 			if failed := b.storage.checkpoint(c); len(failed) > 0 {
 				t.Fatal(failed)
 			}
 		}
 	}
 	save()
-	from := b.storage.dirOf(p.Home())
+	from := b.storage.dirOf(p.LogDir())
 	to := b.storage.dirs[0]
 	if to == from {
 		to = b.storage.dirs[1]
 	}
-	if err := askMove(t, b, "t", to.path); err != nil {
+	if err := requestMove(t, b, "t", to.path); err != nil {
 		t.Fatal(err)
 	}
-	settledIn(t, b, p, to.path)
+	awaitMove(t, b, p, to.path)
 	for _, when := range []string{"at once", "after the next checkpoints"} {
 		for c := range firstDirty { // of what was never compacted there is none
-			rows, err := to.ReadCheckpoint(columns[c].file)
-			if o, ok := rows[p.Name]; err != nil || !ok || o != c.of(p) {
-				t.Errorf("%s: %s says %d %v %v, and it is %d", when, columns[c].file, o, ok, err, c.of(p))
+			rows, err := to.ReadCheckpoint(checkpointFiles[c].file)
+			if o, ok := rows[p.Name]; err != nil || !ok || o != c.currentOffset(p) {
+				t.Errorf("%s: %s says %d %v %v, and it is %d", when, checkpointFiles[c].file, o, ok, err, c.currentOffset(p))
 			}
 		}
 		save()
 	}
-	for _, kind := range columns {
+	for _, kind := range checkpointFiles {
 		if rows, err := from.ReadCheckpoint(kind.file); err != nil || len(rows) > 0 {
 			t.Errorf("%s of the directory that it has left: %v %v", kind.file, rows, err)
 		}

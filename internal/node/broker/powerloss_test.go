@@ -40,10 +40,10 @@ func startOnDisk(t *testing.T, fs *memfs.FS, boot string, set ...string) (b *Bro
 	return b, stop
 }
 
-// TestWhatAnAcknowledgementIsWorth is README's table, row by row: what clients were told is compared with what is there after
+// TestDurabilityGuarantees is README's table, row by row: what clients were told is compared with what is there after
 // the process or the machine has died, at once after the last answer. Its disk is slow. What is not
 // promised is told there, too (NATS 7564).
-func TestWhatAnAcknowledgementIsWorth(t *testing.T) {
+func TestDurabilityGuarantees(t *testing.T) {
 	const n = 20
 	for _, c := range []struct {
 		name   string
@@ -86,7 +86,7 @@ func TestWhatAnAcknowledgementIsWorth(t *testing.T) {
 					"orders":      func() { produce(t, cl, "orders", sent...) },
 					"offsets":     func() { commit(t, cl, 7) },
 					"ledger":      func() { produce(t, cl, "ledger", sent...) },
-					"transaction": func() { granted = transfer(t, b, "first") },
+					"transaction": func() { granted = commitOneRecord(t, b, "first") },
 				}
 				for what, acknowledge := range acknowledged {
 					if what != last {
@@ -103,7 +103,7 @@ func TestWhatAnAcknowledgementIsWorth(t *testing.T) {
 				b, _ = startOnDisk(t, after, boot, c.set...)
 				for topic, whole := range map[string]bool{"ledger": true, "orders": c.orders} {
 					p := b.partitions.Get(b.cluster.Image().Topic(topic).ID, 0)
-					<-p.Settled()
+					<-p.Loaded()
 					end := n
 					if p.Online() && !whole {
 						end = int(p.HighWatermark())
@@ -113,10 +113,10 @@ func TestWhatAnAcknowledgementIsWorth(t *testing.T) {
 					}
 				}
 				begun := time.Now()
-				if now := transfer(t, b, "second"); now.ID == granted.ID && now.Epoch <= granted.Epoch+1 {
+				if now := commitOneRecord(t, b, "second"); now.ID == granted.ID && now.Epoch <= granted.Epoch+1 {
 					t.Errorf("after a client was granted %v another one began before %v", granted, now)
 				}
-				if time.Since(begun) >= markersHold {
+				if time.Since(begun) >= maxMarkerWait {
 					t.Error("the markers of the transaction before were not written at once after the start")
 				}
 				if got := read(t, b, "transfers", 2, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"first", "second"}) {
@@ -133,8 +133,8 @@ func TestWhatAnAcknowledgementIsWorth(t *testing.T) {
 	}
 }
 
-// transfer commits a transaction of one record, and returns the producer that its client was granted for the next one.
-func transfer(t *testing.T, b *Broker, value string) rsm.Producer {
+// commitOneRecord commits a transaction of one record, and returns the producer that its client was granted for the next one.
+func commitOneRecord(t *testing.T, b *Broker, value string) rsm.Producer {
 	t.Helper()
 	cl := client(t, b, kgo.TransactionalID("teller"))
 	if err := cl.BeginTransaction(); err != nil {
@@ -151,9 +151,9 @@ func transfer(t *testing.T, b *Broker, value string) rsm.Producer {
 	return rsm.Producer{ID: moldau.ProducerID(id), Epoch: moldau.ProducerEpoch(epoch)}
 }
 
-// TestProducersComeBackAfterAPowerLoss: the disk has more of what a producer has written than of its transactions, and does not refuse it for
+// TestProducersRecoverAfterPowerLoss: the disk has more of what a producer has written than of its transactions, and does not refuse it for
 // its own later epochs.
-func TestProducersComeBackAfterAPowerLoss(t *testing.T) {
+func TestProducersRecoverAfterPowerLoss(t *testing.T) {
 	disk := memfs.New()
 	if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
 		t.Fatal(err)
@@ -165,10 +165,10 @@ func TestProducersComeBackAfterAPowerLoss(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	transfer(t, b, "first")
+	commitOneRecord(t, b, "first")
 	flush(moldau.TransactionTopic)
 	for _, value := range []string{"second", "third"} {
-		transfer(t, b, value)
+		commitOneRecord(t, b, value)
 	}
 	// EndTxn responds before the marker is written, and a transaction that loses it is aborted.
 	read(t, b, "transfers", 3, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
@@ -176,7 +176,7 @@ func TestProducersComeBackAfterAPowerLoss(t *testing.T) {
 	after := disk.Crash(memfs.None, 1)
 	stop()
 	b, _ = startOnDisk(t, after, "second")
-	transfer(t, b, "fourth")
+	commitOneRecord(t, b, "fourth")
 	if got := read(t, b, "transfers", 4, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"first", "second", "third", "fourth"}) {
 		t.Errorf("committed are %v", got)
 	}
@@ -189,14 +189,14 @@ type copier struct {
 }
 
 // copy writes a value and the place behind it in a transaction, as often as it takes until that is committed.
-func (c copier) copy(value string, place int64) {
+func (c copier) copy(value string, offset int64) {
 	c.t.Helper()
 	for range 4 {
 		if err := c.BeginTransaction(); err != nil {
 			c.t.Fatalf("%s: the client cannot go on: %v", value, err)
 		}
 		err := c.ProduceSync(c.t.Context(), &kgo.Record{Topic: "copies", Value: []byte(value)}).FirstErr()
-		if err == nil && c.end(place) {
+		if err == nil && c.end(offset) {
 			return
 		}
 		if err != nil {
@@ -207,9 +207,9 @@ func (c copier) copy(value string, place int64) {
 }
 
 // end commits the transaction with the place, or aborts it where it is told that it has to.
-func (c copier) end(place int64) (committed bool) {
+func (c copier) end(offset int64) (committed bool) {
 	c.t.Helper()
-	if err := c.place(place); err != nil {
+	if err := c.sendOffset(offset); err != nil {
 		c.t.Log("place:", err)
 	} else if err := c.EndTransaction(c.t.Context(), kgo.TryCommit); err != nil {
 		c.t.Log("commit:", err)
@@ -227,8 +227,8 @@ func (c copier) abort() {
 	}
 }
 
-// place has the offset of group readers join the transaction.
-func (c copier) place(at int64) error {
+// sendOffset has the offset of group readers join the transaction.
+func (c copier) sendOffset(at int64) error {
 	id, epoch, err := c.ProducerID(c.t.Context())
 	if err != nil {
 		return err
@@ -244,7 +244,7 @@ func (c copier) place(at int64) error {
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = at
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "orders", TopicID: topics["orders"].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
-	if c.old() {
+	if c.usesTransactionV1() {
 		if r, err := add.RequestWith(c.t.Context(), c); err != nil || r.ErrorCode != 0 {
 			return errors.Join(err, kerr.ErrorForCode(r.ErrorCode))
 		}
@@ -256,15 +256,15 @@ func (c copier) place(at int64) error {
 	return kerr.ErrorForCode(r.Topics[0].Partitions[0].ErrorCode)
 }
 
-// old reports whether the client speaks transactions of version 1.
-func (c copier) old() bool {
+// usesTransactionV1 reports whether the client speaks transactions of version 1.
+func (c copier) usesTransactionV1() bool {
 	limit, _ := c.OptValue(kgo.MaxVersions).(*kversion.Versions).LookupMaxKeyVersion(int16(kmsg.EndTxn))
 	return limit < 5
 }
 
-// TestTransactionsAfterAPowerLossAreWhole: the disk has what a client has written in a transaction, and not that a transaction has it. The client
+// TestTransactionsAreAtomicAfterPowerLoss: the disk has what a client has written in a transaction, and not that a transaction has it. The client
 // stays, ends that one and goes on. What it is told to be committed is, with all that belongs to it, and nothing else.
-func TestTransactionsAfterAPowerLossAreWhole(t *testing.T) {
+func TestTransactionsAreAtomicAfterPowerLoss(t *testing.T) {
 	for name, versions := range map[string]*kversion.Versions{"version 1": kversion.V3_8_0(), "version 2": kversion.Stable()} {
 		for _, commits := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, commits %v", name, commits), func(t *testing.T) {
@@ -328,8 +328,8 @@ func commit(t *testing.T, cl *kgo.Client, at int64) {
 	}
 }
 
-// TestGroupsWaitAsLongAsATopicDoes: a topic that was tried out with flush.messages=1 does not slow all groups and transactions down for ever.
-func TestGroupsWaitAsLongAsATopicDoes(t *testing.T) {
+// TestInternalTopicsFlushWhileAnyTopicDoes: a topic that was tried out with flush.messages=1 does not slow all groups and transactions down for ever.
+func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 	disk := memfs.New()
 	if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
 		t.Fatal(err)

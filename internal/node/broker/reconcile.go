@@ -19,69 +19,69 @@ import (
 // reconcile makes the partitions of this broker what the metadata says. It runs on the quorum's loop: logs are opened and
 // removed in the background, and only a directory that another topic of the same name has left behind is renamed here.
 func (b *Broker) reconcile(delta *metadata.Delta) {
-	c := change{b: b, im: delta.New, settings: make(map[string]*partition.Settings), arrivals: make(map[*logDir]*arrival)}
+	c := reconciler{b: b, im: delta.New, settings: make(map[string]*partition.Settings), toLoad: make(map[*logDir]*loadBatch)}
 	b.syncedTopics.mu.Lock()
 	defer b.syncedTopics.mu.Unlock()
-	synced := len(b.synced) > 0
+	synced := len(b.flushingTopics) > 0
 	for _, step := range delta.Steps(b.config.NodeID) {
 		switch s := step.(type) {
 		case metadata.BecomeLeader:
-			c.lead(s)
+			c.becomeLeader(s)
 		case metadata.BecomeFollower:
 			// A single broker never follows; the step comes with replication.
 		case metadata.Delete:
-			b.resign(s.Topic, s.Partition)
+			b.resignCoordinator(s.Topic, s.Partition)
 			if p := b.partitions.Remove(s.TopicID, s.Partition); p != nil {
-				b.storage.remove(p)
+				b.storage.deleteLog(p)
 			}
 			if s.Partition == 0 {
-				b.forgetOffsets(s.Topic)
+				b.deleteTopicOffsets(s.Topic)
 			}
-			b.stats.fold(s.Topic)
-			delete(b.synced, s.Topic)
+			b.stats.retire(s.Topic)
+			delete(b.flushingTopics, s.Topic)
 			b.syncedTopics.forgetLocked(s.TopicID)
 		case metadata.Reconfigure:
 			c.reconfigure(s.Resource)
 		}
 	}
-	if len(b.synced) > 0 != synced {
+	if len(b.flushingTopics) > 0 != synced {
 		c.reconfigureInternal()
 	}
 	b.syncedTopics.saveLocked()
-	for dir, a := range c.arrivals {
-		b.storage.open(dir, a)
+	for dir, a := range c.toLoad {
+		b.storage.loadLogs(dir, a)
 	}
-	b.storage.firstLook.Do(func() { // the first change is all that the metadata has
-		b.storage.tellUnclaimed()
+	b.storage.initialReconcile.Do(func() { // the first change is all that the metadata has
+		b.storage.warnUnknownPartitions()
 		for _, d := range b.storage.dirs {
-			b.storage.endClaims(d)
-			b.storage.strikeDeleted(d)
-			b.storage.forgetClaimed(d)
-			b.storage.settle(d)
+			b.storage.dropUnclaimedCheckpoints(d)
+			b.storage.pruneManifest(d)
+			b.storage.shrinkStartupMaps(d)
+			b.storage.finishLoad(d)
 		}
 	})
 }
 
-// change is one delta on its way into the partitions.
-type change struct {
+// reconciler is one delta on its way into the partitions.
+type reconciler struct {
 	b        *Broker
 	im       *metadata.Image
 	live     *config.Broker                 // what broker returns; nil before somebody asked
 	settings map[string]*partition.Settings // by topic
-	arrivals map[*logDir]*arrival
+	toLoad   map[*logDir]*loadBatch
 }
 
-// broker is the settings of this broker with those that were changed while it runs. Where these do not fit together any more,
+// brokerConfig is the settings of this broker with those that were changed while it runs. Where these do not fit together any more,
 // since the file is another one than when they were made, those of the file stand.
-func (c *change) broker() *config.Broker {
+func (c *reconciler) brokerConfig() *config.Broker {
 	if c.live != nil {
 		return c.live
 	}
-	of := func(name string) map[string]string {
+	overrides := func(name string) map[string]string {
 		return c.im.Config(metadata.Resource{Type: schema.BrokerResource, Name: name})
 	}
 	live, err := config.ResolveBrokerLayers(config.Layers{
-		Broker: of(strconv.Itoa(int(c.b.config.NodeID))), Default: of(""), Static: c.b.static,
+		Broker: overrides(strconv.Itoa(int(c.b.config.NodeID))), Default: overrides(""), Static: c.b.static,
 	})
 	if err != nil {
 		c.b.logger.Error("the settings that were changed at run time do not fit those of the start, which stand in", "error", err)
@@ -93,23 +93,23 @@ func (c *change) broker() *config.Broker {
 
 // liveConfig is the settings of this broker with those that were changed while it runs.
 func (b *Broker) liveConfig() *config.Broker {
-	return (&change{b: b, im: b.cluster.Image()}).broker()
+	return (&reconciler{b: b, im: b.cluster.Image()}).brokerConfig()
 }
 
-func (c *change) settingsOf(topic string) *partition.Settings {
+func (c *reconciler) topicSettings(topic string) *partition.Settings {
 	if s := c.settings[topic]; s != nil {
 		return s
 	}
-	s := c.b.settings(c.im, topic, c.broker())
+	s := c.b.resolveSettings(c.im, topic, c.brokerConfig())
 	switch {
 	case moldau.IsInternalTopic(topic):
-		if len(c.b.synced) > 0 && c.im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})["flush.messages"] == "" {
+		if len(c.b.flushingTopics) > 0 && c.im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})["flush.messages"] == "" {
 			s.FlushMessages = 1
 		}
 	case s.FlushMessages == 1:
-		c.b.synced[topic] = true
+		c.b.flushingTopics[topic] = true
 	default:
-		delete(c.b.synced, topic)
+		delete(c.b.flushingTopics, topic)
 	}
 	if t := c.im.Topic(topic); t != nil {
 		s = c.b.syncedTopics.configureLocked(t.ID, s)
@@ -120,43 +120,43 @@ func (c *change) settingsOf(topic string) *partition.Settings {
 
 // reconfigureInternal has groups and transactions wait for the disk as long as some topic does: a transaction on that topic is worth what is
 // left of its outcome, and of the offsets that it committed.
-func (c *change) reconfigureInternal() {
+func (c *reconciler) reconfigureInternal() {
 	clear(c.settings)
 	for _, p := range c.b.partitions.All() {
 		if moldau.IsInternalTopic(p.Name.Topic) {
-			p.Reconfigure(c.settingsOf(p.Name.Topic))
+			p.Reconfigure(c.topicSettings(p.Name.Topic))
 		}
 	}
 }
 
-func (c *change) lead(s metadata.BecomeLeader) {
+func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
 	b := c.b
 	p := b.partitions.Get(s.TopicID, s.Partition)
 	if p == nil {
-		p = c.admit(moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}, s.TopicID, s.Directory)
+		p = c.addPartition(moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}, s.TopicID, s.Directory)
 	}
-	err := p.Lead(partition.Leadership{
+	err := p.BecomeLeader(partition.Leadership{
 		Self: b.config.NodeID, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch, Replicas: s.Replicas, InSync: s.ISR,
 	})
 	if err != nil {
 		b.logger.Error("a partition cannot be led; it is offline", "partition", p.Name.String(), "error", err)
 		return
 	}
-	b.coordinate(p)
+	b.electCoordinator(p)
 }
 
-// admit enters a partition that this broker has not had since it started, and has its log opened. One that was never written
+// addPartition enters a partition that this broker has not had since it started, and has its log opened. One that was never written
 // has nothing to be opened: it is online at once.
-func (c *change) admit(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID) *partition.Partition {
+func (c *reconciler) addPartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID) *partition.Partition {
 	b := c.b
-	dir, held, err := b.storage.place(tp, id, assigned)
+	dir, hasLog, err := b.storage.locatePartition(tp, id, assigned)
 	home, flusher := partition.NewDirectory(""), b.storage.dirs[0].flusher // of one that has no place, and flushes nothing
 	if dir != nil {
 		home, flusher = dir.home, dir.flusher
 	}
-	p := partition.New(tp, id, home, flusher, b.stats.of(tp.Topic), c.settingsOf(tp.Topic))
+	p := partition.New(tp, id, home, flusher, b.stats.forTopic(tp.Topic), c.topicSettings(tp.Topic))
 	if dir != nil {
-		b.storage.claim(dir, p, held)
+		b.storage.claimCheckpoints(dir, p, hasLog)
 	}
 	b.partitions.Add(p)
 	if err != nil {
@@ -164,40 +164,40 @@ func (c *change) admit(tp moldau.TopicPartition, id moldau.TopicID, assigned mol
 		p.Fail(err)
 		return p
 	}
-	if !held {
-		if err := p.Opened(commitlog.New(b.storage.logOptions(dir, p)), 0); err != nil {
+	if !hasLog {
+		if err := p.FinishLoading(commitlog.New(b.storage.logOptions(dir, p)), 0); err != nil {
 			must.True(false, "partition %v was just made: %v", tp, err)
 		}
 		return p
 	}
-	b.assignHeld(p, dir, assigned)
-	a := c.arrivals[dir]
+	b.maybeAssignDirectory(p, dir, assigned)
+	a := c.toLoad[dir]
 	if a == nil {
-		a = &arrival{unlisted: make(map[moldau.TopicPartition]moldau.TopicID)}
-		c.arrivals[dir] = a
+		a = &loadBatch{unlisted: make(map[moldau.TopicPartition]moldau.TopicID)}
+		c.toLoad[dir] = a
 	}
 	a.add(dir, p)
 	return p
 }
 
 // reconfigure hands new settings to the partitions that they concern.
-func (c *change) reconfigure(r metadata.Resource) {
+func (c *reconciler) reconfigure(r metadata.Resource) {
 	if r.Type != schema.TopicResource && r.Type != schema.BrokerResource {
 		return
 	}
-	defer c.b.cleaner.nudge()
+	defer c.b.cleaner.wakeUp()
 	if r.Type == schema.BrokerResource {
-		c.b.server.Limit(connectionLimits(c.broker()))
+		c.b.server.SetConnectionLimits(connectionLimits(c.brokerConfig()))
 	}
 	for _, p := range c.b.partitions.All() {
 		if topic := p.Name.Topic; r.Type == schema.BrokerResource || topic == r.Name {
-			p.Reconfigure(c.settingsOf(topic))
+			p.Reconfigure(c.topicSettings(topic))
 		}
 	}
 }
 
-// settings are a topic's settings as its partitions need them.
-func (b *Broker) settings(im *metadata.Image, topic string, live *config.Broker) *partition.Settings {
+// resolveSettings are a topic's settings as its partitions need them.
+func (b *Broker) resolveSettings(im *metadata.Image, topic string, live *config.Broker) *partition.Settings {
 	t, err := config.ResolveTopic(controller.TopicConfig(im, topic, controller.Env{Config: &b.config, Static: b.static}))
 	if err != nil {
 		b.logger.Error("a topic has settings that cannot be read; their defaults stand in", "topic", topic, "error", err)
@@ -212,7 +212,7 @@ func (b *Broker) settings(im *metadata.Image, topic string, live *config.Broker)
 			FileDeleteDelayMs: t.FileDeleteDelayMs, ProducerExpirationMs: live.ProducerIDExpiration.Milliseconds(),
 		},
 		MinInSync: int(t.MinInSyncReplicas), LogAppendTime: t.TimestampType == config.LogAppendTime,
-		DirtyRatioMin: t.MinCleanableDirtyRatio, Unverified: !live.Transactions.Verified,
+		DirtyRatioMin: t.MinCleanableDirtyRatio, SkipTxnVerification: !live.Transactions.VerifyPartitions,
 		FlushMessages: t.FlushMessages, FlushMs: t.FlushMs,
 		DeleteAllowed: !t.CleanupPolicy.Has(config.CleanupCompact) || t.CleanupPolicy.Has(config.CleanupDelete),
 		Checks: record.Policy{
@@ -251,7 +251,7 @@ type topicStats struct {
 	deleted partition.TopicStats
 }
 
-func (s *topicStats) of(topic string) *partition.TopicStats {
+func (s *topicStats) forTopic(topic string) *partition.TopicStats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byName == nil {
@@ -263,8 +263,8 @@ func (s *topicStats) of(topic string) *partition.TopicStats {
 	return s.byName[topic]
 }
 
-// fold ends the counters of a topic that is deleted; one without is none.
-func (s *topicStats) fold(topic string) {
+// retire ends the counters of a topic that is deleted; one without is none.
+func (s *topicStats) retire(topic string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if stats := s.byName[topic]; stats != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// TestTopicsCompressAsTheyAreSet: a topic's partitions have its codec, with the level of that codec's own key.
-func TestTopicsCompressAsTheyAreSet(t *testing.T) {
+// TestTopicCompressionSettings: a topic's partitions have its codec, with the level of that codec's own key.
+func TestTopicCompressionSettings(t *testing.T) {
 	b, _ := start(t, t.TempDir())
 	admin := kadm.NewClient(client(t, b))
 	for codec, want := range map[string]*record.Compression{

@@ -22,19 +22,19 @@ func TestRecreatedTopicBeginsAtZero(t *testing.T) {
 			if _, err := kadm.NewClient(c).DeleteRecords(t.Context(), offsets); err != nil {
 				t.Fatal(err)
 			}
-			again := func() {
+			restartBroker := func() {
 				stop()
 				b, stop = start(t, dir)
 				c = client(t, b)
 			}
 			if restart != "after the deletion" {
-				again()
+				restartBroker()
 			}
 			if _, err := kadm.NewClient(c).DeleteTopic(t.Context(), "t"); err != nil {
 				t.Fatal(err)
 			}
 			if restart != "before the deletion" {
-				again()
+				restartBroker()
 			}
 			create(t, c, "t", 1)
 			starts, err := kadm.NewClient(c).ListStartOffsets(t.Context(), "t")
@@ -51,7 +51,7 @@ func TestRecreatedTopicBeginsAtZero(t *testing.T) {
 			}
 			b, _ = start(t, killed)
 			p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
-			if <-p.Settled(); !p.Online() || p.Log().Start() != 0 || p.Log().End() != 1 {
+			if <-p.Loaded(); !p.Online() || p.Log().Start() != 0 || p.Log().End() != 1 {
 				t.Errorf("after a kill: %v", p.Failure())
 			}
 		})

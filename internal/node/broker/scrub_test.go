@@ -31,7 +31,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 
 // The scrub finds a batch that has changed in a sealed segment. The partition stays online, /healthz and /metrics tell, a start
 // looks there first, and the complaint ends with the damage.
-func TestScrubFindsDamage(t *testing.T) {
+func TestScrubFindsCorruption(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir, "log.segment.bytes=1048576")
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
@@ -41,37 +41,37 @@ func TestScrubFindsDamage(t *testing.T) {
 	}
 	stop()
 	segment := filepath.Join(dir, "t-0", "00000000000000000002.log")
-	was, err := os.ReadFile(segment)
+	original, err := os.ReadFile(segment)
 	if err != nil {
 		t.Fatal(err)
 	}
-	flip(t, segment, 100_000)
-	if err := os.WriteFile(filepath.Join(dir, scrubName), []byte("version: 0\nat: t-0 4\n"), 0o600); err != nil {
+	flipBit(t, segment, 100_000)
+	if err := os.WriteFile(filepath.Join(dir, scrubFileName), []byte("version: 0\nat: t-0 4\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	const set = "moldau.scrub.bytes.per.second=1000000000"
 	b, stop = start(t, dir, set, "moldau.http.listener=127.0.0.1:0")
-	sealed := func() bool { return source{b}.Scrubs().Bytes >= 500_000 }
+	sealed := func() bool { return statusSource{b}.Scrubs().Bytes >= 500_000 }
 	eventually(t, "the segment behind the place that was written down is read", sealed)
-	if all := (source{b}).Scrubs(); len(all.Damage) > 0 || all.Bytes > 1_100_000 {
+	if all := (statusSource{b}).Scrubs(); len(all.Corruptions) > 0 || all.Bytes > 1_100_000 {
 		t.Errorf("it did not go on where it was: %+v", all)
 	}
 	stop()
-	if text, err := os.ReadFile(filepath.Join(dir, scrubName)); err != nil || !strings.HasPrefix(string(text), "version: 0\n") {
+	if text, err := os.ReadFile(filepath.Join(dir, scrubFileName)); err != nil || !strings.HasPrefix(string(text), "version: 0\n") {
 		t.Fatalf("%q %v", text, err)
 	}
-	if err := os.Remove(filepath.Join(dir, scrubName)); err != nil {
+	if err := os.Remove(filepath.Join(dir, scrubFileName)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 2 { // the second start is led there by what the first one has noted
 		if i == 1 {
 			at := "version: 0\nat: t-0 4\ndamaged: t-0 2\n"
-			if err := os.WriteFile(filepath.Join(dir, scrubName), []byte(at), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(dir, scrubFileName), []byte(at), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 		b, stop = start(t, dir, set, "moldau.http.listener=127.0.0.1:0")
-		eventually(t, "the damage is found", func() bool { return len(source{b}.Scrubs().Damage) > 0 })
+		eventually(t, "the damage is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
 		if p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0); !p.Online() {
 			t.Error("the partition is offline")
 		}
@@ -82,23 +82,23 @@ func TestScrubFindsDamage(t *testing.T) {
 			}
 		}
 		eventually(t, "the damage is noted for the next start", func() bool {
-			text, _ := os.ReadFile(filepath.Join(dir, scrubName))
+			text, _ := os.ReadFile(filepath.Join(dir, scrubFileName))
 			return strings.Contains(string(text), "damaged: t-0 2\n")
 		})
 		stop()
 	}
-	if err := os.WriteFile(segment, was, 0o600); err != nil {
+	if err := os.WriteFile(segment, original, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	b, _ = start(t, dir, set)
-	eventually(t, "the mended segment is read", func() bool { return source{b}.Scrubs().Bytes >= 1_000_000 })
-	if d := (source{b}).Scrubs().Damage; len(d) > 0 {
+	eventually(t, "the mended segment is read", func() bool { return statusSource{b}.Scrubs().Bytes >= 1_000_000 })
+	if d := (statusSource{b}).Scrubs().Corruptions; len(d) > 0 {
 		t.Errorf("after it was mended: %v", d)
 	}
 }
 
 // What the scrub has found damaged is sent to nobody, and all around it is.
-func TestDamageThatIsKnownIsNotServed(t *testing.T) {
+func TestKnownCorruptionIsNotServed(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir, "log.segment.bytes=1048576")
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
@@ -107,12 +107,12 @@ func TestDamageThatIsKnownIsNotServed(t *testing.T) {
 		produce(t, c, "t", strings.Repeat("x", 300_000))
 	}
 	stop()
-	flip(t, filepath.Join(dir, "t-0", "00000000000000000000.log"), 400_000)
+	flipBit(t, filepath.Join(dir, "t-0", "00000000000000000000.log"), 400_000)
 	b, _ = start(t, dir, "moldau.scrub.bytes.per.second=1000000000")
-	eventually(t, "the damage is found", func() bool { return len(source{b}.Scrubs().Damage) > 0 })
+	eventually(t, "the damage is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 	for at, want := range []moldau.Code{moldau.None, moldau.KafkaStorageError, moldau.None} {
-		r := p.Read(partition.ReadRequest{At: moldau.Offset(at), MaxBytes: 1 << 20, Epoch: moldau.NoEpoch, LastRead: moldau.NoEpoch})
+		r := p.Read(partition.ReadRequest{Offset: moldau.Offset(at), MaxBytes: 1 << 20, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch})
 		if r.Code != want || want == moldau.None && (r.Region.Len/300_000 != 1 || int(r.Region.Next) != at+1) {
 			t.Errorf("at offset %d: %v, and %d bytes up to offset %d; want %v", at, r.Code, r.Region.Len, r.Region.Next, want)
 		}
@@ -121,16 +121,16 @@ func TestDamageThatIsKnownIsNotServed(t *testing.T) {
 }
 
 // The scrub reads no faster than it may.
-func TestScrubIsSlow(t *testing.T) {
+func TestScrubIsThrottled(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "moldau.scrub.bytes.per.second=1048576")
-	s := &scrub{b: b, rate: 1 << 20}
+	s := &scrubber{b: b, rate: 1 << 20}
 	begun := time.Now()
 	for range 8 {
-		if err := s.wait(t.Context(), 16<<10); err != nil {
+		if err := s.throttleRead(t.Context(), 16<<10); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := s.wait(t.Context(), 128<<10); err != nil { // 256 KiB are full: a quarter of a second
+	if err := s.throttleRead(t.Context(), 128<<10); err != nil { // 256 KiB are full: a quarter of a second
 		t.Fatal(err)
 	}
 	if took := time.Since(begun); took < 200*time.Millisecond {
@@ -138,13 +138,13 @@ func TestScrubIsSlow(t *testing.T) {
 	}
 }
 
-func TestPlaces(t *testing.T) {
-	places := []place{{}, {moldau.TopicPartition{Topic: "a", Partition: 2}, 70}, {moldau.TopicPartition{Topic: "a", Partition: 10}, 0}, {moldau.TopicPartition{Topic: "b-c"}, 1}}
-	if !slices.IsSortedFunc(places, place.compare) {
+func TestScrubPosition(t *testing.T) {
+	places := []scrubPosition{{}, {moldau.TopicPartition{Topic: "a", Partition: 2}, 70}, {moldau.TopicPartition{Topic: "a", Partition: 10}, 0}, {moldau.TopicPartition{Topic: "b-c"}, 1}}
+	if !slices.IsSortedFunc(places, scrubPosition.compare) {
 		t.Error("the order of partitions is not that of topics and numbers")
 	}
 	for _, p := range places[1:] {
-		if got, ok := parsePlace(p.String()); !ok || got != p {
+		if got, ok := parseScrubPosition(p.String()); !ok || got != p {
 			t.Errorf("%v became %v", p, got)
 		}
 	}
@@ -152,18 +152,18 @@ func TestPlaces(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	orders := func(i int32, base moldau.Offset) place {
-		return place{moldau.TopicPartition{Topic: "orders", Partition: i}, base}
+	orders := func(i int32, base moldau.Offset) scrubPosition {
+		return scrubPosition{moldau.TopicPartition{Topic: "orders", Partition: i}, base}
 	}
-	drawn := "    moldau.scrub\n"
-	for line := range strings.Lines(scrubText(orders(0, 40), []place{orders(1, 7)})) {
-		drawn += "    | " + line
+	example := "    moldau.scrub\n"
+	for line := range strings.Lines(encodeScrubFile(orders(0, 40), []scrubPosition{orders(1, 7)})) {
+		example += "    | " + line
 	}
-	if !strings.Contains(string(page), drawn) {
-		t.Errorf("docs/format/directory.md does not draw what is written:\n%s", drawn)
+	if !strings.Contains(string(page), example) {
+		t.Errorf("docs/format/directory.md does not draw what is written:\n%s", example)
 	}
 	for _, text := range []string{"", "a-1", "a 1", "a-1 x", places[0].String()} {
-		if p, ok := parsePlace(text); ok {
+		if p, ok := parseScrubPosition(text); ok {
 			t.Errorf("%q was taken for %v", text, p)
 		}
 	}

@@ -21,37 +21,37 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// volume is a disk that says that it has as much space as it is told.
-type volume struct {
+// fakeSpaceFS is a disk that says that it has as much space as it is told.
+type fakeSpaceFS struct {
 	env.FS
 	free *atomic.Int64
 }
 
-func (v volume) Space(string) (total, free int64, err error) { return 1 << 30, v.free.Load(), nil }
+func (v fakeSpaceFS) Space(string) (total, free int64, err error) { return 1 << 30, v.free.Load(), nil }
 
 // A volume fills and is emptied again: the log and the partition's answers go through the levels and back, and nothing has to be
 // started again.
 func TestFullDiskAndBack(t *testing.T) {
-	disk := volume{env.OS{}, new(atomic.Int64)}
+	disk := fakeSpaceFS{env.OS{}, new(atomic.Int64)}
 	disk.free.Store(1 << 30)
-	b, _ := startOn(t, faulty{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, filepath.Join(t.TempDir(), "data"))
+	b, _ := startOn(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, filepath.Join(t.TempDir(), "data"))
 	c := client(t, b, kgo.RecordRetries(0), kgo.DisableIdempotentWrite())
 	create(t, client(t, b), "t", 1)
 	produce(t, c, "t", "a")
 	create(t, client(t, b), "transfers", 1)
-	teller := client(t, b, kgo.TransactionalID("teller"))
-	if err := teller.BeginTransaction(); err != nil {
+	txnClient := client(t, b, kgo.TransactionalID("teller"))
+	if err := txnClient.BeginTransaction(); err != nil {
 		t.Fatal(err)
 	}
-	produce(t, teller, "transfers", "begun before")
+	produce(t, txnClient, "transfers", "begun before")
 	home := b.storage.dirs[0].home
-	at := func(free int64, level partition.Level) {
+	at := func(free int64, level partition.SpaceLevel) {
 		t.Helper()
 		disk.free.Store(free)
-		b.storage.wake()
+		b.storage.wakeMonitor()
 		await(t, fmt.Sprint("level ", level), func() bool { return home.Space().Level == level })
 	}
-	ask := func() (int32, int16, string) {
+	probe := func() (int32, int16, string) {
 		t.Helper()
 		resp := produceOnce(t, client(t, b), b.cluster.Image().Topic("t").ID, "x") // a connection of its own: others are muted
 		p := resp.Topics[0].Partitions[0]
@@ -61,16 +61,16 @@ func TestFullDiskAndBack(t *testing.T) {
 		}
 		return resp.ThrottleMillis, p.ErrorCode, message
 	}
-	at(60<<20, partition.Scarce)
-	if ms, code, _ := ask(); ms != 0 || code != 0 {
+	at(60<<20, partition.SpaceLow)
+	if ms, code, _ := probe(); ms != 0 || code != 0 {
 		t.Errorf("scarce space: throttled for %d ms, code %d", ms, code)
 	}
-	at(24<<20, partition.Throttled)
-	if ms, code, _ := ask(); ms < 300 || ms > 700 || code != 0 {
+	at(24<<20, partition.SpaceThrottled)
+	if ms, code, _ := probe(); ms < 300 || ms > 700 || code != 0 {
 		t.Errorf("halfway to the reserve: throttled for %d ms, code %d", ms, code)
 	}
-	at(10<<20, partition.Refusing)
-	ms, code, message := ask()
+	at(10<<20, partition.SpaceFull)
+	ms, code, message := probe()
 	if ms != 1000 || code != kerr.NotEnoughReplicas.Code || !strings.Contains(message, home.Path) || !strings.Contains(message, "10485760 bytes") {
 		t.Errorf("full: throttled for %d ms, code %d, %s", ms, code, message)
 	}
@@ -82,28 +82,28 @@ func TestFullDiskAndBack(t *testing.T) {
 	if offset, err := committed(t, client(t, b)); err != nil || offset != 7 {
 		t.Errorf("full: the group's offset is %d: %v", offset, err)
 	}
-	if err := teller.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
+	if err := txnClient.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
 		t.Errorf("full: a transaction ends with %v", err)
 	}
 	if got := read(t, b, "transfers", 1, kgo.FetchIsolationLevel(kgo.ReadCommitted())); got[0] != "begun before" {
 		t.Errorf("full: committed is %q", got)
 	}
-	if level := home.Space().Level; level != partition.Refusing {
+	if level := home.Space().Level; level != partition.SpaceFull {
 		t.Errorf("the disk was not full all the time: level %d", level)
 	}
-	at(1<<30, partition.Ample)
+	at(1<<30, partition.SpaceOK)
 	produce(t, client(t, b), "t", "b")
 }
 
 // Records go to a disk of a few megabytes until it is full. They are read and metadata goes on; records are deleted, retention
 // runs before its time, and the producer, which has only waited, goes on too. A start on the full disk serves what is there.
-func TestProducerOutlastsAFullDisk(t *testing.T) {
+func TestProducerSurvivesFullDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for producers that are slowed down")
 	}
 	disk := memfs.New()
 	disk.Capacity = 16 << 20
-	b, _ := startOn(t, faulty{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/data")
+	b, _ := startOn(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/data")
 	small := "1048576"
 	if _, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"segment.bytes": &small}, "old"); err != nil {
 		t.Fatal(err)
@@ -123,7 +123,7 @@ func TestProducerOutlastsAFullDisk(t *testing.T) {
 					}
 					sent, done = sent+1, true
 				case <-time.After(1500 * time.Millisecond): // longer than a producer is slowed down
-					if home.Space().Level == partition.Refusing {
+					if home.Space().Level == partition.SpaceFull {
 						return sent, outcome
 					}
 				}
@@ -154,9 +154,9 @@ func TestProducerOutlastsAFullDisk(t *testing.T) {
 	if err := b.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	b, _ = startOn(t, faulty{FS: killed, fail: new(atomic.Pointer[func(kind, name string) error])}, "/data")
+	b, _ = startOn(t, faultyDisk{FS: killed, fail: new(atomic.Pointer[func(kind, name string) error])}, "/data")
 	p = replicaIn(t, b, "new", "/data")
-	<-p.Settled()
+	<-p.Loaded()
 	if !p.Online() || p.Log().End() != end {
 		t.Errorf("after a kill: %v", p.Failure())
 	}
@@ -164,7 +164,7 @@ func TestProducerOutlastsAFullDisk(t *testing.T) {
 
 // A directory where no checkpoint can be written keeps what its own logs have deleted, compacts nothing and refuses DeleteRecords. The
 // logs of the other go on.
-func TestFullDirectoryHoldsUpItsOwnLogs(t *testing.T) {
+func TestFullDirectoryAffectsOnlyItsOwnLogs(t *testing.T) {
 	root := t.TempDir()
 	good, bad := filepath.Join(root, "good"), filepath.Join(root, "bad")
 	disk := healthyDisk()
@@ -188,7 +188,7 @@ func TestFullDirectoryHoldsUpItsOwnLogs(t *testing.T) {
 		return nil
 	}
 	disk.fail.Store(&fail)
-	tend := func(dir string, full bool) {
+	checkMaintenance := func(dir string, full bool) {
 		t.Helper()
 		p := replicaIn(t, b, "t", dir)
 		first := filepath.Join(dir, p.Name.String(), "00000000000000000000.log")
@@ -200,13 +200,13 @@ func TestFullDirectoryHoldsUpItsOwnLogs(t *testing.T) {
 		if err != nil || errors.Is(deleted["t"][p.Name.Partition].Err, kerr.KafkaStorageError) != full {
 			t.Errorf("%s: records are deleted: %+v %v", dir, deleted, err)
 		}
-		b.retain()
+		b.applyRetention()
 		if _, err := os.Stat(first); errors.Is(err, fs.ErrNotExist) == full {
 			t.Errorf("%s: the file of deleted records: %v", dir, err)
 		}
 	}
-	tend(bad, true)
-	tend(good, false)
+	checkMaintenance(bad, true)
+	checkMaintenance(good, false)
 	disk.fail.Store(nil)
-	tend(bad, false)
+	checkMaintenance(bad, false)
 }

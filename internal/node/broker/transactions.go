@@ -10,17 +10,17 @@ import (
 	"github.com/moldau/moldau/internal/node/status"
 )
 
-// markersHold is how long a request waits at most for the markers of the transaction before it (T-9). Clients give up after
+// maxMarkerWait is how long a request waits at most for the markers of the transaction before it (T-9). Clients give up after
 // 30 seconds; those that are answered sooner that they are too early come again.
-const markersHold = 5 * time.Second
+const maxMarkerWait = 5 * time.Second
 
-// lateAfter is how long after the longest time-out a transaction is taken for one that nobody is going to end (L-30).
-const lateAfter = 5 * time.Minute
+// lateTxnMargin is how long after the longest time-out a transaction is taken for one that nobody is going to end (L-30).
+const lateTxnMargin = 5 * time.Minute
 
-// newTransactions makes the coordinator of transactions; it coordinates nothing before partitions of __transaction_state are
+// newTxnCoordinator makes the coordinator of transactions; it coordinates nothing before partitions of __transaction_state are
 // led.
-func (b *Broker) newTransactions() *api.TransactionCoordinator {
-	settings := txn.Config{TimeoutMax: b.config.Transactions.TimeoutMax, Expiration: b.config.Transactions.Expiration, Hold: markersHold}
+func (b *Broker) newTxnCoordinator() *api.TransactionCoordinator {
+	settings := txn.Config{TimeoutMax: b.config.Transactions.TimeoutMax, Expiration: b.config.Transactions.Expiration, MaxMarkerWait: maxMarkerWait}
 	return coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transaction coordinator", New: func() *txn.Transactions { return txn.New(settings) }, Decode: txn.Decode,
 		Remedy:  "their transactional ids begin anew; moldau txn find-hanging shows where a transaction of theirs is open, and how to end it",
@@ -36,16 +36,18 @@ func (b *Broker) newTransactions() *api.TransactionCoordinator {
 	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})
 }
 
-// lateMargin is how much longer than the longest time-out a producer is silent before its transaction may be aborted.
-func (b *Broker) lateMargin() time.Duration { return min(lateAfter, b.config.Transactions.TimeoutMax) }
+// hangingTxnMargin is how much longer than the longest time-out a producer is silent before its transaction may be aborted.
+func (b *Broker) hangingTxnMargin() time.Duration {
+	return min(lateTxnMargin, b.config.Transactions.TimeoutMax)
+}
 
 // abortHanging ends the transactions that are open for longer than any may be, and that nobody else ends.
 func (b *Broker) abortHanging() {
-	b.api.AbortHanging(b.env.Clock.Now().Add(-b.config.Transactions.TimeoutMax - b.lateMargin()))
+	b.api.AbortHanging(b.env.Clock.Now().Add(-b.config.Transactions.TimeoutMax - b.hangingTxnMargin()))
 }
 
 // Transactions implements status.Source.
-func (s source) Transactions() status.Transactions {
+func (s statusSource) Transactions() status.Transactions {
 	t := status.Transactions{ByState: make(map[txn.State]int)}
 	t.Coordinator = s.b.transactions.Stats()
 	s.b.transactions.Each(func(_ int32, m *txn.Transactions) {
@@ -53,9 +55,9 @@ func (s source) Transactions() status.Transactions {
 		for state, n := range c.ByState {
 			t.ByState[state] += n
 		}
-		t.Held += c.Held
+		t.Held += c.Deferred
 	})
-	before := s.b.env.Clock.Now().Add(-s.b.config.Transactions.TimeoutMax - lateAfter)
+	before := s.b.env.Clock.Now().Add(-s.b.config.Transactions.TimeoutMax - lateTxnMargin)
 	for _, p := range s.b.partitions.All() {
 		if len(p.LateTransactions(before)) > 0 {
 			t.Late++

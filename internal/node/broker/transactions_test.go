@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// TestKAFKA15653WaitingBatchesStayWhole: the first batch of a transaction waits for the coordinator, and is still itself behind it, whatever
+// TestKAFKA15653WaitingBatchesStayIntact: the first batch of a transaction waits for the coordinator, and is still itself behind it, whatever
 // other connections read into the memory of frames meanwhile.
-func TestKAFKA15653WaitingBatchesStayWhole(t *testing.T) {
+func TestKAFKA15653WaitingBatchesStayIntact(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "transaction.state.log.num.partitions=4")
 	create(t, client(t, b), "t", 1)
 	const writers, transactions, records = 6, 8, 3
@@ -27,7 +27,7 @@ func TestKAFKA15653WaitingBatchesStayWhole(t *testing.T) {
 				}
 				for r := range records {
 					key := fmt.Sprint(w, n, r)
-					c.Produce(t.Context(), &kgo.Record{Key: []byte(key), Value: noise(key)}, func(_ *kgo.Record, err error) {
+					c.Produce(t.Context(), &kgo.Record{Key: []byte(key), Value: randomValue(key)}, func(_ *kgo.Record, err error) {
 						if err != nil {
 							t.Errorf("record %s: %v", key, err)
 						}
@@ -50,15 +50,15 @@ func TestKAFKA15653WaitingBatchesStayWhole(t *testing.T) {
 			t.Fatal(err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
-			if left--; !bytes.Equal(r.Value, noise(string(r.Key))) {
+			if left--; !bytes.Equal(r.Value, randomValue(string(r.Key))) {
 				t.Errorf("record %s at offset %d is not what was sent", r.Key, r.Offset)
 			}
 		})
 	}
 }
 
-// noise is some KiB that compress badly, another for each key.
-func noise(key string) []byte {
+// randomValue is some KiB that compress badly, another for each key.
+func randomValue(key string) []byte {
 	var seed [32]byte
 	copy(seed[:], key)
 	value := make([]byte, 4000)

@@ -8,8 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// do runs a job for a partition after those that were given for it before.
-func (d *logDir) do(tp moldau.TopicPartition, job func()) { d.workerOf(tp).add(task{run: job}) }
+// submit runs a job for a partition after those that were given for it before.
+func (d *logDir) submit(tp moldau.TopicPartition, job func()) { d.workerOf(tp).add(task{run: job}) }
 
 func (d *logDir) workerOf(tp moldau.TopicPartition) *worker {
 	h := fnv.New32a()

@@ -16,7 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-func TestCommandsAreAnswered(t *testing.T) {
+func TestCommandsGetResponses(t *testing.T) {
 	h := newHarness(t)
 	if o := h.do(get("a")); !errors.Is(o.err, coordinator.ErrNotCoordinator) {
 		t.Errorf("nothing is led, and the outcome is %v", o)
@@ -39,8 +39,8 @@ func TestLoad(t *testing.T) {
 		h.expect(set(fmt.Sprint("k", i%10), fmt.Sprint(i)), "set")
 	}
 	h.expect(set("strange", "is skipped"), "set")
-	h.lives++
-	h.again()
+	h.leaderEpoch++
+	h.becomeLeader()
 	h.Lead(h.p)
 	h.expect(get("k7"), "97")
 	h.expect(get("strange"), "")
@@ -57,8 +57,8 @@ func TestCompressed(t *testing.T) {
 	if size := h.p.Log().Size(); size > 500 {
 		t.Errorf("the log has %d bytes", size)
 	}
-	h.lives++
-	h.again()
+	h.leaderEpoch++
+	h.becomeLeader()
 	h.Lead(h.p)
 	h.expect(get("a"), long)
 }
@@ -66,15 +66,15 @@ func TestCompressed(t *testing.T) {
 // TestCommandsWaitForALoad, for a while, and are then run in their order; else clients that come a little too early would have to come again.
 func TestCommandsWaitForALoad(t *testing.T) {
 	h := newHarness(t)
-	h.hold = make(chan struct{})
+	h.loadGate = make(chan struct{})
 	h.lead(false)
 	written, _ := h.start(set("a", "1"))
 	read, _ := h.start(get("a"))
 	_, cancel := h.start(set("a", "by nobody"))
 	cancel()
-	for h.Stats().Early != 3 { // until the loop has put them off
+	for h.Stats().AwaitingLoad != 3 { // until the loop has put them off
 	}
-	close(h.hold)
+	close(h.loadGate)
 	if o := <-written; o.err != nil {
 		t.Errorf("a command that came too early: %v", o.err)
 	}
@@ -90,8 +90,8 @@ func TestLongLoad(t *testing.T) {
 		t.Skip("waits for a second")
 	}
 	h := newHarness(t)
-	h.hold = make(chan struct{})
-	defer close(h.hold)
+	h.loadGate = make(chan struct{})
+	defer close(h.loadGate)
 	h.lead(false)
 	result, _ := h.start(get("a"))
 	if o := <-result; !errors.Is(o.err, coordinator.ErrLoading) {
@@ -181,10 +181,10 @@ func TestFailedAppend(t *testing.T) {
 	h.expect(set("a", "1"), "set")
 	waiting, _ := h.start(wait)
 	h.failOn("write")
-	if o := h.do(set("a", "2")); !errors.Is(o.err, coordinator.ErrNotTaken) {
+	if o := h.do(set("a", "2")); !errors.Is(o.err, coordinator.ErrAppendFailed) {
 		t.Errorf("the outcome of a command that could not be written is %v", o)
 	}
-	if o := <-waiting; !errors.Is(o.err, coordinator.ErrNotTaken) {
+	if o := <-waiting; !errors.Is(o.err, coordinator.ErrAppendFailed) {
 		t.Errorf("who waited for the lost machine was told %v", o)
 	}
 	if o := h.do(get("a")); !errors.Is(o.err, coordinator.ErrNotLoaded) {
@@ -198,7 +198,7 @@ func TestFailedAppend(t *testing.T) {
 	h.expect(get("a"), "1")
 }
 
-func TestRepliesBeforeADiskThatHangsAreBounded(t *testing.T) {
+func TestUncommittedRepliesAreBounded(t *testing.T) {
 	whenIdle(t, true, func(t *testing.T, h *harness) {
 		limit := h.Stats().UncommittedMax
 		h.start(set("a", "1"))
@@ -216,8 +216,8 @@ func TestRepliesBeforeADiskThatHangsAreBounded(t *testing.T) {
 	})
 }
 
-// TestRefusalTouchesNoMachine: where the partition takes nothing, the machine is not asked.
-func TestRefusalTouchesNoMachine(t *testing.T) {
+// TestCommandNotExecutedWhenLogRejectsAppends: where the partition takes nothing, the machine is not asked.
+func TestCommandNotExecutedWhenLogRejectsAppends(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
 	h.expect(set("a", "1"), "set")
@@ -227,7 +227,7 @@ func TestRefusalTouchesNoMachine(t *testing.T) {
 		asked = true
 		return rsm.Output[pair]{}
 	})
-	if asked || !errors.Is(o.err, coordinator.ErrNotTaken) {
+	if asked || !errors.Is(o.err, coordinator.ErrAppendFailed) {
 		t.Errorf("asked %v, told %v", asked, o)
 	}
 }
@@ -242,9 +242,9 @@ func TestTooLarge(t *testing.T) {
 	if o := h.do(set("a", strings.Repeat("x", 2<<20))); o.err == nil {
 		t.Error("a record larger than a batch was taken")
 	} else {
-		wantRefusal(t, o.err, moldau.MessageTooLarge)
+		wantAppendError(t, o.err, moldau.MessageTooLarge)
 	}
-	wantRefusal(t, (<-told).err, moldau.MessageTooLarge) // and who was to hear of it
+	wantAppendError(t, (<-told).err, moldau.MessageTooLarge) // and who was to hear of it
 	hold := make(chan struct{})
 	blocked, _ := h.start(func(r *register, now time.Time, to rsm.Ticket) rsm.Output[pair] {
 		<-hold
@@ -268,26 +268,26 @@ func TestTooLarge(t *testing.T) {
 	}
 }
 
-// TestLooseRecords: what need not be written together may be more than a batch holds, and is answered with the last of it.
-func TestLooseRecords(t *testing.T) {
+// TestNonAtomicOutput: what need not be written together may be more than a batch holds, and is answered with the last of it.
+func TestNonAtomicOutput(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
 	const records = 12
 	long := strings.Repeat("x", 200<<10)
 	many := func(loose bool) func(*register, time.Time, rsm.Ticket) rsm.Output[pair] {
 		return func(r *register, _ time.Time, to rsm.Ticket) rsm.Output[pair] {
-			out := rsm.Output[pair]{After: r.at, Loose: loose, Replies: []rsm.Reply{{To: to, Response: "all"}}}
+			out := rsm.Output[pair]{After: r.lastOffset, NonAtomic: loose, Replies: []rsm.Reply{{To: to, Response: "all"}}}
 			for i := range records {
 				out.Records = append(out.Records, pair{fmt.Sprint("k", i), long})
 			}
 			return out
 		}
 	}
-	wantRefusal(t, h.do(many(false)).err, moldau.MessageTooLarge)
+	wantAppendError(t, h.do(many(false)).err, moldau.MessageTooLarge)
 	h.expect(get("k0"), "")
 	h.expect(many(true), "all")
-	h.lives++
-	h.again()
+	h.leaderEpoch++
+	h.becomeLeader()
 	h.Lead(h.p)
 	for i := range records {
 		h.expect(get(fmt.Sprint("k", i)), long)
@@ -304,10 +304,10 @@ func TestUnreadableRecords(t *testing.T) {
 	h.expect(set("b", "unreadable"), "set")
 	h.expect(set("c", "3"), "set")
 	h.expect(set("c", "another bit"), "set")
-	h.spoil("damaged batch")
+	h.corruptLength("damaged batch")
 	h.overwrite("another bit", 0, 'b')
-	h.lives++
-	h.again()
+	h.leaderEpoch++
+	h.becomeLeader()
 	h.Lead(h.p)
 	h.expect(get("a"), "1")
 	h.expect(get("damaged"), "")
@@ -320,10 +320,10 @@ func TestUnreadableRecords(t *testing.T) {
 	h.expect(get("b"), "2")
 }
 
-func TestDeadlinesAreKept(t *testing.T) {
+func TestTickRunsAtDeadline(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
-	h.expect(ring(time.Millisecond), "rang")
+	h.expect(setAlarm(time.Millisecond), "rang")
 	h.expect(get("alarm"), "rang")
 }
 
@@ -393,8 +393,8 @@ func TestManyClients(t *testing.T) {
 		}()
 	}
 	for range 5 {
-		h.lives++
-		h.again()
+		h.leaderEpoch++
+		h.becomeLeader()
 		h.Lead(h.p)
 		h.do(get("a"))
 	}
@@ -404,16 +404,16 @@ func TestManyClients(t *testing.T) {
 	}
 }
 
-// TestKAFKA9065LoadBehindAGap: the log's end is higher than its last record, as after a compaction or where all was deleted.
-func TestKAFKA9065LoadBehindAGap(t *testing.T) {
+// TestKAFKA9065LoadWithTrailingGap: the log's end is higher than its last record, as after a compaction or where all was deleted.
+func TestKAFKA9065LoadWithTrailingGap(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
 	h.expect(set("a", "1"), "set")
 	if err := h.p.Log().AdvanceStart(h.p.Log().End()); err != nil {
 		t.Fatal(err)
 	}
-	h.lives++
-	h.again()
+	h.leaderEpoch++
+	h.becomeLeader()
 	h.Lead(h.p)
 	h.expect(get("a"), "")
 	h.expect(set("a", "2"), "set")
@@ -436,30 +436,30 @@ func TestKAFKA19862LoadDuringACompaction(t *testing.T) {
 	if err := h.p.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	h.decodes = sync.OnceFunc(func() {
+	h.onDecode = sync.OnceFunc(func() {
 		done, err := h.p.Compact(commitlog.CompactionOptions{Limit: h.p.Log().RecoveryPoint(), Now: time.Now(), MapBytes: 1 << 20, MapLoad: 0.9},
 			func(int64) error { return nil })
 		if err != nil || done.RecordsDropped == 0 {
 			t.Errorf("the pass: %+v, %v", done, err)
 		}
 	})
-	h.lives++
-	h.again()
+	h.leaderEpoch++
+	h.becomeLeader()
 	h.Lead(h.p)
 	for name, value := range newest {
 		h.expect(get(name), value)
 	}
 }
 
-// TestWhatIsDueFits: what a machine does by itself is written though it is larger than a client's batch may be, as where max.message.bytes
+// TestTickOutputIgnoresMaxMessageBytes: what a machine does by itself is written though it is larger than a client's batch may be, as where max.message.bytes
 // was lowered. Nobody could be refused, and the machine would want it again and again.
-func TestWhatIsDueFits(t *testing.T) {
+func TestTickOutputIgnoresMaxMessageBytes(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
 	h.expect(get("a"), "")
 	s := *h.p.Settings()
 	s.Checks.MessageBytesMax = 70
 	h.p.Reconfigure(&s)
-	h.expect(ring(0), "rang")
+	h.expect(setAlarm(0), "rang")
 	h.expect(get("alarm"), "rang")
 }

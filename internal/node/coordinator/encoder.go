@@ -20,9 +20,9 @@ type encoder[R rsm.Record] struct {
 
 // encode returns the records of a step, which are borrowed until the next call, and how many bytes they take in a batch at most.
 // It stops once that is more than room: each key has the name of its group, so a small request can be gigabytes of them.
-func (e *encoder[R]) encode(step []R, now time.Time, room int) (records []record.Record, size int) {
+func (e *encoder[R]) encode(input []R, now time.Time, room int) (records []record.Record, size int) {
 	records, bytes := e.records[:0], e.bytes[:0]
-	for _, r := range step {
+	for _, r := range input {
 		keyAt := len(bytes)
 		bytes = r.AppendKey(bytes)
 		valueAt := len(bytes)
@@ -37,7 +37,7 @@ func (e *encoder[R]) encode(step []R, now time.Time, room int) (records []record
 		}
 	}
 	e.records, e.bytes = records, bytes
-	if size > batchFull {
+	if size > batchFlushBytes {
 		*e = encoder[R]{} // so large a step is rare
 	}
 	return records, size
@@ -46,7 +46,7 @@ func (e *encoder[R]) encode(step []R, now time.Time, room int) (records []record
 // build returns the batch that b has gathered, which is borrowed until the next call.
 func (e *encoder[R]) build(b *record.Builder, codecs *record.Codecs) (record.Batch, error) {
 	batch, err := b.BuildIn(e.batch, codecs)
-	if len(batch) <= batchFull {
+	if len(batch) <= batchFlushBytes {
 		e.batch = batch
 	}
 	return batch, err

@@ -27,10 +27,10 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // register is a machine that remembers a value by name, and tells it. One that is told to wait keeps the ticket until the
 // next value comes.
 type register struct {
-	values  map[string]string
-	at      moldau.Offset
-	waiting []rsm.Ticket
-	alarm   time.Time
+	values     map[string]string
+	lastOffset moldau.Offset
+	waiting    []rsm.Ticket
+	alarm      time.Time
 }
 
 type pair struct{ name, value string }
@@ -39,9 +39,9 @@ func (p pair) AppendKey(dst []byte) []byte { return append(dst, p.name...) }
 
 func (p pair) AppendValue(dst []byte) []byte { return append(dst, p.value...) }
 
-func newRegister() *register { return &register{values: map[string]string{}, at: -1} }
+func newRegister() *register { return &register{values: map[string]string{}, lastOffset: -1} }
 
-func (r *register) Replay(at moldau.Offset, p pair) { r.values[p.name], r.at = p.value, at }
+func (r *register) Replay(at moldau.Offset, p pair) { r.values[p.name], r.lastOffset = p.value, at }
 
 func (r *register) Loaded(time.Time) {}
 
@@ -49,13 +49,13 @@ func (r *register) Deadline() (time.Time, bool) { return r.alarm, !r.alarm.IsZer
 
 func (r *register) Tick(time.Time) rsm.Output[pair] {
 	r.alarm = time.Time{}
-	return rsm.Output[pair]{After: r.at, Records: []pair{{"alarm", "rang"}}, Replies: r.woken("rang")}
+	return rsm.Output[pair]{After: r.lastOffset, Records: []pair{{"alarm", "rang"}}, Replies: r.wakeWaiters("rang")}
 }
 
-// woken answers those who wait.
-func (r *register) woken(with string) (replies []rsm.Reply) {
+// wakeWaiters answers those who wait.
+func (r *register) wakeWaiters(response string) (replies []rsm.Reply) {
 	for _, to := range r.waiting {
-		replies = append(replies, rsm.Reply{To: to, Response: with})
+		replies = append(replies, rsm.Reply{To: to, Response: response})
 	}
 	r.waiting = nil
 	return replies
@@ -63,7 +63,7 @@ func (r *register) woken(with string) (replies []rsm.Reply) {
 
 func set(name, value string) func(*register, time.Time, rsm.Ticket) rsm.Output[pair] {
 	return func(r *register, _ time.Time, to rsm.Ticket) rsm.Output[pair] {
-		out := rsm.Output[pair]{After: r.at, Records: []pair{{name, value}}, Replies: r.woken(value)}
+		out := rsm.Output[pair]{After: r.lastOffset, Records: []pair{{name, value}}, Replies: r.wakeWaiters(value)}
 		out.Replies = append(out.Replies, rsm.Reply{To: to, Response: "set"})
 		return out
 	}
@@ -71,7 +71,7 @@ func set(name, value string) func(*register, time.Time, rsm.Ticket) rsm.Output[p
 
 func get(name string) func(*register, time.Time, rsm.Ticket) rsm.Output[pair] {
 	return func(r *register, _ time.Time, to rsm.Ticket) rsm.Output[pair] {
-		return rsm.Output[pair]{After: r.at, Replies: []rsm.Reply{{To: to, Response: r.values[name]}}}
+		return rsm.Output[pair]{After: r.lastOffset, Replies: []rsm.Reply{{To: to, Response: r.values[name]}}}
 	}
 }
 
@@ -80,7 +80,7 @@ func wait(r *register, _ time.Time, to rsm.Ticket) rsm.Output[pair] {
 	return rsm.Output[pair]{After: -1}
 }
 
-func ring(after time.Duration) func(*register, time.Time, rsm.Ticket) rsm.Output[pair] {
+func setAlarm(after time.Duration) func(*register, time.Time, rsm.Ticket) rsm.Output[pair] {
 	return func(r *register, now time.Time, to rsm.Ticket) rsm.Output[pair] {
 		r.alarm = now.Add(after)
 		r.waiting = append(r.waiting, to)
@@ -93,17 +93,17 @@ var errDisk = errors.New("the disk has failed")
 // harness is a coordinator of registers over one partition in memory.
 type harness struct {
 	*coordinator.Coordinator[*register, pair]
-	t       *testing.T
-	fs      *memfs.FS
-	flusher *partition.Flusher
-	p       *partition.Partition
-	lives   int
-	effects chan string
-	hold    chan struct{} // where it is not nil, a load waits until it is closed
-	decodes func()        // where it is not nil, a load calls it for each record
+	t           *testing.T
+	fs          *memfs.FS
+	flusher     *partition.Flusher
+	p           *partition.Partition
+	leaderEpoch int
+	effects     chan string
+	loadGate    chan struct{} // where it is not nil, a load waits until it is closed
+	onDecode    func()        // where it is not nil, a load calls it for each record
 
 	mu      sync.Mutex
-	fail    string // kind of calls that fail
+	failOp  string // kind of calls that fail
 	failure error  // with which they do
 	failed  int    // how many have
 }
@@ -116,7 +116,7 @@ func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 	h.fs.Hook = func(op memfs.Op) error {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if op.Kind == h.fail {
+		if op.Kind == h.failOp {
 			h.failed++
 			return h.failure
 		}
@@ -127,14 +127,14 @@ func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 	}
 	h.Coordinator = coordinator.New(coordinator.Kind[*register, pair]{
 		Name: "register", New: func() *register {
-			if h.hold != nil {
-				<-h.hold
+			if h.loadGate != nil {
+				<-h.loadGate
 			}
 			return newRegister()
 		},
 		Decode: func(key, value []byte) (pair, bool, error) {
-			if h.decodes != nil {
-				h.decodes()
+			if h.onDecode != nil {
+				h.onDecode()
 			}
 			if string(key) == "damaged" {
 				return pair{}, false, errors.New("it cannot be read")
@@ -144,10 +144,10 @@ func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 			}
 			return pair{string(key), string(value)}, string(key) != "strange", nil
 		},
-		Codec:   codec,
-		Within:  func(p pair, by rsm.Producer) pair { return pair{p.name, fmt.Sprint(p.value, " of ", by)} },
-		Marker:  func(by rsm.Producer, commit bool) pair { return pair{"ended", fmt.Sprint(by, " ", commit)} },
-		Unheard: func(r *register, _ time.Time) { r.values["unheard"] = "yes" },
+		Codec:         codec,
+		InTransaction: func(p pair, by rsm.Producer) pair { return pair{p.name, fmt.Sprint(p.value, " of ", by)} },
+		Marker:        func(by rsm.Producer, commit bool) pair { return pair{"ended", fmt.Sprint(by, " ", commit)} },
+		ResetTimeouts: func(r *register, _ time.Time) { r.values["unheard"] = "yes" },
 		Effect: func(partition int32, epoch moldau.LeaderEpoch, effect any) {
 			h.effects <- fmt.Sprint(partition, " ", epoch, " ", effect)
 		},
@@ -158,10 +158,10 @@ func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 
 func (h *harness) failOn(kind string) { h.failWith(kind, errDisk) }
 
-func (h *harness) failWith(kind string, why error) {
+func (h *harness) failWith(kind string, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.fail, h.failure, h.failed = kind, why, 0
+	h.failOp, h.failure, h.failed = kind, err, 0
 }
 
 // failures is how many calls have failed since failWith.
@@ -173,8 +173,8 @@ func (h *harness) failures() int {
 
 const index = 5
 
-// spoil has the record with a value, which is the last of its batch, claim to be longer than it is.
-func (h *harness) spoil(value string) { h.overwrite(value, -1, 127) }
+// corruptLength has the record with a value, which is the last of its batch, claim to be longer than it is.
+func (h *harness) corruptLength(value string) { h.overwrite(value, -1, 127) }
 
 // overwrite changes a byte of the log, by its distance to the beginning of a value.
 func (h *harness) overwrite(value string, at int, with byte) {
@@ -200,31 +200,31 @@ func (h *harness) overwrite(value string, at int, with byte) {
 // lead opens the log and begins to coordinate; durable makes commits wait for a sync, which is flush's.
 func (h *harness) lead(durable bool) {
 	h.t.Helper()
-	h.lives++
+	h.leaderEpoch++
 	name := moldau.TopicPartition{Topic: "__registers", Partition: index}
 	s := &partition.Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: math.MaxInt64, Checks: record.Policy{MessageBytesMax: 1 << 20}}
 	if durable {
 		s.FlushMessages = 1
 	}
 	h.p = partition.New(name, moldau.TopicID{1}, partition.NewDirectory("/data"), h.flusher, new(partition.TopicStats), s)
-	h.again()
+	h.becomeLeader()
 	log, err := commitlog.Open(commitlog.Options{
 		FS: h.fs, Now: time.Now, Dir: "/data/__registers-5", Partition: name, TopicID: moldau.TopicID{1}, Config: s.Log,
 	})
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	if err := h.p.Opened(log, log.End()); err != nil {
+	if err := h.p.FinishLoading(log, log.End()); err != nil {
 		h.t.Fatal(err)
 	}
 	h.t.Cleanup(func() { _ = log.Close() }) // of one that was closed or has failed
 	h.Lead(h.p)
 }
 
-// again leads the partition at the next epoch.
-func (h *harness) again() {
+// becomeLeader leads the partition at the next epoch.
+func (h *harness) becomeLeader() {
 	h.t.Helper()
-	err := h.p.Lead(partition.Leadership{Self: 1, Epoch: moldau.LeaderEpoch(h.lives), Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}})
+	err := h.p.BecomeLeader(partition.Leadership{Self: 1, Epoch: moldau.LeaderEpoch(h.leaderEpoch), Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}})
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -237,18 +237,18 @@ type outcome struct {
 }
 
 // start gives a command.
-func (h *harness) start(decide func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) (result <-chan outcome, cancel func()) {
+func (h *harness) start(execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) (result <-chan outcome, cancel func()) {
 	done := make(chan outcome, 1)
-	cancel = h.Do(index, coordinator.Command[*register, pair]{Decide: decide, Done: func(response any, err error) {
+	cancel = h.Do(index, coordinator.Command[*register, pair]{Execute: execute, Done: func(response any, err error) {
 		done <- outcome{response, err}
 	}})
 	return done, cancel
 }
 
 // do gives a command and waits for its outcome, again and again while the machine is loading.
-func (h *harness) do(decide func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) outcome {
+func (h *harness) do(execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) outcome {
 	for {
-		result, _ := h.start(decide)
+		result, _ := h.start(execute)
 		o := <-result
 		if !errors.Is(o.err, coordinator.ErrLoading) {
 			return o
@@ -256,9 +256,9 @@ func (h *harness) do(decide func(*register, time.Time, rsm.Ticket) rsm.Output[pa
 	}
 }
 
-func (h *harness) expect(decide func(*register, time.Time, rsm.Ticket) rsm.Output[pair], want string) {
+func (h *harness) expect(execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair], want string) {
 	h.t.Helper()
-	if o := h.do(decide); o.err != nil || fmt.Sprint(o.response) != want {
+	if o := h.do(execute); o.err != nil || fmt.Sprint(o.response) != want {
 		h.t.Errorf("got %v, %v; want %s", o.response, o.err, want)
 	}
 }

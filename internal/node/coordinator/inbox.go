@@ -40,8 +40,8 @@ func (in *inbox[M, R]) put(job func(*loop[M, R])) error {
 	return nil
 }
 
-// putAlways adds a job of our own, for which there is always room; false after the close.
-func (in *inbox[M, R]) putAlways(job func(*loop[M, R])) bool {
+// putInternal adds a job of our own, for which there is always room; false after the close.
+func (in *inbox[M, R]) putInternal(job func(*loop[M, R])) bool {
 	in.mu.Lock()
 	defer in.unlockAndWake()
 	if !in.mu.closed {
@@ -50,18 +50,18 @@ func (in *inbox[M, R]) putAlways(job func(*loop[M, R])) bool {
 	return !in.mu.closed
 }
 
-// take waits until the loop's goroutine has something to do, and begins a round with it. It tells whether the inbox was closed.
+// beginRound waits until the loop's goroutine has something to do, and begins a round with it. It tells whether the inbox was closed.
 // done is what it returned before, whose memory is used again.
-func (in *inbox[M, R]) take(done []func(*loop[M, R])) (jobs []func(*loop[M, R]), closed bool) {
-	clear(done)
+func (in *inbox[M, R]) beginRound(previous []func(*loop[M, R])) (jobs []func(*loop[M, R]), closed bool) {
+	clear(previous)
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	for !in.dueLocked() {
+	for !in.hasWorkLocked() {
 		in.mu.Unlock()
 		<-in.wake
 		in.mu.Lock()
 	}
-	jobs, in.mu.jobs, in.mu.busy = in.mu.jobs, done[:0], true
+	jobs, in.mu.jobs, in.mu.busy = in.mu.jobs, previous[:0], true
 	return jobs, in.mu.closed
 }
 
@@ -69,15 +69,15 @@ func (in *inbox[M, R]) take(done []func(*loop[M, R])) (jobs []func(*loop[M, R]),
 func (in *inbox[M, R]) enter() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.mu.busy || in.dueLocked() {
+	if in.mu.busy || in.hasWorkLocked() {
 		return false
 	}
 	in.mu.busy = true
 	return true
 }
 
-// leave ends a round.
-func (in *inbox[M, R]) leave() {
+// endRound ends a round.
+func (in *inbox[M, R]) endRound() {
 	in.mu.Lock()
 	defer in.unlockAndWake()
 	in.mu.busy = false
@@ -89,20 +89,22 @@ func (in *inbox[M, R]) close() {
 	in.mu.closed = true
 }
 
-func (in *inbox[M, R]) waiting() int {
+func (in *inbox[M, R]) queueLength() int {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return len(in.mu.jobs)
 }
 
-// dueLocked reports whether the loop's goroutine is to begin a round.
-func (in *inbox[M, R]) dueLocked() bool { return !in.mu.busy && (len(in.mu.jobs) > 0 || in.mu.closed) }
+// hasWorkLocked reports whether the loop's goroutine is to begin a round.
+func (in *inbox[M, R]) hasWorkLocked() bool {
+	return !in.mu.busy && (len(in.mu.jobs) > 0 || in.mu.closed)
+}
 
 // unlockAndWake ends a change, and wakes the loop's goroutine if it is due.
 func (in *inbox[M, R]) unlockAndWake() {
-	due := in.dueLocked()
+	hasWork := in.hasWorkLocked()
 	in.mu.Unlock()
-	if due {
+	if hasWork {
 		select {
 		case in.wake <- struct{}{}:
 		default:

@@ -8,13 +8,13 @@ import (
 
 func TestNobodyEntersPastWhatWaits(t *testing.T) {
 	in := newInbox[rsm.Machine[rsm.Record]]()
-	if in.putAlways(nil); in.enter() {
+	if in.putInternal(nil); in.enter() {
 		t.Error("a job that waits was overtaken")
 	}
-	if in.take(nil); in.enter() {
+	if in.beginRound(nil); in.enter() {
 		t.Error("two rounds at a time")
 	}
-	if in.leave(); !in.enter() {
+	if in.endRound(); !in.enter() {
 		t.Error("an idle loop lets nobody in")
 	}
 }

@@ -13,7 +13,7 @@ import (
 // inline gives a command that runs on this goroutine, if the loop is idle.
 func (h *harness) inline(decide func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) <-chan outcome {
 	done := make(chan outcome, 1)
-	h.Do(index, coordinator.Command[*register, pair]{Inline: true, Decide: decide, Done: func(response any, err error) { done <- outcome{response, err} }})
+	h.Do(index, coordinator.Command[*register, pair]{Inline: true, Execute: decide, Done: func(response any, err error) { done <- outcome{response, err} }})
 	return done
 }
 
@@ -68,7 +68,7 @@ func TestPanicLeavesNoHalfStep(t *testing.T) {
 	whenIdle(t, false, func(t *testing.T, h *harness) {
 		h.inline(set("a", "whole"))
 		for _, o := range []outcome{<-h.inline(buggy), h.do(buggy)} {
-			if !errors.Is(o.err, coordinator.ErrNotTaken) {
+			if !errors.Is(o.err, coordinator.ErrAppendFailed) {
 				t.Errorf("got %+v", o)
 			}
 		}
@@ -89,8 +89,8 @@ func TestDeadlinesThatMoveAreKept(t *testing.T) {
 	whenIdle(t, false, func(t *testing.T, h *harness) {
 		for _, move := range []struct{ from, to time.Duration }{{time.Hour, time.Second}, {time.Second, time.Hour}} {
 			begun := time.Now()
-			h.inline(ring(move.from))
-			if <-h.inline(ring(move.to)); time.Since(begun) != move.to {
+			h.inline(setAlarm(move.from))
+			if <-h.inline(setAlarm(move.to)); time.Since(begun) != move.to {
 				t.Errorf("a deadline that moved from %v to %v came after %v", move.from, move.to, time.Since(begun))
 			}
 		}

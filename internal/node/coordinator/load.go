@@ -26,9 +26,9 @@ type loader[M rsm.Machine[R], R rsm.Record] struct {
 //
 // places bounds how many are read at a time. Errors: ErrNotCoordinator once stopping is closed; the damage of a log that has some. What was
 // said last may stand behind that: how far a group has read, or that a transaction is committed.
-func (ld *loader[M, R]) load(p *partition.Partition, places chan struct{}, stopping <-chan struct{}) (m M, end moldau.Offset, err error) {
+func (ld *loader[M, R]) load(p *partition.Partition, slots chan struct{}, stopping <-chan struct{}) (m M, end moldau.Offset, err error) {
 	select {
-	case <-p.Settled():
+	case <-p.Loaded():
 	case <-stopping:
 		return m, 0, ErrNotCoordinator
 	}
@@ -38,11 +38,11 @@ func (ld *loader[M, R]) load(p *partition.Partition, places chan struct{}, stopp
 		return m, 0, ErrNotCoordinator
 	}
 	select {
-	case places <- struct{}{}:
+	case slots <- struct{}{}:
 	case <-stopping:
 		return m, 0, ErrNotCoordinator
 	}
-	defer func() { <-places }()
+	defer func() { <-slots }()
 	log := p.Log()
 	if log == nil {
 		return m, 0, fmt.Errorf("partition %v: %w", p.Name, partition.ErrOffline)
@@ -73,14 +73,14 @@ func (ld *loader[M, R]) prepare(p *partition.Partition, stopping <-chan struct{}
 
 // read reads the log into a new machine.
 func (ld *loader[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err error) {
-	if damage := log.Damage(); damage != nil {
-		return m, 0, damage
+	if corruption := log.Corruption(); corruption != nil {
+		return m, 0, corruption
 	}
 	m = ld.kind.New()
 	var buf []byte
 	at, end := log.Start(), log.End()
 	for at < end {
-		region, err := log.Read(at, loadBytes, end, true)
+		region, err := log.Read(at, loadChunkBytes, end, true)
 		if err != nil {
 			return m, 0, err
 		}
@@ -100,16 +100,16 @@ func (ld *loader[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err er
 	return m, end, nil
 }
 
-// loadBytes is how much of a log is read at a time.
-const loadBytes = 1 << 20
+// loadChunkBytes is how much of a log is read at a time.
+const loadChunkBytes = 1 << 20
 
 // causesMax is how many unreadable records of a load are told one by one.
 const causesMax = 5
 
-// passOver notes what cannot be read.
-func (ld *loader[M, R]) passOver(why error) {
+// recordUnreadable notes what cannot be read.
+func (ld *loader[M, R]) recordUnreadable(cause error) {
 	if ld.unreadable++; ld.unreadable <= causesMax {
-		ld.causes = append(ld.causes, why)
+		ld.causes = append(ld.causes, cause)
 	}
 }
 
@@ -123,27 +123,27 @@ func (ld *loader[M, R]) replay(m M, batches []byte) error {
 		}
 		batches = rest
 		if !b.CRCValid() { // a start does not look at what was synced before
-			ld.passOver(fmt.Errorf("batch at offset %d: its checksum is wrong", b.BaseOffset()))
+			ld.recordUnreadable(fmt.Errorf("batch at offset %d: its checksum is wrong", b.BaseOffset()))
 			continue
 		}
-		by := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
+		producer := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
 		if b.IsControl() {
 			if marker, err := b.Marker(); err == nil && ld.kind.Marker != nil { // other control records end no transaction
-				m.Replay(b.LastOffset(), ld.kind.Marker(by, marker.Commit))
+				m.Replay(b.LastOffset(), ld.kind.Marker(producer, marker.Commit))
 			}
 			continue
 		}
 		for r, err := range b.Records(&ld.codecs) {
 			if err != nil {
-				ld.passOver(fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err))
+				ld.recordUnreadable(fmt.Errorf("batch at offset %d: %w", b.BaseOffset(), err))
 				break
 			}
 			rec, known, err := ld.kind.Decode(r.Key, r.Value)
 			if err != nil {
-				ld.passOver(fmt.Errorf("record at offset %d: %w", r.Offset, err))
+				ld.recordUnreadable(fmt.Errorf("record at offset %d: %w", r.Offset, err))
 			}
-			if known && b.IsTransactional() && ld.kind.Within != nil {
-				rec = ld.kind.Within(rec, by)
+			if known && b.IsTransactional() && ld.kind.InTransaction != nil {
+				rec = ld.kind.InTransaction(rec, producer)
 			}
 			if known {
 				m.Replay(r.Offset, rec)

@@ -12,8 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// batchFull is the size from which a batch is appended before the round ends.
-const batchFull = 256 << 10
+// batchFlushBytes is the size from which a batch is appended before the round ends.
+const batchFlushBytes = 256 << 10
 
 // uncommittedMax is how many steps of a machine may wait for their commit before clients are refused: those who give up on a disk that hangs come again.
 const uncommittedMax = 10_000
@@ -28,18 +28,18 @@ type shard[M rsm.Machine[R], R rsm.Record] struct {
 	failed  bool // it could not be loaded
 
 	// Records that are replayed and not appended yet; the first gets offset next.
-	batch   *record.Builder
-	sync    bool // a step in the batch has Output.Sync
-	next    moldau.Offset
-	held    []held // replies of these records
-	waiting []held // replies whose records are appended and not yet known to be committed
-	codecs  record.Codecs
-	// again is when an append that was refused for a while is tried again; zero: none was.
-	again time.Time
+	batch       *record.Builder
+	sync        bool // a step in the batch has Output.Sync
+	next        moldau.Offset
+	unappended  []pendingOutput // replies of these records
+	uncommitted []pendingOutput // replies whose records are appended and not yet known to be committed
+	codecs      record.Codecs
+	// retryAt is when an append that was refused for a while is tried again; zero: none was.
+	retryAt time.Time
 }
 
-// held is replies and effects that wait until all below end is committed.
-type held struct {
+// pendingOutput is replies and effects that wait until all below end is committed.
+type pendingOutput struct {
 	end     moldau.Offset
 	replies []rsm.Reply
 	effects []any
@@ -49,47 +49,47 @@ func newShard[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], p *partition.Part
 	return &shard[M, R]{kind: kind, p: p, epoch: p.Epoch()}
 }
 
-// begin puts the loaded machine to work on a log that ends at end.
-func (s *shard[M, R]) begin(m M, end moldau.Offset, now time.Time) {
+// activate puts the loaded machine to work on a log that ends at end.
+func (s *shard[M, R]) activate(m M, end moldau.Offset, now time.Time) {
 	s.machine, s.active, s.next = m, true, end
-	s.batch = s.builder(end)
+	s.batch = s.newBuilder(end)
 	m.Loaded(now)
 }
 
-func (s *shard[M, R]) builder(at moldau.Offset) *record.Builder {
-	b := record.NewBuilder(at)
+func (s *shard[M, R]) newBuilder(base moldau.Offset) *record.Builder {
+	b := record.NewBuilder(base)
 	b.Compression.Codec = s.kind.Codec
 	return b
 }
 
-// limit is the size that a batch may have, but for one with what the machine does by itself.
-func (s *shard[M, R]) limit() int { return s.p.Settings().Checks.MessageBytesMax }
+// batchBytesMax is the size that a batch may have, but for one with what the machine does by itself.
+func (s *shard[M, R]) batchBytesMax() int { return s.p.Settings().Checks.MessageBytesMax }
 
-// takes reports whether what the machine would decide could be written down.
-func (s *shard[M, R]) takes() bool { return s.again.IsZero() && s.p.Takes() }
+// canAppend reports whether what the machine would decide could be written down.
+func (s *shard[M, R]) canAppend() bool { return s.retryAt.IsZero() && s.p.CanAppend() }
 
-// refusedPause is how long what is due, or was refused for a while, waits where the partition takes nothing, before it is tried again.
-const refusedPause = time.Second
+// appendRetryBackoff is how long what is due, or was refused for a while, waits where the partition takes nothing, before it is tried again.
+const appendRetryBackoff = time.Second
 
 // deadline is when the machine wants to do something by itself, or to append again what was refused; false: never, as things stand.
 func (s *shard[M, R]) deadline() (time.Time, bool) {
 	switch {
 	case !s.active:
 		return time.Time{}, false
-	case !s.again.IsZero():
-		return s.again, true
+	case !s.retryAt.IsZero():
+		return s.retryAt, true
 	}
 	return s.machine.Deadline()
 }
 
-// due reports whether the deadline has come.
-func (s *shard[M, R]) due(now time.Time) bool {
+// isDue reports whether the deadline has come.
+func (s *shard[M, R]) isDue(now time.Time) bool {
 	at, ok := s.deadline()
 	return ok && !now.Before(at)
 }
 
-// gather adds the encoded records of a step to the batch, and replays them at the offsets that they are going to have.
-func (s *shard[M, R]) gather(out rsm.Output[R], encoded []record.Record) {
+// addToBatch adds the encoded records of a step to the batch, and replays them at the offsets that they are going to have.
+func (s *shard[M, R]) addToBatch(out rsm.Output[R], encoded []record.Record) {
 	end := out.After + 1
 	for i, r := range out.Records {
 		at := s.next + moldau.Offset(s.batch.Count())
@@ -98,15 +98,15 @@ func (s *shard[M, R]) gather(out rsm.Output[R], encoded []record.Record) {
 		end, s.sync = at+1, s.sync || out.Sync
 	}
 	if len(out.Replies) > 0 || len(out.Effects) > 0 {
-		s.held = append(s.held, held{end, out.Replies, out.Effects})
+		s.unappended = append(s.unappended, pendingOutput{end, out.Replies, out.Effects})
 	}
 }
 
-// append writes what was gathered.
-func (s *shard[M, R]) append(l *loop[M, R]) error {
-	s.waiting = append(s.waiting, s.held...)
-	clear(s.held)
-	s.held = s.held[:0]
+// appendBatch writes what was gathered.
+func (s *shard[M, R]) appendBatch(l *loop[M, R]) error {
+	s.uncommitted = append(s.uncommitted, s.unappended...)
+	clear(s.unappended)
+	s.unappended = s.unappended[:0]
 	count := s.batch.Count()
 	if count == 0 {
 		return nil
@@ -115,14 +115,14 @@ func (s *shard[M, R]) append(l *loop[M, R]) error {
 	if err != nil {
 		return err
 	}
-	return s.write(l, b, partition.Leave{Sync: s.sync})
+	return s.write(l, b, partition.AppendOptions{Sync: s.sync})
 }
 
 // write appends a batch at the end of the log. What it waits for is told to the loop. Errors: a *Refusal.
-func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, leave partition.Leave) error {
-	at, code, err := s.p.AppendWith(leave, b, true, committed[M, R]{l, s}, 0)
+func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, opts partition.AppendOptions) error {
+	at, code, err := s.p.AppendWith(opts, b, true, commitWaiter[M, R]{l, s}, 0)
 	if code != moldau.None {
-		return fmt.Errorf("append to %v: %w", s.p.Name, &Refusal{code, err})
+		return fmt.Errorf("append to %v: %w", s.p.Name, &AppendError{code, err})
 	}
 	if at.Base != s.next { // boxing the arguments costs an allocation each
 		must.True(false, "the coordinator of %v wrote at offset %d, and had reckoned with %d", s.p.Name, at.Base, s.next)
@@ -132,37 +132,37 @@ func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, leave partition.Leave
 	return nil
 }
 
-// committed is a partition.Waiter that has the loop look again.
-type committed[M rsm.Machine[R], R rsm.Record] struct {
+// commitWaiter is a partition.Waiter that has the loop look again.
+type commitWaiter[M rsm.Machine[R], R rsm.Record] struct {
 	l *loop[M, R]
 	s *shard[M, R]
 }
 
 // Committed implements partition.Waiter.
-func (c committed[M, R]) Committed(_ int, code moldau.Code) {
-	c.l.inbox.putAlways(func(l *loop[M, R]) {
+func (c commitWaiter[M, R]) Committed(_ int, code moldau.Code) {
+	c.l.inbox.putInternal(func(l *loop[M, R]) {
 		if l.shards[c.s.p.Name.Partition] != c.s {
 			return
 		}
 		if code != moldau.None {
-			l.drop(c.s, fmt.Errorf("commit: %v", code))
+			l.reload(c.s, fmt.Errorf("commit: %v", code))
 			return
 		}
-		l.release(c.s)
+		l.releaseCommitted(c.s)
 	})
 }
 
-// release takes out the replies that may be told, and the effects that may be done, and gives them to tell.
-func (s *shard[M, R]) release(tell func(held)) {
+// releaseCommitted takes out the replies that may be told, and the effects that may be done, and gives them to tell.
+func (s *shard[M, R]) releaseCommitted(deliver func(pendingOutput)) {
 	hw := s.p.HighWatermark()
-	kept := s.waiting[:0]
-	for _, h := range s.waiting {
+	kept := s.uncommitted[:0]
+	for _, h := range s.uncommitted {
 		if h.end <= hw || plant.Has(plant.CoordinatorTellsEarly) {
-			tell(h)
+			deliver(h)
 		} else {
 			kept = append(kept, h)
 		}
 	}
-	clear(s.waiting[len(kept):])
-	s.waiting = kept
+	clear(s.uncommitted[len(kept):])
+	s.uncommitted = kept
 }

@@ -5,11 +5,11 @@ import (
 )
 
 // Each shows every machine that is active to look, one at a time, and returns when all were seen. look changes nothing in them.
-func (c *Coordinator[M, R]) Each(look func(partition int32, m M)) {
+func (c *Coordinator[M, R]) Each(visit func(partition int32, m M)) {
 	c.eachLoop(func(l *loop[M, R]) {
-		for _, s := range l.sorted() {
+		for _, s := range l.sortedShards() {
 			if s.active {
-				look(s.p.Name.Partition, s.machine)
+				visit(s.p.Name.Partition, s.machine)
 			}
 		}
 	})
@@ -18,9 +18,9 @@ func (c *Coordinator[M, R]) Each(look func(partition int32, m M)) {
 // Stats tells how the machines are. It waits for a round of each loop.
 func (c *Coordinator[M, R]) Stats() rsm.Stats {
 	loops := len(c.loops)
-	sum := rsm.Stats{Loops: loops, WaitingMax: loops * inboxMax, EarlyMax: loops * earlyMax, UncommittedMax: uncommittedMax, Unreadable: c.Unreadable()}
+	sum := rsm.Stats{Loops: loops, WaitingMax: loops * inboxMax, AwaitingLoadMax: loops * deferredMax, UncommittedMax: uncommittedMax, Unreadable: c.Unreadable()}
 	for _, l := range c.loops {
-		sum.Waiting += l.inbox.waiting()
+		sum.Waiting += l.inbox.queueLength()
 	}
 	c.eachLoop(func(l *loop[M, R]) { l.addTo(&sum) })
 	return sum
@@ -30,9 +30,9 @@ func (c *Coordinator[M, R]) Stats() rsm.Stats {
 func (c *Coordinator[M, R]) Unreadable() int { return int(c.unreadable.Load()) }
 
 func (l *loop[M, R]) addTo(sum *rsm.Stats) {
-	sum.Early += len(l.early)
+	sum.AwaitingLoad += len(l.deferred)
 	sum.Reloads += l.reloads
-	sum.Refused += l.refused
+	sum.Rejected += l.rejectedAppends
 	sum.LoadTimeMax = max(sum.LoadTimeMax, l.loadTimeMax)
 	for _, s := range l.shards {
 		switch {
@@ -43,7 +43,7 @@ func (l *loop[M, R]) addTo(sum *rsm.Stats) {
 		default:
 			sum.Loading++
 		}
-		sum.Uncommitted = max(sum.Uncommitted, len(s.waiting))
+		sum.Uncommitted = max(sum.Uncommitted, len(s.uncommitted))
 	}
 }
 
@@ -51,7 +51,7 @@ func (l *loop[M, R]) addTo(sum *rsm.Stats) {
 func (c *Coordinator[M, R]) eachLoop(job func(*loop[M, R])) {
 	for _, l := range c.loops {
 		done := make(chan struct{})
-		if l.inbox.putAlways(func(l *loop[M, R]) { job(l); close(done) }) {
+		if l.inbox.putInternal(func(l *loop[M, R]) { job(l); close(done) }) {
 			<-done
 		}
 	}

@@ -8,17 +8,17 @@ import (
 
 // waiter is a caller that waits for the response to its command.
 type waiter struct {
-	done func(any, error)
-	told atomic.Bool // or does not want to be
+	done      func(any, error)
+	completed atomic.Bool // or does not want to be
 }
 
-func (w *waiter) tell(response any, err error) {
-	if w.told.CompareAndSwap(false, true) {
+func (w *waiter) complete(response any, err error) {
+	if w.completed.CompareAndSwap(false, true) {
 		w.done(response, err)
 	}
 }
 
-func (w *waiter) cancel() { w.told.Store(true) }
+func (w *waiter) cancel() { w.completed.Store(true) }
 
 // tickets is who waits for replies of a loop's machines.
 type tickets struct {
@@ -37,30 +37,30 @@ func (t *tickets) issue(partition int32, w *waiter) rsm.Ticket {
 	return t.last
 }
 
-func (t *tickets) answer(to rsm.Ticket, response any) { t.end(to, response, nil) }
+func (t *tickets) respond(to rsm.Ticket, response any) { t.resolve(to, response, nil) }
 
-// end tells who holds a ticket how it has ended.
-func (t *tickets) end(to rsm.Ticket, response any, err error) {
+// resolve tells who holds a ticket how it has ended.
+func (t *tickets) resolve(to rsm.Ticket, response any, err error) {
 	if h, ok := t.holders[to]; ok {
 		delete(t.holders, to)
-		h.tell(response, err)
+		h.complete(response, err)
 	}
 }
 
-// void answers all who wait for the machine of a partition.
-func (t *tickets) void(partition int32, err error) {
+// failPartition answers all who wait for the machine of a partition.
+func (t *tickets) failPartition(partition int32, err error) {
 	for to, h := range t.holders {
 		if h.partition == partition {
 			delete(t.holders, to)
-			h.tell(nil, err)
+			h.complete(nil, err)
 		}
 	}
 }
 
-// voidAll answers all.
-func (t *tickets) voidAll(err error) {
+// failAll answers all.
+func (t *tickets) failAll(err error) {
 	for _, h := range t.holders {
-		h.tell(nil, err)
+		h.complete(nil, err)
 	}
 	clear(t.holders)
 }

@@ -36,7 +36,7 @@ type cluster struct {
 	torn    bool                     // the log ended in a write that was not finished
 
 	// What an Image has no place for, each by what identifies it.
-	access  map[moldau.UUID]*schema.AccessControl
+	acls    map[moldau.UUID]*schema.AccessControl
 	scram   map[schema.RemoveScramCredential]bool
 	tokens  map[string]*schema.DelegationToken
 	quotas  map[string]bool
@@ -46,7 +46,7 @@ type cluster struct {
 func newCluster() *cluster {
 	return &cluster{
 		image: metadata.Empty(), brokers: make(map[moldau.BrokerID]bool),
-		access: make(map[moldau.UUID]*schema.AccessControl), scram: make(map[schema.RemoveScramCredential]bool),
+		acls: make(map[moldau.UUID]*schema.AccessControl), scram: make(map[schema.RemoveScramCredential]bool),
 		tokens: make(map[string]*schema.DelegationToken), quotas: make(map[string]bool),
 	}
 }
@@ -115,7 +115,7 @@ func (c *cluster) readLog(fsys env.FS, dir string, clean bool) error {
 			return fmt.Errorf("%s begins at offset %d, and what comes before ends at %d: a snapshot or a segment is missing", f.Name, f.Base, c.end)
 		}
 		err := c.readFile(fsys, filepath.Join(dir, f.Name), c.end)
-		if errors.Is(err, commitlog.ErrTorn) && last && !clean {
+		if errors.Is(err, commitlog.ErrInvalidBatch) && last && !clean {
 			c.torn = true
 			err = nil
 		}
@@ -162,7 +162,7 @@ func (c *cluster) readBatch(b record.Batch, from moldau.Offset) error {
 		if err != nil {
 			return fmt.Errorf("record at offset %d: %w; this directory may be of a newer Apache Kafka than 4.4", r.Offset, err)
 		}
-		c.take(rec)
+		c.replay(rec)
 	}
 	c.end = max(c.end, b.LastOffset()+1)
 	c.image, _ = c.image.Apply(c.end-1, b.LeaderEpoch(), c.batch)
@@ -200,8 +200,8 @@ func (c *cluster) readVoters(fsys env.FS, dir string) error {
 	return nil
 }
 
-// take applies a record, or keeps it until its transaction ends.
-func (c *cluster) take(rec schema.Record) {
+// replay applies a record, or keeps it until its transaction ends.
+func (c *cluster) replay(rec schema.Record) {
 	switch boundary, _ := rec.(schema.Boundary); schema.Type(boundary) {
 	case schema.BeginTransactionType:
 		c.pending = []schema.Record{}
@@ -231,9 +231,9 @@ func (c *cluster) apply(rec schema.Record) {
 	case *schema.UnregisterBroker:
 		delete(c.brokers, r.Broker)
 	case *schema.AccessControl:
-		c.access[r.ID] = r
+		c.acls[r.ID] = r
 	case *schema.RemoveAccessControl:
-		delete(c.access, r.ID)
+		delete(c.acls, r.ID)
 	case *schema.ScramCredential:
 		c.scram[schema.RemoveScramCredential{User: r.User, Mechanism: r.Mechanism}] = true
 	case *schema.RemoveScramCredential:
@@ -243,7 +243,7 @@ func (c *cluster) apply(rec schema.Record) {
 	case *schema.RemoveDelegationToken:
 		delete(c.tokens, r.ID)
 	case *schema.ClientQuota:
-		if name := quotaName(r); r.Remove {
+		if name := describeQuota(r); r.Remove {
 			delete(c.quotas, name)
 		} else {
 			c.quotas[name] = true

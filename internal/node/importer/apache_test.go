@@ -14,8 +14,8 @@ import (
 
 var topicID = moldau.TopicID{1}
 
-// fold applies records as one batch of the metadata log.
-func fold(t *testing.T, recs ...schema.Record) *cluster {
+// replayBatch applies records as one batch of the metadata log.
+func replayBatch(t *testing.T, recs ...schema.Record) *cluster {
 	t.Helper()
 	b := record.NewBuilder(0)
 	for _, r := range recs {
@@ -33,7 +33,7 @@ func fold(t *testing.T, recs ...schema.Record) *cluster {
 }
 
 // What Apache's controllers aborted, or had not ended, has not happened (KIP-868).
-func TestTransactionsOfTheController(t *testing.T) {
+func TestMetadataTransactions(t *testing.T) {
 	c := newCluster()
 	topic := func(name string, id byte) schema.Record { return &schema.Topic{Name: name, ID: moldau.TopicID{id}} }
 	for _, r := range []schema.Record{
@@ -42,7 +42,7 @@ func TestTransactionsOfTheController(t *testing.T) {
 		topic("alone", 3),
 		schema.Boundary(schema.BeginTransactionType), topic("cut off", 4),
 	} {
-		c.take(r)
+		c.replay(r)
 	}
 	c.image, _ = c.image.Apply(0, 0, c.batch)
 	var names []string
@@ -55,11 +55,11 @@ func TestTransactionsOfTheController(t *testing.T) {
 }
 
 // Apache's controllers write each rise of a leader epoch down: a registration by itself raises none.
-func TestRegistrationsRaiseNothing(t *testing.T) {
+func TestRegistrationDoesNotBumpLeaderEpoch(t *testing.T) {
 	broker := &schema.RegisterBroker{Broker: 1, Incarnation: moldau.UUID{7}}
 	again := &schema.RegisterBroker{Broker: 1, Incarnation: moldau.UUID{8}}
 	one := []moldau.BrokerID{1}
-	c := fold(t, broker, &schema.Topic{Name: "t", ID: topicID},
+	c := replayBatch(t, broker, &schema.Topic{Name: "t", ID: topicID},
 		&schema.Partition{TopicID: topicID, Replicas: one, ISR: one, Leader: 1, LeaderEpoch: 5}, again)
 	if got := c.image.Topic("t").Partitions[0].LeaderEpoch; got != 5 {
 		t.Errorf("leader epoch %d, want 5", got)
@@ -67,7 +67,7 @@ func TestRegistrationsRaiseNothing(t *testing.T) {
 }
 
 // A topic of which this node lacks a replica, or has one that fell behind, is not half taken.
-func TestReplicasOfOthersAreTold(t *testing.T) {
+func TestTopicWithoutInSyncReplicaIsSkipped(t *testing.T) {
 	for want, p := range map[string]schema.Partition{
 		"is on the brokers [2 3] and not on 1":                      {Replicas: []moldau.BrokerID{2, 3}, ISR: []moldau.BrokerID{2}},
 		"on broker 1 was not in sync (those in sync: [2])":          {Replicas: []moldau.BrokerID{1, 2}, ISR: []moldau.BrokerID{2}},
@@ -76,13 +76,13 @@ func TestReplicasOfOthersAreTold(t *testing.T) {
 		"partition 0 has no directory here; name all of log.dirs, ": {Replicas: []moldau.BrokerID{1}, LastKnownELR: []moldau.BrokerID{1}},
 	} {
 		p.TopicID, p.Leader = topicID, moldau.NoBroker
-		c := fold(t, &schema.RegisterBroker{Broker: 1}, &schema.RegisterBroker{Broker: 2}, &schema.Topic{Name: "t", ID: topicID}, &p)
+		c := replayBatch(t, &schema.RegisterBroker{Broker: 1}, &schema.RegisterBroker{Broker: 2}, &schema.Topic{Name: "t", ID: topicID}, &p)
 		c.voters = 3
 		plan := &Plan{NodeID: 1, Clean: true}
-		if err := plan.fill(memfs.New(), c, shelf{}); err != nil {
+		if err := plan.build(memfs.New(), c, sourceLogs{}); err != nil {
 			t.Fatal(err)
 		}
-		if got := plan.Topics[0].LeftOut; !strings.Contains(got+", ", want) {
+		if got := plan.Topics[0].SkipReason; !strings.Contains(got+", ", want) {
 			t.Errorf("left out since %q, want %q", got, want)
 		}
 		all := strings.Join(plan.Warnings, "\n")
@@ -105,21 +105,21 @@ func TestNoFalseWarnings(t *testing.T) {
 		{Name: moldau.TransactionTopic, Internal: true},
 		{Name: moldau.ShareTopic, Internal: true},
 	}}
-	plan.warn(&cluster{voters: 1})
+	plan.addWarnings(&cluster{voters: 1})
 	all := strings.Join(plan.Warnings, "\n")
 	if strings.Contains(all, "orders") || strings.Contains(all, moldau.TransactionTopic) || !strings.Contains(all, moldau.ShareTopic) {
 		t.Errorf("warned of:\n%s", all)
 	}
 }
 
-func TestConfigsThatAreNotTaken(t *testing.T) {
+func TestUnsupportedConfigsAreSkipped(t *testing.T) {
 	set := func(name, value string) schema.Record {
 		return &schema.Config{ResourceType: schema.TopicResource, ResourceName: "t", Name: name, Value: &value}
 	}
-	c := fold(t, &schema.Topic{Name: "t", ID: topicID}, set("retention.ms", "5"), set("no.such.key", "1"), set("segment.ms", "soon"),
+	c := replayBatch(t, &schema.Topic{Name: "t", ID: topicID}, set("retention.ms", "5"), set("no.such.key", "1"), set("segment.ms", "soon"),
 		set("remote.storage.enable", "true"))
-	taken, left := c.configs(metadata.Resource{Type: schema.TopicResource, Name: "t"})
-	if len(taken) != 1 || taken["retention.ms"] != "5" || len(left) != 3 {
-		t.Errorf("taken %v, left out %v", taken, left)
+	supported, skipped := c.splitConfigs(metadata.Resource{Type: schema.TopicResource, Name: "t"})
+	if len(supported) != 1 || supported["retention.ms"] != "5" || len(skipped) != 3 {
+		t.Errorf("taken %v, left out %v", supported, skipped)
 	}
 }

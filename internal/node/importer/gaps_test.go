@@ -49,10 +49,10 @@ func TestGapsAreFilled(t *testing.T) {
 	if err := fillGaps(o.FS, o.Dir, 10); err != nil {
 		t.Fatal(err)
 	}
-	o.Clean, o.Whole, o.RecoveryPoint = true, true, 10
+	o.Clean, o.RequireComplete, o.RecoveryPoint = true, true, 10
 	l = open()
-	if l.Damage() != nil || l.Start() != 0 || l.End() != 10 {
-		t.Errorf("it is from %d to %d: %v", l.Start(), l.End(), l.Damage())
+	if l.Corruption() != nil || l.Start() != 0 || l.End() != 10 {
+		t.Errorf("it is from %d to %d: %v", l.Start(), l.End(), l.Corruption())
 	}
 	if err := l.Close(); err != nil {
 		t.Error(err)

@@ -55,8 +55,8 @@ type Report struct {
 	Bytes      int64  `json:"bytes"`
 	// Recovered are the logs that had to be cut or repaired, with what was done.
 	Recovered []string `json:"recovered"`
-	// Damaged are the logs that are served up to a place that cannot be read, and take nothing more, here as in the source.
-	Damaged []string `json:"damaged"`
+	// Corrupt are the logs that are served up to a place that cannot be read, and take nothing more, here as in the source.
+	Corrupt []string `json:"damaged"`
 	// Open are the partitions with an open transaction: read_committed stops at it until its coordinator ends it.
 	Open []string `json:"open_transactions"`
 }
@@ -66,14 +66,14 @@ func (p *Plan) Run(ctx context.Context, o Options) (Report, error) {
 	if err := p.Check(o); err != nil {
 		return Report{}, err
 	}
-	dir, err := commitlog.FillDirectory(o.Env.FS, o.To, o.Command)
+	dir, err := commitlog.BeginPopulate(o.Env.FS, o.To, o.Command)
 	if err != nil {
 		return Report{}, err
 	}
-	r := run{plan: p, o: o, dir: dir}
-	r.mu.report = Report{To: o.To, Recovered: []string{}, Damaged: []string{}, Open: []string{}}
-	r.mu.logs = make(map[moldau.TopicPartition]broker.FoundLog)
-	err = r.all(ctx)
+	r := importRun{plan: p, o: o, dir: dir}
+	r.mu.report = Report{To: o.To, Recovered: []string{}, Corrupt: []string{}, Open: []string{}}
+	r.mu.logs = make(map[moldau.TopicPartition]broker.BootstrapLog)
+	err = r.importAll(ctx)
 	return r.mu.report, errors.Join(err, dir.Close())
 }
 
@@ -87,8 +87,8 @@ func (p *Plan) Check(o Options) error {
 	}
 	var missing []string
 	for _, t := range p.Topics {
-		if t.LeftOut != "" {
-			missing = append(missing, t.Name+": "+t.LeftOut)
+		if t.SkipReason != "" {
+			missing = append(missing, t.Name+": "+t.SkipReason)
 		}
 	}
 	if len(missing) > 0 && !o.Partial {
@@ -99,18 +99,18 @@ func (p *Plan) Check(o Options) error {
 			return fmt.Errorf("%s lies in the source %s, which is not to be changed: name a directory elsewhere", o.To, s.Path)
 		}
 	}
-	if err := commitlog.CheckFill(o.Env.FS, o.To); err != nil {
+	if err := commitlog.CheckCanPopulate(o.Env.FS, o.To); err != nil {
 		return err
 	}
-	_, free, err := o.Env.FS.Space(existing(o.Env.FS, o.To))
+	_, free, err := o.Env.FS.Space(nearestExistingDir(o.Env.FS, o.To))
 	if err == nil && !o.Link && free < p.Bytes {
 		return fmt.Errorf("the volume of %s has %d bytes free, and the import needs %d", o.To, free, p.Bytes)
 	}
 	return nil
 }
 
-// existing is the directory at path, or the nearest one above it that is there.
-func existing(fsys env.FS, path string) string {
+// nearestExistingDir is the directory at path, or the nearest one above it that is there.
+func nearestExistingDir(fsys env.FS, path string) string {
 	for {
 		if _, err := fsys.Stat(path); err == nil || filepath.Dir(path) == path {
 			return path
@@ -119,8 +119,8 @@ func existing(fsys env.FS, path string) string {
 	}
 }
 
-// run is an import under way.
-type run struct {
+// importRun is an import under way.
+type importRun struct {
 	plan *Plan
 	o    Options
 	dir  *commitlog.Directory
@@ -128,15 +128,15 @@ type run struct {
 	mu struct {
 		sync.Mutex
 		report Report
-		logs   map[moldau.TopicPartition]broker.FoundLog
+		logs   map[moldau.TopicPartition]broker.BootstrapLog
 	}
 }
 
-// takenAtOnce is how many partitions are put in place at a time. Each waits for its syncs, and the file system makes one
+// importConcurrency is how many partitions are put in place at a time. Each waits for its syncs, and the file system makes one
 // journal commit of those that wait together.
-const takenAtOnce = 16
+const importConcurrency = 16
 
-func (r *run) all(ctx context.Context) error {
+func (r *importRun) importAll(ctx context.Context) error {
 	e := r.o.Env
 	id := commitlog.Identity{
 		ClusterID: r.plan.ClusterID, NodeID: moldau.BrokerID(r.plan.NodeID), DirectoryID: moldau.NewUUID(e.Rand),
@@ -151,17 +151,17 @@ func (r *run) all(ctx context.Context) error {
 	var tasks []task
 	for _, t := range r.plan.Topics {
 		for _, part := range t.Partitions {
-			if t.LeftOut == "" {
+			if t.SkipReason == "" {
 				tasks = append(tasks, task{t, part})
 			}
 		}
 	}
-	err := e.Parallel("import", len(tasks), takenAtOnce, func(i int) error {
+	err := e.Parallel("import", len(tasks), importConcurrency, func(i int) error {
 		t := tasks[i]
 		tp := moldau.TopicPartition{Topic: t.topic.Name, Partition: t.part.Partition}
-		err := r.take(ctx, tp, t.part)
+		err := r.copyPartition(ctx, tp, t.part)
 		if err == nil {
-			err = r.open(tp, t.topic, t.part)
+			err = r.recoverPartition(tp, t.topic, t.part)
 		}
 		if err != nil {
 			return fmt.Errorf("import partition %v: %w", tp, err)
@@ -172,26 +172,26 @@ func (r *run) all(ctx context.Context) error {
 		return err
 	}
 	r.mu.report.sort()
-	return broker.Found(e, r.o.Logger, r.dir, broker.Founding{
-		Records: r.plan.records(), Logs: r.mu.logs, Clean: len(r.mu.report.Damaged) == 0, // each start has to look at damage again
+	return broker.Bootstrap(e, r.o.Logger, r.dir, broker.BootstrapState{
+		Records: r.plan.records(), Logs: r.mu.logs, Clean: len(r.mu.report.Corrupt) == 0, // each start has to look at damage again
 	})
 }
 
 // sort puts the lines in an order that does not depend on which partition was ready first.
 func (r *Report) sort() {
-	for _, lines := range [][]string{r.Recovered, r.Damaged, r.Open} {
+	for _, lines := range [][]string{r.Recovered, r.Corrupt, r.Open} {
 		slices.Sort(lines)
 	}
 }
 
-// take puts the files of a partition in place, durably.
-func (r *run) take(ctx context.Context, tp moldau.TopicPartition, part Partition) error {
+// copyPartition puts the files of a partition in place, durably.
+func (r *importRun) copyPartition(ctx context.Context, tp moldau.TopicPartition, part Partition) error {
 	fsys, to := r.o.Env.FS, r.dir.PartitionDir(tp)
 	if err := fsys.MkdirAll(to); err != nil {
 		return err
 	}
-	told := func(p []byte) error {
-		r.progress(int64(len(p)))
+	onChunk := func(p []byte) error {
+		r.reportProgress(int64(len(p)))
 		return ctx.Err()
 	}
 	for _, name := range part.files {
@@ -203,21 +203,21 @@ func (r *run) take(ctx context.Context, tp moldau.TopicPartition, part Partition
 		if err != nil {
 			return err
 		}
-		if r.o.Link && part.links[name] {
+		if r.o.Link && part.linkable[name] {
 			if err := fsys.Link(from, filepath.Join(to, name)); err != nil {
 				return fmt.Errorf("%w; without --link it is copied", err)
 			}
-			r.progress(info.Size())
+			r.reportProgress(info.Size())
 			continue
 		}
-		if err := env.CopyFile(fsys, from, filepath.Join(to, name), info.Size(), told); err != nil {
+		if err := env.CopyFile(fsys, from, filepath.Join(to, name), info.Size(), onChunk); err != nil {
 			return err
 		}
 	}
 	return fsys.SyncDir(to)
 }
 
-func (r *run) progress(n int64) {
+func (r *importRun) reportProgress(n int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.report.Bytes += n
@@ -226,27 +226,27 @@ func (r *run) progress(n int64) {
 	}
 }
 
-// open opens the log that was put in place once, with what a start would demand of it, and notes where it begins and ends.
-func (r *run) open(tp moldau.TopicPartition, t Topic, part Partition) error {
+// recoverPartition opens the log that was put in place once, with what a start would demand of it, and notes where it begins and ends.
+func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Partition) error {
 	compacted := part.compacted || strings.Contains(t.Configs["cleanup.policy"], "compact") // offsets are missing by right
 	log, err := commitlog.Open(commitlog.Options{
 		FS: r.o.Env.FS, Now: r.o.Env.Clock.Now, Dir: r.dir.PartitionDir(tp), Partition: tp, TopicID: t.id,
 		Config: commitlog.DefaultConfig(), Clean: r.plan.Clean, RecoveryPoint: moldau.Offset(part.RecoveryPoint),
-		Whole: !compacted, Compacted: compacted, LogStart: moldau.Offset(part.LogStart),
+		RequireComplete: !compacted, Compacted: compacted, LogStart: moldau.Offset(part.LogStart),
 	})
 	if err != nil {
 		return err
 	}
-	recovery, damage, producers, start, end := log.Recovery(), log.Damage(), log.Producers(), log.Start(), log.End()
-	if err := log.Close(); err != nil && !errors.Is(err, commitlog.ErrDamaged) {
+	recovery, corruption, producers, start, end := log.Recovery(), log.Corruption(), log.Producers(), log.Start(), log.End()
+	if err := log.Close(); err != nil && !errors.Is(err, commitlog.ErrCorrupt) {
 		return err
 	}
-	if compacted && damage == nil {
+	if compacted && corruption == nil {
 		if err := fillGaps(r.o.Env.FS, r.dir.PartitionDir(tp), end); err != nil {
 			return err
 		}
 	}
-	found := broker.FoundLog{
+	found := broker.BootstrapLog{
 		TopicID: t.id, RecoveryPoint: end, HighWatermark: min(moldau.Offset(part.HighWatermark), end), Start: start,
 	}
 	r.mu.Lock()
@@ -259,8 +259,8 @@ func (r *run) open(tp moldau.TopicPartition, t Topic, part Partition) error {
 	if recovery.Reason != "" {
 		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: it was cut at offset %d, %d bytes: %s", tp, recovery.TruncatedAt, recovery.TruncatedBytes, recovery.Reason))
 	}
-	if damage != nil {
-		report.Damaged = append(report.Damaged, fmt.Sprintf("%v: %v", tp, damage))
+	if corruption != nil {
+		report.Corrupt = append(report.Corrupt, fmt.Sprintf("%v: %v", tp, corruption))
 		found.RecoveryPoint = moldau.Offset(part.RecoveryPoint) // what it ends with is not all that was synced
 	}
 	report.Open = append(report.Open, broker.OpenTransactions(tp, producers)...)
@@ -279,7 +279,7 @@ func fillGaps(fsys env.FS, dir string, end moldau.Offset) error {
 	if len(report.Findings) == 0 {
 		return nil
 	}
-	if err := commitlog.PlanMending(fsys, report, commitlog.LeaveOut).Do(); err != nil {
+	if err := commitlog.PlanRepair(fsys, report, commitlog.RepairSkipCorrupt).Apply(); err != nil {
 		return fmt.Errorf("fill the gaps that a compaction has left: %w", err)
 	}
 	return nil
@@ -290,7 +290,7 @@ func fillGaps(fsys env.FS, dir string, end moldau.Offset) error {
 func (p *Plan) records() (recs []schema.Record) {
 	node := []moldau.BrokerID{moldau.BrokerID(p.NodeID)}
 	for _, t := range p.Topics {
-		if t.LeftOut != "" {
+		if t.SkipReason != "" {
 			continue
 		}
 		recs = append(recs, &schema.Topic{Name: t.Name, ID: t.id})
@@ -300,10 +300,10 @@ func (p *Plan) records() (recs []schema.Record) {
 				LeaderEpoch: moldau.LeaderEpoch(part.LeaderEpoch), PartitionEpoch: part.partitionEpoch,
 			})
 		}
-		recs = append(recs, settings(metadata.Resource{Type: schema.TopicResource, Name: t.Name}, t.Configs)...)
+		recs = append(recs, configRecords(metadata.Resource{Type: schema.TopicResource, Name: t.Name}, t.Configs)...)
 	}
 	for _, r := range p.Configs {
-		recs = append(recs, settings(r.resource, r.Set)...)
+		recs = append(recs, configRecords(r.resource, r.Set)...)
 	}
 	if p.NextProducerID > 0 {
 		recs = append(recs, &schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: moldau.ProducerID(p.NextProducerID)})
@@ -311,7 +311,7 @@ func (p *Plan) records() (recs []schema.Record) {
 	return recs
 }
 
-func settings(r metadata.Resource, set map[string]string) (recs []schema.Record) {
+func configRecords(r metadata.Resource, set map[string]string) (recs []schema.Record) {
 	for _, name := range slices.Sorted(maps.Keys(set)) {
 		value := set[name]
 		recs = append(recs, &schema.Config{ResourceType: r.Type, ResourceName: r.Name, Name: name, Value: &value})

@@ -30,8 +30,8 @@ import (
 //	go test ./takeover -run TestRecord -record ../../internal/node/importer/testdata/apache
 const apache = "testdata/apache"
 
-// inMemory puts the directory of Apache Kafka into memory, as /kafka.
-func inMemory(t *testing.T) (*memfs.FS, env.Env) {
+// loadFixture puts the directory of Apache Kafka into memory, as /kafka.
+func loadFixture(t *testing.T) (*memfs.FS, env.Env) {
 	t.Helper()
 	fsys := memfs.New()
 	err := filepath.WalkDir(apache, func(path string, d fs.DirEntry, err error) error {
@@ -46,7 +46,7 @@ func inMemory(t *testing.T) (*memfs.FS, env.Env) {
 		if err != nil {
 			return err
 		}
-		return put(fsys, to, b)
+		return replaceFile(fsys, to, b)
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -59,8 +59,8 @@ func inMemory(t *testing.T) (*memfs.FS, env.Env) {
 	return fsys, e
 }
 
-// put replaces a file.
-func put(fsys *memfs.FS, name string, content []byte) error {
+// replaceFile replaces a file.
+func replaceFile(fsys *memfs.FS, name string, content []byte) error {
 	if err := fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -72,7 +72,7 @@ func put(fsys *memfs.FS, name string, content []byte) error {
 	return errors.Join(err, f.Sync(), f.Close(), fsys.SyncDir(filepath.Dir(name)))
 }
 
-func get(t *testing.T, fsys env.FS, name string) []byte {
+func readFile(t *testing.T, fsys env.FS, name string) []byte {
 	t.Helper()
 	b, err := env.ReadFile(fsys, name, 1<<20)
 	if err != nil {
@@ -85,9 +85,9 @@ func options(e env.Env, to string) Options {
 	return Options{Env: e, Logger: slog.New(slog.DiscardHandler), To: to, Command: "moldau import /kafka --to " + to}
 }
 
-func look(t *testing.T, fsys env.FS, paths ...string) *Plan {
+func mustPlan(t *testing.T, fsys env.FS, paths ...string) *Plan {
 	t.Helper()
-	p, err := Look(fsys, paths)
+	p, err := NewPlan(fsys, paths)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,8 +95,8 @@ func look(t *testing.T, fsys env.FS, paths ...string) *Plan {
 	return p
 }
 
-// lists writes a directory down: every name with its content.
-func lists(t *testing.T, fsys env.FS, dir string) (all []string) {
+// dumpTree writes a directory down: every name with its content.
+func dumpTree(t *testing.T, fsys env.FS, dir string) (all []string) {
 	t.Helper()
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -106,16 +106,16 @@ func lists(t *testing.T, fsys env.FS, dir string) (all []string) {
 		path := filepath.Join(dir, e.Name())
 		if e.IsDir() {
 			all = append(all, path)
-			all = append(all, lists(t, fsys, path)...)
+			all = append(all, dumpTree(t, fsys, path)...)
 			continue
 		}
-		all = append(all, fmt.Sprintf("%s %x", path, get(t, fsys, path)))
+		all = append(all, fmt.Sprintf("%s %x", path, readFile(t, fsys, path)))
 	}
 	return all
 }
 
 func TestPlan(t *testing.T) {
-	p := look(t, env.OS{}, apache)
+	p := mustPlan(t, env.OS{}, apache)
 	if p.ClusterID != "bW9sZGF1LXRlc3QtcGVlcg" || p.NodeID != 1 || !p.Clean || p.NextProducerID == 0 {
 		t.Errorf("the plan is of node %d of cluster %s, clean %t, next producer %d", p.NodeID, p.ClusterID, p.Clean, p.NextProducerID)
 	}
@@ -129,15 +129,15 @@ func TestPlan(t *testing.T) {
 	if want := []string{"__transaction_state/2", "later/1", "orders/2"}; !slices.Equal(topics, want) {
 		t.Errorf("topics %v, want %v", topics, want)
 	}
-	var left []string
-	for _, l := range p.LeftOut {
+	var skipped []string
+	for _, l := range p.Skipped {
 		if l.Kind != "feature" {
-			left = append(left, l.Kind+": "+l.Name)
+			skipped = append(skipped, l.Kind+": "+l.Name)
 		}
 	}
 	want := []string{"acl: User:alice from * may Read topic orders", "quota: user alice: producer_byte_rate", "scram: user alice, SCRAM-SHA-256"}
-	if !slices.Equal(left, want) {
-		t.Errorf("left out %q, want %q", left, want)
+	if !slices.Equal(skipped, want) {
+		t.Errorf("left out %q, want %q", skipped, want)
 	}
 	if i := slices.IndexFunc(p.Configs, func(r Resource) bool { return r.Name == "all brokers" }); i < 0 || p.Configs[i].Set["log.cleaner.threads"] != "2" {
 		t.Errorf("configs %+v", p.Configs)
@@ -145,19 +145,19 @@ func TestPlan(t *testing.T) {
 }
 
 // Records in the formats of before Apache Kafka 0.11 are no damage: their topic is left out, with the reason, before anything is copied.
-func TestOldFormatsAreLeftOut(t *testing.T) {
+func TestOldFormatsAreSkipped(t *testing.T) {
 	for magic, old := range [][]byte{
 		{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 15, 1, 2, 3, 4, 0, 0, 255, 255, 255, 255, 0, 0, 0, 1, 'a'},
 		{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 23, 1, 2, 3, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0, 9, 255, 255, 255, 255, 0, 0, 0, 1, 'a'},
 	} {
-		fsys, e := inMemory(t)
-		if err := put(fsys, "/kafka/orders-1/00000000000000000000.log", old); err != nil {
+		fsys, e := loadFixture(t)
+		if err := replaceFile(fsys, "/kafka/orders-1/00000000000000000000.log", old); err != nil {
 			t.Fatal(err)
 		}
-		p := look(t, fsys, "/kafka")
+		p := mustPlan(t, fsys, "/kafka")
 		want := fmt.Sprintf("partition 1 has records in message format v%d", magic)
-		if !slices.ContainsFunc(p.LeftOut, func(l LeftOut) bool { return l.Name == "orders" && strings.HasPrefix(l.Why, want) }) {
-			t.Errorf("format v%d: left out %+v", magic, p.LeftOut)
+		if !slices.ContainsFunc(p.Skipped, func(l Skipped) bool { return l.Name == "orders" && strings.HasPrefix(l.Reason, want) }) {
+			t.Errorf("format v%d: left out %+v", magic, p.Skipped)
 		}
 		o := options(e, "/moldau")
 		if _, err := p.Run(t.Context(), o); !errors.Is(err, ErrPartial) {
@@ -173,8 +173,8 @@ func TestOldFormatsAreLeftOut(t *testing.T) {
 // The directory that was made serves what Apache wrote, goes on from there, and the source is what it was.
 func TestImportIsServed(t *testing.T) {
 	to := filepath.Join(t.TempDir(), "moldau")
-	before := lists(t, env.OS{}, apache)
-	p := look(t, env.OS{}, apache)
+	before := dumpTree(t, env.OS{}, apache)
+	p := mustPlan(t, env.OS{}, apache)
 	var last int64
 	o := options(env.Real(), to)
 	o.Progress = func(done, _ int64) { last = done }
@@ -188,7 +188,7 @@ func TestImportIsServed(t *testing.T) {
 	if len(report.Open) != 1 || !strings.HasPrefix(report.Open[0], "orders-0: producer ") {
 		t.Errorf("open transactions %v", report.Open)
 	}
-	if after := lists(t, env.OS{}, apache); !slices.Equal(before, after) {
+	if after := dumpTree(t, env.OS{}, apache); !slices.Equal(before, after) {
 		t.Error("the source was changed")
 	}
 	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + to, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
@@ -240,9 +240,9 @@ func TestCrashAnywhere(t *testing.T) {
 	}
 	crashed := errors.New("crash")
 	for at := 0; ; at += step {
-		fsys, e := inMemory(t)
-		before := lists(t, fsys, "/kafka")
-		p := look(t, fsys, "/kafka")
+		fsys, e := loadFixture(t)
+		before := dumpTree(t, fsys, "/kafka")
+		p := mustPlan(t, fsys, "/kafka")
 		var n atomic.Int64
 		fsys.Hook = func(op memfs.Op) error {
 			if op.Changes() && n.Add(1) > int64(at) {
@@ -266,7 +266,7 @@ func TestCrashAnywhere(t *testing.T) {
 			if d, err := commitlog.OpenDirectory(after, "/data/moldau"); err == nil {
 				_, formatted := d.Identity()
 				if formatted { // the mark is gone, and only that the crash came before it was known to be
-					checkWhole(t, d)
+					checkComplete(t, d)
 				}
 				if err := d.Close(); err != nil {
 					t.Fatal(err)
@@ -276,8 +276,8 @@ func TestCrashAnywhere(t *testing.T) {
 				}
 			}
 			e.FS = after
-			p := look(t, after, "/kafka")
-			if got := lists(t, after, "/kafka"); !slices.Equal(got, before) {
+			p := mustPlan(t, after, "/kafka")
+			if got := dumpTree(t, after, "/kafka"); !slices.Equal(got, before) {
 				t.Fatalf("change %d, %v: the source was changed", at, keep)
 			}
 			if report, err := p.Run(t.Context(), options(e, "/data/moldau")); err != nil || report.Partitions != 5 {
@@ -290,22 +290,22 @@ func TestCrashAnywhere(t *testing.T) {
 	}
 }
 
-func checkWhole(t *testing.T, d *commitlog.Directory) {
+func checkComplete(t *testing.T, d *commitlog.Directory) {
 	t.Helper()
 	id, _ := d.Identity()
 	if err := d.Claim(id); err != nil {
 		t.Fatal(err)
 	}
-	clean, err := d.Stopped()
+	clean, err := d.HasCleanMarker()
 	parts, err2 := d.Partitions()
-	if !clean || err != nil || err2 != nil || len(parts) != 5 || len(d.Listed()) != 5 {
-		t.Fatalf("a broker takes the target for whole: clean %t, %d partitions, %d listed, %v, %v", clean, len(parts), len(d.Listed()), err, err2)
+	if !clean || err != nil || err2 != nil || len(parts) != 5 || len(d.ManifestPartitions()) != 5 {
+		t.Fatalf("a broker takes the target for whole: clean %t, %d partitions, %d listed, %v, %v", clean, len(parts), len(d.ManifestPartitions()), err, err2)
 	}
 }
 
 func TestCancelled(t *testing.T) {
-	fsys, e := inMemory(t)
-	p := look(t, fsys, "/kafka")
+	fsys, e := loadFixture(t)
+	p := mustPlan(t, fsys, "/kafka")
 	ctx, cancel := context.WithCancel(t.Context())
 	o := options(e, "/moldau")
 	o.Progress = func(int64, int64) { cancel() }
@@ -317,25 +317,25 @@ func TestCancelled(t *testing.T) {
 	}
 }
 
-func TestUncleanIsRefusedUnlessRecovered(t *testing.T) {
-	fsys, e := inMemory(t)
+func TestUncleanSourceRequiresRecover(t *testing.T) {
+	fsys, e := loadFixture(t)
 	if err := fsys.Remove("/kafka/.kafka_cleanshutdown"); err != nil {
 		t.Fatal(err)
 	}
 	segment := "/kafka/orders-1/00000000000000000000.log"
-	torn := get(t, fsys, segment)
-	if err := put(fsys, segment, torn[:len(torn)-5]); err != nil {
+	torn := readFile(t, fsys, segment)
+	if err := replaceFile(fsys, segment, torn[:len(torn)-5]); err != nil {
 		t.Fatal(err)
 	}
 	points := "/kafka/recovery-point-offset-checkpoint"
-	if err := put(fsys, points, []byte("0\n0\n")); err != nil {
+	if err := replaceFile(fsys, points, []byte("0\n0\n")); err != nil {
 		t.Fatal(err)
 	}
-	if err := put(fsys, "/kafka/replication-offset-checkpoint", nil); err != nil { // as it is until the first checkpoint
+	if err := replaceFile(fsys, "/kafka/replication-offset-checkpoint", nil); err != nil { // as it is until the first checkpoint
 		t.Fatal(err)
 	}
-	before := lists(t, fsys, "/kafka")
-	p := look(t, fsys, "/kafka")
+	before := dumpTree(t, fsys, "/kafka")
+	p := mustPlan(t, fsys, "/kafka")
 	o := options(e, "/moldau")
 	if _, err := p.Run(t.Context(), o); !errors.Is(err, ErrUnclean) {
 		t.Errorf("without a word: %v", err)
@@ -352,38 +352,38 @@ func TestUncleanIsRefusedUnlessRecovered(t *testing.T) {
 	if !slices.ContainsFunc(report.Recovered, func(s string) bool { return strings.HasPrefix(s, "orders-1: it was cut at offset 9") }) {
 		t.Errorf("recovered %q", report.Recovered)
 	}
-	if !slices.Equal(before, lists(t, fsys, "/kafka")) {
+	if !slices.Equal(before, dumpTree(t, fsys, "/kafka")) {
 		t.Error("the source was changed")
 	}
 }
 
 // A batch that has changed in the source is told, serves what is before it, and does not stop the import of the rest.
-func TestDamageIsTold(t *testing.T) {
-	fsys, e := inMemory(t)
+func TestCorruptionIsReported(t *testing.T) {
+	fsys, e := loadFixture(t)
 	segment := "/kafka/orders-1/00000000000000000000.log"
-	b := get(t, fsys, segment)
+	b := readFile(t, fsys, segment)
 	b[len(b)/2] ^= 1
-	if err := put(fsys, segment, b); err != nil {
+	if err := replaceFile(fsys, segment, b); err != nil {
 		t.Fatal(err)
 	}
 	if err := fsys.Remove("/kafka/.kafka_cleanshutdown"); err != nil { // or else nobody reads it
 		t.Fatal(err)
 	}
 	points := "/kafka/recovery-point-offset-checkpoint"
-	if err := put(fsys, points, []byte("0\n0\n")); err != nil {
+	if err := replaceFile(fsys, points, []byte("0\n0\n")); err != nil {
 		t.Fatal(err)
 	}
 	o := options(e, "/moldau")
 	o.Recover = true
-	report, err := look(t, fsys, "/kafka").Run(t.Context(), o)
-	if err != nil || len(report.Damaged) != 1 || !strings.HasPrefix(report.Damaged[0], "orders-1: damaged from offset ") {
+	report, err := mustPlan(t, fsys, "/kafka").Run(t.Context(), o)
+	if err != nil || len(report.Corrupt) != 1 || !strings.HasPrefix(report.Corrupt[0], "orders-1: damaged from offset ") {
 		t.Fatalf("%+v, %v", report, err)
 	}
 	d, err := commitlog.OpenDirectory(fsys, "/moldau")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if clean, err := d.Stopped(); clean || err != nil {
+	if clean, err := d.HasCleanMarker(); clean || err != nil {
 		t.Errorf("the target says that it is clean, %v", err)
 	}
 	if err := d.Close(); err != nil {
@@ -391,7 +391,7 @@ func TestDamageIsTold(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestInvalidSourcesAndTargetsAreRejected(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(t *testing.T, fsys *memfs.FS)
 		want   string
@@ -413,29 +413,29 @@ func TestRefusals(t *testing.T) {
 		}, "is no log directory"},
 		"ours": {func(t *testing.T, fsys *memfs.FS) {
 			text := "version=1\nmoldau.version=1\ncluster.id=x\nnode.id=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAA\n"
-			if err := put(fsys, "/kafka/meta.properties", []byte(text)); err != nil {
+			if err := replaceFile(fsys, "/kafka/meta.properties", []byte(text)); err != nil {
 				t.Fatal(err)
 			}
 		}, "a directory of Moldau's own"},
 		"damaged metadata": {func(t *testing.T, fsys *memfs.FS) {
 			name := "/kafka/__cluster_metadata-0/00000000000000000000.log"
-			b := get(t, fsys, name)
+			b := readFile(t, fsys, name)
 			b[len(b)-3] ^= 1
-			if err := put(fsys, name, b); err != nil {
+			if err := replaceFile(fsys, name, b); err != nil {
 				t.Fatal(err)
 			}
 		}, "no whole batch"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			fsys, _ := inMemory(t)
+			fsys, _ := loadFixture(t)
 			c.change(t, fsys)
-			if p, err := Look(fsys, []string{"/kafka"}); err == nil || !strings.Contains(err.Error(), c.want) {
+			if p, err := NewPlan(fsys, []string{"/kafka"}); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("plan %+v, error %v, want one with %q", p, err, c.want)
 			}
 		})
 	}
-	fsys, e := inMemory(t)
-	p := look(t, fsys, "/kafka")
+	fsys, e := loadFixture(t)
+	p := mustPlan(t, fsys, "/kafka")
 	if err := fsys.MkdirAll("/used/photos"); err != nil {
 		t.Fatal(err)
 	}
@@ -445,83 +445,83 @@ func TestRefusals(t *testing.T) {
 	if _, err := p.Run(t.Context(), options(e, "/kafka/moldau")); err == nil || !strings.Contains(err.Error(), "lies in the source") {
 		t.Errorf("a target in the source: %v", err)
 	}
-	if again, err := Look(fsys, []string{"/kafka", "/kafka/"}); err == nil || !strings.Contains(err.Error(), "named twice") {
+	if again, err := NewPlan(fsys, []string{"/kafka", "/kafka/"}); err == nil || !strings.Contains(err.Error(), "named twice") {
 		t.Errorf("a source that is named twice: %+v, %v", again, err)
 	}
-	if got := lists(t, fsys, "/used"); len(got) != 1 {
+	if got := dumpTree(t, fsys, "/used"); len(got) != 1 {
 		t.Errorf("it became %v", got)
 	}
 }
 
 // Several log directories become one; what the directory that a partition has left still tells of it does not count.
 func TestSeveralDirectories(t *testing.T) {
-	fsys, e := inMemory(t)
+	fsys, e := loadFixture(t)
 	if err := fsys.MkdirAll("/second"); err != nil {
 		t.Fatal(err)
 	}
 	for name, content := range map[string]string{
-		"meta.properties": string(get(t, fsys, "/kafka/meta.properties")), ".kafka_cleanshutdown": string(get(t, fsys, "/kafka/.kafka_cleanshutdown")),
+		"meta.properties": string(readFile(t, fsys, "/kafka/meta.properties")), ".kafka_cleanshutdown": string(readFile(t, fsys, "/kafka/.kafka_cleanshutdown")),
 		"recovery-point-offset-checkpoint": "0\n1\norders 1 10\n", "replication-offset-checkpoint": "0\n1\norders 1 10\n",
 		"log-start-offset-checkpoint": "0\n1\norders 1 4\n",
 	} {
-		if err := put(fsys, "/second/"+name, []byte(content)); err != nil {
+		if err := replaceFile(fsys, "/second/"+name, []byte(content)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := fsys.Rename("/kafka/orders-1", "/second/orders-1"); err != nil {
 		t.Fatal(err)
 	}
-	if err := put(fsys, "/kafka/log-start-offset-checkpoint", []byte("0\n1\norders 1 9\n")); err != nil {
+	if err := replaceFile(fsys, "/kafka/log-start-offset-checkpoint", []byte("0\n1\norders 1 9\n")); err != nil {
 		t.Fatal(err)
 	}
-	if p := look(t, fsys, "/kafka"); !slices.ContainsFunc(p.LeftOut, func(l LeftOut) bool { return l.Name == "orders" && strings.Contains(l.Why, "log.dirs") }) {
-		t.Errorf("with one of two directories: %+v", p.LeftOut)
+	if p := mustPlan(t, fsys, "/kafka"); !slices.ContainsFunc(p.Skipped, func(l Skipped) bool { return l.Name == "orders" && strings.Contains(l.Reason, "log.dirs") }) {
+		t.Errorf("with one of two directories: %+v", p.Skipped)
 	} else if err := p.Close(); err != nil {
 		t.Fatal(err)
 	}
-	p := look(t, fsys, "/second", "/kafka")
+	p := mustPlan(t, fsys, "/second", "/kafka")
 	report, err := p.Run(t.Context(), options(e, "/moldau"))
 	if err != nil || report.Partitions != 5 {
 		t.Fatalf("%+v, %v", report, err)
 	}
-	if got := string(get(t, fsys, "/moldau/log-start-offset-checkpoint")); !strings.Contains(got, "orders 1 4\n") {
+	if got := string(readFile(t, fsys, "/moldau/log-start-offset-checkpoint")); !strings.Contains(got, "orders 1 4\n") {
 		t.Errorf("log starts %q", got)
 	}
 }
 
 // Apache Kafka notes how far a log was compacted, and goes on to do so when its topic is not compacted any more: offsets are missing by
 // right, and no segment was lost.
-func TestCompactedOnce(t *testing.T) {
+func TestFormerlyCompactedLog(t *testing.T) {
 	for _, compacted := range []bool{true, false} {
-		fsys, e := inMemory(t)
-		behind := slices.Clone(get(t, fsys, "/kafka/orders-1/00000000000000000000.log"))
-		behind = behind[:len(behind)/10]
-		behind[7] = 20 // the base offset; the first segment ends at 10
+		fsys, e := loadFixture(t)
+		nextSegment := slices.Clone(readFile(t, fsys, "/kafka/orders-1/00000000000000000000.log"))
+		nextSegment = nextSegment[:len(nextSegment)/10]
+		nextSegment[7] = 20 // the base offset; the first segment ends at 10
 		for name, content := range map[string][]byte{
-			"orders-1/00000000000000000020.log": behind, "recovery-point-offset-checkpoint": []byte("0\n1\norders 1 21\n"),
+			"orders-1/00000000000000000020.log": nextSegment, "recovery-point-offset-checkpoint": []byte("0\n1\norders 1 21\n"),
 			"cleaner-offset-checkpoint": fmt.Appendf(nil, "0\n1\norders %d 20\n", map[bool]int{true: 1, false: 0}[compacted]),
 		} {
-			if err := put(fsys, "/kafka/"+name, content); err != nil {
+			if err := replaceFile(fsys, "/kafka/"+name, content); err != nil {
 				t.Fatal(err)
 			}
 		}
-		report, err := look(t, fsys, "/kafka").Run(t.Context(), options(e, "/moldau"))
-		if err != nil || compacted != (len(report.Damaged) == 0) {
-			t.Errorf("compacted %t: damage %q, %v", compacted, report.Damaged, err)
+		report, err := mustPlan(t, fsys, "/kafka").Run(t.Context(), options(e, "/moldau"))
+		if err != nil || compacted != (len(report.Corrupt) == 0) {
+			t.Errorf("compacted %t: damage %q, %v", compacted, report.Corrupt, err)
 		}
 	}
 }
 
 // A linked segment has the bytes of the source's and no copy; the active one, which is appended to, is always copied.
 func TestLinks(t *testing.T) {
-	fsys, e := inMemory(t)
-	batch := get(t, fsys, "/kafka/orders-1/00000000000000000000.log")
+	fsys, e := loadFixture(t)
+	batch := readFile(t, fsys, "/kafka/orders-1/00000000000000000000.log")
 	second := slices.Clone(batch[:len(batch)/10])
 	second[7] = 10 // the base offset
-	if err := put(fsys, "/kafka/orders-1/00000000000000000010.log", second); err != nil {
+	if err := replaceFile(fsys, "/kafka/orders-1/00000000000000000010.log", second); err != nil {
 		t.Fatal(err)
 	}
-	p := look(t, fsys, "/kafka")
+	p := mustPlan(t, fsys, "/kafka")
 	linked, mu := []string{}, sync.Mutex{}
 	fsys.Hook = func(op memfs.Op) error {
 		mu.Lock()

@@ -28,12 +28,12 @@ type Plan struct {
 	// Configs is what is set on brokers and other resources that are no topics.
 	Configs        []Resource `json:"configs"`
 	NextProducerID int64      `json:"next_producer_id"`
-	LeftOut        []LeftOut  `json:"left_out"`
+	Skipped        []Skipped  `json:"left_out"`
 	Warnings       []string   `json:"warnings"`
 	Partitions     int        `json:"partitions"`
 	Bytes          int64      `json:"bytes"`
 
-	held []*commitlog.Directory
+	lockedDirs []*commitlog.Directory
 }
 
 // Source is one log directory of Apache Kafka's.
@@ -47,8 +47,8 @@ type Topic struct {
 	Name     string `json:"name"`
 	ID       string `json:"id"`
 	Internal bool   `json:"internal"` // only coordinators write it
-	// LeftOut is why the topic does not come along; empty where it does.
-	LeftOut    string            `json:"left_out,omitempty"`
+	// SkipReason is why the topic does not come along; empty where it does.
+	SkipReason string            `json:"left_out,omitempty"`
 	Configs    map[string]string `json:"configs"`
 	Partitions []Partition       `json:"partitions"`
 
@@ -66,7 +66,7 @@ type Partition struct {
 	LogStart       int64  `json:"log_start"`
 	partitionEpoch int32
 	files          []string
-	links          map[string]bool // those that are sealed, and never change again
+	linkable       map[string]bool // those that are sealed, and never change again
 	compacted      bool            // once, whatever the topic's cleanup.policy is now
 }
 
@@ -78,11 +78,11 @@ type Resource struct {
 	resource metadata.Resource
 }
 
-// Look reads the log directories of a node of Apache Kafka's and makes the plan; it changes nothing. The directories are
+// NewPlan reads the log directories of a node of Apache Kafka's and makes the plan; it changes nothing. The directories are
 // locked until Close, so that Kafka does not start on them meanwhile. Errors: Kafka runs on one of them (env.ErrLocked), they
 // are not all of one node, or not Apache's, or the metadata is not among them or cannot be read.
-func Look(fsys env.FS, paths []string) (p *Plan, err error) {
-	p = &Plan{Clean: true, Topics: []Topic{}, Configs: []Resource{}, LeftOut: []LeftOut{}, Warnings: []string{}}
+func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
+	p = &Plan{Clean: true, Topics: []Topic{}, Configs: []Resource{}, Skipped: []Skipped{}, Warnings: []string{}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, p.Close())
@@ -93,7 +93,7 @@ func Look(fsys env.FS, paths []string) (p *Plan, err error) {
 		if slices.ContainsFunc(paths[:i], func(other string) bool { return filepath.Clean(other) == filepath.Clean(path) }) {
 			return p, fmt.Errorf("%s is named twice", path)
 		}
-		d, err := p.hold(fsys, path)
+		d, err := p.lockSource(fsys, path)
 		if err != nil {
 			return p, err
 		}
@@ -108,15 +108,15 @@ func Look(fsys env.FS, paths []string) (p *Plan, err error) {
 	if err != nil {
 		return p, fmt.Errorf("read the metadata of Apache Kafka: %w", err)
 	}
-	shelf, err := readShelf(fsys, p.held)
+	logs, err := readSourceLogs(fsys, p.lockedDirs)
 	if err != nil {
 		return p, err
 	}
-	return p, p.fill(fsys, c, shelf)
+	return p, p.build(fsys, c, logs)
 }
 
-// hold inspects and locks one source.
-func (p *Plan) hold(fsys env.FS, path string) (*commitlog.Directory, error) {
+// lockSource inspects and locks one source.
+func (p *Plan) lockSource(fsys env.FS, path string) (*commitlog.Directory, error) {
 	d, err := commitlog.Inspect(fsys, path)
 	if err != nil {
 		return nil, err
@@ -125,20 +125,20 @@ func (p *Plan) hold(fsys env.FS, path string) (*commitlog.Directory, error) {
 	if !id.Apache {
 		return nil, fmt.Errorf("%s is a directory of Moldau's own: start it with 'moldau serve --set log.dirs=%s'", path, path)
 	}
-	if len(p.held) == 0 {
+	if len(p.lockedDirs) == 0 {
 		p.ClusterID, p.NodeID = id.ClusterID, int32(id.NodeID)
 	}
 	if id.ClusterID != p.ClusterID || int32(id.NodeID) != p.NodeID {
 		return nil, fmt.Errorf("%s is of node %d of cluster %s, and %s of node %d of cluster %s: an import takes the directories of one node",
-			p.held[0].Path(), p.NodeID, p.ClusterID, path, id.NodeID, id.ClusterID)
+			p.lockedDirs[0].Path(), p.NodeID, p.ClusterID, path, id.NodeID, id.ClusterID)
 	}
-	if err := d.Hold(); errors.Is(err, env.ErrLocked) {
+	if err := d.AcquireLock(); errors.Is(err, env.ErrLocked) {
 		return nil, fmt.Errorf("a broker of Apache Kafka runs on %s: stop it first: %w", path, err)
 	} else if err != nil {
 		return nil, err
 	}
-	p.held = append(p.held, d)
-	clean, err := d.Stopped()
+	p.lockedDirs = append(p.lockedDirs, d)
+	clean, err := d.HasCleanMarker()
 	p.Sources = append(p.Sources, Source{path, clean})
 	p.Clean = p.Clean && clean
 	return d, err
@@ -147,23 +147,23 @@ func (p *Plan) hold(fsys env.FS, path string) (*commitlog.Directory, error) {
 // Close gives the locks of the sources back.
 func (p *Plan) Close() error {
 	var err error
-	for _, d := range p.held {
+	for _, d := range p.lockedDirs {
 		err = errors.Join(err, d.Close())
 	}
-	p.held = nil
+	p.lockedDirs = nil
 	return err
 }
 
-// shelf is what stands in the sources.
-type shelf struct {
-	found map[moldau.TopicPartition]commitlog.PartitionDir
-	marks map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset
+// sourceLogs is what stands in the sources.
+type sourceLogs struct {
+	found       map[moldau.TopicPartition]commitlog.PartitionDir
+	checkpoints map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset
 }
 
-func readShelf(fsys env.FS, dirs []*commitlog.Directory) (shelf, error) {
-	s := shelf{
-		found: make(map[moldau.TopicPartition]commitlog.PartitionDir),
-		marks: make(map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset),
+func readSourceLogs(fsys env.FS, dirs []*commitlog.Directory) (sourceLogs, error) {
+	s := sourceLogs{
+		found:       make(map[moldau.TopicPartition]commitlog.PartitionDir),
+		checkpoints: make(map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset),
 	}
 	for _, d := range dirs { // all before their checkpoints
 		parts, err := d.Partitions()
@@ -186,12 +186,12 @@ func readShelf(fsys env.FS, dirs []*commitlog.Directory) (shelf, error) {
 			if err != nil {
 				return s, err
 			}
-			if s.marks[kind] == nil {
-				s.marks[kind] = make(map[moldau.TopicPartition]moldau.Offset)
+			if s.checkpoints[kind] == nil {
+				s.checkpoints[kind] = make(map[moldau.TopicPartition]moldau.Offset)
 			}
 			for tp, o := range offsets { // of a partition that was moved to another directory the one that it left may tell too
 				if found, ok := s.found[tp]; ok && filepath.Dir(found.Dir) == filepath.Clean(d.Path()) {
-					s.marks[kind][tp] = o
+					s.checkpoints[kind][tp] = o
 				}
 			}
 		}
@@ -208,17 +208,17 @@ func readCheckpoint(fsys env.FS, d *commitlog.Directory, c commitlog.Checkpoint)
 	return d.ReadCheckpoint(c)
 }
 
-// fill makes the plan out of what was read.
-func (p *Plan) fill(fsys env.FS, c *cluster, s shelf) error {
+// build makes the plan out of what was read.
+func (p *Plan) build(fsys env.FS, c *cluster, s sourceLogs) error {
 	p.NextProducerID = int64(c.image.NextProducerID())
 	for t := range c.image.Topics() {
-		topic, err := p.topic(fsys, c, t, s)
+		topic, err := p.planTopic(fsys, c, t, s)
 		if err != nil {
 			return err
 		}
 		p.Topics = append(p.Topics, topic)
-		if topic.LeftOut != "" {
-			p.LeftOut = append(p.LeftOut, LeftOut{"topic", topic.Name, topic.LeftOut})
+		if topic.SkipReason != "" {
+			p.Skipped = append(p.Skipped, Skipped{"topic", topic.Name, topic.SkipReason})
 			continue
 		}
 		for _, part := range topic.Partitions {
@@ -228,77 +228,77 @@ func (p *Plan) fill(fsys env.FS, c *cluster, s shelf) error {
 	}
 	for _, kind := range [...]schema.ResourceType{schema.BrokerResource, schema.ClientMetricsResource, schema.GroupResource} {
 		for r := range c.image.Resources(kind) {
-			taken, left := c.configs(r)
-			p.LeftOut = append(p.LeftOut, left...)
-			if len(taken) > 0 {
-				p.Configs = append(p.Configs, Resource{resourceName(r), taken, r})
+			supported, skipped := c.splitConfigs(r)
+			p.Skipped = append(p.Skipped, skipped...)
+			if len(supported) > 0 {
+				p.Configs = append(p.Configs, Resource{resourceName(r), supported, r})
 			}
 		}
 	}
-	p.LeftOut = append(p.LeftOut, s.strays(c)...)
-	p.LeftOut = append(p.LeftOut, c.leftOut()...)
-	p.warn(c)
+	p.Skipped = append(p.Skipped, s.strays(c)...)
+	p.Skipped = append(p.Skipped, c.unsupportedMetadata()...)
+	p.addWarnings(c)
 	return nil
 }
 
 // strays lists the partitions on the shelf that the metadata does not know.
-func (s shelf) strays(c *cluster) (list []LeftOut) {
+func (s sourceLogs) strays(c *cluster) (list []Skipped) {
 	for tp, found := range s.found {
 		t := c.image.Topic(tp.Topic)
 		if t != nil && int(tp.Partition) < len(t.Partitions) && found.Err == nil && (found.TopicID == t.ID || found.TopicID.IsZero()) {
 			continue
 		}
-		list = append(list, LeftOut{"directory", found.Dir, unclaimed(found, t)})
+		list = append(list, Skipped{"directory", found.Dir, strayReason(found, t)})
 	}
-	slices.SortFunc(list, func(a, b LeftOut) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(list, func(a, b Skipped) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
 
-// warn tells what a person has to know before the import, beside what is left out.
-func (p *Plan) warn(c *cluster) {
-	say := func(format string, args ...any) { p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...)) }
-	say("the file server.properties of Apache Kafka is not in its log directories: start with --config and a copy of it. " +
+// addWarnings tells what a person has to know before the import, beside what is left out.
+func (p *Plan) addWarnings(c *cluster) {
+	warnf := func(format string, args ...any) { p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...)) }
+	warnf("the file server.properties of Apache Kafka is not in its log directories: start with --config and a copy of it. " +
 		"Topics without a retention of their own follow the broker's, which is 7 days where nothing is set")
 	if !p.Clean {
-		say("Apache Kafka was not stopped cleanly: logs are recovered, as after a crash of the broker")
+		warnf("Apache Kafka was not stopped cleanly: logs are recovered, as after a crash of the broker")
 	}
 	if c.torn {
-		say("the metadata log ended in a write that was not finished; it was not acknowledged")
+		warnf("the metadata log ended in a write that was not finished; it was not acknowledged")
 	}
 	if c.voters != 1 {
-		say("the metadata is of a quorum of %s: the last changes before the stop may not have been committed", votersIn(c.voters))
+		warnf("the metadata is of a quorum of %s: the last changes before the stop may not have been committed", describeVoters(c.voters))
 	}
 	if len(c.brokers) > 1 {
-		say("the cluster had %d brokers and the target is one: each partition has one replica there", len(c.brokers))
+		warnf("the cluster had %d brokers and the target is one: each partition has one replica there", len(c.brokers))
 	}
 	for _, t := range p.Topics {
-		if t.Name == moldau.ShareTopic && t.LeftOut == "" {
-			say("the internal topic %s comes along as it is; this version has no coordinator that reads it", t.Name)
+		if t.Name == moldau.ShareTopic && t.SkipReason == "" {
+			warnf("the internal topic %s comes along as it is; this version has no coordinator that reads it", t.Name)
 		}
 	}
 }
 
-func votersIn(n int) string {
+func describeVoters(n int) string {
 	if n == 0 {
 		return "an unknown number of voters"
 	}
 	return fmt.Sprintf("%d voters", n)
 }
 
-// topic looks at one topic: it comes along if all of its partitions can.
-func (p *Plan) topic(fsys env.FS, c *cluster, t *metadata.Topic, s shelf) (Topic, error) {
+// planTopic looks at one topic: it comes along if all of its partitions can.
+func (p *Plan) planTopic(fsys env.FS, c *cluster, t *metadata.Topic, s sourceLogs) (Topic, error) {
 	topic := Topic{Name: t.Name, ID: t.ID.String(), Internal: moldau.IsInternalTopic(t.Name), Partitions: []Partition{}, id: t.ID}
-	var left []LeftOut
-	topic.Configs, left = c.configs(metadata.Resource{Type: schema.TopicResource, Name: t.Name})
-	p.LeftOut = append(p.LeftOut, left...)
+	var skipped []Skipped
+	topic.Configs, skipped = c.splitConfigs(metadata.Resource{Type: schema.TopicResource, Name: t.Name})
+	p.Skipped = append(p.Skipped, skipped...)
 	node := moldau.BrokerID(p.NodeID)
 	for i, reg := range t.Partitions {
 		tp := moldau.TopicPartition{Topic: t.Name, Partition: int32(i)}
-		if why := lacks(reg, node, tp, t.ID, s); why != "" {
-			topic.LeftOut = why
+		if reason := partitionSkipReason(reg, node, tp, t.ID, s); reason != "" {
+			topic.SkipReason = reason
 			return topic, nil
 		}
-		part, err := s.partition(fsys, tp, p.Clean)
+		part, err := s.planPartition(fsys, tp, p.Clean)
 		if err != nil {
 			return topic, fmt.Errorf("look at %s: %w", s.found[tp].Dir, err)
 		}
@@ -307,7 +307,7 @@ func (p *Plan) topic(fsys env.FS, c *cluster, t *metadata.Topic, s shelf) (Topic
 			return topic, fmt.Errorf("look at %s: %w", s.found[tp].Dir, err)
 		}
 		if magic < 2 {
-			topic.LeftOut = fmt.Sprintf("partition %d has records in message format v%d, from before Apache Kafka 0.11: "+
+			topic.SkipReason = fmt.Sprintf("partition %d has records in message format v%d, from before Apache Kafka 0.11: "+
 				"copy the topic with a client, or wait until its retention has deleted them", i, magic)
 			return topic, nil
 		}
@@ -317,13 +317,13 @@ func (p *Plan) topic(fsys env.FS, c *cluster, t *metadata.Topic, s shelf) (Topic
 	return topic, nil
 }
 
-// lacks is why a partition cannot be taken from here, or "".
-func lacks(reg *metadata.Partition, node moldau.BrokerID, tp moldau.TopicPartition, id moldau.TopicID, s shelf) string {
+// partitionSkipReason is why a partition cannot be taken from here, or "".
+func partitionSkipReason(reg *metadata.Partition, node moldau.BrokerID, tp moldau.TopicPartition, id moldau.TopicID, s sourceLogs) string {
 	found, ok := s.found[tp]
 	switch {
-	case !reg.Has(node):
+	case !reg.HasReplica(node):
 		return fmt.Sprintf("partition %d is on the brokers %v and not on %d", tp.Partition, reg.Replicas, node)
-	case !complete(reg, node):
+	case !hasAllCommitted(reg, node):
 		return fmt.Sprintf("the replica of partition %d on broker %d was not in sync (those in sync: %v)", tp.Partition, node, reg.ISR)
 	case !ok:
 		return fmt.Sprintf("partition %d has no directory here; name all of log.dirs", tp.Partition)
@@ -335,23 +335,23 @@ func lacks(reg *metadata.Partition, node moldau.BrokerID, tp moldau.TopicPartiti
 	return ""
 }
 
-// complete reports whether the replica on node has all that was committed: it is in sync, or left the set when it stopped
+// hasAllCommitted reports whether the replica on node has all that was committed: it is in sync, or left the set when it stopped
 // (KIP-966 keeps it as an eligible leader then), or there is no other that could have more.
-func complete(reg *metadata.Partition, node moldau.BrokerID) bool {
-	return slices.Contains(reg.ISR, node) || slices.Contains(reg.Exceptional().ELR, node) || len(reg.Replicas) == 1
+func hasAllCommitted(reg *metadata.Partition, node moldau.BrokerID) bool {
+	return slices.Contains(reg.ISR, node) || slices.Contains(reg.ReassignmentAndELR().ELR, node) || len(reg.Replicas) == 1
 }
 
-// partition lists the files of a log that an import takes. Those of a replacement that was under way come along where the
+// planPartition lists the files of a log that an import takes. Those of a replacement that was under way come along where the
 // stop was not clean: opening the log finishes it, as Apache's start would.
-func (s shelf) partition(fsys env.FS, tp moldau.TopicPartition, clean bool) (Partition, error) {
+func (s sourceLogs) planPartition(fsys env.FS, tp moldau.TopicPartition, clean bool) (Partition, error) {
 	dir := s.found[tp].Dir
 	p := Partition{
-		Partition: tp.Partition, Directory: dir, links: make(map[string]bool),
-		RecoveryPoint: int64(s.marks[commitlog.RecoveryPoints][tp]),
-		HighWatermark: int64(s.marks[commitlog.HighWatermarks][tp]),
-		LogStart:      int64(s.marks[commitlog.LogStarts][tp]),
+		Partition: tp.Partition, Directory: dir, linkable: make(map[string]bool),
+		RecoveryPoint: int64(s.checkpoints[commitlog.RecoveryPoints][tp]),
+		HighWatermark: int64(s.checkpoints[commitlog.HighWatermarks][tp]),
+		LogStart:      int64(s.checkpoints[commitlog.LogStarts][tp]),
 	}
-	_, p.compacted = s.marks[commitlog.FirstDirty][tp]
+	_, p.compacted = s.checkpoints[commitlog.FirstDirty][tp]
 	files, err := commitlog.LogFiles(fsys, dir)
 	if err != nil {
 		return p, err
@@ -363,7 +363,7 @@ func (s shelf) partition(fsys env.FS, tp moldau.TopicPartition, clean bool) (Par
 		}
 		p.files = append(p.files, f.Name)
 		p.Bytes += f.Info.Size()
-		p.links[f.Name] = f.Ext == commitlog.SegmentExt && f.Base != active
+		p.linkable[f.Name] = f.Ext == commitlog.SegmentExt && f.Base != active
 	}
 	for _, name := range [...]string{commitlog.EpochsName, commitlog.TopicIDName} {
 		if _, err := fsys.Stat(filepath.Join(dir, name)); err == nil {

@@ -70,13 +70,13 @@ type HeaderItem struct {
 	Value Content `json:"value"`
 }
 
-// BadItem is bytes that are no batch.
-type BadItem struct {
+// CorruptItem is bytes that are no batch.
+type CorruptItem struct {
 	Byte   int64         `json:"byte"`
 	End    int64         `json:"end"`
 	Offset moldau.Offset `json:"offset"`
 	Next   moldau.Offset `json:"next"`
-	Damage string        `json:"damage"`
+	Reason string        `json:"damage"`
 }
 
 // RowItem is a row of an index, a snapshot, a checkpoint or a manifest, as names and values.
@@ -99,7 +99,7 @@ type MetadataItem struct {
 func (FileItem) item()     {}
 func (BatchItem) item()    {}
 func (RecordItem) item()   {}
-func (BadItem) item()      {}
+func (CorruptItem) item()  {}
 func (RowItem) item()      {}
 func (MetadataItem) item() {}
 
@@ -115,24 +115,24 @@ func row(pairs ...any) RowItem {
 type Content []byte
 
 // Dump shows what is at the place: a file, the files of a log, or all of a log directory.
-func (p *Place) Dump(o DumpOptions, emit func(Item) error) error {
-	d := &dumper{Place: p, o: o, emit: emit}
+func (p *Target) Dump(o DumpOptions, emit func(Item) error) error {
+	d := &dumper{Target: p, o: o, emit: emit}
 	if p.File {
-		return d.file(p.Path, true)
+		return d.dumpFile(p.Path, true)
 	}
-	return d.dir(p.Path)
+	return d.dumpDir(p.Path)
 }
 
 type dumper struct {
-	*Place
+	*Target
 	o      DumpOptions
 	emit   func(Item) error
 	in     commitlog.Inspector
 	codecs record.Codecs
 }
 
-// dir shows the known files of a directory, and of the directories of logs in it.
-func (d *dumper) dir(dir string) error {
+// dumpDir shows the known files of a directory, and of the directories of logs in it.
+func (d *dumper) dumpDir(dir string) error {
 	entries, err := d.fsys.ReadDir(dir)
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func (d *dumper) dir(dir string) error {
 		path := filepath.Join(dir, e.Name())
 		switch _, isLog := partitionOf(path); {
 		case !e.IsDir():
-			err = d.file(path, false)
+			err = d.dumpFile(path, false)
 		case dir == d.Root && (isLog || e.Name() == metadataDir):
 			logs = append(logs, path)
 		}
@@ -151,18 +151,18 @@ func (d *dumper) dir(dir string) error {
 		}
 	}
 	for _, log := range logs {
-		if err := d.dir(log); err != nil {
+		if err := d.dumpDir(log); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// file shows one file. One of no known kind is an error where it was named, and else left out.
-func (d *dumper) file(path string, named bool) error {
+// dumpFile shows one file. One of no known kind is an error where it was named, and else left out.
+func (d *dumper) dumpFile(path string, explicit bool) error {
 	kind, show := d.kindOf(path)
 	if show == nil {
-		if named {
+		if explicit {
 			return fmt.Errorf("%s is of no kind that is known here", path)
 		}
 		return nil
@@ -175,10 +175,10 @@ func (d *dumper) file(path string, named bool) error {
 		err = show(path)
 	}
 	var stop *StopError
-	if err == nil || errors.As(err, &stop) || named {
+	if err == nil || errors.As(err, &stop) || explicit {
 		return err
 	}
-	return d.emit(BadItem{-1, -1, -1, -1, err.Error()}) // one file that cannot be read does not hide the others
+	return d.emit(CorruptItem{-1, -1, -1, -1, err.Error()}) // one file that cannot be read does not hide the others
 }
 
 // StopError is an error of the receiver of a dump, which ends it.
@@ -193,38 +193,38 @@ func (d *dumper) kindOf(path string) (string, func(string) error) {
 	if _, ext, ok := commitlog.BaseOf(path); ok {
 		switch ext {
 		case ".log":
-			return "segment", d.segment
+			return "segment", d.dumpSegment
 		case ".index":
-			return "offset index", d.index
+			return "offset index", d.dumpOffsetIndex
 		case ".timeindex":
-			return "time index", d.timeIndex
+			return "time index", d.dumpTimeIndex
 		case ".txnindex":
-			return "transaction index", d.aborted
+			return "transaction index", d.dumpTxnIndex
 		case ".snapshot":
-			return "producer snapshot", d.snapshot
+			return "producer snapshot", d.dumpProducerSnapshot
 		}
 	}
 	switch {
 	case quorum.IsStateFile(path):
-		return "quorum state", d.state
+		return "quorum state", d.dumpQuorumState
 	case quorum.IsCheckpointFile(path):
-		return "metadata checkpoint", d.checkpoint
+		return "metadata checkpoint", d.dumpMetadataCheckpoint
 	case name == manifestName:
-		return "manifest", d.manifest
+		return "manifest", d.dumpManifest
 	case name == "leader-epoch-checkpoint":
-		return "leader epochs", d.epochs
+		return "leader epochs", d.dumpLeaderEpochs
 	case name == metaName:
-		return "identity of the log directory", d.properties
+		return "identity of the log directory", d.dumpProperties
 	case name == "partition.metadata", name == bootName, name == commitlog.SyncedTopicsName, name == cleanName, name == "moldau.damaged":
-		return strings.TrimPrefix(name, "."), d.text
+		return strings.TrimPrefix(name, "."), d.dumpText
 	case slices.Contains([]commitlog.Checkpoint{commitlog.RecoveryPoints, commitlog.HighWatermarks, commitlog.LogStarts, commitlog.FirstDirty}, commitlog.Checkpoint(name)):
-		return "offset checkpoint", d.offsets
+		return "offset checkpoint", d.dumpOffsetCheckpoint
 	}
 	return "", nil
 }
 
 // eachBatch walks the batches of a segment.
-func eachBatch(fsys env.FS, in *commitlog.Inspector, s commitlog.SegmentFile, fn func(int64, record.Batch) error, bad func(commitlog.Stretch) error) error {
+func eachBatch(fsys env.FS, in *commitlog.Inspector, s commitlog.SegmentFile, fn func(int64, record.Batch) error, bad func(commitlog.CorruptRange) error) error {
 	f, err := fsys.Open(s.Path)
 	if err != nil {
 		return err
@@ -234,7 +234,7 @@ func eachBatch(fsys env.FS, in *commitlog.Inspector, s commitlog.SegmentFile, fn
 	return err
 }
 
-func (d *dumper) segment(path string) error {
+func (d *dumper) dumpSegment(path string) error {
 	info, err := d.fsys.Stat(path)
 	if err != nil {
 		return err
@@ -246,14 +246,14 @@ func (d *dumper) segment(path string) error {
 			return err
 		}
 		if metadata {
-			return d.entry(b)
+			return d.dumpMetadataEntry(b)
 		}
 		if d.o.Records || d.o.Keys {
-			return d.records(b)
+			return d.dumpRecords(b)
 		}
 		return nil
-	}, func(st commitlog.Stretch) error {
-		return d.emit(BadItem{st.From, st.To, st.Offset, st.Next, st.Reason})
+	}, func(st commitlog.CorruptRange) error {
+		return d.emit(CorruptItem{st.From, st.To, st.Offset, st.Next, st.Reason})
 	})
 }
 
@@ -266,10 +266,10 @@ func batchItem(pos int64, b record.Batch) BatchItem {
 	}
 }
 
-func (d *dumper) records(b record.Batch) error {
+func (d *dumper) dumpRecords(b record.Batch) error {
 	for r, err := range b.Records(&d.codecs) {
 		if err != nil {
-			return d.emit(BadItem{-1, -1, b.BaseOffset(), b.LastOffset() + 1, "its records cannot be read: " + err.Error()})
+			return d.emit(CorruptItem{-1, -1, b.BaseOffset(), b.LastOffset() + 1, "its records cannot be read: " + err.Error()})
 		}
 		it := RecordItem{Offset: r.Offset, Timestamp: r.Timestamp, KeyBytes: length(r.Key), Bytes: length(r.Value)}
 		if d.o.Keys || d.o.Records {
@@ -302,11 +302,11 @@ func content(b []byte) *Content {
 	return (*Content)(&b)
 }
 
-// entry shows the metadata records of an entry.
-func (d *dumper) entry(b record.Batch) error {
+// dumpMetadataEntry shows the metadata records of an entry.
+func (d *dumper) dumpMetadataEntry(b record.Batch) error {
 	e, err := quorum.ViewEntry(b)
 	if err != nil {
-		return d.emit(BadItem{-1, -1, b.BaseOffset(), b.LastOffset() + 1, err.Error()})
+		return d.emit(CorruptItem{-1, -1, b.BaseOffset(), b.LastOffset() + 1, err.Error()})
 	}
 	if e.Voters {
 		return d.emit(row("voters", "changed", "durable", e.Durable))
@@ -314,10 +314,10 @@ func (d *dumper) entry(b record.Batch) error {
 	if err := d.emit(row("entry", b.BaseOffset(), "durable", e.Durable)); err != nil {
 		return err
 	}
-	return d.metadata(e.Data)
+	return d.dumpMetadataRecords(e.Data)
 }
 
-func (d *dumper) metadata(data []byte) error {
+func (d *dumper) dumpMetadataRecords(data []byte) error {
 	for raw, err := range quorum.Records(data) {
 		var rec schema.Record
 		if err == nil {
@@ -333,7 +333,7 @@ func (d *dumper) metadata(data []byte) error {
 	return nil
 }
 
-func (d *dumper) index(path string) error {
+func (d *dumper) dumpOffsetIndex(path string) error {
 	list, err := commitlog.ReadIndex(d.fsys, path)
 	for _, e := range list {
 		if err := d.emit(row("offset", e.Offset, "position", e.Position)); err != nil {
@@ -343,7 +343,7 @@ func (d *dumper) index(path string) error {
 	return err
 }
 
-func (d *dumper) timeIndex(path string) error {
+func (d *dumper) dumpTimeIndex(path string) error {
 	list, err := commitlog.ReadTimeIndex(d.fsys, path)
 	for _, e := range list {
 		if err := d.emit(row("timestamp", e.Timestamp, "offset", e.Offset)); err != nil {
@@ -353,7 +353,7 @@ func (d *dumper) timeIndex(path string) error {
 	return err
 }
 
-func (d *dumper) aborted(path string) error {
+func (d *dumper) dumpTxnIndex(path string) error {
 	list, err := commitlog.ReadAborted(d.fsys, path)
 	for _, a := range list {
 		if err := d.emit(row("producerId", a.Producer, "first", a.First, "last", a.Last, "lastStable", a.LastStable)); err != nil {
@@ -363,7 +363,7 @@ func (d *dumper) aborted(path string) error {
 	return err
 }
 
-func (d *dumper) snapshot(path string) error {
+func (d *dumper) dumpProducerSnapshot(path string) error {
 	list, err := commitlog.ReadProducers(d.fsys, path)
 	for _, p := range list {
 		err := d.emit(row("producerId", p.ID, "epoch", p.Epoch, "lastSequence", p.LastSequence, "lastTimestamp", p.LastTimestamp,
@@ -375,7 +375,7 @@ func (d *dumper) snapshot(path string) error {
 	return err
 }
 
-func (d *dumper) epochs(path string) error {
+func (d *dumper) dumpLeaderEpochs(path string) error {
 	list, err := commitlog.ReadEpochs(d.fsys, filepath.Dir(path))
 	for _, e := range list {
 		if err := d.emit(row("epoch", e.Epoch, "start", e.Start)); err != nil {
@@ -385,9 +385,9 @@ func (d *dumper) epochs(path string) error {
 	return err
 }
 
-func (d *dumper) offsets(path string) error {
+func (d *dumper) dumpOffsetCheckpoint(path string) error {
 	m, err := d.readOffsets(filepath.Dir(path), commitlog.Checkpoint(filepath.Base(path)))
-	for _, tp := range sorted(m) {
+	for _, tp := range sortedPartitions(m) {
 		if err := d.emit(row("partition", tp.String(), "offset", m[tp])); err != nil {
 			return err
 		}
@@ -395,12 +395,12 @@ func (d *dumper) offsets(path string) error {
 	return err
 }
 
-func (d *dumper) manifest(path string) error {
+func (d *dumper) dumpManifest(path string) error {
 	m, torn, err := commitlog.ReadManifest(d.fsys, filepath.Dir(path))
 	if err != nil {
 		return err
 	}
-	for _, tp := range sorted(m) {
+	for _, tp := range sortedPartitions(m) {
 		if err := d.emit(row("partition", tp.String(), "topicId", m[tp].String())); err != nil {
 			return err
 		}
@@ -411,7 +411,7 @@ func (d *dumper) manifest(path string) error {
 	return nil
 }
 
-func (d *dumper) properties(path string) error {
+func (d *dumper) dumpProperties(path string) error {
 	m, err := commitlog.ReadProperties(d.fsys, filepath.Dir(path))
 	for _, key := range sortedKeys(m) {
 		if err := d.emit(row(key, m[key])); err != nil {
@@ -421,8 +421,8 @@ func (d *dumper) properties(path string) error {
 	return err
 }
 
-// text shows a small file of text.
-func (d *dumper) text(path string) error {
+// dumpText shows a small file of text.
+func (d *dumper) dumpText(path string) error {
 	b, err := env.ReadFile(d.fsys, path, 1<<16)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -433,26 +433,26 @@ func (d *dumper) text(path string) error {
 	return d.emit(row("text", strings.TrimSpace(string(b))))
 }
 
-func (d *dumper) state(path string) error {
+func (d *dumper) dumpQuorumState(path string) error {
 	s, err := quorum.ViewState(d.fsys, path)
 	if err != nil {
 		return err
 	}
-	return d.emit(row("directoryId", s.Directory.String(), "term", s.Term, "vote", s.Vote, "votersAt", s.VotersAt, "voters", voters(s.Voters)))
+	return d.emit(row("directoryId", s.Directory.String(), "term", s.Term, "vote", s.Vote, "votersAt", s.VotersAt, "voters", formatVoters(s.Voters)))
 }
 
-func (d *dumper) checkpoint(path string) error {
+func (d *dumper) dumpMetadataCheckpoint(path string) error {
 	c, err := quorum.ViewCheckpoint(d.fsys, path)
 	if err == nil {
-		err = d.emit(row("end", c.End, "epoch", c.Epoch, "voters", voters(c.Voters)))
+		err = d.emit(row("end", c.End, "epoch", c.Epoch, "voters", formatVoters(c.Voters)))
 	}
 	if err != nil {
 		return err
 	}
-	return d.metadata(c.Data)
+	return d.dumpMetadataRecords(c.Data)
 }
 
-func voters(list []quorum.Voter) []string {
+func formatVoters(list []quorum.Voter) []string {
 	names := make([]string, len(list))
 	for i, v := range list {
 		names[i] = fmt.Sprintf("%d@%v", v.ID, v.Directory)

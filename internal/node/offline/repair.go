@@ -17,10 +17,10 @@ type Repair struct {
 	// Lost is how many offsets are given up.
 	Lost int64 `json:"lostOffsets"`
 	// Undecided are findings for which a choice has to be made, Left those that the tools cannot mend.
-	Undecided []commitlog.Finding `json:"undecided"`
-	Left      []commitlog.Finding `json:"left"`
+	Undecided    []commitlog.Finding `json:"undecided"`
+	Unrepairable []commitlog.Finding `json:"left"`
 
-	place *Place
+	place *Target
 }
 
 // LogRepair is the part of a plan that concerns one log.
@@ -28,33 +28,33 @@ type LogRepair struct {
 	Dir   string   `json:"dir"`
 	Steps []string `json:"steps"`
 
-	plan *commitlog.Mending
+	plan *commitlog.RepairPlan
 }
 
-// Plan says what would be done about the findings of a report. choice may be empty: then what loses no records is planned.
+// PlanRepair says what would be done about the findings of a report. choice may be empty: then what loses no records is planned.
 // Nothing is changed.
-func (p *Place) Plan(report *Report, choice commitlog.Choice) (*Repair, error) {
+func (p *Target) PlanRepair(report *Report, mode commitlog.RepairMode) (*Repair, error) {
 	if report.Apache {
 		return nil, fmt.Errorf("log directory %s was formatted by Apache Kafka, and Moldau does not change it", p.Root)
 	}
 	r := &Repair{place: p}
 	for _, f := range report.Findings {
-		if GradeOf(f.Kind) != Harmless {
-			r.Left = append(r.Left, f)
+		if SeverityOf(f.Kind) != Harmless {
+			r.Unrepairable = append(r.Unrepairable, f)
 		}
 	}
 	for _, l := range report.Logs {
-		if filepath.Base(l.Dir) == metadataDir && choice == commitlog.LeaveOut {
+		if filepath.Base(l.Dir) == metadataDir && mode == commitlog.RepairSkipCorrupt {
 			for _, f := range l.Findings {
-				if f.Kind.Lost() {
+				if f.Kind.IsDataLoss() {
 					return nil, fmt.Errorf("the metadata log %s cannot do without an entry in its midst: bring the file back, or give up all behind the damage with --cut", l.Dir)
 				}
 			}
 		}
-		plan := commitlog.PlanMending(p.fsys, l, choice)
+		plan := commitlog.PlanRepair(p.fsys, l, mode)
 		for _, f := range l.Findings {
 			switch {
-			case f.Kind.Lost() && plan.Undecided:
+			case f.Kind.IsDataLoss() && plan.NeedsMode:
 				r.Undecided = append(r.Undecided, f)
 			case f.Kind == commitlog.BadTopicID:
 				p.planTopicID(plan, f, r)
@@ -66,7 +66,7 @@ func (p *Place) Plan(report *Report, choice commitlog.Choice) (*Repair, error) {
 		r.Lost += plan.Lost
 		lr := LogRepair{Dir: l.Dir, plan: plan}
 		for _, s := range plan.Steps {
-			lr.Steps = append(lr.Steps, s.What)
+			lr.Steps = append(lr.Steps, s.Description)
 		}
 		r.Logs = append(r.Logs, lr)
 	}
@@ -74,12 +74,12 @@ func (p *Place) Plan(report *Report, choice commitlog.Choice) (*Repair, error) {
 }
 
 // planTopicID plans to write partition.metadata anew from the manifest.
-func (p *Place) planTopicID(plan *commitlog.Mending, f commitlog.Finding, r *Repair) {
+func (p *Target) planTopicID(plan *commitlog.RepairPlan, f commitlog.Finding, r *Repair) {
 	tp, _ := partitionOf(filepath.Dir(f.File))
 	listed, _, err := commitlog.ReadManifest(p.fsys, p.Root)
 	id, ok := listed[tp]
 	if err != nil || !ok {
-		r.Left = append(r.Left, f)
+		r.Unrepairable = append(r.Unrepairable, f)
 		return
 	}
 	plan.Add(fmt.Sprintf("write partition.metadata anew: topic id %v, as %s has it", id, manifestName), func() error {
@@ -87,9 +87,9 @@ func (p *Place) planTopicID(plan *commitlog.Mending, f commitlog.Finding, r *Rep
 	})
 }
 
-// Do carries the plan out: each log, and what the checkpoints have to say of it then. A crash in between leaves what can be
+// Apply carries the plan out: each log, and what the checkpoints have to say of it then. A crash in between leaves what can be
 // verified and planned anew.
-func (r *Repair) Do() error {
+func (r *Repair) Apply() error {
 	if len(r.Logs) > 0 && r.place.Root != "" { // what was mended is to be looked at, not believed
 		if err := r.removeFromRoot(cleanName); err != nil {
 			return err
@@ -101,7 +101,7 @@ func (r *Repair) Do() error {
 		}
 	}
 	for _, l := range r.Logs {
-		if err := l.plan.Do(); err != nil {
+		if err := l.plan.Apply(); err != nil {
 			return fmt.Errorf("repair %s: %w", l.Dir, err)
 		}
 		tp, ok := partitionOf(l.Dir)

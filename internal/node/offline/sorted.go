@@ -8,8 +8,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// sorted returns the partitions of m by topic and number.
-func sorted[V any](m map[moldau.TopicPartition]V) []moldau.TopicPartition {
+// sortedPartitions returns the partitions of m by topic and number.
+func sortedPartitions[V any](m map[moldau.TopicPartition]V) []moldau.TopicPartition {
 	return slices.SortedFunc(maps.Keys(m), func(a, b moldau.TopicPartition) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})

@@ -23,25 +23,25 @@ const (
 	BadMetadata   commitlog.Kind = "metadata"       // a file or an entry of the metadata log
 )
 
-// Grade says how bad a finding is.
-type Grade string
+// Severity says how bad a finding is.
+type Severity string
 
 // The grades, from the worst.
 const (
-	Lost     Grade = "lost"    // records, or what nothing else tells, cannot be read
-	Mendable Grade = "mend"    // a file that can be built anew from others
-	Harmless Grade = "passing" // the next start deals with it
+	Lost       Severity = "lost"    // records, or what nothing else tells, cannot be read
+	Repairable Severity = "mend"    // a file that can be built anew from others
+	Harmless   Severity = "passing" // the next start deals with it
 )
 
-// GradeOf is how bad findings of a kind are.
-func GradeOf(k commitlog.Kind) Grade {
+// SeverityOf is how bad findings of a kind are.
+func SeverityOf(k commitlog.Kind) Severity {
 	switch {
-	case k.Lost(), k == LostPartition, k == BadMetadata, k == BadIdentity, k == BadManifest:
+	case k.IsDataLoss(), k == LostPartition, k == BadMetadata, k == BadIdentity, k == BadManifest:
 		return Lost
-	case k.Harmless():
+	case k.IsHarmless():
 		return Harmless
 	}
-	return Mendable
+	return Repairable
 }
 
 // Report is what there is, and what is wrong with it.
@@ -64,14 +64,14 @@ func (r *Report) All() []commitlog.Finding {
 }
 
 // Worst is the worst grade of all findings, Harmless where there are none.
-func (r *Report) Worst() Grade {
+func (r *Report) Worst() Severity {
 	worst := Harmless
 	for _, f := range r.All() {
-		switch g := GradeOf(f.Kind); {
+		switch g := SeverityOf(f.Kind); {
 		case g == Lost:
 			return Lost
-		case g == Mendable:
-			worst = Mendable
+		case g == Repairable:
+			worst = Repairable
 		}
 	}
 	return worst
@@ -81,43 +81,43 @@ func (r *Report) Worst() Grade {
 type Progress func(done, total int64) error
 
 // Verify reads everything at the place and compares what belongs together. progress may be nil; its error ends the look.
-func (p *Place) Verify(progress Progress) (*Report, error) {
-	v := &verification{Place: p, report: &Report{Path: p.Path}, offsets: make(map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset)}
+func (p *Target) Verify(progress Progress) (*Report, error) {
+	v := &verifier{Target: p, report: &Report{Path: p.Path}, offsets: make(map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset)}
 	if p.File {
 		return nil, fmt.Errorf("%s is a file: verify the directory of its partition, %s", p.Path, filepath.Dir(p.Path))
 	}
-	dirs, err := v.directories()
+	dirs, err := v.listLogs()
 	if err != nil {
 		return nil, err
 	}
 	if p.Root != "" {
 		v.checkRoot(dirs)
 	}
-	v.follow(dirs, progress)
+	v.trackProgress(dirs, progress)
 	for _, dir := range dirs {
-		if err := v.log(dir); err != nil {
+		if err := v.verifyLog(dir); err != nil {
 			return v.report, err
 		}
 	}
 	return v.report, nil
 }
 
-type verification struct {
-	*Place
+type verifier struct {
+	*Target
 	report  *Report
 	offsets map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset
 	listed  map[moldau.TopicPartition]moldau.TopicID // by the manifest
-	read    func(n int64) error
+	onRead  func(n int64) error
 }
 
-func (v *verification) add(kind commitlog.Kind, file, format string, args ...any) {
+func (v *verifier) addFinding(kind commitlog.Kind, file, format string, args ...any) {
 	v.report.Findings = append(v.report.Findings, commitlog.Finding{
 		Kind: kind, File: file, From: -1, To: -1, Offset: -1, Next: -1, What: fmt.Sprintf(format, args...),
 	})
 }
 
-// directories are the logs that are to be looked at, the metadata log first.
-func (v *verification) directories() ([]string, error) {
+// listLogs are the logs that are to be looked at, the metadata log first.
+func (v *verifier) listLogs() ([]string, error) {
 	if v.Partition {
 		return []string{v.Path}, nil
 	}
@@ -132,8 +132,8 @@ func (v *verification) directories() ([]string, error) {
 	return dirs, err
 }
 
-// follow makes read count the bytes of the segments in dirs.
-func (v *verification) follow(dirs []string, progress Progress) {
+// trackProgress makes read count the bytes of the segments in dirs.
+func (v *verifier) trackProgress(dirs []string, progress Progress) {
 	if progress == nil {
 		return
 	}
@@ -147,29 +147,29 @@ func (v *verification) follow(dirs []string, progress Progress) {
 			total += s.Size
 		}
 	}
-	v.read = func(n int64) error {
+	v.onRead = func(n int64) error {
 		done += n
 		return progress(done, total)
 	}
 }
 
 // checkRoot looks at the files of the log directory.
-func (v *verification) checkRoot(dirs []string) {
+func (v *verifier) checkRoot(dirs []string) {
 	props, err := commitlog.ReadProperties(v.fsys, v.Root)
 	switch {
 	case err != nil:
-		v.add(BadIdentity, filepath.Join(v.Root, metaName), "%v", err)
+		v.addFinding(BadIdentity, filepath.Join(v.Root, metaName), "%v", err)
 	case props["moldau.version"] == "":
 		v.report.Apache = true
 	case props["cluster.id"] == "" || props["node.id"] == "" || props["directory.id"] == "":
-		v.add(BadIdentity, filepath.Join(v.Root, metaName), "cluster.id, node.id or directory.id is missing")
+		v.addFinding(BadIdentity, filepath.Join(v.Root, metaName), "cluster.id, node.id or directory.id is missing")
 	}
 	_, err = v.fsys.Stat(filepath.Join(v.Root, cleanName))
 	v.report.Clean = err == nil
 	for _, c := range []commitlog.Checkpoint{commitlog.RecoveryPoints, commitlog.HighWatermarks, commitlog.LogStarts, commitlog.FirstDirty} {
 		m, err := v.readOffsets(v.Root, c)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			v.add(BadCheckpoint, filepath.Join(v.Root, string(c)), "%v", err)
+			v.addFinding(BadCheckpoint, filepath.Join(v.Root, string(c)), "%v", err)
 			m = nil
 		}
 		v.offsets[c] = m
@@ -180,16 +180,16 @@ func (v *verification) checkRoot(dirs []string) {
 	path := filepath.Join(v.Root, manifestName)
 	listed, _, err := commitlog.ReadManifest(v.fsys, v.Root)
 	if err != nil {
-		v.add(BadManifest, path, "%v", err)
+		v.addFinding(BadManifest, path, "%v", err)
 		return
 	}
 	v.listed = listed
 	if v.Partition {
 		return
 	}
-	there := make(map[string]bool)
+	present := make(map[string]bool)
 	for _, dir := range dirs {
-		there[filepath.Base(dir)] = true
+		present[filepath.Base(dir)] = true
 	}
 	entries, err := v.fsys.ReadDir(v.Root)
 	if err != nil {
@@ -197,20 +197,20 @@ func (v *verification) checkRoot(dirs []string) {
 	}
 	for tp, id := range listed {
 		deleted := func(e fs.DirEntry) bool { // and a crash came before the manifest had it
-			if !commitlog.IsDeletedFrom(e.Name(), tp) {
+			if !commitlog.IsDeletedDirOf(e.Name(), tp) {
 				return false
 			}
 			found, err := commitlog.ReadTopicID(v.fsys, filepath.Join(v.Root, e.Name()))
 			return err == nil && found == id
 		}
-		if !there[tp.String()] && !slices.ContainsFunc(entries, deleted) {
-			v.add(LostPartition, filepath.Join(v.Root, tp.String()), "the manifest lists it (topic id %v), and its directory is gone", id)
+		if !present[tp.String()] && !slices.ContainsFunc(entries, deleted) {
+			v.addFinding(LostPartition, filepath.Join(v.Root, tp.String()), "the manifest lists it (topic id %v), and its directory is gone", id)
 		}
 	}
 }
 
 // readOffsets reads a checkpoint. Apache Kafka begins one as an empty file; we never write such.
-func (p *Place) readOffsets(dir string, c commitlog.Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
+func (p *Target) readOffsets(dir string, c commitlog.Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
 	if info, err := p.fsys.Stat(filepath.Join(dir, string(c))); err == nil && info.Size() == 0 {
 		if props, err := commitlog.ReadProperties(p.fsys, dir); err == nil && props["moldau.version"] == "" {
 			return nil, nil
@@ -219,11 +219,11 @@ func (p *Place) readOffsets(dir string, c commitlog.Checkpoint) (map[moldau.Topi
 	return commitlog.ReadOffsets(p.fsys, dir, c)
 }
 
-// log looks at one log.
-func (v *verification) log(dir string) error {
-	o := commitlog.VerifyOptions{FS: v.fsys, Dir: dir, Clean: v.report.Clean, Records: true, Read: v.read}
+// verifyLog looks at one log.
+func (v *verifier) verifyLog(dir string) error {
+	o := commitlog.VerifyOptions{FS: v.fsys, Dir: dir, Clean: v.report.Clean, Records: true, Read: v.onRead}
 	if v.Root != "" {
-		o.Outage = commitlog.LastOutage(v.fsys, v.Root, v.boot)
+		o.ShutdownKind = commitlog.LastShutdownKind(v.fsys, v.Root, v.bootID)
 	}
 	if filepath.Base(dir) == metadataDir {
 		o.DurableAt = quorum.DurableAt
@@ -247,7 +247,7 @@ func (v *verification) log(dir string) error {
 		}
 	}
 	if filepath.Base(dir) == metadataDir {
-		if err := v.metadata(dir); err != nil {
+		if err := v.verifyMetadataLog(dir); err != nil {
 			return err
 		}
 	}
@@ -255,8 +255,8 @@ func (v *verification) log(dir string) error {
 	return nil
 }
 
-// metadata looks at what only the metadata log has: its entries and the files beside it.
-func (v *verification) metadata(dir string) error {
+// verifyMetadataLog looks at what only the metadata log has: its entries and the files beside it.
+func (v *verifier) verifyMetadataLog(dir string) error {
 	segments, others, err := commitlog.SegmentFiles(v.fsys, dir)
 	if err != nil {
 		return err
@@ -271,17 +271,17 @@ func (v *verification) metadata(dir string) error {
 			_, err = quorum.ViewCheckpoint(v.fsys, path)
 		}
 		if err != nil {
-			v.add(BadMetadata, path, "%v", err)
+			v.addFinding(BadMetadata, path, "%v", err)
 		}
 	}
 	var in commitlog.Inspector
 	for _, s := range segments {
 		err := eachBatch(v.fsys, &in, s, func(pos int64, b record.Batch) error {
 			if _, err := quorum.ViewEntry(b); err != nil {
-				v.add(BadMetadata, s.Path, "byte %d: %v", pos, err)
+				v.addFinding(BadMetadata, s.Path, "byte %d: %v", pos, err)
 			}
 			return nil
-		}, func(commitlog.Stretch) error { return nil }) // told as the log's
+		}, func(commitlog.CorruptRange) error { return nil }) // told as the log's
 		if err != nil {
 			return err
 		}
@@ -292,9 +292,9 @@ func (v *verification) metadata(dir string) error {
 // Advice is what to do about findings of a kind.
 func Advice(k commitlog.Kind, dir string) string {
 	switch {
-	case strings.HasSuffix(dir, metadataDir) && k.Lost(), k == BadMetadata:
+	case strings.HasSuffix(dir, metadataDir) && k.IsDataLoss(), k == BadMetadata:
 		return "bring the file back from a copy; moldau log repair --cut gives up what is behind"
-	case k.Lost():
+	case k.IsDataLoss():
 		return "bring the file back from a copy, or choose: moldau log repair --cut or --leave-out"
 	case k == LostPartition:
 		return "bring the directory back, or delete the topic"
@@ -308,7 +308,7 @@ func Advice(k commitlog.Kind, dir string) string {
 		return "moldau log repair corrects the batch headers"
 	case k == BadCheckpoint:
 		return "remove the file: the next start then reads more of the logs"
-	case k.Harmless():
+	case k.IsHarmless():
 		return "nothing: the next start deals with it"
 	}
 	return "moldau log repair builds it anew"

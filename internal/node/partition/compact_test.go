@@ -10,13 +10,13 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// compacted is a partition of a compacted topic with superseded records in sealed segments, all of them synced.
-func compacted(t *testing.T) *harness {
+// newCompactedLeader is a partition of a compacted topic with superseded records in sealed segments, all of them synced.
+func newCompactedLeader(t *testing.T) *harness {
 	t.Helper()
 	s := settings()
 	s.Log = commitlog.DefaultConfig()
 	s.Log.CompactEnabled, s.Log.DeleteEnabled, s.Log.SegmentBytes = true, false, 1000
-	h := leading(t, s)
+	h := newLeader(t, s)
 	for i := range 40 {
 		b := record.NewBuilder(0)
 		b.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Key: []byte{byte('a' + i%3)}, Value: make([]byte, 200)})
@@ -32,15 +32,15 @@ func compacted(t *testing.T) *harness {
 	return h
 }
 
-func (h *harness) compact(moved func(int64) error) (commitlog.Compacted, error) {
-	return h.Compact(commitlog.CompactionOptions{Limit: h.Log().RecoveryPoint(), Now: time.Now(), MapBytes: 1 << 20, MapLoad: 0.9}, moved)
+func (h *harness) compact(throttle func(int64) error) (commitlog.CompactionStats, error) {
+	return h.Compact(commitlog.CompactionOptions{Limit: h.Log().RecoveryPoint(), Now: time.Now(), MapBytes: 1 << 20, MapLoad: 0.9}, throttle)
 }
 
 // A pass ends when its topic is not to be compacted any more (KAFKA-12840), and leaves a log that is read, that retention deletes from, and
 // that is compacted when it is to be so again.
-func TestKAFKA12840PolicyChangesInAPass(t *testing.T) {
+func TestKAFKA12840PolicyChangeDuringCompaction(t *testing.T) {
 	for after := range 8 {
-		h := compacted(t)
+		h := newCompactedLeader(t)
 		before, deleting := *h.Settings(), *h.Settings()
 		deleting.Log.CompactEnabled, deleting.Log.DeleteEnabled, deleting.Log.RetentionBytes = false, true, 1500
 		step := 0
@@ -59,10 +59,10 @@ func TestKAFKA12840PolicyChangesInAPass(t *testing.T) {
 		if !errors.Is(err, ErrNotCompacted) {
 			t.Fatalf("after step %d: %v, want ErrNotCompacted", after, err)
 		}
-		if _, ok, err := h.Dirt(time.Now(), h.Log().End()); ok || err != nil {
+		if _, ok, err := h.CleanableRange(time.Now(), h.Log().End()); ok || err != nil {
 			t.Errorf("a topic that is not compacted has dirt: %v", err)
 		}
-		if _, err := h.Retain(time.Now()); err != nil {
+		if _, err := h.ApplyRetention(time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		if start := h.Log().Start(); start == 0 {
@@ -81,8 +81,8 @@ func TestKAFKA12840PolicyChangesInAPass(t *testing.T) {
 }
 
 // A pass ends with the error of whoever paces it, at the next step, and the log is whole.
-func TestPassIsStopped(t *testing.T) {
-	h := compacted(t)
+func TestThrottleErrorStopsCompaction(t *testing.T) {
+	h := newCompactedLeader(t)
 	stop := errors.New("the broker stops")
 	steps := 0
 	_, err := h.compact(func(int64) error { steps++; return stop })

@@ -8,33 +8,33 @@ import (
 // written has its files made for that; who wants several such partitions asks each before it waits for one, so that they
 // share the syncs.
 func (p *Partition) Writable() <-chan struct{} {
-	if log := p.Log(); log == nil || !log.Unwritten() {
-		return p.Settled()
+	if log := p.Log(); log == nil || !log.NeedsCreate() {
+		return p.Loaded()
 	}
 	p.mu.Lock()
 	creating := p.mu.creating
-	asked := creating != nil
-	if !asked {
+	inProgress := creating != nil
+	if !inProgress {
 		creating = make(chan struct{})
 		p.mu.creating = creating
 	}
 	p.mu.Unlock()
-	if !asked {
-		p.home.Load().Create(p)
+	if !inProgress {
+		p.logDir.Load().Create(p)
 	}
 	return creating
 }
 
-// Created ends what Writable has begun. An error takes the partition offline, unless it is commitlog.Transient: then the next
+// FinishCreate ends what Writable has begun. An error takes the partition offline, unless it is commitlog.IsTransient: then the next
 // append tries again.
-func (p *Partition) Created(err error) {
+func (p *Partition) FinishCreate(err error) {
 	p.mu.Lock()
 	close(p.mu.creating)
 	p.mu.creating = nil
-	var n news
-	if err != nil && !commitlog.Transient(err) {
+	var n notifications
+	if err != nil && !commitlog.IsTransient(err) {
 		n = p.failLocked(err)
 	}
 	p.mu.Unlock()
-	p.tell(n)
+	p.notify(n)
 }

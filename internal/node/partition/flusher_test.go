@@ -16,27 +16,27 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// directory is partitions that share a flusher and a volume.
-type directory struct {
+// testDir is partitions that share a flusher and a volume.
+type testDir struct {
 	t       *testing.T
 	fs      *memfs.FS
 	watched env.FS
-	home    *Directory
+	logDir  *Directory
 	flusher *Flusher
 	all     []*harness
 
-	saved int // how often the recovery points were to be saved
+	checkpoints int // how often the recovery points were to be saved
 
 	mu    sync.Mutex
 	calls map[string]int // of the file system, by kind
 	fail  map[string]error
 }
 
-// newDirectory makes n partitions of these settings that lead.
-func newDirectory(t *testing.T, n int, s Settings) *directory {
+// newTestDir makes n partitions of these settings that lead.
+func newTestDir(t *testing.T, n int, s Settings) *testDir {
 	t.Helper()
-	d := &directory{t: t, fs: memfs.New(), home: NewDirectory("/data"), calls: map[string]int{}, fail: map[string]error{}}
-	d.watched = env.Watch(d.fs, func(err error) { d.home.Fail(err) }, func(error) {})
+	d := &testDir{t: t, fs: memfs.New(), logDir: NewDirectory("/data"), calls: map[string]int{}, fail: map[string]error{}}
+	d.watched = env.Watch(d.fs, func(err error) { d.logDir.Fail(err) }, func(error) {})
 	if err := d.fs.MkdirAll("/data"); err != nil {
 		t.Fatal(err)
 	}
@@ -57,18 +57,18 @@ func newDirectory(t *testing.T, n int, s Settings) *directory {
 	return d
 }
 
-func (d *directory) add(i int, s Settings) *harness {
+func (d *testDir) add(i int, s Settings) *harness {
 	d.t.Helper()
 	if s.Log == (commitlog.Config{}) {
 		s.Log = commitlog.DefaultConfig()
 	}
 	tp := moldau.TopicPartition{Topic: "t", Partition: int32(i)}
 	h := &harness{t: d.t, fs: d.fs, flusher: d.flusher}
-	h.Partition = New(tp, moldau.TopicID{1}, d.home, d.flusher, new(TopicStats), &s)
+	h.Partition = New(tp, moldau.TopicID{1}, d.logDir, d.flusher, new(TopicStats), &s)
 	h.lead(1, 1)
 	log, err := commitlog.Open(commitlog.Options{FS: d.watched, Now: time.Now, Dir: "/data/" + tp.String(), Partition: tp, Config: s.Log})
 	if err == nil {
-		err = h.Opened(log, 0)
+		err = h.FinishLoading(log, 0)
 	}
 	if err != nil {
 		d.t.Fatal(err)
@@ -79,14 +79,14 @@ func (d *directory) add(i int, s Settings) *harness {
 }
 
 // failOn makes every call of this kind fail; nil ends that.
-func (d *directory) failOn(kind string, err error) {
+func (d *testDir) failOn(kind string, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.fail[kind] = err
 }
 
-// called is how often a kind of call was made since the last time it was asked.
-func (d *directory) called(kind string) int {
+// resetCalls is how often a kind of call was made since the last time it was asked.
+func (d *testDir) resetCalls(kind string) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	n := d.calls[kind]
@@ -95,42 +95,42 @@ func (d *directory) called(kind string) int {
 }
 
 // run runs the flusher until the returned function is called.
-func (d *directory) run() (stop func()) {
+func (d *testDir) run() (stop func()) {
 	stopped, ended := make(chan struct{}), make(chan struct{})
-	go func() { defer close(ended); d.flusher.Run(stopped, func() { d.saved++ }) }()
+	go func() { defer close(ended); d.flusher.Run(stopped, func() { d.checkpoints++ }) }()
 	return func() { close(stopped); <-ended }
 }
 
-// holdVolume has syncs of the volume wait until the returned function is called.
-func (d *directory) holdVolume() (release func()) {
-	count, held := d.fs.Hook, make(chan struct{})
+// blockVolumeSync has syncs of the volume wait until the returned function is called.
+func (d *testDir) blockVolumeSync() (release func()) {
+	count, released := d.fs.Hook, make(chan struct{})
 	d.fs.Hook = func(op memfs.Op) error {
 		err := count(op)
 		if op.Kind == "syncvolume" {
-			<-held
+			<-released
 		}
 		return err
 	}
-	return func() { close(held) }
+	return func() { close(released) }
 }
 
 // TestManyLogsShareOneSync: logs that wait together are made durable by one sync of their volume, and each append is answered
 // once.
 func TestManyLogsShareOneSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDirectory(t, 50, durable())
+		d := newTestDir(t, 50, durable())
 		var w outcomes
 		for i, h := range d.all {
 			h.append(h.batch(1, 10), true, &w, 2*i)
 			h.append(h.batch(1, 10), true, &w, 2*i+1)
 		}
-		d.called("sync")
+		d.resetCalls("sync")
 		stop := d.run()
 		synctest.Wait()
 		for i := range 2 * len(d.all) {
 			w.expect(t, i, moldau.None)
 		}
-		if volumes, files := d.called("syncvolume"), d.called("sync"); volumes != 1 || files != len(d.all) { // the files are those of the epochs
+		if volumes, files := d.resetCalls("syncvolume"), d.resetCalls("sync"); volumes != 1 || files != len(d.all) { // the files are those of the epochs
 			t.Errorf("%d syncs of the volume, %d of files", volumes, files)
 		}
 		if n := d.flusher.Unsynced(); n != 0 {
@@ -144,29 +144,29 @@ func TestManyLogsShareOneSync(t *testing.T) {
 // all of it.
 func TestLogsWaitForTheNextRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDirectory(t, 16, durable())
+		d := newTestDir(t, 16, durable())
 		var before outcomes // the first flush of a log writes its epochs
 		for i, h := range d.all {
 			h.append(h.batch(1, 10), true, &before, i)
 		}
 		stop := d.run()
 		synctest.Wait()
-		release := d.holdVolume()
-		d.called("syncvolume")
+		release := d.blockVolumeSync()
+		d.resetCalls("syncvolume")
 		var w outcomes
 		d.flusher.mu.Lock()
 		for _, h := range d.all[:8] {
-			d.flusher.markLocked(h.Partition)
+			d.flusher.enqueueLocked(h.Partition)
 		}
-		d.flusher.mu.syncers.Signal()
+		d.flusher.mu.workAvailable.Signal()
 		d.flusher.mu.Unlock()
 		synctest.Wait()
-		d.called("sync")
+		d.resetCalls("sync")
 		for i, h := range d.all {
 			h.append(h.batch(1, 10), true, &w, i)
 		}
 		synctest.Wait()
-		if n := d.called("sync"); n != 0 {
+		if n := d.resetCalls("sync"); n != 0 {
 			t.Errorf("%d files were synced beside the volume", n)
 		}
 		release()
@@ -174,25 +174,25 @@ func TestLogsWaitForTheNextRound(t *testing.T) {
 		for i := range d.all {
 			w.expect(t, i, moldau.None)
 		}
-		if n := d.called("syncvolume"); n != 2 {
+		if n := d.resetCalls("syncvolume"); n != 2 {
 			t.Errorf("%d syncs of the volume, want 2", n)
 		}
 		stop()
 	})
 }
 
-// TestAppendBesideARoundBehind: an append that comes while others are synced for whom nobody waits is synced after that.
-func TestAppendBesideARoundBehind(t *testing.T) {
+// TestAppendDuringBackgroundRound: an append that comes while others are synced for whom nobody waits is synced after that.
+func TestAppendDuringBackgroundRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDirectory(t, 2, settings())
+		d := newTestDir(t, 2, settings())
 		h := d.add(2, durable())
 		stop := d.run()
 		synctest.Wait()
-		release := d.holdVolume()
+		release := d.blockVolumeSync()
 		for _, lazy := range d.all[:2] {
 			lazy.append(lazy.batch(1, 10), false, nil, 0)
 		}
-		time.Sleep(unsyncedAge)
+		time.Sleep(defaultFlushInterval)
 		var w outcomes
 		h.append(h.batch(1, 10), true, &w, 0)
 		synctest.Wait()
@@ -203,12 +203,12 @@ func TestAppendBesideARoundBehind(t *testing.T) {
 	})
 }
 
-// TestVolumeIsLeftAlone: for a single log, and beside many unsynced bytes of others.
-func TestVolumeIsLeftAlone(t *testing.T) {
+// TestVolumeSyncIsAvoided: for a single log, and beside many unsynced bytes of others.
+func TestVolumeSyncIsAvoided(t *testing.T) {
 	for name, n := range map[string]int{"one": 1, "beside a busy topic": 50} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newDirectory(t, n, durable())
+				d := newTestDir(t, n, durable())
 				busy := d.add(n, settings())
 				for range 20 {
 					busy.append(busy.batch(1, 1<<20), false, nil, 0)
@@ -222,13 +222,13 @@ func TestVolumeIsLeftAlone(t *testing.T) {
 				for i, h := range d.all[:n] {
 					h.append(h.batch(1, 10), true, &w, i)
 				}
-				d.called("syncvolume")
+				d.resetCalls("syncvolume")
 				stop := d.run()
 				synctest.Wait()
 				for i := range n {
 					w.expect(t, i, moldau.None)
 				}
-				if volumes := d.called("syncvolume"); volumes != 0 {
+				if volumes := d.resetCalls("syncvolume"); volumes != 0 {
 					t.Errorf("%d syncs of the volume", volumes)
 				}
 				stop()
@@ -241,7 +241,7 @@ func TestVolumeIsLeftAlone(t *testing.T) {
 // read after it.
 func TestFailedVolumeSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDirectory(t, 20, durable())
+		d := newTestDir(t, 20, durable())
 		lazy := d.add(20, settings())
 		lazy.append(lazy.batch(1, 10), false, nil, 0)
 		var w outcomes
@@ -262,15 +262,15 @@ func TestFailedVolumeSync(t *testing.T) {
 			t.Error("what nobody waited for is online, and may be lost:", lazy.Failure())
 		}
 		time.Sleep(time.Hour)
-		if lazy.Log() != nil || d.called("sync") > 20 {
+		if lazy.Log() != nil || d.resetCalls("sync") > 20 {
 			t.Error("a sync was tried after the failure")
 		}
 		stop()
 	})
 }
 
-// TestFlushBehind: when a log is synced for which nobody waits.
-func TestFlushBehind(t *testing.T) {
+// TestBackgroundFlushTiming: when a log is synced for which nobody waits.
+func TestBackgroundFlushTiming(t *testing.T) {
 	at := func(change func(*Settings)) Settings {
 		s := settings()
 		s.Log = commitlog.DefaultConfig()
@@ -282,16 +282,16 @@ func TestFlushBehind(t *testing.T) {
 		appends  int
 		want     time.Duration
 	}{
-		"an idle log":      {settings(), 1, unsyncedAge},
+		"an idle log":      {settings(), 1, defaultFlushInterval},
 		"flush.ms":         {at(func(s *Settings) { s.FlushMs = 300 }), 1, 300 * time.Millisecond},
 		"flush.ms=0":       {at(func(s *Settings) { s.FlushMs = 0 }), 1, 0},
 		"flush.messages=3": {at(func(s *Settings) { s.FlushMessages = 3 }), 2, 0}, // batches of two
-		"too few of them":  {at(func(s *Settings) { s.FlushMessages = 5 }), 2, unsyncedAge},
+		"too few of them":  {at(func(s *Settings) { s.FlushMessages = 5 }), 2, defaultFlushInterval},
 		"a sealed segment": {at(func(s *Settings) { s.Log.SegmentBytes = 100 }), 2, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newDirectory(t, 1, c.settings)
+				d := newTestDir(t, 1, c.settings)
 				h := d.all[0]
 				stop := d.run()
 				for range c.appends {
@@ -309,9 +309,9 @@ func TestFlushBehind(t *testing.T) {
 				if point, end := h.Log().RecoveryPoint(), h.Log().End(); point != end || d.flusher.Unsynced() != 0 {
 					t.Errorf("after %v the recovery point is %d of %d, %d bytes are unsynced", c.want, point, end, d.flusher.Unsynced())
 				}
-				d.called("sync")
+				d.resetCalls("sync")
 				time.Sleep(time.Hour)
-				if n := d.called("sync"); n != 0 {
+				if n := d.resetCalls("sync"); n != 0 {
 					t.Errorf("%d syncs of a log that is synced", n)
 				}
 				stop()
@@ -320,15 +320,15 @@ func TestFlushBehind(t *testing.T) {
 	}
 }
 
-// TestRecoveredRecordsAreReadAtOnce: what a recovery has found on a durable topic is synced, and so readable, without a wait for the time that
+// TestRecoveredRecordsAreSyncedImmediately: what a recovery has found on a durable topic is synced, and so readable, without a wait for the time that
 // other topics have. A syncer may come before the log is there to be synced; with so many logs that happens in most runs.
-func TestRecoveredRecordsAreReadAtOnce(t *testing.T) {
+func TestRecoveredRecordsAreSyncedImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 1000
-		d := newDirectory(t, n, settings())
+		d := newTestDir(t, n, settings())
 		for _, h := range d.all {
 			h.append(h.batch(1, 10), false, nil, 0)
-			if err := h.Gone().Close(); err != nil {
+			if err := h.MarkGone().Close(); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -347,10 +347,10 @@ func TestRecoveredRecordsAreReadAtOnce(t *testing.T) {
 	})
 }
 
-// TestFlushMsFollowsAChange: also for what was appended before.
-func TestFlushMsFollowsAChange(t *testing.T) {
+// TestFlushMsChange: also for what was appended before.
+func TestFlushMsChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDirectory(t, 1, settings())
+		d := newTestDir(t, 1, settings())
 		h := d.all[0]
 		stop := d.run()
 		h.append(h.batch(1, 10), false, nil, 0)
@@ -374,22 +374,22 @@ func TestFlushMsFollowsAChange(t *testing.T) {
 	})
 }
 
-// TestManyLogsBehind: a whole directory of logs that are due costs one sync.
-func TestManyLogsBehind(t *testing.T) {
+// TestBackgroundFlushSharesOneSync: a whole directory of logs that are due costs one sync.
+func TestBackgroundFlushSharesOneSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDirectory(t, 100, settings())
+		d := newTestDir(t, 100, settings())
 		stop := d.run()
 		for _, h := range d.all {
 			h.append(h.batch(1, 10), false, nil, 0)
 		}
-		time.Sleep(unsyncedAge)
+		time.Sleep(defaultFlushInterval)
 		synctest.Wait()
 		for i, h := range d.all {
 			if h.Log().RecoveryPoint() != 1 {
 				t.Fatalf("log %d is not synced", i)
 			}
 		}
-		if n := d.called("syncvolume"); n != 1 {
+		if n := d.resetCalls("syncvolume"); n != 1 {
 			t.Errorf("%d syncs of the volume", n)
 		}
 		stop()
@@ -400,7 +400,7 @@ func TestManyLogsBehind(t *testing.T) {
 // twice: the largest logs go first.
 func TestUnsyncedBytesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDirectory(t, 20, settings())
+		d := newTestDir(t, 20, settings())
 		d.flusher.unsyncedMax = 10_000
 		stop := d.run()
 		for i := range 100 { // one log takes most, the others a little each
@@ -417,8 +417,8 @@ func TestUnsyncedBytesAreBounded(t *testing.T) {
 		if point := d.all[5].Log().RecoveryPoint(); point > 1 {
 			t.Errorf("a small log was synced up to %d", point)
 		}
-		if d.saved < 8 || d.saved > 11 {
-			t.Errorf("%d times were the recovery points saved, for some 110 kB", d.saved)
+		if d.checkpoints < 8 || d.checkpoints > 11 {
+			t.Errorf("%d times were the recovery points saved, for some 110 kB", d.checkpoints)
 		}
 		stop()
 	})
@@ -427,42 +427,42 @@ func TestUnsyncedBytesAreBounded(t *testing.T) {
 // TestRecoveryPointsOfDurableTopics are saved too: what is synced at once would be read again after a kill all the same.
 func TestRecoveryPointsOfDurableTopics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDirectory(t, 2, durable())
+		d := newTestDir(t, 2, durable())
 		d.flusher.unsyncedMax = 10_000
 		stop := d.run()
 		for range 25 {
 			d.all[0].append(d.all[0].batch(1, 1000), false, nil, 0)
 			synctest.Wait()
 		}
-		if d.saved != 2 {
-			t.Errorf("%d times were the recovery points saved, for some 27 kB", d.saved)
+		if d.checkpoints != 2 {
+			t.Errorf("%d times were the recovery points saved, for some 27 kB", d.checkpoints)
 		}
 		stop()
 	})
 }
 
-// TestNoSpaceIsTriedAgain: an acknowledgement that waits for room comes once there is some, without another append.
-func TestNoSpaceIsTriedAgain(t *testing.T) {
+// TestFlushRetriesAfterNoSpace: an acknowledgement that waits for room comes once there is some, without another append.
+func TestFlushRetriesAfterNoSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDirectory(t, 1, durable())
+		d := newTestDir(t, 1, durable())
 		h := d.all[0]
 		d.failOn("create", syscall.ENOSPC) // of the epochs' checkpoint
 		stop := d.run()
 		var w outcomes
 		h.append(h.batch(1, 10), true, &w, 0)
-		time.Sleep(10 * flushRetry)
+		time.Sleep(10 * flushRetryInterval)
 		w.expectNone(t, 0)
 		d.failOn("create", nil)
-		time.Sleep(flushRetry)
+		time.Sleep(flushRetryInterval)
 		synctest.Wait()
 		w.expect(t, 0, moldau.None)
 		stop()
 	})
 }
 
-// TestUnsyncedIsCounted: what leaves a directory by failing or by deletion is not counted any more.
-func TestUnsyncedIsCounted(t *testing.T) {
-	d := newDirectory(t, 3, settings())
+// TestUnsyncedAccounting: what leaves a directory by failing or by deletion is not counted any more.
+func TestUnsyncedAccounting(t *testing.T) {
+	d := newTestDir(t, 3, settings())
 	var want int64
 	for _, h := range d.all {
 		b := h.batch(1, 100)
@@ -471,7 +471,7 @@ func TestUnsyncedIsCounted(t *testing.T) {
 	}
 	for i, end := range []func(h *harness){
 		func(h *harness) { h.Fail(errDisk) },
-		func(h *harness) { h.Gone() },
+		func(h *harness) { h.MarkGone() },
 		func(h *harness) { _ = h.Flush() },
 	} {
 		if n := d.flusher.Unsynced(); n != want*int64(3-i)/3 {
@@ -486,7 +486,7 @@ func TestUnsyncedIsCounted(t *testing.T) {
 
 // TestFlusherUnderLoad: appends from many sides on many logs; each is answered once, when it is durable.
 func TestFlusherUnderLoad(t *testing.T) {
-	d := newDirectory(t, 40, durable())
+	d := newTestDir(t, 40, durable())
 	stop := d.run()
 	defer stop()
 	var clients sync.WaitGroup
@@ -494,12 +494,12 @@ func TestFlusherUnderLoad(t *testing.T) {
 		clients.Go(func() {
 			for i := range 50 {
 				h := d.all[(7*c+i)%len(d.all)]
-				told := make(signal, 2)
-				at, code, err := h.Append(h.batch(1, 10), true, told, i)
-				if code != moldau.None || err != nil || !at.Parked {
+				result := make(chanWaiter, 2)
+				at, code, err := h.Append(h.batch(1, 10), true, result, i)
+				if code != moldau.None || err != nil || !at.Pending {
 					panic(fmt.Sprint(code, err, at))
 				}
-				if code := <-told; code != moldau.None || h.Log().RecoveryPoint() <= at.Last {
+				if code := <-result; code != moldau.None || h.Log().RecoveryPoint() <= at.Last {
 					panic(fmt.Sprintf("told %v, and %d is durable of %+v", code, h.Log().RecoveryPoint(), at))
 				}
 			}

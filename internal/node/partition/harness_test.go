@@ -92,8 +92,8 @@ func (h *harness) openLog() *commitlog.Log {
 	return log
 }
 
-// leading is a partition that leads epoch 1, alone.
-func leading(t testing.TB, s Settings) *harness {
+// newLeader is a partition that leads epoch 1, alone.
+func newLeader(t testing.TB, s Settings) *harness {
 	t.Helper()
 	h := newHarness(t, s)
 	h.lead(1, 1)
@@ -103,14 +103,14 @@ func leading(t testing.TB, s Settings) *harness {
 
 func (h *harness) open() {
 	h.t.Helper()
-	if err := h.Opened(h.openLog(), 0); err != nil {
+	if err := h.FinishLoading(h.openLog(), 0); err != nil {
 		h.t.Fatal(err)
 	}
 }
 
 func (h *harness) lead(epoch moldau.LeaderEpoch, inSync ...moldau.BrokerID) {
 	h.t.Helper()
-	if err := h.Lead(Leadership{Self: 1, Epoch: epoch, Replicas: []moldau.BrokerID{1}, InSync: inSync}); err != nil {
+	if err := h.BecomeLeader(Leadership{Self: 1, Epoch: epoch, Replicas: []moldau.BrokerID{1}, InSync: inSync}); err != nil {
 		h.t.Fatal(err)
 	}
 }
@@ -140,9 +140,9 @@ func (h *harness) fill(b *record.Builder, n, size int) record.Batch {
 }
 
 // append expects the append to be taken.
-func (h *harness) append(b record.Batch, all bool, w Waiter, index int) Appended {
+func (h *harness) append(b record.Batch, acksAll bool, w Waiter, index int) AppendResult {
 	h.t.Helper()
-	at, code, err := h.Append(b, all, w, index)
+	at, code, err := h.Append(b, acksAll, w, index)
 	if code != moldau.None || err != nil {
 		h.t.Fatalf("append: %v, %v", code, err)
 	}
@@ -151,45 +151,45 @@ func (h *harness) append(b record.Batch, all bool, w Waiter, index int) Appended
 
 // outcomes is a Waiter that remembers.
 type outcomes struct {
-	mu   sync.Mutex
-	told map[int][]moldau.Code
+	mu    sync.Mutex
+	codes map[int][]moldau.Code
 }
 
 func (o *outcomes) Committed(index int, code moldau.Code) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.told == nil {
-		o.told = make(map[int][]moldau.Code)
+	if o.codes == nil {
+		o.codes = make(map[int][]moldau.Code)
 	}
-	o.told[index] = append(o.told[index], code)
+	o.codes[index] = append(o.codes[index], code)
 }
 
-// of is the outcome of one append, and whether there is one. Two are one too many.
-func (o *outcomes) of(t testing.TB, index int) (moldau.Code, bool) {
+// get is the outcome of one append, and whether there is one. Two are one too many.
+func (o *outcomes) get(t testing.TB, index int) (moldau.Code, bool) {
 	t.Helper()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	switch told := o.told[index]; len(told) {
+	switch codes := o.codes[index]; len(codes) {
 	case 0:
 		return 0, false
 	case 1:
-		return told[0], true
+		return codes[0], true
 	default:
-		t.Fatalf("append %d was told %v", index, told)
+		t.Fatalf("append %d was told %v", index, codes)
 		return 0, false
 	}
 }
 
 func (o *outcomes) expect(t testing.TB, index int, want moldau.Code) {
 	t.Helper()
-	if code, told := o.of(t, index); !told || code != want {
-		t.Errorf("append %d was told %v (%v), want %v", index, code, told, want)
+	if code, completed := o.get(t, index); !completed || code != want {
+		t.Errorf("append %d was told %v (%v), want %v", index, code, completed, want)
 	}
 }
 
 func (o *outcomes) expectNone(t testing.TB, index int) {
 	t.Helper()
-	if code, told := o.of(t, index); told {
+	if code, completed := o.get(t, index); completed {
 		t.Errorf("append %d was told %v before its time", index, code)
 	}
 }
@@ -203,4 +203,4 @@ func durable() Settings {
 }
 
 // woken reports whether a watch of the partition was marked since the last look.
-func woken(r *Ready) bool { return len(r.Take(nil)) > 0 }
+func woken(r *ReadyList) bool { return len(r.Drain(nil)) > 0 }

@@ -31,56 +31,56 @@ const (
 	gone
 )
 
-// Checkpoints is how many checkpoints a directory has.
-const Checkpoints = 4
+// NumCheckpoints is how many checkpoints a directory has.
+const NumCheckpoints = 4
 
-// Saved is what each checkpoint of its directory says of a partition, -1 where it has no row.
-type Saved [Checkpoints]moldau.Offset
+// CheckpointedOffsets is what each checkpoint of its directory says of a partition, -1 where it has no row.
+type CheckpointedOffsets [NumCheckpoints]moldau.Offset
 
-// Unsaved is that of a partition without rows.
-var Unsaved = Saved{-1, -1, -1, -1}
+// NotCheckpointed is that of a partition without rows.
+var NotCheckpointed = CheckpointedOffsets{-1, -1, -1, -1}
 
 // Partition is one replica. All methods are safe for concurrent use.
 type Partition struct {
 	Name moldau.TopicPartition
 	ID   moldau.TopicID
 
-	home   atomic.Pointer[Directory]
-	origin *Directory // home as of New: the directory of the flusher
-	stats  *TopicStats
+	logDir     atomic.Pointer[Directory]
+	flusherDir *Directory // home as of New: the directory of the flusher
+	stats      *TopicStats
 
-	// Saved is for whoever writes the checkpoints, and guarded by him.
-	Saved Saved
+	// Checkpointed is for whoever writes the checkpoints, and guarded by him.
+	Checkpointed CheckpointedOffsets
 
 	// Read without the mutex. The log is set before state becomes online. The high watermark and the stable offset are
 	// stored after the bytes below them can be read.
-	state         atomic.Int32
-	epoch         atomic.Int32
-	log           atomic.Pointer[commitlog.Log]
-	highWatermark atomic.Int64
-	stable        atomic.Int64 // last stable offset: below it no transaction is open (L-28)
-	began         atomic.Int64 // end of the log when the leadership began
+	state            atomic.Int32
+	epoch            atomic.Int32
+	log              atomic.Pointer[commitlog.Log]
+	highWatermark    atomic.Int64
+	lastStableOffset atomic.Int64 // last stable offset: below it no transaction is open (L-28)
+	epochStartOffset atomic.Int64 // end of the log when the leadership began
 
 	mu struct {
 		env.Mutex
-		leadership *Leadership     // noted while loading; nil before and after
-		leader     *replica.Leader // nil while not leading or loading
-		waiting    waitlist
-		unflushed  int64                         // messages since the last flush was asked for
-		unsynced   int64                         // bytes that the flusher counts for this log
-		rolled     bool                          // a sealed segment is to be synced
-		expected   bool                          // the flusher has the log on its schedule
-		failure    error                         // why the partition is offline
-		creating   chan struct{}                 // closed when its files were made; nil while nobody makes them
-		entries    map[moldau.ProducerID][]entry // into transactions, see Enter
-		guards     Guard                         // the newest that was given out
-		settled    chan struct{}                 // closed when loading has ended; nil while nobody waits for that
+		pendingLeadership *Leadership     // noted while loading; nil before and after
+		leader            *replica.Leader // nil while not leading or loading
+		waiting           waitlist
+		unflushedRecords  int64                                // messages since the last flush was asked for
+		unsyncedBytes     int64                                // bytes that the flusher counts for this log
+		rolled            bool                                 // a sealed segment is to be synced
+		flushScheduled    bool                                 // the flusher has the log on its schedule
+		failure           error                                // why the partition is offline
+		creating          chan struct{}                        // closed when its files were made; nil while nobody makes them
+		verifications     map[moldau.ProducerID][]verification // into transactions, see Enter
+		lastGuard         VerificationGuard                    // the newest that was given out
+		loaded            chan struct{}                        // closed when loading has ended; nil while nobody waits for that
 	}
-	watchers watchers
-	flusher  *Flusher
-	berth    berth // guarded by flusher.mu
-	settings atomic.Pointer[Settings]
-	met      atomic.Pointer[error] // damaged bytes that a read has met last
+	watchers       watchers
+	flusher        *Flusher
+	flushState     flushState // guarded by flusher.mu
+	settings       atomic.Pointer[Settings]
+	readCorruption atomic.Pointer[error] // damaged bytes that a read has met last
 }
 
 // Leadership is what the metadata says of this partition.
@@ -93,11 +93,11 @@ type Leadership struct {
 }
 
 // New returns a partition whose log is still to be opened, in the directory home.
-func New(name moldau.TopicPartition, id moldau.TopicID, home *Directory, flusher *Flusher, stats *TopicStats, s *Settings) *Partition {
+func New(name moldau.TopicPartition, id moldau.TopicID, logDir *Directory, flusher *Flusher, stats *TopicStats, s *Settings) *Partition {
 	p := &Partition{
-		Name: name, ID: id, origin: home, flusher: flusher, stats: stats, Saved: Unsaved,
+		Name: name, ID: id, flusherDir: logDir, flusher: flusher, stats: stats, Checkpointed: NotCheckpointed,
 	}
-	p.home.Store(home)
+	p.logDir.Store(logDir)
 	p.settings.Store(s)
 	return p
 }
@@ -105,69 +105,69 @@ func New(name moldau.TopicPartition, id moldau.TopicID, home *Directory, flusher
 // Settings are the topic's settings that an append and a read obey.
 func (p *Partition) Settings() *Settings { return p.settings.Load() }
 
-// Home is the log directory that holds the partition.
-func (p *Partition) Home() *Directory { return p.home.Load() }
+// LogDir is the log directory that holds the partition.
+func (p *Partition) LogDir() *Directory { return p.logDir.Load() }
 
 // Stats are the counters of the partition's topic.
 func (p *Partition) Stats() *TopicStats { return p.stats }
 
-// Lead makes this replica the leader at a new epoch, or takes new metadata for the epoch that it leads already. While
+// BecomeLeader makes this replica the leader at a new epoch, or takes new metadata for the epoch that it leads already. While
 // the log is being opened it only notes the leadership.
-func (p *Partition) Lead(l Leadership) error {
+func (p *Partition) BecomeLeader(l Leadership) error {
 	p.mu.Lock()
-	var n news
+	var n notifications
 	var err error
 	switch state(p.state.Load()) {
 	case online:
-		n, err = p.leadLocked(l)
+		n, err = p.becomeLeaderLocked(l)
 	case loading:
-		p.mu.leadership = &l
+		p.mu.pendingLeadership = &l
 		p.epoch.Store(int32(l.Epoch))
 	}
 	p.mu.Unlock()
-	p.tell(n)
+	p.notify(n)
 	return err
 }
 
-// leadLocked puts a leadership into effect. The epoch is in the log's cache before anything is served.
-func (p *Partition) leadLocked(l Leadership) (news, error) {
+// becomeLeaderLocked puts a leadership into effect. The epoch is in the log's cache before anything is served.
+func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	cfg := replica.Config{Self: l.Self, Epoch: l.Epoch, Began: p.flusher.env.Clock.Now(), Replicas: l.Replicas, InSync: l.InSync}
 	if p.mu.leader != nil && p.mu.leader.Epoch() == l.Epoch {
 		return p.reconfigureLocked(cfg), nil
 	}
-	p.obeyLocked(&cfg)
+	p.applyConfigLocked(&cfg)
 	if err := p.log.Load().AssignEpoch(l.Epoch); err != nil {
 		return p.failLocked(err), err
 	}
 	p.epoch.Store(int32(l.Epoch))
 	end := p.log.Load().End()
-	p.began.Store(int64(end))
-	p.mu.entries = nil // who had leave to begin a transaction asks again
+	p.epochStartOffset.Store(int64(end))
+	p.mu.verifications = nil // who had leave to begin a transaction asks again
 	p.mu.leader = replica.NewLeader(cfg, end, min(p.log.Load().RecoveryPoint(), end), min(p.HighWatermark(), end))
-	n := p.advanceLocked()
+	n := p.publishHighWatermarkLocked()
 	n.readable = -1 // a fetch with the epoch before is told so (W-45)
 	return n, nil
 }
 
 // reconfigureLocked goes on with the leadership that cfg describes, as the settings of now say.
-func (p *Partition) reconfigureLocked(cfg replica.Config) news {
-	p.obeyLocked(&cfg)
+func (p *Partition) reconfigureLocked(cfg replica.Config) notifications {
+	p.applyConfigLocked(&cfg)
 	p.mu.leader.Reconfigured(cfg)
-	return p.advanceLocked()
+	return p.publishHighWatermarkLocked()
 }
 
-// obeyLocked puts into cfg what the settings say of a leadership.
-func (p *Partition) obeyLocked(cfg *replica.Config) {
+// applyConfigLocked puts into cfg what the settings say of a leadership.
+func (p *Partition) applyConfigLocked(cfg *replica.Config) {
 	s := p.settings.Load()
 	cfg.MinInSync, cfg.Durable = s.MinInSync, s.durable() && !plant.Has(plant.AckBeforeSync)
 	if cfg.Durable {
-		p.flusher.mark(p) // what was appended before is not synced, perhaps
+		p.flusher.enqueue(p) // what was appended before is not synced, perhaps
 	}
 }
 
-// Opened hands the partition its log and ends loading. known is the high watermark that was checkpointed. After an error
+// FinishLoading hands the partition its log and ends loading. known is the high watermark that was checkpointed. After an error
 // the log stays the caller's.
-func (p *Partition) Opened(log *commitlog.Log, known moldau.Offset) error {
+func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 	p.mu.Lock()
 	switch state(p.state.Load()) {
 	case gone:
@@ -178,20 +178,20 @@ func (p *Partition) Opened(log *commitlog.Log, known moldau.Offset) error {
 		p.mu.Unlock()
 		return ErrOffline
 	}
-	if why := p.home.Load().Failure(); why != nil {
-		n := p.failLocked(why)
+	if cause := p.logDir.Load().Failure(); cause != nil {
+		n := p.failLocked(cause)
 		p.mu.Unlock()
-		p.tell(n)
-		return why
+		p.notify(n)
+		return cause
 	}
 	p.log.Store(log)
-	known = max(log.Start(), min(known, log.End()))
-	p.highWatermark.Store(int64(known))
-	p.stable.Store(int64(known))
-	var n news
+	hw = max(log.Start(), min(hw, log.End()))
+	p.highWatermark.Store(int64(hw))
+	p.lastStableOffset.Store(int64(hw))
+	var n notifications
 	var err error
-	if l := p.mu.leadership; l != nil {
-		n, err = p.leadLocked(*l)
+	if l := p.mu.pendingLeadership; l != nil {
+		n, err = p.becomeLeaderLocked(*l)
 	}
 	if err == nil && state(p.state.Load()) != loading {
 		err = ErrOffline // the directory has failed meanwhile
@@ -201,98 +201,98 @@ func (p *Partition) Opened(log *commitlog.Log, known moldau.Offset) error {
 	} else {
 		p.state.Store(int32(online))
 		if s := p.settings.Load(); log.RecoveryPoint() < log.End() { // what a recovery has found
-			p.expectFlushLocked(s.unsyncedAgeMax())
+			p.scheduleFlushLocked(s.flushInterval())
 			if s.durable() {
-				p.flusher.mark(p) // once more: who took the mark of obeyLocked before this moment has found no log
+				p.flusher.enqueue(p) // once more: who took the mark of applyConfigLocked before this moment has found no log
 			}
 		}
-		p.settleLocked()
+		p.signalLoadedLocked()
 		n.readable = -1
 	}
 	p.mu.Unlock()
-	p.tell(n)
+	p.notify(n)
 	return err
 }
 
 // Fail takes the partition offline: its log could not be opened, or its directory failed.
-func (p *Partition) Fail(why error) {
+func (p *Partition) Fail(cause error) {
 	p.mu.Lock()
-	n := p.failLocked(why)
+	n := p.failLocked(cause)
 	p.mu.Unlock()
-	p.tell(n)
+	p.notify(n)
 }
 
 // failLocked takes the partition offline. Nothing is acknowledged any more, also what was written before the failure:
 // what a failed write or sync has left is known only after a recovery (KAFKA-10778).
-func (p *Partition) failLocked(why error) news {
+func (p *Partition) failLocked(cause error) notifications {
 	switch state(p.state.Load()) {
 	case gone, offline:
-		return news{}
+		return notifications{}
 	case loading:
-		p.settleLocked()
+		p.signalLoadedLocked()
 	}
 	p.state.Store(int32(offline))
-	p.mu.failure = why
-	p.unberthLocked()
-	return news{done: p.mu.waiting.all(), code: moldau.KafkaStorageError, readable: -1}
+	p.mu.failure = cause
+	p.cancelFlushLocked()
+	return notifications{done: p.mu.waiting.popAll(), code: moldau.KafkaStorageError, readable: -1}
 }
 
-// Gone ends the partition's service. It returns the log, if one was opened, for the caller to close and remove; nobody
+// MarkGone ends the partition's service. It returns the log, if one was opened, for the caller to close and remove; nobody
 // appends to it any more, and reads under way hold their files. A second call returns nil.
-func (p *Partition) Gone() *commitlog.Log {
+func (p *Partition) MarkGone() *commitlog.Log {
 	p.mu.Lock()
 	before := state(p.state.Swap(int32(gone)))
 	if before == loading {
-		p.settleLocked()
+		p.signalLoadedLocked()
 	}
 	p.mu.leader = nil
-	n := news{done: p.mu.waiting.all(), code: moldau.NotLeaderOrFollower, readable: -1}
+	n := notifications{done: p.mu.waiting.popAll(), code: moldau.NotLeaderOrFollower, readable: -1}
 	log := p.log.Load()
-	p.unberthLocked()
+	p.cancelFlushLocked()
 	p.mu.Unlock()
-	p.tell(n)
+	p.notify(n)
 	if before == gone {
 		return nil
 	}
 	return log
 }
 
-// unberthLocked ends what the flusher does for this log.
-func (p *Partition) unberthLocked() {
-	p.countUnsyncedLocked(0)
-	p.mu.expected = false
-	p.flusher.forget(p)
+// cancelFlushLocked ends what the flusher does for this log.
+func (p *Partition) cancelFlushLocked() {
+	p.setUnsyncedLocked(0)
+	p.mu.flushScheduled = false
+	p.flusher.unschedule(p)
 }
 
-// done is closed, for those who need not wait.
-var done = func() chan struct{} {
+// closedChan is closed, for those who need not wait.
+var closedChan = func() chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
 }()
 
-// Settled is closed once the log was opened or that failed.
-func (p *Partition) Settled() <-chan struct{} {
+// Loaded is closed once the log was opened or that failed.
+func (p *Partition) Loaded() <-chan struct{} {
 	if !p.Loading() {
-		return done
+		return closedChan
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.Loading() {
-		return done
+		return closedChan
 	}
-	if p.mu.settled == nil {
-		p.mu.settled = make(chan struct{})
+	if p.mu.loaded == nil {
+		p.mu.loaded = make(chan struct{})
 	}
-	return p.mu.settled
+	return p.mu.loaded
 }
 
-// settleLocked ends loading for those who wait for that. The next state is set under the same hold of the mutex.
-func (p *Partition) settleLocked() {
-	if p.mu.settled != nil {
-		close(p.mu.settled)
+// signalLoadedLocked ends loading for those who wait for that. The next state is set under the same hold of the mutex.
+func (p *Partition) signalLoadedLocked() {
+	if p.mu.loaded != nil {
+		close(p.mu.loaded)
 	}
-	p.mu.settled, p.mu.leadership = nil, nil
+	p.mu.loaded, p.mu.pendingLeadership = nil, nil
 }
 
 // Loading reports whether the log is still being opened.
@@ -300,7 +300,7 @@ func (p *Partition) Loading() bool { return state(p.state.Load()) == loading }
 
 // Online reports whether the partition serves. One whose directory has failed does not, from that moment on.
 func (p *Partition) Online() bool {
-	return state(p.state.Load()) == online && p.home.Load().Failure() == nil
+	return state(p.state.Load()) == online && p.logDir.Load().Failure() == nil
 }
 
 // IsGone reports whether the partition was taken off this broker.
@@ -315,19 +315,19 @@ func (p *Partition) Failure() error {
 
 func (p *Partition) failureLocked() error {
 	if p.mu.failure == nil {
-		return p.home.Load().Failure()
+		return p.logDir.Load().Failure()
 	}
 	return p.mu.failure
 }
 
-// Damage is why not all of the log can be read, or nil: it was found damaged when it was opened (commitlog.Damage), or a read has
+// Corruption is why not all of the log can be read, or nil: it was found damaged when it was opened (commitlog.Corruption), or a read has
 // met damaged bytes since. The partition is online all the same.
-func (p *Partition) Damage() error {
-	if log := p.Log(); log != nil && log.Damage() != nil {
-		return log.Damage()
+func (p *Partition) Corruption() error {
+	if log := p.Log(); log != nil && log.Corruption() != nil {
+		return log.Corruption()
 	}
-	if met := p.met.Load(); met != nil && p.Online() {
-		return *met
+	if readErr := p.readCorruption.Load(); readErr != nil && p.Online() {
+		return *readErr
 	}
 	return nil
 }
@@ -338,9 +338,9 @@ func (p *Partition) Epoch() moldau.LeaderEpoch { return moldau.LeaderEpoch(p.epo
 // HighWatermark is the offset below which all is committed.
 func (p *Partition) HighWatermark() moldau.Offset { return moldau.Offset(p.highWatermark.Load()) }
 
-// Stable is the last stable offset: what read_committed reads up to (L-28).
-func (p *Partition) Stable() moldau.Offset {
-	return min(moldau.Offset(p.stable.Load()), p.HighWatermark())
+// LastStableOffset is the last stable offset: what read_committed reads up to (L-28).
+func (p *Partition) LastStableOffset() moldau.Offset {
+	return min(moldau.Offset(p.lastStableOffset.Load()), p.HighWatermark())
 }
 
 // Log is the partition's log while it is online, else nil.
@@ -357,11 +357,11 @@ func (p *Partition) Watch(w *Watch) { p.watchers.add(w) }
 // Unwatch ends a registration; one that does not exist is none.
 func (p *Partition) Unwatch(w *Watch) { p.watchers.remove(w) }
 
-// refusal is the code of a partition that does not serve, or None.
-func (p *Partition) refusal() moldau.Code {
+// unavailableCode is the code of a partition that does not serve, or None.
+func (p *Partition) unavailableCode() moldau.Code {
 	switch state(p.state.Load()) {
 	case online:
-		if p.home.Load().Failure() != nil {
+		if p.logDir.Load().Failure() != nil {
 			return moldau.KafkaStorageError
 		}
 		return moldau.None
@@ -372,31 +372,33 @@ func (p *Partition) refusal() moldau.Code {
 	}
 }
 
-// Caught reports whether the high watermark has come to where the log ended when this leadership began. Before that, what was
+// HighWatermarkCaughtUp reports whether the high watermark has come to where the log ended when this leadership began. Before that, what was
 // acknowledged by the leader before, or by ourselves before a restart, may lie above it: it is not the latest offset.
-func (p *Partition) Caught() bool { return p.highWatermark.Load() >= p.began.Load() }
+func (p *Partition) HighWatermarkCaughtUp() bool {
+	return p.highWatermark.Load() >= p.epochStartOffset.Load()
+}
 
 // CheckEpoch compares the leader epoch that a client knows with the partition's (W-46). NoEpoch passes.
-func (p *Partition) CheckEpoch(known moldau.LeaderEpoch) moldau.Code {
+func (p *Partition) CheckEpoch(clientEpoch moldau.LeaderEpoch) moldau.Code {
 	switch current := p.Epoch(); {
-	case known == moldau.NoEpoch || known == current:
+	case clientEpoch == moldau.NoEpoch || clientEpoch == current:
 		return moldau.None
-	case known < current:
+	case clientEpoch < current:
 		return moldau.FencedLeaderEpoch
 	default:
 		return moldau.UnknownLeaderEpoch
 	}
 }
 
-// news is what a change under the mutex has to tell outside of it.
-type news struct {
+// notifications is what a change under the mutex has to tell outside of it.
+type notifications struct {
 	done     []waiter // who need not wait any more
 	code     moldau.Code
 	readable int // how many bytes became readable; negative wakes every fetcher
 }
 
-// tell answers waiters and wakes fetchers. It is called without the mutex.
-func (p *Partition) tell(n news) {
+// notify answers waiters and wakes fetchers. It is called without the mutex.
+func (p *Partition) notify(n notifications) {
 	for _, w := range n.done {
 		w.Committed(w.index, n.code)
 	}
@@ -405,11 +407,11 @@ func (p *Partition) tell(n news) {
 	}
 }
 
-// advanceLocked publishes the leader's high watermark and takes off those who waited for it. In a directory that has failed
+// publishHighWatermarkLocked publishes the leader's high watermark and takes off those who waited for it. In a directory that has failed
 // it takes the partition offline instead: a sync that went well before may have covered what is lost now.
-func (p *Partition) advanceLocked() news {
-	if why := p.home.Load().Failure(); why != nil {
-		return p.failLocked(why)
+func (p *Partition) publishHighWatermarkLocked() notifications {
+	if cause := p.logDir.Load().Failure(); cause != nil {
+		return p.failLocked(cause)
 	}
 	hw := p.mu.leader.HighWatermark()
 	stable := hw
@@ -420,8 +422,8 @@ func (p *Partition) advanceLocked() news {
 		must.True(false, "partition %v: log start %d ≤ last stable offset %d ≤ high watermark %d ≤ log end %d (R8)", p.Name, start, stable, hw, end)
 	}
 	moved := p.highWatermark.Swap(int64(hw)) != int64(hw)
-	moved = p.stable.Swap(int64(stable)) != int64(stable) || moved
-	n := news{done: p.mu.waiting.passed(hw)}
+	moved = p.lastStableOffset.Swap(int64(stable)) != int64(stable) || moved
+	n := notifications{done: p.mu.waiting.popCommitted(hw)}
 	if moved {
 		n.readable = -1
 	}

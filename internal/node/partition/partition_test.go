@@ -15,16 +15,16 @@ import (
 )
 
 func (h *harness) read(at moldau.Offset) ReadResult {
-	res := h.Read(ReadRequest{At: at, Epoch: moldau.NoEpoch, LastRead: moldau.NoEpoch, MaxBytes: 1 << 20, WholeBatch: true})
+	res := h.Read(ReadRequest{Offset: at, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 1 << 20, MinOneBatch: true})
 	res.Region.Release()
 	return res
 }
 
 func TestAppendAndRead(t *testing.T) {
-	h := leading(t, settings())
+	h := newLeader(t, settings())
 	first := h.append(h.batch(3, 10), true, nil, 0)
 	second := h.append(h.batch(2, 10), false, nil, 0)
-	if first.Base != 0 || first.Last != 2 || second.Base != 3 || second.Last != 4 || first.Parked {
+	if first.Base != 0 || first.Last != 2 || second.Base != 3 || second.Last != 4 || first.Pending {
 		t.Errorf("appended at %+v and %+v", first, second)
 	}
 	if hw := h.HighWatermark(); hw != 5 {
@@ -45,7 +45,7 @@ func TestAppendAndRead(t *testing.T) {
 
 // W-46, KIP-595.
 func TestReadChecksEpochs(t *testing.T) {
-	h := leading(t, settings())
+	h := newLeader(t, settings())
 	h.append(h.batch(3, 10), false, nil, 0)
 	h.lead(4, 1)
 	h.append(h.batch(3, 10), false, nil, 0)
@@ -65,7 +65,7 @@ func TestReadChecksEpochs(t *testing.T) {
 		{"an epoch never heard of", 4, 9, 5, moldau.OffsetOutOfRange, -1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			res := h.Read(ReadRequest{At: c.at, Epoch: c.epoch, LastRead: c.lastRead, MaxBytes: 1 << 20, WholeBatch: true})
+			res := h.Read(ReadRequest{Offset: c.at, Epoch: c.epoch, LastFetchedEpoch: c.lastRead, MaxBytes: 1 << 20, MinOneBatch: true})
 			defer res.Region.Release()
 			if res.Code != c.code || res.Diverging != (c.diverges >= 0) || res.Diverging && res.DivergeEnd != c.diverges {
 				t.Errorf("got %+v", res)
@@ -76,10 +76,10 @@ func TestReadChecksEpochs(t *testing.T) {
 
 // TestDurableAcknowledgement: with flush.messages=1 neither a producer nor a reader is told of what is not synced (etcd 14370).
 func TestDurableAcknowledgement(t *testing.T) {
-	h := leading(t, durable())
+	h := newLeader(t, durable())
 	var w outcomes
 	for i := range 3 {
-		if at := h.append(h.batch(1, 10), i != 1, &w, i); !at.Parked { // one of them with acks=1
+		if at := h.append(h.batch(1, 10), i != 1, &w, i); !at.Pending { // one of them with acks=1
 			t.Fatalf("append %d was acknowledged before its sync", i)
 		}
 	}
@@ -101,19 +101,19 @@ func TestDurableAcknowledgement(t *testing.T) {
 // TestRestartOfADurablePartition: what was readable before a restart may lie above the high watermark after it, until a sync has
 // come by. To a reader who has been there that is not out of range, and no latest offset is known.
 func TestRestartOfADurablePartition(t *testing.T) {
-	h := leading(t, durable())
+	h := newLeader(t, durable())
 	for range 3 {
 		h.append(h.batch(1, 10), false, nil, 0)
 	}
-	if err := h.Gone().Close(); err != nil {
+	if err := h.MarkGone().Close(); err != nil {
 		t.Fatal(err)
 	}
 	s := durable()
 	h.Partition = New(pageviews, moldau.TopicID{1}, NewDirectory("/data"), h.flusher, new(TopicStats), &s)
 	h.lead(2, 1)
 	h.open()
-	if h.HighWatermark() != 0 || h.Caught() {
-		t.Fatalf("high watermark %d, caught up %t: nothing is left to try", h.HighWatermark(), h.Caught())
+	if h.HighWatermark() != 0 || h.HighWatermarkCaughtUp() {
+		t.Fatalf("high watermark %d, caught up %t: nothing is left to try", h.HighWatermark(), h.HighWatermarkCaughtUp())
 	}
 	for at := range moldau.Offset(4) {
 		if res := h.read(at); res.Code != moldau.None || res.Region.Len != 0 {
@@ -126,26 +126,26 @@ func TestRestartOfADurablePartition(t *testing.T) {
 	if err := h.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if res := h.read(0); !h.Caught() || res.Code != moldau.None || res.Region.Len == 0 {
-		t.Errorf("after the sync: caught up %t, %v, %d bytes", h.Caught(), res.Code, res.Region.Len)
+	if res := h.read(0); !h.HighWatermarkCaughtUp() || res.Code != moldau.None || res.Region.Len == 0 {
+		t.Errorf("after the sync: caught up %t, %v, %d bytes", h.HighWatermarkCaughtUp(), res.Code, res.Region.Len)
 	}
 	h.append(h.batch(1, 10), false, nil, 0)
-	if !h.Caught() {
+	if !h.HighWatermarkCaughtUp() {
 		t.Error("an append after the start puts the leadership back to its beginning")
 	}
 }
 
 // TestFlusher: the flusher's own goroutine answers, and every append is answered once.
 func TestFlusher(t *testing.T) {
-	h := leading(t, durable())
+	h := newLeader(t, durable())
 	stop, ended := make(chan struct{}), make(chan struct{})
 	go func() { defer close(ended); h.flusher.Run(stop, func() {}) }()
 	defer func() { close(stop); <-ended }()
 	for i := range 50 {
-		told := make(signal, 1)
-		h.append(h.batch(1, 10), true, told, i)
+		result := make(chanWaiter, 1)
+		h.append(h.batch(1, 10), true, result, i)
 		select {
-		case code := <-told:
+		case code := <-result:
 			if code != moldau.None {
 				t.Fatal(code)
 			}
@@ -155,9 +155,9 @@ func TestFlusher(t *testing.T) {
 	}
 }
 
-type signal chan moldau.Code
+type chanWaiter chan moldau.Code
 
-func (s signal) Committed(_ int, code moldau.Code) { s <- code }
+func (s chanWaiter) Committed(_ int, code moldau.Code) { s <- code }
 
 // L-12.
 func TestTooFewInSync(t *testing.T) {
@@ -165,7 +165,7 @@ func TestTooFewInSync(t *testing.T) {
 	s.MinInSync = 2
 	h := newHarness(t, s)
 	lead := func(inSync ...moldau.BrokerID) {
-		if err := h.Lead(Leadership{Self: 1, Epoch: 1, Replicas: []moldau.BrokerID{1, 2}, InSync: inSync}); err != nil {
+		if err := h.BecomeLeader(Leadership{Self: 1, Epoch: 1, Replicas: []moldau.BrokerID{1, 2}, InSync: inSync}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -177,20 +177,20 @@ func TestTooFewInSync(t *testing.T) {
 	h.append(h.batch(1, 10), false, nil, 0)
 	lead(1, 2)
 	var w outcomes
-	if at := h.append(h.batch(1, 10), true, &w, 0); at.Base != 1 || !at.Parked {
+	if at := h.append(h.batch(1, 10), true, &w, 0); at.Base != 1 || !at.Pending {
 		t.Errorf("append %+v", at)
 	}
 	w.expectNone(t, 0)
 }
 
-// TestRetryIsAnsweredWithTheOldOffsets: L-20, in the middle of a sync too.
-func TestRetryIsAnsweredWithTheOldOffsets(t *testing.T) {
-	h := leading(t, durable())
+// TestDuplicateReturnsOriginalOffsets: L-20, in the middle of a sync too.
+func TestDuplicateReturnsOriginalOffsets(t *testing.T) {
+	h := newLeader(t, durable())
 	var w outcomes
 	first := h.append(h.sequenced(7, 0, 0, 5), true, &w, 0)
 	h.append(h.sequenced(7, 0, 5, 1), true, &w, 1)
 	retry := h.append(h.sequenced(7, 0, 0, 5), true, &w, 2)
-	if retry.Base != first.Base || retry.Last != first.Last || !retry.Parked {
+	if retry.Base != first.Base || retry.Last != first.Last || !retry.Pending {
 		t.Errorf("retry at %+v, first at %+v", retry, first)
 	}
 	if err := h.Flush(); err != nil {
@@ -199,7 +199,7 @@ func TestRetryIsAnsweredWithTheOldOffsets(t *testing.T) {
 	for i := range 3 {
 		w.expect(t, i, moldau.None)
 	}
-	if again := h.append(h.sequenced(7, 0, 0, 5), true, &w, 3); again.Parked || again.Base != first.Base {
+	if again := h.append(h.sequenced(7, 0, 0, 5), true, &w, 3); again.Pending || again.Base != first.Base {
 		t.Errorf("a retry of what is committed: %+v", again)
 	}
 	if end := h.Log().End(); end != 6 {
@@ -225,7 +225,7 @@ func TestRetryIsAnsweredWithTheOldOffsets(t *testing.T) {
 func TestLogAppendTime(t *testing.T) {
 	s := settings()
 	s.LogAppendTime = true
-	h := leading(t, s)
+	h := newLeader(t, s)
 	before := moldau.Timestamp(time.Now().UnixMilli())
 	at := h.append(h.sequenced(7, 0, 0, 1), true, nil, 0)
 	if at.Timestamp < before {
@@ -238,10 +238,10 @@ func TestLogAppendTime(t *testing.T) {
 
 // TestFailedSyncAcknowledgesNothing: KAFKA-10778. Nor does anything after it, and the sync is not tried again.
 func TestFailedSyncAcknowledgesNothing(t *testing.T) {
-	h := leading(t, durable())
+	h := newLeader(t, durable())
 	var w outcomes
 	h.append(h.batch(1, 10), true, &w, 0)
-	var ready Ready
+	var ready ReadyList
 	h.Watch(NewWatch(&ready, nil))
 	h.failOn("sync")
 	if err := h.Flush(); !errors.Is(err, errDisk) {
@@ -267,8 +267,8 @@ func TestFailedSyncAcknowledgesNothing(t *testing.T) {
 	w.expectNone(t, 1)
 }
 
-func TestFailedWriteAnswersAllWhoWait(t *testing.T) {
-	h := leading(t, durable())
+func TestFailedWriteFailsAllWaiters(t *testing.T) {
+	h := newLeader(t, durable())
 	var w outcomes
 	h.append(h.batch(1, 10), true, &w, 0)
 	h.append(h.batch(1, 10), true, &w, 1)
@@ -281,11 +281,11 @@ func TestFailedWriteAnswersAllWhoWait(t *testing.T) {
 	w.expectNone(t, 2)
 }
 
-func TestFailedRetentionAnswersAllWhoWait(t *testing.T) {
+func TestFailedRetentionFailsAllWaiters(t *testing.T) {
 	s := durable()
 	s.Log = commitlog.DefaultConfig()
 	s.Log.SegmentBytes, s.Log.RetentionBytes, s.Log.DeleteEnabled = 1000, 1000, true
-	h := leading(t, s)
+	h := newLeader(t, s)
 	var w outcomes
 	for range 4 {
 		h.append(h.batch(1, 900), false, nil, 0)
@@ -295,10 +295,10 @@ func TestFailedRetentionAnswersAllWhoWait(t *testing.T) {
 	}
 	h.append(h.batch(1, 10), true, &w, 0)
 	h.failOn("rename")
-	if r, err := h.Retain(time.Now()); err != nil || r.Segments == 0 {
+	if r, err := h.ApplyRetention(time.Now()); err != nil || r.Segments == 0 {
 		t.Fatalf("retain: %+v, %v", r, err)
 	}
-	if err := h.Sweep(time.Now(), h.Log().Start()); !errors.Is(err, errDisk) {
+	if err := h.DeleteObsoleteFiles(time.Now(), h.Log().Start()); !errors.Is(err, errDisk) {
 		t.Fatalf("sweep: %v", err)
 	}
 	w.expect(t, 0, moldau.KafkaStorageError)
@@ -313,12 +313,12 @@ func TestKAFKA5634RetentionStopsAtTheHighWatermark(t *testing.T) {
 	s := durable()
 	s.Log = commitlog.DefaultConfig()
 	s.Log.SegmentBytes, s.Log.RetentionMs, s.Log.DeleteEnabled = 1000, 1, true
-	h := leading(t, s)
+	h := newLeader(t, s)
 	for _, committed := range []moldau.Offset{0, 3} {
 		for range 3 {
 			h.append(h.batch(1, 900), false, nil, 0)
 		}
-		if _, err := h.Retain(time.Now()); err != nil || h.HighWatermark() != committed || h.Log().Start() != committed {
+		if _, err := h.ApplyRetention(time.Now()); err != nil || h.HighWatermark() != committed || h.Log().Start() != committed {
 			t.Fatalf("retention has moved the start to %d: %v; the high watermark is %d, want %d", h.Log().Start(), err, h.HighWatermark(), committed)
 		}
 		if err := h.Flush(); err != nil {
@@ -327,16 +327,16 @@ func TestKAFKA5634RetentionStopsAtTheHighWatermark(t *testing.T) {
 	}
 }
 
-// TestFailedLookAtOldSegments: retention meets a broken index while somebody waits.
-func TestFailedLookAtOldSegments(t *testing.T) {
+// TestRetentionIndexErrorFailsWaiters: retention meets a broken index while somebody waits.
+func TestRetentionIndexErrorFailsWaiters(t *testing.T) {
 	s := durable()
 	s.Log = commitlog.DefaultConfig()
 	s.Log.SegmentBytes, s.Log.RetentionMs, s.Log.DeleteEnabled = 1000, 1, true
-	first := leading(t, s)
+	first := newLeader(t, s)
 	for range 4 {
 		first.append(first.batch(1, 900), false, nil, 0)
 	}
-	if err := first.Gone().Close(); err != nil {
+	if err := first.MarkGone().Close(); err != nil {
 		t.Fatal(err)
 	}
 	h := newHarness(t, s)
@@ -349,45 +349,45 @@ func TestFailedLookAtOldSegments(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = log.Close() }) // it has failed
 	h.lead(2, 1)
-	if err := h.Opened(log, 4); err != nil {
+	if err := h.FinishLoading(log, 4); err != nil {
 		t.Fatal(err)
 	}
 	var w outcomes
 	h.append(h.batch(1, 10), true, &w, 0)
 	first.failOn("open")
-	if _, err := h.Retain(time.Now()); !errors.Is(err, errDisk) {
+	if _, err := h.ApplyRetention(time.Now()); !errors.Is(err, errDisk) {
 		t.Fatalf("retain: %v", err)
 	}
 	w.expect(t, 0, moldau.KafkaStorageError)
 }
 
-// TestLeadershipThatFailsIsNoSuccess: who waits must not be told that all is well when the next epoch cannot begin.
-func TestLeadershipThatFailsIsNoSuccess(t *testing.T) {
-	h := leading(t, durable())
+// TestFailedBecomeLeaderFailsWaiters: who waits must not be told that all is well when the next epoch cannot begin.
+func TestFailedBecomeLeaderFailsWaiters(t *testing.T) {
+	h := newLeader(t, durable())
 	var w outcomes
 	h.append(h.batch(1, 10), true, &w, 0)
 	if err := h.Log().Close(); err != nil {
 		t.Fatal(err)
 	}
-	err := h.Lead(Leadership{Self: 1, Epoch: 2, Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}})
+	err := h.BecomeLeader(Leadership{Self: 1, Epoch: 2, Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}})
 	if !errors.Is(err, commitlog.ErrClosed) {
 		t.Fatalf("lead: %v", err)
 	}
 	w.expect(t, 0, moldau.KafkaStorageError)
 }
 
-func TestGone(t *testing.T) {
-	h := leading(t, durable())
+func TestMarkGone(t *testing.T) {
+	h := newLeader(t, durable())
 	var w outcomes
-	var ready Ready
+	var ready ReadyList
 	h.append(h.batch(1, 10), true, &w, 0)
 	h.Watch(NewWatch(&ready, nil))
-	log := h.Gone()
+	log := h.MarkGone()
 	w.expect(t, 0, moldau.NotLeaderOrFollower)
 	if log == nil || !woken(&ready) || h.Log() != nil {
 		t.Errorf("log %v after Gone", log)
 	}
-	if h.Gone() != nil {
+	if h.MarkGone() != nil {
 		t.Error("the log was given away twice")
 	}
 	if err := log.Close(); err != nil {
@@ -408,14 +408,14 @@ func TestGone(t *testing.T) {
 	}
 }
 
-// TestFlushBesideGone: the log of a deleted topic is closed while it is synced; that is no failure.
-func TestFlushBesideGone(t *testing.T) {
-	h := leading(t, durable())
+// TestMarkGoneDuringFlush: the log of a deleted topic is closed while it is synced; that is no failure.
+func TestMarkGoneDuringFlush(t *testing.T) {
+	h := newLeader(t, durable())
 	h.append(h.batch(1, 10), false, nil, 0)
 	h.mu.Lock()
 	h.fail = func(op memfs.Op) error {
 		if op.Kind == "sync" {
-			h.Partition.Gone()
+			h.Partition.MarkGone()
 			return errDisk
 		}
 		return nil
@@ -429,7 +429,7 @@ func TestFlushBesideGone(t *testing.T) {
 // TestFailureDuringSync: A syncs, B meets a failed write, A's sync succeeds. What it would commit was answered with an
 // error by then.
 func TestFailureDuringSync(t *testing.T) {
-	h := leading(t, durable())
+	h := newLeader(t, durable())
 	var w outcomes
 	h.append(h.batch(1, 10), true, &w, 0)
 	h.mu.Lock()
@@ -449,15 +449,15 @@ func TestFailureDuringSync(t *testing.T) {
 	}
 }
 
-func TestOpened(t *testing.T) {
+func TestFinishLoading(t *testing.T) {
 	t.Run("after Gone", func(t *testing.T) {
 		h := newHarness(t, settings())
 		h.lead(1, 1)
-		if h.Gone() != nil {
+		if h.MarkGone() != nil {
 			t.Error("there was no log yet")
 		}
-		<-h.Settled()
-		if err := h.Opened(h.openLog(), 0); !errors.Is(err, ErrGone) {
+		<-h.Loaded()
+		if err := h.FinishLoading(h.openLog(), 0); !errors.Is(err, ErrGone) {
 			t.Errorf("opened: %v", err)
 		}
 	})
@@ -465,11 +465,11 @@ func TestOpened(t *testing.T) {
 		h := newHarness(t, settings())
 		h.Fail(errDisk)
 		h.Fail(errors.New("another"))
-		<-h.Settled()
-		if err := h.Opened(h.openLog(), 0); !errors.Is(err, ErrOffline) || h.Failure() != errDisk {
+		<-h.Loaded()
+		if err := h.FinishLoading(h.openLog(), 0); !errors.Is(err, ErrOffline) || h.Failure() != errDisk {
 			t.Errorf("opened: %v, failure %v", err, h.Failure())
 		}
-		if h.Gone() != nil {
+		if h.MarkGone() != nil {
 			t.Error("gave a log away that it does not have")
 		}
 	})
@@ -480,10 +480,10 @@ func TestOpened(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.lead(1, 1)
-		if err := h.Opened(log, 0); err == nil || h.Online() || h.Gone() != nil {
+		if err := h.FinishLoading(log, 0); err == nil || h.Online() || h.MarkGone() != nil {
 			t.Errorf("opened: %v", err)
 		}
-		<-h.Settled()
+		<-h.Loaded()
 	})
 	t.Run("before Lead", func(t *testing.T) {
 		h := newHarness(t, settings())
@@ -500,13 +500,13 @@ func TestOpened(t *testing.T) {
 	t.Run("with a high watermark beyond its log", func(t *testing.T) {
 		h := newHarness(t, durable())
 		h.lead(1, 1)
-		if err := h.Opened(h.openLog(), 500); err != nil || h.HighWatermark() != 0 {
+		if err := h.FinishLoading(h.openLog(), 500); err != nil || h.HighWatermark() != 0 {
 			t.Errorf("opened: %v, high watermark %d", err, h.HighWatermark())
 		}
 	})
 	t.Run("wakes those who wait for it", func(t *testing.T) {
 		h := newHarness(t, settings())
-		var ready Ready
+		var ready ReadyList
 		h.Watch(NewWatch(&ready, nil))
 		h.open()
 		if !woken(&ready) {
@@ -516,9 +516,9 @@ func TestOpened(t *testing.T) {
 }
 
 func TestReconfigure(t *testing.T) {
-	h := leading(t, durable())
+	h := newLeader(t, durable())
 	var w outcomes
-	var ready Ready
+	var ready ReadyList
 	h.append(h.batch(2, 10), true, &w, 0)
 	h.Watch(NewWatch(&ready, nil))
 	woken(&ready)
@@ -532,19 +532,19 @@ func TestReconfigure(t *testing.T) {
 	back := durable()
 	back.Log = s.Log
 	h.Reconfigure(&back)
-	if at := h.append(h.batch(1, 10), true, &w, 1); !at.Parked || h.HighWatermark() != 2 {
+	if at := h.append(h.batch(1, 10), true, &w, 1); !at.Pending || h.HighWatermark() != 2 {
 		t.Errorf("append %+v, high watermark %d", at, h.HighWatermark())
 	}
 }
 
 func TestDeleteRecords(t *testing.T) {
-	h := leading(t, durable())
+	h := newLeader(t, durable())
 	h.append(h.batch(10, 10), false, nil, 0)
 	if err := h.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	h.append(h.batch(5, 10), false, nil, 0) // above the high watermark
-	var ready Ready
+	var ready ReadyList
 	h.Watch(NewWatch(&ready, nil))
 	for _, c := range []struct {
 		before, start moldau.Offset
@@ -576,7 +576,7 @@ func TestTable(t *testing.T) {
 	if table.Get(h.ID, 3) != h.Partition || table.Get(h.ID, 2) != nil || table.Len() != 1 || len(table.All()) != 1 {
 		t.Error("the partition is not in the table")
 	}
-	other := New(moldau.TopicPartition{Topic: "t", Partition: 4}, h.ID, h.Home(), h.flusher, h.Stats(), h.Settings())
+	other := New(moldau.TopicPartition{Topic: "t", Partition: 4}, h.ID, h.LogDir(), h.flusher, h.Stats(), h.Settings())
 	table.Add(other) // with a list that is there already
 	all := table.All()
 	all[0] = nil // it is the caller's
@@ -603,7 +603,7 @@ func TestHotPathAllocations(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	if err := h.Opened(log, 0); err != nil {
+	if err := h.FinishLoading(log, 0); err != nil {
 		t.Fatal(err)
 	}
 	b := h.batch(1, 100)
@@ -620,7 +620,7 @@ func TestPanicLeavesNoPartitionLocked(t *testing.T) {
 	h.lead(1, 1)
 	h.open()
 	defer func() {
-		if recover() == nil || h.Takes() || h.Online() {
+		if recover() == nil || h.CanAppend() || h.Online() {
 			t.Error("a broken invariant did not stop the partition")
 		}
 	}()

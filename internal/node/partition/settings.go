@@ -17,7 +17,7 @@ type Settings struct {
 	FlushMs       int64
 	DeleteAllowed bool // DeleteRecords may move the start: cleanup.policy is not compact alone
 	// Unverified: a client that adds partitions to its transactions by name begins one here without a word of the coordinator.
-	Unverified bool
+	SkipTxnVerification bool
 	// Checks are what a batch of a producer is checked against.
 	Checks record.Policy
 }
@@ -25,7 +25,7 @@ type Settings struct {
 // durable reports whether each append is to be synced before it is acknowledged or read.
 func (s *Settings) durable() bool { return s.FlushMessages <= 1 }
 
-// unsyncedAgeMax is how long a record may stay unsynced.
-func (s *Settings) unsyncedAgeMax() time.Duration {
-	return time.Duration(min(s.FlushMs, unsyncedAge.Milliseconds())) * time.Millisecond
+// flushInterval is how long a record may stay unsynced.
+func (s *Settings) flushInterval() time.Duration {
+	return time.Duration(min(s.FlushMs, defaultFlushInterval.Milliseconds())) * time.Millisecond
 }

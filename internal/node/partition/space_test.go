@@ -12,8 +12,8 @@ import (
 
 // A full volume refuses what comes with a code that clients retry, and takes nothing offline: those who wait go on
 // waiting, records are read, and the batch that was refused is taken when it comes again (KAFKA-6683).
-func TestFullVolumeRefusesAndGoesOn(t *testing.T) {
-	h := leading(t, durable())
+func TestFullDiskIsRetriable(t *testing.T) {
+	h := newLeader(t, durable())
 	var w outcomes
 	h.append(h.sequenced(7, 0, 0, 1), true, &w, 0)
 	h.mu.Lock()
@@ -52,7 +52,7 @@ func TestFullVolumeRefusesAndGoesOn(t *testing.T) {
 // is kept back is never more than an eighth.
 func TestSpaceLevels(t *testing.T) {
 	for _, total := range []int64{1 << 20, 64 << 20, 1 << 30, 100 << 30, 10 << 40} {
-		reserve := ReserveOf(total)
+		reserve := DefaultReserve(total)
 		if reserve <= 0 || reserve > total/8 || reserve > 512<<20 {
 			t.Errorf("%d of %d bytes are kept back", reserve, total)
 		}
@@ -62,14 +62,14 @@ func TestSpaceLevels(t *testing.T) {
 		}
 		for free := min(total, 20*reserve); free >= 0; free -= step {
 			n := s.next(total, free, reserve)
-			want := Ample
+			want := SpaceOK
 			switch {
 			case free < reserve:
-				want = Refusing
+				want = SpaceFull
 			case free < 2*reserve:
-				want = Throttled
-			case free < max(4*reserve, min(total/10, scarceMax)):
-				want = Scarce
+				want = SpaceThrottled
+			case free < max(4*reserve, min(total/10, lowThresholdMax)):
+				want = SpaceLow
 			}
 			if n.Level != want || n.Level < s.Level || n.Delay < s.Delay {
 				t.Fatalf("%d of %d bytes are free: %+v behind %+v", free, total, n, s)
@@ -80,34 +80,34 @@ func TestSpaceLevels(t *testing.T) {
 			t.Errorf("on a full volume of %d bytes producers wait %v", total, s.Delay)
 		}
 		for _, free := range []int64{reserve, reserve + reserve/5} {
-			if s = s.next(total, free, reserve); s.Level != Refusing {
+			if s = s.next(total, free, reserve); s.Level != SpaceFull {
 				t.Errorf("with %d bytes free again, of which %d are kept back, the level is %d", free, reserve, s.Level)
 			}
 		}
-		if s = s.next(total, reserve+reserve/4, reserve); s.Level != Throttled {
+		if s = s.next(total, reserve+reserve/4, reserve); s.Level != SpaceThrottled {
 			t.Errorf("the level with a quarter more than the reserve is %d", s.Level)
 		}
-		if s = s.next(total, total, reserve); s.Level != Ample || s.Delay != 0 {
+		if s = s.next(total, total, reserve); s.Level != SpaceOK || s.Delay != 0 {
 			t.Errorf("an empty volume: %+v", s)
 		}
 	}
-	if s := (Space{}).next(1000, 0, 0); s.Level == Refusing || s.Delay != 0 {
+	if s := (Space{}).next(1000, 0, 0); s.Level == SpaceFull || s.Delay != 0 {
 		t.Errorf("nothing is kept back, and on a full volume: %+v", s)
 	}
 }
 
 // Between two measures what is written counts: a small volume fills faster than it is looked at.
-func TestSpaceFollowsWhatIsWritten(t *testing.T) {
-	h := leading(t, settings())
-	d := h.Home()
-	d.Measured(100_000, 50_000, 10_000)
-	for d.Space().Level < Refusing {
+func TestSpaceAccountsForAppends(t *testing.T) {
+	h := newLeader(t, settings())
+	d := h.LogDir()
+	d.UpdateSpace(100_000, 50_000, 10_000)
+	for d.Space().Level < SpaceFull {
 		if d.Space().Free < 9_000 {
 			t.Fatalf("%+v", d.Space())
 		}
 		h.append(h.batch(1, 800), false, nil, 0)
 	}
-	if before, now := d.Measured(100_000, 80_000, 10_000); before.Level != Ample || now.Level != Ample || d.Space() != now {
+	if before, now := d.UpdateSpace(100_000, 80_000, 10_000); before.Level != SpaceOK || now.Level != SpaceOK || d.Space() != now {
 		t.Errorf("the next measure: %+v behind %+v", now, before)
 	}
 }

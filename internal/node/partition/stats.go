@@ -15,10 +15,10 @@ type TopicStats struct {
 	InvalidCRC, InvalidRecord, InvalidSequence   atomic.Int64
 }
 
-// Rejected counts a batch that was refused before its append; n is its size in bytes.
-func (s *TopicStats) Rejected(why *record.Refusal, n int) {
+// CountRejected counts a batch that was refused before its append; n is its size in bytes.
+func (s *TopicStats) CountRejected(reason *record.Rejection, n int) {
 	s.FailedProduce.Add(1)
-	switch why.Code {
+	switch reason.Code {
 	case moldau.MessageTooLarge, moldau.RecordListTooLarge:
 		s.BytesRejected.Add(int64(n))
 	case moldau.CorruptMessage:
@@ -28,8 +28,8 @@ func (s *TopicStats) Rejected(why *record.Refusal, n int) {
 	}
 }
 
-// Failed counts an append that the partition refused.
-func (s *TopicStats) Failed(code moldau.Code) {
+// CountFailed counts an append that the partition refused.
+func (s *TopicStats) CountFailed(code moldau.Code) {
 	s.FailedProduce.Add(1)
 	if code == moldau.OutOfOrderSequenceNumber || code == moldau.InvalidProducerEpoch {
 		s.InvalidSequence.Add(1)

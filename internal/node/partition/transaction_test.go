@@ -9,8 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// inTransaction is a batch of one record in the transaction of producer 7.
-func inTransaction(t *testing.T, epoch moldau.ProducerEpoch, sequence moldau.Sequence) record.Batch {
+// txnBatch is a batch of one record in the transaction of producer 7.
+func txnBatch(t *testing.T, epoch moldau.ProducerEpoch, sequence moldau.Sequence) record.Batch {
 	t.Helper()
 	b := record.NewBuilder(0)
 	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = 7, epoch, sequence, true
@@ -26,195 +26,195 @@ func marker(epoch moldau.ProducerEpoch) record.Batch {
 	return record.BuildMarker(0, 1, 7, epoch, record.Marker{Commit: true})
 }
 
-// transactional is a partition that leads, and what may be done to it in a transaction of producer 7.
-type transactional struct{ *harness }
+// txnHarness is a partition that leads, and what may be done to it in a transaction of producer 7.
+type txnHarness struct{ *harness }
 
 // append appends with a guard and wants a code.
-func (h transactional) append(g Guard, b record.Batch, want moldau.Code) {
+func (h txnHarness) append(g VerificationGuard, b record.Batch, want moldau.Code) {
 	h.t.Helper()
-	if _, code, err := h.AppendWith(Leave{Guard: g}, b, true, nil, 0); code != want {
+	if _, code, err := h.AppendWith(AppendOptions{Guard: g}, b, true, nil, 0); code != want {
 		h.t.Errorf("sequence %d of epoch %d: %v %v, want %v", b.BaseSequence(), b.ProducerEpoch(), code, err, want)
 	}
 }
 
-func (h transactional) mark(epoch moldau.ProducerEpoch) {
+func (h txnHarness) writeMarker(epoch moldau.ProducerEpoch) {
 	h.t.Helper()
-	if _, code, err := h.AppendWith(Leave{Coordinated: true, Bumped: true}, marker(epoch), true, nil, 0); code != moldau.None {
+	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, EpochBumped: true}, marker(epoch), true, nil, 0); code != moldau.None {
 		h.t.Errorf("marker of epoch %d: %v %v", epoch, code, err)
 	}
 }
 
-// enter wants a guard, or that none is needed.
-func (h transactional) enter(b record.Batch, want bool) Guard {
+// startVerification wants a guard, or that none is needed.
+func (h txnHarness) startVerification(b record.Batch, want bool) VerificationGuard {
 	h.t.Helper()
-	g, needed := h.Enter(b, true)
+	g, needed := h.StartVerification(b, true)
 	if needed != want {
 		h.t.Errorf("sequence %d of epoch %d needs leave: %t, want %t", b.BaseSequence(), b.ProducerEpoch(), needed, want)
 	}
 	return g
 }
 
-// TestTransactionsNeedLeave (L-23, KAFKA-14402, KAFKA-12671, KAFKA-14884): the first batch of a transaction needs leave that was asked for before its end was
+// TestTransactionsNeedVerification (L-23, KAFKA-14402, KAFKA-12671, KAFKA-14884): the first batch of a transaction needs leave that was asked for before its end was
 // decided.
-func TestTransactionsNeedLeave(t *testing.T) {
-	h := transactional{leading(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
-	h.append(NoGuard, inTransaction(t, 0, 0), moldau.InvalidTxnState)
-	g := h.enter(inTransaction(t, 0, 0), true)
-	h.append(g+1, inTransaction(t, 0, 0), moldau.InvalidTxnState)
-	h.append(g, inTransaction(t, 0, 0), moldau.None)
-	h.enter(inTransaction(t, 0, 1), false)
-	h.append(NoGuard, inTransaction(t, 0, 1), moldau.None)
-	h.enter(inTransaction(t, 0, 0), false) // it comes again, and is not appended twice
-	h.append(NoGuard, inTransaction(t, 0, 0), moldau.None)
+func TestTransactionsNeedVerification(t *testing.T) {
+	h := txnHarness{newLeader(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
+	h.append(NoGuard, txnBatch(t, 0, 0), moldau.InvalidTxnState)
+	g := h.startVerification(txnBatch(t, 0, 0), true)
+	h.append(g+1, txnBatch(t, 0, 0), moldau.InvalidTxnState)
+	h.append(g, txnBatch(t, 0, 0), moldau.None)
+	h.startVerification(txnBatch(t, 0, 1), false)
+	h.append(NoGuard, txnBatch(t, 0, 1), moldau.None)
+	h.startVerification(txnBatch(t, 0, 0), false) // it comes again, and is not appended twice
+	h.append(NoGuard, txnBatch(t, 0, 0), moldau.None)
 	if soon := time.Now().Add(time.Hour); len(h.LateTransactions(soon)) != 1 || len(h.LateTransactions(soon.Add(-2*time.Hour))) != 0 {
 		t.Error("the open transaction is not late in an hour, or was an hour ago")
 	}
-	h.mark(1)
+	h.writeMarker(1)
 	if len(h.LateTransactions(time.Now().Add(time.Hour))) != 0 {
 		t.Error("a transaction that has ended is late")
 	}
 
-	late := h.enter(inTransaction(t, 1, 0), true)
-	h.mark(2)
-	h.append(late, inTransaction(t, 1, 0), moldau.InvalidProducerEpoch)
+	late := h.startVerification(txnBatch(t, 1, 0), true)
+	h.writeMarker(2)
+	h.append(late, txnBatch(t, 1, 0), moldau.InvalidProducerEpoch)
 
 	// The next transaction waits to begin when the marker of the one before comes, whose epoch is the same.
-	g = h.enter(inTransaction(t, 2, 0), true)
-	h.mark(2)
-	h.append(g, inTransaction(t, 2, 0), moldau.None)
-	h.mark(3)
+	g = h.startVerification(txnBatch(t, 2, 0), true)
+	h.writeMarker(2)
+	h.append(g, txnBatch(t, 2, 0), moldau.None)
+	h.writeMarker(3)
 
 	// Without a bump the epoch does not tell, and the guard does.
-	late = h.enter(inTransaction(t, 3, 0), true)
-	if _, code, err := h.AppendWith(Leave{Coordinated: true}, marker(3), true, nil, 0); code != moldau.None {
+	late = h.startVerification(txnBatch(t, 3, 0), true)
+	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true}, marker(3), true, nil, 0); code != moldau.None {
 		t.Error(code, err)
 	}
-	h.append(late, inTransaction(t, 3, 0), moldau.InvalidTxnState)
+	h.append(late, txnBatch(t, 3, 0), moldau.InvalidTxnState)
 
 	// Who claims a later epoch has nothing of it, and takes nothing away.
-	g = h.enter(inTransaction(t, 3, 0), true)
-	for epoch := range moldau.ProducerEpoch(epochsMax - 1) {
-		h.enter(inTransaction(t, 10+epoch, 0), true)
+	g = h.startVerification(txnBatch(t, 3, 0), true)
+	for epoch := range moldau.ProducerEpoch(verifyingEpochsMax - 1) {
+		h.startVerification(txnBatch(t, 10+epoch, 0), true)
 	}
-	h.append(g, inTransaction(t, 10, 0), moldau.InvalidTxnState)
-	h.append(h.enter(inTransaction(t, 3, 0), true), inTransaction(t, 3, 0), moldau.None)
-	h.mark(4)
+	h.append(g, txnBatch(t, 10, 0), moldau.InvalidTxnState)
+	h.append(h.startVerification(txnBatch(t, 3, 0), true), txnBatch(t, 3, 0), moldau.None)
+	h.writeMarker(4)
 
-	g = h.enter(inTransaction(t, 4, 0), true)
+	g = h.startVerification(txnBatch(t, 4, 0), true)
 	h.lead(2, 1)
-	h.append(g, inTransaction(t, 4, 0), moldau.InvalidTxnState)
+	h.append(g, txnBatch(t, 4, 0), moldau.InvalidTxnState)
 }
 
-// TestOnlySilentTransactionsHang: a marker for a transaction that hangs ends none of which anything is heard, and takes no leave from the next.
-func TestOnlySilentTransactionsHang(t *testing.T) {
+// TestOnlyIdleTransactionsAreAbortedAsHanging: a marker for a transaction that hangs ends none of which anything is heard, and takes no leave from the next.
+func TestOnlyIdleTransactionsAreAbortedAsHanging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := transactional{leading(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
+		h := txnHarness{newLeader(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
 		before := time.Now() // of the last word of a producer that hangs
 		mark := func(epoch moldau.ProducerEpoch, want moldau.Code) {
 			t.Helper()
-			if _, code, err := h.AppendWith(Leave{Coordinated: true, SilentSince: before}, marker(epoch), true, nil, 0); code != want {
+			if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, IdleSince: before}, marker(epoch), true, nil, 0); code != want {
 				t.Errorf("marker of epoch %d: %v %v, want %v", epoch, code, err, want)
 			}
 		}
-		h.append(h.enter(inTransaction(t, 0, 0), true), inTransaction(t, 0, 0), moldau.None)
+		h.append(h.startVerification(txnBatch(t, 0, 0), true), txnBatch(t, 0, 0), moldau.None)
 		mark(0, moldau.InvalidTxnState)
 		time.Sleep(time.Hour)
 		before = time.Now().Add(-time.Minute)
-		h.enter(inTransaction(t, 0, 1), false)
+		h.startVerification(txnBatch(t, 0, 1), false)
 		mark(0, moldau.InvalidTxnState)
-		h.append(NoGuard, inTransaction(t, 0, 1), moldau.None)
+		h.append(NoGuard, txnBatch(t, 0, 1), moldau.None)
 		mark(0, moldau.InvalidTxnState)
 
 		time.Sleep(time.Hour)
 		before = time.Now().Add(-time.Minute)
-		next := h.enter(inTransaction(t, 1, 0), true)
+		next := h.startVerification(txnBatch(t, 1, 0), true)
 		mark(0, moldau.None)
-		if len(h.LateTransactions(time.Now())) != 0 || h.Stable() != h.HighWatermark() {
+		if len(h.LateTransactions(time.Now())) != 0 || h.LastStableOffset() != h.HighWatermark() {
 			t.Error("it is still open")
 		}
 		mark(0, moldau.InvalidTxnState)
-		h.append(next, inTransaction(t, 1, 0), moldau.None)
+		h.append(next, txnBatch(t, 1, 0), moldau.None)
 	})
 }
 
-// TestACommitEndsItsOwnTransaction: a loss of power has taken the marker of an aborted transaction, and the records of the next one, which is committed.
-func TestACommitEndsItsOwnTransaction(t *testing.T) {
-	h := transactional{leading(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
-	h.append(h.enter(inTransaction(t, 0, 0), true), inTransaction(t, 0, 0), moldau.None)
-	if _, code, err := h.AppendWith(Leave{Coordinated: true, Bumped: true}, marker(2), true, nil, 0); code != moldau.InvalidProducerEpoch {
+// TestCommitMarkerDoesNotEndEarlierTransaction: a loss of power has taken the marker of an aborted transaction, and the records of the next one, which is committed.
+func TestCommitMarkerDoesNotEndEarlierTransaction(t *testing.T) {
+	h := txnHarness{newLeader(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
+	h.append(h.startVerification(txnBatch(t, 0, 0), true), txnBatch(t, 0, 0), moldau.None)
+	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, EpochBumped: true}, marker(2), true, nil, 0); code != moldau.InvalidProducerEpoch {
 		t.Errorf("the commit of the next transaction ends this one: %v %v", code, err)
 	}
-	h.mark(1)
+	h.writeMarker(1)
 }
 
 // TestTransactionsBeginInOrder (L-21, L-23, KAFKA-14904, KAFKA-14920): where several batches wait to be verified, the first is first.
 func TestTransactionsBeginInOrder(t *testing.T) {
-	h := transactional{leading(t, Settings{MinInSync: 1})}
-	h.enter(inTransaction(t, 0, 0), true)
-	g := h.enter(inTransaction(t, 0, 1), true)
-	h.append(g, inTransaction(t, 0, 1), moldau.OutOfOrderSequenceNumber)
-	h.append(g, inTransaction(t, 0, 0), moldau.None)
-	h.append(g, inTransaction(t, 0, 1), moldau.None)
+	h := txnHarness{newLeader(t, Settings{MinInSync: 1})}
+	h.startVerification(txnBatch(t, 0, 0), true)
+	g := h.startVerification(txnBatch(t, 0, 1), true)
+	h.append(g, txnBatch(t, 0, 1), moldau.OutOfOrderSequenceNumber)
+	h.append(g, txnBatch(t, 0, 0), moldau.None)
+	h.append(g, txnBatch(t, 0, 1), moldau.None)
 
 	// Nothing is known of the producer, whose sequences begin anew in each transaction.
-	h = transactional{leading(t, Settings{MinInSync: 1})}
-	g = h.enter(inTransaction(t, 0, 5), true)
-	h.append(g, inTransaction(t, 0, 5), moldau.OutOfOrderSequenceNumber)
+	h = txnHarness{newLeader(t, Settings{MinInSync: 1})}
+	g = h.startVerification(txnBatch(t, 0, 5), true)
+	h.append(g, txnBatch(t, 0, 5), moldau.OutOfOrderSequenceNumber)
 }
 
 // TestCoordinatorsAppend: what a coordinator writes in somebody's transaction has no sequences, and needs leave too.
 func TestCoordinatorsAppend(t *testing.T) {
-	h := transactional{leading(t, Settings{MinInSync: 1})}
-	own := func(g Guard, epoch moldau.ProducerEpoch, want moldau.Code) {
+	h := txnHarness{newLeader(t, Settings{MinInSync: 1})}
+	appendAsCoordinator := func(g VerificationGuard, epoch moldau.ProducerEpoch, want moldau.Code) {
 		t.Helper()
-		b := inTransaction(t, epoch, 0)
-		leave := Leave{Guard: g, Coordinated: true}
-		code, err := h.Check(leave, b)
+		b := txnBatch(t, epoch, 0)
+		opts := AppendOptions{Guard: g, FromCoordinator: true}
+		code, err := h.CheckAppend(opts, b)
 		if code != want {
 			t.Errorf("check in epoch %d: %v %v, want %v", epoch, code, err, want)
 		}
 		end := h.Log().End()
-		if _, code, err := h.AppendWith(leave, b, true, nil, 0); code != want {
+		if _, code, err := h.AppendWith(opts, b, true, nil, 0); code != want {
 			t.Errorf("epoch %d: %v %v, want %v", epoch, code, err, want)
 		}
 		if want == moldau.None && h.Log().End() != end+1 {
 			t.Error("it is taken for a batch that came again")
 		}
 	}
-	own(NoGuard, 0, moldau.InvalidTxnState)
-	g, needed := h.EnterCoordinated(7, 0)
+	appendAsCoordinator(NoGuard, 0, moldau.InvalidTxnState)
+	g, needed := h.StartCoordinatorVerification(7, 0)
 	if !needed {
 		t.Error("nothing is open, and no leave is needed")
 	}
-	own(g, 0, moldau.None)
-	own(NoGuard, 0, moldau.None)
-	if _, needed := h.EnterCoordinated(7, 0); needed {
+	appendAsCoordinator(g, 0, moldau.None)
+	appendAsCoordinator(NoGuard, 0, moldau.None)
+	if _, needed := h.StartCoordinatorVerification(7, 0); needed {
 		t.Error("the transaction is open, and leave is needed")
 	}
-	h.mark(1)
-	own(NoGuard, 0, moldau.InvalidProducerEpoch)
+	h.writeMarker(1)
+	appendAsCoordinator(NoGuard, 0, moldau.InvalidProducerEpoch)
 }
 
-// TestEntriesAreBounded: who asks and never appends has his leave taken by who comes after him.
-func TestEntriesAreBounded(t *testing.T) {
-	h := leading(t, Settings{MinInSync: 1})
-	for id := range moldau.ProducerID(entriesMax + 5) {
-		h.EnterCoordinated(id, 0)
+// TestVerificationsAreBounded: who asks and never appends has his leave taken by who comes after him.
+func TestVerificationsAreBounded(t *testing.T) {
+	h := newLeader(t, Settings{MinInSync: 1})
+	for id := range moldau.ProducerID(verifyingProducersMax + 5) {
+		h.StartCoordinatorVerification(id, 0)
 	}
-	if n := len(h.Partition.mu.entries); n != entriesMax {
-		t.Errorf("%d producers have leave, the limit is %d", n, entriesMax)
+	if n := len(h.Partition.mu.verifications); n != verifyingProducersMax {
+		t.Errorf("%d producers have leave, the limit is %d", n, verifyingProducersMax)
 	}
 }
 
 // A transaction is open before it is synced, too: who looks once, after a loss of power, is not to miss it.
 func TestOpenTransactionAboveTheHighWatermark(t *testing.T) {
-	h := transactional{leading(t, durable())}
-	b := inTransaction(t, 0, 0)
-	if _, _, err := h.AppendWith(Leave{Guard: h.enter(b, true)}, b, false, nil, 0); err != nil {
+	h := txnHarness{newLeader(t, durable())}
+	b := txnBatch(t, 0, 0)
+	if _, _, err := h.AppendWith(AppendOptions{Guard: h.startVerification(b, true)}, b, false, nil, 0); err != nil {
 		t.Fatal(err)
 	}
 	h.lead(h.Epoch() + 1)
-	if open := h.LeftOpen(); len(open) != 1 || h.HighWatermark() != 0 {
+	if open := h.InheritedTransactions(); len(open) != 1 || h.HighWatermark() != 0 {
 		t.Errorf("open are %v, with the high watermark at %d", open, h.HighWatermark())
 	}
 }

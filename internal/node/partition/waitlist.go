@@ -22,8 +22,8 @@ func (l *waitlist) add(w waiter) {
 	}
 }
 
-// passed takes the waiters off that a high watermark satisfies.
-func (l *waitlist) passed(highWatermark moldau.Offset) []waiter {
+// popCommitted takes the waiters off that a high watermark satisfies.
+func (l *waitlist) popCommitted(highWatermark moldau.Offset) []waiter {
 	n := 0
 	for n < len(l.queue) && l.queue[n].end <= highWatermark {
 		n++
@@ -38,8 +38,8 @@ func (l *waitlist) passed(highWatermark moldau.Offset) []waiter {
 	return done
 }
 
-// all empties the list.
-func (l *waitlist) all() []waiter {
+// popAll empties the list.
+func (l *waitlist) popAll() []waiter {
 	all := l.queue
 	l.queue = nil
 	return all

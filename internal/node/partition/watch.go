@@ -9,9 +9,9 @@ import (
 // partition marks the watch, and it joins the fetcher's ready list. A long poll thus costs nothing for partitions in
 // which nothing happens.
 type Watch struct {
-	ready *Ready
-	slot  int  // in the watchers of its partition; guarded by them
-	on    bool // registered; guarded by the same
+	ready      *ReadyList
+	slot       int  // in the watchers of its partition; guarded by them
+	registered bool // registered; guarded by the same
 	// marked is set while the watch is on the list; guarded by ready.mu.
 	marked bool
 	// Entry is for the owner: what the watch is about.
@@ -19,14 +19,14 @@ type Watch struct {
 }
 
 // NewWatch returns a watch that joins ready when it is marked.
-func NewWatch(ready *Ready, entry any) *Watch { return &Watch{ready: ready, Entry: entry} }
+func NewWatch(ready *ReadyList, entry any) *Watch { return &Watch{ready: ready, Entry: entry} }
 
 // Mark puts the watch on its list, as the partition does when something happened. n is the number of bytes that became
 // readable; a negative n wakes the fetcher in any case.
 func (w *Watch) Mark(n int) { w.ready.mark(w, n) }
 
-// Ready is the list of a fetcher's watches that have something to say, and the means to wait for it.
-type Ready struct {
+// ReadyList is the list of a fetcher's watches that have something to say, and the means to wait for it.
+type ReadyList struct {
 	mu    sync.Mutex
 	list  []*Watch
 	bytes int64
@@ -36,7 +36,7 @@ type Ready struct {
 	wake   chan struct{} // closed when bytes reach want; nil while nobody waits
 }
 
-func (r *Ready) mark(w *Watch, n int) {
+func (r *ReadyList) mark(w *Watch, n int) {
 	r.mu.Lock()
 	if !w.marked {
 		w.marked = true
@@ -54,9 +54,9 @@ func (r *Ready) mark(w *Watch, n int) {
 	r.mu.Unlock()
 }
 
-// Take returns the watches on the list, in the order in which they were first marked, and empties it. The owner puts
+// Drain returns the watches on the list, in the order in which they were first marked, and empties it. The owner puts
 // back with Mark what still has something to say.
-func (r *Ready) Take(into []*Watch) []*Watch {
+func (r *ReadyList) Drain(into []*Watch) []*Watch {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	into = append(into[:0], r.list...)
@@ -73,7 +73,7 @@ func (r *Ready) Take(into []*Watch) []*Watch {
 //
 // The order is Take, read, Wait for what the read lacked: a mark that comes between them counts, so at worst the fetcher
 // looks once too often. With the read before the Take, a mark between the two would be lost.
-func (r *Ready) Wait(want int) <-chan struct{} {
+func (r *ReadyList) Wait(want int) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.want = int64(max(want, 1))
@@ -85,8 +85,8 @@ func (r *Ready) Wait(want int) <-chan struct{} {
 	return r.wake
 }
 
-// Forget takes a watch off the list.
-func (r *Ready) Forget(w *Watch) {
+// Remove takes a watch off the list.
+func (r *ReadyList) Remove(w *Watch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if w.marked {
@@ -104,8 +104,8 @@ type watchers struct {
 func (ws *watchers) add(w *Watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if !w.on {
-		w.on, w.slot = true, len(ws.all)
+	if !w.registered {
+		w.registered, w.slot = true, len(ws.all)
 		ws.all = append(ws.all, w)
 	}
 }
@@ -113,10 +113,10 @@ func (ws *watchers) add(w *Watch) {
 func (ws *watchers) remove(w *Watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if !w.on {
+	if !w.registered {
 		return
 	}
-	w.on = false
+	w.registered = false
 	last := len(ws.all) - 1
 	ws.all[w.slot] = ws.all[last]
 	ws.all[w.slot].slot = w.slot

@@ -14,7 +14,7 @@ import (
 // TestNoWakeUpIsLost: one appends, many wait for at least so many bytes without a time-out. Each reads all.
 func TestNoWakeUpIsLost(t *testing.T) {
 	for _, s := range []Settings{settings(), durable()} {
-		h := leading(t, s)
+		h := newLeader(t, s)
 		stop, ended := make(chan struct{}), make(chan struct{})
 		go func() { defer close(ended); h.flusher.Run(stop, func() {}) }()
 		const batches = 300
@@ -35,15 +35,15 @@ func TestNoWakeUpIsLost(t *testing.T) {
 
 // fetchAll is a consumer that long-polls as a handler does: watch, read what there is, wait for more.
 func fetchAll(t *testing.T, h *harness, total moldau.Offset, minBytes int) {
-	var ready Ready
+	var ready ReadyList
 	watch := NewWatch(&ready, nil)
 	h.Watch(watch)
 	defer h.Unwatch(watch)
 	giveUp := time.After(10 * time.Second)
 	at, size := moldau.Offset(0), len(h.batch(1, 20))
 	for at < total {
-		ready.Take(nil)
-		res := h.Read(ReadRequest{At: at, Epoch: moldau.NoEpoch, LastRead: moldau.NoEpoch, MaxBytes: 1 << 20})
+		ready.Drain(nil)
+		res := h.Read(ReadRequest{Offset: at, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 1 << 20})
 		res.Region.Release()
 		want := min(minBytes, int(total-at)*size) // no more than will ever come
 		if res.Region.Len >= want {
@@ -61,8 +61,8 @@ func fetchAll(t *testing.T, h *harness, total moldau.Offset, minBytes int) {
 	}
 }
 
-func TestReady(t *testing.T) {
-	var r Ready
+func TestReadyList(t *testing.T) {
+	var r ReadyList
 	a, b := NewWatch(&r, "a"), NewWatch(&r, "b")
 	wake := r.Wait(100)
 	b.Mark(40)
@@ -78,27 +78,27 @@ func TestReady(t *testing.T) {
 	if r.Wait(100) != nil {
 		t.Error("waits for what is there")
 	}
-	if got := r.Take(nil); !slices.Equal(got, []*Watch{b, a}) {
+	if got := r.Drain(nil); !slices.Equal(got, []*Watch{b, a}) {
 		t.Errorf("took %v", got)
 	}
 	wake = r.Wait(100)
 	a.Mark(-1)
 	<-wake
-	r.Take(nil)
+	r.Drain(nil)
 	if wake = r.Wait(0); wake == nil {
 		t.Error("no byte is less than one")
 	}
 	a.Mark(0)
-	r.Forget(a)
-	r.Forget(b)
-	if got := r.Take(nil); len(got) != 0 {
+	r.Remove(a)
+	r.Remove(b)
+	if got := r.Drain(nil); len(got) != 0 {
 		t.Errorf("took %v", got)
 	}
 }
 
 func TestWatchers(t *testing.T) {
 	var ws watchers
-	var r Ready
+	var r ReadyList
 	watches := make([]*Watch, 5)
 	for i := range watches {
 		watches[i] = NewWatch(&r, i)
@@ -110,7 +110,7 @@ func TestWatchers(t *testing.T) {
 	ws.remove(watches[4])
 	ws.mark(1)
 	got := map[any]bool{}
-	for _, w := range r.Take(nil) {
+	for _, w := range r.Drain(nil) {
 		got[w.Entry] = true
 	}
 	if len(got) != 3 || !got[0] || !got[2] || !got[3] {
@@ -143,7 +143,7 @@ func TestWaitlist(t *testing.T) {
 				n++
 			}
 			var got []moldau.Offset
-			for _, w := range list.passed(hw) {
+			for _, w := range list.popCommitted(hw) {
 				got = append(got, w.end)
 			}
 			if !slices.Equal(got, naive[:n]) {
@@ -151,7 +151,7 @@ func TestWaitlist(t *testing.T) {
 			}
 			naive = naive[n:]
 		}
-		if rest := list.all(); len(rest) != len(naive) || len(list.all()) != 0 {
+		if rest := list.popAll(); len(rest) != len(naive) || len(list.popAll()) != 0 {
 			t.Fatalf("%d left, want %d", len(rest), len(naive))
 		}
 	})
@@ -164,7 +164,7 @@ func TestSameOffsetTwice(t *testing.T) {
 	list.add(waiter{5, &w, 0})
 	list.add(waiter{9, &w, 1})
 	list.add(waiter{5, &w, 2})
-	for _, done := range list.passed(5) {
+	for _, done := range list.popCommitted(5) {
 		done.Committed(done.index, moldau.None)
 	}
 	w.expect(t, 0, moldau.None)

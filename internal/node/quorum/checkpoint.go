@@ -24,32 +24,32 @@ const (
 	checkpointBytesMax = 2 << 30
 )
 
-// position names an entry by Raft's index and term; the zero position stands before the first entry.
-type position struct{ index, term uint64 }
+// entryID names an entry by Raft's index and term; the zero position stands before the first entry.
+type entryID struct{ index, term uint64 }
 
 // end is the offset behind the entry: its own is one less than its index.
-func (p position) end() moldau.Offset { return moldau.Offset(p.index) }
+func (p entryID) end() moldau.Offset { return moldau.Offset(p.index) }
 
 // checkpoint is a snapshot as a file: the state after the entry at its position, and the voters of that time.
 type checkpoint struct {
-	position
+	entryID
 	voters []Voter
 	data   []byte
 }
 
 // name is that of Kafka's snapshots: <offset>-<epoch>.checkpoint, the offset being that behind the last entry (C-4).
-func (p position) name() string {
+func (p entryID) name() string {
 	return fmt.Sprintf("%020d-%010d%s", p.index, p.term, checkpointSuffix)
 }
 
-func parseCheckpointName(name string) (position, bool) {
+func parseCheckpointName(name string) (entryID, bool) {
 	stem, ok := strings.CutSuffix(name, checkpointSuffix)
 	if !ok || len(stem) != 31 || stem[20] != '-' {
-		return position{}, false
+		return entryID{}, false
 	}
 	index, err1 := strconv.ParseUint(stem[:20], 10, 63)
 	term, err2 := strconv.ParseUint(stem[21:], 10, 31)
-	return position{index, term}, err1 == nil && err2 == nil && index > 0
+	return entryID{index, term}, err1 == nil && err2 == nil && index > 0
 }
 
 func encodeCheckpoint(c checkpoint) []byte {
@@ -57,29 +57,29 @@ func encodeCheckpoint(c checkpoint) []byte {
 	b = binary.BigEndian.AppendUint64(b, c.index)
 	b = binary.BigEndian.AppendUint32(b, uint32(c.term))
 	b = appendVoters(b, c.voters)
-	return sealFile(append(b, c.data...), checkpointMagic)
+	return fillFileHeader(append(b, c.data...), checkpointMagic)
 }
 
 // decodeCheckpoint reads a checkpoint; its data is a part of b.
 func decodeCheckpoint(b []byte) (c checkpoint, err error) {
-	b, err = openFile(b, checkpointMagic)
+	b, err = parseFile(b, checkpointMagic)
 	if err != nil {
 		return c, err
 	}
 	if len(b) < 12 {
-		return c, fmt.Errorf("%w: its body has %d bytes", errDamaged, len(b))
+		return c, fmt.Errorf("%w: its body has %d bytes", errCorrupt, len(b))
 	}
 	c.index = binary.BigEndian.Uint64(b)
 	c.term = uint64(binary.BigEndian.Uint32(b[8:]))
 	if c.index == 0 || c.index > math.MaxInt64 || c.term > math.MaxInt32 {
-		return c, fmt.Errorf("%w: it claims the offset %d and the epoch %d", errDamaged, c.index, c.term)
+		return c, fmt.Errorf("%w: it claims the offset %d and the epoch %d", errCorrupt, c.index, c.term)
 	}
 	c.voters, c.data, err = readVoters(b[12:])
 	return c, err
 }
 
 // newestCheckpoint finds the newest checkpoint of dir by its name; the zero position where there is none.
-func newestCheckpoint(fsys env.FS, dir string) (newest position, err error) {
+func newestCheckpoint(fsys env.FS, dir string) (newest entryID, err error) {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
 		return newest, err
@@ -115,15 +115,15 @@ func openCheckpoint(fsys env.FS, dir string) (checkpoint, error) {
 
 // readCheckpoint reads the checkpoint at a position. An unreadable one is an error and never taken for absent: the log
 // before it is gone.
-func readCheckpoint(fsys env.FS, dir string, at position) (checkpoint, error) {
+func readCheckpoint(fsys env.FS, dir string, at entryID) (checkpoint, error) {
 	path := filepath.Join(dir, at.name())
 	b, err := env.ReadFile(fsys, path, checkpointBytesMax)
 	if err != nil {
 		return checkpoint{}, err
 	}
 	c, err := decodeCheckpoint(b)
-	if err == nil && c.position != at {
-		err = fmt.Errorf("%w: its content is that of %s", errDamaged, c.name())
+	if err == nil && c.entryID != at {
+		err = fmt.Errorf("%w: its content is that of %s", errCorrupt, c.name())
 	}
 	if err != nil {
 		return checkpoint{}, fmt.Errorf("%s: %w; the metadata before it is nowhere else in this directory: restore the file from a copy", path, err)
@@ -131,9 +131,9 @@ func readCheckpoint(fsys env.FS, dir string, at position) (checkpoint, error) {
 	return c, nil
 }
 
-// written is the end of writing a checkpoint.
-type written struct {
-	position
+// snapshotResult is the end of writing a checkpoint.
+type snapshotResult struct {
+	entryID
 	bytes int
 	err   error
 }
@@ -151,7 +151,7 @@ func writeCheckpoint(o Options, c checkpoint) (bytes int, err error) {
 }
 
 // removeCheckpoints removes the checkpoints before keep. One that a crash brings back is removed the next time.
-func removeCheckpoints(o Options, keep position) error {
+func removeCheckpoints(o Options, keep entryID) error {
 	entries, err := o.Env.FS.ReadDir(o.Dir)
 	if err != nil {
 		return err
@@ -178,52 +178,52 @@ func (q *Quorum) restore(c checkpoint) error {
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", filepath.Join(q.o.Dir, c.name()), err)
 	}
-	q.applied, q.appliedBytes, q.snapshotAt = c.position, 0, q.o.Env.Clock.Now()
+	q.applied, q.appliedBytes, q.snapshotAt = c.entryID, 0, q.o.Env.Clock.Now()
 	return nil
 }
 
-// snapshotRetry is how long a snapshot that found no space waits.
-const snapshotRetry = time.Minute
+// snapshotRetryBackoff is how long a snapshot that found no space waits.
+const snapshotRetryBackoff = time.Minute
 
 // maybeSnapshot starts to write a snapshot where one is due. Idle time alone makes none: the one there is says it all.
 func (q *Quorum) maybeSnapshot() {
 	due := q.appliedBytes >= q.o.SnapshotBytes || q.snapshotWanted ||
 		q.o.Env.Clock.Now().Sub(q.snapshotAt) >= q.o.SnapshotInterval
-	if !due || q.snapshotting || q.applied.index == q.storage.snap.index || q.o.Env.Clock.Now().Before(q.snapshotAfter) {
+	if !due || q.snapshotting || q.applied.index == q.storage.snap.index || q.o.Env.Clock.Now().Before(q.snapshotNotBefore) {
 		return
 	}
 	encode := q.o.Machine.Snapshot()
-	c := checkpoint{position: q.applied, voters: q.state.voters}
+	c := checkpoint{entryID: q.applied, voters: q.state.voters}
 	q.snapshotting, q.snapshotWanted = true, false
 	q.appliedBytes, q.snapshotAt = 0, q.o.Env.Clock.Now()
 	// It ends with the write; Run waits for snapshotDone before it returns.
 	q.o.Env.Go("quorum-snapshot", func() {
 		c.data = encode()
 		n, err := writeCheckpoint(q.o, c)
-		q.snapshotDone <- written{c.position, n, err}
+		q.snapshotDone <- snapshotResult{c.entryID, n, err}
 	})
 }
 
 // finishSnapshot drops what the new checkpoint has made superfluous.
-func (q *Quorum) finishSnapshot(w written) error {
+func (q *Quorum) finishSnapshot(w snapshotResult) error {
 	q.snapshotting = false
 	if env.NoSpace(w.err) { // the log before it stays, and says the same
 		q.o.Logger.Warn("no space for a snapshot of the metadata; it is tried again", "error", w.err)
-		q.snapshotWanted, q.snapshotAfter = true, q.o.Env.Clock.Now().Add(snapshotRetry)
+		q.snapshotWanted, q.snapshotNotBefore = true, q.o.Env.Clock.Now().Add(snapshotRetryBackoff)
 		return nil
 	}
 	if w.err != nil {
 		return w.err
 	}
 	if w.index > q.storage.snap.index { // or else the leader has sent a newer one meanwhile
-		q.storage.snap = w.position
+		q.storage.snap = w.entryID
 		q.o.Logger.Debug("metadata snapshot taken", "end", w.end(), "epoch", w.term, "bytes", w.bytes)
 	}
-	return q.dropSuperfluous()
+	return q.compact()
 }
 
-// dropSuperfluous removes what the newest checkpoint stands for: the log's prefix and the older checkpoints.
-func (q *Quorum) dropSuperfluous() error {
+// compact removes what the newest checkpoint stands for: the log's prefix and the older checkpoints.
+func (q *Quorum) compact() error {
 	to := q.storage.snap
 	if err := q.o.Log.DropPrefix(to.end()); err != nil {
 		return fmt.Errorf("drop the metadata log before offset %d: %w", to.end(), err)
@@ -240,7 +240,7 @@ func (q *Quorum) loadSnapshot() (*pb.Snapshot, error) {
 	}
 	if !slices.Equal(c.voters, q.state.voters) {
 		q.snapshotWanted = true
-		return nil, errSnapshotLater
+		return nil, errSnapshotUnavailable
 	}
 	return &pb.Snapshot{
 		Data:     encodeCheckpoint(c),
@@ -248,12 +248,12 @@ func (q *Quorum) loadSnapshot() (*pb.Snapshot, error) {
 	}, nil
 }
 
-// install replaces everything by a snapshot from the leader. A crash after the checkpoint is written finds a log that
+// applySnapshot replaces everything by a snapshot from the leader. A crash after the checkpoint is written finds a log that
 // does not reach it or disagrees with it, and empties the log then.
-func (q *Quorum) install(snap *pb.Snapshot) error {
-	at := position{snap.GetMetadata().GetIndex(), snap.GetMetadata().GetTerm()}
+func (q *Quorum) applySnapshot(snap *pb.Snapshot) error {
+	at := entryID{snap.GetMetadata().GetIndex(), snap.GetMetadata().GetTerm()}
 	c, err := decodeCheckpoint(snap.GetData())
-	if err == nil && c.position != at {
+	if err == nil && c.entryID != at {
 		err = errors.New("its content is that of another")
 	}
 	if err != nil {
@@ -267,11 +267,11 @@ func (q *Quorum) install(snap *pb.Snapshot) error {
 	if _, err := writeCheckpoint(q.o, c); err != nil {
 		return err
 	}
-	if err := q.storage.reset(c.position); err != nil {
+	if err := q.storage.reset(c.entryID); err != nil {
 		return err
 	}
 	q.state.index, q.state.voters = c.index, c.voters
-	if err := removeCheckpoints(q.o, c.position); err != nil {
+	if err := removeCheckpoints(q.o, c.entryID); err != nil {
 		return err
 	}
 	q.o.Logger.Info("metadata snapshot received from the leader", "end", c.index, "epoch", c.term, "bytes", len(c.data))

@@ -23,14 +23,14 @@ type network struct {
 	mu struct {
 		sync.Mutex
 		replicas map[moldau.DirectoryID]*replica
-		cut      map[moldau.DirectoryID]bool
+		isolated map[moldau.DirectoryID]bool
 		sent     int
 		snaps    int
 	}
 }
 
-// port is the Transport of one replica. It checks that what a message promises is durable where it leaves.
-type port struct {
+// testTransport is the Transport of one replica. It checks that what a message promises is durable where it leaves.
+type testTransport struct {
 	t    *testing.T
 	n    *network
 	from moldau.DirectoryID
@@ -38,7 +38,7 @@ type port struct {
 	dir  string
 }
 
-func (p port) check(message []byte) {
+func (p testTransport) checkDurable(message []byte) {
 	var m pb.Message
 	if err := proto.Unmarshal(message, &m); err != nil {
 		p.t.Error(err)
@@ -71,20 +71,20 @@ func (p port) check(message []byte) {
 	}
 }
 
-var errCut = errors.New("the test cut the line")
+var errUnreachable = errors.New("the test cut the line")
 
-func (p port) Send(to moldau.DirectoryID, message []byte, sent func(error)) {
-	p.check(message)
+func (p testTransport) Send(to moldau.DirectoryID, message []byte, sent func(error)) {
+	p.checkDurable(message)
 	p.n.mu.Lock()
 	r := p.n.mu.replicas[to]
-	if p.n.mu.cut[p.from] || p.n.mu.cut[to] {
+	if p.n.mu.isolated[p.from] || p.n.mu.isolated[to] {
 		r = nil
 	}
 	p.n.mu.sent++
 	p.n.mu.Unlock()
 	go func() { // ends at once; messages overtake each other
 		if r == nil {
-			sent(errCut)
+			sent(errUnreachable)
 			return
 		}
 		sent(r.Receive(p.from, message))
@@ -93,18 +93,18 @@ func (p port) Send(to moldau.DirectoryID, message []byte, sent func(error)) {
 
 // cluster is a few replicas over one network.
 type cluster struct {
-	t    *testing.T
-	n    *network
-	logs map[byte]*memLog
-	dirs map[byte]string
-	runs map[byte]*replica
-	tune func(*Options)
+	t       *testing.T
+	n       *network
+	logs    map[byte]*memLog
+	dirs    map[byte]string
+	running map[byte]*replica
+	tune    func(*Options)
 }
 
 func newCluster(t *testing.T) *cluster {
-	c := &cluster{t: t, n: new(network), logs: map[byte]*memLog{}, dirs: map[byte]string{}, runs: map[byte]*replica{},
+	c := &cluster{t: t, n: new(network), logs: map[byte]*memLog{}, dirs: map[byte]string{}, running: map[byte]*replica{},
 		tune: func(*Options) {}}
-	c.n.mu.replicas, c.n.mu.cut = map[moldau.DirectoryID]*replica{}, map[moldau.DirectoryID]bool{}
+	c.n.mu.replicas, c.n.mu.isolated = map[moldau.DirectoryID]*replica{}, map[moldau.DirectoryID]bool{}
 	return c
 }
 
@@ -116,13 +116,13 @@ func (c *cluster) start(n byte, voters ...byte) *replica {
 	}
 	c.logs[n].durable = c.logs[n].start // what the last life left may be in the page cache only
 	o := options(c.dirs[n], c.logs[n])
-	o.Self, o.Voters, o.Transport = voter(n), nil, port{c.t, c.n, voter(n).Directory, c.logs[n], c.dirs[n]}
+	o.Self, o.Voters, o.Transport = voter(n), nil, testTransport{c.t, c.n, voter(n).Directory, c.logs[n], c.dirs[n]}
 	for _, v := range voters {
 		o.Voters = append(o.Voters, voter(v))
 	}
 	c.tune(&o)
 	r := start(c.t, o)
-	c.runs[n] = r
+	c.running[n] = r
 	c.n.mu.Lock()
 	c.n.mu.replicas[o.Self.Directory] = r
 	c.n.mu.Unlock()
@@ -134,34 +134,34 @@ func (c *cluster) stop(n byte) {
 	c.n.mu.Lock()
 	delete(c.n.mu.replicas, voter(n).Directory)
 	c.n.mu.Unlock()
-	if err := c.runs[n].stop(); err != nil {
+	if err := c.running[n].stop(); err != nil {
 		c.t.Errorf("replica %d: %v", n, err)
 	}
-	delete(c.runs, n)
+	delete(c.running, n)
 }
 
 func (c *cluster) stopAll() {
 	for n := range c.logs {
-		if c.runs[n] != nil {
+		if c.running[n] != nil {
 			c.stop(n)
 		}
 	}
 	synctest.Wait()
 }
 
-func (c *cluster) cut(n byte, cut bool) {
+func (c *cluster) setIsolated(n byte, isolated bool) {
 	c.n.mu.Lock()
 	defer c.n.mu.Unlock()
-	c.n.mu.cut[voter(n).Directory] = cut
+	c.n.mu.isolated[voter(n).Directory] = isolated
 }
 
-// leader waits until one of the replicas leads and returns it.
-func (c *cluster) leader(among ...byte) (byte, *replica) {
+// waitForLeader waits until one of the replicas leads and returns it.
+func (c *cluster) waitForLeader(among ...byte) (byte, *replica) {
 	c.t.Helper()
 	for range 1000 {
 		synctest.Wait()
 		for _, n := range among {
-			if r := c.runs[n]; r != nil && r.Status().Leading {
+			if r := c.running[n]; r != nil && r.Status().Leading {
 				return n, r
 			}
 		}
@@ -171,13 +171,13 @@ func (c *cluster) leader(among ...byte) (byte, *replica) {
 	return 0, nil
 }
 
-// agree waits until the replicas have the state.
-func (c *cluster) agree(want []string, among ...byte) {
+// waitForState waits until the replicas have the state.
+func (c *cluster) waitForState(want []string, among ...byte) {
 	c.t.Helper()
 	time.Sleep(3 * time.Second) // of the test's clock
 	synctest.Wait()
 	for _, n := range among {
-		if got := c.runs[n].machine.list(); !slices.Equal(got, want) {
+		if got := c.running[n].machine.list(); !slices.Equal(got, want) {
 			c.t.Fatalf("replica %d has %q, want %q", n, got, want)
 		}
 	}
@@ -194,15 +194,15 @@ func TestThreeReplicas(t *testing.T) {
 		for n := byte(1); n <= 3; n++ {
 			c.start(n, 1, 2, 3)
 		}
-		first, r := c.leader(1, 2, 3)
+		first, r := c.waitForLeader(1, 2, 3)
 		r.propose("a")
 		r.propose("b")
-		c.agree([]string{"a", "b"}, 1, 2, 3)
+		c.waitForState([]string{"a", "b"}, 1, 2, 3)
 		for _, n := range others(first) {
-			if _, err := c.runs[n].Propose(context.Background(), []byte("x")); !errors.Is(err, ErrNotLeader) {
+			if _, err := c.running[n].Propose(context.Background(), []byte("x")); !errors.Is(err, ErrNotLeader) {
 				t.Errorf("a follower answered %v", err)
 			}
-			if st := c.runs[n].Status(); st.Leading || st.Leader == nil || *st.Leader != voter(first) || st.Voters[0].End != -1 {
+			if st := c.running[n].Status(); st.Leading || st.Leader == nil || *st.Leader != voter(first) || st.Voters[0].End != -1 {
 				t.Errorf("status of a follower: %+v", st)
 			}
 		}
@@ -213,20 +213,20 @@ func TestThreeReplicas(t *testing.T) {
 		}
 
 		// A leader that reaches nobody steps down, and does not say that what it had begun has failed.
-		c.cut(first, true)
+		c.setIsolated(first, true)
 		if _, err := r.Propose(context.Background(), []byte("lost")); !errors.Is(err, ErrUnknownOutcome) {
 			t.Errorf("the leader that was cut off answered %v", err)
 		}
 		if r.machine.mu.leading {
 			t.Error("the head of the leader that was cut off is still there")
 		}
-		second, r2 := c.leader(others(first)...)
+		second, r2 := c.waitForLeader(others(first)...)
 		r2.propose("c")
 		if e1, e2 := r.Status().Epoch, r2.Status().Epoch; e2 <= e1 && first != second {
 			t.Errorf("the second leader has epoch %d after %d", e2, e1)
 		}
-		c.cut(first, false)
-		c.agree([]string{"a", "b", "c"}, 1, 2, 3)
+		c.setIsolated(first, false)
+		c.waitForState([]string{"a", "b", "c"}, 1, 2, 3)
 		if got, want := c.logs[first].End(), c.logs[second].End(); got != want {
 			t.Errorf("the log of the former leader ends at %d and not at %d", got, want)
 		}
@@ -236,14 +236,14 @@ func TestThreeReplicas(t *testing.T) {
 		for n := byte(1); n <= 3; n++ {
 			c.start(n)
 		}
-		_, r = c.leader(1, 2, 3)
+		_, r = c.waitForLeader(1, 2, 3)
 		r.propose("d")
-		c.agree([]string{"a", "b", "c", "d"}, 1, 2, 3)
+		c.waitForState([]string{"a", "b", "c", "d"}, 1, 2, 3)
 	})
 }
 
 // A replica that the log has left behind is sent the newest checkpoint.
-func TestSnapshotForAReplicaThatIsBehind(t *testing.T) {
+func TestLaggingFollowerReceivesSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		defer c.stopAll()
@@ -251,9 +251,9 @@ func TestSnapshotForAReplicaThatIsBehind(t *testing.T) {
 		for n := byte(1); n <= 3; n++ {
 			c.start(n, 1, 2, 3)
 		}
-		first, r := c.leader(1, 2, 3)
+		first, r := c.waitForLeader(1, 2, 3)
 		behind := others(first)[0]
-		c.cut(behind, true)
+		c.setIsolated(behind, true)
 		var want []string
 		for i := range 50 {
 			want = append(want, fmt.Sprintf("command %d", i))
@@ -263,14 +263,14 @@ func TestSnapshotForAReplicaThatIsBehind(t *testing.T) {
 		if st := r.Status(); st.Start == 0 {
 			t.Fatalf("no snapshot was taken: %+v", st)
 		}
-		c.cut(behind, false)
-		c.agree(want, 1, 2, 3)
+		c.setIsolated(behind, false)
+		c.waitForState(want, 1, 2, 3)
 		if c.logs[behind].start == 0 {
 			t.Error("the replica that was behind got no snapshot")
 		}
 		c.stop(behind)
 		c.start(behind)
-		c.agree(want, behind)
+		c.waitForState(want, behind)
 	})
 }
 
@@ -302,33 +302,33 @@ func TestVotersAreAddedAndRemoved(t *testing.T) {
 		if err := r.AddVoter(ctx, voter(3)); err != nil {
 			t.Fatal(err)
 		}
-		c.agree(want, 1, 2, 3)
+		c.waitForState(want, 1, 2, 3)
 		if err := r.RemoveVoter(ctx, voter(4).Directory); !errors.Is(err, ErrVoterNotFound) {
 			t.Errorf("removed without being there: %v", err)
 		}
 
 		// A former sole voter must not elect itself: its log may say that it is alone, quorum-state knows better.
 		c.stop(1)
-		_, r2 := c.leader(2, 3)
+		_, r2 := c.waitForLeader(2, 3)
 		want = append(want, "without 1")
 		r2.propose("without 1")
-		c.cut(1, true)
+		c.setIsolated(1, true)
 		r = c.start(1)
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
 		if st := r.Status(); st.Leading || len(st.Voters) != 3 {
 			t.Errorf("a replica that reaches nobody: %+v", st)
 		}
-		c.cut(1, false)
-		c.agree(want, 1, 2, 3)
+		c.setIsolated(1, false)
+		c.waitForState(want, 1, 2, 3)
 
-		n, leader := c.leader(1, 2, 3)
+		n, leader := c.waitForLeader(1, 2, 3)
 		if err := leader.RemoveVoter(ctx, voter(n).Directory); err != nil && !errors.Is(err, ErrUnknownOutcome) {
 			t.Fatal(err)
 		}
-		_, leader = c.leader(others(n)...)
+		_, leader = c.waitForLeader(others(n)...)
 		leader.propose("last")
-		c.agree(append(want, "last"), others(n)...)
+		c.waitForState(append(want, "last"), others(n)...)
 		if st := leader.Status(); len(st.Voters) != 2 {
 			t.Errorf("after the removal: %+v", st)
 		}
@@ -342,7 +342,7 @@ func TestReplayDoesNotBringBackARemovedVoter(t *testing.T) {
 		defer c.stopAll()
 		r := c.start(1, 1)
 		c.start(2)
-		c.leader(1)
+		c.waitForLeader(1)
 		ctx := context.Background()
 		if err := r.AddVoter(ctx, voter(2)); err != nil {
 			t.Fatal(err)
@@ -355,8 +355,8 @@ func TestReplayDoesNotBringBackARemovedVoter(t *testing.T) {
 		c.n.mu.sent = 0
 		before := stateBytes(t, c.dirs[1])
 		r = c.start(1)
-		c.leader(1)
-		c.agree([]string{"a"}, 1)
+		c.waitForLeader(1)
+		c.waitForState([]string{"a"}, 1)
 		if stateBytes(t, c.dirs[1]) != before {
 			t.Error("the replay changed quorum-state")
 		}
@@ -374,7 +374,7 @@ func TestOneVoterChangeAtATime(t *testing.T) {
 		c := newCluster(t)
 		defer c.stopAll()
 		r := c.start(1, 1)
-		c.leader(1)
+		c.waitForLeader(1)
 		gate, errs := make(chan struct{}), make(chan error, 2)
 		submit(t, r, Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { <-gate; return nil }})
 		synctest.Wait() // the loop stands in it
@@ -394,7 +394,7 @@ func TestOneVoterChangeAtATime(t *testing.T) {
 }
 
 // What a follower finds in its log when it starts may be in the page cache only; it must not acknowledge that as it is.
-func TestFollowerSyncsWhatItFoundBeforeItAcknowledges(t *testing.T) {
+func TestFollowerSyncsRecoveredEntriesBeforeAck(t *testing.T) {
 	log := &memLog{}
 	o := options(t.TempDir(), log)
 	r := start(t, o)
@@ -406,8 +406,8 @@ func TestFollowerSyncsWhatItFoundBeforeItAcknowledges(t *testing.T) {
 	if err := writeState(o, st); err != nil {
 		t.Fatal(err)
 	}
-	answers := make(witness, 10)
-	o.Transport = answers
+	responses := make(recordingTransport, 10)
+	o.Transport = responses
 	r = start(t, o)
 	defer r.stop()
 	term, last, from, to := uint64(9), uint64(3), raftID(voter(2).Directory), r.id
@@ -420,7 +420,7 @@ func TestFollowerSyncsWhatItFoundBeforeItAcknowledges(t *testing.T) {
 		t.Fatal(err)
 	}
 	var m pb.Message
-	if err := proto.Unmarshal(<-answers, &m); err != nil || m.GetType() != pb.MsgAppResp || m.GetReject() || m.GetIndex() != last {
+	if err := proto.Unmarshal(<-responses, &m); err != nil || m.GetType() != pb.MsgAppResp || m.GetReject() || m.GetIndex() != last {
 		t.Fatalf("answer %v, %v", &m, err)
 	}
 	if log.durable != 3 {
@@ -428,15 +428,15 @@ func TestFollowerSyncsWhatItFoundBeforeItAcknowledges(t *testing.T) {
 	}
 }
 
-// witness is a Transport that keeps the messages.
-type witness chan []byte
+// recordingTransport is a Transport that keeps the messages.
+type recordingTransport chan []byte
 
-func (w witness) Send(_ moldau.DirectoryID, message []byte, _ func(error)) { w <- message }
+func (w recordingTransport) Send(_ moldau.DirectoryID, message []byte, _ func(error)) { w <- message }
 
-func TestForeignMessagesAreRefused(t *testing.T) {
+func TestInvalidMessagesAreRejected(t *testing.T) {
 	r := start(t, options(t.TempDir(), &memLog{}))
 	defer r.stop()
-	<-r.machine.led
+	<-r.machine.elected
 	if err := r.Receive(voter(2).Directory, []byte("garbage")); err == nil {
 		t.Error("garbage was taken")
 	}

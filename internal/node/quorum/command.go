@@ -36,8 +36,8 @@ type proposal struct {
 
 // voterChange adds a voter or removes the one with its directory.
 type voterChange struct {
-	how   pb.ConfChangeType
-	voter Voter
+	changeType pb.ConfChangeType
+	voter      Voter
 }
 
 func (p proposal) done(at moldau.Offset, err error) {
@@ -46,15 +46,15 @@ func (p proposal) done(at moldau.Offset, err error) {
 	}
 }
 
-// pending is a proposal that waits for the entry with an index to be applied.
-type pending struct {
+// pendingProposal is a proposal that waits for the entry with an index to be applied.
+type pendingProposal struct {
 	proposal
 	index uint64
 	bytes int
 }
 
-// letter is a message for Raft and the replica that it is from; a report of ours on a replica is from none.
-type letter struct {
+// inboundMessage is a message for Raft and the replica that it is from; a report of ours on a replica is from none.
+type inboundMessage struct {
 	from moldau.DirectoryID
 	m    *pb.Message
 }
@@ -65,7 +65,7 @@ type inbox struct {
 	mu   struct {
 		sync.Mutex
 		proposals []proposal
-		messages  []letter
+		messages  []inboundMessage
 		closed    bool
 	}
 }
@@ -77,7 +77,7 @@ func (in *inbox) signal() {
 	}
 }
 
-func (in *inbox) put(p proposal) error {
+func (in *inbox) putProposal(p proposal) error {
 	in.mu.Lock()
 	switch {
 	case in.mu.closed:
@@ -94,7 +94,7 @@ func (in *inbox) put(p proposal) error {
 }
 
 // putMessage loses the message where there are too many.
-func (in *inbox) putMessage(l letter) {
+func (in *inbox) putMessage(l inboundMessage) {
 	in.mu.Lock()
 	if !in.mu.closed && len(in.mu.messages) < messagesMax {
 		in.mu.messages = append(in.mu.messages, l)
@@ -103,7 +103,7 @@ func (in *inbox) putMessage(l letter) {
 	in.signal()
 }
 
-func (in *inbox) takeMessages() []letter {
+func (in *inbox) takeMessages() []inboundMessage {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	taken := in.mu.messages
@@ -119,14 +119,14 @@ func (in *inbox) takeProposals() []proposal {
 	return taken
 }
 
-// giveBack puts proposals before those that came meanwhile.
-func (in *inbox) giveBack(rest []proposal) {
+// requeue puts proposals before those that came meanwhile.
+func (in *inbox) requeue(rest []proposal) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.mu.proposals = append(rest, in.mu.proposals...)
 }
 
-func (in *inbox) waiting() int {
+func (in *inbox) numProposals() int {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return len(in.mu.proposals)
@@ -144,12 +144,12 @@ func (in *inbox) close() []proposal {
 
 // Submit hands a command to the loop and does not wait. The commands of one goroutine are decided in its order.
 // Errors: ErrBusy, ErrStopped; none of the command's functions is called then.
-func (q *Quorum) Submit(c Command) error { return q.inbox.put(proposal{Command: c}) }
+func (q *Quorum) Submit(c Command) error { return q.inbox.putProposal(proposal{Command: c}) }
 
 // Do submits a command and waits for its outcome: the errors are those of Command.Done and of Submit, and where ctx ends
 // first, ErrUnknownOutcome with the error of ctx.
 func (q *Quorum) Do(ctx context.Context, decide func(moldau.Offset, moldau.LeaderEpoch) []byte, adopt func()) (moldau.Offset, error) {
-	return q.wait(ctx, proposal{Command: Command{Decide: decide, Adopt: adopt}})
+	return q.submitAndWait(ctx, proposal{Command: Command{Decide: decide, Adopt: adopt}})
 }
 
 // Propose appends one entry and waits until it is committed and applied; it returns the entry's offset. Errors: as of Do.
@@ -177,13 +177,13 @@ func (q *Quorum) RemoveVoter(ctx context.Context, directory moldau.DirectoryID) 
 	return q.changeVoters(ctx, pb.ConfChangeRemoveNode, Voter{Directory: directory})
 }
 
-func (q *Quorum) changeVoters(ctx context.Context, how pb.ConfChangeType, v Voter) error {
-	_, err := q.wait(ctx, proposal{change: &voterChange{how, v}})
+func (q *Quorum) changeVoters(ctx context.Context, changeType pb.ConfChangeType, v Voter) error {
+	_, err := q.submitAndWait(ctx, proposal{change: &voterChange{changeType, v}})
 	return err
 }
 
-// wait submits p and waits for its outcome.
-func (q *Quorum) wait(ctx context.Context, p proposal) (moldau.Offset, error) {
+// submitAndWait submits p and waits for its outcome.
+func (q *Quorum) submitAndWait(ctx context.Context, p proposal) (moldau.Offset, error) {
 	type outcome struct {
 		at  moldau.Offset
 		err error
@@ -193,7 +193,7 @@ func (q *Quorum) wait(ctx context.Context, p proposal) (moldau.Offset, error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
-	if err := q.inbox.put(p); err != nil {
+	if err := q.inbox.putProposal(p); err != nil {
 		return 0, err
 	}
 	select {
@@ -204,41 +204,41 @@ func (q *Quorum) wait(ctx context.Context, p proposal) (moldau.Offset, error) {
 	}
 }
 
-// full reports whether as much is uncommitted as may be; commands wait then.
-func (q *Quorum) full() bool {
+// atPendingLimit reports whether as much is uncommitted as may be; commands wait then.
+func (q *Quorum) atPendingLimit() bool {
 	return q.pendingBytes >= pendingBytesMax || len(q.pending) >= commandsMax
 }
 
-// decide takes the waiting commands, as many as may be uncommitted at a time.
-func (q *Quorum) decide() {
-	if q.full() {
+// processProposals takes the waiting commands, as many as may be uncommitted at a time.
+func (q *Quorum) processProposals() {
+	if q.atPendingLimit() {
 		return
 	}
 	waiting := q.inbox.takeProposals()
 	for i, p := range waiting {
-		if q.full() {
-			q.inbox.giveBack(waiting[i:])
+		if q.atPendingLimit() {
+			q.inbox.requeue(waiting[i:])
 			return
 		}
 		switch {
 		case !q.leading:
 			p.done(0, ErrNotLeader)
 		case p.change != nil:
-			q.decideVoters(p)
+			q.proposeVoterChange(p)
 		default:
-			q.decideCommand(p)
+			q.proposeCommand(p)
 		}
 	}
 }
 
-func (q *Quorum) decideCommand(p proposal) {
-	data := p.Decide(entryOffset(q.next), moldau.LeaderEpoch(q.epoch))
+func (q *Quorum) proposeCommand(p proposal) {
+	data := p.Decide(entryOffset(q.nextIndex), moldau.LeaderEpoch(q.epoch))
 	if len(data) == 0 {
-		if q.next-1 <= q.applied.index {
+		if q.nextIndex-1 <= q.applied.index {
 			p.done(entryOffset(q.applied.index), nil)
 			return
 		}
-		q.pending = append(q.pending, pending{proposal: p, index: q.next - 1})
+		q.pending = append(q.pending, pendingProposal{proposal: p, index: q.nextIndex - 1})
 		return
 	}
 	if len(data) > EntryBytesMax {
@@ -249,32 +249,32 @@ func (q *Quorum) decideCommand(p proposal) {
 		p.done(0, fmt.Errorf("%w: %w", ErrNotLeader, err))
 		return
 	}
-	q.await(p, len(data))
+	q.addPending(p, len(data))
 	if p.Adopt != nil {
 		p.Adopt()
 	}
 }
 
-// await parks a proposal whose entry has been accepted.
-func (q *Quorum) await(p proposal, bytes int) {
-	q.pending = append(q.pending, pending{p, q.next, bytes + entryOverhead})
+// addPending parks a proposal whose entry has been accepted.
+func (q *Quorum) addPending(p proposal, bytes int) {
+	q.pending = append(q.pending, pendingProposal{p, q.nextIndex, bytes + entryOverhead})
 	q.pendingBytes += bytes + entryOverhead
-	q.next++
+	q.nextIndex++
 }
 
-// decideVoters proposes a change. The entry tells all the voters that there are to be, so that a replica that begins with
+// proposeVoterChange proposes a change. The entry tells all the voters that there are to be, so that a replica that begins with
 // the log alone does not have to know those at its beginning.
-func (q *Quorum) decideVoters(p proposal) {
+func (q *Quorum) proposeVoterChange(p proposal) {
 	v, id := p.change.voter, raftID(p.change.voter.Directory)
 	voters := slices.DeleteFunc(slices.Clone(q.state.voters), func(w Voter) bool { return raftID(w.Directory) == id })
 	known := len(voters) < len(q.state.voters)
-	adding := p.change.how == pb.ConfChangeAddNode
+	adding := p.change.changeType == pb.ConfChangeAddNode
 	if adding {
 		voters = append(voters, v)
 	}
 	var err error
 	switch {
-	case q.changeIndex > q.applied.index:
+	case q.pendingConfIndex > q.applied.index:
 		err = ErrVoterChange
 	case adding && known:
 		err = fmt.Errorf("%w: %s", ErrDuplicateVoter, v.Directory)
@@ -283,7 +283,7 @@ func (q *Quorum) decideVoters(p proposal) {
 	case len(voters) == 0:
 		err = fmt.Errorf("%w that could be removed: %s is the last", ErrVoterNotFound, v.Directory)
 	default:
-		err = q.node.ProposeConfChange(&pb.ConfChange{Type: &p.change.how, NodeId: &id, Context: appendVoters(nil, voters)})
+		err = q.node.ProposeConfChange(&pb.ConfChange{Type: &p.change.changeType, NodeId: &id, Context: appendVoters(nil, voters)})
 		if err != nil {
 			err = fmt.Errorf("%w: %w", ErrNotLeader, err)
 		}
@@ -292,19 +292,19 @@ func (q *Quorum) decideVoters(p proposal) {
 		p.done(0, err)
 		return
 	}
-	q.changeIndex = q.next
-	q.await(p, voterLen)
+	q.pendingConfIndex = q.nextIndex
+	q.addPending(p, voterLen)
 }
 
-// release answers the proposals that waited for what has been applied.
-func (q *Quorum) release() {
+// completeApplied answers the proposals that waited for what has been applied.
+func (q *Quorum) completeApplied() {
 	if len(q.pending) == 0 || q.pending[0].index > q.applied.index {
 		return
 	}
-	q.publish() // whoever is answered finds its entry in the status
+	q.publishStatus() // whoever is answered finds its entry in the status
 	for len(q.pending) > 0 && q.pending[0].index <= q.applied.index {
 		p := q.pending[0]
-		q.pending[0] = pending{}
+		q.pending[0] = pendingProposal{}
 		q.pending = q.pending[1:]
 		q.pendingBytes -= p.bytes
 		p.done(entryOffset(p.index), nil)

@@ -14,10 +14,10 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-var errPower = errors.New("the power is gone")
+var errPowerLoss = errors.New("the power is gone")
 
-// failing makes the power fail at the given change; a write is torn then. It counts the changes.
-func failing(f *memfs.FS, failAt int) (changes *atomic.Int64) {
+// injectPowerLoss makes the power fail at the given change; a write is torn then. It counts the changes.
+func injectPowerLoss(f *memfs.FS, failAt int) (changes *atomic.Int64) {
 	changes = new(atomic.Int64)
 	f.Hook = func(op memfs.Op) error {
 		switch n := int(changes.Load()) + 1; {
@@ -25,10 +25,10 @@ func failing(f *memfs.FS, failAt int) (changes *atomic.Int64) {
 			return nil
 		case n == failAt && op.Kind == "write":
 			changes.Add(1)
-			return memfs.ShortWrite{N: op.Len / 2, Err: errPower}
+			return memfs.ShortWrite{N: op.Len / 2, Err: errPowerLoss}
 		case n >= failAt:
 			changes.Add(1)
-			return errPower
+			return errPowerLoss
 		}
 		changes.Add(1)
 		return nil
@@ -36,8 +36,8 @@ func failing(f *memfs.FS, failAt int) (changes *atomic.Int64) {
 	return changes
 }
 
-// survivors are the file systems that a machine might find when it starts again.
-func survivors(f *memfs.FS, seed int) map[string]*memfs.FS {
+// crashStates are the file systems that a machine might find when it starts again.
+func crashStates(f *memfs.FS, seed int) map[string]*memfs.FS {
 	f.Hook = nil
 	after := map[string]*memfs.FS{}
 	for _, keep := range memfs.Keeps {
@@ -56,35 +56,35 @@ func newDisk() *memfs.FS {
 	return f
 }
 
-// life is one life of a sole voter on a disk that may fail: what was proposed and what was acknowledged before the power failed.
-type life struct {
-	list  []string // the state at the beginning
-	acked []string // what was acknowledged, in order
-	sent  []string // and what was proposed, the last of it perhaps not acknowledged
-	epoch moldau.LeaderEpoch
-	err   error
+// runResult is one life of a sole voter on a disk that may fail: what was proposed and what was acknowledged before the power failed.
+type runResult struct {
+	recovered []string // the state at the beginning
+	acked     []string // what was acknowledged, in order
+	sent      []string // and what was proposed, the last of it perhaps not acknowledged
+	epoch     moldau.LeaderEpoch
+	err       error
 }
 
-// live opens the directory, proposes n commands and stops.
-func live(t *testing.T, f *memfs.FS, name string, n int) (l life) {
+// runVoter opens the directory, proposes n commands and stops.
+func runVoter(t *testing.T, f *memfs.FS, name string, n int) (l runResult) {
 	t.Helper()
 	e := env.Real()
 	e.FS = f
 	e.Go = func(_ string, fn func()) { fn() } // the same changes in the same order in each run
-	log, err := OpenLog(e, "/data/meta", commitlog.Rebooted)
+	log, err := OpenLog(e, "/data/meta", commitlog.ShutdownRebooted)
 	if err != nil {
-		return life{err: err}
+		return runResult{err: err}
 	}
 	o := options("/data/meta", log)
 	o.Env, o.SnapshotBytes = e, 200
 	r, err := tryStart(t, o)
 	if err != nil {
 		log.Close()
-		return life{err: err}
+		return runResult{err: err}
 	}
 	select {
-	case l.epoch = <-r.machine.led:
-		l.list = r.machine.list()
+	case l.epoch = <-r.machine.elected:
+		l.recovered = r.machine.list()
 	case l.err = <-r.ended:
 		r.ended <- l.err
 	}
@@ -110,15 +110,15 @@ func live(t *testing.T, f *memfs.FS, name string, n int) (l life) {
 // order, nothing is invented, and no epoch comes twice.
 func TestCrashAtEveryChange(t *testing.T) {
 	prepared := newDisk()
-	first := live(t, prepared, "first", 12)
+	first := runVoter(t, prepared, "first", 12)
 	if first.err != nil || len(first.acked) != 12 {
 		t.Fatalf("without a crash: %+v", first)
 	}
 	for failAt := 1; ; failAt++ {
 		f := prepared.Crash(memfs.All, 0)
-		changes := failing(f, failAt)
-		second := live(t, f, "second", 25)
-		for name, after := range survivors(f, failAt) {
+		changes := injectPowerLoss(f, failAt)
+		second := runVoter(t, f, "second", 25)
+		for name, after := range crashStates(f, failAt) {
 			checkAfterCrash(t, after, first, second, fmt.Sprintf("change %d, survival %s", failAt, name))
 		}
 		if t.Failed() {
@@ -134,24 +134,24 @@ func TestCrashAtEveryChange(t *testing.T) {
 	}
 }
 
-func checkAfterCrash(t *testing.T, f *memfs.FS, first, second life, when string) {
+func checkAfterCrash(t *testing.T, f *memfs.FS, first, second runResult, when string) {
 	t.Helper()
-	third := live(t, f, "third", 3)
+	third := runVoter(t, f, "third", 3)
 	if third.err != nil {
 		t.Errorf("%s: the directory cannot be used: %v", when, third.err)
 		return
 	}
-	must := append(slices.Clone(first.acked), second.acked...)
-	may := append(slices.Clone(first.acked), second.sent...)
-	if n := len(third.list); n < len(must) || n > len(may) || !slices.Equal(third.list, may[:n]) {
-		t.Errorf("%s: found %d entries, want between %d and %d:\n%q\nof\n%q", when, n, len(must), len(may), third.list, may)
+	required := append(slices.Clone(first.acked), second.acked...)
+	allowed := append(slices.Clone(first.acked), second.sent...)
+	if n := len(third.recovered); n < len(required) || n > len(allowed) || !slices.Equal(third.recovered, allowed[:n]) {
+		t.Errorf("%s: found %d entries, want between %d and %d:\n%q\nof\n%q", when, n, len(required), len(allowed), third.recovered, allowed)
 	}
 	if third.epoch <= first.epoch || len(second.acked) > 0 && third.epoch <= second.epoch {
 		t.Errorf("%s: epoch %d after %d and %d", when, third.epoch, first.epoch, second.epoch)
 	}
-	fourth := live(t, f, "fourth", 0)
-	if want := append(third.list, third.acked...); fourth.err != nil || !slices.Equal(fourth.list, want) {
-		t.Errorf("%s: after one more start: %v, %q, want %q", when, fourth.err, fourth.list, want)
+	fourth := runVoter(t, f, "fourth", 0)
+	if want := append(third.recovered, third.acked...); fourth.err != nil || !slices.Equal(fourth.recovered, want) {
+		t.Errorf("%s: after one more start: %v, %q, want %q", when, fourth.err, fourth.recovered, want)
 	}
 }
 
@@ -159,13 +159,13 @@ func checkAfterCrash(t *testing.T, f *memfs.FS, first, second life, when string)
 func TestCrashAtEveryChangeOfTheFirstStart(t *testing.T) {
 	for failAt := 1; ; failAt++ {
 		f := newDisk()
-		failing(f, failAt)
-		first := live(t, f, "first", 2)
-		for name, after := range survivors(f, failAt) {
-			second := live(t, after, "second", 1)
-			n := len(second.list)
-			if second.err != nil || n < len(first.acked) || n > len(first.sent) || !slices.Equal(second.list, first.sent[:n]) {
-				t.Fatalf("change %d, survival %s: %v, found %q, acknowledged %q", failAt, name, second.err, second.list, first.acked)
+		injectPowerLoss(f, failAt)
+		first := runVoter(t, f, "first", 2)
+		for name, after := range crashStates(f, failAt) {
+			second := runVoter(t, after, "second", 1)
+			n := len(second.recovered)
+			if second.err != nil || n < len(first.acked) || n > len(first.sent) || !slices.Equal(second.recovered, first.sent[:n]) {
+				t.Fatalf("change %d, survival %s: %v, found %q, acknowledged %q", failAt, name, second.err, second.recovered, first.acked)
 			}
 		}
 		if first.err == nil {

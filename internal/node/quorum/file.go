@@ -15,44 +15,44 @@ import (
 const (
 	fileHeaderLen = 24
 	fileVersion   = 1
-	fileCRCAt     = 20
+	fileCRCOffset = 20
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// errDamaged is what a file is whose bytes are not those that were written.
-var errDamaged = errors.New("the file is damaged")
+// errCorrupt is what a file is whose bytes are not those that were written.
+var errCorrupt = errors.New("the file is damaged")
 
-// sealFile puts the header before the body. The body is appended to a buffer whose first fileHeaderLen bytes are free.
-func sealFile(b []byte, magic string) []byte {
+// fillFileHeader puts the header before the body. The body is appended to a buffer whose first fileHeaderLen bytes are free.
+func fillFileHeader(b []byte, magic string) []byte {
 	copy(b, magic)
 	binary.BigEndian.PutUint32(b[8:], fileVersion)
 	binary.BigEndian.PutUint64(b[12:], uint64(len(b)-fileHeaderLen))
-	binary.BigEndian.PutUint32(b[fileCRCAt:], fileCRC(b))
+	binary.BigEndian.PutUint32(b[fileCRCOffset:], fileCRC(b))
 	return b
 }
 
-// openFile returns the body of a file, a part of b.
-func openFile(b []byte, magic string) ([]byte, error) {
+// parseFile returns the body of a file, a part of b.
+func parseFile(b []byte, magic string) ([]byte, error) {
 	switch {
 	case len(b) < fileHeaderLen:
-		return nil, fmt.Errorf("%w: it has %d bytes, fewer than its header", errDamaged, len(b))
+		return nil, fmt.Errorf("%w: it has %d bytes, fewer than its header", errCorrupt, len(b))
 	case string(b[:8]) != magic:
-		return nil, fmt.Errorf("%w: it begins with %q and not with %q", errDamaged, b[:8], magic)
+		return nil, fmt.Errorf("%w: it begins with %q and not with %q", errCorrupt, b[:8], magic)
 	case binary.BigEndian.Uint32(b[8:]) != fileVersion:
 		return nil, fmt.Errorf("the file has version %d and this program reads version %d: use the program that wrote it or a later one",
 			binary.BigEndian.Uint32(b[8:]), fileVersion)
 	case binary.BigEndian.Uint64(b[12:]) != uint64(len(b)-fileHeaderLen):
-		return nil, fmt.Errorf("%w: it has %d bytes behind the header and not %d", errDamaged,
+		return nil, fmt.Errorf("%w: it has %d bytes behind the header and not %d", errCorrupt,
 			len(b)-fileHeaderLen, binary.BigEndian.Uint64(b[12:]))
-	case binary.BigEndian.Uint32(b[fileCRCAt:]) != fileCRC(b):
-		return nil, fmt.Errorf("%w: its checksum is wrong", errDamaged)
+	case binary.BigEndian.Uint32(b[fileCRCOffset:]) != fileCRC(b):
+		return nil, fmt.Errorf("%w: its checksum is wrong", errCorrupt)
 	}
 	return b[fileHeaderLen:], nil
 }
 
 func fileCRC(b []byte) uint32 {
-	return crc32.Update(crc32.Checksum(b[:fileCRCAt], castagnoli), castagnoli, b[fileHeaderLen:])
+	return crc32.Update(crc32.Checksum(b[:fileCRCOffset], castagnoli), castagnoli, b[fileHeaderLen:])
 }
 
 const voterLen = 4 + 16
@@ -70,12 +70,12 @@ func appendVoters(b []byte, voters []Voter) []byte {
 // readVoters reads what appendVoters wrote and returns the bytes behind it.
 func readVoters(b []byte) (voters []Voter, rest []byte, err error) {
 	if len(b) < 4 {
-		return nil, nil, fmt.Errorf("%w: it ends before the number of voters", errDamaged)
+		return nil, nil, fmt.Errorf("%w: it ends before the number of voters", errCorrupt)
 	}
 	n := uint64(binary.BigEndian.Uint32(b))
 	b = b[4:]
 	if n*voterLen > uint64(len(b)) {
-		return nil, nil, fmt.Errorf("%w: it claims %d voters in %d bytes", errDamaged, n, len(b))
+		return nil, nil, fmt.Errorf("%w: it claims %d voters in %d bytes", errCorrupt, n, len(b))
 	}
 	for range n {
 		voters = append(voters, Voter{moldau.BrokerID(binary.BigEndian.Uint32(b)), moldau.DirectoryID(b[4:voterLen])})

@@ -22,11 +22,11 @@ func someState() state {
 }
 
 func someCheckpoint() checkpoint {
-	return checkpoint{position{12, 7}, []Voter{voter(1)}, AppendRecord(AppendRecord(nil, []byte("a")), nil)}
+	return checkpoint{entryID{12, 7}, []Voter{voter(1)}, AppendRecord(AppendRecord(nil, []byte("a")), nil)}
 }
 
 // Each byte of a file matters.
-func TestDamagedFilesAreRefused(t *testing.T) {
+func TestCorruptFilesAreRejected(t *testing.T) {
 	files := map[string]struct {
 		bytes  []byte
 		decode func([]byte) error
@@ -53,7 +53,7 @@ func TestDamagedFilesAreRefused(t *testing.T) {
 		}
 		newer := slices.Clone(f.bytes)
 		newer[11] = 2
-		if err := f.decode(newer); err == nil || errors.Is(err, errDamaged) || !strings.Contains(err.Error(), "version 2") {
+		if err := f.decode(newer); err == nil || errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "version 2") {
 			t.Errorf("%s: a file of the next version: %v", name, err)
 		}
 	}
@@ -65,10 +65,10 @@ func TestFilesRoundTrip(t *testing.T) {
 		t.Errorf("state %+v, %v", s, err)
 	}
 	c, err := decodeCheckpoint(encodeCheckpoint(someCheckpoint()))
-	if want := someCheckpoint(); err != nil || c.position != want.position || !slices.Equal(c.voters, want.voters) || !bytes.Equal(c.data, want.data) {
+	if want := someCheckpoint(); err != nil || c.entryID != want.entryID || !slices.Equal(c.voters, want.voters) || !bytes.Equal(c.data, want.data) {
 		t.Errorf("checkpoint %+v, %v", c, err)
 	}
-	for _, at := range []position{{1, 1}, {12, 7}, {math.MaxInt64, math.MaxInt32}} {
+	for _, at := range []entryID{{1, 1}, {12, 7}, {math.MaxInt64, math.MaxInt32}} {
 		if got, ok := parseCheckpointName(at.name()); !ok || got != at {
 			t.Errorf("%s is read as %v, %v", at.name(), got, ok)
 		}
@@ -81,8 +81,8 @@ func TestFilesRoundTrip(t *testing.T) {
 	}
 }
 
-// used makes a directory with a log of three entries, a checkpoint and a log behind it.
-func used(t *testing.T) (Options, *memLog) {
+// newDirWithCheckpoint makes a directory with a log of three entries, a checkpoint and a log behind it.
+func newDirWithCheckpoint(t *testing.T) (Options, *memLog) {
 	t.Helper()
 	log := &memLog{}
 	o := options(t.TempDir(), log)
@@ -101,7 +101,7 @@ func used(t *testing.T) (Options, *memLog) {
 	return o, log
 }
 
-func newest(t *testing.T, dir string) string {
+func newestCheckpointPath(t *testing.T, dir string) string {
 	t.Helper()
 	at, err := newestCheckpoint(env.OS{}, dir)
 	if err != nil || at.index == 0 {
@@ -111,24 +111,24 @@ func newest(t *testing.T, dir string) string {
 }
 
 // What is unreadable or missing is never taken for absent, and the error names the file.
-func TestUnreadableIsNotAbsent(t *testing.T) {
+func TestOpenFailsOnCorruptOrMissingFile(t *testing.T) {
 	cases := map[string]struct {
-		spoil func(t *testing.T, o *Options) error
-		want  string
+		corrupt func(t *testing.T, o *Options) error
+		want    string
 	}{
-		"checkpoint damaged": {func(t *testing.T, o *Options) error { return flip(newest(t, o.Dir), 30) }, ".checkpoint: the file is damaged"},
-		"checkpoint gone":    {func(t *testing.T, o *Options) error { return os.Remove(newest(t, o.Dir)) }, ".checkpoint is missing"},
+		"checkpoint damaged": {func(t *testing.T, o *Options) error { return flipBit(newestCheckpointPath(t, o.Dir), 30) }, ".checkpoint: the file is damaged"},
+		"checkpoint gone":    {func(t *testing.T, o *Options) error { return os.Remove(newestCheckpointPath(t, o.Dir)) }, ".checkpoint is missing"},
 		"checkpoint renamed": {func(t *testing.T, o *Options) error {
-			return os.Rename(newest(t, o.Dir), filepath.Join(o.Dir, position{3, 9}.name()))
+			return os.Rename(newestCheckpointPath(t, o.Dir), filepath.Join(o.Dir, entryID{3, 9}.name()))
 		}, "its content is that of"},
-		"state damaged":     {func(t *testing.T, o *Options) error { return flip(filepath.Join(o.Dir, stateFile), 30) }, "quorum-state: the file is damaged"},
+		"state damaged":     {func(t *testing.T, o *Options) error { return flipBit(filepath.Join(o.Dir, stateFile), 30) }, "quorum-state: the file is damaged"},
 		"state gone":        {func(t *testing.T, o *Options) error { return os.Remove(filepath.Join(o.Dir, stateFile)) }, "quorum-state is missing"},
 		"another directory": {func(t *testing.T, o *Options) error { o.Self = voter(2); return nil }, "quorum-state belongs to the directory"},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			o, _ := used(t)
-			if err := c.spoil(t, &o); err != nil {
+			o, _ := newDirWithCheckpoint(t)
+			if err := c.corrupt(t, &o); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := tryStart(t, o); err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), o.Dir) && c.want != ".checkpoint is missing" {
@@ -138,7 +138,7 @@ func TestUnreadableIsNotAbsent(t *testing.T) {
 	}
 }
 
-func flip(path string, at int) error {
+func flipBit(path string, at int) error {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -158,14 +158,14 @@ func TestCheckpointThatIsAheadOfTheLog(t *testing.T) {
 				r.propose("mine")
 			}
 			r.stop()
-			sent := checkpoint{position{6, 4}, []Voter{voter(1), voter(2)}, AppendRecord(nil, []byte("theirs"))}
+			sent := checkpoint{entryID{6, 4}, []Voter{voter(1), voter(2)}, AppendRecord(nil, []byte("theirs"))}
 			if _, err := writeCheckpoint(o, sent); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := tryStart(t, o); err == nil || !strings.Contains(err.Error(), "no way to reach it") {
 				t.Errorf("opened although the checkpoint names two voters: %v", err)
 			}
-			o.Transport = silence{}
+			o.Transport = discardTransport{}
 			r = start(t, o)
 			defer r.stop()
 			r.wantList("theirs")
@@ -177,23 +177,23 @@ func TestCheckpointThatIsAheadOfTheLog(t *testing.T) {
 	}
 }
 
-// silence is a Transport to nowhere.
-type silence struct{}
+// discardTransport is a Transport to nowhere.
+type discardTransport struct{}
 
-func (silence) Send(moldau.DirectoryID, []byte, func(error)) {}
+func (discardTransport) Send(moldau.DirectoryID, []byte, func(error)) {}
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRejectsInvalidOptions(t *testing.T) {
 	log := &memLog{}
-	m := newTally()
+	m := newListMachine()
 	reserved := options(t.TempDir(), log)
 	reserved.Self = Voter{ID: 1}
-	alike := options(t.TempDir(), log)
-	alike.Voters = append(alike.Voters, voter(1))
-	alike.Voters[1].Directory[15] = 9
-	apart := options(t.TempDir(), log)
-	apart.Voters = append(apart.Voters, voter(2))
+	collidingIDs := options(t.TempDir(), log)
+	collidingIDs.Voters = append(collidingIDs.Voters, voter(1))
+	collidingIDs.Voters[1].Directory[15] = 9
+	noTransport := options(t.TempDir(), log)
+	noTransport.Voters = append(noTransport.Voters, voter(2))
 	noLog := options(t.TempDir(), nil)
-	for want, o := range map[string]Options{"reserved": reserved, "begin alike": alike, "no way to reach": apart, "are needed": noLog} {
+	for want, o := range map[string]Options{"reserved": reserved, "begin alike": collidingIDs, "no way to reach": noTransport, "are needed": noLog} {
 		o.Machine = m
 		if _, err := Open(o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
@@ -232,10 +232,10 @@ func TestEntryRoundTrip(t *testing.T) {
 	two.LeaderEpoch = 1
 	two.Add(record.Record{Key: []byte{0}})
 	two.Add(record.Record{Key: []byte{0}})
-	strange := record.NewBuilder(7)
-	strange.LeaderEpoch = 1
-	strange.Add(record.Record{Key: []byte{2}})
-	for _, builder := range []*record.Builder{two, strange} {
+	unknownKind := record.NewBuilder(7)
+	unknownKind.LeaderEpoch = 1
+	unknownKind.Add(record.Record{Key: []byte{2}})
+	for _, builder := range []*record.Builder{two, unknownKind} {
 		b, err := builder.Build(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -253,7 +253,7 @@ func FuzzFiles(f *testing.F) {
 		// A right checksum lets the fuzzer come past it.
 		if len(b) >= fileHeaderLen {
 			magic := string(b[:8])
-			b = sealFile(slices.Clone(b), magic)
+			b = fillFileHeader(slices.Clone(b), magic)
 		}
 		if s, err := decodeState(b); err == nil && !bytes.Equal(encodeState(s), b) {
 			t.Errorf("%x is read as %+v, which is written otherwise", b, s)

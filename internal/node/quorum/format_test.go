@@ -20,14 +20,14 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// drawn is a field as docs/format/quorum.md draws it: "byte length name".
-type drawn struct {
+// docField is a field as docs/format/quorum.md draws it: "byte length name".
+type docField struct {
 	name    string
 	at, len int
 }
 
-// drawings reads the fields below each title; those of the header that all files have are under "".
-func drawings(t *testing.T) map[string][]drawn {
+// documentedLayouts reads the fields below each title; those of the header that all files have are under "".
+func documentedLayouts(t *testing.T) map[string][]docField {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", "quorum.md"))
 	if err != nil {
@@ -35,23 +35,23 @@ func drawings(t *testing.T) map[string][]drawn {
 	}
 	title := regexp.MustCompile(`^    ([a-z-]+) +magic`)
 	line := regexp.MustCompile(`^    +(\d+) +(\d+) (.+)$`)
-	all, now := map[string][]drawn{}, ""
+	all, section := map[string][]docField{}, ""
 	for text := range strings.Lines(string(b)) {
 		text = strings.TrimRight(text, "\n")
 		if m := title.FindStringSubmatch(text); m != nil {
-			now = m[1]
+			section = m[1]
 		} else if m := line.FindStringSubmatch(text); m != nil {
 			at, _ := strconv.Atoi(m[1])
 			n, _ := strconv.Atoi(m[2])
 			name, _, _ := strings.Cut(m[3], ":")
-			all[now] = append(all[now], drawn{name, at, n})
+			all[section] = append(all[section], docField{name, at, n})
 		}
 	}
 	return all
 }
 
-// value is the field whose name begins so, as a number.
-func value(t *testing.T, fields []drawn, b []byte, name string) (n uint64) {
+// fieldValue is the field whose name begins so, as a number.
+func fieldValue(t *testing.T, fields []docField, b []byte, name string) (n uint64) {
 	t.Helper()
 	for _, f := range fields {
 		if strings.HasPrefix(f.name, name) {
@@ -67,9 +67,9 @@ func value(t *testing.T, fields []drawn, b []byte, name string) (n uint64) {
 
 // The files are what docs/format/quorum.md draws: its fields join without a hole, and read what the code writes.
 func TestFormatOfFiles(t *testing.T) {
-	d := drawings(t)
+	d := documentedLayouts(t)
 	state := encodeState(state{self: moldau.DirectoryID{1, 2}, term: 7, vote: 9, index: 11, voters: []Voter{{3, moldau.DirectoryID{4}}}})
-	check := encodeCheckpoint(checkpoint{position: position{4711, 3}, voters: []Voter{{3, moldau.DirectoryID{4}}}, data: []byte("x")})
+	check := encodeCheckpoint(checkpoint{entryID: entryID{4711, 3}, voters: []Voter{{3, moldau.DirectoryID{4}}}, data: []byte("x")})
 	for _, file := range []struct {
 		title string
 		body  int // fixed bytes of it
@@ -93,25 +93,25 @@ func TestFormatOfFiles(t *testing.T) {
 		}
 		head := d[""]
 		if string(file.b[:8]) != map[string]string{"quorum-state": stateMagic, "checkpoint": checkpointMagic}[file.title] ||
-			value(t, head, file.b, "version") != fileVersion || value(t, head, file.b, "length") != uint64(len(file.b)-fileHeaderLen) ||
-			value(t, head, file.b, "CRC") != uint64(binary.BigEndian.Uint32(file.b[fileCRCAt:])) {
+			fieldValue(t, head, file.b, "version") != fileVersion || fieldValue(t, head, file.b, "length") != uint64(len(file.b)-fileHeaderLen) ||
+			fieldValue(t, head, file.b, "CRC") != uint64(binary.BigEndian.Uint32(file.b[fileCRCOffset:])) {
 			t.Errorf("the header of %s is not what is drawn: %x", file.title, file.b[:fileHeaderLen])
 		}
 		for name, want := range file.want {
-			if got := value(t, d[file.title], file.b[fileHeaderLen:], name); got != want && name != "directory id" {
+			if got := fieldValue(t, d[file.title], file.b[fileHeaderLen:], name); got != want && name != "directory id" {
 				t.Errorf("%s, field %q: by the drawing %d, the code wrote %d", file.title, name, got, want)
 			}
 		}
 	}
-	id := value(t, d["quorum-state"][:1], state[fileHeaderLen:], "directory id")
+	id := fieldValue(t, d["quorum-state"][:1], state[fileHeaderLen:], "directory id")
 	if fields := d["quorum-state"]; fields[0].len != 16 || id != 0 { // the last 8 of its 16 bytes
 		t.Errorf("the directory id is drawn as %+v", fields[0])
 	}
-	votersByTheirDrawing(t, state[fileHeaderLen+40:], Voter{3, moldau.DirectoryID{4}})
+	checkVotersLayout(t, state[fileHeaderLen+40:], Voter{3, moldau.DirectoryID{4}})
 }
 
-// says is what docs/format/quorum.md has behind a label, in the same line.
-func says(t *testing.T, label string) string {
+// documentedValue is what docs/format/quorum.md has behind a label, in the same line.
+func documentedValue(t *testing.T, label string) string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", "quorum.md"))
 	if err != nil {
@@ -124,14 +124,14 @@ func says(t *testing.T, label string) string {
 	return string(m[1])
 }
 
-// votersByTheirDrawing reads a list of voters by the widths that are drawn.
-func votersByTheirDrawing(t *testing.T, b []byte, want ...Voter) {
+// checkVotersLayout reads a list of voters by the widths that are drawn.
+func checkVotersLayout(t *testing.T, b []byte, want ...Voter) {
 	t.Helper()
 	widths := map[string]int{}
-	for _, m := range regexp.MustCompile(`([a-z][a-z ]*) \((\d+)\)`).FindAllStringSubmatch(says(t, "list of voters"), -1) {
+	for _, m := range regexp.MustCompile(`([a-z][a-z ]*) \((\d+)\)`).FindAllStringSubmatch(documentedValue(t, "list of voters"), -1) {
 		widths[m[1]], _ = strconv.Atoi(m[2])
 	}
-	take := func(name string) []byte {
+	readField := func(name string) []byte {
 		n := widths[name]
 		if n == 0 || n > len(b) {
 			t.Fatalf("a list of voters has no %q, or is too short for it: %v, %d bytes", name, widths, len(b))
@@ -140,9 +140,9 @@ func votersByTheirDrawing(t *testing.T, b []byte, want ...Voter) {
 		b = b[n:]
 		return field
 	}
-	got := make([]Voter, binary.BigEndian.Uint32(take("count")))
+	got := make([]Voter, binary.BigEndian.Uint32(readField("count")))
 	for i := range got {
-		got[i] = Voter{moldau.BrokerID(binary.BigEndian.Uint32(take("node id"))), moldau.DirectoryID(take("directory id"))}
+		got[i] = Voter{moldau.BrokerID(binary.BigEndian.Uint32(readField("node id"))), moldau.DirectoryID(readField("directory id"))}
 	}
 	if !slices.Equal(got, want) || len(b) > 0 {
 		t.Errorf("by the drawing the voters are %v and %d bytes, want %v", got, len(b), want)
@@ -153,10 +153,10 @@ func votersByTheirDrawing(t *testing.T, b []byte, want ...Voter) {
 // the voters.
 func TestFormatOfEntries(t *testing.T) {
 	kinds := map[string]byte{}
-	for _, m := range regexp.MustCompile(` (\d) (\w+)`).FindAllStringSubmatch(says(t, "record key"), -1) {
+	for _, m := range regexp.MustCompile(` (\d) (\w+)`).FindAllStringSubmatch(documentedValue(t, "record key"), -1) {
 		kinds[m[2]] = m[1][0] - '0'
 	}
-	header := regexp.MustCompile(`^"(\w+)": (\d+) bytes`).FindStringSubmatch(says(t, "record header"))
+	header := regexp.MustCompile(`^"(\w+)": (\d+) bytes`).FindStringSubmatch(documentedValue(t, "record header"))
 	if len(kinds) != 2 || header == nil {
 		t.Fatalf("drawn are the kinds %v and the header %q", kinds, header)
 	}
@@ -194,13 +194,13 @@ func TestFormatOfEntries(t *testing.T) {
 					if err := proto.Unmarshal(entry.Value, &change); err != nil || change.GetType() != pb.ConfChangeAddNode || change.GetNodeId() != raftID(voter(2).Directory) {
 						t.Errorf("the change of voters is %v: %v", &change, err)
 					}
-					votersByTheirDrawing(t, change.GetContext(), voter(1), voter(2))
+					checkVotersLayout(t, change.GetContext(), voter(1), voter(2))
 				}
 			}
 		}
 	})
-	if drawn := says(t, "list of records"); !strings.HasPrefix(drawn, "{ length (unsigned varint) | record }… ") {
-		t.Errorf("a list of records is drawn as %q", drawn)
+	if documented := documentedValue(t, "list of records"); !strings.HasPrefix(documented, "{ length (unsigned varint) | record }… ") {
+		t.Errorf("a list of records is drawn as %q", documented)
 	}
 	long := strings.Repeat("x", 300)
 	if got, want := AppendRecord(AppendRecord(nil, []byte("a")), []byte(long)), "\x01a\xac\x02"+long; string(got) != want {
@@ -210,17 +210,17 @@ func TestFormatOfEntries(t *testing.T) {
 
 // After a power loss a damaged entry with whole ones behind it is cut off only where none of those says that it was durable: then
 // nobody was told of it. Else it was committed, and the log is not opened (NATS 7556).
-func TestDamagedEntryAfterAPowerLoss(t *testing.T) {
+func TestCorruptEntryAfterPowerLoss(t *testing.T) {
 	for _, c := range []struct {
 		durable []moldau.Offset // that each of six entries tells
-		outage  commitlog.Outage
+		outage  commitlog.ShutdownKind
 		end     moldau.Offset // -1: it is not opened
 	}{
-		{[]moldau.Offset{0, 1, 2, 3, 4, 5}, commitlog.Rebooted, -1},
-		{[]moldau.Offset{0, 1, 2, 2, 2, 2}, commitlog.Rebooted, 2}, // entries 2 to 5 waited for one sync
-		{[]moldau.Offset{0, 1, 1, 1, 1, 3}, commitlog.Rebooted, -1},
-		{[]moldau.Offset{0, 1, 2, 2, 2, 2}, commitlog.Killed, -1},
-		{[]moldau.Offset{0, 1, 2, 2, 2, 2}, commitlog.Unknown, -1},
+		{[]moldau.Offset{0, 1, 2, 3, 4, 5}, commitlog.ShutdownRebooted, -1},
+		{[]moldau.Offset{0, 1, 2, 2, 2, 2}, commitlog.ShutdownRebooted, 2}, // entries 2 to 5 waited for one sync
+		{[]moldau.Offset{0, 1, 1, 1, 1, 3}, commitlog.ShutdownRebooted, -1},
+		{[]moldau.Offset{0, 1, 2, 2, 2, 2}, commitlog.ShutdownKilled, -1},
+		{[]moldau.Offset{0, 1, 2, 2, 2, 2}, commitlog.ShutdownUnknown, -1},
 	} {
 		for _, at := range []int{8, 16, 70} { // size, magic, content
 			dir := t.TempDir()

@@ -82,22 +82,22 @@ func (l *memLog) Flush() error {
 	return nil
 }
 
-// tally is a Machine: the list of all data, and a head beside it.
-type tally struct {
+// listMachine is a Machine: the list of all data, and a head beside it.
+type listMachine struct {
 	mu struct {
 		sync.Mutex
-		end     moldau.Offset // behind the last entry applied
-		list    []string
-		head    []string
-		leading bool
-		applied int // entries applied, those of a snapshot not included
+		end         moldau.Offset // behind the last entry applied
+		list        []string
+		uncommitted []string
+		leading     bool
+		applied     int // entries applied, those of a snapshot not included
 	}
-	led chan moldau.LeaderEpoch // sent to by Lead
+	elected chan moldau.LeaderEpoch // sent to by Lead
 }
 
-func newTally() *tally { return &tally{led: make(chan moldau.LeaderEpoch, 16)} }
+func newListMachine() *listMachine { return &listMachine{elected: make(chan moldau.LeaderEpoch, 16)} }
 
-func (m *tally) Restore(s Snapshot) error {
+func (m *listMachine) Restore(s Snapshot) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.list, m.mu.end = nil, s.End
@@ -110,7 +110,7 @@ func (m *tally) Restore(s Snapshot) error {
 	return nil
 }
 
-func (m *tally) Apply(e Entry) error {
+func (m *listMachine) Apply(e Entry) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if e.Offset != m.mu.end {
@@ -124,7 +124,7 @@ func (m *tally) Apply(e Entry) error {
 	return nil
 }
 
-func (m *tally) Snapshot() func() []byte {
+func (m *listMachine) Snapshot() func() []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	list := slices.Clone(m.mu.list)
@@ -136,20 +136,20 @@ func (m *tally) Snapshot() func() []byte {
 	}
 }
 
-func (m *tally) Lead(epoch moldau.LeaderEpoch) {
+func (m *listMachine) BecomeLeader(epoch moldau.LeaderEpoch) {
 	m.mu.Lock()
-	m.mu.head, m.mu.leading = slices.Clone(m.mu.list), true
+	m.mu.uncommitted, m.mu.leading = slices.Clone(m.mu.list), true
 	m.mu.Unlock()
-	m.led <- epoch
+	m.elected <- epoch
 }
 
-func (m *tally) Follow() {
+func (m *listMachine) BecomeFollower() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.mu.head, m.mu.leading = nil, false
+	m.mu.uncommitted, m.mu.leading = nil, false
 }
 
-func (m *tally) list() []string {
+func (m *listMachine) list() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.mu.list)
@@ -159,7 +159,7 @@ func (m *tally) list() []string {
 type replica struct {
 	*Quorum
 	t       testing.TB
-	machine *tally
+	machine *listMachine
 	cancel  context.CancelFunc
 	ended   chan error
 }
@@ -184,7 +184,7 @@ func start(t testing.TB, o Options) *replica {
 }
 
 func tryStart(t testing.TB, o Options) (*replica, error) {
-	m := newTally()
+	m := newListMachine()
 	o.Machine = m
 	if testing.Verbose() {
 		o.Logger = slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelDebug}))

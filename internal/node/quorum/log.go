@@ -25,7 +25,7 @@ type CommitLog struct {
 // OpenLog opens the commit log of the metadata in dir, the directory that Open is given too, and makes it where it is
 // absent. What the newest checkpoint does not cover is read and checked. An end that the last outage has torn is cut off, which
 // nobody was told of; anything else that is no entry is an error, for it may have been committed.
-func OpenLog(e env.Env, dir string, outage commitlog.Outage) (*CommitLog, error) {
+func OpenLog(e env.Env, dir string, outage commitlog.ShutdownKind) (*CommitLog, error) {
 	newest, err := newestCheckpoint(e.FS, dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open the metadata log: %w", err)
@@ -36,16 +36,16 @@ func OpenLog(e env.Env, dir string, outage commitlog.Outage) (*CommitLog, error)
 		Config:    logConfig(),
 		// What a checkpoint covers was committed, and so synced.
 		RecoveryPoint: newest.end(),
-		Outage:        outage, DurableAt: DurableAt,
+		ShutdownKind:  outage, DurableAt: DurableAt,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the metadata log: %w", err)
 	}
-	if d := l.Damage(); d != nil {
+	if d := l.Corruption(); d != nil {
 		_ = l.Close() // it says the same
 		return nil, fmt.Errorf("open the metadata log: %w: %s at byte %d, offset %d: %s. What stands there may be committed, and without it "+
 			"topics and configurations would be lost. Bring the file back from a copy, or give up what stands there and behind it: "+
-			"moldau log repair %s --cut --apply", commitlog.ErrDamaged, d.File, d.Byte, d.Offset, d.Reason, dir)
+			"moldau log repair %s --cut --apply", commitlog.ErrCorrupt, d.File, d.Byte, d.Offset, d.Reason, dir)
 	}
 	return &CommitLog{l, e.Clock}, nil
 }
@@ -70,7 +70,7 @@ func (l *CommitLog) End() moldau.Offset { return l.log.End() }
 
 // Append implements Log.
 func (l *CommitLog) Append(b record.Batch) error {
-	_, err := l.log.AppendAs(b)
+	_, err := l.log.AppendAsFollower(b)
 	return err
 }
 
@@ -99,10 +99,10 @@ func (l *CommitLog) DropPrefix(to moldau.Offset) error {
 		return err
 	}
 	now := l.clock.Now()
-	if _, err := l.log.Retain(now, to); err != nil {
+	if _, err := l.log.ApplyRetention(now, to); err != nil {
 		return err
 	}
-	if err := l.log.Sweep(now, l.log.Start()); !commitlog.Transient(err) { // else the next one goes on
+	if err := l.log.DeleteObsoleteFiles(now, l.log.Start()); !commitlog.IsTransient(err) { // else the next one goes on
 		return err
 	}
 	return nil

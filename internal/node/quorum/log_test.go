@@ -13,7 +13,7 @@ import (
 
 func openLog(t testing.TB, dir string) *CommitLog {
 	t.Helper()
-	l, err := OpenLog(env.Real(), dir, commitlog.Killed)
+	l, err := OpenLog(env.Real(), dir, commitlog.ShutdownKilled)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func TestOnDisk(t *testing.T) {
 		o.SnapshotBytes = 1 << 10
 		began := time.Now()
 		r := start(t, o)
-		<-r.machine.led
+		<-r.machine.elected
 		t.Log("from Open to leadership:", time.Since(began))
 		r.wantList(want...)
 		for i := range 50 {
@@ -84,7 +84,7 @@ func TestOnDiskPrefixIsDropped(t *testing.T) {
 	defer log.Close()
 	o.Log = log
 	r = start(t, o)
-	<-r.machine.led
+	<-r.machine.elected
 	if got := len(r.machine.list()); got != 40 {
 		t.Errorf("%d entries are left of 40", got)
 	}

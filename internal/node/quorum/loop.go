@@ -23,14 +23,14 @@ import (
 // send, apply. All commands that are decided in a round share its sync. With one voter no clock ticks: nothing happens
 // until a command comes.
 func (q *Quorum) Run(ctx context.Context) (err error) {
-	q.ending = ctx.Done()
+	q.stopping = ctx.Done()
 	defer q.stop()
 	defer func() {
-		if errors.Is(err, errEnded) {
+		if errors.Is(err, errStopping) {
 			err = nil
 		}
 	}()
-	if q.sole() { // there is nobody to wait for
+	if q.isSoleVoter() { // there is nobody to wait for
 		if err := q.campaign(); err != nil {
 			return fmt.Errorf("quorum: %w", err)
 		}
@@ -43,16 +43,16 @@ func (q *Quorum) Run(ctx context.Context) (err error) {
 		}
 	}()
 	for {
-		if err := q.round(); err != nil {
+		if err := q.runOnce(); err != nil {
 			return fmt.Errorf("quorum: %w", err)
 		}
 		if ctx.Err() != nil {
 			return nil
 		}
-		if q.runnable() {
+		if q.canPropose() {
 			continue
 		}
-		switch idle := q.sole() && q.leading; {
+		switch idle := q.isSoleVoter() && q.leading; {
 		case idle && timer != nil:
 			timer.Stop()
 			timer, tick = nil, nil
@@ -65,7 +65,7 @@ func (q *Quorum) Run(ctx context.Context) (err error) {
 			return nil
 		case <-q.inbox.wake:
 		case <-tick:
-			if err := q.ticked(); err != nil {
+			if err := q.tickNode(); err != nil {
 				return fmt.Errorf("quorum: %w", err)
 			}
 			timer.Reset(q.tick)
@@ -79,7 +79,7 @@ func (q *Quorum) Run(ctx context.Context) (err error) {
 
 // stop answers what is still waiting and waits for the snapshot that is being written.
 func (q *Quorum) stop() {
-	q.resign()
+	q.stepDown()
 	if q.snapshotting {
 		if err := q.finishSnapshot(<-q.snapshotDone); err != nil {
 			q.o.Logger.Error("the last metadata snapshot failed", "error", err)
@@ -88,69 +88,69 @@ func (q *Quorum) stop() {
 	for _, p := range q.inbox.close() {
 		p.done(0, ErrStopped)
 	}
-	q.publish()
+	q.publishStatus()
 }
 
 func (q *Quorum) campaign() (err error) {
-	defer q.storage.rescue(&err)
+	defer q.storage.recoverError(&err)
 	return q.node.Campaign()
 }
 
-func (q *Quorum) ticked() (err error) {
-	defer q.storage.rescue(&err)
+func (q *Quorum) tickNode() (err error) {
+	defer q.storage.recoverError(&err)
 	q.node.Tick()
 	return nil
 }
 
-// runnable reports whether another round has something to do at once.
-func (q *Quorum) runnable() bool {
-	return !q.full() && q.inbox.waiting() > 0
+// canPropose reports whether another round has something to do at once.
+func (q *Quorum) canPropose() bool {
+	return !q.atPendingLimit() && q.inbox.numProposals() > 0
 }
 
-func (q *Quorum) round() (err error) {
-	defer q.storage.rescue(&err)
+func (q *Quorum) runOnce() (err error) {
+	defer q.storage.recoverError(&err)
 	for _, l := range q.inbox.takeMessages() {
 		q.step(l)
 	}
-	if err := q.settle(); err != nil {
+	if err := q.processReady(); err != nil {
 		return err
 	}
-	if q.decide(); q.node.HasReady() {
-		if err := q.settle(); err != nil {
+	if q.processProposals(); q.node.HasReady() {
+		if err := q.processReady(); err != nil {
 			return err
 		}
 	}
 	q.maybeSnapshot()
-	q.publish()
+	q.publishStatus()
 	return nil
 }
 
-// settle does what Raft asks for until it asks for nothing more.
-func (q *Quorum) settle() error {
+// processReady does what Raft asks for until it asks for nothing more.
+func (q *Quorum) processReady() error {
 	for q.node.HasReady() {
 		rd := q.node.Ready()
-		if err := q.handle(rd); err != nil {
+		if err := q.handleReady(rd); err != nil {
 			return err
 		}
 		q.node.Advance(rd)
 	}
-	q.checkLeadership()
+	q.maybeStepDown()
 	return nil
 }
 
-// handle does what Raft asks for, in the order that makes it safe: on disk before anybody hears of it or acts upon it.
-func (q *Quorum) handle(rd raft.Ready) error {
+// handleReady does what Raft asks for, in the order that makes it safe: on disk before anybody hears of it or acts upon it.
+func (q *Quorum) handleReady(rd raft.Ready) error {
 	if err := q.persist(rd); err != nil {
 		return err
 	}
 	q.send(rd.Messages)
-	q.checkLeadership()
+	q.maybeStepDown()
 	for _, e := range rd.CommittedEntries {
 		if err := q.apply(e); err != nil {
 			return err
 		}
 	}
-	q.release()
+	q.completeApplied()
 	return nil
 }
 
@@ -161,14 +161,14 @@ func (q *Quorum) handle(rd raft.Ready) error {
 // two of its three syncs. It holds while nobody else votes and nothing is sent.
 func (q *Quorum) persist(rd raft.Ready) error {
 	if !raft.IsEmptySnap(rd.Snapshot) {
-		if err := q.install(rd.Snapshot); err != nil {
+		if err := q.applySnapshot(rd.Snapshot); err != nil {
 			return err
 		}
 	}
 	if !raft.IsEmptyHardState(rd.HardState) {
 		q.state.term, q.state.vote = rd.GetTerm(), rd.GetVote()
 	}
-	if !q.sole() || len(rd.Messages) > 0 {
+	if !q.isSoleVoter() || len(rd.Messages) > 0 {
 		if err := q.saveState(); err != nil {
 			return err
 		}
@@ -186,7 +186,7 @@ func (q *Quorum) saveState() error {
 	if q.state.equal(q.saved) {
 		return nil
 	}
-	if err := q.patient(func() error { return writeState(q.o, q.state) }); err != nil {
+	if err := q.retryOnNoSpace(func() error { return writeState(q.o, q.state) }); err != nil {
 		return err
 	}
 	q.saved = q.state
@@ -204,55 +204,55 @@ func (q *Quorum) apply(e *pb.Entry) error {
 	if err := q.o.Machine.Apply(entry); err != nil {
 		return fmt.Errorf("apply the metadata at offset %d: %w", at, err)
 	}
-	q.applied = position{e.GetIndex(), e.GetTerm()}
+	q.applied = entryID{e.GetIndex(), e.GetTerm()}
 	q.appliedBytes += int64(len(e.GetData())) + entryOverhead
 	if e.GetType() == pb.EntryConfChange {
-		if err := q.applyVoters(e); err != nil {
+		if err := q.applyConfChange(e); err != nil {
 			return err
 		}
 	}
 	if !q.leading && e.GetType() == pb.EntryNormal && len(e.GetData()) == 0 {
-		q.lead(e.GetTerm())
+		q.maybeBecomeLeader(e.GetTerm())
 	}
 	return nil
 }
 
-// lead begins the leadership if the entry that was applied is the one with which the present term began here.
-func (q *Quorum) lead(term uint64) {
+// maybeBecomeLeader begins the leadership if the entry that was applied is the one with which the present term began here.
+func (q *Quorum) maybeBecomeLeader(term uint64) {
 	st := q.node.BasicStatus()
 	if st.RaftState != raft.StateLeader || st.GetTerm() != term {
 		return
 	}
-	q.leading, q.epoch, q.next = true, term, q.storage.last()+1
+	q.leading, q.epoch, q.nextIndex = true, term, q.storage.last()+1
 	q.o.Logger.Debug("this replica leads the metadata quorum", "epoch", term, "end", q.storage.last())
-	q.publish()
-	q.o.Machine.Lead(moldau.LeaderEpoch(term))
+	q.publishStatus()
+	q.o.Machine.BecomeLeader(moldau.LeaderEpoch(term))
 }
 
-// checkLeadership ends a leadership that Raft has ended.
-func (q *Quorum) checkLeadership() {
+// maybeStepDown ends a leadership that Raft has ended.
+func (q *Quorum) maybeStepDown() {
 	if !q.leading {
 		return
 	}
 	if st := q.node.BasicStatus(); st.RaftState != raft.StateLeader || st.GetTerm() != q.epoch {
 		q.o.Logger.Info("this replica no longer leads the metadata quorum", "epoch", q.epoch)
-		q.resign()
+		q.stepDown()
 	}
 }
 
-// resign drops the leadership. What was appended and is not known to be committed may still be, by the next leader.
-func (q *Quorum) resign() {
+// stepDown drops the leadership. What was appended and is not known to be committed may still be, by the next leader.
+func (q *Quorum) stepDown() {
 	if !q.leading {
 		return
 	}
 	q.leading = false
-	q.o.Machine.Follow()
-	q.dropPending(fmt.Errorf("%w: the leadership of epoch %d ended before it was committed", ErrUnknownOutcome, q.epoch))
+	q.o.Machine.BecomeFollower()
+	q.failPending(fmt.Errorf("%w: the leadership of epoch %d ended before it was committed", ErrUnknownOutcome, q.epoch))
 }
 
-// applyVoters makes the voters of a committed change effective and durable. A change that quorum-state already contains
+// applyConfChange makes the voters of a committed change effective and durable. A change that quorum-state already contains
 // comes again when the log is replayed.
-func (q *Quorum) applyVoters(e *pb.Entry) error {
+func (q *Quorum) applyConfChange(e *pb.Entry) error {
 	at := entryOffset(e.GetIndex())
 	var change pb.ConfChange
 	if err := proto.Unmarshal(e.GetData(), &change); err != nil {
@@ -272,18 +272,18 @@ func (q *Quorum) applyVoters(e *pb.Entry) error {
 	}
 	// For a replica that knows all the voters so far it is one step. A new one knows none and takes several; additions come
 	// first, since Raft cannot be without voters.
-	q.stepVoters(pb.ConfChangeAddNode, voters, before)
-	q.stepVoters(pb.ConfChangeRemoveNode, before, voters)
+	q.applyVoterDiff(pb.ConfChangeAddNode, voters, before)
+	q.applyVoterDiff(pb.ConfChangeRemoveNode, before, voters)
 	q.o.Logger.Info("the voters of the metadata quorum changed", "offset", at, "voters", len(voters), "before", len(before))
 	return nil
 }
 
-// stepVoters tells Raft of each voter that is among these and not among those.
-func (q *Quorum) stepVoters(how pb.ConfChangeType, these, those []Voter) {
-	for _, v := range these {
-		if !slices.ContainsFunc(those, func(w Voter) bool { return w.Directory == v.Directory }) {
+// applyVoterDiff tells Raft of each voter that is among these and not among those.
+func (q *Quorum) applyVoterDiff(changeType pb.ConfChangeType, voters, except []Voter) {
+	for _, v := range voters {
+		if !slices.ContainsFunc(except, func(w Voter) bool { return w.Directory == v.Directory }) {
 			id := raftID(v.Directory)
-			q.node.ApplyConfChange(&pb.ConfChange{Type: &how, NodeId: &id})
+			q.node.ApplyConfChange(&pb.ConfChange{Type: &changeType, NodeId: &id})
 		}
 	}
 }

@@ -30,8 +30,8 @@ type Voter struct {
 	Directory moldau.DirectoryID
 }
 
-// Machine is what the log is folded into. The loop makes one call at a time; Open makes the first Restore.
-type Machine interface {
+// StateMachine is what the log is folded into. The loop makes one call at a time; Open makes the first Restore.
+type StateMachine interface {
 	// Restore replaces all state by s, whose data is borrowed until return.
 	Restore(s Snapshot) error
 	// Apply folds a committed and durable entry, each offset once and in order. The data is borrowed until return and
@@ -40,11 +40,11 @@ type Machine interface {
 	// Snapshot captures the state as of the last Apply. The function that it returns encodes what was captured, on
 	// another goroutine and while Apply goes on.
 	Snapshot() (encode func() []byte)
-	// Lead says that this replica leads in epoch and has applied every entry of the leaders before: the head starts as
+	// BecomeLeader says that this replica leads in epoch and has applied every entry of the leaders before: the head starts as
 	// a copy of the committed state.
-	Lead(epoch moldau.LeaderEpoch)
-	// Follow says that the leadership is over: the head, with what may never be committed, is to be dropped.
-	Follow()
+	BecomeLeader(epoch moldau.LeaderEpoch)
+	// BecomeFollower says that the leadership is over: the head, with what may never be committed, is to be dropped.
+	BecomeFollower()
 }
 
 // Entry is a committed entry of the log.
@@ -70,7 +70,7 @@ type Options struct {
 	// added to a quorum begins without any.
 	Voters    []Voter
 	Log       Log // open, and closed by whoever opened it, after Run
-	Machine   Machine
+	Machine   StateMachine
 	Transport Transport // nil: there is nobody to send to
 	Logger    *slog.Logger
 
@@ -95,16 +95,16 @@ var (
 const EntryBytesMax = 8 << 20
 
 const (
-	electionTicks    = 10
-	messageBytesMax  = 1 << 20  // of entries in one message to a replica, unless one entry is larger
-	applyBytesMax    = 4 << 20  // of entries that one round applies
-	inflightMax      = 256      // messages under way to one replica
-	pendingBytesMax  = 16 << 20 // of entries appended and not yet committed; more commands wait
-	commandsMax      = 4096     // commands waiting; more are refused
-	messagesMax      = 4096     // messages waiting; more are lost, as a network may lose them
-	electionDefault  = time.Second
-	snapshotBytes    = 20 << 20
-	snapshotInterval = time.Hour
+	electionTicks           = 10
+	messageBytesMax         = 1 << 20  // of entries in one message to a replica, unless one entry is larger
+	applyBytesMax           = 4 << 20  // of entries that one round applies
+	inflightMax             = 256      // messages under way to one replica
+	pendingBytesMax         = 16 << 20 // of entries appended and not yet committed; more commands wait
+	commandsMax             = 4096     // commands waiting; more are refused
+	messagesMax             = 4096     // messages waiting; more are lost, as a network may lose them
+	defaultElectionTimeout  = time.Second
+	defaultSnapshotBytes    = 20 << 20
+	defaultSnapshotInterval = time.Hour
 )
 
 // Quorum is one replica of the metadata log.
@@ -118,32 +118,32 @@ type Quorum struct {
 	status  atomic.Pointer[Status]
 
 	// The rest belongs to the loop.
-	ending  <-chan struct{} // closed when Run is to end
-	state   state           // what quorum-state holds, or is to hold
-	saved   state           // what it holds
-	applied position
+	stopping <-chan struct{} // closed when Run is to end
+	state    state           // what quorum-state holds, or is to hold
+	saved    state           // what it holds
+	applied  entryID
 
-	leading      bool
-	epoch        uint64 // the term in which this replica leads
-	next         uint64 // the index of the leader's next entry
-	changeIndex  uint64 // of the leader's latest change of the voters
-	pending      []pending
-	pendingBytes int
+	leading          bool
+	epoch            uint64 // the term in which this replica leads
+	nextIndex        uint64 // the index of the leader's next entry
+	pendingConfIndex uint64 // of the leader's latest change of the voters
+	pending          []pendingProposal
+	pendingBytes     int
 
 	peers map[uint64]*peerTimes
 
-	snapshotting   bool
-	snapshotDone   chan written
-	snapshotWanted bool      // by a replica, and the newest does not do for it
-	snapshotAt     time.Time // of the latest snapshot, or of Open
-	appliedBytes   int64     // since the latest snapshot
-	snapshotAfter  time.Time // the next one is not tried before: one found no space
+	snapshotting      bool
+	snapshotDone      chan snapshotResult
+	snapshotWanted    bool      // by a replica, and the newest does not do for it
+	snapshotAt        time.Time // of the latest snapshot, or of Open
+	appliedBytes      int64     // since the latest snapshot
+	snapshotNotBefore time.Time // the next one is not tried before: one found no space
 }
 
 // Open reads what the directory holds: the newest checkpoint is handed to Machine.Restore, the entries behind it are applied
 // by Run once it is known that they are committed. A file that is damaged or missing is an error that names it.
 func Open(o Options) (q *Quorum, err error) {
-	if err := o.complete(); err != nil {
+	if err := o.validate(); err != nil {
 		return nil, err
 	}
 	id := raftID(o.Self.Directory)
@@ -151,7 +151,7 @@ func Open(o Options) (q *Quorum, err error) {
 		return nil, err
 	}
 	fsys := o.Env.FS
-	if err := makeDir(fsys, o.Dir); err != nil {
+	if err := ensureDir(fsys, o.Dir); err != nil {
 		return nil, fmt.Errorf("quorum: %w", err)
 	}
 	snap, err := openCheckpoint(fsys, o.Dir)
@@ -171,14 +171,14 @@ func Open(o Options) (q *Quorum, err error) {
 	q = &Quorum{
 		o: o, id: id, tick: o.ElectionTimeout / electionTicks, state: st, saved: st,
 		peers:        make(map[uint64]*peerTimes),
-		snapshotDone: make(chan written, 1),
+		snapshotDone: make(chan snapshotResult, 1),
 		snapshotAt:   o.Env.Clock.Now(),
 	}
 	q.inbox.wake = make(chan struct{}, 1)
-	if q.storage, err = openStorage(o.Log, o.Env.Clock, snap.position); err != nil {
+	if q.storage, err = openStorage(o.Log, o.Env.Clock, snap.entryID); err != nil {
 		return nil, fmt.Errorf("quorum: %w", err)
 	}
-	q.storage.snapshot, q.storage.patient = q.loadSnapshot, q.patient
+	q.storage.snapshot, q.storage.retryOnNoSpace = q.loadSnapshot, q.retryOnNoSpace
 	if err := q.startNode(); err != nil {
 		return nil, fmt.Errorf("quorum: %w", err)
 	}
@@ -186,16 +186,16 @@ func Open(o Options) (q *Quorum, err error) {
 		if err := q.restore(snap); err != nil {
 			return nil, fmt.Errorf("quorum: %w", err)
 		}
-		if err := q.dropSuperfluous(); err != nil {
+		if err := q.compact(); err != nil {
 			return nil, fmt.Errorf("quorum: %w", err)
 		}
 	}
-	q.publish()
+	q.publishStatus()
 	return q, nil
 }
 
-// makeDir makes the directory durably where it is absent: its loss must not look like a new one.
-func makeDir(fsys env.FS, dir string) error {
+// ensureDir makes the directory durably where it is absent: its loss must not look like a new one.
+func ensureDir(fsys env.FS, dir string) error {
 	if _, err := fsys.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -205,16 +205,16 @@ func makeDir(fsys env.FS, dir string) error {
 	return fsys.SyncDir(filepath.Dir(dir))
 }
 
-// complete fills in the defaults.
-func (o *Options) complete() error {
+// validate fills in the defaults.
+func (o *Options) validate() error {
 	if o.ElectionTimeout <= 0 {
-		o.ElectionTimeout = electionDefault
+		o.ElectionTimeout = defaultElectionTimeout
 	}
 	if o.SnapshotBytes <= 0 {
-		o.SnapshotBytes = snapshotBytes
+		o.SnapshotBytes = defaultSnapshotBytes
 	}
 	if o.SnapshotInterval <= 0 {
-		o.SnapshotInterval = snapshotInterval
+		o.SnapshotInterval = defaultSnapshotInterval
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -243,7 +243,7 @@ func checkIDs(self Voter, voters []Voter) error {
 
 // startNode makes Raft's state machine from the storage and the state.
 func (q *Quorum) startNode() (err error) {
-	defer q.storage.rescue(&err)
+	defer q.storage.recoverError(&err)
 	last, err := q.storage.Term(q.storage.last())
 	if err != nil {
 		return err
@@ -252,7 +252,7 @@ func (q *Quorum) startNode() (err error) {
 	// Of several voters each has written its vote down before any entry of the term.
 	if last > q.state.term {
 		q.state.term, q.state.vote = last, 0
-		if q.sole() {
+		if q.isSoleVoter() {
 			q.state.vote = q.id
 		}
 	}
@@ -281,7 +281,7 @@ func (q *Quorum) startNode() (err error) {
 	return err
 }
 
-// sole reports whether this replica is the only voter: nobody else votes, and nobody else is sent to.
-func (q *Quorum) sole() bool {
+// isSoleVoter reports whether this replica is the only voter: nobody else votes, and nobody else is sent to.
+func (q *Quorum) isSoleVoter() bool {
 	return len(q.state.voters) == 1 && q.state.voters[0].Directory == q.o.Self.Directory
 }

@@ -43,16 +43,16 @@ func encodeState(s state) []byte {
 	b = binary.BigEndian.AppendUint64(b, s.term)
 	b = binary.BigEndian.AppendUint64(b, s.vote)
 	b = binary.BigEndian.AppendUint64(b, s.index)
-	return sealFile(appendVoters(b, s.voters), stateMagic)
+	return fillFileHeader(appendVoters(b, s.voters), stateMagic)
 }
 
 func decodeState(b []byte) (s state, err error) {
-	b, err = openFile(b, stateMagic)
+	b, err = parseFile(b, stateMagic)
 	if err != nil {
 		return s, err
 	}
 	if len(b) < 40 {
-		return s, fmt.Errorf("%w: its body has %d bytes", errDamaged, len(b))
+		return s, fmt.Errorf("%w: its body has %d bytes", errCorrupt, len(b))
 	}
 	s.self = moldau.DirectoryID(b[:16])
 	s.term = binary.BigEndian.Uint64(b[16:])
@@ -60,7 +60,7 @@ func decodeState(b []byte) (s state, err error) {
 	s.index = binary.BigEndian.Uint64(b[32:])
 	s.voters, b, err = readVoters(b[40:])
 	if err == nil && len(b) > 0 {
-		err = fmt.Errorf("%w: %d bytes stand behind the voters", errDamaged, len(b))
+		err = fmt.Errorf("%w: %d bytes stand behind the voters", errCorrupt, len(b))
 	}
 	return s, err
 }

@@ -34,8 +34,8 @@ type VoterStatus struct {
 
 // peerTimes is what the leader remembers of a replica.
 type peerTimes struct {
-	directory             moldau.DirectoryID
-	lastFetch, lastCaught moldau.Timestamp
+	directory               moldau.DirectoryID
+	lastFetch, lastCaughtUp moldau.Timestamp
 }
 
 // Status tells the state as of the loop's latest round. It may be called from any goroutine.
@@ -50,12 +50,12 @@ func (q *Quorum) Status() Status {
 			}
 		}
 	}
-	s.CommandsWaiting = q.inbox.waiting()
+	s.CommandsWaiting = q.inbox.numProposals()
 	return s
 }
 
-// publish makes the state visible to Status.
-func (q *Quorum) publish() {
+// publishStatus makes the state visible to Status.
+func (q *Quorum) publishStatus() {
 	st := q.node.BasicStatus()
 	s := &Status{
 		Epoch: moldau.LeaderEpoch(st.GetTerm()), Leading: q.leading,
@@ -91,19 +91,19 @@ func (q *Quorum) describeVoters(s *Status) {
 		if peer := q.peers[id]; peer != nil {
 			v.End = moldau.Offset(pr.Match)
 			if v.End >= s.End {
-				peer.lastCaught = peer.lastFetch
+				peer.lastCaughtUp = peer.lastFetch
 			}
-			v.LastFetch, v.LastCaughtUp = peer.lastFetch, peer.lastCaught
+			v.LastFetch, v.LastCaughtUp = peer.lastFetch, peer.lastCaughtUp
 		}
 	})
 }
 
-// heard notes that a replica has sent a message.
-func (q *Quorum) heard(from moldau.DirectoryID) {
+// recordContact notes that a replica has sent a message.
+func (q *Quorum) recordContact(from moldau.DirectoryID) {
 	id := raftID(from)
 	peer := q.peers[id]
 	if peer == nil {
-		peer = &peerTimes{directory: from, lastCaught: moldau.NoTimestamp}
+		peer = &peerTimes{directory: from, lastCaughtUp: moldau.NoTimestamp}
 		q.peers[id] = peer
 	}
 	peer.lastFetch = moldau.Timestamp(q.o.Env.Clock.Now().UnixMilli())

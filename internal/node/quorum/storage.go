@@ -33,8 +33,8 @@ type Log interface {
 	Flush() error
 }
 
-// errSnapshotLater: Raft is to ask again.
-var errSnapshotLater = raft.ErrSnapshotTemporarilyUnavailable
+// errSnapshotUnavailable: Raft is to ask again.
+var errSnapshotUnavailable = raft.ErrSnapshotTemporarilyUnavailable
 
 const (
 	tailBytesMax   = 1 << 20 // of entries kept in memory beside the log
@@ -48,13 +48,13 @@ const (
 // Raft cannot return an error of the disk; it panics with it. The first one is kept in err, and rescue turns the panic
 // back into it.
 type storage struct {
-	log      Log
-	clock    env.Clock
-	hard     *pb.HardState // as of Open
-	conf     *pb.ConfState // as of Open
-	snap     position
-	snapshot func() (*pb.Snapshot, error)
-	patient  func(change func() error) error // runs a change of the disk that may have to wait for space
+	log            Log
+	clock          env.Clock
+	hard           *pb.HardState // as of Open
+	conf           *pb.ConfState // as of Open
+	snap           entryID
+	snapshot       func() (*pb.Snapshot, error)
+	retryOnNoSpace func(write func() error) error // runs a change of the disk that may have to wait for space
 
 	tail      []*pb.Entry // the last entries of the log, without a gap
 	tailBytes int
@@ -64,7 +64,7 @@ type storage struct {
 }
 
 // openStorage checks that the log and the newest snapshot leave no gap. A log that the snapshot overtook is emptied.
-func openStorage(log Log, clock env.Clock, snap position) (*storage, error) {
+func openStorage(log Log, clock env.Clock, snap entryID) (*storage, error) {
 	s := &storage{log: log, clock: clock, snap: snap}
 	start, end := log.Start(), log.End()
 	if start > snap.end() {
@@ -87,14 +87,14 @@ func openStorage(log Log, clock env.Clock, snap position) (*storage, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.keep(e)
+		s.addToCache(e)
 		s.unsynced = true // what opening the log found may be in the page cache only
 	}
 	return s, nil
 }
 
-// rescue is deferred around calls into Raft.
-func (s *storage) rescue(err *error) {
+// recoverError is deferred around calls into Raft.
+func (s *storage) recoverError(err *error) {
 	if s.err == nil {
 		return
 	}
@@ -123,7 +123,7 @@ func (s *storage) LastIndex() (uint64, error) { return s.last(), nil }
 // Snapshot is for raft.Storage.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	snap, err := s.snapshot()
-	if err != nil && !errors.Is(err, errSnapshotLater) {
+	if err != nil && !errors.Is(err, errSnapshotUnavailable) {
 		return nil, s.fail(err)
 	}
 	return snap, err
@@ -202,7 +202,7 @@ func (s *storage) Entries(lo, hi, bytesMax uint64) ([]*pb.Entry, error) {
 	}
 	var out []*pb.Entry
 	var bytes uint64
-	take := func(e *pb.Entry) bool {
+	tryAdd := func(e *pb.Entry) bool {
 		bytes += uint64(len(e.GetData())) + entryOverhead
 		if len(out) > 0 && bytes > bytesMax {
 			return false
@@ -212,7 +212,7 @@ func (s *storage) Entries(lo, hi, bytesMax uint64) ([]*pb.Entry, error) {
 	}
 	for lo < hi {
 		if e := s.cached(lo); e != nil {
-			if !take(e) {
+			if !tryAdd(e) {
 				return out, nil
 			}
 			lo++
@@ -223,7 +223,7 @@ func (s *storage) Entries(lo, hi, bytesMax uint64) ([]*pb.Entry, error) {
 			return nil, s.fail(err)
 		}
 		for _, e := range entries[:min(uint64(len(entries)), hi-lo)] {
-			if !take(e) {
+			if !tryAdd(e) {
 				return out, nil
 			}
 			lo++
@@ -253,26 +253,26 @@ func (s *storage) append(entries []*pb.Entry) error {
 	for _, e := range entries {
 		b, err := encodeEntry(e, now, s.durable)
 		if err == nil {
-			err = s.patient(func() error { return s.log.Append(b) })
+			err = s.retryOnNoSpace(func() error { return s.log.Append(b) })
 		}
 		if err != nil {
 			return fmt.Errorf("append to the metadata log at offset %d: %w", entryOffset(e.GetIndex()), err)
 		}
 		s.unsynced = true
-		s.keep(e)
+		s.addToCache(e)
 	}
-	s.trim()
+	s.trimCache()
 	return nil
 }
 
-// keep adds the last entry of the log to those in memory.
-func (s *storage) keep(e *pb.Entry) {
+// addToCache adds the last entry of the log to those in memory.
+func (s *storage) addToCache(e *pb.Entry) {
 	s.tail = append(s.tail, e)
 	s.tailBytes += len(e.GetData()) + entryOverhead
 }
 
-// trim keeps the newer half of a tail that has become too large.
-func (s *storage) trim() {
+// trimCache keeps the newer half of a tail that has become too large.
+func (s *storage) trimCache() {
 	if s.tailBytes <= tailBytesMax {
 		return
 	}
@@ -289,7 +289,7 @@ func (s *storage) flush() error {
 	if !s.unsynced {
 		return nil
 	}
-	if err := s.patient(s.log.Flush); err != nil {
+	if err := s.retryOnNoSpace(s.log.Flush); err != nil {
 		return fmt.Errorf("sync the metadata log: %w", err)
 	}
 	s.unsynced, s.durable = false, s.log.End()
@@ -297,7 +297,7 @@ func (s *storage) flush() error {
 }
 
 // reset empties the log behind a snapshot that is durable and takes its place.
-func (s *storage) reset(to position) error {
+func (s *storage) reset(to entryID) error {
 	if err := s.log.Reset(to.end()); err != nil {
 		return fmt.Errorf("restart the metadata log at offset %d: %w", to.end(), err)
 	}

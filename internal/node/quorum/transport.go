@@ -32,7 +32,7 @@ func (q *Quorum) Receive(from moldau.DirectoryID, message []byte) error {
 		return fmt.Errorf("quorum: the replica in %s sent a message %v from %016x to %016x, which %s does not take",
 			from, m.GetType(), m.GetFrom(), m.GetTo(), q.o.Self.Directory)
 	}
-	q.inbox.putMessage(letter{from, m})
+	q.inbox.putMessage(inboundMessage{from, m})
 	return nil
 }
 
@@ -48,13 +48,13 @@ func (q *Quorum) send(messages []*pb.Message) {
 			q.o.Logger.Error("a message to another replica of the metadata log cannot be encoded", "type", m.GetType().String(), "error", err)
 			continue
 		}
-		q.o.Transport.Send(directory, b, q.sent(m))
+		q.o.Transport.Send(directory, b, q.deliveryCallback(m))
 	}
 }
 
-// sent makes the function that tells Raft what became of a message. Raft sends nothing else to a replica that gets a
+// deliveryCallback makes the function that tells Raft what became of a message. Raft sends nothing else to a replica that gets a
 // snapshot until it hears of its end.
-func (q *Quorum) sent(m *pb.Message) func(error) {
+func (q *Quorum) deliveryCallback(m *pb.Message) func(error) {
 	to, snapshot := m.GetTo(), m.GetType() == pb.MsgSnap
 	return func(err error) {
 		if err == nil && !snapshot {
@@ -65,13 +65,13 @@ func (q *Quorum) sent(m *pb.Message) func(error) {
 		if snapshot {
 			report.Type = pb.MsgSnapStatus.Enum()
 		}
-		q.inbox.putMessage(letter{m: report})
+		q.inbox.putMessage(inboundMessage{m: report})
 	}
 }
 
 // step hands a message or a report to Raft.
-func (q *Quorum) step(l letter) {
-	switch m := l.m; m.GetType() {
+func (q *Quorum) step(msg inboundMessage) {
+	switch m := msg.m; m.GetType() {
 	case pb.MsgUnreachable:
 		q.node.ReportUnreachable(m.GetFrom())
 	case pb.MsgSnapStatus:
@@ -81,10 +81,10 @@ func (q *Quorum) step(l letter) {
 		}
 		q.node.ReportSnapshot(m.GetFrom(), status)
 	default:
-		q.heard(l.from)
+		q.recordContact(msg.from)
 		if err := q.node.Step(m); err != nil {
 			q.o.Logger.Debug("a message from another replica of the metadata log was refused",
-				"type", m.GetType().String(), "from", l.from, "error", err)
+				"type", m.GetType().String(), "from", msg.from, "error", err)
 		}
 	}
 }

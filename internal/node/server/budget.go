@@ -22,12 +22,12 @@ func (b *Budget) Used() int64 { return b.used.Load() }
 // Limit is the number of bytes that may be taken.
 func (b *Budget) Limit() int64 { return b.limit }
 
-// take charges n bytes. It reports false when the budget is spent; the charge that reaches the limit may exceed it, so
+// tryAcquire charges n bytes. It reports false when the budget is spent; the charge that reaches the limit may exceed it, so
 // that a request larger than what is left is not refused for ever.
 //
 // A charge is never put on and taken back: another take would meanwhile be refused for bytes that nobody holds, and the
 // give that would have woken it could not see that the limit was left.
-func (b *Budget) take(n int) bool {
+func (b *Budget) tryAcquire(n int) bool {
 	for {
 		used := b.used.Load()
 		if used >= b.limit {
@@ -39,8 +39,8 @@ func (b *Budget) take(n int) bool {
 	}
 }
 
-// give returns n bytes, and wakes one of those who wait where that brings the budget below its limit.
-func (b *Budget) give(n int) {
+// release returns n bytes, and wakes one of those who wait where that brings the budget below its limit.
+func (b *Budget) release(n int) {
 	if left := b.used.Add(-int64(n)); left < b.limit && left+int64(n) >= b.limit {
 		b.wake()
 	}

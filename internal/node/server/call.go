@@ -28,9 +28,9 @@ type Peer struct {
 	Software, SoftwareVersion string
 }
 
-// Waits is for a handler that has to wait for something before it returns: what the client was answered so far goes out,
+// PrepareToBlock is for a handler that has to wait for something before it returns: what the client was answered so far goes out,
 // and the channel returned is closed when the connection is, so that nobody waits for a client that is gone.
-func (c *Call) Waits() (closed <-chan struct{}) {
+func (c *Call) PrepareToBlock() (closed <-chan struct{}) {
 	if c.conn == nil {
 		return nil
 	}
@@ -41,8 +41,8 @@ func (c *Call) Waits() (closed <-chan struct{}) {
 // softwareMax is how much of a client software's name and of its version is kept for metrics.
 const softwareMax = 64
 
-// Introduce notes which software the client says it is.
-func (c *Call) Introduce(name, version string) {
+// SetClientSoftware notes which software the client says it is.
+func (c *Call) SetClientSoftware(name, version string) {
 	c.Peer.Software, c.Peer.SoftwareVersion = name, version
 	if c.conn != nil {
 		c.conn.software.Store(&[2]string{name[:min(len(name), softwareMax)], version[:min(len(version), softwareMax)]})

@@ -26,30 +26,30 @@ type conn struct {
 	software atomic.Pointer[[2]string] // name and version as Peer has them, for those who look from outside
 
 	// Read side, touched by the reader only.
-	in        []byte // bytes read ahead: in[r:w]
-	r, w      int
-	delivered int           // the largest request so far, up to frameTrust
-	held      time.Duration // how long the request that is being read waited for memory
-	call      Call
-	clientID  []byte
-	out       Reply // finished responses that are not written yet; empty while the writer has any
+	in             []byte // bytes read ahead: in[r:w]
+	r, w           int
+	largestRequest int           // the largest request so far, up to framePreallocMax
+	memoryWait     time.Duration // how long the request that is being read waited for memory
+	call           Call
+	clientID       []byte
+	out            Reply // finished responses that are not written yet; empty while the writer has any
 
 	// The queue to the writer, which is started with the first response that has to wait.
-	queue   chan parked
+	queue   chan pendingResponse
 	waiting atomic.Int32 // responses in the queue or in the writer's hands
 	writing sync.WaitGroup
 
-	stint stint // touched by whoever sends
+	coldBurst coldBurst // touched by whoever sends
 
-	usedAt     atomic.Int64 // Unix nanoseconds of the last request or response
-	mutedUntil atomic.Int64 // Unix nanoseconds before which no further request is served; 0 for none
-	arrival    patience     // with the rest of a request
-	taking     patience     // with the response that is being sent
-	busy       atomic.Bool  // a request is being served
+	usedAt        atomic.Int64 // Unix nanoseconds of the last request or response
+	mutedUntil    atomic.Int64 // Unix nanoseconds before which no further request is served; 0 for none
+	readDeadline  ioDeadline   // with the rest of a request
+	writeDeadline ioDeadline   // with the response that is being sent
+	busy          atomic.Bool  // a request is being served
 
 	closed   chan struct{}
 	closing  sync.Once
-	hangsFor error // why; set before closed is closed
+	closeErr error // why; set before closed is closed
 }
 
 func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
@@ -71,10 +71,10 @@ func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
 	return c
 }
 
-// hangUp closes the connection once; why is logged where it is not nil.
-func (c *conn) hangUp(why error) {
+// closeWithError closes the connection once; why is logged where it is not nil.
+func (c *conn) closeWithError(cause error) {
 	c.closing.Do(func() {
-		c.hangsFor = why
+		c.closeErr = cause
 		close(c.closed)
 		_ = c.nc.Close() // the reader and the writer notice
 	})
@@ -85,21 +85,21 @@ func (c *conn) serve() {
 	c.in = buffers.get(readAhead)
 	err := c.readLoop()
 	switch {
-	case gone(err):
+	case isDisconnect(err):
 		err = nil // that is no event
 	case errors.Is(err, io.ErrUnexpectedEOF):
 	default:
 		// We end it. The client still gets what it was promised before, as if its requests were served one by one (W-5): a
 		// producer would otherwise send again what has been appended.
 		_ = c.flush()
-		c.endQueue()
+		c.stopWriter()
 	}
-	c.hangUp(err)
-	c.endQueue()
-	c.out.drop()
+	c.closeWithError(err)
+	c.stopWriter()
+	c.out.releaseRegions()
 	buffers.put(c.out.Buf)
 	buffers.put(c.in)
-	if why := c.hangsFor; why != nil {
+	if why := c.closeErr; why != nil {
 		c.srv.metrics.ConnectionsFailed.Add(1)
 		if unsupported, ok := errors.AsType[*UnsupportedVersionError](why); ok {
 			c.logUnsupportedVersion(unsupported)
@@ -110,14 +110,14 @@ func (c *conn) serve() {
 	}
 }
 
-// gone reports whether err says that the connection does not exist any more.
-func gone(err error) bool {
+// isDisconnect reports whether err says that the connection does not exist any more.
+func isDisconnect(err error) bool {
 	return err == io.EOF || errors.Is(err, net.ErrClosed) || errors.Is(err, io.ErrClosedPipe) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// endQueue waits until the writer has dealt with all that it was given.
-func (c *conn) endQueue() {
+// stopWriter waits until the writer has dealt with all that it was given.
+func (c *conn) stopWriter() {
 	if c.queue != nil {
 		close(c.queue)
 		c.queue = nil
@@ -159,32 +159,32 @@ func (c *conn) handle(f *Frame) error {
 	if err != nil {
 		return err
 	}
-	p := parked{key: head.Key, version: head.Version, correlation: head.CorrelationID, size: len(f.bytes), arrived: now, held: c.held}
-	c.held = 0
-	if err := c.guard(&p, func() { p.Pending = route.Handle(call) }); err != nil {
+	p := pendingResponse{key: head.Key, version: head.Version, correlation: head.CorrelationID, size: len(f.bytes), arrived: now, memoryWait: c.memoryWait}
+	c.memoryWait = 0
+	if err := c.runWithRecover(&p, func() { p.Pending = route.Handle(call) }); err != nil {
 		return err
 	}
-	if p.hangUp != nil {
-		return p.hangUp
+	if p.closeErr != nil {
+		return p.closeErr
 	}
 	if p.write == nil {
 		c.srv.metrics.observe(&p, c.srv.opt.Env.Clock.Now())
 		return nil
 	}
-	if !route.Overlap && !p.done() {
-		if err := c.awaitNow(&p); err != nil {
+	if !route.Overlap && !p.isReady() {
+		if err := c.awaitInline(&p); err != nil {
 			return err
 		}
 	}
-	if p.done() && c.waiting.Load() == 0 {
-		return c.answer(p)
+	if p.isReady() && c.waiting.Load() == 0 {
+		return c.respondInline(p)
 	}
 	return c.park(p)
 }
 
-// guard runs a part of serving p. A panic in it is a bug of ours that must not take other connections down: it becomes
+// runWithRecover runs a part of serving p. A panic in it is a bug of ours that must not take other connections down: it becomes
 // the error with which this one ends.
-func (c *conn) guard(p *parked, part func()) (err error) {
+func (c *conn) runWithRecover(p *pendingResponse, fn func()) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			c.srv.metrics.Panics.Add(1)
@@ -193,7 +193,7 @@ func (c *conn) guard(p *parked, part func()) (err error) {
 			err = fmt.Errorf("internal error while serving %s", p.key)
 		}
 	}()
-	part()
+	fn()
 	return nil
 }
 

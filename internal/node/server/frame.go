@@ -27,7 +27,7 @@ func (f *Frame) Release() {
 	if left > 0 {
 		return
 	}
-	f.budget.give(f.charged)
+	f.budget.release(f.charged)
 	f.budget, f.charged = nil, 0
 	f.recycle()
 }

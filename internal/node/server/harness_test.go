@@ -116,17 +116,17 @@ func (n *pipeNet) Addr() net.Addr { return &net.TCPAddr{Port: 9092} }
 
 func (n *pipeNet) connect(ip string) net.Conn {
 	client, server := net.Pipe()
-	n.accepts <- from{server, &net.TCPAddr{IP: net.ParseIP(ip), Port: 4711}}
+	n.accepts <- remoteAddrConn{server, &net.TCPAddr{IP: net.ParseIP(ip), Port: 4711}}
 	return client
 }
 
-// from is a connection from an address.
-type from struct {
+// remoteAddrConn is a connection from an address.
+type remoteAddrConn struct {
 	net.Conn
 	addr net.Addr
 }
 
-func (f from) RemoteAddr() net.Addr { return f.addr }
+func (f remoteAddrConn) RemoteAddr() net.Addr { return f.addr }
 
 // request is the frame of a request with the header version 1.
 func request(key wire.Key, correlation int32, body []byte) []byte {
@@ -186,24 +186,24 @@ func expectClosed(t testing.TB, nc net.Conn) {
 	}
 }
 
-// counting is a connection that counts its writes; it is no socket, so that regions take the portable path.
-type counting struct {
+// countingConn is a connection that counts its writes; it is no socket, so that regions take the portable path.
+type countingConn struct {
 	net.Conn
 	writes *atomic.Int64
 }
 
-func (c counting) Write(b []byte) (int, error) {
+func (c countingConn) Write(b []byte) (int, error) {
 	c.writes.Add(1)
 	return c.Conn.Write(b)
 }
 
-// wrapped is a network whose accepted connections are wrapped.
-type wrapped struct {
+// wrappedNet is a network whose accepted connections are wrapped.
+type wrappedNet struct {
 	env.Net
 	wrap func(net.Conn) net.Conn
 }
 
-func (w wrapped) Listen(ctx context.Context, address string) (net.Listener, error) {
+func (w wrappedNet) Listen(ctx context.Context, address string) (net.Listener, error) {
 	ln, err := w.Net.Listen(ctx, address)
 	return wrappedListener{ln, w.wrap}, err
 }

@@ -19,9 +19,9 @@ import (
 // TestHugeLengthTakesNoMemory: a size beyond the limit closes; one within it costs what has arrived, not what is announced.
 func TestHugeLengthTakesNoMemory(t *testing.T) {
 	h := overTCP(t, routes{wire.Metadata: {Handle: echo}}, nil)
-	refused := h.dial()
-	send(t, refused, []byte{0x7f, 255, 255, 255})
-	expectClosed(t, refused)
+	rejected := h.dial()
+	send(t, rejected, []byte{0x7f, 255, 255, 255})
+	expectClosed(t, rejected)
 
 	const conns = 20
 	var before, after runtime.MemStats
@@ -31,15 +31,15 @@ func TestHugeLengthTakesNoMemory(t *testing.T) {
 		send(t, nc, []byte{0x06, 0, 0, 0}, make([]byte, 3000)) // 100 MB
 	}
 	budget := h.Metrics().Budgets()["PLAINTEXT"]
-	for budget.Used() < conns*frameStep {
+	for budget.Used() < conns*frameInitialBytes {
 		runtime.Gosched()
 	}
 	runtime.ReadMemStats(&after)
-	if taken := after.TotalAlloc - before.TotalAlloc; taken > conns*4*frameStep {
+	if taken := after.TotalAlloc - before.TotalAlloc; taken > conns*4*frameInitialBytes {
 		t.Errorf("%d connections that announce 100 MB took %d bytes", conns, taken)
 	}
-	if used := budget.Used(); used != conns*frameStep {
-		t.Errorf("%d bytes are charged, want %d", used, conns*frameStep)
+	if used := budget.Used(); used != conns*frameInitialBytes {
+		t.Errorf("%d bytes are charged, want %d", used, conns*frameInitialBytes)
 	}
 	h.Close()
 	if used := budget.Used(); used != 0 {
@@ -51,7 +51,7 @@ func TestHugeLengthTakesNoMemory(t *testing.T) {
 func TestFrameSizes(t *testing.T) {
 	h := overTCP(t, routes{wire.Metadata: {Handle: echo}}, nil)
 	nc := h.dial()
-	for _, size := range []int{0, 1, readAhead - 18, readAhead, frameStep - 14, frameStep, frameStep + 1, 3 * frameStep, 1<<21 + 1, 5<<20 + 3} {
+	for _, size := range []int{0, 1, readAhead - 18, readAhead, frameInitialBytes - 14, frameInitialBytes, frameInitialBytes + 1, 3 * frameInitialBytes, 1<<21 + 1, 5<<20 + 3} {
 		body := bytes.Repeat([]byte{byte(size), 7, 13}, size/3+1)[:size]
 		var writing sync.WaitGroup
 		writing.Add(1)
@@ -80,8 +80,8 @@ func TestFrameSizes(t *testing.T) {
 	}
 }
 
-// TestSlowClientsAreGivenUp: after RequestArrival and one sweep or two, whichever way they are slow.
-func TestSlowClientsAreGivenUp(t *testing.T) {
+// TestSlowClientsAreDisconnected: after RequestArrival and one sweep or two, whichever way they are slow.
+func TestSlowClientsAreDisconnected(t *testing.T) {
 	frame := request(wire.Metadata, 1, make([]byte, 100))
 	later := func(c *Call) Pending {
 		ready := make(chan struct{})
@@ -173,7 +173,7 @@ func TestBudget(t *testing.T) {
 			wire.Produce: {Handle: func(c *Call) Pending {
 				c.Frame.Retain()
 				held = append(held, c.Frame)
-				return Nothing()
+				return NoResponse()
 			}},
 		}, func(o *Options) { o.Limits.RequestMemory = 1000 })
 		holder, waiter, loser := h.dial(), h.dial(), h.dial()
@@ -189,8 +189,8 @@ func TestBudget(t *testing.T) {
 		send(t, waiter, request(wire.Metadata, 2, nil)[5:])
 		expect(t, waiter, 2)
 		synctest.Wait()
-		if m := h.Metrics().Request(wire.Metadata); m.HeldTime.Sum() != 20*time.Second || m.TotalTime.Sum() != 0 {
-			t.Errorf("the request waited for memory for %v and took %v, say the metrics; want 20s and 0", m.HeldTime.Sum(), m.TotalTime.Sum())
+		if m := h.Metrics().Request(wire.Metadata); m.MemoryWaitTime.Sum() != 20*time.Second || m.TotalTime.Sum() != 0 {
+			t.Errorf("the request waited for memory for %v and took %v, say the metrics; want 20s and 0", m.MemoryWaitTime.Sum(), m.TotalTime.Sum())
 		}
 
 		send(t, holder, request(wire.Produce, 3, make([]byte, 900)))
@@ -224,7 +224,7 @@ func TestBudgetLosesNoWakeUp(t *testing.T) {
 			defer done.Done()
 			for i := range 2000 {
 				n := 20 + i%60
-				for !budget.take(n) {
+				for !budget.tryAcquire(n) {
 					select {
 					case <-budget.freed:
 					case <-giveUp:
@@ -234,7 +234,7 @@ func TestBudgetLosesNoWakeUp(t *testing.T) {
 				}
 				budget.wakeNext()
 				runtime.Gosched()
-				budget.give(n)
+				budget.release(n)
 			}
 		}()
 	}
@@ -301,7 +301,7 @@ func TestListenerConnectionLimit(t *testing.T) {
 		expectAccepted(3)
 		fourth := h.dial()
 		expectAccepted(3)
-		h.Limit(limit(3))
+		h.SetConnectionLimits(limit(3))
 		expectAccepted(4)
 		for _, nc := range []net.Conn{second, third, fourth} {
 			send(t, nc, request(wire.Metadata, 1, nil))
@@ -332,11 +332,11 @@ func TestListenerConnectionRate(t *testing.T) {
 	})
 }
 
-// TestEvictionTakesAnotherEachTime: of a burst, while those who were told to go are still there.
-func TestEvictionTakesAnotherEachTime(t *testing.T) {
+// TestEvictionDuringConnectionBurst: of a burst, while those who were told to go are still there.
+func TestEvictionDuringConnectionBurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
-		h := overPipes(t, routes{wire.Metadata: {Handle: func(*Call) Pending { <-gate; return Nothing() }}},
+		h := overPipes(t, routes{wire.Metadata: {Handle: func(*Call) Pending { <-gate; return NoResponse() }}},
 			func(o *Options) { o.Limits.Connections = 5 })
 		var conns []net.Conn
 		for range 20 {
@@ -366,7 +366,7 @@ func TestConnectionsPerIP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pipes := &pipeNet{accepts: make(chan net.Conn), closed: make(chan struct{})}
 		h := start(t, pipes, routes{wire.Metadata: {Handle: echo}}, func(o *Options) { o.Limits.ConnectionsPerIP = 2 })
-		ask := func(nc net.Conn) bool {
+		isServed := func(nc net.Conn) bool {
 			if _, err := nc.Write(request(wire.Metadata, 1, nil)); err != nil {
 				return false
 			}
@@ -375,7 +375,7 @@ func TestConnectionsPerIP(t *testing.T) {
 		}
 		a, b, c := pipes.connect("192.0.2.1"), pipes.connect("192.0.2.1"), pipes.connect("192.0.2.1")
 		other := pipes.connect("192.0.2.2")
-		if !ask(a) || !ask(b) || ask(c) || !ask(other) {
+		if !isServed(a) || !isServed(b) || isServed(c) || !isServed(other) {
 			t.Error("the third of one address should be refused, and nobody else")
 		}
 		if n := h.Metrics().ConnectionsRefused.Load(); n != 1 {
@@ -384,7 +384,7 @@ func TestConnectionsPerIP(t *testing.T) {
 		a.Close()
 		synctest.Wait()
 		d := pipes.connect("192.0.2.1")
-		if !ask(d) {
+		if !isServed(d) {
 			t.Error("the place that became free was not given")
 		}
 		for _, nc := range []net.Conn{b, c, d, other} {
@@ -416,11 +416,11 @@ func TestConnectionLimitsChange(t *testing.T) {
 		if !served("192.0.2.1") || served("192.0.2.1") || !served("192.0.2.2") || !served("192.0.2.2") || served("192.0.2.2") || served("192.0.2.3") {
 			t.Error("an address has its own limit where it is named, else that for all")
 		}
-		h.Limit(ConnectionLimits{ConnectionsPerIP: 2})
+		h.SetConnectionLimits(ConnectionLimits{ConnectionsPerIP: 2})
 		if !served("192.0.2.1") || served("192.0.2.1") || !served("192.0.2.3") {
 			t.Error("a changed limit is not obeyed")
 		}
-		h.Limit(ConnectionLimits{Connections: 2})
+		h.SetConnectionLimits(ConnectionLimits{Connections: 2})
 		if !served("192.0.2.4") {
 			t.Error("nobody made room")
 		}
@@ -447,8 +447,8 @@ func TestConnectionRate(t *testing.T) {
 	})
 }
 
-// TestAcceptGoesOn: running out of file descriptors is not the end of a listener.
-func TestAcceptGoesOn(t *testing.T) {
+// TestAcceptRetriesAfterError: running out of file descriptors is not the end of a listener.
+func TestAcceptRetriesAfterError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		failing := &failingListener{pipeNet: &pipeNet{accepts: make(chan net.Conn), closed: make(chan struct{})}}
 		failing.left.Store(3)
@@ -515,8 +515,8 @@ func TestReleaseTooOften(t *testing.T) {
 	f.Release()
 }
 
-// TestCutShort: a client that goes in the middle of a request is worth a line, one between two is not.
-func TestCutShort(t *testing.T) {
+// TestDisconnectDuringRequest: a client that goes in the middle of a request is worth a line, one between two is not.
+func TestDisconnectDuringRequest(t *testing.T) {
 	h := overTCP(t, routes{wire.Metadata: {Handle: echo}}, nil)
 	between := h.dial()
 	send(t, between, request(wire.Metadata, 1, nil))

@@ -49,10 +49,10 @@ type RequestMetrics struct {
 	// WaitTime is the part of it in which a response waited for its condition, such as replicas or the end of a long poll, and
 	// for those before it, where one did; WorkTime is the rest. A long poll makes TotalTime alone say little.
 	WaitTime, WorkTime metric.Histogram
-	// HeldTime is how long a request waited for memory before it was read, MutedTime how long the connection was not read after
+	// MemoryWaitTime is how long a request waited for memory before it was read, MutedTime how long the connection was not read after
 	// its response; where it was so.
-	HeldTime, MutedTime metric.Histogram
-	Parked              atomic.Int64 // responses that wait now, part of Metrics.Parked
+	MemoryWaitTime, MutedTime metric.Histogram
+	Parked                    atomic.Int64 // responses that wait now, part of Metrics.Parked
 
 	byCode [codesMax]atomic.Int64
 }
@@ -65,7 +65,7 @@ func (r *RequestMetrics) outcome(code moldau.Code) *atomic.Int64 {
 }
 
 // observe counts the request of p, whose response is sent now.
-func (m *Metrics) observe(p *parked, now time.Time) {
+func (m *Metrics) observe(p *pendingResponse, now time.Time) {
 	r := m.Request(p.key)
 	r.ByVersion[min(int(uint16(p.version)), versionsMax-1)].Add(1) // ApiVersions is answered below 0, too
 	r.Bytes.Add(int64(p.size))
@@ -75,8 +75,8 @@ func (m *Metrics) observe(p *parked, now time.Time) {
 	if p.waited > 0 {
 		r.WaitTime.Observe(p.waited)
 	}
-	if p.held > 0 {
-		r.HeldTime.Observe(p.held)
+	if p.memoryWait > 0 {
+		r.MemoryWaitTime.Observe(p.memoryWait)
 	}
 	if p.muted > 0 {
 		r.MutedTime.Observe(p.muted)
@@ -126,17 +126,17 @@ func (s *Server) countClients() []Clients {
 	counts := make(map[Clients]int)
 	s.mu.Lock()
 	for c := range s.mu.conns {
-		of := Clients{Listener: c.listener.Name}
-		if told := c.software.Load(); told != nil {
-			of.Software, of.Version = told[0], told[1]
+		group := Clients{Listener: c.listener.Name}
+		if software := c.software.Load(); software != nil {
+			group.Software, group.Version = software[0], software[1]
 		}
-		counts[of]++
+		counts[group]++
 	}
 	s.mu.Unlock()
 	var all []Clients
-	for of, n := range counts {
-		of.Count = n
-		all = append(all, of)
+	for group, n := range counts {
+		group.Count = n
+		all = append(all, group)
 	}
 	slices.SortFunc(all, func(a, b Clients) int {
 		return cmp.Or(cmp.Compare(a.Listener, b.Listener), cmp.Compare(a.Software, b.Software), cmp.Compare(a.Version, b.Version))

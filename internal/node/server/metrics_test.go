@@ -16,16 +16,16 @@ func TestClientsAndWaitingResponsesAreCounted(t *testing.T) {
 		gate, long := make(chan struct{}), strings.Repeat("x", 1000)
 		h := overPipes(t, routes{
 			wire.ListOffsets: {Handle: echo},
-			wire.Metadata:    {Handle: func(c *Call) Pending { c.Introduce("kafka", long); return echo(c) }},
+			wire.Metadata:    {Handle: func(c *Call) Pending { c.SetClientSoftware("kafka", long); return echo(c) }},
 			wire.Fetch:       {Overlap: true, Handle: func(*Call) Pending { return Later(gate, func(*Reply) {}, nil) }},
 		}, nil)
-		told, other, gone := h.dial(), h.dial(), h.dial()
-		send(t, told, request(wire.Metadata, 1, nil))
-		expect(t, told, 1)
+		identified, other, disconnected := h.dial(), h.dial(), h.dial()
+		send(t, identified, request(wire.Metadata, 1, nil))
+		expect(t, identified, 1)
 		send(t, other, request(wire.ListOffsets, 1, nil))
 		expect(t, other, 1)
 		send(t, other, request(wire.Fetch, 2, nil))
-		gone.Close()
+		disconnected.Close()
 		synctest.Wait()
 		m := h.Metrics()
 		want := []Clients{{Listener: "PLAINTEXT", Count: 1}, {"PLAINTEXT", "kafka", long[:softwareMax], 1}}
@@ -41,7 +41,7 @@ func TestClientsAndWaitingResponsesAreCounted(t *testing.T) {
 		if n := m.Request(wire.Fetch).Parked.Load(); n != 0 {
 			t.Errorf("%d fetches wait after the answer", n)
 		}
-		told.Close()
+		identified.Close()
 		other.Close()
 		h.Close()
 		if n := len(m.Clients()); n != 0 {

@@ -40,7 +40,7 @@ func TestResponsesInRequestOrder(t *testing.T) {
 					}
 				}, write, nil)
 			}
-			return Nothing()
+			return NoResponse()
 		}
 		h := overTCP(t, routes{wire.Produce: {Handle: handle, Overlap: true}}, nil)
 		nc := h.dial()
@@ -101,10 +101,10 @@ func TestSerialRouteHoldsTheNextRequest(t *testing.T) {
 	}
 }
 
-// TestNothingIsAnswered: acks=0 (W-7).
-func TestNothingIsAnswered(t *testing.T) {
+// TestNoResponse: acks=0 (W-7).
+func TestNoResponse(t *testing.T) {
 	h := overTCP(t, routes{
-		wire.Produce:  {Handle: func(*Call) Pending { return Nothing() }, Overlap: true},
+		wire.Produce:  {Handle: func(*Call) Pending { return NoResponse() }, Overlap: true},
 		wire.Metadata: {Handle: echo},
 	}, nil)
 	nc := h.dial()
@@ -115,9 +115,9 @@ func TestNothingIsAnswered(t *testing.T) {
 	expect(t, nc, 1000)
 }
 
-// TestPromisedResponsesGoOutBeforeTheHangUp: the requests before one that ends the connection are answered, as if they had
+// TestEarlierResponsesAreSentBeforeClose: the requests before one that ends the connection are answered, as if they had
 // been served one by one; a producer would send again what has been appended.
-func TestPromisedResponsesGoOutBeforeTheHangUp(t *testing.T) {
+func TestEarlierResponsesAreSentBeforeClose(t *testing.T) {
 	endings := map[string][]byte{
 		"a handler hangs up":  request(wire.Fetch, 9, nil),
 		"a handler panics":    request(wire.ListOffsets, 9, nil),
@@ -138,7 +138,7 @@ func TestPromisedResponsesGoOutBeforeTheHangUp(t *testing.T) {
 						time.AfterFunc(time.Second, func() { close(ready) })
 						return Later(ready, func(*Reply) {}, nil)
 					}},
-					wire.Fetch:       {Handle: func(*Call) Pending { return HangUp(errStalled) }},
+					wire.Fetch:       {Handle: func(*Call) Pending { return CloseConnection(errStalled) }},
 					wire.ListOffsets: {Handle: func(*Call) Pending { panic("handler") }},
 					wire.OffsetFetch: {Handle: func(*Call) Pending { return Now(func(*Reply) { panic("encoder") }) }},
 					wire.SyncGroup: {Overlap: true, Handle: func(*Call) Pending {
@@ -286,16 +286,16 @@ func TestMute(t *testing.T) {
 	}
 }
 
-// TestHandlerThatWaits: what was answered before goes out, and the handler learns that the client went.
-func TestHandlerThatWaits(t *testing.T) {
+// TestPrepareToBlock: what was answered before goes out, and the handler learns that the client went.
+func TestPrepareToBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := make(chan struct{})
 		h := overPipes(t, routes{
 			wire.Metadata: {Handle: echo},
 			wire.Produce: {Handle: func(c *Call) Pending {
-				<-c.Waits()
+				<-c.PrepareToBlock()
 				close(ended)
-				return Nothing()
+				return NoResponse()
 			}},
 		}, nil)
 		nc := h.dial()

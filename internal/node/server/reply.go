@@ -15,7 +15,7 @@ type Region struct {
 	File    env.File
 	Pos     int64
 	Len     int
-	Traces  *env.Traces // of reads of old data, one for each file; nil: it stays in the page cache
+	Reads   *env.ReadTracker // of reads of old data, one for each file; nil: it stays in the page cache
 	Release func()
 }
 
@@ -24,17 +24,17 @@ type Reply struct {
 	// Buf takes the encoded bytes; it begins with the frame's length and the response header. Append to it.
 	Buf []byte
 
-	cuts   []cut
-	extra  int // bytes of all regions
-	failed error
-	mute   time.Duration
-	counts *RequestMetrics // of the response's key; nil where nobody counts
+	splices     []splice
+	regionBytes int // bytes of all regions
+	failed      error
+	mute        time.Duration
+	counts      *RequestMetrics // of the response's key; nil where nobody counts
 
-	gathered gathered
+	batch writeBatch
 }
 
 // Fail says that there is no response to give after all: the connection is closed for this reason.
-func (r *Reply) Fail(why error) { r.failed = why }
+func (r *Reply) Fail(cause error) { r.failed = cause }
 
 // Outcome counts a code that the response tells of one thing (O-22).
 func (r *Reply) Outcome(code moldau.Code) {
@@ -46,46 +46,46 @@ func (r *Reply) Outcome(code moldau.Code) {
 // Mute keeps the connection from being served for d once the response is sent, as its throttle time says (W-6).
 func (r *Reply) Mute(d time.Duration) { r.mute = max(r.mute, d) }
 
-type cut struct {
+type splice struct {
 	at     int // the region goes before Buf[at]
 	region Region
 }
 
 // SpliceAt puts a region before Buf[at]; calls go by rising at.
 func (r *Reply) SpliceAt(at int, region Region) {
-	r.cuts = append(r.cuts, cut{at, region})
-	r.extra += region.Len
+	r.splices = append(r.splices, splice{at, region})
+	r.regionBytes += region.Len
 }
 
 // Size is the number of bytes that the response has on the wire.
-func (r *Reply) Size() int { return len(r.Buf) + r.extra }
+func (r *Reply) Size() int { return len(r.Buf) + r.regionBytes }
 
 func (r *Reply) begin(key wire.Key, version int16, correlation int32) {
 	r.Buf = append(r.Buf, 0, 0, 0, 0)
 	r.Buf = wire.AppendResponseHeader(r.Buf, key, version, correlation)
 }
 
-// seal writes the length of the frame that begins at Buf[start].
-func (r *Reply) seal(start int) {
-	binary.BigEndian.PutUint32(r.Buf[start:], uint32(len(r.Buf)-start-4+r.extra))
+// writeLength writes the length of the frame that begins at Buf[start].
+func (r *Reply) writeLength(start int) {
+	binary.BigEndian.PutUint32(r.Buf[start:], uint32(len(r.Buf)-start-4+r.regionBytes))
 }
 
-// drop releases the regions.
-func (r *Reply) drop() {
-	for i := range r.cuts {
-		r.cuts[i].region.Release()
-		r.cuts[i] = cut{}
+// releaseRegions releases the regions.
+func (r *Reply) releaseRegions() {
+	for i := range r.splices {
+		r.splices[i].region.Release()
+		r.splices[i] = splice{}
 	}
-	r.cuts, r.extra = r.cuts[:0], 0
+	r.splices, r.regionBytes = r.splices[:0], 0
 }
 
 // Pending is the promise of a response. The zero Pending answers nothing, as acks=0 asks (W-7).
 type Pending struct {
-	ready  <-chan struct{}
-	poll   func(closed <-chan struct{})
-	write  func(*Reply)
-	cancel func()
-	hangUp error
+	ready    <-chan struct{}
+	poll     func(closed <-chan struct{})
+	write    func(*Reply)
+	cancel   func()
+	closeErr error
 }
 
 // Now is a response that write can encode at once. write is called also where the connection ends before, so that the
@@ -104,17 +104,17 @@ func Poll(poll func(closed <-chan struct{}), write func(*Reply), cancel func()) 
 	return Pending{poll: poll, write: write, cancel: cancel}
 }
 
-// Nothing is the absence of a response.
-func Nothing() Pending { return Pending{} }
+// NoResponse is the absence of a response.
+func NoResponse() Pending { return Pending{} }
 
-// HangUp closes the connection for a reason, without a response.
-func HangUp(why error) Pending { return Pending{hangUp: why} }
+// CloseConnection closes the connection for a reason, without a response.
+func CloseConnection(cause error) Pending { return Pending{closeErr: cause} }
 
 // Await waits for the response as a connection's writer does, and returns its body with the regions read in. It is for
 // tests and tools that drive handlers without a connection. A Pending without a response gives nil.
 func (p Pending) Await(closed <-chan struct{}) ([]byte, error) {
-	if p.hangUp != nil || p.write == nil {
-		return nil, p.hangUp
+	if p.closeErr != nil || p.write == nil {
+		return nil, p.closeErr
 	}
 	if p.poll != nil {
 		p.poll(closed)
@@ -130,14 +130,14 @@ func (p Pending) Await(closed <-chan struct{}) ([]byte, error) {
 		}
 	}
 	var r Reply
-	defer r.drop()
+	defer r.releaseRegions()
 	p.write(&r)
 	if r.failed != nil {
 		return nil, r.failed
 	}
 	var body []byte
 	from := 0
-	for _, k := range r.cuts {
+	for _, k := range r.splices {
 		body = append(body, r.Buf[from:k.at]...)
 		from = k.at
 		b := make([]byte, k.region.Len)

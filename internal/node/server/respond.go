@@ -10,29 +10,29 @@ import (
 const (
 	// parkedMax bounds the responses of one connection that wait; at the limit no more requests are read.
 	parkedMax = 64
-	// flushAt is how many bytes of finished responses gather while further requests are already in the buffer.
-	flushAt = 32 << 10
+	// flushThreshold is how many bytes of finished responses gather while further requests are already in the buffer.
+	flushThreshold = 32 << 10
 )
 
-// parked is a promised response and whose it is.
-type parked struct {
+// pendingResponse is a promised response and whose it is.
+type pendingResponse struct {
 	Pending
 	key         wire.Key
 	version     int16
 	correlation int32
 	size        int // of the request, in bytes
 	arrived     time.Time
-	held        time.Duration // for memory, before it was read
+	memoryWait  time.Duration // for memory, before it was read
 	parkedAt    time.Time     // when it was given to the writer
 	waited      time.Duration // for what it is about, and for the responses before it
 	muted       time.Duration // the connection, after it
 }
 
-// done reports whether the response can be encoded without waiting for anything.
-func (p *parked) done() bool { return p.ready == nil && p.poll == nil }
+// isReady reports whether the response can be encoded without waiting for anything.
+func (p *pendingResponse) isReady() bool { return p.ready == nil && p.poll == nil }
 
-// awaitNow has the reader itself wait for a response, so that the next request begins after it.
-func (c *conn) awaitNow(p *parked) error {
+// awaitInline has the reader itself wait for a response, so that the next request begins after it.
+func (c *conn) awaitInline(p *pendingResponse) error {
 	begun := c.srv.opt.Env.Clock.Now()
 	err := c.flush()
 	if err == nil {
@@ -48,9 +48,9 @@ func (c *conn) awaitNow(p *parked) error {
 }
 
 // await waits until p can be encoded. Errors: net.ErrClosed where the connection ends before; a panic of p.
-func (c *conn) await(p *parked) error {
+func (c *conn) await(p *pendingResponse) error {
 	if p.poll != nil {
-		if err := c.guard(p, func() { p.poll(c.closed) }); err != nil {
+		if err := c.runWithRecover(p, func() { p.poll(c.closed) }); err != nil {
 			return err
 		}
 	}
@@ -70,8 +70,8 @@ func (c *conn) await(p *parked) error {
 	}
 }
 
-// answer encodes a response that is done; it goes out with those before it as soon as no further request is at hand.
-func (c *conn) answer(p parked) error {
+// respondInline encodes a response that is done; it goes out with those before it as soon as no further request is at hand.
+func (c *conn) respondInline(p pendingResponse) error {
 	if c.out.Buf == nil {
 		c.out.Buf = buffers.get(4 << 10)[:0]
 	}
@@ -80,20 +80,20 @@ func (c *conn) answer(p parked) error {
 		return err
 	}
 	size := c.out.Size() - start
-	if len(c.out.cuts) > 0 || c.out.Size() > flushAt || c.out.mute > 0 || !c.nextIsHere() {
+	if len(c.out.splices) > 0 || c.out.Size() > flushThreshold || c.out.mute > 0 || !c.hasBufferedRequest() {
 		p.muted = c.out.mute
 		if err := c.flush(); err != nil {
 			return err
 		}
 	}
-	c.finish(&p, size)
+	c.recordSent(&p, size)
 	return nil
 }
 
 // encode appends a response to r. Where that fails r is as it was before, and the error ends the connection.
-func (c *conn) encode(p *parked, r *Reply) error {
+func (c *conn) encode(p *pendingResponse, r *Reply) error {
 	before := r.Buf
-	err := c.guard(p, func() {
+	err := c.runWithRecover(p, func() {
 		r.begin(p.key, p.version, p.correlation)
 		r.counts = c.srv.metrics.Request(p.key)
 		p.write(r)
@@ -102,16 +102,16 @@ func (c *conn) encode(p *parked, r *Reply) error {
 		err = r.failed
 	}
 	if err != nil {
-		r.drop()
+		r.releaseRegions()
 		r.Buf, r.failed = before, nil
 		return err
 	}
-	r.seal(len(before))
+	r.writeLength(len(before))
 	return nil
 }
 
-// finish counts a response that was sent.
-func (c *conn) finish(p *parked, size int) {
+// recordSent counts a response that was sent.
+func (c *conn) recordSent(p *pendingResponse, size int) {
 	now := c.srv.opt.Env.Clock.Now()
 	c.usedAt.Store(now.UnixNano())
 	c.srv.metrics.observe(p, now)
@@ -130,9 +130,9 @@ func (c *conn) flush() error {
 
 // recycle empties a reply; a buffer that grew beyond the usual goes back to the pool.
 func (c *conn) recycle(r *Reply) {
-	r.drop()
+	r.releaseRegions()
 	r.mute = 0
-	if cap(r.Buf) > flushAt*2 {
+	if cap(r.Buf) > flushThreshold*2 {
 		buffers.put(r.Buf)
 		r.Buf = nil
 		return
@@ -141,16 +141,16 @@ func (c *conn) recycle(r *Reply) {
 }
 
 // park hands a response to the writer.
-func (c *conn) park(p parked) error {
+func (c *conn) park(p pendingResponse) error {
 	if err := c.flush(); err != nil {
 		c.discard(&p)
 		return err
 	}
 	if c.queue == nil {
-		c.queue = make(chan parked, parkedMax)
+		c.queue = make(chan pendingResponse, parkedMax)
 		c.writing.Add(1)
 		queue := c.queue
-		c.srv.opt.Env.Go("server responses", func() { c.writeLoop(queue) }) // ends when endQueue closes the queue
+		c.srv.opt.Env.Go("server responses", func() { c.writeLoop(queue) }) // ends when stopWriter closes the queue
 	}
 	c.countParked(p.key, 1)
 	p.parkedAt = c.srv.opt.Env.Clock.Now()
@@ -172,21 +172,21 @@ func (c *conn) countParked(key wire.Key, by int32) {
 }
 
 // writeLoop writes responses first in, first out, each when it is ready.
-func (c *conn) writeLoop(queue <-chan parked) {
+func (c *conn) writeLoop(queue <-chan pendingResponse) {
 	defer c.writing.Done()
 	reply := Reply{Buf: buffers.get(4 << 10)[:0]}
 	for p := range queue {
-		if err := c.writeParked(&reply, &p); gone(err) {
-			c.hangUp(nil)
+		if err := c.writeParked(&reply, &p); isDisconnect(err) {
+			c.closeWithError(nil)
 		} else if err != nil {
-			c.hangUp(err)
+			c.closeWithError(err)
 		}
 		c.countParked(p.key, -1)
 	}
 	buffers.put(reply.Buf)
 }
 
-func (c *conn) writeParked(reply *Reply, p *parked) error {
+func (c *conn) writeParked(reply *Reply, p *pendingResponse) error {
 	if err := c.await(p); err != nil {
 		c.discard(p)
 		return err
@@ -200,19 +200,19 @@ func (c *conn) writeParked(reply *Reply, p *parked) error {
 	err := c.send(reply)
 	c.recycle(reply)
 	if err == nil {
-		c.finish(p, size)
+		c.recordSent(p, size)
 	}
 	return err
 }
 
 // discard lets go of a response whose connection has ended.
-func (c *conn) discard(p *parked) {
+func (c *conn) discard(p *pendingResponse) {
 	switch {
 	case p.cancel != nil:
 		p.cancel()
-	case p.done():
+	case p.isReady():
 		var r Reply
 		_ = c.encode(p, &r) // only the encoder knows what the response holds; the bytes are not wanted
-		r.drop()
+		r.releaseRegions()
 	}
 }

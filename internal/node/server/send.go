@@ -15,14 +15,14 @@ const (
 	gatherMax = 256 << 10
 )
 
-// gathered is what the next write takes: runs of a reply's bytes, and copies of small regions.
-type gathered struct {
+// writeBatch is what the next write takes: runs of a reply's bytes, and copies of small regions.
+type writeBatch struct {
 	pieces net.Buffers
 	copies [][]byte // the pieces that go back to the pool
 	size   int      // bytes in copies
 }
 
-func (g *gathered) recycle() {
+func (g *writeBatch) recycle() {
 	for _, b := range g.copies {
 		buffers.put(b)
 	}
@@ -37,13 +37,13 @@ func (c *conn) send(r *Reply) error {
 	if r.mute > 0 { // before the client has the response, and can answer with its next request
 		c.mutedUntil.Store(c.srv.opt.Env.Clock.Now().Add(r.mute).UnixNano())
 	}
-	if len(r.cuts) == 0 {
+	if len(r.splices) == 0 {
 		return c.write(r.Buf)
 	}
-	g := &r.gathered
+	g := &r.batch
 	defer g.recycle()
 	from := 0
-	for _, k := range r.cuts {
+	for _, k := range r.splices {
 		if k.at > from {
 			g.pieces = append(g.pieces, r.Buf[from:k.at])
 			from = k.at
@@ -59,12 +59,12 @@ func (c *conn) send(r *Reply) error {
 }
 
 // sendRegion sends a region from its file behind what was gathered, or gathers it.
-func (c *conn) sendRegion(g *gathered, region Region) error {
+func (c *conn) sendRegion(g *writeBatch, region Region) error {
 	if region.Len >= sendfileMin && c.canSendfile(region) {
 		if err := c.writev(g, true); err != nil {
 			return err
 		}
-		if c.cold(region) {
+		if c.isColdRead(region) {
 			var err error
 			if region, err = c.sendCold(region); err != nil || region.Len == 0 {
 				return err
@@ -97,7 +97,7 @@ func (c *conn) sendRegion(g *gathered, region Region) error {
 }
 
 // writev sends what was gathered and empties it. With more set, a part of the same response follows at once.
-func (c *conn) writev(g *gathered, more bool) error {
+func (c *conn) writev(g *writeBatch, more bool) error {
 	if len(g.pieces) == 0 {
 		return nil
 	}
@@ -108,8 +108,8 @@ func (c *conn) writev(g *gathered, more bool) error {
 	if len(g.pieces) == 1 {
 		return c.write(g.pieces[0])
 	}
-	c.taking.begin(g.size)
-	defer c.taking.end()
+	c.writeDeadline.arm(g.size)
+	defer c.writeDeadline.disarm()
 	pieces := g.pieces // WriteTo consumes it
 	_, err := pieces.WriteTo(c.nc)
 	return err
@@ -117,8 +117,8 @@ func (c *conn) writev(g *gathered, more bool) error {
 
 // write sends plain bytes. A peer that takes nothing for long is given up by the sweep.
 func (c *conn) write(b []byte) error {
-	c.taking.begin(len(b))
-	defer c.taking.end()
+	c.writeDeadline.arm(len(b))
+	defer c.writeDeadline.disarm()
 	_, err := c.nc.Write(b)
 	return err
 }

@@ -25,9 +25,9 @@ func (c *conn) sendfile(g Region) error {
 	if err != nil {
 		return err
 	}
-	c.taking.begin(sendfileStep)
-	defer c.taking.end()
-	var sent error
+	c.writeDeadline.arm(sendfileStep)
+	defer c.writeDeadline.disarm()
+	var sendErr error
 	err = source.Control(func(in uintptr) {
 		pos, left := g.Pos, g.Len
 		err := c.raw.Write(func(out uintptr) (done bool) {
@@ -36,31 +36,31 @@ func (c *conn) sendfile(g Region) error {
 				switch {
 				case n > 0:
 					left -= n
-					c.taking.begin(sendfileStep)
+					c.writeDeadline.arm(sendfileStep)
 				case err == unix.EAGAIN:
 					return false // wait until the socket takes more
 				case err == unix.EINTR:
 				case left == g.Len && (err == unix.EINVAL || err == unix.ENOSYS || err == unix.EOPNOTSUPP):
-					sent = errors.ErrUnsupported
+					sendErr = errors.ErrUnsupported
 					return true
 				case err == nil:
-					sent = fmt.Errorf("%s ends before %d: %w", file.Name(), pos+int64(left), io.ErrUnexpectedEOF)
+					sendErr = fmt.Errorf("%s ends before %d: %w", file.Name(), pos+int64(left), io.ErrUnexpectedEOF)
 					return true
 				default:
-					sent = fmt.Errorf("sendfile %s at %d: %w", file.Name(), pos, err)
+					sendErr = fmt.Errorf("sendfile %s at %d: %w", file.Name(), pos, err)
 					return true
 				}
 			}
 			return true
 		})
-		if sent == nil {
-			sent = err
+		if sendErr == nil {
+			sendErr = err
 		}
 	})
 	if err != nil {
 		return fmt.Errorf("sendfile %s: %w", file.Name(), err)
 	}
-	return sent
+	return sendErr
 }
 
 // writeMore sends bytes and tells the kernel that more of the same response follows, so that they share a packet.
@@ -68,9 +68,9 @@ func (c *conn) writeMore(b []byte) error {
 	if c.raw == nil {
 		return c.write(b)
 	}
-	c.taking.begin(len(b))
-	defer c.taking.end()
-	var sent error
+	c.writeDeadline.arm(len(b))
+	defer c.writeDeadline.disarm()
+	var sendErr error
 	err := c.raw.Write(func(out uintptr) (done bool) {
 		for len(b) > 0 {
 			n, err := unix.SendmsgN(int(out), b, nil, nil, unix.MSG_MORE|unix.MSG_NOSIGNAL)
@@ -79,7 +79,7 @@ func (c *conn) writeMore(b []byte) error {
 				return false
 			case err == unix.EINTR:
 			case err != nil:
-				sent = err
+				sendErr = err
 				return true
 			default:
 				b = b[n:]
@@ -90,5 +90,5 @@ func (c *conn) writeMore(b []byte) error {
 	if err != nil {
 		return err
 	}
-	return sent
+	return sendErr
 }

@@ -64,8 +64,8 @@ type ConnectionLimits struct {
 	ListenerConnectionRate map[string]int
 }
 
-// of returns how many connections an address may have, and whether there is a limit.
-func (l *ConnectionLimits) of(ip string) (limit int, limited bool) {
+// limitFor returns how many connections an address may have, and whether there is a limit.
+func (l *ConnectionLimits) limitFor(ip string) (limit int, limited bool) {
 	if n, ok := l.ConnectionsOf[ip]; ok {
 		return n, true
 	}
@@ -114,7 +114,7 @@ type Server struct {
 
 	mu struct {
 		sync.Mutex
-		listeners []bound
+		listeners []boundListener
 		conns     map[*conn]struct{}
 		perIP     map[string]int
 		closed    bool
@@ -133,17 +133,17 @@ func New(opt Options) *Server {
 	s.coldBuffers.used = &s.metrics.ColdBuffers
 	s.slotFreed.L = &s.mu
 	s.mu.perListener = make(map[string]int)
-	s.Limit(opt.Limits.ConnectionLimits)
+	s.SetConnectionLimits(opt.Limits.ConnectionLimits)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.mu.conns = make(map[*conn]struct{})
 	s.mu.perIP = make(map[string]int)
-	s.spawn("server sweep", s.sweep) // ends with ctx
+	s.spawn("server sweep", s.reapConnections) // ends with ctx
 	return s
 }
 
-// Limit changes what bounds connections. Those that are open stay; over a smaller max.connections the next that comes takes
+// SetConnectionLimits changes what bounds connections. Those that are open stay; over a smaller max.connections the next that comes takes
 // the place of as many as it needs.
-func (s *Server) Limit(l ConnectionLimits) {
+func (s *Server) SetConnectionLimits(l ConnectionLimits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.limits.Store(&l)
@@ -159,7 +159,7 @@ func (s *Server) spawn(name string, fn func()) {
 	})
 }
 
-type bound struct {
+type boundListener struct {
 	net.Listener
 	config  Listener
 	serving bool
@@ -180,7 +180,7 @@ func (s *Server) Listen(l Listener) (net.Addr, error) {
 	if s.mu.closed {
 		return nil, errors.Join(net.ErrClosed, ln.Close())
 	}
-	s.mu.listeners = append(s.mu.listeners, bound{Listener: ln, config: l})
+	s.mu.listeners = append(s.mu.listeners, boundListener{Listener: ln, config: l})
 	s.metrics.addBudget(l.Name, l.Budget)
 	return ln.Addr(), nil
 }
@@ -204,7 +204,7 @@ func (s *Server) Serve() {
 func (s *Server) Metrics() *Metrics { return &s.metrics }
 
 // Close stops to accept, closes all connections and waits for their goroutines. A client whose response was not sent
-// does not know the outcome of its request, as after any loss of a connection. Handlers that wait are told by Call.Waits.
+// does not know the outcome of its request, as after any loss of a connection. Handlers that wait are told by Call.PrepareToBlock.
 func (s *Server) Close() {
 	s.CloseListeners()
 	s.cancel()
@@ -214,7 +214,7 @@ func (s *Server) Close() {
 	conns := slices.Collect(maps.Keys(s.mu.conns))
 	s.mu.Unlock()
 	for _, c := range conns {
-		c.hangUp(nil)
+		c.closeWithError(nil)
 	}
 	s.tasks.Wait()
 }
@@ -286,7 +286,7 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 	ip := hostOf(nc.RemoteAddr())
 	c := newConn(s, nc, l, ip)
 	limit := s.limits.Load()
-	perIP, limited := limit.of(ip)
+	perIP, limited := limit.limitFor(ip)
 	s.mu.Lock()
 	if s.mu.closed || limited && s.mu.perIP[ip] >= perIP {
 		refused := !s.mu.closed
@@ -314,14 +314,14 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 	s.tasks.Add(1)
 	s.mu.Unlock()
 	for _, victim := range victims {
-		victim.hangUp(fmt.Errorf("max.connections=%d reached: the connection unused for longest makes room", limit.Connections))
+		victim.closeWithError(fmt.Errorf("max.connections=%d reached: the connection unused for longest makes room", limit.Connections))
 	}
 	s.metrics.ConnectionsAccepted.Add(1)
 	s.metrics.Connections.Add(1)
 	s.opt.Env.Go("server connection", func() { // ends when the connection does; Close closes it and waits
 		defer s.tasks.Done()
 		c.serve()
-		s.forget(c)
+		s.removeConn(c)
 	})
 }
 
@@ -335,7 +335,7 @@ func (s *Server) leastRecentlyUsedLocked() *conn {
 	return oldest
 }
 
-func (s *Server) forget(c *conn) {
+func (s *Server) removeConn(c *conn) {
 	s.metrics.Connections.Add(-1)
 	s.mu.Lock()
 	defer s.mu.Unlock()

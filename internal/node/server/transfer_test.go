@@ -65,7 +65,7 @@ func regions(f env.File, open *atomic.Int64) Handler {
 
 type span struct{ at, n int }
 
-func ask(correlation int32, spans []span) []byte {
+func spanRequest(correlation int32, spans []span) []byte {
 	var body []byte
 	for _, s := range spans {
 		body = binary.BigEndian.AppendUint32(body, uint32(s.at))
@@ -74,7 +74,7 @@ func ask(correlation int32, spans []span) []byte {
 	return request(wire.Fetch, correlation, body)
 }
 
-func answerTo(spans []span) []byte {
+func spanResponse(spans []span) []byte {
 	var want []byte
 	for _, s := range spans {
 		want = append(want, '<')
@@ -91,7 +91,7 @@ func TestRegionsUnderConcurrentReaders(t *testing.T) {
 	onDisk := segment(t, env.OS{}, filepath.Join(t.TempDir(), "segment"), size)
 	inMemory := segment(t, memfs.New(), "segment", size)
 	plain := func(o *Options) {
-		o.Env.Net = wrapped{o.Env.Net, func(nc net.Conn) net.Conn { return counting{nc, new(atomic.Int64)} }}
+		o.Env.Net = wrappedNet{o.Env.Net, func(nc net.Conn) net.Conn { return countingConn{nc, new(atomic.Int64)} }}
 	}
 	for _, c := range []struct {
 		name   string
@@ -147,7 +147,7 @@ func randomSpans(rng *rand.Rand, size int) []span {
 }
 
 func readSpans(nc net.Conn, correlation int32, spans []span) error {
-	if _, err := nc.Write(ask(correlation, spans)); err != nil {
+	if _, err := nc.Write(spanRequest(correlation, spans)); err != nil {
 		return err
 	}
 	frame, err := readResponse(nc)
@@ -157,7 +157,7 @@ func readSpans(nc net.Conn, correlation int32, spans []span) error {
 	if got := int32(binary.BigEndian.Uint32(frame)); got != correlation {
 		return fmt.Errorf("response to %d, want %d", got, correlation)
 	}
-	if !bytes.Equal(frame[4:], answerTo(spans)) {
+	if !bytes.Equal(frame[4:], spanResponse(spans)) {
 		return fmt.Errorf("the bytes of %v are not those of the file", spans)
 	}
 	return nil
@@ -176,19 +176,19 @@ func TestSlowReader(t *testing.T) {
 			nc := h.dial()
 			_ = nc.(*net.TCPConn).SetReadBuffer(128 << 10) // smaller ones make the kernel wait for its timers
 			spans := []span{{1, 100}, {5, 1<<20 + 3}, {7, sendfileMin - 1}, {100, 300 << 10}}
-			send(t, nc, ask(1, spans))
-			got, err := readResponse(dribble{nc})
-			if err != nil || !bytes.Equal(got[4:], answerTo(spans)) {
+			send(t, nc, spanRequest(1, spans))
+			got, err := readResponse(slowReadConn{nc})
+			if err != nil || !bytes.Equal(got[4:], spanResponse(spans)) {
 				t.Errorf("%d bytes, %v", len(got), err)
 			}
 		})
 	}
 }
 
-// dribble reads at most 5000 bytes at a time.
-type dribble struct{ net.Conn }
+// slowReadConn reads at most 5000 bytes at a time.
+type slowReadConn struct{ net.Conn }
 
-func (d dribble) Read(b []byte) (int, error) { return d.Conn.Read(b[:min(len(b), 5000)]) }
+func (d slowReadConn) Read(b []byte) (int, error) { return d.Conn.Read(b[:min(len(b), 5000)]) }
 
 // TestRegionBeyondItsFile: a response that cannot be completed ends its connection, and gives its regions back.
 func TestRegionBeyondItsFile(t *testing.T) {
@@ -197,7 +197,7 @@ func TestRegionBeyondItsFile(t *testing.T) {
 	h := overTCP(t, routes{wire.Fetch: {Handle: regions(f, &open)}}, nil)
 	for _, s := range []span{{90 << 10, 20 << 10}, {50 << 10, 100 << 10}} {
 		nc := h.dial()
-		send(t, nc, ask(1, []span{{0, 10}, s, {0, 10}}))
+		send(t, nc, spanRequest(1, []span{{0, 10}, s, {0, 10}}))
 		if frame, err := readResponse(nc); err == nil {
 			t.Errorf("%v: a whole response of %d bytes", s, len(frame))
 		}
@@ -208,8 +208,8 @@ func TestRegionBeyondItsFile(t *testing.T) {
 	}
 }
 
-// TestReaderThatGoes: regions of a response that is cut off are released, whoever sends it.
-func TestReaderThatGoes(t *testing.T) {
+// TestDisconnectReleasesRegions: regions of a response that is cut off are released, whoever sends it.
+func TestDisconnectReleasesRegions(t *testing.T) {
 	const size = 4 << 20
 	f := segment(t, env.OS{}, filepath.Join(t.TempDir(), "segment"), size)
 	var open atomic.Int64
@@ -223,7 +223,7 @@ func TestReaderThatGoes(t *testing.T) {
 	h := overTCP(t, routes{wire.Fetch: {Handle: respond}, wire.Produce: {Handle: later, Overlap: true}}, func(o *Options) { o.Limits.SocketSendBytes = 8 << 10 })
 	for _, key := range []wire.Key{wire.Fetch, wire.Produce} {
 		nc := h.dial()
-		frame := ask(1, []span{{0, size}})
+		frame := spanRequest(1, []span{{0, size}})
 		binary.BigEndian.PutUint16(frame[4:], uint16(key))
 		send(t, nc, frame)
 		if _, err := io.ReadFull(nc, make([]byte, 100<<10)); err != nil {
@@ -241,7 +241,7 @@ func TestReaderThatGoes(t *testing.T) {
 func TestPipelinedResponsesShareAWrite(t *testing.T) {
 	var writes atomic.Int64
 	h := overTCP(t, routes{wire.Metadata: {Handle: echo}}, func(o *Options) {
-		o.Env.Net = wrapped{o.Env.Net, func(nc net.Conn) net.Conn { return counting{nc, &writes} }}
+		o.Env.Net = wrappedNet{o.Env.Net, func(nc net.Conn) net.Conn { return countingConn{nc, &writes} }}
 	})
 	nc := h.dial()
 	var all []byte
@@ -258,16 +258,16 @@ func TestPipelinedResponsesShareAWrite(t *testing.T) {
 	}
 }
 
-// TestRegionBehindGatheredResponses: the frame's length counts its own regions only.
-func TestRegionBehindGatheredResponses(t *testing.T) {
+// TestRegionAfterBufferedResponses: the frame's length counts its own regions only.
+func TestRegionAfterBufferedResponses(t *testing.T) {
 	f := segment(t, env.OS{}, filepath.Join(t.TempDir(), "segment"), 200<<10)
 	var open atomic.Int64
 	h := overTCP(t, routes{wire.Metadata: {Handle: echo}, wire.Fetch: {Handle: regions(f, &open)}}, nil)
 	nc := h.dial()
 	spans := []span{{10, 100}, {20, 100 << 10}, {30, 1}}
-	send(t, nc, request(wire.Metadata, 1, []byte("a")), ask(2, spans), request(wire.Metadata, 3, []byte("b")))
+	send(t, nc, request(wire.Metadata, 1, []byte("a")), spanRequest(2, spans), request(wire.Metadata, 3, []byte("b")))
 	expect(t, nc, 1)
-	if _, body := response(t, nc); !bytes.Equal(body, answerTo(spans)) {
+	if _, body := response(t, nc); !bytes.Equal(body, spanResponse(spans)) {
 		t.Error("the regions are not those of the file")
 	}
 	expect(t, nc, 3)
@@ -324,8 +324,8 @@ func BenchmarkRoundTrip(b *testing.B) {
 	}
 }
 
-// TestPortableFile: what decides between sendfile and a copy.
-func TestPortableFile(t *testing.T) {
+// TestOSFile: what decides between sendfile and a copy.
+func TestOSFile(t *testing.T) {
 	if f, ok := osFile(segment(t, memfs.New(), "segment", 10)); ok || f != nil {
 		t.Error("a file in memory passes for one of the system")
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-// clients writes the connections of each listener, and by the software that the clients say they are (O-22).
-func (s *scrape) clients(all []server.Clients) {
+// writeClients writes the connections of each listener, and by the software that the clients say they are (O-22).
+func (s *scrape) writeClients(all []server.Clients) {
 	count := make(map[string]int)
 	for l := range s.src.Server().Budgets() {
 		count[l] = 0

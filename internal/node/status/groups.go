@@ -7,8 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 )
 
-// groups writes the group coordinator's figures (O-24).
-func (s *scrape) groups() {
+// writeGroups writes the group coordinator's figures (O-24).
+func (s *scrape) writeGroups() {
 	g := s.src.Groups()
 	total := 0
 	for _, n := range g.ByState {
@@ -37,6 +37,6 @@ func (s *scrape) groups() {
 	for _, state := range [...]group.State{group.Empty, group.Assigning, group.Reconciling, group.Stable, group.Dead} {
 		s.gauge(counts+"consumer_group_count", "Groups of the consumer protocol by state", g.Consumers[state], "state", strings.ToLower(string(state)))
 	}
-	s.coordinator("group", counts+"num_partitions", moldau.OffsetsTopic, g.Coordinator)
-	s.rebalances(g.Rebalances)
+	s.writeCoordinator("group", counts+"num_partitions", moldau.OffsetsTopic, g.Coordinator)
+	s.writeRebalances(g.Rebalances)
 }

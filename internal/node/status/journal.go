@@ -10,10 +10,10 @@ import (
 
 // Rebalances is sums over the rebalances of the groups that this broker has coordinated since its start.
 type Rebalances struct {
-	ByCause map[group.Cause]int64
-	Took    time.Duration
-	Moved   int64         // partitions that got another owner
-	Stopped time.Duration // for each partition, the time that nobody read it
+	ByCause    map[group.Cause]int64
+	Duration   time.Duration
+	Moved      int64         // partitions that got another owner
+	TotalPause time.Duration // for each partition, the time that nobody read it
 }
 
 // causes are all there are, so that a metric is there before the first of its kind has happened.
@@ -22,13 +22,13 @@ var causes = [...]group.Cause{
 	group.CauseAssignor, group.CauseRelease, group.CauseTopics, group.CauseProtocol, group.CauseRequest,
 }
 
-func (s *scrape) rebalances(r Rebalances) {
+func (s *scrape) writeRebalances(r Rebalances) {
 	for _, c := range causes {
 		s.Counter("moldau_group_rebalances_total", "Rebalances of groups that have ended, by what caused them", r.ByCause[c], "cause", string(c))
 	}
-	s.Seconds("moldau_group_rebalance_seconds_total", "Time that groups were neither stable nor empty", r.Took)
+	s.Seconds("moldau_group_rebalance_seconds_total", "Time that groups were neither stable nor empty", r.Duration)
 	s.Counter("moldau_group_partitions_moved_total", "Partitions that got another owner in a rebalance", r.Moved)
-	s.Seconds("moldau_group_partitions_stopped_seconds_total", "Time that nobody read a partition because of a rebalance, added up over partitions", r.Stopped)
+	s.Seconds("moldau_group_partitions_stopped_seconds_total", "Time that nobody read a partition because of a rebalance, added up over partitions", r.TotalPause)
 }
 
 // journalPage is the journal of a group, as JSON.
@@ -88,7 +88,7 @@ type journalStop struct {
 }
 
 // journal tells the rebalances of one group, the oldest first.
-func (p pages) journal(w http.ResponseWriter, r *http.Request) {
+func (p endpoints) journal(w http.ResponseWriter, r *http.Request) {
 	page := journalPage{
 		Cluster: p.Source.ClusterID(), Broker: int32(p.Source.Self()), Since: p.StartedAt.UTC(), Group: r.PathValue("group"), Rebalances: []journalEntry{},
 	}
@@ -100,7 +100,7 @@ func (p pages) journal(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	answer(w, http.StatusOK, "application/json", append(body, '\n'))
+	writeResponse(w, http.StatusOK, "application/json", append(body, '\n'))
 }
 
 func entryOf(r group.Rebalance) journalEntry {
@@ -113,7 +113,7 @@ func entryOf(r group.Rebalance) journalEntry {
 	}
 	ended, took := r.Ended.UTC(), r.Ended.Sub(r.Began).Seconds()
 	e.Ended, e.Seconds = &ended, &took
-	if r.LastToJoin != (group.Who{}) {
+	if r.LastToJoin != (group.MemberIdentity{}) {
 		e.LastToJoin = &journalJoin{journalMemberOf(r.LastToJoin), r.LastJoined.Seconds()}
 	}
 	if r.Partitions >= 0 {
@@ -122,12 +122,12 @@ func entryOf(r group.Rebalance) journalEntry {
 	for _, m := range r.Moves {
 		e.Moves = append(e.Moves, journalMove{m.Partition.Topic, m.Partition.Partition, m.From, m.To})
 	}
-	for _, s := range r.Stops {
-		e.Stops = append(e.Stops, journalStop{journalMemberOf(s.Member), s.Partitions, s.For.Seconds()})
+	for _, s := range r.Pauses {
+		e.Stops = append(e.Stops, journalStop{journalMemberOf(s.Member), s.Partitions, s.Duration.Seconds()})
 	}
 	return e
 }
 
-func journalMemberOf(w group.Who) journalMember {
+func journalMemberOf(w group.MemberIdentity) journalMember {
 	return journalMember{w.Member, w.Instance, w.Client.ID, w.Host}
 }

@@ -26,14 +26,14 @@ func ReadProcess() Process {
 	if text, err := os.ReadFile("/proc/self/statm"); err == nil {
 		fields := bytes.Fields(text)
 		if len(fields) >= 2 {
-			p.VirtualBytes, p.ResidentBytes = pages64(fields[0]), pages64(fields[1])
+			p.VirtualBytes, p.ResidentBytes = pagesToBytes(fields[0]), pagesToBytes(fields[1])
 		}
 	}
 	return p
 }
 
-// pages64 turns a number of pages into bytes, -1 where it is none.
-func pages64(text []byte) int64 {
+// pagesToBytes turns a number of pages into bytes, -1 where it is none.
+func pagesToBytes(text []byte) int64 {
 	n, err := strconv.ParseInt(string(text), 10, 64)
 	if err != nil {
 		return -1

@@ -1,30 +1,30 @@
 package status
 
-// copies writes what dashboards and alerts ask of each partition's replicas (Kafka's Partition beans), as far as this broker
+// writePartitionReplicas writes what dashboards and alerts ask of each partition's replicas (Kafka's Partition beans), as far as this broker
 // leads it. One that was never written, and whose replicas are all in sync, has nothing to tell.
-func (s *scrape) copies() {
+func (s *scrape) writePartitionReplicas() {
 	for _, g := range [...]struct {
 		name, help string
 		value      func(replicas, inSync, least int) int
 	}{
 		{"replicascount", "Replicas of a partition led here", func(replicas, _, _ int) int { return replicas }},
 		{"insyncreplicascount", "Replicas in sync of a partition led here", func(_, inSync, _ int) int { return inSync }},
-		{"underreplicated", "1 where a replica of a partition led here is out of sync", func(replicas, inSync, _ int) int { return one(inSync < replicas) }},
-		{"underminisr", "1 where fewer replicas are in sync than min.insync.replicas", func(_, inSync, least int) int { return one(inSync < least) }},
-		{"atminisr", "1 where just min.insync.replicas are in sync", func(_, inSync, least int) int { return one(inSync == least) }},
+		{"underreplicated", "1 where a replica of a partition led here is out of sync", func(replicas, inSync, _ int) int { return boolToInt(inSync < replicas) }},
+		{"underminisr", "1 where fewer replicas are in sync than min.insync.replicas", func(_, inSync, least int) int { return boolToInt(inSync < least) }},
+		{"atminisr", "1 where just min.insync.replicas are in sync", func(_, inSync, least int) int { return boolToInt(inSync == least) }},
 	} {
-		for _, r := range s.rows {
-			if reg := s.registration(r.Partition); reg != nil && reg.Leader == s.src.Self() && !(r.unwritten && len(reg.ISR) == len(reg.Replicas)) {
-				least := min(r.Settings().MinInSync, len(reg.Replicas))
-				s.gauge("kafka_cluster_partition_"+g.name, g.help, g.value(len(reg.Replicas), len(reg.ISR), least), r.labels()...)
+		for _, r := range s.partitions {
+			if reg := s.partitionMetadata(r.Partition); reg != nil && reg.Leader == s.src.Self() && !(r.unwritten && len(reg.ISR) == len(reg.Replicas)) {
+				minISR := min(r.Settings().MinInSync, len(reg.Replicas))
+				s.gauge("kafka_cluster_partition_"+g.name, g.help, g.value(len(reg.Replicas), len(reg.ISR), minISR), r.labels()...)
 			}
 		}
 	}
 }
 
-// alone writes what happens between brokers. There is one, so that each is a true zero, which a panel or an alert can tell from
+// writeReplication writes what happens between brokers. There is one, so that each is a true zero, which a panel or an alert can tell from
 // a broker that does not answer. With replication they get counters.
-func (s *scrape) alone() {
+func (s *scrape) writeReplication() {
 	for _, c := range [...]struct{ name, help string }{
 		{"kafka_server_brokertopicmetrics_replicationbytesin_total", "Bytes replicated from other brokers"},
 		{"kafka_server_brokertopicmetrics_replicationbytesout_total", "Bytes replicated to other brokers"},

@@ -21,38 +21,38 @@ import (
 // a percentile becomes the label quantile. What has no counterpart here is absent rather than invented.
 type scrape struct {
 	*metric.Writer
-	src      Source
-	image    *metadata.Image
-	status   quorum.Status
-	rows     []row
-	recovery bool // logs are still being opened
+	src        Source
+	image      *metadata.Image
+	status     quorum.Status
+	partitions []partitionInfo
+	recovery   bool // logs are still being opened
 }
 
-// row is a partition with its labels.
-type row struct {
+// partitionInfo is a partition with its labels.
+type partitionInfo struct {
 	*partition.Partition
 	log       *commitlog.Log // nil where it is not open; it stays good for figures when the partition goes meanwhile
 	unwritten bool           // a log that was never written, and has no figures worth a line
 }
 
-func (r row) labels() []string {
+func (r partitionInfo) labels() []string {
 	return []string{"topic", r.Name.Topic, "partition", strconv.Itoa(int(r.Name.Partition))}
 }
 
 func newScrape(w *metric.Writer, src Source) *scrape {
-	s := &scrape{Writer: w, src: src, image: src.Image(), status: src.Quorum(), rows: rowsOf(src.Partitions())}
-	s.recovery = slices.ContainsFunc(s.rows, func(r row) bool { return r.Loading() })
+	s := &scrape{Writer: w, src: src, image: src.Image(), status: src.Quorum(), partitions: sortedPartitionInfos(src.Partitions())}
+	s.recovery = slices.ContainsFunc(s.partitions, func(r partitionInfo) bool { return r.Loading() })
 	return s
 }
 
-// rowsOf sorts partitions by topic and number.
-func rowsOf(all []*partition.Partition) []row {
-	rows := make([]row, len(all))
+// sortedPartitionInfos sorts partitions by topic and number.
+func sortedPartitionInfos(all []*partition.Partition) []partitionInfo {
+	rows := make([]partitionInfo, len(all))
 	for i, p := range all {
 		log := p.Log()
-		rows[i] = row{p, log, log != nil && log.Unwritten()}
+		rows[i] = partitionInfo{p, log, log != nil && log.NeedsCreate()}
 	}
-	slices.SortFunc(rows, func(a, b row) int {
+	slices.SortFunc(rows, func(a, b partitionInfo) int {
 		return cmp.Or(cmp.Compare(a.Name.Topic, b.Name.Topic), cmp.Compare(a.Name.Partition, b.Name.Partition))
 	})
 	return rows
@@ -78,8 +78,8 @@ var topicCounters = [...]topicCounter{
 	{"invalidoffsetorsequencerecords", "Batches refused for their sequence or producer epoch", func(s *partition.TopicStats) int64 { return s.InvalidSequence.Load() }},
 }
 
-// topics writes BrokerTopicMetrics: the total without a label, then each topic that exists (O-20).
-func (s *scrape) topics() {
+// writeTopics writes BrokerTopicMetrics: the total without a label, then each topic that exists (O-20).
+func (s *scrape) writeTopics() {
 	counted := s.src.Topics()
 	names := slices.Sorted(maps.Keys(counted))
 	for _, c := range topicCounters {
@@ -97,40 +97,40 @@ func (s *scrape) topics() {
 	}
 }
 
-// replicas writes ReplicaManager: the partitions on this broker (O-21).
-func (s *scrape) replicas() {
-	var led, offline, damaged, short, underMin, atMin, producers int
-	for _, r := range s.rows {
+// writeReplicaManager writes ReplicaManager: the partitions on this broker (O-21).
+func (s *scrape) writeReplicaManager() {
+	var led, offline, corrupt, underReplicated, underMin, atMin, producers int
+	for _, r := range s.partitions {
 		if !r.unwritten {
 			producers += r.ProducerCount()
 		}
 		if isOffline(r.Partition) {
 			offline++
 		}
-		if r.Damage() != nil {
-			damaged++
+		if r.Corruption() != nil {
+			corrupt++
 		}
-		reg := s.registration(r.Partition)
+		reg := s.partitionMetadata(r.Partition)
 		if reg == nil || reg.Leader != s.src.Self() {
 			continue
 		}
 		led++
-		least := min(r.Settings().MinInSync, len(reg.Replicas))
+		minISR := min(r.Settings().MinInSync, len(reg.Replicas))
 		switch inSync := len(reg.ISR); {
-		case inSync < least:
+		case inSync < minISR:
 			underMin++
-		case inSync == least:
+		case inSync == minISR:
 			atMin++
 		}
 		if len(reg.ISR) < len(reg.Replicas) {
-			short++
+			underReplicated++
 		}
 	}
-	s.gauge("kafka_server_replicamanager_partitioncount", "Partitions on this broker", len(s.rows))
+	s.gauge("kafka_server_replicamanager_partitioncount", "Partitions on this broker", len(s.partitions))
 	s.gauge("kafka_server_replicamanager_leadercount", "Partitions that this broker leads", led)
 	s.gauge("kafka_server_replicamanager_offlinereplicacount", "Partitions whose log cannot be used", offline)
-	s.gauge("moldau_partitions_damaged", "Partitions of which not all can be read: they serve what is before damaged bytes, or a read has met some", damaged)
-	s.gauge("kafka_server_replicamanager_underreplicatedpartitions", "Partitions led here with replicas out of sync", short)
+	s.gauge("moldau_partitions_damaged", "Partitions of which not all can be read: they serve what is before damaged bytes, or a read has met some", corrupt)
+	s.gauge("kafka_server_replicamanager_underreplicatedpartitions", "Partitions led here with replicas out of sync", underReplicated)
 	s.gauge("kafka_server_replicamanager_underminisrpartitioncount", "Partitions led here with fewer replicas in sync than min.insync.replicas", underMin)
 	s.gauge("kafka_server_replicamanager_atminisrpartitioncount", "Partitions led here with just min.insync.replicas in sync", atMin)
 	s.gauge("kafka_server_replicamanager_produceridcount", "Producers that the partitions on this broker remember", producers)
@@ -145,8 +145,8 @@ func (s *scrape) replicas() {
 	s.Counter("kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total", "Fetch sessions that had to make room", evictions)
 }
 
-// registration is what the metadata says of a partition, or nil.
-func (s *scrape) registration(p *partition.Partition) *metadata.Partition {
+// partitionMetadata is what the metadata says of a partition, or nil.
+func (s *scrape) partitionMetadata(p *partition.Partition) *metadata.Partition {
 	t := s.image.TopicByID(p.ID)
 	if t == nil || int(p.Name.Partition) >= len(t.Partitions) {
 		return nil
@@ -154,22 +154,22 @@ func (s *scrape) registration(p *partition.Partition) *metadata.Partition {
 	return t.Partitions[p.Name.Partition]
 }
 
-// logs writes the figures of each log that is open and was ever written, and of the directories (O-25). Those of the others are
+// writeLogs writes the figures of each log that is open and was ever written, and of the directories (O-25). Those of the others are
 // zeros: with copies', 65 MB of 100,000 partitions, and a million series in whatever reads them.
-func (s *scrape) logs() {
+func (s *scrape) writeLogs() {
 	for _, g := range [...]struct {
 		name, help string
-		value      func(row) int64
+		value      func(partitionInfo) int64
 	}{
-		{"kafka_log_log_size", "Bytes of a partition's log", func(r row) int64 { return r.log.Size() }},
-		{"kafka_log_log_numlogsegments", "Segments of a partition's log", func(r row) int64 { return int64(len(r.log.Segments())) }},
-		{"kafka_log_log_logstartoffset", "First offset that can be read", func(r row) int64 { return int64(r.log.Start()) }},
-		{"kafka_log_log_logendoffset", "Offset of the next record", func(r row) int64 { return int64(r.log.End()) }},
-		{"kafka_cluster_partition_laststableoffsetlag", "Records that a reader of committed transactions cannot have yet", func(r row) int64 {
-			return int64(r.HighWatermark() - r.Stable())
+		{"kafka_log_log_size", "Bytes of a partition's log", func(r partitionInfo) int64 { return r.log.Size() }},
+		{"kafka_log_log_numlogsegments", "Segments of a partition's log", func(r partitionInfo) int64 { return int64(len(r.log.Segments())) }},
+		{"kafka_log_log_logstartoffset", "First offset that can be read", func(r partitionInfo) int64 { return int64(r.log.Start()) }},
+		{"kafka_log_log_logendoffset", "Offset of the next record", func(r partitionInfo) int64 { return int64(r.log.End()) }},
+		{"kafka_cluster_partition_laststableoffsetlag", "Records that a reader of committed transactions cannot have yet", func(r partitionInfo) int64 {
+			return int64(r.HighWatermark() - r.LastStableOffset())
 		}},
 	} {
-		for _, r := range s.rows {
+		for _, r := range s.partitions {
 			if r.log != nil && !r.unwritten {
 				s.Gauge(g.name, g.help, float64(g.value(r)), r.labels()...)
 			}
@@ -177,7 +177,7 @@ func (s *scrape) logs() {
 	}
 	scrubs := s.src.Scrubs()
 	s.Counter("moldau_scrub_bytes_total", "Bytes of sealed segments that were read again and checked", scrubs.Bytes)
-	s.gauge("moldau_scrub_damaged", "Places in sealed segments that cannot be read", len(scrubs.Damage))
+	s.gauge("moldau_scrub_damaged", "Places in sealed segments that cannot be read", len(scrubs.Corruptions))
 	dirs := s.src.LogDirs()
 	offline := 0
 	for _, d := range dirs {
@@ -187,30 +187,30 @@ func (s *scrape) logs() {
 	}
 	s.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Log directories that failed", offline)
 	for _, d := range dirs {
-		s.gauge("kafka_log_logmanager_logdirectoryoffline", "1 where the log directory failed", one(d.Failure != nil), "logDirectory", d.Path)
+		s.gauge("kafka_log_logmanager_logdirectoryoffline", "1 where the log directory failed", boolToInt(d.Failure != nil), "logDirectory", d.Path)
 	}
 	for _, d := range dirs {
 		recovering := 0
-		for _, r := range s.rows {
-			if r.Home().Path == d.Path && r.Loading() {
+		for _, r := range s.partitions {
+			if r.LogDir().Path == d.Path && r.Loading() {
 				recovering++
 			}
 		}
 		s.gauge("kafka_log_logmanager_remaininglogstorecover", "Logs that are not open yet", recovering, "dir", d.Path)
 	}
-	underway := s.src.Recovery().Underway
+	active := s.src.Recovery().Active
 	for _, d := range dirs {
 		segments := 0
-		for _, one := range underway {
-			if one.Directory == d.Path {
-				segments += one.Segments
+		for _, recovery := range active {
+			if recovery.Directory == d.Path {
+				segments += recovery.Segments
 			}
 		}
 		s.gauge("kafka_log_logmanager_remainingsegmentstorecover", "Segments still to be checked of logs that are being opened", segments, "dir", d.Path)
 	}
 	for _, d := range dirs {
 		if d.Flusher != nil {
-			s.Summary("kafka_log_logflushstats_logflushrateandtimems", "Milliseconds of a sync of logs, of one or of many together", &d.Flusher.Took, "directory", d.Path)
+			s.Summary("kafka_log_logflushstats_logflushrateandtimems", "Milliseconds of a sync of logs, of one or of many together", &d.Flusher.SyncDuration, "directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
@@ -245,9 +245,9 @@ const keysMax = 127
 // codesMax is above every error code of the protocol.
 const codesMax moldau.Code = 150
 
-// requests writes RequestMetrics for every key that was asked for (O-22). Kafka tells the fetches of consumers from those
+// writeRequests writes RequestMetrics for every key that was asked for (O-22). Kafka tells the fetches of consumers from those
 // of followers; on a broker without followers all are consumers'.
-func (s *scrape) requests() {
+func (s *scrape) writeRequests() {
 	const (
 		requests = "kafka_network_requestmetrics_requests_total"
 		errors   = "kafka_network_requestmetrics_errors_total"
@@ -256,17 +256,17 @@ func (s *scrape) requests() {
 		key  wire.Key
 		name string
 	}
-	var asked []request
+	var called []request
 	for key := range wire.Key(keysMax) {
 		if !key.Known() || s.src.Server().Request(key).TotalTime.Count() == 0 {
 			continue
 		}
-		asked = append(asked, request{key, key.String()})
+		called = append(called, request{key, key.String()})
 		if key == wire.Fetch {
-			asked = append(asked, request{key, "FetchConsumer"})
+			called = append(called, request{key, "FetchConsumer"})
 		}
 	}
-	for _, r := range asked {
+	for _, r := range called {
 		byVersion := &s.src.Server().Request(r.key).ByVersion
 		for version := range byVersion {
 			if n := byVersion[version].Load(); n > 0 {
@@ -274,7 +274,7 @@ func (s *scrape) requests() {
 			}
 		}
 	}
-	for _, r := range asked {
+	for _, r := range called {
 		for code := moldau.UnknownServerError; code < codesMax; code++ {
 			if n := s.src.Server().Request(r.key).Outcomes(code); n > 0 {
 				s.Counter(errors, "Codes told in responses, NONE included, one for each topic or partition", n, "request", r.name, "error", code.String())
@@ -286,25 +286,25 @@ func (s *scrape) requests() {
 		of         func(*server.RequestMetrics) *metric.Histogram
 	}{
 		{"totaltimems", "Milliseconds from the arrival of a request to the end of its response", func(m *server.RequestMetrics) *metric.Histogram { return &m.TotalTime }},
-		{"requestqueuetimems", "Milliseconds in which a request waited for memory before it was read; there is no other queue", func(m *server.RequestMetrics) *metric.Histogram { return &m.HeldTime }},
+		{"requestqueuetimems", "Milliseconds in which a request waited for memory before it was read; there is no other queue", func(m *server.RequestMetrics) *metric.Histogram { return &m.MemoryWaitTime }},
 		{"localtimems", "Milliseconds of work on a request and its response, and of sending that", func(m *server.RequestMetrics) *metric.Histogram { return &m.WorkTime }},
 		{"remotetimems", "Milliseconds in which a response waited for its condition and for those before it", func(m *server.RequestMetrics) *metric.Histogram { return &m.WaitTime }},
 		{"responsequeuetimems", "Always 0: a response that waits for those before it counts as remote time", func(*server.RequestMetrics) *metric.Histogram { return new(metric.Histogram) }},
 		{"responsesendtimems", "Always 0: sending is counted with the work", func(*server.RequestMetrics) *metric.Histogram { return new(metric.Histogram) }},
 		{"throttletimems", "Milliseconds in which a connection was not read, after the response that told the client so", func(m *server.RequestMetrics) *metric.Histogram { return &m.MutedTime }},
 	} {
-		for _, r := range asked {
+		for _, r := range called {
 			m := s.src.Server().Request(r.key)
-			s.SummaryAmong("kafka_network_requestmetrics_"+time.name, time.help, time.of(m), m.TotalTime.Count(), "request", r.name)
+			s.SparseSummary("kafka_network_requestmetrics_"+time.name, time.help, time.of(m), m.TotalTime.Count(), "request", r.name)
 		}
 	}
-	for _, r := range asked {
+	for _, r := range called {
 		s.Counter("kafka_network_requestmetrics_requestbytes_total", "Bytes of requests", s.src.Server().Request(r.key).Bytes.Load(), "request", r.name)
 	}
 }
 
-// cluster writes KafkaController: the cluster as the metadata has it (O-23).
-func (s *scrape) cluster() {
+// writeController writes KafkaController: the cluster as the metadata has it (O-23).
+func (s *scrape) writeController() {
 	active, fenced := 0, 0
 	for b := range s.image.Brokers() {
 		if b.Fenced {
@@ -313,32 +313,32 @@ func (s *scrape) cluster() {
 			active++
 		}
 	}
-	offline, moved := 0, 0
+	offline, imbalanced := 0, 0
 	for t := range s.image.Topics() {
 		for _, p := range t.Partitions {
 			if p.Leader == moldau.NoBroker {
 				offline++
 			}
 			if len(p.Replicas) > 0 && p.Leader != p.Replicas[0] {
-				moved++
+				imbalanced++
 			}
 		}
 	}
 	const controller = "kafka_controller_kafkacontroller_"
-	s.gauge(controller+"activecontrollercount", "1 where this node leads the metadata quorum", one(s.status.Leading))
+	s.gauge(controller+"activecontrollercount", "1 where this node leads the metadata quorum", boolToInt(s.status.Leading))
 	s.gauge(controller+"activebrokercount", "Brokers that are not fenced", active)
 	s.gauge(controller+"fencedbrokercount", "Brokers that are registered and fenced", fenced)
 	s.gauge(controller+"globaltopiccount", "Topics", s.image.TopicCount())
 	s.gauge(controller+"globalpartitioncount", "Partitions", s.image.PartitionCount())
 	s.gauge(controller+"offlinepartitionscount", "Partitions without a leader", offline)
-	s.gauge(controller+"preferredreplicaimbalancecount", "Partitions led by another than their first replica", moved)
+	s.gauge(controller+"preferredreplicaimbalancecount", "Partitions led by another than their first replica", imbalanced)
 	s.gauge(controller+"lastappliedrecordoffset", "Offset of the last metadata record applied here", int(s.image.Offset()))
 	s.gauge(controller+"lastcommittedrecordoffset", "Offset of the last metadata record committed", int(s.status.HighWatermark)-1)
 }
 
-// quorum writes the figures of the metadata quorum, under both names in use: that of the JMX exporter's defaults and that
+// writeQuorum writes the figures of the metadata quorum, under both names in use: that of the JMX exporter's defaults and that
 // of the rules that come with Strimzi.
-func (s *scrape) quorum() {
+func (s *scrape) writeQuorum() {
 	leader := -1
 	state := "unattached"
 	if s.status.Leader != nil {
@@ -368,10 +368,10 @@ func (s *scrape) quorum() {
 	}
 }
 
-// limits writes how near the broker is to what it allows.
-func (s *scrape) limits() {
+// writeResourceUsage writes how near the broker is to what it allows.
+func (s *scrape) writeResourceUsage() {
 	m := s.src.Server()
-	s.clients(m.Clients())
+	s.writeClients(m.Clients())
 	for _, key := range [...]wire.Key{wire.Produce, wire.Fetch} {
 		s.gauge("kafka_server_delayedoperationpurgatory_purgatorysize", "Requests that wait for a condition or their time-out",
 			int(m.Request(key).Parked.Load()), "delayedOperation", key.String())
@@ -408,7 +408,7 @@ func (s *scrape) gauge(name, help string, value int, labels ...string) {
 	s.Gauge(name, help, float64(value), labels...)
 }
 
-func one(yes bool) int {
+func boolToInt(yes bool) int {
 	if yes {
 		return 1
 	}

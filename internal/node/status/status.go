@@ -52,24 +52,24 @@ type LogDir struct {
 
 // Scrubs is what the background reads of sealed segments have done since the start.
 type Scrubs struct {
-	Bytes  int64 // read
-	Damage []Damage
+	Bytes       int64 // read
+	Corruptions []Corruption
 }
 
-// Damage is a place in a sealed segment that cannot be read.
-type Damage struct {
+// Corruption is a place in a sealed segment that cannot be read.
+type Corruption struct {
 	Partition moldau.TopicPartition
 	Reason    string // with the place
 }
 
 // Recovery is how far the opening of logs has come.
 type Recovery struct {
-	Read     int64     // bytes of batches that were checked in logs that are open
-	Underway []Reading // the largest first
+	Read   int64         // bytes of batches that were checked in logs that are open
+	Active []LogRecovery // the largest first
 }
 
-// Reading is a log whose batches are being checked.
-type Reading struct {
+// LogRecovery is a log whose batches are being checked.
+type LogRecovery struct {
 	Partition   moldau.TopicPartition
 	Directory   string // of the broker
 	Done, Total int64  // bytes
@@ -139,7 +139,7 @@ func New(opt Options) http.Handler {
 	if opt.Process == nil {
 		opt.Process = ReadProcess
 	}
-	p := pages{opt, new(idleShare)}
+	p := endpoints{opt, new(idleRatio)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", p.index)
 	mux.HandleFunc("GET /metrics", p.metrics)
@@ -159,39 +159,39 @@ func NewServer(handler http.Handler, logger *slog.Logger) *http.Server {
 	}
 }
 
-type pages struct {
+type endpoints struct {
 	Options
-	share *idleShare
+	share *idleRatio
 }
 
-func (p pages) index(w http.ResponseWriter, _ *http.Request) {
-	answer(w, http.StatusOK, "text/plain; charset=utf-8", []byte("/metrics\n/healthz\n/readyz\n/groups/NAME/journal\n"))
+func (p endpoints) index(w http.ResponseWriter, _ *http.Request) {
+	writeResponse(w, http.StatusOK, "text/plain; charset=utf-8", []byte("/metrics\n/healthz\n/readyz\n/groups/NAME/journal\n"))
 }
 
-func (p pages) metrics(w http.ResponseWriter, r *http.Request) {
+func (p endpoints) metrics(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Vary", "Accept-Encoding")
 	var to io.Writer = w
-	if takesGzip(r.Header.Values("Accept-Encoding")) {
+	if acceptsGzip(r.Header.Values("Accept-Encoding")) {
 		w.Header().Set("Content-Encoding", "gzip")
 		z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // a level that exists
 		defer z.Close()                                // the client went; there is nobody to tell
 		to = z
 	}
-	begin(w, http.StatusOK, "text/plain; version=0.0.4; charset=utf-8")
+	writeHeader(w, http.StatusOK, "text/plain; version=0.0.4; charset=utf-8")
 	out := bufio.NewWriterSize(to, 64<<10) // not all of it at once: 100,000 partitions make 65 MB
 	p.writeMetrics(out)
 	_ = out.Flush() // likewise
 }
 
-// takesGzip reports whether a client that sent these lines of Accept-Encoding can read gzip. RFC 9110, 12.5.3.
-func takesGzip(lines []string) bool {
+// acceptsGzip reports whether a client that sent these lines of Accept-Encoding can read gzip. RFC 9110, 12.5.3.
+func acceptsGzip(lines []string) bool {
 	for coding := range strings.SplitSeq(strings.Join(lines, ","), ",") {
 		name, weight, _ := strings.Cut(coding, ";")
 		if name = strings.TrimSpace(name); !strings.EqualFold(name, "gzip") && name != "*" {
 			continue
 		}
 		_, q, given := strings.Cut(weight, "=")
-		if share, err := strconv.ParseFloat(strings.TrimSpace(q), 64); !given || err == nil && share > 0 {
+		if quality, err := strconv.ParseFloat(strings.TrimSpace(q), 64); !given || err == nil && quality > 0 {
 			return true
 		}
 	}
@@ -199,80 +199,80 @@ func takesGzip(lines []string) bool {
 }
 
 // writeMetrics writes every metric to w, whose error ends it.
-func (p pages) writeMetrics(w io.Writer) {
+func (p endpoints) writeMetrics(w io.Writer) {
 	s := newScrape(metric.NewWriter(w), p.Source)
-	s.topics()
-	s.replicas()
-	s.copies()
-	s.alone()
-	s.logs()
-	s.cleaner()
-	s.requests()
-	s.cluster()
-	s.quorum()
-	s.groups()
-	s.transactions()
-	s.limits()
-	s.idle(p.Options, p.share)
-	s.process(p.Options)
+	s.writeTopics()
+	s.writeReplicaManager()
+	s.writePartitionReplicas()
+	s.writeReplication()
+	s.writeLogs()
+	s.writeCleaner()
+	s.writeRequests()
+	s.writeController()
+	s.writeQuorum()
+	s.writeGroups()
+	s.writeTransactions()
+	s.writeResourceUsage()
+	s.writeIdleRatio(p.Options, p.share)
+	s.writeProcess(p.Options)
 }
 
-func (p pages) health(w http.ResponseWriter, _ *http.Request) {
+func (p endpoints) health(w http.ResponseWriter, _ *http.Request) {
 	// What is worth a look and no reason to act upon the process goes with the good word.
-	tell(w, strings.Join(append([]string{"healthy"}, warnings(p.Source)...), "\n"), complaints(p.Source))
+	writeCheckResult(w, strings.Join(append([]string{"healthy"}, warnings(p.Source)...), "\n"), healthProblems(p.Source))
 }
 
-func (p pages) ready(w http.ResponseWriter, _ *http.Request) {
-	tell(w, "ready", progress(p.Source))
+func (p endpoints) ready(w http.ResponseWriter, _ *http.Request) {
+	writeCheckResult(w, "ready", notReadyReasons(p.Source))
 }
 
-// tell answers 200 where nothing is to be said against it, else 503 with the reasons, a line each.
-func tell(w http.ResponseWriter, word string, reasons []string) {
+// writeCheckResult answers 200 where nothing is to be said against it, else 503 with the reasons, a line each.
+func writeCheckResult(w http.ResponseWriter, okText string, reasons []string) {
 	if len(reasons) == 0 {
-		answer(w, http.StatusOK, "text/plain; charset=utf-8", []byte(word+"\n"))
+		writeResponse(w, http.StatusOK, "text/plain; charset=utf-8", []byte(okText+"\n"))
 		return
 	}
-	answer(w, http.StatusServiceUnavailable, "text/plain; charset=utf-8", []byte(strings.Join(reasons, "\n")+"\n"))
+	writeResponse(w, http.StatusServiceUnavailable, "text/plain; charset=utf-8", []byte(strings.Join(reasons, "\n")+"\n"))
 }
 
-func answer(w http.ResponseWriter, code int, contentType string, body []byte) {
-	begin(w, code, contentType)
+func writeResponse(w http.ResponseWriter, code int, contentType string, body []byte) {
+	writeHeader(w, code, contentType)
 	_, _ = w.Write(body) // the client went; there is nobody to tell
 }
 
-func begin(w http.ResponseWriter, code int, contentType string) {
+func writeHeader(w http.ResponseWriter, code int, contentType string) {
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(code)
 }
 
-// namesMax is how many offline partitions a complaint names.
-const namesMax = 10
+// listedProblemsMax is how many offline partitions a complaint names.
+const listedProblemsMax = 10
 
-// complaints are what keeps the broker from being healthy.
-func complaints(src Source) (all []string) {
+// healthProblems are what keeps the broker from being healthy.
+func healthProblems(src Source) (all []string) {
 	for _, d := range src.LogDirs() {
 		if d.Failure != nil {
 			all = append(all, fmt.Sprintf("log directory %s is offline: %v", d.Path, d.Failure))
 		}
-		if d.Space.Level == partition.Refusing {
+		if d.Space.Level == partition.SpaceFull {
 			all = append(all, fmt.Sprintf("log directory %s is full, clients' records are refused: %d bytes of %d are free, %d are kept back",
 				d.Path, d.Space.Free, d.Space.Total, d.Space.Reserve))
 		}
 	}
-	rows := rowsOf(src.Partitions())
-	all = append(all, named(rows, "offline", func(p *partition.Partition) error {
+	rows := sortedPartitionInfos(src.Partitions())
+	all = append(all, partitionProblems(rows, "offline", func(p *partition.Partition) error {
 		if isOffline(p) {
 			return p.Failure()
 		}
 		return nil
 	})...)
-	all = append(all, named(rows, "damaged", (*partition.Partition).Damage)...)
+	all = append(all, partitionProblems(rows, "damaged", (*partition.Partition).Corruption)...)
 	incomplete := src.Cleaner().Incomplete
-	all = append(all, named(rows, "not fully compacted", func(p *partition.Partition) error { return incomplete[p] })...)
-	for i, d := range src.Scrubs().Damage {
-		if i == namesMax {
-			all = append(all, fmt.Sprintf("and %d more places in sealed segments are damaged", len(src.Scrubs().Damage)-i))
+	all = append(all, partitionProblems(rows, "not fully compacted", func(p *partition.Partition) error { return incomplete[p] })...)
+	for i, d := range src.Scrubs().Corruptions {
+		if i == listedProblemsMax {
+			all = append(all, fmt.Sprintf("and %d more places in sealed segments are damaged", len(src.Scrubs().Corruptions)-i))
 			break
 		}
 		all = append(all, fmt.Sprintf("partition %s has damaged records: %s", d.Partition, d.Reason))
@@ -286,7 +286,7 @@ func complaints(src Source) (all []string) {
 // warnings are what may keep the broker from being healthy soon.
 func warnings(src Source) (all []string) {
 	for _, d := range src.LogDirs() {
-		if d.Space.Level > partition.Ample {
+		if d.Space.Level > partition.SpaceOK {
 			all = append(all, fmt.Sprintf("warning: log directory %s has little space left: %d bytes of %d are free, below %d clients' records are refused",
 				d.Path, d.Space.Free, d.Space.Total, d.Space.Reserve))
 		}
@@ -294,26 +294,26 @@ func warnings(src Source) (all []string) {
 	return all
 }
 
-// named complains about the partitions for which why has an error, the first of them by name.
-func named(rows []row, what string, why func(*partition.Partition) error) (all []string) {
+// partitionProblems complains about the partitions for which why has an error, the first of them by name.
+func partitionProblems(rows []partitionInfo, condition string, check func(*partition.Partition) error) (all []string) {
 	n := 0
 	for _, row := range rows {
-		err := why(row.Partition)
+		err := check(row.Partition)
 		if err == nil {
 			continue
 		}
-		if n++; n <= namesMax {
-			all = append(all, fmt.Sprintf("partition %s is %s: %v", row.Name, what, err))
+		if n++; n <= listedProblemsMax {
+			all = append(all, fmt.Sprintf("partition %s is %s: %v", row.Name, condition, err))
 		}
 	}
-	if n > namesMax {
-		all = append(all, fmt.Sprintf("and %d more partitions are %s", n-namesMax, what))
+	if n > listedProblemsMax {
+		all = append(all, fmt.Sprintf("and %d more partitions are %s", n-listedProblemsMax, condition))
 	}
 	return all
 }
 
-// progress is what keeps the broker from being ready, in words.
-func progress(src Source) []string {
+// notReadyReasons is what keeps the broker from being ready, in words.
+func notReadyReasons(src Source) []string {
 	switch src.Stage() {
 	case Starting:
 		return []string{"starting"}
@@ -328,24 +328,24 @@ func progress(src Source) []string {
 		}
 	}
 	if open < len(all) {
-		return []string{fmt.Sprintf("recovering: %d of %d partitions are open%s", open, len(all), reading(src.Recovery()))}
+		return []string{fmt.Sprintf("recovering: %d of %d partitions are open%s", open, len(all), formatRecovery(src.Recovery()))}
 	}
 	return nil
 }
 
-// reading is how much a recovery has read, in words; nothing where it had nothing to read.
-func reading(r Recovery) string {
+// formatRecovery is how much a recovery has read, in words; nothing where it had nothing to read.
+func formatRecovery(r Recovery) string {
 	done := r.Read
-	for _, u := range r.Underway {
+	for _, u := range r.Active {
 		done += u.Done
 	}
 	if done == 0 {
 		return ""
 	}
 	text := fmt.Sprintf(", %s of batches are checked", mebibytes(done))
-	for i, u := range r.Underway {
-		if i == readingsMax {
-			return text + fmt.Sprintf(" and of %d more logs", len(r.Underway)-i)
+	for i, u := range r.Active {
+		if i == listedRecoveriesMax {
+			return text + fmt.Sprintf(" and of %d more logs", len(r.Active)-i)
 		}
 		sep := ", "
 		if i == 0 {
@@ -356,8 +356,8 @@ func reading(r Recovery) string {
 	return text
 }
 
-// readingsMax is how many logs that are being read are named.
-const readingsMax = 3
+// listedRecoveriesMax is how many logs that are being read are named.
+const listedRecoveriesMax = 3
 
 func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
 

@@ -35,8 +35,8 @@ import (
 
 const self moldau.BrokerID = 7
 
-// source is a broker that says what the test wants.
-type source struct {
+// fakeSource is a broker that says what the test wants.
+type fakeSource struct {
 	stage      Stage
 	image      *metadata.Image
 	quorum     quorum.Status
@@ -49,40 +49,40 @@ type source struct {
 	journal    map[string][]group.Rebalance
 }
 
-func (s *source) Stage() Stage                             { return s.stage }
-func (s *source) Self() moldau.BrokerID                    { return self }
-func (s *source) ClusterID() string                        { return "cluster" }
-func (s *source) Journal(name string) []group.Rebalance    { return s.journal[name] }
-func (s *source) Image() *metadata.Image                   { return s.image }
-func (s *source) Quorum() quorum.Status                    { return s.quorum }
-func (s *source) Partitions() []*partition.Partition       { return s.partitions }
-func (s *source) Topics() map[string]*partition.TopicStats { return s.topics }
-func (s *source) LogDirs() []LogDir                        { return s.dirs }
-func (s *source) Scrubs() Scrubs                           { return s.scrubs }
-func (s *source) Cleaner() Cleaner {
+func (s *fakeSource) Stage() Stage                             { return s.stage }
+func (s *fakeSource) Self() moldau.BrokerID                    { return self }
+func (s *fakeSource) ClusterID() string                        { return "cluster" }
+func (s *fakeSource) Journal(name string) []group.Rebalance    { return s.journal[name] }
+func (s *fakeSource) Image() *metadata.Image                   { return s.image }
+func (s *fakeSource) Quorum() quorum.Status                    { return s.quorum }
+func (s *fakeSource) Partitions() []*partition.Partition       { return s.partitions }
+func (s *fakeSource) Topics() map[string]*partition.TopicStats { return s.topics }
+func (s *fakeSource) LogDirs() []LogDir                        { return s.dirs }
+func (s *fakeSource) Scrubs() Scrubs                           { return s.scrubs }
+func (s *fakeSource) Cleaner() Cleaner {
 	return Cleaner{Passes: 3, BytesRead: 1000, DirtyRatioMax: 0.25, SinceLast: 2 * time.Second}
 }
-func (s *source) Recovery() Recovery      { return s.recovery }
-func (s *source) Server() *server.Metrics { return s.server }
-func (s *source) Files() filecache.Stats {
+func (s *fakeSource) Recovery() Recovery      { return s.recovery }
+func (s *fakeSource) Server() *server.Metrics { return s.server }
+func (s *fakeSource) Files() filecache.Stats {
 	return filecache.Stats{Open: 6, Limit: 512, Opens: 20, Evictions: 14}
 }
-func (s *source) Transactions() Transactions {
+func (s *fakeSource) Transactions() Transactions {
 	return Transactions{ByState: map[txn.State]int{txn.Ongoing: 2, txn.PrepareCommit: 1}, Held: 1, Late: 2, Aborted: 3,
-		Coordinator: rsm.Stats{Active: 50, Unreadable: 4, Refused: 8, Waiting: 3, WaitingMax: 10, Early: 7, EarlyMax: 11}}
+		Coordinator: rsm.Stats{Active: 50, Unreadable: 4, Rejected: 8, Waiting: 3, WaitingMax: 10, AwaitingLoad: 7, AwaitingLoadMax: 11}}
 }
 
-func (s *source) Groups() Groups {
+func (s *fakeSource) Groups() Groups {
 	return Groups{ByState: map[group.State]int{group.Stable: 3, group.Empty: 1}, Consumers: map[group.State]int{group.Reconciling: 2}, Offsets: 12,
-		Coordinator: rsm.Stats{Active: 47, Failed: 2, Loading: 1, Unreadable: 5, Refused: 9, Waiting: 2, WaitingMax: 10, Early: 6, EarlyMax: 12},
-		Rebalances:  Rebalances{ByCause: map[group.Cause]int64{group.CauseJoin: 4}, Took: 3 * time.Second, Moved: 6, Stopped: 12 * time.Second}}
+		Coordinator: rsm.Stats{Active: 47, Failed: 2, Loading: 1, Unreadable: 5, Rejected: 9, Waiting: 2, WaitingMax: 10, AwaitingLoad: 6, AwaitingLoadMax: 12},
+		Rebalances:  Rebalances{ByCause: map[group.Cause]int64{group.CauseJoin: 4}, Duration: 3 * time.Second, Moved: 6, TotalPause: 12 * time.Second}}
 }
-func (s *source) FetchSessions() (count, partitions int, evictions int64) {
+func (s *fakeSource) FetchSessions() (count, partitions int, evictions int64) {
 	return 3, 40, 5
 }
 
 // newSource is a broker that serves one topic of two partitions, of which the second has a replica out of sync.
-func newSource(t *testing.T) *source {
+func newSource(t *testing.T) *fakeSource {
 	t.Helper()
 	id := moldau.TopicID{1}
 	im, _ := metadata.Empty().Apply(9, 2, []schema.Record{
@@ -99,7 +99,7 @@ func newSource(t *testing.T) *source {
 	if _, err := srv.Listen(server.Listener{Name: "PLAINTEXT", Kind: server.ForBrokers, Address: "127.0.0.1:0"}); err != nil {
 		t.Fatal(err)
 	}
-	return &source{
+	return &fakeSource{
 		stage: Serving, image: im, server: srv.Metrics(),
 		quorum: quorum.Status{
 			Leader: &quorum.Voter{ID: self}, Leading: true, Epoch: 2, HighWatermark: 10, End: 11, CommandsWaiting: 1, CommandsMax: 100,
@@ -117,10 +117,10 @@ func newPartition(topic string, id moldau.TopicID, index int32) *partition.Parti
 		partition.NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil), new(partition.TopicStats), settings)
 }
 
-// open gives a partition a log with one record.
-func open(t *testing.T, p *partition.Partition) {
+// openLog gives a partition a log with one record.
+func openLog(t *testing.T, p *partition.Partition) {
 	t.Helper()
-	if err := p.Lead(partition.Leadership{Self: self, Epoch: 1, Replicas: []moldau.BrokerID{self}, InSync: []moldau.BrokerID{self}}); err != nil {
+	if err := p.BecomeLeader(partition.Leadership{Self: self, Epoch: 1, Replicas: []moldau.BrokerID{self}, InSync: []moldau.BrokerID{self}}); err != nil {
 		t.Fatal(err)
 	}
 	fs := memfs.New()
@@ -133,7 +133,7 @@ func open(t *testing.T, p *partition.Partition) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := p.Opened(log, 0); err != nil {
+	if err := p.FinishLoading(log, 0); err != nil {
 		t.Fatal(err)
 	}
 	if _, code, err := p.Append(batch(t), false, nil, 0); code != moldau.None || err != nil {
@@ -158,12 +158,12 @@ func TestMetrics(t *testing.T) {
 	t.Parallel()
 	src := newSource(t)
 	for _, p := range src.partitions {
-		open(t, p)
+		openLog(t, p)
 	}
 	src.topics["views"].MessagesIn.Add(20)
 	src.topics["views"].BytesIn.Add(2000)
 	src.topics["deleted"].MessagesIn.Add(3)
-	src.dirs[0].Flusher.Took.Observe(3 * time.Millisecond)
+	src.dirs[0].Flusher.SyncDuration.Observe(3 * time.Millisecond)
 	produce := src.server.Request(wire.Produce)
 	produce.ByVersion[9].Add(4)
 	produce.TotalTime.Observe(2 * time.Millisecond)
@@ -176,7 +176,7 @@ func TestMetrics(t *testing.T) {
 	if code != http.StatusOK {
 		t.Fatal(code, body)
 	}
-	have := parse(t, body)
+	have := parseMetrics(t, body)
 	size := strconv.Itoa(len(batch(t)))
 	for name, want := range map[string]string{
 		`kafka_server_brokertopicmetrics_messagesin_total`:                               "23", // a deleted topic stays in the total
@@ -288,9 +288,9 @@ func TestMetrics(t *testing.T) {
 
 var sample = regexp.MustCompile(`^([a-z_]+)(\{(?:[A-Za-z_]+="(?:[^"\\]|\\.)*",?)*\})? (\S+)$`)
 
-// parse reads the text format and checks that the samples of one family stand together below its type, as the format
+// parseMetrics reads the text format and checks that the samples of one family stand together below its type, as the format
 // demands, and that no series comes twice.
-func parse(t *testing.T, text string) map[string]string {
+func parseMetrics(t *testing.T, text string) map[string]string {
 	t.Helper()
 	series := make(map[string]string)
 	families := make(map[string]bool)
@@ -330,7 +330,7 @@ func TestHealth(t *testing.T) {
 	t.Parallel()
 	src := newSource(t)
 	for _, p := range src.partitions {
-		open(t, p)
+		openLog(t, p)
 	}
 	if code, body := get(t, src, "/healthz"); code != http.StatusOK || body != "healthy\n" {
 		t.Errorf("%d %q", code, body)
@@ -338,7 +338,7 @@ func TestHealth(t *testing.T) {
 	src.dirs[0].Failure = errors.New("input/output error")
 	src.partitions[0].Fail(errors.New("no space left on device"))
 	src.quorum.Leader = nil
-	src.scrubs = Scrubs{Bytes: 7, Damage: []Damage{{src.partitions[1].Name, "offset 5, /data/a/views-0/0.log at byte 70: the CRC is wrong"}}}
+	src.scrubs = Scrubs{Bytes: 7, Corruptions: []Corruption{{src.partitions[1].Name, "offset 5, /data/a/views-0/0.log at byte 70: the CRC is wrong"}}}
 	code, body := get(t, src, "/healthz")
 	want := "log directory /data/a is offline: input/output error\n" +
 		"partition views-1 is offline: no space left on device\n" +
@@ -355,19 +355,19 @@ func TestHealth(t *testing.T) {
 	if _, body := get(t, src, "/healthz"); !strings.Contains(body, "\nand 3 more partitions are offline\n") || strings.Count(body, "is offline") != 11 {
 		t.Errorf("a long list is not cut: %q", body)
 	}
-	if have := parse(t, second(get(t, src, "/metrics"))); have["kafka_server_replicamanager_offlinereplicacount"] != "13" ||
+	if have := parseMetrics(t, bodyOf(get(t, src, "/metrics"))); have["kafka_server_replicamanager_offlinereplicacount"] != "13" ||
 		have["kafka_log_logmanager_offlinelogdirectorycount"] != "1" || have["moldau_scrub_damaged"] != "1" || have["moldau_scrub_bytes_total"] != "7" {
 		t.Error("what is offline or damaged is not counted")
 	}
 }
 
 // A recovery that reads says how much it has read, in bytes too: of one large log the number of partitions tells nothing.
-func TestReadyTellsWhatIsRead(t *testing.T) {
+func TestReadyReportsRecoveryProgress(t *testing.T) {
 	t.Parallel()
 	src := newSource(t)
 	src.stage = Serving
 	tp := func(i int32) moldau.TopicPartition { return moldau.TopicPartition{Topic: "views", Partition: i} }
-	src.recovery = Recovery{Read: 1 << 20, Underway: []Reading{
+	src.recovery = Recovery{Read: 1 << 20, Active: []LogRecovery{
 		{tp(0), "/data/a", 512 << 10, 8 << 20, 3}, {tp(1), "/data/a", 0, 4 << 20, 2}, {tp(2), "/data/b", 0, 2 << 20, 1},
 		{tp(3), "/data/b", 0, 1 << 20, 1}, {tp(4), "/data/b", 0, 1 << 20, 1},
 	}}
@@ -376,12 +376,12 @@ func TestReadyTellsWhatIsRead(t *testing.T) {
 	if code, body := get(t, src, "/readyz"); code != http.StatusServiceUnavailable || body != want {
 		t.Errorf("%d %q, want %q", code, body, want)
 	}
-	if have := parse(t, second(get(t, src, "/metrics"))); have[`kafka_log_logmanager_remainingsegmentstorecover{dir="/data/a"}`] != "5" {
+	if have := parseMetrics(t, bodyOf(get(t, src, "/metrics"))); have[`kafka_log_logmanager_remainingsegmentstorecover{dir="/data/a"}`] != "5" {
 		t.Error("the metrics do not tell of 5 segments to recover")
 	}
 }
 
-func second(_ int, body string) string { return body }
+func bodyOf(_ int, body string) string { return body }
 
 func TestReady(t *testing.T) {
 	t.Parallel()
@@ -400,20 +400,20 @@ func TestReady(t *testing.T) {
 	} {
 		src.stage = c.stage
 		if c.open > 0 && src.partitions[c.open-1].Loading() {
-			open(t, src.partitions[c.open-1])
+			openLog(t, src.partitions[c.open-1])
 		}
 		code, body := get(t, src, "/readyz")
 		if c.want == "" && (code != http.StatusOK || body != "ready\n") || c.want != "" && (code != http.StatusServiceUnavailable || body != c.want) {
 			t.Errorf("stage %d, %d open: %d %q, want %q", c.stage, c.open, code, body, c.want)
 		}
-		if have := parse(t, second(get(t, src, "/metrics"))); have["kafka_server_kafkaserver_brokerstate"] != c.state {
+		if have := parseMetrics(t, bodyOf(get(t, src, "/metrics"))); have["kafka_server_kafkaserver_brokerstate"] != c.state {
 			t.Errorf("stage %d, %d open: broker state %s, want %s", c.stage, c.open, have["kafka_server_kafkaserver_brokerstate"], c.state)
 		}
 	}
 }
 
-// TestPages: what is not a page is no page, and nothing can be changed.
-func TestPages(t *testing.T) {
+// TestRouting: what is not a page is no page, and nothing can be changed.
+func TestRouting(t *testing.T) {
 	t.Parallel()
 	src := newSource(t)
 	h := New(Options{Source: src})
@@ -440,15 +440,15 @@ func TestUnwrittenPartitionsHaveNoSeries(t *testing.T) {
 	src.partitions = append(src.partitions, newPartition("views", id, 2))
 	for _, p := range src.partitions {
 		if p.Name.Partition == 2 {
-			open(t, p)
+			openLog(t, p)
 			continue
 		}
 		log := commitlog.New(commitlog.Options{Now: time.Now, Dir: "/data/a/" + p.Name.String(), Partition: p.Name, Config: commitlog.DefaultConfig()})
-		if err := p.Opened(log, 0); err != nil {
+		if err := p.FinishLoading(log, 0); err != nil {
 			t.Fatal(err)
 		}
 	}
-	have := parse(t, second(get(t, src, "/metrics")))
+	have := parseMetrics(t, bodyOf(get(t, src, "/metrics")))
 	for name, want := range map[string]string{
 		`kafka_log_log_size{topic="views",partition="2"}`:                      strconv.Itoa(len(batch(t))),
 		`kafka_log_log_size{topic="views",partition="1"}`:                      "",
@@ -467,7 +467,7 @@ func TestUnwrittenPartitionsHaveNoSeries(t *testing.T) {
 	}
 }
 
-func TestMetricsAreCompressedWhenAsked(t *testing.T) {
+func TestMetricsHonorAcceptEncoding(t *testing.T) {
 	t.Parallel()
 	src := newSource(t)
 	for accept, want := range map[string]bool{
@@ -492,7 +492,7 @@ func TestMetricsAreCompressedWhenAsked(t *testing.T) {
 			body = z
 		}
 		text, err := io.ReadAll(body)
-		if err != nil || parse(t, string(text))["kafka_server_replicamanager_partitioncount"] != "2" {
+		if err != nil || parseMetrics(t, string(text))["kafka_server_replicamanager_partitioncount"] != "2" {
 			t.Errorf("%q: %v, %d bytes that do not tell of two partitions", accept, err, len(text))
 		}
 	}
@@ -511,22 +511,22 @@ func TestReadProcess(t *testing.T) {
 
 // BenchmarkMetrics scrapes a broker with a thousand partitions.
 func BenchmarkMetrics(b *testing.B) {
-	src := &source{stage: Serving, image: metadata.Empty(), server: new(server.Metrics)}
+	src := &fakeSource{stage: Serving, image: metadata.Empty(), server: new(server.Metrics)}
 	for i := range int32(1000) {
 		src.partitions = append(src.partitions, newPartition(fmt.Sprint("topic-", i%100), moldau.TopicID{byte(i % 100)}, i/100))
 	}
-	p := pages{Options{Source: src, Process: ReadProcess}, new(idleShare)}
+	p := endpoints{Options{Source: src, Process: ReadProcess}, new(idleRatio)}
 	for b.Loop() {
 		p.writeMetrics(io.Discard)
 	}
 }
 
-// TestIdleShare measures between scrapes, not since the start, and not over moments.
-func TestIdleShare(t *testing.T) {
+// TestIdleRatio measures between scrapes, not since the start, and not over moments.
+func TestIdleRatio(t *testing.T) {
 	t.Parallel()
 	started := time.Unix(1000, 0)
 	at := func(s float64) time.Time { return started.Add(time.Duration(s * float64(time.Second))) }
-	var i idleShare
+	var i idleRatio
 	for _, step := range []struct {
 		at   float64
 		cpu  time.Duration

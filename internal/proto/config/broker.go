@@ -97,7 +97,7 @@ type Transactions struct {
 	TimeoutMax time.Duration
 	Expiration time.Duration // of a transactional id that is not used
 	// Verified: what clients of version 1 write is compared with what they have told the coordinator.
-	Verified bool
+	VerifyPartitions bool
 }
 
 // InternalTopic is how a coordinator's topic is made.
@@ -142,18 +142,18 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 		return Broker{}, r.err()
 	}
 	var b Broker
-	r.identity(&b)
-	r.directories(&b)
-	r.listeners(&b)
-	r.interBroker(&b)
-	r.advertised(&b)
-	r.quorum(&b)
-	r.topics(&b)
-	r.groups(&b)
-	r.requests(&b)
-	r.connections(&b)
-	r.background(&b)
-	r.cleaner(&b)
+	r.readIdentity(&b)
+	r.readDirectories(&b)
+	r.readListeners(&b)
+	r.readInterBrokerListener(&b)
+	r.readAdvertisedListeners(&b)
+	r.checkQuorum(&b)
+	r.readTopicDefaults(&b)
+	r.readCoordinators(&b)
+	r.readRequestLimits(&b)
+	r.readConnectionLimits(&b)
+	r.readBackgroundTasks(&b)
+	r.readCleaner(&b)
 	r.checkProtections(&b)
 	if _, err := ResolveTopic(l); err != nil {
 		r.fail("defaults of topics: %w", err)
@@ -177,8 +177,8 @@ func (r *reader) checkEach() {
 	}
 }
 
-// identity settles node.id against broker.id and what the node is.
-func (r *reader) identity(b *Broker) {
+// readIdentity settles node.id against broker.id and what the node is.
+func (r *reader) readIdentity(b *Broker) {
 	b.NodeID, b.Roles, b.Rack = moldau.BrokerID(r.i32("node.id")), r.list("process.roles"), r.get("broker.rack")
 	b.ClusterID = r.get(clusterIDKey)
 	if id := moldau.BrokerID(r.i32("broker.id")); id >= 0 {
@@ -199,8 +199,8 @@ func (r *reader) identity(b *Broker) {
 	}
 }
 
-// directories settles log.dirs, its older form log.dir, and where metadata goes.
-func (r *reader) directories(b *Broker) {
+// readDirectories settles log.dirs, its older form log.dir, and where metadata goes.
+func (r *reader) readDirectories(b *Broker) {
 	key := "log.dirs"
 	if !r.isSet(key) && r.isSet("log.dir") {
 		key = "log.dir"
@@ -217,7 +217,7 @@ func (r *reader) directories(b *Broker) {
 	b.DiskReserve = r.i64("moldau.disk.reserve.bytes")
 }
 
-func (r *reader) topics(b *Broker) {
+func (r *reader) readTopicDefaults(b *Broker) {
 	b.NumPartitions = r.i32("num.partitions")
 	b.DefaultReplicationFactor = r.replicationFactor("default.replication.factor")
 	b.AutoCreateTopics = r.boolean("auto.create.topics.enable")
@@ -227,7 +227,7 @@ func (r *reader) topics(b *Broker) {
 	b.ShareTopic = r.internalTopic("share.coordinator.state.topic.", "share.coordinator.state.topic.min.isr")
 }
 
-func (r *reader) groups(b *Broker) {
+func (r *reader) readCoordinators(b *Broker) {
 	b.Groups = Groups{
 		Loops:             r.threads("group.coordinator.threads"),
 		SessionTimeoutMin: r.ms("group.min.session.timeout.ms"), SessionTimeoutMax: r.ms("group.max.session.timeout.ms"),
@@ -243,7 +243,7 @@ func (r *reader) groups(b *Broker) {
 	}
 	b.Transactions = Transactions{
 		TimeoutMax: r.ms("transaction.max.timeout.ms"), Expiration: r.ms("transactional.id.expiration.ms"),
-		Verified: r.boolean("transaction.partition.verification.enable"),
+		VerifyPartitions: r.boolean("transaction.partition.verification.enable"),
 	}
 	if g := b.Groups; g.SessionTimeoutMin > g.SessionTimeoutMax {
 		r.fail("group.min.session.timeout.ms is more than group.max.session.timeout.ms: no member could join a group")
@@ -271,7 +271,7 @@ func (r *reader) replicationFactor(name string) int16 {
 	return int16(n)
 }
 
-func (r *reader) requests(b *Broker) {
+func (r *reader) readRequestLimits(b *Broker) {
 	b.SocketRequestMaxBytes = r.i32("socket.request.max.bytes")
 	b.MessageMaxBytes = r.i32("message.max.bytes")
 	b.ScrubBytesPerSecond = r.i64("moldau.scrub.bytes.per.second")
@@ -294,7 +294,7 @@ func (r *reader) requests(b *Broker) {
 	b.RequestMemoryBytes = max(b.RequestMemoryBytes, largest)
 }
 
-func (r *reader) connections(b *Broker) {
+func (r *reader) readConnectionLimits(b *Broker) {
 	b.ConnectionsMaxIdle = r.ms("connections.max.idle.ms")
 	b.MaxConnections = r.i32("max.connections")
 	b.MaxConnectionsPerIP = r.i32("max.connections.per.ip")
@@ -313,7 +313,7 @@ func (r *reader) connections(b *Broker) {
 	b.ListenerConnectionCreationRate = r.listenerLimits(b, connectionRateKey)
 }
 
-func (r *reader) cleaner(b *Broker) {
+func (r *reader) readCleaner(b *Broker) {
 	c := &b.Cleaner
 	c.Enabled, c.Threads = r.boolean("log.cleaner.enable"), r.i32("log.cleaner.threads")
 	c.MapBytes, c.MapLoad = r.i64("log.cleaner.dedupe.buffer.size"), r.float("log.cleaner.io.buffer.load.factor")
@@ -327,7 +327,7 @@ func (r *reader) cleaner(b *Broker) {
 	}
 }
 
-func (r *reader) background(b *Broker) {
+func (r *reader) readBackgroundTasks(b *Broker) {
 	b.RetentionCheckInterval = r.ms("log.retention.check.interval.ms")
 	b.FlushCheckpointInterval = r.ms("log.flush.offset.checkpoint.interval.ms")
 	b.StartOffsetCheckpointInterval = r.ms("log.flush.start.offset.checkpoint.interval.ms")

@@ -31,8 +31,8 @@ func (l Listener) Addr() string { return net.JoinHostPort(l.Host, strconv.Itoa(i
 // String is the listener as the configuration writes it.
 func (l Listener) String() string { return l.Name + "://" + l.Addr() }
 
-// unroutable reports whether the host is an address that means "every interface".
-func (l Listener) unroutable() bool {
+// isWildcard reports whether the host is an address that means "every interface".
+func (l Listener) isWildcard() bool {
 	ip, err := netip.ParseAddr(l.Host)
 	return err == nil && ip.IsUnspecified()
 }
@@ -43,10 +43,10 @@ func parseEndpoints(value string) ([]Listener, error) {
 	for _, e := range splitList(value) {
 		name, address, ok := strings.Cut(e, "://")
 		if !ok || name == "" {
-			return nil, fmt.Errorf("%q is not of the form NAME://host:port", clip(e))
+			return nil, fmt.Errorf("%q is not of the form NAME://host:port", abbreviate(e))
 		}
 		if !isListenerName(name) {
-			return nil, fmt.Errorf("the listener name %q has a character other than letters, digits, '.', '_' and '-'", clip(name))
+			return nil, fmt.Errorf("the listener name %q has a character other than letters, digits, '.', '_' and '-'", abbreviate(name))
 		}
 		host, port, err := splitHostPort(address)
 		if err != nil {
@@ -73,10 +73,10 @@ func parseProtocolMap(value string) (map[string]string, error) {
 		name, protocol, ok := strings.Cut(pair, ":")
 		name, protocol = strings.ToUpper(strings.TrimSpace(name)), strings.ToUpper(strings.TrimSpace(protocol))
 		if !ok || name == "" {
-			return nil, fmt.Errorf("%q is not of the form NAME:PROTOCOL", clip(pair))
+			return nil, fmt.Errorf("%q is not of the form NAME:PROTOCOL", abbreviate(pair))
 		}
 		if !slices.Contains(protocols, protocol) {
-			return nil, fmt.Errorf("the protocol of listener %s, %q, is none of: %s", name, clip(protocol), strings.Join(protocols, ", "))
+			return nil, fmt.Errorf("the protocol of listener %s, %q, is none of: %s", name, abbreviate(protocol), strings.Join(protocols, ", "))
 		}
 		if before, ok := byName[name]; ok && before != protocol {
 			return nil, fmt.Errorf("listener %s has two protocols, %s and %s", name, before, protocol)
@@ -100,7 +100,7 @@ func parseVoters(value string) ([]voter, error) {
 		id, address, ok := strings.Cut(v, "@")
 		n, err := strconv.ParseUint(id, 10, 31)
 		if !ok || err != nil {
-			return nil, fmt.Errorf("%q is not of the form id@host:port", clip(v))
+			return nil, fmt.Errorf("%q is not of the form id@host:port", abbreviate(v))
 		}
 		host, port, err := splitHostPort(address)
 		if err != nil {

@@ -8,11 +8,11 @@ import (
 
 // Consumers is how the group coordinator treats groups whose members speak the consumer protocol (KIP-848).
 type Consumers struct {
-	Served             bool     // else there are classic groups alone
-	Assignors          []string // on offer, the default first: uniform and range
-	MembersMax         int
-	Upgrade, Downgrade bool          // whether a group may change from the classic protocol, and to it, while it is in use
-	ExpressionRefresh  time.Duration // after which it is looked again which topics a regular expression matches
+	Enabled              bool     // else there are classic groups alone
+	Assignors            []string // on offer, the default first: uniform and range
+	MembersMax           int
+	Upgrade, Downgrade   bool          // whether a group may change from the classic protocol, and to it, while it is in use
+	RegexRefreshInterval time.Duration // after which it is looked again which topics a regular expression matches
 }
 
 // assignorClasses are the names that Kafka takes for the assignors besides.
@@ -22,15 +22,15 @@ var assignorClasses = map[string]string{
 }
 
 func (r *reader) consumers() Consumers {
-	c := Consumers{MembersMax: int(r.i32("group.consumer.max.size")), ExpressionRefresh: r.ms("group.consumer.regex.refresh.interval.ms")}
-	served := r.list("group.coordinator.rebalance.protocols")
-	if !slices.Contains(served, "classic") {
+	c := Consumers{MembersMax: int(r.i32("group.consumer.max.size")), RegexRefreshInterval: r.ms("group.consumer.regex.refresh.interval.ms")}
+	enabled := r.list("group.coordinator.rebalance.protocols")
+	if !slices.Contains(enabled, "classic") {
 		r.fail("group.coordinator.rebalance.protocols leaves out classic, which is always served; add it")
 	}
-	c.Served = slices.Contains(served, "consumer")
+	c.Enabled = slices.Contains(enabled, "consumer")
 	for _, name := range r.list("group.consumer.assignors") {
 		if assignorClasses[name] == "" {
-			r.fail("group.consumer.assignors: there is no assignor %q here, only uniform and range", clip(name))
+			r.fail("group.consumer.assignors: there is no assignor %q here, only uniform and range", abbreviate(name))
 			continue
 		}
 		c.Assignors = append(c.Assignors, assignorClasses[name])

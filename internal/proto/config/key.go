@@ -104,7 +104,7 @@ type Key struct {
 	// key they are the whole family and include itself; other scopes have none or broker keys only.
 	Synonyms []Synonym
 
-	rule rule
+	rule validator
 }
 
 // Sensitive reports whether the value must not be shown: it is a password or nobody knows what it is (C-38).
@@ -133,7 +133,7 @@ func (k *Key) Canonical(value string) (string, error) {
 	case err != nil && k.Sensitive():
 		return "", fmt.Errorf("%s: %w", k.Name, err)
 	case err != nil:
-		return "", fmt.Errorf("%s=%q: %w", k.Name, clip(value), err)
+		return "", fmt.Errorf("%s=%q: %w", k.Name, abbreviate(value), err)
 	}
 	return canonical, nil
 }
@@ -185,16 +185,16 @@ func Nearest(scope Scope, name string) string {
 	name = strings.ToLower(name)
 	best, bestDistance := "", max(2, len(name)/4)+1
 	for _, k := range tables[scope].listed {
-		if d := distance(name, k.Name, bestDistance); d < bestDistance {
+		if d := editDistance(name, k.Name, bestDistance); d < bestDistance {
 			best, bestDistance = k.Name, d
 		}
 	}
 	return best
 }
 
-// distance is the number of insertions, deletions, replacements and swaps of neighbours that turn a into b, or limit when
+// editDistance is the number of insertions, deletions, replacements and swaps of neighbours that turn a into b, or limit when
 // it is not less.
-func distance(a, b string, limit int) int {
+func editDistance(a, b string, limit int) int {
 	if diff := len(a) - len(b); diff >= limit || -diff >= limit {
 		return limit
 	}
@@ -204,7 +204,7 @@ func distance(a, b string, limit int) int {
 	}
 	for i := 1; i <= len(a); i++ {
 		row[0] = i
-		least := i
+		rowMin := i
 		for j := 1; j <= len(b); j++ {
 			cost := 1
 			if a[i-1] == b[j-1] {
@@ -214,9 +214,9 @@ func distance(a, b string, limit int) int {
 			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
 				row[j] = min(row[j], before[j-2]+1)
 			}
-			least = min(least, row[j])
+			rowMin = min(rowMin, row[j])
 		}
-		if least >= limit {
+		if rowMin >= limit {
 			return limit
 		}
 		before, prev, row = prev, row, before
@@ -224,11 +224,11 @@ func distance(a, b string, limit int) int {
 	return min(prev[len(b)], limit)
 }
 
-// clip shortens a value for a message: values come from clients and may be long.
-func clip(value string) string {
-	const most = 200
-	if len(value) <= most {
+// abbreviate shortens a value for a message: values come from clients and may be long.
+func abbreviate(value string) string {
+	const maxBytes = 200
+	if len(value) <= maxBytes {
 		return value
 	}
-	return strings.ToValidUTF8(value[:most], "") + "…"
+	return strings.ToValidUTF8(value[:maxBytes], "") + "…"
 }

@@ -12,7 +12,7 @@ import (
 
 var scopes = []Scope{ScopeBroker, ScopeTopic, ScopeGroup, ScopeClientMetrics}
 
-func TestEveryKeyHasDocAndTakesItsDefault(t *testing.T) {
+func TestEveryKeyHasDocAndValidDefault(t *testing.T) {
 	for _, scope := range scopes {
 		for name, k := range tables[scope].byName {
 			if len(k.Doc) > 160 || !strings.HasSuffix(k.Doc, ".") || strings.ToUpper(k.Doc[:1]) != k.Doc[:1] {
@@ -43,8 +43,8 @@ func TestKeysAreSortedAndUnique(t *testing.T) {
 	}
 }
 
-// ours are the keys that differ from Kafka's on purpose.
-var ours = map[string]string{
+// intentionalDifferences are the keys that differ from Kafka's on purpose.
+var intentionalDifferences = map[string]string{
 	"log.dirs": "no data under /tmp", "log.dir": "no data under /tmp", "listeners": "not open to the network by default",
 	"process.roles": "required by Kafka", "node.id": "required by Kafka", "controller.listener.names": "required by Kafka",
 	"streams.assignor.name":       "Kafka defines no default, but describes the first of group.streams.assignors",
@@ -76,7 +76,7 @@ func TestTablesAgreeWithKafka(t *testing.T) {
 		if k.Type.String() != f[2] {
 			t.Errorf("%s: type %s, Kafka has %s", name, k.Type, f[2])
 		}
-		if _, differs := ours[name]; !differs && (k.NoDefault != (f[3] == `\N`) || !k.NoDefault && k.Default != f[3]) {
+		if _, differs := intentionalDifferences[name]; !differs && (k.NoDefault != (f[3] == `\N`) || !k.NoDefault && k.Default != f[3]) {
 			t.Errorf("%s: default %q (null %v), Kafka has %q", name, k.Default, k.NoDefault, f[3])
 		}
 		if mode := strings.Replace(f[5], "read-only", "static", 1); k.Update.String() != mode {
@@ -217,7 +217,7 @@ func TestDistance(t *testing.T) {
 		a, b string
 		want int
 	}{{"", "", 0}, {"a", "", 1}, {"abc", "abc", 0}, {"abc", "acb", 1}, {"abc", "axc", 1}, {"kitten", "sitting", 3}, {"a", "bcdefghijkl", 9}} {
-		if got := distance(c.a, c.b, 9); got != c.want {
+		if got := editDistance(c.a, c.b, 9); got != c.want {
 			t.Errorf("distance(%q, %q) = %d; want %d", c.a, c.b, got, c.want)
 		}
 	}

@@ -66,7 +66,7 @@ func (l Layers) Effective(k *Key) Entry {
 	var e Entry
 	e.Value, e.Null, e.Source = l.value(k)
 	if v, ok := l.Resource[k.Name]; ok && k.Scope != ScopeBroker {
-		e.Synonyms = append(e.Synonyms, Contribution{Name: k.Name, Value: shown(k, v), Source: e.Source})
+		e.Synonyms = append(e.Synonyms, Contribution{Name: k.Name, Value: displayValue(k, v), Source: e.Source})
 	}
 	e.Synonyms = append(e.Synonyms, l.contributions(k)...)
 	if k.Sensitive() {
@@ -94,18 +94,18 @@ func (l Layers) value(k *Key) (value string, isNull bool, source Source) {
 	if k.Scope == ScopeBroker {
 		for _, layer := range l.brokerLayers() {
 			if v, ok := layer.values[k.Name]; ok {
-				return shown(k, v), false, layer.source
+				return displayValue(k, v), false, layer.source
 			}
 		}
 		return k.Default, k.NoDefault, SourceDefault
 	}
 	if v, ok := l.Resource[k.Name]; ok {
-		return shown(k, v), false, k.resourceSource()
+		return displayValue(k, v), false, k.resourceSource()
 	}
 	for _, layer := range l.brokerLayers() {
 		for _, s := range k.Synonyms {
 			if v, ok := layer.values[s.Name]; ok {
-				return s.convert(brokerShown(s.Name, v)), false, layer.source
+				return s.convert(brokerDisplayValue(s.Name, v)), false, layer.source
 			}
 		}
 	}
@@ -118,7 +118,7 @@ func (l Layers) contributions(k *Key) []Contribution {
 	for _, layer := range l.brokerLayers() {
 		for _, s := range k.Synonyms {
 			if v, ok := layer.values[s.Name]; ok {
-				set = append(set, Contribution{Name: s.Name, Value: brokerShown(s.Name, v), Source: layer.source})
+				set = append(set, Contribution{Name: s.Name, Value: brokerDisplayValue(s.Name, v), Source: layer.source})
 			}
 		}
 	}
@@ -138,7 +138,7 @@ func (l Layers) contributions(k *Key) []Contribution {
 			}
 		}
 		if k.Type == TypeUnknown {
-			return l.unknown(k.Name)
+			return l.unknownKeyContributions(k.Name)
 		}
 		return nil
 	case len(set) == 0 && len(defaults) > 0 && defaults[0].Name != k.Synonyms[0].Name:
@@ -147,8 +147,8 @@ func (l Layers) contributions(k *Key) []Contribution {
 	return all
 }
 
-// unknown lists the layers that hold a name which is no key (C-33).
-func (l Layers) unknown(name string) []Contribution {
+// unknownKeyContributions lists the layers that hold a name which is no key (C-33).
+func (l Layers) unknownKeyContributions(name string) []Contribution {
 	var all []Contribution
 	for _, layer := range l.brokerLayers() {
 		if v, ok := layer.values[name]; ok {
@@ -171,17 +171,17 @@ func (k *Key) resourceSource() Source {
 	return SourceUnknown
 }
 
-// shown is the canonical form of v, or v itself where a layer holds what k does not take.
-func shown(k *Key, v string) string {
+// displayValue is the canonical form of v, or v itself where a layer holds what k does not take.
+func displayValue(k *Key, v string) string {
 	if canonical, err := k.Canonical(v); err == nil {
 		return canonical
 	}
 	return v
 }
 
-func brokerShown(name, v string) string {
+func brokerDisplayValue(name, v string) string {
 	if k, ok := Lookup(ScopeBroker, name); ok {
-		return shown(k, v)
+		return displayValue(k, v)
 	}
 	return v
 }

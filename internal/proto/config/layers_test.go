@@ -58,17 +58,17 @@ func TestEffective(t *testing.T) {
 		if !ok {
 			t.Fatalf("no key %s", c.key)
 		}
-		if got := text(c.layers.Effective(k)); got != c.want {
+		if got := formatEntry(c.layers.Effective(k)); got != c.want {
 			t.Errorf("%s: %s is\n %s; want\n %s", c.name, c.key, got, c.want)
 		}
 	}
 	unknown := Layers{Broker: m{"custom.x": "3"}}.Effective(Unknown(ScopeBroker, "custom.x"))
-	if got := text(unknown); got != "2:null; 2:custom.x=null" {
+	if got := formatEntry(unknown); got != "2:null; 2:custom.x=null" {
 		t.Errorf("an unknown key is %s", got)
 	}
 }
 
-func text(e Entry) string {
+func formatEntry(e Entry) string {
 	value := func(v string, isNull bool) string {
 		if isNull {
 			return "null"

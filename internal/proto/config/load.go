@@ -74,7 +74,7 @@ func (l *loader) flagSettings(flags []string) []Setting {
 		key, value, ok := strings.Cut(flag, "=")
 		s := Setting{Key: strings.TrimSpace(key), Value: value, From: FromFlag}
 		if !ok || s.Key == "" {
-			l.report(s, true, "%q is not of the form key=value", clip(flag))
+			l.report(s, true, "%q is not of the form key=value", abbreviate(flag))
 			continue
 		}
 		settings = append(settings, s)
@@ -151,7 +151,7 @@ func (l *loader) reportUnknown(s Setting) {
 }
 
 func describeUnknown(key string) string {
-	return fmt.Sprintf("unknown key %q; %s", clip(key), suggestion(key))
+	return fmt.Sprintf("unknown key %q; %s", abbreviate(key), suggestion(key))
 }
 
 func suggestion(key string) string {
@@ -161,7 +161,7 @@ func suggestion(key string) string {
 	prefix := ""
 	if rest, ok := strings.CutPrefix(key, listenerPrefix); ok {
 		listener, rest, _ := strings.Cut(rest, ".")
-		prefix, key = listenerPrefix+clip(listener)+".", rest
+		prefix, key = listenerPrefix+abbreviate(listener)+".", rest
 	}
 	if near := Nearest(ScopeBroker, key); near != "" {
 		return fmt.Sprintf("did you mean %s%s?", prefix, near)

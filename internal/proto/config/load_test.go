@@ -52,8 +52,8 @@ func TestUnrelatedVariablesAreSilent(t *testing.T) {
 			S_PORT_9092_TCP_PORT=9092 S_PORT_53_UDP_ADDR=10.0.0.7`, "S_", service+"_")
 	}
 	_, s, err := resolve(t, "", environ)
-	if said := slices.Concat(s.Warnings(), s.UnknownKeys()); err != nil || len(said) > 0 || len(s.All()) > 0 {
-		t.Errorf("settings %v, warnings %q, error %v", s.All(), said, err)
+	if messages := slices.Concat(s.Warnings(), s.UnknownKeys()); err != nil || len(messages) > 0 || len(s.All()) > 0 {
+		t.Errorf("settings %v, warnings %q, error %v", s.All(), messages, err)
 	}
 }
 
@@ -111,7 +111,7 @@ func TestDeployments(t *testing.T) {
 			if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
 				t.Fatalf("got error %v, want %q", err, c.err)
 			}
-			if got := describe(b.Listeners); err == nil && got != c.listeners {
+			if got := formatListeners(b.Listeners); err == nil && got != c.listeners {
 				t.Errorf("listeners are %s, want %s", got, c.listeners)
 			}
 			if got := strings.Join(s.Warnings(), "\n"); !strings.Contains(got, c.warning) {

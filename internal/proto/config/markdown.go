@@ -26,7 +26,7 @@ func WriteMarkdown(w io.Writer) error {
 }
 
 func writeRow(w io.Writer, k *Key) {
-	value, has := "`"+k.Default+"`", "yes"
+	value, hasEffect := "`"+k.Default+"`", "yes"
 	switch {
 	case k.NoDefault:
 		value = "none"
@@ -34,9 +34,9 @@ func writeRow(w io.Writer, k *Key) {
 		value = "empty"
 	}
 	if !k.Effect {
-		has = "no"
+		hasEffect = "no"
 	}
-	cells := []string{"`" + k.Name + "`", strings.ToLower(k.Type.String()), value, k.Valid(), k.Update.String(), has, k.Doc}
+	cells := []string{"`" + k.Name + "`", strings.ToLower(k.Type.String()), value, k.Valid(), k.Update.String(), hasEffect, k.Doc}
 	for i, c := range cells {
 		cells[i] = strings.ReplaceAll(c, "|", `\|`)
 	}

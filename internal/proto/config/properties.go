@@ -31,11 +31,11 @@ func ParseProperties(name string, r io.Reader) ([]Setting, error) {
 		if line == "" || line[0] == '#' || line[0] == '!' {
 			continue
 		}
-		for continues(line) && i+1 < len(lines) {
+		for hasContinuation(line) && i+1 < len(lines) {
 			i++
 			line = line[:len(line)-1] + strings.TrimLeft(lines[i], blanks)
 		}
-		if continues(line) {
+		if hasContinuation(line) {
 			line = line[:len(line)-1] // at the end of the file there is nothing to go on with
 		}
 		if line == "" {
@@ -54,8 +54,8 @@ func ParseProperties(name string, r io.Reader) ([]Setting, error) {
 // blanks are the characters that separate and that may stand in front of keys and values.
 const blanks = " \t\f"
 
-// continues reports whether line ends in an odd number of backslashes.
-func continues(line string) bool {
+// hasContinuation reports whether line ends in an odd number of backslashes.
+func hasContinuation(line string) bool {
 	return (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1
 }
 

@@ -57,8 +57,8 @@ func TestParsePropertiesErrors(t *testing.T) {
 func FuzzParseProperties(f *testing.F) {
 	f.Add("a.b", "c d", "x=1\\\n 2")
 	f.Add("ä=:", "  \\u0041\n", "# c\r\n! d")
-	f.Fuzz(func(t *testing.T, key, value, wild string) {
-		if _, err := ParseProperties("f", strings.NewReader(wild)); err != nil && !strings.HasPrefix(err.Error(), "f:") {
+	f.Fuzz(func(t *testing.T, key, value, arbitrary string) {
+		if _, err := ParseProperties("f", strings.NewReader(arbitrary)); err != nil && !strings.HasPrefix(err.Error(), "f:") {
 			t.Fatalf("an error without its place: %v", err)
 		}
 		if key == "" || !utf8.ValidString(key) || !utf8.ValidString(value) {

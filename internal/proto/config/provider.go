@@ -43,7 +43,7 @@ func (p providers) resolve(value string) (string, error) {
 	resolved := placeholder.ReplaceAllStringFunc(value, func(text string) string {
 		replacement, err := p.lookup(text[2 : len(text)-1])
 		if err != nil {
-			errs = append(errs, fmt.Errorf("cannot resolve %s: %w", clip(text), err))
+			errs = append(errs, fmt.Errorf("cannot resolve %s: %w", abbreviate(text), err))
 		}
 		return replacement
 	})
@@ -60,7 +60,7 @@ func (p providers) lookup(reference string) (string, error) {
 	}
 	get, ok := p[name]
 	if !ok {
-		return "", fmt.Errorf("config.providers does not list %q", clip(name))
+		return "", fmt.Errorf("config.providers does not list %q", abbreviate(name))
 	}
 	if path, key, ok := strings.Cut(rest, ":"); ok {
 		return get(path, key)
@@ -95,7 +95,7 @@ func (l *loader) takeProviders(src Sources) providers {
 		case "":
 			err = fmt.Errorf("%s%s.class is not set", providerPrefix, name)
 		default:
-			err = fmt.Errorf("class %s is not supported; use Kafka's EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider", clip(class))
+			err = fmt.Errorf("class %s is not supported; use Kafka's EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider", abbreviate(class))
 			for _, s := range l.All() {
 				if param, ok := strings.CutPrefix(s.Key, providerPrefix+name+".param."); ok {
 					take("param." + param)

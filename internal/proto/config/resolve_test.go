@@ -91,7 +91,7 @@ func TestResolveBrokerStock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := describe(b.Listeners) + " " + describe(b.ControllerListeners) + " " + describe(b.AdvertisedListeners) + " " + describe(b.AdvertisedControllers); got !=
+	if got := formatListeners(b.Listeners) + " " + formatListeners(b.ControllerListeners) + " " + formatListeners(b.AdvertisedListeners) + " " + formatListeners(b.AdvertisedControllers); got !=
 		"PLAINTEXT://:9092 CONTROLLER://:9093 PLAINTEXT://localhost:9092 CONTROLLER://localhost:9093" {
 		t.Errorf("listeners are %s", got)
 	}
@@ -184,8 +184,8 @@ func TestResolveBrokerValues(t *testing.T) {
 
 // TestResolveGroup: what is set for a group stays within the bounds for all, also where these came later (C-35).
 func TestResolveGroup(t *testing.T) {
-	usual := Group{SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second, AssignmentInterval: time.Second}
-	if got := ResolveGroup(Layers{}); got != usual {
+	defaults := Group{SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second, AssignmentInterval: time.Second}
+	if got := ResolveGroup(Layers{}); got != defaults {
 		t.Errorf("defaults: %+v", got)
 	}
 	got := ResolveGroup(Layers{
@@ -198,7 +198,7 @@ func TestResolveGroup(t *testing.T) {
 	}
 }
 
-func TestConsumers(t *testing.T) {
+func TestResolveGroupCoordinatorConfig(t *testing.T) {
 	b, err := ResolveBroker(map[string]string{"group.consumer.assignors": "org.apache.kafka.coordinator.group.assignor.RangeAssignor", "group.consumer.migration.policy": "Upgrade"})
 	if c := b.Groups.Consumers; err != nil || !reflect.DeepEqual(c.Assignors, []string{"range"}) || !c.Upgrade || c.Downgrade {
 		t.Errorf("%+v, %v", c, err)
@@ -210,7 +210,7 @@ func TestConsumers(t *testing.T) {
 		t.Errorf("a codec that there is not: %v", err)
 	}
 	b, err = ResolveBroker(map[string]string{"group.coordinator.rebalance.protocols": "classic"})
-	if err != nil || b.Groups.Consumers.Served {
+	if err != nil || b.Groups.Consumers.Enabled {
 		t.Errorf("served although they are not listed, or %v", err)
 	}
 	if _, err = ResolveBroker(map[string]string{"group.coordinator.rebalance.protocols": "consumer"}); err == nil || !strings.Contains(err.Error(), "leaves out classic") {

@@ -84,14 +84,14 @@ func (s *Settings) Static() map[string]string {
 	for key, set := range s.byKey {
 		values[key] = set.Value
 	}
-	mirror(values, "node.id", "broker.id")
+	copyIfUnset(values, "node.id", "broker.id")
 	if !strings.HasPrefix(strings.TrimSpace(values["broker.id"]), "-") { // -1 means unset
-		mirror(values, "broker.id", "node.id")
+		copyIfUnset(values, "broker.id", "node.id")
 	}
 	return values
 }
 
-func mirror(values map[string]string, from, to string) {
+func copyIfUnset(values map[string]string, from, to string) {
 	v, ok := values[from]
 	if _, has := values[to]; ok && !has {
 		values[to] = v

@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-// A row is one line of the tables in keys_*.go.
-type row struct {
+// A keyDef is one line of the tables in keys_*.go.
+type keyDef struct {
 	name   string
 	typ    Type
 	def    string // null where the default is null
-	valid  rule
+	valid  validator
 	update Update
 	effect bool
 	doc    string
@@ -19,8 +19,8 @@ type row struct {
 // Short names for the tables.
 const (
 	null        = "\x00null"
-	effect      = true
-	inert       = false
+	implemented = true
+	noEffect    = false
 	static      = UpdateStatic
 	perBroker   = UpdatePerBroker
 	clusterWide = UpdateClusterWide
@@ -41,7 +41,7 @@ var tables = map[Scope]table{
 	ScopeClientMetrics: newTable(ScopeClientMetrics, clientMetricsKeys, nil),
 }
 
-func newTable(scope Scope, listed, hidden []row) table {
+func newTable(scope Scope, listed, hidden []keyDef) table {
 	t := table{byName: make(map[string]*Key, len(listed)+len(hidden))}
 	for _, r := range listed {
 		t.listed = append(t.listed, t.add(scope, r))
@@ -53,7 +53,7 @@ func newTable(scope Scope, listed, hidden []row) table {
 	return t
 }
 
-func (t table) add(scope Scope, r row) *Key {
+func (t table) add(scope Scope, r keyDef) *Key {
 	k := &Key{Name: r.name, Type: r.typ, Default: r.def, Scope: scope, Update: r.update, Effect: r.effect, Doc: r.doc,
 		Synonyms: synonyms(scope, r.name), rule: r.valid}
 	if r.def == null {
@@ -68,8 +68,8 @@ const (
 	perHour   = 60 * perMinute
 )
 
-// families are broker keys that mean the same in different units, the first to be obeyed in front.
-var families = [][]Synonym{
+// synonymGroups are broker keys that mean the same in different units, the first to be obeyed in front.
+var synonymGroups = [][]Synonym{
 	{{"log.retention.ms", 1}, {"log.retention.minutes", perMinute}, {"log.retention.hours", perHour}},
 	{{"log.roll.ms", 1}, {"log.roll.hours", perHour}},
 	{{"log.roll.jitter.ms", 1}, {"log.roll.jitter.hours", perHour}},
@@ -111,8 +111,8 @@ var topicSynonyms = map[string]string{
 	"unclean.leader.election.enable":  "unclean.leader.election.enable",
 }
 
-// groupKeysAlone are the group keys without a broker key behind them.
-var groupKeysAlone = []string{"share.auto.offset.reset", "share.isolation.level", "share.renew.acknowledge.enable",
+// groupOnlyKeys are the group keys without a broker key behind them.
+var groupOnlyKeys = []string{"share.auto.offset.reset", "share.isolation.level", "share.renew.acknowledge.enable",
 	"errors.deadletterqueue.copy.record.enable", "errors.deadletterqueue.topic.name"}
 
 // synonyms returns the broker keys that decide for a key, in order of precedence. A broker key's own family includes it.
@@ -125,7 +125,7 @@ func synonyms(scope Scope, name string) []Synonym {
 		}
 		name = broker
 	case ScopeGroup:
-		if slices.Contains(groupKeysAlone, name) {
+		if slices.Contains(groupOnlyKeys, name) {
 			return nil
 		}
 		if name == "streams.assignor.name" {
@@ -135,9 +135,9 @@ func synonyms(scope Scope, name string) []Synonym {
 	case ScopeClientMetrics:
 		return nil
 	}
-	for _, family := range families {
-		if slices.ContainsFunc(family, func(s Synonym) bool { return s.Name == name }) {
-			return family
+	for _, group := range synonymGroups {
+		if slices.ContainsFunc(group, func(s Synonym) bool { return s.Name == name }) {
+			return group
 		}
 	}
 	return []Synonym{{name, 1}}

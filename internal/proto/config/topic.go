@@ -17,7 +17,7 @@ const (
 )
 
 // Has reports whether c includes all of way.
-func (c Cleanup) Has(way Cleanup) bool { return c&way == way }
+func (c Cleanup) Has(policy Cleanup) bool { return c&policy == policy }
 
 // TimestampType says whose timestamp a record bears.
 type TimestampType int8
@@ -93,8 +93,8 @@ func ResolveTopic(l Layers) (Topic, error) {
 	if r.get("message.timestamp.type") == "LogAppendTime" {
 		t.TimestampType = LogAppendTime
 	}
-	for _, way := range r.list("cleanup.policy") {
-		switch way {
+	for _, policy := range r.list("cleanup.policy") {
+		switch policy {
 		case "delete":
 			t.CleanupPolicy |= CleanupDelete
 		case "compact":
@@ -131,7 +131,7 @@ func CheckResource(scope Scope, overrides map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(overrides)) {
 		k, ok := Lookup(scope, name)
 		if !ok {
-			err := fmt.Errorf("unknown %s key %q", scope, clip(name))
+			err := fmt.Errorf("unknown %s key %q", scope, abbreviate(name))
 			if near := Nearest(scope, name); near != "" {
 				err = fmt.Errorf("%w; did you mean %s?", err, near)
 			}

@@ -132,7 +132,7 @@ func (b Batch) BaseSequence() moldau.Sequence { return moldau.Sequence(b.i32(bas
 // SetBaseSequence stamps the sequence of the first record, and a new CRC.
 func (b Batch) SetBaseSequence(s moldau.Sequence) {
 	binary.BigEndian.PutUint32(b[baseSequenceAt:], uint32(s))
-	b.stampCRC()
+	b.updateCRC()
 }
 
 // LastSequence is the sequence of the last record; it wraps from 2³¹-1 to 0.
@@ -150,13 +150,13 @@ func (b Batch) Count() int32 { return b.i32(countAt) }
 func (b Batch) SetLogAppendTime(at moldau.Timestamp) {
 	binary.BigEndian.PutUint16(b[attributesAt:], uint16(b.attributes()|logAppendTimeBit))
 	b.setMaxTimestamp(at)
-	b.stampCRC()
+	b.updateCRC()
 }
 
 // SetMaxTimestamp corrects the max timestamp in the header, and stamps a new CRC.
 func (b Batch) SetMaxTimestamp(at moldau.Timestamp) {
 	b.setMaxTimestamp(at)
-	b.stampCRC()
+	b.updateCRC()
 }
 
 // setCodec stamps the codec of the records; the CRC has to follow.
@@ -172,7 +172,7 @@ func (b Batch) setMaxTimestamp(at moldau.Timestamp) {
 // payload is what follows the header: the records as they are stored, compressed or not.
 func (b Batch) payload() []byte { return b[HeaderLen:] }
 
-func (b Batch) stampCRC() {
+func (b Batch) updateCRC() {
 	binary.BigEndian.PutUint32(b[crcAt:], crc32.Checksum(b[attributesAt:], castagnoli))
 }
 

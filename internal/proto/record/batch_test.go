@@ -39,10 +39,10 @@ func sample(n int) []Record {
 }
 
 // build makes a batch of the records, as a producer without idempotence would.
-func build(t testing.TB, how Compression, records ...Record) Batch {
+func build(t testing.TB, compression Compression, records ...Record) Batch {
 	t.Helper()
 	b := NewBuilder(0)
-	b.Compression = how
+	b.Compression = compression
 	for _, r := range records {
 		b.Add(r)
 	}
@@ -119,7 +119,7 @@ func kmsgBatch(codec Codec, count int, base, last moldau.Timestamp, payload []by
 	k.NumRecords = int32(count)
 	k.Records = payload
 	b := Batch(k.AppendTo(nil))
-	b.stampCRC()
+	b.updateCRC()
 	return b
 }
 
@@ -127,7 +127,7 @@ func kmsgBatch(codec Codec, count int, base, last moldau.Timestamp, payload []by
 func edit(b Batch, change func(Batch)) Batch {
 	b = slices.Clone(b)
 	change(b)
-	b.stampCRC()
+	b.updateCRC()
 	return b
 }
 
@@ -195,7 +195,7 @@ func TestBatchHeader(t *testing.T) {
 }
 
 // Base offset and leader epoch lie before the CRC (L-8); log append time does not (L-6).
-func TestStamps(t *testing.T) {
+func TestHeaderSetters(t *testing.T) {
 	for _, codec := range allCodecs {
 		b := build(t, Compression{Codec: codec}, sample(10)...)
 		payload := slices.Clone(b.payload())

@@ -7,8 +7,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// fill makes a batch of about 64 KiB, uncompressed, from records of the given size that compress to about a half.
-func fill(b *testing.B, codec Codec, valueBytes int) Batch {
+// benchBatch makes a batch of about 64 KiB, uncompressed, from records of the given size that compress to about a half.
+func benchBatch(b *testing.B, codec Codec, valueBytes int) Batch {
 	random := rand.New(rand.NewPCG(1, 2))
 	value := make([]byte, valueBytes)
 	build := NewBuilder(0)
@@ -38,7 +38,7 @@ var shapes = []struct {
 func BenchmarkValidate(b *testing.B) {
 	for _, s := range shapes {
 		b.Run(s.name, func(b *testing.B) {
-			batch := fill(b, s.codec, s.bytes)
+			batch := benchBatch(b, s.codec, s.bytes)
 			p := lenient()
 			b.SetBytes(int64(len(batch)))
 			b.ReportAllocs()
@@ -54,7 +54,7 @@ func BenchmarkValidate(b *testing.B) {
 
 // BenchmarkCRC is the part of BenchmarkValidate that cannot be saved.
 func BenchmarkCRC(b *testing.B) {
-	batch := fill(b, Uncompressed, 1024)
+	batch := benchBatch(b, Uncompressed, 1024)
 	b.SetBytes(int64(len(batch)))
 	for b.Loop() {
 		if !batch.CRCValid() {
@@ -63,16 +63,16 @@ func BenchmarkCRC(b *testing.B) {
 	}
 }
 
-// BenchmarkWalk is the rest of it.
-func BenchmarkWalk(b *testing.B) {
+// BenchmarkValidateRecords is the rest of it.
+func BenchmarkValidateRecords(b *testing.B) {
 	for _, s := range shapes[:2] {
 		b.Run(s.name, func(b *testing.B) {
-			batch := fill(b, Uncompressed, s.bytes)
+			batch := benchBatch(b, Uncompressed, s.bytes)
 			p := lenient()
 			bounds := p.bounds(testNow)
 			for b.Loop() {
-				w := walk{bounds: bounds, base: batch.BaseTimestamp()}
-				if _, err := p.walkRecords(batch, &w); err != nil {
+				w := recordValidator{bounds: bounds, base: batch.BaseTimestamp()}
+				if _, err := p.validateRecords(batch, &w); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -84,7 +84,7 @@ func BenchmarkWalk(b *testing.B) {
 func BenchmarkRecords(b *testing.B) {
 	for _, s := range shapes {
 		b.Run(s.name, func(b *testing.B) {
-			batch, c := fill(b, s.codec, s.bytes), new(Codecs)
+			batch, c := benchBatch(b, s.codec, s.bytes), new(Codecs)
 			b.ReportAllocs()
 			for b.Loop() {
 				for _, err := range batch.Records(c) {

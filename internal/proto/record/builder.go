@@ -134,11 +134,11 @@ func (b *Builder) BuildIn(mem []byte, c *Codecs) (Batch, error) {
 	binary.BigEndian.PutUint16(h[producerEpochAt:], uint16(b.ProducerEpoch))
 	binary.BigEndian.PutUint32(h[baseSequenceAt:], uint32(b.BaseSequence))
 	binary.BigEndian.PutUint32(h[countAt:], uint32(b.count))
-	how := b.Compression
+	compression := b.Compression
 	if b.Control {
-		how = Compression{} // L-7
+		compression = Compression{} // L-7
 	}
-	out, err := Batch(h).withPayload(mem, c, how, b.records)
+	out, err := Batch(h).withPayload(mem, c, compression, b.records)
 	if err != nil {
 		return nil, fmt.Errorf("build a batch of %d records at offset %d: %w", b.count, b.BaseOffset, err)
 	}

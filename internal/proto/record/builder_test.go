@@ -62,12 +62,12 @@ func TestBuilderDoesNotAllocatePerRecord(t *testing.T) {
 func recompress(b Batch, c *Codecs, how Compression) (Batch, error) {
 	out, err := b.rewrite(nil, c, how, testLimit, func(int32, *recordHead) bool { return true })
 	if err == nil {
-		out.stampCRC()
+		out.updateCRC()
 	}
 	return out, err
 }
 
-func TestRecompressKeepsTheRest(t *testing.T) {
+func TestRecompressPreservesHeaderAndRecords(t *testing.T) {
 	c := new(Codecs)
 	b := build(t, Compression{Codec: Snappy}, sample(40)...)
 	b.SetBaseOffset(900)

@@ -83,8 +83,8 @@ func TestCompressAtEveryLevel(t *testing.T) {
 	}
 }
 
-// TestHigherLevelsPackTighter: a level is obeyed, and not only taken.
-func TestHigherLevelsPackTighter(t *testing.T) {
+// TestHigherLevelsCompressBetter: a level is obeyed, and not only taken.
+func TestHigherLevelsCompressBetter(t *testing.T) {
 	c, in := new(Codecs), text(300_000)
 	for codec, levels := range map[Codec][]int{Gzip: {1, 6, 9}, LZ4: {9, 1, 17}, Zstd: {1, 3, 7, 22}} { // 9 is the fast mode of lz4
 		last := len(in)
@@ -257,7 +257,7 @@ func TestBombs(t *testing.T) {
 	}
 }
 
-func TestDamagedFrames(t *testing.T) {
+func TestCorruptFrames(t *testing.T) {
 	in := kmsgRecords(sample(300))
 	c := new(Codecs)
 	for _, codec := range allCodecs[1:] {
@@ -270,9 +270,9 @@ func TestDamagedFrames(t *testing.T) {
 			if out, err := c.Decompress(nil, codec, packed[:n], int64(len(in))); err == nil && bytes.Equal(out, in) && n < len(packed)-8 {
 				t.Errorf("%v: the first %d of %d bytes are enough", codec, n, len(packed))
 			}
-			damaged := slices.Clone(packed)
-			damaged[n] ^= 0x55
-			_, _ = c.Decompress(nil, codec, damaged, int64(len(in)))
+			corrupted := slices.Clone(packed)
+			corrupted[n] ^= 0x55
+			_, _ = c.Decompress(nil, codec, corrupted, int64(len(in)))
 		}
 		if out, err := c.Decompress(nil, codec, packed, int64(len(in))); err != nil || !bytes.Equal(out, in) {
 			t.Errorf("%v: the decompressor did not recover: %v", codec, err)

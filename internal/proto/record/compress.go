@@ -33,14 +33,14 @@ const zstdEncodeWindowMax = 8 << 20
 
 // Compress appends the compressed form of src to dst, which must not overlap src.
 // Errors: ErrCodec, or a level that the codec does not have.
-func (c *Codecs) Compress(dst []byte, how Compression, src []byte) ([]byte, error) {
-	switch how.Codec {
+func (c *Codecs) Compress(dst []byte, compression Compression, src []byte) ([]byte, error) {
+	switch compression.Codec {
 	case Uncompressed:
 		return append(dst, src...), nil
 	case Snappy:
 		return appendXerial(dst, src), nil
 	case Zstd:
-		w, pool, err := c.zstdWriter(how.Level)
+		w, pool, err := c.zstdWriter(compression.Level)
 		if err != nil {
 			return dst, err
 		}
@@ -48,7 +48,7 @@ func (c *Codecs) Compress(dst []byte, how Compression, src []byte) ([]byte, erro
 		return w.EncodeAll(src, dst), nil
 	}
 	out := bytes.NewBuffer(dst)
-	err := c.compressTo(out, how, func(w io.Writer) error {
+	err := c.compressTo(out, compression, func(w io.Writer) error {
 		_, err := w.Write(src)
 		return err
 	})
@@ -65,11 +65,11 @@ type streamWriter interface {
 }
 
 // compressTo compresses everything that write writes into one frame, and writes that to out.
-func (c *Codecs) compressTo(out io.Writer, how Compression, write func(io.Writer) error) error {
+func (c *Codecs) compressTo(out io.Writer, compression Compression, write func(io.Writer) error) error {
 	var w streamWriter
 	var pool *sync.Pool
 	var err error
-	switch how.Codec {
+	switch compression.Codec {
 	case Uncompressed:
 		return write(out)
 	case Snappy:
@@ -78,11 +78,11 @@ func (c *Codecs) compressTo(out io.Writer, how Compression, write func(io.Writer
 		}
 		return write(&xerialWriter{out: out})
 	case Gzip:
-		w, pool, err = c.gzipWriter(how.Level)
+		w, pool, err = c.gzipWriter(compression.Level)
 	case LZ4:
-		w, pool, err = c.lz4Writer(how.Level)
+		w, pool, err = c.lz4Writer(compression.Level)
 	case Zstd:
-		w, pool, err = c.zstdWriter(how.Level)
+		w, pool, err = c.zstdWriter(compression.Level)
 	default:
 		err = ErrCodec
 	}
@@ -180,11 +180,11 @@ func appendXerialBlocks(dst, src []byte) []byte {
 		n := min(len(src), snappyBlockLen)
 		lengthAt := len(dst)
 		dst = append(dst, 0, 0, 0, 0)
-		room := s2.MaxEncodedLen(n)
-		if cap(dst)-len(dst) < room {
-			dst = grow(dst, room)
+		maxLen := s2.MaxEncodedLen(n)
+		if cap(dst)-len(dst) < maxLen {
+			dst = grow(dst, maxLen)
 		}
-		block := s2.EncodeSnappy(dst[len(dst):len(dst)+room], src[:n])
+		block := s2.EncodeSnappy(dst[len(dst):len(dst)+maxLen], src[:n])
 		binary.BigEndian.PutUint32(dst[lengthAt:], uint32(len(block)))
 		dst = dst[:len(dst)+len(block)]
 		src = src[n:]
@@ -193,12 +193,12 @@ func appendXerialBlocks(dst, src []byte) []byte {
 }
 
 // withPayload is a new batch with the header of b and the given encoded records, compressed; in mem, if it fits there.
-func (b Batch) withPayload(mem []byte, c *Codecs, how Compression, plain []byte) (Batch, error) {
-	room := len(plain)
-	if how.Codec != Uncompressed {
-		room = len(plain)/2 + 64
+func (b Batch) withPayload(mem []byte, c *Codecs, compression Compression, plain []byte) (Batch, error) {
+	sizeHint := len(plain)
+	if compression.Codec != Uncompressed {
+		sizeHint = len(plain)/2 + 64
 	}
-	out, err := c.Compress(append(slices.Grow(mem[:0], HeaderLen+room), b[:HeaderLen]...), how, plain)
+	out, err := c.Compress(append(slices.Grow(mem[:0], HeaderLen+sizeHint), b[:HeaderLen]...), compression, plain)
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +207,7 @@ func (b Batch) withPayload(mem []byte, c *Codecs, how Compression, plain []byte)
 	}
 	batch := Batch(out)
 	binary.BigEndian.PutUint32(batch[lengthAt:], uint32(len(out)-Overhead))
-	batch.setCodec(how.Codec)
-	batch.stampCRC()
+	batch.setCodec(compression.Codec)
+	batch.updateCRC()
 	return batch, nil
 }

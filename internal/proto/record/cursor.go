@@ -11,7 +11,7 @@ const cursorBytesMax = 3 * MaxDecompressedBytes
 type Cursor struct {
 	batch Batch
 	scan  scanner
-	it    item
+	it    rawRecord
 	at    int32  // number of the record that comes next
 	plain []byte // decompressed
 }
@@ -56,7 +56,7 @@ func (c *Cursor) Keys(dst [][]byte) [][]byte {
 		return dst
 	}
 	scan := scanner{bytes: c.scan.bytes, at: c.scan.at}
-	var it item
+	var it rawRecord
 	for range c.batch.Count() - c.at {
 		if scan.next(&it) != nil {
 			break

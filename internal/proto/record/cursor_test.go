@@ -53,8 +53,8 @@ func TestCursor(t *testing.T) {
 	}
 }
 
-// TestCursorCut: a batch that ends too early is an error, and then over.
-func TestCursorCut(t *testing.T) {
+// TestCursorTruncatedBatch: a batch that ends too early is an error, and then over.
+func TestCursorTruncatedBatch(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder(0)
 	b.Add(Record{Value: []byte("one")})

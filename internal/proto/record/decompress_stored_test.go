@@ -36,14 +36,14 @@ func TestStoredFramesThatOnlyJavaReads(t *testing.T) {
 		b := Batch(slices.Concat([]byte(plain[:HeaderLen]), frame))
 		binary.BigEndian.PutUint32(b[lengthAt:], uint32(len(b)-Overhead))
 		b.setCodec(codec)
-		b.stampCRC()
+		b.updateCRC()
 		if _, err := b.CheckRecords(&codecs); err != nil {
 			t.Errorf("%v: %v", codec, err)
 		}
 		if n := decompressionMemory(codec, frame); codec == Snappy && n != len(records)-10 {
 			t.Errorf("the largest snappy block is reported as %d bytes, want %d", n, len(records)-10)
 		}
-		if _, refusal := Validate(b, 0, zstdSince, &Policy{Codecs: &codecs}); refusal == nil {
+		if _, refusal := Validate(b, 0, minZstdProduceVersion, &Policy{Codecs: &codecs}); refusal == nil {
 			t.Errorf("%v: produce accepts a frame that not every consumer can read", codec)
 		}
 	}

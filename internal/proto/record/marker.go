@@ -46,7 +46,7 @@ func (b Batch) Marker() (Marker, error) {
 		return Marker{}, fmt.Errorf("%v holds no marker: it is no plain control batch", b)
 	}
 	scan := scanner{bytes: b.payload()}
-	var it item
+	var it rawRecord
 	if err := scan.next(&it); err != nil {
 		return Marker{}, fmt.Errorf("read the marker of %v: %w", b, err)
 	}

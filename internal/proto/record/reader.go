@@ -39,7 +39,7 @@ func (r Record) Clone() Record {
 // count of records is wrong. The CRC is not checked here. A marker is iterated like any other batch.
 func (b Batch) Records(c *Codecs) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
-		err := b.forEach(c, true, func(it item) bool { return yield(b.record(&it), nil) })
+		err := b.forEach(c, true, func(it rawRecord) bool { return yield(b.record(&it), nil) })
 		if err != nil {
 			yield(Record{}, err)
 		}
@@ -53,7 +53,7 @@ func (b Batch) FindTimestamp(c *Codecs, ts moldau.Timestamp, from, end moldau.Of
 	if b.Codec() != Uncompressed {
 		defer c.admit(b).release()
 	}
-	err = b.forEach(c, false, func(it item) bool {
+	err = b.forEach(c, false, func(it rawRecord) bool {
 		if r := b.record(&it); r.Timestamp >= ts && r.Offset >= from && r.Offset < end {
 			found, ok = Record{Offset: r.Offset, Timestamp: r.Timestamp}, true
 		}
@@ -78,7 +78,7 @@ func (b Batch) CheckRecords(c *Codecs) (moldau.Timestamp, error) {
 func (b Batch) forEachOrdered(c *Codecs, fn func(Record)) error {
 	var disorder error
 	previous := int32(-1)
-	err := b.forEach(c, false, func(it item) bool {
+	err := b.forEach(c, false, func(it rawRecord) bool {
 		if it.offsetDelta <= previous || it.offsetDelta > b.LastOffsetDelta() {
 			disorder = fmt.Errorf("%w: %v: offset delta %d is out of order or range", ErrUnreadable, b, it.offsetDelta)
 			return false
@@ -92,11 +92,11 @@ func (b Batch) forEachOrdered(c *Codecs, fn func(Record)) error {
 
 // forEach calls fn for each record of b until it returns false. Unless whole is set, the records
 // are only skimmed; see stream.skim.
-func (b Batch) forEach(c *Codecs, whole bool, fn func(item) bool) error {
+func (b Batch) forEach(c *Codecs, whole bool, fn func(rawRecord) bool) error {
 	var s stream
 	s.open(c, b, false)
 	defer s.close()
-	var it item
+	var it rawRecord
 	for i := range b.Count() {
 		var err error
 		if whole {
@@ -118,7 +118,7 @@ func (b Batch) forEach(c *Codecs, whole bool, fn func(item) bool) error {
 }
 
 // record is what it stands for in b: deltas made absolute.
-func (b Batch) record(it *item) Record {
+func (b Batch) record(it *rawRecord) Record {
 	r := Record{
 		Offset:    b.BaseOffset() + moldau.Offset(it.offsetDelta),
 		Timestamp: b.BaseTimestamp() + moldau.Timestamp(it.timestampDelta),

@@ -236,7 +236,7 @@ func FuzzRecords(f *testing.F) {
 		b := kmsgBatch(Codec(codec&codecMask), 1, testNow, testNow, payload)
 		put32(countAt, count)(b)
 		put32(lastOffsetDeltaAt, count-1)(b)
-		b.stampCRC()
+		b.updateCRC()
 		ours, err := collect(b, c)
 		if err != nil || count <= 0 {
 			return

@@ -13,10 +13,10 @@ import (
 // fits there. The caller must stamp the CRC.
 //
 // rewrite returns ErrTooLarge as soon as the result exceeds maxBytes.
-func (b Batch) rewrite(mem []byte, c *Codecs, how Compression, maxBytes int, edit func(i int32, h *recordHead) bool) (Batch, error) {
+func (b Batch) rewrite(mem []byte, c *Codecs, compression Compression, maxBytes int, edit func(i int32, h *recordHead) bool) (Batch, error) {
 	out := limitedBuffer{bytes: append(mem[:0], b[:HeaderLen]...), limit: min(maxBytes, math.MaxInt32)}
 	var count int32
-	err := c.compressTo(&out, how, func(w io.Writer) error {
+	err := c.compressTo(&out, compression, func(w io.Writer) error {
 		buffered := c.bufferedWriter(w)
 		defer c.releaseBufferedWriter(buffered)
 		var s stream
@@ -45,7 +45,7 @@ func (b Batch) rewrite(mem []byte, c *Codecs, how Compression, maxBytes int, edi
 	batch := Batch(out.bytes)
 	binary.BigEndian.PutUint32(batch[lengthAt:], uint32(len(batch)-Overhead))
 	binary.BigEndian.PutUint32(batch[countAt:], uint32(count))
-	batch.setCodec(how.Codec)
+	batch.setCodec(compression.Codec)
 	return batch, nil
 }
 

@@ -8,13 +8,13 @@ import (
 
 // What can be wrong with the encoding of a record. Sentinels: the walk over a batch allocates nothing.
 var (
-	errVarint    = errors.New("a varint is cut off or longer than its type")
-	errBodyCut   = errors.New("its length is negative or passes the end of the batch")
-	errField     = errors.New("the length of its key or value passes its end")
-	errHeader    = errors.New("its headers pass its end or have a negative count or no key")
-	errLeftOver  = errors.New("its fields end before its length does")
-	errTrailing  = errors.New("bytes follow the last record that the header counts")
-	errNoRecords = errors.New("the header counts more records than there are bytes for")
+	errVarint       = errors.New("a varint is cut off or longer than its type")
+	errRecordLength = errors.New("its length is negative or passes the end of the batch")
+	errField        = errors.New("the length of its key or value passes its end")
+	errHeader       = errors.New("its headers pass its end or have a negative count or no key")
+	errLeftOver     = errors.New("its fields end before its length does")
+	errTrailing     = errors.New("bytes follow the last record that the header counts")
+	errNoRecords    = errors.New("the header counts more records than there are bytes for")
 )
 
 // scanner walks encoded records (not compressed) without copying or allocating.
@@ -24,9 +24,9 @@ type scanner struct {
 	headers bool // collect headers into item.headers
 }
 
-// item is one record as it is encoded: deltas, and views of the scanned bytes. A null key or value is nil, an empty one is
+// rawRecord is one record as it is encoded: deltas, and views of the scanned bytes. A null key or value is nil, an empty one is
 // not.
-type item struct {
+type rawRecord struct {
 	timestampDelta int64
 	offsetDelta    int32
 	key, value     []byte
@@ -37,7 +37,7 @@ type item struct {
 func (s *scanner) more() bool { return s.at < len(s.bytes) }
 
 // next decodes the record at s.at into it and moves behind it. After an error the scanner is of no further use.
-func (s *scanner) next(it *item) error {
+func (s *scanner) next(it *rawRecord) error {
 	if !s.more() {
 		return errNoRecords
 	}
@@ -46,7 +46,7 @@ func (s *scanner) next(it *item) error {
 	case at < 0:
 		return errVarint
 	case length < 1 || int(length) > len(s.bytes)-at:
-		return errBodyCut
+		return errRecordLength
 	}
 	end := at + int(length)
 	body := s.bytes[:end:end]

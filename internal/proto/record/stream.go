@@ -93,7 +93,7 @@ func (s *stream) inChunk(n int32) bool {
 }
 
 // read decodes the next record into it. It buffers a record that spans chunks.
-func (s *stream) read(it *item) error {
+func (s *stream) read(it *rawRecord) error {
 	s.headers = true
 	if s.inChunk(math.MaxInt32) {
 		return s.next(it)
@@ -101,7 +101,7 @@ func (s *stream) read(it *item) error {
 	s.beginRecord()
 	s.scratch = appendVarint(s.scratch[:0], int64(s.left))
 	for s.left > 0 && s.err == nil {
-		s.scratch = append(s.scratch, s.take(s.left)...)
+		s.scratch = append(s.scratch, s.consume(s.left)...)
 	}
 	if s.err != nil {
 		return s.err
@@ -113,7 +113,7 @@ func (s *stream) read(it *item) error {
 // skim checks the next record and decodes its deltas and its key into it, in bounded memory. Of the
 // value, only whether it is nil is meaningful. A key longer than inlineBytesMax is replaced by its
 // first inlineBytesMax bytes and the SHA-256 of the rest, which preserves equality between keys.
-func (s *stream) skim(it *item) error {
+func (s *stream) skim(it *rawRecord) error {
 	if s.inChunk(min(s.recordBytesMax, inlineBytesMax)) {
 		return s.next(it)
 	}
@@ -156,7 +156,7 @@ type recordHead struct {
 func (s *stream) readHead() recordHead {
 	var h recordHead
 	s.beginRecord()
-	if p := s.take(1); len(p) > 0 {
+	if p := s.consume(1); len(p) > 0 {
 		h.attributes = p[0]
 	}
 	u := s.uvarint(10)
@@ -175,7 +175,7 @@ func (s *stream) beginRecord() {
 	s.left = int(max(length, 0))
 	switch {
 	case length < 1:
-		s.fail(errBodyCut)
+		s.fail(errRecordLength)
 	case length > s.recordBytesMax:
 		s.fail(fmt.Errorf("%w: %d > %d", errRecordTooLarge, length, s.recordBytesMax))
 	}
@@ -192,7 +192,7 @@ func (s *stream) fieldLen(err error) int {
 
 func (s *stream) readKey(n int) []byte {
 	if s.source == nil && n <= inlineBytesMax && n <= len(s.bytes)-s.at && s.more() {
-		return s.take(n) // the only chunk stays valid
+		return s.consume(n) // the only chunk stays valid
 	}
 	buf := &s.scratch
 	if s.source != nil {
@@ -201,7 +201,7 @@ func (s *stream) readKey(n int) []byte {
 	inline := min(n, inlineBytesMax)
 	key := slices.Grow((*buf)[:0], inline+1) // an empty key must not be nil
 	for len(key) < inline && s.err == nil {
-		key = append(key, s.take(inline-len(key))...)
+		key = append(key, s.consume(inline-len(key))...)
 	}
 	if n > inline {
 		digest := sha256.New()
@@ -212,10 +212,10 @@ func (s *stream) readKey(n int) []byte {
 	return key
 }
 
-// take consumes and returns between 1 and n bytes of the current record.
-func (s *stream) take(n int) []byte {
+// consume consumes and returns between 1 and n bytes of the current record.
+func (s *stream) consume(n int) []byte {
 	if !s.fill() {
-		s.fail(errBodyCut)
+		s.fail(errRecordLength)
 		return nil
 	}
 	p := s.bytes[s.at:][:min(n, len(s.bytes)-s.at)]
@@ -227,7 +227,7 @@ func (s *stream) take(n int) []byte {
 // copyTo writes the next n bytes of the current record to w.
 func (s *stream) copyTo(w io.Writer, n int) {
 	for n > 0 && s.err == nil {
-		p := s.take(n)
+		p := s.consume(n)
 		n -= len(p)
 		if _, err := w.Write(p); err != nil {
 			s.fail(err)

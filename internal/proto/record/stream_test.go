@@ -91,18 +91,18 @@ func TestFrameVariants(t *testing.T) {
 	} {
 		sent := kmsgBatch(c.codec, 1, testNow, testNow, c.payload)
 		_, err := collect(sent, new(Codecs))
-		stored, refusal := Validate(slices.Clone(sent), testNow, 9, lenient())
+		stored, rejection := Validate(slices.Clone(sent), testNow, 9, lenient())
 		got := accepted
 		switch {
-		case refusal != nil && errors.Is(err, ErrUnreadable):
+		case rejection != nil && errors.Is(err, ErrUnreadable):
 			got = unreadable
-		case refusal != nil:
+		case rejection != nil:
 			got = onlyStored
 		case !bytes.Equal(stored, sent):
 			got = reencoded
 		}
-		if got != c.want || refusal != nil && refusal.Code != moldau.InvalidRecord {
-			t.Errorf("%s: %s (%v), want %s", c.name, got, refusal, c.want)
+		if got != c.want || rejection != nil && rejection.Code != moldau.InvalidRecord {
+			t.Errorf("%s: %s (%v), want %s", c.name, got, rejection, c.want)
 		}
 	}
 }
@@ -151,7 +151,7 @@ func TestChunkBoundariesDoNotMatter(t *testing.T) {
 		}
 		for _, whole := range []bool{false, true} {
 			describe := func(codec Codec, payload []byte) (lines []string) {
-				err := kmsgBatch(codec, len(records), 0, 0, payload).forEach(c, whole, func(it item) bool {
+				err := kmsgBatch(codec, len(records), 0, 0, payload).forEach(c, whole, func(it rawRecord) bool {
 					lines = append(lines, fmt.Sprint(it.timestampDelta, it.offsetDelta, it.key, it.key == nil, it.value == nil))
 					if whole {
 						lines = append(lines, fmt.Sprint(it.value, it.headers))
@@ -201,20 +201,20 @@ func TestHugeRecordsAreStreamed(t *testing.T) {
 	b := zerosBatch(2, 40<<20, 60<<20)
 	p := lenient()
 	for name, run := range map[string]func() bool{
-		"validate": func() bool { _, refusal := Validate(b, testNow, 9, p); return refusal == nil },
+		"validate": func() bool { _, rejection := Validate(b, testNow, 9, p); return rejection == nil },
 		"recompress": func() bool {
 			p := Policy{Codecs: p.Codecs, MessageBytesMax: 1 << 20, Compression: &Compression{}}
-			_, refusal := Validate(b, testNow, 9, &p)
-			return refusal != nil && refusal.Code == moldau.MessageTooLarge
+			_, rejection := Validate(b, testNow, 9, &p)
+			return rejection != nil && rejection.Code == moldau.MessageTooLarge
 		},
 		"look up": func() bool {
 			r, ok, err := b.FindTimestamp(p.Codecs, testNow, 1, 2)
 			return ok && err == nil && r.Offset == 1
 		},
 		"compact": func() bool {
-			o := SiftOptions{Horizon: testNow, MaxBytes: math.MaxInt32}
-			sifted, err := NewSieve(p.Codecs).Sift(b, o, func(it Item) bool { return it.Offset == 1 })
-			return err == nil && sifted.Batch.Count() == 1
+			o := FilterOptions{Horizon: testNow, MaxBytes: math.MaxInt32}
+			result, err := NewRecordFilter(p.Codecs).Filter(b, o, func(it KeyInfo) bool { return it.Offset == 1 })
+			return err == nil && result.Batch.Count() == 1
 		},
 	} {
 		var before, after runtime.MemStats
@@ -236,7 +236,7 @@ func TestLongKeysKeepTheirIdentity(t *testing.T) {
 		for _, key := range keys {
 			records = append(records, Record{Timestamp: testNow, Key: key})
 		}
-		err := NewSieve(new(Codecs)).Each(build(t, Compression{Codec: codec}, records...), func(it Item) bool {
+		err := NewRecordFilter(new(Codecs)).Each(build(t, Compression{Codec: codec}, records...), func(it KeyInfo) bool {
 			seen[fmt.Sprintf("%x", it.Key)] += 1 << (8 * it.Offset)
 			return true
 		})
@@ -261,13 +261,13 @@ func TestRecordSizeLimit(t *testing.T) {
 			b := build(t, Compression{Codec: codec}, r, r, r)
 			p := lenient()
 			p.RecordBytesMax = int32(bodyLen(r, 0, 0))
-			if _, refusal := Validate(b, testNow, 9, p); refusal != nil {
-				t.Errorf("%v at the limit: %v", codec, refusal)
+			if _, rejection := Validate(b, testNow, 9, p); rejection != nil {
+				t.Errorf("%v at the limit: %v", codec, rejection)
 			}
 			p.RecordBytesMax--
-			_, refusal := Validate(b, testNow, 9, p)
-			if rejected := refusal != nil && refusal.Code == moldau.InvalidRecord; rejected != (codec != Uncompressed) {
-				t.Errorf("%v above the limit: %v", codec, refusal)
+			_, rejection := Validate(b, testNow, 9, p)
+			if rejected := rejection != nil && rejection.Code == moldau.InvalidRecord; rejected != (codec != Uncompressed) {
+				t.Errorf("%v above the limit: %v", codec, rejection)
 			}
 		}
 	}
@@ -277,9 +277,9 @@ func TestBatchSizeLimit(t *testing.T) {
 	if testing.Short() {
 		t.Skip("decompresses 2 GiB")
 	}
-	_, refusal := Validate(zerosBatch(3, 1, 700<<20), testNow, 9, lenient())
-	if refusal == nil || refusal.Code != moldau.MessageTooLarge {
-		t.Errorf("got %v", refusal)
+	_, rejection := Validate(zerosBatch(3, 1, 700<<20), testNow, 9, lenient())
+	if rejection == nil || rejection.Code != moldau.MessageTooLarge {
+		t.Errorf("got %v", rejection)
 	}
 }
 

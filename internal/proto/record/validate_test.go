@@ -29,9 +29,9 @@ func TestValidateInPlace(t *testing.T) {
 		b := build(t, Compression{Codec: codec}, sample(100)...)
 		before := slices.Clone(b)
 		p := lenient()
-		got, refusal := Validate(b, testNow, 9, p)
-		if refusal != nil {
-			t.Fatalf("%v: %v", codec, refusal)
+		got, rejection := Validate(b, testNow, 9, p)
+		if rejection != nil {
+			t.Fatalf("%v: %v", codec, rejection)
 		}
 		if &got[0] != &b[0] || !bytes.Equal(b, before) {
 			t.Errorf("%v: a good batch was copied or changed", codec)
@@ -45,15 +45,15 @@ func TestValidateInPlace(t *testing.T) {
 // What is set right in place lies outside what the producer's records say: the max timestamp and the CRC.
 func TestValidateCorrectsMaxTimestamp(t *testing.T) {
 	b := edit(build(t, Compression{}, sample(10)...), put64(maxTimestampAt, 12))
-	got, refusal := Validate(b, testNow, 9, lenient())
-	if refusal != nil || got.MaxTimestamp() != testNow+9 || !got.CRCValid() {
-		t.Errorf("%v, %v", got, refusal)
+	got, rejection := Validate(b, testNow, 9, lenient())
+	if rejection != nil || got.MaxTimestamp() != testNow+9 || !got.CRCValid() {
+		t.Errorf("%v, %v", got, rejection)
 	}
 	p := lenient()
 	p.LogAppendTime = true
 	b = edit(build(t, Compression{}, sample(10)...), put64(maxTimestampAt, 12))
-	if got, refusal := Validate(b, testNow, 9, p); refusal != nil || got.MaxTimestamp() != 12 {
-		t.Errorf("with log append time: %v, %v", got, refusal)
+	if got, rejection := Validate(b, testNow, 9, p); rejection != nil || got.MaxTimestamp() != 12 {
+		t.Errorf("with log append time: %v, %v", got, rejection)
 	}
 }
 
@@ -61,9 +61,9 @@ func TestValidateCorrectsMaxTimestamp(t *testing.T) {
 func TestValidateFalseCount(t *testing.T) {
 	b := build(t, Compression{Codec: Zstd}, sample(10)...)
 	b = edit(edit(b, put32(countAt, math.MaxInt32)), put32(lastOffsetDeltaAt, math.MaxInt32-1))
-	_, refusal := Validate(b, testNow, 9, lenient())
-	if refusal == nil || refusal.Code != moldau.InvalidRecord || !strings.Contains(refusal.Message, "more records than") {
-		t.Errorf("%v", refusal)
+	_, rejection := Validate(b, testNow, 9, lenient())
+	if rejection == nil || rejection.Code != moldau.InvalidRecord || !strings.Contains(rejection.Message, "more records than") {
+		t.Errorf("%v", rejection)
 	}
 }
 
@@ -78,17 +78,17 @@ func TestValidateFailingRecords(t *testing.T) {
 	}
 	p := lenient()
 	p.Compacted = true
-	_, refusal := Validate(batch, testNow, 9, p)
-	if refusal == nil || refusal.Code != moldau.InvalidRecord || len(refusal.Records) != failuresMax ||
-		refusal.Records[999].Index != 999 || !strings.HasPrefix(refusal.Message, "5000 of the batch's") {
-		t.Errorf("%v with %d records", refusal, len(refusal.Records))
+	_, rejection := Validate(batch, testNow, 9, p)
+	if rejection == nil || rejection.Code != moldau.InvalidRecord || len(rejection.Records) != maxRecordErrors ||
+		rejection.Records[999].Index != 999 || !strings.HasPrefix(rejection.Message, "5000 of the batch's") {
+		t.Errorf("%v with %d records", rejection, len(rejection.Records))
 	}
 	p.Compacted = false
 	p.TimestampAfterMaxMs = -1
-	_, refusal = Validate(batch, testNow, 9, p)
+	_, rejection = Validate(batch, testNow, 9, p)
 	want := "timestamp 1700000000000 is out of range: the topic accepts -9223370336854775807 to 1699999999999"
-	if refusal == nil || refusal.Code != moldau.InvalidTimestamp || refusal.Records[0].Message != want {
-		t.Errorf("%v: %s", refusal, refusal.Records[0].Message)
+	if rejection == nil || rejection.Code != moldau.InvalidTimestamp || rejection.Records[0].Message != want {
+		t.Errorf("%v: %s", rejection, rejection.Records[0].Message)
 	}
 }
 
@@ -96,9 +96,9 @@ func TestValidateFailingRecords(t *testing.T) {
 func TestValidateBadLevel(t *testing.T) {
 	p := lenient()
 	p.Compression = &Compression{Codec: Gzip, Level: 77}
-	_, refusal := Validate(build(t, Compression{}, sample(1)...), testNow, 9, p)
-	if refusal == nil || refusal.Code != moldau.UnknownServerError || !strings.Contains(refusal.Message, "level 77") {
-		t.Errorf("%v", refusal)
+	_, rejection := Validate(build(t, Compression{}, sample(1)...), testNow, 9, p)
+	if rejection == nil || rejection.Code != moldau.UnknownServerError || !strings.Contains(rejection.Message, "level 77") {
+		t.Errorf("%v", rejection)
 	}
 }
 
@@ -133,9 +133,9 @@ func TestValidateKeepsRecords(t *testing.T) {
 			p.Compression = &Compression{Codec: rapid.SampledFrom(allCodecs).Draw(t, "to")}
 			codec = p.Compression.Codec
 		}
-		b, refusal := Validate(sent, testNow, 9, p)
-		if invalid := deltas != "in order" && codec != Uncompressed && codec == sent.Codec(); invalid != (refusal != nil) {
-			t.Fatalf("deltas %s, %v to %v: %v", deltas, sent.Codec(), codec, refusal)
+		b, rejection := Validate(sent, testNow, 9, p)
+		if invalid := deltas != "in order" && codec != Uncompressed && codec == sent.Codec(); invalid != (rejection != nil) {
+			t.Fatalf("deltas %s, %v to %v: %v", deltas, sent.Codec(), codec, rejection)
 		} else if invalid {
 			return
 		}
@@ -150,9 +150,9 @@ func TestValidateKeepsRecords(t *testing.T) {
 		if b.MaxTimestamp() != latest {
 			t.Fatalf("max timestamp %d, want %d", b.MaxTimestamp(), latest)
 		}
-		again, refusal := Validate(slices.Clone(b), testNow, 9, p)
-		if refusal != nil || !bytes.Equal(again, b) {
-			t.Fatalf("the second time: %v, %v, want %v", again, refusal, b)
+		again, rejection := Validate(slices.Clone(b), testNow, 9, p)
+		if rejection != nil || !bytes.Equal(again, b) {
+			t.Fatalf("the second time: %v, %v, want %v", again, rejection, b)
 		}
 	})
 }
@@ -169,25 +169,25 @@ func FuzzValidate(f *testing.F) {
 		f.Add(c.records, c.version, true, p.LogAppendTime, target, true)
 	}
 	c := new(Codecs)
-	f.Fuzz(func(t *testing.T, in []byte, version int16, compacted, appendTime bool, target int8, sign bool) {
+	f.Fuzz(func(t *testing.T, in []byte, version int16, compacted, appendTime bool, target int8, fixCRC bool) {
 		in = slices.Clone(in)
-		if sign && len(in) >= HeaderLen { // past the CRC, where the mutations are worth more
+		if fixCRC && len(in) >= HeaderLen { // past the CRC, where the mutations are worth more
 			b := Batch(in)
 			put32(lengthAt, int32(len(in)-Overhead))(b)
-			b.stampCRC()
+			b.updateCRC()
 		}
 		p := &Policy{MessageBytesMax: 1 << 20, SegmentBytesMax: 1 << 20, LogAppendTime: appendTime, Compacted: compacted,
 			TimestampBeforeMaxMs: 1 << 41, TimestampAfterMaxMs: 3_600_000, RecordBytesMax: 1 << 20, Codecs: c}
 		if target >= 0 && Codec(target).Known() {
 			p.Compression = &Compression{Codec: Codec(target)}
 		}
-		b, refusal := Validate(in, testNow, version, p)
-		if (b == nil) == (refusal == nil) {
-			t.Fatalf("batch %v, refusal %v", b, refusal)
+		b, rejection := Validate(in, testNow, version, p)
+		if (b == nil) == (rejection == nil) {
+			t.Fatalf("batch %v, refusal %v", b, rejection)
 		}
-		if refusal != nil {
-			if refusal.Message == "" || len(refusal.Records) > failuresMax {
-				t.Fatalf("%v with %d records", refusal, len(refusal.Records))
+		if rejection != nil {
+			if rejection.Message == "" || len(rejection.Records) > maxRecordErrors {
+				t.Fatalf("%v with %d records", rejection, len(rejection.Records))
 			}
 			return
 		}

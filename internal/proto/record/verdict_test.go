@@ -233,10 +233,10 @@ func policyOf(t testing.TB, config string) *Policy {
 // offset 0 by a leader of epoch 0.
 func verdict(t testing.TB, c verdictCase) string {
 	p := policyOf(t, c.config)
-	b, refusal := Validate(slices.Clone(c.records), testNow, c.version, p)
-	if refusal != nil {
-		s := fmt.Sprint(int(refusal.Code))
-		for _, r := range refusal.Records {
+	b, rejection := Validate(slices.Clone(c.records), testNow, c.version, p)
+	if rejection != nil {
+		s := fmt.Sprint(int(rejection.Code))
+		for _, r := range rejection.Records {
 			s += fmt.Sprintf(" %d", r.Index)
 		}
 		return s
@@ -246,11 +246,11 @@ func verdict(t testing.TB, c verdictCase) string {
 	if p.LogAppendTime {
 		b.SetLogAppendTime(testNow)
 	}
-	return stored(t, b)
+	return describeStored(t, b)
 }
 
-// stored describes a stored batch: its header but for length and CRC, and its records.
-func stored(t testing.TB, b Batch) string {
+// describeStored describes a stored batch: its header but for length and CRC, and its records.
+func describeStored(t testing.TB, b Batch) string {
 	if !b.CRCValid() {
 		t.Errorf("stored %v with a wrong CRC", b)
 	}
@@ -268,7 +268,7 @@ func TestVerdicts(t *testing.T) {
 	cases := verdictCases(t)
 	path := filepath.Join("testdata", "verdicts.txt")
 	if *judge != "" {
-		askApache(t, cases, path)
+		recordApacheVerdicts(t, cases, path)
 	}
 	recorded := map[string]string{}
 	file, err := os.Open(path)
@@ -294,7 +294,7 @@ func TestVerdicts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			theirs = answer + strings.TrimPrefix(stored(t, raw), "0")
+			theirs = answer + strings.TrimPrefix(describeStored(t, raw), "0")
 		}
 		ours := verdict(t, c)
 		why, differs := differences[c.name]
@@ -310,7 +310,7 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-func askApache(t *testing.T, cases []verdictCase, path string) {
+func recordApacheVerdicts(t *testing.T, cases []verdictCase, path string) {
 	var in strings.Builder
 	for _, c := range cases {
 		fmt.Fprintf(&in, "%s|%d|%s|%x\n", c.name, c.version, c.config, c.records)
@@ -329,16 +329,16 @@ func askApache(t *testing.T, cases []verdictCase, path string) {
 }
 
 // The verdict cases without Apache: whatever is asked, a refusal has a message and nothing panics, where every batch is opened too.
-func TestRefusalsSpeak(t *testing.T) {
+func TestRejectionsHaveMessages(t *testing.T) {
 	for _, c := range verdictCases(t) {
 		p := policyOf(t, c.config)
 		p.Compacted = true
-		b, refusal := Validate(slices.Clone(c.records), testNow, c.version, p)
-		if (b == nil) == (refusal == nil) {
-			t.Errorf("%s: batch %v, refusal %v", c.name, b, refusal)
+		b, rejection := Validate(slices.Clone(c.records), testNow, c.version, p)
+		if (b == nil) == (rejection == nil) {
+			t.Errorf("%s: batch %v, refusal %v", c.name, b, rejection)
 		}
-		if refusal != nil && (refusal.Message == "" || refusal.Code == moldau.None || strings.Contains(refusal.String(), "%!")) {
-			t.Errorf("%s: %v", c.name, refusal)
+		if rejection != nil && (rejection.Message == "" || rejection.Code == moldau.None || strings.Contains(rejection.String(), "%!")) {
+			t.Errorf("%s: %v", c.name, rejection)
 		}
 	}
 }

@@ -25,9 +25,9 @@ const (
 	unregisterControllerType  Type = 29
 )
 
-// foreign are the types beside kinds that DecodeApache knows. Decode refuses them: a metadata log of ours never has one, and
+// apacheOnlyTypes are the types beside kinds that DecodeApache knows. Decode refuses them: a metadata log of ours never has one, and
 // a program that cannot hold an access control must not pass over it in silence.
-var foreign = map[Type]func() Record{
+var apacheOnlyTypes = map[Type]func() Record{
 	DelegationTokenType:       func() Record { return new(DelegationToken) },
 	ScramCredentialType:       func() Record { return new(ScramCredential) },
 	ClientQuotaType:           func() Record { return new(ClientQuota) },
@@ -55,11 +55,11 @@ func DecodeApache(value []byte) (Record, error) {
 	c := codec{buf: value}
 	frame, typ := c.uvarint(), Type(c.uvarint())
 	c.uvarint() // the version; later ones only append
-	blank, ok := foreign[typ]
+	newRecord, ok := apacheOnlyTypes[typ]
 	if c.failed || frame != frameVersion || !ok {
 		return nil, err
 	}
-	r = blank()
+	r = newRecord()
 	if _, ok := r.(*NoOp); !ok {
 		r.fields(&c)
 	}

@@ -15,8 +15,8 @@ type codec struct {
 	failed  bool
 }
 
-// take consumes the next n bytes, or nil where there are fewer.
-func (c *codec) take(n int) []byte {
+// consume consumes the next n bytes, or nil where there are fewer.
+func (c *codec) consume(n int) []byte {
 	if c.failed || n > len(c.buf) {
 		c.failed, c.buf = true, nil
 		return nil
@@ -51,8 +51,8 @@ func (c *codec) length(n, size int) int {
 	return n
 }
 
-// required is length for what cannot be null.
-func (c *codec) required(n, size int) int {
+// nonNullLength is length for what cannot be null.
+func (c *codec) nonNullLength(n, size int) int {
 	n = c.length(n, size)
 	if n < 0 {
 		c.failed, n = true, 0
@@ -72,7 +72,7 @@ func (c *codec) bool(v *bool) {
 func (c *codec) int8(v *int8) {
 	if c.writing {
 		c.buf = append(c.buf, byte(*v))
-	} else if b := c.take(1); b != nil {
+	} else if b := c.consume(1); b != nil {
 		*v = int8(b[0])
 	}
 }
@@ -86,7 +86,7 @@ func (c *codec) int16(v *int16) {
 func (c *codec) uint16(v *uint16) {
 	if c.writing {
 		c.buf = binary.BigEndian.AppendUint16(c.buf, *v)
-	} else if b := c.take(2); b != nil {
+	} else if b := c.consume(2); b != nil {
 		*v = binary.BigEndian.Uint16(b)
 	}
 }
@@ -95,7 +95,7 @@ func (c *codec) uint16(v *uint16) {
 func int32Field[T ~int32](c *codec, v *T) {
 	if c.writing {
 		c.buf = binary.BigEndian.AppendUint32(c.buf, uint32(*v))
-	} else if b := c.take(4); b != nil {
+	} else if b := c.consume(4); b != nil {
 		*v = T(binary.BigEndian.Uint32(b))
 	}
 }
@@ -103,7 +103,7 @@ func int32Field[T ~int32](c *codec, v *T) {
 func int64Field[T ~int64](c *codec, v *T) {
 	if c.writing {
 		c.buf = binary.BigEndian.AppendUint64(c.buf, uint64(*v))
-	} else if b := c.take(8); b != nil {
+	} else if b := c.consume(8); b != nil {
 		*v = T(binary.BigEndian.Uint64(b))
 	}
 }
@@ -112,26 +112,26 @@ func (c *codec) uuid(v *moldau.UUID) {
 	if c.writing {
 		c.buf = append(c.buf, v[:]...)
 	} else {
-		copy(v[:], c.take(len(v)))
+		copy(v[:], c.consume(len(v)))
 	}
 }
 
 func (c *codec) string(v *string) {
-	n := c.required(len(*v), 1)
+	n := c.nonNullLength(len(*v), 1)
 	if c.writing {
 		c.buf = append(c.buf, *v...)
 	} else {
-		*v = string(c.take(n))
+		*v = string(c.consume(n))
 	}
 }
 
 // bytes carries bytes that cannot be null; what is read is a copy.
 func (c *codec) bytes(v *[]byte) {
-	n := c.required(len(*v), 1)
+	n := c.nonNullLength(len(*v), 1)
 	if c.writing {
 		c.buf = append(c.buf, *v...)
 	} else {
-		*v = append([]byte{}, c.take(n)...)
+		*v = append([]byte{}, c.consume(n)...)
 	}
 }
 
@@ -144,7 +144,7 @@ func (c *codec) nullableString(v **string) {
 		c.string(*v)
 	default:
 		if n := c.length(0, 1); n >= 0 {
-			s := string(c.take(n))
+			s := string(c.consume(n))
 			*v = &s
 		}
 	}
@@ -152,7 +152,7 @@ func (c *codec) nullableString(v **string) {
 
 // array carries an array that cannot be null; an empty one is read as nil.
 func array[T any](c *codec, v *[]T, size int, element func(*T)) {
-	n := c.required(len(*v), size)
+	n := c.nonNullLength(len(*v), size)
 	if !c.writing && n > 0 {
 		*v = make([]T, n)
 	}
@@ -203,7 +203,7 @@ func (c *codec) tags(known ...tag) {
 	}
 	for n := c.uvarint(); n > 0 && !c.failed; n-- {
 		id, size := c.uvarint(), c.uvarint()
-		body := codec{buf: c.take(int(size)), version: c.version, failed: c.failed}
+		body := codec{buf: c.consume(int(size)), version: c.version, failed: c.failed}
 		for _, t := range known {
 			if t.id == id {
 				t.field(&body)

@@ -62,15 +62,15 @@ func newGroupValue(kind GroupKind) GroupValue {
 // AppendGroupKey appends the key of a record. name is the member or expression, where the kind has one.
 func AppendGroupKey(dst []byte, kind GroupKind, group, name string) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, uint16(kind))
-	dst = appendShort(dst, group)
+	dst = appendString16(dst, group)
 	if kind.hasName() {
-		dst = appendShort(dst, name)
+		dst = appendString16(dst, name)
 	}
 	return dst
 }
 
-// appendShort appends a string of the messages that are not flexible.
-func appendShort(dst []byte, s string) []byte {
+// appendString16 appends a string of the messages that are not flexible.
+func appendString16(dst []byte, s string) []byte {
 	return append(binary.BigEndian.AppendUint16(dst, uint16(len(s))), s...)
 }
 
@@ -81,9 +81,9 @@ func DecodeGroupKey(key []byte) (kind GroupKind, group, name string, known bool,
 	if c.failed || newGroupValue(kind) == nil {
 		return kind, "", "", false, nil
 	}
-	group = c.short()
+	group = c.readString16()
 	if kind.hasName() {
-		name = c.short()
+		name = c.readString16()
 	}
 	if c.failed || len(c.buf) > 0 {
 		return kind, "", "", false, fmt.Errorf("%w: a key of kind %d that ends early or late, of %d bytes", ErrCorrupt, kind, len(key))
@@ -91,11 +91,11 @@ func DecodeGroupKey(key []byte) (kind GroupKind, group, name string, known bool,
 	return kind, group, name, true, nil
 }
 
-// short reads what appendShort writes.
-func (c *codec) short() string {
+// readString16 reads what appendString16 writes.
+func (c *codec) readString16() string {
 	var n int16
 	c.int16(&n)
-	return string(c.take(int(max(n, 0))))
+	return string(c.consume(int(max(n, 0))))
 }
 
 // AppendGroupValue appends the value of a record.
@@ -137,16 +137,16 @@ func (g *ConsumerGroup) fields(c *codec) {
 }
 
 // SubscribedTopics is what stood in the place of TopicsHash before Kafka 4.1. Nobody needs what it says.
-type SubscribedTopics struct{ Said []byte }
+type SubscribedTopics struct{ Raw []byte }
 
 // Kind implements GroupValue.
 func (*SubscribedTopics) Kind() GroupKind { return SubscribedTopicsKind }
 
 func (s *SubscribedTopics) fields(c *codec) {
 	if c.writing {
-		c.buf = append(c.buf, s.Said...)
+		c.buf = append(c.buf, s.Raw...)
 	} else {
-		s.Said = append([]byte(nil), c.take(len(c.buf))...)
+		s.Raw = append([]byte(nil), c.consume(len(c.buf))...)
 	}
 }
 
@@ -189,8 +189,8 @@ func (m *ConsumerMember) fields(c *codec) {
 }
 
 func (m *ConsumerMember) classicFields(c *codec) {
-	there := m.Classic != nil
-	if c.bool(&there); !there {
+	present := m.Classic != nil
+	if c.bool(&present); !present {
 		return
 	}
 	if !c.writing {
@@ -207,8 +207,8 @@ func (m *ConsumerMember) classicFields(c *codec) {
 
 // TargetEpoch says of which epoch of the group the target assignment is, and when it was made.
 type TargetEpoch struct {
-	Epoch  int32
-	MadeAt moldau.Timestamp // 0: not known
+	Epoch      int32
+	ComputedAt moldau.Timestamp // 0: not known
 }
 
 // Kind implements GroupValue.
@@ -216,7 +216,7 @@ func (*TargetEpoch) Kind() GroupKind { return TargetEpochKind }
 
 func (e *TargetEpoch) fields(c *codec) {
 	int32Field(c, &e.Epoch)
-	c.tags(tag{0, e.MadeAt != 0, func(c *codec) { int64Field(c, &e.MadeAt) }})
+	c.tags(tag{0, e.ComputedAt != 0, func(c *codec) { int64Field(c, &e.ComputedAt) }})
 }
 
 // TargetAssignment is what a member is to have in the end.
@@ -242,7 +242,7 @@ func (a *TargetAssignment) fields(c *codec) {
 
 // The states of a CurrentAssignment.
 const (
-	MemberSettled  int8 = 0 // it has all that it is to have in its epoch
+	MemberStable   int8 = 0 // it has all that it is to have in its epoch
 	MemberRevoking int8 = 1 // it has to give up partitions first
 	MemberAwaiting int8 = 2 // others have to give up partitions for it
 )
@@ -251,16 +251,16 @@ const (
 type CurrentAssignment struct {
 	Epoch, Previous int32
 	State           int8
-	Assigned        []HeldPartitions
-	Revoking        []HeldPartitions // that it has to give up
+	Assigned        []OwnedPartitions
+	Revoking        []OwnedPartitions // that it has to give up
 }
 
-// HeldPartitions are partitions of a topic, each with the epoch in which the member got it (KIP-1251). Older records have no
+// OwnedPartitions are partitions of a topic, each with the epoch in which the member got it (KIP-1251). Older records have no
 // epochs.
-type HeldPartitions struct {
-	Topic      moldau.TopicID
-	Partitions []int32
-	Since      []int32
+type OwnedPartitions struct {
+	Topic            moldau.TopicID
+	Partitions       []int32
+	AssignmentEpochs []int32
 }
 
 // Kind implements GroupValue.
@@ -270,11 +270,11 @@ func (a *CurrentAssignment) fields(c *codec) {
 	int32Field(c, &a.Epoch)
 	int32Field(c, &a.Previous)
 	c.int8(&a.State)
-	for _, list := range []*[]HeldPartitions{&a.Assigned, &a.Revoking} {
-		array(c, list, partitionsSizeMin, func(t *HeldPartitions) {
+	for _, list := range []*[]OwnedPartitions{&a.Assigned, &a.Revoking} {
+		array(c, list, partitionsSizeMin, func(t *OwnedPartitions) {
 			c.uuid(&t.Topic)
 			array(c, &t.Partitions, 4, func(p *int32) { int32Field(c, p) })
-			c.tags(tag{0, len(t.Since) > 0, func(c *codec) { nullableArray(c, &t.Since, 4, func(e *int32) { int32Field(c, e) }) }})
+			c.tags(tag{0, len(t.AssignmentEpochs) > 0, func(c *codec) { nullableArray(c, &t.AssignmentEpochs, 4, func(e *int32) { int32Field(c, e) }) }})
 		})
 	}
 	c.tags()

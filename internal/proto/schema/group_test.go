@@ -18,9 +18,9 @@ func groupSamples() map[string]GroupValue {
 	classic.Expression = ptr("")
 	classic.Classic = &ClassicMember{45000, []ClassicProtocol{{"range", []byte{0, 3}}}}
 	old := CurrentAssignment{Epoch: 5, Previous: 4, State: MemberRevoking,
-		Assigned: []HeldPartitions{{idA, []int32{0, 1}, nil}}, Revoking: []HeldPartitions{{idB, []int32{2}, nil}}}
+		Assigned: []OwnedPartitions{{idA, []int32{0, 1}, nil}}, Revoking: []OwnedPartitions{{idB, []int32{2}, nil}}}
 	current := old
-	current.Assigned, current.Revoking = []HeldPartitions{{idA, []int32{0, 1}, []int32{3, 5}}}, []HeldPartitions{{idB, []int32{2}, []int32{4}}}
+	current.Assigned, current.Revoking = []OwnedPartitions{{idA, []int32{0, 1}, []int32{3, 5}}}, []OwnedPartitions{{idB, []int32{2}, []int32{4}}}
 	return map[string]GroupValue{
 		"group-without-topics": &ConsumerGroup{Epoch: 3}, "group": &ConsumerGroup{300, -2}, "member": &member, "member-with-all": &all,
 		"member-classic": &classic, "target-epoch-old": &TargetEpoch{Epoch: 7}, "target-epoch": &TargetEpoch{7, 1234567890123},

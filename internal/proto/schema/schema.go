@@ -47,10 +47,10 @@ var (
 
 const frameVersion = 1
 
-// kinds says of each type its newest version, which is the one that is written, and how to make an empty record.
-var kinds = map[Type]struct {
-	newest int16
-	make   func() Record
+// recordTypes says of each type its newest version, which is the one that is written, and how to make an empty record.
+var recordTypes = map[Type]struct {
+	newest    int16
+	newRecord func() Record
 }{
 	RegisterBrokerType:           {4, func() Record { return new(RegisterBroker) }},
 	UnregisterBrokerType:         {0, func() Record { return new(UnregisterBroker) }},
@@ -70,7 +70,7 @@ var kinds = map[Type]struct {
 // Append appends r to dst as the value of a metadata record, in the newest version of its type, and returns the longer
 // slice.
 func Append(dst []byte, r Record) []byte {
-	return appendVersion(dst, r, kinds[r.Type()].newest)
+	return appendVersion(dst, r, recordTypes[r.Type()].newest)
 }
 
 // appendVersion is Append in an older version; fields that the version lacks are left out.
@@ -94,14 +94,14 @@ func Decode(value []byte) (Record, error) {
 	if frame != frameVersion {
 		return nil, fmt.Errorf("%w: frame version %d, only %d is known", ErrVersion, frame, frameVersion)
 	}
-	kind, ok := kinds[Type(typ)]
+	kind, ok := recordTypes[Type(typ)]
 	if !ok || typ > 0xffff {
 		return nil, fmt.Errorf("%w: type %d version %d", ErrVersion, typ, version)
 	}
 	if version > uint64(kind.newest) {
 		return nil, fmt.Errorf("%w: type %d version %d, the newest known is %d", ErrVersion, typ, version, kind.newest)
 	}
-	r := kind.make()
+	r := kind.newRecord()
 	c.version = int16(version)
 	r.fields(&c)
 	if c.failed {

@@ -72,8 +72,8 @@ func samples() map[string]Record {
 
 func ptr[T any](v T) *T { return &v }
 
-// golden calls do for each line of testdata/golden.txt: what Kafka's MetadataRecordSerde wrote of a sample.
-func golden(t testing.TB, do func(name string, version int16, value []byte)) {
+// forEachGolden calls do for each line of testdata/golden.txt: what Kafka's MetadataRecordSerde wrote of a sample.
+func forEachGolden(t testing.TB, do func(name string, version int16, value []byte)) {
 	f, err := os.Open("testdata/golden.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -100,7 +100,7 @@ func golden(t testing.TB, do func(name string, version int16, value []byte)) {
 func TestKafkaBytes(t *testing.T) {
 	seen := map[string]bool{}
 	all := samples()
-	golden(t, func(name string, version int16, value []byte) {
+	forEachGolden(t, func(name string, version int16, value []byte) {
 		want := all[name]
 		if want == nil {
 			t.Fatalf("no sample is named %s", name)
@@ -133,7 +133,7 @@ func TestRoundTripNewest(t *testing.T) {
 }
 
 // Every proper prefix of a record, and a record with a byte too many, is refused.
-func TestTruncatedAndStray(t *testing.T) {
+func TestTruncatedAndTrailingBytes(t *testing.T) {
 	for name, r := range samples() {
 		value := Append(nil, r)
 		for n := range value {
@@ -147,7 +147,7 @@ func TestTruncatedAndStray(t *testing.T) {
 	}
 }
 
-func TestNewerIsNotCorrupt(t *testing.T) {
+func TestNewerVersionIsNotReportedAsCorrupt(t *testing.T) {
 	for _, value := range [][]byte{{2, 2, 0}, {1, 200, 1, 0}, {1, 2, 9}, {1, 3, 3, 0}, {1, 0xff, 0xff, 0xff, 0xff, 7, 0}} {
 		if _, err := Decode(value); !errors.Is(err, ErrVersion) {
 			t.Errorf("%x: %v, want ErrVersion", value, err)
@@ -166,7 +166,7 @@ func TestUnknownTag(t *testing.T) {
 }
 
 // A false count must not be believed before the bytes are there.
-func TestFalseCountAllocatesNothing(t *testing.T) {
+func TestOversizedArrayLengthAllocatesNothing(t *testing.T) {
 	value := append([]byte{1, 3, 0, 0, 0, 0, 3}, idA[:]...)
 	value = append(value, 0xff, 0xff, 0xff, 0xff, 0x07) // 2³¹-2 replicas
 	allocs := testing.AllocsPerRun(10, func() {
@@ -180,7 +180,7 @@ func TestFalseCountAllocatesNothing(t *testing.T) {
 }
 
 func FuzzRecord(f *testing.F) {
-	golden(f, func(_ string, _ int16, value []byte) { f.Add(value) })
+	forEachGolden(f, func(_ string, _ int16, value []byte) { f.Add(value) })
 	f.Fuzz(func(t *testing.T, value []byte) {
 		r, err := Decode(value)
 		if err != nil {

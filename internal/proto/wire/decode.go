@@ -31,16 +31,16 @@ func Decode(key Key, version int16, body []byte, budget int64) (kmsg.Request, er
 	switch {
 	case s == nil:
 		return nil, fmt.Errorf("%w %d, version %d", ErrUnknownKey, int16(key), version)
-	case version < 0 || version > s.maximum:
-		return nil, fmt.Errorf("%w: %s v%d, known are 0 to %d", ErrUnknownVersion, key, version, s.maximum)
+	case version < 0 || version > s.maxVersion:
+		return nil, fmt.Errorf("%w: %s v%d, known are 0 to %d", ErrUnknownVersion, key, version, s.maxVersion)
 	}
-	w := walk{
+	w := validator{
 		reader:  reader{src: body, flexible: key.Flexible(version)},
 		version: version,
 		budget:  budget,
 	}
 	w.charge(s.size)
-	w.shape(s.root)
+	w.checkStruct(s.root)
 	if !w.ok() {
 		return nil, w.err(key)
 	}
@@ -52,57 +52,57 @@ func Decode(key Key, version int16, body []byte, budget int64) (kmsg.Request, er
 	return request, nil
 }
 
-// walk follows a schema through the body of one request.
-type walk struct {
+// validator follows a schema through the body of one request.
+type validator struct {
 	reader
-	version int16
-	budget  int64 // what is left of it
-	over    bool  // the walk failed because the budget is used up
-	path    []string
+	version    int16
+	budget     int64 // what is left of it
+	overBudget bool  // the walk failed because the budget is used up
+	path       []string
 }
 
 // err tells why and where the walk failed.
-func (w *walk) err(key Key) error {
+func (w *validator) err(key Key) error {
 	kind := ErrMalformed
-	if w.over {
+	if w.overBudget {
 		kind = ErrBudget
 	}
 	slices.Reverse(w.path)
 	where := strings.TrimSpace(strings.Join(w.path, ".") + " at byte")
-	return fmt.Errorf("%w: %s v%d: %s %d of the body: %s", kind, key, w.version, where, w.at, w.why)
+	return fmt.Errorf("%w: %s v%d: %s %d of the body: %s", kind, key, w.version, where, w.pos, w.failure)
 }
 
 // charge takes size bytes from the budget.
-func (w *walk) charge(size int64) {
+func (w *validator) charge(size int64) {
 	if w.budget -= size; w.budget < 0 && w.ok() {
-		w.over = true
+		w.overBudget = true
 		w.fail("%d bytes of memory more than the budget", -w.budget)
 	}
 }
 
-func (w *walk) shape(s *shape) {
+func (w *validator) checkStruct(s *structLayout) {
 	for i := range s.fields {
 		f := &s.fields[i]
 		if w.version < f.min || w.version > f.max {
 			continue
 		}
-		if w.value(f); !w.ok() {
+		if w.checkValue(f); !w.ok() {
 			w.path = append(w.path, f.name)
 			return
 		}
 	}
 	if w.flexible {
-		w.tagged(s)
+		w.checkTaggedFields(s)
 	}
 }
 
-func (w *walk) tagged(s *shape) {
+func (w *validator) checkTaggedFields(s *structLayout) {
 	unknown := int64(0)
 	for n := w.uvarint(); n > 0 && w.ok(); n-- {
 		tag, outer := w.openTag()
 		f := s.byTag(tag)
 		if f != nil {
-			if w.value(f); !w.ok() {
+			if w.checkValue(f); !w.ok() {
 				w.path = append(w.path, f.name)
 			}
 		} else {
@@ -116,7 +116,7 @@ func (w *walk) tagged(s *shape) {
 }
 
 // byTag returns the field with the tag, or nil.
-func (s *shape) byTag(tag uint32) *field {
+func (s *structLayout) byTag(tag uint32) *field {
 	for i := range s.tags {
 		if s.tags[i].tag == tag {
 			return &s.tags[i]
@@ -125,42 +125,42 @@ func (s *shape) byTag(tag uint32) *field {
 	return nil
 }
 
-func (w *walk) value(f *field) {
+func (w *validator) checkValue(f *field) {
 	nullable := w.version >= f.nullable
 	switch f.kind {
 	case kindFixed:
-		w.span(f.width)
+		w.readBytes(f.width)
 	case kindString:
-		if b := w.sized(w.stringLen(), nullable); b != nil {
+		if b := w.readSized(w.stringLen(), nullable); b != nil {
 			w.charge(f.size + stringSize(len(b)))
 		}
 	case kindBytes:
-		w.sized(w.count(), nullable)
+		w.readSized(w.count(), nullable)
 	case kindStruct:
 		if f.nullable != never && w.int8() == -1 {
 			return
 		}
 		w.charge(f.size)
-		w.shape(f.shape)
+		w.checkStruct(f.layout)
 	default:
-		n := max(0, w.reader.array(nullable))
+		n := max(0, w.reader.arrayLen(nullable))
 		w.charge(int64(n) * f.size)
-		w.elements(f, n)
+		w.checkElements(f, n)
 	}
 }
 
-// elements walks over the n elements of an array.
-func (w *walk) elements(f *field, n int) {
-	if f.kind == kindArray {
-		w.sized(n*f.width, false)
+// checkElements walks over the n elements of an array.
+func (w *validator) checkElements(f *field, n int) {
+	if f.kind == kindFixedArray {
+		w.readSized(n*f.width, false)
 		return
 	}
 	for range n {
 		if !w.ok() {
 			return
 		}
-		if f.kind == kindTable {
-			w.shape(f.shape)
+		if f.kind == kindStructArray {
+			w.checkStruct(f.layout)
 		} else {
 			w.charge(stringSize(len(w.string())))
 		}

@@ -67,8 +67,8 @@ func randomRequest(rng *rand.Rand, key Key, version int16) kmsg.Request {
 	return request
 }
 
-// memory is what a decoded value takes beside its own struct, counted as Decode counts it.
-func memory(v reflect.Value) (n int64) {
+// heapSize is what a decoded value takes beside its own struct, counted as Decode counts it.
+func heapSize(v reflect.Value) (n int64) {
 	switch v.Kind() {
 	case reflect.String:
 		return stringSize(v.Len())
@@ -76,13 +76,13 @@ func memory(v reflect.Value) (n int64) {
 		if v.IsNil() {
 			return 0
 		}
-		return int64(v.Type().Elem().Size()) + memory(v.Elem())
+		return int64(v.Type().Elem().Size()) + heapSize(v.Elem())
 	case reflect.Slice:
 		if v.Type().Elem().Kind() == reflect.Uint8 {
 			return 0
 		}
 		for i := range v.Len() {
-			n += int64(v.Type().Elem().Size()) + memory(v.Index(i))
+			n += int64(v.Type().Elem().Size()) + heapSize(v.Index(i))
 		}
 	case reflect.Struct:
 		if tags, ok := v.Addr().Interface().(*kmsg.Tags); ok {
@@ -92,16 +92,16 @@ func memory(v reflect.Value) (n int64) {
 			return unknownTagsSize + int64(tags.Len())*unknownTagSize
 		}
 		for i := range v.NumField() {
-			n += memory(v.Field(i))
+			n += heapSize(v.Field(i))
 		}
 	}
 	return n
 }
 
-// walkOf walks over body without decoding it.
-func walkOf(key Key, version int16, body []byte, budget int64) *walk {
-	w := &walk{reader: reader{src: body, flexible: key.Flexible(version)}, version: version, budget: budget}
-	w.shape(schemaOf(key).root)
+// validateBody walks over body without decoding it.
+func validateBody(key Key, version int16, body []byte, budget int64) *validator {
+	w := &validator{reader: reader{src: body, flexible: key.Flexible(version)}, version: version, budget: budget}
+	w.checkStruct(schemaOf(key).root)
 	return w
 }
 
@@ -109,21 +109,21 @@ func walkOf(key Key, version int16, body []byte, budget int64) *walk {
 func eachVersion(t *testing.T, f func(t *testing.T, key Key, version int16)) {
 	for _, key := range Keys() {
 		t.Run(key.String(), func(t *testing.T) {
-			for version := range schemaOf(key).maximum + 1 {
+			for version := range schemaOf(key).maxVersion + 1 {
 				f(t, key, version)
 			}
 		})
 	}
 }
 
-func TestWalkTakesExactlyWhatKmsgWrites(t *testing.T) {
+func TestValidatorConsumesExactlyKmsgEncoding(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	eachVersion(t, func(t *testing.T, key Key, version int16) {
 		for range 30 {
 			body := randomRequest(rng, key, version).AppendTo(nil)
-			w := walkOf(key, version, body, math.MaxInt64)
-			if !w.ok() || w.at != len(body) {
-				t.Fatalf("v%d: walked %d of %d bytes: %v", version, w.at, len(body), w.err(key))
+			w := validateBody(key, version, body, math.MaxInt64)
+			if !w.ok() || w.pos != len(body) {
+				t.Fatalf("v%d: walked %d of %d bytes: %v", version, w.pos, len(body), w.err(key))
 			}
 			request, err := Decode(key, version, append(body, "rest"...), math.MaxInt64) // W-3: a rest is tolerated
 			if err != nil {
@@ -132,7 +132,7 @@ func TestWalkTakesExactlyWhatKmsgWrites(t *testing.T) {
 			if again := request.AppendTo(nil); !bytes.Equal(again, body) {
 				t.Fatalf("v%d: decoded and encoded again:\n%x, was\n%x", version, again, body)
 			}
-			used, want := math.MaxInt64-w.budget, memory(reflect.ValueOf(request).Elem())
+			used, want := math.MaxInt64-w.budget, heapSize(reflect.ValueOf(request).Elem())
 			if used != want {
 				t.Fatalf("v%d: charged %d bytes for %d in %+v", version, used, want, request)
 			}
@@ -141,7 +141,7 @@ func TestWalkTakesExactlyWhatKmsgWrites(t *testing.T) {
 }
 
 // Every strict prefix of a message is malformed, as its last byte belongs to it.
-func TestDecodeRefusesEveryPrefix(t *testing.T) {
+func TestDecodeRejectsEveryPrefix(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	eachVersion(t, func(t *testing.T, key Key, version int16) {
 		body := randomRequest(rng, key, version).AppendTo(nil)
@@ -175,7 +175,7 @@ func checkDecode(t *testing.T, key Key, version int16, body []byte, budget int64
 	request, err := Decode(key, version, body, budget)
 	if err != nil {
 		s := schemaOf(key)
-		if s != nil && version >= 0 && version <= s.maximum && walkOf(key, version, body, budget-s.size).ok() {
+		if s != nil && version >= 0 && version <= s.maxVersion && validateBody(key, version, body, budget-s.size).ok() {
 			t.Fatalf("the walk lets %s v%d %x through, kmsg does not: %v", key, version, body, err)
 		}
 		return
@@ -183,7 +183,7 @@ func checkDecode(t *testing.T, key Key, version int16, body []byte, budget int64
 	if request.GetVersion() != version || request.Key() != int16(key) {
 		t.Fatalf("decoded %s v%d as key %d v%d", key, version, request.Key(), request.GetVersion())
 	}
-	if n := memory(reflect.ValueOf(request).Elem()); n > budget {
+	if n := heapSize(reflect.ValueOf(request).Elem()); n > budget {
 		t.Fatalf("%s v%d takes %d bytes of a budget of %d", key, version, n, budget)
 	}
 }
@@ -202,14 +202,14 @@ func allocated(f func()) int64 {
 	return least
 }
 
-func TestBudgetHoldsWhatIsAllocated(t *testing.T) {
+func TestBudgetBoundsAllocation(t *testing.T) {
 	if testing.Short() {
 		t.Skip("stops the world a few hundred times")
 	}
 	rng := rand.New(rand.NewPCG(7, 8))
 	eachVersion(t, func(t *testing.T, key Key, version int16) {
 		body := randomRequest(rng, key, version).AppendTo(nil)
-		w := walkOf(key, version, body, math.MaxInt64)
+		w := validateBody(key, version, body, math.MaxInt64)
 		used := math.MaxInt64 - w.budget + schemaOf(key).size
 		if _, err := Decode(key, version, body, used-1); !errors.Is(err, ErrBudget) {
 			t.Fatalf("v%d: one byte under the budget: %v", version, err)
@@ -234,7 +234,7 @@ func TestBudgetOfUnknownTags(t *testing.T) {
 			request.UnknownTags.Set(uint32(i), nil)
 		}
 		body := request.AppendTo(nil)
-		w := walkOf(Heartbeat, 4, body, math.MaxInt64)
+		w := validateBody(Heartbeat, 4, body, math.MaxInt64)
 		got := allocated(func() { _, _ = Decode(Heartbeat, 4, body, math.MaxInt64) })
 		if used := math.MaxInt64 - w.budget; got > used+1024 {
 			t.Errorf("%d tags take %d bytes, charged %d", n, got, used)
@@ -243,7 +243,7 @@ func TestBudgetOfUnknownTags(t *testing.T) {
 }
 
 // A count of 2³¹-1 in one array and a frame of a hundred megabytes: neither memory nor time is spent on it.
-func TestFalseCounts(t *testing.T) {
+func TestForgedCounts(t *testing.T) {
 	lie := []byte{0xff, 0xff, 0xff, 0xff, 0x07, 1, 1, 1}
 	if _, err := Decode(Metadata, 12, lie, 1<<20); !errors.Is(err, ErrMalformed) {
 		t.Error(err)
@@ -260,7 +260,7 @@ func TestFalseCounts(t *testing.T) {
 	}
 }
 
-func TestDecodeErrorTellsFieldAndByte(t *testing.T) {
+func TestDecodeErrorNamesFieldAndByte(t *testing.T) {
 	body := kmsg.NewPtrProduceRequest()
 	body.Version = 7
 	partitions := []kmsg.ProduceRequestTopicPartition{{Records: []byte("abc")}}

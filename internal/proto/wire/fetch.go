@@ -90,32 +90,32 @@ func ParseFetch(version int16, body []byte) (FetchRequest, error) {
 	}
 	q.readTags(&r)
 	if !r.ok() {
-		return FetchRequest{}, fmt.Errorf("%w: %s v%d: at byte %d of the body: %s", ErrMalformed, Fetch, version, r.at,
-			r.why)
+		return FetchRequest{}, fmt.Errorf("%w: %s v%d: at byte %d of the body: %s", ErrMalformed, Fetch, version, r.pos,
+			r.failure)
 	}
 	return q, nil
 }
 
 func (q *FetchRequest) readTopics(r *reader) {
-	q.TopicCount = r.array(false)
-	from := r.at
+	q.TopicCount = r.arrayLen(false)
+	from := r.pos
 	for n := q.TopicCount; n > 0 && r.ok(); n-- {
 		t := readFetchTopic(r, q.version)
 		q.PartitionCount += t.PartitionCount
 	}
 	if r.ok() {
-		q.topics = r.src[from:r.at:r.at]
+		q.topics = r.src[from:r.pos:r.pos]
 	}
 }
 
 func (q *FetchRequest) readForgotten(r *reader) {
-	q.ForgottenCount = r.array(false)
-	from := r.at
+	q.ForgottenCount = r.arrayLen(false)
+	from := r.pos
 	for n := q.ForgottenCount; n > 0 && r.ok(); n-- {
 		readForgottenTopic(r, q.version)
 	}
 	if r.ok() {
-		q.forgotten = r.src[from:r.at:r.at]
+		q.forgotten = r.src[from:r.pos:r.pos]
 	}
 }
 
@@ -141,13 +141,13 @@ func readFetchTopic(r *reader, version int16) FetchTopic {
 	} else {
 		t.Name = r.string()
 	}
-	t.PartitionCount = r.array(false)
-	from := r.at
+	t.PartitionCount = r.arrayLen(false)
+	from := r.pos
 	for n := t.PartitionCount; n > 0 && r.ok(); n-- {
 		readFetchPartition(r, version)
 	}
 	if r.ok() {
-		t.partitions = r.src[from:r.at:r.at]
+		t.partitions = r.src[from:r.pos:r.pos]
 	}
 	r.skipTags()
 	return t
@@ -189,33 +189,33 @@ func readForgottenTopic(r *reader, version int16) ForgottenTopic {
 	} else {
 		t.Name = r.string()
 	}
-	t.PartitionCount = r.array(false)
-	t.partitions = r.span(4 * t.PartitionCount)
+	t.PartitionCount = r.arrayLen(false)
+	t.partitions = r.readBytes(4 * t.PartitionCount)
 	r.skipTags()
 	return t
 }
 
 // Topics yields the topics in the order of the request, in which their bytes are counted. A topic may come twice.
 func (q *FetchRequest) Topics() iter.Seq[FetchTopic] {
-	return each(q.topics, Fetch, q.version, readFetchTopic)
+	return decodeEach(q.topics, Fetch, q.version, readFetchTopic)
 }
 
 // Partitions yields the partitions of a topic in the order of the request. A partition may come twice.
 func (t FetchTopic) Partitions() iter.Seq[FetchPartition] {
-	return each(t.partitions, Fetch, t.version, readFetchPartition)
+	return decodeEach(t.partitions, Fetch, t.version, readFetchPartition)
 }
 
 // Forgotten yields the topics with partitions that leave the session. The id may be zero: that is a topic which is not
 // in the session.
 func (q *FetchRequest) Forgotten() iter.Seq[ForgottenTopic] {
-	return each(q.forgotten, Fetch, q.version, readForgottenTopic)
+	return decodeEach(q.forgotten, Fetch, q.version, readForgottenTopic)
 }
 
 // Partitions yields the indexes of the partitions that leave.
 func (t ForgottenTopic) Partitions() iter.Seq[int32] {
 	return func(yield func(int32) bool) {
 		r := reader{src: t.partitions}
-		for r.left() > 0 && yield(r.int32()) {
+		for r.remaining() > 0 && yield(r.int32()) {
 		}
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/must"
 )
 
-// Cut is a hole in the buffer of a FetchResponse: Len bytes of records, more than 0, go out before the byte at At.
-type Cut struct{ At, Len int }
+// Splice is a hole in the buffer of a FetchResponse: Len bytes of records, more than 0, go out before the byte at At.
+type Splice struct{ At, Len int }
 
 // AbortedTransaction is a transaction that readers of committed records must skip, from its first offset to its marker.
 type AbortedTransaction struct {
@@ -49,7 +49,7 @@ type FetchResult struct {
 // The counts that were announced must be kept; FetchResponse checks that. A FetchResponse can be used again and keeps
 // its Cuts' memory.
 type FetchResponse struct {
-	Cuts []Cut
+	Splices []Splice
 	// Omitted is the number of bytes that all cuts stand for.
 	Omitted int
 
@@ -64,7 +64,7 @@ func (w *FetchResponse) Begin(dst []byte, version int16, throttleMs int32, code 
 	must.True(FetchVersions.Contains(version), "a Fetch response of version %d", version)
 	w.appender = appender{buf: dst, version: version, flexible: Fetch.Flexible(version)}
 	w.nesting = nesting{topics: topics}
-	w.Cuts, w.Omitted = w.Cuts[:0], 0
+	w.Splices, w.Omitted = w.Splices[:0], 0
 	w.int32(throttleMs)
 	if version >= 7 {
 		w.int16(int16(code))
@@ -75,11 +75,11 @@ func (w *FetchResponse) Begin(dst []byte, version int16, throttleMs int32, code 
 
 // Topic begins the next topic, which has this many partitions. Up to version 12 the name counts, from 13 on the id.
 func (w *FetchResponse) Topic(name []byte, id moldau.TopicID, partitions int) {
-	w.topic(&w.appender, w.version >= 13, name, id, partitions)
+	w.beginTopic(&w.appender, w.version >= 13, name, id, partitions)
 }
 
 // Partition appends the answer for the next partition of the topic, with a cut for records bytes of records.
-func (w *FetchResponse) Partition(p FetchResult, records int) {
+func (w *FetchResponse) Partition(p FetchResult, recordBytes int) {
 	w.int32(p.Index)
 	w.int16(int16(p.Code))
 	w.int64(int64(p.HighWatermark))
@@ -91,15 +91,15 @@ func (w *FetchResponse) Partition(p FetchResult, records int) {
 	if w.version >= 11 {
 		w.int32(int32(p.PreferredReplica))
 	}
-	w.count(records)
-	if records > 0 {
-		w.Cuts = append(w.Cuts, Cut{At: len(w.buf), Len: records})
-		w.Omitted += records
+	w.count(recordBytes)
+	if recordBytes > 0 {
+		w.Splices = append(w.Splices, Splice{At: len(w.buf), Len: recordBytes})
+		w.Omitted += recordBytes
 	}
 	if w.flexible {
 		w.partitionTags(&p)
 	}
-	w.partition(&w.appender)
+	w.endPartition(&w.appender)
 }
 
 func (w *FetchResponse) aborted(list []AbortedTransaction) {

@@ -45,7 +45,7 @@ func (q *FetchRequest) toKmsg(version int16) *kmsg.FetchRequest {
 func checkFetch(t *testing.T, version int16, body []byte) {
 	t.Helper()
 	view, err := ParseFetch(version, body)
-	if walked := walkOf(Fetch, version, body, 1<<40).ok(); walked != (err == nil) {
+	if walked := validateBody(Fetch, version, body, 1<<40).ok(); walked != (err == nil) {
 		t.Fatalf("v%d %x: the walk says %v, ParseFetch %v", version, body, walked, err)
 	}
 	if err != nil {
@@ -121,11 +121,11 @@ func TestFetchDefaults(t *testing.T) {
 	}
 }
 
-// filled puts the records where the cuts of the response are, as a server does from its files.
-func filled(buf []byte, cuts []Cut, records func() []byte) []byte {
+// spliceRecords puts the records where the cuts of the response are, as a server does from its files.
+func spliceRecords(buf []byte, splices []Splice, records func() []byte) []byte {
 	var out []byte
 	at := 0
-	for _, c := range cuts {
+	for _, c := range splices {
 		out = append(out, buf[at:c.At]...)
 		out = append(out, records()[:c.Len]...)
 		at = c.At
@@ -165,17 +165,17 @@ func TestFetchResponseAgreesWithKmsg(t *testing.T) {
 			var nodes []NodeEndpoint
 			for i := range want.Brokers {
 				b := &want.Brokers[i]
-				b.Rack = noEmpty(b.Rack)
+				b.Rack = nilIfEmpty(b.Rack)
 				nodes = append(nodes, NodeEndpoint{moldau.BrokerID(b.NodeID), b.Host, b.Port, deref(b.Rack)})
 			}
 			buf := w.End(nodes)
 			next := 0
-			got := filled(buf, w.Cuts, func() []byte { next++; return records[next-1] })
+			got := spliceRecords(buf, w.Splices, func() []byte { next++; return records[next-1] })
 			if expect := want.AppendTo([]byte("before")); !bytes.Equal(got, expect) {
 				t.Fatalf("v%d: %+v\ngot  %x\nkmsg %x", version, want, got, expect)
 			}
-			if len(w.Cuts) != len(records) || len(got) != len(buf)+w.Omitted {
-				t.Fatalf("v%d: %d cuts for %d records, %d bytes and %d omitted are %d", version, len(w.Cuts), len(records),
+			if len(w.Splices) != len(records) || len(got) != len(buf)+w.Omitted {
+				t.Fatalf("v%d: %d cuts for %d records, %d bytes and %d omitted are %d", version, len(w.Splices), len(records),
 					len(buf), w.Omitted, len(got))
 			}
 		}
@@ -230,8 +230,8 @@ func fetchBody(version int16, partitions int) []byte {
 	return request.AppendTo(nil)
 }
 
-// answerFetch reads a request and appends a response with records for every partition.
-func answerFetch(w *FetchResponse, dst []byte, version int16, body []byte) ([]byte, error) {
+// respondToFetch reads a request and appends a response with records for every partition.
+func respondToFetch(w *FetchResponse, dst []byte, version int16, body []byte) ([]byte, error) {
 	q, err := ParseFetch(version, body)
 	if err != nil {
 		return nil, err
@@ -255,7 +255,7 @@ func TestFetchAllocatesNothing(t *testing.T) {
 	for _, version := range []int16{4, 11, 12, 18} {
 		body, dst := fetchBody(version, 3), make([]byte, 0, 1024)
 		if n := testing.AllocsPerRun(100, func() {
-			if _, err := answerFetch(&w, dst, version, body); err != nil {
+			if _, err := respondToFetch(&w, dst, version, body); err != nil {
 				t.Error(err)
 			}
 		}); n != 0 {
@@ -269,7 +269,7 @@ func BenchmarkFetch(b *testing.B) {
 	body, dst := fetchBody(18, 1), make([]byte, 0, 1024)
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := answerFetch(&w, dst, 18, body); err != nil {
+		if _, err := respondToFetch(&w, dst, 18, body); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -280,7 +280,7 @@ func BenchmarkFetchOf100Partitions(b *testing.B) {
 	body, dst := fetchBody(18, 100), make([]byte, 0, 64<<10)
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := answerFetch(&w, dst, 18, body); err != nil {
+		if _, err := respondToFetch(&w, dst, 18, body); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -42,9 +42,9 @@ func ParseHeader(frame []byte) (h Header, body []byte, err error) {
 	r.flexible = h.Key.Flexible(h.Version)
 	r.skipTags()
 	if !r.ok() {
-		return h, nil, fmt.Errorf("%w: header of %d bytes, at byte %d: %s", ErrMalformed, len(frame), r.at, r.why)
+		return h, nil, fmt.Errorf("%w: header of %d bytes, at byte %d: %s", ErrMalformed, len(frame), r.pos, r.failure)
 	}
-	return h, frame[r.at:], nil
+	return h, frame[r.pos:], nil
 }
 
 // AppendResponseHeader appends the header of the response to a request of this key and version. The answer to

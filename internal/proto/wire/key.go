@@ -123,11 +123,11 @@ const (
 	OnController
 )
 
-// keyFacts tells what is fixed about each key: its name, the first version with compact strings and tagged fields
+// keyInfo tells what is fixed about each key: its name, the first version with compact strings and tagged fields
 // (KIP-482), the versions that Apache Kafka 4.4.0 advertises and where. Produce is advertised from 0 though served from
 // 3, since librdkafka before 2.8 otherwise forgets compression and idempotence (X-3, KAFKA-18659). Version 6 of
 // InitProducerId is in 4.4.0's source, but unstable.
-var keyFacts = [...]struct {
+var keyInfo = [...]struct {
 	name          string
 	flexibleSince int16
 	apache        Range
@@ -238,20 +238,20 @@ func Keys() []Key {
 }
 
 // Known reports whether the key is one of the constants; every other method is only meaningful if it is.
-func (k Key) Known() bool { return k >= 0 && k < keyEnd && keyFacts[k].name != "" }
+func (k Key) Known() bool { return k >= 0 && k < keyEnd && keyInfo[k].name != "" }
 
 // String is Kafka's name of the key, as its metrics and logs have it, such as InitProducerId.
 func (k Key) String() string {
 	if !k.Known() {
 		return "key " + strconv.Itoa(int(k))
 	}
-	return keyFacts[k].name
+	return keyInfo[k].name
 }
 
 // Flexible reports whether the version of the request has compact strings and tagged fields (KIP-482). It does so for
 // versions beyond the known ones too: a header must be read before its version can be refused.
 func (k Key) Flexible(version int16) bool {
-	return k.Known() && version >= keyFacts[k].flexibleSince
+	return k.Known() && version >= keyInfo[k].flexibleSince
 }
 
 // Apache is the range of versions that Apache Kafka 4.4.0 advertises for the key; it is empty for an unknown key. What a
@@ -260,7 +260,7 @@ func (k Key) Apache() Range {
 	if !k.Known() {
 		return Range{0, -1}
 	}
-	return keyFacts[k].apache
+	return keyInfo[k].apache
 }
 
 // Listeners is where Apache Kafka 4.4.0 serves the key. Two broker keys, GetTelemetrySubscriptions and PushTelemetry,
@@ -269,5 +269,5 @@ func (k Key) Listeners() Listeners {
 	if !k.Known() {
 		return 0
 	}
-	return keyFacts[k].listeners
+	return keyInfo[k].listeners
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // testdata/api-versions-4.4.0.txt is what kafka-broker-api-versions prints of a running 4.4.0: key, name, range.
-func TestAdvertisedVersionsAreThoseOfApache(t *testing.T) {
+func TestAdvertisedVersionsMatchApache(t *testing.T) {
 	f, err := os.Open("testdata/api-versions-4.4.0.txt")
 	if err != nil {
 		t.Fatal(err)

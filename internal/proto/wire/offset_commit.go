@@ -49,7 +49,7 @@ func DecodeOffsetCommit(version int16, body []byte, budget int64) (OffsetCommitR
 		return OffsetCommitRequest{}, fmt.Errorf("%w: %s v%d, served are %d to %d", ErrUnknownVersion, OffsetCommit, version,
 			OffsetCommitVersions.Min, OffsetCommitVersions.Max)
 	}
-	w := walk{reader: reader{src: body, flexible: OffsetCommit.Flexible(version)}, version: version, budget: budget}
+	w := validator{reader: reader{src: body, flexible: OffsetCommit.Flexible(version)}, version: version, budget: budget}
 	q := OffsetCommitRequest{Version: version, Group: string(w.string()), Generation: -1, RetentionMs: -1}
 	if version >= 1 {
 		q.Generation, q.Member = w.int32(), string(w.string())
@@ -73,15 +73,15 @@ func DecodeOffsetCommit(version int16, body []byte, budget int64) (OffsetCommitR
 }
 
 // makeArray takes the count of an array and makes room for its elements, if the budget has it.
-func makeArray[T any](w *walk) []T {
-	n := w.array(false)
+func makeArray[T any](w *validator) []T {
+	n := w.arrayLen(false)
 	if w.charge(int64(n) * int64(reflect.TypeFor[T]().Size())); !w.ok() {
 		return nil
 	}
 	return make([]T, n)
 }
 
-func (t *OffsetCommitTopic) read(w *walk) {
+func (t *OffsetCommitTopic) read(w *validator) {
 	if w.version >= 10 {
 		t.ID = w.uuid()
 	} else {

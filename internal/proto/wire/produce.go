@@ -52,19 +52,19 @@ func ParseProduce(version int16, body []byte) (ProduceRequest, error) {
 	q.TransactionalID = r.nullableString()
 	q.Acks = r.int16()
 	q.TimeoutMs = r.int32()
-	q.TopicCount = r.array(false)
-	from := r.at
+	q.TopicCount = r.arrayLen(false)
+	from := r.pos
 	for n := q.TopicCount; n > 0 && r.ok(); n-- {
 		t := readProduceTopic(&r, version)
 		q.PartitionCount += t.PartitionCount
 	}
 	if r.ok() {
-		q.topics = body[from:r.at:r.at]
+		q.topics = body[from:r.pos:r.pos]
 	}
 	r.skipTags()
 	if !r.ok() {
 		return ProduceRequest{}, fmt.Errorf("%w: %s v%d: at byte %d of the body: %s", ErrMalformed, Produce, version,
-			r.at, r.why)
+			r.pos, r.failure)
 	}
 	return q, nil
 }
@@ -77,13 +77,13 @@ func readProduceTopic(r *reader, version int16) ProduceTopic {
 	} else {
 		t.Name = r.string()
 	}
-	t.PartitionCount = r.array(false)
-	from := r.at
+	t.PartitionCount = r.arrayLen(false)
+	from := r.pos
 	for n := t.PartitionCount; n > 0 && r.ok(); n-- {
 		readProducePartition(r, version)
 	}
 	if r.ok() {
-		t.partitions = r.src[from:r.at:r.at]
+		t.partitions = r.src[from:r.pos:r.pos]
 	}
 	r.skipTags()
 	return t
@@ -97,10 +97,10 @@ func readProducePartition(r *reader, _ int16) ProducePartition {
 
 // Topics yields the topics in the order of the request. A topic may come twice.
 func (q *ProduceRequest) Topics() iter.Seq[ProduceTopic] {
-	return each(q.topics, Produce, q.version, readProduceTopic)
+	return decodeEach(q.topics, Produce, q.version, readProduceTopic)
 }
 
 // Partitions yields the partitions of a topic in the order of the request. A partition may come twice.
 func (t ProduceTopic) Partitions() iter.Seq[ProducePartition] {
-	return each(t.partitions, Produce, t.version, readProducePartition)
+	return decodeEach(t.partitions, Produce, t.version, readProducePartition)
 }

@@ -64,8 +64,8 @@ func NewProduceResponse(dst []byte, version int16, topics int) ProduceResponse {
 	return w
 }
 
-// topic begins a topic in the appender, by id if byID, else by name.
-func (n *nesting) topic(a *appender, byID bool, name []byte, id moldau.TopicID, partitions int) {
+// beginTopic begins a topic in the appender, by id if byID, else by name.
+func (n *nesting) beginTopic(a *appender, byID bool, name []byte, id moldau.TopicID, partitions int) {
 	must.True(n.topics > 0 && n.partitions == 0, "a topic too many, or %d partitions missing before it", n.partitions)
 	n.topics--
 	n.partitions = partitions
@@ -81,8 +81,8 @@ func (n *nesting) topic(a *appender, byID bool, name []byte, id moldau.TopicID, 
 	}
 }
 
-// partition counts a partition that has been written, and ends its topic after the last.
-func (n *nesting) partition(a *appender) {
+// endPartition counts a partition that has been written, and ends its topic after the last.
+func (n *nesting) endPartition(a *appender) {
 	must.True(n.partitions > 0, "a partition too many in a response")
 	if n.partitions--; n.partitions == 0 {
 		a.tagCount(0)
@@ -91,7 +91,7 @@ func (n *nesting) partition(a *appender) {
 
 // Topic begins the next topic, which has this many partitions. Up to version 12 the name counts, from 13 on the id.
 func (w *ProduceResponse) Topic(name []byte, id moldau.TopicID, partitions int) {
-	w.topic(&w.appender, w.version >= 13, name, id, partitions)
+	w.beginTopic(&w.appender, w.version >= 13, name, id, partitions)
 }
 
 // Partition appends the outcome for the next partition of the topic.
@@ -118,7 +118,7 @@ func (w *ProduceResponse) Partition(p ProduceResult) {
 	} else {
 		w.tagCount(0)
 	}
-	w.partition(&w.appender)
+	w.endPartition(&w.appender)
 }
 
 // leader appends a tagged CurrentLeader.
@@ -131,8 +131,8 @@ func (a *appender) leader(tag uint32, l CurrentLeader) {
 
 // endpoints appends the tagged fields that end a Produce or Fetch response: the endpoints under tag 0, if there are
 // any.
-func (a *appender) endpoints(known bool, nodes []NodeEndpoint) {
-	if !known || len(nodes) == 0 {
+func (a *appender) endpoints(supported bool, nodes []NodeEndpoint) {
+	if !supported || len(nodes) == 0 {
 		a.tagCount(0)
 		return
 	}

@@ -37,7 +37,7 @@ func stringPtr(b []byte) *string {
 func checkProduce(t *testing.T, version int16, body []byte) {
 	t.Helper()
 	view, err := ParseProduce(version, body)
-	if walked := walkOf(Produce, version, body, 1<<40).ok(); walked != (err == nil) {
+	if walked := validateBody(Produce, version, body, 1<<40).ok(); walked != (err == nil) {
 		t.Fatalf("v%d %x: the walk says %v, ParseProduce %v", version, body, walked, err)
 	}
 	if err != nil {
@@ -109,7 +109,7 @@ func TestProduceAgreesWithKmsg(t *testing.T) {
 }
 
 // Nobody who appends to the records of one partition may write into the next.
-func TestProduceRecordsHaveNoRoomBehindThem(t *testing.T) {
+func TestProduceRecordsHaveNoSpareCapacity(t *testing.T) {
 	view, err := ParseProduce(9, produceBody(9, 2, 10))
 	if err != nil {
 		t.Fatal(err)
@@ -137,8 +137,8 @@ func produceBody(version int16, partitions, size int) []byte {
 	return request.AppendTo(nil)
 }
 
-// answerProduce reads a request and appends a response that accepts all of it.
-func answerProduce(dst []byte, version int16, body []byte) ([]byte, error) {
+// respondToProduce reads a request and appends a response that accepts all of it.
+func respondToProduce(dst []byte, version int16, body []byte) ([]byte, error) {
 	q, err := ParseProduce(version, body)
 	if err != nil {
 		return nil, err
@@ -159,7 +159,7 @@ func TestProduceAllocatesNothing(t *testing.T) {
 	for _, version := range []int16{3, 8, 12, 13} {
 		body, dst := produceBody(version, 3, 100), make([]byte, 0, 1024)
 		if n := testing.AllocsPerRun(100, func() {
-			if _, err := answerProduce(dst, version, body); err != nil {
+			if _, err := respondToProduce(dst, version, body); err != nil {
 				t.Error(err)
 			}
 		}); n != 0 {
@@ -190,7 +190,7 @@ func TestProduceResponseAgreesWithKmsg(t *testing.T) {
 			var nodes []NodeEndpoint
 			for i := range want.Brokers {
 				b := &want.Brokers[i]
-				b.Rack = noEmpty(b.Rack)
+				b.Rack = nilIfEmpty(b.Rack)
 				nodes = append(nodes, NodeEndpoint{moldau.BrokerID(b.NodeID), b.Host, b.Port, deref(b.Rack)})
 			}
 			got := w.End(want.ThrottleMillis, nodes)
@@ -204,7 +204,7 @@ func TestProduceResponseAgreesWithKmsg(t *testing.T) {
 // produceResult makes the two forms of one result agree: an empty message is null, and tags only stand where the
 // version has them.
 func produceResult(rng *rand.Rand, version int16, p *kmsg.ProduceResponseTopicPartition) ProduceResult {
-	p.ErrorMessage = noEmpty(p.ErrorMessage)
+	p.ErrorMessage = nilIfEmpty(p.ErrorMessage)
 	r := ProduceResult{
 		Index: p.Partition, Code: moldau.Code(p.ErrorCode), BaseOffset: moldau.Offset(p.BaseOffset),
 		LogAppendTime: moldau.Timestamp(p.LogAppendTime), LogStart: moldau.Offset(p.LogStartOffset),
@@ -212,7 +212,7 @@ func produceResult(rng *rand.Rand, version int16, p *kmsg.ProduceResponseTopicPa
 	}
 	for i := range p.ErrorRecords {
 		e := &p.ErrorRecords[i]
-		e.ErrorMessage = noEmpty(e.ErrorMessage)
+		e.ErrorMessage = nilIfEmpty(e.ErrorMessage)
 		r.RecordErrors = append(r.RecordErrors, RecordError{e.RelativeOffset, deref(e.ErrorMessage)})
 	}
 	r.Leader = &CurrentLeader{moldau.BrokerID(p.CurrentLeader.LeaderID), moldau.LeaderEpoch(p.CurrentLeader.LeaderEpoch)}
@@ -225,7 +225,7 @@ func produceResult(rng *rand.Rand, version int16, p *kmsg.ProduceResponseTopicPa
 	return r
 }
 
-func noEmpty(s *string) *string {
+func nilIfEmpty(s *string) *string {
 	if s != nil && *s == "" {
 		return nil
 	}
@@ -239,7 +239,7 @@ func deref(s *string) string {
 	return *s
 }
 
-func TestProduceResponseKeepsItsCounts(t *testing.T) {
+func TestProduceResponseAssertsDeclaredCounts(t *testing.T) {
 	for name, f := range map[string]func(w *ProduceResponse){
 		"a topic is missing":     func(w *ProduceResponse) { w.End(0, nil) },
 		"a partition is missing": func(w *ProduceResponse) { w.Topic(nil, moldau.TopicID{}, 1); w.End(0, nil) },
@@ -268,7 +268,7 @@ func BenchmarkProduce(b *testing.B) {
 	body, dst := produceBody(12, 1, 64<<10), make([]byte, 0, 1024)
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := answerProduce(dst, 12, body); err != nil {
+		if _, err := respondToProduce(dst, 12, body); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -14,45 +14,45 @@ import (
 // end, and checks each length before it is used.
 type reader struct {
 	src      []byte // ends where the readable part ends
-	at       int
+	pos      int
 	flexible bool // lengths are uvarints of length+1, arrays' too (KIP-482)
-	why      string
+	failure  string
 }
 
-// each yields the elements of an array that was read through before: src is their bytes, in a request of that version.
-func each[T any](src []byte, key Key, version int16, read func(*reader, int16) T) iter.Seq[T] {
+// decodeEach yields the elements of an array that was read through before: src is their bytes, in a request of that version.
+func decodeEach[T any](src []byte, key Key, version int16, read func(*reader, int16) T) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		r := reader{src: src, flexible: key.Flexible(version)}
-		for r.left() > 0 && r.ok() && yield(read(&r, version)) {
+		for r.remaining() > 0 && r.ok() && yield(read(&r, version)) {
 		}
 	}
 }
 
-func (r *reader) ok() bool { return r.why == "" }
+func (r *reader) ok() bool { return r.failure == "" }
 
-func (r *reader) left() int { return len(r.src) - r.at }
+func (r *reader) remaining() int { return len(r.src) - r.pos }
 
 // fail notes the first failure and makes the rest unreadable.
 func (r *reader) fail(format string, args ...any) {
-	if r.why == "" {
-		r.why = fmt.Sprintf(format, args...)
-		r.src = r.src[:r.at]
+	if r.failure == "" {
+		r.failure = fmt.Sprintf(format, args...)
+		r.src = r.src[:r.pos]
 	}
 }
 
-// span takes n bytes, which stay those of src.
-func (r *reader) span(n int) []byte {
-	if n < 0 || n > r.left() {
-		r.short(n)
+// readBytes takes n bytes, which stay those of src.
+func (r *reader) readBytes(n int) []byte {
+	if n < 0 || n > r.remaining() {
+		r.failShort(n)
 		return nil
 	}
-	b := r.src[r.at : r.at+n : r.at+n]
-	r.at += n
+	b := r.src[r.pos : r.pos+n : r.pos+n]
+	r.pos += n
 	return b
 }
 
 func (r *reader) int8() int8 {
-	at := r.take(1)
+	at := r.advance(1)
 	if at < 0 {
 		return 0
 	}
@@ -60,7 +60,7 @@ func (r *reader) int8() int8 {
 }
 
 func (r *reader) int16() int16 {
-	at := r.take(2)
+	at := r.advance(2)
 	if at < 0 {
 		return 0
 	}
@@ -68,7 +68,7 @@ func (r *reader) int16() int16 {
 }
 
 func (r *reader) int32() int32 {
-	at := r.take(4)
+	at := r.advance(4)
 	if at < 0 {
 		return 0
 	}
@@ -76,51 +76,51 @@ func (r *reader) int32() int32 {
 }
 
 func (r *reader) int64() int64 {
-	at := r.take(8)
+	at := r.advance(8)
 	if at < 0 {
 		return 0
 	}
 	return int64(binary.BigEndian.Uint64(r.src[at:]))
 }
 
-// take passes over n bytes and returns where they begin, or -1 if they are not there.
-func (r *reader) take(n int) int {
-	at := r.at
+// advance passes over n bytes and returns where they begin, or -1 if they are not there.
+func (r *reader) advance(n int) int {
+	at := r.pos
 	if len(r.src)-at < n {
-		r.short(n)
+		r.failShort(n)
 		return -1
 	}
-	r.at = at + n
+	r.pos = at + n
 	return at
 }
 
-func (r *reader) short(n int) { r.fail("%d bytes wanted, %d left", n, r.left()) }
+func (r *reader) failShort(n int) { r.fail("%d bytes wanted, %d left", n, r.remaining()) }
 
 func (r *reader) uuid() (id moldau.UUID) {
-	copy(id[:], r.span(len(id)))
+	copy(id[:], r.readBytes(len(id)))
 	return id
 }
 
 // uvarint takes an unsigned number of seven bits a byte, least significant first. More than 32 bits are a failure;
 // zeros above the number are not.
 func (r *reader) uvarint() uint32 {
-	if r.at < len(r.src) && r.src[r.at] < 0x80 {
-		r.at++
-		return uint32(r.src[r.at-1])
+	if r.pos < len(r.src) && r.src[r.pos] < 0x80 {
+		r.pos++
+		return uint32(r.src[r.pos-1])
 	}
 	var x uint32
 	for i := range 5 {
-		if i >= r.left() {
+		if i >= r.remaining() {
 			r.fail("a number of variable length has no end")
 			return 0
 		}
-		c := r.src[r.at+i]
+		c := r.src[r.pos+i]
 		if i == 4 && c > 0x0f {
 			break
 		}
 		x |= uint32(c&0x7f) << (7 * i)
 		if c < 0x80 {
-			r.at += i + 1
+			r.pos += i + 1
 			return x
 		}
 	}
@@ -156,8 +156,8 @@ func (r *reader) stringLen() int {
 	return n
 }
 
-// sized takes n bytes; n of -1 is null, which is nil and an error unless nullable. Of length 0 it is never nil.
-func (r *reader) sized(n int, nullable bool) []byte {
+// readSized takes n bytes; n of -1 is null, which is nil and an error unless nullable. Of length 0 it is never nil.
+func (r *reader) readSized(n int, nullable bool) []byte {
 	switch {
 	case n == -1 && nullable, !r.ok():
 		return nil
@@ -167,20 +167,20 @@ func (r *reader) sized(n int, nullable bool) []byte {
 	case n < 0:
 		r.fail("length %d is negative", n)
 		return nil
-	case n > r.left():
-		r.fail("length %d, %d bytes left", n, r.left())
+	case n > r.remaining():
+		r.fail("length %d, %d bytes left", n, r.remaining())
 		return nil
 	}
-	return r.span(n)
+	return r.readBytes(n)
 }
 
-func (r *reader) string() []byte         { return r.sized(r.stringLen(), false) }
-func (r *reader) nullableString() []byte { return r.sized(r.stringLen(), true) }
-func (r *reader) nullableBytes() []byte  { return r.sized(r.count(), true) }
+func (r *reader) string() []byte         { return r.readSized(r.stringLen(), false) }
+func (r *reader) nullableString() []byte { return r.readSized(r.stringLen(), true) }
+func (r *reader) nullableBytes() []byte  { return r.readSized(r.count(), true) }
 
-// array takes the count of an array's elements; -1 is null. Since no element is smaller than a byte, a count above the
+// arrayLen takes the count of an array's elements; -1 is null. Since no element is smaller than a byte, a count above the
 // number of bytes left is a failure.
-func (r *reader) array(nullable bool) int {
+func (r *reader) arrayLen(nullable bool) int {
 	n := r.count()
 	switch {
 	case n == -1 && nullable:
@@ -188,8 +188,8 @@ func (r *reader) array(nullable bool) int {
 		r.fail("null is not allowed")
 	case n < 0:
 		r.fail("count %d is negative", n)
-	case n > r.left():
-		r.fail("count %d, %d bytes left", n, r.left())
+	case n > r.remaining():
+		r.fail("count %d, %d bytes left", n, r.remaining())
 	default:
 		return n
 	}
@@ -211,12 +211,12 @@ func (r *reader) tagCount() uint32 {
 func (r *reader) openTag() (tag uint32, outer int) {
 	tag = r.uvarint()
 	size := r.uvarint()
-	if int64(size) > int64(r.left()) {
-		r.fail("tagged field %d of %d bytes, %d left", tag, size, r.left())
+	if int64(size) > int64(r.remaining()) {
+		r.fail("tagged field %d of %d bytes, %d left", tag, size, r.remaining())
 	}
 	outer = len(r.src)
 	if r.ok() {
-		r.src = r.src[:r.at+int(size)]
+		r.src = r.src[:r.pos+int(size)]
 	}
 	return tag, outer
 }
@@ -224,11 +224,11 @@ func (r *reader) openTag() (tag uint32, outer int) {
 // closeTag widens the reader again. Of a field that was known every byte must have been taken; of another all are
 // skipped (W-3).
 func (r *reader) closeTag(outer int, known bool) {
-	if known && r.left() > 0 {
-		r.fail("tagged field has %d bytes too many", r.left())
+	if known && r.remaining() > 0 {
+		r.fail("tagged field has %d bytes too many", r.remaining())
 	}
 	if r.ok() {
-		r.at = len(r.src)
+		r.pos = len(r.src)
 		r.src = r.src[:outer]
 	}
 }

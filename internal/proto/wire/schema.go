@@ -11,17 +11,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// kind is how a value lies on the wire.
-type kind uint8
+// fieldKind is how a value lies on the wire.
+type fieldKind uint8
 
 const (
-	kindFixed kind = iota
+	kindFixed fieldKind = iota
 	kindString
 	kindBytes
-	kindArray  // of values of a fixed size
-	kindList   // of strings
-	kindTable  // of structs
-	kindStruct // in place; if nullable, behind a byte that is -1 for null
+	kindFixedArray  // of values of a fixed size
+	kindStringArray // of strings
+	kindStructArray // of structs
+	kindStruct      // in place; if nullable, behind a byte that is -1 for null
 )
 
 // never is above every version.
@@ -30,27 +30,27 @@ const never = math.MaxInt16
 // field is one field of a struct in a schema.
 type field struct {
 	name     string
-	kind     kind
-	min, max int16  // the versions that have it
-	nullable int16  // the first version that allows null, or never
-	tag      uint32 // where it is in shape.tags
-	width    int    // bytes on the wire of a fixed value or of an array's element
-	size     int64  // bytes in memory of an array's element or of a nullable struct or string
-	shape    *shape // of a table's element or a struct
+	kind     fieldKind
+	min, max int16         // the versions that have it
+	nullable int16         // the first version that allows null, or never
+	tag      uint32        // where it is in shape.tags
+	width    int           // bytes on the wire of a fixed value or of an array's element
+	size     int64         // bytes in memory of an array's element or of a nullable struct or string
+	layout   *structLayout // of a table's element or a struct
 }
 
-// shape is the fields of a struct.
-type shape struct {
+// structLayout is the fields of a struct.
+type structLayout struct {
 	fields []field // in the order of the wire
 	tags   []field
 }
 
 // schema is what Decode knows about a request.
 type schema struct {
-	once    sync.Once
-	root    *shape
-	size    int64 // bytes of the request's struct in memory
-	maximum int16 // the highest version
+	once       sync.Once
+	root       *structLayout
+	size       int64 // bytes of the request's struct in memory
+	maxVersion int16 // the highest version
 }
 
 // schemas holds the compiled schemaText of each key, compiled when first asked for.
@@ -65,16 +65,16 @@ func schemaOf(key Key) *schema {
 	s.once.Do(func() {
 		request := kmsg.RequestForKey(int16(key))
 		t := reflect.TypeOf(request).Elem()
-		p := schemaParser{text: strings.Fields(spaced(schemaText[key])), key: key}
-		s.root = p.shape("", t)
+		p := schemaParser{tokens: strings.Fields(padPunctuation(schemaText[key])), key: key}
+		s.root = p.parseStruct("", t)
 		s.size = int64(t.Size())
-		s.maximum = request.MaxVersion()
+		s.maxVersion = request.MaxVersion()
 	})
 	return s
 }
 
-// spaced puts blanks around the punctuation of a schema, so that its words can be told apart by blanks alone.
-func spaced(text string) string {
+// padPunctuation puts blanks around the punctuation of a schema, so that its words can be told apart by blanks alone.
+func padPunctuation(text string) string {
 	r := strings.NewReplacer("[]", " []", "?", " ?", "[", " [ ", "]", " ] ", "{", " { ", "}", " } ", ",", " , ")
 	return r.Replace(text)
 }
@@ -82,29 +82,29 @@ func spaced(text string) string {
 // schemaParser reads the words of a schemaText and joins each struct with kmsg's type for it. A mistake in the table is
 // a broken invariant, which the test over all keys would meet.
 type schemaParser struct {
-	text []string
-	key  Key
+	tokens []string
+	key    Key
 }
 
 func (p *schemaParser) peek() string {
-	if len(p.text) == 0 {
+	if len(p.tokens) == 0 {
 		return ""
 	}
-	return p.text[0]
+	return p.tokens[0]
 }
 
 func (p *schemaParser) next() string {
 	w := p.peek()
 	must.True(w != "", "the schema of %s ends too early", p.key)
-	p.text = p.text[1:]
+	p.tokens = p.tokens[1:]
 	return w
 }
 
-// shape reads fields up to the word that closes them.
-func (p *schemaParser) shape(closing string, t reflect.Type) *shape {
-	s := new(shape)
+// parseStruct reads fields up to the word that closes them.
+func (p *schemaParser) parseStruct(closing string, t reflect.Type) *structLayout {
+	s := new(structLayout)
 	for {
-		f, tagged := p.field(t)
+		f, tagged := p.parseField(t)
 		if tagged {
 			s.tags = append(s.tags, f)
 		} else {
@@ -121,23 +121,23 @@ func (p *schemaParser) shape(closing string, t reflect.Type) *shape {
 	return s
 }
 
-// field reads one field of the struct type t.
-func (p *schemaParser) field(t reflect.Type) (f field, tagged bool) {
+// parseField reads one field of the struct type t.
+func (p *schemaParser) parseField(t reflect.Type) (f field, tagged bool) {
 	f = field{name: p.next(), max: never, nullable: never}
 	member, ok := t.FieldByName(f.name)
 	must.True(ok, "the schema of %s has a field %s that %s lacks", p.key, f.name, t)
-	p.value(&f, member.Type)
+	p.parseType(&f, member.Type)
 	for {
 		w := p.peek()
 		switch {
 		case strings.HasPrefix(w, "?"):
-			f.nullable, _ = p.versions(w[1:])
+			f.nullable, _ = p.parseVersions(w[1:])
 		case strings.HasPrefix(w, "#"):
 			tag, err := strconv.ParseUint(w[1:], 10, 32)
 			must.NoError(err, "the tag of %s in the schema of %s", f.name, p.key)
 			f.tag, tagged = uint32(tag), true
 		case w != "" && w[0] >= '0' && w[0] <= '9':
-			f.min, f.max = p.versions(w)
+			f.min, f.max = p.parseVersions(w)
 		default:
 			return f, tagged
 		}
@@ -145,8 +145,8 @@ func (p *schemaParser) field(t reflect.Type) (f field, tagged bool) {
 	}
 }
 
-// versions reads 3+, 0-12, 1 or nothing, which is all.
-func (p *schemaParser) versions(word string) (low, high int16) {
+// parseVersions reads 3+, 0-12, 1 or nothing, which is all.
+func (p *schemaParser) parseVersions(word string) (low, high int16) {
 	if word == "" {
 		return 0, never
 	}
@@ -165,8 +165,8 @@ func (p *schemaParser) versions(word string) (low, high int16) {
 	return int16(from), int16(to)
 }
 
-// fixed is how many bytes each type of fixed size takes on the wire, and its kind in Go.
-var fixed = map[string]struct {
+// fixedTypes is how many bytes each type of fixed size takes on the wire, and its kind in Go.
+var fixedTypes = map[string]struct {
 	width int
 	kind  reflect.Kind
 }{
@@ -174,8 +174,8 @@ var fixed = map[string]struct {
 	"int32": {4, reflect.Int32}, "int64": {8, reflect.Int64}, "float64": {8, reflect.Float64}, "uuid": {16, reflect.Array},
 }
 
-// value reads the type of a field, whose type in kmsg is t.
-func (p *schemaParser) value(f *field, t reflect.Type) {
+// parseType reads the type of a field, whose type in kmsg is t.
+func (p *schemaParser) parseType(f *field, t reflect.Type) {
 	word := p.next()
 	want := reflect.Slice
 	switch element, isArray := strings.CutPrefix(word, "[]"); {
@@ -188,22 +188,22 @@ func (p *schemaParser) value(f *field, t reflect.Type) {
 	case word == "bytes":
 		f.kind = kindBytes
 	case element == "string":
-		f.kind, f.size = kindList, int64(t.Elem().Size())
+		f.kind, f.size = kindStringArray, int64(t.Elem().Size())
 	case word == "[":
-		f.kind, f.size = kindTable, int64(t.Elem().Size())
-		f.shape = p.shape("]", t.Elem())
+		f.kind, f.size = kindStructArray, int64(t.Elem().Size())
+		f.layout = p.parseStruct("]", t.Elem())
 	case word == "{":
 		f.kind, want = kindStruct, reflect.Struct
 		if t.Kind() == reflect.Pointer {
 			t = t.Elem()
 			f.size = int64(t.Size())
 		}
-		f.shape = p.shape("}", t)
+		f.layout = p.parseStruct("}", t)
 	case isArray:
-		f.kind, f.width, f.size = kindArray, fixed[element].width, int64(t.Elem().Size())
-		must.True(t.Elem().Kind() == fixed[element].kind, "the schema of %s has %s %s, kmsg %s", p.key, f.name, word, t)
+		f.kind, f.width, f.size = kindFixedArray, fixedTypes[element].width, int64(t.Elem().Size())
+		must.True(t.Elem().Kind() == fixedTypes[element].kind, "the schema of %s has %s %s, kmsg %s", p.key, f.name, word, t)
 	default:
-		f.kind, f.width, want = kindFixed, fixed[word].width, fixed[word].kind
+		f.kind, f.width, want = kindFixed, fixedTypes[word].width, fixedTypes[word].kind
 	}
 	must.True(t.Kind() == want, "the schema of %s has %s %s, kmsg %s", p.key, f.name, word, t)
 }

@@ -50,18 +50,18 @@ func readCheckpoint(fsys env.FS, dir, name string, fields int, row func(fields [
 }
 
 func parseCheckpoint(b []byte, fields int, row func(fields []string) error) error {
-	line, rest, whole := bytes.Cut(b, []byte{'\n'})
-	if string(line) != checkpointVersion || !whole {
+	line, rest, terminated := bytes.Cut(b, []byte{'\n'})
+	if string(line) != checkpointVersion || !terminated {
 		return fmt.Errorf("the version is %.20q, want %q", line, checkpointVersion)
 	}
-	line, rest, whole = bytes.Cut(rest, []byte{'\n'})
+	line, rest, terminated = bytes.Cut(rest, []byte{'\n'})
 	count, err := strconv.ParseUint(string(line), 10, 31)
-	if err != nil || !whole {
+	if err != nil || !terminated {
 		return fmt.Errorf("the number of rows is %.20q", line)
 	}
 	for i := range count {
-		line, rest, whole = bytes.Cut(rest, []byte{'\n'})
-		if !whole {
+		line, rest, terminated = bytes.Cut(rest, []byte{'\n'})
+		if !terminated {
 			return fmt.Errorf("%d rows are announced, %d are there", count, i)
 		}
 		f := strings.Split(string(line), " ")

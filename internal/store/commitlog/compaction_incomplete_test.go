@@ -12,13 +12,13 @@ import (
 )
 
 // fill appends a record that takes most of a segment of 1 MiB.
-func (w *world) fill(t *testing.T) {
+func (w *harness) fill(t *testing.T) {
 	t.Helper()
 	w.store(t, record.Uncompressed, nil, record.Record{Timestamp: 500, Key: []byte("filler"), Value: make([]byte, 900_000)})
 }
 
 // runPass compacts the log an hour later than before, and calls after with the result of each step.
-func (w *world) runPass(t *testing.T, after func(*Compaction, Stage)) (Compacted, error) {
+func (w *harness) runPass(t *testing.T, after func(*Compaction, Stage)) (CompactionStats, error) {
 	t.Helper()
 	must(t, w.sync(false))
 	w.now = w.now.Add(time.Hour)
@@ -29,19 +29,19 @@ func (w *world) runPass(t *testing.T, after func(*Compaction, Stage)) (Compacted
 		if _, stage, err = c.Step(); err != nil {
 			break
 		}
-		if after(c, stage); stage == Ready {
+		if after(c, stage); stage == ReadyToCommit {
 			err = c.Commit()
 		}
 	}
-	return c.Done(), err
+	return c.Stats(), err
 }
 
 // Retention deletes the first segment of a group in two passes in a row, so the value in the last
 // segment of that group outlives the delete horizon of its tombstone.
 func TestAbandonedGroupKeepsLaterTombstones(t *testing.T) {
-	for name, trigger := range map[string]Stage{"before the copy": Working, "before the commit": Ready} {
+	for name, trigger := range map[string]Stage{"before the copy": Working, "before the commit": ReadyToCommit} {
 		t.Run(name, func(t *testing.T) {
-			w := compactedWorld(t, 100) // one batch per segment
+			w := newCompactionHarness(t, 100) // one batch per segment
 			for _, key := range []string{"a", "b", "deleted"} {
 				w.store(t, record.Uncompressed, nil, keyValue(key, []byte("v")))
 			}
@@ -57,12 +57,12 @@ func TestAbandonedGroupKeepsLaterTombstones(t *testing.T) {
 				done, err := w.runPass(t, func(_ *Compaction, stage Stage) {
 					if stage == trigger && w.log.Start() < start {
 						must(t, w.log.AdvanceStart(start))
-						_, err := w.log.Retain(w.now, w.log.End())
+						_, err := w.log.ApplyRetention(w.now, w.log.End())
 						must(t, err)
 					}
 				})
-				if err != nil || done.GivenUp == 0 {
-					t.Fatalf("the pass abandoned %d segments: %v", done.GivenUp, err)
+				if err != nil || done.SegmentsSkipped == 0 {
+					t.Fatalf("the pass abandoned %d segments: %v", done.SegmentsSkipped, err)
 				}
 			}
 			if got := w.offsetsOf(t, "deleted"); !slices.Equal(got, []int{2, 3}) {
@@ -81,7 +81,7 @@ func TestAbandonedGroupKeepsLaterTombstones(t *testing.T) {
 func TestRewrittenBatchThatDoesNotFit(t *testing.T) {
 	for codec := range record.Codec(codecCount) {
 		t.Run(codec.String(), func(t *testing.T) {
-			w := compactedWorld(t, 1<<20)
+			w := newCompactionHarness(t, 1<<20)
 			w.store(t, codec, nil, keyValue("deleted", []byte("v")), keyValue("kept", []byte("v")))
 			w.store(t, codec, nil, keyValue("deleted", nil))
 			w.fill(t)
@@ -100,7 +100,7 @@ func TestRewrittenBatchThatDoesNotFit(t *testing.T) {
 	}
 }
 
-func (w *world) offsetsOf(t *testing.T, key string) (offsets []int) {
+func (w *harness) offsetsOf(t *testing.T, key string) (offsets []int) {
 	t.Helper()
 	batches, err := w.log.Batches()
 	must(t, err)

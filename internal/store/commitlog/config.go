@@ -46,8 +46,8 @@ func DefaultConfig() Config {
 	}
 }
 
-// bounded puts the limits that the file formats impose on c.
-func (c Config) bounded() Config {
+// clamped puts the limits that the file formats impose on c.
+func (c Config) clamped() Config {
 	c.SegmentBytes = min(c.SegmentBytes, math.MaxInt32)
 	c.IndexBytesMax = max(c.IndexBytesMax, timeEntryLen)
 	return c
@@ -94,14 +94,14 @@ type Options struct {
 	RecoveryPoint moldau.Offset
 	// FirstDirty is the offset from which on no pass has compacted the log, as checkpointed; 0 where unknown.
 	FirstDirty moldau.Offset
-	// Whole says that nothing below RecoveryPoint was truncated (TruncateTo moves it back before), so that a log that lacks a batch
+	// RequireComplete says that nothing below RecoveryPoint was truncated (TruncateTo moves it back before), so that a log that lacks a batch
 	// there has lost it, unless compaction dropped it: that leaves the last batch of each segment. Open cuts nothing then.
-	Whole bool
+	RequireComplete bool
 	// Compacted says that the log was compacted by a system which does so behind the recovery point too, as Apache Kafka does: offsets
 	// may be missing between any two segments. Where we compact, they are missing below it only.
 	Compacted bool
-	// Outage says how the last life of the log ended, where it was not clean.
-	Outage Outage
+	// ShutdownKind says how the last life of the log ended, where it was not clean.
+	ShutdownKind ShutdownKind
 	// DurableAt, where not nil, tells up to which offset the log was synced when the batch was written, as the batch itself
 	// says. Damage before that is none of an outage.
 	DurableAt func(record.Batch) moldau.Offset

@@ -55,7 +55,7 @@ func OpenDirectory(fsys env.FS, path string) (*Directory, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := d.refuseUnfinished(); err != nil {
+	if err := d.checkNotUnfinished(); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
@@ -104,9 +104,9 @@ func Inspect(fsys env.FS, path string) (*Directory, error) {
 	return d, nil
 }
 
-// Hold locks a directory that Inspect returned against whoever would work on it, until Close. One without a lock file has
+// AcquireLock locks a directory that Inspect returned against whoever would work on it, until Close. One without a lock file has
 // never been worked on, and stays without. Errors: env.ErrLocked.
-func (d *Directory) Hold() (err error) {
+func (d *Directory) AcquireLock() (err error) {
 	name := filepath.Join(d.path, lockName)
 	if _, err := d.fsys.Stat(name); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -144,7 +144,7 @@ func (d *Directory) Identity() (Identity, bool) { return d.identity, d.formatted
 // partitions.
 func (d *Directory) Claim(want Identity) error {
 	formatted := d.formatted
-	if err := d.claim(want); err != nil {
+	if err := d.formatOrCheckIdentity(want); err != nil {
 		return err
 	}
 	_, err := d.fsys.Stat(filepath.Join(d.path, manifestName))
@@ -157,9 +157,9 @@ func (d *Directory) Claim(want Identity) error {
 	return nil
 }
 
-func (d *Directory) claim(want Identity) error {
+func (d *Directory) formatOrCheckIdentity(want Identity) error {
 	if !d.formatted {
-		if err := d.empty(); err != nil {
+		if err := d.checkNoPartitions(); err != nil {
 			return err
 		}
 		if err := env.WriteFile(d.fsys, d.path, metaName, want.encode()); err != nil {
@@ -180,9 +180,9 @@ func (d *Directory) claim(want Identity) error {
 	return nil
 }
 
-// empty returns an error where a directory without meta.properties holds what looks like logs: it has lost the file, and
+// checkNoPartitions returns an error where a directory without meta.properties holds what looks like logs: it has lost the file, and
 // to format it anew would give the logs another identity.
-func (d *Directory) empty() error {
+func (d *Directory) checkNoPartitions() error {
 	ps, err := d.Partitions()
 	if err != nil {
 		return err
@@ -200,8 +200,8 @@ type cleanMarker struct {
 	BrokerEpoch int64 `json:"brokerEpoch"`
 }
 
-// Stopped reports whether the last stop was clean, and leaves the marker that says so where it is.
-func (d *Directory) Stopped() (clean bool, err error) {
+// HasCleanMarker reports whether the last stop was clean, and leaves the marker that says so where it is.
+func (d *Directory) HasCleanMarker() (clean bool, err error) {
 	_, err = d.fsys.Stat(filepath.Join(d.path, cleanName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -285,7 +285,7 @@ func parseOffsetRow(f []string) (moldau.TopicPartition, moldau.Offset, error) {
 // leaves the old one.
 func (d *Directory) WriteCheckpoint(c Checkpoint, m map[moldau.TopicPartition]moldau.Offset) error {
 	if err := WriteOffsets(d.fsys, d.path, c, m); err != nil {
-		return undone(err, nothing)
+		return rollBack(err, noUndo)
 	}
 	return nil
 }
@@ -345,15 +345,15 @@ func (d *Directory) DeletePartition(tp moldau.TopicPartition, unique moldau.UUID
 	to := filepath.Join(d.path, deletedName(tp, unique))
 	err := d.fsys.Rename(d.PartitionDir(tp), to)
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", d.Strike(tp)
+		return "", d.RemoveFromManifest(tp)
 	}
 	if err == nil {
 		err = d.fsys.SyncDir(d.path)
 	}
 	if err != nil {
-		return "", fmt.Errorf("delete partition %v: %w", tp, undone(err, nothing))
+		return "", fmt.Errorf("delete partition %v: %w", tp, rollBack(err, noUndo))
 	}
-	if err = d.Strike(tp); err != nil {
+	if err = d.RemoveFromManifest(tp); err != nil {
 		err = fmt.Errorf("delete partition %v: %w", tp, err)
 	}
 	return to, err
@@ -385,10 +385,10 @@ func (d *Directory) PurgeDeleted() error {
 	return nil
 }
 
-// IsDeletedFrom reports whether DeletePartition has given the name to the directory of tp.
-func IsDeletedFrom(name string, tp moldau.TopicPartition) bool {
-	of := deletedName(tp, moldau.UUID{})
-	return isDeletedName(name) && len(name) == len(of) && strings.HasPrefix(of, name[:strings.LastIndexByte(name, '.')+1])
+// IsDeletedDirOf reports whether DeletePartition has given the name to the directory of tp.
+func IsDeletedDirOf(name string, tp moldau.TopicPartition) bool {
+	pattern := deletedName(tp, moldau.UUID{})
+	return isDeletedName(name) && len(name) == len(pattern) && strings.HasPrefix(pattern, name[:strings.LastIndexByte(name, '.')+1])
 }
 
 // isDeletedName reports whether a directory bears a name that deletedName has made, and not one that only ends alike.

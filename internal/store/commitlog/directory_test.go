@@ -12,13 +12,13 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-var me = Identity{ClusterID: "MkU3OEVBNTcwNTJENDM2Qg", NodeID: 1, DirectoryID: moldau.DirectoryID{5}}
+var testIdentity = Identity{ClusterID: "MkU3OEVBNTcwNTJENDM2Qg", NodeID: 1, DirectoryID: moldau.DirectoryID{5}}
 
-func directory(t *testing.T, fsys env.FS) *Directory {
+func openClaimedDirectory(t *testing.T, fsys env.FS) *Directory {
 	t.Helper()
 	d, err := OpenDirectory(fsys, "/data")
 	if err == nil {
-		err = d.Claim(me)
+		err = d.Claim(testIdentity)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -26,7 +26,7 @@ func directory(t *testing.T, fsys env.FS) *Directory {
 	return d
 }
 
-func put(t *testing.T, fsys env.FS, name, content string) {
+func writeDataFile(t *testing.T, fsys env.FS, name, content string) {
 	t.Helper()
 	if err := errors.Join(fsys.MkdirAll("/data"), env.WriteFile(fsys, "/data", name, []byte(content))); err != nil {
 		t.Fatal(err)
@@ -45,7 +45,7 @@ func wantError(t *testing.T, err error, parts ...string) {
 // TestIdentity is L-43: whose a directory is.
 func TestIdentity(t *testing.T) {
 	fsys := memfs.New()
-	d := directory(t, fsys)
+	d := openClaimedDirectory(t, fsys)
 	_, err := OpenDirectory(fsys, "/data")
 	wantError(t, err, "/data is in use", "log.dirs")
 	if !errors.Is(err, env.ErrLocked) {
@@ -60,12 +60,12 @@ func TestIdentity(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if id, ok := d.Identity(); !ok || id != me {
+	if id, ok := d.Identity(); !ok || id != testIdentity {
 		t.Errorf("identity %+v %v", id, ok)
 	}
 	wantError(t, d.Claim(Identity{ClusterID: "other", NodeID: 1}), "belongs to cluster MkU3OEVBNTcwNTJENDM2Qg, not other")
-	wantError(t, d.Claim(Identity{ClusterID: me.ClusterID, NodeID: 2}), "belongs to node 1, not 2", "node.id=1")
-	if err := d.Claim(Identity{ClusterID: me.ClusterID, NodeID: 1}); err != nil {
+	wantError(t, d.Claim(Identity{ClusterID: testIdentity.ClusterID, NodeID: 2}), "belongs to node 1, not 2", "node.id=1")
+	if err := d.Claim(Identity{ClusterID: testIdentity.ClusterID, NodeID: 1}); err != nil {
 		t.Error(err)
 	}
 }
@@ -81,7 +81,7 @@ func TestForeignDirectories(t *testing.T) {
 		"version=1\nmoldau.version=1\ncluster.id=a\nnode.id=1":  "directory.id",
 	} {
 		fsys := memfs.New()
-		put(t, fsys, "meta.properties", content)
+		writeDataFile(t, fsys, "meta.properties", content)
 		_, err := OpenDirectory(fsys, "/data")
 		wantError(t, err, want, "/data")
 		if _, err := fsys.Stat("/data/.lock"); err == nil && errors.Is(err, ErrApache) {
@@ -92,7 +92,7 @@ func TestForeignDirectories(t *testing.T) {
 		}
 	}
 	fsys := memfs.New()
-	put(t, fsys, "x", "")
+	writeDataFile(t, fsys, "x", "")
 	if err := fsys.MkdirAll("/data/topic-0"); err != nil {
 		t.Fatal(err)
 	}
@@ -100,13 +100,13 @@ func TestForeignDirectories(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, d.Claim(me), "has 1 partitions, such as topic-0, and no meta.properties")
+	wantError(t, d.Claim(testIdentity), "has 1 partitions, such as topic-0, and no meta.properties")
 }
 
-// TestCleanMarkerGoesFirst is KAFKA-10471, and AutoMQ 1469: whatever happens after it was taken, it is gone.
-func TestCleanMarkerGoesFirst(t *testing.T) {
+// TestCleanMarkerRemovalIsDurable is KAFKA-10471, and AutoMQ 1469: whatever happens after it was taken, it is gone.
+func TestCleanMarkerRemovalIsDurable(t *testing.T) {
 	fsys := memfs.New()
-	d := directory(t, fsys)
+	d := openClaimedDirectory(t, fsys)
 	if _, clean, err := d.TakeCleanMarker(); clean || err != nil {
 		t.Error("a new directory is clean", err)
 	}
@@ -114,16 +114,16 @@ func TestCleanMarkerGoesFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	fsys = fsys.Crash(memfs.None, 0)
-	d = directory(t, fsys)
+	d = openClaimedDirectory(t, fsys)
 	if epoch, clean, err := d.TakeCleanMarker(); !clean || err != nil || epoch != 77 {
 		t.Error(epoch, clean, err)
 	}
 	fsys = fsys.Crash(memfs.None, 0)
-	d = directory(t, fsys)
+	d = openClaimedDirectory(t, fsys)
 	if _, clean, err := d.TakeCleanMarker(); clean || err != nil {
 		t.Error("the marker is back", err)
 	}
-	put(t, fsys, ".kafka_cleanshutdown", "garbage")
+	writeDataFile(t, fsys, ".kafka_cleanshutdown", "garbage")
 	if _, clean, err := d.TakeCleanMarker(); clean || err != nil {
 		t.Error("garbage is taken for a marker", err)
 	}
@@ -131,7 +131,7 @@ func TestCleanMarkerGoesFirst(t *testing.T) {
 
 func TestCheckpoints(t *testing.T) {
 	fsys := memfs.New()
-	d := directory(t, fsys)
+	d := openClaimedDirectory(t, fsys)
 	if m, err := d.ReadCheckpoint(HighWatermarks); err != nil || len(m) != 0 {
 		t.Error(m, err)
 	}
@@ -147,7 +147,7 @@ func TestCheckpoints(t *testing.T) {
 		t.Error(m, err)
 	}
 	for _, content := range []string{"", "1\n0\n", "0\n1\n", "0\n1\na 0 7", "0\n1\na 0\n", "0\n0\na 0 7\n", "0\n1\na 0 -7\n", "0\n1\na x 7\n", "0\n-1\n"} {
-		put(t, fsys, string(LogStarts), content)
+		writeDataFile(t, fsys, string(LogStarts), content)
 		_, err := d.ReadCheckpoint(LogStarts)
 		wantError(t, err, "log-start-offset-checkpoint")
 	}
@@ -155,9 +155,9 @@ func TestCheckpoints(t *testing.T) {
 
 func TestPartitionDirectories(t *testing.T) {
 	fsys := memfs.New()
-	d := directory(t, fsys)
+	d := openClaimedDirectory(t, fsys)
 	tp := moldau.TopicPartition{Topic: strings.Repeat("x", 249), Partition: 3}
-	if err := d.Enlist(map[moldau.TopicPartition]moldau.TopicID{tp: {9}, topic: {1}}); err != nil {
+	if err := d.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{tp: {9}, topic: {1}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, dir := range []string{d.PartitionDir(tp), d.PartitionDir(topic), "/data/lost+found", "/data/a-1.0123456789abcdef0123456789abcdef-delete", "/data/my-delete"} {
@@ -183,8 +183,8 @@ func TestPartitionDirectories(t *testing.T) {
 		t.Error(gone, err)
 	}
 	fsys = fsys.Crash(memfs.None, 0)
-	d = directory(t, fsys)
-	if m := d.Listed(); len(m) != 1 || m[topic] != (moldau.TopicID{1}) {
+	d = openClaimedDirectory(t, fsys)
+	if m := d.ManifestPartitions(); len(m) != 1 || m[topic] != (moldau.TopicID{1}) {
 		t.Errorf("listed: %v", m)
 	}
 	if err := d.PurgeDeleted(); err != nil {
@@ -201,14 +201,14 @@ func TestPartitionDirectories(t *testing.T) {
 // TestManifest loses what a crash may tear, and refuses what no crash leaves.
 func TestManifest(t *testing.T) {
 	fsys := memfs.New()
-	d := directory(t, fsys)
+	d := openClaimedDirectory(t, fsys)
 	for i := range 400 {
 		tp := moldau.TopicPartition{Topic: "t", Partition: int32(i)}
-		if err := d.Enlist(map[moldau.TopicPartition]moldau.TopicID{tp: {1}}); err != nil {
+		if err := d.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{tp: {1}}); err != nil {
 			t.Fatal(err)
 		}
 		if i >= 3 {
-			if err := d.Strike(tp); err != nil {
+			if err := d.RemoveFromManifest(tp); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -218,31 +218,31 @@ func TestManifest(t *testing.T) {
 	}
 	const name = "/data/moldau.manifest"
 	fsys = fsys.Crash(memfs.None, 0)
-	if err := directory(t, fsys).Close(); err != nil { // writes it anew, short
+	if err := openClaimedDirectory(t, fsys).Close(); err != nil { // writes it anew, short
 		t.Fatal(err)
 	}
-	whole, _ := env.ReadFile(fsys, name, 1<<20)
-	if len(whole) > 200 {
-		t.Errorf("%d bytes for three partitions", len(whole))
+	original, _ := env.ReadFile(fsys, name, 1<<20)
+	if len(original) > 200 {
+		t.Errorf("%d bytes for three partitions", len(original))
 	}
 	f, _ := fsys.Open(name)
-	for cut := 1; cut < 30; cut++ {
-		if err := f.Truncate(int64(len(whole) - cut)); err != nil {
+	for tornBytes := 1; tornBytes < 30; tornBytes++ {
+		if err := f.Truncate(int64(len(original) - tornBytes)); err != nil {
 			t.Fatal(err)
 		}
-		d := directory(t, fsys)
-		if n := len(d.Listed()); n != 2 {
-			t.Errorf("%d partitions with %d bytes cut, want 2", n, cut)
+		d := openClaimedDirectory(t, fsys)
+		if n := len(d.ManifestPartitions()); n != 2 {
+			t.Errorf("%d partitions with %d bytes cut, want 2", n, tornBytes)
 		}
 		if err := d.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := f.WriteAt(whole, 0); err != nil {
+		if _, err := f.WriteAt(original, 0); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, at := range []int{0, 9, 25} {
-		b := append([]byte(nil), whole...)
+		b := append([]byte(nil), original...)
 		b[at] ^= 1
 		if _, err := f.WriteAt(b, 0); err != nil {
 			t.Fatal(err)
@@ -251,7 +251,7 @@ func TestManifest(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		wantError(t, d.Claim(me), "manifest")
+		wantError(t, d.Claim(testIdentity), "manifest")
 		if err := d.Close(); err != nil {
 			t.Fatal(err)
 		}

@@ -35,13 +35,13 @@ func (l *timedLog) add(timestamp moldau.Timestamp) {
 	builder.Add(record.Record{Timestamp: timestamp, Key: []byte("key"), Value: []byte("value")})
 	batch, err := builder.Build(nil)
 	must(l.t, err)
-	_, err = l.AppendAs(batch)
+	_, err = l.AppendAsFollower(batch)
 	must(l.t, err)
 }
 
-func (l *timedLog) retain() Retained {
+func (l *timedLog) retain() RetentionResult {
 	l.t.Helper()
-	r, err := l.Retain(l.now, l.End())
+	r, err := l.ApplyRetention(l.now, l.End())
 	must(l.t, err)
 	return r
 }
@@ -74,7 +74,7 @@ func TestMinCompactionLagWithoutTimestamps(t *testing.T) {
 	_, err := l.Flush()
 	must(t, err)
 	for _, want := range []moldau.Offset{0, 1} {
-		if d, err := l.Dirt(l.now, l.End()); err != nil || d.To != want {
+		if d, err := l.CleanableRange(l.now, l.End()); err != nil || d.To != want {
 			t.Errorf("the log is cleanable up to offset %d, want %d: %v", d.To, want, err)
 		}
 		l.now = l.now.Add(2 * time.Hour)
@@ -109,7 +109,7 @@ func TestLargestJitterWithMaxCompactionLag(t *testing.T) {
 func TestLargestFileDeleteDelay(t *testing.T) {
 	l := openTimed(t, func(c *Config) { c.RetentionMs, c.FileDeleteDelayMs = 1, math.MaxInt64 })
 	l.add(0)
-	must(t, l.Sweep(l.now, l.retain().Start))
+	must(t, l.DeleteObsoleteFiles(l.now, l.retain().Start))
 	if kept, err := filepath.Glob(filepath.Join(l.Dir(), "*.deleted")); err != nil || len(kept) == 0 {
 		t.Errorf("the files of the deleted segment were removed at once: %v", err)
 	}

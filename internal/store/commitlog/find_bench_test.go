@@ -19,7 +19,7 @@ func BenchmarkFindBatch(b *testing.B) {
 			b.SetBytes(int64(len(content)))
 			var sc scanner
 			for b.Loop() {
-				if found, _, err := findBatch(&sc, bytes.NewReader(content), 0, int64(len(content)), chain{epoch: moldau.NoEpoch}); found != nil || err != nil {
+				if found, _, err := findBatch(&sc, bytes.NewReader(content), 0, int64(len(content)), batchValidator{epoch: moldau.NoEpoch}); found != nil || err != nil {
 					b.Fatal(found, err)
 				}
 			}

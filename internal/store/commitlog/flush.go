@@ -14,25 +14,25 @@ import (
 // called from any goroutine, also during an Append; a second Flush waits for the first. An error that is not Transient
 // poisons the log: pages that could not be written may be lost, and the next sync would not tell. L-44.
 func (l *Log) Flush() (moldau.Offset, error) {
-	l.flushing.Lock()
-	defer l.flushing.Unlock()
-	if l.damage != nil {
+	l.flushMu.Lock()
+	defer l.flushMu.Unlock()
+	if l.corruption != nil {
 		return l.RecoveryPoint(), nil // nothing was appended
 	}
-	if err := l.usable(); err != nil {
+	if err := l.checkWritable(); err != nil {
 		return l.RecoveryPoint(), err
 	}
 	if err := l.flushLocked(); err != nil {
-		return l.RecoveryPoint(), l.flushFailed(err)
+		return l.RecoveryPoint(), l.handleFlushError(err)
 	}
 	return l.RecoveryPoint(), nil
 }
 
-func (l *Log) flushFailed(err error) error {
+func (l *Log) handleFlushError(err error) error {
 	if plant.Has(plant.FailedSyncForgotten) {
 		return err
 	}
-	return l.refuse(fmt.Errorf("flush log %v: %w", l.partition, err))
+	return l.poisonUnlessTransient(fmt.Errorf("flush log %v: %w", l.partition, err))
 }
 
 // FlushTogether does for each of several logs what Flush does, with one sync of the volume that they lie on. The errors are
@@ -40,46 +40,46 @@ func (l *Log) flushFailed(err error) error {
 // anybody else, or of a log that was not among them. Calls that have a log in common are not made at the same time.
 func FlushTogether(volume env.Volume, logs []*Log) []error {
 	errs := make([]error, len(logs))
-	begun := make([]flush, len(logs))
+	flushes := make([]pendingFlush, len(logs))
 	for i, l := range logs {
-		l.flushing.Lock()
-		if l.damage != nil {
+		l.flushMu.Lock()
+		if l.corruption != nil {
 			continue // nothing was appended
 		}
-		if errs[i] = l.usable(); errs[i] != nil {
+		if errs[i] = l.checkWritable(); errs[i] != nil {
 			continue
 		}
 		f := l.beginFlush()
 		if err := l.saveEpochs(); err != nil {
 			l.abandonFlush(f)
-			errs[i] = l.flushFailed(undone(err, nothing))
+			errs[i] = l.handleFlushError(rollBack(err, noUndo))
 			continue
 		}
-		begun[i] = f
+		flushes[i] = f
 		f.view.active().writeBack()
 	}
-	failed := volume.Sync()
+	syncErr := volume.Sync()
 	for i, l := range logs {
-		switch f := begun[i]; {
+		switch f := flushes[i]; {
 		case f.view == nil: // not begun
-		case failed != nil:
-			errs[i] = l.flushFailed(failed)
+		case syncErr != nil:
+			errs[i] = l.handleFlushError(syncErr)
 		default:
-			f.syncedAll()
+			f.markIndexesSynced()
 			l.endFlush(f)
 		}
-		l.flushing.Unlock()
+		l.flushMu.Unlock()
 	}
 	return errs
 }
 
-// flush is one flush of a log under way.
-type flush struct {
-	view    *view
-	end     moldau.Offset // what comes later is not covered by the sync
-	settled moldau.Offset // as it will be
-	written int64         // as Log.written was before
-	names   bool          // the directory has names to sync
+// pendingFlush is one flush of a log under way.
+type pendingFlush struct {
+	view          *view
+	end           moldau.Offset // what comes later is not covered by the sync
+	durableTxnEnd moldau.Offset // as it will be
+	bytesAppended int64         // as Log.bytesAppended was before
+	dirDirty      bool          // the directory has names to sync
 }
 
 func (l *Log) flushLocked() (err error) {
@@ -94,7 +94,7 @@ func (l *Log) flushLocked() (err error) {
 		if sealed := i < len(f.view.segs)-1; f.view.bounds(i).next > durable || sealed && !s.indexesSynced() {
 			if sealed {
 				if err := l.syncSnapshotFile(f.view.segs[i+1].base); err != nil {
-					return unopened(err)
+					return wrapNoFiles(err)
 				}
 			}
 			if err := l.syncSegment(s, sealed); err != nil {
@@ -104,11 +104,11 @@ func (l *Log) flushLocked() (err error) {
 	}
 	// The recovery point may pass the first record of an epoch only when a start can find the epoch elsewhere.
 	if err := l.saveEpochs(); err != nil {
-		return undone(err, nothing)
+		return rollBack(err, noUndo)
 	}
-	if f.names && !plant.Has(plant.DirectoryUnsynced) {
+	if f.dirDirty && !plant.Has(plant.DirectoryUnsynced) {
 		if err := l.fsys.SyncDir(l.dir); err != nil {
-			return unopened(err)
+			return wrapNoFiles(err)
 		}
 	}
 	l.endFlush(f)
@@ -116,34 +116,34 @@ func (l *Log) flushLocked() (err error) {
 }
 
 // beginFlush notes what a sync from now on covers.
-func (l *Log) beginFlush() flush {
-	f := flush{settled: moldau.Offset(l.firstOpen.Load()), written: l.written.Load(), view: l.view.Load(), names: l.namesDirty.Swap(false)}
+func (l *Log) beginFlush() pendingFlush {
+	f := pendingFlush{durableTxnEnd: moldau.Offset(l.firstOpenTxn.Load()), bytesAppended: l.bytesAppended.Load(), view: l.view.Load(), dirDirty: l.dirDirty.Swap(false)}
 	f.end = f.view.tail.end().next
-	f.settled = min(f.settled, f.end)
+	f.durableTxnEnd = min(f.durableTxnEnd, f.end)
 	return f
 }
 
 // abandonFlush leaves to the next flush what f was to make durable.
-func (l *Log) abandonFlush(f flush) {
-	if f.names {
-		l.namesDirty.Store(true)
+func (l *Log) abandonFlush(f pendingFlush) {
+	if f.dirDirty {
+		l.dirDirty.Store(true)
 	}
 }
 
 // endFlush notes that what f covers is durable.
-func (l *Log) endFlush(f flush) {
-	l.synced.Store(f.written)
+func (l *Log) endFlush(f pendingFlush) {
+	l.bytesSynced.Store(f.bytesAppended)
 	if plant.Has(plant.RecoveryPointTooFar) {
 		f.end = l.End()
 	}
 	if int64(f.end) > l.recoveryPoint.Load() {
 		l.recoveryPoint.Store(int64(f.end))
 	}
-	l.settled.Store(int64(f.settled))
+	l.durableTxnEnd.Store(int64(f.durableTxnEnd))
 }
 
-// syncedAll notes that all files are durable. Those of sealed segments do not change any more.
-func (f flush) syncedAll() {
+// markIndexesSynced notes that all files are durable. Those of sealed segments do not change any more.
+func (f pendingFlush) markIndexesSynced() {
 	for _, s := range f.view.segs[:len(f.view.segs)-1] {
 		if !s.indexesSynced() && s.offsets.mem.Load() == nil && s.times.mem.Load() == nil {
 			s.indexSynced.Store(true)
@@ -152,8 +152,8 @@ func (f flush) syncedAll() {
 	}
 }
 
-// Unsynced is how many bytes were appended that no flush has made durable. It may be called from any goroutine.
-func (l *Log) Unsynced() int64 { return max(l.written.Load()-l.synced.Load(), 0) }
+// UnsyncedBytes is how many bytes were appended that no flush has made durable. It may be called from any goroutine.
+func (l *Log) UnsyncedBytes() int64 { return max(l.bytesAppended.Load()-l.bytesSynced.Load(), 0) }
 
 // syncSegment syncs the file of a segment, and its indexes once it is sealed: those of the active one are in memory. A
 // segment that retention has taken out of the view keeps its names until a sweep, which waits for us.
@@ -162,7 +162,7 @@ func (l *Log) syncSegment(s *segment, sealed bool) error {
 	case err == errDropped:
 		return nil
 	case err != nil:
-		return unopened(err)
+		return wrapNoFiles(err)
 	}
 	defer s.release()
 	err := s.file.Sync()
@@ -172,7 +172,7 @@ func (l *Log) syncSegment(s *segment, sealed bool) error {
 	if err == nil && sealed {
 		err = s.syncAborted()
 	}
-	return unopened(err)
+	return wrapNoFiles(err)
 }
 
 // writeBack has the system begin to write the segment's records. What it cannot open is left to the sync.
@@ -180,15 +180,15 @@ func (s *segment) writeBack() {
 	if s.acquire() != nil {
 		return
 	}
-	env.WriteBack(s.file.Held())
+	env.WriteBack(s.file.Underlying())
 	s.release()
 }
 
-// unopened makes err ErrNoFiles where a file could not be opened for want of a descriptor: nothing was synced, and nothing
+// wrapNoFiles makes err ErrNoFiles where a file could not be opened for want of a descriptor: nothing was synced, and nothing
 // was lost by that. A sync that finds no space is another matter.
-func unopened(err error) error {
+func wrapNoFiles(err error) error {
 	if env.TooManyFiles(err) {
-		return undone(err, nothing)
+		return rollBack(err, noUndo)
 	}
 	return err
 }
@@ -217,44 +217,44 @@ func (l *Log) saveEpochs() error {
 // Close flushes the log, writes what lets the next start trust its files without reading them, and closes it. Readers
 // that hold regions may finish. An error means that the next start has to recover the log.
 func (l *Log) Close() error {
-	l.flushing.Lock()
-	defer l.flushing.Unlock()
+	l.flushMu.Lock()
+	defer l.flushMu.Unlock()
 	if l.closed.Load() {
 		return nil
 	}
 	err := l.Poisoned()
-	if l.damage != nil {
-		err = l.damage // the next start has to look at it again
+	if l.corruption != nil {
+		err = l.corruption // the next start has to look at it again
 	}
 	if err == nil {
 		if err = l.flushLocked(); err == nil {
 			err = l.saveForClose()
 		}
 		if err == nil {
-			err = l.buryCondemned()
+			err = l.renameObsoleteLocked()
 		}
 		if err != nil {
 			err = fmt.Errorf("close log %v: %w", l.partition, err)
 		}
 	}
-	l.release()
+	l.dropSegments()
 	return err
 }
 
 // Discard closes the log without making anything durable: its files are going to be deleted. Readers that hold regions may finish.
 func (l *Log) Discard() {
-	l.flushing.Lock()
-	defer l.flushing.Unlock()
+	l.flushMu.Lock()
+	defer l.flushMu.Unlock()
 	if !l.closed.Load() {
-		l.release()
+		l.dropSegments()
 	}
 }
 
-// release lets go of all files.
-func (l *Log) release() {
+// dropSegments lets go of all files.
+func (l *Log) dropSegments() {
 	l.closed.Store(true)
-	l.graves.Load().condemnRetired(math.MaxInt64)
-	for _, d := range l.graves.Load().take() {
+	l.deletions.Load().markRetiredObsolete(math.MaxInt64)
+	for _, d := range l.deletions.Load().takeObsolete() {
 		d.drop()
 	}
 	for _, s := range l.view.Load().segs {
@@ -273,7 +273,7 @@ func (l *Log) saveForClose() error {
 		if err := s.syncIndexes(); err != nil {
 			return err
 		}
-		l.namesDirty.Store(true)
+		l.dirDirty.Store(true)
 	}
 	if err := v.active().syncAborted(); err != nil {
 		return err
@@ -284,7 +284,7 @@ func (l *Log) saveForClose() error {
 	if err := l.syncSnapshot(end.next); err != nil {
 		return err
 	}
-	if !l.namesDirty.Swap(false) {
+	if !l.dirDirty.Swap(false) {
 		return nil
 	}
 	return l.fsys.SyncDir(l.dir)

@@ -18,8 +18,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// drawing is a structure as docs/format draws it: its fields, and for a text the lines.
-type drawing struct {
+// diagram is a structure as docs/format draws it: its fields, and for a text the lines.
+type diagram struct {
 	fields []field
 	end    int // byte behind the last field with a length; -1 where there are none
 	lines  []string
@@ -37,34 +37,34 @@ var (
 	textLine  = regexp.MustCompile(`^    \| ?(.*)$`)
 )
 
-// drawings reads the structures of a page: a title that is indented by four, and below it fields or lines.
-func drawings(t *testing.T, page string) map[string]*drawing {
+// readDiagrams reads the structures of a page: a title that is indented by four, and below it fields or lines.
+func readDiagrams(t *testing.T, page string) map[string]*diagram {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", page))
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := map[string]*drawing{}
-	var now *drawing
+	all := map[string]*diagram{}
+	var current *diagram
 	for line := range strings.Lines(string(b)) {
 		line = strings.TrimRight(line, "\n")
 		switch {
-		case now != nil && textLine.MatchString(line):
-			now.lines = append(now.lines, textLine.FindStringSubmatch(line)[1])
-		case now != nil && fieldLine.MatchString(line):
+		case current != nil && textLine.MatchString(line):
+			current.lines = append(current.lines, textLine.FindStringSubmatch(line)[1])
+		case current != nil && fieldLine.MatchString(line):
 			m := fieldLine.FindStringSubmatch(line)
 			at, _ := strconv.Atoi(m[1])
 			n, _ := strconv.Atoi(m[2])
-			if at != now.end {
-				t.Errorf("%s: %q begins at byte %d, what is before ends at %d", page, m[3], at, now.end)
+			if at != current.end {
+				t.Errorf("%s: %q begins at byte %d, what is before ends at %d", page, m[3], at, current.end)
 			}
-			now.fields = append(now.fields, field{m[3], at, n})
-			now.end = at + n
+			current.fields = append(current.fields, field{m[3], at, n})
+			current.end = at + n
 		case titleLine.MatchString(line):
-			now = &drawing{}
-			all[titleLine.FindStringSubmatch(line)[1]] = now
+			current = &diagram{}
+			all[titleLine.FindStringSubmatch(line)[1]] = current
 		case !strings.HasPrefix(line, "    "):
-			now = nil
+			current = nil
 		}
 	}
 	for name, d := range all {
@@ -76,7 +76,7 @@ func drawings(t *testing.T, page string) map[string]*drawing {
 }
 
 // decode reads b by the drawing: numbers of up to 8 bytes, signed; longer fields are text.
-func (d *drawing) decode(b []byte, unsigned ...string) map[string]any {
+func (d *diagram) decode(b []byte, unsigned ...string) map[string]any {
 	d.used = true
 	values := map[string]any{}
 	for _, f := range d.fields {
@@ -95,7 +95,7 @@ func (d *drawing) decode(b []byte, unsigned ...string) map[string]any {
 	return values
 }
 
-func (d *drawing) expect(t *testing.T, what string, b []byte, size int, want map[string]any, unsigned ...string) {
+func (d *diagram) expect(t *testing.T, what string, b []byte, size int, want map[string]any, unsigned ...string) {
 	t.Helper()
 	if d == nil {
 		t.Fatalf("%s is not drawn", what)
@@ -116,7 +116,7 @@ func (d *drawing) expect(t *testing.T, what string, b []byte, size int, want map
 
 // TestFormatOfLogs compares docs/format/log.md with the constants of the code and with what the code writes.
 func TestFormatOfLogs(t *testing.T) {
-	d := drawings(t, "log.md")
+	d := readDiagrams(t, "log.md")
 	b := record.NewBuilder(1000)
 	b.LeaderEpoch, b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = 3, 77, 5, 9, true
 	b.Add(record.Record{Timestamp: 111, Key: []byte("k"), Value: []byte("v")})
@@ -140,11 +140,11 @@ func TestFormatOfLogs(t *testing.T) {
 	}
 	d["index entry"].expect(t, "an index entry", offsetEntry{5, 600}.append(nil), offsetEntryLen, map[string]any{"relative offset": int64(5), "position": int64(600)})
 	d["time index entry"].expect(t, "a time index entry", timeEntry{1234, 5}.append(nil), timeEntryLen, map[string]any{"timestamp": int64(1234), "relative offset": int64(5)})
-	d["transaction index entry"].expect(t, "a transaction index entry", Aborted{4, 10, 12, 9}.append(nil), abortedEntryLen, map[string]any{
+	d["transaction index entry"].expect(t, "a transaction index entry", AbortedTxn{4, 10, 12, 9}.append(nil), abortedEntryLen, map[string]any{
 		"version": int64(abortedVersion), "producer id": int64(4), "first offset": int64(10), "last offset": int64(12), "last stable offset": int64(9),
 	})
-	snapshotByItsDrawing(t, d, batch)
-	resumePointByItsDrawing(t, d, batch)
+	checkSnapshotFormat(t, d, batch)
+	checkResumePointFormat(t, d, batch)
 
 	fsys := memfs.New()
 	if err := fsys.MkdirAll("/p"); err != nil {
@@ -158,12 +158,12 @@ func TestFormatOfLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	d[metadataName].expectText(t, fsys, "/p/"+metadataName, false)
-	damageByItsDrawing(t, d[damageName])
-	allDrawingsUsed(t, d)
+	checkCorruptionMarkerFormat(t, d[corruptionMarkerName])
+	checkAllDiagramsUsed(t, d)
 }
 
-// damageByItsDrawing is what a start leaves that finds the second of three batches damaged.
-func damageByItsDrawing(t *testing.T, d *drawing) {
+// checkCorruptionMarkerFormat is what a start leaves that finds the second of three batches damaged.
+func checkCorruptionMarkerFormat(t *testing.T, d *diagram) {
 	t.Helper()
 	fsys := memfs.New()
 	if err := fsys.MkdirAll("/p"); err != nil {
@@ -186,17 +186,17 @@ func damageByItsDrawing(t *testing.T, d *drawing) {
 	if err := env.WriteFile(fsys, "/p", "00000000000000000000.log", segment); err != nil {
 		t.Fatal(err)
 	}
-	l, err := Open(Options{FS: fsys, Dir: "/p", Config: DefaultConfig(), Now: time.Now, Outage: Killed})
+	l, err := Open(Options{FS: fsys, Dir: "/p", Config: DefaultConfig(), Now: time.Now, ShutdownKind: ShutdownKilled})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
 	d.lines = []string{strings.Join(d.lines, " ")}
-	d.expectText(t, fsys, "/p/"+damageName, true)
+	d.expectText(t, fsys, "/p/"+corruptionMarkerName, true)
 }
 
-// says is what a page has behind a label that is indented by four, up to the line that is not indented further.
-func says(t *testing.T, page, label string) string {
+// documentedText is what a page has behind a label that is indented by four, up to the line that is not indented further.
+func documentedText(t *testing.T, page, label string) string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", page))
 	if err != nil {
@@ -218,7 +218,7 @@ func TestFormatOfAttributes(t *testing.T) {
 		t.Fatal(err)
 	}
 	var at int
-	for _, f := range drawings(t, "log.md")["batch"].fields {
+	for _, f := range readDiagrams(t, "log.md")["batch"].fields {
 		if f.name == "attributes" {
 			at = f.at
 		}
@@ -228,7 +228,7 @@ func TestFormatOfAttributes(t *testing.T) {
 		binary.BigEndian.PutUint16(b[at:], attributes)
 		return b
 	}
-	codecs, bits, _ := strings.Cut(strings.TrimPrefix(says(t, "log.md", "attributes"), "bits 0 to 2: codec ("), ")")
+	codecs, bits, _ := strings.Cut(strings.TrimPrefix(documentedText(t, "log.md", "attributes"), "bits 0 to 2: codec ("), ")")
 	for i, codec := range strings.Split(codecs, ", ") {
 		if got := fmt.Sprintf("%d %v", i, with(uint16(i)).Codec()); got != codec {
 			t.Errorf("the codec %q is drawn, and the code has %q", codec, got)
@@ -261,7 +261,7 @@ func TestFormatOfRecords(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	layout, _, _ := strings.Cut(says(t, "log.md", "record"), " }…")
+	layout, _, _ := strings.Cut(documentedText(t, "log.md", "record"), " }…")
 	once, each, _ := strings.Cut(layout, " | { ")
 	rest := []byte(batch[record.HeaderLen:])
 	for _, want := range []string{
@@ -273,7 +273,7 @@ func TestFormatOfRecords(t *testing.T) {
 		if width <= 0 || int(length) > len(rest)-width {
 			t.Fatalf("a record is %d bytes long, and %d are left", length, len(rest))
 		}
-		r := drawnRecord{rest: rest[width : width+int(length)]}
+		r := recordDecoder{rest: rest[width : width+int(length)]}
 		rest = rest[width+int(length):]
 		r.read(strings.TrimPrefix(once, "length | "))
 		for range r.last {
@@ -288,15 +288,15 @@ func TestFormatOfRecords(t *testing.T) {
 	}
 }
 
-// drawnRecord is a record while it is read by its drawing.
-type drawnRecord struct {
+// recordDecoder is a record while it is read by its drawing.
+type recordDecoder struct {
 	rest   []byte
 	fields []string
 	last   int64 // number that was read
 }
 
 // read takes the fields of a part of the drawing: a byte, a varint, or as many bytes as the varint before says.
-func (r *drawnRecord) read(part string) {
+func (r *recordDecoder) read(part string) {
 	for name := range strings.SplitSeq(part, " | ") {
 		switch {
 		case strings.HasSuffix(name, " (1 byte, 0)"):
@@ -314,12 +314,12 @@ func (r *drawnRecord) read(part string) {
 	}
 }
 
-// snapshotByItsDrawing is the state of one producer after one batch.
-func snapshotByItsDrawing(t *testing.T, d map[string]*drawing, batch record.Batch) {
+// checkSnapshotFormat is the state of one producer after one batch.
+func checkSnapshotFormat(t *testing.T, d map[string]*diagram, batch record.Batch) {
 	t.Helper()
 	var table producerTable
 	table.reset(1000)
-	table.replay(batch, time.Time{})
+	table.apply(batch, time.Time{})
 	file := table.encode()
 	d["snapshot head"].expect(t, "the head of a snapshot", file, snapshotHeadLen, map[string]any{
 		"version": int64(snapshotVersion), "crc": int64(binary.BigEndian.Uint32(file[snapshotCRCAt:])), "count": int64(1),
@@ -330,14 +330,14 @@ func snapshotByItsDrawing(t *testing.T, d map[string]*drawing, batch record.Batc
 	})
 }
 
-// resumePointByItsDrawing is one of a log of a single batch.
-func resumePointByItsDrawing(t *testing.T, d map[string]*drawing, batch record.Batch) {
+// checkResumePointFormat is one of a log of a single batch.
+func checkResumePointFormat(t *testing.T, d map[string]*diagram, batch record.Batch) {
 	t.Helper()
 	l, err := Open(Options{FS: memfs.New(), Dir: "/p", Now: time.Now, LogStart: 1000, Config: DefaultConfig()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err = l.AppendAs(batch); err != nil {
+	if _, err = l.AppendAsFollower(batch); err != nil {
 		t.Fatal(err)
 	}
 	b := l.ResumePoint(1).section
@@ -351,14 +351,14 @@ func resumePointByItsDrawing(t *testing.T, d map[string]*drawing, batch record.B
 }
 
 // expectText compares the lines of a drawing with a file.
-func (d *drawing) expectText(t *testing.T, fsys env.FS, path string, ended bool) {
+func (d *diagram) expectText(t *testing.T, fsys env.FS, path string, trailingNewline bool) {
 	t.Helper()
 	if d == nil {
 		t.Fatalf("%s is not drawn", path)
 	}
 	d.used = true
 	want := strings.Join(d.lines, "\n")
-	if ended {
+	if trailingNewline {
 		want += "\n"
 	}
 	got, err := env.ReadFile(fsys, path, 1<<16)
@@ -367,8 +367,8 @@ func (d *drawing) expectText(t *testing.T, fsys env.FS, path string, ended bool)
 	}
 }
 
-// allDrawingsUsed finds what is drawn and compared with nothing.
-func allDrawingsUsed(t *testing.T, d map[string]*drawing) {
+// checkAllDiagramsUsed finds what is drawn and compared with nothing.
+func checkAllDiagramsUsed(t *testing.T, d map[string]*diagram) {
 	t.Helper()
 	for name, one := range d {
 		if !one.used {
@@ -379,7 +379,7 @@ func allDrawingsUsed(t *testing.T, d map[string]*drawing) {
 
 // TestFormatOfDirectories compares docs/format/directory.md with what the code writes.
 func TestFormatOfDirectories(t *testing.T) {
-	d := drawings(t, "directory.md")
+	d := readDiagrams(t, "directory.md")
 	fsys := memfs.New()
 	dir, err := OpenDirectory(fsys, "/d")
 	if err != nil {
@@ -401,7 +401,7 @@ func TestFormatOfDirectories(t *testing.T) {
 		func() error {
 			return dir.WriteMoves([]Move{{Partition: orders(1), TopicID: moldau.TopicID{9}, To: moldau.DirectoryID{3}}})
 		},
-		func() error { return dir.Enlist(map[moldau.TopicPartition]moldau.TopicID{orders(5): {9}}) },
+		func() error { return dir.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{orders(5): {9}}) },
 	} {
 		if err == nil {
 			err = write()
@@ -416,7 +416,7 @@ func TestFormatOfDirectories(t *testing.T) {
 	d[movesName].expectText(t, fsys, "/d/"+movesName, true)
 	d[bootName].expectText(t, fsys, "/d/"+bootName, true)
 	d[SyncedTopicsName].expectText(t, fsys, "/d/"+SyncedTopicsName, true)
-	filled, err := FillDirectory(fsys, "/filled", "moldau import /var/lib/kafka --to /var/lib/moldau")
+	filled, err := BeginPopulate(fsys, "/filled", "moldau import /var/lib/kafka --to /var/lib/moldau")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -430,7 +430,7 @@ func TestFormatOfDirectories(t *testing.T) {
 	entry := b[manifestHead:]
 	id := moldau.TopicID{9}
 	d["manifest entry"].expect(t, "an entry of the manifest", entry, entryHead+entryFixed, map[string]any{
-		"length": int64(len(entry) - entryHead), "crc": int64(binary.BigEndian.Uint32(entry[4:])), "operation": int64(enlistOp),
+		"length": int64(len(entry) - entryHead), "crc": int64(binary.BigEndian.Uint32(entry[4:])), "operation": int64(addOp),
 		"partition": int64(5), "topic id": string(id[:]),
 	}, "crc")
 	if topic := string(entry[entryHead+entryFixed:]); topic != "orders" {
@@ -439,12 +439,12 @@ func TestFormatOfDirectories(t *testing.T) {
 	if s := d["moldau.scrub"]; s != nil {
 		s.used = true // the broker writes it, and compares it
 	}
-	allDrawingsUsed(t, d)
+	checkAllDiagramsUsed(t, d)
 }
 
-// TestDrawingsAreRead plants errors: a drawing that cannot be wrong proves nothing.
-func TestDrawingsAreRead(t *testing.T) {
-	d := drawings(t, "log.md")
+// TestIncorrectDiagramIsDetected plants errors: a drawing that cannot be wrong proves nothing.
+func TestIncorrectDiagramIsDetected(t *testing.T) {
+	d := readDiagrams(t, "log.md")
 	entry := *d["index entry"]
 	entry.fields = append([]field(nil), entry.fields...)
 	entry.fields[0].len, entry.fields[1].at = 3, 3

@@ -31,13 +31,13 @@ func FuzzIndex(f *testing.F) {
 		if _, err := file.WriteAt(b, 0); err != nil {
 			t.Fatal(err)
 		}
-		x := index[offsetEntry]{of: &segment{path: "/t"}}
+		x := index[offsetEntry]{seg: &segment{path: "/t"}}
 		c, err := x.load(fsys, 1<<20, func(before, e offsetEntry, first bool) bool {
 			return e.rel >= 0 && e.pos >= 0 && (first || e.rel > before.rel && e.pos > before.pos)
 		})
 		var scratch [indexPage]byte
 		atMost := func(e offsetEntry) bool { return e.rel <= rel }
-		found, ok, ferr := x.search(filecache.New(0).On(fsys), scratch[:], 0.5, atMost)
+		found, ok, ferr := x.search(filecache.New(0).Wrap(fsys), scratch[:], 0.5, atMost)
 		if err != nil {
 			return
 		}
@@ -45,7 +45,7 @@ func FuzzIndex(f *testing.F) {
 		if !bytes.Equal(x.encode(), b) {
 			t.Fatal("an index changes when it is loaded and written")
 		}
-		want, wantOK, _ := x.search(filecache.New(0).On(fsys), nil, 0, atMost)
+		want, wantOK, _ := x.search(filecache.New(0).Wrap(fsys), nil, 0, atMost)
 		if ferr != nil || found != want || ok != wantOK {
 			t.Fatalf("the file's entry for %d is %+v %v %v, want %+v %v", rel, found, ok, ferr, want, wantOK)
 		}
@@ -58,7 +58,7 @@ func FuzzCheckpoints(f *testing.F) {
 		"version=1\ncluster.id=x\nnode.id=1\ndirectory.id=AQAAAAAAAAAAAAAAAAAAAA\nmoldau.version=1\n", "0\n999999999999\n"} {
 		f.Add([]byte(s))
 	}
-	manifest := appendEntry([]byte(manifestMagic+"\x00\x00\x00\x01"), enlistOp, moldau.TopicPartition{Topic: "a"}, moldau.TopicID{1})
+	manifest := appendEntry([]byte(manifestMagic+"\x00\x00\x00\x01"), addOp, moldau.TopicPartition{Topic: "a"}, moldau.TopicID{1})
 	f.Add(manifest)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var table epochTable
@@ -90,14 +90,14 @@ func FuzzCheckpoints(f *testing.F) {
 				t.Fatalf("%+v becomes %+v %v", id, again, err)
 			}
 		}
-		m := manifest0()
+		m := emptyManifest()
 		if good, err := m.replay(b); err == nil && good > len(b) {
 			t.Fatal(good)
 		}
 	})
 }
 
-func manifest0() *manifest {
+func emptyManifest() *manifest {
 	return &manifest{live: map[moldau.TopicPartition]moldau.TopicID{}}
 }
 
@@ -111,7 +111,7 @@ func FuzzSnapshot(f *testing.F) {
 		b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = 5, 1, moldau.Sequence(i), true
 		b.Add(record.Record{Timestamp: 5})
 		batch, _ := b.Build(nil)
-		t.replay(batch, time.UnixMilli(0))
+		t.apply(batch, time.UnixMilli(0))
 	}
 	f.Add(t.encode())
 	f.Add([]byte{0, 1, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff})
@@ -150,15 +150,15 @@ func FuzzRecovery(f *testing.F) {
 			t.Fatal(err)
 		}
 		for name, content := range map[string][]byte{".log": segment, ".index": index, ".timeindex": index, ".txnindex": index, ".snapshot": index} {
-			file, _ := fsys.Create("/d/t-0/" + stem(0) + name)
+			file, _ := fsys.Create("/d/t-0/" + filePrefix(0) + name)
 			if _, err := file.WriteAt(content, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
-		o := Options{FS: fsys, Now: func() time.Time { return time.UnixMilli(0) }, Dir: "/d/t-0", Config: DefaultConfig(), RecoveryPoint: moldau.Offset(point), Outage: Rebooted}
+		o := Options{FS: fsys, Now: func() time.Time { return time.UnixMilli(0) }, Dir: "/d/t-0", Config: DefaultConfig(), RecoveryPoint: moldau.Offset(point), ShutdownKind: ShutdownRebooted}
 		l, err := Open(o)
-		if errors.Is(err, ErrDamaged) || err == nil && l.Damage() != nil {
-			left, readErr := env.ReadFile(fsys, "/d/t-0/"+stem(0)+".log", 1<<20)
+		if errors.Is(err, ErrCorrupt) || err == nil && l.Corruption() != nil {
+			left, readErr := env.ReadFile(fsys, "/d/t-0/"+filePrefix(0)+".log", 1<<20)
 			if readErr != nil || !bytes.Equal(left, segment) {
 				t.Fatalf("%v, and the segment was changed: %v", err, readErr)
 			}
@@ -232,7 +232,7 @@ func FuzzInspect(f *testing.F) {
 			}
 			at, last = pos+int64(len(batch)), batch.LastOffset()
 			return nil
-		}, func(st Stretch) error {
+		}, func(st CorruptRange) error {
 			if st.From != at || st.To <= st.From || st.Offset != last+1 {
 				t.Fatalf("a stretch %+v, what is before ends at %d with offset %d", st, at, last)
 			}

@@ -17,11 +17,11 @@ import (
 
 const metaName = "meta.properties"
 
-// ownKey stands in the meta.properties of directories that Moldau has formatted, with the version of the format. Kafka
+// formatKey stands in the meta.properties of directories that Moldau has formatted, with the version of the format. Kafka
 // and we write the same files, but not all of each other's, so neither may work on the other's directory.
 const (
-	ownKey     = "moldau.version"
-	ownVersion = "1"
+	formatKey     = "moldau.version"
+	formatVersion = "1"
 )
 
 // Identity tells whose a log directory is.
@@ -41,7 +41,7 @@ var ErrApache = fmt.Errorf("%w: it was formatted by Apache Kafka, and Moldau doe
 
 func (id Identity) encode() []byte {
 	return fmt.Appendf(nil, "#\nversion=1\ncluster.id=%s\nnode.id=%d\ndirectory.id=%v\n%s=%s\n",
-		id.ClusterID, id.NodeID, id.DirectoryID, ownKey, ownVersion)
+		id.ClusterID, id.NodeID, id.DirectoryID, formatKey, formatVersion)
 }
 
 // readIdentity reads meta.properties, of Moldau or of Apache Kafka; without the file the directory is not formatted.
@@ -61,13 +61,13 @@ func readIdentity(fsys env.FS, dir string) (id Identity, formatted bool, err err
 
 func parseIdentity(text string) (id Identity, err error) {
 	props := parseProperties(text)
-	own, isOwn := props[ownKey]
-	id.Apache = !isOwn && props["version"] == "1"
+	version, isMoldau := props[formatKey]
+	id.Apache = !isMoldau && props["version"] == "1"
 	switch {
 	case props["version"] != "1":
 		return id, fmt.Errorf("version is %q, want 1", props["version"])
-	case isOwn && own != ownVersion:
-		return id, fmt.Errorf("%w: %s is %q, and this program knows %s only: start the version that wrote it, or a later one", ErrForeign, ownKey, own, ownVersion)
+	case isMoldau && version != formatVersion:
+		return id, fmt.Errorf("%w: %s is %q, and this program knows %s only: start the version that wrote it, or a later one", ErrForeign, formatKey, version, formatVersion)
 	case props["cluster.id"] == "":
 		return id, errors.New("cluster.id is missing")
 	}

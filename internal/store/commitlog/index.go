@@ -64,22 +64,22 @@ type entry[E any] interface {
 	parse(b []byte) E
 }
 
-// columnBlock is the number of index entries that a column allocates at once. Only its first block is smaller and grows, since
+// entryBlockLen is the number of index entries that a column allocates at once. Only its first block is smaller and grows, since
 // most logs have few entries.
-const columnBlock = 128
+const entryBlockLen = 128
 
-// column is a list of index entries in memory that one writer grows while others read.
-type column[E any] struct {
+// entryList is a list of index entries in memory that one writer grows while others read.
+type entryList[E any] struct {
 	blocks atomic.Pointer[[][]E]
 	n      atomic.Int64
 }
 
-func (c *column[E]) len() int { return int(c.n.Load()) }
+func (c *entryList[E]) len() int { return int(c.n.Load()) }
 
 // at returns entry i, which must be below a value that len returned.
-func (c *column[E]) at(i int) E { return (*c.blocks.Load())[i/columnBlock][i%columnBlock] }
+func (c *entryList[E]) at(i int) E { return (*c.blocks.Load())[i/entryBlockLen][i%entryBlockLen] }
 
-func (c *column[E]) add(e E) {
+func (c *entryList[E]) add(e E) {
 	n := int(c.n.Load())
 	var blocks [][]E
 	if p := c.blocks.Load(); p != nil {
@@ -89,30 +89,30 @@ func (c *column[E]) add(e E) {
 	case n == 0:
 		blocks = [][]E{make([]E, 1)}
 		c.blocks.Store(&blocks)
-	case n < columnBlock && n == len(blocks[0]):
+	case n < entryBlockLen && n == len(blocks[0]):
 		first := make([]E, 2*n)
 		copy(first, blocks[0])
 		blocks = [][]E{first} // readers have the old one, with all that they know of
 		c.blocks.Store(&blocks)
-	case n%columnBlock == 0:
-		blocks = append(blocks, make([]E, columnBlock))
+	case n%entryBlockLen == 0:
+		blocks = append(blocks, make([]E, entryBlockLen))
 		c.blocks.Store(&blocks)
 	}
-	blocks[n/columnBlock][n%columnBlock] = e
+	blocks[n/entryBlockLen][n%entryBlockLen] = e
 	c.n.Store(int64(n + 1))
 }
 
 // index is one of a segment's two indexes: in memory while the segment is active, in its file once it is sealed. The
 // zero value with a segment is a sealed one. Readers may use it while the owner adds to it or seals it.
 type index[E entry[E]] struct {
-	of   *segment // whose it is
-	mem  atomic.Pointer[column[E]]
+	seg  *segment // whose it is
+	mem  atomic.Pointer[entryList[E]]
 	file atomic.Pointer[indexFile]
 }
 
 func (x *index[E]) name() string {
 	var e E
-	return x.of.path + e.ext()
+	return x.seg.path + e.ext()
 }
 
 // indexFile is an index file that does not change any more.
@@ -136,11 +136,11 @@ func (x *index[E]) open(fsys *filecache.FS) (*indexFile, error) {
 	return x.file.Load(), err
 }
 
-// keep opens the file of a sealed index until close.
-func (x *index[E]) keep(fsys *filecache.FS) error {
+// keepOpen opens the file of a sealed index until close.
+func (x *index[E]) keepOpen(fsys *filecache.FS) error {
 	f, err := x.open(fsys)
 	if err == nil {
-		err = f.Keep()
+		err = f.Pin()
 	}
 	return err
 }
@@ -184,7 +184,7 @@ func searchFile[E entry[E]](f *indexFile, scratch []byte, guess float64, atMost 
 	lo, hi := 0, int((f.size+indexPage-1)/indexPage) // pages that may hold the entry
 	mid := min(max(int(guess*float64(hi)), 0), hi-1)
 	for step := 0; lo < hi; step = step*4 + 1 { // a guess that missed is mostly off by little: look near first
-		page, err := readSome(f, scratch[:indexPage], int64(mid)*indexPage)
+		page, err := readUpTo(f, scratch[:indexPage], int64(mid)*indexPage)
 		if err != nil {
 			return e, false, fmt.Errorf("read index %s: %w", f.Name(), err)
 		}
@@ -212,8 +212,8 @@ func searchFile[E entry[E]](f *indexFile, scratch []byte, guess float64, atMost 
 	return e, ok, nil
 }
 
-// readSome fills p from off as far as the file goes.
-func readSome(f io.ReaderAt, p []byte, off int64) ([]byte, error) {
+// readUpTo fills p from off as far as the file goes.
+func readUpTo(f io.ReaderAt, p []byte, off int64) ([]byte, error) {
 	n, err := f.ReadAt(p, off)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
@@ -243,7 +243,7 @@ func lastEntry[E entry[E]](f env.File, size int64) (e E, ok bool, err error) {
 		return e, false, nil
 	}
 	buf := make([]byte, e.size())
-	b, err := readSome(f, buf, (n-1)*int64(e.size()))
+	b, err := readUpTo(f, buf, (n-1)*int64(e.size()))
 	if err != nil || len(b) < e.size() {
 		return e, false, fmt.Errorf("read index %s: %w", f.Name(), errors.Join(err, io.ErrUnexpectedEOF))
 	}
@@ -292,7 +292,7 @@ func (x *index[E]) encode() []byte {
 }
 
 // load reads the file into memory, for the active segment. valid is asked for each entry and the one before.
-func (x *index[E]) load(fsys env.FS, limit int64, valid func(before, e E, first bool) bool) (*column[E], error) {
+func (x *index[E]) load(fsys env.FS, limit int64, valid func(before, e E, first bool) bool) (*entryList[E], error) {
 	b, err := env.ReadFile(fsys, x.name(), limit)
 	if err != nil {
 		return nil, err
@@ -301,7 +301,7 @@ func (x *index[E]) load(fsys env.FS, limit int64, valid func(before, e E, first 
 	if len(b)%e.size() != 0 {
 		return nil, fmt.Errorf("index %s has %d bytes, not a multiple of %d", x.name(), len(b), e.size())
 	}
-	c := new(column[E])
+	c := new(entryList[E])
 	for i := 0; i < len(b); i += e.size() {
 		e = e.parse(b[i:])
 		if !valid(before, e, i == 0) {

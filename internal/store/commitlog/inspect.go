@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Stretch is bytes of a segment's file that are no batch which can stand there.
-type Stretch struct {
+// CorruptRange is bytes of a segment's file that are no batch which can stand there.
+type CorruptRange struct {
 	From, To int64 // To is the first byte behind
 	// Offset is the first that may be missing. Next is that of the first whole batch behind, -1 where none follows in this file.
 	Offset, Next moldau.Offset
@@ -34,16 +34,16 @@ type Inspector struct {
 // begins, and bad with what is between them. from is the offset that the segment begins with at least, epoch the leader epoch of
 // the batch before. It returns the offset behind the last batch, and its epoch. The batches are valid during the call.
 func (in *Inspector) Segment(f io.ReaderAt, size int64, base moldau.Offset, epoch moldau.LeaderEpoch,
-	fn func(pos int64, b record.Batch) error, bad func(Stretch) error) (moldau.Offset, moldau.LeaderEpoch, error) {
-	c := chain{base: base, next: base, epoch: epoch}
+	fn func(pos int64, b record.Batch) error, onCorrupt func(CorruptRange) error) (moldau.Offset, moldau.LeaderEpoch, error) {
+	c := batchValidator{base: base, next: base, epoch: epoch}
 	sc := &in.sc
 	for sc.reset(f, 0, size); ; {
-		b, err := in.check(c)
+		b, err := in.checkWithLookahead(c)
 		if errors.Is(err, io.EOF) {
 			return c.next, c.epoch, nil
 		}
-		if reason := (torn{}); errors.As(err, &reason) {
-			at, err := in.skip(f, size, &c, reason.reason, bad)
+		if reason := (invalidBatchError{}); errors.As(err, &reason) {
+			at, err := in.skipCorruptRange(f, size, &c, reason.reason, onCorrupt)
 			if err != nil {
 				return c.next, c.epoch, err
 			}
@@ -53,7 +53,7 @@ func (in *Inspector) Segment(f io.ReaderAt, size int64, base moldau.Offset, epoc
 		if err == nil {
 			pos := sc.pos
 			sc.skip(b.Size())
-			c.pass(b)
+			c.advance(b)
 			if err = fn(pos, b); err == nil && in.Read != nil {
 				err = in.Read(int64(b.Size()))
 			}
@@ -64,9 +64,9 @@ func (in *Inspector) Segment(f io.ReaderAt, size int64, base moldau.Offset, epoc
 	}
 }
 
-// check is that of the chain. Offset and epoch are not covered by the CRC: where they go up and the next batch goes on from where
+// checkWithLookahead is that of the chain. Offset and epoch are not covered by the CRC: where they go up and the next batch goes on from where
 // they were, it is this batch that is wrong, and not all that follow.
-func (in *Inspector) check(c chain) (record.Batch, error) {
+func (in *Inspector) checkWithLookahead(c batchValidator) (record.Batch, error) {
 	sc := &in.sc
 	b, err := c.check(sc, 0)
 	if err != nil || b.BaseOffset() == c.next && b.LeaderEpoch() <= c.epoch {
@@ -76,20 +76,20 @@ func (in *Inspector) check(c chain) (record.Batch, error) {
 	sc.skip(size)
 	h, err := sc.header()
 	sc.pos = at
-	if err == nil && c.follows(h) == nil {
+	if err == nil && c.checkOrder(h) == nil {
 		switch {
 		case h.BaseOffset() < base:
-			return nil, torn{fmt.Sprintf("offset %d, and %d in the batch behind it", base, h.BaseOffset())}
+			return nil, invalidBatchError{fmt.Sprintf("offset %d, and %d in the batch behind it", base, h.BaseOffset())}
 		case c.epoch >= 0 && h.LeaderEpoch() >= 0 && h.LeaderEpoch() < epoch:
-			return nil, torn{fmt.Sprintf("leader epoch %d, and %d in the batch behind it", epoch, h.LeaderEpoch())}
+			return nil, invalidBatchError{fmt.Sprintf("leader epoch %d, and %d in the batch behind it", epoch, h.LeaderEpoch())}
 		}
 	}
 	return c.check(sc, 0)
 }
 
-// skip finds the next whole batch behind the scanner, tells bad of what is before it, and returns where it begins.
-func (in *Inspector) skip(f io.ReaderAt, size int64, c *chain, reason string, bad func(Stretch) error) (int64, error) {
-	st := Stretch{From: in.sc.pos, To: size, Offset: c.next, Next: -1, Epoch: c.epoch, Reason: reason}
+// skipCorruptRange finds the next whole batch behind the scanner, tells bad of what is before it, and returns where it begins.
+func (in *Inspector) skipCorruptRange(f io.ReaderAt, size int64, c *batchValidator, reason string, onCorrupt func(CorruptRange) error) (int64, error) {
+	st := CorruptRange{From: in.sc.pos, To: size, Offset: c.next, Next: -1, Epoch: c.epoch, Reason: reason}
 	b, pos, err := findBatch(&in.sc, f, st.From+1, size, *c)
 	if err != nil {
 		return 0, err
@@ -98,7 +98,7 @@ func (in *Inspector) skip(f io.ReaderAt, size int64, c *chain, reason string, ba
 		st.To, st.Next = pos, b.BaseOffset()
 		c.next = st.Next // what is missing before it is told
 	}
-	return st.To, bad(st)
+	return st.To, onCorrupt(st)
 }
 
 // SegmentFile is a .log file of a partition's directory.
@@ -197,7 +197,7 @@ func readEntries[E interface {
 const indexFileMax = 1 << 31
 
 // ReadAborted reads a transaction index.
-func ReadAborted(fsys env.FS, path string) ([]Aborted, error) {
+func ReadAborted(fsys env.FS, path string) ([]AbortedTxn, error) {
 	base, _, _ := BaseOf(path)
 	b, err := env.ReadFile(fsys, path, txnIndexMax)
 	if err != nil {
@@ -250,8 +250,8 @@ func ReadManifest(fsys env.FS, dir string) (listed map[moldau.TopicPartition]mol
 		return nil, 0, err
 	}
 	m := manifest{live: map[moldau.TopicPartition]moldau.TopicID{}}
-	good, err := m.replay(b)
-	return m.live, len(b) - good, err
+	validLen, err := m.replay(b)
+	return m.live, len(b) - validLen, err
 }
 
 // ReadProperties reads the meta.properties of a log directory, whoever formatted it, without judging it.
@@ -263,9 +263,9 @@ func ReadProperties(fsys env.FS, dir string) (map[string]string, error) {
 	return parseProperties(string(b)), nil
 }
 
-// leftovers are the files of work that did not end, which a start clears away. Those of deleted segments are not among them: they
+// leftoverFiles are the files of work that did not end, which a start clears away. Those of deleted segments are not among them: they
 // wait for file.delete.delay.ms in any log with retention.
-func leftovers(names []string) []string {
+func leftoverFiles(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		for _, ext := range [...]string{cleanedExt, tmpExt, swapExt} {
 			if strings.HasSuffix(name, ext) {

@@ -30,7 +30,7 @@ var (
 	// ErrIncomplete is returned by Open where records are missing that were durable.
 	ErrIncomplete = errors.New("records are missing that were durable: bring the files back, or delete the topic, " +
 		"or stop the broker and take what is left with: moldau log repair")
-	// ErrOutOfOrder is returned by AppendAs for a batch that does not follow what is there.
+	// ErrOutOfOrder is returned by AppendAsFollower for a batch that does not follow what is there.
 	ErrOutOfOrder = errors.New("the batch does not follow the log's end")
 )
 
@@ -46,39 +46,39 @@ type Log struct {
 	view          atomic.Pointer[view]
 	epochs        atomic.Pointer[epochTable]
 	recoveryPoint atomic.Int64
-	written       atomic.Int64 // bytes appended since Open
-	synced        atomic.Int64 // what written was at the start of the last flush
+	bytesAppended atomic.Int64 // bytes appended since Open
+	bytesSynced   atomic.Int64 // what written was at the start of the last flush
 	failure       atomic.Pointer[error]
 	cfg           atomic.Pointer[Config]
 	closed        atomic.Bool
-	unwritten     atomic.Bool // it has no files yet
+	needsCreate   atomic.Bool // it has no files yet
 
-	// flushing is held by whoever syncs, across the sync: beside appends, never beside another sync or a truncation.
-	flushing    env.Mutex
+	// flushMu is held by whoever syncs, across the sync: beside appends, never beside another sync or a truncation.
+	flushMu     env.Mutex
 	epochsSaved *epochTable // what leader-epoch-checkpoint holds; guarded by flushing
-	namesDirty  atomic.Bool // the directory has names that were not synced
+	dirDirty    atomic.Bool // the directory has names that were not synced
 
-	rested    int64 // what written was at the last rest
-	producers producerTable
-	snapshots []moldau.Offset // that exist as files, ascending
+	bytesAtIdleCheck int64 // what written was at the last rest
+	producers        producerTable
+	snapshots        []moldau.Offset // that exist as files, ascending
 	// snapshotAt is the end of the log at which a start would find the producers' state as it is: that of a snapshot, or
 	// of a log without records.
 	snapshotAt      moldau.Offset
 	snapshotDurable moldau.Offset // the snapshot that was synced last, or noOffset
 	recovery        *Recovery     // nil: nothing had to be done
-	damage          *Damage       // fixed by Open
+	corruption      *Corruption   // fixed by Open
 
-	firstDirty atomic.Int64 // offset from which on no pass has compacted the log
-	firstOpen  atomic.Int64 // of the transactions without a marker the earliest offset; MaxInt64: none
-	settled    atomic.Int64 // the transactions that began before have durable markers
-	cuts       atomic.Int64 // number of truncations; together with firstDirty it changes under flushing
+	firstDirty    atomic.Int64 // offset from which on no pass has compacted the log
+	firstOpenTxn  atomic.Int64 // of the transactions without a marker the earliest offset; MaxInt64: none
+	durableTxnEnd atomic.Int64 // the transactions that began before have durable markers
+	truncations   atomic.Int64 // number of truncations; together with firstDirty it changes under flushing
 
-	resumed atomic.Pointer[resumed]   // how far the resume points reach; nil: there are none
-	graves  atomic.Pointer[graveyard] // nil before the first deletion
+	resumeExtent atomic.Pointer[resumeExtent]  // how far the resume points reach; nil: there are none
+	deletions    atomic.Pointer[deletionQueue] // nil before the first deletion
 }
 
-// Appended tells where a batch went.
-type Appended struct {
+// AppendInfo tells where a batch went.
+type AppendInfo struct {
 	Base, Last moldau.Offset
 	// Timestamp is the highest of the batch.
 	Timestamp moldau.Timestamp
@@ -89,118 +89,118 @@ type Appended struct {
 // Append stamps b with the next offsets and the leader epoch and writes it to the active segment, with one write.
 // b: one whole batch, checked by the caller (CRC, sizes, producer state by CheckProducer); its header is modified in
 // place, and the bytes are not kept.
-// Errors: ErrClosed, ErrPoisoned; an epoch below that of the log's last record; ErrUnwritten; those that are Transient. Any other failed write poisons
+// Errors: ErrClosed, ErrPoisoned; an epoch below that of the log's last record; ErrNotCreated; those that are Transient. Any other failed write poisons
 // the log. L-8, L-41.
-func (l *Log) Append(b record.Batch, epoch moldau.LeaderEpoch) (Appended, error) {
+func (l *Log) Append(b record.Batch, epoch moldau.LeaderEpoch) (AppendInfo, error) {
 	end := l.view.Load().tail.end()
 	b.SetBaseOffset(end.next)
 	b.SetLeaderEpoch(epoch)
 	return l.append(b, end)
 }
 
-// AppendAs writes b as it is, for followers and consensus: its offsets and epoch are those that the leader gave. It has
+// AppendAsFollower writes b as it is, for followers and consensus: its offsets and epoch are those that the leader gave. It has
 // to begin at the log's end, or above it where the leader's log has been compacted.
 // Errors: as of Append; ErrOutOfOrder.
-func (l *Log) AppendAs(b record.Batch) (Appended, error) {
+func (l *Log) AppendAsFollower(b record.Batch) (AppendInfo, error) {
 	end := l.view.Load().tail.end()
 	if b.BaseOffset() < end.next {
-		return Appended{}, fmt.Errorf("append %v to log %v: %w, %d", b, l.partition, ErrOutOfOrder, end.next)
+		return AppendInfo{}, fmt.Errorf("append %v to log %v: %w, %d", b, l.partition, ErrOutOfOrder, end.next)
 	}
 	return l.append(b, end)
 }
 
-func (l *Log) append(b record.Batch, end boundary) (Appended, error) {
+func (l *Log) append(b record.Batch, end boundary) (AppendInfo, error) {
 	if len(b) < record.HeaderLen || len(b) != b.Size() || b.LastOffsetDelta() < 0 {
 		must.True(false, "log %v is to append %d bytes that are no batch: %v", l.partition, len(b), b) // boxing its arguments costs an allocation each
 	}
-	if err := l.usable(); err != nil {
-		return Appended{}, err
+	if err := l.checkWritable(); err != nil {
+		return AppendInfo{}, err
 	}
-	if l.Unwritten() {
-		return Appended{}, fmt.Errorf("append to log %v: %w", l.partition, ErrUnwritten)
+	if l.NeedsCreate() {
+		return AppendInfo{}, fmt.Errorf("append to log %v: %w", l.partition, ErrNotCreated)
 	}
 	epochs := *l.epochs.Load()
 	epoch := b.LeaderEpoch()
 	if epoch >= 0 && epoch < epochs.latest() && epoch < epochs.at(end.next-1) {
-		return Appended{}, fmt.Errorf("append %v to log %v: %w: its last epoch is %d", b, l.partition, ErrOutOfOrder, epochs.at(end.next-1))
+		return AppendInfo{}, fmt.Errorf("append %v to log %v: %w: its last epoch is %d", b, l.partition, ErrOutOfOrder, epochs.at(end.next-1))
 	}
 	now := l.now()
 	v := l.view.Load()
-	rolled := l.mustRoll(v, end, b, now)
+	rolled := l.shouldRoll(v, end, b, now)
 	if rolled {
 		base := end.next
-		if b.LastOffset()-base > maxRelative {
+		if b.LastOffset()-base > maxRelativeOffset {
 			base = b.BaseOffset()
 		}
 		if err := l.roll(base, now); err != nil {
-			return Appended{}, l.refuse(fmt.Errorf("roll log %v at offset %d: %w", l.partition, base, err))
+			return AppendInfo{}, l.poisonUnlessTransient(fmt.Errorf("roll log %v at offset %d: %w", l.partition, base, err))
 		}
 		v = l.view.Load()
 		end = v.tail.end()
-	} else if v.tail.full() {
+	} else if v.tail.shouldGrow() {
 		v = &view{v.start, v.segs, v.tail.grown()}
 		l.view.Store(v)
 	}
 
 	s := v.active()
 	if plant.Has(plant.ProducersBeforeWrite) && b.HasProducer() {
-		l.producers.replay(b, now)
+		l.producers.apply(b, now)
 	}
-	if err := l.write(s, b, end.pos); err != nil {
-		return Appended{}, l.refuse(fmt.Errorf("append to log %v at offset %d: %w", l.partition, end.next, err))
+	if err := l.writeBatch(s, b, end.pos); err != nil {
+		return AppendInfo{}, l.poisonUnlessTransient(fmt.Errorf("append to log %v at offset %d: %w", l.partition, end.next, err))
 	}
 	s.modifiedMs = now.UnixMilli()
-	s.indexed(b, end.pos, l.cfg.Load().IndexIntervalBytes)
+	s.indexBatch(b, end.pos, l.cfg.Load().IndexIntervalBytes)
 	if epoch >= 0 && epoch != epochs.latest() {
 		l.setEpochs(epochs.assign(epoch, b.BaseOffset()))
 	}
 	if b.HasProducer() {
-		l.producers.replay(b, now)
+		l.producers.apply(b, now)
 	}
 	if b.IsTransactional() && !b.IsControl() {
-		l.noteOpen() // before the batch is seen
+		l.publishFirstOpenTxn() // before the batch is seen
 	}
 	last := b.LastOffset()
 	l.producers.end = last + 1
 	v.tail.add(boundary{last + 1, end.pos + int64(len(b))})
 	if b.IsControl() {
-		l.noteOpen() // after the marker is seen
+		l.publishFirstOpenTxn() // after the marker is seen
 	}
-	l.written.Add(int64(len(b)))
-	return Appended{Base: b.BaseOffset(), Last: last, Timestamp: b.MaxTimestamp(), Rolled: rolled}, nil
+	l.bytesAppended.Add(int64(len(b)))
+	return AppendInfo{Base: b.BaseOffset(), Last: last, Timestamp: b.MaxTimestamp(), Rolled: rolled}, nil
 }
 
-// write puts b at pos of s, the active segment, and into its transaction index what b means for that. It comes before
+// writeBatch puts b at pos of s, the active segment, and into its transaction index what b means for that. It comes before
 // anything in memory changes, so that a batch that was refused has left no trace there (KAFKA-6683). An error leaves the
 // files as they were, or tells that they are not.
-func (l *Log) write(s *segment, b record.Batch, pos int64) error {
+func (l *Log) writeBatch(s *segment, b record.Batch, pos int64) error {
 	n, err := s.file.WriteAt(b, pos)
 	if n == 0 && env.TooManyFiles(err) {
-		return undone(err, nothing)
+		return rollBack(err, noUndo)
 	}
 	aborted, aborts := l.producers.abortedBy(b)
 	if err == nil && aborts {
 		if err = s.addAborted(aborted); err == nil {
-			l.namesDirty.Store(true)
+			l.dirDirty.Store(true)
 		}
 	}
 	if err == nil {
 		return nil
 	}
-	return undone(err, func() error {
-		cut := s.file.Truncate(pos)
+	return rollBack(err, func() error {
+		truncateErr := s.file.Truncate(pos)
 		if aborts {
-			cut = errors.Join(cut, s.cutAborted())
+			truncateErr = errors.Join(truncateErr, s.rollBackAborted())
 		}
-		return cut
+		return truncateErr
 	})
 }
 
-// undone takes back what a call that failed with err has done so far, and makes it ErrNoSpace or ErrNoFiles where that is the
+// rollBack takes back what a call that failed with err has done so far, and makes it ErrNoSpace or ErrNoFiles where that is the
 // reason and nothing is left of it.
-func undone(err error, undo func() error) error {
-	if failed := undo(); failed != nil {
-		return errors.Join(err, failed)
+func rollBack(err error, undo func() error) error {
+	if undoErr := undo(); undoErr != nil {
+		return errors.Join(err, undoErr)
 	}
 	switch {
 	case env.NoSpace(err):
@@ -211,29 +211,29 @@ func undone(err error, undo func() error) error {
 	return err
 }
 
-// nothing is for undone where a call that fails leaves nothing behind.
-func nothing() error { return nil }
+// noUndo is for undone where a call that fails leaves nothing behind.
+func noUndo() error { return nil }
 
-// maxRelative is the highest offset in a segment, less its base.
-const maxRelative = 1<<31 - 1
+// maxRelativeOffset is the highest offset in a segment, less its base.
+const maxRelativeOffset = 1<<31 - 1
 
-// mustRoll reports whether b has to go to a new segment (L-41).
-func (l *Log) mustRoll(v *view, end boundary, b record.Batch, now time.Time) bool {
+// shouldRoll reports whether b has to go to a new segment (L-41).
+func (l *Log) shouldRoll(v *view, end boundary, b record.Batch, now time.Time) bool {
 	s := v.active()
-	if !s.fits(b.LastOffset()) {
+	if !s.canHoldOffset(b.LastOffset()) {
 		return true
 	}
 	if end.pos == 0 {
 		return false
 	}
 	cfg := l.cfg.Load()
-	waited := now.UnixMilli() - s.createdMs
+	ageMs := now.UnixMilli() - s.createdMs
 	if s.firstTimestamp >= 0 && b.MaxTimestamp() >= 0 {
-		waited = int64(b.MaxTimestamp() - s.firstTimestamp)
+		ageMs = int64(b.MaxTimestamp() - s.firstTimestamp)
 	}
 	return end.pos+int64(len(b)) > cfg.SegmentBytes ||
-		waited > cfg.rollMs()-cfg.jitter(l.partition, s.base) ||
-		s.full(cfg.IndexBytesMax)
+		ageMs > cfg.rollMs()-cfg.jitter(l.partition, s.base) ||
+		s.isIndexFull(cfg.IndexBytesMax)
 }
 
 // roll seals the active segment and begins an empty one at base, which is the log's end, or above it where offsets jump
@@ -247,7 +247,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 	if end.pos == 0 {
 		segs = segs[:len(segs)-1]
 	} else if err := old.saveIndexes(); err != nil {
-		return undone(err, nothing)
+		return rollBack(err, noUndo)
 	}
 	snapshotAt, snapshotDurable := l.snapshotAt, l.snapshotDurable
 	err := l.writeSnapshot(base)
@@ -256,7 +256,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 		s, err = createSegment(l.fsys, l.dir, base, now)
 	}
 	if err != nil {
-		return undone(err, func() error {
+		return rollBack(err, func() error {
 			l.snapshotAt, l.snapshotDurable = snapshotAt, snapshotDurable
 			if snapshotAt == base {
 				return nil // it was there before
@@ -265,23 +265,23 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 		})
 	}
 	if end.pos > 0 {
-		old.dropIndexes(end.next, end.pos)
+		old.markSealed(end.next, end.pos)
 	}
-	l.namesDirty.Store(true)
+	l.dirDirty.Store(true)
 	l.view.Store(&view{v.start, append(segs[:len(segs):len(segs)], s), newTail(tailLen, boundary{base, 0})})
 	if end.pos == 0 {
-		l.graveyard().condemn(doomed{seg: old})
+		l.deletionQueue().markObsolete(obsoleteSegment{seg: old})
 	}
 	return nil
 }
 
-// usable returns why the log takes no more changes, or nil.
-func (l *Log) usable() error {
+// checkWritable returns why the log takes no more changes, or nil.
+func (l *Log) checkWritable() error {
 	if l.closed.Load() {
 		return fmt.Errorf("log %v: %w", l.partition, ErrClosed)
 	}
-	if l.damage != nil {
-		return fmt.Errorf("log %v: %w", l.partition, l.damage)
+	if l.corruption != nil {
+		return fmt.Errorf("log %v: %w", l.partition, l.corruption)
 	}
 	return l.Poisoned()
 }
@@ -295,12 +295,12 @@ func (l *Log) Poisoned() error {
 	return nil
 }
 
-// Transient reports whether err is ErrNoSpace or ErrNoFiles: nothing is wrong with the log or its disk.
-func Transient(err error) bool { return errors.Is(err, ErrNoSpace) || errors.Is(err, ErrNoFiles) }
+// IsTransient reports whether err is ErrNoSpace or ErrNoFiles: nothing is wrong with the log or its disk.
+func IsTransient(err error) bool { return errors.Is(err, ErrNoSpace) || errors.Is(err, ErrNoFiles) }
 
-// refuse returns the err of a change. Unless that has left everything as it was, it is a failure.
-func (l *Log) refuse(err error) error {
-	if Transient(err) {
+// poisonUnlessTransient returns the err of a change. Unless that has left everything as it was, it is a failure.
+func (l *Log) poisonUnlessTransient(err error) error {
+	if IsTransient(err) {
 		return err
 	}
 	return l.poison(err)
@@ -314,7 +314,7 @@ func (l *Log) poison(err error) error {
 
 // Reconfigure makes c hold from now on.
 func (l *Log) Reconfigure(c Config) {
-	l.cfg.Store(l.pools.intern(c.bounded()))
+	l.cfg.Store(l.pools.intern(c.clamped()))
 }
 
 // Partition is whose log this is.
@@ -350,7 +350,7 @@ type SegmentInfo struct {
 
 // Segments lists the segments, oldest first; there is none in a log without files. It may be called from any goroutine.
 func (l *Log) Segments() []SegmentInfo {
-	if l.Unwritten() {
+	if l.NeedsCreate() {
 		return nil
 	}
 	v := l.view.Load()
@@ -365,9 +365,9 @@ func (l *Log) Segments() []SegmentInfo {
 // Pools are what logs share that need not have their own: buffers, decompressors, and their configuration as long as it is the
 // same.
 type Pools struct {
-	pages  pagePool
-	codecs record.Codecs
-	config atomic.Pointer[Config] // the newest
+	readBuffers readBufferPool
+	codecs      record.Codecs
+	config      atomic.Pointer[Config] // the newest
 }
 
 // intern returns c, the same for all that have the same.
@@ -380,14 +380,14 @@ func (p *Pools) intern(c Config) *Config {
 	return newest
 }
 
-// pagePool keeps the buffers of reads.
-type pagePool struct{ pool sync.Pool }
+// readBufferPool keeps the buffers of reads.
+type readBufferPool struct{ pool sync.Pool }
 
-func (p *pagePool) get() *page {
-	if b, ok := p.pool.Get().(*page); ok {
+func (p *readBufferPool) get() *readBuffer {
+	if b, ok := p.pool.Get().(*readBuffer); ok {
 		return b
 	}
-	return new(page)
+	return new(readBuffer)
 }
 
-func (p *pagePool) put(b *page) { p.pool.Put(b) }
+func (p *readBufferPool) put(b *readBuffer) { p.pool.Put(b) }

@@ -125,7 +125,7 @@ func TestAppendReadReopen(t *testing.T) {
 
 // A segment is closed when it would be too large, when its index is full, and when its first record is older than segment.ms, or than
 // max.compaction.lag.ms in a compacted topic: what is in the active segment cannot be compacted (L-41).
-func TestWhenASegmentIsClosed(t *testing.T) {
+func TestSegmentRollConditions(t *testing.T) {
 	for name, tt := range map[string]struct {
 		config func(*Config)
 		want   []moldau.Offset // base offsets, of batches of 1000 bytes that are a second apart
@@ -166,7 +166,7 @@ func TestWhenASegmentIsClosed(t *testing.T) {
 }
 
 // Apache Kafka compacts what no recovery point covers yet. After a kill of it segments do not meet, and nothing is wrong with that.
-func TestSegmentsApartWhereAnotherHasCompacted(t *testing.T) {
+func TestSegmentGapsInLogCompactedByKafka(t *testing.T) {
 	for _, compacted := range []bool{true, false} {
 		o := options(t)
 		o.Config.SegmentBytes = 2000
@@ -183,21 +183,21 @@ func TestSegmentsApartWhereAnotherHasCompacted(t *testing.T) {
 		if err := os.Remove(fmt.Sprintf("%s/%020d.log", o.Dir, segments[2].Base)); err != nil {
 			t.Fatal(err)
 		}
-		o.Compacted, o.Outage = compacted, Unknown
+		o.Compacted, o.ShutdownKind = compacted, ShutdownUnknown
 		l = open(t, o)
-		if damaged := l.Damage() != nil; damaged == compacted || compacted && l.End() != 20 {
-			t.Errorf("compacted %v: it ends at %d, %v", compacted, l.End(), l.Damage())
+		if corrupt := l.Corruption() != nil; corrupt == compacted || compacted && l.End() != 20 {
+			t.Errorf("compacted %v: it ends at %d, %v", compacted, l.End(), l.Corruption())
 		}
 		_ = l.Close() // one of them is damaged
 	}
 }
 
 // Records whose time has not come keep the oldest segment beyond retention.ms, which is told once (L-51).
-func TestFutureRecordsAreTold(t *testing.T) {
+func TestRetentionReportsFutureTimestamp(t *testing.T) {
 	c := DefaultConfig()
 	c.RetentionMs, c.SegmentMs = 1000, 500
-	w := newWorld(c)
-	must(t, w.begin(false))
+	w := newHarness(c)
+	must(t, w.openLog(false))
 	last := func(_ string, n int) int { return n - 1 }
 	w.now = w.now.Add(time.Hour)
 	must(t, w.append(last))
@@ -205,34 +205,34 @@ func TestFutureRecordsAreTold(t *testing.T) {
 	w.now = w.now.Add(-time.Hour)
 	for i, want := range []moldau.Timestamp{0, moldau.Timestamp(ahead.UnixMilli()) + 49, 0} {
 		w.now = w.now.Add(time.Duration(i) * 2 * time.Second)
-		if r, err := w.log.Retain(w.now, w.end()); err != nil || r.Segments > 0 || r.Future != want {
+		if r, err := w.log.ApplyRetention(w.now, w.end()); err != nil || r.Segments > 0 || r.FutureTimestamp != want {
 			t.Errorf("look %d: %+v, %v, want a record of time %d", i, r, err, want)
 		}
 	}
 	w.now = ahead.Add(2 * time.Second)
-	if r, err := w.log.Retain(w.now, w.end()); err != nil || r.ByTime != 1 || r.Future != 0 {
+	if r, err := w.log.ApplyRetention(w.now, w.end()); err != nil || r.ByTime != 1 || r.FutureTimestamp != 0 {
 		t.Errorf("once its time is past: %+v, %v", r, err)
 	}
 }
 
 // A recovery tells how many segments are left, down to the last one (L-42).
-func TestRecoveryTellsOfSegments(t *testing.T) {
+func TestRecoveryReportsProgress(t *testing.T) {
 	c := DefaultConfig()
 	c.SegmentBytes = 500
-	w := newWorld(c)
-	must(t, w.begin(false))
+	w := newHarness(c)
+	must(t, w.openLog(false))
 	for range 30 {
 		must(t, w.append(func(label string, n int) int { return n / 2 * len(label) % n }))
 	}
 	segments := len(w.log.Segments())
-	var told []int
+	var reported []int
 	w.opt.Progress = func(_, _ int64, left int) {
-		if len(told) == 0 || told[len(told)-1] != left {
-			told = append(told, left)
+		if len(reported) == 0 || reported[len(reported)-1] != left {
+			reported = append(reported, left)
 		}
 	}
 	must(t, w.crash(memfs.All, 0))
-	if len(told) != segments || told[0] != segments || told[segments-1] != 1 {
-		t.Errorf("of %d segments it tells %v", segments, told)
+	if len(reported) != segments || reported[0] != segments || reported[segments-1] != 1 {
+		t.Errorf("of %d segments it tells %v", segments, reported)
 	}
 }

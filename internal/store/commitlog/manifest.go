@@ -30,8 +30,8 @@ const (
 	entryHead     = 8
 	entryFixed    = 1 + 4 + 16
 	entryMax      = entryFixed + moldau.TopicNameMax
-	enlistOp      = 1
-	strikeOp      = 2
+	addOp         = 1
+	removeOp      = 2
 	manifestSlack = 256 // superseded entries that are let be
 )
 
@@ -65,7 +65,7 @@ func openManifest(fsys env.FS, dir string) (*manifest, error) {
 // load replays the journal b. What follows its last whole entry is an append that a crash has torn; but an entry that is
 // damaged with others behind it is an error.
 func (m *manifest) load(b []byte) error {
-	good, err := m.replay(b)
+	validLen, err := m.replay(b)
 	if err != nil {
 		return err
 	}
@@ -77,14 +77,14 @@ func (m *manifest) load(b []byte) error {
 	if m.file, err = m.fsys.Open(filepath.Join(m.dir, manifestName)); err != nil {
 		return err
 	}
-	m.size = int64(good)
-	if good < len(b) {
+	m.size = int64(validLen)
+	if validLen < len(b) {
 		return errors.Join(m.file.Truncate(m.size), m.file.Sync())
 	}
 	return nil
 }
 
-func (m *manifest) replay(b []byte) (good int, err error) {
+func (m *manifest) replay(b []byte) (validLen int, err error) {
 	if len(b) < manifestHead || string(b[:len(manifestMagic)]) != manifestMagic {
 		return 0, errors.New("it is no manifest")
 	}
@@ -118,7 +118,7 @@ func parseEntry(b []byte, fn func(op byte, tp moldau.TopicPartition, id moldau.T
 		return 0
 	}
 	p := b[entryHead : entryHead+int(n)]
-	if crc32.Checksum(p, castagnoli) != binary.BigEndian.Uint32(b[4:]) || p[0] != enlistOp && p[0] != strikeOp {
+	if crc32.Checksum(p, castagnoli) != binary.BigEndian.Uint32(b[4:]) || p[0] != addOp && p[0] != removeOp {
 		return 0
 	}
 	tp := moldau.TopicPartition{Topic: string(p[entryFixed:]), Partition: int32(binary.BigEndian.Uint32(p[1:]))}
@@ -127,7 +127,7 @@ func parseEntry(b []byte, fn func(op byte, tp moldau.TopicPartition, id moldau.T
 }
 
 func (m *manifest) apply(op byte, tp moldau.TopicPartition, id moldau.TopicID) {
-	if op == enlistOp {
+	if op == addOp {
 		m.live[tp] = id
 	} else {
 		delete(m.live, tp)
@@ -150,7 +150,7 @@ func appendEntry(b []byte, op byte, tp moldau.TopicPartition, id moldau.TopicID)
 func (m *manifest) rewrite() error {
 	b := binary.BigEndian.AppendUint32([]byte(manifestMagic), manifestVersion)
 	for _, tp := range sortedPartitions(m.live) {
-		b = appendEntry(b, enlistOp, tp, m.live[tp])
+		b = appendEntry(b, addOp, tp, m.live[tp])
 	}
 	err := env.WriteFile(m.fsys, m.dir, manifestName, b)
 	if err == nil {
@@ -175,7 +175,7 @@ func (m *manifest) write(op byte, entries map[moldau.TopicPartition]moldau.Topic
 	}
 	_, err := m.file.WriteAt(b, m.size)
 	if err != nil {
-		err = undone(err, func() error { return m.file.Truncate(m.size) })
+		err = rollBack(err, func() error { return m.file.Truncate(m.size) })
 	} else {
 		err = m.file.Sync()
 	}
@@ -201,39 +201,39 @@ func (m *manifest) close() error {
 	return m.file.Close()
 }
 
-// Listed returns the partitions that have files here, with their topic ids. One that is listed and has no directory has
+// ManifestPartitions returns the partitions that have files here, with their topic ids. One that is listed and has no directory has
 // lost it: it is to be taken for offline, never for empty.
-func (d *Directory) Listed() map[moldau.TopicPartition]moldau.TopicID {
+func (d *Directory) ManifestPartitions() map[moldau.TopicPartition]moldau.TopicID {
 	return maps.Clone(d.manifest.live)
 }
 
-// Enlist notes partitions that have directories here. It costs one sync for all of them.
-func (d *Directory) Enlist(partitions map[moldau.TopicPartition]moldau.TopicID) error {
-	return d.manifest.write(enlistOp, partitions)
+// AddToManifest notes partitions that have directories here. It costs one sync for all of them.
+func (d *Directory) AddToManifest(partitions map[moldau.TopicPartition]moldau.TopicID) error {
+	return d.manifest.write(addOp, partitions)
 }
 
-// MakePartitions makes the directories of partitions that are to be written for the first time, and enlists them, with two
+// CreatePartitionDirs makes the directories of partitions that are to be written for the first time, and enlists them, with two
 // syncs for all. The directories come first: a crash in between leaves some that are empty and not listed, which is no
 // loss. The other way round it would look like one.
-func (d *Directory) MakePartitions(partitions map[moldau.TopicPartition]moldau.TopicID) error {
+func (d *Directory) CreatePartitionDirs(partitions map[moldau.TopicPartition]moldau.TopicID) error {
 	for tp := range partitions {
 		if err := d.fsys.MkdirAll(d.PartitionDir(tp)); err != nil {
-			return fmt.Errorf("make the directory of partition %v: %w", tp, undone(err, nothing))
+			return fmt.Errorf("make the directory of partition %v: %w", tp, rollBack(err, noUndo))
 		}
 	}
 	if err := d.fsys.SyncDir(d.path); err != nil {
 		return fmt.Errorf("make the directories of %d partitions: %w", len(partitions), err)
 	}
-	return d.Enlist(partitions)
+	return d.AddToManifest(partitions)
 }
 
-// Strike takes partitions off the list whose files are gone for good, with one sync for all of them.
-func (d *Directory) Strike(partitions ...moldau.TopicPartition) error {
-	gone := map[moldau.TopicPartition]moldau.TopicID{}
+// RemoveFromManifest takes partitions off the list whose files are gone for good, with one sync for all of them.
+func (d *Directory) RemoveFromManifest(partitions ...moldau.TopicPartition) error {
+	removed := map[moldau.TopicPartition]moldau.TopicID{}
 	for _, tp := range partitions {
 		if id, ok := d.manifest.live[tp]; ok {
-			gone[tp] = id
+			removed[tp] = id
 		}
 	}
-	return d.manifest.write(strikeOp, gone)
+	return d.manifest.write(removeOp, removed)
 }

@@ -26,8 +26,8 @@ func pickConfig(pick chooser) Config {
 func TestModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pick := func(label string, n int) int { return rapid.IntRange(0, n-1).Draw(t, label) }
-		w := newWorld(pickConfig(pick))
-		if err := w.begin(false); err != nil {
+		w := newHarness(pickConfig(pick))
+		if err := w.openLog(false); err != nil {
 			t.Fatal(err)
 		}
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
@@ -49,8 +49,8 @@ func TestModel(t *testing.T) {
 func TestPowerLoss(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pick := func(label string, n int) int { return rapid.IntRange(0, n-1).Draw(t, label) }
-		w := newWorld(pickConfig(pick))
-		if err := w.begin(false); err != nil {
+		w := newHarness(pickConfig(pick))
+		if err := w.openLog(false); err != nil {
 			t.Fatal(err)
 		}
 		for range rapid.IntRange(1, 6).Draw(t, "lives") {

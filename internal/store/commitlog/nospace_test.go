@@ -32,26 +32,26 @@ func fullAt(n, calls int) func(memfs.Op) error {
 	}
 }
 
-// meetNoSpace goes on after a step that found no space, where that step may: it has changed nothing.
-func (w *world) meetNoSpace(name string, met error) error {
+// handleNoSpace goes on after a step that found no space, where that step may: it has changed nothing.
+func (w *harness) handleNoSpace(name string, stepErr error) error {
 	w.pending = nil
 	switch name {
 	case "truncate": // what it has removed cannot be brought back
 		return w.crash(memfs.All, 0)
 	case "reopen", "kill":
 		w.fs = w.fs.Crash(memfs.All, 0) // a start that did not succeed, and the next one
-		return w.begin(false)
+		return w.openLog(false)
 	case "compact":
 		// The pass has ended. What it has put in place stays, once the names are final.
 		for range 5 { // the volume is full for four calls at most
-			if err := w.log.Sweep(w.now, w.log.Start()); err == nil {
+			if err := w.log.DeleteObsoleteFiles(w.now, w.log.Start()); err == nil {
 				break
 			}
 		}
-		w.before = nil
+		w.beforePass = nil
 	}
-	if !errors.Is(met, ErrNoSpace) {
-		return fmt.Errorf("not told as a lack of space: %w", met)
+	if !errors.Is(stepErr, ErrNoSpace) {
+		return fmt.Errorf("not told as a lack of space: %w", stepErr)
 	}
 	segs := w.log.Segments()
 	active := segs[len(segs)-1]
@@ -70,10 +70,10 @@ func TestNoSpaceAtEveryCall(t *testing.T) {
 	if testing.Short() {
 		seeds, steps = 3, 30
 	}
-	met := map[string]int{}
+	failures := map[string]int{}
 	for seed := range seeds {
 		for n := 0; ; n++ {
-			full, err := noSpaceAt(seed, steps, n, 1+int(seed+uint64(n))%4, met)
+			full, err := runWithNoSpace(seed, steps, n, 1+int(seed+uint64(n))%4, failures)
 			if err != nil {
 				t.Fatalf("trace %d, call %d: %v", seed, n, err)
 			}
@@ -83,22 +83,22 @@ func TestNoSpaceAtEveryCall(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"append", "marker", "flush", "reopen"} {
-		if met[name] == 0 && !testing.Short() {
-			t.Errorf("%s never met a full volume: %v", name, met)
+		if failures[name] == 0 && !testing.Short() {
+			t.Errorf("%s never met a full volume: %v", name, failures)
 		}
 	}
 }
 
-// noSpaceAt reports whether any step has met the full volume.
-func noSpaceAt(seed uint64, steps, n, calls int, met map[string]int) (full bool, err error) {
+// runWithNoSpace reports whether any step has met the full volume.
+func runWithNoSpace(seed uint64, steps, n, calls int, failures map[string]int) (full bool, err error) {
 	pick := seeded(seed)
 	c := pickConfig(pick)
 	if seed%3 > 0 {
 		c.SegmentBytes = 600
 	}
-	w := newWorld(c)
-	w.uncut = true // a truncation that fails beside a pass leaves two histories, and the model knows one
-	if err := w.begin(false); err != nil {
+	w := newHarness(c)
+	w.noTruncation = true // a truncation that fails beside a pass leaves two histories, and the model knows one
+	if err := w.openLog(false); err != nil {
 		return false, err
 	}
 	w.fs.Hook = fullAt(n, calls)
@@ -109,8 +109,8 @@ func noSpaceAt(seed uint64, steps, n, calls int, met map[string]int) (full bool,
 		}
 		if err != nil && env.NoSpace(err) {
 			full = true
-			met[name]++
-			err = w.meetNoSpace(name, err)
+			failures[name]++
+			err = w.handleNoSpace(name, err)
 		}
 		if err == nil {
 			err = w.check(pick)
@@ -125,13 +125,13 @@ func noSpaceAt(seed uint64, steps, n, calls int, met map[string]int) (full bool,
 	return full, w.check(pick)
 }
 
-// TestNoSpaceClearsItself fills a small volume until appends are refused, makes room by retention, and goes on.
-func TestNoSpaceClearsItself(t *testing.T) {
+// TestAppendsResumeAfterSpaceIsFreed fills a small volume until appends are refused, makes room by retention, and goes on.
+func TestAppendsResumeAfterSpaceIsFreed(t *testing.T) {
 	c := DefaultConfig()
 	c.SegmentBytes, c.FileDeleteDelayMs = 4000, 0
-	w := newWorld(c)
+	w := newHarness(c)
 	w.fs.Capacity = 30_000
-	if err := w.begin(false); err != nil {
+	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
 	}
 	pick := seeded(1)
@@ -160,11 +160,11 @@ func TestNoSpaceClearsItself(t *testing.T) {
 			}
 			return nil
 		}
-		if err := w.retain(func(string, int) int { return 1 }); !errors.Is(err, ErrNoSpace) || w.log.Poisoned() != nil {
+		if err := w.applyRetention(func(string, int) int { return 1 }); !errors.Is(err, ErrNoSpace) || w.log.Poisoned() != nil {
 			t.Fatal(err)
 		}
 		w.fs.Hook = nil
-		if err := w.log.Sweep(w.now, w.log.Start()); err != nil {
+		if err := w.log.DeleteObsoleteFiles(w.now, w.log.Start()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -178,8 +178,8 @@ func TestNoSpaceClearsItself(t *testing.T) {
 
 // A lack of space that cannot be taken back is a failure like any other: what is on disk is unknown.
 func TestNoSpaceThatCannotBeUndone(t *testing.T) {
-	w := newWorld(DefaultConfig())
-	if err := w.begin(false); err != nil {
+	w := newHarness(DefaultConfig())
+	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
 	}
 	w.fs.Hook = func(op memfs.Op) error {
@@ -198,8 +198,8 @@ func TestNoSpaceThatCannotBeUndone(t *testing.T) {
 
 // A sync that finds no space has lost what it was to write, as any sync that fails (fsyncgate).
 func TestNoSpaceInSyncIsAFailure(t *testing.T) {
-	w := newWorld(DefaultConfig())
-	if err := w.begin(false); err != nil {
+	w := newHarness(DefaultConfig())
+	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.append(seeded(1)); err != nil {
@@ -230,12 +230,12 @@ func TestManifestWithoutSpace(t *testing.T) {
 	two := map[moldau.TopicPartition]moldau.TopicID{{Topic: "b"}: {2}}
 	fs.Hook = fullAt(0, 2)
 	for range 2 {
-		if err := d.Enlist(one); !errors.Is(err, ErrNoSpace) {
+		if err := d.AddToManifest(one); !errors.Is(err, ErrNoSpace) {
 			t.Fatal(err)
 		}
 	}
 	for _, add := range []map[moldau.TopicPartition]moldau.TopicID{one, two} {
-		if err := d.Enlist(add); err != nil {
+		if err := d.AddToManifest(add); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -248,18 +248,18 @@ func TestManifestWithoutSpace(t *testing.T) {
 	if err := d.Claim(Identity{ClusterID: "c", NodeID: 1}); err != nil {
 		t.Fatal(err)
 	}
-	if got := d.Listed(); len(got) != 2 {
+	if got := d.ManifestPartitions(); len(got) != 2 {
 		t.Errorf("it lists %v", got)
 	}
 }
 
 // The marker of an aborted transaction is refused whole when its entry of the transaction index finds no room.
 func TestNoSpaceForTheTransactionIndex(t *testing.T) {
-	w := newWorld(DefaultConfig())
-	if err := w.begin(false); err != nil {
+	w := newHarness(DefaultConfig())
+	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
 	}
-	data := w.build(seeded(3), 100)
+	data := w.buildBatch(seeded(3), 100)
 	if _, err := w.log.Append(data.raw, 0); err != nil {
 		t.Fatal(err)
 	}

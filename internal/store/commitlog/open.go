@@ -24,12 +24,12 @@ const metadataName = "partition.metadata"
 // where that can be a torn write, and else opened damaged: see Outage and Damage. What was repaired stands in Recovery, for the
 // caller to tell.
 //
-// Errors: another topic's directory, files that cannot be read, ErrIncomplete or ErrDamaged where nothing is left to be served.
+// Errors: another topic's directory, files that cannot be read, ErrIncomplete or ErrCorrupt where nothing is left to be served.
 // Nothing is cut on such an error. After ErrNoSpace it may be tried again, with Clean false: a part of a recovery has happened.
 func Open(o Options) (*Log, error) {
 	l := newLog(o)
 	if err := l.open(o); err != nil {
-		return nil, fmt.Errorf("open log %v in %s: %w", o.Partition, o.Dir, undone(err, nothing))
+		return nil, fmt.Errorf("open log %v in %s: %w", o.Partition, o.Dir, rollBack(err, noUndo))
 	}
 	return l, nil
 }
@@ -41,7 +41,7 @@ func newLog(o Options) *Log {
 	if o.Pools == nil {
 		o.Pools = new(Pools)
 	}
-	l := &Log{fsys: o.Files.On(o.FS), pools: o.Pools, now: o.Now, dir: o.Dir, partition: o.Partition}
+	l := &Log{fsys: o.Files.Wrap(o.FS), pools: o.Pools, now: o.Now, dir: o.Dir, partition: o.Partition}
 	l.Reconfigure(o.Config)
 	l.epochs.Store(&noEpochs)
 	return l
@@ -51,23 +51,23 @@ func newLog(o Options) *Log {
 func (l *Log) sharePath() { l.dir = l.view.Load().active().path[:len(l.dir)] }
 
 func (l *Log) open(o Options) error {
-	if err := l.makeDir(); err != nil {
+	if err := l.ensureDir(); err != nil {
 		return err
 	}
 	if err := l.checkTopicID(o.TopicID); err != nil {
 		return err
 	}
 	l.firstDirty.Store(int64(o.FirstDirty))
-	files, err := l.takeInventory()
+	files, err := l.cleanUpAndList()
 	if err != nil {
 		return err
 	}
 	r := recoverer{
-		l: l, clean: o.Clean, whole: o.Whole, compacted: o.Compacted, point: o.RecoveryPoint, logStart: o.LogStart, startKnown: o.LogStartKnown,
-		outage: o.Outage, durableAt: o.DurableAt, progress: o.Progress, epoch: moldau.NoEpoch, resumeFile: files.names[resumeName],
+		l: l, clean: o.Clean, requireComplete: o.RequireComplete, compacted: o.Compacted, recoveryPoint: o.RecoveryPoint, logStart: o.LogStart, startKnown: o.LogStartKnown,
+		shutdownKind: o.ShutdownKind, durableAt: o.DurableAt, progress: o.Progress, epoch: moldau.NoEpoch, hasResumeFile: files.names[resumeName],
 	}
-	if r.noted = files.names[damageName]; r.noted {
-		r.outage = Killed // what was found then was made durable then
+	if r.markedCorrupt = files.names[corruptionMarkerName]; r.markedCorrupt {
+		r.shutdownKind = ShutdownKilled // what was found then was made durable then
 	}
 	if err = r.openSegments(files); err == nil {
 		err = r.run()
@@ -85,8 +85,8 @@ func (l *Log) open(o Options) error {
 	return nil
 }
 
-// makeDir creates the directory where it is absent, durably: its loss must not look like an empty partition.
-func (l *Log) makeDir() error {
+// ensureDir creates the directory where it is absent, durably: its loss must not look like an empty partition.
+func (l *Log) ensureDir() error {
 	_, err := l.fsys.Stat(l.dir)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -155,16 +155,16 @@ func parseTopicID(text string) (id moldau.TopicID, err error) {
 	return id, nil
 }
 
-// files is what a partition's directory holds.
-type files struct {
+// dirListing is what a partition's directory holds.
+type dirListing struct {
 	names map[string]bool
 	bases []moldau.Offset // of .log files, ascending
 }
 
-// takeInventory lists the directory and clears away what earlier lives have left behind: deletions that were not
+// cleanUpAndList lists the directory and clears away what earlier lives have left behind: deletions that were not
 // finished, replacements that were not renamed, compactions. Unknown files stay.
-func (l *Log) takeInventory() (files, error) {
-	f := files{names: make(map[string]bool)}
+func (l *Log) cleanUpAndList() (dirListing, error) {
+	f := dirListing{names: make(map[string]bool)}
 	entries, err := l.fsys.ReadDir(l.dir)
 	if err != nil {
 		return f, err
@@ -177,7 +177,7 @@ func (l *Log) takeInventory() (files, error) {
 	for _, name := range slices.Sorted(maps.Keys(f.names)) {
 		switch filepath.Ext(name) {
 		case deletedExt, cleanedExt, tmpExt:
-			if err := l.discard(f, name); err != nil {
+			if err := l.removeFile(f, name); err != nil {
 				return f, err
 			}
 		}
@@ -197,7 +197,7 @@ func (l *Log) takeInventory() (files, error) {
 			l.snapshots = append(l.snapshots, base)
 		default: // an index
 			if !f.names[logName(base)] {
-				if err := l.discard(f, name); err != nil {
+				if err := l.removeFile(f, name); err != nil {
 					return f, err
 				}
 			}
@@ -206,12 +206,12 @@ func (l *Log) takeInventory() (files, error) {
 	return f, nil
 }
 
-func (l *Log) discard(f files, name string) error {
+func (l *Log) removeFile(f dirListing, name string) error {
 	if err := l.fsys.Remove(filepath.Join(l.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	delete(f.names, name)
-	l.namesDirty.Store(true)
+	l.dirDirty.Store(true)
 	return nil
 }
 
@@ -234,7 +234,7 @@ func parseName(name string) (base moldau.Offset, ext string, ok bool) {
 // finishSwaps puts compacted segments in place. A .log.swap is a whole and durable replacement of the segments whose
 // base lies between its own base and the offset behind its last batch; of a compaction that left none, what is left
 // under .swap is of no use.
-func (l *Log) finishSwaps(f files) error {
+func (l *Log) finishSwaps(f dirListing) error {
 	var sc scanner
 	for _, name := range slices.Sorted(maps.Keys(f.names)) {
 		target, isSwap := strings.CutSuffix(name, swapExt)
@@ -243,7 +243,7 @@ func (l *Log) finishSwaps(f files) error {
 			continue
 		}
 		if ext != logExt {
-			if err := l.discard(f, name); err != nil { // indexes are built anew
+			if err := l.removeFile(f, name); err != nil { // indexes are built anew
 				return err
 			}
 			continue
@@ -254,7 +254,7 @@ func (l *Log) finishSwaps(f files) error {
 		}
 		for _, old := range slices.Sorted(maps.Keys(f.names)) {
 			if o, _, ok := parseName(old); ok && o >= base && o < end && !strings.HasSuffix(old, snapshotExt) {
-				if err := l.discard(f, old); err != nil {
+				if err := l.removeFile(f, old); err != nil {
 					return err
 				}
 			}

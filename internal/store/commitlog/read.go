@@ -29,17 +29,17 @@ func (r Region) File() env.File {
 	if r.seg == nil {
 		return nil
 	}
-	return r.seg.file.Held()
+	return r.seg.file.Underlying()
 }
 
 // Traces is what is remembered of reads of a sealed segment, nil for others: what is new is read by many.
-func (r Region) Traces() *env.Traces {
+func (r Region) Traces() *env.ReadTracker {
 	if !r.sealed {
 		return nil
 	}
 	t := r.seg.traces.Load()
 	if t == nil { // most segments are never read again
-		r.seg.traces.CompareAndSwap(nil, new(env.Traces))
+		r.seg.traces.CompareAndSwap(nil, new(env.ReadTracker))
 		t = r.seg.traces.Load()
 	}
 	return t
@@ -69,7 +69,7 @@ func (r Region) ReadAt(p []byte, off int64) (int, error) {
 	if short {
 		p = p[:left]
 	}
-	n, err := r.seg.file.Held().ReadAt(p, r.Pos+off)
+	n, err := r.seg.file.Underlying().ReadAt(p, r.Pos+off)
 	if err == nil && short {
 		err = io.EOF
 	}
@@ -83,7 +83,7 @@ func (r Region) Append(dst []byte) ([]byte, error) {
 	}
 	n := len(dst)
 	dst = append(dst, make([]byte, r.Len)...)
-	if m, err := r.seg.file.Held().ReadAt(dst[n:], r.Pos); m < r.Len {
+	if m, err := r.seg.file.Underlying().ReadAt(dst[n:], r.Pos); m < r.Len {
 		return dst[:n], fmt.Errorf("read segment %d at %d: %w", r.seg.base, r.Pos, err)
 	}
 	return dst, nil
@@ -111,7 +111,7 @@ func (l *Log) Read(at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bo
 			return r, nil
 		}
 		if !errors.Is(err, errDropped) {
-			return Region{}, fmt.Errorf("read log %v at offset %d: %w", l.partition, at, unopened(err))
+			return Region{}, fmt.Errorf("read log %v at offset %d: %w", l.partition, at, wrapNoFiles(err))
 		}
 		if v == l.view.Load() {
 			return Region{}, fmt.Errorf("read log %v at offset %d: %w", l.partition, at, ErrClosed)
@@ -148,8 +148,8 @@ func (l *Log) readView(v *view, at moldau.Offset, maxBytes int, upTo moldau.Offs
 func (l *Log) readSegment(v *view, i int, at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bool) (Region, error) {
 	s := v.segs[i]
 	end := v.bounds(i)
-	page := l.pools.pages.get()
-	defer l.pools.pages.put(page)
+	page := l.pools.readBuffers.get()
+	defer l.pools.readBuffers.put(page)
 
 	from, err := l.locate(v, i, at, end, page)
 	if err != nil {
@@ -168,7 +168,7 @@ func (l *Log) readSegment(v *view, i int, at moldau.Offset, maxBytes int, upTo m
 	}
 	limit := from.pos + int64(max(maxBytes, 0))
 	if to.pos > limit {
-		if to, err = l.cut(v, i, from, limit, to, minOne, page); err != nil {
+		if to, err = l.lastBoundaryWithin(v, i, from, limit, to, minOne, page); err != nil {
 			return Region{}, err
 		}
 	}
@@ -179,7 +179,7 @@ func (l *Log) readSegment(v *view, i int, at moldau.Offset, maxBytes int, upTo m
 }
 
 // locate finds the first batch of segment i whose last offset is at or higher, or the segment's end.
-func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, page *page) (boundary, error) {
+func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, page *readBuffer) (boundary, error) {
 	s := v.segs[i]
 	if at >= end.next {
 		return end, nil
@@ -199,10 +199,10 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, page *page)
 		return boundary{}, err
 	}
 	b := boundary{at, int64(e.pos)}
-	fits := true
-	err = page.walk(s, b.pos, end, func(pos int64, h record.Batch) bool {
+	indexMatches := true
+	err = page.walkHeaders(s, b.pos, end, func(pos int64, h record.Batch) bool {
 		if indexed && pos == int64(e.pos) && h.LastOffset() > s.base+moldau.Offset(e.rel) {
-			fits = false
+			indexMatches = false
 			return false
 		}
 		b.pos = pos
@@ -212,15 +212,15 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, page *page)
 		b.pos += int64(h.Size())
 		return true
 	})
-	if !fits {
-		err = errIndexDamaged(s, e)
+	if !indexMatches {
+		err = errIndexMismatch(s, e)
 	}
 	return b, err
 }
 
-// cut finds the last boundary at or before byte limit and behind from; with minOne at least one batch lies before it.
+// lastBoundaryWithin finds the last boundary at or before byte limit and behind from; with minOne at least one batch lies before it.
 // to is a boundary behind limit.
-func (l *Log) cut(v *view, i int, from boundary, limit int64, to boundary, minOne bool, page *page) (boundary, error) {
+func (l *Log) lastBoundaryWithin(v *view, i int, from boundary, limit int64, to boundary, minOne bool, page *readBuffer) (boundary, error) {
 	s := v.segs[i]
 	if i == len(v.segs)-1 {
 		// The tail answers for boundaries behind from; before it a minOne batch may have to be measured.
@@ -234,10 +234,10 @@ func (l *Log) cut(v *view, i int, from boundary, limit int64, to boundary, minOn
 		return boundary{}, err
 	}
 	b := from
-	fits := true
-	err = page.walk(s, max(from.pos, int64(e.pos)), to, func(pos int64, h record.Batch) bool {
+	indexMatches := true
+	err = page.walkHeaders(s, max(from.pos, int64(e.pos)), to, func(pos int64, h record.Batch) bool {
 		if indexed && pos == int64(e.pos) && h.LastOffset() > s.base+moldau.Offset(e.rel) {
-			fits = false
+			indexMatches = false
 			return false
 		}
 		after := boundary{h.LastOffset() + 1, pos + int64(h.Size())}
@@ -251,32 +251,32 @@ func (l *Log) cut(v *view, i int, from boundary, limit int64, to boundary, minOn
 		b = after
 		return after.pos < limit
 	})
-	if !fits {
-		err = errIndexDamaged(s, e)
+	if !indexMatches {
+		err = errIndexMismatch(s, e)
 	}
 	return b, err
 }
 
-func errIndexDamaged(s *segment, e offsetEntry) error {
-	return fmt.Errorf("index %s does not fit the batch at byte %d: %w, or its index", s.offsets.name(), e.pos, ErrDamaged)
+func errIndexMismatch(s *segment, e offsetEntry) error {
+	return fmt.Errorf("index %s does not fit the batch at byte %d: %w, or its index", s.offsets.name(), e.pos, ErrCorrupt)
 }
 
-// walkWindow is how many bytes a walk over batch headers reads at once: an index interval and one header.
-const walkWindow = 4096 + record.HeaderLen
+// headerWindowBytes is how many bytes a walk over batch headers reads at once: an index interval and one header.
+const headerWindowBytes = 4096 + record.HeaderLen
 
-// page is what a read needs to look at an index and at batch headers.
-type page struct {
+// readBuffer is what a read needs to look at an index and at batch headers.
+type readBuffer struct {
 	index [indexPage]byte
-	batch [walkWindow]byte
+	batch [headerWindowBytes]byte
 }
 
-// walk calls fn with the header of each batch of s, which is held, from pos to end, until fn returns false.
-func (p *page) walk(s *segment, pos int64, end boundary, fn func(pos int64, h record.Batch) bool) error {
+// walkHeaders calls fn with the header of each batch of s, which is held, from pos to end, until fn returns false.
+func (p *readBuffer) walkHeaders(s *segment, pos int64, end boundary, fn func(pos int64, h record.Batch) bool) error {
 	var window []byte
 	at := pos
 	for pos < end.pos {
 		if off := pos - at; off < 0 || off+record.HeaderLen > int64(len(window)) {
-			b, err := readSome(s.file.Held(), p.batch[:min(walkWindow, end.pos-pos)], pos)
+			b, err := readUpTo(s.file.Underlying(), p.batch[:min(headerWindowBytes, end.pos-pos)], pos)
 			if err != nil {
 				return err
 			}
@@ -287,7 +287,7 @@ func (p *page) walk(s *segment, pos int64, end boundary, fn func(pos int64, h re
 		}
 		h := record.Batch(window[pos-at : pos-at+record.HeaderLen])
 		if h.Magic() != 2 || h.Size() < record.HeaderLen || int64(h.Size()) > end.pos-pos || h.BaseOffset() < s.base {
-			return fmt.Errorf("segment %d at byte %d: no batch where one should be; %w, or its index", s.base, pos, ErrDamaged)
+			return fmt.Errorf("segment %d at byte %d: no batch where one should be; %w, or its index", s.base, pos, ErrCorrupt)
 		}
 		if !fn(pos, h) {
 			return nil

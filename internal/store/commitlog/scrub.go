@@ -11,23 +11,23 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Scrubbed is what a look at one sealed segment has found.
-type Scrubbed struct {
-	Base   moldau.Offset
-	Bytes  int64
-	Damage []Damage
+// ScrubResult is what a look at one sealed segment has found.
+type ScrubResult struct {
+	Base        moldau.Offset
+	Bytes       int64
+	Corruptions []Corruption
 }
 
 // Scrub reads every batch of the first sealed segment whose base is from or higher, with the check that a start makes, past the
 // page cache where the system allows that; false where there is no such segment. in.Read may wait, and its error ends the look.
 // It may be called from any goroutine; the segment may be deleted meanwhile.
-func (l *Log) Scrub(in *Inspector, from moldau.Offset) (Scrubbed, bool, error) {
+func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error) {
 	v := l.view.Load()
 	for i, s := range v.segs[:len(v.segs)-1] {
 		if s.base < from {
 			continue
 		}
-		res := Scrubbed{Base: s.base, Bytes: v.bounds(i).pos}
+		res := ScrubResult{Base: s.base, Bytes: v.bounds(i).pos}
 		f, err := l.fsys.Open(s.path + logExt)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // deleted, or replaced, meanwhile
@@ -39,48 +39,48 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (Scrubbed, bool, error) {
 		if !slices.Contains(l.view.Load().segs, s) {
 			bad = nil // deleted or compacted meanwhile: what was read may be another file
 		}
-		if err == nil || s.damaged.Load() == nil || len(bad) > len(*s.damaged.Load()) { // a look that was cut short clears nothing
-			s.damaged.Store(&bad)
+		if err == nil || s.corruptRanges.Load() == nil || len(bad) > len(*s.corruptRanges.Load()) { // a look that was cut short clears nothing
+			s.corruptRanges.Store(&bad)
 		}
 		for _, st := range bad {
-			res.Damage = append(res.Damage, Damage{Offset: st.Offset, File: s.path + logExt, Byte: st.From, Reason: st.Reason, Behind: st.Next >= 0})
+			res.Corruptions = append(res.Corruptions, Corruption{Offset: st.Offset, File: s.path + logExt, Byte: st.From, Reason: st.Reason, HasLaterBatches: st.Next >= 0})
 		}
 		return res, true, errors.Join(err, f.Close())
 	}
-	return Scrubbed{}, false, nil
+	return ScrubResult{}, false, nil
 }
 
-func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []Stretch, err error) {
-	there, err := f.Size()
+func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []CorruptRange, err error) {
+	fileSize, err := f.Size()
 	if err != nil {
 		return nil, err
 	}
-	bad := func(st Stretch) error {
+	bad := func(st CorruptRange) error {
 		found = append(found, st)
 		return nil
 	}
-	next, _, err := in.Segment(env.Cold(f), min(there, size), s.base, moldau.NoEpoch, func(int64, record.Batch) error { return nil }, bad)
-	if err == nil && there < size {
-		err = bad(Stretch{From: there, To: size, Offset: next, Next: -1, Reason: fmt.Sprintf("the file has %d bytes, it had %d", there, size)})
+	next, _, err := in.Segment(env.DirectReader(f), min(fileSize, size), s.base, moldau.NoEpoch, func(int64, record.Batch) error { return nil }, bad)
+	if err == nil && fileSize < size {
+		err = bad(CorruptRange{From: fileSize, To: size, Offset: next, Next: -1, Reason: fmt.Sprintf("the file has %d bytes, it had %d", fileSize, size)})
 	}
 	return found, err
 }
 
-// UpToDamage is r up to the first bytes that Scrub has found damaged, with the reference of r. Regions are sent unread, and not every client
+// TrimAtCorruption is r up to the first bytes that Scrub has found damaged, with the reference of r. Regions are sent unread, and not every client
 // checks CRCs: librdkafka does not by default.
-// Errors: ErrDamaged where r begins with such bytes; r is released then.
-func (r Region) UpToDamage() (Region, error) {
-	if r.seg == nil || r.seg.damaged.Load() == nil {
+// Errors: ErrCorrupt where r begins with such bytes; r is released then.
+func (r Region) TrimAtCorruption() (Region, error) {
+	if r.seg == nil || r.seg.corruptRanges.Load() == nil {
 		return r, nil
 	}
-	for _, st := range *r.seg.damaged.Load() {
+	for _, st := range *r.seg.corruptRanges.Load() {
 		switch {
 		case st.To <= r.Pos || st.From >= r.Pos+int64(r.Len):
 		case st.From > r.Pos:
 			r.Len, r.Next = int(st.From-r.Pos), st.Offset
 		default:
 			r.Release()
-			return Region{}, inSegment(r.seg, st.From, fmt.Errorf("%w: %s", ErrDamaged, st.Reason))
+			return Region{}, wrapSegmentError(r.seg, st.From, fmt.Errorf("%w: %s", ErrCorrupt, st.Reason))
 		}
 	}
 	return r, nil

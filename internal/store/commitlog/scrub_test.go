@@ -13,11 +13,11 @@ import (
 func TestScrub(t *testing.T) {
 	c := DefaultConfig()
 	c.SegmentBytes = 700
-	w := written(t, c)
-	if err := w.begin(true); err != nil {
+	w := newClosedLog(t, c)
+	if err := w.openLog(true); err != nil {
 		t.Fatal(err)
 	}
-	scrub := func() (bases []moldau.Offset, found []Damage, read int64) {
+	scrub := func() (bases []moldau.Offset, found []Corruption, read int64) {
 		in := Inspector{Read: func(n int64) error { read += n; return nil }}
 		for at := moldau.Offset(0); ; {
 			res, ok, err := w.log.Scrub(&in, at)
@@ -27,7 +27,7 @@ func TestScrub(t *testing.T) {
 			if !ok {
 				return bases, found, read
 			}
-			bases, found, at = append(bases, res.Base), append(found, res.Damage...), res.Base+1
+			bases, found, at = append(bases, res.Base), append(found, res.Corruptions...), res.Base+1
 		}
 	}
 	if bases, found, read := scrub(); len(bases) != 3 || bases[2] != 20 || len(found) > 0 || read != int64(w.sizeOf(3)) {
@@ -37,14 +37,14 @@ func TestScrub(t *testing.T) {
 		func(b []byte) []byte { b[300] ^= 4; return b },
 		func(b []byte) []byte { return b[:len(b)-1] },
 	} {
-		var was []byte
-		poke(t, w.fs, "00000000000000000010.log", func(b []byte) []byte { was = append(was, b...); return change(b) })
+		var original []byte
+		editFile(t, w.fs, "00000000000000000010.log", func(b []byte) []byte { original = append(original, b...); return change(b) })
 		if bases, found, _ := scrub(); len(bases) != 3 || len(found) == 0 || found[0].Offset != 10 || found[0].File != dir+"00000000000000000010.log" {
 			t.Errorf("segments %v, damage %v", bases, found)
 		}
-		poke(t, w.fs, "00000000000000000010.log", func([]byte) []byte { return was })
+		editFile(t, w.fs, "00000000000000000010.log", func([]byte) []byte { return original })
 	}
-	if _, err := w.log.Append(batch(t, 1, 5000, 10), 5); err != nil || w.log.Damage() != nil {
+	if _, err := w.log.Append(batch(t, 1, 5000, 10), 5); err != nil || w.log.Corruption() != nil {
 		t.Errorf("an append after the damage was found: %v", err)
 	}
 	stop := errors.New("the broker stops")

@@ -29,10 +29,10 @@ const (
 	tmpExt      = ".tmp"     // a replacement that was not yet renamed
 )
 
-// stem is the name of a segment's files without their ending: its base offset in 20 digits.
-func stem(base moldau.Offset) string { return fmt.Sprintf("%020d", int64(base)) }
+// filePrefix is the name of a segment's files without their ending: its base offset in 20 digits.
+func filePrefix(base moldau.Offset) string { return fmt.Sprintf("%020d", int64(base)) }
 
-func logName(base moldau.Offset) string { return stem(base) + logExt }
+func logName(base moldau.Offset) string { return filePrefix(base) + logExt }
 
 // timestampNotLoaded stands in segment.maxTimestamp until the time index has been asked.
 const timestampNotLoaded = math.MinInt64
@@ -47,13 +47,13 @@ type segment struct {
 
 	offsets index[offsetEntry]
 	times   index[timeEntry]
-	aborted atomic.Pointer[[]Aborted] // nil until loaded
+	aborted atomic.Pointer[[]AbortedTxn] // nil until loaded
 
-	traces  atomic.Pointer[env.Traces] // of reads of old data; nil: there were none
-	damaged atomic.Pointer[[]Stretch]  // what the last Scrub has found, in order; nil: there was no Scrub
+	traces        atomic.Pointer[env.ReadTracker] // of reads of old data; nil: there were none
+	corruptRanges atomic.Pointer[[]CorruptRange]  // what the last Scrub has found, in order; nil: there was no Scrub
 
-	maxTimestamp atomic.Int64 // highest record timestamp, or timestampNotLoaded
-	oldest       atomic.Int64 // that of the first batch of a sealed segment, or timestampNotLoaded
+	maxTimestamp        atomic.Int64 // highest record timestamp, or timestampNotLoaded
+	firstBatchTimestamp atomic.Int64 // that of the first batch of a sealed segment, or timestampNotLoaded
 
 	// Fixed once the segment is sealed; before, the tail of the view knows better.
 	next moldau.Offset
@@ -64,14 +64,14 @@ type segment struct {
 	modifiedMs int64
 
 	// Only the owner of the log uses what follows.
-	createdMs      int64            // when the file came to be, or its modification time at opening
-	firstTimestamp moldau.Timestamp // max timestamp of the first batch; NoTimestamp while empty
-	maxRel         int32            // last offset of the batch with the highest timestamp, less base
-	sinceIndex     int64            // bytes appended since the latest index entry
-	indexSaved     bool             // the files of the indexes hold all that those in memory do
-	futureTold     bool             // Retained.Future has told of it
-	indexSynced    atomic.Bool      // the files of the indexes are durable
-	abortedDirty   atomic.Bool      // the file of the transaction index is not durable
+	createdMs       int64            // when the file came to be, or its modification time at opening
+	firstTimestamp  moldau.Timestamp // max timestamp of the first batch; NoTimestamp while empty
+	maxTimestampRel int32            // last offset of the batch with the highest timestamp, less base
+	bytesSinceIndex int64            // bytes appended since the latest index entry
+	indexSaved      bool             // the files of the indexes hold all that those in memory do
+	futureReported  bool             // Retained.FutureTimestamp has told of it
+	indexSynced     atomic.Bool      // the files of the indexes are durable
+	abortedDirty    atomic.Bool      // the file of the transaction index is not durable
 }
 
 // newSegment makes the value for the segment at base with its indexes in their files.
@@ -79,9 +79,9 @@ func newSegment(fsys *filecache.FS, dir string, base moldau.Offset) *segment {
 	name := filepath.Join(dir, logName(base))
 	s := &segment{fsys: fsys, base: base, path: name[:len(name)-len(logExt)], next: base, firstTimestamp: moldau.NoTimestamp}
 	s.file = fsys.File(name)
-	s.offsets.of, s.times.of = s, s
+	s.offsets.seg, s.times.seg = s, s
 	s.maxTimestamp.Store(timestampNotLoaded)
-	s.oldest.Store(timestampNotLoaded)
+	s.firstBatchTimestamp.Store(timestampNotLoaded)
 	return s
 }
 
@@ -123,12 +123,12 @@ func openSegment(fsys *filecache.FS, dir string, base moldau.Offset) (*segment, 
 
 // clearIndexes makes the indexes empty ones in memory.
 func (s *segment) clearIndexes() {
-	s.offsets.mem.Store(new(column[offsetEntry]))
-	s.times.mem.Store(new(column[timeEntry]))
+	s.offsets.mem.Store(new(entryList[offsetEntry]))
+	s.times.mem.Store(new(entryList[timeEntry]))
 	s.aborted.Store(&noAborted)
 	s.maxTimestamp.Store(int64(moldau.NoTimestamp))
 	s.firstTimestamp = moldau.NoTimestamp
-	s.maxRel, s.sinceIndex = 0, 0
+	s.maxTimestampRel, s.bytesSinceIndex = 0, 0
 	s.indexSaved = false
 	s.indexSynced.Store(false)
 }
@@ -146,7 +146,7 @@ func (s *segment) acquire() error {
 // release gives back what acquire took.
 func (s *segment) release() {
 	if s.file.Release() {
-		s.end()
+		s.closeIndexes()
 	}
 }
 
@@ -154,29 +154,29 @@ func (s *segment) release() {
 func (s *segment) drop() (last bool) {
 	last = s.file.Drop()
 	if last {
-		s.end()
+		s.closeIndexes()
 	}
 	return last
 }
 
-// end closes what only those who hold the segment use.
-func (s *segment) end() {
+// closeIndexes closes what only those who hold the segment use.
+func (s *segment) closeIndexes() {
 	s.offsets.close()
 	s.times.close()
 }
 
-// keep has all files that readers may still want opened, since their names are about to be taken away.
-func (s *segment) keep() error {
+// keepOpen has all files that readers may still want opened, since their names are about to be taken away.
+func (s *segment) keepOpen() error {
 	if _, err := s.loadAborted(); err != nil {
 		return err
 	}
-	if err := s.file.Keep(); err != nil {
+	if err := s.file.Pin(); err != nil {
 		return err
 	}
 	if s.offsets.mem.Load() != nil {
 		return nil
 	}
-	for _, keep := range [...]func(*filecache.FS) error{s.offsets.keep, s.times.keep} {
+	for _, keep := range [...]func(*filecache.FS) error{s.offsets.keepOpen, s.times.keepOpen} {
 		if err := keep(s.fsys); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -184,46 +184,48 @@ func (s *segment) keep() error {
 	return nil
 }
 
-// full reports whether an index has no room for another entry (L-41).
-func (s *segment) full(indexBytesMax int64) bool {
+// isIndexFull reports whether an index has no room for another entry (L-41).
+func (s *segment) isIndexFull(indexBytesMax int64) bool {
 	return int64(s.offsets.mem.Load().len()+1)*offsetEntryLen > indexBytesMax ||
 		int64(s.times.mem.Load().len()+1)*timeEntryLen > indexBytesMax
 }
 
-// fits reports whether o is at most 2³¹-1 above the base, which index entries presume.
-func (s *segment) fits(o moldau.Offset) bool { return o >= s.base && o-s.base <= math.MaxInt32 }
+// canHoldOffset reports whether o is at most 2³¹-1 above the base, which index entries presume.
+func (s *segment) canHoldOffset(o moldau.Offset) bool {
+	return o >= s.base && o-s.base <= math.MaxInt32
+}
 
-// indexed notes a batch that stands at pos: the index gets an entry where interval bytes have passed since the last.
-func (s *segment) indexed(b record.Batch, pos, interval int64) {
+// indexBatch notes a batch that stands at pos: the index gets an entry where interval bytes have passed since the last.
+func (s *segment) indexBatch(b record.Batch, pos, interval int64) {
 	rel := int32(b.LastOffset() - s.base)
 	ts := b.MaxTimestamp()
 	if s.firstTimestamp == moldau.NoTimestamp {
 		s.firstTimestamp = ts
 	}
 	if int64(ts) > s.maxTimestamp.Load() && b.Count() > 0 { // a batch that a compaction has emptied has no record of that time
-		s.maxRel = rel
+		s.maxTimestampRel = rel
 		s.maxTimestamp.Store(int64(ts))
 	}
-	if s.sinceIndex > interval {
+	if s.bytesSinceIndex > interval {
 		if plant.Has(plant.IndexOffByOne) {
 			pos += int64(b.Size())
 		}
 		s.offsets.mem.Load().add(offsetEntry{rel, int32(pos)})
-		s.addTime()
-		s.sinceIndex = 0
+		s.maybeAddTimeEntry()
+		s.bytesSinceIndex = 0
 	}
-	s.sinceIndex += int64(b.Size())
+	s.bytesSinceIndex += int64(b.Size())
 	s.indexSaved = false
 }
 
-// addTime adds the highest timestamp so far to the time index, unless that has it or there is none.
-func (s *segment) addTime() {
+// maybeAddTimeEntry adds the highest timestamp so far to the time index, unless that has it or there is none.
+func (s *segment) maybeAddTimeEntry() {
 	mem := s.times.mem.Load()
 	ts := moldau.Timestamp(s.maxTimestamp.Load())
 	if n := mem.len(); ts < 0 || n > 0 && mem.at(n-1).ts >= ts {
 		return
 	}
-	mem.add(timeEntry{ts, s.maxRel})
+	mem.add(timeEntry{ts, s.maxTimestampRel})
 }
 
 // seal ends appending at (next, size) and writes the indexes to their files.
@@ -231,7 +233,7 @@ func (s *segment) seal(next moldau.Offset, size int64) error {
 	if err := s.saveIndexes(); err != nil {
 		return err
 	}
-	s.dropIndexes(next, size)
+	s.markSealed(next, size)
 	return nil
 }
 
@@ -241,7 +243,7 @@ func (s *segment) saveIndexes() error {
 	if s.indexSaved || s.offsets.mem.Load() == nil {
 		return nil
 	}
-	s.addTime()
+	s.maybeAddTimeEntry()
 	s.indexSynced.Store(false)
 	if err := errors.Join(s.offsets.save(s.fsys), s.times.save(s.fsys)); err != nil {
 		return fmt.Errorf("write the indexes of segment %d: %w", s.base, err)
@@ -250,8 +252,8 @@ func (s *segment) saveIndexes() error {
 	return nil
 }
 
-// dropIndexes ends appending at (next, size): from now on the indexes are in their files only.
-func (s *segment) dropIndexes(next moldau.Offset, size int64) {
+// markSealed ends appending at (next, size): from now on the indexes are in their files only.
+func (s *segment) markSealed(next moldau.Offset, size int64) {
 	s.next, s.size = next, size
 	s.offsets.mem.Store(nil)
 	s.times.mem.Store(nil)
@@ -278,8 +280,8 @@ func (s *segment) syncIndexes() error {
 	return nil
 }
 
-// lastTimestamp is the highest timestamp of a record in the segment, NoTimestamp where there is none.
-func (s *segment) lastTimestamp() (moldau.Timestamp, error) {
+// largestTimestamp is the highest timestamp of a record in the segment, NoTimestamp where there is none.
+func (s *segment) largestTimestamp() (moldau.Timestamp, error) {
 	if ts := s.maxTimestamp.Load(); ts != timestampNotLoaded {
 		return moldau.Timestamp(ts), nil
 	}

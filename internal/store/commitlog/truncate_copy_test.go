@@ -13,7 +13,7 @@ import (
 // A truncation that copies a segment must fail if the file is shorter than the log believes.
 // Otherwise the copy would end in whatever was in the buffer.
 func TestTruncateFailsOnShortSegmentFile(t *testing.T) {
-	w := compactedWorld(t, 4<<20)
+	w := newCompactionHarness(t, 4<<20)
 	w.fill(t)
 	w.fill(t)
 	w.store(t, record.Uncompressed, nil, keyValue("a", nil))

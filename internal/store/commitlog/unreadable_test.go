@@ -13,7 +13,7 @@ import (
 )
 
 // store appends one batch without validating it. change, unless nil, may alter the batch.
-func (w *world) store(t *testing.T, codec record.Codec, change func(record.Batch), records ...record.Record) {
+func (w *harness) store(t *testing.T, codec record.Codec, change func(record.Batch), records ...record.Record) {
 	t.Helper()
 	b := record.NewBuilder(w.log.End())
 	b.Compression.Codec, b.LeaderEpoch = codec, w.epoch
@@ -28,13 +28,13 @@ func (w *world) store(t *testing.T, codec record.Codec, change func(record.Batch
 		change(batch)
 		batch.SetMaxTimestamp(batch.MaxTimestamp()) // stamps the CRC
 	}
-	if _, err := w.log.AppendAs(batch); err != nil {
+	if _, err := w.log.AppendAsFollower(batch); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // compactTwice runs two passes, so that the second can remove the tombstones that the first saw.
-func (w *world) compactTwice(t *testing.T) (done Compacted) {
+func (w *harness) compactTwice(t *testing.T) (done CompactionStats) {
 	t.Helper()
 	for range 2 {
 		for range 2 { // each of them starts a segment
@@ -46,21 +46,21 @@ func (w *world) compactTwice(t *testing.T) (done Compacted) {
 		w.now = w.now.Add(time.Hour)
 		c, err := w.log.BeginCompaction(CompactionOptions{Limit: w.log.End(), Now: w.now, MapBytes: 1 << 20, MapLoad: 0.9})
 		for stage := Working; err == nil && stage != Done; {
-			if _, stage, err = c.Step(); err == nil && stage == Ready {
+			if _, stage, err = c.Step(); err == nil && stage == ReadyToCommit {
 				err = c.Commit()
 			}
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		done = c.Done()
+		done = c.Stats()
 		c.Abandon()
 	}
 	return done
 }
 
 // storedOffsets returns the offsets of the records in readable batches, except fillers.
-func (w *world) storedOffsets(t *testing.T) (offsets []moldau.Offset) {
+func (w *harness) storedOffsets(t *testing.T) (offsets []moldau.Offset) {
 	t.Helper()
 	segments, _, err := SegmentFiles(w.fs, w.opt.Dir)
 	if err != nil {
@@ -93,7 +93,7 @@ func keyValue(key string, value []byte) record.Record {
 }
 
 func TestCompactionOfHighlyCompressedBatch(t *testing.T) {
-	w := compactedWorld(t, 1<<20)
+	w := newCompactionHarness(t, 1<<20)
 	value := make([]byte, 20<<20)
 	w.store(t, record.Zstd, nil, keyValue("a", value), keyValue("b", value), keyValue("c", value))
 	if st, ok, err := w.log.OffsetForTimestamp(500, math.MaxInt64); !ok || err != nil || st.Offset != 0 {
@@ -116,7 +116,7 @@ func TestCompactionOfUnreadableBatch(t *testing.T) {
 		"wrong offset":  {record.Uncompressed, func(b record.Batch) { b[record.HeaderLen+3] = 100 }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := compactedWorld(t, 1<<20)
+			w := newCompactionHarness(t, 1<<20)
 			v := []byte("v")
 			w.store(t, record.Uncompressed, nil, keyValue("a", v), keyValue("early", nil))
 			w.store(t, c.codec, c.change, keyValue("a", v), keyValue("b", v))
@@ -133,7 +133,7 @@ func TestCompactionOfUnreadableBatch(t *testing.T) {
 }
 
 func TestLookupInUnreadableBatch(t *testing.T) {
-	w := compactedWorld(t, 1<<20)
+	w := newCompactionHarness(t, 1<<20)
 	w.store(t, record.Uncompressed, nil, record.Record{Timestamp: 100})
 	w.store(t, record.Zstd, func(b record.Batch) { b[record.HeaderLen]++ }, record.Record{Timestamp: 200}, record.Record{Timestamp: 300})
 	if st, ok, err := w.log.OffsetForTimestamp(250, math.MaxInt64); !ok || err != nil || st.Offset != 1 {
@@ -143,7 +143,7 @@ func TestLookupInUnreadableBatch(t *testing.T) {
 
 // Verify finds what produce used to accept, and repair removes or corrects it.
 func TestRepairOfUnvalidatedBatches(t *testing.T) {
-	w := compactedWorld(t, 1<<20)
+	w := newCompactionHarness(t, 1<<20)
 	w.store(t, record.Gzip, func(b record.Batch) { b.SetMaxTimestamp(100) }, record.Record{Timestamp: 100}, record.Record{Timestamp: 900})
 	w.store(t, record.Zstd, func(b record.Batch) { b[record.HeaderLen]++ }, record.Record{Timestamp: 200})
 	if err := w.log.Close(); err != nil {
@@ -158,11 +158,11 @@ func TestRepairOfUnvalidatedBatches(t *testing.T) {
 		if err != nil || !slices.Equal(got, want) {
 			t.Fatalf("found %v, want %v: %v", report.Findings, want, err)
 		}
-		if err := PlanMending(w.fs, report, LeaveOut).Do(); err != nil {
+		if err := PlanRepair(w.fs, report, RepairSkipCorrupt).Apply(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := w.begin(false); err != nil {
+	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
 	}
 	if st, ok, err := w.log.OffsetForTimestamp(800, math.MaxInt64); !ok || err != nil || st.Offset != 1 {

@@ -39,13 +39,13 @@ const (
 	Leftover Kind = "leftover"  // the next start removes it
 )
 
-// Lost reports whether findings of this kind mean records that are lost or cannot be read.
-func (k Kind) Lost() bool {
+// IsDataLoss reports whether findings of this kind mean records that are lost or cannot be read.
+func (k Kind) IsDataLoss() bool {
 	return k == BadBytes || k == MissingEnd || k == MissingHead || k == Gap || k == Unreadable
 }
 
-// Harmless reports whether a start deals with it without a word.
-func (k Kind) Harmless() bool { return k == TornTail || k == Leftover }
+// IsHarmless reports whether a start deals with it without a word.
+func (k Kind) IsHarmless() bool { return k == TornTail || k == Leftover }
 
 // Finding is something that is not as it should be.
 type Finding struct {
@@ -87,8 +87,8 @@ type VerifyOptions struct {
 	LogStartKnown bool
 	// Compacted says that offsets may be missing between segments.
 	Compacted bool
-	// Outage says how the last life ended, where it was not clean: what a start makes of a bad end depends on it.
-	Outage Outage
+	// ShutdownKind says how the last life ended, where it was not clean: what a start makes of a bad end depends on it.
+	ShutdownKind ShutdownKind
 	// DurableAt is as in Options.
 	DurableAt func(record.Batch) moldau.Offset
 	// Records also decodes the records of every batch, to find Unreadable and BadMaxTimestamp.
@@ -101,13 +101,13 @@ type VerifyOptions struct {
 // go on reading; what is wrong with the files is a finding.
 func Verify(o VerifyOptions) (LogReport, error) {
 	v := &verifier{o: o, in: Inspector{Read: o.Read}, report: LogReport{Dir: o.Dir}, epoch: moldau.NoEpoch}
-	v.aborted.lose()
+	v.aborted.reset()
 	segments, others, err := SegmentFiles(o.FS, o.Dir)
 	if err != nil {
 		return v.report, err
 	}
 	v.epochs, v.epochsErr = readEpochs(o.FS, o.Dir)
-	v.noted = slices.Contains(others, damageName)
+	v.markedCorrupt = slices.Contains(others, corruptionMarkerName)
 	v.report.Segments = len(segments)
 	v.report.Start, v.report.End = o.LogStart, o.LogStart
 	if len(segments) > 0 {
@@ -118,72 +118,72 @@ func Verify(o VerifyOptions) (LogReport, error) {
 		if i+1 < len(segments) {
 			next = segments[i+1].Base
 		}
-		if err := v.segment(s, next); err != nil {
+		if err := v.verifySegment(s, next); err != nil {
 			return v.report, fmt.Errorf("verify %s: %w", s.Path, err)
 		}
 	}
-	v.ends(segments)
-	v.beside(others)
+	v.verifyBounds(segments)
+	v.verifyOtherFiles(others)
 	return v.report, nil
 }
 
 type verifier struct {
-	o         VerifyOptions
-	in        Inspector
-	report    LogReport
-	epoch     moldau.LeaderEpoch
-	end       moldau.Offset // of the segments so far
-	epochs    epochTable
-	epochsErr error
-	noted     bool // a start has found the log damaged
-	misled    bool // the epochs were found to differ from a batch's
-	aborted   abortedCheck
-	codecs    record.Codecs
+	o             VerifyOptions
+	in            Inspector
+	report        LogReport
+	epoch         moldau.LeaderEpoch
+	end           moldau.Offset // of the segments so far
+	epochs        epochTable
+	epochsErr     error
+	markedCorrupt bool // a start has found the log damaged
+	epochMismatch bool // the epochs were found to differ from a batch's
+	aborted       txnIndexChecker
+	codecs        record.Codecs
 }
 
 func (v *verifier) add(f Finding) { v.report.Findings = append(v.report.Findings, f) }
 
-// about is a finding that concerns a whole file.
-func (v *verifier) about(kind Kind, file, format string, args ...any) {
+// addFileFinding is a finding that concerns a whole file.
+func (v *verifier) addFileFinding(kind Kind, file, format string, args ...any) {
 	v.add(Finding{Kind: kind, File: file, From: -1, To: -1, Offset: -1, Next: -1, What: fmt.Sprintf(format, args...)})
 }
 
-// trusted reports whether a start believes what is before an offset without reading it.
-func (v *verifier) trusted(o moldau.Offset) bool { return v.o.Clean || o <= v.o.RecoveryPoint }
+// isTrusted reports whether a start believes what is before an offset without reading it.
+func (v *verifier) isTrusted(o moldau.Offset) bool { return v.o.Clean || o <= v.o.RecoveryPoint }
 
-func (v *verifier) segment(s SegmentFile, next moldau.Offset) error {
+func (v *verifier) verifySegment(s SegmentFile, next moldau.Offset) error {
 	f, err := v.o.FS.Open(s.Path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	last := next == math.MaxInt64
-	var bad []Stretch
+	var bad []CorruptRange
 	misdated := 0
-	check := newIndexCheck(v.o.FS, s)
+	check := newIndexChecker(v.o.FS, s)
 	v.aborted.markers = nil
 	end, epoch, err := v.in.Segment(f, s.Size, s.Base, v.epoch, func(pos int64, b record.Batch) error {
 		v.report.Batches++
 		v.report.Records += int64(b.Count())
 		v.report.Bytes += int64(b.Size())
-		check.batch(pos, b)
-		v.aborted.batch(b)
+		check.observe(pos, b)
+		v.aborted.observe(b)
 		v.checkEpoch(b)
 		if v.o.Records && !v.checkRecords(s, pos, b) {
 			misdated++
 		}
 		return nil
-	}, func(st Stretch) error { bad = append(bad, st); v.aborted.lose(); return nil })
+	}, func(st CorruptRange) error { bad = append(bad, st); v.aborted.reset(); return nil })
 	if err != nil {
 		return err
 	}
 	if misdated > 0 {
-		v.about(BadMaxTimestamp, s.Path, "%d batches have a wrong max timestamp, which misleads retention and timestamp lookups", misdated)
+		v.addFileFinding(BadMaxTimestamp, s.Path, "%d batches have a wrong max timestamp, which misleads retention and timestamp lookups", misdated)
 	}
 	v.epoch, v.end = epoch, end
 	v.report.End = max(v.report.End, end)
 	for i, st := range bad {
-		kind, err := v.kindOf(st, f, s, last, i == len(bad)-1)
+		kind, err := v.classifyRange(st, f, s, last, i == len(bad)-1)
 		if err != nil {
 			return err
 		}
@@ -200,11 +200,11 @@ func (v *verifier) segment(s SegmentFile, next moldau.Offset) error {
 	case last:
 	case end > next:
 		v.add(Finding{BadBytes, s.Path, s.Size, s.Size, next, next, fmt.Sprintf("it ends at offset %d, above the base of the next segment, %d", end, next), v.epoch})
-	case end < next && (len(bad) == 0 || bad[len(bad)-1].To < s.Size) && !v.o.Compacted && next-end <= maxRelative:
+	case end < next && (len(bad) == 0 || bad[len(bad)-1].To < s.Size) && !v.o.Compacted && next-end <= maxRelativeOffset:
 		v.add(Finding{Gap, s.Path, s.Size, s.Size, end, next, fmt.Sprintf("it ends at offset %d, and the next segment begins at %d", end, next), v.epoch})
 	}
-	if len(bad) == 0 && v.trusted(min(next, end+1)) && (!last || v.o.Clean) {
-		v.indexes(s, check)
+	if len(bad) == 0 && v.isTrusted(min(next, end+1)) && (!last || v.o.Clean) {
+		v.verifyIndexes(s, check)
 	}
 	return nil
 }
@@ -219,27 +219,27 @@ func (v *verifier) checkRecords(s SegmentFile, pos int64, b record.Batch) bool {
 	return err != nil || highest == b.MaxTimestamp()
 }
 
-// kindOf tells a write that the outage has torn, which the next start cuts off, from damage.
-func (v *verifier) kindOf(st Stretch, f env.File, s SegmentFile, lastSegment, lastStretch bool) (Kind, error) {
-	outage := v.o.Outage
-	if v.noted {
-		outage = Killed
+// classifyRange tells a write that the outage has torn, which the next start cuts off, from damage.
+func (v *verifier) classifyRange(st CorruptRange, f env.File, s SegmentFile, lastSegment, lastRange bool) (Kind, error) {
+	shutdown := v.o.ShutdownKind
+	if v.markedCorrupt {
+		shutdown = ShutdownKilled
 	}
-	behind := !lastStretch || !lastSegment
-	if !behind {
-		place := chain{base: s.Base, next: st.Offset, epoch: st.Epoch}
-		err := wholeBehind(&v.in.sc, f, st.From, s.Size, place, func(record.Batch) bool { behind = true; return false })
+	hasLaterBatches := !lastRange || !lastSegment
+	if !hasLaterBatches {
+		validator := batchValidator{base: s.Base, next: st.Offset, epoch: st.Epoch}
+		err := forEachBatchAfter(&v.in.sc, f, st.From, s.Size, validator, func(record.Batch) bool { hasLaterBatches = true; return false })
 		if err != nil {
 			return BadBytes, err
 		}
 	}
-	if !mayBeTorn(outage, v.trusted(st.Offset+1), behind) {
+	if !mayBeTorn(shutdown, v.isTrusted(st.Offset+1), hasLaterBatches) {
 		return BadBytes, nil
 	}
-	if v.o.DurableAt != nil && behind {
+	if v.o.DurableAt != nil && hasLaterBatches {
 		durable := !lastSegment
-		place := chain{base: s.Base, next: st.Offset, epoch: st.Epoch}
-		err := wholeBehind(&v.in.sc, f, st.From, s.Size, place, func(b record.Batch) bool {
+		validator := batchValidator{base: s.Base, next: st.Offset, epoch: st.Epoch}
+		err := forEachBatchAfter(&v.in.sc, f, st.From, s.Size, validator, func(b record.Batch) bool {
 			durable = durable || v.o.DurableAt(b) > st.Offset
 			return !durable
 		})
@@ -247,8 +247,8 @@ func (v *verifier) kindOf(st Stretch, f env.File, s SegmentFile, lastSegment, la
 			return BadBytes, err
 		}
 	}
-	if outage == Killed {
-		torn, err := beginsABatch(&v.in.sc, f, st.From, s.Size, chain{base: s.Base, next: st.Offset})
+	if shutdown == ShutdownKilled {
+		torn, err := isBatchPrefixOrZeros(&v.in.sc, f, st.From, s.Size, batchValidator{base: s.Base, next: st.Offset})
 		if err != nil || !torn {
 			return BadBytes, err
 		}
@@ -256,37 +256,37 @@ func (v *verifier) kindOf(st Stretch, f env.File, s SegmentFile, lastSegment, la
 	return TornTail, nil
 }
 
-// indexes tells what is wrong with the indexes of a segment whose batches are whole.
-func (v *verifier) indexes(s SegmentFile, check *indexCheck) {
-	stem := strings.TrimSuffix(s.Path, logExt)
+// verifyIndexes tells what is wrong with the indexes of a segment whose batches are whole.
+func (v *verifier) verifyIndexes(s SegmentFile, check *indexChecker) {
+	prefix := strings.TrimSuffix(s.Path, logExt)
 	if s.Size > 0 {
 		for ext, problem := range map[string]string{indexExt: check.offsetProblem(), timeExt: check.timeProblem()} {
 			if problem != "" {
-				v.about(BadIndex, stem+ext, "%s", problem)
+				v.addFileFinding(BadIndex, prefix+ext, "%s", problem)
 			}
 		}
 	}
-	list, err := ReadAborted(v.o.FS, stem+txnExt)
+	list, err := ReadAborted(v.o.FS, prefix+txnExt)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		v.about(BadAborted, stem+txnExt, "%v", err)
-	} else if problem := v.aborted.problem(list); problem != "" {
-		v.about(BadAborted, stem+txnExt, "%s", problem)
+		v.addFileFinding(BadAborted, prefix+txnExt, "%v", err)
+	} else if problem := v.aborted.findMismatch(list); problem != "" {
+		v.addFileFinding(BadAborted, prefix+txnExt, "%s", problem)
 	}
 }
 
 // checkEpoch compares a batch with the epoch checkpoint, once.
 func (v *verifier) checkEpoch(b record.Batch) {
-	if v.misled || v.epochsErr != nil || b.LeaderEpoch() < 0 || b.LastOffset() < v.o.LogStart || !v.trusted(b.LastOffset()+1) {
+	if v.epochMismatch || v.epochsErr != nil || b.LeaderEpoch() < 0 || b.LastOffset() < v.o.LogStart || !v.isTrusted(b.LastOffset()+1) {
 		return
 	}
 	if at := max(v.o.LogStart, b.BaseOffset()); v.epochs.at(at) != b.LeaderEpoch() {
-		v.misled = true
-		v.about(BadEpochs, filepath.Join(v.o.Dir, epochsName), "it tells of offset %d epoch %d, the batch is of epoch %d", at, v.epochs.at(at), b.LeaderEpoch())
+		v.epochMismatch = true
+		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, epochsName), "it tells of offset %d epoch %d, the batch is of epoch %d", at, v.epochs.at(at), b.LeaderEpoch())
 	}
 }
 
-// ends looks whether either end of the log is missing.
-func (v *verifier) ends(segments []SegmentFile) {
+// verifyBounds looks whether either end of the log is missing.
+func (v *verifier) verifyBounds(segments []SegmentFile) {
 	end, file, size := moldau.Offset(0), v.o.Dir, int64(-1)
 	if n := len(segments); n > 0 {
 		end, file, size = v.end, segments[n-1].Path, segments[n-1].Size
@@ -310,88 +310,88 @@ func (v *verifier) ends(segments []SegmentFile) {
 	}
 }
 
-// beside looks at the files that are no segments.
-func (v *verifier) beside(names []string) {
+// verifyOtherFiles looks at the files that are no segments.
+func (v *verifier) verifyOtherFiles(names []string) {
 	if v.epochsErr != nil && !errors.Is(v.epochsErr, fs.ErrNotExist) {
-		v.about(BadEpochs, filepath.Join(v.o.Dir, epochsName), "%v", v.epochsErr)
+		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, epochsName), "%v", v.epochsErr)
 	}
 	if _, err := readTopicID(v.o.FS, v.o.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		v.about(BadTopicID, filepath.Join(v.o.Dir, metadataName), "%v", err)
+		v.addFileFinding(BadTopicID, filepath.Join(v.o.Dir, metadataName), "%v", err)
 	}
 	for _, name := range names {
 		if _, ext, ok := parseName(name); ok && ext == snapshotExt {
 			path := filepath.Join(v.o.Dir, name)
 			if _, err := ReadProducers(v.o.FS, path); err != nil {
-				v.about(BadSnapshot, path, "%v", err)
+				v.addFileFinding(BadSnapshot, path, "%v", err)
 			}
 		}
 	}
-	for _, name := range leftovers(names) {
-		v.about(Leftover, filepath.Join(v.o.Dir, name), "a replacement or a compaction that did not end")
+	for _, name := range leftoverFiles(names) {
+		v.addFileFinding(Leftover, filepath.Join(v.o.Dir, name), "a replacement or a compaction that did not end")
 	}
 }
 
-// indexCheck compares the indexes of a segment with its batches as they come.
-type indexCheck struct {
-	offsets []IndexEntry
-	times   []TimeEntry
-	noIndex string // why an index cannot be read
-	noTimes string
-	wrong   string
-	late    string
-	nextOff int
-	nextTim int
-	highest moldau.Timestamp // of records
-	emptied moldau.Timestamp // of batches that a compaction has emptied, whose times Apache Kafka counts
+// indexChecker compares the indexes of a segment with its batches as they come.
+type indexChecker struct {
+	offsets         []IndexEntry
+	times           []TimeEntry
+	offsetReadErr   string // why an index cannot be read
+	timeReadErr     string
+	offsetMismatch  string
+	timeMismatch    string
+	nextOffsetEntry int
+	nextTimeEntry   int
+	highest         moldau.Timestamp // of records
+	highestEmpty    moldau.Timestamp // of batches that a compaction has emptied, whose times Apache Kafka counts
 }
 
-func newIndexCheck(fsys env.FS, s SegmentFile) *indexCheck {
-	stem := strings.TrimSuffix(s.Path, logExt)
-	c := &indexCheck{highest: moldau.NoTimestamp, emptied: moldau.NoTimestamp}
+func newIndexChecker(fsys env.FS, s SegmentFile) *indexChecker {
+	prefix := strings.TrimSuffix(s.Path, logExt)
+	c := &indexChecker{highest: moldau.NoTimestamp, highestEmpty: moldau.NoTimestamp}
 	var err error
-	if c.offsets, err = ReadIndex(fsys, stem+indexExt); err != nil {
-		c.noIndex = err.Error()
+	if c.offsets, err = ReadIndex(fsys, prefix+indexExt); err != nil {
+		c.offsetReadErr = err.Error()
 	}
-	if c.times, err = ReadTimeIndex(fsys, stem+timeExt); err != nil {
-		c.noTimes = err.Error()
+	if c.times, err = ReadTimeIndex(fsys, prefix+timeExt); err != nil {
+		c.timeReadErr = err.Error()
 	}
 	return c
 }
 
-func (c *indexCheck) batch(pos int64, b record.Batch) {
-	for ; c.nextOff < len(c.offsets) && c.offsets[c.nextOff].Position <= pos; c.nextOff++ {
-		if e := c.offsets[c.nextOff]; c.wrong == "" && (e.Position < pos || e.Offset != b.LastOffset()) {
-			c.wrong = fmt.Sprintf("entry %d points to offset %d at byte %d, where no batch ends with that", c.nextOff, e.Offset, e.Position)
+func (c *indexChecker) observe(pos int64, b record.Batch) {
+	for ; c.nextOffsetEntry < len(c.offsets) && c.offsets[c.nextOffsetEntry].Position <= pos; c.nextOffsetEntry++ {
+		if e := c.offsets[c.nextOffsetEntry]; c.offsetMismatch == "" && (e.Position < pos || e.Offset != b.LastOffset()) {
+			c.offsetMismatch = fmt.Sprintf("entry %d points to offset %d at byte %d, where no batch ends with that", c.nextOffsetEntry, e.Offset, e.Position)
 		}
 	}
 	if b.Count() > 0 {
 		c.highest = max(c.highest, b.MaxTimestamp())
 	} else {
-		c.emptied = max(c.emptied, b.MaxTimestamp())
+		c.highestEmpty = max(c.highestEmpty, b.MaxTimestamp())
 	}
-	for ; c.nextTim < len(c.times) && c.times[c.nextTim].Offset <= b.LastOffset(); c.nextTim++ {
-		if e := c.times[c.nextTim]; c.late == "" && e.Timestamp != c.highest && e.Timestamp != max(c.highest, c.emptied) {
-			c.late = fmt.Sprintf("entry %d says that the highest timestamp up to offset %d is %d, it is %d", c.nextTim, e.Offset, e.Timestamp, c.highest)
+	for ; c.nextTimeEntry < len(c.times) && c.times[c.nextTimeEntry].Offset <= b.LastOffset(); c.nextTimeEntry++ {
+		if e := c.times[c.nextTimeEntry]; c.timeMismatch == "" && e.Timestamp != c.highest && e.Timestamp != max(c.highest, c.highestEmpty) {
+			c.timeMismatch = fmt.Sprintf("entry %d says that the highest timestamp up to offset %d is %d, it is %d", c.nextTimeEntry, e.Offset, e.Timestamp, c.highest)
 		}
 	}
 }
 
-func (c *indexCheck) offsetProblem() string {
+func (c *indexChecker) offsetProblem() string {
 	switch {
-	case c.noIndex != "":
-		return c.noIndex
-	case c.wrong == "" && c.nextOff < len(c.offsets):
-		return fmt.Sprintf("entry %d points behind the end of the segment", c.nextOff)
+	case c.offsetReadErr != "":
+		return c.offsetReadErr
+	case c.offsetMismatch == "" && c.nextOffsetEntry < len(c.offsets):
+		return fmt.Sprintf("entry %d points behind the end of the segment", c.nextOffsetEntry)
 	}
-	return c.wrong
+	return c.offsetMismatch
 }
 
-func (c *indexCheck) timeProblem() string {
+func (c *indexChecker) timeProblem() string {
 	switch {
-	case c.noTimes != "":
-		return c.noTimes
-	case c.late == "" && c.nextTim < len(c.times):
-		return fmt.Sprintf("entry %d tells of an offset behind the end of the segment", c.nextTim)
+	case c.timeReadErr != "":
+		return c.timeReadErr
+	case c.timeMismatch == "" && c.nextTimeEntry < len(c.times):
+		return fmt.Sprintf("entry %d tells of an offset behind the end of the segment", c.nextTimeEntry)
 	}
-	return c.late
+	return c.timeMismatch
 }

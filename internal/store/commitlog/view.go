@@ -34,8 +34,8 @@ func newTail(slots int, end boundary) *tail {
 	return t
 }
 
-// full reports whether another boundary takes the slot of one that a longer tail would keep.
-func (t *tail) full() bool {
+// shouldGrow reports whether another boundary takes the slot of one that a longer tail would keep.
+func (t *tail) shouldGrow() bool {
 	return len(t.slots) < tailLen && t.count.Load() >= int64(len(t.slots))
 }
 
@@ -51,13 +51,13 @@ func (t *tail) grown() *tail {
 	return longer
 }
 
-// rest gives back what only a busy log needs, where nothing was appended since the last call.
-func (l *Log) rest() {
-	v, written := l.view.Load(), l.written.Load()
-	if written == l.rested && len(v.tail.slots) > 1 {
+// shrinkTailIfIdle gives back what only a busy log needs, where nothing was appended since the last call.
+func (l *Log) shrinkTailIfIdle() {
+	v, written := l.view.Load(), l.bytesAppended.Load()
+	if written == l.bytesAtIdleCheck && len(v.tail.slots) > 1 {
 		l.view.Store(&view{v.start, v.segs, newTail(1, v.tail.end())})
 	}
-	l.rested = written
+	l.bytesAtIdleCheck = written
 }
 
 func (t *tail) add(b boundary) {

@@ -15,16 +15,16 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// ErrTorn is what Walk meets where no whole batch with a valid CRC stands.
-var ErrTorn = errors.New("no whole batch")
+// ErrInvalidBatch is what Walk meets where no whole batch with a valid CRC stands.
+var ErrInvalidBatch = errors.New("no whole batch")
 
 // Walk calls fn with each batch of f, a file of batches, from byte pos to byte end, and returns where it stopped: at end, at
-// the first byte that is not part of a whole batch with a valid CRC (the error wraps ErrTorn), or at the batch for which fn
+// the first byte that is not part of a whole batch with a valid CRC (the error wraps ErrInvalidBatch), or at the batch for which fn
 // returned an error. The batch is valid until fn returns.
 func Walk(f io.ReaderAt, pos, end int64, fn func(pos int64, b record.Batch) error) (int64, error) {
 	var sc scanner
 	sc.reset(f, pos, end)
-	sc.full = true
+	sc.needRecords = true
 	for {
 		h, err := sc.header()
 		if errors.Is(err, io.EOF) && sc.pos == end {
@@ -32,13 +32,13 @@ func Walk(f io.ReaderAt, pos, end int64, fn func(pos int64, b record.Batch) erro
 		}
 		var b record.Batch
 		if err == nil {
-			b, err = sc.whole(h)
+			b, err = sc.readBatch(h)
 		}
 		if err == nil && !b.CRCValid() {
-			err = torn{fmt.Sprintf("the CRC of the batch at offset %d is wrong", b.BaseOffset())}
+			err = invalidBatchError{fmt.Sprintf("the CRC of the batch at offset %d is wrong", b.BaseOffset())}
 		}
-		if reason := (torn{}); errors.As(err, &reason) {
-			return sc.pos, fmt.Errorf("byte %d: %w: %s", sc.pos, ErrTorn, reason.reason)
+		if reason := (invalidBatchError{}); errors.As(err, &reason) {
+			return sc.pos, fmt.Errorf("byte %d: %w: %s", sc.pos, ErrInvalidBatch, reason.reason)
 		}
 		if err == nil {
 			err = fn(sc.pos, b)
@@ -64,16 +64,16 @@ const (
 	SnapshotExt = snapshotExt
 )
 
-// EpochsName, TopicIDName and DamageName are the files of a partition's directory beside those of its segments.
+// EpochsName, TopicIDName and CorruptionMarkerName are the files of a partition's directory beside those of its segments.
 const (
-	EpochsName  = epochsName
-	TopicIDName = metadataName
-	DamageName  = damageName
+	EpochsName           = epochsName
+	TopicIDName          = metadataName
+	CorruptionMarkerName = corruptionMarkerName
 )
 
-// NotedDamage tells where a start has found the log in dir damaged, without what to do about it; "" where none has.
-func NotedDamage(fsys env.FS, dir string) (string, error) {
-	b, err := env.ReadFile(fsys, filepath.Join(dir, damageName), 1<<16)
+// ReadCorruptionMarker tells where a start has found the log in dir damaged, without what to do about it; "" where none has.
+func ReadCorruptionMarker(fsys env.FS, dir string) (string, error) {
+	b, err := env.ReadFile(fsys, filepath.Join(dir, corruptionMarkerName), 1<<16)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
@@ -81,7 +81,7 @@ func NotedDamage(fsys env.FS, dir string) (string, error) {
 		return "", err
 	}
 	where, _, _ := strings.Cut(strings.TrimSpace(string(b)), "; ")
-	return cmp.Or(where, ErrDamaged.Error()), nil
+	return cmp.Or(where, ErrCorrupt.Error()), nil
 }
 
 // LogFiles lists the files of segments in a partition's directory, by offset and then by extension. Files that are on
@@ -110,9 +110,9 @@ func LogFiles(fsys env.FS, dir string) ([]LogFile, error) {
 	return list, nil
 }
 
-// Swapping reports whether a compacted segment is on its way to its place in a partition's directory: until it has its name, LogFiles
+// HasSwapFile reports whether a compacted segment is on its way to its place in a partition's directory: until it has its name, LogFiles
 // lists neither it nor all of those that it replaces.
-func Swapping(fsys env.FS, dir string) (bool, error) {
+func HasSwapFile(fsys env.FS, dir string) (bool, error) {
 	entries, err := fsys.ReadDir(dir)
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), logExt+swapExt) }), err
 }

@@ -9,9 +9,9 @@ import (
 
 // Bits of File.refs above the number of those who hold it, of whom the owner is one and unsynced bytes are another.
 const (
-	owned = 1 << 40 // the owner has not closed it
-	shut  = 1 << 41 // it is not open
-	count = owned - 1
+	ownedFlag    = 1 << 40 // the owner has not closed it
+	notOpenFlag  = 1 << 41 // it is not open
+	refCountMask = ownedFlag - 1
 )
 
 // File is one file, open or not. It implements env.File: each call holds it while it lasts, so that the file may be closed
@@ -24,7 +24,7 @@ type File struct {
 	refs     atomic.Int64
 	used     atomic.Bool // since the hand came by last
 	unsynced atomic.Bool // bytes were written through it since the last sync began
-	failure  atomic.Pointer[error]
+	syncErr  atomic.Pointer[error]
 
 	file env.File // while it is open; changed under the mutex of the cache, read by those who hold it
 	slot int      // in the ring; guarded by the same
@@ -47,10 +47,10 @@ func (f *File) Acquire() error {
 	for {
 		n := f.refs.Load()
 		switch {
-		case n&count == 0:
+		case n&refCountMask == 0:
 			return ErrClosed
-		case n&shut != 0:
-			if err := f.open(f.fsys.Open); err != errAgain {
+		case n&notOpenFlag != 0:
+			if err := f.open(f.fsys.Open); err != errAlreadyOpen {
 				return err
 			}
 		case f.refs.CompareAndSwap(n, n+1):
@@ -70,7 +70,7 @@ func (f *File) Release() (last bool) {
 	if f.refs.Add(-1) != 0 {
 		return false
 	}
-	f.finish()
+	f.closeDescriptor()
 	return true
 }
 
@@ -89,15 +89,15 @@ func (f *File) Drop() (last bool) {
 	for {
 		n := f.refs.Load()
 		after := n - 1
-		if n&owned != 0 {
-			after = n - owned - 1
+		if n&ownedFlag != 0 {
+			after = n - ownedFlag - 1
 		}
 		switch {
 		case !f.refs.CompareAndSwap(n, after):
 		case after == 0:
-			f.finish()
+			f.closeDescriptor()
 			return true
-		case after == shut: // it was not open
+		case after == notOpenFlag: // it was not open
 			f.refs.Store(0)
 			return true
 		default:
@@ -106,32 +106,32 @@ func (f *File) Drop() (last bool) {
 	}
 }
 
-// Keep opens the file and keeps it open until its owner closes it: its name is about to be taken away.
-func (f *File) Keep() error {
-	if f.refs.Load()&owned == 0 {
+// Pin opens the file and keeps it open until its owner closes it: its name is about to be taken away.
+func (f *File) Pin() error {
+	if f.refs.Load()&ownedFlag == 0 {
 		return nil
 	}
 	if err := f.Acquire(); err != nil {
 		return err
 	}
-	f.refs.Add(-owned - 1) // what we have acquired takes the place of the owner's share
+	f.refs.Add(-ownedFlag - 1) // what we have acquired takes the place of the owner's share
 	return nil
 }
 
-// Renamed says that the file bears another name now. The owner calls it before anybody else knows of the File.
-func (f *File) Renamed(name string) { f.name = name }
+// SetName says that the file bears another name now. The owner calls it before anybody else knows of the File.
+func (f *File) SetName(name string) { f.name = name }
 
-// Held is the open file, for one who holds it.
-func (f *File) Held() env.File { return f.file }
+// Underlying is the open file, for one who holds it.
+func (f *File) Underlying() env.File { return f.file }
 
 // open opens the file by means of fn, and holds it. errAgain: another was faster.
 func (f *File) open(fn func(name string) (env.File, error)) error {
-	f.fsys.cache.room()
+	f.fsys.cache.evictIfFull()
 	file, err := fn(f.name)
 	if err != nil {
 		return err
 	}
-	if err := f.adopt(file); err != nil {
+	if err := f.install(file); err != nil {
 		_ = file.Close() // nothing went through it
 		return err
 	}
@@ -139,21 +139,21 @@ func (f *File) open(fn func(name string) (env.File, error)) error {
 	return nil
 }
 
-// adopt makes file that of f.
-func (f *File) adopt(file env.File) error {
+// install makes file that of f.
+func (f *File) install(file env.File) error {
 	c := f.fsys.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for {
 		n := f.refs.Load()
 		switch {
-		case n&count == 0:
+		case n&refCountMask == 0:
 			return ErrClosed
-		case n&shut == 0:
-			return errAgain
+		case n&notOpenFlag == 0:
+			return errAlreadyOpen
 		}
 		f.file = file // nobody looks at it while it is shut
-		if f.refs.CompareAndSwap(n, n&^shut+1) {
+		if f.refs.CompareAndSwap(n, n&^notOpenFlag+1) {
 			break
 		}
 		f.file = nil
@@ -164,10 +164,10 @@ func (f *File) adopt(file env.File) error {
 	return nil
 }
 
-// finish closes the file after its last use. Bytes that the owner wanted on the disk were synced before.
-func (f *File) finish() {
+// closeDescriptor closes the file after its last use. Bytes that the owner wanted on the disk were synced before.
+func (f *File) closeDescriptor() {
 	f.fsys.cache.mu.Lock()
-	file := f.fsys.cache.takeLocked(f)
+	file := f.fsys.cache.removeLocked(f)
 	f.fsys.cache.mu.Unlock()
 	_ = file.Close()
 }
@@ -199,7 +199,7 @@ func (f *File) WriteAt(p []byte, off int64) (int, error) {
 		return 0, err
 	}
 	n, err := f.file.WriteAt(p, off)
-	f.written()
+	f.markUnsynced()
 	f.Release()
 	return n, err
 }
@@ -210,20 +210,20 @@ func (f *File) Truncate(size int64) error {
 		return err
 	}
 	err := f.file.Truncate(size)
-	f.written()
+	f.markUnsynced()
 	f.Release()
 	return err
 }
 
 func (f *File) acquireToWrite() error {
-	if failure := f.failure.Load(); failure != nil {
+	if failure := f.syncErr.Load(); failure != nil {
 		return *failure
 	}
 	return f.Acquire()
 }
 
-// written notes a write that has just ended. Noted before, it could be taken for covered by a sync that began in between.
-func (f *File) written() {
+// markUnsynced notes a write that has just ended. Noted before, it could be taken for covered by a sync that began in between.
+func (f *File) markUnsynced() {
 	if f.unsynced.Load() {
 		return
 	}
@@ -238,20 +238,20 @@ func (f *File) Sync() error {
 	if err := f.acquireToWrite(); err != nil {
 		return err
 	}
-	f.settle()
+	f.syncAcquired()
 	f.Release()
-	if failure := f.failure.Load(); failure != nil {
+	if failure := f.syncErr.Load(); failure != nil {
 		return *failure
 	}
 	return nil
 }
 
-// settle syncs a file that is held.
-func (f *File) settle() {
+// syncAcquired syncs a file that is held.
+func (f *File) syncAcquired() {
 	pending := f.unsynced.Swap(false) // before the sync: what is written meanwhile may not be covered by it
 	if err := f.file.Sync(); err != nil {
 		err = fmt.Errorf("sync %s: %w", f.name, err)
-		f.failure.CompareAndSwap(nil, &err)
+		f.syncErr.CompareAndSwap(nil, &err)
 	}
 	if pending {
 		f.refs.Add(-1)

@@ -57,8 +57,8 @@ type FS struct {
 	cache *Cache
 }
 
-// On returns fsys with c as the cache of its files, or fsys itself where that is so already.
-func (c *Cache) On(fsys env.FS) *FS {
+// Wrap returns fsys with c as the cache of its files, or fsys itself where that is so already.
+func (c *Cache) Wrap(fsys env.FS) *FS {
 	if s, ok := fsys.(*FS); ok && s.cache == c {
 		return s
 	}
@@ -68,15 +68,15 @@ func (c *Cache) On(fsys env.FS) *FS {
 // File returns the file of a name, which is opened once it is needed. The caller owns it and drops it.
 func (s *FS) File(name string) *File {
 	f := &File{fsys: s, name: name}
-	f.refs.Store(owned | shut | 1)
+	f.refs.Store(ownedFlag | notOpenFlag | 1)
 	return f
 }
 
 // scanMax is how many files the hand passes in search of one that needs no sync, once it has met one that does.
 const scanMax = 128
 
-// room makes room for another file within the limit, where there is one that nobody holds.
-func (c *Cache) room() {
+// evictIfFull makes room for another file within the limit, where there is one that nobody holds.
+func (c *Cache) evictIfFull() {
 	const attempts = 8 // a file that was synced to be closed may have been written to again
 	for range attempts {
 		if c.limit <= 0 || c.Stats().Open < c.limit || !c.evict() {
@@ -87,11 +87,11 @@ func (c *Cache) room() {
 
 // evict closes the file that was not used for longest, roughly; false where every file is held.
 func (c *Cache) evict() bool {
-	victim, dirty := c.choose()
+	victim, dirty := c.pickVictim()
 	if victim == nil && dirty != nil {
-		dirty.settle()
+		dirty.syncAcquired()
 		dirty.Release()
-		victim, _ = c.choose()
+		victim, _ = c.pickVictim()
 	}
 	if victim == nil {
 		return dirty != nil // it is synced, and one of the next rounds takes it
@@ -101,9 +101,9 @@ func (c *Cache) evict() bool {
 	return true
 }
 
-// choose moves the hand to a file that can be closed and takes it out. Where there is none near, it returns one that needs
+// pickVictim moves the hand to a file that can be closed and takes it out. Where there is none near, it returns one that needs
 // a sync first, held.
-func (c *Cache) choose() (victim env.File, dirty *File) {
+func (c *Cache) pickVictim() (victim env.File, dirty *File) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i := range 2 * len(c.mu.ring) {
@@ -116,21 +116,21 @@ func (c *Cache) choose() (victim env.File, dirty *File) {
 		f := c.mu.ring[c.mu.hand]
 		switch {
 		case f.used.Swap(false):
-		case f.refs.CompareAndSwap(owned|1, owned|shut|1):
-			return c.takeLocked(f), nil // the one that comes to stand here is the next to be looked at
-		case dirty == nil && f.unsynced.Load() && f.refs.Load() == owned|2:
+		case f.refs.CompareAndSwap(ownedFlag|1, ownedFlag|notOpenFlag|1):
+			return c.removeLocked(f), nil // the one that comes to stand here is the next to be looked at
+		case dirty == nil && f.unsynced.Load() && f.refs.Load() == ownedFlag|2:
 			dirty = f
 		}
 		c.mu.hand++
 	}
-	if dirty != nil && !dirty.refs.CompareAndSwap(owned|2, owned|3) {
+	if dirty != nil && !dirty.refs.CompareAndSwap(ownedFlag|2, ownedFlag|3) {
 		dirty = nil // somebody uses it by now
 	}
 	return nil, dirty
 }
 
-// takeLocked takes f, which nobody can use any more, out of the ring.
-func (c *Cache) takeLocked(f *File) env.File {
+// removeLocked takes f, which nobody can use any more, out of the ring.
+func (c *Cache) removeLocked(f *File) env.File {
 	last := len(c.mu.ring) - 1
 	c.mu.ring[f.slot] = c.mu.ring[last]
 	c.mu.ring[f.slot].slot = f.slot
@@ -180,5 +180,5 @@ func (s *FS) SyncDir(dir string) error {
 	return s.retry(func() error { return s.FS.SyncDir(dir) })
 }
 
-// errAgain is returned by open where somebody else has opened the file meanwhile.
-var errAgain = errors.New("open by now")
+// errAlreadyOpen is returned by open where somebody else has opened the file meanwhile.
+var errAlreadyOpen = errors.New("open by now")

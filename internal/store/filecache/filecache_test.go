@@ -13,10 +13,10 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 )
 
-// files makes n files that hold their number, of a cache with room for limit.
-func files(t *testing.T, fsys *memfs.FS, limit, n int) (*FS, []*File) {
+// createFiles makes n files that hold their number, of a cache with room for limit.
+func createFiles(t *testing.T, fsys *memfs.FS, limit, n int) (*FS, []*File) {
 	t.Helper()
-	c := New(limit).On(fsys)
+	c := New(limit).Wrap(fsys)
 	list := make([]*File, n)
 	for i := range list {
 		list[i] = c.File(fmt.Sprintf("/%d", i))
@@ -33,7 +33,7 @@ func files(t *testing.T, fsys *memfs.FS, limit, n int) (*FS, []*File) {
 	return c, list
 }
 
-func holds(t *testing.T, f *File, want byte) {
+func wantContent(t *testing.T, f *File, want byte) {
 	t.Helper()
 	var b [1]byte
 	if _, err := f.ReadAt(b[:], 0); err != nil || b[0] != want {
@@ -41,12 +41,12 @@ func holds(t *testing.T, f *File, want byte) {
 	}
 }
 
-func TestLimitHolds(t *testing.T) {
+func TestOpenFileLimit(t *testing.T) {
 	fsys := memfs.New()
-	c, list := files(t, fsys, 4, 20)
+	c, list := createFiles(t, fsys, 4, 20)
 	for round := range 3 {
 		for i, f := range list {
-			holds(t, f, byte(i))
+			wantContent(t, f, byte(i))
 			if n := fsys.Opened(); n > 4 || n != c.cache.Stats().Open {
 				t.Fatalf("round %d: %d files are open, the cache says %+v", round, n, c.cache.Stats())
 			}
@@ -67,26 +67,26 @@ func TestLimitHolds(t *testing.T) {
 
 // A file that is used again and again stays open while others come and go.
 func TestSecondChance(t *testing.T) {
-	c, list := files(t, memfs.New(), 4, 40)
+	c, list := createFiles(t, memfs.New(), 4, 40)
 	for i := 1; i < len(list); i++ {
-		holds(t, list[i], byte(i))
+		wantContent(t, list[i], byte(i))
 		before := c.cache.Stats().Opens
-		if holds(t, list[0], 0); i > 4 && c.cache.Stats().Opens != before {
+		if wantContent(t, list[0], 0); i > 4 && c.cache.Stats().Opens != before {
 			t.Fatalf("the busy file was closed at %d", i)
 		}
 	}
 }
 
 // Who holds a file keeps it open, over the limit if need be, and whatever happens to its name.
-func TestHeldStaysOpen(t *testing.T) {
+func TestReferencedFilesStayOpen(t *testing.T) {
 	fsys := memfs.New()
-	_, list := files(t, fsys, 2, 8)
+	_, list := createFiles(t, fsys, 2, 8)
 	for _, f := range list[:4] {
 		if err := f.Acquire(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := list[4].Keep(); err != nil {
+	if err := list[4].Pin(); err != nil {
 		t.Fatal(err)
 	}
 	for i := range list[:5] {
@@ -96,13 +96,13 @@ func TestHeldStaysOpen(t *testing.T) {
 	}
 	for range 2 {
 		for i, f := range list {
-			holds(t, f, byte(i))
+			wantContent(t, f, byte(i))
 		}
 	}
 	if list[0].Drop() {
 		t.Error("a held file ended with its owner's share")
 	}
-	holds(t, list[0], 0)
+	wantContent(t, list[0], 0)
 	if !list[0].Release() {
 		t.Error("the last reference was not the end")
 	}
@@ -117,7 +117,7 @@ func TestHeldStaysOpen(t *testing.T) {
 // Bytes that were written are synced before the descriptor that wrote them is closed, and a failure of that is not lost.
 func TestUnsyncedIsSyncedFirst(t *testing.T) {
 	fsys := memfs.New()
-	c, list := files(t, fsys, 2, 3)
+	c, list := createFiles(t, fsys, 2, 3)
 	var synced []string
 	var failing error
 	fsys.Hook = func(op memfs.Op) error {
@@ -133,7 +133,7 @@ func TestUnsyncedIsSyncedFirst(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	holds(t, list[2], 2)
+	wantContent(t, list[2], 2)
 	if len(synced) != 1 || c.cache.Stats().Open != 2 {
 		t.Fatalf("synced %v to make room, %+v", synced, c.cache.Stats())
 	}
@@ -145,7 +145,7 @@ func TestUnsyncedIsSyncedFirst(t *testing.T) {
 	if err := list[2].Acquire(); err != nil { // so that there is none that could go without a sync
 		t.Fatal(err)
 	}
-	holds(t, kept, 9)
+	wantContent(t, kept, 9)
 	if len(synced) != 2 || c.cache.Stats().Open != 2 {
 		t.Fatalf("synced %v to make room, %+v", synced, c.cache.Stats())
 	}
@@ -161,7 +161,7 @@ func TestUnsyncedIsSyncedFirst(t *testing.T) {
 // Where the process has no descriptor left the cache gives one up, and where it has none either the error says why.
 func TestTooManyFiles(t *testing.T) {
 	fsys := memfs.New()
-	c, list := files(t, fsys, 0, 6)
+	c, list := createFiles(t, fsys, 0, 6)
 	most := fsys.Opened()
 	fsys.Hook = func(op memfs.Op) error {
 		if (op.Kind == "open" || op.Kind == "create" || op.Kind == "syncdir") && c.cache.Stats().Open >= most {
@@ -194,7 +194,7 @@ func TestTooManyFiles(t *testing.T) {
 
 func TestReadFileEvictsWhenOutOfDescriptors(t *testing.T) {
 	fsys := memfs.New()
-	c, list := files(t, fsys, 0, 2)
+	c, list := createFiles(t, fsys, 0, 2)
 	fsys.Hook = func(op memfs.Op) error {
 		if op.Kind == "open" && c.cache.Stats().Open == len(list) {
 			return &fs.PathError{Op: op.Kind, Path: op.Name, Err: syscall.EMFILE}
@@ -206,10 +206,10 @@ func TestReadFileEvictsWhenOutOfDescriptors(t *testing.T) {
 	}
 }
 
-// TestTogether uses a few files of a small cache from many goroutines, while their owners end them one after another.
-func TestTogether(t *testing.T) {
+// TestConcurrentUse uses a few files of a small cache from many goroutines, while their owners end them one after another.
+func TestConcurrentUse(t *testing.T) {
 	fsys := memfs.New()
-	_, list := files(t, fsys, 3, 12)
+	_, list := createFiles(t, fsys, 3, 12)
 	var wg sync.WaitGroup
 	for g := range 8 {
 		wg.Go(func() { // ends after its rounds
@@ -221,7 +221,7 @@ func TestTogether(t *testing.T) {
 				case err != nil:
 					t.Error(err)
 				default:
-					if _, err := list[n].Held().ReadAt(b[:], 0); err != nil || b[0] != byte(n) {
+					if _, err := list[n].Underlying().ReadAt(b[:], 0); err != nil || b[0] != byte(n) {
 						t.Errorf("%d holds %d, %v", n, b[0], err)
 					}
 					list[n].Release()
@@ -256,7 +256,7 @@ func TestTogether(t *testing.T) {
 }
 
 func TestNoAllocations(t *testing.T) {
-	c := New(4).On(env.OS{})
+	c := New(4).Wrap(env.OS{})
 	list := []*File{c.File(filepath.Join(t.TempDir(), "0")), c.File(filepath.Join(t.TempDir(), "1"))}
 	b := make([]byte, 1)
 	for _, f := range list {

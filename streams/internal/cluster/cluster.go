@@ -64,37 +64,37 @@ type Cluster interface {
 	Close()
 }
 
-// Refusal is the answer of a broker that will not do what was asked.
-type Refusal struct {
+// BrokerError is the answer of a broker that will not do what was asked.
+type BrokerError struct {
 	Code moldau.Code
-	What string // was asked, and of whom
+	Op   string // was asked, and of whom
 }
 
-func (r Refusal) Error() string { return fmt.Sprintf("%s: %v", r.What, r.Code) }
+func (r BrokerError) Error() string { return fmt.Sprintf("%s: %v", r.Op, r.Code) }
 
-// Refused is nil for the code of success.
-func Refused(code moldau.Code, format string, args ...any) error {
+// ErrorFor is nil for the code of success.
+func ErrorFor(code moldau.Code, format string, args ...any) error {
 	if code == moldau.None {
 		return nil
 	}
-	return Refusal{Code: code, What: fmt.Sprintf(format, args...)}
+	return BrokerError{Code: code, Op: fmt.Sprintf(format, args...)}
 }
 
 // CodeOf is the broker's code in err, None where no broker answered.
 func CodeOf(err error) moldau.Code {
-	var r Refusal
+	var r BrokerError
 	if errors.As(err, &r) {
 		return r.Code
 	}
 	return moldau.None
 }
 
-// Passing reports whether asking again may help: the broker said so, or did not answer.
-func Passing(err error) bool {
+// IsRetriable reports whether asking again may help: the broker said so, or did not answer.
+func IsRetriable(err error) bool {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return false
 	}
-	var r Refusal
+	var r BrokerError
 	if errors.As(err, &r) {
 		return r.Code.Retriable() || r.Code == moldau.ConcurrentTransactions
 	}
@@ -111,8 +111,8 @@ type Topic struct {
 
 // Description is what somebody has to know of a compacted topic who goes on with what he read of it long ago.
 type Description struct {
-	ID         moldau.TopicID // another one where the topic was deleted and made anew
-	Tombstones time.Duration  // they stay for so long at least; who comes later may find neither a row nor that it is gone
+	ID                 moldau.TopicID // another one where the topic was deleted and made anew
+	TombstoneRetention time.Duration  // they stay for so long at least; who comes later may find neither a row nor that it is gone
 }
 
 // Position is a place in a partition. Epoch is that of the leader who wrote the record before it, or NoEpoch: by it brokers tell whether they still
@@ -131,21 +131,21 @@ func At(p moldau.TopicPartition, offset moldau.Offset) Position {
 // Bounds are the ends of a partition.
 type Bounds struct {
 	moldau.TopicPartition
-	Start moldau.Offset
-	End   moldau.Offset // up to which everything is decided: the last stable offset
-	High  moldau.Offset // up to which there are records, those of open transactions included: the high watermark
+	LogStart      moldau.Offset
+	LastStable    moldau.Offset // up to which everything is decided: the last stable offset
+	HighWatermark moldau.Offset // up to which there are records, those of open transactions included: the high watermark
 }
 
 // Fetched is what a partition had at a position.
 type Fetched struct {
 	moldau.TopicPartition
-	ID      moldau.TopicID // zero where brokers do not know ids
-	Code    moldau.Code
-	Records []byte // whole batches, the last one perhaps cut off; nobody writes to these bytes any more
-	Aborted []Aborted
-	End     moldau.Offset // the last stable offset
-	// Lost is set where the record before the position is not there any more: what was read and what is there have nothing in common behind it.
-	Lost *Position
+	ID         moldau.TopicID // zero where brokers do not know ids
+	Code       moldau.Code
+	Records    []byte // whole batches, the last one perhaps cut off; nobody writes to these bytes any more
+	Aborted    []Aborted
+	LastStable moldau.Offset // the last stable offset
+	// Diverged is set where the record before the position is not there any more: what was read and what is there have nothing in common behind it.
+	Diverged *Position
 }
 
 // Aborted is a transaction whose records readers pass over, from First on to its marker.
@@ -162,15 +162,15 @@ type Batch struct {
 
 // Appended is what became of a batch.
 type Appended struct {
-	Code    moldau.Code
-	Base    moldau.Offset
-	Refused []RefusedRecord // that a broker complains of; it may name only some of them, or none (KIP-467)
+	Code         moldau.Code
+	Base         moldau.Offset
+	RecordErrors []RecordError // that a broker complains of; it may name only some of them, or none (KIP-467)
 }
 
-// RefusedRecord is one of a batch's, by its index, with what is wrong about it.
-type RefusedRecord struct {
-	Index int32
-	Why   string
+// RecordError is one of a batch's, by its index, with what is wrong about it.
+type RecordError struct {
+	Index   int32
+	Message string
 }
 
 // Identity is that of a producer, which stands in its batches.
@@ -188,26 +188,26 @@ type Transaction struct {
 // Offset is where a group goes on in a partition, with a note of its own.
 type Offset struct {
 	Position
-	Note string
+	Metadata string
 }
 
 // Member is a member of a group in one of its generations.
 type Member struct {
 	Group      string
 	ID         string
-	Instance   string // empty: the member leaves no trace when it goes
+	InstanceID string // empty: the member leaves no trace when it goes
 	Protocol   string // the way of assigning; all members have the same
 	Generation int32
 }
 
 // JoinRequest asks to be a member.
 type JoinRequest struct {
-	Member                  // of the generation before, if there was one
-	Session   time.Duration // without a heartbeat for so long the member is out
-	Rebalance time.Duration // members have so long to join again
-	Topics    []string
-	Owned     []moldau.TopicPartition // that the member goes on with
-	Outline   []byte                  // what tools are shown of the topology; members do not read it
+	Member                         // of the generation before, if there was one
+	SessionTimeout   time.Duration // without a heartbeat for so long the member is out
+	RebalanceTimeout time.Duration // members have so long to join again
+	Topics           []string
+	Owned            []moldau.TopicPartition // that the member goes on with
+	UserData         []byte                  // what tools are shown of the topology; members do not read it
 }
 
 // Joined is a member's place in a new generation.

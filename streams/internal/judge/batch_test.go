@@ -13,14 +13,14 @@ import (
 	"github.com/moldau/moldau/streams/streamtest"
 )
 
-// seen is a line with its time.
-type seen struct {
+// timedLine is a line with its time.
+type timedLine struct {
 	at   time.Time
 	line string
 }
 
-// lines are some with words that come again, in the order in which they arrive: up to a minute late.
-func lines(r *rand.Rand, n int) (all []seen) {
+// randomLines are some with words that come again, in the order in which they arrive: up to a minute late.
+func randomLines(r *rand.Rand, n int) (all []timedLine) {
 	now := time.UnixMilli(0).Add(time.Hour)
 	for range n {
 		now = now.Add(time.Duration(r.IntN(3000)) * time.Millisecond)
@@ -28,7 +28,7 @@ func lines(r *rand.Rand, n int) (all []seen) {
 		for range r.IntN(6) {
 			words = append(words, fmt.Sprintf("w%d", int(r.ExpFloat64()*5)))
 		}
-		all = append(all, seen{now.Add(-time.Duration(r.IntN(60000)) * time.Millisecond), strings.Join(words, " ")})
+		all = append(all, timedLine{now.Add(-time.Duration(r.IntN(60000)) * time.Millisecond), strings.Join(words, " ")})
 	}
 	return all
 }
@@ -39,7 +39,7 @@ func TestBatch(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(6) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		all := lines(r, 400)
+		all := randomLines(r, 400)
 
 		counts, minutes := make(map[string]int64), make(map[string]int64)
 		for _, s := range all {
@@ -52,10 +52,10 @@ func TestBatch(t *testing.T) {
 		b := streams.NewBuilder()
 		source := streams.Source(b, "lines", serde.String, serde.String)
 		words := streams.GroupBy(streams.FlatMapValues(source, strings.FieldsSeq), func(_, word string) string { return word })
-		words.Count(streams.Store("counts")).Changes().To("counts")
+		words.Count(streams.Materialized("counts")).ToStream().To("counts")
 		minute := streams.Tumbling(time.Minute, streams.Grace(2*time.Minute))
-		streams.CountWindows(words, minute, streams.Store("minutes")).Changes().To("minutes")
-		streams.CountWindows(words, minute, streams.Store("final"), streams.EmitFinal()).Changes().To("final")
+		streams.CountWindows(words, minute, streams.Materialized("minutes")).ToStream().To("minutes")
+		streams.CountWindows(words, minute, streams.Materialized("final"), streams.EmitFinal()).ToStream().To("final")
 		topology, err := b.Build()
 		if err != nil {
 			t.Fatal(err)
@@ -77,12 +77,12 @@ func TestBatch(t *testing.T) {
 		if got := streamtest.Latest(streamtest.Output(d, "counts", serde.String, serde.Int64)); !maps.Equal(got, counts) {
 			t.Errorf("seed %d: counts are %v, want %v", seed, got, counts)
 		}
-		keys := streams.WindowKeys(serde.String, time.Minute)
+		keys := streams.TimeWindowedSerde(serde.String, time.Minute)
 		if got := windowed(streamtest.Latest(streamtest.Output(d, "minutes", keys, serde.Int64))); !maps.Equal(got, minutes) {
 			t.Errorf("seed %d: counts of minutes are %v, want %v", seed, got, minutes)
 		}
 		final := streamtest.Output(d, "final", keys, serde.Int64)
-		if got := windowed(streamtest.Latest(final)); len(got) != len(final.All()) || len(got) < len(minutes)/2 || !isPart(got, minutes) {
+		if got := windowed(streamtest.Latest(final)); len(got) != len(final.All()) || len(got) < len(minutes)/2 || !isSubset(got, minutes) {
 			t.Errorf("seed %d: %d final counts of %d rows are %v, want some of %v", seed, len(final.All()), len(got), got, minutes)
 		}
 	}
@@ -96,7 +96,7 @@ func windowed(rows map[streams.Windowed[string]]int64) map[string]int64 {
 	return all
 }
 
-func isPart(some, all map[string]int64) bool {
+func isSubset(some, all map[string]int64) bool {
 	for k, n := range some {
 		if all[k] != n {
 			return false

@@ -15,12 +15,12 @@ import (
 // builder makes a topology of a plan. What names stand for are handles of whatever types they have.
 type builder struct {
 	*streams.Builder
-	byHand  bool // the plan is one of named.txt
-	early   bool // unmatched records are sent on as early as Kafka Streams does it
-	handles map[string]any
-	keys    map[string]byte // of handles: 's' a string, 'w' in a window, 'x' in a session
-	outputs []output
-	stores  []output
+	handwritten bool // the plan is one of named.txt
+	early       bool // unmatched records are sent on as early as Kafka Streams does it
+	handles     map[string]any
+	keys        map[string]byte // of handles: 's' a string, 'w' in a window, 'x' in a session
+	outputs     []output
+	stores      []output
 }
 
 // output is a topic that a plan writes, or a store that it names.
@@ -30,28 +30,28 @@ type output struct {
 	numbers bool // values are int64
 }
 
-// missing is an operator that the library does not have yet.
-type missing string
+// unsupportedError is an operator that the library does not have yet.
+type unsupportedError string
 
-func (m missing) Error() string { return "the library has no " + string(m) }
+func (m unsupportedError) Error() string { return "the library has no " + string(m) }
 
-func buildPlan(p *plan) (*builder, error) { return buildLike(p, false) }
+func buildPlan(p *plan) (*builder, error) { return buildPlanWith(p, false) }
 
-func buildLike(p *plan, early bool) (*builder, error) {
-	b := &builder{byHand: p.file == "named.txt", early: early, Builder: streams.NewBuilder(), handles: make(map[string]any), keys: make(map[string]byte)}
+func buildPlanWith(p *plan, early bool) (*builder, error) {
+	b := &builder{handwritten: p.file == "named.txt", early: early, Builder: streams.NewBuilder(), handles: make(map[string]any), keys: make(map[string]byte)}
 	for _, line := range p.operators {
 		c := readCall(line)
-		made, err := b.apply(c)
+		results, err := b.apply(c)
 		if err != nil {
 			return nil, err
 		}
 		for i, name := range c.names {
-			b.handles[name], b.keys[name] = made[i], b.keysAfter(c)
+			b.handles[name], b.keys[name] = results[i], b.resultKeyType(c)
 		}
 		if store := c.options["store"]; store != "" && c.op != "global" { // whose changelog is its topic
-			_, numbers := made[0].(streams.Table[string, int64])
-			_, windowed := made[0].(streams.Table[streams.Windowed[string], int64])
-			if keys := b.keysAfter(c); keys != 'x' || c.options["emit"] != "close" { // sessions that were sent on are forgotten
+			_, numbers := results[0].(streams.Table[string, int64])
+			_, windowed := results[0].(streams.Table[streams.Windowed[string], int64])
+			if keys := b.resultKeyType(c); keys != 'x' || c.options["emit"] != "close" { // sessions that were sent on are forgotten
 				b.stores = append(b.stores, output{store, keys, numbers || windowed})
 			}
 		}
@@ -59,8 +59,8 @@ func buildLike(p *plan, early bool) (*builder, error) {
 	return b, nil
 }
 
-// keysAfter are the keys behind an operator.
-func (b *builder) keysAfter(c call) byte {
+// resultKeyType are the keys behind an operator.
+func (b *builder) resultKeyType(c call) byte {
 	switch window := c.options["window"]; {
 	case c.op == "selectkey", c.op == "groupby", c.options["window"] != "" && strings.HasSuffix(c.op, "join"):
 		return 's'
@@ -81,13 +81,13 @@ func (b *builder) apply(c call) ([]any, error) {
 	switch c.op {
 	case "stream":
 		if strings.Contains(c.word(0), ",") {
-			return nil, missing("stream of several topics")
+			return nil, unsupportedError("stream of several topics")
 		}
 		return one(streams.Source(b.Builder, c.word(0), serde.String, serde.String))
 	case "table":
-		return one(streams.TableSource(b.Builder, c.word(0), serde.String, serde.String, storing(c)...))
+		return one(streams.TableSource(b.Builder, c.word(0), serde.String, serde.String, tableOptions(c)...))
 	case "global":
-		return one(streams.GlobalTableSource(b.Builder, c.word(0), serde.String, serde.String, storing(c)[1:]...))
+		return one(streams.GlobalTableSource(b.Builder, c.word(0), serde.String, serde.String, tableOptions(c)[1:]...))
 	}
 	switch h := b.handles[c.word(0)].(type) {
 	case streams.Stream[string, string]:
@@ -108,7 +108,7 @@ func (b *builder) apply(c call) ([]any, error) {
 		return onWindowTable(b, h, c)
 	case streams.Table[streams.Windowed[string], int64]:
 		return onWindowTable(b, h, c)
-	case streams.Grouped[string, string]:
+	case streams.GroupedStream[string, string]:
 		if c.op == "cogroup" {
 			return b.cogroup(c)
 		}
@@ -127,7 +127,7 @@ func onText(b *builder, s streams.Stream[string, string], c call) ([]any, error)
 	case "groupby":
 		return []any{streams.GroupBy(s, func(k, v string) string { return key(c.word(1), k, v) }, named(c)...)}, nil
 	case "windows":
-		n, err := lengths(c.word(2))
+		n, err := parseDurations(c.word(2))
 		if err != nil {
 			return nil, err
 		}
@@ -174,25 +174,25 @@ func side[V any](v streams.Opt[V]) string {
 }
 
 func joinStreams(l, r streams.Stream[string, string], c call, early bool) ([]any, error) {
-	n, err := lengths(c.options["window"])
+	n, err := parseDurations(c.options["window"])
 	if err != nil {
 		return nil, err
 	}
-	reach := streams.Between(n[0], n[1], streams.Grace(n[2]))
+	windows := streams.Between(n[0], n[1], streams.Grace(n[2]))
 	var opts []streams.Option
 	if early {
 		opts = append(opts, streams.EmitUnmatchedEarly())
 	}
 	switch c.op {
 	case "join":
-		return []any{streams.Join(l, r, reach, both)}, nil
+		return []any{streams.Join(l, r, windows, both)}, nil
 	case "leftjoin":
-		return []any{streams.LeftJoin(l, r, reach, left, opts...)}, nil
+		return []any{streams.LeftJoin(l, r, windows, left, opts...)}, nil
 	}
-	return []any{streams.OuterJoin(l, r, reach, pair, opts...)}, nil
+	return []any{streams.OuterJoin(l, r, windows, pair, opts...)}, nil
 }
 
-func lengths(spec string) (n []time.Duration, err error) {
+func parseDurations(spec string) (n []time.Duration, err error) {
 	for word := range strings.SplitSeq(spec, ":") {
 		ms, err := strconv.Atoi(word)
 		if err != nil {
@@ -233,20 +233,20 @@ func onStream[K, V any](b *builder, s streams.Stream[K, V], c call) ([]any, erro
 	case "repartition":
 		return one(s.Repartition())
 	case "totable":
-		return one(s.ToTable(storing(c)...))
+		return one(s.ToTable(tableOptions(c)...))
 	case "split":
-		var made []any
+		var branches []any
 		split := s.Split(streams.Named("split-" + c.names[0] + "-"))
 		for i, name := range c.names {
 			if i+1 < len(c.words) {
-				made = append(made, split.When(name, test(c.words[i+1])))
+				branches = append(branches, split.Branch(name, test(c.words[i+1])))
 			} else {
-				made = append(made, split.Rest(name))
+				branches = append(branches, split.DefaultBranch(name))
 			}
 		}
-		return made, nil
+		return branches, nil
 	}
-	return nil, missing(c.op)
+	return nil, unsupportedError(c.op)
 }
 
 func onTextTable(b *builder, t streams.Table[string, string], c call) ([]any, error) {
@@ -260,7 +260,7 @@ func onTextTable(b *builder, t streams.Table[string, string], c call) ([]any, er
 }
 
 func joinTables[K, L, R any](l streams.Table[K, L], r streams.Table[K, R], c call) ([]any, error) {
-	switch opts := storing(c)[1:]; c.op {
+	switch opts := tableOptions(c)[1:]; c.op {
 	case "join":
 		return []any{streams.JoinTables(l, r, both, opts...)}, nil
 	case "leftjoin":
@@ -268,7 +268,7 @@ func joinTables[K, L, R any](l streams.Table[K, L], r streams.Table[K, R], c cal
 	case "outerjoin":
 		return []any{streams.OuterJoinTables(l, r, pair, opts...)}, nil
 	}
-	return nil, missing(c.op)
+	return nil, unsupportedError(c.op)
 }
 
 // onWindowStream has what plans do with streams whose keys are windows alone.
@@ -303,30 +303,30 @@ func onWindowTable[V any](b *builder, t streams.Table[streams.Windowed[string], 
 }
 
 // windowsOf answers each record with the windows that a table has of its key: those that begin so long before and after its time.
-func windowsOf[V any](s streams.Stream[string, string], t streams.Table[streams.Windowed[string], V], keys byte, reach []time.Duration) any {
+func windowsOf[V any](s streams.Stream[string, string], t streams.Table[streams.Windowed[string], V], keys byte, timeRange []time.Duration) any {
 	return streams.Process(s, func() streams.Processor[string, string, string, string] {
-		return &windowReader[V]{table: t, keys: keys, reach: reach}
-	}, streams.Uses(t))
+		return &windowReader[V]{table: t, keys: keys, timeRange: timeRange}
+	}, streams.WithStores(t))
 }
 
 type windowReader[V any] struct {
-	table streams.Table[streams.Windowed[string], V]
-	keys  byte
-	reach []time.Duration
-	view  *streams.View[streams.Windowed[string], V]
+	table     streams.Table[streams.Windowed[string], V]
+	keys      byte
+	timeRange []time.Duration
+	view      *streams.TableView[streams.Windowed[string], V]
 }
 
-func (p *windowReader[V]) Init(c *streams.Context[string, string]) error {
-	p.view = p.table.In(c)
+func (p *windowReader[V]) Init(c *streams.ProcessorContext[string, string]) error {
+	p.view = p.table.Open(c)
 	return nil
 }
 
-func (p *windowReader[V]) Process(c *streams.Context[string, string], r streams.Record[string, string]) error {
+func (p *windowReader[V]) Process(c *streams.ProcessorContext[string, string], r streams.Record[string, string]) error {
 	if r.NullKey {
 		return nil
 	}
 	var found []string
-	for row, err := range streams.WindowsBetween(p.view, r.Key, r.Time().Add(-p.reach[0]), r.Time().Add(p.reach[1])) {
+	for row, err := range streams.FetchWindows(p.view, r.Key, r.Time().Add(-p.timeRange[0]), r.Time().Add(p.timeRange[1])) {
 		if err != nil {
 			return err
 		}
@@ -348,74 +348,74 @@ func onTable[K, V any](t streams.Table[K, V], c call) ([]any, error) {
 	case "suppress":
 		return suppress(t, c)
 	case "changes":
-		return one(t.Changes())
+		return one(t.ToStream())
 	case "filter":
-		return one(t.Filter(test, storing(c)[1:]...))
+		return one(t.Filter(test, tableOptions(c)[1:]...))
 	case "filternot":
-		return one(t.FilterNot(test, storing(c)[1:]...))
+		return one(t.FilterNot(test, tableOptions(c)[1:]...))
 	case "mapvalues":
-		return one(streams.MapTable(t, func(v V) string { return value(c.word(1), v) }, storing(c)[1:]...))
+		return one(streams.MapTable(t, func(v V) string { return value(c.word(1), v) }, tableOptions(c)[1:]...))
 	}
-	return nil, missing(c.op + " of a table")
+	return nil, unsupportedError(c.op + " of a table")
 }
 
 func suppress[K, V any](t streams.Table[K, V], c call) ([]any, error) {
 	if c.word(1) == "close" {
 		switch t := any(t).(type) {
 		case streams.Table[streams.Windowed[string], string]:
-			return []any{streams.SuppressUntilClose(t)}, nil
+			return []any{streams.SuppressUntilWindowCloses(t)}, nil
 		case streams.Table[streams.Windowed[string], int64]:
-			return []any{streams.SuppressUntilClose(t)}, nil
+			return []any{streams.SuppressUntilWindowCloses(t)}, nil
 		}
 	}
-	n, err := lengths(strings.TrimPrefix(c.word(1), "limit:"))
+	n, err := parseDurations(strings.TrimPrefix(c.word(1), "limit:"))
 	if err != nil {
 		return nil, err
 	}
 	var opts []streams.Option
 	if len(n) > 1 {
-		opts = append(opts, streams.AtMost(int(n[1].Milliseconds())))
+		opts = append(opts, streams.MaxRecords(int(n[1].Milliseconds())))
 	}
 	return []any{t.Suppress(n[0], opts...)}, nil
 }
 
 func onGroupedTable(g streams.GroupedTable[string, string], c call) ([]any, error) {
-	with := func(name string) func(a, v string) string {
+	reducer := func(name string) func(a, v string) string {
 		return func(a, v string) string { return combine(name, a, v) }
 	}
-	of := func(name string) func(k, v, a string) string {
+	aggregator := func(name string) func(k, v, a string) string {
 		return func(_, v, a string) string { return combine(name, a, v) }
 	}
 	switch c.op {
 	case "count":
-		return []any{g.Count(storing(c)...)}, nil
+		return []any{g.Count(tableOptions(c)...)}, nil
 	case "reduce":
-		return []any{g.Reduce(with("add"), with("sub"), storing(c)...)}, nil
+		return []any{g.Reduce(reducer("add"), reducer("sub"), tableOptions(c)...)}, nil
 	}
-	return []any{streams.AggregateTable(g, serde.String, first, of("add"), of("sub"), storing(c)...)}, nil
+	return []any{streams.AggregateTable(g, serde.String, initializer, aggregator("add"), aggregator("sub"), tableOptions(c)...)}, nil
 }
 
-func onGroup(g streams.Grouped[string, string], c call) ([]any, error) {
+func onGroup(g streams.GroupedStream[string, string], c call) ([]any, error) {
 	if window, ok := c.options["window"]; ok {
 		return onWindows(g, c, window)
 	}
 	f := func(a, v string) string { return combine(c.word(1), a, v) }
 	switch c.op {
 	case "count":
-		return []any{g.Count(storing(c)...)}, nil
+		return []any{g.Count(tableOptions(c)...)}, nil
 	case "reduce":
-		return []any{g.Reduce(f, storing(c)...)}, nil
+		return []any{g.Reduce(f, tableOptions(c)...)}, nil
 	case "aggregate":
-		return []any{streams.Aggregate(g, serde.String, first, func(_, v, a string) string { return f(a, v) }, storing(c)...)}, nil
+		return []any{streams.Aggregate(g, serde.String, initializer, func(_, v, a string) string { return f(a, v) }, tableOptions(c)...)}, nil
 	}
-	return nil, missing(c.op)
+	return nil, unsupportedError(c.op)
 }
 
 // cogroup has groups with what each of them does, by turns.
 func (b *builder) cogroup(c call) ([]any, error) {
-	var all streams.Cogrouped[string, string]
+	var all streams.CogroupedStream[string, string]
 	for i := 0; i < len(c.words); i += 2 {
-		g := b.handles[c.words[i]].(streams.Grouped[string, string])
+		g := b.handles[c.words[i]].(streams.GroupedStream[string, string])
 		one := streams.Cogroup(g, func(_, v, a string) string { return combine(c.words[i+1], a, v) })
 		if i == 0 {
 			all = one
@@ -425,31 +425,31 @@ func (b *builder) cogroup(c call) ([]any, error) {
 	}
 	window, ok := c.options["window"]
 	if !ok {
-		return []any{all.Aggregate(serde.String, first, storing(c)...)}, nil
+		return []any{all.Aggregate(serde.String, initializer, tableOptions(c)...)}, nil
 	}
-	w, sessions, err := windows(window)
+	w, sessions, err := parseWindows(window)
 	switch {
 	case err != nil:
 		return nil, err
 	case sessions != nil:
-		return []any{all.AggregateSessions(*sessions, serde.String, first, mergeSessions, storing(c)...)}, nil
+		return []any{all.AggregateSessions(*sessions, serde.String, initializer, mergeSessions, tableOptions(c)...)}, nil
 	}
-	return []any{all.AggregateWindows(w, serde.String, first, storing(c)...)}, nil
+	return []any{all.AggregateWindows(w, serde.String, initializer, tableOptions(c)...)}, nil
 }
 
 func mergeSessions(_, a, b string) string { return a + "&" + b }
 
-// first is what aggregates begin with.
-func first() string { return "i" }
+// initializer is what aggregates begin with.
+func initializer() string { return "i" }
 
-// windows reads KIND:LENGTHS:GRACE.
-func windows(spec string) (w streams.Windows, sessions *streams.Sessions, err error) {
+// parseWindows reads KIND:LENGTHS:GRACE.
+func parseWindows(spec string) (w streams.Windows, sessions *streams.SessionWindows, err error) {
 	kind, spec, _ := strings.Cut(spec, ":")
 	if kind == "unlimited" {
-		n, err := lengths(spec)
+		n, err := parseDurations(spec)
 		return streams.Unlimited(time.UnixMilli(0).Add(n[0])), nil, err
 	}
-	n, err := lengths(spec)
+	n, err := parseDurations(spec)
 	if err != nil {
 		return w, nil, err
 	}
@@ -465,14 +465,14 @@ func windows(spec string) (w streams.Windows, sessions *streams.Sessions, err er
 		s := streams.Session(n[0], grace)
 		return w, &s, nil
 	default:
-		return w, nil, missing("windows of the kind " + kind)
+		return w, nil, unsupportedError("windows of the kind " + kind)
 	}
 	return w, nil, nil
 }
 
 // onWindows has the aggregations in windows.
-func onWindows(g streams.Grouped[string, string], c call, window string) ([]any, error) {
-	w, sessions, err := windows(window)
+func onWindows(g streams.GroupedStream[string, string], c call, window string) ([]any, error) {
+	w, sessions, err := parseWindows(window)
 	if err != nil {
 		return nil, err
 	}
@@ -482,26 +482,26 @@ func onWindows(g streams.Grouped[string, string], c call, window string) ([]any,
 	f := func(a, v string) string { return combine(c.word(1), a, v) }
 	switch c.op {
 	case "count":
-		return []any{streams.CountWindows(g, w, storing(c)...)}, nil
+		return []any{streams.CountWindows(g, w, tableOptions(c)...)}, nil
 	case "reduce":
-		return []any{streams.ReduceWindows(g, w, f, storing(c)...)}, nil
+		return []any{streams.ReduceWindows(g, w, f, tableOptions(c)...)}, nil
 	case "aggregate":
-		return []any{streams.AggregateWindows(g, w, serde.String, first, func(_, v, a string) string { return f(a, v) }, storing(c)...)}, nil
+		return []any{streams.AggregateWindows(g, w, serde.String, initializer, func(_, v, a string) string { return f(a, v) }, tableOptions(c)...)}, nil
 	}
-	return nil, missing(c.op + " in windows")
+	return nil, unsupportedError(c.op + " in windows")
 }
 
-func onSessions(g streams.Grouped[string, string], c call, w streams.Sessions) ([]any, error) {
+func onSessions(g streams.GroupedStream[string, string], c call, w streams.SessionWindows) ([]any, error) {
 	f := func(a, v string) string { return combine(c.word(1), a, v) }
 	switch c.op {
 	case "count":
-		return []any{streams.CountSessions(g, w, storing(c)...)}, nil
+		return []any{streams.CountSessions(g, w, tableOptions(c)...)}, nil
 	case "reduce":
-		return []any{streams.ReduceSessions(g, w, f, storing(c)...)}, nil
+		return []any{streams.ReduceSessions(g, w, f, tableOptions(c)...)}, nil
 	case "aggregate":
-		return []any{streams.AggregateSessions(g, w, serde.String, first, func(_, v, a string) string { return f(a, v) }, mergeSessions, storing(c)...)}, nil
+		return []any{streams.AggregateSessions(g, w, serde.String, initializer, func(_, v, a string) string { return f(a, v) }, mergeSessions, tableOptions(c)...)}, nil
 	}
-	return nil, missing(c.op + ", session")
+	return nil, unsupportedError(c.op + ", session")
 }
 
 func named(c call) (all []streams.Option) {
@@ -511,17 +511,17 @@ func named(c call) (all []streams.Option) {
 	return all
 }
 
-// storing has every change come out, as Kafka Streams does without a cache.
-func storing(c call) []streams.Option {
+// tableOptions has every change come out, as Kafka Streams does without a cache.
+func tableOptions(c call) []streams.Option {
 	all := []streams.Option{streams.EmitEach()}
 	if c.options["emit"] == "close" {
 		all[0] = streams.EmitFinal()
 	}
 	if name := c.options["store"]; name != "" {
-		all = append(all, streams.Store(name))
+		all = append(all, streams.Materialized(name))
 	}
-	if n, err := lengths(c.options["retention"]); err == nil {
-		all = append(all, streams.Retain(n[0]))
+	if n, err := parseDurations(c.options["retention"]); err == nil {
+		all = append(all, streams.Retention(n[0]))
 	}
 	return all
 }
@@ -529,15 +529,15 @@ func storing(c call) []streams.Option {
 // ticker lets records pass and sends one on whenever its time has come: stream:MS or wall:MS.
 type ticker struct{ every string }
 
-func (t *ticker) Init(c *streams.Context[string, string]) error {
+func (t *ticker) Init(c *streams.ProcessorContext[string, string]) error {
 	clock, ms, _ := strings.Cut(t.every, ":")
 	n, err := strconv.Atoi(ms)
 	if err != nil {
 		return err
 	}
-	every := c.EveryStream
+	every := c.ScheduleStreamTime
 	if clock == "wall" {
-		every = c.Every
+		every = c.ScheduleWallClock
 	}
 	every(time.Duration(n)*time.Millisecond, func(at time.Time) error {
 		tick := streams.Record[string, string]{Key: "tick", Value: strconv.FormatInt(at.UnixMilli(), 10)}
@@ -548,13 +548,13 @@ func (t *ticker) Init(c *streams.Context[string, string]) error {
 	return nil
 }
 
-func (t *ticker) Process(c *streams.Context[string, string], r streams.Record[string, string]) error {
+func (t *ticker) Process(c *streams.ProcessorContext[string, string], r streams.Record[string, string]) error {
 	c.Forward(r)
 	return nil
 }
 
-// written is a record as plans write it.
-func (o output) written(r streams.Record[[]byte, []byte]) string {
+// format is a record as plans write it.
+func (o output) format(r streams.Record[[]byte, []byte]) string {
 	k, v := "~", "~"
 	if !r.NullKey {
 		k = o.key(r.Key)

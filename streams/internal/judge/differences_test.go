@@ -225,7 +225,7 @@ var differences = map[string]difference{
 	"sessions-4":  {reason: oneClock},
 	"sessions-40": {reason: "Kafka Streams is told to keep sessions for a day, and so a record that is late joins one that was over long ago"},
 	"sliding-16":  {reason: oneClock},
-	"sliding-25":  {reason: oneClock + "; " + sentTwice},
+	"sliding-25":  {reason: oneClock + "; " + emittedTwice},
 	"sliding-34":  {reason: oneClock},
 	"fixed-5":     {reason: noOrder},
 	"mixed-33":    {reason: noOrder},
@@ -234,19 +234,19 @@ var differences = map[string]difference{
 	"joins-18":    {reason: unmatchedTooEarly},
 	"joins-37":    {reason: unmatchedTooEarly},
 	"joins-44":    {reason: unmatchedTooEarly},
-	"joins-7":     {reason: lostAtTheLimit},
-	"joins-31":    {reason: lostAtTheLimit},
-	"sliding-1":   {reason: sentTwice},
-	"sliding-5":   {reason: sentTwice},
-	"sliding-9":   {reason: sentTwice},
-	"sliding-15":  {reason: sentTwice},
-	"sliding-23":  {reason: sentTwice},
-	"sliding-30":  {reason: sentTwice},
-	"sliding-35":  {reason: sentTwice},
-	"sliding-42":  {reason: sentTwice},
-	"sliding-45":  {reason: sentTwice},
-	"sliding-51":  {reason: sentTwice},
-	"sliding-52":  {reason: sentTwice},
+	"joins-7":     {reason: lostAtWindowEdge},
+	"joins-31":    {reason: lostAtWindowEdge},
+	"sliding-1":   {reason: emittedTwice},
+	"sliding-5":   {reason: emittedTwice},
+	"sliding-9":   {reason: emittedTwice},
+	"sliding-15":  {reason: emittedTwice},
+	"sliding-23":  {reason: emittedTwice},
+	"sliding-30":  {reason: emittedTwice},
+	"sliding-35":  {reason: emittedTwice},
+	"sliding-42":  {reason: emittedTwice},
+	"sliding-45":  {reason: emittedTwice},
+	"sliding-51":  {reason: emittedTwice},
+	"sliding-52":  {reason: emittedTwice},
 }
 
 const noOrder = "records of the same time in two topics have no order (S-7)"
@@ -255,6 +255,6 @@ const oneClock = "J9: the streams of a cogroup have one clock; Kafka Streams has
 
 const unmatchedTooEarly = "J4: Kafka Streams sends on a record as unmatched before its grace is over, and then as matched"
 
-const lostAtTheLimit = "J6: a stream joined with itself loses records that are exactly as far apart as they may be"
+const lostAtWindowEdge = "J6: a stream joined with itself loses records that are exactly as far apart as they may be"
 
-const sentTwice = "Kafka Streams makes a sliding window twice that begins right behind one record and ends with the next, and sends on the same row twice"
+const emittedTwice = "Kafka Streams makes a sliding window twice that begins right behind one record and ends with the next, and sends on the same row twice"

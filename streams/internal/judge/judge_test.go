@@ -23,16 +23,16 @@ var rewrite = flag.Bool("rewrite", false, "keep what comes of generated plans th
 // TestPlans: the library makes of each plan what Kafka Streams makes of it, but for the differences that are listed.
 func TestPlans(t *testing.T) {
 	t.Parallel()
-	var same, differ, tried, absent int
-	kept := readKept(t)
+	var same, differ, tried, unsupported int
+	golden := readGolden(t)
 	for i, p := range readPlans(t) {
 		if p.failure != "" && len(p.steps) == 0 {
 			t.Errorf("%s: Kafka Streams does not take it: %s", p.name, p.failure)
 			continue
 		}
 		b, err := buildPlan(p)
-		if lack := missing(""); errors.As(err, &lack) && strings.HasPrefix(string(lack), "fk") { // a join by a foreign key
-			absent++
+		if op := unsupportedError(""); errors.As(err, &op) && strings.HasPrefix(string(op), "fk") { // a join by a foreign key
+			unsupported++
 			continue
 		} else if err != nil {
 			t.Fatalf("%s: %v", p.name, err)
@@ -40,52 +40,52 @@ func TestPlans(t *testing.T) {
 		if tried++; testing.Short() && i%5 != 0 && p.file != "named.txt" {
 			continue
 		}
-		if judgePlan(t, p, b, kept) {
+		if checkPlan(t, p, b, golden) {
 			differ++
 		} else {
 			same++
 		}
 	}
 	if *rewrite {
-		writeKept(t, kept)
+		writeGolden(t, golden)
 	}
 	if tried < 500 {
 		t.Errorf("there are only %d plans", tried)
 	}
 	t.Logf("%d plans of %d were tried: %d come to the same, %d differ as they are to; %d need joins by foreign keys, which the library does not have",
-		same+differ, tried, same, differ, absent)
+		same+differ, tried, same, differ, unsupported)
 }
 
-// judgePlan tells whether a plan is one that is to differ.
-func judgePlan(t *testing.T, p *plan, b *builder, kept map[string]string) (differs bool) {
-	ours, description := play(t, p, b, false)
+// checkPlan tells whether a plan is one that is to differ.
+func checkPlan(t *testing.T, p *plan, b *builder, golden map[string]string) (differs bool) {
+	ours, description := runPlan(t, p, b, false)
 	theirs := p.transcript(b)
-	if now := toKeep(p, ours); *rewrite {
-		kept[p.name] = now
-	} else if now != kept[p.name] {
-		t.Errorf("%s is to differ, and does so otherwise than when it was kept:\n%s", p.name, compare(kept[p.name], now))
+	if got := goldenTranscript(p, ours); *rewrite {
+		golden[p.name] = got
+	} else if got != golden[p.name] {
+		t.Errorf("%s is to differ, and does so otherwise than when it was kept:\n%s", p.name, compare(golden[p.name], got))
 	}
-	if p.unmatched() && !b.byHand {
+	if p.emitsUnmatched() && !b.handwritten {
 		ours, theirs = asSets(ours), asSets(theirs)
 	}
-	if want, got := neighbours(p.describe), neighbours(description); want != got {
+	if want, got := sortNeighbors(p.describe), sortNeighbors(description); want != got {
 		t.Errorf("%s (%s) is described otherwise:\n%s\n%s", p.name, p.file, strings.Join(p.operators, "\n"), compare(want, got))
 	}
-	why, differs := differences[p.name]
+	diff, differs := differences[p.name]
 	switch {
 	case differs && ours == theirs:
 		t.Errorf("%s does not differ any more: take it out of differences_test.go", p.name)
-	case differs && why.ours != "" && ours != why.ours:
-		t.Errorf("%s is to differ (%s), and does so otherwise:\n%s", p.name, why.reason, compare(why.ours, ours))
-	case why.reason == unmatchedTooEarly:
-		like, err := buildLike(p, true)
+	case differs && diff.ours != "" && ours != diff.ours:
+		t.Errorf("%s is to differ (%s), and does so otherwise:\n%s", p.name, diff.reason, compare(diff.ours, ours))
+	case diff.reason == unmatchedTooEarly:
+		early, err := buildPlanWith(p, true)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if ours, _ = play(t, p, like, false); asSets(ours) != asSets(theirs) {
+		if ours, _ = runPlan(t, p, early, false); asSets(ours) != asSets(theirs) {
 			t.Errorf("%s differs also with EmitUnmatchedEarly:\n%s", p.name, compare(asSets(theirs), asSets(ours)))
 		}
-	case why.reason == sentTwice:
+	case diff.reason == emittedTwice:
 		if once := strings.Join(slices.Compact(strings.Split(theirs, "\n")), "\n"); ours != once {
 			t.Errorf("%s differs also where each row is sent on once:\n%s", p.name, compare(once, ours))
 		}
@@ -95,39 +95,39 @@ func judgePlan(t *testing.T, p *plan, b *builder, kept map[string]string) (diffe
 	return differs
 }
 
-// keptPlans has what the library makes of generated plans that are to differ, and nothing else tells how: their transcripts.
-const keptPlans = "testdata/ours/plans.txt"
+// goldenFile has what the library makes of generated plans that are to differ, and nothing else tells how: their transcripts.
+const goldenFile = "testdata/ours/plans.txt"
 
-func readKept(t *testing.T) map[string]string {
+func readGolden(t *testing.T) map[string]string {
 	t.Helper()
-	text, err := os.ReadFile(keptPlans)
+	text, err := os.ReadFile(goldenFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	kept := make(map[string]string)
+	golden := make(map[string]string)
 	for part := range strings.SplitSeq(string(text), "\n\n") {
 		name, rest, _ := strings.Cut(part, "\n")
-		kept[strings.TrimPrefix(name, "plan ")] = strings.TrimRight(rest, "\n")
+		golden[strings.TrimPrefix(name, "plan ")] = strings.TrimRight(rest, "\n")
 	}
-	return kept
+	return golden
 }
 
-func writeKept(t *testing.T, kept map[string]string) {
+func writeGolden(t *testing.T, golden map[string]string) {
 	t.Helper()
 	var all []string
-	for _, name := range slices.Sorted(maps.Keys(kept)) {
-		if kept[name] != "" {
-			all = append(all, "plan "+name+"\n"+kept[name])
+	for _, name := range slices.Sorted(maps.Keys(golden)) {
+		if golden[name] != "" {
+			all = append(all, "plan "+name+"\n"+golden[name])
 		}
 	}
-	if err := os.WriteFile(keptPlans, []byte(strings.Join(all, "\n\n")+"\n"), 0o644); err != nil {
+	if err := os.WriteFile(goldenFile, []byte(strings.Join(all, "\n\n")+"\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// toKeep is what is to be kept of a plan; "" for most.
-func toKeep(p *plan, transcript string) string {
-	if why, differs := differences[p.name]; differs && why.ours == "" && why.reason != unmatchedTooEarly && why.reason != sentTwice {
+// goldenTranscript is what is to be kept of a plan; "" for most.
+func goldenTranscript(p *plan, transcript string) string {
+	if diff, differs := differences[p.name]; differs && diff.ours == "" && diff.reason != unmatchedTooEarly && diff.reason != emittedTwice {
 		return strings.TrimRight(transcript, "\n")
 	}
 	return ""
@@ -145,16 +145,16 @@ func TestPlansWithRestarts(t *testing.T) {
 		if err != nil || slices.ContainsFunc(p.operators, func(line string) bool { return readCall(line).op == "tick" }) {
 			continue
 		}
-		want, _ := play(t, p, b, false)
-		if got, _ := play(t, p, b, true); byKey(got) != byKey(want) {
+		want, _ := runPlan(t, p, b, false)
+		if got, _ := runPlan(t, p, b, true); sortByKey(got) != sortByKey(want) {
 			t.Errorf("%s (%s), with restarts:\n%s\n%s", p.name, p.file, strings.Join(p.operators, "\n"), compare(want, got))
 		}
 	}
 }
 
-// byKey sorts what comes out at once, and leaves the order of each key. Who comes back after a crash first waits for the process that was there
+// sortByKey sorts what comes out at once, and leaves the order of each key. Who comes back after a crash first waits for the process that was there
 // before, and then sends on together what is due.
-func byKey(transcript string) string {
+func sortByKey(transcript string) string {
 	lines := strings.Split(transcript, "\n")
 	key := func(line string) string { return strings.Join(strings.SplitN(line, " ", 3)[:2], " ") }
 	for i := range lines {
@@ -182,8 +182,8 @@ func (p *plan) transcript(b *builder) string {
 	return all.String()
 }
 
-// unmatched reports whether a plan has joins of streams that send on unmatched records: Kafka Streams says nothing about when.
-func (p *plan) unmatched() bool {
+// emitsUnmatched reports whether a plan has joins of streams that send on unmatched records: Kafka Streams says nothing about when.
+func (p *plan) emitsUnmatched() bool {
 	return slices.ContainsFunc(p.operators, func(line string) bool {
 		c := readCall(line)
 		return c.op != "join" && strings.HasSuffix(c.op, "join") && c.options["window"] != ""
@@ -197,9 +197,9 @@ func asSets(transcript string) string {
 	return strings.Join(lines, "\n")
 }
 
-// neighbours sorts those of each node. Kafka Streams has them as they come out of a tree whose order changes while it is filled; ours are
+// sortNeighbors sorts those of each node. Kafka Streams has them as they come out of a tree whose order changes while it is filled; ours are
 // nearly always the same.
-func neighbours(description string) string {
+func sortNeighbors(description string) string {
 	lines := strings.Split(strings.TrimRight(description, "\n"), "\n")
 	for i, line := range lines {
 		if at := strings.IndexAny(line, "<-"); at >= 0 && strings.TrimSpace(line[:at]) == "" {
@@ -211,8 +211,8 @@ func neighbours(description string) string {
 	return strings.Join(lines, "\n")
 }
 
-// play runs a plan and writes down what comes of it.
-func play(t *testing.T, p *plan, b *builder, restarts bool) (transcript, description string) {
+// runPlan runs a plan and writes down what comes of it.
+func runPlan(t *testing.T, p *plan, b *builder, restarts bool) (transcript, description string) {
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatalf("%s: %v", p.name, err)
@@ -234,22 +234,22 @@ func play(t *testing.T, p *plan, b *builder, restarts bool) (transcript, descrip
 		}
 		for i, out := range outputs {
 			for _, r := range out.Next() {
-				fmt.Fprintf(&all, ">%s %s\n", b.outputs[i].name, b.outputs[i].written(r))
+				fmt.Fprintf(&all, ">%s %s\n", b.outputs[i].name, b.outputs[i].format(r))
 			}
 		}
 	}
 	for _, o := range b.stores {
-		all.WriteString(rows(d, p, o))
+		all.WriteString(storeRows(d, p, o))
 	}
 	return all.String(), topology.Describe()
 }
 
-// rows are those of a store. Of windows the changelog has more than Kafka Streams shows, which leaves out what is too old: of these, those that
+// storeRows are those of a store. Of windows the changelog has more than Kafka Streams shows, which leaves out what is too old: of these, those that
 // it has.
-func rows(d *streamtest.Driver, p *plan, o output) string {
+func storeRows(d *streamtest.Driver, p *plan, o output) string {
 	last := make(map[string]string)
 	for _, r := range streamtest.StoreTopic(d, o.name, serde.Bytes, serde.Bytes).All() {
-		line := o.name + " " + o.written(r)
+		line := o.name + " " + o.format(r)
 		if o.keys == 'x' {
 			line = line[:strings.LastIndex(line, " ")] // sessions end with their last record
 		}

@@ -23,19 +23,19 @@ func TestRules(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shown := make(map[string]string) // by what
+	coveredBy := make(map[string]string) // by what
 	for _, dir := range []string{"streams", "test/streams", "test/transactions", "cmd/moldau/streams_test.go"} {
-		rulesOfTests(t, filepath.Join(root, dir), shown)
+		collectTestRules(t, filepath.Join(root, dir), coveredBy)
 	}
 	for _, p := range readPlans(t) {
-		lack := missing("")
+		unsupported := unsupportedError("")
 		_, err := buildPlan(p)
 		for _, rule := range p.rules {
 			if !strings.Contains(string(text), "**"+rule+"**") {
 				t.Errorf("%s shows the rule %s, which the contract does not have", p.name, rule)
 			}
-			if !errors.As(err, &lack) {
-				shown[rule] = p.name
+			if !errors.As(err, &unsupported) {
+				coveredBy[rule] = p.name
 			}
 		}
 	}
@@ -44,18 +44,18 @@ func TestRules(t *testing.T) {
 		t.Fatalf("only %d rules were found", len(rules))
 	}
 	for _, rule := range rules {
-		id, what, absent := rule[1], []rune(rule[2]), strings.Contains(rule[2], "[not here]")
-		switch by := shown[id]; {
+		id, ruleText, absent := rule[1], []rune(rule[2]), strings.Contains(rule[2], "[not here]")
+		switch by := coveredBy[id]; {
 		case by == "" && !absent:
-			t.Errorf("no test shows %s: %s", id, string(what[:min(len(what), 100)]))
+			t.Errorf("no test shows %s: %s", id, string(ruleText[:min(len(ruleText), 100)]))
 		case by != "" && absent:
 			t.Errorf("%s is marked as not here, and %s shows it", id, by)
 		}
 	}
 }
 
-// rulesOfTests notes which rules tests name, in a file or below a directory.
-func rulesOfTests(t *testing.T, root string, shown map[string]string) {
+// collectTestRules notes which rules tests name, in a file or below a directory.
+func collectTestRules(t *testing.T, root string, coveredBy map[string]string) {
 	t.Helper()
 	err := filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, "_test.go") {
@@ -68,7 +68,7 @@ func rulesOfTests(t *testing.T, root string, shown map[string]string) {
 		for _, d := range file.Decls {
 			if f, ok := d.(*ast.FuncDecl); ok && strings.HasPrefix(f.Name.Name, "Test") {
 				for _, id := range regexp.MustCompile(`\b(S-|J)\d+[a-z]?\b`).FindAllString(f.Doc.Text(), -1) {
-					shown[id] = f.Name.Name
+					coveredBy[id] = f.Name.Name
 				}
 			}
 		}

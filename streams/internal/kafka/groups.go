@@ -18,15 +18,15 @@ const protocolType = "consumer"
 
 // Groups asks all brokers for the names of their groups.
 func (c *Cluster) Groups(ctx context.Context) ([]string, error) {
-	answer, err := request[*kmsg.ListGroupsResponse](ctx, c, kmsg.NewPtrListGroupsRequest())
+	resp, err := request[*kmsg.ListGroupsResponse](ctx, c, kmsg.NewPtrListGroupsRequest())
 	if err != nil {
 		return nil, err
 	}
-	if err := cluster.Refused(moldau.Code(answer.ErrorCode), "ask for the groups"); err != nil {
+	if err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "ask for the groups"); err != nil {
 		return nil, err
 	}
 	var names []string
-	for _, g := range answer.Groups {
+	for _, g := range resp.Groups {
 		names = append(names, g.Group)
 	}
 	return names, nil
@@ -34,44 +34,44 @@ func (c *Cluster) Groups(ctx context.Context) ([]string, error) {
 
 // Offsets asks for stable offsets: those that no open transaction may change (KIP-447).
 func (c *Cluster) Offsets(ctx context.Context, group string, partitions []moldau.TopicPartition) ([]cluster.Offset, error) {
-	of := kmsg.NewOffsetFetchRequestGroup()
-	byTopic(partitions, itself, func(topic string, all []moldau.TopicPartition) {
+	groupReq := kmsg.NewOffsetFetchRequestGroup()
+	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewOffsetFetchRequestGroupTopic()
 		t.Topic = topic
 		for _, p := range all {
 			t.Partitions = append(t.Partitions, p.Partition)
 		}
-		of.Topics = append(of.Topics, t)
+		groupReq.Topics = append(groupReq.Topics, t)
 	})
-	return c.offsets(ctx, group, of, true)
+	return c.fetchOffsets(ctx, group, groupReq, true)
 }
 
 // AllOffsets does not wait for transactions that are open.
 func (c *Cluster) AllOffsets(ctx context.Context, group string) ([]cluster.Offset, error) {
-	return c.offsets(ctx, group, kmsg.NewOffsetFetchRequestGroup(), false)
+	return c.fetchOffsets(ctx, group, kmsg.NewOffsetFetchRequestGroup(), false)
 }
 
-func (c *Cluster) offsets(ctx context.Context, group string, of kmsg.OffsetFetchRequestGroup, stable bool) ([]cluster.Offset, error) {
+func (c *Cluster) fetchOffsets(ctx context.Context, group string, groupReq kmsg.OffsetFetchRequestGroup, stable bool) ([]cluster.Offset, error) {
 	r := kmsg.NewPtrOffsetFetchRequest()
 	r.RequireStable = stable
-	of.Group = group
-	r.Groups = append(r.Groups, of)
-	answer, err := request[*kmsg.OffsetFetchResponse](ctx, c, r)
+	groupReq.Group = group
+	r.Groups = append(r.Groups, groupReq)
+	resp, err := request[*kmsg.OffsetFetchResponse](ctx, c, r)
 	if err != nil {
 		return nil, err
 	}
 	var offsets []cluster.Offset
-	for _, g := range answer.Groups {
-		if err := cluster.Refused(moldau.Code(g.ErrorCode), "ask for the offsets of group %s", group); err != nil {
+	for _, g := range resp.Groups {
+		if err := cluster.ErrorFor(moldau.Code(g.ErrorCode), "ask for the offsets of group %s", group); err != nil {
 			return nil, err
 		}
 		for _, t := range g.Topics {
 			for _, p := range t.Partitions {
-				if err := cluster.Refused(moldau.Code(p.ErrorCode), "ask for the offset of group %s in %s-%d", group, t.Topic, p.Partition); err != nil {
+				if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "ask for the offset of group %s in %s-%d", group, t.Topic, p.Partition); err != nil {
 					return nil, err
 				}
 				at := cluster.Position{TopicPartition: moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}, Offset: moldau.Offset(p.Offset), Epoch: moldau.LeaderEpoch(p.LeaderEpoch)}
-				offsets = append(offsets, cluster.Offset{Position: at, Note: text(p.Metadata)})
+				offsets = append(offsets, cluster.Offset{Position: at, Metadata: stringOrEmpty(p.Metadata)})
 			}
 		}
 	}
@@ -82,27 +82,27 @@ func (c *Cluster) offsets(ctx context.Context, group string, of kmsg.OffsetFetch
 func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Joined, error) {
 	for {
 		r := kmsg.NewPtrJoinGroupRequest()
-		r.Group, r.MemberID, r.InstanceID, r.ProtocolType = j.Group, j.ID, nullable(j.Instance), protocolType
-		r.SessionTimeoutMillis, r.RebalanceTimeoutMillis = saturate.Int32Millis(j.Session), saturate.Int32Millis(j.Rebalance)
+		r.Group, r.MemberID, r.InstanceID, r.ProtocolType = j.Group, j.ID, nullable(j.InstanceID), protocolType
+		r.SessionTimeoutMillis, r.RebalanceTimeoutMillis = saturate.Int32Millis(j.SessionTimeout), saturate.Int32Millis(j.RebalanceTimeout)
 		protocol := kmsg.NewJoinGroupRequestProtocol()
-		protocol.Name, protocol.Metadata = j.Member.Protocol, subscription(j)
+		protocol.Name, protocol.Metadata = j.Member.Protocol, encodeSubscription(j)
 		r.Protocols = append(r.Protocols, protocol)
-		answer, err := request[*kmsg.JoinGroupResponse](ctx, c, r)
+		resp, err := request[*kmsg.JoinGroupResponse](ctx, c, r)
 		if err != nil {
 			return cluster.Joined{}, err
 		}
-		if code := moldau.Code(answer.ErrorCode); code == moldau.MemberIDRequired {
-			j.ID = answer.MemberID
+		if code := moldau.Code(resp.ErrorCode); code == moldau.MemberIDRequired {
+			j.ID = resp.MemberID
 			continue
-		} else if err := cluster.Refused(code, "join group %s", j.Group); err != nil {
+		} else if err := cluster.ErrorFor(code, "join group %s", j.Group); err != nil {
 			return cluster.Joined{}, err
 		}
-		joined := cluster.Joined{Member: j.Member, Leader: answer.LeaderID == answer.MemberID}
-		joined.ID, joined.Generation = answer.MemberID, answer.Generation
-		if answer.SkipAssignment {
+		joined := cluster.Joined{Member: j.Member, Leader: resp.LeaderID == resp.MemberID}
+		joined.ID, joined.Generation = resp.MemberID, resp.Generation
+		if resp.SkipAssignment {
 			return joined, nil
 		}
-		for _, m := range answer.Members {
+		for _, m := range resp.Members {
 			s, err := parseSubscription(m)
 			if err != nil {
 				return joined, err
@@ -113,11 +113,11 @@ func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Join
 	}
 }
 
-// subscription is what the consumers of Kafka write, so that its tools can read it.
-func subscription(j cluster.JoinRequest) []byte {
+// encodeSubscription is what the consumers of Kafka write, so that its tools can read it.
+func encodeSubscription(j cluster.JoinRequest) []byte {
 	m := kmsg.NewConsumerMemberMetadata()
-	m.Version, m.Topics, m.Generation, m.UserData = 3, j.Topics, j.Generation, j.Outline
-	byTopic(j.Owned, itself, func(topic string, all []moldau.TopicPartition) {
+	m.Version, m.Topics, m.Generation, m.UserData = 3, j.Topics, j.Generation, j.UserData
+	byTopic(j.Owned, identity, func(topic string, all []moldau.TopicPartition) {
 		owned := kmsg.NewConsumerMemberMetadataOwnedPartition()
 		owned.Topic = topic
 		for _, p := range all {
@@ -129,12 +129,12 @@ func subscription(j cluster.JoinRequest) []byte {
 }
 
 func parseSubscription(m kmsg.JoinGroupResponseMember) (cluster.Subscription, error) {
-	var read kmsg.ConsumerMemberMetadata
-	if err := read.ReadFrom(m.ProtocolMetadata); err != nil {
+	var decoded kmsg.ConsumerMemberMetadata
+	if err := decoded.ReadFrom(m.ProtocolMetadata); err != nil {
 		return cluster.Subscription{}, fmt.Errorf("read the subscription of member %s: %w", m.MemberID, err)
 	}
-	s := cluster.Subscription{ID: m.MemberID, Generation: read.Generation}
-	for _, t := range read.OwnedPartitions {
+	s := cluster.Subscription{ID: m.MemberID, Generation: decoded.Generation}
+	for _, t := range decoded.OwnedPartitions {
 		for _, p := range t.Partitions {
 			s.Owned = append(s.Owned, moldau.TopicPartition{Topic: t.Topic, Partition: p})
 		}
@@ -145,37 +145,37 @@ func parseSubscription(m kmsg.JoinGroupResponseMember) (cluster.Subscription, er
 // Sync hands in the leader's assignments, or none, and returns the member's own.
 func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[string][]moldau.TopicPartition) ([]moldau.TopicPartition, error) {
 	r := kmsg.NewPtrSyncGroupRequest()
-	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.Instance)
+	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
 	r.ProtocolType, r.Protocol = nullable(protocolType), nullable(by.Protocol)
 	for _, id := range slices.Sorted(maps.Keys(assignments)) {
 		a := kmsg.NewSyncGroupRequestGroupAssignment()
-		a.MemberID, a.MemberAssignment = id, assignment(assignments[id])
+		a.MemberID, a.MemberAssignment = id, encodeAssignment(assignments[id])
 		r.GroupAssignment = append(r.GroupAssignment, a)
 	}
-	answer, err := request[*kmsg.SyncGroupResponse](ctx, c, r)
+	resp, err := request[*kmsg.SyncGroupResponse](ctx, c, r)
 	if err == nil {
-		err = cluster.Refused(moldau.Code(answer.ErrorCode), "sync with group %s", by.Group)
+		err = cluster.ErrorFor(moldau.Code(resp.ErrorCode), "sync with group %s", by.Group)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return parseAssignment(by.ID, answer.MemberAssignment)
+	return parseAssignment(by.ID, resp.MemberAssignment)
 }
 
 // Assigned asks for all members of the group.
 func (c *Cluster) Assigned(ctx context.Context, group string) (all []moldau.TopicPartition, err error) {
 	r := kmsg.NewPtrDescribeGroupsRequest()
 	r.Groups = []string{group}
-	answer, err := request[*kmsg.DescribeGroupsResponse](ctx, c, r)
+	resp, err := request[*kmsg.DescribeGroupsResponse](ctx, c, r)
 	if err != nil {
 		return nil, err
 	}
-	for _, g := range answer.Groups {
+	for _, g := range resp.Groups {
 		code := moldau.Code(g.ErrorCode)
 		if code == moldau.None && g.State != "Stable" {
 			code = moldau.RebalanceInProgress
 		}
-		if err := cluster.Refused(code, "ask what the members of group %s have", group); err != nil {
+		if err := cluster.ErrorFor(code, "ask what the members of group %s have", group); err != nil {
 			return nil, err
 		}
 		for _, m := range g.Members {
@@ -193,11 +193,11 @@ func parseAssignment(member string, b []byte) (all []moldau.TopicPartition, err 
 	if len(b) == 0 {
 		return nil, nil
 	}
-	var read kmsg.ConsumerMemberAssignment
-	if err := read.ReadFrom(b); err != nil {
+	var decoded kmsg.ConsumerMemberAssignment
+	if err := decoded.ReadFrom(b); err != nil {
 		return nil, fmt.Errorf("read the assignment of member %s: %w", member, err)
 	}
-	for _, t := range read.Topics {
+	for _, t := range decoded.Topics {
 		for _, p := range t.Partitions {
 			all = append(all, moldau.TopicPartition{Topic: t.Topic, Partition: p})
 		}
@@ -205,9 +205,9 @@ func parseAssignment(member string, b []byte) (all []moldau.TopicPartition, err 
 	return all, nil
 }
 
-func assignment(partitions []moldau.TopicPartition) []byte {
+func encodeAssignment(partitions []moldau.TopicPartition) []byte {
 	a := kmsg.NewConsumerMemberAssignment()
-	byTopic(partitions, itself, func(topic string, all []moldau.TopicPartition) {
+	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewConsumerMemberAssignmentTopic()
 		t.Topic = topic
 		for _, p := range all {
@@ -221,12 +221,12 @@ func assignment(partitions []moldau.TopicPartition) []byte {
 // Heartbeat says that the member is there. RebalanceInProgress asks it to join again.
 func (c *Cluster) Heartbeat(ctx context.Context, by cluster.Member) error {
 	r := kmsg.NewPtrHeartbeatRequest()
-	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.Instance)
-	answer, err := request[*kmsg.HeartbeatResponse](ctx, c, r)
+	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
+	resp, err := request[*kmsg.HeartbeatResponse](ctx, c, r)
 	if err != nil {
 		return err
 	}
-	return cluster.Refused(moldau.Code(answer.ErrorCode), "heartbeat to group %s", by.Group)
+	return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "heartbeat to group %s", by.Group)
 }
 
 // Leave takes the member out of the group.
@@ -234,11 +234,11 @@ func (c *Cluster) Leave(ctx context.Context, by cluster.Member) error {
 	r := kmsg.NewPtrLeaveGroupRequest()
 	r.Group, r.MemberID = by.Group, by.ID
 	m := kmsg.NewLeaveGroupRequestMember()
-	m.MemberID, m.InstanceID = by.ID, nullable(by.Instance)
+	m.MemberID, m.InstanceID = by.ID, nullable(by.InstanceID)
 	r.Members = append(r.Members, m)
-	answer, err := request[*kmsg.LeaveGroupResponse](ctx, c, r)
+	resp, err := request[*kmsg.LeaveGroupResponse](ctx, c, r)
 	if err != nil {
 		return err
 	}
-	return cluster.Refused(moldau.Code(answer.ErrorCode), "leave group %s", by.Group)
+	return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "leave group %s", by.Group)
 }

@@ -19,9 +19,9 @@ import (
 
 // Cluster speaks to brokers.
 type Cluster struct {
-	client  *kgo.Client
-	waiting *kgo.Client // for fetches that wait for news: a broker answers a connection's requests one after another, and those would hold up others
-	version int         // of transactions
+	client     *kgo.Client
+	pollClient *kgo.Client // for fetches that wait for news: a broker answers a connection's requests one after another, and those would hold up others
+	version    int         // of transactions
 
 	mu struct {
 		sync.Mutex
@@ -40,9 +40,9 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 		}
 		c := &Cluster{client: client, version: version}
 		c.mu.leaders, c.mu.ids = make(map[moldau.TopicPartition]int32), make(map[string]moldau.TopicID)
-		has, err := c.askVersion(ctx)
+		has, err := c.fetchTransactionVersion(ctx)
 		if err == nil && has >= version {
-			if c.waiting, err = kgo.NewClient(client.Opts()...); err == nil {
+			if c.pollClient, err = kgo.NewClient(client.Opts()...); err == nil {
 				return c, nil
 			}
 		}
@@ -54,12 +54,12 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 	return nil, errors.New("the cluster has no transactions")
 }
 
-// askVersion asks, again and again, which version of transactions the cluster has.
-func (c *Cluster) askVersion(ctx context.Context) (int, error) {
+// fetchTransactionVersion asks, again and again, which version of transactions the cluster has.
+func (c *Cluster) fetchTransactionVersion(ctx context.Context) (int, error) {
 	for {
-		answer, err := request[*kmsg.ApiVersionsResponse](ctx, c, kmsg.NewPtrApiVersionsRequest())
+		resp, err := request[*kmsg.ApiVersionsResponse](ctx, c, kmsg.NewPtrApiVersionsRequest())
 		if err == nil {
-			for _, f := range answer.FinalizedFeatures {
+			for _, f := range resp.FinalizedFeatures {
 				if f.Name == "transaction.version" && f.MaxVersionLevel >= 2 {
 					return 2, nil
 				}
@@ -93,26 +93,26 @@ func versions(transaction int) *kversion.Versions {
 // Close ends all connections.
 func (c *Cluster) Close() {
 	c.client.Close()
-	c.waiting.Close()
+	c.pollClient.Close()
 }
 
 // TransactionVersion is 2 or 1, as was found when the cluster was dialled.
 func (c *Cluster) TransactionVersion() int { return c.version }
 
 // request asks whichever broker is in charge.
-func request[R kmsg.Response](ctx context.Context, c *Cluster, r kmsg.Request) (answer R, err error) {
+func request[R kmsg.Response](ctx context.Context, c *Cluster, r kmsg.Request) (resp R, err error) {
 	got, err := c.client.Request(ctx, r)
 	if err != nil {
-		return answer, fmt.Errorf("%s: %w", kmsg.NameForKey(r.Key()), err)
+		return resp, fmt.Errorf("%s: %w", kmsg.NameForKey(r.Key()), err)
 	}
 	return got.(R), nil
 }
 
-// requestOf asks one broker.
-func requestOf[R kmsg.Response](ctx context.Context, client *kgo.Client, broker int32, r kmsg.Request) (answer R, err error) {
+// requestBroker asks one broker.
+func requestBroker[R kmsg.Response](ctx context.Context, client *kgo.Client, broker int32, r kmsg.Request) (resp R, err error) {
 	got, err := client.Broker(int(broker)).Request(ctx, r)
 	if err != nil {
-		return answer, fmt.Errorf("%s of broker %d: %w", kmsg.NameForKey(r.Key()), broker, err)
+		return resp, fmt.Errorf("%s of broker %d: %w", kmsg.NameForKey(r.Key()), broker, err)
 	}
 	return got.(R), nil
 }
@@ -125,7 +125,7 @@ func nullable(s string) *string {
 	return &s
 }
 
-func text(s *string) string {
+func stringOrEmpty(s *string) string {
 	if s == nil {
 		return ""
 	}
@@ -133,19 +133,19 @@ func text(s *string) string {
 }
 
 // byTopic gathers things of partitions under their topics, in the order of their first one.
-func byTopic[T any](all []T, of func(T) moldau.TopicPartition, add func(topic string, things []T)) {
+func byTopic[T any](all []T, partitionOf func(T) moldau.TopicPartition, add func(topic string, items []T)) {
 	var names []string
-	things := make(map[string][]T)
-	for _, one := range all {
-		name := of(one).Topic
-		if _, ok := things[name]; !ok {
+	groups := make(map[string][]T)
+	for _, item := range all {
+		name := partitionOf(item).Topic
+		if _, ok := groups[name]; !ok {
 			names = append(names, name)
 		}
-		things[name] = append(things[name], one)
+		groups[name] = append(groups[name], item)
 	}
 	for _, name := range names {
-		add(name, things[name])
+		add(name, groups[name])
 	}
 }
 
-func itself(p moldau.TopicPartition) moldau.TopicPartition { return p }
+func identity(p moldau.TopicPartition) moldau.TopicPartition { return p }

@@ -26,36 +26,36 @@ const (
 	readCommitted   = 1
 )
 
-// ask sends one request to each broker that leads some of the partitions, at the same time, and returns the first error.
+// fanOut sends one request to each broker that leads some of the partitions, at the same time, and returns the first error.
 // indexes are those of its partitions. Where none of them has a leader, that is the error.
-func (c *Cluster) ask(ctx context.Context, partitions []moldau.TopicPartition, of func(broker int32, indexes []int) error) error {
+func (c *Cluster) fanOut(ctx context.Context, partitions []moldau.TopicPartition, send func(broker int32, indexes []int) error) error {
 	leaders, err := c.leadersOf(ctx, partitions)
 	if err != nil {
 		return err
 	}
-	shares := make(map[int32][]int)
+	byLeader := make(map[int32][]int)
 	for i, leader := range leaders {
 		if leader >= 0 {
-			shares[leader] = append(shares[leader], i)
+			byLeader[leader] = append(byLeader[leader], i)
 		}
 	}
-	if len(shares) == 0 {
-		return cluster.Refused(moldau.LeaderNotAvailable, "ask for the leader of %v", partitions[0])
+	if len(byLeader) == 0 {
+		return cluster.ErrorFor(moldau.LeaderNotAvailable, "ask for the leader of %v", partitions[0])
 	}
-	var wait sync.WaitGroup
-	errs := make(chan error, len(shares))
-	for broker, indexes := range shares {
-		wait.Go(func() { // ends with its answer
-			err := of(broker, indexes)
+	var wg sync.WaitGroup
+	errs := make(chan error, len(byLeader))
+	for broker, indexes := range byLeader {
+		wg.Go(func() { // ends with its answer
+			err := send(broker, indexes)
 			if err != nil { // perhaps others lead by now
 				for _, i := range indexes {
-					c.forget(partitions[i])
+					c.invalidateLeader(partitions[i])
 				}
 			}
 			errs <- err
 		})
 	}
-	wait.Wait()
+	wg.Wait()
 	close(errs)
 	for one := range errs {
 		if one != nil {
@@ -65,8 +65,8 @@ func (c *Cluster) ask(ctx context.Context, partitions []moldau.TopicPartition, o
 	return err
 }
 
-// moved reports whether a code says that another broker leads.
-func moved(code moldau.Code) bool {
+// isStaleMetadata reports whether a code says that another broker leads.
+func isStaleMetadata(code moldau.Code) bool {
 	return code == moldau.NotLeaderOrFollower || code == moldau.UnknownTopicOrPartition || code == moldau.FencedLeaderEpoch ||
 		code == moldau.LeaderNotAvailable || code == moldau.KafkaStorageError || code == moldau.UnknownTopicID || code == moldau.InconsistentTopicID
 }
@@ -79,12 +79,12 @@ func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, wait time.
 	}
 	var mu sync.Mutex
 	var all []cluster.Fetched
-	err := c.ask(ctx, partitions, func(broker int32, indexes []int) error {
-		share := make([]cluster.Position, len(indexes))
+	err := c.fanOut(ctx, partitions, func(broker int32, indexes []int) error {
+		positions := make([]cluster.Position, len(indexes))
 		for i, at := range indexes {
-			share[i] = from[at]
+			positions[i] = from[at]
 		}
-		got, err := c.fetch(ctx, broker, share, wait)
+		got, err := c.fetch(ctx, broker, positions, wait)
 		mu.Lock()
 		defer mu.Unlock()
 		all = append(all, got...)
@@ -101,7 +101,7 @@ func (c *Cluster) fetch(ctx context.Context, broker int32, from []cluster.Positi
 	r.MaxWaitMillis, r.MinBytes, r.MaxBytes, r.IsolationLevel = int32(wait.Milliseconds()), 1, fetchBytesMax, readCommitted
 	r.SessionEpoch = -1 // no session: what is asked for changes all the time
 	names := make(map[moldau.TopicID]string)
-	most := int32(min(max(fetchBytesMax/len(from), fetchPartitionBytesMin), fetchPartitionBytesMax))
+	partitionMaxBytes := int32(min(max(fetchBytesMax/len(from), fetchPartitionBytesMin), fetchPartitionBytesMax))
 	byTopic(from, func(p cluster.Position) moldau.TopicPartition { return p.TopicPartition }, func(topic string, all []cluster.Position) {
 		t := kmsg.NewFetchRequestTopic()
 		c.mu.Lock()
@@ -110,38 +110,38 @@ func (c *Cluster) fetch(ctx context.Context, broker int32, from []cluster.Positi
 		names[t.TopicID] = topic
 		for _, at := range all {
 			p := kmsg.NewFetchRequestTopicPartition()
-			p.Partition, p.FetchOffset, p.LastFetchedEpoch, p.PartitionMaxBytes = at.Partition, int64(at.Offset), int32(at.Epoch), most
+			p.Partition, p.FetchOffset, p.LastFetchedEpoch, p.PartitionMaxBytes = at.Partition, int64(at.Offset), int32(at.Epoch), partitionMaxBytes
 			t.Partitions = append(t.Partitions, p)
 		}
 		r.Topics = append(r.Topics, t)
 	})
 	client := c.client
 	if wait > 0 {
-		client = c.waiting
+		client = c.pollClient
 	}
-	answer, err := requestOf[*kmsg.FetchResponse](ctx, client, broker, r)
+	resp, err := requestBroker[*kmsg.FetchResponse](ctx, client, broker, r)
 	if err != nil {
 		return nil, err
 	}
-	if err := cluster.Refused(moldau.Code(answer.ErrorCode), "fetch from broker %d", broker); err != nil {
+	if err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "fetch from broker %d", broker); err != nil {
 		return nil, err
 	}
 	var all []cluster.Fetched
-	for _, t := range answer.Topics {
+	for _, t := range resp.Topics {
 		if t.TopicID != (moldau.TopicID{}) {
 			t.Topic = names[t.TopicID]
 		}
 		for _, p := range t.Partitions {
 			f := cluster.Fetched{TopicPartition: moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}, ID: t.TopicID, Code: moldau.Code(p.ErrorCode),
-				Records: p.RecordBatches, End: moldau.Offset(p.LastStableOffset)}
+				Records: p.RecordBatches, LastStable: moldau.Offset(p.LastStableOffset)}
 			if d := p.DivergingEpoch; d.EndOffset >= 0 {
-				f.Lost = &cluster.Position{TopicPartition: f.TopicPartition, Offset: moldau.Offset(d.EndOffset), Epoch: moldau.LeaderEpoch(d.Epoch)}
+				f.Diverged = &cluster.Position{TopicPartition: f.TopicPartition, Offset: moldau.Offset(d.EndOffset), Epoch: moldau.LeaderEpoch(d.Epoch)}
 			}
 			for _, a := range p.AbortedTransactions {
 				f.Aborted = append(f.Aborted, cluster.Aborted{Producer: moldau.ProducerID(a.ProducerID), First: moldau.Offset(a.FirstOffset)})
 			}
-			if moved(f.Code) {
-				c.forget(f.TopicPartition)
+			if isStaleMetadata(f.Code) {
+				c.invalidateLeader(f.TopicPartition)
 			}
 			all = append(all, f)
 		}
@@ -158,14 +158,14 @@ func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches [
 		partitions[i], index[b.TopicPartition] = b.TopicPartition, i
 		appended[i].Code = moldau.LeaderNotAvailable // until somebody says otherwise
 	}
-	err := c.ask(ctx, partitions, func(broker int32, indexes []int) error {
+	err := c.fanOut(ctx, partitions, func(broker int32, indexes []int) error {
 		r := kmsg.NewPtrProduceRequest()
 		r.TransactionID, r.Acks, r.TimeoutMillis = nullable(transactionalID), -1, int32(produceTimeout.Milliseconds())
-		share := make([]cluster.Batch, len(indexes))
+		brokerBatches := make([]cluster.Batch, len(indexes))
 		for i, at := range indexes {
-			share[i] = batches[at]
+			brokerBatches[i] = batches[at]
 		}
-		byTopic(share, func(b cluster.Batch) moldau.TopicPartition { return b.TopicPartition }, func(topic string, all []cluster.Batch) {
+		byTopic(brokerBatches, func(b cluster.Batch) moldau.TopicPartition { return b.TopicPartition }, func(topic string, all []cluster.Batch) {
 			t := kmsg.NewProduceRequestTopic()
 			t.Topic = topic
 			for _, b := range all {
@@ -175,22 +175,22 @@ func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches [
 			}
 			r.Topics = append(r.Topics, t)
 		})
-		answer, err := requestOf[*kmsg.ProduceResponse](ctx, c.client, broker, r)
+		resp, err := requestBroker[*kmsg.ProduceResponse](ctx, c.client, broker, r)
 		if err != nil {
 			return err
 		}
-		for _, t := range answer.Topics {
+		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
 				at := moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}
 				code := moldau.Code(p.ErrorCode)
-				if moved(code) {
-					c.forget(at)
+				if isStaleMetadata(code) {
+					c.invalidateLeader(at)
 				}
-				one := cluster.Appended{Code: code, Base: moldau.Offset(p.BaseOffset)}
+				result := cluster.Appended{Code: code, Base: moldau.Offset(p.BaseOffset)}
 				for _, r := range p.ErrorRecords {
-					one.Refused = append(one.Refused, cluster.RefusedRecord{Index: r.RelativeOffset, Why: text(r.ErrorMessage)})
+					result.RecordErrors = append(result.RecordErrors, cluster.RecordError{Index: r.RelativeOffset, Message: stringOrEmpty(r.ErrorMessage)})
 				}
-				appended[index[at]] = one
+				appended[index[at]] = result
 			}
 		}
 		return nil
@@ -206,29 +206,29 @@ const (
 
 // Bounds asks for one after another.
 func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
-	starts, err := c.list(ctx, partitions, earliest, readCommitted)
+	starts, err := c.listOffsets(ctx, partitions, earliest, readCommitted)
 	if err != nil {
 		return nil, err
 	}
-	highs, err := c.list(ctx, partitions, latest, readUncommitted)
+	highs, err := c.listOffsets(ctx, partitions, latest, readUncommitted)
 	if err != nil {
 		return nil, err
 	}
-	ends, err := c.list(ctx, partitions, latest, readCommitted)
+	ends, err := c.listOffsets(ctx, partitions, latest, readCommitted)
 	if err != nil {
 		return nil, err
 	}
 	bounds := make([]cluster.Bounds, len(partitions))
 	for i, p := range partitions {
-		bounds[i] = cluster.Bounds{TopicPartition: p, Start: starts[p], End: ends[p], High: highs[p]}
+		bounds[i] = cluster.Bounds{TopicPartition: p, LogStart: starts[p], LastStable: ends[p], HighWatermark: highs[p]}
 	}
 	return bounds, nil
 }
 
-func (c *Cluster) list(ctx context.Context, partitions []moldau.TopicPartition, at int64, isolation int8) (map[moldau.TopicPartition]moldau.Offset, error) {
+func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPartition, at int64, isolation int8) (map[moldau.TopicPartition]moldau.Offset, error) {
 	r := kmsg.NewPtrListOffsetsRequest()
 	r.ReplicaID, r.IsolationLevel = -1, isolation
-	byTopic(partitions, itself, func(topic string, all []moldau.TopicPartition) {
+	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewListOffsetsRequestTopic()
 		t.Topic = topic
 		for _, one := range all {
@@ -238,14 +238,14 @@ func (c *Cluster) list(ctx context.Context, partitions []moldau.TopicPartition, 
 		}
 		r.Topics = append(r.Topics, t)
 	})
-	answer, err := request[*kmsg.ListOffsetsResponse](ctx, c, r)
+	resp, err := request[*kmsg.ListOffsetsResponse](ctx, c, r)
 	if err != nil {
 		return nil, err
 	}
 	offsets := make(map[moldau.TopicPartition]moldau.Offset, len(partitions))
-	for _, t := range answer.Topics {
+	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			if err := cluster.Refused(moldau.Code(p.ErrorCode), "ask where %s-%d begins and ends", t.Topic, p.Partition); err != nil {
+			if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "ask where %s-%d begins and ends", t.Topic, p.Partition); err != nil {
 				return nil, err
 			}
 			offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = moldau.Offset(p.Offset)

@@ -30,19 +30,19 @@ func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.Metadata
 
 // Partitions asks for the metadata of topics, and notes who leads their partitions.
 func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]int32, error) {
-	answer, err := c.metadata(ctx, topics)
+	resp, err := c.metadata(ctx, topics)
 	if err != nil {
 		return nil, err
 	}
 	counts := make(map[string]int32, len(topics))
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, t := range answer.Topics {
-		name, code := text(t.Topic), moldau.Code(t.ErrorCode)
+	for _, t := range resp.Topics {
+		name, code := stringOrEmpty(t.Topic), moldau.Code(t.ErrorCode)
 		if code == moldau.UnknownTopicOrPartition {
 			continue
 		}
-		if err := cluster.Refused(code, "ask for the partitions of topic %s", name); err != nil {
+		if err := cluster.ErrorFor(code, "ask for the partitions of topic %s", name); err != nil {
 			return nil, err
 		}
 		counts[name], c.mu.ids[name] = int32(len(t.Partitions)), t.TopicID
@@ -60,29 +60,29 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 
 // Topics asks for the names of all topics.
 func (c *Cluster) Topics(ctx context.Context) ([]string, error) {
-	answer, err := c.metadata(ctx, nil)
+	resp, err := c.metadata(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
 	var names []string
-	for _, t := range answer.Topics {
-		names = append(names, text(t.Topic))
+	for _, t := range resp.Topics {
+		names = append(names, stringOrEmpty(t.Topic))
 	}
 	return names, nil
 }
 
-// tombstonesDefault is how long brokers keep tombstones where nobody says otherwise.
-const tombstonesDefault = 24 * time.Hour
+// defaultTombstoneRetention is how long brokers keep tombstones where nobody says otherwise.
+const defaultTombstoneRetention = 24 * time.Hour
 
 // Describe asks for the id of a topic and for its delete.retention.ms. Who may not see configurations gets the default of brokers.
 func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Description, error) {
-	d := cluster.Description{Tombstones: tombstonesDefault}
-	answer, err := c.metadata(ctx, []string{topic})
+	d := cluster.Description{TombstoneRetention: defaultTombstoneRetention}
+	resp, err := c.metadata(ctx, []string{topic})
 	if err != nil {
 		return d, err
 	}
-	for _, t := range answer.Topics {
-		if err := cluster.Refused(moldau.Code(t.ErrorCode), "ask for the id of topic %s", topic); err != nil {
+	for _, t := range resp.Topics {
+		if err := cluster.ErrorFor(moldau.Code(t.ErrorCode), "ask for the id of topic %s", topic); err != nil {
 			return d, err
 		}
 		d.ID = t.TopicID
@@ -99,15 +99,15 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 		if code == moldau.TopicAuthorizationFailed {
 			continue
 		}
-		if err := cluster.Refused(code, "ask for the configuration of topic %s", topic); err != nil {
+		if err := cluster.ErrorFor(code, "ask for the configuration of topic %s", topic); err != nil {
 			return d, err
 		}
 		for _, config := range resource.Configs {
-			ms, err := strconv.ParseInt(text(config.Value), 10, 64)
+			ms, err := strconv.ParseInt(stringOrEmpty(config.Value), 10, 64)
 			if err != nil {
 				return d, fmt.Errorf("%s of topic %s: %w", key, topic, err)
 			}
-			d.Tombstones = saturate.Millis(ms)
+			d.TombstoneRetention = saturate.Millis(ms)
 		}
 	}
 	return d, nil
@@ -138,8 +138,8 @@ func (c *Cluster) leadersOf(ctx context.Context, partitions []moldau.TopicPartit
 	return leaders, nil
 }
 
-// forget has the leader of a partition asked for again.
-func (c *Cluster) forget(p moldau.TopicPartition) {
+// invalidateLeader has the leader of a partition asked for again.
+func (c *Cluster) invalidateLeader(p moldau.TopicPartition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.mu.leaders, p)
@@ -160,13 +160,13 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) erro
 		}
 		r.Topics = append(r.Topics, t)
 	}
-	answer, err := request[*kmsg.CreateTopicsResponse](ctx, c, r)
+	resp, err := request[*kmsg.CreateTopicsResponse](ctx, c, r)
 	if err != nil {
 		return err
 	}
-	for _, t := range answer.Topics {
+	for _, t := range resp.Topics {
 		if code := moldau.Code(t.ErrorCode); code != moldau.TopicAlreadyExists {
-			if err := cluster.Refused(code, "create topic %s (%s)", t.Topic, text(t.ErrorMessage)); err != nil {
+			if err := cluster.ErrorFor(code, "create topic %s (%s)", t.Topic, stringOrEmpty(t.ErrorMessage)); err != nil {
 				return err
 			}
 		}
@@ -188,13 +188,13 @@ func (c *Cluster) DeleteRecords(ctx context.Context, before []cluster.Position) 
 		}
 		r.Topics = append(r.Topics, t)
 	})
-	answer, err := request[*kmsg.DeleteRecordsResponse](ctx, c, r)
+	resp, err := request[*kmsg.DeleteRecordsResponse](ctx, c, r)
 	if err != nil {
 		return err
 	}
-	for _, t := range answer.Topics {
+	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			if err := cluster.Refused(moldau.Code(p.ErrorCode), "delete records of %s-%d", t.Topic, p.Partition); err != nil {
+			if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "delete records of %s-%d", t.Topic, p.Partition); err != nil {
 				return err
 			}
 		}

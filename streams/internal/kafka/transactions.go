@@ -17,33 +17,33 @@ func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, time
 	r := kmsg.NewPtrInitProducerIDRequest()
 	r.TransactionalID, r.TransactionTimeoutMillis = nullable(transactionalID), saturate.Int32Millis(timeout)
 	r.ProducerID, r.ProducerEpoch = -1, -1
-	answer, err := request[*kmsg.InitProducerIDResponse](ctx, c, r)
+	resp, err := request[*kmsg.InitProducerIDResponse](ctx, c, r)
 	if err != nil {
 		return cluster.Identity{}, err
 	}
-	return cluster.Identity{ID: moldau.ProducerID(answer.ProducerID), Epoch: moldau.ProducerEpoch(answer.ProducerEpoch)},
-		cluster.Refused(moldau.Code(answer.ErrorCode), "get a producer id for %q", transactionalID)
+	return cluster.Identity{ID: moldau.ProducerID(resp.ProducerID), Epoch: moldau.ProducerEpoch(resp.ProducerEpoch)},
+		cluster.ErrorFor(moldau.Code(resp.ErrorCode), "get a producer id for %q", transactionalID)
 }
 
 // AddPartitions lets partitions join a transaction of version 1.
 func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, partitions []moldau.TopicPartition) error {
 	r := kmsg.NewPtrAddPartitionsToTxnRequest()
 	r.TransactionalID, r.ProducerID, r.ProducerEpoch = t.ID, int64(t.Identity.ID), int16(t.Epoch)
-	byTopic(partitions, itself, func(topic string, all []moldau.TopicPartition) {
-		of := kmsg.NewAddPartitionsToTxnRequestTopic()
-		of.Topic = topic
+	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
+		rt := kmsg.NewAddPartitionsToTxnRequestTopic()
+		rt.Topic = topic
 		for _, p := range all {
-			of.Partitions = append(of.Partitions, p.Partition)
+			rt.Partitions = append(rt.Partitions, p.Partition)
 		}
-		r.Topics = append(r.Topics, of)
+		r.Topics = append(r.Topics, rt)
 	})
-	answer, err := request[*kmsg.AddPartitionsToTxnResponse](ctx, c, r)
+	resp, err := request[*kmsg.AddPartitionsToTxnResponse](ctx, c, r)
 	if err != nil {
 		return err
 	}
-	for _, of := range answer.Topics {
-		for _, p := range of.Partitions {
-			if err := cluster.Refused(moldau.Code(p.ErrorCode), "add %s-%d to the transaction of %s", of.Topic, p.Partition, t.ID); err != nil {
+	for _, rt := range resp.Topics {
+		for _, p := range rt.Partitions {
+			if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "add %s-%d to the transaction of %s", rt.Topic, p.Partition, t.ID); err != nil {
 				return err
 			}
 		}
@@ -55,76 +55,76 @@ func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, part
 func (c *Cluster) AddOffsets(ctx context.Context, t cluster.Transaction, group string) error {
 	r := kmsg.NewPtrAddOffsetsToTxnRequest()
 	r.TransactionalID, r.ProducerID, r.ProducerEpoch, r.Group = t.ID, int64(t.Identity.ID), int16(t.Epoch), group
-	answer, err := request[*kmsg.AddOffsetsToTxnResponse](ctx, c, r)
+	resp, err := request[*kmsg.AddOffsetsToTxnResponse](ctx, c, r)
 	if err != nil {
 		return err
 	}
-	return cluster.Refused(moldau.Code(answer.ErrorCode), "add the offsets of group %s to the transaction of %s", group, t.ID)
+	return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "add the offsets of group %s to the transaction of %s", group, t.ID)
 }
 
 // CommitOffsets commits within t, or at once without one: by requests that have the same fields in types of their own.
 func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
 	positionOf := func(o cluster.Offset) moldau.TopicPartition { return o.TopicPartition }
-	var refused error
+	var firstErr error
 	check := func(topic string, partition int32, code int16) {
-		refused = cmp.Or(refused, cluster.Refused(moldau.Code(code), "commit the offset of %s-%d", topic, partition))
+		firstErr = cmp.Or(firstErr, cluster.ErrorFor(moldau.Code(code), "commit the offset of %s-%d", topic, partition))
 	}
 	if t.ID == "" {
 		r := kmsg.NewPtrOffsetCommitRequest()
-		r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.Instance)
+		r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
 		byTopic(offsets, positionOf, func(topic string, all []cluster.Offset) {
-			of := kmsg.OffsetCommitRequestTopic{Topic: topic}
+			rt := kmsg.OffsetCommitRequestTopic{Topic: topic}
 			for _, o := range all {
-				of.Partitions = append(of.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: o.Partition, Offset: int64(o.Offset), LeaderEpoch: int32(o.Epoch), Metadata: &o.Note})
+				rt.Partitions = append(rt.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: o.Partition, Offset: int64(o.Offset), LeaderEpoch: int32(o.Epoch), Metadata: &o.Metadata})
 			}
-			r.Topics = append(r.Topics, of)
+			r.Topics = append(r.Topics, rt)
 		})
-		answer, err := request[*kmsg.OffsetCommitResponse](ctx, c, r)
+		resp, err := request[*kmsg.OffsetCommitResponse](ctx, c, r)
 		if err != nil {
 			return err
 		}
-		for _, of := range answer.Topics {
-			for _, p := range of.Partitions {
-				check(of.Topic, p.Partition, p.ErrorCode)
+		for _, rt := range resp.Topics {
+			for _, p := range rt.Partitions {
+				check(rt.Topic, p.Partition, p.ErrorCode)
 			}
 		}
-		return refused
+		return firstErr
 	}
 	r := kmsg.NewPtrTxnOffsetCommitRequest()
 	r.TransactionalID, r.ProducerID, r.ProducerEpoch = t.ID, int64(t.Identity.ID), int16(t.Epoch)
-	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.Instance)
+	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
 	byTopic(offsets, positionOf, func(topic string, all []cluster.Offset) {
-		of := kmsg.TxnOffsetCommitRequestTopic{Topic: topic}
+		rt := kmsg.TxnOffsetCommitRequestTopic{Topic: topic}
 		for _, o := range all {
-			of.Partitions = append(of.Partitions, kmsg.TxnOffsetCommitRequestTopicPartition{Partition: o.Partition, Offset: int64(o.Offset), LeaderEpoch: int32(o.Epoch), Metadata: &o.Note})
+			rt.Partitions = append(rt.Partitions, kmsg.TxnOffsetCommitRequestTopicPartition{Partition: o.Partition, Offset: int64(o.Offset), LeaderEpoch: int32(o.Epoch), Metadata: &o.Metadata})
 		}
-		r.Topics = append(r.Topics, of)
+		r.Topics = append(r.Topics, rt)
 	})
-	answer, err := request[*kmsg.TxnOffsetCommitResponse](ctx, c, r)
+	resp, err := request[*kmsg.TxnOffsetCommitResponse](ctx, c, r)
 	if err != nil {
 		return err
 	}
-	for _, of := range answer.Topics {
-		for _, p := range of.Partitions {
-			check(of.Topic, p.Partition, p.ErrorCode)
+	for _, rt := range resp.Topics {
+		for _, p := range rt.Partitions {
+			check(rt.Topic, p.Partition, p.ErrorCode)
 		}
 	}
-	return refused
+	return firstErr
 }
 
 // EndTransaction commits or aborts. Under version 2 the answer has the next epoch, under version 1 it stays.
 func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, commit bool) (cluster.Identity, error) {
 	r := kmsg.NewPtrEndTxnRequest()
 	r.TransactionalID, r.ProducerID, r.ProducerEpoch, r.Commit = t.ID, int64(t.Identity.ID), int16(t.Epoch), commit
-	answer, err := request[*kmsg.EndTxnResponse](ctx, c, r)
+	resp, err := request[*kmsg.EndTxnResponse](ctx, c, r)
 	if err != nil {
 		return t.Identity, err
 	}
-	if err := cluster.Refused(moldau.Code(answer.ErrorCode), "end the transaction of %s", t.ID); err != nil {
+	if err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "end the transaction of %s", t.ID); err != nil {
 		return t.Identity, err
 	}
 	if c.version < 2 {
 		return t.Identity, nil
 	}
-	return cluster.Identity{ID: moldau.ProducerID(answer.ProducerID), Epoch: moldau.ProducerEpoch(answer.ProducerEpoch)}, nil
+	return cluster.Identity{ID: moldau.ProducerID(resp.ProducerID), Epoch: moldau.ProducerEpoch(resp.ProducerEpoch)}, nil
 }

@@ -20,16 +20,16 @@ type Failure struct {
 	Raw  *record.Record        // as it was read, or written; borrowed, and nil where there is none
 }
 
-// Reaction says what becomes of a record after a failure. The zero value ends the application.
-type Reaction struct {
+// FailureAction says what becomes of a record after a failure. The zero value ends the application.
+type FailureAction struct {
 	Skip       bool   // go on with the next one
 	DeadLetter string // and put this one into a topic
 }
 
-// judge asks what becomes of a record, and tells whether anybody was there to be asked.
-func (w *Worker) judge(f Failure) (how Reaction, asked bool) {
+// callFailureHandler asks what becomes of a record, and tells whether anybody was there to be asked.
+func (w *Worker) callFailureHandler(f Failure) (action FailureAction, handled bool) {
 	if w.instance.config.OnFailure == nil {
-		return Reaction{}, false
+		return FailureAction{}, false
 	}
 	return w.instance.config.OnFailure(f), true
 }
@@ -37,7 +37,7 @@ func (w *Worker) judge(f Failure) (how Reaction, asked bool) {
 // Fail is told what went wrong with the current record. The first word counts, and what follows in the chain is to do nothing more.
 func (t *Task) Fail(node string, err error) {
 	if t.err == nil {
-		t.err, t.complainant = err, node
+		t.err, t.failedNode = err, node
 	}
 }
 
@@ -48,7 +48,7 @@ func (t *Task) Failed() bool { return t.err != nil }
 func (t *Task) Guard(node string, f func() error) {
 	defer func() {
 		if p := recover(); p != nil {
-			t.panicked(node, p)
+			t.failWithPanic(node, p)
 		}
 	}()
 	if err := f(); err != nil {
@@ -56,12 +56,12 @@ func (t *Task) Guard(node string, f func() error) {
 	}
 }
 
-// failure is what went wrong while the task was opened or closed: nobody is asked whether to go on.
-func (t *Task) failure() error {
+// lifecycleError is what went wrong while the task was opened or closed: nobody is asked whether to go on.
+func (t *Task) lifecycleError() error {
 	if t.err == nil {
 		return nil
 	}
-	return fmt.Errorf("task %v, %s: %w", t.ID, t.complainant, t.err)
+	return fmt.Errorf("task %v, %s: %w", t.ID, t.failedNode, t.err)
 }
 
 // handleFailure decides what becomes of a record with which something went wrong. It returns an error if the task cannot go on.
@@ -69,17 +69,17 @@ func (t *Task) handleFailure(in *Input) error {
 	if t.err == nil {
 		return nil
 	}
-	f := Failure{Task: t.ID, Node: t.complainant, Err: t.err, In: in}
+	f := Failure{Task: t.ID, Node: t.failedNode, Err: t.err, In: in}
 	where := ""
 	if in != nil {
 		f.Raw = &in.raw
 		where = fmt.Sprintf(" at offset %d of %s-%d", in.Offset, in.Topic, in.Partition)
 	}
-	how, asked := t.worker.judge(f)
-	if !how.Skip {
+	action, handled := t.worker.callFailureHandler(f)
+	if !action.Skip {
 		err := fmt.Errorf("task %v, %s%s: %w", t.ID, f.Node, where, f.Err)
 		switch {
-		case asked || errors.As(f.Err, new(*misread)):
+		case handled || errors.As(f.Err, new(*storeDecodeError)):
 			return err
 		case in == nil:
 			return fmt.Errorf("%w (Config.OnFailure can go on without what failed)", err)
@@ -87,16 +87,16 @@ func (t *Task) handleFailure(in *Input) error {
 		return fmt.Errorf("%w (`moldau consume %s --partition %d --from %d --max 1` shows it; Config.OnFailure can skip such a record, or put it aside)",
 			err, in.Topic, in.Partition, in.Offset)
 	}
-	t.err, t.touched = nil, true
-	t.Losses(f.Node).Failed.Add(1)
-	if how.DeadLetter == "" || in == nil {
+	t.err, t.commitNeeded = nil, true
+	t.DropCounters(f.Node).Failed.Add(1)
+	if action.DeadLetter == "" || in == nil {
 		return nil
 	}
-	return t.worker.putAside(how.DeadLetter, letter(f))
+	return t.worker.sendDeadLetter(action.DeadLetter, newDeadLetter(f))
 }
 
-// letter is a record with headers that tell what went wrong, named as Kafka Streams names them. (S-105)
-func letter(f Failure) *record.Record {
+// newDeadLetter is a record with headers that tell what went wrong, named as Kafka Streams names them. (S-105)
+func newDeadLetter(f Failure) *record.Record {
 	r := *f.Raw
 	r.Headers = append([]moldau.Header(nil), r.Headers...)
 	add := func(name, value string) {
@@ -108,7 +108,7 @@ func letter(f Failure) *record.Record {
 	}
 	add("exception", fmt.Sprintf("%T", cause))
 	add("message", f.Err.Error())
-	var p *panicked
+	var p *panicError
 	if errors.As(f.Err, &p) {
 		add("stacktrace", string(p.stack))
 	}
@@ -123,17 +123,17 @@ func letter(f Failure) *record.Record {
 	return &r
 }
 
-// panicked is a panic of a function that was called for a record.
-type panicked struct {
+// panicError is a panic of a function that was called for a record.
+type panicError struct {
 	value any
 	stack []byte
 }
 
-func (p *panicked) Error() string { return fmt.Sprintf("panic: %v\n%s", p.value, p.stack) }
+func (p *panicError) Error() string { return fmt.Sprintf("panic: %v\n%s", p.value, p.stack) }
 
-func (p *panicked) Unwrap() error {
+func (p *panicError) Unwrap() error {
 	err, _ := p.value.(error)
 	return err
 }
 
-func (t *Task) panicked(node string, p any) { t.Fail(node, &panicked{p, debug.Stack()}) }
+func (t *Task) failWithPanic(node string, p any) { t.Fail(node, &panicError{p, debug.Stack()}) }

@@ -28,34 +28,34 @@ type GlobalTable struct {
 	}
 }
 
-// changedMax is how many keys are remembered for tasks that have not asked yet.
-const changedMax = 1 << 16
+// maxChangedKeys is how many keys are remembered for tasks that have not asked yet.
+const maxChangedKeys = 1 << 16
 
 // Changed calls forget for each key that has changed since the count was seen, and moves it on. It returns false where there are more than are
 // remembered: then everything may have.
-func (g *GlobalTable) Changed(seen *int64, forget func(key string)) bool {
+func (g *GlobalTable) Changed(seen *int64, invalidate func(key string)) bool {
 	if g.count.Load() == *seen {
 		return true
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	news := g.count.Load() - *seen
-	*seen += news
-	if news > int64(len(g.mu.changed)) {
+	unseen := g.count.Load() - *seen
+	*seen += unseen
+	if unseen > int64(len(g.mu.changed)) {
 		return false
 	}
-	for _, key := range g.mu.changed[len(g.mu.changed)-int(news):] {
-		forget(key)
+	for _, key := range g.mu.changed[len(g.mu.changed)-int(unseen):] {
+		invalidate(key)
 	}
 	return true
 }
 
-// tell lets tasks know of keys that have changed in the engine.
-func (g *GlobalTable) tell(keys []string) {
+// publishChanges lets tasks know of keys that have changed in the engine.
+func (g *GlobalTable) publishChanges(keys []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.changed = append(g.mu.changed, keys...); len(g.mu.changed) > 2*changedMax {
-		g.mu.changed = slices.Clone(g.mu.changed[len(g.mu.changed)-changedMax:])
+	if g.mu.changed = append(g.mu.changed, keys...); len(g.mu.changed) > 2*maxChangedKeys {
+		g.mu.changed = slices.Clone(g.mu.changed[len(g.mu.changed)-maxChangedKeys:])
 	}
 	g.count.Add(int64(len(keys)))
 }
@@ -100,12 +100,12 @@ func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp
 	partitions := make([]moldau.TopicPartition, n)
 	for p := range n {
 		partitions[p] = moldau.TopicPartition{Topic: t.topic, Partition: p}
-		if err := g.part(t).load(); err != nil {
+		if err := g.addPartition(t).loadPosition(); err != nil {
 			return err
 		}
 	}
 	var bounds []cluster.Bounds
-	err = g.instance.persist(ctx, func() (err error) {
+	err = g.instance.retry(ctx, func() (err error) {
 		bounds, err = g.instance.cluster.Bounds(ctx, partitions)
 		return err
 	})
@@ -113,11 +113,11 @@ func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp
 		return err
 	}
 	for p, s := range t.parts {
-		if why := s.outdated(bounds[p], log, now); why != "" {
-			g.instance.note(fmt.Sprintf("the global table of topic %s is read anew, because of partition %d: %s", t.topic, p, why), nil)
+		if why := s.staleReason(bounds[p], log, now); why != "" {
+			g.instance.log(fmt.Sprintf("the global table of topic %s is read anew, because of partition %d: %s", t.topic, p, why), nil)
 			s.clear()
 			for _, other := range t.parts {
-				other.mark(0)
+				other.setPosition(0)
 			}
 			if err := s.flush(ctx); err != nil {
 				return err
@@ -126,14 +126,14 @@ func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp
 		}
 	}
 	for p, s := range t.parts {
-		s.log = log.ID
-		s.position = max(s.position, bounds[p].Start)
+		s.changelogID = log.ID
+		s.position = max(s.position, bounds[p].LogStart)
 	}
 	return g.catchUp(ctx, t, bounds, now)
 }
 
-// part adds the next partition to a table.
-func (g *globals) part(t *GlobalTable) *Store {
+// addPartition adds the next partition to a table.
+func (g *globals) addPartition(t *GlobalTable) *Store {
 	s := newStore(g.instance, t.spec, int32(len(t.parts)))
 	s.batch = &g.batch
 	t.parts = append(t.parts, s)
@@ -143,27 +143,27 @@ func (g *globals) part(t *GlobalTable) *Store {
 
 // catchUp reads a table to the ends of its partitions.
 func (g *globals) catchUp(ctx context.Context, t *GlobalTable, ends []cluster.Bounds, now moldau.Timestamp) error {
-	told := time.Now()
+	lastLogged := time.Now()
 	for {
 		var from []cluster.Position
-		var left moldau.Offset
+		var remaining moldau.Offset
 		for p, s := range t.parts {
-			if s.position < ends[p].End {
+			if s.position < ends[p].LastStable {
 				from = append(from, cluster.At(ends[p].TopicPartition, s.position))
-				left += ends[p].End - s.position
+				remaining += ends[p].LastStable - s.position
 			}
 		}
 		if len(from) == 0 {
 			return nil
 		}
-		if time.Since(told) > progressEvery {
-			told = time.Now()
-			g.instance.note(fmt.Sprintf("the global table of topic %s is read: %d records are left", t.topic, left), nil)
+		if time.Since(lastLogged) > progressLogInterval {
+			lastLogged = time.Now()
+			g.instance.log(fmt.Sprintf("the global table of topic %s is read: %d records are left", t.topic, remaining), nil)
 		}
-		err := g.instance.persist(ctx, func() error {
+		err := g.instance.retry(ctx, func() error {
 			fetched, err := g.instance.cluster.Fetch(ctx, from, fetchWait)
 			for i := range fetched {
-				if err = g.take(ctx, t, &fetched[i], now); err != nil {
+				if err = g.apply(ctx, t, &fetched[i], now); err != nil {
 					return err
 				}
 			}
@@ -178,8 +178,8 @@ func (g *globals) catchUp(ctx context.Context, t *GlobalTable, ends []cluster.Bo
 // positions are where the reader goes on. Partitions that were added to a topic are read from their start.
 func (g *globals) positions() (from []cluster.Position) {
 	for _, t := range g.tables {
-		for n, _ := g.instance.count(t.topic); len(t.parts) < int(n); {
-			g.part(t).log = t.parts[0].log
+		for n, _ := g.instance.cachedPartitionCount(t.topic); len(t.parts) < int(n); {
+			g.addPartition(t).changelogID = t.parts[0].changelogID
 		}
 		for p, s := range t.parts {
 			from = append(from, cluster.At(moldau.TopicPartition{Topic: t.topic, Partition: int32(p)}, s.position))
@@ -188,28 +188,28 @@ func (g *globals) positions() (from []cluster.Position) {
 	return from
 }
 
-// follow takes what the reader has fetched.
-func (g *globals) follow(ctx context.Context, f *cluster.Fetched) error {
+// handleFetch takes what the reader has fetched.
+func (g *globals) handleFetch(ctx context.Context, f *cluster.Fetched) error {
 	at := slices.IndexFunc(g.tables, func(t *GlobalTable) bool { return t.topic == f.Topic })
 	t := g.tables[at]
 	if f.Code == moldau.OffsetOutOfRange {
 		bounds, err := g.instance.cluster.Bounds(ctx, []moldau.TopicPartition{f.TopicPartition})
 		if err == nil {
-			t.parts[f.Partition].position = bounds[0].Start
-			g.instance.note(fmt.Sprintf("records of the global table of topic %s were deleted before they were read", t.topic), nil)
+			t.parts[f.Partition].position = bounds[0].LogStart
+			g.instance.log(fmt.Sprintf("records of the global table of topic %s were deleted before they were read", t.topic), nil)
 		}
 		return err
 	}
-	return g.take(ctx, t, f, moldau.Timestamp(time.Now().UnixMilli()))
+	return g.apply(ctx, t, f, moldau.Timestamp(time.Now().UnixMilli()))
 }
 
-// take writes what was fetched into the engine.
-func (g *globals) take(ctx context.Context, t *GlobalTable, f *cluster.Fetched, now moldau.Timestamp) error {
-	if err := cluster.Refused(f.Code, "read %v", f.TopicPartition); err != nil {
+// apply writes what was fetched into the engine.
+func (g *globals) apply(ctx context.Context, t *GlobalTable, f *cluster.Fetched, now moldau.Timestamp) error {
+	if err := cluster.ErrorFor(f.Code, "read %v", f.TopicPartition); err != nil {
 		return err
 	}
 	s := t.parts[f.Partition]
-	batches, next, err := committed(cluster.At(f.TopicPartition, s.position), f)
+	batches, next, err := committedBatches(cluster.At(f.TopicPartition, s.position), f)
 	if err != nil || next.Offset == s.position {
 		return err
 	}
@@ -219,21 +219,21 @@ func (g *globals) take(ctx context.Context, t *GlobalTable, f *cluster.Fetched, 
 			if g.loaded && r.Key != nil { // before that nobody has looked anything up
 				changed = append(changed, string(r.Key))
 			}
-			return s.restore(r)
+			return s.restoreRecord(r)
 		})
 		if err != nil {
 			return err
 		}
 	}
-	if next.Offset >= f.End {
-		s.current = now
+	if next.Offset >= f.LastStable {
+		s.caughtUpAt = now
 	}
-	s.mark(next.Offset)
+	s.setPosition(next.Offset)
 	if err := s.flush(ctx); err != nil {
 		return err
 	}
 	if len(changed) > 0 {
-		t.tell(changed)
+		t.publishChanges(changed)
 	}
 	return nil
 }
@@ -246,6 +246,6 @@ func (t *Task) Global(name string) (*GlobalTable, *Store) {
 	s := newStore(i, g.spec, 0)
 	s.worker = t.worker
 	t.stores = append(t.stores, s)
-	i.caches.open.Add(1)
+	i.caches.openStores.Add(1)
 	return g, s
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 )
 
-// patient remembers how long it was to wait for news.
-type patient struct {
+// waitRecordingCluster remembers how long it was to wait for news.
+type waitRecordingCluster struct {
 	*memory.Cluster
 	wait time.Duration
 }
 
-func (c *patient) Fetch(_ context.Context, _ []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (c *waitRecordingCluster) Fetch(_ context.Context, _ []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	c.wait = wait
 	return nil, nil
 }
@@ -25,18 +25,18 @@ func (c *patient) Fetch(_ context.Context, _ []cluster.Position, wait time.Durat
 // TestFullQueuesDoNotWait: while tasks have all that they can hold, nobody waits for news of a global table, which may take longer than they do.
 func TestFullQueuesDoNotWait(t *testing.T) {
 	t.Parallel()
-	c := &patient{Cluster: memory.New()}
+	c := &waitRecordingCluster{Cluster: memory.New()}
 	i := New(c, &Plan{}, Config{})
 	i.globals.tables = []*GlobalTable{{topic: "shops", parts: []*Store{{}}}}
 	q := newQueue(moldau.TopicPartition{Topic: "orders"}, TaskID{})
-	i.reader.add(q, nil)
+	i.fetcher.add(q, nil)
 	for _, full := range []bool{false, true} {
 		if full {
-			q.mu.bytes = queuedBytesMax
+			q.mu.bytes = maxReadAheadBytes
 		}
-		asked, err := i.reader.round(t.Context(), fetchWait)
-		if err != nil || asked == full || (c.wait == 0) != full {
-			t.Errorf("full: %t: asked %t, to wait for %v, %v", full, asked, c.wait, err)
+		polled, err := i.fetcher.fetchOnce(t.Context(), fetchWait)
+		if err != nil || polled == full || (c.wait == 0) != full {
+			t.Errorf("full: %t: asked %t, to wait for %v, %v", full, polled, c.wait, err)
 		}
 	}
 }
@@ -46,28 +46,28 @@ func TestChanged(t *testing.T) {
 	t.Parallel()
 	g := &GlobalTable{}
 	var seen int64
-	told := ""
-	ask := func() bool { told = ""; return g.Changed(&seen, func(key string) { told += key }) }
-	if !ask() || told != "" {
-		t.Errorf("before anything has changed: %q", told)
+	keys := ""
+	poll := func() bool { keys = ""; return g.Changed(&seen, func(key string) { keys += key }) }
+	if !poll() || keys != "" {
+		t.Errorf("before anything has changed: %q", keys)
 	}
-	g.tell([]string{"a", "b"})
-	g.tell([]string{"c"})
-	if !ask() || told != "abc" {
-		t.Errorf("%q, want abc", told)
+	g.publishChanges([]string{"a", "b"})
+	g.publishChanges([]string{"c"})
+	if !poll() || keys != "abc" {
+		t.Errorf("%q, want abc", keys)
 	}
-	g.tell([]string{"d"})
-	if !ask() || told != "d" {
-		t.Errorf("%q, want d", told)
+	g.publishChanges([]string{"d"})
+	if !poll() || keys != "d" {
+		t.Errorf("%q, want d", keys)
 	}
-	for n := range 3 * changedMax {
-		g.tell([]string{fmt.Sprint(n)})
+	for n := range 3 * maxChangedKeys {
+		g.publishChanges([]string{fmt.Sprint(n)})
 	}
-	if ask() {
+	if poll() {
 		t.Error("all that has changed is remembered")
 	}
-	g.tell([]string{"e"})
-	if !ask() || told != "e" {
-		t.Errorf("%q, want e", told)
+	g.publishChanges([]string{"e"})
+	if !poll() || keys != "e" {
+		t.Errorf("%q, want e", keys)
 	}
 }

@@ -16,11 +16,11 @@ const protocol = "moldau-streams"
 
 // Group is the instance's membership in the group of its application. There is one for the process; its workers share the tasks.
 type Group struct {
-	instance *Instance
-	settled  chan struct{} // a worker has the tasks that it was last given, and no others
-	looked   time.Time     // for tasks that the group does not share out
-	leads    bool
-	mu       struct {
+	instance  *Instance
+	applied   chan struct{} // a worker has the tasks that it was last given, and no others
+	lastCheck time.Time     // for tasks that the group does not share out
+	isLeader  bool
+	mu        struct {
 		sync.Mutex
 		member cluster.Member
 	}
@@ -32,33 +32,33 @@ func (g *Group) member() cluster.Member {
 	return g.mu.member
 }
 
-func (g *Group) become(m cluster.Member) {
+func (g *Group) setMember(m cluster.Member) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.member = m
 }
 
-// newcomer is what a process is before it has joined.
-func (g *Group) newcomer() cluster.Member {
+// newMember is what a process is before it has joined.
+func (g *Group) newMember() cluster.Member {
 	c := g.instance.config
 	m := cluster.Member{Group: c.Application, Protocol: protocol, Generation: -1}
 	if c.Static {
-		m.Instance = c.Process
+		m.InstanceID = c.InstanceID
 	}
 	return m
 }
 
 // run is a member until ctx ends.
 func (g *Group) run(ctx context.Context) error {
-	g.become(g.newcomer())
+	g.setMember(g.newMember())
 	var tasks []TaskID
 	for {
-		now, err := g.join(ctx, tasks)
+		assigned, err := g.join(ctx, tasks)
 		if err == nil {
-			revoked := slices.ContainsFunc(tasks, func(t TaskID) bool { return !slices.Contains(now, t) })
-			tasks = now
+			revoked := slices.ContainsFunc(tasks, func(t TaskID) bool { return !slices.Contains(assigned, t) })
+			tasks = assigned
 			g.instance.distribute(tasks)
-			if err = g.beat(ctx, revoked); err == nil {
+			if err = g.heartbeatLoop(ctx, revoked); err == nil {
 				continue // others wait for what was given up
 			}
 		}
@@ -68,21 +68,21 @@ func (g *Group) run(ctx context.Context) error {
 		switch code := cluster.CodeOf(err); {
 		case code == moldau.RebalanceInProgress:
 		case code == moldau.UnknownMemberID, code == moldau.IllegalGeneration:
-			g.instance.note("the group has gone on without this process, which joins it again", err)
-			g.become(g.newcomer())
+			g.instance.log("the group has gone on without this process, which joins it again", err)
+			g.setMember(g.newMember())
 			tasks = nil
 			g.instance.distribute(nil)
-			for !g.instance.settled() && ctx.Err() == nil { // or two workers would have a task, the old one and the new
+			for !g.instance.assignmentApplied() && ctx.Err() == nil { // or two workers would have a task, the old one and the new
 				select {
 				case <-ctx.Done():
-				case <-g.settled:
+				case <-g.applied:
 				}
 			}
 		case code == moldau.FencedInstanceID:
 			return fmt.Errorf("another process of application %s has the name %s by now, and each needs its own: %w",
-				g.instance.config.Application, g.instance.config.Process, err)
-		case cluster.Passing(err):
-			if err := pause(ctx); err != nil {
+				g.instance.config.Application, g.instance.config.InstanceID, err)
+		case cluster.IsRetriable(err):
+			if err := backoff(ctx); err != nil {
 				return nil
 			}
 		case code == moldau.InconsistentGroupProtocol:
@@ -96,7 +96,7 @@ func (g *Group) run(ctx context.Context) error {
 // join takes part in the next generation and returns the tasks that are ours in it.
 func (g *Group) join(ctx context.Context, tasks []TaskID) ([]TaskID, error) {
 	c, plan := g.instance.config, g.instance.plan
-	request := cluster.JoinRequest{Member: g.member(), Session: c.Session, Rebalance: c.Rebalance, Owned: g.instance.inputs(tasks), Outline: g.instance.outline()}
+	request := cluster.JoinRequest{Member: g.member(), SessionTimeout: c.SessionTimeout, RebalanceTimeout: c.RebalanceTimeout, Owned: g.instance.inputs(tasks), UserData: g.instance.summarizeTopology()}
 	for _, s := range plan.Subs {
 		for _, source := range s.Sources {
 			request.Topics = append(request.Topics, g.instance.topicsOf(source)...)
@@ -108,11 +108,11 @@ func (g *Group) join(ctx context.Context, tasks []TaskID) ([]TaskID, error) {
 	}
 	if request.Member.ID == "" { // it is in no generation yet, and may have to join again, or to leave, before it is
 		request.Member.ID = joined.Member.ID
-		g.become(request.Member)
+		g.setMember(request.Member)
 	}
 	var assignments map[string][]moldau.TopicPartition
-	g.instance.grow(ctx)
-	g.leads = joined.Leader
+	g.instance.refreshMetadata(ctx)
+	g.isLeader = joined.Leader
 	if len(joined.Members) > 0 {
 		assignments = g.assign(joined.Members)
 	}
@@ -120,18 +120,18 @@ func (g *Group) join(ctx context.Context, tasks []TaskID) ([]TaskID, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.become(joined.Member)
-	g.instance.meter.rebalances.Add(1)
+	g.setMember(joined.Member)
+	g.instance.stats.rebalances.Add(1)
 	counts := make(map[string]int32) // the leader may know of partitions before we do
 	for _, p := range partitions {
 		counts[p.Topic] = max(counts[p.Topic], p.Partition+1)
 	}
-	g.instance.take(counts)
-	given := g.instance.tasksOf(partitions)
-	if !slices.Equal(given, tasks) || joined.Generation == 1 {
-		g.instance.note(fmt.Sprintf("the group gives this process %d of %d tasks", len(given), len(g.instance.tasks)), nil)
+	g.instance.adoptPartitions(counts)
+	assigned := g.instance.tasksOf(partitions)
+	if !slices.Equal(assigned, tasks) || joined.Generation == 1 {
+		g.instance.log(fmt.Sprintf("the group gives this process %d of %d tasks", len(assigned), len(g.instance.tasks)), nil)
 	}
-	return given, nil
+	return assigned, nil
 }
 
 // assign is done by the leader, for all.
@@ -147,37 +147,37 @@ func (g *Group) assign(members []cluster.Subscription) map[string][]moldau.Topic
 	return assignments
 }
 
-// beatMax is the longest time between heartbeats, and so until a member learns that tasks are to be shared anew.
-const beatMax = 500 * time.Millisecond
+// maxHeartbeatInterval is the longest time between heartbeats, and so until a member learns that tasks are to be shared anew.
+const maxHeartbeatInterval = 500 * time.Millisecond
 
-// outgrown reports whether there are tasks that the group does not share out, which it does when this process joins again.
-func (g *Group) outgrown(ctx context.Context, now time.Time) bool {
-	if now.Sub(g.looked) < growthEvery {
+// needsRebalance reports whether there are tasks that the group does not share out, which it does when this process joins again.
+func (g *Group) needsRebalance(ctx context.Context, now time.Time) bool {
+	if now.Sub(g.lastCheck) < metadataRefreshInterval {
 		return false
 	}
-	g.looked = now
-	return g.instance.grow(ctx) || g.leads && g.instance.idle(ctx)
+	g.lastCheck = now
+	return g.instance.refreshMetadata(ctx) || g.isLeader && g.instance.hasUnassignedTasks(ctx)
 }
 
-// beat sends heartbeats until one is answered with something else than that all is well. Where tasks were revoked it returns nil as soon as they
+// heartbeatLoop sends heartbeats until one is answered with something else than that all is well. Where tasks were revoked it returns nil as soon as they
 // are given up, and else once there are more to share.
-func (g *Group) beat(ctx context.Context, revoked bool) error {
-	every := time.NewTicker(min(max(g.instance.config.Session/10, time.Millisecond), beatMax))
-	defer every.Stop()
-	for !revoked || !g.instance.settled() {
+func (g *Group) heartbeatLoop(ctx context.Context, revoked bool) error {
+	ticker := time.NewTicker(min(max(g.instance.config.SessionTimeout/10, time.Millisecond), maxHeartbeatInterval))
+	defer ticker.Stop()
+	for !revoked || !g.instance.assignmentApplied() {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-g.settled:
+		case <-g.applied:
 			continue
-		case <-every.C:
+		case <-ticker.C:
 		}
 		err := g.instance.cluster.Heartbeat(ctx, g.member())
 		rebalance := cluster.CodeOf(err) == moldau.RebalanceInProgress
-		if rebalance && !revoked || err != nil && !rebalance && !cluster.Passing(err) {
+		if rebalance && !revoked || err != nil && !rebalance && !cluster.IsRetriable(err) {
 			return err
 		}
-		if !revoked && g.outgrown(ctx, time.Now()) {
+		if !revoked && g.needsRebalance(ctx, time.Now()) {
 			return nil
 		}
 	}

@@ -17,8 +17,8 @@ type Input struct {
 
 	source   Source
 	queue    *queue
-	intake   Intake
-	ahead    func(keys [][]byte) error
+	handler  SourceHandler
+	prefetch func(keys [][]byte) error
 	keys     [][]byte // scratch
 	cursor   record.Cursor
 	codecs   record.Codecs
@@ -31,18 +31,18 @@ type Input struct {
 	time     moldau.Timestamp // the highest that was processed (S-4)
 }
 
-// load gets the next record of an input where there is none yet. Batches that cannot be read are an error: nothing says what they held.
-func (t *Task) load(in *Input) error {
+// loadNext gets the next record of an input where there is none yet. Batches that cannot be read are an error: nothing says what they held.
+func (t *Task) loadNext(in *Input) error {
 	for !in.ready {
 		more, err := in.cursor.Next(&in.raw)
 		if err != nil {
 			return fmt.Errorf("task %v: %w", t.ID, err)
 		}
 		if !more {
-			b, from := in.queue.take()
+			b, from := in.queue.pop()
 			if b == nil {
 				if from.Offset != in.position { // or the group would lag by a marker for as long as nothing comes
-					in.position, in.epoch, t.touched = from.Offset, from.Epoch, true
+					in.position, in.epoch, t.commitNeeded = from.Offset, from.Epoch, true
 				}
 				return nil
 			}
@@ -50,9 +50,9 @@ func (t *Task) load(in *Input) error {
 			if err := in.cursor.Open(&in.codecs, b); err != nil {
 				return fmt.Errorf("task %v: %w", t.ID, err)
 			}
-			if in.ahead != nil {
+			if in.prefetch != nil {
 				in.keys = in.cursor.Keys(in.keys[:0])
-				if err := in.ahead(in.keys); err != nil {
+				if err := in.prefetch(in.keys); err != nil {
 					return fmt.Errorf("task %v: %w", t.ID, err)
 				}
 			}
@@ -63,27 +63,27 @@ func (t *Task) load(in *Input) error {
 		}
 		in.Offset, in.Headers = in.raw.Offset, in.raw.Headers
 		t.In = in
-		if in.Time, err = in.intake.Decode(&in.raw); err != nil {
+		if in.Time, err = in.handler.Decode(&in.raw); err != nil {
 			t.Fail("the source", err)
 		} else if in.Time < 0 {
 			t.Fail("the source", fmt.Errorf("the timestamp is negative: %d", in.Time)) // S-3
-		} else if !t.accuse(in) {
+		} else if !t.markPoisonRecord(in) {
 			in.ready, t.In = true, nil // timers may come before it is processed
 			return nil
 		}
 		if err := t.handleFailure(in); err != nil {
 			return err
 		}
-		in.passed() // it is left out, and must not come again
-		if t.judged {
+		in.advance() // it is left out, and must not come again
+		if t.poisonHandled {
 			return nil
 		}
 	}
 	return nil
 }
 
-// passed moves the position behind the record that was next.
-func (in *Input) passed() {
+// advance moves the position behind the record that was next.
+func (in *Input) advance() {
 	in.ready = false
 	in.position = in.Offset + 1
 }

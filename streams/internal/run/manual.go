@@ -8,20 +8,20 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Begin makes an instance that is turned by hand, for tests that pass the time themselves. It has one worker, and no goroutine that
+// StartManual makes an instance that is turned by hand, for tests that pass the time themselves. It has one worker, and no goroutine that
 // outlives a call. Everything else is as in Run.
-func (i *Instance) Begin(ctx context.Context) error {
+func (i *Instance) StartManual(ctx context.Context) error {
 	i.ctx = ctx
-	if err := i.prepare(ctx); err != nil {
+	if err := i.prepareTopics(ctx); err != nil {
 		return err
 	}
 	i.workers = []*Worker{newWorker(ctx, i, i.transactionalID(0))}
-	i.group.become(i.group.newcomer())
-	return i.enter(ctx)
+	i.group.setMember(i.group.newMember())
+	return i.joinAndDistribute(ctx)
 }
 
-// enter joins the group and opens the tasks.
-func (i *Instance) enter(ctx context.Context) error {
+// joinAndDistribute joins the group and opens the tasks.
+func (i *Instance) joinAndDistribute(ctx context.Context) error {
 	tasks, err := i.group.join(ctx, nil)
 	if err != nil {
 		return err
@@ -34,36 +34,36 @@ func (i *Instance) enter(ctx context.Context) error {
 func (i *Instance) Rebalance(now time.Time) error {
 	w := i.workers[0]
 	i.distribute(nil)
-	if _, err := w.turn(now); err != nil {
+	if _, err := w.runOnce(now); err != nil {
 		return err
 	}
-	return i.enter(w.ctx)
+	return i.joinAndDistribute(w.ctx)
 }
 
-// Turn fetches and processes until there is nothing left to do, and commits. Where Run would go back to the last commit, so does Turn, and
+// RunUntilIdle fetches and processes until there is nothing left to do, and commits. Where Run would go back to the last commit, so does Turn, and
 // goes on from there.
-func (i *Instance) Turn(now time.Time) error {
+func (i *Instance) RunUntilIdle(now time.Time) error {
 	w := i.workers[0]
 	if err := i.globals.load(i.ctx, moldau.Timestamp(now.UnixMilli())); err != nil {
 		return err
 	}
 	for {
-		busy, err := w.turn(now)
+		busy, err := w.runOnce(now)
 		if w.restoring != nil && err == nil {
 			<-w.wake // one more is restored, or the last was
 			continue
 		}
 		if err == nil && !busy {
-			if err = i.fetch(w); err == nil && !w.waiting() {
+			if err = i.fetch(w); err == nil && !w.hasPendingRecords() {
 				if err = w.commit(); err == nil {
 					// What was committed may be read by the next sub-topology.
-					if err = i.fetch(w); err == nil && !w.waiting() {
-						var rose bool
-						if rose, err = w.survey(now); err == nil && !rose {
-							if !i.group.outgrown(i.ctx, now) {
+					if err = i.fetch(w); err == nil && !w.hasPendingRecords() {
+						var advanced bool
+						if advanced, err = w.pollProgress(now); err == nil && !advanced {
+							if !i.group.needsRebalance(i.ctx, now) {
 								return nil
 							}
-							err = i.enter(w.ctx)
+							err = i.joinAndDistribute(w.ctx)
 						}
 					}
 				}
@@ -74,8 +74,8 @@ func (i *Instance) Turn(now time.Time) error {
 				return err
 			}
 			if w.instance.cluster.Heartbeat(w.ctx, i.group.member()) != nil {
-				i.group.become(i.group.newcomer())
-				if err := i.enter(w.ctx); err != nil {
+				i.group.setMember(i.group.newMember())
+				if err := i.joinAndDistribute(w.ctx); err != nil {
 					return err
 				}
 			}
@@ -83,32 +83,32 @@ func (i *Instance) Turn(now time.Time) error {
 	}
 }
 
-// survey has the tasks' watermarks follow the other processes, and tells whether one did.
-func (w *Worker) survey(now time.Time) (rose bool, err error) {
-	if !slices.ContainsFunc(w.tasks, func(t *Task) bool { return t.watermark < t.seen() }) {
+// pollProgress has the tasks' watermarks follow the other processes, and tells whether one did.
+func (w *Worker) pollProgress(now time.Time) (advanced bool, err error) {
+	if !slices.ContainsFunc(w.tasks, func(t *Task) bool { return t.watermark < t.maxObservedTime() }) {
 		return false, nil
 	}
-	if err := w.instance.persist(w.ctx, func() error { return w.instance.surveyor.survey(w.ctx, now) }); err != nil {
+	if err := w.instance.retry(w.ctx, func() error { return w.instance.poller.poll(w.ctx, now) }); err != nil {
 		return false, err
 	}
-	return w.rise()
+	return w.advanceWatermarks()
 }
 
 func (i *Instance) fetch(w *Worker) error {
-	return w.instance.persist(w.ctx, func() error {
-		_, err := i.reader.round(w.ctx, 0)
+	return w.instance.retry(w.ctx, func() error {
+		_, err := i.fetcher.fetchOnce(w.ctx, 0)
 		return err
 	})
 }
 
-// waiting reports whether records wait to be processed, and may be.
-func (w *Worker) waiting() bool {
+// hasPendingRecords reports whether records wait to be processed, and may be.
+func (w *Worker) hasPendingRecords() bool {
 	if w.instance.paused() {
 		return false
 	}
 	for _, t := range w.tasks {
 		for _, in := range t.inputs {
-			if in.ready || in.queue.filled() {
+			if in.ready || in.queue.hasBatch() {
 				return true
 			}
 		}

@@ -22,11 +22,11 @@ type Metric struct {
 type metrics []Metric
 
 func (m *metrics) add(name, help string, counter bool, value float64, labels ...string) {
-	one := Metric{Name: "moldau_streams_" + name, Help: help, Counter: counter, Value: value}
+	sample := Metric{Name: "moldau_streams_" + name, Help: help, Counter: counter, Value: value}
 	for i := 0; i+1 < len(labels); i += 2 {
-		one.Labels = append(one.Labels, [2]string{labels[i], labels[i+1]})
+		sample.Labels = append(sample.Labels, [2]string{labels[i], labels[i+1]})
 	}
-	*m = append(*m, one)
+	*m = append(*m, sample)
 }
 
 func (m *metrics) counter(name, help string, value *atomic.Int64, labels ...string) {
@@ -40,21 +40,21 @@ func (m *metrics) gauge(name, help string, value float64, labels ...string) {
 // Metrics are the numbers as they are now.
 func (i *Instance) Metrics() []Metric {
 	var all metrics
-	i.meter.tell(&all)
-	i.reader.tell(&all)
+	i.stats.collect(&all)
+	i.fetcher.collect(&all)
 	if sized, ok := i.config.Engine.(interface{ Size() int64 }); ok {
 		all.gauge("state_bytes", "What the engine of the stores takes, in memory or on the disk.", float64(sized.Size()))
 	}
 	return all
 }
 
-func (m *meter) tell(all *metrics) {
+func (m *stats) collect(all *metrics) {
 	all.add("commits_total", "Commits that changed something.", true, float64(m.commits.Count()))
 	all.add("commit_seconds_total", "Time that workers spent in commits.", true, m.commits.Sum().Seconds())
 	for _, q := range []float64{0.5, 0.99, 1} {
 		all.gauge("commit_seconds", "How long commits take, since the start.", m.commits.Quantile(q).Seconds(), "quantile", strconv.FormatFloat(q, 'g', -1, 64))
 	}
-	all.counter("reverts_total", "Times that a worker went back to its last commit.", &m.reverts)
+	all.counter("reverts_total", "Times that a worker went back to its last commit.", &m.rollbacks)
 	all.counter("rebalances_total", "Generations of the group that this process has joined.", &m.rebalances)
 	all.counter("restored_records_total", "Records that were read from changelogs.", &m.restored)
 
@@ -65,16 +65,16 @@ func (m *meter) tell(all *metrics) {
 			all.gauge("restore_remaining_records", "Records of a changelog that a task waits for.", float64(left), "topic", p.Topic, "partition", strconv.Itoa(int(p.Partition)))
 		}
 	}
-	ids := slices.SortedFunc(maps.Keys(m.mu.taken), func(a, b TaskID) int { return cmp.Or(a.Sub-b.Sub, int(a.Partition-b.Partition)) })
+	ids := slices.SortedFunc(maps.Keys(m.mu.processed), func(a, b TaskID) int { return cmp.Or(a.Sub-b.Sub, int(a.Partition-b.Partition)) })
 	for _, id := range ids {
-		all.counter("records_total", "Records that a task has processed.", m.mu.taken[id], "task", id.String())
+		all.counter("records_total", "Records that a task has processed.", m.mu.processed[id], "task", id.String())
 	}
 	for _, topic := range slices.Sorted(maps.Keys(m.mu.written)) {
 		all.counter("written_records_total", "Records that were written to a topic, changelogs included.", m.mu.written[topic], "topic", topic)
 	}
 	const dropped = "Records that an operator has left out, as its rules say."
-	for _, operator := range slices.Sorted(maps.Keys(m.mu.losses)) {
-		l := m.mu.losses[operator]
+	for _, operator := range slices.Sorted(maps.Keys(m.mu.drops)) {
+		l := m.mu.drops[operator]
 		all.counter("dropped_records_total", dropped, &l.late, "operator", operator, "reason", "late")
 		all.counter("dropped_records_total", dropped, &l.NullKey, "operator", operator, "reason", "null key")
 		all.counter("dropped_records_total", dropped, &l.NullValue, "operator", operator, "reason", "null value")
@@ -83,8 +83,8 @@ func (m *meter) tell(all *metrics) {
 	}
 }
 
-// tell tells how far the tasks are in what they read.
-func (r *Reader) tell(all *metrics) {
+// collect tells how far the tasks are in what they read.
+func (r *Fetcher) collect(all *metrics) {
 	r.mu.Lock()
 	queues := slices.Clone(r.mu.queues)
 	r.mu.Unlock()

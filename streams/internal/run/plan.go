@@ -16,7 +16,7 @@ import (
 
 // Plan is a topology as the runtime sees it.
 type Plan struct {
-	Subs    []Sub
+	Subs    []Subtopology
 	Globals []Global
 }
 
@@ -29,27 +29,27 @@ type Global struct {
 	Store StoreSpec
 }
 
-// Sub is a sub-topology: what has to run in one place, for each partition.
-type Sub struct {
+// Subtopology is a sub-topology: what has to run in one place, for each partition.
+type Subtopology struct {
 	Sources []Source
 	Stores  []StoreSpec
-	// Together are sources that are joined, by their index: each group has to have one number of partitions.
-	Together [][]int
-	// Feeds are the internal topics that it writes, each with how much older than its time may be what it has held back.
-	Feeds   map[string]moldau.Timestamp
-	Writes  []string // topics of others that it writes
-	Chooses bool     // and others that are known only when a record comes
-	Names   []Name   // with numbers, of its stores and of the internal topics that it reads
-	// InStep: what its tasks write meets windows or joins, for which time is the highest that they have seen. So the tasks of a process go on
+	// CopartitionGroups are sources that are joined, by their index: each group has to have one number of partitions.
+	CopartitionGroups [][]int
+	// RepartitionSinks are the internal topics that it writes, each with how much older than its time may be what it has held back.
+	RepartitionSinks map[string]moldau.Timestamp
+	Sinks            []string // topics of others that it writes
+	HasDynamicSink   bool     // and others that are known only when a record comes
+	Names            []Name   // with numbers, of its stores and of the internal topics that it reads
+	// TimeAligned: what its tasks write meets windows or joins, for which time is the highest that they have seen. So the tasks of a process go on
 	// together, the oldest record first, or one that had more to catch up on would be late for all.
-	InStep bool
+	TimeAligned bool
 	// Open makes the chains of one task, one for each source, and gives what makes a head for each topic of that. What goes wrong is told to Task.Fail.
-	Open func(*Task) []func() Intake
+	Open func(*Task) []func() SourceHandler
 }
 
-// Fills reports whether the sub-topology writes what a source reads.
-func (s *Sub) Fills(source Source) bool {
-	_, ok := s.Feeds[source.Topic]
+// WritesTo reports whether the sub-topology writes what a source reads.
+func (s *Subtopology) WritesTo(source Source) bool {
+	_, ok := s.RepartitionSinks[source.Topic]
 	return ok && source.Internal
 }
 
@@ -70,28 +70,28 @@ type Source struct {
 type StoreSpec struct {
 	Name      string
 	Changelog bool
-	// Timed stores have the time of a row in front of its value; the changelog has it as the record's. (section 1.9)
-	Timed bool
-	// Times are how many bytes at the end of a key say when it was. The engine has them in front of the rest, so that rows lie in the
+	// Timestamped stores have the time of a row in front of its value; the changelog has it as the record's. (section 1.9)
+	Timestamped bool
+	// TimeSuffixLen are how many bytes at the end of a key say when it was. The engine has them in front of the rest, so that rows lie in the
 	// order of time, and what is over is removed at one stroke.
-	Times int
-	// Segment is how much time a segment has, in milliseconds, in stores whose rows are looked for by key and time; 0 for others.
-	Segment moldau.Timestamp
+	TimeSuffixLen int
+	// SegmentInterval is how much time a segment has, in milliseconds, in stores whose rows are looked for by key and time; 0 for others.
+	SegmentInterval moldau.Timestamp
 	// Due, if set, appends to dst when a row is due and what names it. The engine keeps that beside the row, and leaves it there when the row
 	// goes or changes.
-	Due func(dst, key, value []byte) []byte
+	AppendExpiryKey func(dst, key, value []byte) []byte
 	// Headers are put to each row in the changelog.
 	Headers []moldau.Header
 }
 
-// Intake is the head of a chain: it takes the records of one partition of a source.
-type Intake interface {
+// SourceHandler is the head of a chain: it takes the records of one partition of a source.
+type SourceHandler interface {
 	// Decode reads the record that comes next and tells its time.
 	Decode(r *record.Record) (at moldau.Timestamp, err error)
 	// Process hands it to the chain.
 	Process()
-	// Ahead is told the keys of the records that come next, nil for those without one. It is nil where nobody wants to know.
-	Ahead() func(keys [][]byte) error
+	// Prefetcher is told the keys of the records that come next, nil for those without one. It is nil where nobody wants to know.
+	Prefetcher() func(keys [][]byte) error
 }
 
 // TaskID names a task: partition of a sub-topology. (S-96)

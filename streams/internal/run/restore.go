@@ -13,43 +13,43 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// restoring is the work of getting the stores of some tasks to where the last commit left them, one task after another, beside the worker's
+// restoreJob is the work of getting the stores of some tasks to where the last commit left them, one task after another, beside the worker's
 // loop: tasks that are open go on meanwhile.
-type restoring struct {
+type restoreJob struct {
 	ids    []TaskID
 	cancel context.CancelFunc
 	tasks  chan *Task // restored, to be opened; closed at the end
 	err    error      // to be read once tasks is closed
 }
 
-// restore begins to restore tasks.
-func (w *Worker) restore(ids []TaskID) *restoring {
+// startRestore begins to restore tasks.
+func (w *Worker) startRestore(ids []TaskID) *restoreJob {
 	ctx, cancel := context.WithCancel(w.ctx)
 	now := w.now
-	r := &restoring{ids: ids, cancel: cancel, tasks: make(chan *Task, len(ids))}
+	r := &restoreJob{ids: ids, cancel: cancel, tasks: make(chan *Task, len(ids))}
 	go func() { // ends with the last task, with an error, or with ctx
-		defer w.rouse()
+		defer w.wakeUp()
 		defer close(r.tasks)
-		left, err := w.instance.inherit(ctx, ids)
+		prior, err := w.instance.fetchCommittedState(ctx, ids)
 		if err != nil {
 			r.err = err
 			return
 		}
 		for _, id := range ids {
-			t, err := w.prepare(ctx, id, left, now)
+			t, err := w.restoreTask(ctx, id, prior, now)
 			if err != nil {
 				r.err = err
 				return
 			}
 			r.tasks <- t
-			w.rouse()
+			w.wakeUp()
 		}
 	}()
 	return r
 }
 
-// halt ends the work. What was restored stays in the engine. It does nothing on nil.
-func (r *restoring) halt() {
+// stop ends the work. What was restored stays in the engine. It does nothing on nil.
+func (r *restoreJob) stop() {
 	if r == nil {
 		return
 	}
@@ -58,9 +58,9 @@ func (r *restoring) halt() {
 	}
 }
 
-// admit opens the tasks that are restored by now.
-func (w *Worker) admit() error {
-	tasks, err := w.restored()
+// openRestored opens the tasks that are restored by now.
+func (w *Worker) openRestored() error {
+	tasks, err := w.takeRestored()
 	if err != nil || len(tasks) == 0 {
 		return err
 	}
@@ -70,21 +70,21 @@ func (w *Worker) admit() error {
 			inputs = append(inputs, o.TopicPartition)
 		}
 	}
-	bounds, err := w.instance.bounds(w.ctx, inputs) // only now: much may have been written and deleted during a restore
+	bounds, err := w.instance.fetchBounds(w.ctx, inputs) // only now: much may have been written and deleted during a restore
 	if err != nil {
 		return err
 	}
 	for _, t := range tasks {
-		w.tasks, w.keepers = append(w.tasks, t), nil // whatever happens, it is closed with the others
-		if err := w.open(t, bounds); err != nil {
+		w.tasks, w.caches = append(w.tasks, t), nil // whatever happens, it is closed with the others
+		if err := w.openTask(t, bounds); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// restored takes the tasks that wait to be opened.
-func (w *Worker) restored() (tasks []*Task, err error) {
+// takeRestored takes the tasks that wait to be opened.
+func (w *Worker) takeRestored() (tasks []*Task, err error) {
 	for w.restoring != nil {
 		select {
 		case t, more := <-w.restoring.tasks:
@@ -101,20 +101,20 @@ func (w *Worker) restored() (tasks []*Task, err error) {
 	return tasks, err
 }
 
-// prepare makes a task and restores its stores.
-func (w *Worker) prepare(ctx context.Context, id TaskID, left inheritance, now moldau.Timestamp) (*Task, error) {
-	t := &Task{ID: id, worker: w, sub: &w.instance.plan.Subs[id.Sub], StreamTime: moldau.NoTimestamp, made: make(map[any]any),
-		notes: make(map[string]*moldau.Timestamp), due: never, alarmed: never, until: never, watermark: never, mixed: never}
+// restoreTask makes a task and restores its stores.
+func (w *Worker) restoreTask(ctx context.Context, id TaskID, prior committedState, now moldau.Timestamp) (*Task, error) {
+	t := &Task{ID: id, worker: w, sub: &w.instance.plan.Subs[id.Sub], StreamTime: moldau.NoTimestamp, singletons: make(map[any]any),
+		metadata: make(map[string]*moldau.Timestamp), nextTimer: never, nextAlarm: never, processUntil: never, watermark: never, interleavedUntil: never}
 	for _, p := range w.instance.inputs([]TaskID{id}) {
-		if o, ok := left.offsets[p]; ok {
+		if o, ok := prior.offsets[p]; ok {
 			t.committed = append(t.committed, o)
-			parseNote(o.Note, t.adjust)
+			decodeMetadata(o.Metadata, t.restoreEntry)
 		}
 	}
 	for _, spec := range t.sub.Stores {
 		s := newStore(w.instance, spec, id.Partition)
 		s.worker = w
-		if err := s.catchUp(ctx, moldau.TopicPartition{Topic: w.instance.changelog(spec.Name), Partition: id.Partition}, left.changelogs, now); err != nil {
+		if err := s.catchUp(ctx, moldau.TopicPartition{Topic: w.instance.changelog(spec.Name), Partition: id.Partition}, prior.changelogs, now); err != nil {
 			return nil, fmt.Errorf("restore store %s of task %v: %w", spec.Name, id, err)
 		}
 		if !spec.Changelog {
@@ -122,18 +122,18 @@ func (w *Worker) prepare(ctx context.Context, id TaskID, left inheritance, now m
 			for _, o := range t.committed {
 				consumed += max(o.Offset, 0)
 			}
-			if err := s.begin(ctx, consumed); err != nil {
+			if err := s.clearIfStale(ctx, consumed); err != nil {
 				return nil, err
 			}
 		}
 		t.stores = append(t.stores, s)
 	}
-	return t, t.remembers()
+	return t, t.checkOffsetsExist()
 }
 
-// remembers checks that a task with rows has offsets that tell what they were made of: without them all would count once more. Both are committed
+// checkOffsetsExist checks that a task with rows has offsets that tell what they were made of: without them all would count once more. Both are committed
 // together, so one that has the first without the second has lost it. (P-15)
-func (t *Task) remembers() error {
+func (t *Task) checkOffsetsExist() error {
 	config := t.worker.instance.config
 	if !config.ExactlyOnce || slices.ContainsFunc(t.committed, func(o cluster.Offset) bool { return o.Offset >= 0 }) {
 		return nil
@@ -148,93 +148,93 @@ func (t *Task) remembers() error {
 	return nil
 }
 
-// progressEvery is how often a long restore tells how far it is.
-const progressEvery = 5 * time.Second
+// progressLogInterval is how often a long restore tells how far it is.
+const progressLogInterval = 5 * time.Second
 
 // catchUp reads the rest of a store's changelog into the engine. now is before anything is asked.
-func (s *Store) catchUp(ctx context.Context, changelog moldau.TopicPartition, bounds boundsTable, now moldau.Timestamp) error {
-	if err := s.load(); err != nil || !s.spec.Changelog {
+func (s *Store) catchUp(ctx context.Context, changelog moldau.TopicPartition, bounds partitionBounds, now moldau.Timestamp) error {
+	if err := s.loadPosition(); err != nil || !s.spec.Changelog {
 		return err
 	}
 	s.batch = &state.Batch{}
 	for {
-		err := s.follow(ctx, bounds[changelog], now)
+		err := s.replayChangelog(ctx, bounds[changelog], now)
 		if cluster.CodeOf(err) != moldau.OffsetOutOfRange {
-			return errors.Join(err, s.findLatest())
+			return errors.Join(err, s.loadLatestTimestamp())
 		}
 		// What was to come next has been deleted meanwhile.
-		if bounds, err = s.instance.bounds(ctx, []moldau.TopicPartition{changelog}); err != nil {
+		if bounds, err = s.instance.fetchBounds(ctx, []moldau.TopicPartition{changelog}); err != nil {
 			return err
 		}
 	}
 }
 
-// follow reads a changelog from where the store is, or from its start.
-func (s *Store) follow(ctx context.Context, bounds cluster.Bounds, now moldau.Timestamp) error {
+// replayChangelog reads a changelog from where the store is, or from its start.
+func (s *Store) replayChangelog(ctx context.Context, bounds cluster.Bounds, now moldau.Timestamp) error {
 	changelog := bounds.TopicPartition
 	log, err := s.instance.describe(ctx, changelog.Topic)
 	if err != nil {
 		return err
 	}
-	if why := s.outdated(bounds, log, now); why != "" {
-		s.instance.note(fmt.Sprintf("store %s is made anew from its changelog %v: %s", s.spec.Name, changelog, why), nil)
+	if reason := s.staleReason(bounds, log, now); reason != "" {
+		s.instance.log(fmt.Sprintf("store %s is made anew from its changelog %v: %s", s.spec.Name, changelog, reason), nil)
 		s.clear()
 		if err := s.flush(ctx); err != nil {
 			return err
 		}
 	}
-	s.log = log.ID
+	s.changelogID = log.ID
 	ctx, cancel := context.WithCancel(ctx)
-	var asked <-chan answer
+	var pending <-chan fetchResult
 	defer func() {
 		cancel()
-		if asked != nil {
-			<-asked
+		if pending != nil {
+			<-pending
 		}
 	}()
 	var cursor record.Cursor
 	var codecs record.Codecs
-	told := time.Now()
+	lastLogged := time.Now()
 	s.batch.Reset() // what was read before the changelog had to be begun anew
-	left := s.instance.meter.leftOf(changelog)
-	defer left.Store(0)
-	for at := max(s.position, bounds.Start); at < bounds.High; {
-		left.Store(int64(bounds.High - at))
-		if time.Since(told) > progressEvery {
-			told = time.Now()
-			s.instance.note(fmt.Sprintf("store %s reads its changelog %v: %d of %d are left", s.spec.Name, changelog, bounds.High-at, bounds.High), nil)
+	remaining := s.instance.stats.restoreRemaining(changelog)
+	defer remaining.Store(0)
+	for at := max(s.position, bounds.LogStart); at < bounds.HighWatermark; {
+		remaining.Store(int64(bounds.HighWatermark - at))
+		if time.Since(lastLogged) > progressLogInterval {
+			lastLogged = time.Now()
+			s.instance.log(fmt.Sprintf("store %s reads its changelog %v: %d of %d are left", s.spec.Name, changelog, bounds.HighWatermark-at, bounds.HighWatermark), nil)
 		}
-		if asked == nil {
-			asked = s.ask(ctx, cluster.At(changelog, at))
+		if pending == nil {
+			pending = s.fetchAsync(ctx, cluster.At(changelog, at))
 		}
-		got := <-asked
-		asked = nil
-		batches, next, err := got.committed(at)
+		got := <-pending
+		pending = nil
+		batches, next, err := got.batches(at)
 		if err != nil {
 			return err
 		}
 		if next == at { // a transaction is still open, or no broker answers
-			if err := pause(ctx); err != nil {
+			if err := backoff(ctx); err != nil {
 				return err
 			}
 			continue
 		}
-		if next < bounds.High {
-			asked = s.ask(ctx, cluster.At(changelog, next))
+		if next < bounds.HighWatermark {
+			pending = s.fetchAsync(ctx, cluster.At(changelog, next))
 		}
 		for _, b := range batches {
-			if err := readBatch(&cursor, &codecs, b, at, s.restore); err != nil {
+			if err := readBatch(&cursor, &codecs, b, at, s.restoreRecord); err != nil {
 				return err
 			}
-			s.instance.meter.restored.Add(int64(b.Count()))
+			s.instance.stats.restored.Add(int64(b.Count()))
 		}
 		at = next
-		if at >= bounds.High {
-			s.current = now
-		} else if s.batch.Size() < restoreBytes {
+		if at >= bounds.HighWatermark {
+			s.caughtUpAt = now
+		} else if s.batch.Size() < restoreBatchBytes {
 			continue
 		}
-		s.mark(at)
+		s.setPosition(at)
 		if err := s.flush(ctx); err != nil {
 			return err
 		}
@@ -242,46 +242,46 @@ func (s *Store) follow(ctx context.Context, bounds cluster.Bounds, now moldau.Ti
 	return nil
 }
 
-// restoreBytes is how much of a changelog an engine gets at once. From some size on it has a quicker way. (P-12)
-const restoreBytes = 8 << 20
+// restoreBatchBytes is how much of a changelog an engine gets at once. From some size on it has a quicker way. (P-12)
+const restoreBatchBytes = 8 << 20
 
-// answer is what a cluster says to a fetch of one partition.
-type answer struct {
+// fetchResult is what a cluster says to a fetch of one partition.
+type fetchResult struct {
 	fetched []cluster.Fetched
 	err     error
 }
 
-// ask fetches while what came before is still being worked on. The answer is to be waited for; a broker has none to wait for, since what is asked
+// fetchAsync fetches while what came before is still being worked on. The answer is to be waited for; a broker has none to wait for, since what is asked
 // for was there before.
-func (s *Store) ask(ctx context.Context, from cluster.Position) <-chan answer {
-	c := make(chan answer, 1)
+func (s *Store) fetchAsync(ctx context.Context, from cluster.Position) <-chan fetchResult {
+	c := make(chan fetchResult, 1)
 	go func() { // ends with the cluster's answer, or with ctx
 		fetched, err := s.instance.cluster.Fetch(ctx, []cluster.Position{from}, 0)
-		c <- answer{fetched, err}
+		c <- fetchResult{fetched, err}
 	}()
 	return c
 }
 
-// committed gives the batches that hold records, and where to go on: at the same place where asking again may help.
-func (a answer) committed(at moldau.Offset) (batches []record.Batch, next moldau.Offset, err error) {
+// batches gives the batches that hold records, and where to go on: at the same place where asking again may help.
+func (a fetchResult) batches(at moldau.Offset) (batches []record.Batch, next moldau.Offset, err error) {
 	if a.err == nil && len(a.fetched) > 0 {
 		f := &a.fetched[0]
-		if a.err = cluster.Refused(f.Code, "read %v", f.TopicPartition); a.err == nil {
-			batches, next, err := committed(cluster.At(f.TopicPartition, at), f)
+		if a.err = cluster.ErrorFor(f.Code, "read %v", f.TopicPartition); a.err == nil {
+			batches, next, err := committedBatches(cluster.At(f.TopicPartition, at), f)
 			return batches, next.Offset, err
 		}
 	}
-	if cluster.Passing(a.err) {
+	if cluster.IsRetriable(a.err) {
 		a.err = nil
 	}
 	return nil, at, a.err
 }
 
 // flush writes what was restored into the engine.
-func (s *Store) flush(ctx context.Context) error { return s.instance.keep(ctx, s.batch) }
+func (s *Store) flush(ctx context.Context) error { return s.instance.applyBatch(ctx, s.batch) }
 
 // readBatch gives take the records of a batch from an offset on.
-func readBatch(cursor *record.Cursor, codecs *record.Codecs, b record.Batch, from moldau.Offset, take func(*record.Record) error) error {
+func readBatch(cursor *record.Cursor, codecs *record.Codecs, b record.Batch, from moldau.Offset, f func(*record.Record) error) error {
 	if err := cursor.Open(codecs, b); err != nil {
 		return err
 	}
@@ -292,7 +292,7 @@ func readBatch(cursor *record.Cursor, codecs *record.Codecs, b record.Batch, fro
 			return err
 		}
 		if r.Offset >= from {
-			if err := take(&r); err != nil {
+			if err := f(&r); err != nil {
 				return err
 			}
 		}

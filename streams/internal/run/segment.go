@@ -14,7 +14,9 @@ import (
 type Segment int64
 
 // Segment is the one that has a time.
-func (s *Store) Segment(at moldau.Timestamp) Segment { return Segment(max(0, at) / s.spec.Segment) }
+func (s *Store) Segment(at moldau.Timestamp) Segment {
+	return Segment(max(0, at) / s.spec.SegmentInterval)
+}
 
 func (s *Store) segmentKey(segment Segment, key []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(slices.Clone(s.prefix), uint64(segment)), key...)
@@ -23,7 +25,7 @@ func (s *Store) segmentKey(segment Segment, key []byte) []byte {
 // Segments are those with committed rows, ascending.
 func (s *Store) Segments() (all []Segment, err error) {
 	for from := s.prefix; ; {
-		rows := s.engine.Scan(from, behind(s.prefix), false)
+		rows := s.engine.Scan(from, prefixEnd(s.prefix), false)
 		found := rows.Next()
 		var segment Segment
 		if found {
@@ -37,12 +39,12 @@ func (s *Store) Segments() (all []Segment, err error) {
 	}
 }
 
-// Of calls f for the committed rows of a key in a segment, in the order of time. What f gets is valid during the call.
-func (s *Store) Of(segment Segment, key []byte, f func(key, value []byte, at moldau.Timestamp) (more bool, err error)) error {
+// ScanKey calls f for the committed rows of a key in a segment, in the order of time. What f gets is valid during the call.
+func (s *Store) ScanKey(segment Segment, key []byte, f func(key, value []byte, at moldau.Timestamp) (more bool, err error)) error {
 	low := s.segmentKey(segment, key)
 	high := binary.BigEndian.AppendUint64(slices.Clone(low), math.MaxUint64)
 	return s.scan(low, high, func(row, value []byte, at moldau.Timestamp) (bool, error) {
-		if len(row) != len(key)+s.spec.Times {
+		if len(row) != len(key)+s.spec.TimeSuffixLen {
 			return true, nil // of a longer key that begins so
 		}
 		return f(row, value, at)
@@ -51,11 +53,11 @@ func (s *Store) Of(segment Segment, key []byte, f func(key, value []byte, at mol
 
 // ExpireSegments removes what lies before the segment that has a time, and returns that.
 func (s *Store) ExpireSegments(at moldau.Timestamp) Segment {
-	s.expired = max(s.expired, at)
+	s.expiredBefore = max(s.expiredBefore, at)
 	first := s.Segment(at)
-	if first > s.first {
+	if first > s.firstSegment {
 		s.batch.DeleteRange(s.prefix, s.segmentKey(first, nil))
-		s.first = first
+		s.firstSegment = first
 	}
 	return first
 }

@@ -4,15 +4,15 @@ package run
 type Status struct {
 	Joined             bool     // it has its share of them, which may be empty
 	Running, Restoring []TaskID // in their order
-	Left               int64    // records of the changelogs that are being read
+	RemainingRecords   int64    // records of the changelogs that are being read
 }
 
 // Status may be asked for at any time, and holds up nobody.
 func (i *Instance) Status() (s Status) {
-	open := i.reader.tasks()
+	open := i.fetcher.tasks()
 	i.mu.Lock()
 	s.Joined = i.mu.joined
-	for _, t := range i.mu.given {
+	for _, t := range i.mu.assigned {
 		if open[t] {
 			s.Running = append(s.Running, t)
 		} else {
@@ -20,25 +20,25 @@ func (i *Instance) Status() (s Status) {
 		}
 	}
 	i.mu.Unlock()
-	i.meter.mu.Lock()
-	defer i.meter.mu.Unlock()
-	for _, left := range i.meter.mu.restores {
-		s.Left += left.Load()
+	i.stats.mu.Lock()
+	defer i.stats.mu.Unlock()
+	for _, left := range i.stats.mu.restores {
+		s.RemainingRecords += left.Load()
 	}
 	return s
 }
 
-// share notes what the group has given the instance.
-func (i *Instance) share(joined bool, tasks []TaskID) {
+// setAssigned notes what the group has given the instance.
+func (i *Instance) setAssigned(joined bool, tasks []TaskID) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if !i.mu.draining {
-		i.mu.joined, i.mu.given = joined, tasks
+		i.mu.joined, i.mu.assigned = joined, tasks
 	}
 }
 
 // tasks are those that records are read for.
-func (r *Reader) tasks() map[TaskID]bool {
+func (r *Fetcher) tasks() map[TaskID]bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	open := make(map[TaskID]bool)

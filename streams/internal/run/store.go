@@ -15,7 +15,7 @@ import (
 
 // The first byte of an engine's keys: what is in a store, when its rows are due, and how far its changelog was read never meet in a scan.
 const (
-	dueSpace      = 'd'
+	expirySpace   = 'd'
 	rowSpace      = 'r'
 	positionSpace = 's' // behind the rows, so that a commit writes in the order of the keys
 )
@@ -25,27 +25,27 @@ const (
 type Store struct {
 	spec      StoreSpec
 	engine    state.Engine
-	changelog *Outlet      // nil without one
-	batch     *state.Batch // of the worker's commit
+	changelog *PartitionBuffer // nil without one
+	batch     *state.Batch     // of the worker's commit
 
-	instance *Instance
-	worker   *Worker          // whose task it belongs to
-	prefix   []byte           // of its rows; key is appended to it
-	dues     []byte           // before its dues
-	at       []byte           // the row that has position
-	position moldau.Offset    // behind what the rows have of the changelog
-	current  moldau.Timestamp // when that was all that it had
-	log      moldau.TopicID   // the changelog that they are of
-	first    Segment          // the segments before it are removed
-	expired  moldau.Timestamp // rows of earlier times are over
-	latest   moldau.Timestamp // the highest time of a row
-	eras     []era
-	key      []byte // scratch
-	value    []byte // scratch
+	instance      *Instance
+	worker        *Worker          // whose task it belongs to
+	prefix        []byte           // of its rows; key is appended to it
+	expiryPrefix  []byte           // before its dues
+	positionKey   []byte           // the row that has position
+	position      moldau.Offset    // behind what the rows have of the changelog
+	caughtUpAt    moldau.Timestamp // when that was all that it had
+	changelogID   moldau.TopicID   // the changelog that they are of
+	firstSegment  Segment          // the segments before it are removed
+	expiredBefore moldau.Timestamp // rows of earlier times are over
+	latest        moldau.Timestamp // the highest time of a row
+	prefixes      []changelogPrefix
+	key           []byte // scratch
+	value         []byte // scratch
 }
 
-// Keeper is what keeps the values of a store while the task works.
-type Keeper interface {
+// StoreCache is what keeps the values of a store while the task works.
+type StoreCache interface {
 	// Emit sends on what was held back for the commit. It is called in the order of the chain, and may change keepers below.
 	Emit()
 	// Save writes what has changed into the store, in the order of the keys.
@@ -55,34 +55,34 @@ type Keeper interface {
 }
 
 // CacheBytes is how much a keeper may hold of what is committed: the store's part of what the process has for that.
-func (s *Store) CacheBytes() int { return s.instance.caches.share() }
+func (s *Store) CacheBytes() int { return s.instance.caches.perStore() }
 
-// Hurry asks for a commit before it is due.
-func (s *Store) Hurry() { s.worker.commitAt = time.Time{} }
+// RequestCommit asks for a commit before it is due.
+func (s *Store) RequestCommit() { s.worker.commitAt = time.Time{} }
 
-// Once is told of a row, which takes so many bytes, that is written once and stays as it is. A commit that comes later writes no less of such rows,
+// TrackWriteOnce is told of a row, which takes so many bytes, that is written once and stays as it is. A commit that comes later writes no less of such rows,
 // and has them several times over in memory: so it comes early where there are many.
-func (s *Store) Once(bytes int) {
-	if s.worker.once += bytes; s.worker.once > int(s.instance.caches.bytes/onceShare) {
-		s.Hurry()
+func (s *Store) TrackWriteOnce(bytes int) {
+	if s.worker.writeOnceBytes += bytes; s.worker.writeOnceBytes > int(s.instance.caches.bytes/writeOnceDivisor) {
+		s.RequestCommit()
 	}
 }
 
-// onceShare is which part of the caches the rows of a worker that are written once may take until they are committed.
-const onceShare = 64
+// writeOnceDivisor is which part of the caches the rows of a worker that are written once may take until they are committed.
+const writeOnceDivisor = 64
 
 func newStore(i *Instance, spec StoreSpec, partition int32) *Store {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(i.changelog(spec.Name))) // a hash takes everything
 	id := binary.BigEndian.AppendUint32(h.Sum(nil), uint32(partition))
 	return &Store{spec: spec, instance: i, engine: i.config.Engine,
-		prefix: append([]byte{rowSpace}, id...), dues: append([]byte{dueSpace}, id...), at: append([]byte{positionSpace}, id...)}
+		prefix: append([]byte{rowSpace}, id...), expiryPrefix: append([]byte{expirySpace}, id...), positionKey: append([]byte{positionSpace}, id...)}
 }
 
 func (s *Store) rowKey(key []byte) []byte {
-	times := len(key) - s.spec.Times
+	times := len(key) - s.spec.TimeSuffixLen
 	s.key = append(s.key[:0], s.prefix...)
-	if s.spec.Segment > 0 {
+	if s.spec.SegmentInterval > 0 {
 		segment := s.Segment(s.timeOf(key))
 		s.key = append(binary.BigEndian.AppendUint64(s.key, uint64(segment)), key...)
 	} else {
@@ -93,13 +93,13 @@ func (s *Store) rowKey(key []byte) []byte {
 
 // timeOf is where in time a row is, in stores with times in their keys.
 func (s *Store) timeOf(key []byte) moldau.Timestamp {
-	return moldau.Timestamp(binary.BigEndian.Uint64(key[len(key)-s.spec.Times:]))
+	return moldau.Timestamp(binary.BigEndian.Uint64(key[len(key)-s.spec.TimeSuffixLen:]))
 }
 
 // Each calls f for the committed rows whose times are from low on and below high, in their order, until it returns false or an error. Without
 // high it goes on to the last row. What f gets is valid during the call.
 func (s *Store) Each(low, high []byte, f func(key, value []byte, at moldau.Timestamp) (more bool, err error)) error {
-	end := behind(s.prefix)
+	end := prefixEnd(s.prefix)
 	if high != nil {
 		end = slices.Concat(s.prefix, high)
 	}
@@ -113,14 +113,14 @@ func (s *Store) scan(low, high []byte, f func(key, value []byte, at moldau.Times
 	var err error
 	for more := true; more && err == nil && rows.Next(); {
 		row := rows.Key()[len(s.prefix):]
-		if s.spec.Segment > 0 {
+		if s.spec.SegmentInterval > 0 {
 			key = append(key[:0], row[8:]...)
 		} else {
-			key = append(append(key[:0], row[s.spec.Times:]...), row[:s.spec.Times]...)
+			key = append(append(key[:0], row[s.spec.TimeSuffixLen:]...), row[:s.spec.TimeSuffixLen]...)
 		}
 		var value []byte
 		var at moldau.Timestamp
-		if value, at, err = s.split(rows.Value()); err == nil {
+		if value, at, err = s.splitTimestamp(rows.Value()); err == nil {
 			more, err = f(key, value, at)
 		}
 	}
@@ -130,7 +130,7 @@ func (s *Store) scan(low, high []byte, f func(key, value []byte, at moldau.Times
 // Expire removes the rows whose times are from low on and below high, those of the commit that is being made too. None may be left before
 // low. The changelog is told no more than where its beginning ends.
 func (s *Store) Expire(low, high []byte) {
-	s.expired = max(s.expired, moldau.Timestamp(binary.BigEndian.Uint64(high)))
+	s.expiredBefore = max(s.expiredBefore, moldau.Timestamp(binary.BigEndian.Uint64(high)))
 	s.batch.DeleteRange(slices.Concat(s.prefix, low), slices.Concat(s.prefix, high))
 }
 
@@ -140,23 +140,25 @@ func (s *Store) Get(key, dst []byte) (value []byte, at moldau.Timestamp, found b
 	if err != nil || !found {
 		return dst, 0, false, err
 	}
-	value, at, err = s.split(s.value)
+	value, at, err = s.splitTimestamp(s.value)
 	return append(dst, value...), at, true, err
 }
 
-// Dues calls f for the committed dues from one on, in their order, until it returns false. What f gets is valid during the call.
-func (s *Store) Dues(from []byte, f func(due []byte) bool) error {
-	rows := s.engine.Scan(slices.Concat(s.dues, from), behind(s.dues), false)
-	for rows.Next() && f(rows.Key()[len(s.dues):]) {
+// ScanExpiryIndex calls f for the committed dues from one on, in their order, until it returns false. What f gets is valid during the call.
+func (s *Store) ScanExpiryIndex(from []byte, f func(key []byte) bool) error {
+	rows := s.engine.Scan(slices.Concat(s.expiryPrefix, from), prefixEnd(s.expiryPrefix), false)
+	for rows.Next() && f(rows.Key()[len(s.expiryPrefix):]) {
 	}
 	return errors.Join(rows.Err(), rows.Close())
 }
 
-// Forget removes the dues before one.
-func (s *Store) Forget(until []byte) { s.batch.DeleteRange(s.dues, slices.Concat(s.dues, until)) }
+// TrimExpiryIndex removes the dues before one.
+func (s *Store) TrimExpiryIndex(until []byte) {
+	s.batch.DeleteRange(s.expiryPrefix, slices.Concat(s.expiryPrefix, until))
+}
 
-// behind is where everything ends that begins with a prefix, which has the partition last: that is never the highest number.
-func behind(prefix []byte) []byte {
+// prefixEnd is where everything ends that begins with a prefix, which has the partition last: that is never the highest number.
+func prefixEnd(prefix []byte) []byte {
 	end := slices.Clone(prefix)
 	binary.BigEndian.PutUint32(end[len(end)-4:], binary.BigEndian.Uint32(end[len(end)-4:])+1)
 	return end
@@ -164,14 +166,14 @@ func behind(prefix []byte) []byte {
 
 // clear removes all rows.
 func (s *Store) clear() {
-	s.batch.DeleteRange(s.dues, behind(s.dues))
-	s.batch.DeleteRange(s.prefix, behind(s.prefix))
-	s.mark(0)
+	s.batch.DeleteRange(s.expiryPrefix, prefixEnd(s.expiryPrefix))
+	s.batch.DeleteRange(s.prefix, prefixEnd(s.prefix))
+	s.setPosition(0)
 }
 
 // Empty reports whether nothing is committed.
 func (s *Store) Empty() (bool, error) {
-	rows := s.engine.Scan(s.prefix, behind(s.prefix), false)
+	rows := s.engine.Scan(s.prefix, prefixEnd(s.prefix), false)
 	found := rows.Next()
 	return !found, errors.Join(rows.Err(), rows.Close())
 }
@@ -192,7 +194,7 @@ func (s *Store) GetMany(keys [][]byte, found func(i int, value []byte, at moldau
 	}
 	var failed error
 	err := s.engine.GetMany(full, func(i int, row []byte) {
-		value, at, err := s.split(row)
+		value, at, err := s.splitTimestamp(row)
 		if err != nil {
 			failed = err
 			return
@@ -202,26 +204,26 @@ func (s *Store) GetMany(keys [][]byte, found func(i int, value []byte, at moldau
 	return errors.Join(err, failed)
 }
 
-// Unreadable explains why a value of the store cannot be decoded.
-func (s *Store) Unreadable(err error) error {
-	return &misread{s.spec.Name, s.worker.instance.config.Application, err}
+// DecodeError explains why a value of the store cannot be decoded.
+func (s *Store) DecodeError(err error) error {
+	return &storeDecodeError{s.spec.Name, s.worker.instance.config.Application, err}
 }
 
-// misread is a value of a store that cannot be decoded. The record for which it was looked up is not to blame.
-type misread struct {
+// storeDecodeError is a value of a store that cannot be decoded. The record for which it was looked up is not to blame.
+type storeDecodeError struct {
 	store, application string
 	err                error
 }
 
-func (m *misread) Error() string {
+func (m *storeDecodeError) Error() string {
 	return fmt.Sprintf("store %s has a value that is not what its serde reads: %v; if its type has changed, give it another name, or begin anew with `moldau streams reset %s`",
 		m.store, m.err, m.application)
 }
 
-func (m *misread) Unwrap() error { return m.err }
+func (m *storeDecodeError) Unwrap() error { return m.err }
 
-func (s *Store) split(row []byte) (value []byte, at moldau.Timestamp, err error) {
-	if !s.spec.Timed {
+func (s *Store) splitTimestamp(row []byte) (value []byte, at moldau.Timestamp, err error) {
+	if !s.spec.Timestamped {
 		return row, 0, nil
 	}
 	if len(row) < 8 {
@@ -248,14 +250,14 @@ func notNull(b []byte) []byte {
 }
 
 func (s *Store) put(key, value []byte, at moldau.Timestamp) {
-	if s.spec.Times > 0 {
+	if s.spec.TimeSuffixLen > 0 {
 		s.latest = max(s.latest, s.timeOf(key))
 	}
-	if s.spec.Due != nil {
-		s.key = s.spec.Due(append(s.key[:0], s.dues...), key, value)
+	if s.spec.AppendExpiryKey != nil {
+		s.key = s.spec.AppendExpiryKey(append(s.key[:0], s.expiryPrefix...), key, value)
 		s.batch.Set(s.key, nil)
 	}
-	if s.spec.Timed {
+	if s.spec.Timestamped {
 		s.value = append(binary.BigEndian.AppendUint64(s.value[:0], uint64(at)), value...)
 		value = s.value
 	}
@@ -270,11 +272,11 @@ func (s *Store) Delete(key []byte, at moldau.Timestamp) {
 	s.batch.Delete(s.rowKey(key))
 }
 
-// restore takes a record of the changelog into the batch. One without a key is no row's.
-func (s *Store) restore(r *record.Record) error {
+// restoreRecord takes a record of the changelog into the batch. One without a key is no row's.
+func (s *Store) restoreRecord(r *record.Record) error {
 	switch {
 	case r.Key == nil:
-	case len(r.Key) < s.spec.Times:
+	case len(r.Key) < s.spec.TimeSuffixLen:
 		return fmt.Errorf("offset %d of the changelog has a key of %d bytes, which is too short for its times", r.Offset, len(r.Key))
 	case r.Value == nil:
 		s.batch.Delete(s.rowKey(r.Key))
@@ -284,27 +286,27 @@ func (s *Store) restore(r *record.Record) error {
 	return nil
 }
 
-// load reads how far the changelog is in the engine.
-func (s *Store) load() error {
-	row, found, err := s.engine.Get(s.at, nil)
+// loadPosition reads how far the changelog is in the engine.
+func (s *Store) loadPosition() error {
+	row, found, err := s.engine.Get(s.positionKey, nil)
 	switch {
 	case err != nil:
 		return err
 	case !found:
-		s.position, s.current, s.log = 0, 0, moldau.TopicID{}
-	case len(row) != 8+8+len(s.log):
+		s.position, s.caughtUpAt, s.changelogID = 0, 0, moldau.TopicID{}
+	case len(row) != 8+8+len(s.changelogID):
 		return fmt.Errorf("store %s has a position of %d bytes: remove the directory of the state, and it is made anew from the changelog", s.spec.Name, len(row))
 	default:
-		s.position, s.current = moldau.Offset(binary.BigEndian.Uint64(row)), moldau.Timestamp(binary.BigEndian.Uint64(row[8:]))
-		s.log = moldau.TopicID(row[16:])
+		s.position, s.caughtUpAt = moldau.Offset(binary.BigEndian.Uint64(row)), moldau.Timestamp(binary.BigEndian.Uint64(row[8:]))
+		s.changelogID = moldau.TopicID(row[16:])
 	}
 	return nil
 }
 
-// mark has the position of the changelog committed with the rows.
-func (s *Store) mark(position moldau.Offset) {
+// setPosition has the position of the changelog committed with the rows.
+func (s *Store) setPosition(position moldau.Offset) {
 	s.position = position
-	row := binary.BigEndian.AppendUint64(make([]byte, 0, 8+8+len(s.log)), uint64(position))
-	row = binary.BigEndian.AppendUint64(row, uint64(s.current))
-	s.batch.Set(s.at, append(row, s.log[:]...))
+	row := binary.BigEndian.AppendUint64(make([]byte, 0, 8+8+len(s.changelogID)), uint64(position))
+	row = binary.BigEndian.AppendUint64(row, uint64(s.caughtUpAt))
+	s.batch.Set(s.positionKey, append(row, s.changelogID[:]...))
 }

@@ -16,37 +16,37 @@ type Task struct {
 	// StreamTime is the highest time that was processed. (S-4)
 	StreamTime moldau.Timestamp
 
-	worker    *Worker
-	sub       *Sub
-	committed []cluster.Offset // where the inputs begin
-	inputs    []*Input
-	stores    []*Store
-	keepers   []kept
-	made      map[any]any                  // by Once
-	notes     map[string]*moldau.Timestamp // that are committed with the offsets
-	operators []*Clock                     // in the order of building
-	watermark moldau.Timestamp             // no clock goes beyond it; never where nothing holds them back
-	survey    *survey                      // that raises it once what was there then is processed
-	mixed     moldau.Timestamp             // up to there others have written; never while they do
-	timers    []*Timer
-	due       moldau.Timestamp // when stream time wakes the next of them
-	alarms    []*Alarm
-	alarmed   moldau.Timestamp // when stream time sets off the next of these
-	closers   []closer
-	ended     bool
-	releasing bool             // what was held back is being sent on
-	touched   bool             // something was done since the last commit
-	taken     *atomic.Int64    // how many records were processed in all, for the metrics
-	since     int              // how many records were processed since the last commit
-	last      *Input           // the input of the record that was processed last
-	rang      bool             // whether a timer that follows the clock was called since the last commit
-	suspicion *suspicion       // nil for none
-	judged    bool             // the record that it is about was put to the user
-	until     moldau.Timestamp // records behind it wait for those of other tasks
+	worker           *Worker
+	sub              *Subtopology
+	committed        []cluster.Offset // where the inputs begin
+	inputs           []*Input
+	stores           []*Store
+	caches           []registeredCache
+	singletons       map[any]any                  // by Once
+	metadata         map[string]*moldau.Timestamp // that are committed with the offsets
+	clocks           []*Clock                     // in the order of building
+	watermark        moldau.Timestamp             // no clock goes beyond it; never where nothing holds them back
+	snapshot         *progressSnapshot            // that raises it once what was there then is processed
+	interleavedUntil moldau.Timestamp             // up to there others have written; never while they do
+	timers           []*Timer
+	nextTimer        moldau.Timestamp // when stream time wakes the next of them
+	alarms           []*Alarm
+	nextAlarm        moldau.Timestamp // when stream time sets off the next of these
+	closers          []closer
+	closed           bool
+	emittingBuffered bool                // what was held back is being sent on
+	commitNeeded     bool                // something was done since the last commit
+	processed        *atomic.Int64       // how many records were processed in all, for the metrics
+	uncommitted      int                 // how many records were processed since the last commit
+	last             *Input              // the input of the record that was processed last
+	wallClockFired   bool                // whether a timer that follows the clock was called since the last commit
+	search           *poisonRecordSearch // nil for none
+	poisonHandled    bool                // the record that it is about was put to the user
+	processUntil     moldau.Timestamp    // records behind it wait for those of other tasks
 
-	err         error // of the current record
-	fatal       error // ends the application
-	complainant string
+	err        error // of the current record
+	fatal      error // ends the application
+	failedNode string
 }
 
 // Store is the one with a name, among those of the sub-topology.
@@ -59,17 +59,17 @@ func (t *Task) Store(name string) *Store {
 	return nil
 }
 
-// kept is a keeper with its store and its place in the order of commits.
-type kept struct {
-	Keeper
+// registeredCache is a keeper with its store and its place in the order of commits.
+type registeredCache struct {
+	StoreCache
 	store *Store
 	task  *Task
 	order int
 }
 
-// Keep registers what keeps the values of a store, which is there once. What feeds another has the lower order.
-func (t *Task) Keep(order int, s *Store, k Keeper) {
-	t.keepers = append(t.keepers, kept{k, s, t, order})
+// RegisterCache registers what keeps the values of a store, which is there once. What feeds another has the lower order.
+func (t *Task) RegisterCache(order int, s *Store, k StoreCache) {
+	t.caches = append(t.caches, registeredCache{k, s, t, order})
 }
 
 // closer is what a node has done when the task ends.
@@ -81,9 +81,9 @@ type closer struct {
 // OnClose has something done when the task ends. An error is told to a person, who can do no more about it.
 func (t *Task) OnClose(node string, f func() error) { t.closers = append(t.closers, closer{node, f}) }
 
-// Alive panics once the task has ended. What it did from then on would be lost, or be committed with the work of others.
-func (t *Task) Alive() {
-	if t.ended {
+// AssertOpen panics once the task has ended. What it did from then on would be lost, or be committed with the work of others.
+func (t *Task) AssertOpen() {
+	if t.closed {
 		panic("the task of this processor has ended: Close, and whoever still has its Context, can send on and store nothing")
 	}
 }
@@ -92,32 +92,32 @@ func (t *Task) Alive() {
 func (t *Task) Trace() func(node string, record any) { return t.worker.instance.config.Trace }
 
 // Once makes something when it is first asked for in a task, and returns the same thing for the same key from then on.
-func Once[T any](t *Task, key any, make func() T) T {
-	if made, ok := t.made[key]; ok {
-		return made.(T)
+func Once[T any](t *Task, key any, create func() T) T {
+	if v, ok := t.singletons[key]; ok {
+		return v.(T)
 	}
-	made := make()
-	t.made[key] = made
-	return made
+	v := create()
+	t.singletons[key] = v
+	return v
 }
 
 // A task processes so many records before others have their turn, and a commit; or fewer, where functions take long.
 const (
-	roundMax  = 4096
-	roundTime = 10 * time.Millisecond
+	maxRoundRecords = 4096
+	maxRoundTime    = 10 * time.Millisecond
 )
 
-// round processes what is there, up to a bound, and tells how many records that were.
-func (t *Task) round() (n int, err error) {
-	if err := t.fireByClock(); err != nil {
+// runRound processes what is there, up to a bound, and tells how many records that were.
+func (t *Task) runRound() (n int, err error) {
+	if err := t.fireWallClock(); err != nil {
 		return 0, err
 	}
-	began, limit := time.Now(), t.share()
-	for share := 1; n < limit && time.Since(began) < roundTime; share *= 2 { // so that the clock is asked seldom
-		most := min(share, limit-n)
+	began, limit := time.Now(), t.recordBudget()
+	for chunk := 1; n < limit && time.Since(began) < maxRoundTime; chunk *= 2 { // so that the clock is asked seldom
+		most := min(chunk, limit-n)
 		in, done, err := t.process(most)
 		n += done
-		t.touched = t.touched || done > 0
+		t.commitNeeded = t.commitNeeded || done > 0
 		if err != nil || in == nil && done < most {
 			return n, err
 		}
@@ -127,7 +127,7 @@ func (t *Task) round() (n int, err error) {
 		if err := t.handleFailure(in); err != nil { // the chain was left in the middle
 			return n, err
 		}
-		in.passed()
+		in.advance()
 		n++
 	}
 	return n, nil
@@ -135,30 +135,30 @@ func (t *Task) round() (n int, err error) {
 
 // process does up to most records. It stops early with the input of a record with which something went wrong, or with none where nothing
 // is left.
-func (t *Task) process(most int) (failed *Input, n int, err error) {
+func (t *Task) process(limit int) (failed *Input, n int, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			t.panicked("a function", p)
+			t.failWithPanic("a function", p)
 			if failed = t.In; failed == nil { // it was about the keys that come next
 				err = t.handleFailure(nil)
 			}
 		}
 		t.In = nil
 	}()
-	for ; n < most; n++ {
-		in, err := t.next()
-		if in == nil || err != nil || in.Time > t.until {
+	for ; n < limit; n++ {
+		in, err := t.nextInput()
+		if in == nil || err != nil || in.Time > t.processUntil {
 			return nil, n, err
 		}
 		t.StreamTime = max(t.StreamTime, in.Time)
-		if t.StreamTime >= t.alarmed {
+		if t.StreamTime >= t.nextAlarm {
 			if err := t.fireAlarms(false, t.StreamTime); err != nil {
 				return nil, n, err
 			}
 		}
 		t.In, t.last = in, in
 		in.time = max(in.time, in.Time)
-		in.intake.Process()
+		in.handler.Process()
 		t.In = nil
 		if t.err != nil {
 			return in, n, nil
@@ -166,14 +166,14 @@ func (t *Task) process(most int) (failed *Input, n int, err error) {
 		if t.fatal != nil {
 			return nil, n, t.fatal
 		}
-		in.passed()
-		if t.StreamTime >= t.alarmed {
+		in.advance()
+		if t.StreamTime >= t.nextAlarm {
 			if err := t.fireAlarms(false, t.StreamTime); err != nil {
 				return nil, n + 1, err
 			}
 		}
-		if t.StreamTime >= t.due {
-			if err := t.fire(false, t.StreamTime); err != nil {
+		if t.StreamTime >= t.nextTimer {
+			if err := t.fireTimers(false, t.StreamTime); err != nil {
 				return nil, n + 1, err
 			}
 		}
@@ -181,13 +181,13 @@ func (t *Task) process(most int) (failed *Input, n int, err error) {
 	return nil, n, nil
 }
 
-// next is the input whose record is the oldest. While one is empty that may have more, the others wait for it: its records could
+// nextInput is the input whose record is the oldest. While one is empty that may have more, the others wait for it: its records could
 // be older. (S-7)
-func (t *Task) next() (*Input, error) {
+func (t *Task) nextInput() (*Input, error) {
 	if len(t.inputs) == 1 {
 		in := t.inputs[0]
 		if !in.ready {
-			if err := t.load(in); err != nil || !in.ready {
+			if err := t.loadNext(in); err != nil || !in.ready {
 				return nil, err
 			}
 		}
@@ -195,11 +195,11 @@ func (t *Task) next() (*Input, error) {
 	}
 	var oldest *Input
 	for _, in := range t.inputs {
-		if err := t.load(in); err != nil {
+		if err := t.loadNext(in); err != nil {
 			return nil, err
 		}
 		if !in.ready {
-			if t.judged || in.queue.behind() {
+			if t.poisonHandled || in.queue.mayHaveMore() {
 				return nil, nil
 			}
 			continue
@@ -211,15 +211,15 @@ func (t *Task) next() (*Input, error) {
 	return oldest, nil
 }
 
-// Releasing reports whether the task sends on what it has held back for a commit, or until its watermark has risen. That is of all the time since the
+// EmittingBuffered reports whether the task sends on what it has held back for a commit, or until its watermark has risen. That is of all the time since the
 // last commit: who looks something up for it has to find what was there then. Timers and Init have no record at hand either, and are of now.
-func (t *Task) Releasing() bool { return t.releasing }
+func (t *Task) EmittingBuffered() bool { return t.emittingBuffered }
 
-// emit sends on what keepers held back, those first that feed others.
-func (t *Task) emit() error {
-	t.releasing = true
-	defer func() { t.releasing = false }()
-	for _, k := range t.keepers {
+// emitBuffered sends on what keepers held back, those first that feed others.
+func (t *Task) emitBuffered() error {
+	t.emittingBuffered = true
+	defer func() { t.emittingBuffered = false }()
+	for _, k := range t.caches {
 		if k.Emit(); t.fatal != nil {
 			return t.fatal
 		}
@@ -227,16 +227,16 @@ func (t *Task) emit() error {
 	return nil
 }
 
-// Apart is how a change is sent on that was held back: until the commit, or until its time was over. The record that is being processed, if there
+// RunIsolated is how a change is sent on that was held back: until the commit, or until its time was over. The record that is being processed, if there
 // is one, has no part in it, so what goes wrong is judged by itself: after it the next one has its turn, or nothing has.
-func (t *Task) Apart(node string, send func()) {
+func (t *Task) RunIsolated(node string, send func()) {
 	if t.fatal != nil {
 		return
 	}
-	err, complainant := t.err, t.complainant // of the record
+	err, failedNode := t.err, t.failedNode // of the record
 	t.err = nil
-	if fatal := t.call(node, func(moldau.Timestamp) error { send(); return nil }, 0); t.fatal == nil {
+	if fatal := t.runCallback(node, func(moldau.Timestamp) error { send(); return nil }, 0); t.fatal == nil {
 		t.fatal = fatal
 	}
-	t.err, t.complainant = err, complainant
+	t.err, t.failedNode = err, failedNode
 }

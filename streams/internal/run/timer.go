@@ -10,82 +10,82 @@ import (
 
 // Timer calls a function again and again, until it is stopped.
 type Timer struct {
-	task  *Task
-	node  string
-	every moldau.Timestamp
-	next  moldau.Timestamp
-	clock bool // else the time of the records
-	f     func(at moldau.Timestamp) error
+	task      *Task
+	node      string
+	interval  moldau.Timestamp
+	next      moldau.Timestamp
+	wallClock bool // else the time of the records
+	f         func(at moldau.Timestamp) error
 }
 
 // never is when a timer fires that does not.
 const never = moldau.Timestamp(math.MaxInt64)
 
-// EveryStream fires whenever stream time has passed a multiple of d: first when it is first known, and once for a jump over several.
+// ScheduleStreamTime fires whenever stream time has passed a multiple of d: first when it is first known, and once for a jump over several.
 // (S-84)
-func (t *Task) EveryStream(node string, d time.Duration, f func(at moldau.Timestamp) error) *Timer {
-	return t.set(&Timer{task: t, node: node, every: moldau.Timestamp(d.Milliseconds()), f: f})
+func (t *Task) ScheduleStreamTime(node string, d time.Duration, f func(at moldau.Timestamp) error) *Timer {
+	return t.addTimer(&Timer{task: t, node: node, interval: moldau.Timestamp(d.Milliseconds()), f: f})
 }
 
-// Every fires whenever d has passed on the clock. (S-85)
-func (t *Task) Every(node string, d time.Duration, f func(at moldau.Timestamp) error) *Timer {
-	every := moldau.Timestamp(d.Milliseconds())
-	return t.set(&Timer{task: t, node: node, every: every, next: t.worker.now + every, clock: true, f: f})
+// ScheduleWallClock fires whenever d has passed on the clock. (S-85)
+func (t *Task) ScheduleWallClock(node string, d time.Duration, f func(at moldau.Timestamp) error) *Timer {
+	interval := moldau.Timestamp(d.Milliseconds())
+	return t.addTimer(&Timer{task: t, node: node, interval: interval, next: t.worker.now + interval, wallClock: true, f: f})
 }
 
-func (t *Task) set(one *Timer) *Timer {
-	one.every = max(one.every, 1)
-	t.timers = append(t.timers, one)
-	t.arm()
-	return one
+func (t *Task) addTimer(timer *Timer) *Timer {
+	timer.interval = max(timer.interval, 1)
+	t.timers = append(t.timers, timer)
+	t.scheduleTimers()
+	return timer
 }
 
 // Stop ends the calls.
-func (one *Timer) Stop() {
-	one.next = never
-	one.task.arm()
+func (tm *Timer) Stop() {
+	tm.next = never
+	tm.task.scheduleTimers()
 }
 
-// arm finds out when stream time next wakes a timer.
-func (t *Task) arm() {
-	t.due = never
-	for _, one := range t.timers {
-		if !one.clock {
-			t.due = min(t.due, one.next)
+// scheduleTimers finds out when stream time next wakes a timer.
+func (t *Task) scheduleTimers() {
+	t.nextTimer = never
+	for _, timer := range t.timers {
+		if !timer.wallClock {
+			t.nextTimer = min(t.nextTimer, timer.next)
 		}
 	}
 }
 
-// fire calls the timers whose time has come on a clock, or in the stream.
-func (t *Task) fire(clock bool, now moldau.Timestamp) error {
+// fireTimers calls the timers whose time has come on a clock, or in the stream.
+func (t *Task) fireTimers(wallClock bool, now moldau.Timestamp) error {
 	for i := 0; i < len(t.timers); i++ { // a timer may set others
-		one := t.timers[i]
-		if one.clock != clock || one.next > now || one.next == never {
+		timer := t.timers[i]
+		if timer.wallClock != wallClock || timer.next > now || timer.next == never {
 			continue
 		}
-		t.rang = t.rang || clock
-		one.next = saturate.Add(now-(now-one.next)%one.every, one.every)
-		if err := t.call(one.node, one.f, now); err != nil {
+		t.wallClockFired = t.wallClockFired || wallClock
+		timer.next = saturate.Add(now-(now-timer.next)%timer.interval, timer.interval)
+		if err := t.runCallback(timer.node, timer.f, now); err != nil {
 			return err
 		}
 	}
-	t.arm()
+	t.scheduleTimers()
 	return nil
 }
 
-// call calls a function that no record is at hand for, and judges what goes wrong there.
-func (t *Task) call(node string, f func(at moldau.Timestamp) error, now moldau.Timestamp) error {
-	t.touched = true
+// runCallback calls a function that no record is at hand for, and judges what goes wrong there.
+func (t *Task) runCallback(node string, f func(at moldau.Timestamp) error, now moldau.Timestamp) error {
+	t.commitNeeded = true
 	t.Guard(node, func() error { return f(now) })
 	return t.handleFailure(nil)
 }
 
-// fireByClock calls what is due on the clock.
-func (t *Task) fireByClock() error {
+// fireWallClock calls what is due on the clock.
+func (t *Task) fireWallClock() error {
 	if t.searching() {
 		return nil
 	}
-	if err := t.fire(true, t.worker.now); err != nil {
+	if err := t.fireTimers(true, t.worker.now); err != nil {
 		return err
 	}
 	return t.fireAlarms(true, t.worker.now)

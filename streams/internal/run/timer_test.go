@@ -12,12 +12,12 @@ import (
 func TestTimerAtLatestTimestamp(t *testing.T) {
 	t.Parallel()
 	task, calls := new(Task), 0
-	task.EveryStream("node", time.Hour, func(moldau.Timestamp) error {
+	task.ScheduleStreamTime("node", time.Hour, func(moldau.Timestamp) error {
 		calls++
 		return nil
 	})
 	for _, now := range []moldau.Timestamp{math.MaxInt64 - 1, math.MaxInt64 - 1, math.MaxInt64} {
-		if err := task.fire(false, now); err != nil {
+		if err := task.fireTimers(false, now); err != nil {
 			t.Fatal(err)
 		}
 	}

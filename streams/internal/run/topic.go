@@ -9,8 +9,8 @@ import (
 
 // Topic is a topic that tasks write to.
 type Topic struct {
-	outlets []*Outlet
-	turn    int // of records without a key
+	buffers []*PartitionBuffer
+	keyless int // of records without a key
 }
 
 // Topic is the one with a name, within the worker's transaction. Internal topics have that of the application in front.
@@ -29,13 +29,13 @@ func (t *Topic) Send(r *record.Record) {
 		t.SendBy(r.Key, r)
 		return
 	}
-	t.turn++
-	t.outlets[t.turn>>12%len(t.outlets)].Add(r)
+	t.keyless++
+	t.buffers[t.keyless>>12%len(t.buffers)].Add(r)
 }
 
 // SendBy puts a record into the partition that another key than its own has.
 func (t *Topic) SendBy(key []byte, r *record.Record) {
-	t.outlets[PartitionOf(key, int32(len(t.outlets)))].Add(r)
+	t.buffers[PartitionOf(key, int32(len(t.buffers)))].Add(r)
 }
 
 func (w *Worker) topic(name string) (*Topic, error) {
@@ -48,7 +48,7 @@ func (w *Worker) topic(name string) (*Topic, error) {
 	}
 	t := &Topic{}
 	for p := range n {
-		t.outlets = append(t.outlets, w.producer.Outlet(moldau.TopicPartition{Topic: name, Partition: p}))
+		t.buffers = append(t.buffers, w.producer.Buffer(moldau.TopicPartition{Topic: name, Partition: p}))
 	}
 	w.topics[name] = t
 	return t, nil

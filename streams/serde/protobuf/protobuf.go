@@ -22,13 +22,13 @@ func (Message[T]) Append(dst []byte, v T) ([]byte, error) {
 
 // Decode implements serde.Serde.
 func (Message[T]) Decode(b []byte) (T, error) {
-	var none T
-	if any(none) == nil {
-		return none, errors.New("the type of the message is not known: the serde is of an interface, not of a generated type")
+	var zero T
+	if any(zero) == nil {
+		return zero, errors.New("the type of the message is not known: the serde is of an interface, not of a generated type")
 	}
-	v := none.ProtoReflect().New().Interface().(T)
+	v := zero.ProtoReflect().New().Interface().(T)
 	if err := proto.Unmarshal(b, v); err != nil {
-		return none, err
+		return zero, err
 	}
 	return v, nil
 }

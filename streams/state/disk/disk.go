@@ -23,23 +23,23 @@ type Options struct {
 }
 
 const (
-	cacheBytesDefault = 64 << 20
+	defaultCacheBytes = 64 << 20
 	memTableBytes     = 12 << 20 // with 4 MiB each commit of 10,000 rows became a file of its own; with 64 random writes miss the processor's caches
 	memTables         = 2        // that are written at once; then commits wait
-	loadBytesMin      = 4 << 20  // batches from here on become a file at once
+	minIngestBytes    = 4 << 20  // batches from here on become a file at once
 	rowOverhead       = 5        // what Pebble's batches add to a row, mostly
 )
 
 // Engine is a state.Engine in one directory. A commit is written to a log and not synced: the operating system has it when
 // Apply returns, so a process that is killed loses nothing, and commits do not wait for the disk.
 type Engine struct {
-	dir    string
-	db     *pebble.DB
-	files  *files
-	merges *compactions
-	broken atomic.Pointer[failure]
-	loads  sync.RWMutex // a load excludes every Apply, which then is either before it and synced, or behind it
-	loaded atomic.Uint64
+	dir       string
+	db        *pebble.DB
+	files     *walFS
+	scheduler *compactionScheduler
+	fatal     atomic.Pointer[fatalError]
+	ingestMu  sync.RWMutex // a load excludes every Apply, which then is either before it and synced, or behind it
+	ingestSeq atomic.Uint64
 }
 
 // Open opens the engine in dir, which is made if it is not there. One process at a time can have it open. Where the disk is too full for it to
@@ -48,15 +48,15 @@ func Open(dir string, o Options) (*Engine, error) { return open(vfs.Default, dir
 
 func open(fs vfs.FS, dir string, o Options) (*Engine, error) {
 	if o.CacheBytes == 0 {
-		o.CacheBytes = cacheBytesDefault
+		o.CacheBytes = defaultCacheBytes
 	}
 	if o.Log == nil {
 		o.Log = slog.Default()
 	}
-	if err := roomToOpen(fs, dir); err != nil {
+	if err := checkSpaceToOpen(fs, dir); err != nil {
 		return nil, fmt.Errorf("state in %s: %w", dir, err)
 	}
-	e := &Engine{dir: dir, files: &files{FS: fs}, merges: newCompactions()}
+	e := &Engine{dir: dir, files: &walFS{FS: fs}, scheduler: newCompactionScheduler()}
 	// Figures in docs/adr/0015-pebble.md. (P-13)
 	options := &pebble.Options{
 		FS:        e.files,
@@ -71,7 +71,7 @@ func open(fs vfs.FS, dir string, o Options) (*Engine, error) {
 			DataCorruption: func(i pebble.DataCorruptionInfo) { o.Log.Error("state is damaged", "dir", dir, "what", i.String()) },
 		},
 	}
-	options.Experimental.CompactionScheduler = e.merges
+	options.Experimental.CompactionScheduler = e.scheduler
 	for i := range options.Levels {
 		options.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.NoCompression }
 	}
@@ -80,7 +80,7 @@ func open(fs vfs.FS, dir string, o Options) (*Engine, error) {
 		return nil, fmt.Errorf("state in %s: %w", dir, err)
 	}
 	e.db = db
-	e.merges.begin()
+	e.scheduler.enable()
 	return e, nil
 }
 
@@ -126,15 +126,15 @@ func (e *Engine) Scan(low, high []byte, backward bool) state.Rows {
 
 // rows adds to Pebble's iterator where it begins.
 type rows struct {
-	*pebble.Iterator // nil after an error
-	engine           *Engine
-	backward, begun  bool
-	err              error
+	*pebble.Iterator  // nil after an error
+	engine            *Engine
+	backward, started bool
+	err               error
 }
 
 func (r *rows) Next() bool {
-	first := !r.begun
-	r.begun = true
+	first := !r.started
+	r.started = true
 	switch {
 	case r.Iterator == nil:
 		return false
@@ -164,19 +164,19 @@ func (r *rows) Close() error {
 
 // Apply implements state.Engine.
 func (e *Engine) Apply(b *state.Batch) (err error) {
-	if f := e.broken.Load(); f != nil {
+	if f := e.fatal.Load(); f != nil {
 		return e.wrap(f)
 	}
-	defer e.recoverFailure(&err)
-	if err := needRoom(e.files, e.dir, memTables*memTableBytes+uint64(b.Size())); err != nil {
+	defer e.recoverFatal(&err)
+	if err := checkFreeSpace(e.files, e.dir, memTables*memTableBytes+uint64(b.Size())); err != nil {
 		return e.wrap(err)
 	}
-	if b.Size() >= loadBytesMin && !b.HasRanges() {
-		return e.wrap(e.load(b))
+	if b.Size() >= minIngestBytes && !b.HasRanges() {
+		return e.wrap(e.ingest(b))
 	}
-	e.loads.RLock()
-	defer e.loads.RUnlock()
-	changes := e.db.NewBatchWithSize(b.Size()+rowOverhead*b.Len(), pebble.WithMaxRetainedSizeBytes(loadBytesMin))
+	e.ingestMu.RLock()
+	defer e.ingestMu.RUnlock()
+	changes := e.db.NewBatchWithSize(b.Size()+rowOverhead*b.Len(), pebble.WithMaxRetainedSizeBytes(minIngestBytes))
 	defer func() { _ = changes.Close() }()
 	for c := range b.All() {
 		switch c.Op {
@@ -199,7 +199,7 @@ func (e *Engine) Size() int64 { return int64(e.db.Metrics().DiskSpaceUsage()) }
 
 // Close implements state.Engine.
 func (e *Engine) Close() error {
-	if f := e.broken.Load(); f != nil {
+	if f := e.fatal.Load(); f != nil {
 		return e.wrap(f) // Pebble would wait for what failed
 	}
 	return e.wrap(e.db.Close())

@@ -35,8 +35,8 @@ func TestEngine(t *testing.T) {
 		})
 }
 
-// TestOneDirectoryEach: a second process on the same directory is told why it cannot start.
-func TestOneDirectoryEach(t *testing.T) {
+// TestDirectoryIsLocked: a second process on the same directory is told why it cannot start.
+func TestDirectoryIsLocked(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	e, err := Open(dir, Options{})
@@ -62,16 +62,16 @@ func TestCrash(t *testing.T) {
 		states := []enginetest.Model{{}}
 		for n := range rapid.IntRange(1, 25).Draw(t, "batches") {
 			b.Reset()
-			how := rapid.SampledFrom([]string{"apply", "apply", "apply", "load", "load apart"}).Draw(t, "how")
-			if how != "load apart" { // which has no key that is anywhere else, so that Pebble has no reason to sync for it
+			mode := rapid.SampledFrom([]string{"apply", "apply", "apply", "load", "load apart"}).Draw(t, "how")
+			if mode != "load apart" { // which has no key that is anywhere else, so that Pebble has no reason to sync for it
 				enginetest.Fill(t, &b)
 			}
 			b.Set(fmt.Appendf(nil, "batch %03d", n), nil)
-			if how == "apply" || b.HasRanges() { // a load has none
+			if mode == "apply" || b.HasRanges() { // a load has none
 				if err := e.Apply(&b); err != nil {
 					t.Fatal(err)
 				}
-			} else if err := e.load(&b); err != nil {
+			} else if err := e.ingest(&b); err != nil {
 				t.Fatal(err)
 			}
 			rows.Apply(&b)
@@ -83,11 +83,11 @@ func TestCrash(t *testing.T) {
 			}
 		}
 		seed := rapid.Uint64().Draw(t, "seed")
-		kept := rapid.SampledFrom([]int{0, 10, 50, 90, 100}).Draw(t, "kept")
-		after := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: kept, RNG: rand.New(rand.NewPCG(seed, seed))})
-		again := mustOpen(t, after)
+		survivingPercent := rapid.SampledFrom([]int{0, 10, 50, 90, 100}).Draw(t, "kept")
+		after := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: survivingPercent, RNG: rand.New(rand.NewPCG(seed, seed))})
+		recovered := mustOpen(t, after)
 		n := 0
-		last := again.Scan([]byte("batch "), nil, true)
+		last := recovered.Scan([]byte("batch "), nil, true)
 		if last.Next() {
 			if _, err := fmt.Sscanf(string(last.Key()), "batch %d", &n); err != nil {
 				t.Fatal(err)
@@ -97,11 +97,11 @@ func TestCrash(t *testing.T) {
 		if err := errors.Join(last.Err(), last.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if kept == 100 && n != len(states)-1 {
+		if survivingPercent == 100 && n != len(states)-1 {
 			t.Fatalf("killed after %d batches, %d are there", len(states)-1, n)
 		}
-		states[n].Check(t, again)
-		if err := again.Close(); err != nil {
+		states[n].Check(t, recovered)
+		if err := recovered.Close(); err != nil {
 			t.Fatal(err)
 		}
 	})

@@ -101,17 +101,17 @@ func Fill(t *rapid.T, b *state.Batch) {
 // Run holds an engine against the model. open returns an engine that is empty; reopen closes one that remembers and opens
 // it again, and is nil for one that forgets.
 func Run(t *testing.T, open func(t rapid.TB) state.Engine, reopen func(t rapid.TB, e state.Engine) state.Engine) {
-	t.Run("model", rapid.MakeCheck(func(t *rapid.T) { model(t, open(t), reopen) }))
-	t.Run("readers see whole batches", func(t *testing.T) { wholeBatches(t, open(t)) })
+	t.Run("model", rapid.MakeCheck(func(t *rapid.T) { testModel(t, open(t), reopen) }))
+	t.Run("readers see whole batches", func(t *testing.T) { testAtomicBatches(t, open(t)) })
 	t.Run("many rows", func(t *testing.T) {
 		if testing.Short() {
 			t.Skip("megabytes, twice")
 		}
-		manyRows(t, open(t))
+		testLargeBatches(t, open(t))
 	})
 }
 
-func model(t *rapid.T, e state.Engine, reopen func(rapid.TB, state.Engine) state.Engine) {
+func testModel(t *rapid.T, e state.Engine, reopen func(rapid.TB, state.Engine) state.Engine) {
 	rows := Model{}
 	type snapshot struct {
 		rows state.Rows
@@ -134,7 +134,7 @@ func model(t *rapid.T, e state.Engine, reopen func(rapid.TB, state.Engine) state
 			t.Fatal(err)
 		}
 		rows.Apply(&b)
-		point(t, e, rows)
+		checkLookups(t, e, rows)
 
 		low, high, backward := Keys().Draw(t, "low"), Keys().Draw(t, "high"), rapid.Bool().Draw(t, "backward")
 		if rapid.IntRange(0, 3).Draw(t, "unbounded") == 0 {
@@ -160,12 +160,12 @@ func model(t *rapid.T, e state.Engine, reopen func(rapid.TB, state.Engine) state
 	}
 }
 
-// point compares Get and GetMany with the model for some keys.
-func point(t *rapid.T, e state.Engine, rows Model) {
-	asked := slices.Compact(slices.Sorted(slices.Values(rapid.SliceOfN(Keys(), 0, 30).Draw(t, "asked"))))
-	keys := make([][]byte, len(asked))
+// checkLookups compares Get and GetMany with the model for some keys.
+func checkLookups(t *rapid.T, e state.Engine, rows Model) {
+	lookups := slices.Compact(slices.Sorted(slices.Values(rapid.SliceOfN(Keys(), 0, 30).Draw(t, "asked"))))
+	keys := make([][]byte, len(lookups))
 	want := make(map[int]string)
-	for i, key := range asked {
+	for i, key := range lookups {
 		keys[i] = []byte(key)
 		value, found, err := e.Get(keys[i], []byte("before"))
 		if err != nil {
@@ -184,12 +184,12 @@ func point(t *rapid.T, e state.Engine, rows Model) {
 		t.Fatal(err)
 	}
 	if !maps.Equal(have, want) {
-		t.Fatalf("of %.200q were found %.400v, want %.400v", asked, have, want)
+		t.Fatalf("of %.200q were found %.400v, want %.400v", lookups, have, want)
 	}
 }
 
-// wholeBatches writes the same value to many keys at a time, while a reader looks for two that differ.
-func wholeBatches(t *testing.T, e state.Engine) {
+// testAtomicBatches writes the same value to many keys at a time, while a reader looks for two that differ.
+func testAtomicBatches(t *testing.T, e state.Engine) {
 	const keys, batches = 300, 100
 	var done atomic.Bool
 	var writer sync.WaitGroup
@@ -226,8 +226,8 @@ func wholeBatches(t *testing.T, e state.Engine) {
 	}
 }
 
-// manyRows has batches of several megabytes, as a restore does, and takes most of it away again.
-func manyRows(t *testing.T, e state.Engine) {
+// testLargeBatches has batches of several megabytes, as a restore does, and takes most of it away again.
+func testLargeBatches(t *testing.T, e state.Engine) {
 	rows := Model{}
 	var b state.Batch
 	apply := func() {

@@ -34,7 +34,7 @@ func run(args []string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if len(args) > 1 && args[0] == "tool" {
-		return tool(ctx, args[1], args[2:])
+		return runTool(ctx, args[1], args[2:])
 	}
 	if len(args) == 1 && args[0] == "streams" {
 		path, err := peers.StreamsClassPath()
@@ -75,8 +75,8 @@ func run(args []string) int {
 	return 0
 }
 
-// tool runs one of Kafka's command line tools and prints what it prints.
-func tool(ctx context.Context, name string, args []string) int {
+// runTool runs one of Kafka's command line tools and prints what it prints.
+func runTool(ctx context.Context, name string, args []string) int {
 	out, errs, err := peers.Tool(ctx, os.Stdin, name, args...)
 	fmt.Print(out)
 	fmt.Fprint(os.Stderr, errs)

@@ -49,7 +49,7 @@ func (f *FS) Crash(keep Keep, seed uint64) *FS {
 	c := &crash{keep: keep, rand: rand.New(rand.NewPCG(seed, 1)), done: map[*node]*node{}}
 	after := New()
 	after.Now, after.Capacity = f.Now, f.Capacity
-	after.root = c.survive(f.root)
+	after.root = c.recoverNode(f.root)
 	return after
 }
 
@@ -59,30 +59,30 @@ type crash struct {
 	done map[*node]*node // a node may have an old and a new name
 }
 
-func (c *crash) survive(n *node) *node {
+func (c *crash) recoverNode(n *node) *node {
 	if s := c.done[n]; s != nil {
 		return s
 	}
 	s := &node{dir: n.dir, modified: n.modified}
 	c.done[n] = s
 	if n.dir {
-		s.children = c.names(n)
+		s.children = c.survivingEntries(n)
 		for _, name := range slices.Sorted(maps.Keys(s.children)) {
-			s.children[name] = c.survive(s.children[name])
+			s.children[name] = c.recoverNode(s.children[name])
 		}
 	} else {
-		s.data = c.content(n)
+		s.data = c.survivingContent(n)
 	}
 	s.sync()
 	return s
 }
 
-// names is what the names in directory n stand for.
-func (c *crash) names(n *node) map[string]*node {
+// survivingEntries is what the names in directory n stand for.
+func (c *crash) survivingEntries(n *node) map[string]*node {
 	names := maps.Clone(n.durable)
-	kept := c.keptNames(len(n.renames))
+	kept := c.keptNames(len(n.dirChanges))
 	lost := map[string]bool{} // and with them what happened to them later
-	for i, change := range n.renames {
+	for i, change := range n.dirChanges {
 		ok := kept(i)
 		for name := range change {
 			ok = ok && !lost[name]
@@ -104,8 +104,8 @@ func (c *crash) keptNames(n int) func(i int) bool {
 	case None, Content:
 		return func(int) bool { return false }
 	case Some:
-		luck := c.luck()
-		return func(int) bool { return luck() }
+		flip := c.biasedCoin()
+		return func(int) bool { return flip() }
 	case Ordered:
 		end := c.rand.IntN(n + 1)
 		return func(i int) bool { return i < end }
@@ -113,23 +113,23 @@ func (c *crash) keptNames(n int) func(i int) bool {
 	return func(int) bool { return true }
 }
 
-// luck is a coin for one file or directory: so that there are ones of which little is kept, and ones of which little is lost.
-func (c *crash) luck() func() bool {
+// biasedCoin is a coin for one file or directory: so that there are ones of which little is kept, and ones of which little is lost.
+func (c *crash) biasedCoin() func() bool {
 	odds := []int{1, 4, 7}[c.rand.IntN(3)]
 	return func() bool { return c.rand.IntN(8) < odds }
 }
 
-func (c *crash) content(n *node) []byte {
+func (c *crash) survivingContent(n *node) []byte {
 	writes := len(n.writes)
 	switch c.keep {
 	case None, Names:
 		return slices.Clone(n.synced)
 	case Some:
-		return c.blocks(n)
+		return c.randomBlocks(n)
 	case Ordered:
-		return c.upTo(n, c.rand.IntN(writes+1))
+		return c.contentAfter(n, c.rand.IntN(writes+1))
 	case Torn:
-		return c.upTo(n, max(writes-1, 0))
+		return c.contentAfter(n, max(writes-1, 0))
 	case Zeros:
 		return write{off: int64(len(n.data))}.apply(slices.Clone(n.synced))
 	case Noise:
@@ -142,14 +142,14 @@ func (c *crash) content(n *node) []byte {
 	return slices.Clone(n.data)
 }
 
-// upTo is the content of n after its first k writes and, as likely as not, a part of the next one.
-func (c *crash) upTo(n *node, k int) []byte {
+// contentAfter is the content of n after its first k writes and, as likely as not, a part of the next one.
+func (c *crash) contentAfter(n *node, k int) []byte {
 	data := slices.Clone(n.synced)
 	for _, w := range n.writes[:k] {
 		data = w.apply(data)
 	}
 	if k < len(n.writes) && n.writes[k].p != nil && c.rand.IntN(2) == 0 {
-		data = n.writes[k].part(c.rand.IntN(len(n.writes[k].p))).apply(data)
+		data = n.writes[k].prefix(c.rand.IntN(len(n.writes[k].p))).apply(data)
 	}
 	return data
 }
@@ -157,17 +157,17 @@ func (c *crash) upTo(n *node, k int) []byte {
 // block is the unit that a disk writes whole.
 const block = 512
 
-// blocks is the content of n where each block is as it was after any of the writes to it, and the length that after any write: the
+// randomBlocks is the content of n where each block is as it was after any of the writes to it, and the length that after any write: the
 // latest, by luck, or an earlier one. Where a file is longer than what reached the disk there are zeros.
-func (c *crash) blocks(n *node) []byte {
-	luck := c.luck()
+func (c *crash) randomBlocks(n *node) []byte {
+	flip := c.biasedCoin()
 	data, out := slices.Clone(n.synced), slices.Clone(n.synced)
 	size, sizes := len(data), 1
 	versions := map[int]int{}
 	for _, w := range n.writes {
-		was := len(data)
+		oldLen := len(data)
 		data = w.apply(data)
-		if len(data) != was {
+		if len(data) != oldLen {
 			sizes++
 			if c.rand.IntN(sizes) == 0 {
 				size = len(data)
@@ -175,7 +175,7 @@ func (c *crash) blocks(n *node) []byte {
 		}
 		from, end := int(w.off), int(w.off)+len(w.p)
 		if w.p == nil {
-			from, end = min(was, len(data)), max(was, len(data))
+			from, end = min(oldLen, len(data)), max(oldLen, len(data))
 		}
 		for at := from / block * block; at < end; at += block {
 			versions[at]++
@@ -185,11 +185,11 @@ func (c *crash) blocks(n *node) []byte {
 		}
 	}
 	for _, at := range slices.Sorted(maps.Keys(versions)) {
-		if luck() {
+		if flip() {
 			out = keepBlock(out, data, at)
 		}
 	}
-	if luck() {
+	if flip() {
 		size = len(n.data)
 	}
 	return write{off: int64(size)}.apply(out)

@@ -11,8 +11,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// history is a file /d/log that holds synced bytes and then two writes, and names that have changed since /d was synced.
-func history(t *testing.T) *FS {
+// newUnsyncedFS is a file /d/log that holds synced bytes and then two writes, and names that have changed since /d was synced.
+func newUnsyncedFS(t *testing.T) *FS {
 	f := New()
 	check := func(err error) {
 		t.Helper()
@@ -44,8 +44,8 @@ func history(t *testing.T) *FS {
 	return f
 }
 
-// state is the names in /d with their content, each run of one letter in it told once.
-func state(t *testing.T, f *FS) map[string]string {
+// dirContents is the names in /d with their content, each run of one letter in it told once.
+func dirContents(t *testing.T, f *FS) map[string]string {
 	list, err := f.ReadDir("/d")
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func state(t *testing.T, f *FS) map[string]string {
 }
 
 func TestKeep(t *testing.T) {
-	f := history(t)
+	f := newUnsyncedFS(t)
 	for keep, want := range map[Keep]map[string]string{
 		None:    {"log": "s", "checkpoint": "old"},
 		All:     {"log": "sab", "checkpoint": "new", "late": ""},
@@ -70,18 +70,18 @@ func TestKeep(t *testing.T) {
 		Content: {"log": "sab", "checkpoint": "old"},
 		Zeros:   {"log": "s\x00", "checkpoint": "new", "late": ""},
 	} {
-		if got := state(t, f.Crash(keep, 0)); !maps.Equal(got, want) {
+		if got := dirContents(t, f.Crash(keep, 0)); !maps.Equal(got, want) {
 			t.Errorf("%v leaves %q, want %q", keep, got, want)
 		}
 	}
-	if got := state(t, f); got["log"] != "sab" {
+	if got := dirContents(t, f); got["log"] != "sab" {
 		t.Errorf("the file system that crashed has changed: %q", got)
 	}
 }
 
-// TestKeepByChance: what is left to chance has each outcome that it may have, and no other.
-func TestKeepByChance(t *testing.T) {
-	f := history(t)
+// TestKeepRandomModes: what is left to chance has each outcome that it may have, and no other.
+func TestKeepRandomModes(t *testing.T) {
+	f := newUnsyncedFS(t)
 	for _, c := range []struct {
 		keep       Keep
 		logs       []string // of all that there may be
@@ -98,11 +98,11 @@ func TestKeepByChance(t *testing.T) {
 		lengths := map[int64]bool{}
 		for seed := range uint64(400) {
 			after := f.Crash(c.keep, seed)
-			if again := state(t, f.Crash(c.keep, seed)); !maps.Equal(again, state(t, after)) {
+			if again := dirContents(t, f.Crash(c.keep, seed)); !maps.Equal(again, dirContents(t, after)) {
 				t.Fatalf("%v: two outcomes of one seed", c.keep)
 			}
-			logs[state(t, after)["log"]] = true
-			checkpoints[state(t, after)["checkpoint"]] = true
+			logs[dirContents(t, after)["log"]] = true
+			checkpoints[dirContents(t, after)["checkpoint"]] = true
 			info, err := after.Stat("/d/log")
 			if err != nil {
 				t.Fatal(err)
@@ -123,7 +123,7 @@ func TestKeepByChance(t *testing.T) {
 
 // TestNoise: what a file has grown by may be anything, what was synced may not.
 func TestNoise(t *testing.T) {
-	f := history(t)
+	f := newUnsyncedFS(t)
 	b, err := env.ReadFile(f.Crash(Noise, 1), "/d/log", 1<<20)
 	if err != nil || len(b) != 1800 || !bytes.Equal(b[:600], bytes.Repeat([]byte("s"), 600)) {
 		t.Errorf("%d bytes, %v", len(b), err)
@@ -133,9 +133,9 @@ func TestNoise(t *testing.T) {
 	}
 }
 
-// TestNamesInOrder: a name is never what it was to become later without having become what came first, and a rename is never
+// TestRenameOrdering: a name is never what it was to become later without having become what came first, and a rename is never
 // half kept within a directory; between two directories it may be.
-func TestNamesInOrder(t *testing.T) {
+func TestRenameOrdering(t *testing.T) {
 	f := New()
 	var errs error
 	for _, dir := range []string{"/d", "/e"} {
@@ -176,8 +176,8 @@ func TestNamesInOrder(t *testing.T) {
 	}
 }
 
-// TestHalfRemoved: RemoveAll takes away one name after the other.
-func TestHalfRemoved(t *testing.T) {
+// TestRemoveAllIsNotAtomic: RemoveAll takes away one name after the other.
+func TestRemoveAllIsNotAtomic(t *testing.T) {
 	f := New()
 	errs := f.MkdirAll("/d/sub")
 	for _, name := range []string{"/d/a", "/d/b", "/d/sub/c"} {

@@ -81,7 +81,7 @@ func (f *FS) Opened() int {
 	return f.opened
 }
 
-func (f *FS) ask(op Op) error {
+func (f *FS) beforeOp(op Op) error {
 	if f.Hook != nil {
 		if err := f.Hook(op); err != nil {
 			return err
@@ -93,7 +93,7 @@ func (f *FS) ask(op Op) error {
 	return nil
 }
 
-func fail(op, name string, err error) error { return &fs.PathError{Op: op, Path: name, Err: err} }
+func pathError(op, name string, err error) error { return &fs.PathError{Op: op, Path: name, Err: err} }
 
 func split(name string) []string {
 	name = strings.Trim(filepath.ToSlash(filepath.Clean(name)), "/")
@@ -136,33 +136,33 @@ func (f *FS) now() time.Time {
 }
 
 func (f *FS) Create(name string) (env.File, error) {
-	if err := f.ask(Op{Kind: "create", Name: name}); err != nil {
-		return nil, fail("create", name, err)
+	if err := f.beforeOp(Op{Kind: "create", Name: name}); err != nil {
+		return nil, pathError("create", name, err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	dir, last := f.parent(name)
 	if dir == nil {
-		return nil, fail("create", name, fs.ErrNotExist)
+		return nil, pathError("create", name, fs.ErrNotExist)
 	}
 	if dir.children[last] != nil {
-		return nil, fail("create", name, fs.ErrExist)
+		return nil, pathError("create", name, fs.ErrExist)
 	}
 	n := &node{modified: f.now()}
-	dir.rename(naming{last: n})
+	dir.changeEntries(dirChange{last: n})
 	f.opened++
 	return &file{fs: f, node: n, name: name}, nil
 }
 
 func (f *FS) Open(name string) (env.File, error) {
-	if err := f.ask(Op{Kind: "open", Name: name}); err != nil {
-		return nil, fail("open", name, err)
+	if err := f.beforeOp(Op{Kind: "open", Name: name}); err != nil {
+		return nil, pathError("open", name, err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	n := f.find(name)
 	if n == nil || n.dir {
-		return nil, fail("open", name, fs.ErrNotExist)
+		return nil, pathError("open", name, fs.ErrNotExist)
 	}
 	f.opened++
 	return &file{fs: f, node: n, name: name}, nil
@@ -179,8 +179,8 @@ func (f *FS) OpenRead(name string) (env.File, error) {
 
 // Link gives a file a second name.
 func (f *FS) Link(from, to string) error {
-	if err := f.ask(Op{Kind: "link", Name: from, To: to}); err != nil {
-		return fail("link", from, err)
+	if err := f.beforeOp(Op{Kind: "link", Name: from, To: to}); err != nil {
+		return pathError("link", from, err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -188,41 +188,41 @@ func (f *FS) Link(from, to string) error {
 	dir, last := f.parent(to)
 	switch {
 	case n == nil || n.dir || dir == nil:
-		return fail("link", from, fs.ErrNotExist)
+		return pathError("link", from, fs.ErrNotExist)
 	case dir.children[last] != nil:
-		return fail("link", to, fs.ErrExist)
+		return pathError("link", to, fs.ErrExist)
 	}
-	dir.rename(naming{last: n})
+	dir.changeEntries(dirChange{last: n})
 	return nil
 }
 
 func (f *FS) Rename(from, to string) error {
-	if err := f.ask(Op{Kind: "rename", Name: from, To: to}); err != nil {
-		return fail("rename", from, err)
+	if err := f.beforeOp(Op{Kind: "rename", Name: from, To: to}); err != nil {
+		return pathError("rename", from, err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	fromDir, fromName := f.parent(from)
 	toDir, toName := f.parent(to)
 	if fromDir == nil || toDir == nil || fromDir.children[fromName] == nil {
-		return fail("rename", from, fs.ErrNotExist)
+		return pathError("rename", from, fs.ErrNotExist)
 	}
-	if err := replaceable(fromDir.children[fromName], toDir.children[toName]); err != nil {
-		return fail("rename", from, err)
+	if err := checkReplace(fromDir.children[fromName], toDir.children[toName]); err != nil {
+		return pathError("rename", from, err)
 	}
 	n := fromDir.children[fromName]
 	switch {
 	case fromDir != toDir: // each directory keeps it or not
-		fromDir.rename(naming{fromName: nil})
-		toDir.rename(naming{toName: n})
+		fromDir.changeEntries(dirChange{fromName: nil})
+		toDir.changeEntries(dirChange{toName: n})
 	case fromName != toName:
-		fromDir.rename(naming{fromName: nil, toName: n})
+		fromDir.changeEntries(dirChange{fromName: nil, toName: n})
 	}
 	return nil
 }
 
-// replaceable reports why n cannot take the name of old, which may be nil.
-func replaceable(n, old *node) error {
+// checkReplace reports why n cannot take the name of old, which may be nil.
+func checkReplace(n, old *node) error {
 	switch {
 	case old == nil || old == n:
 		return nil
@@ -251,8 +251,8 @@ func (f *FS) RemoveAll(name string) error {
 }
 
 func (f *FS) remove(name string, check func(*node) error) error {
-	if err := f.ask(Op{Kind: "remove", Name: name}); err != nil {
-		return fail("remove", name, err)
+	if err := f.beforeOp(Op{Kind: "remove", Name: name}); err != nil {
+		return pathError("remove", name, err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -262,18 +262,18 @@ func (f *FS) remove(name string, check func(*node) error) error {
 		n = dir.children[last]
 	}
 	if err := check(n); err != nil {
-		return fail("remove", name, err)
+		return pathError("remove", name, err)
 	}
 	if n != nil {
-		n.empty()
-		dir.rename(naming{last: nil})
+		n.removeChildren()
+		dir.changeEntries(dirChange{last: nil})
 	}
 	return nil
 }
 
 func (f *FS) MkdirAll(name string) error {
-	if err := f.ask(Op{Kind: "mkdir", Name: name}); err != nil {
-		return fail("mkdir", name, err)
+	if err := f.beforeOp(Op{Kind: "mkdir", Name: name}); err != nil {
+		return pathError("mkdir", name, err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -282,10 +282,10 @@ func (f *FS) MkdirAll(name string) error {
 		next := n.children[p]
 		if next == nil {
 			next = newDir()
-			n.rename(naming{p: next})
+			n.changeEntries(dirChange{p: next})
 		}
 		if !next.dir {
-			return fail("mkdir", name, fs.ErrExist)
+			return pathError("mkdir", name, fs.ErrExist)
 		}
 		n = next
 	}
@@ -297,7 +297,7 @@ func (f *FS) ReadDir(name string) ([]fs.DirEntry, error) {
 	defer f.mu.Unlock()
 	n := f.find(name)
 	if n == nil || !n.dir {
-		return nil, fail("readdir", name, fs.ErrNotExist)
+		return nil, pathError("readdir", name, fs.ErrNotExist)
 	}
 	var list []fs.DirEntry
 	for _, k := range slices.Sorted(maps.Keys(n.children)) {
@@ -311,20 +311,20 @@ func (f *FS) Stat(name string) (fs.FileInfo, error) {
 	defer f.mu.Unlock()
 	n := f.find(name)
 	if n == nil {
-		return nil, fail("stat", name, fs.ErrNotExist)
+		return nil, pathError("stat", name, fs.ErrNotExist)
 	}
 	return n.info(filepath.Base(name)), nil
 }
 
 func (f *FS) SyncDir(name string) error {
-	if err := f.ask(Op{Kind: "syncdir", Name: name}); err != nil {
-		return fail("sync", name, err)
+	if err := f.beforeOp(Op{Kind: "syncdir", Name: name}); err != nil {
+		return pathError("sync", name, err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	n := f.find(name)
 	if n == nil || !n.dir {
-		return fail("sync", name, fs.ErrNotExist)
+		return pathError("sync", name, fs.ErrNotExist)
 	}
 	n.sync()
 	return nil
@@ -335,14 +335,14 @@ func (f *FS) Lock(name string) (io.Closer, error) {
 	defer f.mu.Unlock()
 	dir, last := f.parent(name)
 	if dir == nil {
-		return nil, fail("lock", name, fs.ErrNotExist)
+		return nil, pathError("lock", name, fs.ErrNotExist)
 	}
 	name = filepath.Clean(name)
 	if f.locked[name] {
 		return nil, env.ErrLocked
 	}
 	if dir.children[last] == nil {
-		dir.rename(naming{last: &node{modified: f.now()}})
+		dir.changeEntries(dirChange{last: &node{modified: f.now()}})
 	}
 	f.locked[name] = true
 	return &lock{fs: f, name: name}, nil
@@ -358,7 +358,7 @@ func (l *lock) Close() error {
 	l.fs.mu.Lock()
 	defer l.fs.mu.Unlock()
 	if l.closed { // the lock may be another's by now
-		return fail("close", l.name, fs.ErrClosed)
+		return pathError("close", l.name, fs.ErrClosed)
 	}
 	l.closed = true
 	delete(l.fs.locked, l.name)
@@ -383,24 +383,24 @@ func (n *node) size() int64 {
 	return size
 }
 
-// room is as much of p as the capacity lets be written at off of n, and the error where that is not all.
-func (f *FS) room(n *node, p []byte, off int64) ([]byte, error) {
+// limitToCapacity is as much of p as the capacity lets be written at off of n, and the error where that is not all.
+func (f *FS) limitToCapacity(n *node, p []byte, off int64) ([]byte, error) {
 	grow := off + int64(len(p)) - int64(len(n.data))
 	if f.Capacity == 0 || grow <= 0 {
 		return p, nil
 	}
-	lack := f.root.size() + grow - f.Capacity
-	if lack <= 0 {
+	excess := f.root.size() + grow - f.Capacity
+	if excess <= 0 {
 		return p, nil
 	}
-	return p[:max(int64(len(p))-lack, 0)], syscall.ENOSPC
+	return p[:max(int64(len(p))-excess, 0)], syscall.ENOSPC
 }
 
 func (f *FS) OpenVolume(dir string) (env.Volume, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if n := f.find(dir); n == nil || !n.dir {
-		return nil, fail("open", dir, fs.ErrNotExist)
+		return nil, pathError("open", dir, fs.ErrNotExist)
 	}
 	f.opened++
 	return &volume{fs: f, dir: dir}, nil
@@ -414,13 +414,13 @@ type volume struct {
 }
 
 func (v *volume) Sync() error {
-	if err := v.fs.ask(Op{Kind: "syncvolume", Name: v.dir}); err != nil {
-		return fail("sync volume", v.dir, err)
+	if err := v.fs.beforeOp(Op{Kind: "syncvolume", Name: v.dir}); err != nil {
+		return pathError("sync volume", v.dir, err)
 	}
 	v.fs.mu.Lock()
 	defer v.fs.mu.Unlock()
 	if v.closed {
-		return fail("sync volume", v.dir, fs.ErrClosed)
+		return pathError("sync volume", v.dir, fs.ErrClosed)
 	}
 	v.fs.root.syncAll()
 	return nil
@@ -430,7 +430,7 @@ func (v *volume) Close() error {
 	v.fs.mu.Lock()
 	defer v.fs.mu.Unlock()
 	if v.closed {
-		return fail("close", v.dir, fs.ErrClosed)
+		return pathError("close", v.dir, fs.ErrClosed)
 	}
 	v.closed = true
 	v.fs.opened--

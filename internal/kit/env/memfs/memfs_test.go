@@ -15,12 +15,12 @@ func TestConformance(t *testing.T) {
 	for name, fsys := range map[string]env.FS{"memory": New(), "os": env.OS{}} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "a", "b")
-			conform(t, fsys, dir)
+			checkConformance(t, fsys, dir)
 		})
 	}
 }
 
-func conform(t *testing.T, fsys env.FS, dir string) {
+func checkConformance(t *testing.T, fsys env.FS, dir string) {
 	path := func(name string) string { return filepath.Join(dir, name) }
 	check := func(what string, ok bool, err error) {
 		t.Helper()

@@ -30,15 +30,15 @@ func (c *Cluster) group(name string) *group {
 
 // Groups are the names of all that somebody has asked for.
 func (c *Cluster) Groups(ctx context.Context) (names []string, err error) {
-	err = c.ask(ctx, "ListGroups", func() error {
+	err = c.serve(ctx, "ListGroups", func() error {
 		names = slices.Collect(maps.Keys(c.mu.groups))
 		return nil
 	})
 	return names, err
 }
 
-// ForgetOffsets drops those of a group, as brokers do when it was away for long.
-func (c *Cluster) ForgetOffsets(name string) {
+// ExpireOffsets drops those of a group, as brokers do when it was away for long.
+func (c *Cluster) ExpireOffsets(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.group(name).offsets)
@@ -50,24 +50,24 @@ func (g *group) commit(offsets []cluster.Offset) {
 	}
 }
 
-func (g *group) check(by cluster.Member) error {
+func (g *group) validateMember(by cluster.Member) error {
 	if by.ID != g.member {
-		return cluster.Refused(moldau.UnknownMemberID, "take part in group %s", by.Group)
+		return cluster.ErrorFor(moldau.UnknownMemberID, "take part in group %s", by.Group)
 	}
 	if by.Generation != g.generation {
-		return cluster.Refused(moldau.IllegalGeneration, "take part in group %s", by.Group)
+		return cluster.ErrorFor(moldau.IllegalGeneration, "take part in group %s", by.Group)
 	}
 	return nil
 }
 
 // Offsets are those committed. One whose transaction is open is asked for again (KIP-447).
 func (c *Cluster) Offsets(ctx context.Context, name string, partitions []moldau.TopicPartition) (all []cluster.Offset, err error) {
-	err = c.ask(ctx, "OffsetFetch", func() error {
+	err = c.serve(ctx, "OffsetFetch", func() error {
 		for _, p := range c.mu.producers {
 			for _, o := range p.offsets[name] {
 				for _, one := range partitions {
 					if o.TopicPartition == one {
-						return cluster.Refused(moldau.UnstableOffsetCommit, "ask for the offset of %v", one)
+						return cluster.ErrorFor(moldau.UnstableOffsetCommit, "ask for the offset of %v", one)
 					}
 				}
 			}
@@ -86,7 +86,7 @@ func (c *Cluster) Offsets(ctx context.Context, name string, partitions []moldau.
 
 // AllOffsets are those committed now.
 func (c *Cluster) AllOffsets(ctx context.Context, name string) (all []cluster.Offset, err error) {
-	err = c.ask(ctx, "OffsetFetch", func() error {
+	err = c.serve(ctx, "OffsetFetch", func() error {
 		all = slices.Collect(maps.Values(c.group(name).offsets))
 		return nil
 	})
@@ -95,13 +95,13 @@ func (c *Cluster) AllOffsets(ctx context.Context, name string) (all []cluster.Of
 
 // Join makes whoever asks the only member, and its leader.
 func (c *Cluster) Join(ctx context.Context, r cluster.JoinRequest) (joined cluster.Joined, err error) {
-	err = c.ask(ctx, "JoinGroup", func() error {
+	err = c.serve(ctx, "JoinGroup", func() error {
 		g := c.group(r.Group)
 		if r.ID == "" {
 			g.members++
 			r.ID = "member-" + strconv.Itoa(g.members)
 		} else if r.ID != g.member {
-			return cluster.Refused(moldau.UnknownMemberID, "join group %s", r.Group)
+			return cluster.ErrorFor(moldau.UnknownMemberID, "join group %s", r.Group)
 		}
 		g.member = r.ID
 		g.generation++
@@ -114,17 +114,17 @@ func (c *Cluster) Join(ctx context.Context, r cluster.JoinRequest) (joined clust
 
 // Sync answers with the assignment that it is given.
 func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[string][]moldau.TopicPartition) (own []moldau.TopicPartition, err error) {
-	err = c.ask(ctx, "SyncGroup", func() error {
+	err = c.serve(ctx, "SyncGroup", func() error {
 		own = assignments[by.ID]
 		c.group(by.Group).assigned = own
-		return c.group(by.Group).check(by)
+		return c.group(by.Group).validateMember(by)
 	})
 	return own, err
 }
 
 // Assigned is what the one member has.
 func (c *Cluster) Assigned(ctx context.Context, name string) (all []moldau.TopicPartition, err error) {
-	err = c.ask(ctx, "DescribeGroups", func() error {
+	err = c.serve(ctx, "DescribeGroups", func() error {
 		all = c.group(name).assigned
 		return nil
 	})
@@ -133,14 +133,14 @@ func (c *Cluster) Assigned(ctx context.Context, name string) (all []moldau.Topic
 
 // Heartbeat says whether the member is still one.
 func (c *Cluster) Heartbeat(ctx context.Context, by cluster.Member) error {
-	return c.ask(ctx, "Heartbeat", func() error { return c.group(by.Group).check(by) })
+	return c.serve(ctx, "Heartbeat", func() error { return c.group(by.Group).validateMember(by) })
 }
 
 // Leave ends the membership.
 func (c *Cluster) Leave(ctx context.Context, by cluster.Member) error {
-	return c.ask(ctx, "LeaveGroup", func() error {
+	return c.serve(ctx, "LeaveGroup", func() error {
 		g := c.group(by.Group)
-		if err := g.check(by); err != nil {
+		if err := g.validateMember(by); err != nil {
 			return err
 		}
 		g.member = ""

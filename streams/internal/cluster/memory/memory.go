@@ -28,14 +28,14 @@ type Cluster struct {
 
 	mu struct {
 		sync.Mutex
-		requests  int
-		late      []late
-		topics    map[string][]*partition
-		made      int // topics, ever
-		described map[string]cluster.Description
-		producers map[string]*producer // by transactional id
-		ids       moldau.ProducerID
-		groups    map[string]*group
+		requests      int
+		pending       []pendingMarker
+		topics        map[string][]*partition
+		topicsCreated int // topics, ever
+		described     map[string]cluster.Description
+		producers     map[string]*producer // by transactional id
+		ids           moldau.ProducerID
+		groups        map[string]*group
 	}
 }
 
@@ -47,8 +47,8 @@ func New() *Cluster {
 	return c
 }
 
-// ask runs do as a request would be, under the lock.
-func (c *Cluster) ask(ctx context.Context, request string, do func() error) error {
+// serve runs do as a request would be, under the lock.
+func (c *Cluster) serve(ctx context.Context, request string, do func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (c *Cluster) ask(ctx context.Context, request string, do func() error) erro
 	}
 	c.mu.Lock()
 	c.mu.requests++
-	c.arrive()
+	c.writeDueMarkers()
 	err := do()
 	c.mu.Unlock()
 	if err == nil && c.Fail != nil {
@@ -74,7 +74,7 @@ func (c *Cluster) Close() {}
 // Partitions tells how many partitions the topics have.
 func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]int32, error) {
 	counts := make(map[string]int32)
-	return counts, c.ask(ctx, "Metadata", func() error {
+	return counts, c.serve(ctx, "Metadata", func() error {
 		for _, t := range topics {
 			if all, ok := c.mu.topics[t]; ok {
 				counts[t] = int32(len(all))
@@ -86,7 +86,7 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 
 // Topics are the names of all.
 func (c *Cluster) Topics(ctx context.Context) (names []string, err error) {
-	err = c.ask(ctx, "Metadata", func() error {
+	err = c.serve(ctx, "Metadata", func() error {
 		names = slices.Collect(maps.Keys(c.mu.topics))
 		return nil
 	})
@@ -95,14 +95,14 @@ func (c *Cluster) Topics(ctx context.Context) (names []string, err error) {
 
 // CreateTopics makes those that are not there.
 func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) error {
-	return c.ask(ctx, "CreateTopics", func() error {
+	return c.serve(ctx, "CreateTopics", func() error {
 		for _, t := range topics {
 			if c.mu.topics[t.Name] != nil {
 				continue
 			}
-			c.mu.made++
-			d := cluster.Description{Tombstones: tombstones}
-			binary.BigEndian.PutUint64(d.ID[:], uint64(c.mu.made))
+			c.mu.topicsCreated++
+			d := cluster.Description{TombstoneRetention: tombstoneRetention}
+			binary.BigEndian.PutUint64(d.ID[:], uint64(c.mu.topicsCreated))
 			c.mu.described[t.Name] = d
 			for range t.Partitions {
 				c.mu.topics[t.Name] = append(c.mu.topics[t.Name], newPartition())
@@ -123,7 +123,7 @@ func (c *Cluster) Grow(topic string, n int) {
 
 // Describe tells the topic's id, and that tombstones stay for a day.
 func (c *Cluster) Describe(ctx context.Context, topic string) (d cluster.Description, err error) {
-	err = c.ask(ctx, "DescribeConfigs", func() (err error) {
+	err = c.serve(ctx, "DescribeConfigs", func() (err error) {
 		_, err = c.partition(moldau.TopicPartition{Topic: topic})
 		d = c.mu.described[topic]
 		return err
@@ -131,8 +131,8 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (d cluster.Descrip
 	return d, err
 }
 
-// tombstones is how long they stay in a topic that is compacted.
-const tombstones = 24 * time.Hour
+// tombstoneRetention is how long they stay in a topic that is compacted.
+const tombstoneRetention = 24 * time.Hour
 
 // DeleteTopic does so; one that is made later with the same name is another.
 func (c *Cluster) DeleteTopic(name string) {
@@ -141,19 +141,19 @@ func (c *Cluster) DeleteTopic(name string) {
 	delete(c.mu.topics, name)
 }
 
-// Lose takes all that lies behind an offset from a partition, as when a replica becomes the leader that was not in sync.
-func (c *Cluster) Lose(p moldau.TopicPartition, from moldau.Offset) error {
+// Truncate takes all that lies behind an offset from a partition, as when a replica becomes the leader that was not in sync.
+func (c *Cluster) Truncate(p moldau.TopicPartition, from moldau.Offset) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	one, err := c.partition(p)
 	if err == nil {
-		one.cut(from)
+		one.truncate(from)
 	}
 	return err
 }
 
-// Empty drops all records that are committed.
-func (c *Cluster) Empty() {
+// DeleteAllRecords drops all records that are committed.
+func (c *Cluster) DeleteAllRecords() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, topic := range c.mu.topics {
@@ -179,14 +179,14 @@ func (c *Cluster) Compact(topic string) error {
 func (c *Cluster) partition(p moldau.TopicPartition) (*partition, error) {
 	all := c.mu.topics[p.Topic]
 	if int(p.Partition) >= len(all) {
-		return nil, cluster.Refused(moldau.UnknownTopicOrPartition, "find %v", p)
+		return nil, cluster.ErrorFor(moldau.UnknownTopicOrPartition, "find %v", p)
 	}
 	return all[p.Partition], nil
 }
 
 // DeleteRecords drops the batches that lie before the positions as a whole.
 func (c *Cluster) DeleteRecords(ctx context.Context, before []cluster.Position) error {
-	return c.ask(ctx, "DeleteRecords", func() error {
+	return c.serve(ctx, "DeleteRecords", func() error {
 		for _, at := range before {
 			p, err := c.partition(at.TopicPartition)
 			if err != nil {
@@ -201,7 +201,7 @@ func (c *Cluster) DeleteRecords(ctx context.Context, before []cluster.Position) 
 
 // Fetch never waits.
 func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, _ time.Duration) (all []cluster.Fetched, err error) {
-	err = c.ask(ctx, "Fetch", func() error {
+	err = c.serve(ctx, "Fetch", func() error {
 		for _, at := range from {
 			f := cluster.Fetched{TopicPartition: at.TopicPartition, ID: c.mu.described[at.Topic].ID}
 			if p, err := c.partition(at.TopicPartition); err != nil {
@@ -218,13 +218,13 @@ func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, _ time.Dur
 
 // Bounds tells the ends of partitions.
 func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition) (all []cluster.Bounds, err error) {
-	err = c.ask(ctx, "ListOffsets", func() error {
+	err = c.serve(ctx, "ListOffsets", func() error {
 		for _, one := range partitions {
 			p, err := c.partition(one)
 			if err != nil {
 				return err
 			}
-			all = append(all, cluster.Bounds{TopicPartition: one, Start: p.start, End: p.stable(), High: p.end})
+			all = append(all, cluster.Bounds{TopicPartition: one, LogStart: p.start, LastStable: p.lastStableOffset(), HighWatermark: p.end})
 		}
 		return nil
 	})
@@ -233,37 +233,37 @@ func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition
 
 // Produce appends batches of producers whose numbers are in order, and refuses others.
 func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches []cluster.Batch) ([]cluster.Appended, error) {
-	answers := make([]cluster.Appended, len(batches))
-	for i := range answers {
-		answers[i].Code = moldau.LeaderNotAvailable
+	results := make([]cluster.Appended, len(batches))
+	for i := range results {
+		results[i].Code = moldau.LeaderNotAvailable
 	}
-	return answers, c.ask(ctx, "Produce", func() error {
+	return results, c.serve(ctx, "Produce", func() error {
 		for i, b := range batches {
 			p, err := c.partition(b.TopicPartition)
 			if err == nil {
-				err = c.enter(transactionalID, b)
+				err = c.addToTransaction(transactionalID, b)
 			}
 			if err != nil {
-				answers[i].Code = cluster.CodeOf(err)
+				results[i].Code = cluster.CodeOf(err)
 				continue
 			}
-			answers[i].Base, answers[i].Code = p.append(b.Records)
+			results[i].Base, results[i].Code = p.append(b.Records)
 		}
 		return nil
 	})
 }
 
-// enter lets the partition of a batch join the transaction of its producer.
-func (c *Cluster) enter(transactionalID string, b cluster.Batch) error {
+// addToTransaction lets the partition of a batch join the transaction of its producer.
+func (c *Cluster) addToTransaction(transactionalID string, b cluster.Batch) error {
 	if transactionalID == "" {
 		return nil
 	}
-	p, err := c.holder(cluster.Transaction{ID: transactionalID, Identity: cluster.Identity{ID: b.Records.ProducerID(), Epoch: b.Records.ProducerEpoch()}})
+	p, err := c.validateProducer(cluster.Transaction{ID: transactionalID, Identity: cluster.Identity{ID: b.Records.ProducerID(), Epoch: b.Records.ProducerEpoch()}})
 	if err != nil {
 		return err
 	}
 	if !b.Records.IsTransactional() {
-		return cluster.Refused(moldau.InvalidTxnState, "append a batch outside of the transaction of %s", transactionalID)
+		return cluster.ErrorFor(moldau.InvalidTxnState, "append a batch outside of the transaction of %s", transactionalID)
 	}
 	if !slices.Contains(p.partitions, b.TopicPartition) {
 		p.partitions = append(p.partitions, b.TopicPartition)

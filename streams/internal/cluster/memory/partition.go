@@ -17,22 +17,22 @@ type partition struct {
 	end       moldau.Offset
 	epochs    []moldau.Offset   // where the leadership of each began
 	open      []cluster.Aborted // transactions that have begun here
-	aborted   []aborted
-	producers map[moldau.ProducerID]numbers
+	aborted   []abortedTxn
+	producers map[moldau.ProducerID]producerState
 }
 
 func newPartition() *partition {
-	return &partition{epochs: make([]moldau.Offset, 1), producers: make(map[moldau.ProducerID]numbers)}
+	return &partition{epochs: make([]moldau.Offset, 1), producers: make(map[moldau.ProducerID]producerState)}
 }
 
-// aborted is a transaction that was, with its marker.
-type aborted struct {
+// abortedTxn is a transaction that was, with its marker.
+type abortedTxn struct {
 	cluster.Aborted
 	marker moldau.Offset
 }
 
-// numbers are those of a producer's last batch.
-type numbers struct {
+// producerState are those of a producer's last batch.
+type producerState struct {
 	epoch moldau.ProducerEpoch
 	last  moldau.Sequence
 	base  moldau.Offset
@@ -55,7 +55,7 @@ func (p *partition) append(b record.Batch) (moldau.Offset, moldau.Code) {
 	b.SetBaseOffset(p.end)
 	b.SetLeaderEpoch(p.epoch())
 	if b.HasProducer() {
-		p.producers[b.ProducerID()] = numbers{epoch: b.ProducerEpoch(), last: b.LastSequence(), base: p.end}
+		p.producers[b.ProducerID()] = producerState{epoch: b.ProducerEpoch(), last: b.LastSequence(), base: p.end}
 	}
 	if b.IsTransactional() && !slices.ContainsFunc(p.open, func(a cluster.Aborted) bool { return a.Producer == b.ProducerID() }) {
 		p.open = append(p.open, cluster.Aborted{Producer: b.ProducerID(), First: p.end})
@@ -65,22 +65,22 @@ func (p *partition) append(b record.Batch) (moldau.Offset, moldau.Code) {
 	return b.BaseOffset(), moldau.None
 }
 
-// mark ends a transaction.
-func (p *partition) mark(who cluster.Identity, at moldau.Timestamp, commit bool) {
-	marker := record.BuildMarker(p.end, at, who.ID, who.Epoch, record.Marker{Commit: commit})
+// appendMarker ends a transaction.
+func (p *partition) appendMarker(producer cluster.Identity, at moldau.Timestamp, commit bool) {
+	marker := record.BuildMarker(p.end, at, producer.ID, producer.Epoch, record.Marker{Commit: commit})
 	marker.SetLeaderEpoch(p.epoch())
 	p.batches = append(p.batches, marker)
 	p.open = slices.DeleteFunc(p.open, func(a cluster.Aborted) bool {
-		if a.Producer == who.ID && !commit {
-			p.aborted = append(p.aborted, aborted{a, p.end})
+		if a.Producer == producer.ID && !commit {
+			p.aborted = append(p.aborted, abortedTxn{a, p.end})
 		}
-		return a.Producer == who.ID
+		return a.Producer == producer.ID
 	})
 	p.end++
 }
 
-// stable is the offset up to which all transactions are over.
-func (p *partition) stable() moldau.Offset {
+// lastStableOffset is the offset up to which all transactions are over.
+func (p *partition) lastStableOffset() moldau.Offset {
 	end := p.end
 	for _, a := range p.open {
 		end = min(end, a.First)
@@ -91,8 +91,8 @@ func (p *partition) stable() moldau.Offset {
 // epoch is that of the leader.
 func (p *partition) epoch() moldau.LeaderEpoch { return moldau.LeaderEpoch(len(p.epochs) - 1) }
 
-// cut loses what lies behind an offset, and gives the rest another leader.
-func (p *partition) cut(at moldau.Offset) {
+// truncate loses what lies behind an offset, and gives the rest another leader.
+func (p *partition) truncate(at moldau.Offset) {
 	p.batches = slices.DeleteFunc(p.batches, func(b record.Batch) bool { return b.BaseOffset() >= at })
 	p.end = at
 	for i := range p.epochs {
@@ -103,21 +103,21 @@ func (p *partition) cut(at moldau.Offset) {
 
 func (p *partition) read(at cluster.Position, f *cluster.Fetched) {
 	from := at.Offset
-	f.End = p.stable()
+	f.LastStable = p.lastStableOffset()
 	if at.Epoch > p.epoch() || from < p.start {
 		f.Code = moldau.OffsetOutOfRange
 		return
 	}
 	if at.Epoch >= 0 && at.Epoch < p.epoch() && from > p.epochs[at.Epoch+1] {
-		f.Lost = &cluster.Position{TopicPartition: at.TopicPartition, Offset: p.epochs[at.Epoch+1], Epoch: at.Epoch}
+		f.Diverged = &cluster.Position{TopicPartition: at.TopicPartition, Offset: p.epochs[at.Epoch+1], Epoch: at.Epoch}
 		return
 	}
 	if from > p.end {
 		f.Code = moldau.OffsetOutOfRange
 		return
 	}
-	for _, b := range p.from(from) {
-		if b.LastOffset() < f.End {
+	for _, b := range p.batchesFrom(from) {
+		if b.LastOffset() < f.LastStable {
 			f.Records = append(f.Records, b...)
 		}
 	}
@@ -128,14 +128,14 @@ func (p *partition) read(at cluster.Position, f *cluster.Fetched) {
 	}
 }
 
-// from are the batches that do not end before an offset.
-func (p *partition) from(at moldau.Offset) []record.Batch {
+// batchesFrom are the batches that do not end before an offset.
+func (p *partition) batchesFrom(at moldau.Offset) []record.Batch {
 	first, _ := slices.BinarySearchFunc(p.batches, at, func(b record.Batch, at moldau.Offset) int { return cmp.Compare(b.LastOffset(), at) })
 	return p.batches[first:]
 }
 
 func (p *partition) isAborted(b record.Batch) bool {
-	return slices.ContainsFunc(p.aborted, func(a aborted) bool {
+	return slices.ContainsFunc(p.aborted, func(a abortedTxn) bool {
 		return a.Producer == b.ProducerID() && a.First <= b.BaseOffset() && b.BaseOffset() < a.marker
 	})
 }
@@ -167,9 +167,9 @@ func (p *partition) compact() error {
 			if r.Value == nil {
 				continue
 			}
-			alone := record.NewBuilder(r.Offset)
-			alone.Add(r)
-			kept, err := alone.Build(nil)
+			builder := record.NewBuilder(r.Offset)
+			builder.Add(r)
+			kept, err := builder.Build(nil)
 			if err != nil {
 				return err
 			}

@@ -6,8 +6,8 @@ import (
 )
 
 // Committed gives the committed records of a partition from an offset on, and the offset behind them.
-func (c *Cluster) Committed(of moldau.TopicPartition, from moldau.Offset) (all []record.Record, next moldau.Offset, err error) {
-	next, err = c.EachCommitted(of, from, func(r *record.Record) error {
+func (c *Cluster) Committed(tp moldau.TopicPartition, from moldau.Offset) (all []record.Record, next moldau.Offset, err error) {
+	next, err = c.EachCommitted(tp, from, func(r *record.Record) error {
 		all = append(all, r.Clone())
 		return nil
 	})
@@ -15,16 +15,16 @@ func (c *Cluster) Committed(of moldau.TopicPartition, from moldau.Offset) (all [
 }
 
 // EachCommitted calls f for the same records, until it returns an error. They are valid during the call, which asks the cluster for nothing.
-func (c *Cluster) EachCommitted(of moldau.TopicPartition, from moldau.Offset, f func(*record.Record) error) (next moldau.Offset, err error) {
+func (c *Cluster) EachCommitted(tp moldau.TopicPartition, from moldau.Offset, f func(*record.Record) error) (next moldau.Offset, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p, err := c.partition(of)
+	p, err := c.partition(tp)
 	if err != nil {
 		return from, err
 	}
-	next = p.stable()
+	next = p.lastStableOffset()
 	var codecs record.Codecs
-	for _, b := range p.from(from) {
+	for _, b := range p.batchesFrom(from) {
 		if b.BaseOffset() >= next || b.IsControl() || p.isAborted(b) {
 			continue
 		}

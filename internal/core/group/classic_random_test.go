@@ -1,0 +1,227 @@
+package group
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"pgregory.net/rapid"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+)
+
+// classicSim is members of a classic group that assign partitions among themselves, read and commit. Answers are lost, members go silent,
+// and the coordinator is lost at any append.
+type classicSim struct {
+	consumerSim
+	clients              []*classicClient
+	owners               map[string]string // who was told to have a partition, by generation and partition
+	committed            []int             // the newest that was committed for sure, by partition
+	lastCommitGeneration int32             // generation in which anybody has committed
+	sent                 []*Commit         // which may arrive again
+}
+
+// classicClient is a member as it sees itself.
+type classicClient struct {
+	id         string // "" before it has one
+	generation int32  // -1: it has to join
+	synced     bool
+	members    []string // it leads, and these are all
+	owned      []int
+}
+
+const classicPartitions = 5
+
+// TestClassicGroupRandomized: in a generation a partition is one member's (G1), who commits in an older one is refused (G3), what was committed is
+// what the next reader goes on from (O1, O2), the machine is what a load finds (O4), and once nothing goes wrong any more all partitions have a
+// reader (G2; KAFKA-9752, KAFKA-12890) and the group comes to rest (KAFKA-14382, KAFKA-13406).
+func TestClassicGroupRandomized(t *testing.T) {
+	runWithSeeds(t, func(t rapid.TB, seed uint64) { simulateClassic(t, simParams{seed: seed, compareEvery: 40}) })
+}
+
+func simulateClassic(t rapid.TB, c simParams) (appends int) {
+	w := &classicSim{
+		consumerSim: consumerSim{harness: newHarness(t), rand: rand.New(rand.NewPCG(c.seed, 2)), params: c},
+		owners:      map[string]string{}, committed: make([]int, classicPartitions),
+	}
+	w.cfg.InitialDelay, w.compareEvery = time.Duration(c.seed%2)*3*time.Second, c.compareEvery
+	w.m = w.loadAll()
+	for range 400 {
+		w.randomStep()
+	}
+	appends = w.appends
+	w.checkConverges()
+	return appends
+}
+
+func (w *classicSim) randomStep() {
+	if len(w.clients) == 0 || len(w.clients) < 5 && w.rand.IntN(15) == 0 {
+		w.clients = append(w.clients, &classicClient{generation: -1})
+	}
+	w.advanceClock(time.Duration(w.rand.IntN(300)) * time.Millisecond)
+	i := w.rand.IntN(len(w.clients))
+	switch r := w.clients[i]; w.rand.IntN(50) {
+	case 0:
+		w.clients = slices.Delete(w.clients, i, i+1) // it ends without a word
+	case 1:
+		w.call(func(to rsm.Ticket) Output {
+			return w.m.Leave(w.now, to, &kmsg.LeaveGroupRequest{Group: "g", MemberID: r.id})
+		})
+		w.clients = slices.Delete(w.clients, i, i+1)
+	case 2:
+		w.m = w.loadAll()
+	case 3:
+		w.advanceClock(time.Duration(w.rand.IntN(20)) * time.Second)
+	case 4, 5:
+		w.resendStaleCommit()
+	default:
+		w.stepClient(r, true)
+	}
+}
+
+// stepClient has a member do what it would do next.
+func (w *classicSim) stepClient(r *classicClient, faults bool) {
+	switch {
+	case r.generation < 0:
+		w.join(r, faults)
+	case !r.synced:
+		w.sync(r, faults)
+	case len(r.owned) > 0 && w.rand.IntN(3) > 0:
+		w.consumeAndCommit(r, faults)
+	default:
+		req := &kmsg.HeartbeatRequest{Group: "g", MemberID: r.id, Generation: r.generation}
+		if a, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.Heartbeat(w.now, to, req) }).(*kmsg.HeartbeatResponse); a != nil {
+			w.handleError(r, a.ErrorCode)
+		}
+	}
+}
+
+func (w *classicSim) join(r *classicClient, faults bool) {
+	req := kmsg.NewPtrJoinGroupRequest()
+	req.Version, req.Group, req.MemberID, req.ProtocolType = 5, "g", r.id, consumerProtocolType
+	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 10_000, 15_000
+	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
+	a, _ := w.send(faults, func(to rsm.Ticket) Output {
+		return w.m.Join(w.now, to, Client{"c", "/host"}, req, fmt.Sprint(to))
+	}).(*kmsg.JoinGroupResponse)
+	switch {
+	case a == nil: // it waits for the others, and asks again
+	case moldau.Code(a.ErrorCode) == moldau.MemberIDRequired:
+		r.id = a.MemberID
+	default:
+		if w.handleError(r, a.ErrorCode); a.ErrorCode == 0 {
+			r.id, r.generation, r.synced, r.members = a.MemberID, a.Generation, false, nil
+			for _, m := range a.Members {
+				r.members = append(r.members, m.MemberID)
+			}
+		}
+	}
+}
+
+// sync asks for the assignment; a leader brings it: each member has every n-th partition, from a place that the leader draws.
+func (w *classicSim) sync(r *classicClient, faults bool) {
+	req := &kmsg.SyncGroupRequest{Group: "g", MemberID: r.id, Generation: r.generation}
+	for i, id := range r.members {
+		var list []string
+		for p := i; p < classicPartitions; p += len(r.members) {
+			list = append(list, strconv.Itoa(p))
+		}
+		req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: id, MemberAssignment: []byte(strings.Join(list, " "))})
+	}
+	w.rand.Shuffle(len(r.members), func(i, j int) { r.members[i], r.members[j] = r.members[j], r.members[i] }) // if it comes again
+	a, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.Sync(w.now, to, req) }).(*kmsg.SyncGroupResponse)
+	if a == nil {
+		return // it waits for the leader, and asks again
+	}
+	if w.handleError(r, a.ErrorCode); a.ErrorCode != 0 {
+		return
+	}
+	r.synced, r.owned = true, nil
+	for _, word := range strings.Fields(string(a.MemberAssignment)) {
+		p, _ := strconv.Atoi(word) // the test wrote it
+		r.owned = append(r.owned, p)
+		at := fmt.Sprint(r.generation, " ", p)
+		if owner, ok := w.owners[at]; ok && owner != r.id {
+			w.t.Fatalf("G1: in generation %d partition %d is given to %s and %s", r.generation, p, owner, r.id)
+		}
+		w.owners[at] = r.id
+	}
+}
+
+// consumeAndCommit reads on from what is committed of a partition, and commits that.
+func (w *classicSim) consumeAndCommit(r *classicClient, faults bool) {
+	p := r.owned[w.rand.IntN(len(r.owned))]
+	at := moldau.TopicPartition{Topic: "t", Partition: int32(p)}
+	f := w.call(func(to rsm.Ticket) Output {
+		return w.m.FetchOffsets(w.now, to, &Fetch{Group: "g", Partitions: []moldau.TopicPartition{at}})
+	}).(FetchResult)
+	next := max(int(f.Offsets[0].Next), 0)
+	if next < w.committed[p] {
+		w.t.Fatalf("O1: the position of partition %d is %d, and %d was committed", p, next, w.committed[p])
+	}
+	c := &Commit{Group: "g", Member: r.id, Generation: r.generation, Version: 7, Retention: -1, Offsets: []CommitOffset{{Partition: at, Next: moldau.Offset(next + 1)}}}
+	w.sent = append(w.sent, c)
+	codes, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.CommitOffsets(w.now, to, c) }).([]moldau.Code)
+	if codes == nil {
+		return
+	}
+	if codes[0] != moldau.None {
+		w.handleError(r, int16(codes[0]))
+		return
+	}
+	if r.generation < w.lastCommitGeneration {
+		w.t.Fatalf("G3: %s commits in generation %d, and %d has begun", r.id, r.generation, w.lastCommitGeneration)
+	}
+	w.committed[p], w.lastCommitGeneration = next+1, r.generation
+}
+
+// resendStaleCommit brings a commit again that was sent in a generation before.
+func (w *classicSim) resendStaleCommit() {
+	old := slices.DeleteFunc(slices.Clone(w.sent), func(c *Commit) bool { return c.Generation >= w.lastCommitGeneration })
+	if len(old) == 0 {
+		return
+	}
+	c := old[w.rand.IntN(len(old))]
+	if codes := w.call(func(to rsm.Ticket) Output { return w.m.CommitOffsets(w.now, to, c) }).([]moldau.Code); codes[0] == moldau.None {
+		w.t.Fatalf("G3: a commit of generation %d is taken in %d", c.Generation, w.lastCommitGeneration)
+	}
+}
+
+// handleError is what a member makes of an error.
+func (w *classicSim) handleError(r *classicClient, code int16) {
+	switch moldau.Code(code) {
+	case moldau.None:
+	case moldau.RebalanceInProgress:
+		r.generation, r.owned = -1, nil
+	case moldau.UnknownMemberID:
+		*r = classicClient{generation: -1}
+	case moldau.IllegalGeneration:
+		r.generation, r.owned = -1, nil
+	default:
+		w.t.Fatalf("%s: %v", r.id, moldau.Code(code))
+	}
+}
+
+// settle: once nobody comes and goes, and no answer is lost, each partition has a reader.
+func (w *classicSim) checkConverges() {
+	w.clients = append(w.clients, &classicClient{generation: -1})
+	w.checkStopsRebalancing(60, func() {
+		for _, r := range w.clients {
+			w.stepClient(r, false)
+		}
+		w.advanceClock(time.Second)
+	})
+	var owned []int
+	for _, r := range w.clients {
+		owned = append(owned, r.owned...)
+	}
+	if slices.Sort(owned); len(owned) != classicPartitions || len(slices.Compact(owned)) != classicPartitions {
+		w.t.Errorf("G2: partitions with a reader are %v of %d, and the group is %s", owned, classicPartitions, w.m.getOrNew("g").classicGroup.state)
+	}
+}

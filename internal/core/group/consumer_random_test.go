@@ -1,0 +1,399 @@
+package group
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"pgregory.net/rapid"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+)
+
+// consumerSim is members of a group that behave as clients do, on a stage: answers are lost, members go silent and come back, topics
+// grow and go, and the coordinator is lost and loaded again at any time.
+type consumerSim struct {
+	*harness
+	rand           *rand.Rand
+	members        []*simClient
+	clientsCreated int
+	params         simParams
+	appends        int
+}
+
+// simClient is a member as it sees itself.
+type simClient struct {
+	id          string
+	epoch       int32 // 0: it has to join
+	classic     bool
+	owned       map[simPartition]bool // partitions that it reads
+	needsReport bool                  // what it has changed since it was heard
+	synced      bool                  // of a classic one: it has asked for its assignment
+	evicted     bool                  // a classic one that was given up, and reads on until it asks for its assignment
+	topics      []string
+}
+
+type simPartition struct {
+	topic     moldau.TopicID
+	partition int32
+}
+
+// sortedOwned lists what the member has, in an order that the seed repeats: a classic member's is written down where it is another one.
+func (m *simClient) sortedOwned() []simPartition {
+	return slices.SortedFunc(maps.Keys(m.owned), func(a, b simPartition) int {
+		return cmp.Or(compareTopics(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
+	})
+}
+
+// TestConsumerGroupRandomized: a member only reads partitions that the group knows it to have, so that no two ever read one (G1, KAFKA-16147); the machine
+// is what a load finds, whatever protocol the group has had and wherever compaction is (O4, KAFKA-20254, KAFKA-19862); an empty
+// group waits for no assignment (KAFKA-20442); and once nothing goes wrong any more all partitions have a reader (G2), and the group comes to
+// rest (KAFKA-14382, KAFKA-13406).
+func TestConsumerGroupRandomized(t *testing.T) {
+	runWithSeeds(t, func(t rapid.TB, seed uint64) { simulateConsumers(t, simParams{seed: seed, compareEvery: 25}) })
+}
+
+func simulateConsumers(t rapid.TB, c simParams) (appends int) {
+	w := &consumerSim{harness: newHarness(t), rand: rand.New(rand.NewPCG(c.seed, 1)), params: c}
+	w.cfg.InitialDelay, w.compareEvery = 0, c.compareEvery
+	w.groupConfig.AssignmentInterval = time.Duration(c.seed%3) * 500 * time.Millisecond
+	w.m = w.loadAll()
+	w.setTopic("t", 5)
+	w.setTopic("u", 2)
+	for range 150 {
+		w.step()
+	}
+	appends = w.appends
+	w.checkConverges()
+	return appends
+}
+
+// runWithSeeds tries a walk with many seeds; `make soak` tries new ones.
+func runWithSeeds(t *testing.T, simulate func(t rapid.TB, seed uint64)) {
+	if testing.Short() {
+		simulate(t, 1)
+		simulate(t, 2)
+		return
+	}
+	rapid.Check(t, func(t *rapid.T) { simulate(t, rapid.Uint64().Draw(t, "seed")) })
+}
+
+func (w *consumerSim) step() {
+	if len(w.members) == 0 || len(w.members) < 6 && w.rand.IntN(12) == 0 {
+		w.clientsCreated++
+		w.members = append(w.members, &simClient{
+			id: fmt.Sprint("m", w.clientsCreated), classic: w.rand.IntN(3) == 0, owned: map[simPartition]bool{}, topics: [][]string{{"t"}, {"t", "u"}}[w.rand.IntN(2)],
+		})
+	}
+	i := w.rand.IntN(len(w.members))
+	switch m := w.members[i]; w.rand.IntN(40) {
+	case 0:
+		w.members = slices.Delete(w.members, i, i+1) // it ends without a word
+	case 1:
+		w.leave(m)
+		w.members = slices.Delete(w.members, i, i+1)
+	case 2:
+		w.m = w.loadAll()
+	case 3:
+		w.advanceClock(time.Duration(w.rand.IntN(20)) * time.Second)
+	case 4:
+		if n := len(w.cluster.Topic("t").Partitions); n < 9 {
+			w.setTopic("t", n+1)
+		}
+	case 5:
+		w.setTopic("u", 0)
+		w.setTopic("u", 1+w.rand.IntN(3))
+	case 6:
+		w.expireSession(m)
+	default:
+		w.stepClient(m, true)
+	}
+	w.checkOwnership()
+}
+
+// expireSession has a member say nothing for longer than its session, while the others go on. Chance alone seldom does: each load begins all sessions anew.
+func (w *consumerSim) expireSession(silent *simClient) {
+	for range 3 {
+		for _, m := range w.members {
+			if m != silent {
+				w.stepClient(m, false)
+				w.checkOwnership()
+			}
+		}
+		w.advanceClock(16 * time.Second)
+		w.checkOwnership()
+	}
+}
+
+// advanceClock lets time pass.
+func (w *consumerSim) advanceClock(d time.Duration) {
+	for end := w.now.Add(d); ; {
+		at, ok := w.m.Deadline()
+		if !ok || at.After(end) {
+			w.now = end
+			return
+		}
+		w.now = later(w.now, at)
+		w.applyOrCrash(w.m.Tick(w.now))
+	}
+}
+
+// call returns the answer to what a member has sent, nil where there is none yet.
+func (w *consumerSim) call(request func(to rsm.Ticket) Output) any {
+	o := w.execute(request)
+	if !w.applyOrCrash(o) {
+		return nil
+	}
+	for _, r := range o.Replies {
+		if r.To == w.tickets {
+			return r.Response
+		}
+	}
+	return nil
+}
+
+// send is ask, but while things go wrong the coordinator may be lost with what it has just decided, written down or not, and an answer may
+// not arrive.
+func (w *consumerSim) send(faults bool, request func(to rsm.Ticket) Output) any {
+	if faults && w.rand.IntN(20) == 0 {
+		w.crashAndReload(w.execute(request), w.rand.IntN(2) == 0)
+		return nil
+	}
+	response := w.call(request)
+	if faults && w.rand.IntN(15) == 0 {
+		return nil
+	}
+	return response
+}
+
+func (w *consumerSim) execute(request func(to rsm.Ticket) Output) Output {
+	w.tickets++
+	w.m.OnMetadataUpdate(w.now, w.cluster)
+	return request(w.tickets)
+}
+
+// applyOrCrash takes o, unless its append is the one at which the course has the coordinator crash.
+func (w *consumerSim) applyOrCrash(o Output) bool {
+	if len(o.Records) > 0 {
+		if w.appends++; w.appends == w.params.crashAt {
+			w.crashAndReload(o, w.params.written)
+			return false
+		}
+	}
+	w.applyOutput(o)
+	return true
+}
+
+// crashAndReload loses the coordinator before it has told anybody of o, and loads the next one.
+func (w *consumerSim) crashAndReload(o Output, written bool) {
+	if written {
+		w.applyOutput(o)
+	}
+	w.m = w.loadAll()
+}
+
+// stepClient has a member send what it would send next.
+func (w *consumerSim) stepClient(m *simClient, faults bool) {
+	if m.classic {
+		w.stepClassicClient(m, faults)
+		return
+	}
+	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	req.Group, req.MemberID, req.MemberEpoch = "g", m.id, m.epoch
+	if m.epoch == 0 || m.needsReport || w.rand.IntN(5) == 0 {
+		req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+		for _, at := range m.sortedOwned() {
+			req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: at.topic, Partitions: []int32{at.partition}})
+		}
+		req.RebalanceTimeoutMillis, req.SubscribedTopicNames = 30_000, m.topics
+	}
+	r, _ := w.send(faults, func(to rsm.Ticket) Output {
+		return w.m.ConsumerHeartbeat(w.now, to, &Heartbeat{Request: req, Client: Client{"c", "/host"}, CanDescribe: func(string) bool { return true }})
+	}).(*kmsg.ConsumerGroupHeartbeatResponse)
+	if r == nil {
+		m.needsReport = true
+		return
+	}
+	switch moldau.Code(r.ErrorCode) {
+	case moldau.None:
+		m.epoch, m.needsReport = r.MemberEpoch, false
+	case moldau.FencedMemberEpoch, moldau.UnknownMemberID, moldau.GroupIDNotFound:
+		m.epoch, m.owned = 0, map[simPartition]bool{}
+		return
+	default:
+		w.t.Fatalf("%s: %v: %s", m.id, moldau.Code(r.ErrorCode), deref(r.ErrorMessage))
+	}
+	if r.Assignment != nil {
+		assigned := map[simPartition]bool{}
+		for _, t := range r.Assignment.Topics {
+			for _, p := range t.Partitions {
+				assigned[simPartition{t.TopicID, p}] = true
+			}
+		}
+		m.needsReport, m.owned = !maps.Equal(assigned, m.owned), assigned
+	}
+}
+
+// stepClassicClient has a classic member send what it would send next; it gives up at once what it is not told to have.
+func (w *consumerSim) stepClassicClient(m *simClient, faults bool) {
+	if m.epoch > 0 && m.synced {
+		req := &kmsg.HeartbeatRequest{Group: "g", MemberID: m.id, Generation: m.epoch}
+		r, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.Heartbeat(w.now, to, req) }).(*kmsg.HeartbeatResponse)
+		if r != nil {
+			w.handleClassicError(m, r.ErrorCode)
+		}
+		return
+	}
+	if m.epoch > 0 {
+		req := &kmsg.SyncGroupRequest{Group: "g", MemberID: m.id, Generation: m.epoch}
+		r, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.Sync(w.now, to, req) }).(*kmsg.SyncGroupResponse)
+		if r == nil {
+			return // it waits for a leader, and asks again
+		}
+		if w.handleClassicError(m, r.ErrorCode); r.ErrorCode != 0 {
+			return
+		}
+		m.synced, m.owned = true, map[simPartition]bool{}
+		if has, err := decodeClassicAssignment(r.MemberAssignment, w.cluster); err == nil {
+			for topic, partitions := range has {
+				for _, p := range partitions {
+					m.owned[simPartition{topic, p}] = true
+				}
+			}
+		}
+		return
+	}
+	w.join(m, faults)
+}
+
+func (w *consumerSim) join(m *simClient, faults bool) {
+	subscription := kmsg.NewConsumerMemberMetadata()
+	subscription.Version, subscription.Topics = 1, m.topics
+	for _, at := range m.sortedOwned() {
+		if t := w.cluster.TopicByID(at.topic); t != nil {
+			subscription.OwnedPartitions = append(subscription.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: t.Name, Partitions: []int32{at.partition}})
+		}
+	}
+	req := kmsg.NewPtrJoinGroupRequest()
+	req.Version, req.Group, req.MemberID, req.ProtocolType = 3, "g", m.id, consumerProtocolType
+	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 30_000, 30_000
+	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "cooperative-sticky", Metadata: subscription.AppendTo(nil)}}
+	if m.epoch < 0 {
+		req.MemberID = ""
+	}
+	r, _ := w.send(faults, func(to rsm.Ticket) Output {
+		return w.m.Join(w.now, to, Client{"c", "/host"}, req, fmt.Sprint(w.tickets))
+	}).(*kmsg.JoinGroupResponse)
+	if r == nil {
+		return // it waits for the others, and asks again
+	}
+	if w.handleClassicError(m, r.ErrorCode); r.ErrorCode == 0 {
+		m.id, m.epoch, m.synced = r.MemberID, r.Generation, false
+	}
+}
+
+// handleClassicError is what a classic member makes of an error: it joins again, with nothing and as somebody new where it was given up.
+func (w *consumerSim) handleClassicError(m *simClient, code int16) {
+	switch moldau.Code(code) {
+	case moldau.None:
+	case moldau.RebalanceInProgress:
+		m.epoch, m.synced = 0, false
+	case moldau.UnknownMemberID, moldau.IllegalGeneration:
+		m.epoch, m.owned = -1, map[simPartition]bool{}
+	default:
+		w.t.Fatalf("%s: %v", m.id, moldau.Code(code))
+	}
+}
+
+func (w *consumerSim) leave(m *simClient) {
+	if m.classic {
+		w.send(true, func(to rsm.Ticket) Output {
+			return w.m.Leave(w.now, to, &kmsg.LeaveGroupRequest{Group: "g", MemberID: m.id})
+		})
+		return
+	}
+	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	req.Group, req.MemberID, req.MemberEpoch = "g", m.id, -1
+	w.send(true, func(to rsm.Ticket) Output { return w.m.ConsumerHeartbeat(w.now, to, &Heartbeat{Request: req}) })
+}
+
+// checkOwnership sees that nobody reads what the group does not know it to have.
+func (w *consumerSim) checkOwnership() {
+	c := w.m.getOrNew("g").consumerGroup
+	if c == nil {
+		return
+	}
+	if len(c.members) == 0 && c.target.Epoch != c.epoch {
+		w.t.Fatalf("KAFKA-20442: the group is empty in epoch %d, and what members are to have is of epoch %d", c.epoch, c.target.Epoch)
+	}
+	for _, m := range w.members {
+		known := c.member(m.id)
+		m.evicted = known == nil || m.evicted && m.classic && !m.synced
+		if m.evicted || m.epoch != known.epoch && m.epoch != known.previousEpoch {
+			continue // it was given up, and is going to hear of it
+		}
+		for at := range m.owned {
+			if w.cluster.TopicByID(at.topic) == nil {
+				continue // nobody else can have it
+			}
+			if _, has := known.assigned.epochOf(at.topic, at.partition); has {
+				continue
+			}
+			if _, has := known.revoking.epochOf(at.topic, at.partition); !has {
+				w.t.Fatalf("%s reads %s-%d, which the group has given to %q", m.id, w.topicName(at.topic), at.partition, c.owners[at.topic][at.partition])
+			}
+		}
+	}
+}
+
+// settle: once nobody comes and goes, and no answer is lost, all members have what is left of their topics.
+func (w *consumerSim) checkConverges() {
+	w.members = append(w.members, &simClient{id: "last", owned: map[simPartition]bool{}, topics: []string{"t", "u"}})
+	w.checkStopsRebalancing(40, func() {
+		for _, m := range w.members {
+			w.stepClient(m, false)
+			w.checkOwnership()
+		}
+		w.advanceClock(2 * time.Second)
+	})
+	readers := map[simPartition]string{}
+	for _, m := range w.members {
+		for at := range m.owned {
+			if by, taken := readers[at]; taken {
+				w.t.Errorf("%s-%d is read by %s and %s", w.topicName(at.topic), at.partition, by, m.id)
+			}
+			readers[at] = m.id
+		}
+	}
+	g := w.m.getOrNew("g")
+	if want := len(w.cluster.Topic("t").Partitions) + len(w.cluster.Topic("u").Partitions); len(readers) != want || g.membership().groupState() != Stable {
+		w.t.Errorf("%d of %d partitions are read, and the group is %s", len(readers), want, g.membership().groupState())
+	}
+}
+
+// checkStopsRebalancing has the group's members go on for so many rounds, and then sees that no epoch or generation begins any more.
+func (w *consumerSim) checkStopsRebalancing(rounds int, round func()) {
+	epoch := func() int32 {
+		g := w.m.getOrNew("g")
+		if g.consumerGroup == nil {
+			return g.classicGroup.generation
+		}
+		return g.consumerGroup.epoch
+	}
+	for range rounds {
+		round()
+	}
+	settled := epoch()
+	for range 10 {
+		round()
+	}
+	if now := epoch(); now != settled {
+		w.t.Errorf("the group goes on from epoch %d to %d, and nothing happens to it", settled, now)
+	}
+}

@@ -1,0 +1,87 @@
+package group
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+)
+
+// Requests that no usual client sends, or not in this order.
+
+// expectScriptOutput plays commands on a new stage with a topic t, and wants the last of them to print a text.
+func expectScriptOutput(t *testing.T, want string, commands ...string) {
+	t.Helper()
+	s, got := newHarness(t), ""
+	for _, c := range append([]string{"set delay=0s", "topic t 1"}, commands...) {
+		got = s.run(c)
+	}
+	if !strings.Contains(got, want) {
+		t.Errorf("want %q in\n%.500s", want, got)
+	}
+}
+
+func TestZeroRebalanceTimeoutDoesNotBusyLoop(t *testing.T) {
+	expectScriptOutput(t, "g Empty", "join g - as=x rebalance=0s range:a", "sync g x-1 1", "join g - v=3 rebalance=0s range:b", "leave g c-2", "wait 1m", "list")
+}
+
+// G-3
+func TestDuplicateProtocolCountsOnce(t *testing.T) {
+	expectScriptOutput(t, "generation 1 range as c-1, led by c-1 c-1:a", "join g - v=3 range:a range:b")
+	expectScriptOutput(t, "generation 2 range", "join g - v=3 range:a", "join g - v=3 range:b range:b", "join g c-1 range:a")
+}
+
+func TestStaticMemberExpiresAfterRejectedReplacement(t *testing.T) {
+	expectScriptOutput(t, "g Empty", "beat g a 0 as=x topics=t", "beat g a -2 as=x", "beat g b 0 as=x like=(", "wait 1m", "list")
+	expectScriptOutput(t, "g Empty", "beat g a 0 as=x topics=t", "join g - as=x range:junk", "wait 1m", "list")
+}
+
+func TestTakingOverInstanceIDDeletesOldRegex(t *testing.T) {
+	expectScriptOutput(t, "GROUP_ID_NOT_FOUND", "beat g a 0 as=x topics=t", "beat g a -2 as=x", "beat g b 0 like=t", "beat g b 0 as=x topics=t",
+		"beat g b -1", "delete g", "look g")
+}
+
+func TestTakingOverInstanceIDReassignsOldPartitions(t *testing.T) {
+	expectScriptOutput(t, "has t-0", "beat g b 0 topics=t", "beat g a 0 as=x topics=t", "beat g a -2 as=x", "beat g b 0 as=x topics=t")
+}
+
+// G-26
+func TestStaticMemberGetsTopicCreatedDuringAbsence(t *testing.T) {
+	expectScriptOutput(t, "has new-0", "beat g a 0 as=x like=new", "beat g b 0 topics=t", "beat g a -2 as=x", "topic new 1", "beat g b 3", "beat g c 0 as=x like=new")
+}
+
+func TestPendingMemberCannotDuplicateInstanceID(t *testing.T) {
+	expectScriptOutput(t, "FENCED_INSTANCE_ID", "join g - as=x range:a", "join g - range:b", "join g c-2 as=x range:b")
+}
+
+func TestDuplicatePartitionInOffsetDelete(t *testing.T) {
+	expectScriptOutput(t, "2 forget\n+ g t-0 forgotten\n2 ← NONE [NONE NONE]", "commit g - -1 t-0=1", "forget g t-0 t-0")
+}
+
+func TestCommitTimestampOfTheClient(t *testing.T) {
+	s := newHarness(t)
+	now, hour := moldau.Timestamp(s.now.UnixMilli()), moldau.Timestamp(time.Hour.Milliseconds())
+	for given, want := range map[moldau.Timestamp]moldau.Timestamp{now - hour: now - hour, now + hour: now, moldau.NoTimestamp: now, 0: now} {
+		out := s.m.CommitOffsets(s.now, 1, &Commit{Group: "g", Generation: -1, Version: 1, Retention: -1, Offsets: []CommitOffset{{Timestamp: given}}})
+		if got := out.Records[len(out.Records)-1].(*OffsetCommitRecord).Value.CommitTimestamp; got != int64(want) {
+			t.Errorf("the timestamp %d is stored as %d, want %d", given, got, want)
+		}
+	}
+}
+
+func TestCommitWithExcessiveNameBytesIsRejected(t *testing.T) {
+	for _, transactional := range []bool{false, true} {
+		s := newHarness(t)
+		out := s.m.CommitOffsets(s.now, 1, &Commit{Group: strings.Repeat("g", StringBytesMax), Generation: -1, Transactional: transactional, Offsets: make([]CommitOffset, 1000)})
+		if reply := s.formatReply(out.Replies[0].Response); len(out.Records) > 0 || !strings.Contains(reply, "INVALID_COMMIT_OFFSET_SIZE") {
+			t.Errorf("%d records, and the answer %.50s", len(out.Records), reply)
+		}
+	}
+}
+
+// G-29
+func TestUpgradeDuringInitialDelayDeletesClassicGroup(t *testing.T) {
+	expectScriptOutput(t, "GROUP_ID_NOT_FOUND", "set delay=3s", "commit g - -1 t-0=1", "join g - as=x range:a", "leave g - as=x", "beat g a 0 topics=t",
+		"wait 1m", "delete g", "describe g")
+}

@@ -1,0 +1,136 @@
+package txn
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+)
+
+// randomWalk is clients that want one transactional id, on a stage: each acts on what it was told last, requests come twice and
+// late, answers are lost, and the coordinator is lost and loaded again at any time.
+type randomWalk struct {
+	*harness
+	rand    *rand.Rand
+	clients []client
+	waiting map[rsm.Ticket]int // clients by the ticket of their InitProducerId or end
+	owner   rsm.Producer       // newest that was granted
+}
+
+type client struct {
+	producer rsm.Producer
+	old      []rsm.Producer
+}
+
+// TestRandomWalk: from the moment at which somebody is granted the id, nobody who had it before changes anything any more (T4), and
+// whatever happens the machine is what a load finds (O4), its epochs do not go back (T7), and it comes to rest (T6).
+func TestRandomWalk(t *testing.T) {
+	once := func(t rapid.TB, seed uint64) {
+		w := &randomWalk{
+			harness: newHarness(t), rand: rand.New(rand.NewPCG(seed, 1)), clients: make([]client, 3), waiting: map[rsm.Ticket]int{}, owner: rsm.NoProducer(),
+		}
+		for range 300 {
+			w.step()
+		}
+		w.checkQuiesces()
+	}
+	if testing.Short() {
+		for seed := range uint64(10) {
+			once(t, seed)
+		}
+		return
+	}
+	rapid.Check(t, func(t *rapid.T) { once(t, rapid.Uint64().Draw(t, "seed")) })
+}
+
+func (w *randomWalk) step() {
+	i := w.rand.IntN(len(w.clients))
+	c := &w.clients[i]
+	p := c.producer
+	if len(c.old) > 0 && w.rand.IntN(5) == 0 {
+		p = c.old[w.rand.IntN(len(c.old))] // comes late, or again
+	}
+	w.tickets++
+	version := int16(2 * w.rand.IntN(2))
+	switch w.rand.IntN(12) {
+	case 0, 1:
+		q := &Init{ID: "x", Timeout: time.Minute, Expected: rsm.NoProducer(), NewProducerID: w.freshID()}
+		if w.rand.IntN(2) == 0 && p.ID != 0 {
+			q.Expected = p
+		}
+		w.waiting[w.tickets] = i
+		w.handleOutput(w.m.InitProducer(w.now, w.tickets, q), nil)
+	case 2, 3, 4, 5:
+		at := moldau.TopicPartition{Topic: "t", Partition: w.rand.Int32N(3)}
+		w.handleOutput(w.m.AddPartitions(w.now, w.tickets, &Add{ID: "x", Producer: p, Partitions: []moldau.TopicPartition{at}, Version: version}), &p)
+	case 6, 7:
+		w.waiting[w.tickets] = i
+		w.handleOutput(w.m.EndTransaction(w.now, w.tickets, &End{ID: "x", Producer: p, Commit: w.rand.IntN(2) == 0, Version: version, NewProducerID: w.freshID()}), &p)
+	case 8, 9:
+		if m := w.lastMarkers["x"]; m != nil {
+			w.handleOutput(w.m.OnMarkersWritten(w.now, rsm.NoTicket, m, m.Partitions[w.rand.IntN(len(m.Partitions)):]), nil)
+		}
+	case 10:
+		w.m = w.reload()
+		clear(w.waiting)
+	case 11:
+		w.advance(time.Duration(w.rand.IntN(40)) * time.Second)
+	}
+	w.advance(0)
+}
+
+func (w *randomWalk) freshID() moldau.ProducerID {
+	w.lastProducerID++
+	return w.lastProducerID
+}
+
+// handleOutput takes what a request of p has led to. p is nil where the request did not claim to be anybody.
+func (w *randomWalk) handleOutput(o Output, p *rsm.Producer) {
+	if p != nil && p.ID == w.owner.ID && p.Epoch < w.owner.Epoch && len(o.Records) > 0 {
+		w.t.Fatalf("producer %v was fenced by %v, and leads to %s", *p, w.owner, formatRecord(o.Records[0]))
+	}
+	w.apply(o)
+	for _, r := range o.Replies {
+		i, ok := w.waiting[r.To]
+		if g, is := r.Response.(ProducerReply); ok && is && g.Code == moldau.None && !g.NeedsProducerID && w.rand.IntN(8) != 0 {
+			w.owner = g.Producer
+			w.clients[i].old = append(w.clients[i].old, w.clients[i].producer)
+			w.clients[i].producer = g.Producer
+		}
+		delete(w.waiting, r.To)
+	}
+}
+
+// advance lets time pass.
+func (w *randomWalk) advance(d time.Duration) {
+	end := w.now.Add(d)
+	for {
+		at, ok := w.m.Deadline()
+		if !ok || at.After(end) {
+			w.now = end
+			return
+		}
+		if at.After(w.now) {
+			w.now = at
+		}
+		w.handleOutput(w.m.Tick(w.now), nil)
+	}
+}
+
+// settle: nothing is open for longer than its time-out, and the markers that it takes.
+func (w *randomWalk) checkQuiesces() {
+	w.advance(2 * time.Minute)
+	for range 3 {
+		if m := w.lastMarkers["x"]; m != nil {
+			w.handleOutput(w.m.OnMarkersWritten(w.now, rsm.NoTicket, m, m.Partitions), nil)
+		}
+		w.advance(2 * time.Minute)
+	}
+	if x := w.m.byID["x"]; x != nil && (x.isPreparing() || x.state == Ongoing || len(x.deferred) > 0) {
+		w.t.Fatalf("the transaction hangs in %v, and %d requests wait", x.state, len(x.deferred))
+	}
+}

@@ -1,0 +1,260 @@
+package txn_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"pgregory.net/rapid"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/group"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+const (
+	inputs  = 2 // partitions that are copied, each under a transactional id of its own
+	outputs = 3
+)
+
+// TestExactlyOnceSimulation: copiers fight for each input while requests, markers and coordinators are lost, late and doubled. In the end each
+// record is copied once and in order (T1, T4, T5), the group's positions are those of the inputs (O1, O3), no transaction is open (T6),
+// and at any time a coordinator is what its log says, compacted or not (O4). `make soak` tries new seeds.
+//
+// Among what it is there for: positions that are others after a compaction (KAFKA-5247, KAFKA-14505) or a second load (Redpanda 10669), an
+// EndTxn that comes late (KAFKA-17754), an end that is written twice (KAFKA-10080), epochs that are used up (KAFKA-9666, KAFKA-18660,
+// KAFKA-19367), markers whose answer is lost (KAFKA-19999), a begin that nobody wrote down (Redpanda 6018), transactions that hang
+// (Redpanda 3232, Redpanda 8236, Redpanda 8486, Redpanda 17827), and a loss of power that takes the end of the coordinator's log alone.
+func TestExactlyOnceSimulation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	rapid.Check(t, func(t *rapid.T) {
+		runSimulation(t, scenario{seed: rapid.Uint64().Draw(t, "seed"), records: 40, checkEvery: 20})
+	})
+}
+
+func runSimulation(t rapid.TB, c scenario) (appends int) {
+	w := newSimulation(t, c)
+	for input := range int32(inputs) {
+		w.spawn(input)
+	}
+	w.after(w.upTo(2*time.Minute), w.losePower)
+	done := func() bool {
+		for input := range int32(inputs) {
+			if w.position(input) < w.scenario.records {
+				return false
+			}
+		}
+		return true
+	}
+	w.run(time.Hour, done)
+	w.faultsDisabled = true
+	if !w.run(time.Hour, done) {
+		w.fail("the copies do not come to an end")
+	}
+	w.run(5*time.Minute, func() bool { return false }) // time-outs, markers, requests that come late
+	w.checkInvariants()
+	return w.appends
+}
+
+func newSimulation(t rapid.TB, c scenario) *simulation {
+	w := &simulation{t: t, scenario: c, rand: rand.New(rand.NewPCG(c.seed, 0)), now: time.Unix(1_000_000, 0), offsets: newPartition(moldau.OffsetsTopic, 0), lastProducerID: 100}
+	for i := range int32(outputs) {
+		w.outputs = append(w.outputs, newPartition("out", i))
+	}
+	w.txns = &coordinator[*txn.Transactions, txn.Record]{
+		simulation: w, name: "coordinator of transactions", effect: w.writeMarkers, describe: w.describeTransactions, compact: compactTransactions,
+		make: func() *txn.Transactions {
+			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: 7 * 24 * time.Hour, MaxMarkerWait: 5 * time.Second})
+		},
+	}
+	if w.rand.IntN(2) == 0 { // the epochs are soon used up (KAFKA-9666, KAFKA-18660, KAFKA-19367)
+		for input := range int32(inputs) {
+			v := kmsg.NewTxnMetadataValue()
+			v.Version, v.ProducerID, v.ProducerEpoch, v.TimeoutMillis, v.StartTimestamp = 1, int64(input), int16(32766-w.rand.IntN(8)), 60_000, -1
+			v.LastUpdateTimestamp = w.now.UnixMilli()
+			w.txns.log = append(w.txns.log, logged[txn.Record]{w.txns.next, txn.Record{ID: idOf(input), Value: &v}})
+			w.txns.next++
+		}
+	}
+	w.groups = &coordinator[*group.Groups, group.Record]{
+		simulation: w, name: "coordinator of groups", describe: describePositions, compact: compactOffsets,
+		make: func() *group.Groups {
+			return group.New(config.Groups{OffsetMetadataBytesMax: 100, OffsetRetention: 7 * 24 * time.Hour, OffsetRetentionCheck: time.Hour},
+				func(*metadata.Image, string) config.Group { return config.Group{} })
+		},
+	}
+	w.txns.load()
+	w.groups.load()
+	return w
+}
+
+func idOf(input int32) string { return fmt.Sprint("copier-", input) }
+
+func inputOf(input int32) moldau.TopicPartition {
+	return moldau.TopicPartition{Topic: "in", Partition: input}
+}
+
+// checkInvariants looks at what is left.
+func (w *simulation) checkInvariants() {
+	last := map[string]int{}
+	copied := map[string]bool{}
+	for _, p := range w.outputs {
+		values, open := p.committed()
+		if len(open) > 0 {
+			w.fail("T6: in %v the transactions of producers %v are open", p.at, open)
+		}
+		for _, v := range values {
+			input, number, _ := strings.Cut(v, "/")
+			n := 0
+			_, _ = fmt.Sscan(number, &n) // the test wrote it
+			route := fmt.Sprint(input, " to ", p.at)
+			if before, ok := last[route]; copied[v] || ok && n <= before {
+				w.fail("T5: %s is copied twice, or in the wrong order: %v has %q", v, p.at, values)
+			}
+			copied[v], last[route] = true, n
+		}
+	}
+	if len(copied) != inputs*w.scenario.records {
+		w.fail("T5: %d of %d records are copied", len(copied), inputs*w.scenario.records)
+	}
+	if states := w.describeTransactions(w.txns.m); strings.Contains(states, "Prepare") || strings.Contains(states, "Ongoing") {
+		w.fail("T6: a transaction hangs:\n%s", states)
+	}
+}
+
+// position is that of the group, in the machine as it is.
+func (w *simulation) position(input int32) int {
+	return int(positions(w.groups.m, false).Offsets[input].Next)
+}
+
+func positions(m *group.Groups, stable bool) group.FetchResult {
+	f := &group.Fetch{Group: "g", Stable: stable}
+	for input := range int32(inputs) {
+		f.Partitions = append(f.Partitions, inputOf(input))
+	}
+	return m.FetchOffsets(time.Time{}, 1, f).Replies[0].Response.(group.FetchResult)
+}
+
+func describePositions(m *group.Groups) string {
+	var out strings.Builder
+	for _, stable := range []bool{false, true} {
+		f := positions(m, stable)
+		for i, o := range f.Offsets {
+			fmt.Fprintln(&out, f.Partitions[i], o.Next, f.Codes[i])
+		}
+	}
+	return out.String()
+}
+
+func (w *simulation) describeTransactions(m *txn.Transactions) string {
+	var out strings.Builder
+	for input := range int32(inputs) {
+		d := m.Describe(w.now, 1, idOf(input)).Replies[0].Response.(kmsg.DescribeTransactionsResponseTransactionState)
+		if strings.HasPrefix(d.State, "Prepare") {
+			d.Topics = nil // those without a marker: which these are is not written down
+		}
+		fmt.Fprintf(&out, "%+v\n", d)
+	}
+	return out.String()
+}
+
+func compactTransactions(log []logged[txn.Record]) (left []logged[txn.Record]) {
+	newest := map[string]moldau.Offset{}
+	for _, l := range log {
+		newest[l.r.ID] = l.at
+	}
+	return slices.DeleteFunc(slices.Clone(log), func(l logged[txn.Record]) bool { return newest[l.r.ID] != l.at })
+}
+
+// compactOffsets does nothing while a transaction is open, as a cleaner would not go beyond it. What was aborted goes, and of the others all
+// but the newest of each key; markers stay.
+func compactOffsets(log []logged[group.Record]) []logged[group.Record] {
+	open := map[moldau.ProducerID][]moldau.Offset{}
+	gone := map[moldau.Offset]bool{}
+	newest := map[moldau.TopicPartition]moldau.Offset{}
+	for _, l := range log {
+		switch r := l.r.(type) {
+		case *group.OffsetCommitRecord:
+			open[r.TxnProducer.ID] = append(open[r.TxnProducer.ID], l.at)
+		case *group.TxnMarker:
+			for _, at := range open[r.Producer.ID] {
+				gone[at] = !r.Commit
+			}
+			delete(open, r.Producer.ID)
+		}
+	}
+	if len(open) > 0 {
+		return log
+	}
+	for _, l := range log {
+		if r, ok := l.r.(*group.OffsetCommitRecord); ok && !gone[l.at] {
+			newest[r.Partition] = l.at
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(log), func(l logged[group.Record]) bool {
+		r, ok := l.r.(*group.OffsetCommitRecord)
+		return ok && newest[r.Partition] != l.at
+	})
+}
+
+// writeMarkers does the effect of the coordinator of transactions. Some markers do not get there, and word of them comes late.
+func (w *simulation) writeMarkers(effect any) {
+	m := effect.(*txn.Markers)
+	epoch := w.txns.epoch
+	var arrived []moldau.TopicPartition
+	left := len(m.Partitions)
+	finishOne := func() {
+		if left--; left == 0 {
+			w.after(w.upTo(time.Second), func() {
+				w.txns.submit(func(s *txn.Transactions, to rsm.Ticket) txn.Output { return s.OnMarkersWritten(w.now, to, m, arrived) }, func(any, bool) {})
+			})
+		}
+	}
+	for _, at := range m.Partitions {
+		w.writeMarker(m, at, epoch, func(code moldau.Code) {
+			if code == moldau.None || code == moldau.InvalidProducerEpoch { // which has one already
+				arrived = append(arrived, at)
+			}
+			finishOne()
+		})
+	}
+}
+
+func (w *simulation) writeMarker(m *txn.Markers, at moldau.TopicPartition, epoch int32, done func(moldau.Code)) {
+	bumped := m.Version >= 2
+	if w.injectFault(5) {
+		done(moldau.NotLeaderOrFollower)
+		return
+	}
+	if at.Topic == "out" {
+		code := w.outputs[at.Partition].appendMarker(m.Producer, m.Commit, bumped, epoch)
+		w.tracef("marker %v commit=%t in %v: %v", m.Producer, m.Commit, at, code)
+		if code == moldau.None && w.injectFault(10) {
+			code = moldau.NotLeaderOrFollower // it is there, and nobody hears of it (KAFKA-19999)
+		}
+		done(code)
+		return
+	}
+	if code := w.offsets.appendMarker(m.Producer, m.Commit, bumped, epoch); code != moldau.None {
+		done(code)
+		return
+	}
+	w.groups.submit(func(_ *group.Groups, to rsm.Ticket) group.Output {
+		return group.Output{Records: []group.Record{group.NewTxnMarker(m.Producer, m.Commit)}, Replies: []rsm.Reply{{To: to}}}
+	}, func(_ any, ok bool) {
+		if ok {
+			done(moldau.None)
+		} else {
+			done(moldau.NotCoordinator)
+		}
+	})
+}

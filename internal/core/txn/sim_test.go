@@ -1,0 +1,359 @@
+package txn_test
+
+import (
+	"container/heap"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/group"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/core/txn"
+)
+
+// simulation is the coordinators of transactions and of groups, the partitions that they write markers to, and clients, without any
+// goroutine: all that takes time is an event, and a seed decides what is late, lost or doubled, and who dies when.
+type simulation struct {
+	t              rapid.TB
+	rand           *rand.Rand
+	now            time.Time
+	queue          queue
+	order          int  // of events at one time
+	faultsDisabled bool // nothing goes wrong any more
+
+	scenario scenario
+	appends  int // of both coordinators
+
+	txns           *coordinator[*txn.Transactions, txn.Record]
+	groups         *coordinator[*group.Groups, group.Record]
+	offsets        *partition // of __consumer_offsets, as far as producers are concerned
+	outputs        []*partition
+	lastProducerID moldau.ProducerID
+	copiers        []*copier
+	trace          []string // what happened last, for a person who looks for a bug
+}
+
+// event is something that happens at a time.
+type event struct {
+	at    time.Time
+	order int
+	do    func()
+}
+
+type queue []event
+
+func (q queue) Len() int { return len(q) }
+func (q queue) Less(i, j int) bool {
+	return q[i].at.Before(q[j].at) || q[i].at.Equal(q[j].at) && q[i].order < q[j].order
+}
+func (q queue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
+func (q *queue) Push(e any)   { *q = append(*q, e.(event)) }
+func (q *queue) Pop() any {
+	n := len(*q) - 1
+	e := (*q)[n]
+	*q = (*q)[:n]
+	return e
+}
+
+// after has fn happen later.
+func (w *simulation) after(d time.Duration, fn func()) {
+	w.order++
+	heap.Push(&w.queue, event{w.now.Add(d), w.order, fn})
+}
+
+// run lets things happen until done, or until the time is up.
+func (w *simulation) run(limit time.Duration, done func() bool) bool {
+	for end := w.now.Add(limit); len(w.queue) > 0 && !w.queue[0].at.After(end); {
+		e := heap.Pop(&w.queue).(event)
+		w.now = e.at
+		e.do()
+		if done() {
+			return true
+		}
+	}
+	return false
+}
+
+// injectFault is true once in n times, while things go wrong.
+func (w *simulation) injectFault(n int) bool { return !w.faultsDisabled && w.rand.IntN(n) == 0 }
+
+func (w *simulation) upTo(d time.Duration) time.Duration {
+	return time.Duration(w.rand.Int64N(int64(d)))
+}
+
+func (w *simulation) tracef(format string, args ...any) {
+	if len(w.trace) >= 400 {
+		w.trace = slices.Delete(w.trace, 0, 200)
+	}
+	w.trace = append(w.trace, w.now.Format("04:05.000 ")+fmt.Sprintf(format, args...))
+}
+
+func (w *simulation) fail(format string, args ...any) {
+	w.t.Fatalf("%s\n%s", fmt.Sprintf(format, args...), strings.Join(w.trace, "\n"))
+}
+
+func (w *simulation) freshID() moldau.ProducerID {
+	w.lastProducerID++
+	return w.lastProducerID
+}
+
+// coordinator runs a machine as node/coordinator does.
+type coordinator[M rsm.Machine[R], R any] struct {
+	*simulation
+	name    string
+	make    func() M
+	compact func([]logged[R]) []logged[R]
+	// describe is what anybody could ask the machine, as text.
+	describe func(M) string
+	effect   func(any)
+
+	m       M
+	log     []logged[R]
+	next    moldau.Offset
+	synced  moldau.Offset // a power loss keeps the records below it
+	epoch   int32         // how often it was loaded
+	tickets rsm.Ticket
+	waiting map[rsm.Ticket]func(any, bool)
+	alarm   time.Time // an event is there for the machine's deadline; zero: none
+}
+
+type logged[R any] struct {
+	at moldau.Offset
+	r  R
+}
+
+// load makes the machine anew, from a log that may have been compacted meanwhile. Who waits is told that nobody knows.
+func (c *coordinator[M, R]) load() {
+	if c.epoch++; c.epoch > 1 {
+		c.tracef("%s is loaded again", c.name)
+	}
+	waiting := c.waiting
+	c.waiting = map[rsm.Ticket]func(any, bool){}
+	if c.injectFault(2) {
+		c.log = c.compact(c.log)
+	}
+	c.m = c.replayed()
+	c.m.Loaded(c.now)
+	c.alarm = time.Time{}
+	c.rearm()
+	for to := rsm.Ticket(0); to <= c.tickets; to++ { // in an order that the seed repeats
+		if done := waiting[to]; done != nil {
+			done(nil, false)
+		}
+	}
+}
+
+func (c *coordinator[M, R]) replayed() M {
+	m := c.make()
+	for _, l := range c.log {
+		m.Replay(l.at, l.r)
+	}
+	return m
+}
+
+// submit has the machine decide. done gets the response, or false where its outcome is not known.
+func (c *coordinator[M, R]) submit(decide func(m M, to rsm.Ticket) rsm.Output[R], done func(any, bool)) {
+	c.tickets++
+	c.waiting[c.tickets] = done
+	c.apply(decide(c.m, c.tickets))
+}
+
+// apply appends what was decided, and tells of it once that is committed. The append may fail, and nobody knows what it has left.
+func (c *coordinator[M, R]) apply(out rsm.Output[R]) {
+	lost, written := c.drawCrash(out)
+	if !written {
+		c.load()
+		return
+	}
+	for _, r := range out.Records {
+		c.log = append(c.log, logged[R]{c.next, r})
+		if !lost {
+			c.m.Replay(c.next, r)
+		}
+		c.next++
+	}
+	if out.Sync {
+		c.synced = c.next
+	}
+	if lost {
+		c.load()
+		return
+	}
+	if rarely := c.scenario.checkEvery; rarely == 0 || len(out.Records) > 0 && c.appends%rarely == 0 {
+		if live, back := c.describe(c.m), c.describe(c.replayed()); live != back {
+			c.fail("O4: the %s is\n%s\nand from its log\n%s", c.name, live, back)
+		}
+	}
+	epoch := c.epoch
+	c.after(c.upTo(2*time.Millisecond), func() {
+		if c.epoch != epoch {
+			return
+		}
+		for _, r := range out.Replies {
+			c.respond(r.To, r.Response)
+		}
+		for _, e := range out.Effects {
+			c.effect(e)
+		}
+	})
+	c.rearm()
+}
+
+// drawCrash tells whether the coordinator is lost at the append of out, and whether the log has its records.
+func (c *coordinator[M, R]) drawCrash(out rsm.Output[R]) (lost, written bool) {
+	if len(out.Records) == 0 {
+		return false, true
+	}
+	if c.appends++; c.appends == c.scenario.crashAt {
+		return true, c.scenario.written
+	}
+	lost = c.injectFault(60)
+	return lost, !lost || c.injectFault(2)
+}
+
+func (c *coordinator[M, R]) respond(to rsm.Ticket, response any) {
+	if done := c.waiting[to]; done != nil {
+		delete(c.waiting, to)
+		done(response, true)
+	}
+}
+
+// rearm sees to it that the machine is woken for its deadline.
+func (c *coordinator[M, R]) rearm() {
+	at, ok := c.m.Deadline()
+	if !ok || !c.alarm.IsZero() && !at.Before(c.alarm) {
+		return
+	}
+	c.alarm = at
+	epoch := c.epoch
+	c.after(max(at.Sub(c.now), 0), func() {
+		if c.epoch != epoch || !c.alarm.Equal(at) {
+			return
+		}
+		c.alarm = time.Time{}
+		if due, ok := c.m.Deadline(); ok && !c.now.Before(due) {
+			c.apply(c.m.Tick(c.now))
+		}
+		if c.epoch == epoch {
+			c.rearm()
+		}
+	})
+}
+
+// partition is what a partition makes of producers (L-20 to L-27), and what is in it.
+type partition struct {
+	at        moldau.TopicPartition
+	writers   map[moldau.ProducerID]*producerState
+	guards    map[rsm.Producer]int // to begin a transaction
+	lastGuard int
+	log       []logEntry
+}
+
+type producerState struct {
+	epoch       moldau.ProducerEpoch
+	open        bool
+	sequence    int // the last
+	coordinator int32
+}
+
+// logEntry is a record, or a marker.
+type logEntry struct {
+	by     moldau.ProducerID
+	value  string
+	marker bool
+	commit bool
+}
+
+func newPartition(topic string, index int32) *partition {
+	return &partition{at: moldau.TopicPartition{Topic: topic, Partition: index}, writers: map[moldau.ProducerID]*producerState{}, guards: map[rsm.Producer]int{}}
+}
+
+func (p *partition) stateOf(by rsm.Producer) *producerState {
+	if p.writers[by.ID] == nil {
+		p.writers[by.ID] = &producerState{epoch: by.Epoch, sequence: -1}
+	}
+	return p.writers[by.ID]
+}
+
+// startVerification asks for leave to begin a transaction; false where it is open.
+func (p *partition) startVerification(by rsm.Producer) (guard int, needed bool) {
+	if w := p.writers[by.ID]; w != nil && w.open && w.epoch == by.Epoch {
+		return 0, false
+	}
+	if p.guards[by] == 0 {
+		p.lastGuard++
+		p.guards[by] = p.lastGuard
+	}
+	return p.guards[by], true
+}
+
+// append takes a record in a transaction. Coordinators have no sequences: -1.
+func (p *partition) append(by rsm.Producer, guard, sequence int, value string) moldau.Code {
+	w := p.stateOf(by)
+	switch {
+	case by.Epoch < w.epoch:
+		return moldau.InvalidProducerEpoch
+	case by.Epoch == w.epoch && sequence >= 0 && sequence == w.sequence:
+		return moldau.None // it is there
+	case sequence >= 0 && (by.Epoch == w.epoch && sequence != w.sequence+1 || by.Epoch > w.epoch && sequence != 0):
+		return moldau.OutOfOrderSequenceNumber
+	case !(w.open && w.epoch == by.Epoch) && (guard == 0 || p.guards[by] != guard):
+		return moldau.InvalidTxnState
+	}
+	w.epoch, w.sequence, w.open = by.Epoch, sequence, true
+	delete(p.guards, by)
+	p.log = append(p.log, logEntry{by: by.ID, value: value})
+	return moldau.None
+}
+
+// appendMarker ends a transaction (L-27).
+func (p *partition) appendMarker(by rsm.Producer, commit, bumped bool, coordinator int32) moldau.Code {
+	w := p.stateOf(by)
+	switch {
+	case by.Epoch < w.epoch || bumped && by.Epoch == w.epoch && w.open:
+		return moldau.InvalidProducerEpoch
+	case coordinator < w.coordinator:
+		return moldau.TransactionCoordinatorFenced
+	}
+	if w.epoch != by.Epoch {
+		w.sequence = -1
+	}
+	w.epoch, w.open, w.coordinator = by.Epoch, false, coordinator
+	for at := range p.guards { // order does not matter: each is looked at
+		if at.ID == by.ID && (at.Epoch < by.Epoch || at.Epoch == by.Epoch && !bumped) {
+			delete(p.guards, at)
+		}
+	}
+	p.log = append(p.log, logEntry{by: by.ID, marker: true, commit: commit})
+	return moldau.None
+}
+
+// committed lists what readers of committed records read; open, whose transactions hang.
+func (p *partition) committed() (values []string, open []moldau.ProducerID) {
+	outcome := make([]bool, len(p.log))
+	began := map[moldau.ProducerID][]int{}
+	for i, r := range p.log {
+		if !r.marker {
+			began[r.by] = append(began[r.by], i)
+			continue
+		}
+		for _, at := range began[r.by] {
+			outcome[at] = r.commit
+		}
+		delete(began, r.by)
+	}
+	for i, r := range p.log {
+		if outcome[i] {
+			values = append(values, r.value)
+		}
+	}
+	for id := range began { // order does not matter: any is an error
+		open = append(open, id)
+	}
+	return values, open
+}

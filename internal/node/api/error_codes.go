@@ -1,0 +1,77 @@
+package api
+
+import (
+	"reflect"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+)
+
+// errorCodeLayout is where a type of response has error codes: its own, and those of the things that it lists. They are looked for once, since to ask
+// a type for its fields costs more than to write the response.
+type errorCodeLayout struct {
+	codeField int // the field, or -1
+	lists     []listLayout
+}
+
+type listLayout struct {
+	field int
+	elem  *errorCodeLayout
+}
+
+// errorCodeLayoutOf looks for the error codes of a struct; nil: it has none.
+func errorCodeLayoutOf(t reflect.Type) *errorCodeLayout {
+	c := &errorCodeLayout{codeField: -1}
+	for i := range t.NumField() {
+		f := t.Field(i)
+		if f.Name == "ErrorCode" && f.Type.Kind() == reflect.Int16 {
+			c.codeField = i
+		}
+		if f.Type.Kind() != reflect.Slice || f.Type.Elem().Kind() != reflect.Struct {
+			continue
+		}
+		if elem := errorCodeLayoutOf(f.Type.Elem()); elem != nil {
+			c.lists = append(c.lists, listLayout{i, elem})
+		}
+	}
+	if c.codeField < 0 && len(c.lists) == 0 {
+		return nil
+	}
+	return c
+}
+
+// each calls fn with each code in v.
+func (c *errorCodeLayout) each(v reflect.Value, fn func(moldau.Code)) {
+	if c == nil {
+		return
+	}
+	if c.codeField >= 0 {
+		fn(moldau.Code(v.Field(c.codeField).Int()))
+	}
+	for _, l := range c.lists {
+		list := v.Field(l.field)
+		for i := range list.Len() {
+			l.elem.each(list.Index(i), fn)
+		}
+	}
+}
+
+// responseLayouts are the codes of all responses, by type.
+var responseLayouts = sync.OnceValue(func() map[reflect.Type]*errorCodeLayout {
+	types := map[reflect.Type]*errorCodeLayout{}
+	for key := range int16(kmsg.MaxKey + 1) {
+		if r := kmsg.ResponseForKey(key); r != nil {
+			t := reflect.TypeOf(r).Elem()
+			types[t] = errorCodeLayoutOf(t)
+		}
+	}
+	return types
+})
+
+// forEachErrorCode calls fn with each error code that a response tells.
+func forEachErrorCode(resp kmsg.Response, fn func(moldau.Code)) {
+	v := reflect.ValueOf(resp).Elem()
+	responseLayouts()[v.Type()].each(v, fn)
+}

@@ -1,0 +1,44 @@
+package api
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+)
+
+// TestForEachErrorCode: the codes of a response are found, wherever they stand.
+func TestForEachErrorCode(t *testing.T) {
+	commit := &kmsg.OffsetCommitResponse{Topics: []kmsg.OffsetCommitResponseTopic{
+		{Partitions: []kmsg.OffsetCommitResponseTopicPartition{{ErrorCode: 22}, {}}},
+		{Partitions: []kmsg.OffsetCommitResponseTopicPartition{{ErrorCode: 3}}},
+	}}
+	metadata := &kmsg.MetadataResponse{
+		Brokers: make([]kmsg.MetadataResponseBroker, 3), // of which each has none
+		Topics:  []kmsg.MetadataResponseTopic{{ErrorCode: 5, Partitions: []kmsg.MetadataResponseTopicPartition{{ErrorCode: 6}}}},
+	}
+	for _, c := range []struct {
+		resp kmsg.Response
+		want []moldau.Code
+	}{
+		{&kmsg.HeartbeatResponse{ErrorCode: 27}, []moldau.Code{27}},
+		{commit, []moldau.Code{22, 0, 3}},
+		{metadata, []moldau.Code{0, 5, 6}}, // the first is of the whole, in new versions
+	} {
+		var got []moldau.Code
+		forEachErrorCode(c.resp, func(code moldau.Code) { got = append(got, code) })
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%T: %v, want %v", c.resp, got, c.want)
+		}
+	}
+}
+
+func BenchmarkForEachErrorCode(b *testing.B) {
+	resp := &kmsg.MetadataResponse{Topics: []kmsg.MetadataResponseTopic{{Partitions: make([]kmsg.MetadataResponseTopicPartition, 100)}}}
+	b.ReportAllocs()
+	for b.Loop() {
+		forEachErrorCode(resp, func(moldau.Code) {})
+	}
+}

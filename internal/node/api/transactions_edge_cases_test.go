@@ -1,0 +1,50 @@
+package api
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+)
+
+// Requests that no usual client sends.
+
+// T-4
+func TestAddPartitionsRejectsInternalTopic(t *testing.T) {
+	x := newTransactionalClient(t)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	for topic, want := range map[string]moldau.Code{moldau.TransactionTopic: moldau.TopicAuthorizationFailed, moldau.OffsetsTopic: moldau.None} {
+		req := kmsg.NewPtrAddPartitionsToTxnRequest()
+		req.Transactions = []kmsg.AddPartitionsToTxnRequestTransaction{{
+			TransactionalID: "x", ProducerID: int64(x.ID), Topics: []kmsg.AddPartitionsToTxnRequestTransactionTopic{{Topic: topic, Partitions: []int32{0}}},
+		}}
+		r := call[*kmsg.AddPartitionsToTxnResponse](x.harness, req, 4)
+		x.expectCode(topic, moldau.Code(r.Transactions[0].Topics[0].Partitions[0].ErrorCode), want)
+	}
+	x.expectCode("the next producer", x.initProducer(rsm.NoProducer()), moldau.None)
+}
+
+// L-23
+func TestProduceWithoutTimeoutBeginsATransaction(t *testing.T) {
+	x := newTransactionalClient(t)
+	x.produce("t", 0, "makes the files")
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	for range 20 {
+		req := produceRequest("t", 0, -1, x.batch(0, "a"))
+		req.TransactionID, req.TimeoutMillis = kmsg.StringPtr("x"), 0
+		x.expectCode("produce", moldau.Code(call[*kmsg.ProduceResponse](x.harness, req, 12).Topics[0].Partitions[0].ErrorCode), moldau.None)
+		x.expectCode("end", x.endTxn(true, 5), moldau.None)
+	}
+}
+
+// L-27
+func TestMarkerWithInvalidProducerIsRejected(t *testing.T) {
+	x := newTransactionalClient(t)
+	for _, m := range []kmsg.WriteTxnMarkersRequestMarker{{ProducerID: -1}, {ProducerEpoch: -1}} {
+		m.Topics = []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}}
+		r := call[*kmsg.WriteTxnMarkersResponse](x.harness, &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{m}}, 1)
+		x.expectCode("marker", moldau.Code(r.Markers[0].Topics[0].Partitions[0].ErrorCode), moldau.InvalidRequest)
+	}
+}

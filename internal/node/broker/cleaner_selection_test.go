@@ -1,0 +1,246 @@
+package broker
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// createDirtyTopic makes a compacted topic of one partition and writes n records of 300 kB to it, with two keys.
+func createDirtyTopic(t *testing.T, b *Broker, topic string, n int) *partition.Partition {
+	t.Helper()
+	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	policy := "compact"
+	if _, err := kadm.NewClient(c).CreateTopic(t.Context(), 1, 1, map[string]*string{"cleanup.policy": &policy}, topic); err != nil {
+		t.Fatal(err)
+	}
+	produceDuplicateKeys(t, c, topic, n)
+	return b.partitions.Get(b.cluster.Image().Topic(topic).ID, 0)
+}
+
+func produceDuplicateKeys(t *testing.T, c *kgo.Client, topic string, n int) {
+	t.Helper()
+	value := bytes.Repeat([]byte{'v'}, 300_000)
+	for i := range n {
+		if err := c.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Key: fmt.Appendf(nil, "key %d", i%2), Value: value}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// changeSettings changes the settings of a partition, as a change of its topic's configuration would.
+func changeSettings(p *partition.Partition, change func(*partition.Settings)) {
+	s := *p.Settings()
+	change(&s)
+	p.Reconfigure(&s)
+}
+
+// A log is compacted once a large enough share of it is dirty, or a dirty record has waited for max.compaction.lag.ms; what is younger than
+// min.compaction.lag.ms waits in any case, and the filthiest log comes first (L-60).
+func TestCleanerSelectsDirtiestLog(t *testing.T) {
+	b, _ := start(t, t.TempDir(), "log.segment.bytes=1048576", "log.cleaner.enable=false")
+	c := b.cleaner
+	c.pace.set(b.config.Cleaner.BytesPerSecond)
+	chosen := func(threads int32) *partition.Partition {
+		for _, p := range b.partitions.All() { // what is not synced is not compacted
+			if err := p.Flush(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return c.selectDirtiestLog(config.Cleaner{Threads: threads})
+	}
+	release := func(ps ...*partition.Partition) {
+		for _, p := range ps {
+			delete(c.mu.active, p)
+		}
+	}
+	p := createDirtyTopic(t, b, "t", 12)
+	if got := chosen(1); got != p {
+		t.Fatalf("of one log that is all dirty %v is chosen", got)
+	}
+	c.runPass(t.Context(), p, b.config.Cleaner)
+	produceDuplicateKeys(t, client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression())), "t", 3) // beside one segment that is clean
+	d, _, err := p.CleanableRange(time.Now(), 1<<40)
+	if err != nil || d.Ratio() < 0.1 || d.Ratio() > 0.9 {
+		t.Fatalf("%+v %v", d, err)
+	}
+	for _, tt := range []struct {
+		name     string
+		ratio    float64
+		min, max time.Duration // the lags
+		want     bool
+	}{
+		{"dirty enough", d.Ratio() - 0.01, 0, 1000 * time.Hour, true},
+		{"not dirty enough", d.Ratio() + 0.01, 0, 1000 * time.Hour, false},
+		{"dirty enough and too young", 0, time.Hour, 1000 * time.Hour, false},
+		{"not dirty enough and overdue", 1, 0, 0, true},
+		{"overdue and too young", 1, time.Hour, 0, false},
+	} {
+		changeSettings(p, func(s *partition.Settings) {
+			s.DirtyRatioMin, s.Log.MinCompactionLagMs, s.Log.MaxCompactionLagMs = tt.ratio, tt.min.Milliseconds(), tt.max.Milliseconds()
+		})
+		if got := chosen(1); (got == p) != tt.want {
+			t.Errorf("%s: chosen %v, want %v", tt.name, got == p, tt.want)
+		}
+		release(p)
+	}
+	if late := c.currentStatus().DelayMax; late != 0 {
+		t.Errorf("a log that is too young to be compacted is late by %v", late)
+	}
+
+	changeSettings(p, func(s *partition.Settings) { s.DirtyRatioMin, s.Log.MinCompactionLagMs = 0, 0 })
+	dirtier := createDirtyTopic(t, b, "u", 8)
+	if got := chosen(1); got != dirtier {
+		t.Errorf("%v comes before a log that is dirtier", got.Name)
+	}
+	if got := chosen(1); got != nil {
+		t.Errorf("a pass over %v begins beside another, with one thread", got.Name)
+	}
+	if got := chosen(2); got != p {
+		t.Errorf("the second of two threads gets %v", got)
+	}
+	release(p, dirtier)
+}
+
+// The threads and the rate of the cleaner change while passes are under way (L-66).
+func TestCleanerDynamicConfig(t *testing.T) {
+	const slow = "log.cleaner.io.max.bytes.per.second=1"
+	b, _ := start(t, t.TempDir(), "log.segment.bytes=1048576", "log.cleaner.backoff.ms=5", slow)
+	for _, topic := range []string{"t", "u"} {
+		createDirtyTopic(t, b, topic, 8)
+	}
+	active := func(n int) func() bool { return func() bool { return b.cleaner.currentStatus().ActivePasses == n } }
+	eventually(t, "one thread is at work", active(1))
+	alter := func(key, value string) {
+		t.Helper()
+		resp, err := kadm.NewClient(client(t, b)).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: key, Value: &value}})
+		if err != nil || resp[0].Err != nil {
+			t.Fatal(err, resp)
+		}
+	}
+	if active(2)() {
+		t.Error("one thread compacts two logs")
+	}
+	alter("log.cleaner.threads", "2")
+	eventually(t, "two threads are at work", active(2))
+	if passes := b.cleaner.currentStatus().Passes; passes != 0 {
+		t.Errorf("%d passes over a megabyte have ended, at a byte a second", passes)
+	}
+	alter("log.cleaner.io.max.bytes.per.second", "1e9")
+	eventually(t, "both logs are compacted", func() bool { return active(0)() && b.cleaner.currentStatus().Passes >= 2 })
+}
+
+// All passes together move no more than log.cleaner.io.max.bytes.per.second, and no less; a new rate holds for those that wait already.
+func TestPace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r pace
+		r.set(1000)
+		clock, begun := env.Real().Clock, time.Now()
+		var passes sync.WaitGroup
+		for range 4 {
+			passes.Go(func() {
+				for range 100 {
+					if err := r.wait(t.Context(), clock, 50); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		passes.Wait()
+		if took := time.Since(begun); took < 20*time.Second || took > 20*time.Second+time.Millisecond {
+			t.Errorf("20,000 bytes take %v at 1,000 a second", took)
+		}
+		time.Sleep(time.Hour) // and what was not used in the meantime is gone
+		begun = time.Now()
+		time.AfterFunc(2*time.Second, func() { r.set(1e6) })
+		if err := r.wait(t.Context(), clock, 100_000); err != nil {
+			t.Error(err)
+		}
+		if took := time.Since(begun); took < 2*time.Second || took > 4*time.Second {
+			t.Errorf("100,000 bytes take %v, at 1,000 a second for 2 seconds and then 1,000,000", took)
+		}
+		r.set(1.7976931348623157e308)
+		begun = time.Now()
+		for range 1000 {
+			_ = r.wait(t.Context(), clock, 1<<40)
+		}
+		if took := time.Since(begun); took != 0 {
+			t.Errorf("without a limit a pass waits for %v", took)
+		}
+	})
+}
+
+// logBuffer is the lines that a broker logs.
+type logBuffer struct {
+	sync.Mutex
+	text strings.Builder
+}
+
+func (j *logBuffer) Write(b []byte) (int, error) {
+	j.Lock()
+	defer j.Unlock()
+	return j.text.Write(b)
+}
+
+func (j *logBuffer) String() string {
+	j.Lock()
+	defer j.Unlock()
+	return j.text.String()
+}
+
+// A log that cannot be compacted is told in a line and in the metrics and left as it is, and others are compacted (L-65).
+func TestUncleanableLog(t *testing.T) {
+	var lines logBuffer
+	dir := t.TempDir()
+	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=127.0.0.1:0",
+		"log.segment.bytes=1048576", "log.cleaner.backoff.ms=5", "log.cleaner.min.compaction.lag.ms=3600000"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := Start(Options{Env: env.Real(), Logger: slog.New(slog.NewTextHandler(&lines, nil)), Static: settings.Static()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = b.Stop() })
+	bad, good := createDirtyTopic(t, b, "bad", 12), createDirtyTopic(t, b, "good", 8) // the worst comes first
+	f, err := os.OpenFile(filepath.Join(dir, "bad-0", "00000000000000000003.log"), os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := f.WriteAt([]byte("!"), 1000); err != nil {
+		t.Fatal(err)
+	}
+	f.Close()
+	size := bad.Log().Size()
+	for _, p := range []*partition.Partition{bad, good} {
+		changeSettings(p, func(s *partition.Settings) { s.Log.MinCompactionLagMs = 0 })
+	}
+	eventually(t, "the other log is compacted", func() bool { return good.Log().FirstDirty() > 0 })
+	eventually(t, "the metrics tell of the log that is not", func() bool {
+		text := httpGet(t, "http://"+b.Info().HTTP+"/metrics")
+		return strings.Contains(text, "kafka_log_logcleanermanager_uncleanable_partitions_count{logDirectory=\""+dir+"\"} 1\n") &&
+			strings.Contains(text, fmt.Sprintf("kafka_log_logcleanermanager_uncleanable_bytes{logDirectory=%q} %v\n", dir, float64(size)))
+	})
+	timesLogged := func() int { return strings.Count(lines.String(), "a log cannot be compacted") }
+	if timesLogged() != 1 || !strings.Contains(lines.String(), "partition=bad-0") {
+		t.Errorf("it is told %d times: %s", timesLogged(), lines.String())
+	}
+	if bad.Log().FirstDirty() != 0 || bad.Log().Size() != size || bad.Log().Poisoned() != nil {
+		t.Errorf("of %d bytes %d are left, compacted up to %d, %v", size, bad.Log().Size(), bad.Log().FirstDirty(), bad.Log().Poisoned())
+	}
+	produceDuplicateKeys(t, client(t, b), "bad", 1) // and it is written to as before
+}

@@ -1,0 +1,37 @@
+package broker
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+// A second of work takes two beside clients, also where each yield loses the processor for long, and one without them.
+func TestCPUYielderYieldsAsLongAsItWorks(t *testing.T) {
+	for name, tt := range map[string]struct {
+		requests   int64 // during each step
+		lost, want time.Duration
+	}{
+		"alone":             {0, 0, time.Second},
+		"beside clients":    {1, 0, 2 * time.Second},
+		"on a busy machine": {1, 4 * time.Millisecond, 2 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var served int64
+			begun := time.Now()
+			c := cpuYielder{clock: env.Real().Clock, yieldProcessor: func() { time.Sleep(tt.lost) }, requests: func() int64 { return served }, since: begun}
+			for range 10_000 {
+				time.Sleep(100 * time.Microsecond)
+				served += tt.requests
+				if err := c.maybeSleep(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if took := time.Since(begun); (took - tt.want).Abs() > 2*maxDebt {
+				t.Errorf("%s it takes %v, want %v", name, took, tt.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,496 @@
+package commitlog
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/filecache"
+)
+
+// RepairMode is what to do about records that cannot be read.
+type RepairMode string
+
+// The choices.
+const (
+	// RepairTruncate ends the log before the first damage; everything behind it is taken out.
+	RepairTruncate RepairMode = "cut"
+	// RepairSkipCorrupt takes out what is damaged and keeps what is behind it. The offsets that are lost are filled with batches without
+	// records: consumers pass over them.
+	RepairSkipCorrupt RepairMode = "leave-out"
+)
+
+// asideExt ends the names of files that hold what a repair took out of a log. Nothing reads or removes them.
+const asideExt = ".aside"
+
+// RepairPlan is a plan to mend one log: steps in their order, none of which has been taken yet.
+type RepairPlan struct {
+	Steps []RepairStep
+	// RecoveryPoint and LogStart are to stand in the checkpoints afterwards, where not nil.
+	RecoveryPoint, LogStart *moldau.Offset
+	// Lost is how many offsets are given up.
+	Lost int64
+	// NeedsMode says that records cannot be read and no choice was made about them.
+	NeedsMode bool
+
+	prepare func() error
+}
+
+// RepairStep is a step of a plan.
+type RepairStep struct {
+	Description string // in words
+	do          func() error
+}
+
+// Add adds a step.
+func (m *RepairPlan) Add(description string, do func() error) {
+	m.Steps = append(m.Steps, RepairStep{description, do})
+}
+
+// Apply takes the steps, each of which is durable when the next one begins, and strikes the note of the damage where all that was
+// found is dealt with. A crash in between leaves a log that can be verified and mended again.
+func (m *RepairPlan) Apply() error {
+	if len(m.Steps) == 0 {
+		return nil
+	}
+	if err := m.prepare(); err != nil {
+		return err
+	}
+	for _, s := range m.Steps {
+		if err := s.do(); err != nil {
+			return fmt.Errorf("%s: %w", s.Description, err)
+		}
+	}
+	return nil
+}
+
+// PlanRepair plans to mend what Verify has reported of the log. choice may be empty: then what loses no records is planned.
+func PlanRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
+	m := &repairPlanner{fsys: filecache.New(0).Wrap(fsys), dir: report.Dir, plan: new(RepairPlan)}
+	m.plan.prepare = m.removeResumePoints
+	m.epochs, _ = readEpochs(fsys, report.Dir) // one that cannot be read is as good as none
+	var lost, other []Finding
+	for _, f := range report.Findings {
+		if f.Kind == BadEpochs {
+			m.epochs = nil
+		}
+		if f.Kind.IsDataLoss() {
+			lost = append(lost, f)
+		} else if !f.Kind.IsHarmless() {
+			other = append(other, f)
+		}
+	}
+	slices.SortStableFunc(lost, func(a, b Finding) int {
+		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.From, b.From))
+	})
+	switch {
+	case len(lost) == 0:
+	case mode == RepairTruncate:
+		m.planTruncate(lost, report)
+	case mode == RepairSkipCorrupt:
+		m.planSkipCorrupt(lost)
+	default:
+		m.plan.NeedsMode = true
+	}
+	m.planRebuild(other, len(lost) == 0)
+	if !m.plan.NeedsMode {
+		m.planRemoveMarker()
+	}
+	return m.plan
+}
+
+type repairPlanner struct {
+	fsys   *filecache.FS
+	dir    string
+	plan   *RepairPlan
+	epochs epochTable // empty where the checkpoint cannot be trusted
+}
+
+func (m *repairPlanner) addStep(do func() error, format string, args ...any) {
+	m.plan.Steps = append(m.plan.Steps, RepairStep{fmt.Sprintf(format, args...), do})
+}
+
+// planTruncate plans to end the log before the first damage.
+func (m *repairPlanner) planTruncate(lost []Finding, report LogReport) {
+	first := lost[0]
+	for _, f := range lost {
+		if f.Kind == MissingHead {
+			m.planNewLogStart(f)
+			continue
+		}
+		if first.Kind == MissingHead || f.Offset < first.Offset {
+			first = f
+		}
+	}
+	if first.Kind == MissingHead {
+		return
+	}
+	m.plan.RecoveryPoint = &first.Offset
+	m.plan.Lost += int64(max(report.End, first.Next) - first.Offset)
+	if first.Kind == MissingEnd {
+		m.addStep(func() error { return nil }, "accept offset %d as the end of the log; the offsets up to %d are given out again", first.Offset, first.Next)
+		return
+	}
+	segments, others, err := SegmentFiles(m.fsys, m.dir)
+	if err != nil {
+		m.addStep(func() error { return err }, "list %s", m.dir)
+		return
+	}
+	for _, s := range slices.Backward(segments) {
+		if s.Path > first.File {
+			m.addStep(func() error { return m.setAside(s.Base) }, "take out segment %s, %d bytes", filepath.Base(s.Path), s.Size)
+		}
+	}
+	for _, name := range others {
+		if at, ext, ok := parseName(name); ok && ext == snapshotExt && at > first.Offset {
+			m.addStep(func() error { return m.renameAside(name) }, "take out %s, of producers behind the cut", name)
+		}
+	}
+	m.planRewrite(first.File, []edit{{first.From, math.MaxInt64, nil}}, "cut %s at byte %d, offset %d", filepath.Base(first.File), first.From, first.Offset)
+}
+
+// planSkipCorrupt plans to take out what is damaged.
+func (m *repairPlanner) planSkipCorrupt(lost []Finding) {
+	edits := map[string][]edit{}
+	for _, f := range lost {
+		if f.Kind == MissingHead {
+			m.planNewLogStart(f)
+			continue
+		}
+		m.plan.Lost += max(int64(f.Next-f.Offset), 0)
+		file := f.File
+		if !strings.HasSuffix(file, logExt) { // nothing is left
+			file = filepath.Join(m.dir, logName(f.Offset))
+			f.From, f.To = 0, 0
+		}
+		edits[file] = append(edits[file], edit{f.From, f.To, m.buildFillerBatches(f)})
+	}
+	for _, file := range slices.Sorted(maps.Keys(edits)) {
+		var removedBytes int64
+		for _, e := range edits[file] {
+			removedBytes += e.to - e.from
+		}
+		m.planRewrite(file, edits[file], "take %d bytes out of %s and fill the offsets that are lost", removedBytes, filepath.Base(file))
+	}
+}
+
+// buildFillerBatches is the batches that take the offsets which f says are lost, of the epochs that those had.
+func (m *repairPlanner) buildFillerBatches(f Finding) (b []byte) {
+	for base := f.Offset; base < f.Next; {
+		last, epoch := min(f.Next-1, base+maxRelativeOffset), f.epoch
+		for _, e := range m.epochs {
+			if e.start <= base {
+				epoch = max(epoch, e.epoch)
+			} else {
+				last = min(last, e.start-1)
+			}
+		}
+		b = append(b, record.BuildEmptyBatch(base, last, epoch)...)
+		base = last + 1
+	}
+	return b
+}
+
+func (m *repairPlanner) planNewLogStart(f Finding) {
+	m.plan.LogStart = &f.Next
+	m.plan.Lost += int64(f.Next - f.Offset)
+	m.addStep(func() error { return nil }, "accept offset %d as the start of the log; it was %d", f.Next, f.Offset)
+}
+
+// edit puts bytes in the place of those from from to to.
+type edit struct {
+	from, to    int64
+	replacement []byte
+}
+
+// planRewrite plans to replace a segment's file by an edited copy with indexes of its own. What is taken out goes to a file aside,
+// durably, before.
+func (m *repairPlanner) planRewrite(file string, edits []edit, format string, args ...any) {
+	m.addStep(func() error {
+		if err := m.editFile(file, edits); err != nil {
+			return err
+		}
+		return rebuildIndexes(m.fsys, file)
+	}, format, args...)
+}
+
+func (m *repairPlanner) editFile(file string, edits []edit) error {
+	old, err := m.fsys.Open(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		old, err = m.fsys.Create(file)
+	}
+	if err != nil {
+		return err
+	}
+	defer old.Close()
+	size, err := old.Size()
+	if err != nil {
+		return err
+	}
+	name := filepath.Base(file)
+	w := newCopier(m.fsys, m.dir, name)
+	at := int64(0)
+	for _, e := range edits {
+		e.from, e.to = min(e.from, size), min(e.to, size)
+		if e.to > e.from {
+			err = errors.Join(err, m.saveAside(old, fmt.Sprintf("%s.%d-%d", name, e.from, e.to), e.from, e.to))
+		}
+		w.copy(old, at, e.from)
+		w.write(e.replacement)
+		at = e.to
+	}
+	w.copy(old, at, size)
+	return errors.Join(err, w.finish(err == nil))
+}
+
+// saveAside writes a part of a file to a file of its own.
+func (m *repairPlanner) saveAside(f io.ReaderAt, name string, from, to int64) error {
+	name, err := m.unusedAsideName(name)
+	if err != nil {
+		return err
+	}
+	w := newCopier(m.fsys, m.dir, name)
+	w.copy(f, from, to)
+	return w.finish(true)
+}
+
+// setAside takes the segment at base out of the log.
+func (m *repairPlanner) setAside(base moldau.Offset) error {
+	for _, ext := range [...]string{logExt, indexExt, timeExt, txnExt} {
+		if err := m.renameAside(filePrefix(base) + ext); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *repairPlanner) renameAside(name string) error {
+	path := filepath.Join(m.dir, name)
+	if _, err := m.fsys.Stat(path); err != nil {
+		return err
+	}
+	to, err := m.unusedAsideName(name)
+	if err == nil {
+		err = m.fsys.Rename(path, filepath.Join(m.dir, to))
+	}
+	return errors.Join(err, m.fsys.SyncDir(m.dir))
+}
+
+// unusedAsideName is a name for what is taken out that no earlier repair has used.
+func (m *repairPlanner) unusedAsideName(name string) (string, error) {
+	for n := 1; ; n++ {
+		aside := name + asideExt
+		if n > 1 {
+			aside = fmt.Sprintf("%s.%d%s", name, n, asideExt)
+		}
+		if _, err := m.fsys.Stat(filepath.Join(m.dir, aside)); errors.Is(err, fs.ErrNotExist) {
+			return aside, nil
+		} else if err != nil {
+			return "", err
+		}
+	}
+}
+
+// planRebuild plans to build anew what can be. intact says that no records are lost.
+func (m *repairPlanner) planRebuild(findings []Finding, intact bool) {
+	var segments []string
+	aborted := false
+	for _, f := range findings {
+		name := filepath.Base(f.File)
+		switch f.Kind {
+		case BadIndex:
+			base, _, _ := parseName(name)
+			if file := filepath.Join(m.dir, logName(base)); !slices.Contains(segments, file) {
+				segments = append(segments, file)
+				m.addStep(func() error { return rebuildIndexes(m.fsys, file) }, "build the indexes of segment %s anew", filepath.Base(file))
+			}
+		case BadMaxTimestamp:
+			if intact { // otherwise the next repair does it
+				m.addStep(func() error { return m.correctMaxTimestamps(f.File) }, "correct the max timestamps in segment %s", name)
+			}
+		case BadAborted:
+			if !aborted {
+				aborted = true
+				m.addStep(m.rebuildAborted, "build the transaction indexes anew from the batches")
+			}
+		case BadSnapshot, BadEpochs:
+			m.addStep(func() error { return m.renameAside(name) }, "take out %s; the next start builds it anew from the batches", name)
+		}
+	}
+}
+
+// correctMaxTimestamps replaces a segment by a copy in which the header of each batch has the
+// highest timestamp of its records, and rebuilds the indexes.
+func (m *repairPlanner) correctMaxTimestamps(file string) error {
+	old, err := m.fsys.Open(file)
+	if err != nil {
+		return err
+	}
+	defer old.Close()
+	size, err := old.Size()
+	if err != nil {
+		return err
+	}
+	var codecs record.Codecs
+	w := newCopier(m.fsys, m.dir, filepath.Base(file))
+	base, _, _ := parseName(filepath.Base(file))
+	copied := int64(0)
+	_, _, err = new(Inspector).Segment(old, size, base, moldau.NoEpoch, func(pos int64, b record.Batch) error {
+		highest, err := b.CheckRecords(&codecs)
+		if err != nil || highest == b.MaxTimestamp() {
+			return err
+		}
+		corrected := slices.Clone(b)
+		corrected.SetMaxTimestamp(highest)
+		w.copy(old, copied, pos)
+		w.write(corrected)
+		copied = pos + int64(len(b))
+		return nil
+	}, func(CorruptRange) error { return nil }) // a torn tail is copied; the next start truncates it
+	w.copy(old, copied, size)
+	if err := errors.Join(err, w.finish(err == nil)); err != nil {
+		return err
+	}
+	return rebuildIndexes(m.fsys, file)
+}
+
+// rebuildAborted writes the transaction indexes of all segments anew.
+func (m *repairPlanner) rebuildAborted() error {
+	l := &Log{fsys: m.fsys, pools: new(Pools), now: func() time.Time { return time.Time{} }, dir: m.dir}
+	l.Reconfigure(DefaultConfig())
+	files, _, err := SegmentFiles(m.fsys, m.dir)
+	if err != nil || len(files) == 0 {
+		return err
+	}
+	var segs []*segment
+	defer func() {
+		for _, s := range segs {
+			s.drop()
+		}
+	}()
+	for _, f := range files {
+		s, err := openSegment(m.fsys, m.dir, f.Base)
+		if err != nil {
+			return err
+		}
+		segs = append(segs, s)
+	}
+	if err := l.loadProducers(new(scanner), segs, 0, math.MaxInt64, nil, func(string, ...any) {}); err != nil {
+		return err
+	}
+	for _, s := range segs {
+		if err := s.syncAborted(); err != nil {
+			return err
+		}
+	}
+	return m.fsys.SyncDir(m.dir)
+}
+
+// rebuildIndexes writes the indexes of a segment's file anew, durably.
+func rebuildIndexes(fsys *filecache.FS, file string) error {
+	base, _, _ := parseName(filepath.Base(file))
+	s, err := openSegment(fsys, filepath.Dir(file), base)
+	if err != nil {
+		return err
+	}
+	defer s.drop()
+	s.clearIndexes()
+	in := Inspector{}
+	_, _, err = in.Segment(s.file, s.size, base, moldau.NoEpoch, func(pos int64, b record.Batch) error {
+		s.indexBatch(b, pos, DefaultConfig().IndexIntervalBytes)
+		return nil
+	}, func(st CorruptRange) error {
+		return fmt.Errorf("at byte %d: %s", st.From, st.Reason)
+	})
+	if err != nil {
+		return err
+	}
+	s.maybeAddTimeEntry()
+	return errors.Join(s.offsets.replace(fsys), s.times.replace(fsys))
+}
+
+// removeResumePoints removes what tells of the segments as they were.
+func (m *repairPlanner) removeResumePoints() error {
+	err := m.fsys.Remove(filepath.Join(m.dir, resumeName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return errors.Join(err, m.fsys.SyncDir(m.dir))
+}
+
+// planRemoveMarker plans to strike the note of the damage.
+func (m *repairPlanner) planRemoveMarker() {
+	path := filepath.Join(m.dir, corruptionMarkerName)
+	if _, err := m.fsys.Stat(path); err != nil {
+		return
+	}
+	m.addStep(func() error { return errors.Join(m.fsys.Remove(path), m.fsys.SyncDir(m.dir)) }, "strike %s, the note of the damage", corruptionMarkerName)
+}
+
+// copier writes a file of pieces of others, which takes its name when it is whole and durable.
+type copier struct {
+	fsys      env.FS
+	dir, name string
+	file      env.File
+	at        int64
+	buf       []byte
+	err       error
+}
+
+func newCopier(fsys env.FS, dir, name string) *copier {
+	c := &copier{fsys: fsys, dir: dir, name: name, buf: make([]byte, copyBufferBytes)}
+	tmp := filepath.Join(dir, name+tmpExt)
+	if err := fsys.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		c.err = err
+		return c
+	}
+	c.file, c.err = fsys.Create(tmp)
+	return c
+}
+
+func (c *copier) write(b []byte) {
+	if c.err == nil && len(b) > 0 {
+		_, c.err = c.file.WriteAt(b, c.at)
+		c.at += int64(len(b))
+	}
+}
+
+func (c *copier) copy(f io.ReaderAt, from, to int64) {
+	for from < to && c.err == nil {
+		b, err := readUpTo(f, c.buf[:min(to-from, int64(len(c.buf)))], from)
+		if err == nil && len(b) == 0 {
+			err = io.ErrUnexpectedEOF
+		}
+		if c.err = err; err == nil {
+			c.write(b)
+			from += int64(len(b))
+		}
+	}
+}
+
+// finish puts the file in its place, where all went well so far and good is set.
+func (c *copier) finish(commit bool) error {
+	if c.file == nil {
+		return c.err
+	}
+	if c.err == nil {
+		c.err = c.file.Sync()
+	}
+	c.err = errors.Join(c.err, c.file.Close())
+	tmp := filepath.Join(c.dir, c.name+tmpExt)
+	if c.err != nil || !commit {
+		return errors.Join(c.err, c.fsys.Remove(tmp))
+	}
+	return errors.Join(c.fsys.Rename(tmp, filepath.Join(c.dir, c.name)), c.fsys.SyncDir(c.dir))
+}

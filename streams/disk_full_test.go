@@ -1,0 +1,45 @@
+package streams
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/moldau/moldau/streams/state"
+)
+
+// diskFullEngine is an engine whose disk is full for a while.
+type diskFullEngine struct {
+	state.Engine
+	full int // so many times it says so
+}
+
+func (c *diskFullEngine) Apply(b *state.Batch) error {
+	if c.full--; c.full >= 0 {
+		return state.ErrNoSpace
+	}
+	return c.Engine.Apply(b)
+}
+
+// TestDiskFull: an application whose state finds no room waits, says so once, and goes on.
+func TestDiskFull(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := NewBuilder()
+		stringSource(b, "in").GroupByKey().Count(Materialized("counts")).ToStream().To("out")
+		s := newTestApp(t, b, 1, "in", "out")
+		var logs []string
+		s.config.Log = func(msg string, _ error) { logs = append(logs, msg) }
+		engine := &diskFullEngine{Engine: s.config.Engine}
+		s.config.Engine = engine
+		s.restart()
+		logs = nil
+		for range 2 {
+			engine.full = 3
+			s.send("in", 0, parseRecord("a=x@1"))
+			s.processAll()
+		}
+		if n := latestValues(s.read("out"))["a"]; n != string(encodeInt64(2)) || len(logs) != 4 {
+			t.Errorf("%q are counted, and it says %q", n, logs)
+		}
+	})
+}

@@ -1,0 +1,143 @@
+package streams
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/state"
+)
+
+// shopTopology looks up the country of each order's shop, which is its value.
+func shopTopology() *Builder {
+	b := NewBuilder()
+	countries := GlobalTableSource(b, "shops", serde.String, serde.String)
+	orders := stringSource(b, "orders")
+	country := func(_ string, c Opt[string]) string { return c.String() }
+	LeftJoinGlobal(orders, countries, valueAsKey, country).To("countries")
+	JoinGlobal(orders, countries, valueAsKey, func(_, c string) string { return c }).To("known")
+	return b
+}
+
+// joinOrder sends an order of a shop, and tells what comes of it.
+func (s *testApp) joinOrder(shop string) string {
+	s.t.Helper()
+	before := len(s.read("known"))
+	s.send("orders", 0, record.Record{Key: []byte("k"), Value: []byte(shop)})
+	s.processAll()
+	all := s.read("countries")
+	got := string(all[len(all)-1].Value)
+	if inner := len(s.read("known")) > before; inner != (got != "~") {
+		s.t.Errorf("%s: the left join has %s, and the inner one has something: %v", shop, got, inner)
+	}
+	return got
+}
+
+func (s *testApp) sendShop(partition int32, shop, country string) {
+	s.t.Helper()
+	r := record.Record{Key: []byte(shop)}
+	if country != "" {
+		r.Value = []byte(country)
+	}
+	s.send("shops", partition, r)
+}
+
+// TestGlobalTable (S-66, S-76): a table is whole in each task, follows its topic, and is there again after a start without being read anew.
+func TestGlobalTable(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, shopTopology(), 3, "shops", "orders", "countries", "known")
+	s.sendShop(0, "north", "NO")
+	s.sendShop(2, "south", "IT")
+	for _, step := range []struct {
+		do         func()
+		shop, want string
+	}{
+		{nil, "north", "NO"},
+		{nil, "south", "IT"},
+		{nil, "west", "~"},
+		{func() { s.sendShop(1, "west", "PT") }, "west", "PT"},
+		{func() { s.sendShop(0, "north", "SE") }, "north", "SE"},
+		{func() { s.sendShop(2, "south", "") }, "south", "~"},
+		{func() { // the rows are kept
+			if err := s.cluster.DeleteRecords(t.Context(), []cluster.Position{{TopicPartition: moldau.TopicPartition{Topic: "shops"}, Offset: 2}}); err != nil {
+				t.Fatal(err)
+			}
+			s.restart()
+		}, "north", "SE"},
+		{func() { s.config.Engine = state.NewMemory(); s.restart() }, "west", "PT"}, // a new machine reads what there is
+		{nil, "north", "~"},
+		{func() { // a topic of the same name that has nothing yet
+			s.cluster.DeleteTopic("shops")
+			if err := s.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: "shops", Partitions: 3}}); err != nil {
+				t.Fatal(err)
+			}
+			s.restart()
+		}, "west", "~"},
+	} {
+		if step.do != nil {
+			step.do()
+		}
+		if got := s.joinOrder(step.shop); got != step.want {
+			t.Errorf("%s is in %s, want %s", step.shop, got, step.want)
+		}
+	}
+}
+
+// TestGlobalTableConcurrentUpdates: in a process that runs, news come while the tasks are at work.
+func TestGlobalTableConcurrentUpdates(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, shopTopology(), 2, "shops", "orders", "countries", "known")
+	s.kill()
+	s.sendShop(1, "north", "0")
+	config := s.config
+	config.Workers, config.CommitInterval, config.SessionTimeout, config.RebalanceTimeout, config.InstanceID = 2, time.Millisecond, time.Hour, time.Second, "running"
+	ctx, stop := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- run.New(s.cluster, s.plan, config).Run(ctx) }() // ends with ctx
+	seen := 0
+	for n := 0; n < 20; {
+		s.send("orders", int32(n%2), record.Record{Key: []byte("k"), Value: []byte("north")})
+		all := s.read("countries")
+		if len(all) == seen {
+			runtime.Gosched() // the cluster in memory answers at once, so something always happens
+			continue
+		}
+		seen = len(all)
+		if slices.ContainsFunc(all, func(r record.Record) bool { return string(r.Value) == fmt.Sprint(n) }) {
+			n++
+			s.sendShop(1, "north", fmt.Sprint(n))
+		}
+	}
+	stop()
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
+	for _, r := range s.read("countries") {
+		if string(r.Value) == "~" {
+			t.Fatal("a record was joined before the table was read")
+		}
+	}
+}
+
+// TestGlobalTableBuildErrors: what cannot be read as a global table is told.
+func TestGlobalTableBuildErrors(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	GlobalTableSource(b, "shops", serde.String, serde.String)
+	if _, err := b.Build(); err == nil || !strings.Contains(err.Error(), "reads no topic") {
+		t.Errorf("a global table alone: %v", err)
+	}
+	stringSource(b, "shops")
+	if _, err := b.Build(); err == nil || !strings.Contains(err.Error(), "shops is read twice") {
+		t.Errorf("a topic as a stream and as a global table: %v", err)
+	}
+}

@@ -1,0 +1,101 @@
+package streams
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// TestEmitEach (S-15, S-52): each change of a row is sent on with EmitEach, and else the last one of each commit.
+func TestEmitEach(t *testing.T) {
+	t.Parallel()
+	for _, each := range []bool{false, true} {
+		b := NewBuilder()
+		var opts []Option
+		want, windows := "a=xyz@3 b=x@1", 2
+		if each {
+			opts, want, windows = append(opts, EmitEach()), "a=x@1 b=x@1 a=xy@2 a=xyz@3", 4
+		}
+		g := stringSource(b, "in").GroupByKey()
+		join := func(a, b string) string { return a + b }
+		g.Reduce(join, opts...).ToStream().To("out")
+		ReduceWindows(g, Tumbling(millis(10)), join, opts...).ToStream().To("windows")
+		s := newTestApp(t, b, 1, "in", "out", "windows")
+		for _, input := range []string{"a=x@1", "b=x@1", "a=y@2", "a=z@3"} {
+			s.send("in", 0, parseRecord(input))
+		}
+		s.processAll()
+		if got := s.outputs("out"); got != want {
+			t.Errorf("each %t: %s, want %s", each, got, want)
+		}
+		if n := len(s.read("windows")); n != windows {
+			t.Errorf("each %t: %d changes of windows, want %d", each, n, windows)
+		}
+	}
+}
+
+// TestAggregateInPlace (S-38): an aggregator may change a value in place, and what is told of the one before is as it was.
+func TestAggregateInPlace(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	words := Aggregate(stringSource(b, "in").GroupByKey(), serde.JSON[[]string](), func() []string { return make([]string, 0, 8) },
+		func(_, v string, all []string) []string {
+			all = append(all, v)
+			slices.Sort(all)
+			return all
+		}, EmitEach())
+	firsts := GroupTable(words, func(_ string, all []string) (string, string) { return all[0], strings.Join(all, "") }).WithSerdes(serde.String, serde.String)
+	add := func(sum, v string) string { return sum + "+" + v }
+	firsts.Reduce(add, func(sum, v string) string { return strings.Replace(sum, v, "-", 1) }, EmitEach()).ToStream().To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	for _, input := range []string{"k=c@1", "k=b@2", "k=a@3"} {
+		s.send("in", 0, parseRecord(input))
+		s.processAll()
+	}
+	if got, want := s.outputs("out"), "c=c@1 c=-@2 b=bc@2 b=-@3 a=abc@3"; got != want {
+		t.Errorf("%s, want %s", got, want)
+	}
+}
+
+// TestAggregateOpt (S-11): a row goes where there is no result, and what comes next for its key begins anew, with its own time.
+func TestAggregateOpt(t *testing.T) {
+	t.Parallel()
+	start := func() string { return "i" }
+	add := func(_, v, sum string) Opt[string] {
+		if v == "end" {
+			return None[string]()
+		}
+		return Some(sum + v)
+	}
+	subtract := func(_, v, sum string) Opt[string] {
+		if sum = strings.Replace(sum, v, "", 1); sum == "i" {
+			return None[string]()
+		}
+		return Some(sum)
+	}
+	for name, c := range map[string]struct {
+		build   func(Stream[string, string]) Table[string, string]
+		in, out string
+	}{
+		"a stream": {func(s Stream[string, string]) Table[string, string] {
+			return AggregateOpt(s.GroupByKey(), serde.String, start, add, EmitEach())
+		}, "a=x@9 a=end@3 a=z@2 b=end@4", "a=ix@9 a=-@9 a=iz@2 b=-@4"},
+		"a table": {func(s Stream[string, string]) Table[string, string] {
+			byValue := GroupTable(s.ToTable(Materialized("rows"), EmitEach()), func(k, v string) (string, string) { return v, k }).WithSerdes(serde.String, serde.String)
+			return AggregateTableOpt(byValue, serde.String, start, add, subtract, EmitEach())
+		}, "a=x@9 b=x@9 a=y@9 b=-@9 a=y@9 b=x@3", "x=ia@9 x=iab@9 x=ib@9 y=ia@9 x=-@9 y=ia@9 x=ib@3"},
+	} {
+		b := NewBuilder()
+		c.build(stringSource(b, "in")).ToStream().To("out")
+		s := newTestApp(t, b, 1, "in", "out")
+		for input := range strings.FieldsSeq(c.in) {
+			s.send("in", 0, parseRecord(input))
+		}
+		s.processAll()
+		if got := s.outputs("out"); got != c.out {
+			t.Errorf("%s: %s, want %s", name, got, c.out)
+		}
+	}
+}

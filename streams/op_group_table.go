@@ -1,0 +1,121 @@
+package streams
+
+import (
+	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// GroupedTable has the rows of a table under other keys, several to a key. What is made of them follows the table: a row that changes is
+// taken out as it was, and added as it is. (S-35)
+type GroupedTable[K, V any] struct {
+	b       *Builder
+	changes *nodeOutput[K, Change[V]]
+	keys    serde.Serde[K]
+	values  serde.Serde[V]
+}
+
+// GroupTable groups the rows of a table by a key that is made of each, with what is to be made of its value.
+func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W), opts ...Option) GroupedTable[L, W] {
+	t.requireExactOldValues()
+	n := t.b.addNode(processorNode, "KTABLE-SELECT-", t.b.parseOptions(optNamed, opts))
+	g := GroupedTable[L, W]{b: t.b, changes: &nodeOutput[L, Change[W]]{node: n}}
+	t.out.addChild(n, func(task *run.Task) func(*Record[K, Change[V]]) {
+		next, out := g.changes.open(task), new(Record[L, Change[W]])
+		emit := func(r *Record[K, Change[V]], key L, change Change[W]) {
+			*out = Record[L, Change[W]]{Key: key, Value: change, Timestamp: r.Timestamp, Headers: r.Headers}
+			next(out)
+		}
+		return func(r *Record[K, Change[V]]) {
+			var oldKey, newKey L
+			var change Change[W]
+			if old := r.Value.Old; old.ok {
+				key, value := f(r.Key, old.value)
+				oldKey, change.Old = key, Some(value)
+			}
+			if updated := r.Value.New; updated.ok {
+				key, value := f(r.Key, updated.value)
+				newKey, change.New = key, Some(value)
+			}
+			if change.Old.ok && change.New.ok && oldKey == newKey {
+				emit(r, newKey, change)
+				return
+			}
+			if change.Old.ok {
+				emit(r, oldKey, Change[W]{Old: change.Old})
+			}
+			if change.New.ok {
+				emit(r, newKey, Change[W]{New: change.New})
+			}
+		}
+	})
+	return g
+}
+
+// WithSerdes says how keys and values are written on their way together, and in stores.
+func (g GroupedTable[K, V]) WithSerdes(keys serde.Serde[K], values serde.Serde[V]) GroupedTable[K, V] {
+	g.keys, g.values = keys, values
+	return g
+}
+
+// Count counts the rows of each key.
+func (g GroupedTable[K, V]) Count(opts ...Option) Table[K, int64] {
+	zero := func() int64 { return 0 }
+	return AggregateTable(g, serde.Int64, zero, func(_ K, _ V, n int64) int64 { return n + 1 }, func(_ K, _ V, n int64) int64 { return n - 1 }, opts...)
+}
+
+// Reduce makes one value of those of each key: the first stands alone, add gets what there is with each that comes, and subtract with each
+// that goes.
+func (g GroupedTable[K, V]) Reduce(add, subtract func(sum, v V) V, opts ...Option) Table[K, V] {
+	return aggregateTable(g, "KTABLE-REDUCE-", g.values, reducer[K](serdeOrDefault(g.b, g.values), add), reducer[K](serdeOrDefault(g.b, g.values), subtract), opts)
+}
+
+// AggregateTable makes a value of the rows of each key, beginning with first().
+func AggregateTable[K, V, A any](g GroupedTable[K, V], values serde.Serde[A], initializer func() A, add, subtract func(K, V, A) A, opts ...Option) Table[K, A] {
+	return aggregateTable(g, "KTABLE-AGGREGATE-", values, aggregator(initializer, add), aggregator(initializer, subtract), opts)
+}
+
+// AggregateTableOpt is AggregateTable for a table whose rows may go, such as one without groups that are empty: where add or subtract returns None the
+// row is deleted. subtract comes first where a row of a group changes, and what it deletes begins anew with add. (S-11)
+func AggregateTableOpt[K, V, A any](g GroupedTable[K, V], values serde.Serde[A], initializer func() A, add, subtract func(K, V, A) Opt[A], opts ...Option) Table[K, A] {
+	return aggregateTable(g, "KTABLE-AGGREGATE-", values, optAggregator(initializer, add), optAggregator(initializer, subtract), opts)
+}
+
+func aggregateTable[K, V, A any](g GroupedTable[K, V], prefix string, values serde.Serde[A], add, subtract func(K, V, Opt[A]) Opt[A], opts []Option) Table[K, A] {
+	b := g.b
+	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging, opts)
+	name := o.store
+	if name == "" {
+		name = b.generateName("KTABLE-AGGREGATE-STATE-STORE-")
+	}
+	topic := name + "-repartition"
+	changes := Stream[K, Change[V]]{b: b, out: g.changes, keys: requireSerde(b, g.keys, "keys"), values: changeSerde[V]{requireSerde(b, g.values, "values")}}
+	sink := b.addNamedNode(sinkNode, b.generateName("KSTREAM-SINK-"))
+	sink.internal = true
+	changes.addSink(sink, topic)
+	source := b.addNamedNode(sourceNode, b.generateName("KSTREAM-SOURCE-"))
+	source.internal = true
+	repartitioned := newSourceStream(b, source, topic, changes.keys, changes.values, &options{})
+	t := newTable(b, b.addNode(processorNode, prefix, o), changes.keys, values, &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true})
+	t.materialize()
+	repartitioned.out.addChild(t.out.node, func(task *run.Task) func(*Record[K, Change[V]]) {
+		u := t.openWriter(task, o)
+		return func(r *Record[K, Change[V]]) {
+			row := u.beginUpdate(r.Key)
+			if row == nil {
+				return
+			}
+			agg, ts := Opt[A]{row.value, row.present}, r.Timestamp
+			if agg.ok {
+				ts = max(ts, row.time)
+			}
+			if old := r.Value.Old; old.ok && agg.ok {
+				agg = subtract(r.Key, old.value, agg)
+			}
+			if updated := r.Value.New; updated.ok {
+				agg = add(r.Key, updated.value, agg)
+			}
+			u.set(row, agg, ts)
+		}
+	})
+	return t
+}

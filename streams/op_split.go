@@ -1,0 +1,71 @@
+package streams
+
+import (
+	"strconv"
+
+	"github.com/moldau/moldau/streams/internal/run"
+)
+
+// BranchedStream are what a stream is split into.
+type BranchedStream[K, V any] struct {
+	from     Stream[K, V]
+	node     *node
+	branches *[]branch[K, V]
+}
+
+type branch[K, V any] struct {
+	predicate func(K, V) bool // nil takes everything
+	to        Stream[K, V]
+}
+
+// Split begins to send each record to one of several streams: the first whose question it answers with yes. Where none does, it is left
+// out, unless there is a Rest. Records without a value go to the rest. (S-24)
+func (s Stream[K, V]) Split(opts ...Option) BranchedStream[K, V] {
+	n := s.b.addNode(processorNode, "KSTREAM-BRANCH-", s.b.parseOptions(optNamed, opts))
+	b := BranchedStream[K, V]{from: s, node: n, branches: new([]branch[K, V])}
+	s.out.addChild(n, func(t *run.Task) func(*Record[K, V]) {
+		branches := *b.branches
+		next := make([]func(*Record[K, V]), len(branches))
+		for i, p := range branches {
+			next[i] = p.to.out.open(t)
+		}
+		return func(r *Record[K, V]) {
+			for i := range branches {
+				if predicate := branches[i].predicate; predicate == nil || !r.NullValue && predicate(r.Key, r.Value) {
+					next[i](r)
+					return
+				}
+			}
+		}
+	})
+	return b
+}
+
+// Branch is the stream of records for which f is true, and was not for those before it. Without a name it is named by its position.
+func (b BranchedStream[K, V]) Branch(name string, f func(K, V) bool) Stream[K, V] {
+	if name == "" {
+		name = strconv.Itoa(len(*b.branches) + 1)
+	}
+	return b.add(name, f)
+}
+
+// DefaultBranch is the stream of all other records, and comes last.
+func (b BranchedStream[K, V]) DefaultBranch(name string) Stream[K, V] {
+	if name == "" {
+		name = "0"
+	}
+	return b.add(name, nil)
+}
+
+func (b BranchedStream[K, V]) add(name string, f func(K, V) bool) Stream[K, V] {
+	s := b.from
+	if n := len(*b.branches); n > 0 && (*b.branches)[n-1].predicate == nil {
+		s.b.addError("a branch after Rest gets nothing: name Rest last")
+	}
+	s.b.generateName("KSTREAM-BRANCHCHILD-")
+	n := s.b.addNamedNode(processorNode, b.node.name+name)
+	connect(b.node, n)
+	to := newStream(s.b, n, s.keys, s.values, s.repartitionRequired)
+	*b.branches = append(*b.branches, branch[K, V]{f, to})
+	return to
+}

@@ -1,0 +1,129 @@
+package streams
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/state"
+)
+
+// TestSuppress (S-56, S-57): a change comes out once time is past the first one of its key, or when there are too many. What is held back is in
+// the changelog as Kafka Streams 4.3.1 writes it, and a new process goes on with it.
+func TestSuppress(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	sums := stringSource(b, "in").GroupByKey().Reduce(func(sum, next string) string { return sum + next }, Materialized("r"), EmitEach())
+	sums.Suppress(10*time.Millisecond, MaxRecords(2)).ToStream().To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	logs, outs := 0, 0
+	for _, step := range []struct {
+		key, value string
+		at         moldau.Timestamp
+		log        []string
+		out        string
+	}{
+		{"a", "x", 1, []string{"a 0000000000000001000000000000000000000002696e0000000000000000ffffffffffffffff00000001780000000000000001"}, ""},
+		{"a", "y", 3, []string{"a 0000000000000003000000000000000100000002696e0000000000000000ffffffff00000001780000000278790000000000000001"}, ""},
+		{"b", "z", 4, []string{"b 0000000000000004000000000000000200000002696e0000000000000000ffffffffffffffff000000017a0000000000000004"}, ""},
+		{"c", "z", 5, []string{"a ", "c 0000000000000005000000000000000300000002696e0000000000000000ffffffffffffffff000000017a0000000000000005"}, "a=xy@3"},
+		{"a", "t", 30, []string{"a 000000000000001e000000000000000400000002696e0000000000000000000000027879fffffffe00000003787974000000000000001e", "b ", "c "}, "b=z@4 c=z@5"},
+	} {
+		s.kill()
+		s.config.Engine = state.NewMemory()
+		s.restart()
+		s.send("in", 0, record.Record{Key: []byte(step.key), Value: []byte(step.value), Timestamp: step.at})
+		s.processAll()
+		log, out := s.read("app-KTABLE-SUPPRESS-STATE-STORE-0000000003-changelog"), s.read("out")
+		var have, sent []string
+		for _, r := range log[logs:] {
+			if have = append(have, fmt.Sprintf("%s %x", r.Key, r.Value)); r.Value != nil && (len(r.Headers) != 1 || string(r.Headers[0].Key) != "v" || r.Headers[0].Value[0] != 3) {
+				t.Errorf("the changelog has the headers %v", r.Headers)
+			}
+		}
+		for _, r := range out[outs:] {
+			sent = append(sent, fmt.Sprintf("%s=%s@%d", r.Key, r.Value, r.Timestamp))
+		}
+		logs, outs = len(log), len(out)
+		if slices.Sort(have); !slices.Equal(have, step.log) || strings.Join(sent, " ") != step.out {
+			t.Errorf("after %s %s: %q in the changelog and %q sent on, want %q and %q", step.key, step.value, have, sent, step.log, step.out)
+		}
+	}
+}
+
+// TestSuppressedRecordTruncated (S-90e): what is no change that was held back is an error.
+func TestSuppressedRecordTruncated(t *testing.T) {
+	t.Parallel()
+	whole := (&suppressedRecord{prior: []byte("p"), old: []byte("p"), new: []byte("n"), topic: "in"}).append(nil)
+	if err := new(suppressedRecord).parse(whole); err != nil {
+		t.Fatal(err)
+	}
+	for n := range whole {
+		if err := new(suppressedRecord).parse(whole[:n]); err == nil {
+			t.Fatalf("%d bytes of %d were read", n, len(whole))
+		}
+	}
+}
+
+// TestSuppressUntilWindowCloses (S-55): a window comes out once, when it is closed.
+func TestSuppressUntilWindowCloses(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	counts := CountWindows(stringSource(b, "in").GroupByKey(), Tumbling(millis(10), Grace(millis(5))), EmitEach())
+	SuppressUntilWindowCloses(counts).ToStream().To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	for _, step := range []struct {
+		at  moldau.Timestamp
+		out int
+	}{{1, 0}, {9, 0}, {14, 0}, {2, 0}, {15, 1}, {24, 1}} {
+		s.send("in", 0, record.Record{Key: []byte("k"), Value: []byte("v"), Timestamp: step.at})
+		if s.processAll(); len(s.read("out")) != step.out {
+			t.Fatalf("at %d: %d windows came out, want %d", step.at, len(s.read("out")), step.out)
+		}
+	}
+	if have := formatLines("out", s.read("out")); have[0] != "out 6b0000000000000000 '\x00\x00\x00\x00\x00\x00\x00\x03' 9" {
+		t.Errorf("%q came out", have)
+	}
+}
+
+// TestSuppressedValueIsNotVisibleEarly: nor by those whom the change reaches before it reaches Suppress. (S-57)
+func TestSuppressedValueIsNotVisibleEarly(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	rows := stringSource(b, "in").ToTable()
+	same, changes := MapTable(rows, func(v string) string { return v }), rows.ToStream()
+	both := func(l, r string) string { return l + r }
+	JoinTables(same, rows.Suppress(time.Second), both).ToStream().To("out")
+	JoinTable(changes, rows.Suppress(time.Second), both).To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	s.send("in", 0, parseRecord("a=x@1"))
+	s.processAll()
+	if got := s.outputs("out"); got != "" {
+		t.Errorf("got %s, want nothing yet", got)
+	}
+}
+
+// TestDeletionAfterWindowCloses: a row that was sent on as closed does not stay when the side of a join that was behind takes it away. (S-55)
+func TestDeletionAfterWindowCloses(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	count := func(topic string) Table[Windowed[string], int64] {
+		return CountWindows(stringSource(b, topic).GroupByKey(), Tumbling(millis(10)), Retention(time.Hour))
+	}
+	rights := LeftJoinTables(count("left"), SuppressUntilWindowCloses(count("right")), func(_ int64, r Opt[int64]) int64 { return r.value })
+	SuppressUntilWindowCloses(rights.Filter(func(_ Windowed[string], n int64) bool { return n == 0 })).ToStream().To("out")
+	s := newTestApp(t, b, 1, "left", "right", "out")
+	for _, r := range []string{"a=x@1", "b=x@20"} {
+		for _, topic := range []string{"left", "right"} {
+			s.send(topic, 0, parseRecord(r))
+			s.processAll()
+		}
+	}
+	if got := latestValues(s.read("out")); len(got) != 0 {
+		t.Errorf("the rows are %q, want none", got)
+	}
+}

@@ -1,0 +1,63 @@
+package streams
+
+import "github.com/moldau/moldau/streams/internal/run"
+
+// ToTable takes the records as changes of a table: one without a value removes its row, and one without a key is left out. The table is
+// kept where it is named or something looks into it. (S-28)
+func (s Stream[K, V]) ToTable(opts ...Option) Table[K, V] {
+	b := s.b
+	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging, opts)
+	name := b.generateName("KSTREAM-TOTABLE-")
+	generated := o.name == ""
+	if !generated {
+		name = o.name
+	}
+	storeName := o.store
+	if storeName == "" {
+		storeName = b.generateName("KSTREAM-TOTABLE-STATE-STORE-")
+	}
+	if s.repartitionRequired {
+		s = s.repartition(name, generated, 0)
+	}
+	return tableFromStream(s, b.addNamedNode(processorNode, name), &storeSpec{name: storeName, changelog: !o.loggingDisabled, timestamped: true}, o)
+}
+
+// tableFromStream makes n a table of the last value of each key.
+func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *options) Table[K, V] {
+	t := newTable(s.b, n, s.keys, s.values, spec)
+	if o.store != "" {
+		t.materialize()
+	}
+	s.out.addChild(n, func(task *run.Task) func(*Record[K, V]) {
+		if !t.isMaterialized() {
+			return t.openPassThrough(task)
+		}
+		u := t.openWriter(task, o)
+		u.cache.enablePrefetch(task, s.out.node)
+		dropped := task.DropCounters(n.name)
+		return func(r *Record[K, V]) {
+			if r.NullKey {
+				dropped.NullKey.Add(1)
+				return
+			}
+			if row := u.beginUpdate(r.Key); row != nil {
+				u.set(row, Opt[V]{r.Value, !r.NullValue}, r.Timestamp)
+			}
+		}
+	})
+	return t
+}
+
+// openPassThrough sends on changes of a table that nobody keeps.
+func (t Table[K, V]) openPassThrough(task *run.Task) func(*Record[K, V]) {
+	next, out, dropped := t.out.open(task), new(Record[K, Change[V]]), task.DropCounters(t.out.node.name)
+	return func(r *Record[K, V]) {
+		if r.NullKey {
+			dropped.NullKey.Add(1)
+			return
+		}
+		*out = Record[K, Change[V]]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers}
+		out.Value.New = Opt[V]{r.Value, !r.NullValue}
+		next(out)
+	}
+}

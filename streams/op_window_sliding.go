@@ -1,0 +1,183 @@
+package streams
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// Sliding windows are there for each group of records of a key that lie within difference of one another: one that ends with each record, and
+// one that begins behind it where that has others. Both ends belong to a window. Those of the first records, which would begin before 0, are
+// one that begins at 0. (S-42)
+func Sliding(difference time.Duration, opts ...WindowOption) Windows {
+	w := Windows{size: milliseconds(difference)}
+	w.grace, w.err = parseGrace(opts)
+	if w.size <= 0 {
+		w.err = "sliding windows of " + difference.String() + ": the difference has to be a millisecond at least"
+	}
+	return w
+}
+
+// slidingAggregator is an aggregation over sliding windows in a task. Records are not kept: a new window begins with the value of another one that has
+// the same records.
+type slidingAggregator[K, V, A any] struct {
+	Windows
+	*spanCache[K, A]
+	f        func(K, V, Opt[A]) Opt[A]
+	emitEach bool
+}
+
+func openSlidingAggregator[K, V, A any](task *run.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
+	o *options) func(*Record[K, V]) error {
+	a := &slidingAggregator[K, V, A]{Windows: w, f: f, emitEach: (o.emitEach || t.store.emitEach) && !o.emitFinal,
+		spanCache: openSpanCache(task, t, keys, slidingLayout(w.size), w.grace, o)}
+	a.retention = max(a.retention, 2*w.size) // new windows begin with the values of others that ended so long ago
+	a.register(task, t.out.node)
+	return a.process
+}
+
+// process adds a record to the windows that have its time, and makes those that are there because of it.
+func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
+	ts := r.Timestamp
+	if err := checkEventTime(ts); err != nil {
+		return err
+	}
+	closeTime := a.closeTime.Observe(ts)
+	if err := a.emitClosed(); err != nil {
+		return err
+	}
+	if ts+a.size < closeTime {
+		a.dropped.Late()
+		return nil
+	}
+	windows, err := a.spansFor(r.Key)
+	if err != nil {
+		return err
+	}
+	// The windows with the record's time, of which the first may be the one that ends with it.
+	start := max(0, ts-a.size)
+	i := windows.search(start)
+	containing := slices.Clone(windows.list[i:windows.search(ts+1)])
+	var leftWindow *span[K, A]
+	if len(containing) > 0 && containing[0].start == start {
+		leftWindow, containing = containing[0], containing[1:]
+	}
+	// What was there before the record, and what comes behind it.
+	leftSeed, previous := None[A](), moldau.NoTimestamp
+	if leftWindow != nil && leftWindow.time < ts {
+		previous = leftWindow.time
+	}
+	if i > 0 && start > 0 && windows.list[i-1].start >= ts-2*a.size {
+		before := windows.list[i-1]
+		previous = before.time
+		if previous >= start {
+			leftSeed = deepCopy(a.values, before.value)
+		}
+	}
+	rightSeed := a.rightWindowSeed(leftWindow, containing, ts)
+
+	early := ts < a.size // Kafka Streams has another order for these
+	if !early {
+		slices.Reverse(containing)
+	}
+	for _, sp := range containing {
+		a.add(sp, Some(sp.value), r)
+	}
+	updateLeftWindow := func() { // with the record
+		if leftWindow != nil {
+			a.add(leftWindow, Some(leftWindow.value), r)
+		} else {
+			a.add(a.newWindow(windows, start), leftSeed, r)
+		}
+	}
+	createPreviousRightWindow := func() { // behind the record before
+		if next := previous + 1; previous >= 0 && next != start && next+a.size >= ts && !windows.hasStart(next) {
+			a.add(a.newWindow(windows, next), None[A](), r)
+		}
+	}
+	createRightWindow := func() { // behind the record
+		if value, ok := rightSeed.value.Get(); ok && !windows.hasStart(ts+1) {
+			a.set(a.newWindow(windows, ts+1), value, rightSeed.time)
+		}
+	}
+	switch {
+	case early:
+		createRightWindow()
+		createPreviousRightWindow()
+		updateLeftWindow()
+	case leftWindow != nil:
+		updateLeftWindow()
+		createPreviousRightWindow()
+		createRightWindow()
+	default:
+		createPreviousRightWindow()
+		updateLeftWindow()
+		createRightWindow()
+	}
+	return nil
+}
+
+// rightWindowSeed is what the window has that begins behind a time: the value of the last one that has the time, if that has later records too, since
+// it has no earlier ones then.
+func (a *slidingAggregator[K, V, A]) rightWindowSeed(leftWindow *span[K, A], containing []*span[K, A], ts moldau.Timestamp) (found struct {
+	value Opt[A]
+	time  moldau.Timestamp
+}) {
+	last := leftWindow
+	if len(containing) > 0 {
+		last = containing[len(containing)-1]
+	}
+	if last != nil && last.time > ts {
+		found.value, found.time = deepCopy(a.values, last.value), last.time
+	}
+	return found
+}
+
+func (ks *keySpans[K, V]) hasStart(start moldau.Timestamp) bool {
+	i := ks.search(start)
+	return i < len(ks.list) && ks.list[i].start == start
+}
+
+// newWindow makes the window of a key that begins at a time. It is part of the key's once it has a value.
+func (a *slidingAggregator[K, V, A]) newWindow(windows *keySpans[K, A], start moldau.Timestamp) *span[K, A] {
+	return &span[K, A]{owner: windows, start: start, end: start + a.size}
+}
+
+// add puts a record into a window with what it has already, unless it is closed.
+func (a *slidingAggregator[K, V, A]) add(sp *span[K, A], agg Opt[A], r *Record[K, V]) {
+	if sp.end < a.closeTime.Now() {
+		return
+	}
+	ts := r.Timestamp
+	if agg.ok {
+		ts = max(ts, sp.time)
+	}
+	a.saveOldValue(sp)
+	a.set(sp, a.f(r.Key, r.Value, agg).value, ts)
+}
+
+func (a *slidingAggregator[K, V, A]) set(sp *span[K, A], value A, ts moldau.Timestamp) {
+	if !sp.owner.hasStart(sp.start) {
+		a.insert(sp.owner, sp)
+		a.scheduleFinalEmit(sp)
+	}
+	a.markDirty(sp)
+	sp.value, sp.time = value, ts
+	if a.emitEach {
+		a.emitSpan(sp)
+	}
+}
+
+// slidingLayout: as for other windows.
+func slidingLayout(size moldau.Timestamp) spanLayout {
+	return spanLayout{size: windowSuffixSize, timestamped: true, endOffset: size,
+		append: func(dst []byte, start, _ moldau.Timestamp, _ uint32) []byte { return appendWindowSuffix(dst, start) },
+		parse: func(b []byte) (start, end moldau.Timestamp, _ uint32) {
+			start = moldau.Timestamp(binary.BigEndian.Uint64(b))
+			return start, start + size, 0
+		}}
+}

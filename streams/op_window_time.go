@@ -1,0 +1,189 @@
+package streams
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// CountWindows counts the records of each key in each window. Records without a value count too, as in Kafka Streams. (S-10)
+func CountWindows[K, V any](g GroupedStream[K, V], w Windows, opts ...Option) Table[Windowed[K], int64] {
+	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", serde.Int64, true, counter[K, V], opts)
+}
+
+// ReduceWindows makes one value of those of each key in each window: the first stands alone, and f gets what there is with each that
+// follows. Records without a value are left out.
+func ReduceWindows[K, V any](g GroupedStream[K, V], w Windows, f func(sum, next V) V, opts ...Option) Table[Windowed[K], V] {
+	return aggregateWindows(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](serdeOrDefault(g.stream.b, g.stream.values), f), opts)
+}
+
+// AggregateWindows makes a value of those of each key in each window, beginning with first(). Records without a value are left out.
+func AggregateWindows[K, V, A any](g GroupedStream[K, V], w Windows, values serde.Serde[A], initializer func() A, f func(K, V, A) A, opts ...Option) Table[Windowed[K], A] {
+	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", values, false, aggregator(initializer, f), opts)
+}
+
+// aggregateWindows makes a table of grouped streams with a row for each key in each window.
+func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string, values serde.Serde[A], countNulls bool,
+	f func(K, V, Opt[A]) Opt[A], opts []Option) Table[Windowed[K], A] {
+	b := g.builder()
+	o := b.parseOptions(windowedOptions(countNulls), opts)
+	countNulls = countNulls && !o.skipNullValues && w.advance > 0
+	a := g.addAggregation(prefix, o)
+	n, inner := a.node, requireSerde(b, a.keys, "keys")
+	spec := &storeSpec{name: a.store, changelog: !o.loggingDisabled, timestamped: true, keySuffixSize: windowSuffixSize}
+	if w.advance == 0 {
+		spec.segmentInterval = 2*w.size + w.grace // (S-48)
+		if o.emitFinal {
+			spec.appendExpiryKey = slidingLayout(w.size).appendExpiryKey
+		}
+	}
+	w.configure(b, n, spec, o)
+	t := newTable[Windowed[K], A](b, n, timeWindowedSerde[K]{inner, w.size}, values, spec)
+	t.supplier = &readerSupplier[Windowed[K], A]{stores: []*storeSpec{spec}, windowed: true, emitFinal: o.emitFinal, prepare: spec.prepareWindowReader,
+		open: func(task *run.Task) tableReader[Windowed[K], A] {
+			if w.advance > 0 {
+				return taskWindowCache[K, A](task, spec)
+			}
+			return taskSpanCache[K, A](task, spec)
+		}}
+	requireSerde(b, t.values, "values")
+	a.connectInputs(spec, func(task *run.Task) func(*Record[K, V]) {
+		open := openWindowAggregator[K, V, A]
+		if w.advance == 0 {
+			open = openSlidingAggregator
+		}
+		process, dropped := open(task, t, w, inner, f, o), task.DropCounters(n.name)
+		return func(r *Record[K, V]) {
+			if r.NullKey || r.NullValue && !countNulls {
+				dropped.Null(r.NullKey)
+				return
+			}
+			if err := process(r); err != nil {
+				task.Fail(n.name, err)
+			}
+		}
+	})
+	return t
+}
+
+// configure has the node and the store know for how long the windows are open, and refuses options that do not fit them.
+func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
+	if w.err != "" {
+		b.addError("%s", w.err)
+	}
+	switch {
+	case !w.unlimited:
+		n.grace, n.openFor = &w.grace, w.size+w.grace
+		spec.setRetention(b, n.openFor, o)
+	case o.emitFinal:
+		b.addError("an Unlimited window is never closed, and so EmitFinal would send on nothing")
+	case o.retention != 0:
+		b.addError("an Unlimited window always stays: Retain does not fit it")
+	default:
+		never := neverCloses
+		n.grace = &never
+	}
+	if o.emitFinal {
+		n.maxDelay = n.openFor
+	}
+}
+
+// windowedOptions are the options of aggregations in windows, nulls for those that take records without a value.
+func windowedOptions(countNulls bool) optionKind {
+	if countNulls {
+		return optNamed | optMaterialized | optEmitEach | optLogging | optEmitFinal | optRetention | optSkipNullValues
+	}
+	return optNamed | optMaterialized | optEmitEach | optLogging | optEmitFinal | optRetention
+}
+
+// windowAggregator is an aggregation over windows in a task.
+type windowAggregator[K, V, A any] struct {
+	Windows
+	cache               *windowCache[K, A]
+	f                   func(K, V, Opt[A]) Opt[A]
+	emit                func(*window[K, A], *cacheEntry[K, A])
+	emitEach, emitFinal bool
+	dropped             *run.DropCounters
+}
+
+func openWindowAggregator[K, V, A any](task *run.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
+	o *options) func(*Record[K, V]) error {
+	n, spec := t.out.node, t.store
+	a := &windowAggregator[K, V, A]{Windows: w, f: f, emitEach: o.emitEach, emitFinal: o.emitFinal,
+		emit: openWindowEmitter(t, task, w.size), dropped: task.DropCounters(n.name), cache: taskWindowCache[K, A](task, spec)}
+	*a.cache = windowCache[K, A]{Windows: w, task: task, store: task.Store(spec.name), keys: keys, values: t.values, retention: spec.retentionAfterClose(),
+		sendOldValues: spec.sendOldValues && !o.emitFinal, closeTime: task.Clock(n.index, n.name, spec.name, w.grace)}
+	if !o.emitEach || o.emitFinal {
+		direct := a.emit
+		a.emit = func(w *window[K, A], r *cacheEntry[K, A]) { task.RunIsolated(n.name, func() { direct(w, r) }) }
+	}
+	if !o.emitEach && !o.emitFinal {
+		a.cache.emit = a.emit
+	}
+	task.RegisterCache(n.index, a.cache.store, a.cache)
+	if err := a.cache.loadOpenWindows(); err != nil {
+		task.Fail(n.name, err)
+	}
+	if o.emitFinal {
+		a.cache.closeTime.OnAdvance(func() error { return a.cache.closeWindows(a.emitWindow) })
+	}
+	return a.process
+}
+
+// process adds a record to its windows, in the order of their starts (S-41), but for those that are closed (S-40).
+func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
+	if err := checkEventTime(r.Timestamp); err != nil {
+		return err
+	}
+	if a.cache.key, err = a.cache.keys.Append(a.cache.key[:0], r.Key); err != nil {
+		return err
+	}
+	closeTime := a.cache.closeTime.Observe(r.Timestamp)
+	if a.emitFinal { // before f is called, which may panic
+		if err := a.cache.closeWindows(a.emitWindow); err != nil {
+			return err
+		}
+	}
+	late := false
+	for start := a.firstStartContaining(r.Timestamp); 0 <= start && start <= r.Timestamp; start += a.advance { // it overflows at the end of time
+		if start+a.size <= closeTime {
+			late = true
+			continue
+		}
+		win, row, err := a.cache.findEntry(start, r.Key)
+		if err != nil {
+			return err
+		}
+		win.saveOldValue(row)
+		agg := a.f(r.Key, r.Value, Opt[A]{row.value, row.present})
+		win.markDirty(row)
+		row.value, row.present, row.time = agg.value, agg.ok, max(row.time, r.Timestamp)
+		if a.emitEach && !a.emitFinal {
+			a.emit(win, row)
+		}
+	}
+	if late {
+		a.dropped.Late()
+	}
+	return nil
+}
+
+// emitWindow sends on the rows of a window that is closed.
+func (a *windowAggregator[K, V, A]) emitWindow(w *window[K, A]) error {
+	return w.forEachEntry(func(r *cacheEntry[K, A]) bool {
+		if r.present {
+			a.emit(w, r)
+		}
+		return true
+	})
+}
+
+// openWindowEmitter opens what is behind a table of windows, and makes the function that sends on a row of it.
+func openWindowEmitter[K, V any](t Table[Windowed[K], V], task *run.Task, size moldau.Timestamp) func(*window[K, V], *cacheEntry[K, V]) {
+	next, out := t.out.open(task), new(Record[Windowed[K], Change[V]])
+	return func(w *window[K, V], r *cacheEntry[K, V]) {
+		*out = Record[Windowed[K], Change[V]]{Key: Windowed[K]{Key: r.key, Start: w.start, End: w.start + size}, Timestamp: r.time}
+		out.Value = Change[V]{New: Opt[V]{r.value, r.present}, Old: w.popOldValue(r)}
+		next(out)
+	}
+}

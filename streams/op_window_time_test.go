@@ -1,0 +1,528 @@
+package streams
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/state"
+)
+
+// TestWindowsMatchKafkaStreams compares windows and sessions with what Kafka Streams 4.3.1 makes of the same records: what is sent on, in which order,
+// with which bytes and times, and what the changelog gets. They are drawn by testdata/Windows.java, which `go test ./judge -record`
+// in test asks anew. (S-13, S-40, S-41, S-42, S-44, S-53, S-90a)
+func TestWindowsMatchKafkaStreams(t *testing.T) {
+	t.Parallel()
+	for i, c := range recordedWindows(t) {
+		head, steps, _ := strings.Cut(c, "\n")
+		if testing.Short() && i%8 > 3 {
+			continue
+		}
+		t.Run(fmt.Sprintf("%d %s", i, head), func(t *testing.T) {
+			t.Parallel()
+			kind, a, b, grace, emit := parseWindowCase(t, head)
+			emitOption := EmitEach()
+			if emit == "final" {
+				emitOption = EmitFinal()
+			}
+			for _, memory := range []string{"all", "none", "new process"} {
+				compareWindows(t, concatTopology(kind, a, b, grace, emitOption), strings.Split(steps, "\nin "), memory, kind == "sliding" && emit == "each")
+			}
+		})
+	}
+}
+
+func millis(n int) time.Duration { return time.Duration(n) * time.Millisecond }
+
+// concatTopology puts the values of each window together, as Windows.java does.
+func concatTopology(kind string, a, b time.Duration, grace WindowOption, emit Option) *Builder {
+	builder := NewBuilder()
+	g := stringSource(builder, "in").GroupByKey()
+	empty := func() string { return "" }
+	add := func(_, v, sum string) string { return sum + v }
+	var t Table[Windowed[string], string]
+	switch kind {
+	case "hopping":
+		t = AggregateWindows(g, Hopping(a, b, grace), serde.String, empty, add, Materialized("s"), emit)
+	case "sliding":
+		t = AggregateWindows(g, Sliding(a, grace), serde.String, empty, add, Materialized("s"), emit)
+	case "session":
+		merge := func(_, x, y string) string { return "(" + x + "+" + y + ")" }
+		t = AggregateSessions(g, Session(a, grace), serde.String, empty, add, merge, Materialized("s"), emit)
+	}
+	t.ToStream().To("out")
+	return builder
+}
+
+// compareWindows sends a record at a time. What is late, and what was sent on, must not depend on what the process remembers: all rows, none but in
+// the engine, or nothing at all, so that each record meets a new process with the changelog and the offsets of the one before. (S-5, S-6)
+func compareWindows(t *testing.T, b *Builder, steps []string, memory string, unordered bool) {
+	s := newTestApp(t, b, 1, "in", "out")
+	if memory == "none" {
+		s.config.CacheBytes = 1
+		s.restart()
+	}
+	outs, logs := 0, 0
+	for _, step := range steps {
+		lines := strings.Split(strings.TrimPrefix(strings.TrimSpace(step), "in "), "\n")
+		if memory == "new process" {
+			s.kill()
+			s.config.Engine = state.NewMemory()
+			s.restart()
+		}
+		s.send("in", 0, parseRecordedInput(t, lines[0]))
+		s.processAll()
+		out, log := s.read("out"), s.read("app-s-changelog")
+		have := append(formatLines("out", out[outs:]), formatLines("log", log[logs:])...)
+		outs, logs = len(out), len(log)
+		want := lines[1:]
+		if !slices.Equal(normalizeLines(have, unordered), normalizeLines(want, unordered)) {
+			t.Fatalf("after %s (memory: %s):\n%s\nwant\n%s", lines[0], memory, strings.Join(have, "\n"), strings.Join(want, "\n"))
+		}
+	}
+}
+
+// TestWindowsEmitOnCommit (S-14): what is sent on with commits alone adds up to what is sent on with each change, and takes nothing back that was
+// not there.
+func TestWindowsEmitOnCommit(t *testing.T) {
+	t.Parallel()
+	for i, c := range recordedWindows(t) {
+		head, steps, _ := strings.Cut(c, "\n")
+		kind, a, b, grace, emit := parseWindowCase(t, head)
+		if emit != "each" || testing.Short() && i%8 > 3 {
+			continue
+		}
+		s := newTestApp(t, concatTopology(kind, a, b, grace, Named("n")), 1, "in", "out")
+		want := make(map[string]string)
+		for n, step := range strings.Split(steps, "\nin ") {
+			lines := strings.Split(strings.TrimPrefix(strings.TrimSpace(step), "in "), "\n")
+			s.send("in", 0, parseRecordedInput(t, lines[0]))
+			for _, line := range lines[1:] {
+				switch f := strings.Fields(line); {
+				case f[0] == "out" && f[2] == "-":
+					delete(want, f[1])
+				case f[0] == "out":
+					want[f[1]] = f[2] + f[3]
+				}
+			}
+			if n%4 < 3 {
+				continue
+			}
+			s.processAll()
+			have := make(map[string]string)
+			for _, line := range formatLines("out", s.read("out")) {
+				f := strings.Fields(line)
+				if _, ok := have[f[1]]; f[2] == "-" && !ok {
+					t.Fatalf("%s: %s is taken back and was not there", head, f[1])
+				}
+				if have[f[1]] = f[2] + f[3]; f[2] == "-" {
+					delete(have, f[1])
+				}
+			}
+			if !maps.Equal(have, want) {
+				t.Fatalf("%s, after %s: %v, want %v", head, lines[0], have, want)
+			}
+		}
+	}
+}
+
+func recordedWindows(t *testing.T) []string {
+	recorded, err := os.ReadFile("testdata/windows.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Split(string(recorded), "== ")[1:]
+}
+
+func parseWindowCase(t *testing.T, head string) (kind string, a, b time.Duration, grace WindowOption, emit string) {
+	var first, second, graceMs int
+	if _, err := fmt.Sscanf(head, "%s %d %d grace %d %s", &kind, &first, &second, &graceMs, &emit); err != nil {
+		t.Fatal(err)
+	}
+	return kind, millis(first), millis(second), Grace(millis(graceMs)), emit
+}
+
+func parseRecordedInput(t *testing.T, line string) record.Record {
+	var key, value string
+	var at moldau.Timestamp
+	if _, err := fmt.Sscan(line, &key, &value, &at); err != nil {
+		t.Fatal(err)
+	}
+	return record.Record{Key: []byte(key), Value: []byte(value), Timestamp: at}
+}
+
+// normalizeLines leaves of what the changelog got the last for each key, sorted: here a commit writes a row once. unordered is for sliding windows, of
+// which Kafka Streams sends on some twice, and the first ones in another order.
+func normalizeLines(all []string, unordered bool) (lines []string) {
+	log := make(map[string]string)
+	for _, line := range all {
+		if f := strings.Fields(line); f[0] == "log" {
+			log[f[1]] = line
+		} else {
+			lines = append(lines, line)
+		}
+	}
+	if unordered {
+		slices.Sort(lines)
+		lines = slices.Compact(lines)
+	}
+	return append(lines, slices.Sorted(maps.Values(log))...)
+}
+
+func formatLines(topic string, records []record.Record) (lines []string) {
+	for _, r := range records {
+		value := "-"
+		if r.Value != nil {
+			value = "'" + string(r.Value) + "'"
+		}
+		key := "-"
+		if r.Key != nil {
+			key = hex.EncodeToString(r.Key)
+		}
+		lines = append(lines, fmt.Sprintf("%s %s %s %d", topic, key, value, r.Timestamp))
+	}
+	return lines
+}
+
+// TestWindowsContainingTimestamp (S-40): a record is in one window for each advance that its size has, and all of them have its time.
+func TestWindowsContainingTimestamp(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		size := rapid.IntRange(1, 50).Draw(t, "size")
+		advance := rapid.IntRange(1, size).Draw(t, "advance")
+		at := moldau.Timestamp(rapid.IntRange(0, 1000).Draw(t, "at"))
+		w := Hopping(millis(size), millis(advance))
+		n, want := 0, 0
+		for start := w.firstStartContaining(at); start <= at; start += w.advance {
+			if start+w.size <= at {
+				t.Fatalf("the window from %d on does not have %d", start, at)
+			}
+			n++
+		}
+		for start := moldau.Timestamp(0); start <= at; start += w.advance {
+			if start+w.size > at {
+				want++
+			}
+		}
+		if n != want {
+			t.Fatalf("%d windows, want %d", n, want)
+		}
+	})
+}
+
+func windowCounts(opts ...Option) *Builder {
+	b := NewBuilder()
+	g := stringSource(b, "in").GroupByKey()
+	CountWindows(g, Tumbling(millis(10)), append(opts, Materialized("s"))...).ToStream().To("out")
+	return b
+}
+
+// TestCountWindows: a window is sent on once for each commit; null values count, records without a key do not (S-9, S-10); each key's windows
+// are in its partition (S-90d); the engine has nothing left of a window that is closed.
+func TestCountWindows(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, windowCounts(), 3, "in", "out")
+	for p, key := range keysOfPartitions {
+		for range 3 {
+			s.send("in", int32(p), record.Record{Key: []byte(key), Value: []byte("x"), Timestamp: 7})
+		}
+		s.send("in", int32(p), record.Record{Key: []byte(key), Timestamp: 8})
+		s.send("in", int32(p), record.Record{Value: []byte("x"), Timestamp: 8})
+	}
+	s.processAll()
+	for p, key := range keysOfPartitions {
+		want := []string{fmt.Sprintf("out %x0000000000000000 '\x00\x00\x00\x00\x00\x00\x00\x04' 8", key)}
+		records, _, err := s.cluster.Committed(moldau.TopicPartition{Topic: "out", Partition: int32(p)}, 0)
+		if have := formatLines("out", records); err != nil || !slices.Equal(have, want) {
+			t.Errorf("partition %d has %q, %v, want %q", p, have, err, want)
+		}
+	}
+	count := func() (n int) {
+		rows := s.config.Engine.Scan([]byte("r"), []byte("s"), false)
+		for rows.Next() {
+			n++
+		}
+		return n
+	}
+	if n := count(); n != 3 {
+		t.Errorf("the engine has %d rows, want 3", n)
+	}
+	for p, key := range keysOfPartitions {
+		s.send("in", int32(p), record.Record{Key: []byte(key), Value: []byte("x"), Timestamp: 10})
+	}
+	s.processAll()
+	if n := count(); n != 3 {
+		t.Errorf("the engine has %d rows once the first window is closed, want 3", n)
+	}
+}
+
+// TestGrace (S-46): a window takes records until time is the grace beyond its end.
+func TestGrace(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	g := stringSource(b, "in").GroupByKey()
+	add := func(sum, next string) string { return sum + next }
+	ReduceWindows(g, Tumbling(millis(10)), add, EmitEach()).ToStream().To("strict")
+	ReduceWindows(g, Tumbling(millis(10), Grace(millis(5))), add, EmitEach()).ToStream().To("patient")
+	s := newTestApp(t, b, 1, "in", "strict", "patient")
+	for _, input := range []string{"a=x@1", "b=x@14", "a=y@9", "b=x@15", "a=z@9"} {
+		s.send("in", 0, parseRecord(input))
+		s.processAll()
+	}
+	for topic, want := range map[string]string{"strict": "x x xx", "patient": "x x xy xx"} {
+		var got []string
+		for _, r := range s.read(topic) {
+			got = append(got, string(r.Value))
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: %s, want %s", topic, got, want)
+		}
+	}
+}
+
+// TestSkipNullValues (J8): records without a value are left out where that is asked for.
+func TestSkipNullValues(t *testing.T) {
+	t.Parallel()
+	for _, skipNulls := range []bool{false, true} {
+		b := NewBuilder()
+		opts := []Option{Materialized("windows")}
+		want := byte(2)
+		if skipNulls {
+			opts, want = append(opts, SkipNullValues()), 1
+		}
+		g := stringSource(b, "in").GroupByKey()
+		CountWindows(g, Tumbling(millis(10)), opts...).ToStream().To("out")
+		CountSessions(g, Session(millis(10)), append(opts[1:], Materialized("sessions"))...).ToStream().To("out")
+		s := newTestApp(t, b, 1, "in", "out")
+		s.send("in", 0, parseRecord("a=x@1"))
+		s.send("in", 0, parseRecord("a=-@2"))
+		s.processAll()
+		out := s.read("out")
+		if len(out) != 2 || out[0].Value[7] != want || out[1].Value[7] != want {
+			t.Errorf("counted %v, want %d in a window and in a session", out, want)
+		}
+	}
+}
+
+// keysOfPartitions are keys that Kafka's partitioner puts into partitions 0, 1 and 2 of 3.
+var keysOfPartitions = []string{"f", "a", "b"}
+
+func TestWindowBuildErrors(t *testing.T) {
+	t.Parallel()
+	for want, build := range map[string]func(*Builder, GroupedStream[string, string]){
+		"windows of 0s: they have to have a millisecond at least": func(_ *Builder, g GroupedStream[string, string]) { CountWindows(g, Tumbling(0)) },
+		"windows of 1s every 2s: the advance has to be a millisecond": func(_ *Builder, g GroupedStream[string, string]) {
+			CountWindows(g, Hopping(time.Second, 2*time.Second))
+		},
+		"a grace below zero": func(_ *Builder, g GroupedStream[string, string]) {
+			CountWindows(g, Tumbling(time.Second, Grace(-time.Second)))
+		},
+		"sliding windows of 0s: the difference has to be a millisecond":  func(_ *Builder, g GroupedStream[string, string]) { CountWindows(g, Sliding(0)) },
+		"sessions with a gap of 0s: it has to be a millisecond at least": func(_ *Builder, g GroupedStream[string, string]) { CountSessions(g, Session(0)) },
+		"a window from": func(_ *Builder, g GroupedStream[string, string]) { CountWindows(g, Unlimited(time.UnixMilli(-1))) },
+		"an Unlimited window is never closed": func(_ *Builder, g GroupedStream[string, string]) {
+			CountWindows(g, Unlimited(time.UnixMilli(0)), EmitFinal())
+		},
+		"an Unlimited window always stays: Retain does not fit it": func(_ *Builder, g GroupedStream[string, string]) {
+			CountWindows(g, Unlimited(time.UnixMilli(0)), Retention(time.Hour))
+		},
+		"a table of windows that is joined with one made of it cannot be grouped by other keys": func(_ *Builder, g GroupedStream[string, string]) {
+			counts := CountWindows(g, Tumbling(time.Minute))
+			sumTable(JoinTables(counts, counts, func(l, r int64) int64 { return l * r }))
+		},
+		"nor one that is joined after EmitFinal": func(_ *Builder, g GroupedStream[string, string]) {
+			minute := Tumbling(time.Minute)
+			sumTable(JoinTables(CountWindows(g, minute, EmitFinal()), CountWindows(g, minute), func(l, r int64) int64 { return l * r }))
+		},
+		"cannot be read by what is made of the same table": func(_ *Builder, g GroupedStream[string, string]) {
+			counts := CountWindows(g, Tumbling(time.Minute), Retention(time.Hour))
+			JoinTables(counts, SuppressUntilWindowCloses(counts), func(l, r int64) int64 { return l * r })
+		},
+		"nor behind a self join": func(_ *Builder, g GroupedStream[string, string]) {
+			counts := CountWindows(g, Tumbling(time.Minute))
+			suppressedTable := JoinTables(counts, counts, func(l, r int64) int64 { return l * r }).Suppress(time.Second)
+			JoinTable(CountWindows(g, Tumbling(time.Minute)).ToStream(), suppressedTable, func(l, r int64) int64 { return l * r })
+		},
+		"cannot be joined if it is filtered": func(_ *Builder, g GroupedStream[string, string]) {
+			odd := CountWindows(g, Tumbling(time.Minute), EmitFinal()).Filter(func(_ Windowed[string], n int64) bool { return n%2 == 1 })
+			JoinTables(CountWindows(g, Tumbling(time.Minute)), odd, func(l, r int64) int64 { return l * r })
+		},
+		"or has sessions": func(_ *Builder, g GroupedStream[string, string]) {
+			JoinTables(CountSessions(g, Session(time.Minute), EmitFinal()), CountSessions(g, Session(time.Minute)), func(l, r int64) int64 { return l * r })
+		},
+		"may have forgotten them when they come": func(_ *Builder, g GroupedStream[string, string]) {
+			JoinTables(SuppressUntilWindowCloses(CountWindows(g, Tumbling(time.Minute))), CountWindows(g, Tumbling(time.Minute)), func(l, r int64) int64 { return l * r })
+		},
+		"SuppressUntilClose is for tables of windows that close": func(_ *Builder, g GroupedStream[string, string]) {
+			perMinute := CountWindows(g, Tumbling(time.Minute)).ToStream()
+			counts := Map(perMinute, func(w Windowed[string], n int64) (string, int64) { return w.Key, n })
+			SuppressUntilWindowCloses(CountWindows(counts.GroupByKey(), Unlimited(time.UnixMilli(0))))
+		},
+		"the option EmitFinal does not fit this operator": func(_ *Builder, g GroupedStream[string, string]) { g.Count(EmitFinal()) },
+		"store counts is to retain windows for 1m0s: they have to stay for as long as they are open, which is 1m1s": func(_ *Builder, g GroupedStream[string, string]) {
+			CountWindows(g, Tumbling(time.Minute, Grace(time.Second)), Materialized("counts"), Retention(time.Minute))
+		},
+		"a table of windows is joined with one of sessions": func(_ *Builder, g GroupedStream[string, string]) {
+			LeftJoinTables(CountWindows(g, Tumbling(time.Minute)), CountSessions(g, Session(time.Minute)), func(l int64, _ Opt[int64]) int64 { return l })
+		},
+		"no store that could be named negative": func(_ *Builder, g GroupedStream[string, string]) {
+			MapTable(CountWindows(g, Tumbling(time.Minute)), func(n int64) int64 { return -n }, Materialized("negative"))
+		},
+	} {
+		b := NewBuilder()
+		build(b, stringSource(b, "in").GroupByKey())
+		if _, err := b.Build(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("told %v, want %q", err, want)
+		}
+	}
+}
+
+// TestCountSessions: counts add up where sessions meet; null values count (S-10); the engine has one row for them.
+func TestCountSessions(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	g := stringSource(b, "in").GroupByKey()
+	CountSessions(g, Session(millis(5))).ToStream().To("counts")
+	ReduceSessions(g, Session(millis(5)), func(sum, next string) string { return sum + next }).ToStream().To("texts")
+	s := newTestApp(t, b, 1, "in", "counts", "texts")
+	for _, r := range []record.Record{{Value: []byte("a"), Timestamp: 10}, {Value: []byte("b"), Timestamp: 18}, {Value: []byte("c"), Timestamp: 14}, {Timestamp: 19}} {
+		r.Key = []byte("k")
+		s.send("in", 0, r)
+	}
+	s.processAll()
+	if have := formatLines("out", s.read("counts")); !slices.Equal(have, []string{"out 6b0000000000000013000000000000000a '\x00\x00\x00\x00\x00\x00\x00\x04' 19"}) {
+		t.Errorf("counted %q", have)
+	}
+	if have := formatLines("out", s.read("texts")); !slices.Equal(have, []string{"out 6b0000000000000012000000000000000a 'abc' 18"}) {
+		t.Errorf("reduced to %q", have)
+	}
+}
+
+// TestTimeWindowedSerde (S-90a, S-90e).
+func TestTimeWindowedSerde(t *testing.T) {
+	t.Parallel()
+	w := Windowed[string]{Key: "k", Start: 60_000, End: 120_000}
+	s := TimeWindowedSerde(serde.String, time.Minute)
+	b, err := s.Append([]byte("x"), w)
+	if err != nil || hex.EncodeToString(b) != "786b000000000000ea60" {
+		t.Errorf("written as %x, %v", b, err)
+	}
+	if have, err := s.Decode(b[1:]); err != nil || have != w {
+		t.Errorf("read as %v, %v", have, err)
+	}
+	if _, err := s.Decode([]byte("short")); err == nil {
+		t.Error("five bytes were read as a key in a window")
+	}
+}
+
+// TestCatchUpWithinABatch: a task whose turn ends in the middle of its last batch still has records, and the others do not run ahead of them.
+func TestCatchUpWithinABatch(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	rekeyed := SelectKey(stringSource(b, "in"), func(string, string) string { return "all" })
+	CountWindows(rekeyed.GroupByKey(), Tumbling(10*time.Millisecond), Materialized("windows")).ToStream().To("out")
+	s := newTestApp(t, b, 2, "in", "out")
+	const records = 10_000 // more than a turn takes
+	batch := record.NewBuilder(0)
+	for range records {
+		batch.Add(parseRecord("k=x@1"))
+	}
+	raw, err := batch.Build(nil)
+	if err == nil {
+		_, err = s.cluster.Produce(t.Context(), "", []cluster.Batch{{TopicPartition: moldau.TopicPartition{Topic: "in", Partition: 1}, Records: raw}})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.send("in", 0, parseRecord("k=x@100"))
+	s.processAll()
+	s.processAll()
+	var first int64
+	for key, n := range latestValues(s.read("out")) {
+		if strings.HasSuffix(key, "\x00") { // the window from 0 on
+			first = int64(binary.BigEndian.Uint64([]byte(n)))
+		}
+	}
+	if first != records {
+		t.Errorf("%d of %d records count", first, records)
+	}
+}
+
+// TestCatchUp: partitions that were filled before the application has begun go on in step, so that no record is late behind a topic in between,
+// however much there is of one.
+func TestCatchUp(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	rekeyed := SelectKey(stringSource(b, "in"), func(string, string) string { return "all" })
+	CountWindows(rekeyed.GroupByKey(), Tumbling(10*time.Millisecond), Materialized("windows")).ToStream().To("out")
+	s := newTestApp(t, b, 3, "in", "out")
+	const perPartition = 500
+	for p := range int32(2) { // the third has none
+		for i := range perPartition {
+			s.send("in", p, parseRecord(fmt.Sprintf("k=x@%d", 2*i)))
+		}
+	}
+	s.processAll()
+	sum := 0
+	for _, n := range latestValues(s.read("out")) {
+		sum += int(binary.BigEndian.Uint64([]byte(n)))
+	}
+	if sum != 2*perPartition {
+		t.Errorf("%d of %d records count", sum, 2*perPartition)
+	}
+}
+
+// TestHistoricalWindows (J10): windows of long ago are in the changelog for as long as they are open, and then go, whatever the clock says.
+func TestHistoricalWindows(t *testing.T) {
+	t.Parallel()
+	for name, build := range map[string]func(GroupedStream[string, string]) Stream[Windowed[string], int64]{
+		"windows": func(g GroupedStream[string, string]) Stream[Windowed[string], int64] {
+			return CountWindows(g, Tumbling(time.Hour), Materialized("s")).ToStream()
+		},
+		"sessions": func(g GroupedStream[string, string]) Stream[Windowed[string], int64] {
+			return CountSessions(g, Session(time.Minute), Materialized("s")).ToStream()
+		},
+	} {
+		b := NewBuilder()
+		build(stringSource(b, "in").GroupByKey()).To("out")
+		s := newTestApp(t, b, 1, "in", "out")
+		s.now = time.Now()
+		at := moldau.Timestamp(0)
+		count := func(hours int) int {
+			for range hours {
+				at += 3_600_000
+				s.send("in", 0, record.Record{Key: []byte("k"), Value: []byte("v"), Timestamp: at})
+				s.now = s.now.Add(time.Minute)
+				s.processAll()
+			}
+			return len(s.read("app-s-changelog"))
+		}
+		if n := count(20); n > 4 {
+			t.Errorf("%s: the changelog has %d rows, of which one is open", name, n)
+		}
+		s.kill()
+		s.config.Engine = state.NewMemory()
+		s.restart()
+		s.send("in", 0, record.Record{Key: []byte("k"), Value: []byte("v"), Timestamp: at})
+		s.processAll()
+		out := s.read("out")
+		if got := out[len(out)-1].Value; string(got) != "\x00\x00\x00\x00\x00\x00\x00\x02" {
+			t.Errorf("%s: the open window has %q after a restore, want 2", name, got)
+		}
+		if n := count(20); n > 4 {
+			t.Errorf("%s: after a restore the changelog has %d rows", name, n)
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package streams
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// TestPartitionsAdded: what is added to a topic while it is read is read too, from its start, by new tasks and by those that are there.
+func TestPartitionsAdded(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	Source(b, "in", serde.String, serde.String, FromLatest()).Merge(stringSource(b, "wide")).To("out")
+	table := GlobalTableSource(b, "names", serde.String, serde.String)
+	JoinGlobal(stringSource(b, "ids"), table, func(id, _ string) string { return id }, func(_, name string) string { return name }).To("out")
+	s := newTestApp(t, b, 1, "in", "wide", "names", "ids", "out")
+	s.cluster.Grow("wide", 1)
+	s.restart()
+	s.processAll()
+	s.cluster.Grow("in", 2)
+	s.cluster.Grow("names", 1)
+	s.send("in", 1, parseRecord("a=added to a task@1"))
+	s.send("in", 2, parseRecord("b=of a new task@1"))
+	s.send("names", 1, parseRecord("7=seven@1"))
+	s.now = s.now.Add(time.Minute)
+	s.processAll()
+	s.send("ids", 0, parseRecord("7=x@2"))
+	s.processAll()
+	if got, want := s.outputs("out"), "a=added to a task@1 b=of a new task@1 7=seven@2"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// TestPartitionsAddedToState: what is regrouped comes to the partitions that it had, also after a start. What is not regrouped has left its rows, and
+// that is told once.
+func TestPartitionsAddedToState(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	GroupBy(stringSource(b, "words"), func(_, word string) string { return word }).Count(Materialized("words")).ToStream().To("out")
+	stringSource(b, "keys").GroupByKey().Count(Materialized("keys"))
+	s := newTestApp(t, b, 1, "words", "keys", "out")
+	var logs []string
+	s.config.Log = func(msg string, _ error) { logs = append(logs, msg) }
+	s.restart()
+	s.send("words", 0, parseRecord("1=sea@1"))
+	s.processAll()
+	s.cluster.Grow("words", 1)
+	s.cluster.Grow("keys", 2)
+	for at := range 3 {
+		s.send("words", 1, parseRecord(fmt.Sprintf("%d=sea@1", at)))
+		s.now = s.now.Add(time.Minute)
+		s.processAll()
+	}
+	if got := latestValues(s.read("out"))["sea"]; got != "\x00\x00\x00\x00\x00\x00\x00\x04" {
+		t.Errorf("it has counted %x", got)
+	}
+	logs = slices.DeleteFunc(logs, func(msg string) bool {
+		return !strings.Contains(msg, "topic keys, which had 1 and has 3: they are not read")
+	})
+	if len(logs) != 1 {
+		t.Errorf("it is told %d times", len(logs))
+	}
+
+	b = NewBuilder()
+	GroupBy(stringSource(b, "words"), func(_, word string) string { return word }).Count(Materialized("words")).ToStream().To("out")
+	topology, err := b.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.plan = topology.Plan()
+	s.restart()
+	s.send("words", 1, parseRecord("1=sea@1"))
+	s.processAll()
+	if got := latestValues(s.read("out"))["sea"]; got != "\x00\x00\x00\x00\x00\x00\x00\x05" {
+		t.Errorf("after a start it has counted %x", got)
+	}
+}
+
+// TestDeletedTopicIsLogged: what waits for a topic that was deleted says so, once each time.
+func TestDeletedTopicIsLogged(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	stringSource(b, "in").To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	logs := ""
+	s.config.Log = func(msg string, _ error) { logs += msg }
+	s.restart()
+	s.send("in", 0, parseRecord("a=x@1"))
+	s.processAll()
+	for range 2 {
+		s.cluster.DeleteTopic("out")
+		for range 2 {
+			s.now = s.now.Add(time.Minute)
+			s.processAll()
+		}
+		if err := s.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: "out", Partitions: 1}}); err != nil {
+			t.Fatal(err)
+		}
+		s.now = s.now.Add(time.Minute)
+		s.processAll()
+	}
+	if n := strings.Count(logs, "topic out was deleted"); n != 2 {
+		t.Errorf("it is told %d times: %s", n, logs)
+	}
+}

@@ -1,0 +1,138 @@
+package streams
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau"
+)
+
+func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
+	if s.layout.timestamped { // the start says when they end
+		key.End = key.Start + s.layout.endOffset
+	}
+	ks, i, found, err := s.find(key.Key, key.Start, key.End)
+	if err != nil || key.End < s.visibleFrom() {
+		return value, 0, err
+	}
+	var sp *span[K, V]
+	if found {
+		sp = ks.list[i]
+	}
+	if emitted {
+		sp = ks.emittedSpan(sp, key.Start, key.End)
+	}
+	if sp == nil {
+		return value, 0, nil
+	}
+	if ts = key.End; s.layout.timestamped {
+		ts = sp.time
+	}
+	if emitted && !s.emitFinal && (!sp.emitted || sp.old.ok) {
+		return sp.old, ts, nil
+	}
+	return Some(sp.value), ts, nil
+}
+
+// emittedSpan is the span that others know by some times, where now is the one that has them, or nil. Both sides of a join may have moved by the time that one
+// tells of it: it has to find what the other one has told.
+func (ks *keySpans[K, V]) emittedSpan(current *span[K, V], start, end moldau.Timestamp) *span[K, V] {
+	for _, sp := range ks.resized {
+		if sp.stored.start == start && sp.stored.end == end {
+			return sp
+		}
+		if sp == current {
+			current = nil
+		}
+	}
+	return current
+}
+
+// find is the place of a span among those of its key.
+func (s *spanCache[K, V]) find(key K, start, end moldau.Timestamp) (ks *keySpans[K, V], i int, found bool, err error) {
+	if ks, err = s.spansFor(key); err != nil {
+		return nil, 0, false, err
+	}
+	for i = ks.search(start); i < len(ks.list) && ks.list[i].start == start; i++ {
+		if ks.list[i].end == end {
+			return ks, i, end >= s.visibleFrom(), nil
+		}
+	}
+	return ks, i, false, nil
+}
+
+func (s *spanCache[K, V]) fetch(key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) {
+	ks, err := s.spansFor(key.Key)
+	if err != nil {
+		yield(KeyValue[Windowed[K], V]{}, err)
+		return
+	}
+	list := ks.list[:ks.search(to+1)]
+	if s.layout.timestamped { // they are not sessions
+		list = list[min(ks.search(from), len(list)):]
+	}
+	s.yieldSpans(ks, from, list, yield)
+}
+
+// yieldSpans yields those of some spans of a key that end at a time or later. They may be changed meanwhile.
+func (s *spanCache[K, V]) yieldSpans(ks *keySpans[K, V], from moldau.Timestamp, list []*span[K, V], yield func(KeyValue[Windowed[K], V], error) bool) (more bool) {
+	from = max(from, s.visibleFrom())
+	for len(list) > 0 && list[0].end < from {
+		list = list[1:]
+	}
+	for _, sp := range slices.Clone(list) {
+		if !sp.removed && sp.end >= from && !yield(spanKeyValue(ks, sp), nil) {
+			return false
+		}
+	}
+	return true
+}
+
+func spanKeyValue[K, V any](ks *keySpans[K, V], sp *span[K, V]) KeyValue[Windowed[K], V] {
+	return KeyValue[Windowed[K], V]{Windowed[K]{ks.key, sp.start, sp.end}, sp.value}
+}
+
+// all yields first the spans of the keys that are in memory, and then what only the store has.
+func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) {
+	cached := slices.Clone(s.ring)
+	slices.SortFunc(cached, func(a, b *keySpans[K, V]) int { return strings.Compare(a.rawKey, b.rawKey) })
+	for _, ks := range cached {
+		if !s.yieldSpans(ks, 0, ks.list, yield) {
+			return
+		}
+	}
+	if len(s.uncachedSegments) == 0 {
+		return
+	}
+	more := true // is wanted
+	err := s.store.Each(nil, nil, func(key, value []byte, _ moldau.Timestamp) (_ bool, err error) {
+		inner := key[:len(key)-s.layout.size]
+		ks := s.index[string(inner)]
+		if ks != nil && ks.ringIndex < len(cached) { // no key leaves before a commit
+			return true, nil
+		}
+		var r KeyValue[Windowed[K], V]
+		r.Key.Start, r.Key.End, _ = s.layout.parse(key[len(inner):])
+		if r.Key.End < s.visibleFrom() {
+			return true, nil
+		}
+		if r.Key.Key, err = s.keys.Decode(inner); err != nil {
+			return false, err
+		}
+		present := true
+		if ks != nil { // it was asked for meanwhile, and may have changed
+			var current Opt[V]
+			current, _, err = s.get(r.Key, false)
+			r.Value, present = current.value, current.ok
+		} else if r.Value, err = s.values.Decode(value); err != nil {
+			err = s.store.DecodeError(err)
+		}
+		if err == nil && present {
+			more = yield(r, nil)
+		}
+		return more, err
+	})
+	if err != nil && more {
+		yield(KeyValue[Windowed[K], V]{}, err)
+	}
+}

@@ -1,0 +1,72 @@
+package streams
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// changeSerde writes changes on their way to a grouped table's aggregate, as Kafka Streams does: what is new, what was there before, and a last
+// byte that says which of them there are. With both, the length of the new one comes first. (S-90b)
+type changeSerde[V any] struct{ values serde.Serde[V] }
+
+// The last byte. Versioned tables of Kafka Streams write three more, with a byte in front that says whether the change is the latest.
+const (
+	onlyOld byte = iota
+	onlyNew
+	oldAndNew
+	versioned
+)
+
+var errInvalidChange = errors.New("it is no change of a table")
+
+func (s changeSerde[V]) Append(dst []byte, c Change[V]) (_ []byte, err error) {
+	switch {
+	case !c.New.ok:
+		dst, err = s.values.Append(dst, c.Old.value)
+		return append(dst, onlyOld), err
+	case !c.Old.ok:
+		dst, err = s.values.Append(dst, c.New.value)
+		return append(dst, onlyNew), err
+	}
+	value, err := s.values.Append(nil, c.New.value)
+	if err != nil {
+		return dst, err
+	}
+	dst = append(binary.AppendVarint(dst, int64(len(value))), value...)
+	dst, err = s.values.Append(dst, c.Old.value)
+	return append(dst, oldAndNew), err
+}
+
+func (s changeSerde[V]) Decode(b []byte) (c Change[V], err error) {
+	if len(b) == 0 {
+		return c, errInvalidChange
+	}
+	flag, rest := b[len(b)-1], b[:len(b)-1]
+	if flag >= versioned && len(rest) > 0 {
+		flag, rest = flag-versioned, rest[:len(rest)-1]
+	}
+	switch flag {
+	case onlyOld:
+		c.Old, err = s.decode(rest)
+	case onlyNew:
+		c.New, err = s.decode(rest)
+	case oldAndNew:
+		n, varintLen := binary.Varint(rest)
+		if varintLen <= 0 || n < 0 || n > int64(len(rest)-varintLen) {
+			return c, errInvalidChange
+		}
+		if c.New, err = s.decode(rest[varintLen : varintLen+int(n)]); err == nil {
+			c.Old, err = s.decode(rest[varintLen+int(n):])
+		}
+	default:
+		err = errInvalidChange
+	}
+	return c, err
+}
+
+func (s changeSerde[V]) decode(b []byte) (Opt[V], error) {
+	v, err := s.values.Decode(b)
+	return Opt[V]{v, err == nil}, err
+}

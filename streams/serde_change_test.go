@@ -1,0 +1,55 @@
+package streams
+
+import (
+	"bytes"
+	"encoding/hex"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// TestChangeSerde: the bytes are those that Kafka Streams 4.3.1 writes. (S-90b)
+func TestChangeSerde(t *testing.T) {
+	t.Parallel()
+	s := changeSerde[string]{serde.String}
+	for _, c := range []struct {
+		change Change[string]
+		want   string
+	}{
+		{Change[string]{New: Some("new")}, "6e657701"},
+		{Change[string]{Old: Some("old")}, "6f6c6400"},
+		{Change[string]{New: Some("new"), Old: Some("old")}, "066e65776f6c6402"},
+		{Change[string]{New: Some(strings.Repeat("n", 100)), Old: Some("old")}, "c801" + strings.Repeat("6e", 100) + "6f6c6402"},
+	} {
+		b, err := s.Append(nil, c.change)
+		if err != nil || hex.EncodeToString(b) != c.want {
+			t.Errorf("%v is %x, %v; want %s", c.change, b, err, c.want)
+		}
+		if back, err := s.Decode(b); err != nil || back != c.change {
+			t.Errorf("%x comes back as %v, %v", b, back, err)
+		}
+	}
+	if got, err := s.Decode([]byte{6, 'n', 'e', 'w', 'o', 1, 5}); err != nil || got != (Change[string]{New: Some("new"), Old: Some("o")}) {
+		t.Errorf("of a versioned table: %v, %v", got, err)
+	}
+}
+
+func FuzzChangeSerde(f *testing.F) {
+	f.Add([]byte{6, 'n', 'e', 'w', 'o', 2})
+	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 2})
+	f.Fuzz(func(t *testing.T, b []byte) {
+		s := changeSerde[[]byte]{serde.Bytes}
+		c, err := s.Decode(b)
+		if err != nil {
+			return
+		}
+		again, err := s.Append(nil, c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if back, err := s.Decode(again); err != nil || !bytes.Equal(back.New.value, c.New.value) || !bytes.Equal(back.Old.value, c.Old.value) {
+			t.Errorf("%x is %v and comes back as %v, %v", b, c, back, err)
+		}
+	})
+}

@@ -1,0 +1,62 @@
+package disk
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// TestCompactionsArePostponed: what opens an engine does not wait for one, and all that was put off is done afterwards.
+func TestCompactionsArePostponed(t *testing.T) {
+	t.Parallel()
+	c := newCompactionScheduler()
+	ended := make(chan struct{}, 1)
+	o := &pebble.Options{FS: vfs.NewMem(), L0StopWritesThreshold: 100, EventListener: &pebble.EventListener{CompactionEnd: func(pebble.CompactionInfo) {
+		select {
+		case ended <- struct{}{}:
+		default:
+		}
+	}}}
+	o.Experimental.CompactionScheduler = c
+	db, err := pebble.Open("state", o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	fill := func() {
+		for n := range 20 {
+			for key := range 100 {
+				if err := db.Set(fmt.Appendf(nil, "%03d", key), fmt.Appendf(nil, "%d", n), pebble.NoSync); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := db.Flush(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	fill()
+	if m := db.Metrics(); m.Compact.Count != 0 || m.Levels[0].Sublevels < 10 {
+		t.Fatalf("%d compactions, %d levels one above the other", m.Compact.Count, m.Levels[0].Sublevels)
+	}
+	c.mu.ingests = 1
+	c.enable()
+	fill()
+	if n := db.Metrics().Compact.Count; n != 0 {
+		t.Fatalf("%d compactions beside a load", n)
+	}
+	c.endBurst()
+	for range 2 { // those that were put off, and later ones
+		for db.Metrics().Levels[0].Sublevels >= 10 {
+			select {
+			case <-ended:
+			case <-time.After(time.Minute):
+				t.Fatalf("nothing compacts the %d levels", db.Metrics().Levels[0].Sublevels)
+			}
+		}
+		fill()
+	}
+}

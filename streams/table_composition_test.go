@@ -1,0 +1,337 @@
+package streams_test
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/streamtest"
+)
+
+// TestComposedTables: whatever is made of tables ends with the rows that one gets from all records at once, and so does a sum over it, wherever
+// commits and crashes fall. A processor finds in it what it has sent on. (S-57, S-62, S-63, S-77)
+func TestComposedTables(t *testing.T) {
+	checkRepeatedly(t, func(rt *rapid.T) {
+		c := &composition[string]{t: t, rt: rt, b: streams.NewBuilder()}
+		c.check(func(topic string) modeledTable[string] {
+			return modeledTable[string]{streams.TableSource(c.b, topic, serde.String, serde.Int64, c.maybe("each", streams.EmitEach())...), func() map[string]int64 {
+				rows := make(map[string]int64)
+				for _, r := range c.sent[topic] {
+					if rows[r.Key] = r.Value; r.NullValue {
+						delete(rows, r.Key)
+					}
+				}
+				return rows
+			}}
+		})
+	})
+}
+
+// TestComposedWindows is TestComposedTables for windows and sessions, of which Build may refuse some shapes. (S-48, S-55)
+func TestComposedWindows(t *testing.T) {
+	checkRepeatedly(t, func(rt *rapid.T) {
+		c := &composition[windowKey]{t: t, rt: rt, b: streams.NewBuilder(), windows: true}
+		kind := c.choose("windows", "hopping", "sessions", "sliding", "unlimited")
+		var retain []streams.Option
+		if kind != "unlimited" {
+			c.untilClose, retain = streams.SuppressUntilWindowCloses[string, int64], c.maybe("retain", streams.Retention(time.Hour))
+		}
+		c.check(func(topic string) modeledTable[windowKey] {
+			opts := slices.Clone(retain)
+			switch emit := c.choose("emit", "commit", "each", "final"); {
+			case emit == "each":
+				opts = append(opts, streams.EmitEach())
+			case emit == "final" && kind != "unlimited":
+				opts, c.final = append(opts, streams.EmitFinal()), true
+			}
+			return modeledTable[windowKey]{windowedCount(c.b, topic, kind, opts...), func() map[windowKey]int64 { return countInOneCommit(t, kind, c.sent[topic]) }}
+		})
+	})
+}
+
+// checkRepeatedly tries more cases than rapid does by itself: few shapes are the hard ones.
+func checkRepeatedly(t *testing.T, property func(*rapid.T)) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	t.Parallel()
+	for range 8 {
+		rapid.Check(t, property)
+	}
+}
+
+type (
+	windowKey    = streams.Windowed[string]
+	numberRecord = streams.Record[string, int64]
+)
+
+// windowedCount counts a topic in some kind of windows, for which no record of these tests is too late.
+func windowedCount(b *streams.Builder, topic, kind string, opts ...streams.Option) streams.Table[windowKey, int64] {
+	const ms = time.Millisecond
+	g, grace := streams.Source(b, topic, serde.String, serde.Int64).GroupByKey(), streams.Grace(10*ms)
+	switch kind {
+	case "hopping":
+		return streams.CountWindows(g, streams.Hopping(10*ms, 5*ms, grace), opts...)
+	case "sessions":
+		return streams.CountSessions(g, streams.Session(3*ms, grace), opts...)
+	case "sliding":
+		return streams.CountWindows(g, streams.Sliding(4*ms, grace), opts...)
+	}
+	return streams.CountWindows(g, streams.Unlimited(time.UnixMilli(102)), opts...)
+}
+
+// countInOneCommit is what the aggregation alone makes of records in one commit. That this is right is for other tests.
+func countInOneCommit(t *testing.T, kind string, records []numberRecord) map[windowKey]int64 {
+	b, rows := streams.NewBuilder(), make(map[windowKey]int64)
+	windowedCount(b, "in", kind).ToStream().ForEach(func(w windowKey, n int64) { rows[w] = n })
+	topology, err := b.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := streamtest.New(t, topology)
+	in := streamtest.Input(d, "in", serde.String, serde.Int64)
+	for _, r := range records {
+		in.SendRecord(r)
+	}
+	d.Advance(0)
+	return rows
+}
+
+// modeledTable is a table with the rows that it is to end with, in a map that is the caller's.
+type modeledTable[K comparable] struct {
+	streams.Table[K, int64]
+	rows func() map[K]int64
+}
+
+// composition is a topology that is drawn, with its records.
+type composition[K comparable] struct {
+	t          *testing.T
+	rt         *rapid.T
+	b          *streams.Builder
+	windows    bool
+	final      bool                                                                     // readers find what is not sent on yet
+	untilClose func(streams.Table[K, int64], ...streams.Option) streams.Table[K, int64] // nil where nothing closes
+	topics     []string
+	tables     []modeledTable[K]
+	sent       map[string][]numberRecord
+}
+
+// tick begins the keys of records that only move time on. They pass every filter, and count for nothing.
+const tick = "tick"
+
+func isTick(key any) bool { return strings.Contains(fmt.Sprint(key), tick) }
+
+func (c *composition[K]) choose(label string, among ...string) string {
+	return rapid.SampledFrom(among).Draw(c.rt, label)
+}
+
+func (c *composition[K]) maybe(label string, o streams.Option) []streams.Option {
+	if rapid.Bool().Draw(c.rt, label) {
+		return []streams.Option{o}
+	}
+	return nil
+}
+
+// operand is one of the tables, and rather a late one.
+func (c *composition[K]) operand() modeledTable[K] {
+	return c.tables[len(c.tables)-rapid.IntRange(1, len(c.tables)).Draw(c.rt, "tables back")]
+}
+
+// maybeMaterialize may name that of the next table.
+func (c *composition[K]) maybeMaterialize() []streams.Option {
+	if c.windows {
+		return nil
+	}
+	return c.maybe("named", streams.Materialized(fmt.Sprint("store", len(c.tables))))
+}
+
+// addOperator makes a table of those that there are.
+func (c *composition[K]) addOperator() modeledTable[K] {
+	operator, parent := c.choose("operator", "inner", "suppress", "filter", "left", "outer", "map", "stream"), c.operand()
+	switch operator {
+	case "filter":
+		even := func(key K, n int64) bool { return n%2 == 0 && !isTick(key) }
+		return modeledTable[K]{parent.FilterNot(even, c.maybeMaterialize()...), func() map[K]int64 {
+			rows := parent.rows()
+			maps.DeleteFunc(rows, even)
+			return rows
+		}}
+	case "map":
+		return modeledTable[K]{streams.MapTable(parent.Table, func(n int64) int64 { return n + 1 }, c.maybeMaterialize()...), func() map[K]int64 {
+			rows := parent.rows()
+			for key := range rows {
+				rows[key]++
+			}
+			return rows
+		}}
+	case "suppress":
+		if c.untilClose != nil && rapid.Bool().Draw(c.rt, "until close") {
+			return modeledTable[K]{c.untilClose(parent.Table), parent.rows}
+		}
+		return modeledTable[K]{parent.Suppress(5 * time.Millisecond), parent.rows}
+	case "stream":
+		return modeledTable[K]{parent.ToStream().ToTable(c.maybe("each", streams.EmitEach())...), parent.rows}
+	}
+	return c.join(operator, parent, c.operand())
+}
+
+func (c *composition[K]) join(kind string, left, right modeledTable[K]) (to modeledTable[K]) {
+	type opt = streams.Opt[int64]
+	mix := func(l, r int64) int64 { return (7*l*r + 3*l + 11*r + 1) % 1009 } // not linear, so that mistakes do not cancel out in a sum
+	orZero := func(o opt) int64 {
+		if n, ok := o.Get(); ok {
+			return n
+		}
+		return 0
+	}
+	switch kind {
+	case "inner":
+		to.Table = streams.JoinTables(left.Table, right.Table, mix, c.maybeMaterialize()...)
+	case "left":
+		to.Table = streams.LeftJoinTables(left.Table, right.Table, func(l int64, r opt) int64 { return mix(l, orZero(r)) }, c.maybeMaterialize()...)
+	case "outer":
+		to.Table = streams.OuterJoinTables(left.Table, right.Table, func(l, r opt) int64 { return mix(orZero(l), orZero(r)) }, c.maybeMaterialize()...)
+	}
+	to.rows = func() map[K]int64 {
+		lefts, rights, rows := left.rows(), right.rows(), make(map[K]int64)
+		for key, l := range lefts {
+			if r, ok := rights[key]; ok || kind != "inner" {
+				rows[key] = mix(l, r)
+			}
+		}
+		if kind == "outer" {
+			for key, r := range rights {
+				rows[key] = mix(lefts[key], r)
+			}
+		}
+		return rows
+	}
+	return to
+}
+
+// check draws operators over some sources, and compares the last table with its model.
+func (c *composition[K]) check(source func(topic string) modeledTable[K]) {
+	c.topics = []string{"in0", "in1", "in2"}[:rapid.IntRange(1, 3).Draw(c.rt, "topics")]
+	for _, topic := range c.topics {
+		c.tables = append(c.tables, source(topic))
+	}
+	for range rapid.SampledFrom([]int{3, 4, 2, 5, 1}).Draw(c.rt, "operators") {
+		c.tables = append(c.tables, c.addOperator())
+	}
+	last := c.tables[len(c.tables)-1]
+	streams.MapKeys(last.ToStream(), func(key K) string { return fmt.Sprint(key) }).To("out")
+	// Both change what tables keep and tell, so it has to hold without them too.
+	summed, viewed := rapid.Bool().Draw(c.rt, "summed"), !c.final && rapid.Bool().Draw(c.rt, "viewed")
+	if summed {
+		streams.GroupTable(last.Table, func(key K, n int64) (string, int64) {
+			if isTick(key) {
+				return tick, n
+			}
+			return "sum", n
+		}).Reduce(func(sum, n int64) int64 { return sum + n }, func(sum, n int64) int64 { return sum - n }).ToStream().To("sum")
+	}
+	view := &rowCopier[K]{table: last.Table, rows: make(map[string]int64)}
+	if viewed {
+		streams.Process(streams.Source(c.b, "ask", serde.String, serde.Int64),
+			func() streams.Processor[string, int64, string, int64] { return view }, streams.WithStores(last.Table))
+	}
+	topology, err := c.b.Build()
+	if err != nil {
+		if !c.windows || !strings.Contains(err.Error(), "SuppressUntilClose behind the join") { // as each such refusal advises
+			c.rt.Fatal(err)
+		}
+		return
+	}
+
+	d := streamtest.New(c.t, topology)
+	out := streamtest.Output(d, "out", serde.String, serde.Int64)
+	now := c.feed(d)
+	if viewed {
+		streamtest.Input(d, "ask", serde.String, serde.Int64).SendRecord(numberRecord{Timestamp: now})
+		if emitted := streamtest.Latest(out); !maps.Equal(view.rows, emitted) {
+			c.rt.Fatalf("a processor finds %v, and sent on was %v", view.rows, emitted)
+		}
+	}
+	c.drain(d, now)
+	got, want, sum := streamtest.Latest(out), make(map[string]int64), int64(0)
+	maps.DeleteFunc(got, func(key string, _ int64) bool { return isTick(key) })
+	for key, n := range last.rows() {
+		want[fmt.Sprint(key)], sum = n, sum+n
+	}
+	if !maps.Equal(got, want) {
+		c.rt.Fatalf("the rows are %v, want %v", got, want)
+	}
+	if summed {
+		if got := streamtest.Latest(streamtest.Output(d, "sum", serde.String, serde.Int64))["sum"]; got != sum {
+			c.rt.Fatalf("the sum is %d, want %d", got, sum)
+		}
+	}
+}
+
+// feed sends records a little out of order, and tells the time then. No window is over yet, if Retain is not given.
+func (c *composition[K]) feed(d *streamtest.Driver) moldau.Timestamp {
+	c.sent = make(map[string][]numberRecord)
+	inputs := make(map[string]*streamtest.InputTopic[string, int64])
+	for _, topic := range c.topics {
+		inputs[topic] = streamtest.Input(d, topic, serde.String, serde.Int64)
+	}
+	now := moldau.Timestamp(100)
+	for range rapid.IntRange(4, 20).Draw(c.rt, "records") {
+		now = min(now+moldau.Timestamp(rapid.IntRange(0, 4).Draw(c.rt, "step")), 119)
+		topic, r := c.choose("topic", c.topics...), numberRecord{Key: c.choose("key", "a", "b"), Value: rapid.Int64Range(0, 3).Draw(c.rt, "value")}
+		r.NullValue, r.Timestamp = r.Value == 0 && !c.windows, now-moldau.Timestamp(rapid.IntRange(0, 4).Draw(c.rt, "late"))
+		c.sent[topic] = append(c.sent[topic], r)
+		inputs[topic].SendRecord(r)
+		switch c.choose("then", "go on", "commit", "go on", "commit", "go on", "restart", "crash") {
+		case "commit":
+			d.Advance(0)
+		case "restart":
+			d.Restart()
+		case "crash":
+			d.Crash()
+		}
+	}
+	d.Advance(0)
+	return now
+}
+
+// drain has time jump until nothing is held back: once for each table, and once more, since each may hold back the tick that the next one waits for.
+func (c *composition[K]) drain(d *streamtest.Driver, now moldau.Timestamp) {
+	for i := range len(c.tables) + 1 {
+		now += 100
+		for _, topic := range c.topics {
+			streamtest.Input(d, topic, serde.String, serde.Int64).SendRecord(numberRecord{Key: fmt.Sprint(tick, i), Value: 1, Timestamp: now})
+		}
+		d.Advance(0)
+	}
+}
+
+// rowCopier notes the rows of a table when a record comes.
+type rowCopier[K comparable] struct {
+	table streams.Table[K, int64]
+	view  *streams.TableView[K, int64]
+	rows  map[string]int64
+}
+
+func (p *rowCopier[K]) Init(c *streams.ProcessorContext[string, int64]) error {
+	p.view = p.table.Open(c)
+	return nil
+}
+
+func (p *rowCopier[K]) Process(*streams.ProcessorContext[string, int64], numberRecord) error {
+	for row, err := range p.view.All() {
+		if err != nil {
+			return err
+		}
+		p.rows[fmt.Sprint(row.Key)] = row.Value
+	}
+	return nil
+}

@@ -1,0 +1,440 @@
+package streams
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/state"
+	"github.com/moldau/moldau/streams/state/disk"
+)
+
+func wordCount(opts ...Option) *Builder {
+	b := NewBuilder()
+	lines := Source(b, "lines", serde.String, serde.String)
+	words := FlatMapValues(lines, strings.FieldsSeq)
+	counts := GroupBy(words, func(_, word string) string { return word }).Count(append(opts, Materialized("counts"))...)
+	counts.ToStream().To("words")
+	return b
+}
+
+var text = []string{"the river and the sea", "the sea", "", "a river", "and a river and a sea"}
+
+// expectedCounts is what a plain count of the text gives, times n.
+func expectedCounts(n int64) map[string]string {
+	counts := make(map[string]int64)
+	for _, line := range text {
+		for _, w := range strings.Fields(line) {
+			counts[w] += n
+		}
+	}
+	values := make(map[string]string)
+	for w, n := range counts {
+		b, _ := serde.Int64.Append(nil, n) // never fails
+		values[w] = string(b)
+	}
+	return values
+}
+
+func (s *testApp) sendText() {
+	for i, line := range text {
+		s.send("lines", int32(i%2), record.Record{Value: []byte(line), Timestamp: moldau.Timestamp(i)})
+	}
+}
+
+func TestWordCount(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, wordCount(), 2, "lines", "words")
+	for n := range int64(3) {
+		s.sendText()
+		s.processAll()
+		if got, want := latestValues(s.read("words")), expectedCounts(n+1); !maps.Equal(got, want) {
+			t.Fatalf("after %d texts: %q, want %q", n+1, got, want)
+		}
+	}
+}
+
+// TestNoLag: once all is processed the group stands at the end of each partition, behind the marker that comes after the last record.
+func TestNoLag(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, wordCount(), 2, "lines", "words")
+	s.sendText()
+	s.processAll()
+	s.processAll() // sees the marker of the transaction before
+	var partitions []moldau.TopicPartition
+	for _, topic := range []string{"lines", "app-counts-repartition"} {
+		partitions = append(partitions, moldau.TopicPartition{Topic: topic}, moldau.TopicPartition{Topic: topic, Partition: 1})
+	}
+	bounds, err := s.cluster.Bounds(t.Context(), partitions)
+	if err != nil {
+		t.Fatal(err)
+	}
+	offsets, err := s.cluster.Offsets(t.Context(), application, partitions)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, o := range offsets {
+		if bounds[i].HighWatermark == 0 || o.Offset != bounds[i].HighWatermark {
+			t.Errorf("%v: committed is %d, and the end is %d", o.TopicPartition, o.Offset, bounds[i].HighWatermark)
+		}
+	}
+}
+
+// TestPurge: what was read of a topic that only the application reads is deleted.
+func TestPurge(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, wordCount(), 2, "lines", "words")
+	s.sendText()
+	s.processAll()
+	s.sendText()
+	s.processAll()
+	if n := len(s.read("app-counts-repartition")); n != 2*15 {
+		t.Errorf("%d records are there, want those of two texts", n)
+	}
+	s.now = s.now.Add(31 * time.Second)
+	s.sendText()
+	s.processAll()
+	if n := len(s.read("app-counts-repartition")); n != 15 {
+		t.Errorf("%d records are there, want those that came since", n)
+	}
+	if got, want := latestValues(s.read("words")), expectedCounts(3); !maps.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+// TestAtLeastOnce lets each request fail once, as TestFailures does, without transactions. No word is lost, and the changelog and the output say the
+// same.
+func TestAtLeastOnce(t *testing.T) {
+	t.Parallel()
+	for failAt := 0; ; failAt++ {
+		s := newTestApp(t, wordCount(), 2, "lines", "words")
+		s.config.ExactlyOnce = false
+		s.restart()
+		s.sendText()
+		stop := s.failRequest(failAt, func(string, bool) error {
+			s.kill()
+			return errors.New("no answer")
+		})
+		err := s.app.RunUntilIdle(s.now)
+		stop()
+		if err == nil {
+			if failAt < 20 {
+				t.Fatalf("only %d requests were made", failAt)
+			}
+			return
+		}
+		s.restart()
+		s.sendText()
+		s.processAll()
+		out := latestValues(s.read("words"))
+		for word, want := range expectedCounts(2) {
+			if out[word] < want {
+				t.Fatalf("killed at request %d: %s is counted %q times, and is there %q", failAt, word, out[word], want)
+			}
+		}
+		if changelog := latestValues(s.read("app-counts-changelog")); !maps.Equal(changelog, out) {
+			t.Fatalf("killed at request %d: the changelog has %q, the output %q", failAt, changelog, out)
+		}
+	}
+}
+
+// TestSmallCache: what stores hold beside the engine is bounded, and that changes nothing.
+func TestSmallCache(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	counts := stringSource(b, "in").GroupByKey().Count(Materialized("counts"))
+	counts.ToStream().To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	engine := &readCountingEngine{Engine: state.NewMemory()}
+	s.config.CacheBytes, s.config.Engine = 2000, engine
+	s.restart()
+	for range 3 {
+		for i := range 500 {
+			s.send("in", 0, record.Record{Key: fmt.Append(nil, "key", i), Value: []byte{}})
+		}
+		s.processAll()
+	}
+	all := latestValues(s.read("out"))
+	for i := range 500 {
+		if got := all[fmt.Sprint("key", i)]; got != "\x00\x00\x00\x00\x00\x00\x00\x03" {
+			t.Fatalf("key%d is counted %q times", i, got)
+		}
+	}
+	if engine.n < 900 {
+		t.Errorf("the engine was asked for %d rows, and 1000 were read again: more than a few were held", engine.n)
+	}
+}
+
+// readCountingEngine counts how often a row is read.
+type readCountingEngine struct {
+	state.Engine
+	n int
+}
+
+func (e *readCountingEngine) Get(key, dst []byte) ([]byte, bool, error) {
+	e.n++
+	return e.Engine.Get(key, dst)
+}
+
+func (e *readCountingEngine) GetMany(keys [][]byte, found func(int, []byte)) error {
+	e.n += len(keys)
+	return e.Engine.GetMany(keys, found)
+}
+
+// TestFailures lets each request of a run fail once, before it reaches the cluster and after, and kills the process there or lets it live on.
+// Every word counts once all the same, the changelog says what the table does, and no count goes back. (E1, E2)
+func TestFailures(t *testing.T) {
+	t.Parallel()
+	for _, kill := range []bool{false, true} {
+		for failAt := 0; ; failAt++ {
+			s := newTestApp(t, wordCount(), 2, "lines", "words")
+			s.sendText()
+			where, failed := "", false
+			stop := s.failRequest(failAt, func(request string, done bool) error {
+				where, failed = fmt.Sprintf("request %d, %s (done: %t, killed: %t)", failAt, request, done, kill), true
+				if kill {
+					s.kill()
+				}
+				return errors.New("no answer")
+			})
+			err := s.app.RunUntilIdle(s.now)
+			stop()
+			if err != nil && !(kill && failed) {
+				t.Fatalf("%s: %v", where, err)
+			}
+			if kill && failed {
+				s.restart()
+			}
+			s.sendText()
+			s.processAll()
+			if !failed {
+				if failAt < 20 {
+					t.Fatalf("only %d requests were made", failAt)
+				}
+				break
+			}
+			checkCounts(t, s, where)
+		}
+	}
+}
+
+func checkCounts(t *testing.T, s *testApp, where string) {
+	t.Helper()
+	out := s.read("words")
+	if got, want := latestValues(out), expectedCounts(2); !maps.Equal(got, want) {
+		t.Fatalf("%s: %q, want %q", where, got, want)
+	}
+	if got, want := latestValues(s.read("app-counts-changelog")), expectedCounts(2); !maps.Equal(got, want) {
+		t.Fatalf("%s: the changelog has %q, want %q", where, got, want)
+	}
+	s.checkStores()
+	seen := make(map[string]string)
+	for _, r := range out {
+		if seen[string(r.Key)] >= string(r.Value) {
+			t.Fatalf("%s: the count of %s goes from %q to %q", where, r.Key, seen[string(r.Key)], r.Value)
+		}
+		seen[string(r.Key)] = string(r.Value)
+	}
+}
+
+// TestTakeOver gives the tasks to another process, without a store of its own, right after a commit. The changelog's broker is the last to
+// learn that the transaction is over: the group's offsets have it before its records can be read. (E2)
+func TestTakeOver(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, wordCount(), 2, "lines", "words")
+	s.cluster.Lag = func(topic string) int {
+		if topic == "app-counts-changelog" {
+			return 30
+		}
+		return 0
+	}
+	s.sendText()
+	s.processAll()
+	s.config.InstanceID, s.config.Engine = "another", state.NewMemory()
+	s.restart()
+	s.sendText()
+	s.processAll()
+	if got, want := latestValues(s.read("words")), expectedCounts(2); !maps.Equal(got, want) {
+		t.Fatalf("%q, want %q", got, want)
+	}
+}
+
+// TestStateOnDisk: a process that was killed goes on with the rows of its directory. There is no changelog that could bring them back.
+func TestStateOnDisk(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, wordCount(WithLoggingDisabled()), 2, "lines", "words")
+	dir := t.TempDir()
+	for n := range int64(3) {
+		e, err := disk.Open(dir, disk.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.config.Engine = e
+		s.restart()
+		s.sendText()
+		s.processAll()
+		if got, want := latestValues(s.read("words")), expectedCounts(n+1); !maps.Equal(got, want) {
+			t.Fatalf("after %d texts: %q, want %q", n+1, got, want)
+		}
+		s.kill()
+		if err := e.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// TestStaleStateWithoutChangelog: who has had the task in between has counted elsewhere, and what is left here has missed it.
+func TestStaleStateWithoutChangelog(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, wordCount(WithLoggingDisabled()), 2, "lines", "words")
+	local := s.config.Engine
+	for n, engine := range []state.Engine{local, state.NewMemory(), local, local} {
+		s.config.Engine = engine
+		s.restart()
+		s.sendText()
+		s.processAll()
+		if got, want := latestValues(s.read("words")), expectedCounts(int64(max(n-1, 1))); !maps.Equal(got, want) {
+			t.Errorf("text %d: %q, want %q", n, got, want)
+		}
+	}
+}
+
+// TestRecreatedChangelog: rows of a changelog that was deleted do not count in the one that has its name now, even if that is longer. (E2)
+func TestRecreatedChangelog(t *testing.T) {
+	t.Parallel()
+	for _, texts := range []int64{1, 4} {
+		s := newTestApp(t, wordCount(), 2, "lines", "words")
+		before := s.config.Engine
+		s.sendText()
+		s.processAll()
+		s.cluster.DeleteTopic("app-counts-changelog")
+		s.config.Engine = state.NewMemory()
+		s.restart()
+		for range texts - 1 {
+			s.sendText()
+			s.processAll()
+		}
+		s.config.Engine = before
+		s.restart()
+		s.sendText()
+		s.processAll()
+		if got, want := latestValues(s.read("app-counts-changelog")), expectedCounts(texts); !maps.Equal(got, want) {
+			t.Errorf("%d texts: %q, want %q", texts, got, want)
+		}
+	}
+}
+
+// TestStaleStoreIsRebuilt: a store comes back after its changelog has forgotten which rows are gone, or where its beginning was deleted, and none of them
+// rises from the dead. One that is not away for so long goes on with its rows, and so does one that has missed nothing. (E2)
+func TestStaleStoreIsRebuilt(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name    string
+		offline time.Duration
+		missed  bool
+		deleted bool // the beginning of the changelog
+		rebuilt bool
+	}{
+		{name: "a day", offline: 24 * time.Hour, missed: true, rebuilt: true},
+		{name: "an hour", offline: time.Hour, missed: true},
+		{name: "a week in which nothing happened", offline: 7 * 24 * time.Hour},
+		{name: "an hour, in which the beginning was deleted", offline: time.Hour, missed: true, deleted: true, rebuilt: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			b := NewBuilder()
+			table := TableSource(b, "rows", serde.String, serde.String, Materialized("rows"))
+			JoinTable(Source(b, "ask", serde.String, serde.String), table, func(_, row string) string { return row }).To("answers")
+			s := newTestApp(t, b, 1, "rows", "ask", "answers")
+			rebuilt := false
+			s.config.Log = func(msg string, _ error) { rebuilt = rebuilt || strings.Contains(msg, "made anew") }
+			engine, err := disk.Open(t.TempDir(), disk.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer engine.Close()
+			s.config.Engine = engine
+			s.restart()
+			put := func(key string, value []byte) {
+				s.send("rows", 0, record.Record{Key: []byte(key), Value: value, Timestamp: moldau.Timestamp(s.now.UnixMilli())})
+				s.processAll()
+			}
+			put("dead", []byte("row"))
+			put("alive", []byte("row"))
+			s.kill()
+			if c.missed {
+				s.config.Engine = state.NewMemory()
+				s.restart()
+				put("dead", nil)
+				put("new", []byte("row"))
+				s.kill()
+			}
+			changelog := moldau.TopicPartition{Topic: "app-rows-changelog"}
+			if s.now = s.now.Add(c.offline); c.offline >= 24*time.Hour {
+				if err := s.cluster.Compact(changelog.Topic); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if c.deleted {
+				if err := s.cluster.DeleteRecords(t.Context(), []cluster.Position{{TopicPartition: changelog, Offset: 5}}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			s.config.Engine = engine
+			s.restart()
+			for _, key := range []string{"dead", "alive", "new"} {
+				s.send("ask", 0, record.Record{Key: []byte(key), Value: []byte("?")})
+			}
+			s.processAll()
+			want := map[string]string{"alive": "row", "new": "row"}
+			if !c.missed {
+				want = map[string]string{"alive": "row", "dead": "row"}
+			}
+			if c.deleted {
+				delete(want, "alive")
+			}
+			if got := latestValues(s.read("answers")); !maps.Equal(got, want) {
+				t.Errorf("found %q, want %q", got, want)
+			}
+			if rebuilt != c.rebuilt {
+				t.Errorf("made anew: %t, want %t", rebuilt, c.rebuilt)
+			}
+		})
+	}
+}
+
+// TestLostOffsets (P-15): an application that has its counts and has lost what they were made of does not count everything once more.
+func TestLostOffsets(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, wordCount(), 2, "lines", "words")
+	s.sendText()
+	s.processAll()
+	s.kill()
+	s.cluster.ExpireOffsets(application)
+	s.restart()
+	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "these would count again") {
+		t.Errorf("it says %v", err)
+	}
+	if got, want := latestValues(s.read("words")), expectedCounts(1); !maps.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+// TestCancelDuringStartup: an application that is stopped while it finds out about topics has not failed.
+func TestCancelDuringStartup(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, wordCount(), 2, "lines", "words")
+	ctx, stop := context.WithCancel(t.Context())
+	stop()
+	if err := run.New(s.cluster, s.plan, s.config).Run(ctx); err != nil {
+		t.Errorf("it says %v", err)
+	}
+}

@@ -1,0 +1,46 @@
+package crash
+
+import (
+	"context"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau/test/subject"
+)
+
+// TestKillNineOnAFullDisk kills the broker while somebody else fills its disk to the last byte and makes room again, over and over.
+func TestKillNineOnAFullDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("kills and restarts a broker fifteen times")
+	}
+	disk := subject.MountVolume(t, 96)
+	b := subject.Start(t, filepath.Join(disk, "data"))
+	full := 0
+	killRepeatedly(t, b, 15, func(ctx context.Context, _ string) {
+		ballast := filepath.Join(disk, "ballast")
+		for ctx.Err() == nil {
+			f, err := os.Create(ballast)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			for chunk := make([]byte, 1<<20); len(chunk) > 0; { // the last bytes too
+				if _, err := f.Write(chunk); err != nil {
+					chunk = chunk[:len(chunk)/2]
+				}
+			}
+			full++
+			time.Sleep(time.Duration(rand.IntN(300)) * time.Millisecond)
+			f.Close()
+			if err := os.Remove(ballast); err != nil {
+				t.Error(err)
+				return
+			}
+			time.Sleep(time.Duration(rand.IntN(500)) * time.Millisecond)
+		}
+	})
+	t.Logf("the disk was full %d times", full)
+}

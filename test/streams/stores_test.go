@@ -1,0 +1,115 @@
+package streams
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/streams/state/disk"
+)
+
+// checkStores compares each store that counters have on their disks with the fold of its changelog, as far as the store says that it has got: so also
+// what is left of a task that went elsewhere. Of each partition one has all. (E2)
+func checkStores(t *testing.T, address string, ts topics, counters ...*counter) {
+	t.Helper()
+	var engines []*disk.Engine
+	for _, c := range counters {
+		e, err := disk.Open(c.state, disk.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer e.Close()
+		engines = append(engines, e)
+	}
+	for _, s := range storesOf(t, ts) {
+		changes := make([][]*kgo.Record, partitions)
+		for _, r := range readAll(t, address, s.changelog, 1) {
+			changes[r.Partition] = append(changes[r.Partition], r)
+		}
+		for p, records := range changes {
+			caughtUp := false
+			for i, e := range engines {
+				got, end := s.readEngine(t, e, p)
+				if want := s.replay(records, end); !maps.Equal(got, want) {
+					t.Errorf("%s-%d has %d rows before offset %d, and the %d of counter %d are not the same", s.changelog, p, len(want), end, len(got), i)
+				}
+				caughtUp = caughtUp || len(records) > 0 && end > records[len(records)-1].Offset
+			}
+			if !caughtUp {
+				t.Errorf("nobody has all %d records of %s-%d", len(records), s.changelog, p)
+			}
+		}
+	}
+}
+
+// storeLayout says how the rows of a changelog lie in an engine, where streams/internal/run has put them.
+type storeLayout struct {
+	changelog        string
+	timesBytes       int // at the end of a key
+	segmented, timed bool
+}
+
+func storesOf(t *testing.T, ts topics) (all []storeLayout) {
+	topology, err := ts.topology()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, sub := range topology.Plan().Subs {
+		for _, s := range sub.Stores {
+			all = append(all, storeLayout{application + "-" + s.Name + "-changelog", s.TimeSuffixLen, s.SegmentInterval > 0, s.Timestamped})
+		}
+	}
+	return all
+}
+
+// replay makes rows of the records before an offset. No window of a counter is ever over, so none is left out.
+func (s storeLayout) replay(records []*kgo.Record, end int64) map[string]string {
+	rows := make(map[string]string)
+	for _, r := range records {
+		switch key := string(r.Key); {
+		case r.Offset >= end:
+		case r.Value == nil:
+			delete(rows, key)
+		case s.timed:
+			rows[key] = string(binary.BigEndian.AppendUint64(nil, uint64(r.Timestamp.UnixMilli()))) + string(r.Value)
+		default:
+			rows[key] = string(r.Value)
+		}
+	}
+	return rows
+}
+
+// readEngine are the rows that an engine has of a partition, by the keys of the changelog, and the offset behind them.
+func (s storeLayout) readEngine(t *testing.T, e *disk.Engine, partition int) (entries map[string]string, end int64) {
+	name := fnv.New64a()
+	fmt.Fprint(name, s.changelog)
+	prefix := func(space byte, p int) []byte {
+		return binary.BigEndian.AppendUint32(name.Sum([]byte{space}), uint32(p))
+	}
+	at, found, err := e.Get(prefix('s', partition), nil)
+	if found {
+		end = int64(binary.BigEndian.Uint64(at))
+	}
+	entries = make(map[string]string)
+	low := prefix('r', partition)
+	rows := e.Scan(low, prefix('r', partition+1), false)
+	for rows.Next() {
+		key := rows.Key()[len(low):]
+		if s.segmented {
+			key = key[8:]
+		} else {
+			key = slices.Concat(key[s.timesBytes:], key[:s.timesBytes])
+		}
+		entries[string(key)] = string(rows.Value())
+	}
+	if err := errors.Join(err, rows.Err(), rows.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return entries, end
+}
