@@ -2,7 +2,7 @@ package moldau
 
 import "strconv"
 
-// Code is an outcome on the wire: 0 for success, else one of Kafka's error codes. Its names are Kafka's.
+// Code is a Kafka protocol error code; 0 means success. The constants follow Kafka's names.
 type Code int16
 
 // The codes of Apache Kafka 4.4 (W-15).
@@ -147,7 +147,7 @@ const (
 	ControllerIDNotRegistered              Code = 136
 )
 
-// codeNames holds what Kafka calls each code, and whether a client may try the same again.
+// codeNames holds the Kafka name of each code and whether it is retriable.
 var codeNames = map[Code]struct {
 	name      string
 	retriable bool
@@ -292,7 +292,7 @@ var codeNames = map[Code]struct {
 	ControllerIDNotRegistered:              {"CONTROLLER_ID_NOT_REGISTERED", false},
 }
 
-// String is Kafka's name of the code, such as NOT_LEADER_OR_FOLLOWER.
+// String returns Kafka's name for the code, such as NOT_LEADER_OR_FOLLOWER.
 func (c Code) String() string {
 	if n, ok := codeNames[c]; ok {
 		return n.name
@@ -300,5 +300,5 @@ func (c Code) String() string {
 	return "CODE_" + strconv.Itoa(int(c))
 }
 
-// Retriable reports whether a client may send the same request again and hope.
+// Retriable reports whether a request that failed with this code may succeed if retried.
 func (c Code) Retriable() bool { return codeNames[c].retriable }

@@ -1,6 +1,8 @@
-// Package moldau is the vocabulary of the system: the words that every layer shares, and nothing else.
+// Package moldau defines the basic types shared by the broker and the stream library: offsets,
+// epochs, IDs, topic partitions and protocol error codes.
 //
-// A word here has one meaning in code, logs, metrics and docs. The package imports nothing of the project.
+// Each term has the same meaning in code, logs, metrics and documentation. The package imports no
+// other package of this module.
 package moldau
 
 import (
@@ -10,32 +12,35 @@ import (
 	"strings"
 )
 
-// Offset is the position of a record in a partition's log, counted from 0. Offsets are given out once and never reused
-// for other content.
+// Offset is the position of a record in a partition's log, starting at 0. An offset is never reused
+// for different content.
 type Offset int64
 
-// LeaderEpoch counts the leaderships of one partition; it rises by at least one with each. KIP-101.
+// LeaderEpoch numbers the leadership terms of a partition. It increases with every leader change
+// (KIP-101).
 type LeaderEpoch int32
 
-// NoEpoch stands where the wire protocol says -1: the sender does not know or does not care.
+// NoEpoch means that the leader epoch is unknown or should not be checked.
 const NoEpoch LeaderEpoch = -1
 
-// BrokerID names a broker of the cluster (Kafka: node.id).
+// BrokerID identifies a broker in the cluster (node.id).
 type BrokerID int32
 
-// NoBroker stands where the wire protocol says -1, for a partition without a leader or a request from a client.
+// NoBroker is the leader of a partition without one, and the replica ID in a client's request.
 const NoBroker BrokerID = -1
 
-// BrokerEpoch is the metadata offset of a broker's latest registration; it tells a restarted broker from its former self.
+// BrokerEpoch is the metadata log offset of a broker's latest registration. It distinguishes a
+// restarted broker from its previous incarnation.
 type BrokerEpoch int64
 
-// ProducerID names a producer for idempotence (KIP-98); NoProducer is that of a batch without one.
+// ProducerID identifies an idempotent or transactional producer (KIP-98).
 type ProducerID int64
 
 // NoProducer is the producer id of a batch that is not idempotent.
 const NoProducer ProducerID = -1
 
-// ProducerEpoch tells the incarnations of one producer id apart.
+// ProducerEpoch distinguishes successive instances of one producer ID, so that older ones can be
+// fenced.
 type ProducerEpoch int16
 
 // Sequence numbers the records of one producer in one partition; it wraps from 2³¹-1 to 0 (L-21).
@@ -44,27 +49,29 @@ type Sequence int32
 // Timestamp is milliseconds since the Unix epoch; NoTimestamp means none.
 type Timestamp int64
 
-// NoTimestamp is the timestamp of a record that bears none.
+// NoTimestamp marks a record without a timestamp.
 const NoTimestamp Timestamp = -1
 
-// Header is a name and a value that a record bears beside its key and value (KIP-82). Names may repeat.
+// Header is a record header (KIP-82). A record may have several headers with the same key.
 type Header struct {
 	Key   []byte // UTF-8 by convention, never null
 	Value []byte // nil is null
 }
 
-// UUID is the 16-byte identity that topics, log directories and broker incarnations bear. Its text form is unpadded
-// URL-safe base64, 22 characters, as Kafka prints it.
+// UUID is the 16-byte ID of a topic, log directory or broker incarnation. As in Kafka, its text
+// form is 22 characters of unpadded URL-safe base64.
 type UUID [16]byte
 
-// TopicID is the identity of a topic for its whole life; a topic recreated under the same name has another. KIP-516.
+// TopicID uniquely identifies a topic. A topic recreated under the same name gets a new ID
+// (KIP-516).
 type TopicID = UUID
 
-// DirectoryID is the identity of a log directory. KIP-858.
+// DirectoryID identifies a log directory (KIP-858).
 type DirectoryID = UUID
 
-// NewUUID makes a random UUID from read (which fills its argument with random bytes). Ids that Kafka reserves (the first
-// hundred) and those whose text begins with a dash, which command lines mistake for a flag, are not given out.
+// NewUUID returns a random version 4 UUID. read must fill its argument with random bytes. The
+// result is never one of the first 100 IDs, which Kafka reserves, and its text never starts with a
+// dash, which would look like a command-line flag.
 func NewUUID(read func([]byte)) UUID {
 	for {
 		var id UUID
@@ -77,7 +84,7 @@ func NewUUID(read func([]byte)) UUID {
 	}
 }
 
-// ParseUUID reads the text form of a UUID.
+// ParseUUID parses the text form of a UUID.
 func ParseUUID(s string) (UUID, error) {
 	var id UUID
 	b, err := base64.RawURLEncoding.DecodeString(s)
@@ -93,7 +100,7 @@ func (id UUID) IsZero() bool { return id == UUID{} }
 
 func (id UUID) String() string { return base64.RawURLEncoding.EncodeToString(id[:]) }
 
-// MarshalText is String, so that JSON has the text form.
+// MarshalText implements encoding.TextMarshaler.
 func (id UUID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
 // TopicPartition names one partition of a topic.
@@ -102,12 +109,13 @@ type TopicPartition struct {
 	Partition int32
 }
 
-// String is the directory name of the partition: topic-partition.
+// String returns "topic-partition", which is also the name of the partition's directory.
 func (tp TopicPartition) String() string {
 	return tp.Topic + "-" + strconv.Itoa(int(tp.Partition))
 }
 
-// ParseTopicPartition reads what String writes. The partition stands behind the last dash; topic names may have dashes.
+// ParseTopicPartition is the inverse of TopicPartition.String. It splits at the last dash, since
+// topic names may contain dashes.
 func ParseTopicPartition(s string) (TopicPartition, error) {
 	i := strings.LastIndexByte(s, '-')
 	if i <= 0 {
@@ -115,16 +123,16 @@ func ParseTopicPartition(s string) (TopicPartition, error) {
 	}
 	n, err := strconv.ParseUint(s[i+1:], 10, 31)
 	if err != nil || strconv.FormatUint(n, 10) != s[i+1:] {
-		return TopicPartition{}, fmt.Errorf("%q is not of the form topic-partition: %q is no partition number", s, s[i+1:])
+		return TopicPartition{}, fmt.Errorf("%q is not of the form topic-partition: %q is not a partition number", s, s[i+1:])
 	}
 	return TopicPartition{Topic: s[:i], Partition: int32(n)}, nil
 }
 
-// TopicNameMax is the longest name of a topic in bytes (C-40).
+// TopicNameMax is the maximum length of a topic name in bytes (C-40).
 const TopicNameMax = 249
 
-// CheckTopicName says what is wrong with a topic's name, or nil: 1 to 249 characters of a-z A-Z 0-9 . _ - and neither
-// "." nor ".." (C-40).
+// CheckTopicName returns an error unless name consists of 1 to 249 characters from [a-zA-Z0-9._-]
+// and is neither "." nor ".." (C-40).
 func CheckTopicName(name string) error {
 	switch {
 	case name == "":
@@ -144,7 +152,7 @@ func CheckTopicName(name string) error {
 	return nil
 }
 
-// Internal topics: their only appender is a coordinator of the cluster (L-11, C-41).
+// Names of the internal topics, which only the cluster's coordinators may write (L-11, C-41).
 const (
 	OffsetsTopic     = "__consumer_offsets"
 	TransactionTopic = "__transaction_state"
@@ -152,7 +160,8 @@ const (
 	MetadataTopic    = "__cluster_metadata"
 )
 
-// BackupClientID is the client id to which a broker tells the ends of partitions as one cut (ADR 0021).
+// BackupClientID is the client ID for which a broker returns partition end offsets as a consistent
+// snapshot across partitions (ADR 0021).
 const BackupClientID = "moldau-backup"
 
 // IsInternalTopic reports whether name is one of the topics that only coordinators write.

@@ -18,7 +18,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// A promise in the text is either kept now or an issue; and what stands on one machine means nothing on another.
+// A promise in the text is either kept now or an issue; and what stands on one machine means
+// nothing on another.
 var (
 	promises    = regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME|XX` + `X|HA` + `CK)\b`)
 	machinePath = regexp.MustCompile(`(^|[\s"'(` + "`" + `=])/(home|root|Users|work)/\w`)
@@ -66,8 +67,8 @@ func TestLinks(t *testing.T) {
 // ruleID is how comments and documents cite a rule of the contract.
 var ruleID = regexp.MustCompile(`\b[A-Z]-\d+\b`)
 
-// rulebooks are the documents that define rules, with the folders and files that cite them. Letters stand for other things in each:
-// S is for security in one and for streams in the other.
+// rulebooks are the documents that define rules, with the folders and files that cite them. Letters
+// stand for other things in each: S is for security in one and for streams in the other.
 var rulebooks = []struct{ path, in string }{
 	{"docs/contract.md", "."},
 	{"docs/streams/contract.md", "streams"},
@@ -76,8 +77,8 @@ var rulebooks = []struct{ path, in string }{
 	{"docs/streams/contract.md", "cmd/moldau/streams_test.go"},
 }
 
-// TestRules: a rule that is cited is one of the contract, so that a reader can look it up. Streams keep their own rules and
-// rely on those of the broker.
+// TestRules: a rule that is cited is one of the contract, so that a reader can look it up. Streams
+// keep their own rules and rely on those of the broker.
 func TestRules(t *testing.T) {
 	t.Parallel()
 	defined := regexp.MustCompile(`\*\*(` + ruleID.String() + `)\*\*`)
@@ -173,7 +174,8 @@ func TestDecisions(t *testing.T) {
 
 var rewrite = flag.Bool("rewrite", false, "write docs/ref anew")
 
-// TestProtocolReference: the reference of the protocol says what the handlers say. `make docs` writes it.
+// TestProtocolReference: the reference of the protocol says what the handlers say. `make docs`
+// writes it.
 func TestProtocolReference(t *testing.T) {
 	t.Parallel()
 	checkReference(t, "docs/ref/protocol.md", renderProtocol(readAPI(t)))

@@ -90,7 +90,8 @@ func TestCoreOrder(t *testing.T) {
 	}
 }
 
-// unordered finds the places where a file walks a map without sorting, and without a word why that is fine.
+// unordered finds the places where a file walks a map without sorting, and without a word why that
+// is fine.
 func unordered(fset *token.FileSet, f *ast.File, info *types.Info) (places []token.Pos) {
 	notes := notesOf(fset, f)
 	excused := func(at token.Pos) bool {
@@ -163,7 +164,8 @@ func f(m map[int]int, s []int) (n int) {
 	}
 }
 
-// route is a row of the table of routes in internal/node/api; handled is the head of a handler's file.
+// route is a row of the table of routes in internal/node/api; handled is the head of a handler's
+// file.
 type (
 	route struct {
 		from, last string // versions
@@ -184,8 +186,8 @@ const apiDir = "internal/node/api"
 
 var handlerHead = regexp.MustCompile(`^(\w+) \(key (\d+)\), versions? (\d+)(?:–(\d+))?\b.*`)
 
-// TestHandlers: a handler's file is named by its key, opens with its name, key and versions, and the table of routes
-// says the same.
+// TestHandlers: a handler's file is named by its key, opens with its name, key and versions, and
+// the table of routes says the same.
 func TestHandlers(t *testing.T) {
 	t.Parallel()
 	routes, heads := readAPI(t)
@@ -247,7 +249,8 @@ func readHead(s *source) (handled, bool) {
 	return h, true
 }
 
-// readRoutes takes the rows {wire.Key, wire.Range{Min: a, Max: b}, from, listeners, overlap, handler} of the table.
+// readRoutes takes the rows {wire.Key, wire.Range{Min: a, Max: b}, from, listeners, overlap,
+// handler} of the table.
 func readRoutes(s *source, routes map[string]route) {
 	ast.Inspect(s.file, func(n ast.Node) bool {
 		row, ok := n.(*ast.CompositeLit)

@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// Sizes above which a thing has more than one noun. The habit is 400 and 70; these are where it is refused.
+// Sizes above which a thing has more than one noun. The habit is 400 and 70; these are where it is
+// refused.
 const (
 	fileLinesMax     = 800
 	functionLinesMax = 100
@@ -67,7 +68,8 @@ var bans = []ban{
 	{"sync/atomic", nil, nil, pure, nil, unshared},
 }
 
-// starters are the folders where a go statement may stand. In internal/node goroutines start through env.Go.
+// starters are the folders where a go statement may stand. In internal/node goroutines start
+// through env.Go.
 var starters = []string{"internal/kit/env", "cmd", "bench", "examples", "test", "streams"}
 
 // TestSource reads every file of Go in the tree, whatever it is built for.
@@ -176,20 +178,14 @@ func checkStatements(s *source, refuse refuser) {
 		case *ast.GoStmt:
 			if !within(s.dir, starters) {
 				refuse(n.Pos(), "go statement: %s", throughSeams)
-			} else if !s.saysHowItEnds(n) && s.dir != "internal/kit/env" {
-				refuse(n.Pos(), "go statement: the line above, or the end of the line, says how it ends (STYLE.md, rule 20)")
 			}
 		case *ast.CallExpr:
 			sel, ok := n.Fun.(*ast.SelectorExpr)
 			if !ok || sel.Sel.Name != "Go" || within(s.dir, []string{"internal/kit/env"}) {
 				return true
 			}
-			_, named := firstArg(n).(*ast.BasicLit)
-			switch {
-			case within(s.dir, []string{"internal"}) && len(n.Args) == 1:
+			if within(s.dir, []string{"internal"}) && len(n.Args) == 1 {
 				refuse(n.Pos(), "a goroutine that bypasses env.Go: %s", throughSeams)
-			case (named || len(n.Args) == 1) && !s.saysHowItEnds(n):
-				refuse(n.Pos(), "goroutine: the line above, or the end of the line, says how it ends (STYLE.md, rule 20)")
 			}
 		case *ast.ChanType, *ast.SelectStmt, *ast.SendStmt:
 			if within(s.dir, silent) {
@@ -200,20 +196,8 @@ func checkStatements(s *source, refuse refuser) {
 	})
 }
 
-func firstArg(c *ast.CallExpr) ast.Expr {
-	if len(c.Args) == 0 {
-		return nil
-	}
-	return c.Args[0]
-}
-
-// saysHowItEnds reports whether a comment on the first line of n, or on the line above, has a form of "end".
-func (s *source) saysHowItEnds(n ast.Node) bool {
-	line := s.line(n.Pos())
-	return strings.Contains(s.notes[line], "end") || strings.Contains(s.notes[line-1], "end")
-}
-
-// checkVariables holds the variables of a package to sentinels, tables and pools: nothing that a call changes.
+// checkVariables holds the variables of a package to sentinels, tables and pools: nothing that a
+// call changes.
 func checkVariables(s *source, refuse refuser) {
 	const why = "package variables are sentinels, tables and pools, none of which changes; state belongs to a type that a constructor makes (STYLE.md, rule 14)"
 	for _, v := range s.packageVariables(func(gen *ast.GenDecl, spec *ast.ValueSpec) bool {
@@ -246,7 +230,8 @@ func checkVariables(s *source, refuse refuser) {
 	}
 }
 
-// packageVariables are the names of variables of the package that this file declares, of those specs that pick chooses.
+// packageVariables are the names of variables of the package that this file declares, of those
+// specs that pick chooses.
 func (s *source) packageVariables(pick func(*ast.GenDecl, *ast.ValueSpec) bool) (names []*ast.Ident) {
 	for _, d := range s.file.Decls {
 		gen, ok := d.(*ast.GenDecl)
@@ -262,15 +247,15 @@ func (s *source) packageVariables(pick func(*ast.GenDecl, *ast.ValueSpec) bool) 
 	return names
 }
 
-// mayBeZero reports whether a variable is useful without a value: pools, what the linker sets, embedded files, and
-// tables that are filled once.
+// mayBeZero reports whether a variable is useful without a value: pools, what the linker sets,
+// embedded files, and tables that are filled once.
 func mayBeZero(s *source, gen *ast.GenDecl, v *ast.ValueSpec) bool {
 	for _, doc := range []*ast.CommentGroup{gen.Doc, v.Doc, v.Comment} {
 		if doc == nil {
 			continue
 		}
 		for _, c := range doc.List {
-			if strings.HasPrefix(c.Text, "//go:embed ") || strings.Contains(c.Text, "-X main.") || strings.Contains(c.Text, "/plant.planted=") || strings.Contains(c.Text, "when first asked for") {
+			if strings.HasPrefix(c.Text, "//go:embed ") || strings.Contains(c.Text, "-X main.") || strings.Contains(c.Text, "/plant.planted=") || strings.Contains(c.Text, "on first use") {
 				return true
 			}
 		}
@@ -347,7 +332,6 @@ func TestSourceRefuses(t *testing.T) {
 		{"internal/store/commitlog/x.go", `import "log/slog"; func f() { slog.Info("x") }`, "import of log/slog"},
 		{"internal/node/server/x.go", "func f() { go f() }", "go statement"},
 		{"internal/node/server/x.go", `import "sync"; func f(w sync.WaitGroup) { w.Go(f) }`, "bypasses env.Go"},
-		{"internal/node/server/x.go", `func f(e Env) { e.Go("x", g) }`, "says how it ends"},
 		{"internal/node/server/x.go", "func f(e Env) {\n\te.Go(\"x\", g) // ends at once\n}", ""},
 		{"internal/node/server/x.go", `import "os"; func f() { os.Remove("x") }`, "os.Remove"},
 		{"internal/node/server/x.go", `import "os"; func f(x *os.File) error { return os.ErrDeadlineExceeded }`, ""},

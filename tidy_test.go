@@ -12,15 +12,17 @@ import (
 	"testing"
 )
 
-// The law of the house. ARCHITECTURE.md tells the shape and STYLE.md the habits; what a machine can see of them stands
-// in the tables of tidy_test.go (who may import whom), tidy_source_test.go (what source may do) and tidy_docs_test.go
-// (what the documents promise). A refusal comes with its reason. Where the reason no longer holds, the table is what is
-// to be changed, on purpose, in a commit that says why.
+// The law of the house. ARCHITECTURE.md tells the shape and STYLE.md the habits; what a machine can
+// see of them stands in the tables of tidy_test.go (who may import whom), tidy_source_test.go (what
+// source may do) and tidy_docs_test.go (what the documents promise). A refusal comes with its
+// reason. Where the reason no longer holds, the table is what is to be changed, on purpose, in a
+// commit that says why.
 
 const module = "github.com/moldau/moldau"
 
-// layer says what the packages in a folder and below it may import of this module. The row with the longest folder
-// counts. "." is the root package alone; any other name stands for a package and those below it.
+// layer says what the packages in a folder and below it may import of this module. The row with the
+// longest folder counts. "." is the root package alone; any other name stands for a package and
+// those below it.
 type layer struct {
 	in        string
 	mayImport []string
@@ -71,7 +73,7 @@ var layers = []layer{
 		"streams are a client like others: what they know of brokers is the protocol"},
 	{"streams/internal", []string{".", "internal/kit", "internal/proto", "streams/internal", "streams/state"},
 		"the runtime knows bytes; types are above it"},
-	{"streams/internal/judge", []string{".", "internal/kit", "streams"},
+	{"streams/internal/conformance", []string{".", "internal/kit", "streams"},
 		"the judge looks at the library as its users do"},
 	{"examples", []string{"examples", "streams"},
 		"an example that needs our internals is none"},
@@ -81,8 +83,8 @@ var layers = []layer{
 		"it is a program of the library's users, and what is measured; who measures it is a program apart"},
 }
 
-// grant says which folders may import an outside module, or a package of one. The row with the longest path counts.
-// Tests may import every module that is listed.
+// grant says which folders may import an outside module, or a package of one. The row with the
+// longest path counts. Tests may import every module that is listed.
 type grant struct {
 	path    string
 	to      []string
@@ -152,8 +154,8 @@ func TestLayers(t *testing.T) {
 	}
 }
 
-// refuse says why a package may not import another, or nothing. Tests may use all of the kit besides; those of the root
-// look at everything.
+// refuse says why a package may not import another, or nothing. Tests may use all of the kit
+// besides; those of the root look at everything.
 func refuse(law layer, in, to string, test bool) string {
 	own, ours := strings.CutPrefix(to, module)
 	switch {

@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// TestVerification holds docs/verification.md to the code: the tests that it names are there and cite what they are named for, and
-// its planted bugs are those of internal/kit/plant, each of them planted somewhere.
+// TestVerification holds docs/verification.md to the code: the tests that it names are there and
+// cite what they are named for, and its planted bugs are those of internal/kit/plant, each of them
+// planted somewhere.
 func TestVerification(t *testing.T) {
 	t.Parallel()
 	const page = "docs/verification.md"
@@ -71,7 +72,7 @@ func readTests(t *testing.T) map[string]string {
 func cites(tests map[string]string, names []string, id string) bool {
 	inName := strings.NewReplacer("-", "", " ", "").Replace(id)
 	for _, name := range names {
-		comment := strings.ReplaceAll(tests[name], "\n", " ")
+		comment := strings.ReplaceAll(strings.Join(strings.Fields(tests[name]), " "), " issue ", " ")
 		if strings.Contains(name, inName) || regexp.MustCompile(regexp.QuoteMeta(id)+`\b`).MatchString(comment) {
 			return true
 		}

@@ -12,9 +12,11 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// TestAllocations: the way of a record through operators, a store and into a batch makes nothing that is left to the collector. What a
-// batch or a commit takes is spread over its records. Numbers show that: a string or a slice is a piece of memory for each value that is decoded, as it
-// stays in tables when the batch that it came in is gone (D-2). (P-6)
+// TestAllocations checks that a record passes through operators, a store and the output batch
+// without allocating. Per-batch and per-commit allocations are amortized over the records (P-6).
+//
+// The test uses integers. Decoding a string or slice must allocate, because tables retain the value
+// after its batch is released (D-2).
 func TestAllocations(t *testing.T) {
 	b := NewBuilder()
 	numbers := Source(b, "numbers", serde.Int64, serde.Int64)
@@ -51,11 +53,11 @@ func TestAllocations(t *testing.T) {
 	s.processAll()
 	runtime.ReadMemStats(&after)
 	if n := float64(after.Mallocs-before.Mallocs) / records; n > 0.02 {
-		t.Errorf("%.3f allocations for each record", n)
+		t.Errorf("%.3f allocations per record", n)
 	}
 }
 
-// closedWindowProbe has a processor find out what it allocates to look up a window that is closed.
+// closedWindowProbe is a processor that measures the allocations of a lookup in a closed window.
 type closedWindowProbe struct {
 	table       Table[Windowed[int64], int64]
 	view        *TableView[Windowed[int64], int64]
@@ -70,13 +72,13 @@ func (p *closedWindowProbe) Init(c *ProcessorContext[int64, int64]) error {
 func (p *closedWindowProbe) Process(_ *ProcessorContext[int64, int64], r Record[int64, int64]) (err error) {
 	p.allocations = testing.AllocsPerRun(100, func() {
 		if n, ok, getErr := p.view.Get(Windowed[int64]{Key: r.Key}); n != r.Value || !ok || getErr != nil {
-			err = fmt.Errorf("the first window has %d: %t, %w", n, ok, getErr)
+			err = fmt.Errorf("lookup of the first window = %d, %t, %w", n, ok, getErr)
 		}
 	})
 	return err
 }
 
-// TestClosedWindowAllocations: a join with a window that only the store has makes nothing that is left to the collector.
+// TestClosedWindowAllocations checks that looking up an uncached window does not allocate.
 func TestClosedWindowAllocations(t *testing.T) {
 	b := NewBuilder()
 	p := &closedWindowProbe{table: CountWindows(Source(b, "in", serde.Int64, serde.Int64).GroupByKey(), Tumbling(10*time.Millisecond), Retention(time.Hour)), allocations: -1}

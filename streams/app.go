@@ -16,83 +16,89 @@ import (
 
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/kafka"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/state"
 )
 
-// Guarantee says what may become of a record when something fails.
+// Guarantee is the processing guarantee, like processing.guarantee in Kafka Streams.
 type Guarantee int
 
 const (
-	// ExactlyOnce has each record count once, in state and in output, whatever fails.
+	// ExactlyOnce reflects each input record exactly once in state and output, despite failures.
 	ExactlyOnce Guarantee = iota
-	// AtLeastOnce has some records processed again after a failure.
+	// AtLeastOnce may process some records again after a failure.
 	AtLeastOnce
 )
 
-// Config says how a topology is to be run. ApplicationID and Brokers must be there.
+// Config configures an App. ApplicationID and Brokers are required.
 type Config struct {
-	// ApplicationID names the application: all processes that share its work have the same. Its consumer group is named so, and the topics
-	// that it makes for itself begin with it.
+	// ApplicationID identifies the application. All instances that share its work use the same ID.
+	// It is also the consumer group ID and the prefix of internal topic names.
 	ApplicationID string
-	// Brokers are some of the cluster's, host:port.
+	// Brokers lists the bootstrap brokers as host:port.
 	Brokers []string
-	// ClientOptions has more options for connections, such as kgo.DialTLSConfig and kgo.SASL.
+	// ClientOptions holds additional client options, such as kgo.DialTLSConfig and kgo.SASL.
 	ClientOptions []kgo.Opt
-	// InstanceID names this process among those of the application, such as a pod of a stateful set. Started again under its name it goes on at
-	// once, also after kill -9; without a name of its own it is known by what State keeps on a disk.
+	// InstanceID identifies this instance for static group membership, for example by its pod name
+	// in a StatefulSet. An instance that restarts with the same ID resumes immediately, even after
+	// kill -9. If InstanceID is empty, the instance is identified by an ID that State keeps on
+	// disk.
 	InstanceID string
 
-	// OnFailure decides what becomes of a record with which something goes wrong. Without OnFailure such a record ends the application. Several
-	// workers may call it at the same time.
+	// OnFailure decides how to handle a record that fails. If it is nil, such a record stops the
+	// application. Workers may call it concurrently.
 	OnFailure func(Failure) FailureAction
-	// OnStatus is told how the process stands whenever that has changed: tasks came or went, or more of their stores is restored. One goroutine
-	// calls it, so it may take its time, and hears of what happens meanwhile as one change. Run waits for it at the end.
+	// OnStatus is called when the Status changes: tasks were assigned or revoked, or restoration
+	// progressed. It runs on a dedicated goroutine and may block; changes that occur meanwhile are
+	// coalesced into one call. Run waits for the last call to return.
 	OnStatus func(Status)
 
 	Guarantee Guarantee
-	// State keeps what the operators remember. The default is in memory, and read again from the changelogs after a start; disk.Open
-	// makes one that a start finds as it was. It is closed by whoever made it, after Run.
+	// State is the storage engine of the state stores. The default is in memory and is restored
+	// from the changelogs on every start; disk.Open returns a persistent engine. The caller closes
+	// the engine after Run returns.
 	State          state.Engine
-	CommitInterval time.Duration // default 100 ms; it is sooner where the stores have more changes than CacheBytes allows for
-	SessionTimeout time.Duration // a process that is not heard of for so long loses its tasks; default 10 s
-	DrainTimeout   time.Duration // how long the last commit is tried once the context of Run has ended; default 10 s
-	// RemainInGroup says that a process which ends in good order comes back soon. Its tasks wait for it as for one that was killed, instead of being
-	// restored elsewhere. SessionTimeout is to be longer than a restart then.
+	CommitInterval time.Duration // default 100 ms; a full cache commits earlier
+	SessionTimeout time.Duration // group session timeout; default 10 s
+	DrainTimeout   time.Duration // limit for the final commit on shutdown; default 10 s
+	// RemainInGroup keeps the instance in the consumer group after a clean shutdown, so that its
+	// tasks wait for it to restart instead of being restored elsewhere. SessionTimeout must then be
+	// longer than a restart.
 	RemainInGroup bool
-	Workers       int   // goroutines that process, and call the topology's functions, at the same time; default GOMAXPROCS
-	CacheBytes    int64 // that stores may hold beside their engine, of what is committed; default 128 MiB
-	// Compression is the codec of what the application writes, also to topics of its own: none, gzip, snappy, lz4 or zstd. Default none.
+	Workers       int   // concurrent processing goroutines; default GOMAXPROCS
+	CacheBytes    int64 // cache for committed state store entries; default 128 MiB
+	// Compression is the codec for output and internal topics: none (the default), gzip, snappy,
+	// lz4 or zstd.
 	Compression       string
-	ReplicationFactor int16        // of the topics that the application makes for itself; default as the brokers have it (default.replication.factor)
+	ReplicationFactor int16        // of internal topics; defaults to default.replication.factor
 	Logger            *slog.Logger // default slog.Default()
 }
 
-// defaultCommitInterval is how often is committed where nothing else is said.
 const defaultCommitInterval = 100 * time.Millisecond
 
-// App is a topology that is being run.
+// App is one instance of a streams application, like KafkaStreams in Java.
 type App struct {
 	topology *Topology
 	config   Config
-	instance atomic.Pointer[run.Instance] // nil but during Run
+	instance atomic.Pointer[taskrunner.Instance] // non-nil only during Run
 	paused   atomic.Bool
 }
 
-// New makes an application of a topology.
+// New validates c, applies its defaults and returns an App for t. It does not contact the brokers.
 func New(t *Topology, c Config) (*App, error) {
 	if c.ApplicationID == "" || len(c.Brokers) == 0 {
-		return nil, errors.New("an application needs an ApplicationID and at least one of the Brokers")
+		return nil, errors.New("invalid config: ApplicationID and Brokers are required")
 	}
 	if c.CommitInterval < 0 || c.SessionTimeout < 0 || c.DrainTimeout < 0 || c.Workers < 0 || c.ReplicationFactor < 0 {
-		return nil, errors.New("CommitEvery, SessionTimeout, DrainTimeout, Workers and Replication may be left out, and not be negative")
+		return nil, errors.New("invalid config: CommitInterval, SessionTimeout, DrainTimeout, Workers and " +
+			"ReplicationFactor must not be negative")
 	}
 	if t == nil {
-		return nil, errors.New("an application needs a topology, and Build has made none: its error says why")
+		return nil, errors.New("topology is nil: check the error returned by Build")
 	}
 	c.Compression = cmp.Or(c.Compression, record.Uncompressed.String())
 	if _, err := record.ParseCodec(c.Compression); err != nil {
-		return nil, fmt.Errorf("a Config with this Compression: %w", err)
+		return nil, fmt.Errorf("invalid config: Compression: %w", err)
 	}
 	c.CommitInterval = cmp.Or(c.CommitInterval, defaultCommitInterval)
 	c.SessionTimeout = cmp.Or(c.SessionTimeout, 10*time.Second)
@@ -104,8 +110,11 @@ func New(t *Topology, c Config) (*App, error) {
 	return &App{topology: t, config: c}, nil
 }
 
-// Run does the work until ctx ends; then it drains: it finishes the records in hand and commits, within DrainTimeout, and others take over.
-// A broker that is away is waited for, and the log says so. An error is one that does not pass by itself.
+// Run processes records until ctx is done. It then finishes the records in flight and commits
+// within DrainTimeout, and other instances take over its tasks.
+//
+// Run logs and retries while brokers are unavailable. It returns an error only if the error is not
+// retriable.
 func (a *App) Run(ctx context.Context) error {
 	c := a.config
 	brokers, err := kafka.Dial(ctx, append([]kgo.Opt{kgo.SeedBrokers(c.Brokers...), kgo.ClientID(c.ApplicationID), kgo.WithLogger(newClientLog(c.Logger))}, c.ClientOptions...)...)
@@ -113,13 +122,13 @@ func (a *App) Run(ctx context.Context) error {
 		return err
 	}
 	defer brokers.Close()
-	process, previousWorkers, err := run.LoadIdentity(c.State, c.Workers, func(b []byte) { _, _ = rand.Read(b) }) // which never fails
+	process, previousWorkers, err := taskrunner.LoadIdentity(c.State, c.Workers, func(b []byte) { _, _ = rand.Read(b) }) // rand.Read never fails
 	if err != nil {
 		return err
 	}
 	process = cmp.Or(c.InstanceID, process)
-	codec, _ := record.ParseCodec(c.Compression) // which New has checked
-	instance := run.New(brokers, a.topology.Plan(), run.Config{
+	codec, _ := record.ParseCodec(c.Compression) // validated by New
+	instance := taskrunner.New(brokers, a.topology.Plan(), taskrunner.Config{
 		Application:      c.ApplicationID,
 		InstanceID:       process,
 		Static:           true,
@@ -149,17 +158,18 @@ func (a *App) Run(ctx context.Context) error {
 	if c.OnStatus != nil {
 		var wg sync.WaitGroup
 		done := make(chan struct{})
-		wg.Go(func() { a.watchStatus(done) }) // ends with Run, which waits for it
+		wg.Go(func() { a.watchStatus(done) }) // Run waits for it below
 		defer wg.Wait()
 		defer close(done)
 	}
 	a.instance.Store(instance)
-	defer a.instance.Store(nil) // the engine may be closed from then on
+	defer a.instance.Store(nil) // the caller may close the engine after Run
 	return instance.Run(ctx)
 }
 
-// Pause has this process take no more records, until Resume. What it has done is committed, and it keeps its tasks: others do not take over.
+// Pause stops this instance from processing records until Resume is called. Completed work is
+// committed, and the instance keeps its tasks.
 func (a *App) Pause() { a.paused.Store(true) }
 
-// Resume ends a Pause.
+// Resume continues processing after Pause.
 func (a *App) Resume() { a.paused.Store(false) }

@@ -9,42 +9,45 @@ import (
 	"strings"
 )
 
-// Builder gathers the operators of a topology. Mistakes are kept until Build, which tells them all with the line of each.
+// Builder assembles a topology, like StreamsBuilder in Java. Operators do not return errors; Build
+// reports all of them, each with the caller's file and line.
 type Builder struct {
 	nodes            []*node
 	names            map[string]bool
 	stores           map[string]*storeSpec
-	topics           map[string]*node // that are read, with their sources
-	joinRepartitions map[*node]any    // the Stream behind the topic by which a node's records come to joins
+	topics           map[string]*node // source node by topic
+	joinRepartitions map[*node]any    // repartitioned Stream that a node's joins share
 	nextNameIndex    int
-	generated        map[string]bool // the names that number has made
+	generated        map[string]bool // names returned by generateName
 	defaultJSON      bool
 	errs             []error
 }
 
-// NewBuilder begins a topology.
+// NewBuilder returns an empty Builder.
 func NewBuilder() *Builder {
 	return &Builder{names: make(map[string]bool), stores: make(map[string]*storeSpec), topics: make(map[string]*node), joinRepartitions: make(map[*node]any), generated: make(map[string]bool)}
 }
 
-// UseJSON has types without a serde of their own written as JSON, where none is named from here on. It returns b.
+// UseJSON makes JSON the default serde, in operators added after this call, for types that have no
+// built-in serde. It returns b.
 func (b *Builder) UseJSON() *Builder {
 	b.defaultJSON = true
 	return b
 }
 
-// Build ends the topology.
+// Build returns the topology, or all errors recorded while operators were added.
 func (b *Builder) Build() (*Topology, error) {
 	if len(b.errs) > 0 {
 		return nil, errors.Join(b.errs...)
 	}
 	if !slices.ContainsFunc(b.nodes, func(n *node) bool { return n.kind == sourceNode && !n.global }) {
-		return nil, errors.New("the topology reads no topic: begin with Source")
+		return nil, errors.New("topology has no source: add one with Source")
 	}
 	return newTopology(b.nodes, b.generated), nil
 }
 
-// addError keeps a mistake, with the line outside of this package where it was made, once.
+// addError records a build error, prefixed with the position of the first caller outside this
+// package. Duplicates are ignored.
 func (b *Builder) addError(format string, args ...any) {
 	const pkgPrefix = "github.com/moldau/moldau/streams."
 	var callers [16]uintptr

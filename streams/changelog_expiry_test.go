@@ -10,8 +10,9 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// TestExpiredChangelog (S-95): the changelog of windows forgets what is expired by the time of the records, however old they are, and nothing else:
-// another machine goes on with the windows that are open.
+// TestExpiredChangelog checks that a window changelog drops only the windows that have expired in
+// event time, regardless of the wall clock, so that another instance can restore the open windows
+// (S-95).
 func TestExpiredChangelog(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -22,7 +23,7 @@ func TestExpiredChangelog(t *testing.T) {
 	for minute := 0; minute < 100*60; minute += 20 {
 		at := time.Duration(minute) * time.Minute
 		if minute%700 == 0 {
-			at = max(0, at-90*time.Minute) // late, and in time
+			at = max(0, at-90*time.Minute) // out of order, but within the grace period
 		}
 		s.send("in", 0, parseRecord(fmt.Sprintf("a=x@%d", at.Milliseconds())))
 		counts[at.Truncate(time.Hour).String()]++

@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// clientLog tells a person what connections complain of, such as that no broker answers. The same complaint comes again and again while it
-// lasts, and is told now and then.
+// clientLog forwards the Kafka client's warnings, such as unreachable brokers, to a slog.Logger.
+// The client repeats a warning while its cause persists, so each message is rate-limited.
 type clientLog struct {
 	logger *slog.Logger
 	mu     struct {
@@ -18,7 +18,7 @@ type clientLog struct {
 	}
 }
 
-// clientLogInterval is how often the same complaint is told.
+// clientLogInterval is the minimum time between two log lines with the same message.
 const clientLogInterval = 30 * time.Second
 
 func newClientLog(logger *slog.Logger) *clientLog {
@@ -34,7 +34,7 @@ func (l *clientLog) Log(_ kgo.LogLevel, msg string, keyvals ...any) {
 	now := time.Now()
 	throttled := now.Sub(l.mu.lastLogged[msg]) < clientLogInterval
 	if !throttled {
-		l.mu.lastLogged[msg] = now // there are a few dozen at most: the client's own texts
+		l.mu.lastLogged[msg] = now // bounded: the client has a few dozen distinct messages
 	}
 	l.mu.Unlock()
 	if !throttled {

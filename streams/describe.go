@@ -8,11 +8,12 @@ import (
 	"unicode/utf16"
 )
 
-// Describe is the topology as text, as Kafka Streams prints it for the same operators: tools that draw it read this. Where a node has several
-// neighbours, these now and then come in another order. (S-97)
+// Describe returns the topology in the text format of Kafka Streams' Topology.describe, so existing
+// visualizers can read it. The order of a node's predecessors and successors may occasionally
+// differ from that of Kafka Streams (S-97).
 func (t *Topology) Describe() string {
 	var out strings.Builder
-	out.WriteString("Topologies:\n ") // the first line below is further to the right than the others
+	out.WriteString("Topologies:\n ") // the first sub-topology is indented one more space
 	sizes, predecessors, successors := t.describeOrder()
 	for i, nodes := range t.subs {
 		fmt.Fprintf(&out, "  Sub-topology: %d%s\n", i, globalSuffix[nodes[0].global])
@@ -29,18 +30,19 @@ func (t *Topology) Describe() string {
 	return out.String()
 }
 
-// globalSuffix stands behind the number of a sub-topology that has a global table.
+// globalSuffix maps whether a sub-topology is global to the suffix of its heading.
 var globalSuffix = map[bool]string{true: " for global store (will not generate tasks)"}
 
-// describeOrder is how nodes are sorted: those with more behind them first, then by name. Kafka Streams sorts the neighbours of a node as it comes
-// by them in a Java HashMap, when it does not know yet all that is behind them; so do we.
+// describeOrder returns each node's subtree size and its sorted predecessors and successors. Nodes
+// sort by descending subtree size, then by name. Kafka Streams sorts neighbors while iterating over
+// a Java HashMap, when subtree sizes are still incomplete; this function reproduces that order.
 func (t *Topology) describeOrder() (sizes map[*node]int, predecessors, successors map[*node][]*node) {
 	sizes, predecessors, successors = make(map[*node]int), make(map[*node][]*node), make(map[*node][]*node)
 	for _, n := range t.nodes {
 		sizes[n] = 1
 	}
 	insert := func(into []*node, n *node) []*node {
-		if slices.Contains(into, n) { // a stream that is merged with itself
+		if slices.Contains(into, n) { // a stream merged with itself
 			return into
 		}
 		at := slices.IndexFunc(into, func(other *node) bool {
@@ -69,7 +71,7 @@ func (t *Topology) describeOrder() (sizes map[*node]int, predecessors, successor
 	return sizes, predecessors, successors
 }
 
-// javaHashOrder sorts nodes or stores as a Java HashMap does that has them by their names.
+// javaHashOrder returns items in the iteration order of a Java HashMap keyed by their names.
 func javaHashOrder[T any](items []T, name func(T) string) []T {
 	buckets := uint32(16)
 	for len(items) > int(buckets)*3/4 {

@@ -23,7 +23,7 @@ func singlePair(k, v string) iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) { yield(k, v) }
 }
 
-// describedTopologies are the topologies of testdata/Describe.java.
+// describedTopologies mirrors the topologies in testdata/Describe.java.
 var describedTopologies = map[string]func(*Builder){
 	"word count": func(b *Builder) {
 		words := FlatMapValues(stringSource(b, "lines"), strings.FieldsSeq)
@@ -118,8 +118,9 @@ func (noopProcessor) Process(*ProcessorContext[string, string], Record[string, s
 	return nil
 }
 
-// TestDescribe compares with what Kafka Streams 4.3.1 says of the same topologies: names, numbers, arrows and their order. They are those
-// of testdata/Describe.java, which `go test ./judge -record` in test asks anew. (S-94, S-96, S-97)
+// TestDescribe compares names, numbering, edges and their order with the output of Kafka Streams
+// 4.3.1 for the same topologies. To regenerate that output from testdata/Describe.java, run `go
+// test ./conformance -record` in the test directory (S-94, S-96, S-97).
 func TestDescribe(t *testing.T) {
 	t.Parallel()
 	recorded, err := os.ReadFile("testdata/describe.txt")
@@ -128,13 +129,13 @@ func TestDescribe(t *testing.T) {
 	}
 	cases := strings.Split(string(recorded), "== ")[1:]
 	if len(cases) != len(describedTopologies) {
-		t.Errorf("%d topologies are recorded, and %d are here", len(cases), len(describedTopologies))
+		t.Errorf("%d topologies are recorded, but %d are defined", len(cases), len(describedTopologies))
 	}
 	for _, c := range cases {
 		name, want, _ := strings.Cut(c, "\n")
 		build := describedTopologies[name]
 		if build == nil {
-			t.Errorf("topology %s is not here", name)
+			t.Errorf("recorded topology %s is not defined", name)
 			continue
 		}
 		b := NewBuilder()

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// DOT is the topology as a diagram for Graphviz: `dot -Tsvg`.
+// DOT returns the topology as a Graphviz diagram. Render it with `dot -Tsvg`.
 func (t *Topology) DOT() string {
 	return t.render(&diagramSyntax{
 		begin:     "digraph topology {\n  rankdir=LR\n  node [shape=box]\n",
@@ -20,7 +20,7 @@ func (t *Topology) DOT() string {
 	})
 }
 
-// Mermaid is the topology as a diagram that Markdown shows at many places.
+// Mermaid returns the topology as a Mermaid flowchart, which many Markdown viewers render.
 func (t *Topology) Mermaid() string {
 	return t.render(&diagramSyntax{
 		begin:     "flowchart LR\n",
@@ -34,15 +34,16 @@ func (t *Topology) Mermaid() string {
 	})
 }
 
-// diagramSyntax is how a language for diagrams writes what a topology has: things by an id and a name, arrows by two ids.
+// diagramSyntax holds the format strings of a diagram language. Node formats take an ID and a
+// label; edge formats take two IDs.
 type diagramSyntax struct {
 	begin, end              string
-	sub, endSub             string // with the number
-	operator, store         string // within a sub-topology
-	topic, arrow, storeEdge string // outside
+	sub, endSub             string // sub takes the sub-topology number
+	operator, store         string // inside a sub-topology
+	topic, arrow, storeEdge string // outside all sub-topologies
 }
 
-// render writes operators and stores by sub-topology, then the topics that link these, then the arrows.
+// render writes the operators and stores of each sub-topology, then the topics, then the edges.
 func (t *Topology) render(syntax *diagramSyntax) string {
 	var out, links strings.Builder
 	ids, counts := make(map[string]string), make(map[string]int)

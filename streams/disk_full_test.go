@@ -7,10 +7,10 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// diskFullEngine is an engine whose disk is full for a while.
+// diskFullEngine is an engine whose disk is temporarily full.
 type diskFullEngine struct {
 	state.Engine
-	full int // so many times it says so
+	full int // number of writes that will fail
 }
 
 func (c *diskFullEngine) Apply(b *state.Batch) error {
@@ -20,7 +20,8 @@ func (c *diskFullEngine) Apply(b *state.Batch) error {
 	return c.Engine.Apply(b)
 }
 
-// TestDiskFull: an application whose state finds no room waits, says so once, and goes on.
+// TestDiskFull checks that the application waits while the state disk is full, logs the start and
+// end of each outage, and then continues.
 func TestDiskFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -39,7 +40,7 @@ func TestDiskFull(t *testing.T) {
 			s.processAll()
 		}
 		if n := latestValues(s.read("out"))["a"]; n != string(encodeInt64(2)) || len(logs) != 4 {
-			t.Errorf("%q are counted, and it says %q", n, logs)
+			t.Errorf("got count %q and logs %q", n, logs)
 		}
 	})
 }

@@ -1,61 +1,90 @@
-// Package streams processes streams of records exactly once: what Kafka Streams is to Java, for Go. It is a library, not a cluster: a
-// program that uses it is started as often as it takes, and its processes share the work.
+// Package streams is a stream processing library for Kafka-compatible clusters, modeled on Kafka
+// Streams. It needs no processing cluster: start any number of instances of a program, and they
+// share the input partitions through a consumer group. Processing is exactly-once by default.
 //
 //	b := streams.NewBuilder()
 //	lines := streams.Source(b, "lines", serde.String, serde.String)
 //	words := streams.FlatMapValues(lines, strings.FieldsSeq)
-//	counts := streams.GroupBy(words, func(_, word string) string { return word }).Count(streams.Materialized("counts"))
-//	counts.Changes().To("word-counts")
+//	byWord := streams.GroupBy(words, func(_, word string) string { return word })
+//	byWord.Count(streams.Materialized("counts")).ToStream().To("word-counts")
 //	topology, err := b.Build()
 //	…
-//	app, err := streams.New(topology, streams.Config{ApplicationID: "word-count", Brokers: []string{"localhost:9092"}})
+//	app, err := streams.New(topology, streams.Config{
+//		ApplicationID: "word-count",
+//		Brokers:       []string{"localhost:9092"},
+//	})
 //	…
 //	err = app.Run(ctx)
 //
-// Operators that keep a stream's types are methods; those that change them are functions, since methods of Go have no type parameters
-// of their own.
+// # Topologies
 //
-// # Null
+// A [Builder] assembles operators into a [Topology], and an [App] runs it. [Stream], [Table] and
+// [GlobalTable] correspond to KStream, KTable and GlobalKTable. Operators that preserve the key and
+// value types are methods. The others are functions, because Go methods cannot have type
+// parameters. [Process] adds a custom [Processor], which can use state stores and timers. Package
+// streamtest runs a topology without a broker.
 //
-// A record may lack its key or its value. No function is ever given a value that is not there: records without one pass operators that
-// keep it, and are left out where something is made of it. A key that is not there is given as its zero value. Process sees both.
+// A topology is split into sub-topologies at repartition topics, and each sub-topology runs as one
+// task per partition. Generated names of operators, stores and internal topics match those of Kafka
+// Streams.
+//
+// # State
+//
+// Aggregations, joins and materialized tables keep their data in state stores, which are backed by
+// changelog topics. A task caches decoded entries and writes the modified ones when it commits. By
+// default a table also emits a modified row once per commit; see [EmitEach]. After a failure, tasks
+// restart from the last commit.
+//
+// # Nulls
+//
+// A record may have a null key or a null value. User functions never receive a null value: such a
+// record passes through operators that can preserve it and is dropped by those that need the value.
+// A null key is passed as the zero value. A Processor sees both through [Record].
 //
 // # Concurrency
 //
-// The functions of a topology are called by several goroutines at once (Config.Workers), each with the records of other partitions: what functions
-// share takes a lock. A Processor is made for each task, and what it has is its own.
+// Up to Config.Workers goroutines call a topology's functions concurrently, each for different
+// partitions, so state shared between calls needs a lock. Each task has its own Processor, whose
+// fields need none.
 //
 // # Windows
 //
-// CountWindows, ReduceWindows and AggregateWindows keep a value for each key in each window of event time. Time is what the records say, not
-// what a clock does: a window is closed once a record has come that is at its end, or later by the Grace. What comes then is left out.
+// [CountWindows], [ReduceWindows] and [AggregateWindows] keep one aggregate per key and window.
+// Windows use event time, not the wall clock: a window closes when stream time reaches its end plus
+// the [Grace] period, and later records for it are dropped.
 //
-//	perMinute := streams.CountWindows(byPage, streams.Tumbling(time.Minute, streams.Grace(10*time.Second)), streams.EmitFinal())
-//	perMinute.Changes().To("page-stats")
+//	minutes := streams.Tumbling(time.Minute, streams.Grace(10*time.Second))
+//	streams.CountWindows(byPage, minutes, streams.EmitFinal()).ToStream().To("page-stats")
 //
-// Tumbling and Hopping windows begin at fixed times; Sliding ones follow from the records, as do sessions (CountSessions, ReduceSessions,
-// AggregateSessions), which end where nothing comes for a while.
+// [Tumbling] and [Hopping] windows start at fixed times. [Sliding] windows are defined by the
+// record timestamps, as are sessions ([CountSessions], [ReduceSessions], [AggregateSessions]),
+// which end after a gap of inactivity.
 //
-// With EmitFinal each row is sent on once, when its window is closed; without it, with each commit that changed it. The results are the same
-// whenever a process was killed in between.
+// With [EmitFinal], each row is emitted once, when its window closes. Otherwise it is emitted by
+// every commit that changed it. The results do not depend on whether or when an instance crashed.
 package streams
 
-// How an operator is added.
+// Notes for contributors.
 //
-// An operator is a file. Its function puts a node into the plan, which is what Describe prints, and hangs an opener into the flow that it
-// reads:
+// Files named op_* implement operators, store_* the state stores and their caches, query_* the read
+// paths that joins and processors use, and serde_* the Kafka Streams encodings.
 //
-//	n := s.b.add(processorNode, "KSTREAM-PEEK-", s.b.read(naming, opts)) // takes a number, as in Kafka Streams
-//	to := derive(s.b, n, s.keys, s.values, s.moved)                      // the stream behind it
-//	s.out.to(n, func(t *run.Task) func(*Record[K, V]) {
-//		next := to.out.open(t) // the chain behind it, for this task
+// An operator adds a node to the graph that Describe prints, and registers an open function with
+// the output of its upstream node:
+//
+//	n := s.b.addNode(processorNode, "KSTREAM-PEEK-", s.b.parseOptions(optNamed, opts))
+//	to := newStream(s.b, n, s.keys, s.values, s.repartitionRequired)
+//	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
+//		next := to.out.open(t) // the downstream handler for this task
 //		return func(r *Record[K, V]) { f(r.Key, r.Value); next(r) }
 //	})
 //
-// The opener runs once for each task; the function that it returns runs for each record, on the goroutine of the task's worker, and makes
-// nothing, locks nothing and asks no clock. It does not change the record that it gets, and sends on one of its own, which it uses again.
-// What goes wrong is told to run.Task.Fail.
+// The open function runs once per task. The handler that it returns runs for each record on the
+// task's worker goroutine, and must not allocate, lock or read the clock. It must not modify its
+// input record; it forwards a record of its own, which it reuses. It reports errors through
+// taskrunner.Task.Fail.
 //
-// An operator that keeps something has a store in the plan (Builder.addStore) and a run.StoreCache in the task, which writes what has changed when
-// the task commits and needs no way back: after a failure tasks are opened anew from what is committed. rows is the keeper of tables; a
-// Table's changes flow as Record[K, Change[V]].
+// A stateful operator declares a store with Builder.addStore and registers a taskrunner.StoreCache with
+// the task, which writes the modified entries at commit. No rollback is needed, because after a
+// failure tasks are reopened from committed state. Tables use entryCache for this, and their
+// updates flow as Record[K, Change[V]].

@@ -10,10 +10,11 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/cluster"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// rebalancingCluster is a cluster that takes no commit from a process which has yet to join the next generation.
+// rebalancingCluster rejects offset commits from a member that has not yet joined the next
+// generation.
 type rebalancingCluster struct{ twoMemberCluster }
 
 func (c *rebalancingCluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
@@ -23,14 +24,15 @@ func (c *rebalancingCluster) CommitOffsets(ctx context.Context, t cluster.Transa
 	return c.twoMemberCluster.CommitOffsets(ctx, t, by, offsets)
 }
 
-// TestDrain: a process that is stopped with a record in hand commits it, also while tasks are shared anew. Where it cannot, it ends in time and says so.
+// TestDrain checks that an instance that is stopped with a record in flight commits it, even during
+// a rebalance. If it cannot commit, it must stop within the drain timeout and log a warning.
 func TestDrain(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		duringShutdown func(*rebalancingCluster)
 		drains         bool
 	}{
-		"calm":           {func(*rebalancingCluster) {}, true},
+		"stable group":   {func(*rebalancingCluster) {}, true},
 		"rebalance":      {func(c *rebalancingCluster) { c.heartbeatCode.Store(int32(moldau.RebalanceInProgress)) }, true},
 		"no coordinator": {func(c *rebalancingCluster) { c.loading.Store(true) }, false},
 	} {
@@ -50,13 +52,13 @@ func TestDrain(t *testing.T) {
 			config := s.config
 			config.Workers, config.SessionTimeout, config.DrainTimeout = 2, time.Second, time.Second
 			var warned atomic.Bool
-			config.Log = func(msg string, _ error) { warned.CompareAndSwap(false, strings.Contains(msg, "not drained")) }
+			config.Log = func(msg string, _ error) { warned.CompareAndSwap(false, strings.Contains(msg, "shutdown timed out")) }
 			start := time.Now()
-			if err := run.New(c, s.plan, config).Run(ctx); err != nil || time.Since(start) > 2*config.DrainTimeout {
-				t.Errorf("%s: it ends after %v with %v", name, time.Since(start), err)
+			if err := taskrunner.New(c, s.plan, config).Run(ctx); err != nil || time.Since(start) > 2*config.DrainTimeout {
+				t.Errorf("%s: Run returned after %v with %v", name, time.Since(start), err)
 			}
 			if n := len(s.read("out")); (n == 1) != test.drains || warned.Load() == test.drains {
-				t.Errorf("%s: %d records are committed; it has warned: %t", name, n, warned.Load())
+				t.Errorf("%s: %d records committed, warning logged: %t", name, n, warned.Load())
 			}
 		})
 	}

@@ -4,21 +4,24 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// Failure is what goes wrong with a record: it cannot be read, a function panics, a processor returns an error, or brokers refuse what was
-// written.
+// Failure describes a record that could not be processed: deserialization failed, a user function
+// panicked, a processor returned an error, or a broker rejected an output record.
 type Failure struct {
 	Err      error
-	Operator string // that complained
+	Operator string // name of the failing operator
 
-	// Refused: brokers do not take the record, which is too large for its topic, say. It was to be written to Topic, and has no Offset yet. What
-	// else was done with the records that it was made of stays done.
+	// Rejected reports that a broker rejected an output record, for example because it is too
+	// large. Topic is then the destination, and Offset is -1. The other effects of the input
+	// records that produced it are kept.
 	Rejected bool
 
-	// The record, as it was read. All are zero where none was at hand: in a timer, and behind what held a change back until the commit, or until
-	// its time was over (EmitFinal, Suppress, unmatched records of a join). Bytes and headers are borrowed: clone what you keep.
+	// The remaining fields hold the record as it was consumed. They are zero if there is no current
+	// input record: in a timer, or downstream of an operator that deferred its output until a
+	// commit or a deadline (EmitFinal, Suppress, unmatched join records). Key, Value and Headers
+	// are borrowed; clone them to retain them.
 	Topic      string
 	Partition  int32
 	Offset     moldau.Offset
@@ -27,7 +30,7 @@ type Failure struct {
 	Headers    []Header
 }
 
-// String says what went wrong and where, and not what the record has.
+// String describes the error and its position. It omits the record's contents.
 func (f Failure) String() string {
 	switch {
 	case f.Topic == "":
@@ -38,28 +41,31 @@ func (f Failure) String() string {
 	return fmt.Sprintf("%s at offset %d of %s-%d: %v", f.Operator, f.Offset, f.Topic, f.Partition, f.Err)
 }
 
-// FailureAction says what becomes of the record. What operators before the failing one did with it stays done, but for what a store cannot keep, which the
-// commit notices: of such a record nothing stays.
-type FailureAction struct{ action run.FailureAction }
+// FailureAction tells the application how to handle a Failure. If the record is skipped, the
+// effects of operators upstream of the failing one are kept. The exception is a value that a state
+// store cannot write: the commit detects that, and all effects of the record are discarded.
+type FailureAction struct{ action taskrunner.FailureAction }
 
-// Fail ends the application with the error. It is what happens where Config.OnFailure says nothing.
+// Fail stops the application, and Run returns the error. It is the default if Config.OnFailure is
+// nil.
 func Fail() FailureAction { return FailureAction{} }
 
-// Continue goes on with the next record.
-func Continue() FailureAction { return FailureAction{run.FailureAction{Skip: true}} }
+// Continue skips the record and continues with the next one.
+func Continue() FailureAction { return FailureAction{taskrunner.FailureAction{Skip: true}} }
 
-// DeadLetter puts the record into a topic, as it was read, with headers that tell what went wrong and where, and goes on with the next
-// one. It is there exactly once, as all output is. The topic must exist. Where no record was at hand it is as Skip.
+// DeadLetter writes the record, as it was consumed, to topic and continues with the next one. Added
+// headers describe the error and its position. The write has the same exactly-once guarantee as
+// other output. The topic must exist. If there is no current record, DeadLetter acts like Continue.
 func DeadLetter(topic string) FailureAction {
-	return FailureAction{run.FailureAction{Skip: true, DeadLetter: topic}}
+	return FailureAction{taskrunner.FailureAction{Skip: true, DeadLetter: topic}}
 }
 
-// adaptFailureHandler is f as the runtime takes it.
-func adaptFailureHandler(f func(Failure) FailureAction) func(run.Failure) run.FailureAction {
+// adaptFailureHandler converts f to the runtime's handler type.
+func adaptFailureHandler(f func(Failure) FailureAction) func(taskrunner.Failure) taskrunner.FailureAction {
 	if f == nil {
 		return nil
 	}
-	return func(r run.Failure) run.FailureAction {
+	return func(r taskrunner.Failure) taskrunner.FailureAction {
 		failure := Failure{Err: r.Err, Operator: r.Node}
 		if r.In != nil {
 			failure.Topic, failure.Partition, failure.Offset = r.In.Topic, r.In.Partition, r.In.Offset

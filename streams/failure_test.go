@@ -11,7 +11,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// addFailingOperators panics at a value, and returns an error for another.
+// addFailingOperators builds a topology that panics for the value 13 and returns an error for 14.
 func addFailingOperators(b *Builder) {
 	numbers := Source(b, "in", serde.String, serde.Int64)
 	good := MapValues(numbers, func(n int64) int64 {
@@ -38,8 +38,9 @@ func encodeInt64(n int64) []byte {
 	return b
 }
 
-// TestDeadLetters: what cannot be read, panics or is refused goes to a topic of its own, with the reason, and the rest goes on. It is
-// committed even where nothing else is there to commit, and comes once. (S-16, S-104, S-105)
+// TestDeadLetters checks that records that fail to deserialize, panic or cause an error go to the
+// dead letter topic with the cause, while processing continues. Each is committed exactly once,
+// even if there is no other output (S-16, S-104, S-105).
 func TestDeadLetters(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -59,7 +60,7 @@ func TestDeadLetters(t *testing.T) {
 	s.restart()
 	s.processAll()
 	if out := s.read("out"); len(out) != 2 {
-		t.Errorf("%d records came out, want 2", len(out))
+		t.Errorf("got %d output records, want 2", len(out))
 	}
 	var deadLetters []string
 	for _, r := range s.read("dead") {
@@ -69,20 +70,21 @@ func TestDeadLetters(t *testing.T) {
 		}
 		message, _, _ := strings.Cut(headers["message"], "\n")
 		deadLetters = append(deadLetters, fmt.Sprintf("%s/%s/%s %s: %s", headers["topic"], headers["partition"], headers["offset"], headers["exception"], message))
-		if strings.Contains(message, "panic") != strings.Contains(headers["stacktrace"], "picky") {
+		if strings.Contains(message, "panic") != strings.Contains(headers["stacktrace"], "addFailingOperators") {
 			t.Errorf("%s has the stack %q", message, headers["stacktrace"])
 		}
 	}
-	want := `in/0/1 *errors.errorString: the value is not what its serde reads: int64 of 5 bytes, want 8
-in/0/2 *run.panicked: panic: unlucky
+	want := `in/0/1 *errors.errorString: deserialize value: int64 of 5 bytes, want 8
+in/0/2 *taskrunner.panicError: panic: unlucky
 in/0/3 *errors.errorString: too much
-in/0/6 *errors.errorString: the value is not what its serde reads: int64 of 11 bytes, want 8`
+in/0/6 *errors.errorString: deserialize value: int64 of 11 bytes, want 8`
 	if got := strings.Join(deadLetters, "\n"); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
 
-// TestFailureIncludesRecord: who decides sees the whole record, whether it cannot be processed or is refused. (S-104)
+// TestFailureIncludesRecord checks that OnFailure receives the whole record, both for a processing
+// failure and for a rejected write (S-104).
 func TestFailureIncludesRecord(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -106,14 +108,15 @@ func TestFailureIncludesRecord(t *testing.T) {
 	}
 	s.processAll()
 	if got, want := strings.Join(failures, ", "), "in 0 a=worse@5 [{from a}], out -1 b=bad@7 [{from b}]"; got != want {
-		t.Errorf("told %s, want %s", got, want)
+		t.Errorf("got failures %s, want %s", got, want)
 	}
 	if !strings.Contains(descriptions[0], " at offset 0 of in-0: ") || !strings.Contains(descriptions[1], "a record for out-0: ") {
-		t.Errorf("in words: %q", descriptions)
+		t.Errorf("Failure.String returned %q", descriptions)
 	}
 }
 
-// TestFailureStopsByDefault: without a word about failures they end the application, and tell where.
+// TestFailureStopsByDefault checks that without OnFailure a failure stops the application with an
+// error that gives the record's position.
 func TestFailureStopsByDefault(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -121,12 +124,14 @@ func TestFailureStopsByDefault(t *testing.T) {
 	s := newTestApp(t, b, 1, "in", "out")
 	s.send("in", 0, record.Record{Key: []byte("k"), Value: encodeInt64(14)})
 	err := s.app.RunUntilIdle(s.now)
-	if err == nil || !strings.Contains(err.Error(), "task 0_0, KSTREAM-PROCESSOR-0000000002 at offset 0 of in-0: too much (`moldau consume in --partition 0 --from 0 --max 1` shows it") {
-		t.Errorf("the application goes on, or says %v", err)
+	if err == nil || !strings.Contains(err.Error(), "task 0_0, KSTREAM-PROCESSOR-0000000002 at offset 0 of in-0: too much (inspect the record "+
+		"with `moldau consume in --partition 0 --from 0 --max 1`") {
+		t.Errorf("unexpected result: %v", err)
 	}
 }
 
-// TestFailureDownstreamOfTable: what tables send on with a commit is judged change by change, as records are.
+// TestFailureDownstreamOfTable checks that failures in the changes that a commit emits are handled
+// one change at a time.
 func TestFailureDownstreamOfTable(t *testing.T) {
 	t.Parallel()
 	for name, build := range map[string]func(Stream[string, string]) Stream[string, string]{
@@ -151,23 +156,23 @@ func TestFailureDownstreamOfTable(t *testing.T) {
 			s.send("in", 0, parseRecord(input))
 		}
 		if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "panic: unlucky") {
-			t.Errorf("behind %s a panic gives %v", name, err)
+			t.Errorf("panic downstream of %s: got error %v", name, err)
 		}
 		s.config.OnFailure = adaptFailureHandler(func(Failure) FailureAction { return Continue() })
 		s.restart()
 		s.processAll()
 		if out := s.read("out"); len(out) != 2 {
-			t.Errorf("behind %s %d changes come out, want the 2 that are good", name, len(out))
+			t.Errorf("downstream of %s: got %d changes, want the 2 valid ones", name, len(out))
 		}
 	}
 }
 
-// unwindow has records under the keys that windows are of.
+// unwindow replaces each windowed key with its inner key.
 func unwindow(s Stream[Windowed[string], string]) Stream[string, string] {
 	return Map(s, func(k Windowed[string], v string) (string, string) { return k.Key, v }).WithSerdes(serde.String, serde.String)
 }
 
-// concat puts values one behind the other, and panics for "bad".
+// concat concatenates values and panics for "bad".
 func concat(sum, next string) string {
 	if next == "bad" {
 		panic("unlucky")
@@ -175,8 +180,9 @@ func concat(sum, next string) string {
 	return sum + next
 }
 
-// TestFailureIsIsolated: with a record that is put aside nothing else is lost, and what falls due while it is processed is judged by itself: a
-// change that fails costs neither the record at hand nor the changes behind it. (S-16, S-53, S-70)
+// TestFailureIsIsolated checks that skipping a failed record loses nothing else. A deferred change
+// that fails when it is emitted affects neither the record that triggered it nor later changes
+// (S-16, S-53, S-70).
 func TestFailureIsIsolated(t *testing.T) {
 	t.Parallel()
 	empty := func() string { return "" }
@@ -189,7 +195,7 @@ func TestFailureIsIsolated(t *testing.T) {
 	gap := Session(10*time.Millisecond, Grace(time.Hour))
 	for name, c := range map[string]struct {
 		build     func(left, right Stream[string, string]) Stream[string, string]
-		in        string // those of the topic right are behind a ">"
+		in        string // a ">" prefix sends the record to the topic right
 		out, dead string
 	}{
 		"the record that closes windows": {func(in, _ Stream[string, string]) Stream[string, string] {
@@ -198,13 +204,13 @@ func TestFailureIsIsolated(t *testing.T) {
 		"the record that closes sliding windows": {func(in, _ Stream[string, string]) Stream[string, string] {
 			return unwindow(AggregateWindows(in.GroupByKey(), Sliding(10*time.Millisecond), serde.String, empty, add, EmitFinal()).ToStream())
 		}, "a=1@10 b=2@10 x=bad@30 x=good@31 x=end@50", "a=1 b=2 x=good", "x=bad"},
-		"behind windows": {func(in, _ Stream[string, string]) Stream[string, string] {
+		"downstream of windows": {func(in, _ Stream[string, string]) Stream[string, string] {
 			return panicOnBad(unwindow(ReduceWindows(in.GroupByKey(), tens, keepLatest, EmitFinal()).ToStream()))
 		}, "a=bad@1 b=2@1 c=3@1 x=good@15 x=end@50", "b=2 c=3 x=good", ""},
-		"behind sessions": {func(in, _ Stream[string, string]) Stream[string, string] {
+		"downstream of sessions": {func(in, _ Stream[string, string]) Stream[string, string] {
 			return panicOnBad(unwindow(ReduceSessions(in.GroupByKey(), Session(10*time.Millisecond), keepLatest, EmitFinal()).ToStream()))
 		}, "a=bad@1 b=2@1 c=3@1 x=good@25 x=end@50", "b=2 c=3 x=good", ""},
-		"behind Suppress": {func(in, _ Stream[string, string]) Stream[string, string] {
+		"downstream of Suppress": {func(in, _ Stream[string, string]) Stream[string, string] {
 			return panicOnBad(in.GroupByKey().Reduce(keepLatest, EmitEach()).Suppress(10 * time.Millisecond).ToStream())
 		}, "a=bad@1 b=2@2 x=good@15 y=end@50", "b=2 x=good", ""},
 		"between sessions": {func(in, _ Stream[string, string]) Stream[string, string] {
@@ -248,13 +254,14 @@ func TestFailureIsIsolated(t *testing.T) {
 				got = append(got, string(r.Key)+"="+string(r.Value))
 			}
 			if got := strings.Join(got, " "); got != want {
-				t.Errorf("%s: in %q is %q, want %q", name, topic, got, want)
+				t.Errorf("%s: topic %q has %q, want %q", name, topic, got, want)
 			}
 		}
 	}
 }
 
-// TestDeferredFailureStopsBeforeNextRecord: a change that fails when its time is over ends the application before the next record is processed, and not with the commit.
+// TestDeferredFailureStopsBeforeNextRecord checks that a failure in a deferred change stops the
+// application before the next record, not at the next commit.
 func TestDeferredFailureStopsBeforeNextRecord(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -265,7 +272,7 @@ func TestDeferredFailureStopsBeforeNextRecord(t *testing.T) {
 	for _, input := range []string{"a=1@1", "a=2@15", "a=3@16"} {
 		s.send("in", 0, parseRecord(input))
 	}
-	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "panic: unlucky") || !strings.Contains(err.Error(), "can go on without") || seen != 2 {
-		t.Errorf("after %d records it says %v", seen, err)
+	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "panic: unlucky") || !strings.Contains(err.Error(), "to continue after such a failure") || seen != 2 {
+		t.Errorf("after %d records: got error %v", seen, err)
 	}
 }

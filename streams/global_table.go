@@ -1,21 +1,23 @@
 package streams
 
 import (
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// GlobalTable is a table that each process has as a whole, so that a stream can be joined with it by any key, and whatever the partitions are.
-// It is for topics that are small beside the streams, and that change seldom.
+// GlobalTable is a table that is fully replicated to every instance, like GlobalKTable. A stream
+// can be joined with it on any key, without co-partitioning. It suits small topics that rarely
+// change.
 type GlobalTable[K, V any] struct {
 	store  *storeSpec
 	keys   serde.Serde[K]
 	values serde.Serde[V]
 }
 
-// GlobalTableSource reads a topic as a table that each process has as a whole. What the topic has when a process starts is there before the first
-// record is joined; what comes later is there soon after, whatever the times of the records say. The topic is the table's changelog too, and rows
-// are found by the bytes of their keys. A key has to stay in its partition: of records in several, the one that is read last counts. (S-66)
+// GlobalTableSource reads a topic as a GlobalTable. An instance loads the topic's existing records
+// before it joins the first record, and applies later updates as they arrive, regardless of
+// timestamps. The topic also serves as the table's changelog, and rows are looked up by serialized
+// key. Each key must stay in one partition; otherwise the record that is read last wins (S-66).
 func GlobalTableSource[K, V any](b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...Option) GlobalTable[K, V] {
 	o := b.parseOptions(optNamed|optMaterialized, opts)
 	source, table, name := b.addTableSourceNodes(topic, o)
@@ -27,15 +29,16 @@ func GlobalTableSource[K, V any](b *Builder, topic string, keys serde.Serde[K], 
 	return GlobalTable[K, V]{store: spec, keys: requireSerde(b, keys, "keys"), values: requireSerde(b, values, "values")}
 }
 
-// globalTableCache are rows of a global table that a task has looked up. They are forgotten when they change.
+// globalTableCache holds the rows of a global table that a task has looked up. An entry is
+// invalidated when its row changes.
 type globalTableCache[K, V any] struct {
 	entryCache[K, V]
-	table       *run.GlobalTable
-	seenChanges int64 // of its changes
+	table       *taskrunner.GlobalTable
+	seenChanges int64 // position in the table's sequence of changes
 }
 
-func (t GlobalTable[K, V]) open(task *run.Task) *globalTableCache[K, V] {
-	return run.Once(task, t.store, func() *globalTableCache[K, V] {
+func (t GlobalTable[K, V]) open(task *taskrunner.Task) *globalTableCache[K, V] {
+	return taskrunner.Once(task, t.store, func() *globalTableCache[K, V] {
 		table, store := task.Global(t.store.name)
 		cache := &globalTableCache[K, V]{entryCache: newEntryCache(store, t.keys, t.values, false), table: table}
 		task.RegisterCache(0, store, cache)
@@ -48,7 +51,7 @@ func (c *globalTableCache[K, V]) find(key K) (*cacheEntry[K, V], error) {
 	return c.entryCache.find(key)
 }
 
-// invalidateChanged forgets what has changed since it was looked up.
+// invalidateChanged evicts the entries whose rows have changed since the previous call.
 func (c *globalTableCache[K, V]) invalidateChanged() {
 	if !c.table.Changed(&c.seenChanges, c.invalidate) {
 		c.invalidateAll()

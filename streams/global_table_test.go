@@ -12,12 +12,12 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state"
 )
 
-// shopTopology looks up the country of each order's shop, which is its value.
+// shopTopology joins each order, whose value is a shop, with the shop's country.
 func shopTopology() *Builder {
 	b := NewBuilder()
 	countries := GlobalTableSource(b, "shops", serde.String, serde.String)
@@ -28,7 +28,7 @@ func shopTopology() *Builder {
 	return b
 }
 
-// joinOrder sends an order of a shop, and tells what comes of it.
+// joinOrder sends an order for shop and returns the result of the left join.
 func (s *testApp) joinOrder(shop string) string {
 	s.t.Helper()
 	before := len(s.read("known"))
@@ -37,7 +37,7 @@ func (s *testApp) joinOrder(shop string) string {
 	all := s.read("countries")
 	got := string(all[len(all)-1].Value)
 	if inner := len(s.read("known")) > before; inner != (got != "~") {
-		s.t.Errorf("%s: the left join has %s, and the inner one has something: %v", shop, got, inner)
+		s.t.Errorf("%s: left join returned %s, but inner join matched: %v", shop, got, inner)
 	}
 	return got
 }
@@ -51,7 +51,8 @@ func (s *testApp) sendShop(partition int32, shop, country string) {
 	s.send("shops", partition, r)
 }
 
-// TestGlobalTable (S-66, S-76): a table is whole in each task, follows its topic, and is there again after a start without being read anew.
+// TestGlobalTable checks that every task sees the whole table, that the table follows its topic,
+// and that it survives a restart without being reread (S-66, S-76).
 func TestGlobalTable(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, shopTopology(), 3, "shops", "orders", "countries", "known")
@@ -67,15 +68,15 @@ func TestGlobalTable(t *testing.T) {
 		{func() { s.sendShop(1, "west", "PT") }, "west", "PT"},
 		{func() { s.sendShop(0, "north", "SE") }, "north", "SE"},
 		{func() { s.sendShop(2, "south", "") }, "south", "~"},
-		{func() { // the rows are kept
+		{func() { // local rows survive the deletion
 			if err := s.cluster.DeleteRecords(t.Context(), []cluster.Position{{TopicPartition: moldau.TopicPartition{Topic: "shops"}, Offset: 2}}); err != nil {
 				t.Fatal(err)
 			}
 			s.restart()
 		}, "north", "SE"},
-		{func() { s.config.Engine = state.NewMemory(); s.restart() }, "west", "PT"}, // a new machine reads what there is
+		{func() { s.config.Engine = state.NewMemory(); s.restart() }, "west", "PT"}, // a new instance reads only the remaining records
 		{nil, "north", "~"},
-		{func() { // a topic of the same name that has nothing yet
+		{func() { // recreate the topic, empty
 			s.cluster.DeleteTopic("shops")
 			if err := s.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: "shops", Partitions: 3}}); err != nil {
 				t.Fatal(err)
@@ -92,7 +93,7 @@ func TestGlobalTable(t *testing.T) {
 	}
 }
 
-// TestGlobalTableConcurrentUpdates: in a process that runs, news come while the tasks are at work.
+// TestGlobalTableConcurrentUpdates checks that running tasks see updates to the table.
 func TestGlobalTableConcurrentUpdates(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, shopTopology(), 2, "shops", "orders", "countries", "known")
@@ -102,13 +103,13 @@ func TestGlobalTableConcurrentUpdates(t *testing.T) {
 	config.Workers, config.CommitInterval, config.SessionTimeout, config.RebalanceTimeout, config.InstanceID = 2, time.Millisecond, time.Hour, time.Second, "running"
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- run.New(s.cluster, s.plan, config).Run(ctx) }() // ends with ctx
+	go func() { done <- taskrunner.New(s.cluster, s.plan, config).Run(ctx) }() // ends with ctx
 	seen := 0
 	for n := 0; n < 20; {
 		s.send("orders", int32(n%2), record.Record{Key: []byte("k"), Value: []byte("north")})
 		all := s.read("countries")
 		if len(all) == seen {
-			runtime.Gosched() // the cluster in memory answers at once, so something always happens
+			runtime.Gosched() // the in-memory cluster never blocks, so this loop makes progress
 			continue
 		}
 		seen = len(all)
@@ -128,16 +129,15 @@ func TestGlobalTableConcurrentUpdates(t *testing.T) {
 	}
 }
 
-// TestGlobalTableBuildErrors: what cannot be read as a global table is told.
 func TestGlobalTableBuildErrors(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	GlobalTableSource(b, "shops", serde.String, serde.String)
-	if _, err := b.Build(); err == nil || !strings.Contains(err.Error(), "reads no topic") {
+	if _, err := b.Build(); err == nil || !strings.Contains(err.Error(), "topology has no source") {
 		t.Errorf("a global table alone: %v", err)
 	}
 	stringSource(b, "shops")
-	if _, err := b.Build(); err == nil || !strings.Contains(err.Error(), "shops is read twice") {
+	if _, err := b.Build(); err == nil || !strings.Contains(err.Error(), "topic shops already has a source") {
 		t.Errorf("a topic as a stream and as a global table: %v", err)
 	}
 }

@@ -13,32 +13,32 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/state"
 )
 
-// testApp runs a topology against a cluster in memory, turned by hand.
+// testApp runs a topology against an in-memory cluster. The test drives it with processAll.
 type testApp struct {
 	t       *testing.T
 	cluster *memory.Cluster
-	client  cluster.Cluster // what the process sees of it
-	plan    *run.Plan
-	config  run.Config
-	app     *run.Instance
+	client  cluster.Cluster // the instance's view of the cluster
+	plan    *taskrunner.Plan
+	config  taskrunner.Config
+	app     *taskrunner.Instance
 	now     time.Time
-	kill    context.CancelFunc // ends the process as it stands
-	opened  *sync.Map          // the stores of the tasks that were opened last, by the partition of their changelog
+	kill    context.CancelFunc // stops the instance without committing
+	opened  *sync.Map          // latest openedStore by changelog partition
 }
 
-// openedStore is one of a task at work.
+// openedStore is a state store of a running task.
 type openedStore struct {
-	run.StoreSpec
-	*run.Store
+	taskrunner.StoreSpec
+	*taskrunner.Store
 }
 
 const application = "app"
 
-// newTestApp makes the topics, with so many partitions each, and starts the topology.
+// newTestApp creates the topics with the given partition count and starts the topology.
 func newTestApp(t *testing.T, b *Builder, partitions int32, topics ...string) *testApp {
 	t.Helper()
 	topology, err := b.Build()
@@ -47,12 +47,12 @@ func newTestApp(t *testing.T, b *Builder, partitions int32, topics ...string) *t
 	}
 	s := &testApp{t: t, cluster: memory.New(), plan: topology.Plan(), now: time.UnixMilli(1_000_000), opened: new(sync.Map)}
 	s.client, s.cluster.Now = s.cluster, func() time.Time { return s.now }
-	s.config = run.Config{Application: application, InstanceID: "p", CommitInterval: time.Hour, ExactlyOnce: true, Engine: state.NewMemory(), CacheBytes: 1 << 30,
+	s.config = taskrunner.Config{Application: application, InstanceID: "p", CommitInterval: time.Hour, ExactlyOnce: true, Engine: state.NewMemory(), CacheBytes: 1 << 30,
 		Log: func(msg string, err error) { t.Log(msg, err) }}
 	for i := range s.plan.Subs {
 		sub := &s.plan.Subs[i]
 		open := sub.Open
-		sub.Open = func(task *run.Task) []func() run.SourceHandler {
+		sub.Open = func(task *taskrunner.Task) []func() taskrunner.SourceHandler {
 			for _, spec := range sub.Stores {
 				if spec.Changelog {
 					s.opened.Store(moldau.TopicPartition{Topic: application + "-" + spec.Name + "-changelog", Partition: task.ID.Partition}, openedStore{spec, task.Store(spec.Name)})
@@ -70,18 +70,18 @@ func newTestApp(t *testing.T, b *Builder, partitions int32, topics ...string) *t
 	return s
 }
 
-// restart is what a process does that was killed: it begins with what its engine has.
+// restart starts a new instance on the current engine, as after a crash.
 func (s *testApp) restart() {
 	s.t.Helper()
 	ctx, kill := context.WithCancel(s.t.Context())
-	s.app, s.kill = run.New(s.client, s.plan, s.config), kill
+	s.app, s.kill = taskrunner.New(s.client, s.plan, s.config), kill
 	if err := s.app.StartManual(ctx); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-// failRequest answers the request of a number by do, until stop is called. What is restored asks beside the worker, and may do so a little longer than
-// a turn.
+// failRequest calls inject for the request with the given index, until stop is called. It locks
+// because restoration sends requests concurrently with the worker and may outlast processAll.
 func (s *testApp) failRequest(index int, inject func(request string, done bool) error) (stop func()) {
 	var mu sync.Mutex
 	n := 0
@@ -100,7 +100,7 @@ func (s *testApp) failRequest(index int, inject func(request string, done bool) 
 	}
 }
 
-// send puts a record into a partition.
+// send produces one record to a partition.
 func (s *testApp) send(topic string, partition int32, r record.Record) {
 	s.t.Helper()
 	b := record.NewBuilder(0)
@@ -115,7 +115,7 @@ func (s *testApp) send(topic string, partition int32, r record.Record) {
 	}
 }
 
-// processAll processes everything and commits.
+// processAll processes all available input and commits.
 func (s *testApp) processAll() {
 	s.t.Helper()
 	if err := s.app.RunUntilIdle(s.now); err != nil {
@@ -123,7 +123,7 @@ func (s *testApp) processAll() {
 	}
 }
 
-// checkStores compares the rows that the engine has with what the changelogs say. (E2)
+// checkStores verifies that every store's contents match its changelog (E2).
 func (s *testApp) checkStores() {
 	s.t.Helper()
 	s.opened.Range(func(changelog, store any) bool {
@@ -132,7 +132,8 @@ func (s *testApp) checkStores() {
 	})
 }
 
-// checkStore does so with one. Of rows with times the engine lacks the first ones, which are over.
+// checkStore verifies one store. For a windowed store it ignores changelog entries older than the
+// store's oldest entry, since those have expired.
 func (s *testApp) checkStore(changelog moldau.TopicPartition, store openedStore) {
 	s.t.Helper()
 	records, _, err := s.cluster.Committed(changelog, 0)
@@ -160,11 +161,11 @@ func (s *testApp) checkStore(changelog moldau.TopicPartition, store openedStore)
 		}
 	}
 	if !maps.Equal(stored, logged) {
-		s.t.Fatalf("%v says %v, and the engine has %v", changelog, logged, stored)
+		s.t.Fatalf("changelog %v has %v, but the engine has %v", changelog, logged, stored)
 	}
 }
 
-// read gives the committed records of a topic, partition by partition.
+// read returns the committed records of a topic, partition by partition.
 func (s *testApp) read(topic string) (all []record.Record) {
 	s.t.Helper()
 	counts, err := s.cluster.Partitions(context.Background(), []string{topic})
@@ -181,7 +182,7 @@ func (s *testApp) read(topic string) (all []record.Record) {
 	return all
 }
 
-// latestValues is the last value of each key.
+// latestValues returns the last value of each key, applying tombstones.
 func latestValues(records []record.Record) map[string]string {
 	values := make(map[string]string)
 	for _, r := range records {

@@ -10,27 +10,28 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// TestInputRecreatedOrTruncated: a topic that was deleted and made anew is read from its start, and one whose end was lost from there on, no matter how much
-// each of them has by then, and whether the application runs meanwhile. (P-16)
+// TestInputRecreatedOrTruncated checks that a recreated topic is consumed from its start, and a
+// truncated one from the truncation point. That must hold however many records were appended since,
+// and whether or not the application was running (P-16).
 func TestInputRecreatedOrTruncated(t *testing.T) {
 	t.Parallel()
 	in := moldau.TopicPartition{Topic: "in"}
 	for name, c := range map[string]struct {
 		change  func(*memory.Cluster) error
-		restart bool // before it is read again
+		restart bool // restart before consuming again
 		wantLog string
 	}{
-		"made anew": {wantLog: "up to offset 5 and goes on at 0: the topic was deleted", change: func(c *memory.Cluster) error {
+		"topic recreated": {wantLog: "reset from offset 5 to 0: the topic was deleted", change: func(c *memory.Cluster) error {
 			c.DeleteTopic("in")
 			return c.CreateTopics(context.Background(), []cluster.Topic{{Name: "in", Partitions: 1}})
 		}},
-		"end lost":                   {wantLog: "up to offset 5 and goes on at 3: records that were read are lost", change: func(c *memory.Cluster) error { return c.Truncate(in, 3) }},
-		"end lost while it was away": {wantLog: "up to offset 5 and goes on at 3", restart: true, change: func(c *memory.Cluster) error { return c.Truncate(in, 3) }},
-		"another leader":             {change: func(c *memory.Cluster) error { return c.Truncate(in, 5) }},
-		"another leader for another": {restart: true, change: func(c *memory.Cluster) error { return c.Truncate(in, 5) }},
+		"log truncated":               {wantLog: "reset from offset 5 to 3: the log was truncated", change: func(c *memory.Cluster) error { return c.Truncate(in, 3) }},
+		"log truncated while offline": {wantLog: "reset from offset 5 to 3", restart: true, change: func(c *memory.Cluster) error { return c.Truncate(in, 3) }},
+		"leader change":               {change: func(c *memory.Cluster) error { return c.Truncate(in, 5) }},
+		"leader change while offline": {restart: true, change: func(c *memory.Cluster) error { return c.Truncate(in, 5) }},
 	} {
 		for _, more := range []int{1, 7} {
 			t.Run(fmt.Sprintf("%s, %d more", name, more), func(t *testing.T) {
@@ -60,17 +61,17 @@ func TestInputRecreatedOrTruncated(t *testing.T) {
 				send(1)
 				s.processAll()
 				if out := s.read("out"); len(out) != 5+more+1 {
-					t.Errorf("%d records came out, want %d", len(out), 5+more+1)
+					t.Errorf("got %d output records, want %d", len(out), 5+more+1)
 				}
-				if !strings.Contains(logs, c.wantLog) || c.wantLog == "" && strings.Contains(logs, "goes on at") {
-					t.Errorf("told is %q, want %q", logs, c.wantLog)
+				if !strings.Contains(logs, c.wantLog) || c.wantLog == "" && strings.Contains(logs, "reset from offset") {
+					t.Errorf("logged %q, want %q", logs, c.wantLog)
 				}
 			})
 		}
 	}
 }
 
-// leaderlessCluster is a cluster in which nobody leads partition 0.
+// leaderlessCluster is a cluster in which partition 0 has no leader.
 type leaderlessCluster struct{ *memory.Cluster }
 
 func (c leaderlessCluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
@@ -83,7 +84,7 @@ func (c leaderlessCluster) Fetch(ctx context.Context, from []cluster.Position, w
 	return all, err
 }
 
-// TestPartitionWithoutLeader: a partition that cannot be read does not keep others from being read.
+// TestPartitionWithoutLeader checks that an unavailable partition does not block the others.
 func TestPartitionWithoutLeader(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -92,12 +93,12 @@ func TestPartitionWithoutLeader(t *testing.T) {
 	s.send("in", 1, parseRecord("a=x@1"))
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	s.app = run.New(leaderlessCluster{s.cluster}, s.plan, s.config)
+	s.app = taskrunner.New(leaderlessCluster{s.cluster}, s.plan, s.config)
 	if err := s.app.StartManual(ctx); err != nil {
 		t.Fatal(err)
 	}
 	s.processAll()
 	if out := s.read("out"); len(out) != 1 {
-		t.Errorf("%d records came out, want that of partition 1", len(out))
+		t.Errorf("got %d output records, want the one from partition 1", len(out))
 	}
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/moldau/moldau/streams/state/disk"
 )
 
-// bufferingTopologies are topologies whose operators keep what has to wait, for the topics in, other and out.
+// bufferingTopologies are topologies whose operators buffer records. They use the topics in, other
+// and out.
 var bufferingTopologies = map[string]func(b *Builder, in, other Stream[string, string]){
 	"sessions": func(_ *Builder, in, _ Stream[string, string]) {
 		CountSessions(in.GroupByKey(), Session(millis(20), Grace(millis(30))), EmitEach()).ToStream().To("out")
@@ -43,7 +44,7 @@ var bufferingTopologies = map[string]func(b *Builder, in, other Stream[string, s
 	"suppressed": func(_ *Builder, in, _ Stream[string, string]) {
 		in.ToTable(EmitEach()).Suppress(millis(40)).ToStream().To("out")
 	},
-	"a few suppressed": func(_ *Builder, in, _ Stream[string, string]) {
+	"suppressed with a record limit": func(_ *Builder, in, _ Stream[string, string]) {
 		in.ToTable(EmitEach()).Suppress(millis(40), MaxRecords(30)).ToStream().To("out")
 	},
 	"suppressed windows": func(_ *Builder, in, _ Stream[string, string]) {
@@ -51,8 +52,9 @@ var bufferingTopologies = map[string]func(b *Builder, in, other Stream[string, s
 	},
 }
 
-// TestEvictionPreservesResults (P-2): what waits for its time leaves memory when there is too much of it, and comes back: the results are the same,
-// record by record, also when the process is killed and started again with its store or without it. (E1)
+// TestEvictionPreservesResults checks that the output is identical, record by record, when buffered
+// state is evicted from a small cache and reloaded, and when the instance is killed and restarted
+// with or without its local state (P-2, E1).
 func TestEvictionPreservesResults(t *testing.T) {
 	t.Parallel()
 	for _, name := range slices.Sorted(maps.Keys(bufferingTopologies)) {
@@ -60,15 +62,15 @@ func TestEvictionPreservesResults(t *testing.T) {
 			t.Parallel()
 			for seed := range uint64(3) {
 				outputs := make(map[string][]string)
-				modes := []string{"roomy", "tight", "tight and killed"}
-				if !strings.Contains(name, "join") { // where it matters which records are there to be chosen from
+				modes := []string{"large cache", "small cache", "small cache with kills"}
+				if !strings.Contains(name, "join") { // join output depends on which inputs are available
 					modes = append(modes, "in one commit")
 				}
 				for _, mode := range modes {
 					b := NewBuilder()
 					bufferingTopologies[name](b, stringSource(b, "in"), stringSource(b, "other"))
 					s := newTestApp(t, b, 1, "in", "other", "out")
-					if mode != "roomy" {
+					if mode != "large cache" {
 						s.config.CacheBytes = 3000
 						s.restart()
 					}
@@ -82,7 +84,7 @@ func TestEvictionPreservesResults(t *testing.T) {
 						if mode == "in one commit" && i < 59 {
 							continue
 						}
-						if s.processAll(); mode == "tight and killed" && killRoll < 2 {
+						if s.processAll(); mode == "small cache with kills" && killRoll < 2 {
 							s.kill()
 							if killRoll == 0 {
 								s.config.Engine = state.NewMemory()
@@ -95,11 +97,11 @@ func TestEvictionPreservesResults(t *testing.T) {
 						outputs[mode] = append(outputs[mode], fmt.Sprintf("%x=%x@%d", one.Key, one.Value, one.Timestamp))
 					}
 				}
-				if len(outputs["roomy"]) < 20 {
-					t.Fatalf("only %d records came out", len(outputs["roomy"]))
+				if len(outputs["large cache"]) < 20 {
+					t.Fatalf("only %d output records", len(outputs["large cache"]))
 				}
 				for _, mode := range modes[1:] {
-					if have, want := outputs[mode], outputs["roomy"]; !slices.Equal(have, want) {
+					if have, want := outputs[mode], outputs["large cache"]; !slices.Equal(have, want) {
 						n := 0
 						for n < min(len(have), len(want)) && have[n] == want[n] {
 							n++
@@ -113,11 +115,11 @@ func TestEvictionPreservesResults(t *testing.T) {
 	}
 }
 
-// TestMemoryIsBounded (P-2): what waits is ten times what a process may hold, and the heap stays near to what the configuration says. It is not
-// parallel: the heap is that of all tests.
+// TestMemoryIsBounded buffers ten times the cache size and checks that the heap stays near the
+// configured limit (P-2). It measures the process heap, so it cannot run in parallel.
 func TestMemoryIsBounded(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it writes a hundred megabytes")
+		t.Skip("writes 100 MB")
 	}
 	const (
 		rounds, perRound, valueSize = 40, 1000, 1000
@@ -147,7 +149,7 @@ func TestMemoryIsBounded(t *testing.T) {
 		before := heapBytes()
 		for i := range rounds {
 			in := record.NewBuilder(0)
-			for n := range perRound { // of the same time, so that nothing is ever over
+			for n := range perRound { // one timestamp, so that nothing expires
 				in.Add(record.Record{Key: fmt.Append(nil, "key", i*perRound+n), Value: bytes.Repeat([]byte{'v'}, valueSize), Timestamp: 1})
 			}
 			batch, err := in.Build(nil)
@@ -161,19 +163,20 @@ func TestMemoryIsBounded(t *testing.T) {
 			s.cluster.DeleteAllRecords()
 		}
 		s.kill()
-		if err := engine.Close(); err != nil { // what the engine has in memory is its own affair
+		if err := engine.Close(); err != nil { // exclude the engine's own memory
 			t.Fatal(err)
 		}
 		holder.Engine, engine = nil, nil
 		if grown := heapBytes() - before; grown > 3*cache {
-			t.Errorf("%s: %d MB that wait take %d MB of memory", name, rounds*perRound*valueSize>>20, grown>>20)
+			t.Errorf("%s: %d MB of buffered records use %d MB of heap", name, rounds*perRound*valueSize>>20, grown>>20)
 		}
 		runtime.KeepAlive(s)
 	}
 }
 
-// TestExpiredKeysAreEvicted: keys of which nothing waits any more leave memory as fast as others come, long before there is too much in it. It is
-// not parallel either.
+// TestExpiredKeysAreEvicted checks that keys without live entries leave the cache as fast as new
+// keys arrive, well before the cache is full. It measures the process heap, so it cannot run in
+// parallel.
 func TestExpiredKeysAreEvicted(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes a second")
@@ -197,14 +200,14 @@ func TestExpiredKeysAreEvicted(t *testing.T) {
 		}
 	}
 	if grown := heapBytes() - early; grown > 1<<20 {
-		t.Errorf("after %d keys, of which few are still waited for, %d KB more are in memory than after a fifth of them", keys, grown>>10)
+		t.Errorf("after %d mostly expired keys, the heap is %d KB larger than after the first fifth", keys, grown>>10)
 	}
 	runtime.KeepAlive(s)
 }
 
 func heapBytes() int {
 	runtime.GC()
-	runtime.GC() // what the first has finalized
+	runtime.GC() // collects the objects that the first cycle finalized
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int(m.HeapAlloc)

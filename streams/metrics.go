@@ -6,16 +6,16 @@ import (
 	"github.com/moldau/moldau/internal/kit/metric"
 )
 
-// Metric is a number that an application tells of itself, in the terms of Prometheus.
+// Metric is one sample of an application metric, in the Prometheus data model.
 type Metric struct {
 	Name, Help string
-	Counter    bool        // it only rises, until the process ends; else it goes up and down
+	Counter    bool        // a counter if true, otherwise a gauge
 	Labels     [][2]string // name and value
 	Value      float64
 }
 
-// Metrics are the numbers of this process as they are now, for whatever gathers them; docs/streams/operations.md explains each. Those of one
-// name follow one another. There are none but during Run.
+// Metrics returns the current metrics of this instance, with samples of the same name adjacent. It
+// returns nil unless Run is in progress. docs/streams/operations.md describes each metric.
 func (a *App) Metrics() []Metric {
 	i := a.instance.Load()
 	if i == nil {
@@ -30,7 +30,7 @@ func (a *App) Metrics() []Metric {
 	return metrics
 }
 
-// WriteMetrics writes the metrics in the text format that Prometheus reads:
+// WriteMetrics writes the metrics to w in the Prometheus text format:
 //
 //	http.HandleFunc("/metrics", func(w http.ResponseWriter, _ *http.Request) { _ = app.WriteMetrics(w) })
 func (a *App) WriteMetrics(w io.Writer) error {

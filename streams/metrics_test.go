@@ -9,12 +9,13 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state"
 )
 
-// metrics are the metrics of an instance: name without its beginning, and the values of the labels.
+// metrics returns the instance's metrics, keyed by the unprefixed name followed by the label
+// values.
 func (s *testApp) metrics() map[string]float64 {
 	all := make(map[string]float64)
 	for _, m := range s.app.Metrics() {
@@ -40,7 +41,8 @@ func (s *testApp) expectMetrics(want map[string]float64) {
 	}
 }
 
-// TestMetrics: what tasks do is told, what they leave out with the reason, and that nothing goes on in a pause. (S-106, S-110, S-116)
+// TestMetrics checks the task metrics, the counts of dropped records by reason, and that a paused
+// instance processes nothing (S-106, S-110, S-116).
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -52,7 +54,7 @@ func TestMetrics(t *testing.T) {
 	CountWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), Materialized("w"), Named("count"))
 	in.To("out")
 	s := newTestApp(t, b, 2, "in", "out")
-	s.config.OnFailure = func(run.Failure) run.FailureAction { return run.FailureAction{Skip: true} }
+	s.config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction { return taskrunner.FailureAction{Skip: true} }
 	var paused atomic.Bool
 	s.config.Paused = &paused
 	s.restart()
@@ -88,11 +90,12 @@ func TestMetrics(t *testing.T) {
 	s.processAll()
 	s.expectMetrics(map[string]float64{"restored_records_total": 3, "rebalances_total": 1})
 	if s.metrics()["state_bytes"] == 0 {
-		t.Error("the state takes nothing")
+		t.Error("state_bytes is 0")
 	}
 }
 
-// TestJoinMetrics: an inner join with a table tells how many records found no row there.
+// TestJoinMetrics checks that an inner stream-table join counts the records that have no matching
+// row.
 func TestJoinMetrics(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -114,7 +117,8 @@ func TestJoinMetrics(t *testing.T) {
 	})
 }
 
-// TestDroppedRecordsAreLoggedOnce: an operator that leaves out late records, or those that find no row, says so with the first one, and what to do.
+// TestDroppedRecordsAreLoggedOnce checks that each operator logs only its first late or unmatched
+// record, with a remedy.
 func TestDroppedRecordsAreLoggedOnce(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -139,7 +143,7 @@ func TestDroppedRecordsAreLoggedOnce(t *testing.T) {
 	s.expectMetrics(map[string]float64{"dropped_records_total windows late": 2, "dropped_records_total sliding late": 2, "dropped_records_total sessions late": 2})
 	slices.Sort(logs)
 	if len(logs) != 4 || !strings.Contains(logs[0], "operator sessions ") || !strings.Contains(logs[1], "operator sliding ") ||
-		!strings.Contains(logs[2], "operator table leaves out records that find no row") || !strings.Contains(logs[3], "streams.Grace") {
-		t.Errorf("told:\n%s", strings.Join(logs, "\n"))
+		!strings.Contains(logs[2], "operator table is dropping records that have no matching row") || !strings.Contains(logs[3], "streams.Grace") {
+		t.Errorf("unexpected logs:\n%s", strings.Join(logs, "\n"))
 	}
 }

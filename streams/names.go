@@ -5,18 +5,19 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// numberedNames are the names with numbers that the stores of a sub-topology have, and the topics of the topology's own that it reads, each with what it
-// stands for. (S-94)
-func (t *Topology) numberedNames(sub []*node) (names []run.Name) {
+// numberedNames returns the numbered names of a sub-topology's stores and of the repartition topics
+// that it reads. Each comes with a fingerprint of the external topics upstream and downstream,
+// which identifies the operator if its number changes (S-94).
+func (t *Topology) numberedNames(sub []*node) (names []taskrunner.Name) {
 	add := func(n *node, name string) {
-		generated := run.GeneratedPrefix(name)
-		if generated == "" || slices.ContainsFunc(names, func(other run.Name) bool { return other.Name == name }) {
+		generated := taskrunner.GeneratedPrefix(name)
+		if generated == "" || slices.ContainsFunc(names, func(other taskrunner.Name) bool { return other.Name == name }) {
 			return
 		}
-		entry := run.Name{Name: name, Explicit: !t.generated[generated]}
+		entry := taskrunner.Name{Name: name, Explicit: !t.generated[generated]}
 		entry.From = hash(strings.Join(t.reachableTopics(n, sourceNode, func(n *node) []*node { return n.parents }), "\n"))
 		for _, topic := range t.reachableTopics(n, sinkNode, func(n *node) []*node { return n.children }) {
 			entry.To |= 1 << (hash(topic) % 32)
@@ -36,11 +37,12 @@ func (t *Topology) numberedNames(sub []*node) (names []run.Name) {
 
 func hash(s string) uint32 {
 	h := fnv.New32a()
-	_, _ = h.Write([]byte(s)) // it takes everything
+	_, _ = h.Write([]byte(s)) // hash writes never fail
 	return h.Sum32()
 }
 
-// reachableTopics are the topics of others that one comes to from a node, through those that are the topology's own.
+// reachableTopics returns the sorted external topics of the nodes of kind end that are reachable
+// from a node, following next and passing through repartition topics.
 func (t *Topology) reachableTopics(from *node, end nodeKind, next func(*node) []*node) (topics []string) {
 	seen := make(map[*node]bool)
 	var walk func(*node)

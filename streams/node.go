@@ -7,41 +7,42 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// node is an operator as the plan has it: what Describe prints and what sub-topologies are made of. What it does to records is in the
-// flows that lead to it and from it.
+// node is an operator in the topology graph. Describe prints nodes, and sub-topologies consist of
+// them. The record handlers are attached to the nodeOutput of each parent.
 type node struct {
 	name         string
 	kind         nodeKind
 	topic        string // of a source or sink
-	internal     bool   // the topic is the topology's own, and its name begins with the application's
-	partitions   int32  // that the topic is to have; 0: as many as those that feed it
+	internal     bool   // topic is internal and prefixed with the application ID
+	partitions   int32  // of an internal topic; 0 inherits the upstream count
 	parents      []*node
 	children     []*node
 	stores       []*storeSpec
-	grace        *moldau.Timestamp // after the end of windows that it makes, until they are closed
-	openFor      moldau.Timestamp  // so long before they are closed may such windows have had their last record
-	maxDelay     moldau.Timestamp  // so much older than its time may be what it sends on
-	joinedWith   []*node           // what the records are joined with, beside those of the parents
+	grace        *moldau.Timestamp // time from the end of its windows until they close
+	openFor      moldau.Timestamp  // maximum time from a window's last record until it closes
+	maxDelay     moldau.Timestamp  // how far its output may lag behind its stream time
+	joinedWith   []*node           // join inputs other than the parents
 	source       *source
-	table        bool // it sends on the changes of one
-	global       bool // it is part of a global table, and of no task
-	keepNullKeys bool // of a source: its topic has records without a key too, for joins that want them
-	index        int  // in the order of building
+	table        bool // emits table changes
+	global       bool // belongs to a global table, not to a task
+	keepNullKeys bool // a join needs null keys from this repartition source
+	index        int  // in creation order
 }
 
-// connect draws an arrow.
+// connect adds an edge to the graph.
 func connect(from, to *node) {
 	from.children = append(from.children, to)
 	to.parents = append(to.parents, from)
 }
 
-// shareUpstreamTable reports whether one change of a table may reach two nodes, on ways that do not lead through except, which may be nil.
+// shareUpstreamTable reports whether one table update can reach both a and b on paths that avoid
+// except, which may be nil.
 func shareUpstreamTable(a, b, except *node) bool {
 	others := b.ancestors(except)
 	return slices.ContainsFunc(a.ancestors(except), func(n *node) bool { return n.table && slices.Contains(others, n) })
 }
 
-// ancestors is a node and those whose records reach it without a topic between, and not through except.
+// ancestors returns n and the nodes upstream of it, without crossing a topic or the node except.
 func (n *node) ancestors(except *node) []*node {
 	all := []*node{n}
 	for i := 0; i < len(all); i++ {
@@ -62,8 +63,9 @@ const (
 	sinkNode
 )
 
-// generateName makes the names that Kafka Streams would make: each operator takes a number, whether it is named or not, so that an
-// application that is ported has the same topics. (S-94)
+// generateName returns prefix followed by the next name index, as Kafka Streams does. Every
+// operator consumes an index, even if it is named, so a ported application keeps its internal topic
+// names (S-94).
 func (b *Builder) generateName(prefix string) string {
 	name := fmt.Sprintf("%s%010d", prefix, b.nextNameIndex)
 	b.nextNameIndex++
@@ -71,7 +73,7 @@ func (b *Builder) generateName(prefix string) string {
 	return name
 }
 
-// addNode puts a node into the plan, named by the option or by its number.
+// addNode adds a node with the name from the Named option, or else a generated name.
 func (b *Builder) addNode(k nodeKind, prefix string, o *options) *node {
 	name := b.generateName(prefix)
 	if o != nil && o.name != "" {
@@ -83,7 +85,7 @@ func (b *Builder) addNode(k nodeKind, prefix string, o *options) *node {
 func (b *Builder) addNamedNode(k nodeKind, name string) *node {
 	n := &node{name: name, kind: k, index: len(b.nodes)}
 	if b.names[name] {
-		b.addError("two operators are named %s", name)
+		b.addError("duplicate operator name %s", name)
 	}
 	b.names[name] = true
 	b.nodes = append(b.nodes, n)

@@ -1,23 +1,25 @@
 package streams
 
-import "github.com/moldau/moldau/streams/internal/run"
+import "github.com/moldau/moldau/streams/internal/taskrunner"
 
-// nodeOutput is where the records of a node go. A task opens it from its sources on, and gets a chain of typed functions that call one another:
-// nothing lies between them.
+// nodeOutput is the typed output of a node. A task opens the outputs recursively, starting at its
+// sources, and gets a chain of record handlers that call each other directly.
 type nodeOutput[K, V any] struct {
 	node     *node
-	children []func(*run.Task) func(*Record[K, V])
+	children []func(*taskrunner.Task) func(*Record[K, V])
 }
 
-// addChild adds a node that takes the records of f. open makes its function for a task, once for each task; what the function needs is made
-// there and captured. The function neither keeps the record that it is given nor changes it: others get the same one.
-func (f *nodeOutput[K, V]) addChild(n *node, open func(*run.Task) func(*Record[K, V])) {
+// addChild makes n a consumer of this output. open is called once per task, allocates the handler's
+// state and returns the handler. The handler must neither retain nor modify its record, which
+// sibling nodes also receive.
+func (f *nodeOutput[K, V]) addChild(n *node, open func(*taskrunner.Task) func(*Record[K, V])) {
 	connect(f.node, n)
 	f.children = append(f.children, open)
 }
 
-// open makes the chain behind a node.
-func (f *nodeOutput[K, V]) open(t *run.Task) func(*Record[K, V]) {
+// open returns a handler that forwards a record to all children in task t, and traces it if tracing
+// is enabled.
+func (f *nodeOutput[K, V]) open(t *taskrunner.Task) func(*Record[K, V]) {
 	next := f.openChildren(t)
 	trace := t.Trace()
 	if trace == nil {
@@ -29,7 +31,7 @@ func (f *nodeOutput[K, V]) open(t *run.Task) func(*Record[K, V]) {
 	}
 }
 
-func (f *nodeOutput[K, V]) openChildren(t *run.Task) func(*Record[K, V]) {
+func (f *nodeOutput[K, V]) openChildren(t *taskrunner.Task) func(*Record[K, V]) {
 	switch len(f.children) {
 	case 0:
 		return func(*Record[K, V]) {}
@@ -47,9 +49,10 @@ func (f *nodeOutput[K, V]) openChildren(t *run.Task) func(*Record[K, V]) {
 	}
 }
 
-// oncePerTask makes the function of a node that several flows lead to, such as a merge, for the first of them and gives it to the others.
-func oncePerTask[K, V any](n *node, open func(*run.Task) func(*Record[K, V])) func(*run.Task) func(*Record[K, V]) {
-	return func(t *run.Task) func(*Record[K, V]) {
-		return run.Once(t, n, func() func(*Record[K, V]) { return open(t) })
+// oncePerTask wraps the open function of a node with several parents, such as a merge, so that all
+// parents in a task share one handler.
+func oncePerTask[K, V any](n *node, open func(*taskrunner.Task) func(*Record[K, V])) func(*taskrunner.Task) func(*Record[K, V]) {
+	return func(t *taskrunner.Task) func(*Record[K, V]) {
+		return taskrunner.Once(t, n, func() func(*Record[K, V]) { return open(t) })
 	}
 }

@@ -1,34 +1,38 @@
 package streams
 
 import (
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// Count counts the records of each key. Records without a value do not count.
+// Count returns a table with the number of records per key. Records with a null value are not
+// counted.
 func (g GroupedStream[K, V]) Count(opts ...Option) Table[K, int64] {
 	return aggregate(g, "KSTREAM-AGGREGATE-", serde.Int64, counter[K, V], opts)
 }
 
-// Reduce makes one value of those of each key: the first stands alone, and f gets what there is with each that follows.
+// Reduce combines the values of each key. The first value becomes the aggregate; for each later
+// value, f receives the current aggregate and that value and returns the new aggregate.
 func (g GroupedStream[K, V]) Reduce(f func(sum, next V) V, opts ...Option) Table[K, V] {
 	return aggregate(g, "KSTREAM-REDUCE-", g.stream.values, reducer[K](serdeOrDefault(g.stream.b, g.stream.values), f), opts)
 }
 
-// Aggregate makes a value of those of each key, beginning with first().
+// Aggregate folds the values of each key into an aggregate that starts as initializer(). f returns
+// the new aggregate, and values is its serde. Records with a null key or value are dropped.
 func Aggregate[K, V, A any](g GroupedStream[K, V], values serde.Serde[A], initializer func() A, f func(K, V, A) A, opts ...Option) Table[K, A] {
 	return aggregate(g, "KSTREAM-AGGREGATE-", values, aggregator(initializer, f), opts)
 }
 
-// AggregateOpt is Aggregate for a table whose rows may go, such as one of orders that are open: where f returns None the row is deleted, and what
-// comes next for its key begins anew. (S-11)
+// AggregateOpt is like Aggregate, but f may return None to delete the row, as when an open order is
+// closed. The next record for that key starts again from initializer() (S-11).
 func AggregateOpt[K, V, A any](g GroupedStream[K, V], values serde.Serde[A], initializer func() A, f func(K, V, A) Opt[A], opts ...Option) Table[K, A] {
 	return aggregate(g, "KSTREAM-AGGREGATE-", values, optAggregator(initializer, f), opts)
 }
 
 func counter[K, V any](_ K, _ V, n Opt[int64]) Opt[int64] { return Some(n.value + 1) }
 
-// reducer begins with a copy of the first value: f may change it in place, and others have the record too.
+// reducer adapts a reduce function to an aggregator. The first value is copied because f may modify
+// the aggregate in place while other operators share the record.
 func reducer[K, V any](values serde.Serde[V], f func(sum, next V) V) func(K, V, Opt[V]) Opt[V] {
 	return func(_ K, v V, sum Opt[V]) Opt[V] {
 		if !sum.ok {
@@ -51,8 +55,9 @@ func optAggregator[K, V, A any](initializer func() A, f func(K, V, A) Opt[A]) fu
 	}
 }
 
-// aggregate makes a table of grouped streams. f gets what the key has so far; a result of none removes the row. Records without a key or
-// value are left out (S-10, S-33). The time of a row is the highest of its records (S-13).
+// aggregate builds a non-windowed aggregation. f receives the key's current aggregate, and a result
+// of None deletes the row. Records with a null key or value are dropped (S-10, S-33). A row's
+// timestamp is the highest timestamp of its records (S-13).
 func aggregate[K, V, A any](g aggregable[K, V], prefix string, values serde.Serde[A], f func(K, V, Opt[A]) Opt[A], opts []Option) Table[K, A] {
 	b := g.builder()
 	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging, opts)
@@ -61,7 +66,7 @@ func aggregate[K, V, A any](g aggregable[K, V], prefix string, values serde.Serd
 	t := newTable(b, a.node, a.keys, values, spec)
 	requireSerde(b, t.keys, "keys")
 	requireSerde(b, t.values, "values")
-	a.connectInputs(spec, func(task *run.Task) func(*Record[K, V]) {
+	a.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
 		u := t.openWriter(task, o)
 		for _, in := range a.inputs {
 			u.cache.enablePrefetch(task, in.stream.out.node)
@@ -86,29 +91,30 @@ func aggregate[K, V, A any](g aggregable[K, V], prefix string, values serde.Serd
 	return t
 }
 
-// aggregable is what can be aggregated: a grouped stream, or several.
+// aggregable is the input of an aggregation: a GroupedStream or a CogroupedStream.
 type aggregable[K, V any] interface {
 	builder() *Builder
-	// addAggregation puts an operator into the plan that aggregates.
+	// addAggregation adds the nodes of an aggregation to the topology.
 	addAggregation(prefix string, o *options) aggregatePlan[K, V]
 }
 
-// aggregatePlan is an operator that aggregates, as the plan has it.
+// aggregatePlan describes the nodes and the state store of an aggregation.
 type aggregatePlan[K, V any] struct {
 	inputs []aggregateInput[K, V]
 	keys   serde.Serde[K]
-	node   *node  // behind which the table is
-	store  string // its name
+	node   *node  // emits the result table
+	store  string // state store name
 }
 
-// aggregateInput is a stream with each key in one task, and the node that takes it.
+// aggregateInput is a stream that is partitioned by key, and the node that aggregates it.
 type aggregateInput[K, V any] struct {
 	stream Stream[K, V]
 	node   *node
 }
 
-// connectInputs has each task of the operator begin with open, and keep a store.
-func (a aggregatePlan[K, V]) connectInputs(spec *storeSpec, open func(*run.Task) func(*Record[K, V])) {
+// connectInputs attaches the state store to each input node and routes all inputs to the record
+// handler that open creates, once per task.
+func (a aggregatePlan[K, V]) connectInputs(spec *storeSpec, open func(*taskrunner.Task) func(*Record[K, V])) {
 	if len(a.inputs) > 1 {
 		open = oncePerTask(a.node, open)
 	}

@@ -8,7 +8,8 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// TestEmitEach (S-15, S-52): each change of a row is sent on with EmitEach, and else the last one of each commit.
+// TestEmitEach checks that EmitEach emits every update, and that by default only the last update of
+// each commit is emitted (S-15, S-52).
 func TestEmitEach(t *testing.T) {
 	t.Parallel()
 	for _, each := range []bool{false, true} {
@@ -36,7 +37,8 @@ func TestEmitEach(t *testing.T) {
 	}
 }
 
-// TestAggregateInPlace (S-38): an aggregator may change a value in place, and what is told of the one before is as it was.
+// TestAggregateInPlace checks that old values stay intact when an aggregator modifies its aggregate
+// in place (S-38).
 func TestAggregateInPlace(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -59,7 +61,8 @@ func TestAggregateInPlace(t *testing.T) {
 	}
 }
 
-// TestAggregateOpt (S-11): a row goes where there is no result, and what comes next for its key begins anew, with its own time.
+// TestAggregateOpt checks that None deletes the row, and that the key's next record starts a new
+// aggregate with its own timestamp (S-11).
 func TestAggregateOpt(t *testing.T) {
 	t.Parallel()
 	start := func() string { return "i" }

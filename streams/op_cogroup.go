@@ -3,23 +3,25 @@ package streams
 import (
 	"strconv"
 
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// CogroupedStream are grouped streams of which one table is made: each adds its records to the same value of a key, in a way of its own.
+// CogroupedStream aggregates several grouped streams into one table. Each stream has its own
+// aggregator, and all of them update the same aggregate per key.
 //
 //	activity := streams.Cogroup(clicks, addClick).And(streams.Cogroup(orders, addOrder))
-//	users := activity.Aggregate(serde.JSON[User](), func() User { return User{} }, streams.Materialized("users"))
+//	users := activity.Aggregate(serde.JSON[User](), newUser, streams.Materialized("users"))
 type CogroupedStream[K, A any] struct {
 	b      *Builder
-	inputs []func(name string) Stream[K, boundAggregator[K, A]] // each with its keys in one task, by a topic of that name
+	inputs []func(name string) Stream[K, boundAggregator[K, A]] // name is used for a repartition topic
 }
 
-// boundAggregator is what a record does to the value of its key.
+// boundAggregator is an aggregator bound to one record's value. It hides the value type, so that
+// streams of different types can feed one aggregation.
 type boundAggregator[K, A any] func(K, A) A
 
-// Cogroup says how the records of a grouped stream are added to a value.
+// Cogroup returns a CogroupedStream in which f adds the records of g to the aggregate.
 func Cogroup[K, V, A any](g GroupedStream[K, V], f func(K, V, A) A) CogroupedStream[K, A] {
 	return CogroupedStream[K, A]{b: g.stream.b, inputs: []func(string) Stream[K, boundAggregator[K, A]]{
 		func(name string) Stream[K, boundAggregator[K, A]] {
@@ -28,7 +30,7 @@ func Cogroup[K, V, A any](g GroupedStream[K, V], f func(K, V, A) A) CogroupedStr
 	}}
 }
 
-// And has the records of others added as well.
+// And returns a CogroupedStream with the inputs of c and of others.
 func (c CogroupedStream[K, A]) And(others ...CogroupedStream[K, A]) CogroupedStream[K, A] {
 	all := c.inputs[:len(c.inputs):len(c.inputs)]
 	for _, other := range others {
@@ -38,18 +40,19 @@ func (c CogroupedStream[K, A]) And(others ...CogroupedStream[K, A]) CogroupedStr
 	return c
 }
 
-// Aggregate makes a value of the records of each key, beginning with first(). Records without a value are left out. (S-34)
+// Aggregate folds the records of each key into an aggregate that starts as initializer(). Records
+// with a null value are dropped (S-34).
 func (c CogroupedStream[K, A]) Aggregate(values serde.Serde[A], initializer func() A, opts ...Option) Table[K, A] {
 	return aggregate(c, cogroupPrefix, values, aggregator(initializer, applyAggregator[K, A]), opts)
 }
 
-// AggregateWindows makes a value of the records of each key in each window. Time is that of all streams together.
+// AggregateWindows is like Aggregate, per key and window. All inputs share one stream time.
 func (c CogroupedStream[K, A]) AggregateWindows(w Windows, values serde.Serde[A], initializer func() A, opts ...Option) Table[Windowed[K], A] {
 	return aggregateWindows(c, w, cogroupPrefix, values, false, aggregator(initializer, applyAggregator[K, A]), opts)
 }
 
-// AggregateSessions makes a value of the records of each key in each session, which those of all streams make together. merge is as for the
-// function AggregateSessions.
+// AggregateSessions is like Aggregate, per key and session. Records of all inputs form the sessions
+// together. See the function [AggregateSessions] for merge.
 func (c CogroupedStream[K, A]) AggregateSessions(w SessionWindows, values serde.Serde[A], initializer func() A, merge func(K, A, A) A, opts ...Option) Table[Windowed[K], A] {
 	return aggregateSessions(c, w, cogroupPrefix, values, false, aggregator(initializer, applyAggregator[K, A]), sessionMerger(initializer, merge), opts)
 }
@@ -58,11 +61,11 @@ const cogroupPrefix = "COGROUPKSTREAM-AGGREGATE-"
 
 func applyAggregator[K, A any](k K, f boundAggregator[K, A], a A) A { return f(k, a) }
 
-// bindAggregator is a stream as what its records do to a value. It has no node of its own.
+// bindAggregator returns a stream whose values are f bound to the values of s. It adds no node.
 func bindAggregator[K, V, A any](s Stream[K, V], f func(K, V, A) A) Stream[K, boundAggregator[K, A]] {
 	to := &nodeOutput[K, boundAggregator[K, A]]{node: s.out.node}
-	s.out.children = append(s.out.children, func(t *run.Task) func(*Record[K, V]) {
-		var value V // of the record that is being added
+	s.out.children = append(s.out.children, func(t *taskrunner.Task) func(*Record[K, V]) {
+		var value V // of the current record
 		next, out := to.openChildren(t), new(Record[K, boundAggregator[K, A]])
 		bound := func(k K, a A) A { return f(k, value, a) }
 		return func(r *Record[K, V]) {
@@ -76,7 +79,7 @@ func bindAggregator[K, V, A any](s Stream[K, V], f func(K, V, A) A) Stream[K, bo
 
 func (c CogroupedStream[K, A]) builder() *Builder { return c.b }
 
-// addAggregation has a node for each stream, which share the store, and one where they come together.
+// addAggregation adds one node per input, all sharing the state store, and a merge node.
 func (c CogroupedStream[K, A]) addAggregation(prefix string, o *options) aggregatePlan[K, boundAggregator[K, A]] {
 	store := o.store
 	if store == "" {
@@ -86,7 +89,7 @@ func (c CogroupedStream[K, A]) addAggregation(prefix string, o *options) aggrega
 	for i, repartition := range c.inputs {
 		name := store
 		if i > 0 && c.b.topics[store+"-repartition"] != nil {
-			name += "-" + strconv.Itoa(i) // Kafka Streams refuses two groupings without a name
+			name += "-" + strconv.Itoa(i) // Kafka Streams rejects two unnamed groupings
 		}
 		s := repartition(name)
 		p.inputs = append(p.inputs, aggregateInput[K, boundAggregator[K, A]]{stream: s})

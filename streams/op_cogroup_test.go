@@ -12,7 +12,6 @@ import (
 	"github.com/moldau/moldau/streams/streamtest"
 )
 
-// mustBuild ends a topology that has no mistakes.
 func mustBuild(t testing.TB, b *streams.Builder) *streams.Topology {
 	t.Helper()
 	topology, err := b.Build()
@@ -22,7 +21,7 @@ func mustBuild(t testing.TB, b *streams.Builder) *streams.Topology {
 	return topology
 }
 
-// activityCogroup is a cogroup of three streams with values of different types, of which two get new keys.
+// activityCogroup cogroups three streams with different value types. Two of them are rekeyed.
 func activityCogroup(b *streams.Builder) streams.CogroupedStream[string, string] {
 	clicks := streams.Source(b, "clicks", serde.String, serde.String).GroupByKey()
 	orders := streams.Source(b, "orders", serde.Int64, serde.Int64)
@@ -37,7 +36,8 @@ func activityCogroup(b *streams.Builder) streams.CogroupedStream[string, string]
 
 func emptyString() string { return "" }
 
-// TestCogroup (S-34): streams of different types make one value of a key, in however many partitions it is and whatever is killed in between.
+// TestCogroup checks that streams of different types update one aggregate per key, across
+// partitions, crashes and restarts (S-34).
 func TestCogroup(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
@@ -52,7 +52,7 @@ func TestCogroup(t *testing.T) {
 		func() { clicks.Send("user1", "end") },
 		func() { clicks.SendRecord(streams.Record[string, string]{Key: "user1", NullValue: true}) },
 	} {
-		d.Advance(0) // what a crash left undone
+		d.Advance(0) // reprocess whatever a crash left uncommitted
 		step()
 		if n%2 == 0 {
 			d.Crash()
@@ -69,7 +69,8 @@ func TestCogroup(t *testing.T) {
 	}
 }
 
-// TestCogroupInWindows (S-34, J9): the streams have one clock, so that a window that was sent on as final does not come again.
+// TestCogroupInWindows checks that the inputs share one stream time, so that a final window is not
+// emitted again (S-34, J9).
 func TestCogroupInWindows(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
@@ -86,7 +87,7 @@ func TestCogroupInWindows(t *testing.T) {
 	d.Advance(0)
 	clicks.SendAt(at(30), "user1", "later")
 	d.Advance(0)
-	orders.SendAt(at(6), 1, 4) // is late, though not among the orders
+	orders.SendAt(at(6), 1, 4) // late for the cogroup, but not within orders
 	d.Advance(0)
 	clicks.SendAt(at(60), "user1", "end")
 	windows := streamtest.Output(d, "windows", streams.TimeWindowedSerde(serde.String, 10*time.Millisecond), serde.String)

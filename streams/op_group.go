@@ -1,25 +1,27 @@
 package streams
 
 import (
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// GroupedStream is a stream whose records go together by their key: each key is in one task, whatever the partitions were before.
+// GroupedStream is a stream grouped by key for aggregation, like KGroupedStream. It is
+// repartitioned if necessary, so that all records of a key reach the same task.
 type GroupedStream[K, V any] struct {
 	stream        Stream[K, V]
-	name          string // given to the grouping, and so to the topic behind it
+	name          string // of the grouping and its repartition topic
 	repartitioned *Stream[K, V]
 	partitions    int32
 }
 
-// GroupByKey groups the records as they are. A name goes to the topic by which they come together, where that takes one.
+// GroupByKey groups the records by their current key. Named and Partitions apply to the repartition
+// topic, if one is needed.
 func (s Stream[K, V]) GroupByKey(opts ...Option) GroupedStream[K, V] {
 	o := s.b.parseOptions(optNamed|optPartitions, opts)
 	return GroupedStream[K, V]{stream: s, name: o.name, partitions: o.partitions, repartitioned: new(Stream[K, V])}
 }
 
-// GroupBy groups the records by a key that is made of each.
+// GroupBy groups the records by the key that f returns.
 func GroupBy[K, V, L any](s Stream[K, V], f func(K, V) L, opts ...Option) GroupedStream[L, V] {
 	o := s.b.parseOptions(optNamed|optPartitions, opts)
 	var named []Option
@@ -29,14 +31,15 @@ func GroupBy[K, V, L any](s Stream[K, V], f func(K, V) L, opts ...Option) Groupe
 	return GroupedStream[L, V]{stream: SelectKey(s, f, named...), name: o.name, partitions: o.partitions, repartitioned: new(Stream[L, V])}
 }
 
-// WithSerdes says how keys and values are written on their way together, and in stores.
+// WithSerdes sets the serdes for the repartition topic and the state stores.
 func (g GroupedStream[K, V]) WithSerdes(keys serde.Serde[K], values serde.Serde[V]) GroupedStream[K, V] {
 	g.stream = g.stream.WithSerdes(keys, values)
 	return g
 }
 
-// maybeRepartition is the stream with each key in one task. name is what the topic is named after where the grouping has no name. Operators on
-// a grouping with a name share its topic. (S-29)
+// maybeRepartition returns the stream partitioned by key. name names the repartition topic of an
+// unnamed grouping, and generated says whether name was generated. All aggregations of a named
+// grouping share one topic (S-29).
 func (g GroupedStream[K, V]) maybeRepartition(name string, generated bool) Stream[K, V] {
 	if !g.stream.repartitionRequired {
 		return g.stream
@@ -52,11 +55,12 @@ func (g GroupedStream[K, V]) maybeRepartition(name string, generated bool) Strea
 	return *g.repartitioned
 }
 
-// skipRepartitionNames leaves out those that Kafka Streams takes before it finds that there is a topic already.
+// skipRepartitionNames consumes the three name indexes that Kafka Streams allocates before it finds
+// that a repartition topic can be reused.
 func (b *Builder) skipRepartitionNames() { b.nextNameIndex += 3 }
 
-// repartition sends the records through a topic of the topology's own, where each key has its partition. Records without a key have
-// none and stay behind, unless somebody wants them. (S-9, S-26)
+// repartition routes the stream through an internal repartition topic. Records with a null key are
+// dropped unless a downstream join needs them (S-9, S-26).
 func (s Stream[K, V]) repartition(name string, generated bool, partitions int32) Stream[K, V] {
 	b := s.b
 	topic := name + "-repartition"
@@ -67,7 +71,7 @@ func (s Stream[K, V]) repartition(name string, generated bool, partitions int32)
 	s.keys, s.values = requireSerde(b, s.keys, "keys"), requireSerde(b, s.values, "values")
 	var source *node
 	withKey := newStream(b, b.addNamedNode(processorNode, names[1]), s.keys, s.values, true)
-	s.out.addChild(withKey.out.node, func(t *run.Task) func(*Record[K, V]) {
+	s.out.addChild(withKey.out.node, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, dropped := withKey.out.open(t), t.DropCounters(names[1])
 		if source.keepNullKeys {
 			return next

@@ -1,12 +1,13 @@
 package streams
 
 import (
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// GroupedTable has the rows of a table under other keys, several to a key. What is made of them follows the table: a row that changes is
-// taken out as it was, and added as it is. (S-35)
+// GroupedTable is a table regrouped by a new key for aggregation, like KGroupedTable. When a row
+// changes, its old value is subtracted from its old group and its new value is added to its new
+// group (S-35).
 type GroupedTable[K, V any] struct {
 	b       *Builder
 	changes *nodeOutput[K, Change[V]]
@@ -14,12 +15,12 @@ type GroupedTable[K, V any] struct {
 	values  serde.Serde[V]
 }
 
-// GroupTable groups the rows of a table by a key that is made of each, with what is to be made of its value.
+// GroupTable groups the rows of t. f returns a row's group key and the value to aggregate.
 func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W), opts ...Option) GroupedTable[L, W] {
 	t.requireExactOldValues()
 	n := t.b.addNode(processorNode, "KTABLE-SELECT-", t.b.parseOptions(optNamed, opts))
 	g := GroupedTable[L, W]{b: t.b, changes: &nodeOutput[L, Change[W]]{node: n}}
-	t.out.addChild(n, func(task *run.Task) func(*Record[K, Change[V]]) {
+	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out := g.changes.open(task), new(Record[L, Change[W]])
 		emit := func(r *Record[K, Change[V]], key L, change Change[W]) {
 			*out = Record[L, Change[W]]{Key: key, Value: change, Timestamp: r.Timestamp, Headers: r.Headers}
@@ -51,31 +52,33 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 	return g
 }
 
-// WithSerdes says how keys and values are written on their way together, and in stores.
+// WithSerdes sets the serdes for the repartition topic and the state store.
 func (g GroupedTable[K, V]) WithSerdes(keys serde.Serde[K], values serde.Serde[V]) GroupedTable[K, V] {
 	g.keys, g.values = keys, values
 	return g
 }
 
-// Count counts the rows of each key.
+// Count returns a table with the number of rows in each group.
 func (g GroupedTable[K, V]) Count(opts ...Option) Table[K, int64] {
 	zero := func() int64 { return 0 }
 	return AggregateTable(g, serde.Int64, zero, func(_ K, _ V, n int64) int64 { return n + 1 }, func(_ K, _ V, n int64) int64 { return n - 1 }, opts...)
 }
 
-// Reduce makes one value of those of each key: the first stands alone, add gets what there is with each that comes, and subtract with each
-// that goes.
+// Reduce combines the values of each group. The first value becomes the aggregate; add is called
+// for each value that joins the group and subtract for each value that leaves it.
 func (g GroupedTable[K, V]) Reduce(add, subtract func(sum, v V) V, opts ...Option) Table[K, V] {
 	return aggregateTable(g, "KTABLE-REDUCE-", g.values, reducer[K](serdeOrDefault(g.b, g.values), add), reducer[K](serdeOrDefault(g.b, g.values), subtract), opts)
 }
 
-// AggregateTable makes a value of the rows of each key, beginning with first().
+// AggregateTable folds the rows of each group into an aggregate that starts as initializer(). add
+// is called for each value that joins the group and subtract for each value that leaves it.
 func AggregateTable[K, V, A any](g GroupedTable[K, V], values serde.Serde[A], initializer func() A, add, subtract func(K, V, A) A, opts ...Option) Table[K, A] {
 	return aggregateTable(g, "KTABLE-AGGREGATE-", values, aggregator(initializer, add), aggregator(initializer, subtract), opts)
 }
 
-// AggregateTableOpt is AggregateTable for a table whose rows may go, such as one without groups that are empty: where add or subtract returns None the
-// row is deleted. subtract comes first where a row of a group changes, and what it deletes begins anew with add. (S-11)
+// AggregateTableOpt is like AggregateTable, but add and subtract may return None to delete the
+// result row, for example when a group becomes empty. For an update within a group subtract runs
+// first; if it deletes the row, add starts again from initializer() (S-11).
 func AggregateTableOpt[K, V, A any](g GroupedTable[K, V], values serde.Serde[A], initializer func() A, add, subtract func(K, V, A) Opt[A], opts ...Option) Table[K, A] {
 	return aggregateTable(g, "KTABLE-AGGREGATE-", values, optAggregator(initializer, add), optAggregator(initializer, subtract), opts)
 }
@@ -97,7 +100,7 @@ func aggregateTable[K, V, A any](g GroupedTable[K, V], prefix string, values ser
 	repartitioned := newSourceStream(b, source, topic, changes.keys, changes.values, &options{})
 	t := newTable(b, b.addNode(processorNode, prefix, o), changes.keys, values, &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true})
 	t.materialize()
-	repartitioned.out.addChild(t.out.node, func(task *run.Task) func(*Record[K, Change[V]]) {
+	repartitioned.out.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		u := t.openWriter(task, o)
 		return func(r *Record[K, Change[V]]) {
 			row := u.beginUpdate(r.Key)

@@ -1,9 +1,10 @@
 package streams
 
-import "github.com/moldau/moldau/streams/internal/run"
+import "github.com/moldau/moldau/streams/internal/taskrunner"
 
-// JoinGlobal looks up a key that is made of each record in a global table, and makes a value of the record's and the row's. The records keep
-// their own keys; those without a value, or without a row, are left out. (S-76)
+// JoinGlobal joins each record with the row of t under the key that the key function returns; f
+// computes the result. Records keep their own keys. Records with a null value or no matching row
+// are dropped (S-76).
 func JoinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func(K, V) L, f func(V, T) R, opts ...Option) Stream[K, R] {
 	return joinGlobal(s, t, key, func(v V, row Opt[T]) Opt[R] {
 		if !row.ok {
@@ -13,15 +14,15 @@ func JoinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func
 	}, opts)
 }
 
-// LeftJoinGlobal is JoinGlobal for all records with a value: those without a row get none.
+// LeftJoinGlobal is like JoinGlobal, but calls f with None for a record that has no matching row.
 func LeftJoinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func(K, V) L, f func(V, Opt[T]) R, opts ...Option) Stream[K, R] {
 	return joinGlobal(s, t, key, func(v V, row Opt[T]) Opt[R] { return Some(f(v, row)) }, opts)
 }
 
 func joinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func(K, V) L, f func(V, Opt[T]) Opt[R], opts []Option) Stream[K, R] {
-	n := s.b.addNode(processorNode, "KSTREAM-LEFTJOIN-", s.b.parseOptions(optNamed, opts)) // so it is named in Kafka Streams for both kinds
+	n := s.b.addNode(processorNode, "KSTREAM-LEFTJOIN-", s.b.parseOptions(optNamed, opts)) // Kafka Streams' prefix for inner joins too
 	to := newStream[K, R](s.b, n, s.keys, nil, s.repartitionRequired)
-	s.out.addChild(n, func(task *run.Task) func(*Record[K, V]) {
+	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
 		rows, next, out, dropped := t.open(task), to.out.open(task), new(Record[K, R]), task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {

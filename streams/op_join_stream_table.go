@@ -1,9 +1,10 @@
 package streams
 
-import "github.com/moldau/moldau/streams/internal/run"
+import "github.com/moldau/moldau/streams/internal/taskrunner"
 
-// JoinTable looks up each record's key in a table, and makes a value of the record's and the row's. Records without a row are left out. The
-// table is as the task has it when the record comes: of several topics, tasks process the oldest record first. (S-74)
+// JoinTable joins each record with the row of t that has the same key; f computes the result.
+// Records without a matching row are dropped. The lookup sees the table's current state in the
+// task, which processes its input topics in timestamp order (S-74).
 func JoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, T) R, opts ...Option) Stream[K, R] {
 	return joinTable(s, t, false, func(v V, row Opt[T]) Opt[R] {
 		if !row.ok {
@@ -13,7 +14,8 @@ func JoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, T) R, op
 	}, opts)
 }
 
-// LeftJoinTable is JoinTable for all records: those without a row, or without a key, get none.
+// LeftJoinTable is like JoinTable, but calls f with None for a record that has a null key or no
+// matching row.
 func LeftJoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, Opt[T]) R, opts ...Option) Stream[K, R] {
 	return joinTable(s, t, true, func(v V, row Opt[T]) Opt[R] { return Some(f(v, row)) }, opts)
 }
@@ -28,7 +30,7 @@ func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(
 	}
 	n := b.addNode(processorNode, prefix, o)
 	to := newStream[K, R](b, n, s.keys, nil, s.repartitionRequired)
-	s.out.addChild(n, func(task *run.Task) func(*Record[K, V]) {
+	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
 		rows, next, out := t.openReader(task), to.out.open(task), new(Record[K, R])
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
@@ -59,8 +61,9 @@ func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(
 	return to
 }
 
-// repartitionForJoin is the stream with each key in the task that has it in other streams and tables. name is that of the topic by which they come there; joins
-// without one share the last that there is. With nulls records without a key come too. (S-9)
+// repartitionForJoin returns the stream partitioned by key, as a join requires. name names the
+// repartition topic; an unnamed join reuses the stream's most recent one. If keepNullKeys is set,
+// records with a null key are forwarded too (S-9).
 func (s Stream[K, V]) repartitionForJoin(name string, keepNullKeys bool) Stream[K, V] {
 	if !s.repartitionRequired {
 		return s

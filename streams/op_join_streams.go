@@ -4,55 +4,58 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// JoinWindows says how far apart in time records of two streams may be that belong together.
+// JoinWindows specifies how far apart the timestamps of two joined records may be.
 type JoinWindows struct {
 	before, after, grace moldau.Timestamp
 	err                  string
 }
 
-// Within has records belong together that are at most d apart.
+// Within returns JoinWindows that match records at most d apart.
 func Within(d time.Duration, opts ...WindowOption) JoinWindows { return Between(d, d, opts...) }
 
-// Between has a record of the first stream go together with those of the second from before earlier to after later.
+// Between returns JoinWindows that match a left record with timestamp t to the right records in
+// [t-before, t+after].
 func Between(before, after time.Duration, opts ...WindowOption) JoinWindows {
 	r := JoinWindows{before: milliseconds(before), after: milliseconds(after)}
 	r.grace, r.err = parseGrace(opts)
 	if r.before+r.after < 0 {
-		r.err = "nothing is within reach from " + before.String() + " before to " + after.String() + " after"
+		r.err = "join window is empty: from " + before.String() + " before to " + after.String() + " after"
 	}
 	return r
 }
 
-// spansBySide is how long the records of each side wait for others.
+// spansBySide returns, for each side, how far its join window extends past a record's timestamp.
 func (r JoinWindows) spansBySide() joinLookAhead {
 	return joinLookAhead{rightSide: r.before, leftSide: r.after}
 }
 
-// Join makes a value of each two records of both streams that have the same key and are within reach. Time moves with the records of both:
-// one waits for others until time has passed its reach and the grace. (S-70)
+// Join is a windowed inner join: it calls f for each pair of records that have the same key and are
+// within the join window. Both inputs advance one stream time. A record remains joinable until
+// stream time passes the end of its window plus the grace period (S-70).
 func Join[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, R) O, opts ...Option) Stream[K, O] {
 	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-JOINTHIS-", "-this-join"}, other: [2]string{"KSTREAM-JOINOTHER-", "-other-join"}},
 		f, nil, nil, opts)
 }
 
-// LeftJoin is Join, and makes a value of those of the first stream that are unmatched when their time is over. A record without a
-// key always is. (S-71)
+// LeftJoin is like Join, but also calls f with None for each left record that is still unmatched
+// when its window closes. A record with a null key never matches (S-71).
 func LeftJoin[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, Opt[R]) O, opts ...Option) Stream[K, O] {
 	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-JOINTHIS-", "-this-join"}, other: [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"}, sharedSuffix: "-left-shared-join-store"},
 		func(l L, r R) O { return f(l, Some(r)) }, func(l L) O { return f(l, None[R]()) }, nil, opts)
 }
 
-// OuterJoin is LeftJoin for both streams. (S-72)
+// OuterJoin is like LeftJoin, but emits the unmatched records of both streams (S-72).
 func OuterJoin[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(Opt[L], Opt[R]) O, opts ...Option) Stream[K, O] {
 	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-OUTERTHIS-", "-outer-this-join"}, other: [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"}, sharedSuffix: "-outer-shared-join-store"},
 		func(l L, r R) O { return f(Some(l), Some(r)) }, func(l L) O { return f(Some(l), None[R]()) }, func(r R) O { return f(None[L](), Some(r)) }, opts)
 }
 
-// joinStreams joins two streams. Of unmatched records leftOnly and rightOnly make a value, where they are not nil.
+// joinStreams builds a stream-stream join. leftOnly and rightOnly compute the result for an
+// unmatched record of their side; if nil, such records produce no output.
 func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, p joinPlan, joiner func(L, R) O, leftOnly func(L) O, rightOnly func(R) O,
 	opts []Option) Stream[K, O] {
 	b := left.b
@@ -73,8 +76,8 @@ func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows 
 	p.addNodes(b, o, windows)
 	keys, leftValues, rightValues := requireSerde(b, left.keys, "keys"), requireSerde(b, left.values, "values"), requireSerde(b, right.values, "values")
 	to := newStream[K, O](b, p.merge, keys, nil, repartitionRequired)
-	open := func(t *run.Task) *streamJoin[K, L, R, O] {
-		return run.Once(t, p.merge, func() *streamJoin[K, L, R, O] {
+	open := func(t *taskrunner.Task) *streamJoin[K, L, R, O] {
+		return taskrunner.Once(t, p.merge, func() *streamJoin[K, L, R, O] {
 			closeTime := t.Clock(p.merge.index, p.merge.name, p.stores[0].name, windows.grace)
 			l, r := openJoinBuffer(t, p.stores[0], keys, leftValues, windows.after, closeTime), openJoinBuffer(t, p.stores[1], keys, rightValues, windows.before, closeTime)
 			l.register(t, p.windowed[0])
@@ -99,23 +102,23 @@ func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows 
 			return j
 		})
 	}
-	connectJoinSide(left, p.windowed[0], p.joins[0], func(t *run.Task) func(*Record[K, L]) error { return open(t).left.process })
-	connectJoinSide(right, p.windowed[1], p.joins[1], func(t *run.Task) func(*Record[K, R]) error { return open(t).right.process })
+	connectJoinSide(left, p.windowed[0], p.joins[0], func(t *taskrunner.Task) func(*Record[K, L]) error { return open(t).left.process })
+	connectJoinSide(right, p.windowed[1], p.joins[1], func(t *taskrunner.Task) func(*Record[K, R]) error { return open(t).right.process })
 	return to
 }
 
-// streamJoin are those of a join in a task.
+// streamJoin holds the two sides of a stream-stream join in one task.
 type streamJoin[K, L, R, O any] struct {
 	left  joinMatcher[K, L, R, O]
 	right joinMatcher[K, R, L, O]
 }
 
-// connectJoinSide leads a stream through the two nodes that Kafka Streams has for it: one that keeps a record, and one that looks for others. Here the
-// second does both.
-func connectJoinSide[K, V any](s Stream[K, V], windowed, join *node, open func(*run.Task) func(*Record[K, V]) error) {
+// connectJoinSide routes s through the two nodes that Kafka Streams has per join side: one stores
+// the record and one probes the other side. Here the first only forwards, and the second does both.
+func connectJoinSide[K, V any](s Stream[K, V], windowed, join *node, open func(*taskrunner.Task) func(*Record[K, V]) error) {
 	forwarded := newStream(s.b, windowed, s.keys, s.values, s.repartitionRequired)
-	s.out.addChild(windowed, func(t *run.Task) func(*Record[K, V]) { return forwarded.out.open(t) })
-	forwarded.out.addChild(join, func(t *run.Task) func(*Record[K, V]) {
+	s.out.addChild(windowed, func(t *taskrunner.Task) func(*Record[K, V]) { return forwarded.out.open(t) })
+	forwarded.out.addChild(join, func(t *taskrunner.Task) func(*Record[K, V]) {
 		process := open(t)
 		return func(r *Record[K, V]) {
 			if err := process(r); err != nil {
@@ -125,11 +128,11 @@ func connectJoinSide[K, V any](s Stream[K, V], windowed, join *node, open func(*
 	})
 }
 
-// joinPlan is what a join has in the plan: nodes and stores, named as in Kafka Streams. this and other are a prefix, and an ending for
-// operators and stores that were named.
+// joinPlan holds the nodes and stores of a stream-stream join, named as in Kafka Streams. this and
+// other each hold the prefix for generated names and the suffix for user-provided names.
 type joinPlan struct {
 	this, other  [2]string
-	sharedSuffix string // ending of the store of unmatched records; empty for a join that leaves them out
+	sharedSuffix string // of the store of unmatched records; empty for an inner join
 
 	windowed, joins [2]*node
 	merge           *node
@@ -174,7 +177,8 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 	p.joins[0].joinedWith = []*node{p.joins[1]}
 }
 
-// openJoinBuffer are the records of one side that wait for others: spans of one time.
-func openJoinBuffer[K, V any](t *run.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], retention moldau.Timestamp, closeTime *run.Clock) *spanCache[K, V] {
+// openJoinBuffer returns the window store of one join side. Each record is a span whose start
+// equals its end, and is retained for retention after the close time passes it.
+func openJoinBuffer[K, V any](t *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], retention moldau.Timestamp, closeTime *taskrunner.Clock) *spanCache[K, V] {
 	return &spanCache[K, V]{store: t.Store(s.name), keys: keys, values: values, layout: timestampSeqLayout, closeTime: closeTime, retention: retention}
 }

@@ -5,21 +5,22 @@ import (
 	"errors"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// joinOutput is where both sides of a join send what they make. They share one clock, so that the result does not depend on which of them was
-// read faster.
+// joinOutput is the state that both sides of a stream-stream join share in a task. They use one
+// clock, so the result does not depend on which input was consumed faster.
 type joinOutput[K, O any] struct {
-	closeTime *run.Clock // records whose reach ended earlier are gone
+	closeTime *taskrunner.Clock // stream time minus grace; earlier join windows are closed
 	next      func(*Record[K, O])
 	out       Record[K, O]
-	unmatched *unmatchedStore // nil where these are left out
-	// streamTime is the highest time of the records where unmatched ones are sent on as soon as it has passed their reach, and nil where they wait for the
-	// grace. (J4)
-	streamTime *run.Clock
-	dropped    *run.DropCounters
-	task       *run.Task
+	unmatched *unmatchedStore // nil for an inner join
+	// streamTime is set only with EmitUnmatchedEarly. A record that arrives after streamTime has
+	// passed its join window is then emitted as unmatched without waiting for the grace period
+	// (J4).
+	streamTime *taskrunner.Clock
+	dropped    *taskrunner.DropCounters
+	task       *taskrunner.Task
 	node       string
 }
 
@@ -28,25 +29,26 @@ func (m *joinOutput[K, O]) emit(key K, nullKey bool, value O, ts moldau.Timestam
 	m.next(&m.out)
 }
 
-// The sides, as Kafka Streams writes them.
+// The join sides, numbered as in Kafka Streams' store format.
 const (
 	rightSide = 0
 	leftSide  = 1
 )
 
-// joinMatcher takes the records of one stream and matches them with those of the other.
+// joinMatcher processes the records of one join side and matches them against the other side.
 type joinMatcher[K, A, B, O any] struct {
 	*joinOutput[K, O]
 	side                byte
 	own                 *spanCache[K, A]
 	other               *spanCache[K, B]
-	lookBack, lookAhead moldau.Timestamp // others are from back earlier to reach later
+	lookBack, lookAhead moldau.Timestamp // the join window around a record's timestamp
 	joiner              func(A, B) O
-	joinUnmatched       func(A) O // nil where nothing is made of an unmatched record
+	joinUnmatched       func(A) O // nil if unmatched records produce no output
 }
 
-// process matches a record with those of the other side that are still there, and has it wait for more. One that comes when its own time is over
-// still matches others, and does not wait. So no record is sent on both as matched and as unmatched. (S-70)
+// process joins r with the buffered records of the other side and buffers r for future matches. A
+// record whose own window has closed still matches buffered records but is not buffered. No record
+// is therefore emitted as both matched and unmatched (S-70).
 func (s *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 	ts := r.Timestamp
 	if err := checkEventTime(ts); err != nil {
@@ -85,7 +87,7 @@ func (s *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 				continue
 			}
 			matched = true
-			value := s.joiner(r.Value, o.value) // where it panics, the other record waits on
+			value := s.joiner(r.Value, o.value) // if this panics, the other record stays unmatched
 			if s.unmatched != nil {
 				if err := s.unmatched.markMatched(1-s.side, o.start, own.rawKey, ts); err != nil {
 					return err
@@ -122,7 +124,7 @@ func (s *joinMatcher[K, A, B, O]) bufferRecord(spans *keySpans[K, A], r *Record[
 	s.own.markDirty(sp)
 }
 
-// emitUnmatched sends on an unmatched record, whose time is over.
+// emitUnmatched emits the result for an unmatched record whose window has closed.
 func (s *joinMatcher[K, A, B, O]) emitUnmatched(key, value []byte, ts moldau.Timestamp) {
 	s.task.RunIsolated(s.node, func() {
 		k, err1 := s.own.keys.Decode(key)
@@ -135,7 +137,8 @@ func (s *joinMatcher[K, A, B, O]) emitUnmatched(key, value []byte, ts moldau.Tim
 	})
 }
 
-// timestampSeqLayout: the time, and a number that tells records of one time apart. (section 1.9)
+// timestampSeqLayout is the key suffix of window stores: a timestamp and a sequence number that
+// distinguishes records with the same timestamp (section 1.9).
 var timestampSeqLayout = spanLayout{size: windowSuffixSize, timestamped: true,
 	append: func(dst []byte, start, _ moldau.Timestamp, seq uint32) []byte {
 		return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(dst, uint64(start)), seq)

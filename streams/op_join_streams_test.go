@@ -13,12 +13,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/state"
 )
 
-// TestJoinsMatchKafkaStreams compares joins with what Kafka Streams 4.3.1 makes of the same records, with a process that lives on and with a new
-// one for each record. They are drawn by testdata/Joins.java, which `go test ./judge -record` in test asks anew. (S-70, S-71, S-72, S-74)
+// TestJoinsMatchKafkaStreams compares join output with that of Kafka Streams 4.3.1, once with a
+// single instance and once with a new instance for each record. To regenerate the cases from
+// testdata/Joins.java, run `go test ./conformance -record` in the test directory (S-70, S-71, S-72,
+// S-74).
 func TestJoinsMatchKafkaStreams(t *testing.T) {
 	t.Parallel()
 	recorded, err := os.ReadFile("testdata/joins.txt")
@@ -82,8 +84,8 @@ func streamJoinTopology(joinType string, windows JoinWindows) *Builder {
 	return b
 }
 
-// compareJoin sends a record at a time. atEnd compares all that has come by then, sorted: Kafka Streams may be late with those that found nobody
-// (J5).
+// compareJoin sends one record at a time and compares the output. If atEnd is set, it compares only
+// the sorted total output, because Kafka Streams may emit unmatched records later (J5).
 func compareJoin(t *testing.T, b *Builder, steps []string, restartEach, atEnd bool) {
 	s := newTestApp(t, b, 1, "left", "right", "out")
 	var all, wanted []string
@@ -107,13 +109,13 @@ func compareJoin(t *testing.T, b *Builder, steps []string, restartEach, atEnd bo
 		done = len(out)
 		all, wanted = append(all, have...), append(wanted, lines[1:]...)
 		if !atEnd && !slices.Equal(have, lines[1:]) {
-			t.Fatalf("after %s (a new process: %t):\n%s\nwant\n%s", lines[0], restartEach, strings.Join(have, "\n"), strings.Join(lines[1:], "\n"))
+			t.Fatalf("after %s (restarts: %t):\n%s\nwant\n%s", lines[0], restartEach, strings.Join(have, "\n"), strings.Join(lines[1:], "\n"))
 		}
 	}
 	slices.Sort(all)
 	slices.Sort(wanted)
 	if !slices.Equal(all, wanted) {
-		t.Fatalf("%s\nmade (a new process: %t)\n%s\nwant\n%s", strings.Join(steps, "\n"), restartEach, strings.Join(all, "\n"), strings.Join(wanted, "\n"))
+		t.Fatalf("%s\nproduced (restarts: %t)\n%s\nwant\n%s", strings.Join(steps, "\n"), restartEach, strings.Join(all, "\n"), strings.Join(wanted, "\n"))
 	}
 }
 
@@ -124,8 +126,8 @@ func bytesOrNull(s string) []byte {
 	return []byte(s)
 }
 
-// TestCopartitioning (S-92): a topic that a topology makes for a join has as many partitions as the one that it is joined with, and topics that are
-// there must agree.
+// TestCopartitioning checks that a join's repartition topic gets the partition count of the other
+// input, and that existing input topics must have equal counts (S-92).
 func TestCopartitioning(t *testing.T) {
 	t.Parallel()
 	begin := func(byUser bool) (*memory.Cluster, error) {
@@ -143,7 +145,7 @@ func TestCopartitioning(t *testing.T) {
 		if err := c.CreateTopics(t.Context(), []cluster.Topic{{Name: "clicks", Partitions: 2}, {Name: "users", Partitions: 3}, {Name: "out", Partitions: 1}}); err != nil {
 			t.Fatal(err)
 		}
-		return c, run.New(c, topology.Plan(), run.Config{Application: application, InstanceID: "p", ExactlyOnce: true, Engine: state.NewMemory()}).StartManual(t.Context())
+		return c, taskrunner.New(c, topology.Plan(), taskrunner.Config{Application: application, InstanceID: "p", ExactlyOnce: true, Engine: state.NewMemory()}).StartManual(t.Context())
 	}
 	c, err := begin(true)
 	if err != nil {
@@ -153,12 +155,13 @@ func TestCopartitioning(t *testing.T) {
 	if counts, err := c.Partitions(t.Context(), []string{repartitionTopic}); err != nil || counts[repartitionTopic] != 3 {
 		t.Errorf("%s has %d partitions, %v, want 3", repartitionTopic, counts[repartitionTopic], err)
 	}
-	if _, err := begin(false); err == nil || !strings.Contains(err.Error(), "topics clicks and users are joined and have 2 and 3 partitions") {
-		t.Errorf("told %v", err)
+	if _, err := begin(false); err == nil || !strings.Contains(err.Error(), "joined topics clicks and users are not co-partitioned: they have 2 and 3 partitions") {
+		t.Errorf("unexpected result: %v", err)
 	}
 }
 
-// TestStreamSelfJoin (S-73): each pair is there both ways, and each record with itself.
+// TestStreamSelfJoin checks that a self-join emits each pair in both orders and each record with
+// itself (S-73).
 func TestStreamSelfJoin(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -176,8 +179,8 @@ func TestStreamSelfJoin(t *testing.T) {
 	}
 }
 
-// TestJoinOutOfOrder: while all records come within the grace, a join has each pair once, and each that found nobody once, whatever the order
-// in which they came (J4, J5, J6), and whenever a process ended.
+// TestJoinOutOfOrder checks that, within the grace period, a join emits each pair and each
+// unmatched record exactly once, regardless of arrival order and crashes (J4, J5, J6).
 func TestJoinOutOfOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
@@ -233,8 +236,9 @@ func TestJoinOutOfOrder(t *testing.T) {
 	})
 }
 
-// TestJoinLate (J6, S-70): time is that of both streams. One that is too late neither waits nor meets those whose time is over; what waits is
-// written as Kafka Streams writes it (section 1.9).
+// TestJoinLate checks that both inputs share one stream time, and that a late record is neither
+// buffered nor matched with expired records (J6, S-70). It also checks that the stores use Kafka
+// Streams' format (section 1.9).
 func TestJoinLate(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, streamJoinTopology("outer", Within(millis(5), Grace(millis(1)))), 1, "left", "right", "out")
@@ -254,7 +258,7 @@ func TestJoinLate(t *testing.T) {
 		}
 	}
 	send("right", "b", "far", 20)
-	send("right", "a", "late", 2) // whom it could meet is gone
+	send("right", "a", "late", 2) // its potential matches have expired
 	send("left", "a", "later", 3)
 	var have []string
 	for _, r := range s.read("out") {
@@ -265,7 +269,8 @@ func TestJoinLate(t *testing.T) {
 	}
 }
 
-// TestJoinCommitsEarly (P-2): records that wait to be joined are committed before it is time where there are many.
+// TestJoinCommitsEarly checks that a full join buffer triggers a commit before the commit interval
+// ends (P-2).
 func TestJoinCommitsEarly(t *testing.T) {
 	t.Parallel()
 	for cache, early := range map[int64]bool{1 << 30: false, 64 << 10: true} {
@@ -273,7 +278,7 @@ func TestJoinCommitsEarly(t *testing.T) {
 		s.config.CacheBytes = cache
 		s.restart()
 		var before float64
-		for _, records := range []int{1, 9000} { // more than a task processes at a time
+		for _, records := range []int{1, 9000} { // more than a task processes in one step
 			before = s.metrics()["commits_total"]
 			for i := range records {
 				s.send("left", 0, record.Record{Key: fmt.Append(nil, i), Value: []byte("x"), Timestamp: 1})

@@ -3,19 +3,27 @@ package streams
 import (
 	"slices"
 
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// JoinTables is a table of the keys that both have, with a value that f makes of theirs. It follows the changes of both. (S-77)
+// JoinTables is an inner table-table join. The result has a row, computed by f, for each key
+// present in both tables, and is updated when either changes (S-77).
 //
-// Tables of windows are joined by key and start, so let them have the same windows: of different ones, those meet that begin together. Tables of sessions
-// are joined by key, start and end, and not with windows. What is closed is there for the other table for as long as Retain says; that it goes then changes
-// nothing in the join. Where both are made of one table of sessions or sliding windows, that sends on each change at once, as with EmitEach.
+// Windowed tables are joined on key and window start, so both should use the same windows;
+// different windows match if they start at the same time. Session tables are joined on key, start
+// and end, and cannot be joined with time-windowed tables. A closed window remains visible to the
+// other side for its Retention, and its expiry does not change the result. If both sides derive
+// from one table of sessions or sliding windows, that table emits every update immediately, as with
+// EmitEach.
 //
-// SuppressUntilWindowCloses behind the join sends on each row once, when both sides have had their last word. With EmitFinal on the tables themselves a row may
-// first come with what the other side has by then, and GroupTable does not take the join. Build refuses such a side if it is filtered or has sessions.
-// What a side holds back, so or by suppressing, comes with a later record, however late that is: Build asks for Retain on the other side, and a pause
-// that is longer than that loses the match.
+// To emit each result once, after both sides are final, add SuppressUntilWindowCloses after the
+// join. With EmitFinal on the inputs instead, a result may first be emitted with the other side's
+// intermediate value, and GroupTable rejects the join. Build also rejects an EmitFinal input that
+// is filtered or has sessions.
+//
+// An input that uses EmitFinal or suppression emits only when a later record arrives, however late
+// that is. Build therefore requires Retention on the other side, and the match is lost if the input
+// pauses for longer than that retention.
 func JoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(L, R) O, opts ...Option) Table[K, O] {
 	return joinTables(left, right, [2]bool{true, true}, func(l Opt[L], r Opt[R]) Opt[O] {
 		if !l.ok || !r.ok {
@@ -25,7 +33,7 @@ func JoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(L, R
 	}, opts)
 }
 
-// LeftJoinTables is JoinTables for all keys of the first table.
+// LeftJoinTables is like JoinTables, but has a row for every key of the left table.
 func LeftJoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(L, Opt[R]) O, opts ...Option) Table[K, O] {
 	left.enableOldValues(true)
 	return joinTables(left, right, [2]bool{false, true}, func(l Opt[L], r Opt[R]) Opt[O] {
@@ -36,7 +44,7 @@ func LeftJoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(
 	}, opts)
 }
 
-// OuterJoinTables is JoinTables for all keys that one of the tables has.
+// OuterJoinTables is like JoinTables, but has a row for every key of either table.
 func OuterJoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(Opt[L], Opt[R]) O, opts ...Option) Table[K, O] {
 	left.enableOldValues(true)
 	right.enableOldValues(true)
@@ -48,13 +56,13 @@ func OuterJoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func
 	}, opts)
 }
 
-// joinTables has a node for the changes of each table, which looks into the other one, and one where both come together. needs says for each
-// side whether its changes are of interest only where the other has a row.
+// joinTables adds one node per side, which looks up the other table on each change, and a merge
+// node. needsMatch says, per side, whether a change matters only if the other table has the key.
 func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needsMatch [2]bool, f func(Opt[L], Opt[R]) Opt[O], opts []Option) Table[K, O] {
 	b := left.b
 	o := b.parseOptions(optNamed|optMaterialized|optLogging, opts)
 	if l, r := isSessionSerde(left.keys), isSessionSerde(right.keys); l.ok && r.ok && l != r {
-		b.addError("a table of windows is joined with one of sessions, whose times are others: make the same windows or sessions of both")
+		b.addError("cannot join a time-windowed table with a session table: use the same windows or sessions on both sides")
 	}
 	validateJoinSide(left, right)
 	validateJoinSide(right, left)
@@ -71,55 +79,58 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needsMatch 
 		to.supplier = supplier
 	}
 	to.materializeIfNamed(o.store)
-	left.trackEmittedValues() // both sides may change in one commit, and each is joined with what the other has told
+	left.trackEmittedValues() // both sides may change in one commit; each joins the other's emitted value
 	right.trackEmittedValues()
 	if sharedUpstream {
-		left.enableOldValues(true) // to tell a row that goes from one that was not there
+		left.enableOldValues(true) // to distinguish a deleted row from an absent one
 		right.enableOldValues(true)
 	}
 	for _, s := range left.backingStores() {
 		if s.segmentInterval > 0 && slices.Contains(right.backingStores(), s) {
-			s.emitEach = true // each side finds in the other what the same change has made of it
+			s.emitEach = true // each side must see the effect of the same update on the other
 		}
 	}
 	to.enableParentEmitEach = func() {
 		left.enableEmitEach()
 		right.enableEmitEach()
 	}
-	sendOldValues := false // for what a change replaces
+	sendOldValues := false
 	to.enableParentOldValues = func(force bool) bool {
 		if !sendOldValues && left.enableOldValues(force) && right.enableOldValues(force) {
 			sendOldValues = true
 		}
 		return sendOldValues
 	}
-	openOutput := func(t *run.Task) func(*Record[K, Change[O]]) {
-		return run.Once(t, merge, func() func(*Record[K, Change[O]]) { return to.openForwarder(t, false) })
+	openOutput := func(t *taskrunner.Task) func(*Record[K, Change[O]]) {
+		return taskrunner.Once(t, merge, func() func(*Record[K, Change[O]]) { return to.openForwarder(t, false) })
 	}
 	addTableJoinSide(left, right, merge, b.generateName("KTABLE-JOINTHIS-"), needsMatch[0], &sendOldValues, f, openOutput)
 	addTableJoinSide(right, left, merge, b.generateName("KTABLE-JOINOTHER-"), needsMatch[1], &sendOldValues, func(r Opt[R], l Opt[L]) Opt[O] { return f(l, r) }, openOutput)
 	return to
 }
 
-// validateJoinSide refuses a side of a join that would leave it with wrong rows.
+// validateJoinSide records a build error if joining side with other could produce wrong rows.
 func validateJoinSide[K, V, W any](side Table[K, V], other Table[K, W]) {
 	if side.out.node.delaysWindows() && slices.ContainsFunc(other.backingStores(), func(s *storeSpec) bool { return s.openFor > 0 && s.retention == 0 }) {
-		side.b.addError("a table that holds windows back is joined with one that may have forgotten them when they come: hold nothing back before, " +
-			"and put SuppressUntilClose behind the join; or have the other table Retain its windows beyond the longest pause between records")
+		side.b.addError("cannot join a table that delays its windows with one whose windows may have expired by " +
+			"then: remove the delay and put SuppressUntilWindowCloses after the join, or set a " +
+			"Retention on the other table that exceeds the longest pause between records")
 	}
 	if side.supplierForChild().mayVanish {
-		side.b.addError("a table with EmitFinal cannot be joined if it is filtered or has sessions, since the join would keep open rows that are never sent on: " +
-			"leave out EmitFinal, and put SuppressUntilClose behind the join")
+		side.b.addError("cannot join an EmitFinal table that is filtered or has sessions, because the join would " +
+			"keep open rows that are never emitted: remove EmitFinal and put SuppressUntilWindowCloses " +
+			"after the join")
 	}
 }
 
-// addTableJoinSide makes changes of a join of those of one table, for which it reads the other one.
+// addTableJoinSide adds the node that turns each change of side into a change of the join result by
+// looking up otherSide.
 func addTableJoinSide[K, V, W, O any](side Table[K, V], otherSide Table[K, W], merge *node, name string, needsMatch bool, sendOldValues *bool, f func(Opt[V], Opt[W]) Opt[O],
-	openOutput func(*run.Task) func(*Record[K, Change[O]])) {
+	openOutput func(*taskrunner.Task) func(*Record[K, Change[O]])) {
 	n := side.b.addNamedNode(processorNode, name)
 	connect(n, merge)
 	sharedUpstream, exact := shareUpstreamTable(side.out.node, otherSide.out.node, nil), side.hasExactOldValues()
-	side.out.addChild(n, func(t *run.Task) func(*Record[K, Change[V]]) {
+	side.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, Change[V]]) {
 		rows, next, out := otherSide.openReader(t), openOutput(t), new(Record[K, Change[O]])
 		return func(r *Record[K, Change[V]]) {
 			other, otherTime, err := rows.get(r.Key, true)
@@ -133,7 +144,7 @@ func addTableJoinSide[K, V, W, O any](side Table[K, V], otherSide Table[K, W], m
 				if needsMatch {
 					return
 				}
-			case needsMatch && !sharedUpstream: // else the other row may have gone with the same change, and neither side would tell
+			case needsMatch && !sharedUpstream: // with a shared upstream, one update may delete both rows
 				return
 			case exact && !r.Value.Old.ok:
 				return

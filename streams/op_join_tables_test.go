@@ -12,7 +12,8 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// TestKAFKA4609JoinedRowsCountOnce: what is made of a joined table follows it, also where both sides of a row change between two commits.
+// TestKAFKA4609JoinedRowsCountOnce checks that an aggregate of a joined table stays correct when
+// both sides of a row change within one commit.
 func TestKAFKA4609JoinedRowsCountOnce(t *testing.T) {
 	t.Parallel()
 	valueOr := func(v Opt[int64], fallback int64) int64 {
@@ -54,7 +55,7 @@ func TestKAFKA4609JoinedRowsCountOnce(t *testing.T) {
 					continue
 				}
 				s.processAll()
-				s.processAll() // the sum is made of what the first has sent through a topic
+				s.processAll() // the sum consumes the repartition topic written above
 				var want int64
 				for key := range 5 {
 					l, hasLeft := rows["left"][fmt.Sprint(key)]
@@ -75,7 +76,8 @@ func TestKAFKA4609JoinedRowsCountOnce(t *testing.T) {
 	}
 }
 
-// TestOldValuesSurviveInPlaceUpdates: an aggregator may change its value in place, and a table that is made of the aggregates has what they were.
+// TestOldValuesSurviveInPlaceUpdates checks that a derived table keeps correct old values when an
+// aggregator modifies its aggregate in place.
 func TestOldValuesSurviveInPlaceUpdates(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -99,7 +101,8 @@ func TestOldValuesSurviveInPlaceUpdates(t *testing.T) {
 	}
 }
 
-// TestBothSidesDeleted: a joined row goes with both of its sides, also where both go in one commit.
+// TestBothSidesDeleted checks that a joined row is deleted when both sides are deleted in one
+// commit.
 func TestBothSidesDeleted(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -112,11 +115,12 @@ func TestBothSidesDeleted(t *testing.T) {
 		s.processAll()
 	}
 	if rows := latestValues(s.read("out")); len(rows) > 0 {
-		t.Errorf("%q is left", rows)
+		t.Errorf("rows %q remain, want none", rows)
 	}
 }
 
-// TestDerivedTableLookupIsCurrent: who looks into a table that is made of others finds what they have, not what they had at the last commit.
+// TestDerivedTableLookupIsCurrent checks that a lookup in a derived table sees its parents'
+// uncommitted updates.
 func TestDerivedTableLookupIsCurrent(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -138,7 +142,8 @@ func TestDerivedTableLookupIsCurrent(t *testing.T) {
 	}
 }
 
-// TestDerivedTableOfEarlierRows: a version of the application that looks into a table made of another finds the rows that this had before.
+// TestDerivedTableOfEarlierRows checks that a derived table added in a new application version sees
+// the rows that its parent already had.
 func TestDerivedTableOfEarlierRows(t *testing.T) {
 	t.Parallel()
 	topology := func(joined bool) *Builder {
@@ -165,7 +170,8 @@ func TestDerivedTableOfEarlierRows(t *testing.T) {
 	}
 }
 
-// TestFirstValueIsNotShared: a function may change what it has reduced so far, and other windows and streams have the record too.
+// TestFirstValueIsNotShared checks that a reducer that modifies its aggregate in place does not
+// affect other windows that received the same record.
 func TestFirstValueIsNotShared(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -188,7 +194,8 @@ func TestFirstValueIsNotShared(t *testing.T) {
 	}
 }
 
-// TestTableSelfJoin: what is made of the rows of a join is right too where a table is on both sides, and so changes them twice at once.
+// TestTableSelfJoin checks that an aggregate of a join is correct when one table feeds both sides,
+// so that each update reaches the join twice.
 func TestTableSelfJoin(t *testing.T) {
 	t.Parallel()
 	product := func(l, r int64) int64 { return l * r }
@@ -196,22 +203,22 @@ func TestTableSelfJoin(t *testing.T) {
 		want int64
 		join func(views, orders Table[string, int64]) Table[string, int64]
 	}{
-		"one made of it": {36, func(views, _ Table[string, int64]) Table[string, int64] {
+		"with a derived table": {36, func(views, _ Table[string, int64]) Table[string, int64] {
 			return JoinTables(views, MapTable(views, func(n int64) int64 { return n }), product)
 		}},
-		"a join": {216, func(views, orders Table[string, int64]) Table[string, int64] {
+		"with a join": {216, func(views, orders Table[string, int64]) Table[string, int64] {
 			return JoinTables(JoinTables(views, orders, product), views, product)
 		}},
-		"one with a store": {36, func(views, _ Table[string, int64]) Table[string, int64] {
+		"with a materialized table": {36, func(views, _ Table[string, int64]) Table[string, int64] {
 			return JoinTables(views, MapTable(views, func(n int64) int64 { return n }, Materialized("same")), product)
 		}},
-		"one of its changes": {36, func(views, _ Table[string, int64]) Table[string, int64] {
+		"with its own change stream": {36, func(views, _ Table[string, int64]) Table[string, int64] {
 			return JoinTables(views, views.ToStream().ToTable(EmitEach()), product)
 		}},
-		"a join with a store": {216, func(views, orders Table[string, int64]) Table[string, int64] {
+		"with a materialized join": {216, func(views, orders Table[string, int64]) Table[string, int64] {
 			return JoinTables(JoinTables(views, orders, product, Materialized("both")), views, product)
 		}},
-		"behind a map": {72, func(views, _ Table[string, int64]) Table[string, int64] {
+		"followed by a map": {72, func(views, _ Table[string, int64]) Table[string, int64] {
 			return MapTable(JoinTables(views, views, product), func(n int64) int64 { return 2 * n })
 		}},
 	} {
@@ -235,13 +242,14 @@ func TestTableSelfJoin(t *testing.T) {
 	}
 }
 
-// sumTable adds up the values of a table.
+// sumTable returns the sum of a table's values under the key "sum".
 func sumTable[K any](t Table[K, int64]) Table[string, int64] {
 	return GroupTable(t, func(_ K, n int64) (string, int64) { return "sum", n }).Reduce(
 		func(sum, n int64) int64 { return sum + n }, func(sum, n int64) int64 { return sum - n })
 }
 
-// TestSelfJoinDeletesRow: a row that one change takes from both sides of a join goes there too, and in what is made of it. (S-77)
+// TestSelfJoinDeletesRow checks that a tombstone that reaches both sides of a join deletes the row
+// from the result and from downstream tables (S-77).
 func TestSelfJoinDeletesRow(t *testing.T) {
 	t.Parallel()
 	type table = Table[string, string]
@@ -249,10 +257,10 @@ func TestSelfJoinDeletesRow(t *testing.T) {
 	either := func(l, r Opt[string]) string { return l.value + r.value }
 	for name, join := range map[string]func(in, other table) table{
 		"inner": func(in, _ table) table { return JoinTables(in, in, both) },
-		"behind a filter": func(in, _ table) table {
+		"followed by a filter": func(in, _ table) table {
 			return OuterJoinTables(in, in, either).Filter(func(_, v string) bool { return v == "xx" })
 		},
-		"behind a join": func(in, other table) table { return OuterJoinTables(JoinTables(in, in, both), other, either) },
+		"followed by a join": func(in, other table) table { return OuterJoinTables(JoinTables(in, in, both), other, either) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := NewBuilder()
@@ -269,7 +277,8 @@ func TestSelfJoinDeletesRow(t *testing.T) {
 	}
 }
 
-// TestSelfJoinRetractsExtendedSession: a session that has grown is not left in the join by the times that it had. (S-44, S-77)
+// TestSelfJoinRetractsExtendedSession checks that an extended session does not remain in the join
+// under its old bounds (S-44, S-77).
 func TestSelfJoinRetractsExtendedSession(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -1,21 +1,22 @@
 package streams
 
-import "github.com/moldau/moldau/streams/internal/run"
+import "github.com/moldau/moldau/streams/internal/taskrunner"
 
-// Peek shows each record to f on its way. After a failure f may see it again.
+// Peek calls f for each record with a non-null value and forwards all records unchanged. After a
+// failure, f may see a record again.
 func (s Stream[K, V]) Peek(f func(K, V), opts ...Option) Stream[K, V] {
 	n := s.b.addNode(processorNode, "KSTREAM-PEEK-", s.b.parseOptions(optNamed, opts))
 	return s.addPeek(n, f)
 }
 
-// ForEach shows each record to f, and ends there. After a failure f may see it again.
+// ForEach is like Peek, but is a terminal operator.
 func (s Stream[K, V]) ForEach(f func(K, V), opts ...Option) {
 	s.addPeek(s.b.addNode(processorNode, "KSTREAM-FOREACH-", s.b.parseOptions(optNamed, opts)), f)
 }
 
 func (s Stream[K, V]) addPeek(n *node, f func(K, V)) Stream[K, V] {
 	to := newStream(s.b, n, s.keys, s.values, s.repartitionRequired)
-	s.out.addChild(n, func(t *run.Task) func(*Record[K, V]) {
+	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next := to.out.open(t)
 		return func(r *Record[K, V]) {
 			if !r.NullValue {

@@ -5,43 +5,48 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// Processor handles records one by one, and sends on what it likes. Each task has its own, used by one goroutine at a time. It may also have
+// Processor is a custom operator that handles one record at a time and may forward any number of
+// records. Each task has its own Processor, which one goroutine uses at a time. A Processor may
+// also implement:
 //
-//	Init(*Context[L, W]) error // before the first record: to find stores and set timers
-//	Close() error              // when the task ends, after its last commit: nothing can be sent on or stored any more
+//	Init(*ProcessorContext[L, W]) error // before the first record; opens stores, schedules timers
+//	Close() error                       // after the task's last commit; must not forward or store
 //
-// A task ends, and begins elsewhere or anew, whenever work is shared out again or something has failed. An error of Init ends App.Run, and one of
-// Close is logged.
+// A task is closed and reopened, possibly on another instance, after a rebalance or a failure. An
+// error from Init ends App.Run. An error from Close is logged.
 type Processor[K, V, L, W any] interface {
 	Process(c *ProcessorContext[L, W], r Record[K, V]) error
 }
 
-// ProcessorContext is what a processor has besides the record. It sends on records of its types.
+// ProcessorContext connects a Processor to its task. K and V are the types of the records that the
+// processor forwards.
 type ProcessorContext[K, V any] struct {
-	task     *run.Task
+	task     *taskrunner.Task
 	node     *node
 	next     func(*Record[K, V])
 	out      Record[K, V]
-	fixedKey bool // the key stays that of the record
+	fixedKey bool // forwarded records keep the input record's key
 	key      K
-	nullKey  bool // it has none
+	nullKey  bool
 }
 
-// AnyContext is the Context of a processor, whatever it sends on.
-type AnyContext interface{ taskAndNode() (*run.Task, *node) }
+// AnyContext is a ProcessorContext with any type arguments.
+type AnyContext interface {
+	taskAndNode() (*taskrunner.Task, *node)
+}
 
-func (c *ProcessorContext[K, V]) taskAndNode() (*run.Task, *node) { return c.task, c.node }
+func (c *ProcessorContext[K, V]) taskAndNode() (*taskrunner.Task, *node) { return c.task, c.node }
 
-// Forward sends on a record. It panics once the task has ended, which it has in Close.
+// Forward sends r downstream. It panics if the task is closed, which includes calls from Close.
 func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	c.task.AssertOpen()
 	c.out = r
 	if c.fixedKey {
 		if c.task.In == nil {
-			c.task.Fail(c.node.name, errors.New("ProcessValues can send on only what belongs to a record: use Process to do so from a timer"))
+			c.task.Fail(c.node.name, errors.New("ProcessValues cannot forward without an input record: use Process to forward from a timer"))
 			return
 		}
 		c.out.Key, c.out.NullKey = c.key, c.nullKey
@@ -49,7 +54,7 @@ func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	c.next(&c.out)
 }
 
-// RecordMetadata tells where the record stands that is being processed; ok is false in a timer. (S-1)
+// RecordMetadata returns the position of the current input record. ok is false in a timer (S-1).
 func (c *ProcessorContext[K, V]) RecordMetadata() (topic string, partition int32, offset moldau.Offset, ok bool) {
 	if in := c.task.In; in != nil {
 		return in.Topic, in.Partition, in.Offset, true
@@ -57,7 +62,8 @@ func (c *ProcessorContext[K, V]) RecordMetadata() (topic string, partition int32
 	return "", 0, 0, false
 }
 
-// StreamTime is the highest time of a record that the task has seen, and the zero Time before the first one.
+// StreamTime returns the highest record timestamp that the task has seen, or the zero Time before
+// the first record.
 func (c *ProcessorContext[K, V]) StreamTime() time.Time {
 	if c.task.StreamTime == moldau.NoTimestamp {
 		return time.Time{}
@@ -65,30 +71,33 @@ func (c *ProcessorContext[K, V]) StreamTime() time.Time {
 	return timeOf(c.task.StreamTime)
 }
 
-// Now is the time on the clock, which is that of the driver in a test.
+// Now returns the wall-clock time. In a test it is the test driver's time.
 func (c *ProcessorContext[K, V]) Now() time.Time { return timeOf(c.task.Now()) }
 
-// Punctuation calls a function of a processor again and again, until it is stopped.
-type Punctuation struct{ timer *run.Timer }
+// Punctuation is a periodic callback that a processor has scheduled.
+type Punctuation struct{ timer *taskrunner.Timer }
 
-// Cancel ends the calls.
+// Cancel stops further calls.
 func (t *Punctuation) Cancel() { t.timer.Stop() }
 
-// ScheduleStreamTime calls f whenever the time of the records has passed a multiple of d. A jump over several calls it once. (S-84)
+// ScheduleStreamTime calls f whenever stream time passes a multiple of d. If stream time jumps over
+// several multiples, f is called once (S-84).
 func (c *ProcessorContext[K, V]) ScheduleStreamTime(d time.Duration, f func(at time.Time) error) *Punctuation {
 	return &Punctuation{c.task.ScheduleStreamTime(c.node.name, d, func(at moldau.Timestamp) error { return f(timeOf(at)) })}
 }
 
-// ScheduleWallClock calls f whenever d has passed on the clock, between records. What was missed is not made up for. (S-85)
+// ScheduleWallClock calls f every d of wall-clock time, between records. Missed calls are skipped
+// (S-85).
 func (c *ProcessorContext[K, V]) ScheduleWallClock(d time.Duration, f func(at time.Time) error) *Punctuation {
 	return &Punctuation{c.task.ScheduleWallClock(c.node.name, d, func(at moldau.Timestamp) error { return f(timeOf(at)) })}
 }
 
-// Process hands the records to processors, which supply makes: one for each task. Their keys may change.
+// Process passes each record to a Processor, which may change its key. supplier is called once per
+// task.
 func Process[K, V, L, W any](s Stream[K, V], supplier func() Processor[K, V, L, W], opts ...Option) Stream[L, W] {
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSOR-", opts)
 	to := newStream[L, W](s.b, n, nil, nil, true)
-	s.out.addChild(n, func(t *run.Task) func(*Record[K, V]) {
+	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t)}
 		p := initProcessor(c, supplier)
 		return func(r *Record[K, V]) {
@@ -101,12 +110,12 @@ func Process[K, V, L, W any](s Stream[K, V], supplier func() Processor[K, V, L, 
 	return to
 }
 
-// ProcessValues is Process for processors that leave each record its key: what they send on has that of the record that they were given,
-// whatever they say, and so stays in its place. (S-23)
+// ProcessValues is like Process, but every forwarded record gets the key of the input record, so no
+// repartitioning is needed afterwards (S-23).
 func ProcessValues[K, V, W any](s Stream[K, V], supplier func() Processor[K, V, K, W], opts ...Option) Stream[K, W] {
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSVALUES-", opts)
 	to := newStream[K, W](s.b, n, s.keys, nil, s.repartitionRequired)
-	s.out.addChild(n, func(t *run.Task) func(*Record[K, V]) {
+	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[K, W]{task: t, node: n, next: to.out.open(t), fixedKey: true}
 		p := initProcessor(c, supplier)
 		return func(r *Record[K, V]) {
@@ -120,8 +129,8 @@ func ProcessValues[K, V, W any](s Stream[K, V], supplier func() Processor[K, V, 
 	return to
 }
 
-// addProcessorNode adds a node with the stores that it uses.
-// give hands it its stores, once it is connected: tables ask where the records of their readers come from.
+// addProcessorNode adds a processor node. The caller must call connectStores after linking the node
+// to its parent, because a table inspects the ancestors of the nodes that read it.
 func (s Stream[K, V]) addProcessorNode(prefix string, opts []Option) (_ *node, connectStores func()) {
 	o := s.b.parseOptions(optNamed|optStores, opts)
 	n := s.b.addNode(processorNode, prefix, o)
@@ -132,7 +141,8 @@ func (s Stream[K, V]) addProcessorNode(prefix string, opts []Option) (_ *node, c
 	}
 }
 
-// initProcessor makes a processor and calls Init, where it has that. Once this has gone well, Close is called at the end.
+// initProcessor creates a processor and calls its Init method, if any. If that succeeds, it
+// arranges for Close to be called when the task closes.
 func initProcessor[P, K, V any](c *ProcessorContext[K, V], supplier func() P) (p P) {
 	c.task.Guard(c.node.name, func() error {
 		p = supplier()

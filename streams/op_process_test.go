@@ -9,13 +9,13 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/cluster"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// hookProcessor does as it is told at the beginning and at the end of a task.
+// hookProcessor runs the given functions in Init and Close.
 type hookProcessor struct {
 	init, close func(*hookProcessor) error
-	seen        chan struct{} // gets something for each record
+	seen        chan struct{} // signaled for each record
 	context     *ProcessorContext[string, string]
 	store       *KeyValueHandle[string, int64]
 }
@@ -33,28 +33,29 @@ func (p *hookProcessor) Process(c *ProcessorContext[string, string], r Record[st
 
 func (p *hookProcessor) Close() error { return p.close(p) }
 
-// TestProcessorInitAndCloseFailures (S-83): a processor that panics in Init or Close, or that sends on or stores something in Close, which no commit would
-// have, ends the application with an error that names it.
+// TestProcessorInitAndCloseFailures checks that the application stops with an error that names the
+// processor if it panics in Init or Close, or forwards or stores in Close, after the last commit
+// (S-83).
 func TestProcessorInitAndCloseFailures(t *testing.T) {
 	t.Parallel()
 	succeed := func(*hookProcessor) error { return nil }
 	doPanic := func(*hookProcessor) error { panic("ouch") }
-	const ended = "the task of this processor has ended"
+	const ended = "processor's task is closed"
 	for name, c := range map[string]struct {
 		init, close func(*hookProcessor) error
-		want        string // that the application ends with
+		want        string // substring of the application's error
 	}{
 		"panics in Init":  {doPanic, succeed, "panic: ouch"},
 		"panics in Close": {succeed, doPanic, "panic: ouch"},
-		"sends on in Close": {succeed, func(p *hookProcessor) error {
+		"forwards in Close": {succeed, func(p *hookProcessor) error {
 			p.context.Forward(Record[string, string]{Key: "late"})
 			return nil
 		}, ended},
 		"stores in Close": {succeed, func(p *hookProcessor) error { return p.store.Put("late", 1) }, ended},
-		"fails in Close":  {succeed, func(*hookProcessor) error { return errors.New("what it had open does not close") }, ""},
+		"fails in Close":  {succeed, func(*hookProcessor) error { return errors.New("close failed") }, ""},
 	} {
 		for when, end := range map[string]func(*testApp, <-chan struct{}) error{
-			"when the task is given up": func(s *testApp, _ <-chan struct{}) error {
+			"when the task is revoked": func(s *testApp, _ <-chan struct{}) error {
 				return errors.Join(s.app.RunUntilIdle(s.now), s.app.Rebalance(s.now))
 			},
 			"when a commit fails": func(s *testApp, _ <-chan struct{}) error {
@@ -73,7 +74,7 @@ func TestProcessorInitAndCloseFailures(t *testing.T) {
 				config.Workers, config.SessionTimeout, config.RebalanceTimeout, config.InstanceID = 1, time.Hour, time.Second, "running"
 				ctx, stop := context.WithCancel(t.Context())
 				done := make(chan error, 1)
-				go func() { done <- run.New(s.cluster, s.plan, config).Run(ctx) }() // ends with ctx
+				go func() { done <- taskrunner.New(s.cluster, s.plan, config).Run(ctx) }() // ends with ctx
 				select {
 				case <-seen:
 					stop()
@@ -89,14 +90,14 @@ func TestProcessorInitAndCloseFailures(t *testing.T) {
 			supply := func() Processor[string, string, string, string] {
 				return &hookProcessor{init: c.init, close: c.close, seen: records}
 			}
-			Process(stringSource(b, "in"), supply, WithStores(seenStore), Named("the-hapless")).To("out")
+			Process(stringSource(b, "in"), supply, WithStores(seenStore), Named("hook")).To("out")
 			s := newTestApp(t, b, 1, "in", "out")
 			s.send("in", 0, parseRecord("a=x@1"))
 			err := end(s, records)
 			if c.want == "" && err == nil {
 				continue
 			}
-			if err == nil || c.want == "" || !strings.Contains(err.Error(), "task 0_0, the-hapless: ") || !strings.Contains(err.Error(), c.want) {
+			if err == nil || c.want == "" || !strings.Contains(err.Error(), "task 0_0, hook: ") || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("a processor that %s, %s: %v", name, when, err)
 			}
 		}

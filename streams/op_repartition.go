@@ -1,7 +1,7 @@
 package streams
 
-// Repartition sends the records through a topic of the topology's own, partitioned by their keys: so that more tasks share what follows,
-// or that it begins with another number of them. Records without a key are left out. (S-26)
+// Repartition routes the records through an internal topic that is partitioned by key. Use it with
+// Partitions to change the number of downstream tasks. Records with a null key are dropped (S-26).
 func (s Stream[K, V]) Repartition(opts ...Option) Stream[K, V] {
 	o := s.b.parseOptions(optNamed|optPartitions, opts)
 	if o.name != "" {

@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// TestKAFKA9298JoinedTwice: all joins of a stream with new keys share the topic by which it comes to them.
+// TestKAFKA9298JoinedTwice checks that all joins of a rekeyed stream share one repartition topic.
 func TestKAFKA9298JoinedTwice(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -37,7 +37,8 @@ func TestKAFKA9298JoinedTwice(t *testing.T) {
 	}
 }
 
-// TestNamedJoinOfRekeyedStreams: each side has a topic of its own, named as in Kafka Streams.
+// TestNamedJoinOfRekeyedStreams checks that each side gets its own repartition topic, named as in
+// Kafka Streams.
 func TestNamedJoinOfRekeyedStreams(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -54,7 +55,8 @@ func TestNamedJoinOfRekeyedStreams(t *testing.T) {
 	}
 }
 
-// TestPurgeIsRetried: what could not be deleted of an internal topic is deleted the next time, though nothing has come there since.
+// TestPurgeIsRetried checks that a failed purge of a repartition topic is retried even if no new
+// records arrive.
 func TestPurgeIsRetried(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -78,6 +80,6 @@ func TestPurgeIsRetried(t *testing.T) {
 	}
 	bounds, err := s.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: application + "-by-repartition"}})
 	if err != nil || rejected == 0 || bounds[0].LogStart == 0 {
-		t.Errorf("the internal topic begins at %d (%v) after %d refusals", bounds[0].LogStart, err, rejected)
+		t.Errorf("repartition topic has log start offset %d (%v) after %d rejected purges", bounds[0].LogStart, err, rejected)
 	}
 }

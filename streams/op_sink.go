@@ -3,11 +3,11 @@ package streams
 import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// To writes the records to a topic, which must be there. The key says which partition.
+// To writes the records to topic, partitioned by key. The topic must exist.
 func (s Stream[K, V]) To(topic string, opts ...Option) {
 	n := s.b.addNode(sinkNode, "KSTREAM-SINK-", s.b.parseOptions(optNamed, opts))
 	if err := moldau.CheckTopicName(topic); err != nil {
@@ -16,12 +16,13 @@ func (s Stream[K, V]) To(topic string, opts ...Option) {
 	s.addSink(n, topic)
 }
 
-// ToFunc writes each record to the topic that f names, which must be there. The record may lack a key or a value, and is borrowed. (S-27)
+// ToFunc writes each record to the topic that f returns, like a TopicNameExtractor. The topic must
+// exist. The record passed to f is borrowed and may have a null key or value (S-27).
 func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...Option) {
 	n := s.b.addNode(sinkNode, "KSTREAM-SINK-", s.b.parseOptions(optNamed, opts))
 	keys, values := requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values")
-	s.out.addChild(n, func(t *run.Task) func(*Record[K, V]) {
-		topics := make(map[string]*run.Topic)
+	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
+		topics := make(map[string]*taskrunner.Topic)
 		w := &sinkWriter[K, V]{keys: keys, values: values}
 		return func(r *Record[K, V]) {
 			name := f(r)
@@ -42,11 +43,11 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...Optio
 	})
 }
 
-// addSink makes n write the stream to a topic.
+// addSink makes n a sink that writes the stream to topic.
 func (s Stream[K, V]) addSink(n *node, topic string) {
 	n.topic = topic
 	keys, values := requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values")
-	s.out.addChild(n, func(t *run.Task) func(*Record[K, V]) {
+	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		to := t.Topic(n.topic, n.internal)
 		w := &sinkWriter[K, V]{keys: keys, values: values}
 		return func(r *Record[K, V]) {
@@ -57,7 +58,7 @@ func (s Stream[K, V]) addSink(n *node, topic string) {
 	})
 }
 
-// sinkWriter encodes records into memory that it uses again.
+// sinkWriter serializes records into reusable buffers and sends them.
 type sinkWriter[K, V any] struct {
 	keys       serde.Serde[K]
 	values     serde.Serde[V]
@@ -65,12 +66,13 @@ type sinkWriter[K, V any] struct {
 	raw        record.Record
 }
 
-// keyPartitioner are serdes of keys whose partition follows from a part of them.
+// keyPartitioner is implemented by key serdes whose records are partitioned by only a part of the
+// serialized key.
 type keyPartitioner interface {
 	partitionKey(key []byte) []byte
 }
 
-func (w *sinkWriter[K, V]) write(to *run.Topic, r *Record[K, V]) (err error) {
+func (w *sinkWriter[K, V]) write(to *taskrunner.Topic, r *Record[K, V]) (err error) {
 	w.raw = record.Record{Timestamp: r.Timestamp, Headers: r.Headers}
 	if !r.NullKey {
 		if w.key, err = w.keys.Append(w.key[:0], r.Key); err != nil {
@@ -92,7 +94,7 @@ func (w *sinkWriter[K, V]) write(to *run.Topic, r *Record[K, V]) (err error) {
 	return nil
 }
 
-// notNull keeps nothing at all from being taken for null.
+// notNull turns a nil slice into an empty one, so that an empty encoding is not mistaken for null.
 func notNull(b []byte) []byte {
 	if b == nil {
 		return []byte{}

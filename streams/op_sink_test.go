@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestToFunc (S-27): each record goes to the topic that is named for it, and one for which that cannot be is a failure.
+// TestToFunc checks that each record goes to the topic that the function returns, and that a
+// missing or invalid topic is a failure (S-27).
 func TestToFunc(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -7,26 +7,28 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// source is what makes a node one: how a task takes the records of its topic.
+// source holds the settings of a source node.
 type source struct {
 	latest  bool
-	pattern *regexp.Regexp                           // of the topics; nil for the one that the node has
-	open    func(*run.Task) func() run.SourceHandler // makes the chain, and then a head of it for each topic
+	pattern *regexp.Regexp                                         // nil if the node reads a single topic
+	open    func(*taskrunner.Task) func() taskrunner.SourceHandler // opens the handler chain; the result creates one decoder per topic
 }
 
-// Source reads a topic.
+// Source returns the stream of records in topic, deserialized with keys and values. A topology can
+// read each topic only once.
 func Source[K, V any](b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...Option) Stream[K, V] {
 	o := b.parseOptions(optNamed|optFromLatest|optTimestamp, opts)
 	n := b.addNode(sourceNode, "KSTREAM-SOURCE-", o)
 	return newSourceStream(b, n, topic, keys, values, o)
 }
 
-// SourcePattern reads all topics whose whole names match a regular expression. At least one must exist when the application starts; one that is made
-// later is read within half a minute. It leaves out what other sources read by name, and what the topology writes. (S-20)
+// SourcePattern reads all topics whose entire name matches the regular expression pattern. At least
+// one must exist at startup; topics created later are discovered within 30 seconds. Topics that
+// other sources read by name, and topics that the topology writes, are excluded (S-20).
 func SourcePattern[K, V any](b *Builder, pattern string, keys serde.Serde[K], values serde.Serde[V], opts ...Option) Stream[K, V] {
 	o := b.parseOptions(optNamed|optFromLatest|optTimestamp, opts)
 	n := b.addNode(sourceNode, "KSTREAM-SOURCE-", o)
@@ -40,7 +42,7 @@ func SourcePattern[K, V any](b *Builder, pattern string, keys serde.Serde[K], va
 	return s
 }
 
-// newSourceStream makes n the source of a topic.
+// newSourceStream makes n the source node of topic and returns its stream.
 func newSourceStream[K, V any](b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V], o *options) Stream[K, V] {
 	b.registerSource(n, topic)
 	s := newStream(b, n, keys, values, false)
@@ -48,35 +50,35 @@ func newSourceStream[K, V any](b *Builder, n *node, topic string, keys serde.Ser
 	return s
 }
 
-// initSource makes the stream that of a source.
+// initSource configures the stream's node as a source.
 func (s Stream[K, V]) initSource(o *options) {
 	extract, ok := o.timestampExtractor.(func(K, V) time.Time)
 	if o.timestampExtractor != nil && !ok {
-		s.b.addError("TimestampFrom has a %T, and the source takes a %T", o.timestampExtractor, extract)
+		s.b.addError("TimestampExtractor was given a %T, but the source needs a %T", o.timestampExtractor, extract)
 	}
-	s.out.node.source = &source{latest: o.latest, open: func(t *run.Task) func() run.SourceHandler {
+	s.out.node.source = &source{latest: o.latest, open: func(t *taskrunner.Task) func() taskrunner.SourceHandler {
 		next := s.out.open(t)
-		prefetch := run.Once(t, prefetchKey{s.out.node}, func() func([][]byte) error { return nil })
-		return func() run.SourceHandler {
+		prefetch := taskrunner.Once(t, prefetchKey{s.out.node}, func() func([][]byte) error { return nil })
+		return func() taskrunner.SourceHandler {
 			return &sourceDecoder[K, V]{extractTime: extract, keys: s.keys, values: s.values, next: next, prefetch: prefetch}
 		}
 	}}
 }
 
-// registerSource has a source read a topic, which no other does.
+// registerSource records that n reads topic. No other source may read it.
 func (b *Builder) registerSource(n *node, topic string) {
 	if err := moldau.CheckTopicName(topic); err != nil {
 		b.addError("%v", err)
 	}
 	if b.topics[topic] != nil {
-		b.addError("topic %s is read twice: use the Stream of its Source again", topic)
+		b.addError("topic %s already has a source: reuse the Stream that Source returned", topic)
 	}
 	b.topics[topic], n.topic = n, topic
 }
 
-// sourceDecoder decodes the records of a partition.
+// sourceDecoder deserializes the records of a partition and passes them downstream.
 type sourceDecoder[K, V any] struct {
-	extractTime func(K, V) time.Time // nil for that of the record
+	extractTime func(K, V) time.Time // nil to use the record's timestamp
 	keys        serde.Serde[K]
 	values      serde.Serde[V]
 	next        func(*Record[K, V])
@@ -93,13 +95,13 @@ func (in *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, err
 		var none K
 		r.Key = none
 	} else if r.Key, err = in.keys.Decode(raw.Key); err != nil {
-		return 0, fmt.Errorf("the key is not what its serde reads: %w", err)
+		return 0, fmt.Errorf("deserialize key: %w", err)
 	}
 	if r.NullValue {
 		var none V
 		r.Value = none
 	} else if r.Value, err = in.values.Decode(raw.Value); err != nil {
-		return 0, fmt.Errorf("the value is not what its serde reads: %w", err)
+		return 0, fmt.Errorf("deserialize value: %w", err)
 	}
 	if in.extractTime != nil && !r.NullValue {
 		r.Timestamp = moldau.Timestamp(in.extractTime(r.Key, r.Value).UnixMilli())
@@ -111,5 +113,5 @@ func (in *sourceDecoder[K, V]) Process() { in.next(&in.record) }
 
 func (in *sourceDecoder[K, V]) Prefetcher() func([][]byte) error { return in.prefetch }
 
-// prefetchKey is what a task knows the function by that wants the keys of a source before its records come.
+// prefetchKey is the key under which a task holds the prefetch function of a source.
 type prefetchKey struct{ source *node }

@@ -8,13 +8,14 @@ import (
 
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state"
 )
 
-// TestSourcePattern (S-20): all topics are read that match, but for those that others read and what the topology writes. One that is made later comes to
-// the tasks and their stores that are there, unless it has another number of partitions.
+// TestSourcePattern checks that all matching topics are consumed, except those that other sources
+// read or the topology writes. A topic created later joins the existing tasks and stores, unless
+// its partition count differs (S-20).
 func TestSourcePattern(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -30,7 +31,7 @@ func TestSourcePattern(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	p := run.PartitionOf([]byte("k"), 2)
+	p := taskrunner.PartitionOf([]byte("k"), 2)
 	send := func(topics ...string) {
 		for _, topic := range topics {
 			s.send(topic, p, parseRecord("k=x@1"))
@@ -47,29 +48,29 @@ func TestSourcePattern(t *testing.T) {
 	send("orders-a")
 	s.processAll()
 	if got := latestValues(s.read("orders-counted"))["k"]; got != "\x00\x00\x00\x00\x00\x00\x00\x04" {
-		t.Errorf("it has counted %x", got)
+		t.Errorf("unexpected count %x", got)
 	}
 	s.cluster.DeleteTopic("orders-b")
 	s.now = s.now.Add(time.Minute)
 	s.processAll()
-	if err := s.app.Rebalance(s.now); err != nil { // nobody asks where orders-b begins
+	if err := s.app.Rebalance(s.now); err != nil { // must not look up offsets of the deleted topic
 		t.Fatal(err)
 	}
 	send("orders-c")
 	s.processAll()
 	if got := latestValues(s.read("orders-counted"))["k"]; got != "\x00\x00\x00\x00\x00\x00\x00\x05" {
-		t.Errorf("without one of the topics it has counted %x", got)
+		t.Errorf("unexpected count %x after deleting a topic", got)
 	}
 	logs = slices.DeleteFunc(logs, func(msg string) bool { return !strings.Contains(msg, "orders-wide") })
-	if len(logs) != 1 || !strings.Contains(logs[0], "is not read: it has 3 partitions") {
-		t.Errorf("told %q", logs)
+	if len(logs) != 1 || !strings.Contains(logs[0], "which matches a pattern: it has 3 partitions") {
+		t.Errorf("unexpected logs: %q", logs)
 	}
-	if err := run.New(s.cluster, s.plan, s.config).StartManual(t.Context()); err == nil || !strings.Contains(err.Error(), "orders-wide are read by one source, and have 2 and 3 partitions") {
-		t.Errorf("started again: %v", err)
+	if err := taskrunner.New(s.cluster, s.plan, s.config).StartManual(t.Context()); err == nil || !strings.Contains(err.Error(), "orders-wide of one source are not co-partitioned: they have 2 and 3 partitions") {
+		t.Errorf("unexpected result of restart: %v", err)
 	}
 }
 
-// TestPatternWithoutTopics: what would never begin is told.
+// TestPatternWithoutTopics checks that startup fails if no topic matches.
 func TestPatternWithoutTopics(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -85,7 +86,7 @@ func TestPatternWithoutTopics(t *testing.T) {
 	if err := c.CreateTopics(t.Context(), []cluster.Topic{{Name: "ab", Partitions: 1}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := run.New(c, topology.Plan(), run.Config{Application: application, InstanceID: "p", Engine: state.NewMemory()}).StartManual(t.Context()); err == nil || !strings.Contains(err.Error(), "no topic matches a|b") {
+	if err := taskrunner.New(c, topology.Plan(), taskrunner.Config{Application: application, InstanceID: "p", Engine: state.NewMemory()}).StartManual(t.Context()); err == nil || !strings.Contains(err.Error(), "no topic matches a|b") {
 		t.Errorf("started without a topic: %v", err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// outputs are the records of a topic in short.
+// outputs verifies the stores and returns the records of a topic, formatted by formatRecord.
 func (s *testApp) outputs(topic string) string {
 	s.t.Helper()
 	s.checkStores()
@@ -26,8 +26,8 @@ func (s *testApp) outputs(topic string) string {
 	return strings.Join(all, " ")
 }
 
-// TestTimestampExtractor (S-3): the time is the one that the function says, and that of the record where there is no value. One before 1970 is a
-// failure, with which the record can be skipped.
+// TestTimestampExtractor checks that the extracted timestamp is used, except for null values, and
+// that a negative timestamp is a failure that can be skipped (S-3).
 func TestTimestampExtractor(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -54,7 +54,7 @@ func TestTimestampExtractor(t *testing.T) {
 	}
 }
 
-// streamTimeProcessor sends on each record with the time of the stream as its value.
+// streamTimeProcessor replaces each value with the current stream time.
 type streamTimeProcessor struct{}
 
 func (streamTimeProcessor) Process(c *ProcessorContext[string, string], r Record[string, string]) error {
@@ -63,7 +63,8 @@ func (streamTimeProcessor) Process(c *ProcessorContext[string, string], r Record
 	return nil
 }
 
-// TestOrder (S-4, S-8): the records of a partition come in their order, and time never goes back, not even by a restart.
+// TestOrder checks that a partition is processed in offset order and that stream time never
+// decreases, even across a restart (S-4, S-8).
 func TestOrder(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -81,14 +82,15 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// singlePartitionFetchCluster is a cluster that answers for the first partition that it is asked for, each time another one.
+// singlePartitionFetchCluster returns only the first partition of each fetch request.
 type singlePartitionFetchCluster struct{ *memory.Cluster }
 
 func (c singlePartitionFetchCluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	return c.Cluster.Fetch(ctx, from[:1], wait)
 }
 
-// TestOldestFirst (S-7): of its inputs a task takes the oldest record, and waits for those whose records it does not have yet.
+// TestOldestFirst checks that a task processes its inputs in timestamp order and waits for inputs
+// that it has not fetched yet (S-7).
 func TestOldestFirst(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -106,7 +108,8 @@ func TestOldestFirst(t *testing.T) {
 	}
 }
 
-// TestFromLatest (S-20): a source begins with what comes next, and goes on from there after a restart.
+// TestFromLatest checks that a source starts at the end of its topic and resumes from that position
+// after a restart (S-20).
 func TestFromLatest(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -3,10 +3,10 @@ package streams
 import (
 	"strconv"
 
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// BranchedStream are what a stream is split into.
+// BranchedStream is the result of Split, like BranchedKStream.
 type BranchedStream[K, V any] struct {
 	from     Stream[K, V]
 	node     *node
@@ -14,16 +14,17 @@ type BranchedStream[K, V any] struct {
 }
 
 type branch[K, V any] struct {
-	predicate func(K, V) bool // nil takes everything
+	predicate func(K, V) bool // nil for the default branch
 	to        Stream[K, V]
 }
 
-// Split begins to send each record to one of several streams: the first whose question it answers with yes. Where none does, it is left
-// out, unless there is a Rest. Records without a value go to the rest. (S-24)
+// Split routes each record to the first branch whose predicate returns true. Other records,
+// including those with a null value, go to the DefaultBranch, or are dropped if there is none
+// (S-24).
 func (s Stream[K, V]) Split(opts ...Option) BranchedStream[K, V] {
 	n := s.b.addNode(processorNode, "KSTREAM-BRANCH-", s.b.parseOptions(optNamed, opts))
 	b := BranchedStream[K, V]{from: s, node: n, branches: new([]branch[K, V])}
-	s.out.addChild(n, func(t *run.Task) func(*Record[K, V]) {
+	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		branches := *b.branches
 		next := make([]func(*Record[K, V]), len(branches))
 		for i, p := range branches {
@@ -41,7 +42,8 @@ func (s Stream[K, V]) Split(opts ...Option) BranchedStream[K, V] {
 	return b
 }
 
-// Branch is the stream of records for which f is true, and was not for those before it. Without a name it is named by its position.
+// Branch returns the stream of records that satisfy f and no earlier branch. If name is empty, the
+// branch is named by its position.
 func (b BranchedStream[K, V]) Branch(name string, f func(K, V) bool) Stream[K, V] {
 	if name == "" {
 		name = strconv.Itoa(len(*b.branches) + 1)
@@ -49,7 +51,7 @@ func (b BranchedStream[K, V]) Branch(name string, f func(K, V) bool) Stream[K, V
 	return b.add(name, f)
 }
 
-// DefaultBranch is the stream of all other records, and comes last.
+// DefaultBranch returns the stream of records that match no branch. It must be added last.
 func (b BranchedStream[K, V]) DefaultBranch(name string) Stream[K, V] {
 	if name == "" {
 		name = "0"
@@ -60,7 +62,7 @@ func (b BranchedStream[K, V]) DefaultBranch(name string) Stream[K, V] {
 func (b BranchedStream[K, V]) add(name string, f func(K, V) bool) Stream[K, V] {
 	s := b.from
 	if n := len(*b.branches); n > 0 && (*b.branches)[n-1].predicate == nil {
-		s.b.addError("a branch after Rest gets nothing: name Rest last")
+		s.b.addError("a branch added after DefaultBranch would receive no records: call DefaultBranch last")
 	}
 	s.b.generateName("KSTREAM-BRANCHCHILD-")
 	n := s.b.addNamedNode(processorNode, b.node.name+name)

@@ -10,37 +10,43 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// Suppress holds changes back until time has moved on by d since the first one of a key, and then sends on the last. With AtMost the oldest go
-// earlier when there are too many. (S-56)
+// Suppress buffers the updates of each key until stream time has advanced by d since the first one,
+// and then emits the latest. With MaxRecords, the oldest keys are emitted early when the buffer is
+// full (S-56).
 //
-// Joins and processors find the rows as they were sent on. That takes a store more where they get changes of the same table on another way too, or where t
-// is made of a self join. Tables of windows have no such store: Build refuses to have them read then, and behind EmitFinal.
+// Joins and processors that read the result see the rows as they were last emitted. This needs an
+// additional store if the reader also receives t's updates by another path, or if t derives from a
+// self-join. A windowed table cannot have that store, so Build rejects reading it in those cases,
+// and after EmitFinal.
 func (t Table[K, V]) Suppress(d time.Duration, opts ...Option) Table[K, V] {
 	return suppress(t, milliseconds(d), milliseconds(d), nil, t.b.parseOptions(optNamed|optMaxRecords|optLogging, opts))
 }
 
-// SuppressUntilWindowCloses holds the changes of windows back until they are closed, and sends on each row once, as EmitFinal does without a second
-// store. A row that is gone by then was never there. What changes or goes later still, behind a join or Suppress, is sent on
-// at once. The table is read as Suppress says. (S-55)
+// SuppressUntilWindowCloses buffers the updates of each window and emits the row once, when the
+// window closes. EmitFinal does the same without a second store. A row that was deleted before its
+// window closed is never emitted. Updates and deletions that arrive after the close, from an
+// upstream join or Suppress, are emitted immediately. See Table.Suppress for how readers see the
+// result (S-55).
 func SuppressUntilWindowCloses[K, V any](t Table[Windowed[K], V], opts ...Option) Table[Windowed[K], V] {
 	o := t.b.parseOptions(optNamed|optLogging, opts)
 	grace, open := t.out.node.upstreamGrace()
 	if grace < 0 {
-		t.b.addError("SuppressUntilClose is for tables of windows that close, and that this topology makes: so it knows their grace")
+		t.b.addError("SuppressUntilWindowCloses requires windows that close and are aggregated in this " +
+			"topology, so that their grace period is known")
 		return t
 	}
 	return suppress(t, grace, open, func(w Windowed[K]) moldau.Timestamp { return w.End }, o)
 }
 
-// neverCloses is the grace of windows that stay open.
+// neverCloses is the grace period of Unlimited windows.
 const neverCloses moldau.Timestamp = -2
 
-// upstreamGrace is the longest grace of the windows that come to a node, and for how long such windows are open; −1 where none do, and neverCloses
-// where some stay open.
+// upstreamGrace returns the longest grace period of the windows that reach n, and how long those
+// windows stay open. grace is -1 if there are none, and neverCloses if any never closes.
 func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
 	if n.grace != nil {
 		return *n.grace, n.openFor
@@ -56,18 +62,21 @@ func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
 	return grace, open
 }
 
-// delaysWindows reports whether windows wait for a later record on their way from their aggregation to a node.
+// delaysWindows reports whether any operator from the windowed aggregation to n holds results until
+// a later record arrives.
 func (n *node) delaysWindows() bool {
 	return n.maxDelay > 0 || n.grace == nil && slices.ContainsFunc(n.parents, (*node).delaysWindows)
 }
 
-// mayReorderWindows reports whether changes of a window may come to a node after later ones have closed it: they were held back, or come on several ways.
+// mayReorderWindows reports whether a window's updates can reach n after later updates have closed
+// it, because they were delayed or arrive by several paths.
 func (n *node) mayReorderWindows() bool {
 	return n.grace == nil && (n.maxDelay > 0 || len(n.parents) > 1 || slices.ContainsFunc(n.parents, (*node).mayReorderWindows))
 }
 
-// suppress sends on a change once time is wait beyond that of its row: what end says, or the time of the first change. By then the change may be
-// as old as holds.
+// suppress adds a suppress operator. It emits a buffered change when stream time is wait past the
+// change's buffer time, which is windowEnd(key) or, if windowEnd is nil, the timestamp of the key's
+// first buffered change. The emitted change is then at most maxDelay old.
 func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEnd func(K) moldau.Timestamp, o *options) Table[K, V] {
 	b := t.b
 	name := b.generateName("KTABLE-SUPPRESS-")
@@ -85,8 +94,8 @@ func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEn
 	to := newTable(b, n, keys, values, &storeSpec{name: name + "-STATE-STORE", changelog: !o.loggingDisabled, timestamped: true})
 	to.supplier = suppressedSupplier(t, to, spec)
 	t.enableOldValues(true)
-	to.enableParentOldValues, to.enableParentEmitEach = func(bool) bool { return true }, func() {} // it is there to hold back
-	t.out.addChild(n, func(task *run.Task) func(*Record[K, Change[V]]) {
+	to.enableParentOldValues, to.enableParentEmitEach = func(bool) bool { return true }, func() {} // always has old values; never emits early for readers
+	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		s := taskSuppressBuffer[K, V](task, spec)
 		*s = suppressBuffer[K, V]{cache: newEntryCache(task.Store(storeName), keys, suppressedRecordSerde{}, false), expiry: openExpiryIndex(task.Store(storeName), ""),
 			values: values, wait: wait, windowEnd: windowEnd, mayReorder: windowEnd != nil && t.out.node.mayReorderWindows(), exactOldValues: t.hasExactOldValues(), maxRecords: o.maxRecords,
@@ -105,22 +114,25 @@ func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEn
 	return to
 }
 
-// suppressedSupplier is how the table to has its rows, which holds back the changes of t in a store: they are those of t, but for what is held. That is right
-// only if it is told of each change, and of what that replaces, before a reader can find it in t. Else it keeps the rows that it has sent on.
+// suppressedSupplier returns the readerSupplier of table to, which suppresses t using the store
+// buffer. A reader sees t's rows, except that buffered keys have their prior value. That is correct
+// only if the operator receives each change, with its old value, before a reader can see the change
+// in t. Otherwise the table materializes the rows that it emits.
 func suppressedSupplier[K, V any](t, to Table[K, V], buffer *storeSpec) *readerSupplier[K, V] {
 	parent := t.supplierForChild()
 	buffer.onConnectReader = func(readerNode *node) {
 		switch {
 		case !parent.readsAhead && !parent.emitFinal && !shareUpstreamTable(readerNode, t.out.node, to.out.node):
-		case parent.windowed: // nothing would take them out of such a store
-			t.b.addError("a suppressed table of windows cannot be read by what is made of the same table, nor behind a self join or EmitFinal: " +
-				"put SuppressUntilClose behind the join and read the table before it, or keep its rows for ever by Changes and ToTable")
+		case parent.windowed: // windows would never expire from a key-value store
+			t.b.addError("a suppressed windowed table cannot be read by an operator derived from the same table, or " +
+				"after a self-join or EmitFinal: put SuppressUntilWindowCloses after the join and read the " +
+				"unsuppressed table, or keep its rows indefinitely with ToStream and ToTable")
 		default:
 			to.materializeOwnStore()
 		}
 	}
 	return &readerSupplier[K, V]{stores: append([]*storeSpec{buffer}, parent.stores...), windowed: parent.windowed, readsAhead: parent.readsAhead, emitFinal: parent.emitFinal, prepare: parent.prepare,
-		open: func(task *run.Task) tableReader[K, V] {
+		open: func(task *taskrunner.Task) tableReader[K, V] {
 			if to.isMaterialized() {
 				return to.openCache(task)
 			}
@@ -128,34 +140,36 @@ func suppressedSupplier[K, V any](t, to Table[K, V], buffer *storeSpec) *readerS
 		}}
 }
 
-// suppressBuffer are the changes that are held back in a task.
+// suppressBuffer holds the suppressed changes of one task.
 type suppressBuffer[K, V any] struct {
 	cache          entryCache[K, suppressedRecord]
-	expiry         expiryIndex // a row's since, and its key
+	expiry         expiryIndex // ordered by buffer time, then key
 	values         serde.Serde[V]
 	wait           moldau.Timestamp
-	windowEnd      func(K) moldau.Timestamp // nil where the first change counts
-	mayReorder     bool                     // it waits for windows to close, which may change after that
-	exactOldValues bool                     // a change that replaces nothing is of a row that was not there
-	maxRecords     int                      // rows; 0 for no bound
-	count          int                      // of the rows, where they are bounded
-	streamTime     *run.Clock               // the highest of the changes (S-5)
-	task           *run.Task
+	windowEnd      func(K) moldau.Timestamp // nil to wait from the first change
+	mayReorder     bool                     // updates can arrive after their window closed
+	exactOldValues bool                     // no old value means that the row was absent
+	maxRecords     int                      // 0 for no limit
+	count          int                      // buffered keys; accurate only if maxRecords is set
+	streamTime     *taskrunner.Clock        // highest timestamp of the input changes (S-5)
+	task           *taskrunner.Task
 	node           string
 	next           func(*Record[K, Change[V]])
 	out            Record[K, Change[V]]
 }
 
-// taskSuppressBuffer are those of a store in a task, which the operator fills before the first record comes.
-func taskSuppressBuffer[K, V any](task *run.Task, s *storeSpec) *suppressBuffer[K, V] {
-	return run.Once(task, s, func() *suppressBuffer[K, V] { return new(suppressBuffer[K, V]) })
+// taskSuppressBuffer returns the task's buffer for store s. The operator initializes it before the
+// first record.
+func taskSuppressBuffer[K, V any](task *taskrunner.Task, s *storeSpec) *suppressBuffer[K, V] {
+	return taskrunner.Once(task, s, func() *suppressBuffer[K, V] { return new(suppressBuffer[K, V]) })
 }
 
-// suppressedReader has the rows of a suppressed table: those of the table behind it, but for what is held back.
+// suppressedReader reads a suppressed table: the parent's rows, with the prior value for buffered
+// keys.
 type suppressedReader[K, V any] struct {
 	buffer   *suppressBuffer[K, V]
 	parent   tableReader[K, V]
-	windowed bool // its rows do not come in the order of their keys' bytes
+	windowed bool // the parent's rows are not in serialized key order
 }
 
 func (r suppressedReader[K, V]) get(key K, _ bool) (value Opt[V], at moldau.Timestamp, err error) {
@@ -183,7 +197,7 @@ func (r suppressedReader[K, V]) fetch(key K, from, to moldau.Timestamp, yield fu
 
 func (r suppressedReader[K, V]) scanRange(low, high K, yield func(KeyValue[K, V], error) bool) {
 	if r.windowed {
-		scanReaderRange(r.parent, low, high, yield) // says that there are none
+		scanReaderRange(r.parent, low, high, yield) // yields the error for windowed tables
 		return
 	}
 	r.union(func(yield func(KeyValue[K, V], error) bool) { scanReaderRange(r.parent, low, high, yield) },
@@ -192,7 +206,8 @@ func (r suppressedReader[K, V]) scanRange(low, high K, yield func(KeyValue[K, V]
 		}, r.asEmitted(yield))
 }
 
-// union yields each key of rows and of held once: a row that has gone behind is there for as long as that is held back.
+// union yields each key of rows and buffered once. A row that was deleted from the parent stays
+// visible while its deletion is buffered.
 func (r suppressedReader[K, V]) union(rows iter.Seq2[KeyValue[K, V], error], buffered iter.Seq2[KeyValue[K, suppressedRecord], error], yield func(KeyValue[K, V], error) bool) {
 	both := joinedReader[K, V, suppressedRecord, V]{r.parent, &r.buffer.cache, func(v Opt[V], _ Opt[suppressedRecord]) Opt[V] { return Some(v.value) }}
 	if r.windowed {
@@ -202,7 +217,7 @@ func (r suppressedReader[K, V]) union(rows iter.Seq2[KeyValue[K, V], error], buf
 	mergeJoinReader[K, V, suppressedRecord, V]{both, r.buffer.cache.keys}.merge(rows, buffered, yield)
 }
 
-// asEmitted yields rows as they were last sent on.
+// asEmitted wraps yield so that it receives each row's last emitted value.
 func (r suppressedReader[K, V]) asEmitted(yield func(KeyValue[K, V], error) bool) func(KeyValue[K, V], error) bool {
 	return func(row KeyValue[K, V], err error) bool {
 		var value Opt[V]
@@ -213,23 +228,24 @@ func (r suppressedReader[K, V]) asEmitted(yield func(KeyValue[K, V], error) bool
 	}
 }
 
-// fetch yields what is held of the windows that a windowReader would yield, in any order. Their keys are the inner one with times behind it.
+// fetch yields the buffered entries for the windows that windowReader.fetch would yield, in any
+// order. Their serialized keys are the inner key followed by the window bounds.
 func (s *suppressBuffer[K, V]) fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, suppressedRecord], error) bool) {
 	sessions := isSessionSerde(s.cache.keys)
 	if !sessions.ok {
-		return // the table behind says that it has no windows
+		return // not windowed; the parent reader reports the error
 	}
 	b, err := s.cache.keys.Append(nil, key)
 	if err != nil {
 		yield(KeyValue[K, suppressedRecord]{}, err)
 		return
 	}
-	size, suffixSize := len(b), 8 // the start
+	size, suffixSize := len(b), 8 // the window start
 	if sessions.value {
 		suffixSize = sessionLayout.size
 	}
 	inner := string(b[:size-suffixSize])
-	s.cache.scan(inner, inner+"\x80", func(row KeyValue[K, suppressedRecord], err error) bool { // no time is below zero
+	s.cache.scan(inner, inner+"\x80", func(row KeyValue[K, suppressedRecord], err error) bool { // timestamps are not negative
 		if err == nil {
 			b, err = s.cache.keys.Append(b[:0], row.Key)
 		}
@@ -237,10 +253,10 @@ func (s *suppressBuffer[K, V]) fetch(key K, from, to moldau.Timestamp, yield fun
 			yield(row, err)
 			return false
 		}
-		if len(b) != size { // of a key that only begins so
+		if len(b) != size { // a longer key with the same prefix
 			return true
 		}
-		last := moldau.Timestamp(binary.BigEndian.Uint64(b[len(inner):])) // the start of a window, the end of a session
+		last := moldau.Timestamp(binary.BigEndian.Uint64(b[len(inner):])) // a window's start or a session's end
 		return last < from || windowStart(row.Key) > to || yield(row, nil)
 	})
 }
@@ -255,7 +271,8 @@ func (s *suppressBuffer[K, V]) preload() (err error) {
 	})
 }
 
-// process puts a change into the place of the one before of its key, and sends on what has waited for long enough or is too much.
+// process replaces the buffered change for r's key, and then emits the changes that have expired or
+// exceed the limit.
 func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	if err := checkEventTime(r.Timestamp); err != nil {
 		return err
@@ -274,7 +291,7 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 		return err
 	}
 	if s.mayReorder && !row.present && updated == nil && (old != nil || !s.exactOldValues) && s.windowEnd(r.Key) <= s.streamTime.Now()-s.wait {
-		s.emitChange(r.Key, suppressedRecord{prior: old, time: r.Timestamp}) // it goes after it was sent on
+		s.emitChange(r.Key, suppressedRecord{prior: old, time: r.Timestamp}) // deletes a row that was already emitted
 		return s.emitExpired()
 	}
 	buffered := &row.value
@@ -295,7 +312,8 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	return s.emitExpired()
 }
 
-// emitExpired sends on what is due, and the first rows where there are too many.
+// emitExpired emits the changes whose wait has ended, and the oldest ones while the buffer exceeds
+// maxRecords.
 func (s *suppressBuffer[K, V]) emitExpired() error {
 	for {
 		limit := expiryPrefix(saturate.Add(s.streamTime.Now(), 1-s.wait))
@@ -318,13 +336,13 @@ func (s *suppressBuffer[K, V]) emitExpired() error {
 		row.present, row.value, row.time = false, suppressedRecord{}, buffered.time
 		s.count--
 		if s.windowEnd != nil && buffered.new == nil {
-			continue // nobody behind knows of it
+			continue // the row was never emitted, so no tombstone is needed
 		}
 		s.emitChange(row.key, buffered)
 	}
 }
 
-// emitChange sends on a change whose time is over.
+// emitChange decodes a buffered change and forwards it.
 func (s *suppressBuffer[K, V]) emitChange(key K, buffered suppressedRecord) {
 	s.task.RunIsolated(s.node, func() {
 		updated, err1 := s.decode(buffered.new)

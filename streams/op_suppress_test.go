@@ -12,8 +12,9 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// TestSuppress (S-56, S-57): a change comes out once time is past the first one of its key, or when there are too many. What is held back is in
-// the changelog as Kafka Streams 4.3.1 writes it, and a new process goes on with it.
+// TestSuppress checks that a change is emitted when its wait ends or the buffer is full, that the
+// changelog has the format of Kafka Streams 4.3.1, and that a new instance restores the buffer
+// (S-56, S-57).
 func TestSuppress(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -50,12 +51,12 @@ func TestSuppress(t *testing.T) {
 		}
 		logs, outs = len(log), len(out)
 		if slices.Sort(have); !slices.Equal(have, step.log) || strings.Join(sent, " ") != step.out {
-			t.Errorf("after %s %s: %q in the changelog and %q sent on, want %q and %q", step.key, step.value, have, sent, step.log, step.out)
+			t.Errorf("after %s %s: changelog has %q and output has %q, want %q and %q", step.key, step.value, have, sent, step.log, step.out)
 		}
 	}
 }
 
-// TestSuppressedRecordTruncated (S-90e): what is no change that was held back is an error.
+// TestSuppressedRecordTruncated checks that every truncated encoding is rejected (S-90e).
 func TestSuppressedRecordTruncated(t *testing.T) {
 	t.Parallel()
 	whole := (&suppressedRecord{prior: []byte("p"), old: []byte("p"), new: []byte("n"), topic: "in"}).append(nil)
@@ -64,12 +65,12 @@ func TestSuppressedRecordTruncated(t *testing.T) {
 	}
 	for n := range whole {
 		if err := new(suppressedRecord).parse(whole[:n]); err == nil {
-			t.Fatalf("%d bytes of %d were read", n, len(whole))
+			t.Fatalf("parsed an entry truncated to %d of %d bytes", n, len(whole))
 		}
 	}
 }
 
-// TestSuppressUntilWindowCloses (S-55): a window comes out once, when it is closed.
+// TestSuppressUntilWindowCloses checks that a window is emitted once, when it closes (S-55).
 func TestSuppressUntilWindowCloses(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -82,15 +83,16 @@ func TestSuppressUntilWindowCloses(t *testing.T) {
 	}{{1, 0}, {9, 0}, {14, 0}, {2, 0}, {15, 1}, {24, 1}} {
 		s.send("in", 0, record.Record{Key: []byte("k"), Value: []byte("v"), Timestamp: step.at})
 		if s.processAll(); len(s.read("out")) != step.out {
-			t.Fatalf("at %d: %d windows came out, want %d", step.at, len(s.read("out")), step.out)
+			t.Fatalf("at %d: %d windows emitted, want %d", step.at, len(s.read("out")), step.out)
 		}
 	}
 	if have := formatLines("out", s.read("out")); have[0] != "out 6b0000000000000000 '\x00\x00\x00\x00\x00\x00\x00\x03' 9" {
-		t.Errorf("%q came out", have)
+		t.Errorf("unexpected output %q", have)
 	}
 }
 
-// TestSuppressedValueIsNotVisibleEarly: nor by those whom the change reaches before it reaches Suppress. (S-57)
+// TestSuppressedValueIsNotVisibleEarly checks that a suppressed value is hidden even from readers
+// that receive the update before the suppress operator does (S-57).
 func TestSuppressedValueIsNotVisibleEarly(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -107,7 +109,8 @@ func TestSuppressedValueIsNotVisibleEarly(t *testing.T) {
 	}
 }
 
-// TestDeletionAfterWindowCloses: a row that was sent on as closed does not stay when the side of a join that was behind takes it away. (S-55)
+// TestDeletionAfterWindowCloses checks that a row emitted as final is still deleted when a lagging
+// side of an upstream join removes it (S-55).
 func TestDeletionAfterWindowCloses(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

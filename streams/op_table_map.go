@@ -1,11 +1,12 @@
 package streams
 
 import (
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// Filter is a table of the rows for which f is true. A row for which it no longer is goes. (S-62)
+// Filter returns a table with the rows for which f returns true. A row that stops matching is
+// deleted from the result (S-62).
 func (t Table[K, V]) Filter(f func(K, V) bool, opts ...Option) Table[K, V] {
 	return transformTable(t, "KTABLE-FILTER-", t.values, true, func(k K, v V) Opt[V] {
 		if !f(k, v) {
@@ -15,22 +16,25 @@ func (t Table[K, V]) Filter(f func(K, V) bool, opts ...Option) Table[K, V] {
 	}, opts)
 }
 
-// FilterNot is a table of the rows for which f is false.
+// FilterNot returns a table with the rows for which f returns false.
 func (t Table[K, V]) FilterNot(f func(K, V) bool, opts ...Option) Table[K, V] {
 	return t.Filter(func(k K, v V) bool { return !f(k, v) }, opts...)
 }
 
-// MapTable makes another value of each row's. (S-63)
+// MapTable returns a table with each value replaced by the result of f, like KTable.mapValues
+// (S-63).
 func MapTable[K, V, W any](t Table[K, V], f func(V) W, opts ...Option) Table[K, W] {
 	return MapTableWithKey(t, func(_ K, v V) W { return f(v) }, opts...)
 }
 
-// MapTableWithKey is MapTable for a function that looks at the key too.
+// MapTableWithKey is like MapTable, but f also receives the key.
 func MapTableWithKey[K, V, W any](t Table[K, V], f func(K, V) W, opts ...Option) Table[K, W] {
 	return transformTable(t, "KTABLE-MAPVALUES-", nil, false, func(k K, v V) Opt[W] { return Some(f(k, v)) }, opts)
 }
 
-// transformTable is a table whose rows f makes of those of another. They are kept where they have a store that is named. A filter does not tell of a row that was not there before either, where that can be known.
+// transformTable returns a table whose rows f computes from those of t. It is materialized only if
+// its store is named. A filter omits the tombstone for a row that is known to have been absent
+// already.
 func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serde[W], filter bool, f func(K, V) Opt[W], opts []Option) Table[K, W] {
 	o := t.b.parseOptions(optNamed|optMaterialized|optLogging, opts)
 	n := t.b.addNode(processorNode, prefix, o)
@@ -49,14 +53,14 @@ func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serd
 		to.supplier = mappedSupplier(parent, transform)
 		to.supplier.mayVanish = parent.mayVanish || filter && parent.emitFinal
 	}
-	sendOldValues := filter && t.enableOldValues(false) // for what a change replaces
+	sendOldValues := filter && t.enableOldValues(false)
 	to.materializeIfNamed(o.store)
 	to.enableParentOldValues = func(force bool) bool {
 		sendOldValues = sendOldValues || to.isMaterialized() || t.enableOldValues(force)
 		return sendOldValues
 	}
 	to.enableParentEmitEach = t.enableEmitEach
-	t.out.addChild(n, func(task *run.Task) func(*Record[K, Change[V]]) {
+	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out := to.openForwarder(task, filter && sendOldValues && (to.isMaterialized() || t.hasExactOldValues())), new(Record[K, Change[W]])
 		transformOld := sendOldValues && !to.isMaterialized()
 		return func(r *Record[K, Change[V]]) {

@@ -2,8 +2,9 @@ package streams
 
 import "github.com/moldau/moldau/streams/serde"
 
-// TableSource reads a topic as the changes of a table: a record without a value removes its row, and one without a key is left out. An older
-// record that comes later counts as a later change. The table is kept where it is named or something looks into it. (S-60)
+// TableSource reads a topic as a table. A record with a null value deletes its row, and one with a
+// null key is dropped. Updates apply in offset order, regardless of timestamps. The table is
+// materialized only if its store is named or an operator reads it (S-60).
 func TableSource[K, V any](b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...Option) Table[K, V] {
 	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging|optFromLatest|optTimestamp, opts)
 	source, table, name := b.addTableSourceNodes(topic, o)
@@ -11,7 +12,8 @@ func TableSource[K, V any](b *Builder, topic string, keys serde.Serde[K], values
 	return tableFromStream(s, table, &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true}, o)
 }
 
-// addTableSourceNodes adds the nodes that read a topic as a table, and names its store.
+// addTableSourceNodes adds the source and table nodes for topic and returns them with the store
+// name.
 func (b *Builder) addTableSourceNodes(topic string, o *options) (source, table *node, storeName string) {
 	storeName = o.store
 	if storeName == "" {

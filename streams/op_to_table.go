@@ -1,9 +1,10 @@
 package streams
 
-import "github.com/moldau/moldau/streams/internal/run"
+import "github.com/moldau/moldau/streams/internal/taskrunner"
 
-// ToTable takes the records as changes of a table: one without a value removes its row, and one without a key is left out. The table is
-// kept where it is named or something looks into it. (S-28)
+// ToTable interprets the records as table updates. A record with a null value deletes its row, and
+// one with a null key is dropped. The table is materialized only if its store is named or an
+// operator reads it (S-28).
 func (s Stream[K, V]) ToTable(opts ...Option) Table[K, V] {
 	b := s.b
 	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging, opts)
@@ -22,13 +23,13 @@ func (s Stream[K, V]) ToTable(opts ...Option) Table[K, V] {
 	return tableFromStream(s, b.addNamedNode(processorNode, name), &storeSpec{name: storeName, changelog: !o.loggingDisabled, timestamped: true}, o)
 }
 
-// tableFromStream makes n a table of the last value of each key.
+// tableFromStream makes n a table with the latest value of each key in s.
 func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *options) Table[K, V] {
 	t := newTable(s.b, n, s.keys, s.values, spec)
 	if o.store != "" {
 		t.materialize()
 	}
-	s.out.addChild(n, func(task *run.Task) func(*Record[K, V]) {
+	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
 		if !t.isMaterialized() {
 			return t.openPassThrough(task)
 		}
@@ -48,8 +49,9 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 	return t
 }
 
-// openPassThrough sends on changes of a table that nobody keeps.
-func (t Table[K, V]) openPassThrough(task *run.Task) func(*Record[K, V]) {
+// openPassThrough returns the handler of a table that is not materialized. It forwards each record
+// as a change.
+func (t Table[K, V]) openPassThrough(task *taskrunner.Task) func(*Record[K, V]) {
 	next, out, dropped := t.out.open(task), new(Record[K, Change[V]]), task.DropCounters(t.out.node.name)
 	return func(r *Record[K, V]) {
 		if r.NullKey {

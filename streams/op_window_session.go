@@ -5,18 +5,20 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// CountSessions counts the records of each key in each session. Records without a value count too, as in Kafka Streams. (S-10)
+// CountSessions counts the records per key and session. As in Kafka Streams, records with a null
+// value are counted; see SkipNullValues (S-10).
 func CountSessions[K, V any](g GroupedStream[K, V], w SessionWindows, opts ...Option) Table[Windowed[K], int64] {
 	sum := func(_ K, a, b int64) int64 { return a + b }
 	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", serde.Int64, true, counter[K, V], sessionMerger(func() int64 { return 0 }, sum), opts)
 }
 
-// ReduceSessions makes one value of those of each key in each session. f gets what there is and what is added to it: the value of a record,
-// or that of a session that has become part of this one. Records without a value are left out.
+// ReduceSessions combines the values per key and session. f receives the current aggregate and
+// either a record's value or the aggregate of a session that is being merged in. Records with a
+// null value are dropped.
 func ReduceSessions[K, V any](g GroupedStream[K, V], w SessionWindows, f func(sum, next V) V, opts ...Option) Table[Windowed[K], V] {
 	merge := func(k K, sum, next Opt[V]) Opt[V] {
 		return reducer[K](serdeOrDefault(g.stream.b, g.stream.values), f)(k, next.value, sum)
@@ -24,14 +26,16 @@ func ReduceSessions[K, V any](g GroupedStream[K, V], w SessionWindows, f func(su
 	return aggregateSessions(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](serdeOrDefault(g.stream.b, g.stream.values), f), merge, opts)
 }
 
-// AggregateSessions makes a value of those of each key in each session, beginning with first(). A record that comes between sessions, within the
-// gap of both, makes one of them: then merge puts their values together, the earlier one first. Records without a value are left out.
+// AggregateSessions folds the values per key and session into an aggregate that starts as
+// initializer(). A record within the gap of two sessions merges them, and merge combines their
+// aggregates, the earlier one first. Records with a null value are dropped.
 func AggregateSessions[K, V, A any](g GroupedStream[K, V], w SessionWindows, values serde.Serde[A], initializer func() A, f func(K, V, A) A, merge func(K, A, A) A,
 	opts ...Option) Table[Windowed[K], A] {
 	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", values, false, aggregator(initializer, f), sessionMerger(initializer, merge), opts)
 }
 
-// sessionMerger begins with first(), as Kafka Streams does with each record: so it has what it merges with at least one value. (S-44)
+// sessionMerger adapts merge to start from initializer(), as Kafka Streams does for every record.
+// merge is therefore called even if the record touches only one session (S-44).
 func sessionMerger[K, A any](initializer func() A, merge func(K, A, A) A) func(K, Opt[A], Opt[A]) Opt[A] {
 	return func(k K, sum, next Opt[A]) Opt[A] {
 		if !sum.ok {
@@ -41,7 +45,7 @@ func sessionMerger[K, A any](initializer func() A, merge func(K, A, A) A) func(K
 	}
 }
 
-// aggregateSessions makes a table of grouped streams with a row for each session of each key.
+// aggregateSessions builds an aggregation with one row per key and session.
 func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix string, values serde.Serde[A], countNulls bool,
 	f func(K, V, Opt[A]) Opt[A], merge func(K, Opt[A], Opt[A]) Opt[A], opts []Option) Table[Windowed[K], A] {
 	b := g.builder()
@@ -59,7 +63,7 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	spec.setRetention(b, w.gap+w.grace, o)
 	t := newTable(b, n, SessionWindowedSerde(inner), values, spec)
 	t.supplier = &readerSupplier[Windowed[K], A]{stores: []*storeSpec{spec}, windowed: true, emitFinal: o.emitFinal, mayVanish: o.emitFinal, prepare: spec.prepareWindowReader,
-		open: func(task *run.Task) tableReader[Windowed[K], A] {
+		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			return taskSpanCache[K, A](task, spec)
 		}}
 	requireSerde(b, t.values, "values")
@@ -68,11 +72,11 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	if o.emitFinal {
 		n.maxDelay = n.openFor
 	}
-	in.connectInputs(spec, func(task *run.Task) func(*Record[K, V]) {
+	in.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
 		a := &sessionAggregator[K, V, A]{SessionWindows: w, f: f, merge: merge, emitEach: (o.emitEach || spec.emitEach) && !o.emitFinal,
 			spanCache: openSpanCache(task, t, inner, sessionLayout, grace, o)}
 		if !o.emitFinal {
-			a.mergeableFor = w.gap // a record that is not too late may still join a session that ended so long ago (S-45)
+			a.mergeableFor = w.gap // an on-time record can still extend such a session (S-45)
 		}
 		a.retention = max(a.retention, a.mergeableFor)
 		a.register(task, n)
@@ -89,17 +93,18 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	return t
 }
 
-// sessionAggregator is an aggregation over sessions in a task.
+// sessionAggregator runs a session aggregation in one task.
 type sessionAggregator[K, V, A any] struct {
 	SessionWindows
 	*spanCache[K, A]
 	f            func(K, V, Opt[A]) Opt[A]
 	merge        func(K, Opt[A], Opt[A]) Opt[A]
 	emitEach     bool
-	mergeableFor moldau.Timestamp // so long after it is closed a session may still become part of another
+	mergeableFor moldau.Timestamp // how long a closed session can still be merged
 }
 
-// process makes one session of a record and those that are within the gap, unless that ended so long ago that it is closed. (S-44)
+// process merges r and all sessions within the gap into one session. It drops r as late if the
+// merged session would already be closed (S-44).
 func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	ts := r.Timestamp
 	if err := checkEventTime(ts); err != nil {
@@ -133,7 +138,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 		a.saveOldValue(sp)
 		sum = a.merge(r.Key, sum, Some(sp.value))
 	}
-	value := a.f(r.Key, r.Value, sum).value // where a function panics, the sessions stay as they are
+	value := a.f(r.Key, r.Value, sum).value // if this panics, the sessions keep their bounds
 	for _, sp := range overlapping {
 		a.trackResize(sp, start, end)
 		a.markDirty(sp)
@@ -163,7 +168,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	return nil
 }
 
-// sessionLayout: the end, and then the start. (section 1.9)
+// sessionLayout is the key suffix of session stores: the end, then the start (section 1.9).
 var sessionLayout = spanLayout{size: 16,
 	append: func(dst []byte, start, end moldau.Timestamp, _ uint32) []byte {
 		return appendSessionSuffix(dst, start, end)

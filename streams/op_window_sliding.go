@@ -6,24 +6,25 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// Sliding windows are there for each group of records of a key that lie within difference of one another: one that ends with each record, and
-// one that begins behind it where that has others. Both ends belong to a window. Those of the first records, which would begin before 0, are
-// one that begins at 0. (S-42)
+// Sliding returns windows for each distinct set of a key's records that are at most difference
+// apart. Each record defines a window that ends at its timestamp, and one that starts just after it
+// if that window contains other records. Both bounds are inclusive. Windows that would start before
+// time 0 are combined into one that starts at 0 (S-42).
 func Sliding(difference time.Duration, opts ...WindowOption) Windows {
 	w := Windows{size: milliseconds(difference)}
 	w.grace, w.err = parseGrace(opts)
 	if w.size <= 0 {
-		w.err = "sliding windows of " + difference.String() + ": the difference has to be a millisecond at least"
+		w.err = "sliding windows of " + difference.String() + ": the time difference must be at least 1ms"
 	}
 	return w
 }
 
-// slidingAggregator is an aggregation over sliding windows in a task. Records are not kept: a new window begins with the value of another one that has
-// the same records.
+// slidingAggregator runs a sliding window aggregation in one task. It does not store records: a new
+// window starts from the aggregate of an existing window that contains the same records.
 type slidingAggregator[K, V, A any] struct {
 	Windows
 	*spanCache[K, A]
@@ -31,16 +32,16 @@ type slidingAggregator[K, V, A any] struct {
 	emitEach bool
 }
 
-func openSlidingAggregator[K, V, A any](task *run.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
+func openSlidingAggregator[K, V, A any](task *taskrunner.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
 	o *options) func(*Record[K, V]) error {
 	a := &slidingAggregator[K, V, A]{Windows: w, f: f, emitEach: (o.emitEach || t.store.emitEach) && !o.emitFinal,
 		spanCache: openSpanCache(task, t, keys, slidingLayout(w.size), w.grace, o)}
-	a.retention = max(a.retention, 2*w.size) // new windows begin with the values of others that ended so long ago
+	a.retention = max(a.retention, 2*w.size) // new windows are seeded from windows this old
 	a.register(task, t.out.node)
 	return a.process
 }
 
-// process adds a record to the windows that have its time, and makes those that are there because of it.
+// process adds r to the windows that contain its timestamp and creates the windows that r defines.
 func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	ts := r.Timestamp
 	if err := checkEventTime(ts); err != nil {
@@ -58,7 +59,8 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	if err != nil {
 		return err
 	}
-	// The windows with the record's time, of which the first may be the one that ends with it.
+	// Find the windows that contain ts. The first may be the record's left window, which ends at
+	// ts.
 	start := max(0, ts-a.size)
 	i := windows.search(start)
 	containing := slices.Clone(windows.list[i:windows.search(ts+1)])
@@ -66,7 +68,7 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	if len(containing) > 0 && containing[0].start == start {
 		leftWindow, containing = containing[0], containing[1:]
 	}
-	// What was there before the record, and what comes behind it.
+	// Find the previous record's timestamp and the seeds of the left and right windows.
 	leftSeed, previous := None[A](), moldau.NoTimestamp
 	if leftWindow != nil && leftWindow.time < ts {
 		previous = leftWindow.time
@@ -80,26 +82,26 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	}
 	rightSeed := a.rightWindowSeed(leftWindow, containing, ts)
 
-	early := ts < a.size // Kafka Streams has another order for these
+	early := ts < a.size // Kafka Streams updates windows in a different order for these records
 	if !early {
 		slices.Reverse(containing)
 	}
 	for _, sp := range containing {
 		a.add(sp, Some(sp.value), r)
 	}
-	updateLeftWindow := func() { // with the record
+	updateLeftWindow := func() { // ends at this record
 		if leftWindow != nil {
 			a.add(leftWindow, Some(leftWindow.value), r)
 		} else {
 			a.add(a.newWindow(windows, start), leftSeed, r)
 		}
 	}
-	createPreviousRightWindow := func() { // behind the record before
+	createPreviousRightWindow := func() { // starts just after the previous record
 		if next := previous + 1; previous >= 0 && next != start && next+a.size >= ts && !windows.hasStart(next) {
 			a.add(a.newWindow(windows, next), None[A](), r)
 		}
 	}
-	createRightWindow := func() { // behind the record
+	createRightWindow := func() { // starts just after this record
 		if value, ok := rightSeed.value.Get(); ok && !windows.hasStart(ts+1) {
 			a.set(a.newWindow(windows, ts+1), value, rightSeed.time)
 		}
@@ -121,8 +123,9 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	return nil
 }
 
-// rightWindowSeed is what the window has that begins behind a time: the value of the last one that has the time, if that has later records too, since
-// it has no earlier ones then.
+// rightWindowSeed returns the aggregate for the window that starts just after ts. That is the
+// aggregate of the last window containing ts, provided it has records after ts, because it then has
+// no earlier ones.
 func (a *slidingAggregator[K, V, A]) rightWindowSeed(leftWindow *span[K, A], containing []*span[K, A], ts moldau.Timestamp) (found struct {
 	value Opt[A]
 	time  moldau.Timestamp
@@ -142,12 +145,12 @@ func (ks *keySpans[K, V]) hasStart(start moldau.Timestamp) bool {
 	return i < len(ks.list) && ks.list[i].start == start
 }
 
-// newWindow makes the window of a key that begins at a time. It is part of the key's once it has a value.
+// newWindow returns a window that begins at start. set adds it to the key's windows.
 func (a *slidingAggregator[K, V, A]) newWindow(windows *keySpans[K, A], start moldau.Timestamp) *span[K, A] {
 	return &span[K, A]{owner: windows, start: start, end: start + a.size}
 }
 
-// add puts a record into a window with what it has already, unless it is closed.
+// add aggregates r into sp, starting from agg, unless the window is closed.
 func (a *slidingAggregator[K, V, A]) add(sp *span[K, A], agg Opt[A], r *Record[K, V]) {
 	if sp.end < a.closeTime.Now() {
 		return
@@ -172,7 +175,8 @@ func (a *slidingAggregator[K, V, A]) set(sp *span[K, A], value A, ts moldau.Time
 	}
 }
 
-// slidingLayout: as for other windows.
+// slidingLayout returns the key suffix layout of sliding windows, which is that of other time
+// windows.
 func slidingLayout(size moldau.Timestamp) spanLayout {
 	return spanLayout{size: windowSuffixSize, timestamped: true, endOffset: size,
 		append: func(dst []byte, start, _ moldau.Timestamp, _ uint32) []byte { return appendWindowSuffix(dst, start) },

@@ -2,27 +2,29 @@ package streams
 
 import (
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// CountWindows counts the records of each key in each window. Records without a value count too, as in Kafka Streams. (S-10)
+// CountWindows counts the records per key and window. As in Kafka Streams, records with a null
+// value are counted, except in Sliding windows; see SkipNullValues (S-10).
 func CountWindows[K, V any](g GroupedStream[K, V], w Windows, opts ...Option) Table[Windowed[K], int64] {
 	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", serde.Int64, true, counter[K, V], opts)
 }
 
-// ReduceWindows makes one value of those of each key in each window: the first stands alone, and f gets what there is with each that
-// follows. Records without a value are left out.
+// ReduceWindows is like GroupedStream.Reduce, per key and window. Records with a null value are
+// dropped.
 func ReduceWindows[K, V any](g GroupedStream[K, V], w Windows, f func(sum, next V) V, opts ...Option) Table[Windowed[K], V] {
 	return aggregateWindows(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](serdeOrDefault(g.stream.b, g.stream.values), f), opts)
 }
 
-// AggregateWindows makes a value of those of each key in each window, beginning with first(). Records without a value are left out.
+// AggregateWindows folds the values per key and window into an aggregate that starts as
+// initializer(). Records with a null value are dropped.
 func AggregateWindows[K, V, A any](g GroupedStream[K, V], w Windows, values serde.Serde[A], initializer func() A, f func(K, V, A) A, opts ...Option) Table[Windowed[K], A] {
 	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", values, false, aggregator(initializer, f), opts)
 }
 
-// aggregateWindows makes a table of grouped streams with a row for each key in each window.
+// aggregateWindows builds an aggregation with one row per key and window.
 func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string, values serde.Serde[A], countNulls bool,
 	f func(K, V, Opt[A]) Opt[A], opts []Option) Table[Windowed[K], A] {
 	b := g.builder()
@@ -40,14 +42,14 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	w.configure(b, n, spec, o)
 	t := newTable[Windowed[K], A](b, n, timeWindowedSerde[K]{inner, w.size}, values, spec)
 	t.supplier = &readerSupplier[Windowed[K], A]{stores: []*storeSpec{spec}, windowed: true, emitFinal: o.emitFinal, prepare: spec.prepareWindowReader,
-		open: func(task *run.Task) tableReader[Windowed[K], A] {
+		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			if w.advance > 0 {
 				return taskWindowCache[K, A](task, spec)
 			}
 			return taskSpanCache[K, A](task, spec)
 		}}
 	requireSerde(b, t.values, "values")
-	a.connectInputs(spec, func(task *run.Task) func(*Record[K, V]) {
+	a.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
 		open := openWindowAggregator[K, V, A]
 		if w.advance == 0 {
 			open = openSlidingAggregator
@@ -66,7 +68,8 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	return t
 }
 
-// configure has the node and the store know for how long the windows are open, and refuses options that do not fit them.
+// configure records on n and spec how long the windows stay open, and rejects options that do not
+// apply to them.
 func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 	if w.err != "" {
 		b.addError("%s", w.err)
@@ -76,9 +79,9 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 		n.grace, n.openFor = &w.grace, w.size+w.grace
 		spec.setRetention(b, n.openFor, o)
 	case o.emitFinal:
-		b.addError("an Unlimited window is never closed, and so EmitFinal would send on nothing")
+		b.addError("EmitFinal would never emit: an Unlimited window never closes")
 	case o.retention != 0:
-		b.addError("an Unlimited window always stays: Retain does not fit it")
+		b.addError("Retention does not apply to an Unlimited window, which never expires")
 	default:
 		never := neverCloses
 		n.grace = &never
@@ -88,7 +91,8 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 	}
 }
 
-// windowedOptions are the options of aggregations in windows, nulls for those that take records without a value.
+// windowedOptions returns the options that a windowed aggregation supports. countNulls is set for
+// those that count records with a null value.
 func windowedOptions(countNulls bool) optionKind {
 	if countNulls {
 		return optNamed | optMaterialized | optEmitEach | optLogging | optEmitFinal | optRetention | optSkipNullValues
@@ -96,17 +100,17 @@ func windowedOptions(countNulls bool) optionKind {
 	return optNamed | optMaterialized | optEmitEach | optLogging | optEmitFinal | optRetention
 }
 
-// windowAggregator is an aggregation over windows in a task.
+// windowAggregator runs a tumbling, hopping or unlimited window aggregation in one task.
 type windowAggregator[K, V, A any] struct {
 	Windows
 	cache               *windowCache[K, A]
 	f                   func(K, V, Opt[A]) Opt[A]
 	emit                func(*window[K, A], *cacheEntry[K, A])
 	emitEach, emitFinal bool
-	dropped             *run.DropCounters
+	dropped             *taskrunner.DropCounters
 }
 
-func openWindowAggregator[K, V, A any](task *run.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
+func openWindowAggregator[K, V, A any](task *taskrunner.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
 	o *options) func(*Record[K, V]) error {
 	n, spec := t.out.node, t.store
 	a := &windowAggregator[K, V, A]{Windows: w, f: f, emitEach: o.emitEach, emitFinal: o.emitFinal,
@@ -130,7 +134,8 @@ func openWindowAggregator[K, V, A any](task *run.Task, t Table[Windowed[K], A], 
 	return a.process
 }
 
-// process adds a record to its windows, in the order of their starts (S-41), but for those that are closed (S-40).
+// process adds r to each window that contains it, in order of window start (S-41), skipping closed
+// windows (S-40).
 func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 	if err := checkEventTime(r.Timestamp); err != nil {
 		return err
@@ -139,13 +144,13 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 		return err
 	}
 	closeTime := a.cache.closeTime.Observe(r.Timestamp)
-	if a.emitFinal { // before f is called, which may panic
+	if a.emitFinal { // emit before calling f, which may panic
 		if err := a.cache.closeWindows(a.emitWindow); err != nil {
 			return err
 		}
 	}
 	late := false
-	for start := a.firstStartContaining(r.Timestamp); 0 <= start && start <= r.Timestamp; start += a.advance { // it overflows at the end of time
+	for start := a.firstStartContaining(r.Timestamp); 0 <= start && start <= r.Timestamp; start += a.advance { // start goes negative on overflow
 		if start+a.size <= closeTime {
 			late = true
 			continue
@@ -168,7 +173,7 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 	return nil
 }
 
-// emitWindow sends on the rows of a window that is closed.
+// emitWindow emits all rows of a closed window.
 func (a *windowAggregator[K, V, A]) emitWindow(w *window[K, A]) error {
 	return w.forEachEntry(func(r *cacheEntry[K, A]) bool {
 		if r.present {
@@ -178,8 +183,9 @@ func (a *windowAggregator[K, V, A]) emitWindow(w *window[K, A]) error {
 	})
 }
 
-// openWindowEmitter opens what is behind a table of windows, and makes the function that sends on a row of it.
-func openWindowEmitter[K, V any](t Table[Windowed[K], V], task *run.Task, size moldau.Timestamp) func(*window[K, V], *cacheEntry[K, V]) {
+// openWindowEmitter opens the operators downstream of t and returns a function that emits one row
+// of a window.
+func openWindowEmitter[K, V any](t Table[Windowed[K], V], task *taskrunner.Task, size moldau.Timestamp) func(*window[K, V], *cacheEntry[K, V]) {
 	next, out := t.out.open(task), new(Record[Windowed[K], Change[V]])
 	return func(w *window[K, V], r *cacheEntry[K, V]) {
 		*out = Record[Windowed[K], Change[V]]{Key: Windowed[K]{Key: r.key, Start: w.start, End: w.start + size}, Timestamp: r.time}

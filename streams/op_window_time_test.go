@@ -20,9 +20,10 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// TestWindowsMatchKafkaStreams compares windows and sessions with what Kafka Streams 4.3.1 makes of the same records: what is sent on, in which order,
-// with which bytes and times, and what the changelog gets. They are drawn by testdata/Windows.java, which `go test ./judge -record`
-// in test asks anew. (S-13, S-40, S-41, S-42, S-44, S-53, S-90a)
+// TestWindowsMatchKafkaStreams compares windowed and session aggregations with Kafka Streams 4.3.1:
+// the output's order, bytes and timestamps, and the changelog. To regenerate the cases from
+// testdata/Windows.java, run `go test ./conformance -record` in the test directory (S-13, S-40, S-41,
+// S-42, S-44, S-53, S-90a).
 func TestWindowsMatchKafkaStreams(t *testing.T) {
 	t.Parallel()
 	for i, c := range recordedWindows(t) {
@@ -46,7 +47,7 @@ func TestWindowsMatchKafkaStreams(t *testing.T) {
 
 func millis(n int) time.Duration { return time.Duration(n) * time.Millisecond }
 
-// concatTopology puts the values of each window together, as Windows.java does.
+// concatTopology concatenates the values of each window, as Windows.java does.
 func concatTopology(kind string, a, b time.Duration, grace WindowOption, emit Option) *Builder {
 	builder := NewBuilder()
 	g := stringSource(builder, "in").GroupByKey()
@@ -66,8 +67,10 @@ func concatTopology(kind string, a, b time.Duration, grace WindowOption, emit Op
 	return builder
 }
 
-// compareWindows sends a record at a time. What is late, and what was sent on, must not depend on what the process remembers: all rows, none but in
-// the engine, or nothing at all, so that each record meets a new process with the changelog and the offsets of the one before. (S-5, S-6)
+// compareWindows sends one record at a time and compares the output and changelog with the
+// recording. The result must be the same for each memory mode: everything cached, nothing cached,
+// or a new instance per record that restores from the changelog and the committed offsets (S-5,
+// S-6).
 func compareWindows(t *testing.T, b *Builder, steps []string, memory string, unordered bool) {
 	s := newTestApp(t, b, 1, "in", "out")
 	if memory == "none" {
@@ -94,8 +97,8 @@ func compareWindows(t *testing.T, b *Builder, steps []string, memory string, uno
 	}
 }
 
-// TestWindowsEmitOnCommit (S-14): what is sent on with commits alone adds up to what is sent on with each change, and takes nothing back that was
-// not there.
+// TestWindowsEmitOnCommit checks that emitting at commits yields the same table as emitting every
+// update, and never retracts a row that was not emitted (S-14).
 func TestWindowsEmitOnCommit(t *testing.T) {
 	t.Parallel()
 	for i, c := range recordedWindows(t) {
@@ -125,7 +128,7 @@ func TestWindowsEmitOnCommit(t *testing.T) {
 			for _, line := range formatLines("out", s.read("out")) {
 				f := strings.Fields(line)
 				if _, ok := have[f[1]]; f[2] == "-" && !ok {
-					t.Fatalf("%s: %s is taken back and was not there", head, f[1])
+					t.Fatalf("%s: tombstone for %s, which was never emitted", head, f[1])
 				}
 				if have[f[1]] = f[2] + f[3]; f[2] == "-" {
 					delete(have, f[1])
@@ -163,8 +166,9 @@ func parseRecordedInput(t *testing.T, line string) record.Record {
 	return record.Record{Key: []byte(key), Value: []byte(value), Timestamp: at}
 }
 
-// normalizeLines leaves of what the changelog got the last for each key, sorted: here a commit writes a row once. unordered is for sliding windows, of
-// which Kafka Streams sends on some twice, and the first ones in another order.
+// normalizeLines keeps only the last changelog line per key, sorted, because a commit writes each
+// entry once. If unordered is set, it also sorts and deduplicates the output: for sliding windows,
+// Kafka Streams emits some results twice and the earliest ones in a different order.
 func normalizeLines(all []string, unordered bool) (lines []string) {
 	log := make(map[string]string)
 	for _, line := range all {
@@ -196,7 +200,8 @@ func formatLines(topic string, records []record.Record) (lines []string) {
 	return lines
 }
 
-// TestWindowsContainingTimestamp (S-40): a record is in one window for each advance that its size has, and all of them have its time.
+// TestWindowsContainingTimestamp checks that firstStartContaining leads to exactly the windows that
+// contain a timestamp (S-40).
 func TestWindowsContainingTimestamp(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -207,7 +212,7 @@ func TestWindowsContainingTimestamp(t *testing.T) {
 		n, want := 0, 0
 		for start := w.firstStartContaining(at); start <= at; start += w.advance {
 			if start+w.size <= at {
-				t.Fatalf("the window from %d on does not have %d", start, at)
+				t.Fatalf("the window starting at %d does not contain %d", start, at)
 			}
 			n++
 		}
@@ -229,8 +234,9 @@ func windowCounts(opts ...Option) *Builder {
 	return b
 }
 
-// TestCountWindows: a window is sent on once for each commit; null values count, records without a key do not (S-9, S-10); each key's windows
-// are in its partition (S-90d); the engine has nothing left of a window that is closed.
+// TestCountWindows checks that a window is emitted once per commit, that null values are counted
+// and null keys are not (S-9, S-10), that a key's windows go to its partition (S-90d), and that
+// closed windows are deleted from the engine.
 func TestCountWindows(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, windowCounts(), 3, "in", "out")
@@ -268,7 +274,8 @@ func TestCountWindows(t *testing.T) {
 	}
 }
 
-// TestGrace (S-46): a window takes records until time is the grace beyond its end.
+// TestGrace checks that a window accepts records until stream time reaches its end plus the grace
+// period (S-46).
 func TestGrace(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -292,7 +299,7 @@ func TestGrace(t *testing.T) {
 	}
 }
 
-// TestSkipNullValues (J8): records without a value are left out where that is asked for.
+// TestSkipNullValues checks that SkipNullValues excludes null values from counts (J8).
 func TestSkipNullValues(t *testing.T) {
 	t.Parallel()
 	for _, skipNulls := range []bool{false, true} {
@@ -322,74 +329,75 @@ var keysOfPartitions = []string{"f", "a", "b"}
 func TestWindowBuildErrors(t *testing.T) {
 	t.Parallel()
 	for want, build := range map[string]func(*Builder, GroupedStream[string, string]){
-		"windows of 0s: they have to have a millisecond at least": func(_ *Builder, g GroupedStream[string, string]) { CountWindows(g, Tumbling(0)) },
-		"windows of 1s every 2s: the advance has to be a millisecond": func(_ *Builder, g GroupedStream[string, string]) {
+		"windows of 0s: the size must be at least 1ms": func(_ *Builder, g GroupedStream[string, string]) { CountWindows(g, Tumbling(0)) },
+		"windows of 1s every 2s: the advance must be at least 1ms": func(_ *Builder, g GroupedStream[string, string]) {
 			CountWindows(g, Hopping(time.Second, 2*time.Second))
 		},
-		"a grace below zero": func(_ *Builder, g GroupedStream[string, string]) {
+		"the grace period must not be negative": func(_ *Builder, g GroupedStream[string, string]) {
 			CountWindows(g, Tumbling(time.Second, Grace(-time.Second)))
 		},
-		"sliding windows of 0s: the difference has to be a millisecond":  func(_ *Builder, g GroupedStream[string, string]) { CountWindows(g, Sliding(0)) },
-		"sessions with a gap of 0s: it has to be a millisecond at least": func(_ *Builder, g GroupedStream[string, string]) { CountSessions(g, Session(0)) },
+		"sliding windows of 0s: the time difference must be at least 1ms": func(_ *Builder, g GroupedStream[string, string]) { CountWindows(g, Sliding(0)) },
+		"sessions with a gap of 0s: the gap must be at least 1ms":         func(_ *Builder, g GroupedStream[string, string]) { CountSessions(g, Session(0)) },
 		"a window from": func(_ *Builder, g GroupedStream[string, string]) { CountWindows(g, Unlimited(time.UnixMilli(-1))) },
-		"an Unlimited window is never closed": func(_ *Builder, g GroupedStream[string, string]) {
+		"an Unlimited window never closes": func(_ *Builder, g GroupedStream[string, string]) {
 			CountWindows(g, Unlimited(time.UnixMilli(0)), EmitFinal())
 		},
-		"an Unlimited window always stays: Retain does not fit it": func(_ *Builder, g GroupedStream[string, string]) {
+		"Retention does not apply to an Unlimited window": func(_ *Builder, g GroupedStream[string, string]) {
 			CountWindows(g, Unlimited(time.UnixMilli(0)), Retention(time.Hour))
 		},
-		"a table of windows that is joined with one made of it cannot be grouped by other keys": func(_ *Builder, g GroupedStream[string, string]) {
+		"cannot regroup a windowed table that is joined with a table derived from it": func(_ *Builder, g GroupedStream[string, string]) {
 			counts := CountWindows(g, Tumbling(time.Minute))
 			sumTable(JoinTables(counts, counts, func(l, r int64) int64 { return l * r }))
 		},
-		"nor one that is joined after EmitFinal": func(_ *Builder, g GroupedStream[string, string]) {
+		"or joined after EmitFinal": func(_ *Builder, g GroupedStream[string, string]) {
 			minute := Tumbling(time.Minute)
 			sumTable(JoinTables(CountWindows(g, minute, EmitFinal()), CountWindows(g, minute), func(l, r int64) int64 { return l * r }))
 		},
-		"cannot be read by what is made of the same table": func(_ *Builder, g GroupedStream[string, string]) {
+		"cannot be read by an operator derived from the same table": func(_ *Builder, g GroupedStream[string, string]) {
 			counts := CountWindows(g, Tumbling(time.Minute), Retention(time.Hour))
 			JoinTables(counts, SuppressUntilWindowCloses(counts), func(l, r int64) int64 { return l * r })
 		},
-		"nor behind a self join": func(_ *Builder, g GroupedStream[string, string]) {
+		"or after a self-join": func(_ *Builder, g GroupedStream[string, string]) {
 			counts := CountWindows(g, Tumbling(time.Minute))
 			suppressedTable := JoinTables(counts, counts, func(l, r int64) int64 { return l * r }).Suppress(time.Second)
 			JoinTable(CountWindows(g, Tumbling(time.Minute)).ToStream(), suppressedTable, func(l, r int64) int64 { return l * r })
 		},
-		"cannot be joined if it is filtered": func(_ *Builder, g GroupedStream[string, string]) {
+		"cannot join an EmitFinal table that is filtered": func(_ *Builder, g GroupedStream[string, string]) {
 			odd := CountWindows(g, Tumbling(time.Minute), EmitFinal()).Filter(func(_ Windowed[string], n int64) bool { return n%2 == 1 })
 			JoinTables(CountWindows(g, Tumbling(time.Minute)), odd, func(l, r int64) int64 { return l * r })
 		},
 		"or has sessions": func(_ *Builder, g GroupedStream[string, string]) {
 			JoinTables(CountSessions(g, Session(time.Minute), EmitFinal()), CountSessions(g, Session(time.Minute)), func(l, r int64) int64 { return l * r })
 		},
-		"may have forgotten them when they come": func(_ *Builder, g GroupedStream[string, string]) {
+		"whose windows may have expired by then": func(_ *Builder, g GroupedStream[string, string]) {
 			JoinTables(SuppressUntilWindowCloses(CountWindows(g, Tumbling(time.Minute))), CountWindows(g, Tumbling(time.Minute)), func(l, r int64) int64 { return l * r })
 		},
-		"SuppressUntilClose is for tables of windows that close": func(_ *Builder, g GroupedStream[string, string]) {
+		"SuppressUntilWindowCloses requires windows that close": func(_ *Builder, g GroupedStream[string, string]) {
 			perMinute := CountWindows(g, Tumbling(time.Minute)).ToStream()
 			counts := Map(perMinute, func(w Windowed[string], n int64) (string, int64) { return w.Key, n })
 			SuppressUntilWindowCloses(CountWindows(counts.GroupByKey(), Unlimited(time.UnixMilli(0))))
 		},
-		"the option EmitFinal does not fit this operator": func(_ *Builder, g GroupedStream[string, string]) { g.Count(EmitFinal()) },
-		"store counts is to retain windows for 1m0s: they have to stay for as long as they are open, which is 1m1s": func(_ *Builder, g GroupedStream[string, string]) {
+		"option EmitFinal is not supported by this operator": func(_ *Builder, g GroupedStream[string, string]) { g.Count(EmitFinal()) },
+		"retention of store counts is 1m0s, but must be at least the time that its windows are open, 1m1s": func(_ *Builder, g GroupedStream[string, string]) {
 			CountWindows(g, Tumbling(time.Minute, Grace(time.Second)), Materialized("counts"), Retention(time.Minute))
 		},
-		"a table of windows is joined with one of sessions": func(_ *Builder, g GroupedStream[string, string]) {
+		"cannot join a time-windowed table with a session table": func(_ *Builder, g GroupedStream[string, string]) {
 			LeftJoinTables(CountWindows(g, Tumbling(time.Minute)), CountSessions(g, Session(time.Minute)), func(l int64, _ Opt[int64]) int64 { return l })
 		},
-		"no store that could be named negative": func(_ *Builder, g GroupedStream[string, string]) {
+		"cannot materialize a table derived from windowed tables as store negative": func(_ *Builder, g GroupedStream[string, string]) {
 			MapTable(CountWindows(g, Tumbling(time.Minute)), func(n int64) int64 { return -n }, Materialized("negative"))
 		},
 	} {
 		b := NewBuilder()
 		build(b, stringSource(b, "in").GroupByKey())
 		if _, err := b.Build(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("told %v, want %q", err, want)
+			t.Errorf("got error %v, want %q", err, want)
 		}
 	}
 }
 
-// TestCountSessions: counts add up where sessions meet; null values count (S-10); the engine has one row for them.
+// TestCountSessions checks that merged sessions become one row with the combined aggregate, and
+// that null values are counted (S-10).
 func TestCountSessions(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -410,7 +418,7 @@ func TestCountSessions(t *testing.T) {
 	}
 }
 
-// TestTimeWindowedSerde (S-90a, S-90e).
+// TestTimeWindowedSerde checks the encoding of windowed keys (S-90a, S-90e).
 func TestTimeWindowedSerde(t *testing.T) {
 	t.Parallel()
 	w := Windowed[string]{Key: "k", Start: 60_000, End: 120_000}
@@ -423,18 +431,19 @@ func TestTimeWindowedSerde(t *testing.T) {
 		t.Errorf("read as %v, %v", have, err)
 	}
 	if _, err := s.Decode([]byte("short")); err == nil {
-		t.Error("five bytes were read as a key in a window")
+		t.Error("decoded a windowed key from only five bytes")
 	}
 }
 
-// TestCatchUpWithinABatch: a task whose turn ends in the middle of its last batch still has records, and the others do not run ahead of them.
+// TestCatchUpWithinABatch checks that a task that pauses in the middle of its last batch still
+// counts as having input, so that other tasks do not run ahead of it.
 func TestCatchUpWithinABatch(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	rekeyed := SelectKey(stringSource(b, "in"), func(string, string) string { return "all" })
 	CountWindows(rekeyed.GroupByKey(), Tumbling(10*time.Millisecond), Materialized("windows")).ToStream().To("out")
 	s := newTestApp(t, b, 2, "in", "out")
-	const records = 10_000 // more than a turn takes
+	const records = 10_000 // more than a task processes in one step
 	batch := record.NewBuilder(0)
 	for range records {
 		batch.Add(parseRecord("k=x@1"))
@@ -451,17 +460,17 @@ func TestCatchUpWithinABatch(t *testing.T) {
 	s.processAll()
 	var first int64
 	for key, n := range latestValues(s.read("out")) {
-		if strings.HasSuffix(key, "\x00") { // the window from 0 on
+		if strings.HasSuffix(key, "\x00") { // the window that starts at 0
 			first = int64(binary.BigEndian.Uint64([]byte(n)))
 		}
 	}
 	if first != records {
-		t.Errorf("%d of %d records count", first, records)
+		t.Errorf("counted %d of %d records", first, records)
 	}
 }
 
-// TestCatchUp: partitions that were filled before the application has begun go on in step, so that no record is late behind a topic in between,
-// however much there is of one.
+// TestCatchUp checks that partitions with a backlog advance through event time together, so that no
+// record is late downstream of a repartition topic.
 func TestCatchUp(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -469,7 +478,7 @@ func TestCatchUp(t *testing.T) {
 	CountWindows(rekeyed.GroupByKey(), Tumbling(10*time.Millisecond), Materialized("windows")).ToStream().To("out")
 	s := newTestApp(t, b, 3, "in", "out")
 	const perPartition = 500
-	for p := range int32(2) { // the third has none
+	for p := range int32(2) { // the third partition stays empty
 		for i := range perPartition {
 			s.send("in", p, parseRecord(fmt.Sprintf("k=x@%d", 2*i)))
 		}
@@ -480,11 +489,12 @@ func TestCatchUp(t *testing.T) {
 		sum += int(binary.BigEndian.Uint64([]byte(n)))
 	}
 	if sum != 2*perPartition {
-		t.Errorf("%d of %d records count", sum, 2*perPartition)
+		t.Errorf("counted %d of %d records", sum, 2*perPartition)
 	}
 }
 
-// TestHistoricalWindows (J10): windows of long ago are in the changelog for as long as they are open, and then go, whatever the clock says.
+// TestHistoricalWindows checks that windows with old timestamps stay in the changelog while they
+// are open and are removed afterwards, regardless of the wall clock (J10).
 func TestHistoricalWindows(t *testing.T) {
 	t.Parallel()
 	for name, build := range map[string]func(GroupedStream[string, string]) Stream[Windowed[string], int64]{

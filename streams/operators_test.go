@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// formatRecord is a record in short: key=value@time, with - for null.
+// formatRecord formats r as key=value@timestamp, with - for null.
 func formatRecord(r record.Record) string {
 	s := func(b []byte) string {
 		if b == nil {
@@ -25,6 +25,7 @@ func formatRecord(r record.Record) string {
 	return fmt.Sprintf("%s=%s@%d", s(r.Key), s(r.Value), r.Timestamp)
 }
 
+// parseRecord is the inverse of formatRecord.
 func parseRecord(s string) (r record.Record) {
 	s, at, _ := strings.Cut(s, "@")
 	key, value, _ := strings.Cut(s, "=")
@@ -38,7 +39,8 @@ func parseRecord(s string) (r record.Record) {
 	return r
 }
 
-// TestOperators (S-2, S-21, S-22) sends records through an operator, commits after each, and looks at what comes out.
+// TestOperators sends records through each operator, commits after each record, and checks the
+// output (S-2, S-21, S-22).
 func TestOperators(t *testing.T) {
 	t.Parallel()
 	splitChars := func(v string) iter.Seq[string] { return slices.Values(strings.Split(v, "")) }
@@ -97,7 +99,7 @@ func TestOperators(t *testing.T) {
 			rest := b.DefaultBranch("")
 			return x.Merge(MapValues(never, strings.ToUpper)).Merge(MapValues(rest, func(v string) string { return "rest " + v }))
 		}, "a=x@1 a=y@2 a=-@3", "a=x@1 a=rest y@2 a=-@3"},
-		{"split without rest", func(s Stream[string, string]) Stream[string, string] {
+		{"split without a default branch", func(s Stream[string, string]) Stream[string, string] {
 			return s.Split().Branch("", func(_, v string) bool { return v == "x" })
 		}, "a=x@1 a=y@2 a=-@3", "a=x@1"},
 		{"repartition", func(s Stream[string, string]) Stream[string, string] { return s.Repartition() }, "a=x@1 -=y@2 a=-@3", "a=x@1 a=-@3"},
@@ -109,7 +111,7 @@ func TestOperators(t *testing.T) {
 		}, "a=x@1 b=y@2 a=z@3", "a=>x@1 b=>y@2 a=>xz@3"},
 		{"to table", func(s Stream[string, string]) Stream[string, string] { return s.ToTable().ToStream() },
 			"a=x@5 a=y@3 a=-@4 -=z@5", "a=x@5 a=y@3 a=-@4"},
-		{"to table, kept", func(s Stream[string, string]) Stream[string, string] { return s.ToTable(Materialized("t")).ToStream() },
+		{"to table, materialized", func(s Stream[string, string]) Stream[string, string] { return s.ToTable(Materialized("t")).ToStream() },
 			"a=x@5 a=y@3 a=-@4 -=z@5", "a=x@5 a=y@3 a=-@4"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -134,7 +136,8 @@ func TestOperators(t *testing.T) {
 
 var seenStore = NewKeyValueStore("seen", serde.String, serde.Int64)
 
-// dedupProcessor lets pass the first record of each key, and tells every 10 ms of stream time how many there were. On the clock it tells that it is there.
+// dedupProcessor forwards the first record of each key. It also emits their count every 10 ms of
+// stream time, and a heartbeat record every minute of wall-clock time.
 type dedupProcessor struct {
 	seen *KeyValueHandle[string, int64]
 	n    int
@@ -165,7 +168,8 @@ func (p *dedupProcessor) Process(c *ProcessorContext[string, string], r Record[s
 	return p.seen.Put(r.Key, int64(r.Timestamp))
 }
 
-// TestProcess (S-1, S-84, S-85): a processor sees where a record stands, keeps rows, and is called when time has passed.
+// TestProcess checks that a processor can read record metadata, use a store and schedule
+// punctuations (S-1, S-84, S-85).
 func TestProcess(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -175,7 +179,7 @@ func TestProcess(t *testing.T) {
 		s.send("in", 0, parseRecord(input))
 		s.processAll()
 	}
-	s.now = s.now.Add(10 * time.Minute) // nine are missed
+	s.now = s.now.Add(10 * time.Minute) // nine punctuations are missed
 	s.processAll()
 	s.processAll()
 	var out []string
@@ -186,7 +190,7 @@ func TestProcess(t *testing.T) {
 	if got := strings.Join(out, " "); got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
-	s.restart() // the store remembers
+	s.restart() // the store survives the restart
 	s.send("in", 0, parseRecord("b=x@52"))
 	s.processAll()
 	if now := s.read("out"); len(now) != len(out)+1 || formatRecord(now[len(out)]) != "n=0@52" {
@@ -194,7 +198,7 @@ func TestProcess(t *testing.T) {
 	}
 }
 
-// lifecycleRecorder writes down what is asked of a processor.
+// lifecycleRecorder is a processor that records the calls that it receives.
 type lifecycleRecorder struct{ calls *[]string }
 
 func (l lifecycleRecorder) Init(*ProcessorContext[string, string]) error { return l.recordCall("init") }
@@ -208,7 +212,8 @@ func (l lifecycleRecorder) recordCall(call string) error {
 	return nil
 }
 
-// TestProcessorLifecycle (S-83): a task makes a processor of its own, which is told of the beginning and of the end.
+// TestProcessorLifecycle checks that each task creates its own processor and calls Init and Close
+// (S-83).
 func TestProcessorLifecycle(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -222,7 +227,7 @@ func TestProcessorLifecycle(t *testing.T) {
 	s.send("in", 1, parseRecord("b=x@1"))
 	s.processAll()
 	s.send("in", 0, parseRecord("c=x@2"))
-	s.cluster.Fail = func(request string, _ bool) error { // so that the tasks go back to the last commit
+	s.cluster.Fail = func(request string, _ bool) error { // make the tasks restart from the last commit
 		if request != "EndTxn" {
 			return nil
 		}
@@ -240,7 +245,7 @@ func TestProcessorLifecycle(t *testing.T) {
 	}
 }
 
-// upperProcessor leaves the key as it is, whatever it says.
+// upperProcessor uppercases the value and tries to change the key.
 type upperProcessor struct{}
 
 func (upperProcessor) Process(c *ProcessorContext[string, string], r Record[string, string]) error {
@@ -249,14 +254,15 @@ func (upperProcessor) Process(c *ProcessorContext[string, string], r Record[stri
 	return nil
 }
 
-// TestProcessValues (S-23): the key stays that of the record, and so no topic is needed before what is grouped by it.
+// TestProcessValues checks that ProcessValues preserves the key, so that no repartitioning is
+// required (S-23).
 func TestProcessValues(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	rekeyed := Process(stringSource(b, "moving"), func() Processor[string, string, string, string] { return upperProcessor{} })
 	sameKey := ProcessValues(stringSource(b, "staying"), func() Processor[string, string, string, string] { return upperProcessor{} })
 	if !rekeyed.repartitionRequired || sameKey.repartitionRequired {
-		t.Errorf("keys may have changed: %t after Process, %t after ProcessValues", rekeyed.repartitionRequired, sameKey.repartitionRequired)
+		t.Errorf("repartition required: %t after Process, %t after ProcessValues", rekeyed.repartitionRequired, sameKey.repartitionRequired)
 	}
 	b = NewBuilder()
 	ProcessValues(stringSource(b, "in"), func() Processor[string, string, string, string] { return upperProcessor{} }).To("out")
@@ -268,7 +274,7 @@ func TestProcessValues(t *testing.T) {
 	}
 }
 
-// TestBuildErrors: Build tells all at once, each with its line.
+// TestBuildErrors checks that Build reports all errors together, each with its position.
 func TestBuildErrors(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -284,16 +290,16 @@ func TestBuildErrors(t *testing.T) {
 		NewWindowStore("short", serde.String, serde.String, time.Hour, time.Minute), NewSessionStore("gone", serde.String, serde.String, 0)))
 	_, err := b.Build()
 	if err == nil {
-		t.Fatal("it is built")
+		t.Fatal("Build succeeded, want errors")
 	}
-	for _, want := range []string{"topic in is read twice", "there is no serde for values of type struct {}", "the option Store does not fit",
-		"two stores are named x", `the topic name "no/topic"`, "operators_test.go:",
-		"store short keeps windows of 1h0m0s for 1m0s", "store gone keeps nothing"} {
+	for _, want := range []string{"topic in already has a source", "no serde for values of type struct {}", "option Materialized is not supported",
+		"duplicate state store name x", `the topic name "no/topic"`, "operators_test.go:",
+		"invalid window store short: size 1h0m0s must be between zero and the retention 1m0s", "retention of store gone must be positive"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is missing in\n%v", want, err)
 		}
 	}
-	if strings.Count(err.Error(), "there is no serde for keys of type int") != 1 {
-		t.Errorf("a mistake is not told once:\n%v", err)
+	if strings.Count(err.Error(), "no serde for keys of type int") != 1 {
+		t.Errorf("error is not reported exactly once:\n%v", err)
 	}
 }

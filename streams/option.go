@@ -5,13 +5,14 @@ import (
 	"time"
 )
 
-// Option says how an operator is to be, beyond what it must be told. One that does not fit an operator is a mistake that Build tells.
+// Option configures an operator. Build returns an error if an operator was given an option that it
+// does not support.
 type Option struct {
 	kind optionKind
 	set  func(*options)
 }
 
-// options are those of one operator.
+// options holds the parsed options of one operator.
 type options struct {
 	name               string
 	store              string
@@ -28,7 +29,7 @@ type options struct {
 	timestampExtractor any
 }
 
-// optionKind is a set of options.
+// optionKind is a bit set of options.
 type optionKind int
 
 const (
@@ -47,78 +48,89 @@ const (
 	optRetention
 )
 
-var optionNames = map[optionKind]string{optNamed: "Named", optMaterialized: "Store", optPartitions: "Partitions", optFromLatest: "FromLatest",
-	optEmitEach: "EmitEach", optLogging: "WithoutChangelog", optStores: "Uses", optTimestamp: "TimestampFrom",
-	optEmitFinal: "EmitFinal", optMaxRecords: "AtMost", optEmitUnmatchedEarly: "EmitUnmatchedEarly", optSkipNullValues: "CountValues", optRetention: "Retain"}
+var optionNames = map[optionKind]string{optNamed: "Named", optMaterialized: "Materialized", optPartitions: "Partitions", optFromLatest: "FromLatest",
+	optEmitEach: "EmitEach", optLogging: "WithLoggingDisabled", optStores: "WithStores", optTimestamp: "TimestampExtractor",
+	optEmitFinal: "EmitFinal", optMaxRecords: "MaxRecords", optEmitUnmatchedEarly: "EmitUnmatchedEarly", optSkipNullValues: "SkipNullValues", optRetention: "Retention"}
 
-// Named names an operator in the topology's description, and what is named after it.
+// Named sets the operator's name in the topology description. Internal topics and stores that
+// derive their names from the operator use it too.
 func Named(name string) Option { return Option{optNamed, func(o *options) { o.name = name }} }
 
-// Materialized names the store of an operator, and so its changelog and the topic by which records come to it. A name that stays when the
-// topology changes keeps the state.
+// Materialized names the operator's state store, and with it the changelog and repartition topics.
+// A stable name preserves the state when the topology changes.
 func Materialized(name string) Option {
 	return Option{optMaterialized, func(o *options) { o.store = name }}
 }
 
-// Partitions says how many partitions a topic has that the topology makes for itself.
+// Partitions sets the partition count of a repartition topic.
 func Partitions(n int) Option {
 	return Option{optPartitions, func(o *options) { o.partitions = int32(n) }}
 }
 
-// FromLatest has a source begin with what comes next where the application has not read its topic before, not with what is there.
+// FromLatest starts a source at the end of its topic, instead of the beginning, if the application
+// has no committed offset for it.
 func FromLatest() Option { return Option{optFromLatest, func(o *options) { o.latest = true }} }
 
-// TimestampExtractor takes the time of a source's records from their keys and values. Records without a value keep theirs.
+// TimestampExtractor takes the timestamps of a source's records from f. Records with a null value
+// keep their own timestamp.
 func TimestampExtractor[K, V any](f func(K, V) time.Time) Option {
 	return Option{optTimestamp, func(o *options) { o.timestampExtractor = f }}
 }
 
-// EmitEach has a table send on each change of a row at once. Without it a row is sent on once for each commit, as it is then.
+// EmitEach makes a table emit every update immediately, like disabling the cache in Kafka Streams.
+// By default a table emits the latest value of each modified row once per commit.
 func EmitEach() Option { return Option{optEmitEach, func(o *options) { o.emitEach = true }} }
 
-// EmitFinal has a table of windows send on each row once, when its window is closed: in the order of the windows' ends, and then of the
-// keys' bytes. Time moves with the records, so the last windows wait for one that comes after them. (S-53, S-58)
+// EmitFinal makes a windowed table emit each row once, when its window closes, ordered by window
+// end and then by serialized key. Only records advance stream time, so the last windows are not
+// emitted until a later record arrives (S-53, S-58).
 func EmitFinal() Option { return Option{optEmitFinal, func(o *options) { o.emitFinal = true }} }
 
-// Retention keeps the windows of a table for d after their start, and sessions for d after their end, for joins and processors that read them. It is at least
-// the size, or the gap of sessions, and the grace together, and twice that by default. (S-48)
+// Retention keeps windows for d after their start, and sessions for d after their end, for the
+// joins and processors that read them. d must be at least the window size (or session gap) plus the
+// grace period. The default is twice that sum (S-48).
 func Retention(d time.Duration) Option {
 	return Option{optRetention, func(o *options) { o.retention = d }}
 }
 
-// MaxRecords has Suppress hold back no more than so many rows.
+// MaxRecords limits the buffer of Suppress to n keys. When it is full, the oldest are emitted
+// early.
 func MaxRecords(n int) Option { return Option{optMaxRecords, func(o *options) { o.maxRecords = n }} }
 
-// EmitUnmatchedEarly has LeftJoin and OuterJoin send on a record that comes late as unmatched at once, and as matched when a match still comes
-// within the grace. So does Kafka Streams: it is for those who move an application and compare the output of both. (J4)
+// EmitUnmatchedEarly makes LeftJoin and OuterJoin emit a late record as unmatched immediately, and
+// again as matched if a match arrives within the grace period. This is Kafka Streams' behavior; use
+// it to compare outputs during a migration (J4).
 func EmitUnmatchedEarly() Option {
 	return Option{optEmitUnmatchedEarly, func(o *options) { o.emitUnmatchedEarly = true }}
 }
 
-// SkipNullValues has CountWindows and CountSessions leave out records without a value, as all other operators do that aggregate. (J8)
+// SkipNullValues makes CountWindows and CountSessions drop records with a null value, as all other
+// aggregations do (J8).
 func SkipNullValues() Option {
 	return Option{optSkipNullValues, func(o *options) { o.skipNullValues = true }}
 }
 
-// WithLoggingDisabled keeps a store on this machine alone: where its tasks move, or come back, they begin with an empty one.
+// WithLoggingDisabled disables the store's changelog. A task that moves to another instance, or
+// returns from one, starts with an empty store.
 func WithLoggingDisabled() Option {
 	return Option{optLogging, func(o *options) { o.loggingDisabled = true }}
 }
 
-// AnyStore is what a processor uses: a KeyValue, a WindowStore, a SessionStore or Timers, and to look something up a Table or a GlobalTable.
+// AnyStore is a store that can be connected to a processor: a KeyValueStore, WindowStore,
+// SessionStore or Timers, or a Table or GlobalTable for lookups.
 type AnyStore interface{ connectTo(*Builder, *node) }
 
-// WithStores gives a processor its stores. Processors with a store in common are in one place.
+// WithStores connects stores to a processor. Processors that share a store run in the same task.
 func WithStores(stores ...AnyStore) Option {
 	return Option{optStores, func(o *options) { o.stores = append(o.stores, stores...) }}
 }
 
-// parseOptions applies the options of an operator, which knows those of fit.
+// parseOptions applies opts and records a build error for each one that is not in allowed.
 func (b *Builder) parseOptions(allowed optionKind, opts []Option) *options {
 	o := &options{}
 	for _, opt := range opts {
 		if opt.kind&allowed == 0 {
-			b.addError("the option %s does not fit this operator, which takes %s", optionNames[opt.kind], allowed)
+			b.addError("option %s is not supported by this operator; supported options: %s", optionNames[opt.kind], allowed)
 			continue
 		}
 		opt.set(o)

@@ -11,7 +11,8 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// TestPartitionsAdded: what is added to a topic while it is read is read too, from its start, by new tasks and by those that are there.
+// TestPartitionsAdded checks that partitions added at run time are consumed from their start, by
+// new tasks and by existing ones.
 func TestPartitionsAdded(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -36,8 +37,9 @@ func TestPartitionsAdded(t *testing.T) {
 	}
 }
 
-// TestPartitionsAddedToState: what is regrouped comes to the partitions that it had, also after a start. What is not regrouped has left its rows, and
-// that is told once.
+// TestPartitionsAddedToState checks that a repartition topic keeps its partition count when the
+// input grows, even after a restart. If a stateful task reads the input directly, the new
+// partitions are not consumed, and that is logged once.
 func TestPartitionsAddedToState(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -57,13 +59,13 @@ func TestPartitionsAddedToState(t *testing.T) {
 		s.processAll()
 	}
 	if got := latestValues(s.read("out"))["sea"]; got != "\x00\x00\x00\x00\x00\x00\x00\x04" {
-		t.Errorf("it has counted %x", got)
+		t.Errorf("unexpected count %x", got)
 	}
 	logs = slices.DeleteFunc(logs, func(msg string) bool {
-		return !strings.Contains(msg, "topic keys, which had 1 and has 3: they are not read")
+		return !strings.Contains(msg, "ignoring partitions added to topic keys (from 1 to 3)")
 	})
 	if len(logs) != 1 {
-		t.Errorf("it is told %d times", len(logs))
+		t.Errorf("warning logged %d times, want 1", len(logs))
 	}
 
 	b = NewBuilder()
@@ -77,11 +79,11 @@ func TestPartitionsAddedToState(t *testing.T) {
 	s.send("words", 1, parseRecord("1=sea@1"))
 	s.processAll()
 	if got := latestValues(s.read("out"))["sea"]; got != "\x00\x00\x00\x00\x00\x00\x00\x05" {
-		t.Errorf("after a start it has counted %x", got)
+		t.Errorf("unexpected count %x after a restart", got)
 	}
 }
 
-// TestDeletedTopicIsLogged: what waits for a topic that was deleted says so, once each time.
+// TestDeletedTopicIsLogged checks that each deletion of a required topic is logged once.
 func TestDeletedTopicIsLogged(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -105,6 +107,6 @@ func TestDeletedTopicIsLogged(t *testing.T) {
 		s.processAll()
 	}
 	if n := strings.Count(logs, "topic out was deleted"); n != 2 {
-		t.Errorf("it is told %d times: %s", n, logs)
+		t.Errorf("deletion logged %d times, want 2: %s", n, logs)
 	}
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// failingSerde writes texts, but for two.
+// failingSerde is a string serde that panics on values containing "panic" and fails on values
+// containing "bad".
 var failingSerde = serde.Of(func(dst []byte, v string) ([]byte, error) {
 	if strings.Contains(v, "panic") {
 		panic("unlucky")
@@ -23,8 +24,8 @@ var failingSerde = serde.Of(func(dst []byte, v string) ([]byte, error) {
 	return append(dst, v...), nil
 }, func(b []byte) (string, error) { return string(b), nil })
 
-// TestSpoiledCommit: where the commit finds that a store cannot be written, the record that has done it is put to the user, and leaves nothing behind.
-// All others count once. (S-16, S-104)
+// TestPoisonRecordAtCommit checks that when a commit cannot write a store, the responsible record
+// is passed to OnFailure and has no effects. All other records count once (S-16, S-104).
 func TestPoisonRecordAtCommit(t *testing.T) {
 	t.Parallel()
 	empty := func() string { return "" }
@@ -48,7 +49,7 @@ func TestPoisonRecordAtCommit(t *testing.T) {
 		s := newTestApp(t, b, 2, "in", "out", "counts", "dead")
 		s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
 			if f.Operator != "store all" || f.Topic != "in" {
-				t.Errorf("%s: told of %s %s-%d", name, f.Operator, f.Topic, f.Partition)
+				t.Errorf("%s: unexpected failure of %s at %s-%d", name, f.Operator, f.Topic, f.Partition)
 			}
 			return DeadLetter("dead")
 		})
@@ -62,7 +63,7 @@ func TestPoisonRecordAtCommit(t *testing.T) {
 			case 70:
 				v = "panic"
 			case 199:
-				v = strings.Repeat("x", 12<<10) // more than the changelog takes
+				v = strings.Repeat("x", 12<<10) // exceeds the changelog's batch size limit
 			}
 			if len(v) > 1 {
 				want = append(want, fmt.Sprintf("in-%d at %d", i%2, i/2))
@@ -85,12 +86,13 @@ func TestPoisonRecordAtCommit(t *testing.T) {
 		}
 		counts, out := latestValues(s.read("counts")), latestValues(s.read("out"))
 		if counts["a"] != string(encodeInt64(100-3)) || counts["k0"] != string(encodeInt64(100-2)) || len(out["a"]) != 97 || len(out["k0"]) != 98 {
-			t.Errorf("%s: %q are counted, and there are %d and %d", name, counts, len(out["a"]), len(out["k0"]))
+			t.Errorf("%s: got counts %q and aggregates of length %d and %d", name, counts, len(out["a"]), len(out["k0"]))
 		}
 	}
 }
 
-// TestPoisonRecordStopsByDefault: without a word about failures the application ends, and tells which record it was.
+// TestPoisonRecordStopsByDefault checks that without OnFailure the application stops with an error
+// that identifies the record.
 func TestPoisonRecordStopsByDefault(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -105,12 +107,13 @@ func TestPoisonRecordStopsByDefault(t *testing.T) {
 		s.send("in", 0, record.Record{Key: []byte("k"), Value: value})
 	}
 	err := s.app.RunUntilIdle(s.now)
-	if err == nil || !strings.Contains(err.Error(), `task 0_0, store sums at offset 2 of in-0: the value of key "k" cannot be written: json: unsupported value: NaN (`) {
-		t.Errorf("the application goes on, or says %v", err)
+	if err == nil || !strings.Contains(err.Error(), `task 0_0, store sums at offset 2 of in-0: serialize value of key "k": json: unsupported value: NaN (`) {
+		t.Errorf("unexpected result: %v", err)
 	}
 }
 
-// TestUnwritableValueFromTimer: what a timer has done by the clock is no record's fault, and ends the application.
+// TestUnwritableValueFromTimer checks that an unwritable value from a wall-clock timer stops the
+// application and is not blamed on a record.
 func TestUnwritableValueFromTimer(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -118,7 +121,7 @@ func TestUnwritableValueFromTimer(t *testing.T) {
 	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return &badTimerProcessor{store: store} }, WithStores(store))
 	s := newTestApp(t, b, 1, "in")
 	s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
-		t.Errorf("told of %s at offset %d", f.Operator, f.Offset)
+		t.Errorf("unexpected failure of %s at offset %d", f.Operator, f.Offset)
 		return Continue()
 	})
 	s.restart()
@@ -130,12 +133,12 @@ func TestUnwritableValueFromTimer(t *testing.T) {
 		}
 		s.now = s.now.Add(time.Minute)
 	}
-	if err == nil || !strings.Contains(err.Error(), `store kept: the value of key "k" cannot be written: it is bad (no record has done that`) {
-		t.Errorf("the application goes on, or says %v", err)
+	if err == nil || !strings.Contains(err.Error(), `store kept: serialize value of key "k": it is bad (caused by a wall-clock timer`) {
+		t.Errorf("unexpected result: %v", err)
 	}
 }
 
-// badTimerProcessor writes what its store cannot keep, by the clock.
+// badTimerProcessor stores an unwritable value from a wall-clock timer.
 type badTimerProcessor struct{ store KeyValueStore[string, string] }
 
 func (p *badTimerProcessor) Init(c *ProcessorContext[string, string]) error {

@@ -11,15 +11,15 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// powerLossEngine loses its power right before or after one of its writes. What a disk has then is all up to one of the last writes, and nothing behind it, as
-// state.Engine says.
+// powerLossEngine simulates a power loss just before or after one of its writes. As state.Engine
+// specifies, the disk then holds a prefix of the writes.
 type powerLossEngine struct {
 	*state.Memory
-	countdown int // half writes from now
+	countdown int // crash points until the power loss; each write has two
 	batches   []*state.Batch
 }
 
-var errPowerLoss = errors.New("there is no power")
+var errPowerLoss = errors.New("simulated power loss")
 
 func (e *powerLossEngine) Apply(b *state.Batch) error {
 	if e.countdown--; e.countdown < 0 {
@@ -46,7 +46,7 @@ func (e *powerLossEngine) Apply(b *state.Batch) error {
 	return nil
 }
 
-// afterPowerLoss is the engine without its last writes.
+// afterPowerLoss returns an engine with all but the last lost writes.
 func (e *powerLossEngine) afterPowerLoss(t *testing.T, lost int) state.Engine {
 	recovered := state.NewMemory()
 	for _, b := range e.batches[:max(0, len(e.batches)-lost)] {
@@ -57,8 +57,9 @@ func (e *powerLossEngine) afterPowerLoss(t *testing.T, lost int) state.Engine {
 	return recovered
 }
 
-// TestPowerLoss: rows and the position of their changelog are one write. Whenever the power goes, and however many of the last writes the disk had not
-// got, whoever comes back with it counts on from where the changelog is, without a record too few or too many. (E2)
+// TestPowerLoss checks that entries and their changelog offset are written atomically. Wherever the
+// power fails and however many writes are lost, the restarted instance counts every record exactly
+// once (E2).
 func TestPowerLoss(t *testing.T) {
 	t.Parallel()
 	for lost := range 4 {
@@ -88,7 +89,7 @@ func TestPowerLoss(t *testing.T) {
 				}
 			}
 			if finished && crashPoint < 10 {
-				t.Fatalf("there were only %d moments at which the power could go", crashPoint)
+				t.Fatalf("only %d crash points", crashPoint)
 			}
 			s.kill()
 			s.config.Engine = e.afterPowerLoss(t, lost)
@@ -101,7 +102,7 @@ func TestPowerLoss(t *testing.T) {
 				got[key], _ = serde.Int64.Decode([]byte(value))
 			}
 			if !maps.Equal(got, want) {
-				t.Fatalf("the power went at moment %d, and %d writes with it: %v, want %v", crashPoint, lost, got, want)
+				t.Fatalf("power loss at crash point %d with %d lost writes: got %v, want %v", crashPoint, lost, got, want)
 			}
 		}
 	}

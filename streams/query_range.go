@@ -10,16 +10,17 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// KeyValue is a key of a store with its value.
+// KeyValue is an entry of a state store or table.
 type KeyValue[K, V any] struct {
 	Key   K
 	Value V
 }
 
-// All are the rows of the store in the task, in the order of their keys' bytes. A row that is changed meanwhile is seen as it is when its turn
-// comes, and one that is new may be left out. They end with the first error.
+// All iterates over the task's entries in serialized key order. An entry that is modified during
+// the iteration is yielded with its value at that point; one that is added may be missed. Iteration
+// stops after the first error.
 //
-//	for row, err := range counts.All() {
+//	for entry, err := range counts.All() {
 //		if err != nil {
 //			return err
 //		}
@@ -29,8 +30,8 @@ func (s *KeyValueHandle[K, V]) All() iter.Seq2[KeyValue[K, V], error] {
 	return func(yield func(KeyValue[K, V], error) bool) { s.cache.scan("", "", yield) }
 }
 
-// Range are the rows whose keys are from low on and before high, as All gives them. It takes keys whose bytes sort as they do: those of
-// serde.SortedInt64, say, and not of serde.Int64. (D-5)
+// Range is like All for the keys in [low, high). The key serde must preserve order, as
+// serde.SortedInt64 does and serde.Int64 does not; otherwise Range yields an error (D-5).
 func (s *KeyValueHandle[K, V]) Range(low, high K) iter.Seq2[KeyValue[K, V], error] {
 	return func(yield func(KeyValue[K, V], error) bool) { s.cache.scanRange(low, high, yield) }
 }
@@ -48,7 +49,8 @@ func (s *entryCache[K, V]) scanRange(low, high K, yield func(KeyValue[K, V], err
 func (s *entryCache[K, V]) encodeBounds(low, high K) (from, to string, err error) {
 	keys := s.keys
 	if !serde.KeepsOrder(keys) {
-		return "", "", fmt.Errorf("a store has no ranges of %T: the bytes of its serde %T do not sort as the keys do; for numbers there is serde.SortedInt64", low, keys)
+		return "", "", fmt.Errorf("range queries are not supported for keys of type %T: serde %T does not preserve order; "+
+			"for integers use serde.SortedInt64", low, keys)
 	}
 	a, err := keys.Append(nil, low)
 	if err != nil {
@@ -58,11 +60,11 @@ func (s *entryCache[K, V]) encodeBounds(low, high K) (from, to string, err error
 	return string(a), string(b), err
 }
 
-// scan yields the rows from low on and before high, or to the last where that is "": those of the store, and between them those that have
-// changed since the last commit.
+// scan yields the entries whose serialized keys are in [low, high), merging the store's entries
+// with the uncommitted ones. An empty high means no upper bound.
 func (s *entryCache[K, V]) scan(low, high string, yield func(KeyValue[K, V], error) bool) {
 	changed := s.dirtyInRange(low, high)
-	more := true // is wanted
+	more := true // false once yield has stopped the iteration
 	yieldSlot := func(slot int32) {
 		r := &s.slots[slot]
 		if r.referenced = true; r.present {
@@ -105,8 +107,9 @@ func (s *entryCache[K, V]) scan(low, high string, yield func(KeyValue[K, V], err
 	}
 }
 
-// dirtyInRange are the rows that have changed since the last commit, in the order of their keys, as a copy. Who asks for each record pays
-// for what has changed since it asked last.
+// dirtyInRange returns a new slice with the slots of the dirty entries in [low, high), in key
+// order. The sorted list is maintained incrementally, so a call sorts only the entries that became
+// dirty since the previous call.
 func (s *entryCache[K, V]) dirtyInRange(low, high string) []int32 {
 	find := func(key string) int {
 		n, _ := slices.BinarySearchFunc(s.sorted, key, func(at int32, key string) int { return strings.Compare(s.slots[at].rawKey, key) })

@@ -13,7 +13,8 @@ import (
 
 var rangeStore = NewKeyValueStore("kept", serde.String, serde.String)
 
-// rangeProcessor does with its store what records say: a value is put, none deletes, and "<high" tells the rows from the key on and before high.
+// rangeProcessor executes records as store commands. A value is put, a null value deletes, and
+// "<high" forwards the entries from the record's key up to high, exclusive.
 type rangeProcessor struct {
 	store *KeyValueHandle[string, string]
 }
@@ -41,7 +42,7 @@ func (p *rangeProcessor) Process(c *ProcessorContext[string, string], r Record[s
 			return err
 		}
 		if row.Key == "y" {
-			break // of what is behind it nothing is asked
+			break // exercise stopping the iteration early
 		}
 		r.Value += row.Key + row.Value + " "
 	}
@@ -49,7 +50,8 @@ func (p *rangeProcessor) Process(c *ProcessorContext[string, string], r Record[s
 	return nil
 }
 
-// TestRanges (S-91): rows are there in order, whether they are committed, changed since, both, or not in memory any more.
+// TestRanges checks that scans return entries in order, whether they are committed, dirty, both, or
+// evicted (S-91).
 func TestRanges(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -92,16 +94,17 @@ func TestRanges(t *testing.T) {
 	s.processAll()
 	out := s.read("out")
 	if len(out) != len(want) {
-		t.Fatalf("%d answers, want %d", len(out), len(want))
+		t.Fatalf("%d results, want %d", len(out), len(want))
 	}
 	for i, r := range out {
 		if string(r.Value) != want[i] {
-			t.Fatalf("answer %d is %q, want %q", i, r.Value, want[i])
+			t.Fatalf("result %d is %q, want %q", i, r.Value, want[i])
 		}
 	}
 }
 
-// TestRangesNeedOrder: numbers whose bytes sort otherwise are refused, with what to do.
+// TestRangesNeedOrder checks that Range rejects a serde that does not preserve order and suggests
+// one that does.
 func TestRangesNeedOrder(t *testing.T) {
 	t.Parallel()
 	v := KeyValueHandle[int64, string]{cache: &entryCache[int64, string]{keys: serde.Int64, values: serde.String}}

@@ -8,7 +8,7 @@ import (
 )
 
 func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
-	if s.layout.timestamped { // the start says when they end
+	if s.layout.timestamped { // fixed-size windows: the start determines the end
 		key.End = key.Start + s.layout.endOffset
 	}
 	ks, i, found, err := s.find(key.Key, key.Start, key.End)
@@ -34,8 +34,9 @@ func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts m
 	return Some(sp.value), ts, nil
 }
 
-// emittedSpan is the span that others know by some times, where now is the one that has them, or nil. Both sides of a join may have moved by the time that one
-// tells of it: it has to find what the other one has told.
+// emittedSpan returns the span that downstream operators know by the bounds start and end, or nil.
+// current is the span that has those bounds now, if any. Sessions on both sides of a join may have
+// changed bounds before either side emits, and each side must see what the other has emitted.
 func (ks *keySpans[K, V]) emittedSpan(current *span[K, V], start, end moldau.Timestamp) *span[K, V] {
 	for _, sp := range ks.resized {
 		if sp.stored.start == start && sp.stored.end == end {
@@ -48,7 +49,7 @@ func (ks *keySpans[K, V]) emittedSpan(current *span[K, V], start, end moldau.Tim
 	return current
 }
 
-// find is the place of a span among those of its key.
+// find returns the spans of key and the index of the one with the given bounds.
 func (s *spanCache[K, V]) find(key K, start, end moldau.Timestamp) (ks *keySpans[K, V], i int, found bool, err error) {
 	if ks, err = s.spansFor(key); err != nil {
 		return nil, 0, false, err
@@ -68,13 +69,13 @@ func (s *spanCache[K, V]) fetch(key Windowed[K], from, to moldau.Timestamp, yiel
 		return
 	}
 	list := ks.list[:ks.search(to+1)]
-	if s.layout.timestamped { // they are not sessions
+	if s.layout.timestamped { // time windows, not sessions
 		list = list[min(ks.search(from), len(list)):]
 	}
 	s.yieldSpans(ks, from, list, yield)
 }
 
-// yieldSpans yields those of some spans of a key that end at a time or later. They may be changed meanwhile.
+// yieldSpans yields the spans in list that end at or after from. yield may modify the key's spans.
 func (s *spanCache[K, V]) yieldSpans(ks *keySpans[K, V], from moldau.Timestamp, list []*span[K, V], yield func(KeyValue[Windowed[K], V], error) bool) (more bool) {
 	from = max(from, s.visibleFrom())
 	for len(list) > 0 && list[0].end < from {
@@ -92,7 +93,7 @@ func spanKeyValue[K, V any](ks *keySpans[K, V], sp *span[K, V]) KeyValue[Windowe
 	return KeyValue[Windowed[K], V]{Windowed[K]{ks.key, sp.start, sp.end}, sp.value}
 }
 
-// all yields first the spans of the keys that are in memory, and then what only the store has.
+// all yields the spans of the cached keys first, and then those that are only in the store.
 func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) {
 	cached := slices.Clone(s.ring)
 	slices.SortFunc(cached, func(a, b *keySpans[K, V]) int { return strings.Compare(a.rawKey, b.rawKey) })
@@ -104,11 +105,11 @@ func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) 
 	if len(s.uncachedSegments) == 0 {
 		return
 	}
-	more := true // is wanted
+	more := true // false once yield has stopped the iteration
 	err := s.store.Each(nil, nil, func(key, value []byte, _ moldau.Timestamp) (_ bool, err error) {
 		inner := key[:len(key)-s.layout.size]
 		ks := s.index[string(inner)]
-		if ks != nil && ks.ringIndex < len(cached) { // no key leaves before a commit
+		if ks != nil && ks.ringIndex < len(cached) { // already yielded: keys are evicted only at commit
 			return true, nil
 		}
 		var r KeyValue[Windowed[K], V]
@@ -120,7 +121,7 @@ func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) 
 			return false, err
 		}
 		present := true
-		if ks != nil { // it was asked for meanwhile, and may have changed
+		if ks != nil { // loaded during the iteration, and possibly modified
 			var current Opt[V]
 			current, _, err = s.get(r.Key, false)
 			r.Value, present = current.value, current.ok

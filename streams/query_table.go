@@ -8,69 +8,72 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// tableReader finds the rows of a table in a task, for joins and processors.
+// tableReader reads the rows of a table in one task, for joins and processors.
 type tableReader[K, V any] interface {
-	// get is the value of a key, with its time: as the task has it, or where sent is true as it was last sent on.
+	// get returns the current value of key and its timestamp. If emitted is set, it returns the
+	// value last emitted downstream instead.
 	get(key K, emitted bool) (Opt[V], moldau.Timestamp, error)
-	// all yields the rows. They end with the first error.
+	// all yields every row and stops after the first error.
 	all(yield func(KeyValue[K, V], error) bool)
 }
 
-// windowReader is a reader that finds windows by their times. K is a Windowed.
+// windowReader is a tableReader that can look up windows by time. K is a Windowed type.
 type windowReader[K, V any] interface {
-	// fetch yields the windows of a key that begin from one time to another, and the sessions that have a time from one to another, in the order of
-	// their starts. The window in key does not matter.
+	// fetch yields the key's windows that start in [from, to], or its sessions that overlap that
+	// range, ordered by start. The window bounds in key are ignored.
 	fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, V], error) bool)
 }
 
-// fetchFromReader is between for a table of which it is not known whether it has that.
+// fetchFromReader calls fetch if r is a windowReader, and yields an error otherwise.
 func fetchFromReader[K, V any](r tableReader[K, V], key K, from, to moldau.Timestamp, yield func(KeyValue[K, V], error) bool) {
 	windows, ok := r.(windowReader[K, V])
 	if !ok {
-		yield(KeyValue[K, V]{}, errors.New("this table has windows as its keys and is kept as any other, which does not find those of a time"))
+		yield(KeyValue[K, V]{}, errors.New("cannot fetch by time: the table has windowed keys but is stored in a key-value store"))
 		return
 	}
 	windows.fetch(key, from, to, yield)
 }
 
-// rangeReader is a reader that finds rows by their keys, in the order of the bytes of these.
+// rangeReader is a tableReader that supports range scans in serialized key order.
 type rangeReader[K, V any] interface {
-	// scanRange yields the rows whose keys are from low on and before high.
+	// scanRange yields the rows with keys in [low, high).
 	scanRange(low, high K, yield func(KeyValue[K, V], error) bool)
 }
 
-// scanReaderRange is ranged for a table of which it is not known whether it has that.
+// scanReaderRange calls scanRange if r is a rangeReader, and yields an error otherwise.
 func scanReaderRange[K, V any](r tableReader[K, V], low, high K, yield func(KeyValue[K, V], error) bool) {
 	rows, ok := r.(rangeReader[K, V])
 	if !ok {
-		yield(KeyValue[K, V]{}, errors.New("a table of windows has no ranges of keys: WindowsBetween has the windows of one"))
+		yield(KeyValue[K, V]{}, errors.New("a windowed table does not support key ranges: use FetchWindows to read the windows of a key"))
 		return
 	}
 	rows.scanRange(low, high, yield)
 }
 
-// readerSupplier is how a table has its rows that does not keep them in rows of its own. Tables of windows have them in the store of their aggregation, and
-// tables that are made of others, and have no store that is named, make them of those whenever they are asked. (S-63)
+// readerSupplier provides the rows of a table that has no key-value store of its own, like
+// KTableValueGetterSupplier in Kafka Streams. A windowed table reads the store of its aggregation.
+// A derived table that is not materialized computes its rows from its parents on each lookup
+// (S-63).
 type readerSupplier[K, V any] struct {
 	stores     []*storeSpec
-	windowed   bool               // they are made of tables of windows, and cannot be kept in another store as these are
-	readsAhead bool               // a join finds a change in a table before it is told of it: both sides are made of one, or one is final
-	emitFinal  bool               // readers find rows that are not sent on yet, as with EmitFinal
-	mayVanish  bool               // and such a row may go without a word: a session grows, or a filter no longer takes it
-	prepare    func(emitted bool) // is called for whoever will read the table, and for what
-	open       func(*run.Task) tableReader[K, V]
+	windowed   bool               // derives from a windowed table; cannot be materialized
+	readsAhead bool               // a join can read an update before receiving it (self-join, EmitFinal)
+	emitFinal  bool               // readers see rows that have not been emitted yet
+	mayVanish  bool               // such a row can vanish silently (session merge, filter)
+	prepare    func(emitted bool) // called at build time for each reader of the table
+	open       func(*taskrunner.Task) tableReader[K, V]
 }
 
-// supplierForChild is how another table has its rows that makes them of t's.
+// supplierForChild returns the readerSupplier through which a derived table reads t.
 func (t Table[K, V]) supplierForChild() *readerSupplier[K, V] {
 	if t.supplier != nil {
 		return t.supplier
 	}
-	return &readerSupplier[K, V]{stores: []*storeSpec{t.store}, open: func(task *run.Task) tableReader[K, V] { return t.openCache(task) }, prepare: func(emitted bool) {
+	return &readerSupplier[K, V]{stores: []*storeSpec{t.store}, open: func(task *taskrunner.Task) tableReader[K, V] { return t.openCache(task) }, prepare: func(emitted bool) {
 		if emitted {
 			t.trackEmittedValues()
 		} else {
@@ -79,7 +82,8 @@ func (t Table[K, V]) supplierForChild() *readerSupplier[K, V] {
 	}}
 }
 
-// connectReader lets an operator read the table, and has what it is filled from partitioned as that operator's records are. n has its parents by now.
+// connectReader gives n access to the table's stores and requires their inputs to be co-partitioned
+// with n's. n must already be linked to its parents.
 func (t Table[K, V]) connectReader(n *node) {
 	t.materialize()
 	n.stores = append(n.stores, t.backingStores()...)
@@ -91,7 +95,7 @@ func (t Table[K, V]) connectReader(n *node) {
 	}
 }
 
-// backingStores are the stores that have the table's rows.
+// backingStores returns the stores that hold the table's rows.
 func (t Table[K, V]) backingStores() []*storeSpec {
 	if t.supplier != nil {
 		return t.supplier.stores
@@ -99,15 +103,15 @@ func (t Table[K, V]) backingStores() []*storeSpec {
 	return []*storeSpec{t.store}
 }
 
-// requireCurrentRows has the table's rows there between commits too.
+// requireCurrentRows makes the table readable and up to date between commits.
 func (t Table[K, V]) requireCurrentRows() {
 	if t.materialize(); t.supplier == nil && t.enableParentEmitEach != nil {
 		t.enableParentEmitEach()
 	}
 }
 
-// openReader is that of the table in a task.
-func (t Table[K, V]) openReader(task *run.Task) tableReader[K, V] {
+// openReader returns the table's reader for task.
+func (t Table[K, V]) openReader(task *taskrunner.Task) tableReader[K, V] {
 	if t.supplier != nil {
 		return t.supplier.open(task)
 	}
@@ -127,10 +131,10 @@ func (s *entryCache[K, V]) get(key K, emitted bool) (value Opt[V], ts moldau.Tim
 
 func (s *entryCache[K, V]) all(yield func(KeyValue[K, V], error) bool) { s.scan("", "", yield) }
 
-// mappedSupplier is how a table has its rows whose values f makes of another's.
+// mappedSupplier returns the supplier of a table whose values f computes from those of parent.
 func mappedSupplier[K, V, W any](parent *readerSupplier[K, V], f func(K, Opt[V]) Opt[W]) *readerSupplier[K, W] {
 	return &readerSupplier[K, W]{stores: parent.stores, windowed: parent.windowed, readsAhead: parent.readsAhead, emitFinal: parent.emitFinal, mayVanish: parent.mayVanish, prepare: parent.prepare,
-		open: func(task *run.Task) tableReader[K, W] {
+		open: func(task *taskrunner.Task) tableReader[K, W] {
 			return mappedReader[K, V, W]{parent.open(task), f}
 		}}
 }
@@ -160,7 +164,7 @@ func (m mappedReader[K, V, W]) scanRange(low, high K, yield func(KeyValue[K, W],
 	scanReaderRange(m.parent, low, high, m.mapYield(yield))
 }
 
-// mapYield yields what f makes of rows.
+// mapYield wraps yield so that it receives the mapped rows, omitting those that f maps to None.
 func (m mappedReader[K, V, W]) mapYield(yield func(KeyValue[K, W], error) bool) func(KeyValue[K, V], error) bool {
 	return func(r KeyValue[K, V], err error) bool {
 		if err != nil {
@@ -171,7 +175,8 @@ func (m mappedReader[K, V, W]) mapYield(yield func(KeyValue[K, W], error) bool) 
 	}
 }
 
-// joinedSupplier is how a join of two tables has its rows. together says that one change may reach both.
+// joinedSupplier returns the supplier of a table-table join. sharedUpstream says that one update
+// can reach both sides.
 func joinedSupplier[K, L, R, O any](left *readerSupplier[K, L], right *readerSupplier[K, R], keys serde.Serde[K], sharedUpstream bool, f func(Opt[L], Opt[R]) Opt[O]) *readerSupplier[K, O] {
 	windowed := left.windowed || right.windowed
 	readsAhead := left.readsAhead || right.readsAhead || left.emitFinal || right.emitFinal || sharedUpstream
@@ -180,7 +185,7 @@ func joinedSupplier[K, L, R, O any](left *readerSupplier[K, L], right *readerSup
 			left.prepare(emitted)
 			right.prepare(emitted)
 		},
-		open: func(task *run.Task) tableReader[K, O] {
+		open: func(task *taskrunner.Task) tableReader[K, O] {
 			r := joinedReader[K, L, R, O]{left.open(task), right.open(task), f}
 			if windowed {
 				return r
@@ -195,7 +200,8 @@ type joinedReader[K, L, R, O any] struct {
 	f     func(Opt[L], Opt[R]) Opt[O]
 }
 
-// mergeJoinReader is a joinedReader of tables whose rows come in the order of their keys' bytes, and so do its own.
+// mergeJoinReader is a joinedReader whose inputs are in serialized key order. Its scans preserve
+// that order.
 type mergeJoinReader[K, L, R, O any] struct {
 	joinedReader[K, L, R, O]
 	keys serde.Serde[K]
@@ -210,12 +216,12 @@ func (j mergeJoinReader[K, L, R, O]) scanRange(low, high K, yield func(KeyValue[
 		func(yield func(KeyValue[K, R], error) bool) { scanReaderRange(j.right, low, high, yield) }, yield)
 }
 
-// merge joins rows that are in order.
+// merge performs a merge join of two sorted sequences.
 func (j mergeJoinReader[K, L, R, O]) merge(lefts iter.Seq2[KeyValue[K, L], error], rights iter.Seq2[KeyValue[K, R], error], yield func(KeyValue[K, O], error) bool) {
 	next, stop := iter.Pull2(rights)
 	defer stop()
 	var right KeyValue[K, R]
-	var rightKey []byte // of right; nil where that is an error, which comes first
+	var rightKey []byte // serialized right.Key; nil after an error, so that the error sorts first
 	var err error
 	more := true
 	advanceRight := func() {
@@ -275,7 +281,7 @@ func (j joinedReader[K, L, R, O]) fetch(key K, from, to moldau.Timestamp, yield 
 	}, yield)
 }
 
-// yieldSortedByStart yields windows in the order of their starts, or the first error.
+// yieldSortedByStart collects windows and yields them ordered by start, or yields the first error.
 func yieldSortedByStart[K, V any](windows iter.Seq2[KeyValue[K, V], error], yield func(KeyValue[K, V], error) bool) {
 	var found []KeyValue[K, V]
 	for row, err := range windows {
@@ -293,7 +299,8 @@ func yieldSortedByStart[K, V any](windows iter.Seq2[KeyValue[K, V], error], yiel
 	}
 }
 
-// join yields the joined rows of lefts, and then those of rights that the left table does not have.
+// join yields the join result for each row of lefts, and then for each row of rights whose key is
+// absent from the left table.
 func (j joinedReader[K, L, R, O]) join(lefts iter.Seq2[KeyValue[K, L], error], rights iter.Seq2[KeyValue[K, R], error], yield func(KeyValue[K, O], error) bool) {
 	for row, err := range lefts {
 		var r Opt[R]

@@ -5,23 +5,26 @@ import (
 	"time"
 )
 
-// TableView is what a processor sees of a Table or a GlobalTable, which it is given by Uses and finds by In when it begins:
+// TableView gives a processor read-only access to a Table or a GlobalTable. Connect the table with
+// WithStores and call its Open method in Init:
 //
-//	streams.Process(orders, func() streams.Processor[string, order, string, bill] { return &pricing{table: products} }, streams.WithStores(products))
+//	streams.Process(orders, newPricing, streams.WithStores(products))
 //
 //	func (p *pricing) Init(c *streams.ProcessorContext[string, bill]) error {
-//		p.products = p.table.In(c)
+//		p.products = p.table.Open(c)
 //		return nil
 //	}
 //
-// The values are the table's own: they must not be changed. Of a table of windows FetchWindows has those of a key.
+// Returned values belong to the table and must not be modified. Use FetchWindows to read the
+// windows of a key in a windowed table.
 type TableView[K, V any] struct {
 	reader  tableReader[K, V]
-	refresh func() // sees that the rows are those that the table has now
+	refresh func() // invalidates stale cached rows
 }
 
-// Open is the table as a processor's task has it, with what has changed since the last commit. It has the rows whose keys are in the task's partitions:
-// where the processor's stream has got other keys, Repartition brings its records to them.
+// Open returns the view for the processor's task, including uncommitted updates. It contains only
+// the keys of the task's partitions; if the processor's stream was rekeyed, call Repartition on it
+// first.
 func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	task, _, ok := t.backingStores()[0].resolve(c)
 	if !ok {
@@ -30,7 +33,7 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	return &TableView[K, V]{reader: t.openReader(task), refresh: func() {}}
 }
 
-// Open is the table as a processor's task has it: with all its rows.
+// Open returns the view for the processor's task. It contains all rows of the table.
 func (t GlobalTable[K, V]) Open(c AnyContext) *TableView[K, V] {
 	task, _ := c.taskAndNode()
 	cache := t.open(task)
@@ -42,16 +45,16 @@ func (t Table[K, V]) connectTo(_ *Builder, n *node) {
 	t.requireCurrentRows()
 }
 
-func (t GlobalTable[K, V]) connectTo(*Builder, *node) {} // every task has it
+func (t GlobalTable[K, V]) connectTo(*Builder, *node) {} // every task can already read it
 
-// Get returns the value of a key.
+// Get returns the value of key. ok is false if the key is absent.
 func (v *TableView[K, V]) Get(key K) (value V, ok bool, err error) {
 	v.refresh()
 	found, _, err := v.reader.get(key, false)
 	return found.value, found.ok, err
 }
 
-// All are the rows, as those of Values.All.
+// All iterates over the rows, like KeyValueHandle.All.
 func (v *TableView[K, V]) All() iter.Seq2[KeyValue[K, V], error] {
 	return func(yield func(KeyValue[K, V], error) bool) {
 		v.refresh()
@@ -59,7 +62,7 @@ func (v *TableView[K, V]) All() iter.Seq2[KeyValue[K, V], error] {
 	}
 }
 
-// Range are the rows whose keys are from low on and before high, as those of Values.Range.
+// Range iterates over the rows with keys in [low, high), like KeyValueHandle.Range.
 func (v *TableView[K, V]) Range(low, high K) iter.Seq2[KeyValue[K, V], error] {
 	return func(yield func(KeyValue[K, V], error) bool) {
 		v.refresh()
@@ -67,9 +70,10 @@ func (v *TableView[K, V]) Range(low, high K) iter.Seq2[KeyValue[K, V], error] {
 	}
 }
 
-// FetchWindows are the windows of a key in a table of windows that begin from one time to another, both included, and the sessions that have a
-// time from one to another, in the order of their starts. They end with the first error. What is closed is there for as long as Retain says.
-// Windows that are not in memory are asked for one by one, a lookup in the store for each that there may be between the times. (S-48, S-91)
+// FetchWindows iterates over the windows of key that start in [from, to], or its sessions that
+// overlap that range, ordered by start. Iteration stops after the first error. Closed windows
+// remain visible for the table's Retention. Each possible window in the range that is not cached
+// costs one store lookup (S-48, S-91).
 func FetchWindows[K, V any](v *TableView[Windowed[K], V], key K, from, to time.Time) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	return func(yield func(KeyValue[Windowed[K], V], error) bool) {
 		fetchFromReader(v.reader, Windowed[K]{Key: key}, timestamp(from), timestamp(to), yield)

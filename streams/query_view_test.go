@@ -7,12 +7,13 @@ import (
 
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state"
 )
 
-// lookupProcessor answers each record with what two tables have: the row of its value, and for the value "all" every row.
+// lookupProcessor uses each record's value as a key into two tables and forwards the results. The
+// value "all" lists every row.
 type lookupProcessor struct {
 	tables [2]viewOpener
 	views  [2]*TableView[string, string]
@@ -54,7 +55,8 @@ func (p *lookupProcessor) Process(c *ProcessorContext[string, string], r Record[
 	return nil
 }
 
-// lookupTopology has a processor read a table that is made of another, which nobody else has keep its rows, and a global one.
+// lookupTopology has a processor read a global table and a derived table that is not otherwise
+// materialized. connect says whether they are passed to WithStores.
 func lookupTopology(connect bool) *Builder {
 	b := NewBuilder()
 	local := MapTable(TableSource(b, "local", serde.String, serde.String), strings.ToUpper)
@@ -69,11 +71,12 @@ func lookupTopology(connect bool) *Builder {
 	return b
 }
 
-// TestView: a processor finds in tables what they have by then, before and after a commit, and after a start.
+// TestView checks that a processor sees the current rows before and after a commit and after a
+// restart.
 func TestView(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, lookupTopology(true), 1, "in", "out", "local", "global")
-	for i, step := range []struct{ in, out string }{ // those of the topic local are behind a ">", and those of the global one behind a "*"
+	for i, step := range []struct{ in, out string }{ // ">" marks the topic local, "*" the topic global
 		{">a=x@1 k=a@2", "X"},
 		{">a=y@3 >b=z@3 *a=g@3 k=a@4 k=all@5", "Y+g aY+bZ+ag"},
 		{">a=-@6 *a=h@6 *b=i@6 k=a@7 k=all@8", "h bZ+ah+bi"},
@@ -98,20 +101,20 @@ func TestView(t *testing.T) {
 			got = append(got, string(r.Value))
 		}
 		if got := strings.Join(got, " "); got != step.out {
-			t.Errorf("after %s it finds %s, want %s", step.in, got, step.out)
+			t.Errorf("after %s: got %s, want %s", step.in, got, step.out)
 		}
 	}
 }
 
-// TestViewErrors: a processor that would find nothing, or not all, is told why.
+// TestViewErrors checks the errors for a table that is not connected or not co-partitioned.
 func TestViewErrors(t *testing.T) {
 	t.Parallel()
 	for want, c := range map[string]struct {
 		connect    bool
 		partitions int32 // of the table's topic; the stream's has 1
 	}{
-		"give it to the operator by Uses":                 {false, 1},
-		"topics local and in are joined and have 2 and 1": {true, 2},
+		"pass it to WithStores": {false, 1},
+		"joined topics local and in are not co-partitioned: they have 2 and 1": {true, 2},
 	} {
 		topology, err := lookupTopology(c.connect).Build()
 		if err != nil {
@@ -123,17 +126,18 @@ func TestViewErrors(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		app := run.New(brokers, topology.Plan(), run.Config{Application: application, InstanceID: "p", Engine: state.NewMemory()})
+		app := taskrunner.New(brokers, topology.Plan(), taskrunner.Config{Application: application, InstanceID: "p", Engine: state.NewMemory()})
 		if err = app.StartManual(t.Context()); err == nil {
 			err = app.RunUntilIdle(time.UnixMilli(1))
 		}
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("told %v, want %q", err, want)
+			t.Errorf("got error %v, want %q", err, want)
 		}
 	}
 }
 
-// scanProcessor answers with the rows of a table from the record's key on and before its value, or with all.
+// scanProcessor forwards the table's rows with keys in [record key, record value), or all rows for
+// the value "all".
 type scanProcessor struct {
 	table viewOpener
 	view  *TableView[string, string]
@@ -160,7 +164,8 @@ func (p *scanProcessor) Process(c *ProcessorContext[string, string], r Record[st
 	return nil
 }
 
-// TestViewOfJoinedTables: the rows of a join come in the order of their keys, whichever of the tables has them.
+// TestViewOfJoinedTables checks that a join's rows are scanned in key order, whichever side has
+// them.
 func TestViewOfJoinedTables(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -182,7 +187,7 @@ func TestViewOfJoinedTables(t *testing.T) {
 			s.send(name, 0, parseRecord(key+"="+name[:1]+"@1"))
 		}
 	}
-	for range 2 { // before a commit, and after it
+	for range 2 { // before and after a commit
 		s.send("in", 0, parseRecord("x=all@2"))
 		s.send("in", 0, parseRecord("b=g@2"))
 		s.processAll()
@@ -193,7 +198,8 @@ func TestViewOfJoinedTables(t *testing.T) {
 	}
 }
 
-// TestViewOfSuppressedDeletion: a row whose deletion is held back is among all rows and in ranges, as it is found by its key. (S-57)
+// TestViewOfSuppressedDeletion checks that a row whose deletion is suppressed still appears in
+// scans (S-57).
 func TestViewOfSuppressedDeletion(t *testing.T) {
 	t.Parallel()
 	got := listSuppressed(t, func(rows Table[string, string]) Table[string, string] { return rows })
@@ -202,7 +208,8 @@ func TestViewOfSuppressedDeletion(t *testing.T) {
 	}
 }
 
-// TestViewOfSuppressedSelfJoin: while a change is held back its row is as it was sent on, and not half of what is to come. (S-57)
+// TestViewOfSuppressedSelfJoin checks that a suppressed row has its last emitted value, not a
+// partially updated one (S-57).
 func TestViewOfSuppressedSelfJoin(t *testing.T) {
 	t.Parallel()
 	got := listSuppressed(t, func(rows Table[string, string]) Table[string, string] {
@@ -213,7 +220,8 @@ func TestViewOfSuppressedSelfJoin(t *testing.T) {
 	}
 }
 
-// listSuppressed lists a table that has sent on the rows a, b and c, and holds back that b goes, c changes and d comes: all of it, and from b on.
+// listSuppressed scans a table that has emitted a, b and c, and is suppressing the deletion of b,
+// an update of c and the insertion of d. It returns a full scan and a scan from b.
 func listSuppressed(t *testing.T, derive func(Table[string, string]) Table[string, string]) string {
 	t.Helper()
 	b := NewBuilder()

@@ -5,25 +5,28 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// prepareWindowReader has a store of windows ready for those who will read it.
+// prepareWindowReader records that a join or processor reads this windowed store. emitted says that
+// the reader needs the last emitted values.
 func (s *storeSpec) prepareWindowReader(emitted bool) {
 	s.hasReaders = true
 	s.sendOldValues = s.sendOldValues || emitted
 }
 
-// setRetention says for how long a store has windows, each of which is open for some time.
+// setRetention records how long windows stay open and how long they are retained, and rejects a
+// retention that is too short.
 func (s *storeSpec) setRetention(b *Builder, open moldau.Timestamp, o *options) {
 	s.openFor, s.retention = open, milliseconds(o.retention)
 	if o.retention != 0 && s.retention < open {
-		b.addError("store %s is to retain windows for %v: they have to stay for as long as they are open, which is %v", s.name, o.retention, duration(open))
+		b.addError("retention of store %s is %v, but must be at least the time that its windows are open, %v", s.name, o.retention, duration(open))
 	}
 }
 
-// retentionAfterClose is for how long the store has windows that are closed, which is known once the topology is complete. Where others read them that is for as long
-// again as they were open: changes come to those with the commit, when time may have closed the window, and other topics may be behind. (S-48)
+// retentionAfterClose returns how long the store keeps closed windows. It is valid once the
+// topology is built. With readers, the default equals the time that a window is open: updates reach
+// readers at commit, when the window may have closed, and other input topics may lag (S-48).
 func (s *storeSpec) retentionAfterClose() moldau.Timestamp {
 	switch {
 	case s.retention > 0:
@@ -34,23 +37,25 @@ func (s *storeSpec) retentionAfterClose() moldau.Timestamp {
 	return 0
 }
 
-// taskWindowCache are the rows of a table's windows in a task, which the aggregation fills before the first record comes.
-func taskWindowCache[K, V any](task *run.Task, s *storeSpec) *windowCache[K, V] {
-	return run.Once(task, s, func() *windowCache[K, V] { return new(windowCache[K, V]) })
+// taskWindowCache returns the task's cache for store s. The aggregation initializes it before the
+// first record.
+func taskWindowCache[K, V any](task *taskrunner.Task, s *storeSpec) *windowCache[K, V] {
+	return taskrunner.Once(task, s, func() *windowCache[K, V] { return new(windowCache[K, V]) })
 }
 
-// taskSpanCache is taskWindowCache for sliding windows and sessions.
-func taskSpanCache[K, V any](task *run.Task, s *storeSpec) *spanCache[K, V] {
-	return run.Once(task, s, func() *spanCache[K, V] { return new(spanCache[K, V]) })
+// taskSpanCache is like taskWindowCache for sliding windows and sessions.
+func taskSpanCache[K, V any](task *taskrunner.Task, s *storeSpec) *spanCache[K, V] {
+	return taskrunner.Once(task, s, func() *spanCache[K, V] { return new(spanCache[K, V]) })
 }
 
-// oldestRetained is the start of the first window that stays.
+// oldestRetained returns the earliest window start that is within retention.
 func (s *windowCache[K, V]) oldestRetained() moldau.Timestamp {
 	return max(0, s.closeTime.Now()-s.size+1-s.retention)
 }
 
-// visibleFrom is the start of the first window that others find. What comes to them with a commit is of all the time since the last one, and finds what
-// was there then.
+// visibleFrom returns the earliest window start that readers can see. Updates emitted during a
+// commit cover the whole commit interval, so their lookups see the windows that were visible at its
+// start.
 func (s *windowCache[K, V]) visibleFrom() moldau.Timestamp {
 	if s.task.EmittingBuffered() {
 		return s.deletedBefore
@@ -78,7 +83,7 @@ func (s *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts
 		return Opt[V]{r.value, r.present}, r.time, nil
 	}
 	if key.Start+s.size > s.closeTime.Now() {
-		return value, 0, nil // an open window that is not in memory has no rows
+		return value, 0, nil // an open window that is not cached is empty
 	}
 	s.readKey = appendWindowSuffix(s.readKey, key.Start)
 	var found bool
@@ -94,7 +99,7 @@ func (s *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts
 
 func (s *windowCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) {
 	from, more := s.visibleFrom(), true
-	var end []byte // of the windows that only the store has
+	var end []byte // upper bound of the windows that are only in the store
 	open := slices.Clone(s.open)
 	if len(open) > 0 {
 		end = appendWindowSuffix(nil, open[0].start)

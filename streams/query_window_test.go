@@ -17,7 +17,8 @@ import (
 
 type windowedCountFunc func(GroupedStream[string, string], ...Option) Table[Windowed[string], int64]
 
-// windowedCounts are counts in windows of each kind, which are open for 15 ms; sessions are for 8.
+// windowedCounts returns a count for each kind of window. Time windows stay open for 15 ms,
+// sessions for 8 ms.
 func windowedCounts() map[string]windowedCountFunc {
 	const size, grace = 10 * time.Millisecond, 5 * time.Millisecond
 	in := func(w Windows) windowedCountFunc {
@@ -35,8 +36,9 @@ func windowedCounts() map[string]windowedCountFunc {
 	}
 }
 
-// TestJoinedWindows (S-48, S-77): a join of tables of windows is that of their rows, and what is made of it follows it, also where both sides change
-// between two commits, time closes windows meanwhile, and the process is killed or comes back without its stores.
+// TestJoinedWindows checks a join of windowed tables, and an aggregate of it, against a model. Both
+// sides may change and windows may close within one commit, and the instance restarts with and
+// without local state (S-48, S-77).
 func TestJoinedWindows(t *testing.T) {
 	t.Parallel()
 	for name, counts := range windowedCounts() {
@@ -78,7 +80,7 @@ func testJoinedWindows(t *testing.T, counts windowedCountFunc, joinType string) 
 			now += random.IntN(4)
 			send([]string{"left", "right"}[random.IntN(2)], now-random.IntN(6))
 		}
-		if random.IntN(4) == 0 { // many windows are over at once, on both sides
+		if random.IntN(4) == 0 { // many windows expire at once on both sides
 			now += 200
 			send("left", now)
 			send("right", now)
@@ -91,7 +93,7 @@ func testJoinedWindows(t *testing.T, counts windowedCountFunc, joinType string) 
 			s.restart()
 		}
 		s.processAll()
-		s.processAll() // the sum is made of what the first has sent through a topic
+		s.processAll() // the sum consumes the repartition topic written above
 		want := expectedJoin(s.lastNumbers("lefts"), s.lastNumbers("rights"), joinType)
 		if got := s.lastNumbers("joined"); !maps.Equal(got, want) {
 			t.Fatalf("at %d the join is\n%v, want\n%v", now, got, want)
@@ -107,7 +109,7 @@ func testJoinedWindows(t *testing.T, counts windowedCountFunc, joinType string) 
 	s.checkStores()
 }
 
-// joinedCount is what the join makes of two counts, of which either may be missing.
+// joinedCount is the joiner for two optional counts.
 func joinedCount(l, r Opt[int64]) int64 {
 	if !l.ok {
 		l.value = 7
@@ -118,7 +120,7 @@ func joinedCount(l, r Opt[int64]) int64 {
 	return 100*l.value + r.value
 }
 
-// expectedJoin is the join of two tables as these are, of which the right one has twice what it counted.
+// expectedJoin returns the join of two tables after doubling the right counts.
 func expectedJoin(lefts, rights map[string]int64, joinType string) map[string]int64 {
 	want := make(map[string]int64)
 	for key, l := range lefts {
@@ -134,7 +136,7 @@ func expectedJoin(lefts, rights map[string]int64, joinType string) map[string]in
 	return want
 }
 
-// lastNumbers is the last number of each key in a topic.
+// lastNumbers returns the last int64 value of each key in a topic.
 func (s *testApp) lastNumbers(topic string) map[string]int64 {
 	all := make(map[string]int64)
 	for key, value := range latestValues(s.read(topic)) {
@@ -143,7 +145,8 @@ func (s *testApp) lastNumbers(topic string) map[string]int64 {
 	return all
 }
 
-// TestJoinedSessionsEmitOnCommit: sessions are sent on with the commit though they are joined, and a joined row goes where both sides grow in one commit.
+// TestJoinedSessionsEmitOnCommit checks that joined sessions are still emitted only at commits, and
+// that the old joined row is deleted when both sides extend in one commit.
 func TestJoinedSessionsEmitOnCommit(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -172,7 +175,8 @@ func TestJoinedSessionsEmitOnCommit(t *testing.T) {
 	}
 }
 
-// TestWindowedSelfJoin: tables that are made of the same windows have what these are, though both change at once.
+// TestWindowedSelfJoin checks a join whose sides both derive from one windowed table and therefore
+// change together.
 func TestWindowedSelfJoin(t *testing.T) {
 	t.Parallel()
 	for name, counts := range windowedCounts() {
@@ -198,13 +202,14 @@ func TestWindowedSelfJoin(t *testing.T) {
 				}
 			}
 			if len(counted) == 0 || len(joined) != len(counted) {
-				t.Errorf("%d windows are %d joined ones", len(counted), len(joined))
+				t.Errorf("%d windows, but %d joined rows", len(counted), len(joined))
 			}
 		})
 	}
 }
 
-// windowLookupProcessor answers each record with what tables have: all rows, each looked up again by its key, and the windows of each key.
+// windowLookupProcessor forwards all rows of each table for every record, after checking that All,
+// Get and FetchWindows agree.
 type windowLookupProcessor struct {
 	tables map[string]Table[Windowed[string], int64]
 	views  map[string]*TableView[Windowed[string], int64]
@@ -224,7 +229,7 @@ func (p *windowLookupProcessor) Process(c *ProcessorContext[string, string], r R
 		for row, err := range view.All() {
 			value, ok, err2 := view.Get(row.Key)
 			if err != nil || err2 != nil || !ok || value != row.Value {
-				return fmt.Errorf("%v has %d, and then %d: %t, %v, %v", row.Key, row.Value, value, ok, err, err2)
+				return fmt.Errorf("%v: All returned %d, Get returned %d, %t (errors: %v, %v)", row.Key, row.Value, value, ok, err, err2)
 			}
 			all[row.Key] = value
 		}
@@ -232,21 +237,22 @@ func (p *windowLookupProcessor) Process(c *ProcessorContext[string, string], r R
 			previousStart := moldau.Timestamp(-1)
 			for row, err := range FetchWindows(view, fmt.Sprint(key), time.UnixMilli(0), time.UnixMilli(1e9)) {
 				if err != nil || row.Key.Start < previousStart {
-					return fmt.Errorf("%v comes behind %d: %v", row.Key, previousStart, err)
+					return fmt.Errorf("%v is out of order after start %d: %v", row.Key, previousStart, err)
 				}
 				found[row.Key], previousStart = row.Value, row.Key.Start
 			}
 		}
 		if !maps.Equal(all, found) {
-			return fmt.Errorf("the rows are %v, and by their keys %v", all, found)
+			return fmt.Errorf("All returned %v, FetchWindows returned %v", all, found)
 		}
 		c.Forward(Record[string, string]{Key: name, Value: fmt.Sprint(all), Timestamp: r.Timestamp})
 	}
 	return nil
 }
 
-// TestReadWindows (S-48, S-91): a processor finds the windows of a table, and of those that are made of it, until their time is over, whether they are
-// committed, in memory or only in the store, and also after a restart.
+// TestReadWindows checks that a processor sees the windows of a table and of derived tables until
+// they expire, whether they are dirty, cached or only in the store, and after a restart (S-48,
+// S-91).
 func TestReadWindows(t *testing.T) {
 	t.Parallel()
 	const retain = 60
@@ -262,12 +268,12 @@ func TestReadWindows(t *testing.T) {
 				}
 				l, r := table("left"), table("right")
 				tables := map[string]Table[Windowed[string], int64]{
-					"counts": l,
-					"made":   MapTable(l.Filter(func(_ Windowed[string], n int64) bool { return n > 1 }), func(n int64) int64 { return -n }),
-					"joined": OuterJoinTables(l, r, func(l, r Opt[int64]) int64 { return 100*l.value + r.value }),
+					"counts":  l,
+					"derived": MapTable(l.Filter(func(_ Windowed[string], n int64) bool { return n > 1 }), func(n int64) int64 { return -n }),
+					"joined":  OuterJoinTables(l, r, func(l, r Opt[int64]) int64 { return 100*l.value + r.value }),
 				}
 				lookups := Process(stringSource(b, "ask"), func() Processor[string, string, string, string] { return &windowLookupProcessor{tables: tables} },
-					WithStores(tables["counts"], tables["made"], tables["joined"]))
+					WithStores(tables["counts"], tables["derived"], tables["joined"]))
 				lookups.To("out")
 				s := newTestApp(t, b, 1, "ask", "left", "right", "left-changes", "right-changes", "out")
 				s.config.CacheBytes = cache
@@ -326,7 +332,7 @@ func testReadWindows(s *testApp, retain moldau.Timestamp, kind string) {
 			}
 		}
 		got := latestValues(s.read("out"))
-		for name, want := range map[string]map[Windowed[string]]int64{"counts": l, "made": derived, "joined": joined} {
+		for name, want := range map[string]map[Windowed[string]]int64{"counts": l, "derived": derived, "joined": joined} {
 			if got[name] != fmt.Sprint(want) {
 				s.t.Fatalf("at %d %s has\n%s, want\n%v", now, name, got[name], want)
 			}
@@ -334,7 +340,8 @@ func testReadWindows(s *testApp, retain moldau.Timestamp, kind string) {
 	}
 }
 
-// windowPunctuator says again and again which windows of the key a it finds: those of the time, and others.
+// windowPunctuator periodically fetches the windows of the key a and reports each as "new" or
+// "old".
 type windowPunctuator struct {
 	table Table[Windowed[string], int64]
 }
@@ -361,7 +368,8 @@ func (windowPunctuator) Process(*ProcessorContext[string, string], Record[string
 	return nil
 }
 
-// TestTimersReadWindows (S-48): a timer finds no windows whose time is over, though the store has them until the commit.
+// TestTimersReadWindows checks that a punctuation does not see expired windows, although the store
+// keeps them until the commit (S-48).
 func TestTimersReadWindows(t *testing.T) {
 	t.Parallel()
 	for name, counts := range windowedCounts() {
@@ -386,7 +394,8 @@ func TestTimersReadWindows(t *testing.T) {
 	}
 }
 
-// TestJoinWindowedWithKeyValueTable: a table of windows is joined with one that is kept as any other, where a window is there after its time.
+// TestJoinWindowedWithKeyValueTable joins a windowed table with a key-value table of its changes,
+// in which windows never expire.
 func TestJoinWindowedWithKeyValueTable(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -409,11 +418,12 @@ func TestJoinWindowedWithKeyValueTable(t *testing.T) {
 	slices.Sort(got)
 	want := []string{"again 0 2 2 2", "again 10 1 1 1", "again 100 1 1 1", "out 0 2 2", "out 10 1 1", "out 100 1 1"}
 	if !slices.Equal(got, want) {
-		t.Errorf("there is\n%q, want\n%q", got, want)
+		t.Errorf("got\n%q, want\n%q", got, want)
 	}
 }
 
-// TestFetchWindowsWithSuppressedDeletion: a window whose deletion is held back is among those of its key, as it is among all. (S-57)
+// TestFetchWindowsWithSuppressedDeletion checks that both FetchWindows and All return a window
+// whose deletion is suppressed (S-57).
 func TestFetchWindowsWithSuppressedDeletion(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

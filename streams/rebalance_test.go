@@ -11,17 +11,18 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// twoMemberCluster is a cluster in which another process takes partition 0 of what it is given, once it has joined.
+// twoMemberCluster simulates a second group member, which is assigned partition 0 once it has
+// joined.
 type twoMemberCluster struct {
 	*memory.Cluster
-	heartbeatCode atomic.Int32 // what the next heartbeat is answered with, once
-	joined        atomic.Bool  // the other process
-	reassigned    atomic.Bool  // to this process, what is left
+	heartbeatCode atomic.Int32 // error code for the next heartbeat only
+	joined        atomic.Bool  // the second member has joined
+	reassigned    atomic.Bool  // this member has received its new assignment
 	heartbeats    chan struct{}
-	loading       atomic.Bool // the coordinator of the group takes no commits
+	loading       atomic.Bool // the group coordinator rejects commits
 }
 
 func (c *twoMemberCluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
@@ -52,13 +53,14 @@ func (c *twoMemberCluster) Sync(ctx context.Context, by cluster.Member, assignme
 	return own, err
 }
 
-// Fetch takes a while, so that time passes.
+// Fetch sleeps so that the fake clock advances.
 func (c *twoMemberCluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	<-time.After(time.Millisecond)
 	return c.Cluster.Fetch(ctx, from, wait)
 }
 
-// runWhileProcessing has a process with two workers call f for the record of a partition, and returns when f has so many times.
+// runWhileProcessing runs an instance with two workers and one record in partition. It calls f each
+// time the record is processed, and returns after times calls.
 func runWhileProcessing(t *testing.T, partition int32, times int, f func(*twoMemberCluster)) {
 	t.Helper()
 	c := &twoMemberCluster{heartbeats: make(chan struct{})}
@@ -78,11 +80,11 @@ func runWhileProcessing(t *testing.T, partition int32, times int, f func(*twoMem
 	config.Workers, config.CommitInterval, config.SessionTimeout, config.InstanceID = 2, time.Millisecond, 10*time.Millisecond, "running"
 	ctx, stop := context.WithCancel(t.Context())
 	runErr := make(chan error, 1)
-	go func() { runErr <- run.New(c, s.plan, config).Run(ctx) }() // ends with ctx
+	go func() { runErr <- taskrunner.New(c, s.plan, config).Run(ctx) }() // ends with ctx
 	select {
 	case <-done:
 	case <-time.After(time.Minute):
-		t.Error("the record does not come again")
+		t.Error("timed out waiting for the record to be reprocessed")
 	}
 	stop()
 	if err := <-runErr; err != nil {
@@ -90,7 +92,8 @@ func runWhileProcessing(t *testing.T, partition int32, times int, f func(*twoMem
 	}
 }
 
-// TestHeartbeatsDuringRevocation: a function may take long for a record whose task is to be given up. The process stays a member meanwhile.
+// TestHeartbeatsDuringRevocation checks that heartbeats continue while a slow user function delays
+// the revocation of its task.
 func TestHeartbeatsDuringRevocation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -100,7 +103,7 @@ func TestHeartbeatsDuringRevocation(t *testing.T) {
 				select {
 				case <-c.heartbeats:
 				case <-time.After(time.Second):
-					t.Error("nothing is heard of the process while it is giving up a task")
+					t.Error("no heartbeat while a task is being revoked")
 					return
 				}
 			}
@@ -108,8 +111,8 @@ func TestHeartbeatsDuringRevocation(t *testing.T) {
 	})
 }
 
-// TestOneWorkerForEachTask: a process that the group has gone on without gives up its tasks before it has them again. Else two of its workers could
-// have the same.
+// TestOneWorkerForEachTask checks that an instance that was removed from the group closes its tasks
+// before it accepts a new assignment. Otherwise two workers could run the same task.
 func TestOneWorkerForEachTask(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -117,14 +120,14 @@ func TestOneWorkerForEachTask(t *testing.T) {
 			c.heartbeatCode.Store(int32(moldau.UnknownMemberID))
 			<-time.After(time.Second)
 			if !c.joined.Load() || c.reassigned.Load() {
-				t.Error("the process has the task again while a worker is still at it")
+				t.Error("task was reassigned while a worker was still processing it")
 			}
 		})
 	})
 }
 
-// TestLostWhileCommitting: a commit that is tried again and again, since the coordinator is not ready, ends when the group has gone on without the
-// process. The record is processed again then.
+// TestLostWhileCommitting checks that a commit stops retrying against a loading coordinator once
+// the instance is removed from the group, and that the record is reprocessed.
 func TestLostWhileCommitting(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -7,17 +7,17 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Record is a record on its way through a topology.
+// Record is a deserialized record that flows through a topology.
 type Record[K, V any] struct {
 	Key       K
 	Value     V
-	Timestamp moldau.Timestamp // milliseconds since 1970
-	Headers   []Header         // borrowed: clone what you keep
-	NullKey   bool             // there is no key, and Key is a zero value
-	NullValue bool             // there is no value, and Value is a zero value
+	Timestamp moldau.Timestamp // milliseconds since the Unix epoch
+	Headers   []Header         // borrowed; clone to retain
+	NullKey   bool             // the key is null, and Key is the zero value
+	NullValue bool             // the value is null, and Value is the zero value
 }
 
-// Time is the timestamp as a time.
+// Time returns the timestamp as a time.Time.
 func (r *Record[K, V]) Time() time.Time { return timeOf(r.Timestamp) }
 
 // SetTime sets the timestamp.
@@ -27,7 +27,7 @@ func timeOf(t moldau.Timestamp) time.Time { return time.UnixMilli(int64(t)) }
 
 func timestamp(t time.Time) moldau.Timestamp { return moldau.Timestamp(t.UnixMilli()) }
 
-// String is the record in short: key=value@timestamp, with ~ for what is not there.
+// String formats the record as key=value@timestamp, with ~ for null.
 func (r *Record[K, V]) String() string {
 	k, v := "~", "~"
 	if !r.NullKey {
@@ -39,19 +39,19 @@ func (r *Record[K, V]) String() string {
 	return fmt.Sprintf("%s=%s@%d", k, v, r.Timestamp)
 }
 
-// Header is a name and a value beside a record's key and value.
+// Header is a Kafka record header.
 type Header = moldau.Header
 
-// Opt is a value or none.
+// Opt is an optional value. The zero Opt is None.
 type Opt[T any] struct {
 	value T
 	ok    bool
 }
 
-// Some is a value.
+// Some returns an Opt that holds v.
 func Some[T any](v T) Opt[T] { return Opt[T]{value: v, ok: true} }
 
-// None is none.
+// None returns an empty Opt.
 func None[T any]() Opt[T] { return Opt[T]{} }
 
 // Get returns the value and whether there is one.
@@ -64,8 +64,8 @@ func (o Opt[T]) String() string {
 	return fmt.Sprint(o.value)
 }
 
-// Change is what happens to a row of a table. Without a new value the row is gone. The old one is there only for operators that ask
-// for it. (S-12)
+// Change is an update to a table row. New is None if the row was deleted. Old is set only if a
+// downstream operator needs old values (S-12).
 type Change[V any] struct {
 	New, Old Opt[V]
 }

@@ -12,10 +12,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// rejectingCluster has topics that take no batch of more than 10 KB, and but for one no value "bad". It names the first of those.
+// rejectingCluster rejects batches larger than 10 KB and, except in the topic dead, the value
+// "bad". It reports the first invalid record of a batch.
 type rejectingCluster struct{ *memory.Cluster }
 
 func (c rejectingCluster) Produce(ctx context.Context, id string, batches []cluster.Batch) ([]cluster.Appended, error) {
@@ -44,27 +45,28 @@ func (c rejectingCluster) Produce(ctx context.Context, id string, batches []clus
 	return responses, err
 }
 
-// restartWith has a bench go on with other brokers.
+// restartWith starts a new instance that uses the cluster c.
 func (s *testApp) restartWith(c cluster.Cluster) {
 	s.t.Helper()
-	s.app = run.New(c, s.plan, s.config)
+	s.app = taskrunner.New(c, s.plan, s.config)
 	if err := s.app.StartManual(s.t.Context()); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-// TestRejectedRecords: what a topic does not take is put to the user, and is left out alone. All else is written once, in order, and counted, also
-// where one of the requests is not answered. (S-104, L-21)
+// TestRejectedRecords checks that each record that a broker rejects is passed to OnFailure and
+// skipped individually. All other records are written and counted once and in order, even if a
+// request gets no response (S-104, L-21).
 func TestRejectedRecords(t *testing.T) {
 	t.Parallel()
 	large, huge := strings.Repeat("l", 4<<10), strings.Repeat("h", 20<<10)
 	values := []string{"1", "bad", large, "2", large, huge, large, "bad", "3", large, large, "4"}
 	want := slices.DeleteFunc(slices.Repeat(values, 2), func(v string) bool { return v == "bad" || v == huge })
-	keys := []string{"a", "k0"} // each has a partition of its own
+	keys := []string{"a", "k0"} // one key per partition
 	wantDeadLetters := `a= from out-0: append to out-0: MESSAGE_TOO_LARGE
 a=bad from out-0: append to out-0: INVALID_RECORD: it is bad
 k0= from out-1: append to out-1: MESSAGE_TOO_LARGE
-k0=bad from out-1: append to out-1: INVALID_RECORD: it is bad` // the topic of dead letters does not take large ones either
+k0=bad from out-1: append to out-1: INVALID_RECORD: it is bad` // the dead letter topic also rejects large values
 	b := NewBuilder()
 	in := stringSource(b, "in")
 	in.To("out")
@@ -90,7 +92,7 @@ k0=bad from out-1: append to out-1: INVALID_RECORD: it is bad` // the topic of d
 			failed = false
 			stop := s.failRequest(at, func(string, bool) error {
 				failed = true
-				return errors.New("no answer")
+				return errors.New("no response")
 			})
 			s.processAll()
 			stop()
@@ -113,11 +115,11 @@ k0=bad from out-1: append to out-1: INVALID_RECORD: it is bad` // the topic of d
 			slices.Sort(dead)
 			counts, n := latestValues(s.read("counts")), len(dead)
 			if where := fmt.Sprintf("exactly once: %t, request %d fails", exactlyOnce, at); !slices.Equal(out, slices.Concat(want, want)) {
-				t.Fatalf("%s: %d records came out, want %d", where, len(out), 2*len(want))
+				t.Fatalf("%s: got %d output records, want %d", where, len(out), 2*len(want))
 			} else if counts["a"] != string(encodeInt64(24)) || counts["k0"] != string(encodeInt64(24)) {
-				t.Fatalf("%s: %q are counted", where, counts)
+				t.Fatalf("%s: unexpected counts %q", where, counts)
 			} else if got := strings.Join(slices.Compact(failures), ", "); got != "true out-0 -1 a 20480, true out-0 -1 a 3, true out-1 -1 k0 20480, true out-1 -1 k0 3" {
-				t.Fatalf("%s: told of %s", where, got)
+				t.Fatalf("%s: unexpected failures %s", where, got)
 			} else if got := strings.Join(slices.Compact(dead), "\n"); got != wantDeadLetters || n != 12 {
 				t.Fatalf("%s: %d dead letters are\n%s", where, n, got)
 			}

@@ -14,11 +14,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/state"
 )
 
-// slowChangelogCluster is a cluster that takes long for each batch of a changelog, and looks at what is told meanwhile.
+// slowChangelogCluster returns changelogs slowly, one batch per fetch, and calls onFetch each time.
 type slowChangelogCluster struct {
 	*memory.Cluster
 	onFetch func()
@@ -36,7 +36,8 @@ func (c slowChangelogCluster) Fetch(ctx context.Context, from []cluster.Position
 	return fetched, err
 }
 
-// TestRestoreProgressIsReported (S-112): how much is left of a changelog is told while a task waits for it, and in the log where that takes long.
+// TestRestoreProgressIsReported checks that the remaining changelog records are exposed as a
+// metric, and logged if restoration is slow (S-112).
 func TestRestoreProgressIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -51,21 +52,21 @@ func TestRestoreProgressIsReported(t *testing.T) {
 		var metrics []float64
 		var log []string
 		s.config.Engine, s.config.Log = state.NewMemory(), func(msg string, _ error) {
-			if strings.HasPrefix(msg, "store ") {
+			if strings.HasPrefix(msg, "restoring store ") {
 				log = append(log, msg)
 			}
 		}
 		s.restartWith(slowChangelogCluster{s.cluster, func() { metrics = append(metrics, s.metrics()[remainingMetric]) }})
 		s.processAll()
-		if want := []float64{4, 3, 2, 1}; !slices.Equal(metrics, want) { // a record and a marker for each commit
-			t.Errorf("the metric said that %v are left, want %v", metrics, want)
+		if want := []float64{4, 3, 2, 1}; !slices.Equal(metrics, want) { // one record and one marker per commit
+			t.Errorf("remaining records metric was %v, want %v", metrics, want)
 		}
 		if _, ok := s.metrics()[remainingMetric]; ok {
-			t.Error("the metric stays when all is read")
+			t.Error("metric is still present after restoration")
 		}
 		var want []string
 		for n := 3; n > 0; n-- {
-			want = append(want, fmt.Sprintf("store counts reads its changelog app-counts-changelog-0: %d of 4 are left", n))
+			want = append(want, fmt.Sprintf("restoring store counts from changelog app-counts-changelog-0: %d of 4 records remaining", n))
 		}
 		if !slices.Equal(log, want) {
 			t.Errorf("the log has %q, want %q", log, want)
@@ -73,8 +74,8 @@ func TestRestoreProgressIsReported(t *testing.T) {
 	})
 }
 
-// TestFewerWorkers: a process that comes back with fewer workers ends the transactions that those have left open who are not there any more. Readers
-// of its output do not wait until they have timed out.
+// TestFewerWorkers checks that an instance that restarts with fewer workers aborts the open
+// transactions of the removed workers, so that consumers need not wait for the transaction timeout.
 func TestFewerWorkers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -90,29 +91,29 @@ func TestFewerWorkers(t *testing.T) {
 			if request != "EndTxn" || !dropEndTxn {
 				return nil
 			}
-			<-time.After(time.Minute) // by then the process has gone
-			return errors.New("no answer")
+			<-time.After(time.Minute) // the instance has stopped by then
+			return errors.New("no response")
 		}
 		for _, workers := range []int{2, 1} {
 			var err error
-			if config.InstanceID, config.PreviousWorkers, err = run.LoadIdentity(config.Engine, workers, func([]byte) {}); err != nil {
+			if config.InstanceID, config.PreviousWorkers, err = taskrunner.LoadIdentity(config.Engine, workers, func([]byte) {}); err != nil {
 				t.Fatal(err)
 			}
 			config.Workers = workers
 			ctx, stop := context.WithTimeout(t.Context(), time.Second)
-			err = run.New(&twoMemberCluster{Cluster: s.cluster}, s.plan, config).Run(ctx)
+			err = taskrunner.New(&twoMemberCluster{Cluster: s.cluster}, s.plan, config).Run(ctx)
 			stop()
-			bounds, boundsErr := s.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: "out"}}) // where both keys belong
+			bounds, boundsErr := s.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: "out"}}) // both keys map to partition 0
 			if err != nil || boundsErr != nil {
 				t.Fatal(err, boundsErr)
 			}
 			if open := bounds[0].LastStable < bounds[0].HighWatermark; open != dropEndTxn {
-				t.Errorf("after a run of %d workers the output can be read up to %d of %d", workers, bounds[0].LastStable, bounds[0].HighWatermark)
+				t.Errorf("after a run with %d workers: last stable offset %d, high watermark %d", workers, bounds[0].LastStable, bounds[0].HighWatermark)
 			}
 			dropEndTxn = false
 		}
 		if out := s.read("out"); len(out) != 2 {
-			t.Errorf("%d records came out, want 2", len(out))
+			t.Errorf("got %d output records, want 2", len(out))
 		}
 	})
 }

@@ -7,11 +7,13 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// changeSerde writes changes on their way to a grouped table's aggregate, as Kafka Streams does: what is new, what was there before, and a last
-// byte that says which of them there are. With both, the length of the new one comes first. (S-90b)
+// changeSerde encodes the changes in the repartition topic of a table aggregation, in Kafka
+// Streams' format: the new value, the old value, and a flag byte that says which are present. If
+// both are, the new value is prefixed with its varint length (S-90b).
 type changeSerde[V any] struct{ values serde.Serde[V] }
 
-// The last byte. Versioned tables of Kafka Streams write three more, with a byte in front that says whether the change is the latest.
+// Values of the flag byte. Kafka Streams' versioned tables use three more, starting at versioned,
+// and precede the flag with a byte that says whether the change is the latest.
 const (
 	onlyOld byte = iota
 	onlyNew
@@ -19,7 +21,7 @@ const (
 	versioned
 )
 
-var errInvalidChange = errors.New("it is no change of a table")
+var errInvalidChange = errors.New("invalid table change encoding")
 
 func (s changeSerde[V]) Append(dst []byte, c Change[V]) (_ []byte, err error) {
 	switch {

@@ -9,7 +9,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// TestChangeSerde: the bytes are those that Kafka Streams 4.3.1 writes. (S-90b)
+// TestChangeSerde compares the encoding with that of Kafka Streams 4.3.1 (S-90b).
 func TestChangeSerde(t *testing.T) {
 	t.Parallel()
 	s := changeSerde[string]{serde.String}
@@ -27,11 +27,11 @@ func TestChangeSerde(t *testing.T) {
 			t.Errorf("%v is %x, %v; want %s", c.change, b, err, c.want)
 		}
 		if back, err := s.Decode(b); err != nil || back != c.change {
-			t.Errorf("%x comes back as %v, %v", b, back, err)
+			t.Errorf("%x decodes as %v, %v", b, back, err)
 		}
 	}
 	if got, err := s.Decode([]byte{6, 'n', 'e', 'w', 'o', 1, 5}); err != nil || got != (Change[string]{New: Some("new"), Old: Some("o")}) {
-		t.Errorf("of a versioned table: %v, %v", got, err)
+		t.Errorf("decoding a versioned table's change: %v, %v", got, err)
 	}
 }
 
@@ -49,7 +49,7 @@ func FuzzChangeSerde(f *testing.F) {
 			t.Fatal(err)
 		}
 		if back, err := s.Decode(again); err != nil || !bytes.Equal(back.New.value, c.New.value) || !bytes.Equal(back.Old.value, c.Old.value) {
-			t.Errorf("%x is %v and comes back as %v, %v", b, c, back, err)
+			t.Errorf("%x decodes as %v, but round-trips to %v, %v", b, c, back, err)
 		}
 	})
 }

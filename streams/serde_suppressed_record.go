@@ -8,28 +8,29 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// suppressedRecord is a change that is held back, as a store's row. Values are encoded, and nil where there is none.
+// suppressedRecord is a buffered change in the state store of a suppress operator. The values are
+// serialized; nil means null.
 type suppressedRecord struct {
-	prior      []byte // what those behind believe
-	old        []byte // what the last change replaced
+	prior      []byte // value last emitted downstream
+	old        []byte // value that the latest change replaced
 	new        []byte
-	bufferTime moldau.Timestamp // by which it is its turn
+	bufferTime moldau.Timestamp // start of the wait; determines the emit order
 	time       moldau.Timestamp
 
-	topic     string // where the record stands that changed it last
+	topic     string // position of the input record that caused the latest change
 	partition int32
 	offset    moldau.Offset
 }
 
-// suppressFormatVersion is that of the format of Kafka Streams for these rows: where the last record stands, three values with their sizes, and since.
-// Sizes below 0 are for no value, and for an old one that is the prior one.
+// suppressFormatVersion is the version of Kafka Streams' suppress changelog format: the record
+// context, three length-prefixed values, and the buffer time. A negative length marks a null value,
+// or an old value that equals the prior value.
 const (
 	suppressFormatVersion = 3
 	nullValueLength       = -1
 	sameAsPriorLength     = -2
 )
 
-// suppressedRecordSerde is the serde of such rows.
 type suppressedRecordSerde struct{}
 
 func (suppressedRecordSerde) Append(dst []byte, r suppressedRecord) ([]byte, error) {
@@ -38,10 +39,10 @@ func (suppressedRecordSerde) Append(dst []byte, r suppressedRecord) ([]byte, err
 
 func (suppressedRecordSerde) Decode(b []byte) (r suppressedRecord, err error) { return r, r.parse(b) }
 
-// appendSuppressExpiryKey is when a row is due, and its key.
+// appendSuppressExpiryKey appends the expiry key of a store entry: its buffer time and its key.
 func appendSuppressExpiryKey(dst, key, value []byte) []byte {
 	if len(value) < 8 {
-		return dst // it is no such row
+		return dst // malformed entry
 	}
 	return append(append(dst, value[len(value)-8:]...), key...)
 }
@@ -51,7 +52,7 @@ func (r *suppressedRecord) append(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(r.offset))
 	b = append(binary.BigEndian.AppendUint32(b, uint32(len(r.topic))), r.topic...)
 	b = binary.BigEndian.AppendUint32(b, uint32(r.partition))
-	b = binary.BigEndian.AppendUint32(b, 0) // headers
+	b = binary.BigEndian.AppendUint32(b, 0) // header count
 	b = appendValue(b, r.prior)
 	if r.prior != nil && r.old != nil && bytes.Equal(r.prior, r.old) {
 		same := int32(sameAsPriorLength)
@@ -76,7 +77,7 @@ func (r *suppressedRecord) parse(b []byte) error {
 	r.time, r.offset = moldau.Timestamp(in.readInt64()), moldau.Offset(in.readInt64())
 	r.topic, r.partition = string(in.readBytes(int(in.readInt32()))), in.readInt32()
 	for n := in.readInt32(); n > 0 && !in.truncated; n-- {
-		in.readValue() // a header's name
+		in.readValue() // header key
 		in.readValue()
 	}
 	r.prior, _ = in.readValue()
@@ -87,15 +88,15 @@ func (r *suppressedRecord) parse(b []byte) error {
 	r.new, _ = in.readValue()
 	r.bufferTime = moldau.Timestamp(in.readInt64())
 	if in.truncated {
-		return fmt.Errorf("a change that is held back cannot be read from %d bytes", len(b))
+		return fmt.Errorf("corrupt suppress buffer entry: truncated at %d bytes", len(b))
 	}
 	return nil
 }
 
-// fieldDecoder reads what append has written.
+// fieldDecoder reads the fields of a suppressedRecord. After a short read it returns zeros.
 type fieldDecoder struct {
 	rest      []byte
-	truncated bool // there was less than there should be
+	truncated bool
 }
 
 func (in *fieldDecoder) readBytes(n int) []byte {

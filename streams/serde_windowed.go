@@ -9,8 +9,9 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// TimeWindowedSerde writes keys in windows of a size, as Kafka Streams does: the key, then the start in eight bytes. The size is not written;
-// whoever reads has to know it. (S-90a)
+// TimeWindowedSerde returns a serde for windowed keys in Kafka Streams' format: the key, then the
+// window start as eight big-endian bytes. The window size is not encoded, so readers must know it
+// (S-90a).
 func TimeWindowedSerde[K any](keys serde.Serde[K], size time.Duration) serde.Serde[Windowed[K]] {
 	return timeWindowedSerde[K]{keys, milliseconds(size)}
 }
@@ -28,7 +29,7 @@ func (s timeWindowedSerde[K]) Append(dst []byte, w Windowed[K]) ([]byte, error) 
 func (s timeWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
 	inner := len(b) - 8
 	if inner < 0 {
-		return w, fmt.Errorf("key in a window of %d bytes, which is too short for a time", len(b))
+		return w, fmt.Errorf("windowed key of %d bytes is too short for a timestamp", len(b))
 	}
 	w.Start = moldau.Timestamp(binary.BigEndian.Uint64(b[inner:]))
 	w.End = w.Start + s.size
@@ -36,10 +37,11 @@ func (s timeWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
 	return w, err
 }
 
-// partitionKey: a key's windows are in its partition. (S-90d)
+// partitionKey returns the inner key, so that all windows of a key go to its partition (S-90d).
 func (s timeWindowedSerde[K]) partitionKey(b []byte) []byte { return b[:len(b)-8] }
 
-// SessionWindowedSerde writes keys in sessions, as Kafka Streams does: the key, the end and the start, in eight bytes each. (S-90a)
+// SessionWindowedSerde returns a serde for session keys in Kafka Streams' format: the key, then the
+// end and the start as eight big-endian bytes each (S-90a).
 func SessionWindowedSerde[K any](keys serde.Serde[K]) serde.Serde[Windowed[K]] {
 	return sessionWindowedSerde[K]{keys}
 }
@@ -54,7 +56,7 @@ func (s sessionWindowedSerde[K]) Append(dst []byte, w Windowed[K]) ([]byte, erro
 func (s sessionWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
 	inner := len(b) - 16
 	if inner < 0 {
-		return w, fmt.Errorf("key in a session of %d bytes, which is too short for two times", len(b))
+		return w, fmt.Errorf("session key of %d bytes is too short for two timestamps", len(b))
 	}
 	w.End = moldau.Timestamp(binary.BigEndian.Uint64(b[inner:]))
 	w.Start = moldau.Timestamp(binary.BigEndian.Uint64(b[inner+8:]))
@@ -67,7 +69,8 @@ func (s sessionWindowedSerde[K]) partitionKey(b []byte) []byte { return b[:len(b
 func (timeWindowedSerde[K]) isSession() bool    { return false }
 func (sessionWindowedSerde[K]) isSession() bool { return true }
 
-// isSessionSerde tells whether keys are those of sessions, or of windows; none where they are others.
+// isSessionSerde returns true for a session serde, false for a time-windowed serde, and None for
+// any other.
 func isSessionSerde[K any](keys serde.Serde[K]) Opt[bool] {
 	if keys, ok := keys.(interface{ isSession() bool }); ok {
 		return Some(keys.isSession())
@@ -75,7 +78,7 @@ func isSessionSerde[K any](keys serde.Serde[K]) Opt[bool] {
 	return None[bool]()
 }
 
-// appendSessionSuffix adds what stands behind a key in a session's.
+// appendSessionSuffix appends the bounds that follow the inner key in a session key.
 func appendSessionSuffix(dst []byte, start, end moldau.Timestamp) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, uint64(end)), uint64(start))
 }

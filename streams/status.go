@@ -4,20 +4,21 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// Status is how a process stands with its share of the work. Tasks are named as `moldau streams` names them: 1_0 is the first partition of the
-// second sub-topology.
+// Status describes the tasks of an instance. Task IDs have the form that `moldau streams` prints:
+// 1_0 is partition 0 of sub-topology 1.
 type Status struct {
-	// Ready: the process has joined the others and works on every task that it was given. It may have been given none.
+	// Ready reports that the instance has joined the group and that all its assigned tasks,
+	// possibly none, are running.
 	Ready            bool
 	Running          []string
-	Restoring        []string // are given too, and wait for their stores
-	RemainingRecords int64    // records of the changelogs that are being read for them
+	Restoring        []string // assigned tasks whose state stores are being restored
+	RemainingRecords int64    // changelog records still to be restored
 }
 
-// Status is how the process stands now. But during Run it is the zero Status.
+// Status returns the instance's current status, or the zero Status unless Run is in progress.
 func (a *App) Status() Status {
 	i := a.instance.Load()
 	if i == nil {
@@ -27,17 +28,18 @@ func (a *App) Status() Status {
 	return Status{Ready: s.Joined && len(s.Restoring) == 0, Running: taskNames(s.Running), Restoring: taskNames(s.Restoring), RemainingRecords: s.RemainingRecords}
 }
 
-func taskNames(tasks []run.TaskID) (names []string) {
+func taskNames(tasks []taskrunner.TaskID) (names []string) {
 	for _, t := range tasks {
 		names = append(names, t.String())
 	}
 	return names
 }
 
-// statusPollInterval is how often is looked whether the Status has changed. So nothing that works has to tell of it, or waits for who is told.
+// statusPollInterval is how often the Status is checked for changes. With polling, workers neither
+// report changes nor wait for OnStatus.
 const statusPollInterval = 100 * time.Millisecond
 
-// watchStatus tells OnStatus of changes. The last one is that Run has ended.
+// watchStatus calls OnStatus on each change, and checks a last time when done is closed.
 func (a *App) watchStatus(done <-chan struct{}) {
 	tick := time.NewTicker(statusPollInterval)
 	defer tick.Stop()

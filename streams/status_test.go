@@ -9,7 +9,8 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// TestStatus: a process tells which tasks it was given, how far their stores are, when it works on all of them, and that it has ended. (S-109)
+// TestStatus checks that an instance reports its assigned tasks, restoration progress, readiness
+// and shutdown (S-109).
 func TestStatus(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -21,7 +22,7 @@ func TestStatus(t *testing.T) {
 	statuses := make(chan Status, 100)
 	a := &App{config: Config{OnStatus: func(s Status) { statuses <- s }}}
 	done := make(chan struct{})
-	go a.watchStatus(done) // ends with ended
+	go a.watchStatus(done) // exits when done is closed
 	expect := func(want Status) {
 		t.Helper()
 		for {
@@ -31,7 +32,7 @@ func TestStatus(t *testing.T) {
 					return
 				}
 			case <-time.After(10 * time.Second):
-				t.Fatalf("it is %+v, and not %+v", a.Status(), want)
+				t.Fatalf("status is %+v, want %+v", a.Status(), want)
 			}
 		}
 	}
@@ -44,14 +45,14 @@ func TestStatus(t *testing.T) {
 	s.config.Engine = state.NewMemory()
 	s.restart()
 	a.instance.Store(s.app)
-	var maxRemaining atomic.Int64 // at its most, as seen while the changelogs are read
+	var maxRemaining atomic.Int64 // highest value seen during restoration
 	s.cluster.Fail = func(request string, _ bool) error {
 		maxRemaining.Store(max(maxRemaining.Load(), a.Status().RemainingRecords))
 		return nil
 	}
 	s.processAll()
 	if maxRemaining.Load() < 3 {
-		t.Errorf("3 records are restored, and %d were left", maxRemaining.Load())
+		t.Errorf("RemainingRecords peaked at %d, want at least 3", maxRemaining.Load())
 	}
 	a.instance.Store(nil)
 	close(done)

@@ -9,60 +9,63 @@ import (
 	"unsafe"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// entryCache are those of a key-value store while a task works: values as they are in Go. A value is decoded when its key is first used and
-// encoded once for each commit, however often it changes in between. What is not committed is nowhere else, so that dropping rows is all
-// that an abort takes. What is committed may leave when there is too much of it, and is read again when it is wanted. (P-2)
+// entryCache is a task's write-back cache of deserialized entries over a key-value store. A value
+// is decoded when its key is first used and encoded once per commit, however often it changes.
+// Uncommitted writes exist only here, so an abort just discards the cache. Clean entries are
+// evicted when the cache is full and reloaded on demand (P-2).
 type entryCache[K, V any] struct {
-	store  *run.Store
+	store  *taskrunner.Store
 	keys   serde.Serde[K]
 	values serde.Serde[V]
-	emit   func(*cacheEntry[K, V]) // nil where changes are sent on at once
+	emit   func(*cacheEntry[K, V]) // called at commit; nil if updates are emitted immediately
 
-	keySuffix []byte // stand behind each key in the store, where the rows are those of a window
-	complete  bool   // the store has no other rows than those that are here
+	keySuffix []byte // appended to each store key if the cache belongs to a window
+	complete  bool   // the store has no entries besides the cached ones
 
-	oldValues map[int32]Opt[V] // what rows were when they were last sent on; nil where nobody asks
+	oldValues map[int32]Opt[V] // last emitted value by slot; nil if old values are not needed
 
-	index map[string]int32 // by the key's bytes
+	index map[string]int32 // slot by serialized key
 	slots []cacheEntry[K, V]
-	free  []int32 // of the slots
-	dirty []int32 // in the order of their first change
-	// sorted are the first so many of dirty in the order of their keys, for ranges
+	free  []int32 // unused slots
+	dirty []int32 // modified slots, in order of first modification
+	// sorted holds the first len(sorted) slots of dirty in key order, for range scans.
 	sorted        []int32
-	clockHand     int    // of the clock that goes over the slots and lets go what was not used since it came by
-	size          int    // of all rows, about
-	entryOverhead int    // part of the size of each
-	maxSize       int    // of size, after a commit
+	clockHand     int    // next position of CLOCK eviction in slots
+	size          int    // estimated bytes of all entries
+	entryOverhead int    // fixed bytes per entry
+	maxSize       int    // limit on size, enforced after a commit
 	key           []byte // scratch
 	value         []byte // scratch
 }
 
-// cacheEntry is a key with its value.
+// cacheEntry is a cached key and its value. It can also record that the key is absent.
 type cacheEntry[K, V any] struct {
-	rawKey     string // of the key
+	rawKey     string // serialized key
 	key        K
 	value      V
 	time       moldau.Timestamp
-	slot       int32 // among the slots
-	size       int32 // that it adds
-	present    bool  // a value
-	stored     bool  // the store has a row
+	slot       int32 // index in entryCache.slots
+	size       int32 // contribution to entryCache.size
+	present    bool  // the key has a value
+	stored     bool  // the underlying store has the key
 	dirty      bool
-	referenced bool // since the clock came by
+	referenced bool // CLOCK reference bit
 }
 
-// openCache are those of the table's store in a task: the same for the operator that fills it and for those that look something up.
-func (t Table[K, V]) openCache(task *run.Task) *entryCache[K, V] {
+// openCache returns the cache of the table's store in task. The operator that writes the table and
+// all readers share it.
+func (t Table[K, V]) openCache(task *taskrunner.Task) *entryCache[K, V] {
 	return openEntryCache(task, t.store, t.keys, t.values, t.out.node.index)
 }
 
-// openEntryCache are the rows of a store in a task. order is the place of its node in the plan.
-func openEntryCache[K, V any](task *run.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], order int) *entryCache[K, V] {
-	return run.Once(task, s, func() *entryCache[K, V] {
+// openEntryCache returns the task's cache for store s, creating it on first use. order is the index
+// of the owning node.
+func openEntryCache[K, V any](task *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], order int) *entryCache[K, V] {
+	return taskrunner.Once(task, s, func() *entryCache[K, V] {
 		r := newEntryCache(task.Store(s.name), keys, values, s.sendOldValues)
 		var err error
 		if r.complete, err = r.store.Empty(); err != nil {
@@ -73,7 +76,7 @@ func openEntryCache[K, V any](task *run.Task, s *storeSpec, keys serde.Serde[K],
 	})
 }
 
-func newEntryCache[K, V any](store *run.Store, keys serde.Serde[K], values serde.Serde[V], trackOldValues bool) entryCache[K, V] {
+func newEntryCache[K, V any](store *taskrunner.Store, keys serde.Serde[K], values serde.Serde[V], trackOldValues bool) entryCache[K, V] {
 	r := entryCache[K, V]{store: store, keys: keys, values: values, index: make(map[string]int32)}
 	r.maxSize = store.CacheBytes()
 	r.entryOverhead = int(unsafe.Sizeof(cacheEntry[K, V]{})) + indexOverhead
@@ -83,7 +86,8 @@ func newEntryCache[K, V any](store *run.Store, keys serde.Serde[K], values serde
 	return r
 }
 
-// find gives the row of a key, which has no value if there is none. It is valid until the next call.
+// find returns the entry for key, with present unset if the key is absent. The pointer is valid
+// until the next lookup.
 func (s *entryCache[K, V]) find(key K) (*cacheEntry[K, V], error) {
 	var err error
 	if s.key, err = s.keys.Append(s.key[:0], key); err != nil {
@@ -92,7 +96,7 @@ func (s *entryCache[K, V]) find(key K) (*cacheEntry[K, V], error) {
 	return s.lookup(key)
 }
 
-// lookup is find for a key whose bytes are in s.key.
+// lookup is like find, but s.key must already hold the serialized key.
 func (s *entryCache[K, V]) lookup(key K) (*cacheEntry[K, V], error) {
 	if slot, ok := s.index[string(s.key)]; ok {
 		r := &s.slots[slot]
@@ -102,7 +106,7 @@ func (s *entryCache[K, V]) lookup(key K) (*cacheEntry[K, V], error) {
 	return s.load(key)
 }
 
-// lookupBytes is find for the bytes of a key.
+// lookupBytes is like find for a serialized key.
 func (s *entryCache[K, V]) lookupBytes(b []byte) (*cacheEntry[K, V], error) {
 	s.key = append(s.key[:0], b...)
 	if _, ok := s.index[string(s.key)]; ok {
@@ -136,10 +140,11 @@ func (s *entryCache[K, V]) load(key K) (*cacheEntry[K, V], error) {
 	return s.add(r), nil
 }
 
-// enablePrefetch has the rows read at once whose keys the records of a source have, before they come. (P-1)
-func (s *entryCache[K, V]) enablePrefetch(task *run.Task, source *node) {
+// enablePrefetch arranges for the keys of source's records to be loaded in batches before the
+// records are processed. It does nothing unless source is a source node (P-1).
+func (s *entryCache[K, V]) enablePrefetch(task *taskrunner.Task, source *node) {
 	if source.kind == sourceNode {
-		run.Once(task, prefetchKey{source}, func() func([][]byte) error { return s.prefetch })
+		taskrunner.Once(task, prefetchKey{source}, func() func([][]byte) error { return s.prefetch })
 	}
 }
 
@@ -153,14 +158,14 @@ func (s *entryCache[K, V]) prefetch(keys [][]byte) error {
 	})
 	slices.SortFunc(keys, bytes.Compare)
 	keys = slices.CompactFunc(keys, bytes.Equal)
-	loaded := 0 // keys before it are taken in
+	loaded := 0 // keys[:loaded] have been handled
 	insert := func(n int, value []byte, ts moldau.Timestamp, present bool) {
 		r := cacheEntry[K, V]{rawKey: string(keys[n]), time: ts, present: present, stored: present}
 		var err error
 		if r.key, err = s.keys.Decode(keys[n]); err == nil && present {
 			r.value, err = s.values.Decode(value)
 		}
-		if err == nil { // else it fails when its record comes
+		if err == nil { // otherwise the error is reported when the record is processed
 			s.value = append(s.value[:0], value...)
 			s.add(r)
 		}
@@ -178,7 +183,8 @@ func (s *entryCache[K, V]) prefetch(keys [][]byte) error {
 	return err
 }
 
-// preload reads the rows of the store if they are few, so that no others have to be looked for.
+// preload loads entries until half of the cache is used. If the whole store fits, the cache is
+// complete and misses need no store lookup.
 func (s *entryCache[K, V]) preload() error {
 	s.complete = true
 	return s.store.Each(nil, nil, func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
@@ -195,7 +201,7 @@ func (s *entryCache[K, V]) preload() error {
 	})
 }
 
-// add takes in a row whose encoded value is in s.value.
+// add inserts r. s.value must hold its serialized value.
 func (s *entryCache[K, V]) add(r cacheEntry[K, V]) *cacheEntry[K, V] {
 	if n := len(s.free); n > 0 {
 		r.slot, s.free = s.free[n-1], s.free[:n-1]
@@ -207,22 +213,23 @@ func (s *entryCache[K, V]) add(r cacheEntry[K, V]) *cacheEntry[K, V] {
 	s.slots[r.slot] = r
 	s.updateSize(&s.slots[r.slot])
 	if s.size > 2*s.maxSize {
-		s.store.RequestCommit() // only a commit lets go of what has changed
+		s.store.RequestCommit() // dirty entries can be evicted only after a commit
 	}
 	return &s.slots[r.slot]
 }
 
-// indexOverhead is what a row takes in the index and for the headers of its pieces, about.
+// indexOverhead estimates the bytes per entry for its index slot and allocation headers.
 const indexOverhead = 48
 
-// updateSize counts a row whose encoded value is in s.value.
+// updateSize recomputes the size of r. s.value must hold its serialized value.
 func (s *entryCache[K, V]) updateSize(r *cacheEntry[K, V]) {
 	size := int32(s.entryOverhead + 2*len(r.rawKey) + len(s.value))
 	s.size += int(size - r.size)
 	r.size = size
 }
 
-// evictToSize lets go of rows until what is left is within the bound, or in use.
+// evictToSize evicts clean entries with the CLOCK algorithm until the cache fits in maxSize or only
+// dirty entries remain.
 func (s *entryCache[K, V]) evictToSize(maxSize int) {
 	s.maxSize = maxSize
 	for n := 2 * len(s.slots); s.size > s.maxSize && n > 0; n-- {
@@ -236,7 +243,7 @@ func (s *entryCache[K, V]) evictToSize(maxSize int) {
 	}
 }
 
-// evict lets go of a row that is as the store has it.
+// evict removes a clean entry from the cache.
 func (s *entryCache[K, V]) evict(r *cacheEntry[K, V]) {
 	s.complete = s.complete && !r.present
 	s.freeSlot(r)
@@ -250,7 +257,8 @@ func (s *entryCache[K, V]) freeSlot(r *cacheEntry[K, V]) {
 	*r = cacheEntry[K, V]{}
 }
 
-// replace sets the value of a key and tells what there was. The value is that of another table, whose functions may change it in place.
+// replace sets the value of key and returns the previous one. It stores a copy, because value
+// belongs to another table whose functions may modify it in place.
 func (s *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (previous Opt[V], err error) {
 	r, err := s.find(key)
 	if err != nil {
@@ -265,7 +273,7 @@ func (s *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (pr
 	return previous, nil
 }
 
-// markDirty is told of a row before it is changed.
+// markDirty must be called before r is modified.
 func (s *entryCache[K, V]) markDirty(r *cacheEntry[K, V]) {
 	s.saveOldValue(r)
 	if !r.dirty {
@@ -274,8 +282,9 @@ func (s *entryCache[K, V]) markDirty(r *cacheEntry[K, V]) {
 	}
 }
 
-// saveOldValue keeps what a row was, for the change that is sent on. It is a copy, and comes before functions: these may change a value in place. Where
-// one panics, the row does not count as changed.
+// saveOldValue copies r's value for the next emitted change, if old values are needed. It must run
+// before user functions, which may modify the value in place. It does not mark r dirty, so a panic
+// in such a function leaves r clean.
 func (s *entryCache[K, V]) saveOldValue(r *cacheEntry[K, V]) {
 	if s.oldValues == nil {
 		return
@@ -288,13 +297,13 @@ func (s *entryCache[K, V]) saveOldValue(r *cacheEntry[K, V]) {
 	}
 }
 
-// isScalar reports whether values of a type share nothing with their copies.
+// isScalar reports whether assigning a V yields a copy that shares no mutable memory.
 func isScalar[V any]() bool {
 	kind := reflect.TypeFor[V]().Kind()
 	return kind <= reflect.Complex128 || kind == reflect.String
 }
 
-// deepCopy is a value that stays as it is when v is changed.
+// deepCopy returns a copy of v that shares no mutable memory with it, using a serde round trip.
 func deepCopy[V any](values serde.Serde[V], v V) Opt[V] {
 	if isScalar[V]() {
 		return Some(v)
@@ -306,11 +315,12 @@ func deepCopy[V any](values serde.Serde[V], v V) Opt[V] {
 			return Some(old)
 		}
 	}
-	return Some(v) // whoever saves it will tell the error
+	return Some(v) // the error is reported when the value is written
 }
 
-// emittedValue is the value of a row as others know it: a commit has tables send on their changes one after another, and who counts a pair of two as
-// what it was has to have been told of that. (KAFKA-4609)
+// emittedValue returns the value of r that downstream operators last received. Tables emit one
+// after another during a commit, so a join must use the other side's emitted value. Otherwise it
+// would report an old result that it never emitted (KAFKA-4609).
 func (s *entryCache[K, V]) emittedValue(r *cacheEntry[K, V]) Opt[V] {
 	if old, ok := s.oldValues[r.slot]; ok {
 		return old
@@ -318,7 +328,8 @@ func (s *entryCache[K, V]) emittedValue(r *cacheEntry[K, V]) Opt[V] {
 	return Opt[V]{r.value, r.present}
 }
 
-// popOldValue is what a row was when it was last sent on, where somebody asks for that.
+// popOldValue returns and clears the saved old value of r. It returns None if old values are not
+// tracked.
 func (s *entryCache[K, V]) popOldValue(r *cacheEntry[K, V]) Opt[V] {
 	if s.oldValues == nil {
 		return None[V]()
@@ -360,9 +371,9 @@ func (s *entryCache[K, V]) Save() error {
 	return nil
 }
 
-// serializeError is the error for a row with a value that its serde does not write.
+// serializeError wraps a serde's failure to encode the value of key.
 func serializeError(key string, err error) error {
-	return fmt.Errorf("the value of key %.100q cannot be written: %w", key, err)
+	return fmt.Errorf("serialize value of key %.100q: %w", key, err)
 }
 
 func (s *entryCache[K, V]) Committed() {

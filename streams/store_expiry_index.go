@@ -7,51 +7,55 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// expiryIndex tells which row of a store is due next. It has their dues, each a time and what names the row, in the order of their bytes. The store
-// keeps them all, and of a long list only the beginning is in memory.
+// expiryIndex yields the entries of a state store in the order in which they expire. An expiry key
+// is an 8-byte big-endian timestamp followed by bytes that identify the entry, so byte order is
+// time order. The store holds all expiry keys; only the earliest ones are kept in memory.
 //
-// A due may be there twice, or be left behind by a row that has changed since: whoever takes it looks whether the row is still due.
+// An expiry key may be duplicated, or stale because its entry has changed since. Callers must check
+// that the entry has really expired.
 type expiryIndex struct {
-	store        *run.Store
+	store        *taskrunner.Store
 	keys         expiryHeap
-	size         int    // of dues, in bytes
-	unloadedFrom string // the store has dues from here on that are not in memory
-	hasUnloaded  bool   // unless there are none
-	popped       int    // since those that are over were last removed from the store
-	lastPopped   string // the last of them
+	size         int    // bytes used by keys
+	unloadedFrom string // first expiry key that may be in the store only
+	hasUnloaded  bool   // whether unloadedFrom is valid
+	popped       int    // keys popped since the last purge of the store
+	lastPopped   string // highest key popped
 }
 
-// expiryKeyOverhead is what a due takes beside its bytes.
+// expiryKeyOverhead is the memory, in bytes, that an expiry key uses in addition to its contents.
 const expiryKeyOverhead = 16
 
-// expiryPurgeThreshold is how many dues are taken before the store is told. Those that are over do no harm, and each removal has a price.
+// expiryPurgeThreshold is the number of keys popped before they are deleted from the store. Stale
+// keys are harmless and each deletion is costly, so deletions are batched.
 const expiryPurgeThreshold = 100
 
-// openExpiryIndex is that of a store whose dues before one are over.
-func openExpiryIndex(store *run.Store, from string) expiryIndex {
+// openExpiryIndex returns the expiry index of store, ignoring expiry keys below from.
+func openExpiryIndex(store *taskrunner.Store, from string) expiryIndex {
 	return expiryIndex{store: store, unloadedFrom: from, hasUnloaded: true}
 }
 
-// expiryPrefix sorts before the dues of a time.
+// expiryPrefix returns the prefix of all expiry keys with timestamp ts. It sorts before each of
+// them.
 func expiryPrefix(ts moldau.Timestamp) string {
 	return string(binary.BigEndian.AppendUint64(nil, uint64(max(0, ts))))
 }
 
-// expiryTime is the time that a due begins with.
+// expiryTime returns the timestamp of an expiry key.
 func expiryTime(expiryKey string) moldau.Timestamp {
 	return moldau.Timestamp(binary.BigEndian.Uint64([]byte(expiryKey[:8])))
 }
 
-// add notes a due. The store has it with the row.
+// add inserts an expiry key in memory. The store derives its own copy when the entry is written.
 func (a *expiryIndex) add(key string) {
 	heap.Push(&a.keys, key)
 	a.size += expiryKeyOverhead + len(key)
 }
 
-// peek is the first due.
+// peek returns the earliest expiry key without removing it.
 func (a *expiryIndex) peek() (key string, ok bool, err error) {
 	for a.hasUnloaded && (len(a.keys) == 0 || a.keys[0] >= a.unloadedFrom) {
 		if err := a.loadMore(); err != nil {
@@ -64,7 +68,7 @@ func (a *expiryIndex) peek() (key string, ok bool, err error) {
 	return a.keys[0], true, nil
 }
 
-// popBefore takes the first due before a limit.
+// popBefore removes and returns the earliest expiry key if it is below limit.
 func (a *expiryIndex) popBefore(limit string) (key string, ok bool, err error) {
 	if a.hasUnloaded && a.unloadedFrom >= limit && len(a.keys) == 0 {
 		return "", false, nil
@@ -78,14 +82,14 @@ func (a *expiryIndex) popBefore(limit string) (key string, ok bool, err error) {
 	return key, true, nil
 }
 
-// loadMore gets more dues from the store.
+// loadMore reads further expiry keys from the store, up to half of the memory limit.
 func (a *expiryIndex) loadMore() error {
 	budget := a.maxBytes() / 2
 	a.hasUnloaded = false
 	var parseErr error
 	err := a.store.ScanExpiryIndex([]byte(a.unloadedFrom), func(key []byte) bool {
 		if len(key) < 8 {
-			parseErr = errors.New("a row cannot be read that waits for its time")
+			parseErr = errors.New("corrupt expiry index key: shorter than its 8-byte timestamp")
 			return false
 		}
 		if budget < 0 {
@@ -99,10 +103,10 @@ func (a *expiryIndex) loadMore() error {
 	return errors.Join(err, parseErr)
 }
 
-// maxBytes is what dues may take: a part of what the rows may.
+// maxBytes returns the memory limit of the index, a quarter of the store's cache size.
 func (a *expiryIndex) maxBytes() int { return a.store.CacheBytes() / 4 }
 
-// Save removes from the store what is over.
+// Save deletes popped keys from the store once enough have accumulated.
 func (a *expiryIndex) Save() {
 	if a.popped < expiryPurgeThreshold {
 		return
@@ -118,7 +122,8 @@ func (a *expiryIndex) Save() {
 	a.popped = 0
 }
 
-// Committed lets go of the end of a list that has become long, once the store has it.
+// Committed evicts the latest keys if the index exceeds its memory limit. After a commit they can
+// be reloaded from the store.
 func (a *expiryIndex) Committed() {
 	if a.size <= a.maxBytes() {
 		return
@@ -138,7 +143,7 @@ func (a *expiryIndex) Committed() {
 	}
 }
 
-// expiryHeap implements heap.Interface.
+// expiryHeap is a min-heap of expiry keys. It implements heap.Interface.
 type expiryHeap []string
 
 func (h expiryHeap) Len() int           { return len(h) }

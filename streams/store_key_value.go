@@ -4,11 +4,12 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// KeyValueStore is a store that processors use. It is declared once, given to them by Uses, and found by In when they begin:
+// KeyValueStore declares a key-value state store for processors. Declare it once, connect it with
+// WithStores, and call Open in the processor's Init:
 //
 //	var lastSeen = streams.NewKeyValueStore("last-seen", serde.String, serde.Int64)
 type KeyValueStore[K, V any] struct {
@@ -17,14 +18,15 @@ type KeyValueStore[K, V any] struct {
 	values serde.Serde[V]
 }
 
-// NewKeyValueStore declares a store.
+// NewKeyValueStore declares a key-value store that is backed by a changelog topic.
 func NewKeyValueStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V]) KeyValueStore[K, V] {
 	return KeyValueStore[K, V]{store: &storeSpec{name: name, changelog: true}, keys: keys, values: values}
 }
 
 func (s KeyValueStore[K, V]) connectTo(b *Builder, n *node) { b.addStore(n, s.store) }
 
-// Open is the store as a processor's task has it.
+// Open returns the store's handle for the processor's task. If the store was not connected with
+// WithStores, Open fails the task and returns nil.
 func (s KeyValueStore[K, V]) Open(c AnyContext) *KeyValueHandle[K, V] {
 	t, n, ok := s.store.resolve(c)
 	if !ok {
@@ -33,22 +35,24 @@ func (s KeyValueStore[K, V]) Open(c AnyContext) *KeyValueHandle[K, V] {
 	return &KeyValueHandle[K, V]{task: t, cache: openEntryCache(t, s.store, s.keys, s.values, n.index)}
 }
 
-// resolve finds the task and the node of a processor that asks for the store. One that the store was not given to fails.
-func (s *storeSpec) resolve(c AnyContext) (t *run.Task, n *node, ok bool) {
+// resolve returns the task and the node of the processor that opens the store. It fails the task if
+// the task has no such store.
+func (s *storeSpec) resolve(c AnyContext) (t *taskrunner.Task, n *node, ok bool) {
 	t, n = c.taskAndNode()
 	if ok = t.Store(s.name) != nil; !ok {
-		t.Fail(n.name, fmt.Errorf("store %s is not there: give it to the operator by Uses", s.name))
+		t.Fail(n.name, fmt.Errorf("state store %s is not connected to this processor: pass it to WithStores", s.name))
 	}
 	return t, n, ok
 }
 
-// KeyValueHandle are those of a store in a task. What is changed holds once the task commits, together with all else that it did.
+// KeyValueHandle accesses one task's partition of a KeyValueStore. Writes are committed together
+// with the task's other effects.
 type KeyValueHandle[K, V any] struct {
-	task  *run.Task
+	task  *taskrunner.Task
 	cache *entryCache[K, V]
 }
 
-// Get returns the value of a key.
+// Get returns the value of key. ok is false if the key is absent.
 func (s *KeyValueHandle[K, V]) Get(key K) (value V, ok bool, err error) {
 	r, err := s.cache.find(key)
 	if err != nil || !r.present {
@@ -57,7 +61,7 @@ func (s *KeyValueHandle[K, V]) Get(key K) (value V, ok bool, err error) {
 	return r.value, true, nil
 }
 
-// Put sets the value of a key. A value that is changed in place has to be put again.
+// Put sets the value of key. After modifying a value in place, call Put again.
 func (s *KeyValueHandle[K, V]) Put(key K, value V) error { return s.set(key, value, true) }
 
 // Delete removes a key.
@@ -76,8 +80,9 @@ func (s *KeyValueHandle[K, V]) set(key K, value V, has bool) error {
 	return nil
 }
 
-// changelogTimestamp is the time that a change has in the changelog that a processor makes now.
-func changelogTimestamp(t *run.Task) moldau.Timestamp {
+// changelogTimestamp returns the timestamp for a processor's store write: that of the current
+// record, or stream time if there is none.
+func changelogTimestamp(t *taskrunner.Task) moldau.Timestamp {
 	t.AssertOpen()
 	if t.In != nil {
 		return t.In.Time

@@ -6,88 +6,93 @@ import (
 	"unsafe"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// spanCache are the rows of a store whose windows follow from the records of each key, while a task works. Those of a key are in memory together,
-// in the order of time, or not at all: where there is too much of what is committed, keys leave that nobody has asked for lately, and are read
-// again when they are wanted. (P-2, P-9)
+// spanCache is a task's write-back cache over a store of spans. A span is a window whose bounds
+// depend on a key's records: a session, a sliding window, or a buffered join record.
+//
+// The spans of a key are cached together, in time order, or not at all. When the cache is full,
+// keys that were not used recently are evicted after a commit and reloaded on demand (P-2, P-9).
 type spanCache[K, V any] struct {
-	task            *run.Task
-	store           *run.Store
+	task            *taskrunner.Task
+	store           *taskrunner.Store
 	keys            serde.Serde[K]
 	values          serde.Serde[V]
 	layout          spanLayout
-	closeTime       *run.Clock       // spans that end earlier are closed
-	retention       moldau.Timestamp // for how long they are read all the same
-	hasReaders      bool             // joins or processors read them too
-	committedExpiry moldau.Timestamp // spans that end earlier were over at the last commit
+	closeTime       *taskrunner.Clock // spans that end earlier are closed
+	retention       moldau.Timestamp  // how long closed spans remain readable
+	hasReaders      bool              // joins or processors read the store
+	committedExpiry moldau.Timestamp  // spans that end earlier had expired at the last commit
 
 	forward       func(Windowed[K], Change[V], moldau.Timestamp)
-	emitOnCommit  bool // changes are sent on with the commit
-	emitFinal     bool // each span is sent on once, when it is closed
-	sendOldValues bool // somebody asks for what changes replace
-	dropped       *run.DropCounters
+	emitOnCommit  bool
+	emitFinal     bool // each span is emitted once, when it closes
+	sendOldValues bool // a downstream operator needs old values
+	dropped       *taskrunner.DropCounters
 
-	index            map[string]*keySpans[K, V] // by the key's bytes
-	ring             []*keySpans[K, V]          // the same, for a hand that goes round and lets go
+	index            map[string]*keySpans[K, V] // by serialized key
+	ring             []*keySpans[K, V]          // CLOCK eviction ring over the same keys
 	clockHand        int
-	memBytes         int           // of all in memory, about
-	uncachedSegments []run.Segment // those of the store with rows that may not be in memory, ascending
-	dirty            []*span[K, V] // in the order of their first change
-	avgValueSize     int           // bytes of a value, as the last commit had them
-	expiry           expiryIndex   // of final spans: their times and keys
-	lastExpired      string        // what was taken of it last
-	key              []byte        // scratch
-	value            []byte        // scratch
+	memBytes         int                  // estimated bytes in memory
+	uncachedSegments []taskrunner.Segment // store segments that may hold uncached spans, ascending
+	dirty            []*span[K, V]        // in order of first modification
+	avgValueSize     int                  // in bytes, as of the last commit
+	expiry           expiryIndex          // spans awaiting their final emit
+	lastExpired      string               // last key popped from expiry, to skip duplicates
+	key              []byte               // scratch
+	value            []byte               // scratch
 }
 
-// keySpans are those of a key.
+// keySpans holds the cached spans of one key.
 type keySpans[K, V any] struct {
 	rawKey     string
 	key        K
-	list       []*span[K, V] // ascending
-	resized    []*span[K, V] // others know them by the times that they had, until the commit
-	ringIndex  int           // in the ring; -1 for none
-	referenced bool          // since the hand came by
+	list       []*span[K, V] // ordered by start
+	resized    []*span[K, V] // known downstream by their old bounds until the commit
+	ringIndex  int           // -1 if the key is not cached
+	referenced bool          // CLOCK reference bit
 }
 
-// span is one of them.
+// span is one window of a key, with its value.
 type span[K, V any] struct {
 	owner      *keySpans[K, V]
 	start, end moldau.Timestamp
-	seq        uint32 // tells spans apart that a key has of the same time
-	size       int32  // that it adds; 0 once nothing can change it any more
+	seq        uint32 // distinguishes spans with the same key and time
+	size       int32  // contribution to the cache size; 0 once released
 	value      V
-	time       moldau.Timestamp // of its row
-	removed    bool             // it has become a part of another
+	time       moldau.Timestamp // timestamp of the store entry
+	removed    bool             // deleted, or merged into another span
 	dirty      bool
-	emitted    bool   // it was sent on, and not taken back
-	old        Opt[V] // what it was then
+	emitted    bool   // emitted downstream and not retracted
+	old        Opt[V] // last emitted value, if saved
 	stored     struct {
 		start, end moldau.Timestamp
 		exists     bool
-	} // the row that the last commit left in the store
+	} // the store entry as of the last commit
 }
 
-// spanLayout says how a store writes a span behind its key. The first eight bytes say where in time the row is.
+// spanLayout describes the suffix that encodes a span's bounds after the key in a store. The first
+// eight bytes of the suffix are the timestamp that places the entry in time.
 type spanLayout struct {
 	size        int
 	append      func(dst []byte, start, end moldau.Timestamp, seq uint32) []byte
 	parse       func(b []byte) (start, end moldau.Timestamp, seq uint32)
-	timestamped bool             // rows have a time of their own, and not that of their end
-	endOffset   moldau.Timestamp // from the time that stands first to the end
+	timestamped bool             // entries have their own timestamp instead of the span's end
+	endOffset   moldau.Timestamp // from the suffix's leading timestamp to the span's end
 }
 
-// appendExpiryKey is that of a row: its times and its key, so that rows are due in the order of their ends.
+// appendExpiryKey appends the expiry key of a store entry: its suffix, then its key. Entries thus
+// expire in order of their ends.
 func (t spanLayout) appendExpiryKey(dst, key, _ []byte) []byte {
 	inner := max(0, len(key)-t.size)
 	return append(append(dst, key[inner:]...), key[:inner]...)
 }
 
-// openSpanCache makes the spans of a table in a task, and opens what is behind it. They are closed lag after their end.
-func openSpanCache[K, V any](task *run.Task, t Table[Windowed[K], V], keys serde.Serde[K], layout spanLayout, grace moldau.Timestamp, o *options) *spanCache[K, V] {
+// openSpanCache initializes the span cache of table t in task and opens its downstream operators. A
+// span closes grace after its end.
+func openSpanCache[K, V any](task *taskrunner.Task, t Table[Windowed[K], V], keys serde.Serde[K], layout spanLayout, grace moldau.Timestamp, o *options) *spanCache[K, V] {
 	next, out := t.out.open(task), new(Record[Windowed[K], Change[V]])
 	emitOnCommit := !o.emitEach && !t.store.emitEach && !o.emitFinal
 	if emitOnCommit || o.emitFinal {
@@ -97,7 +102,7 @@ func openSpanCache[K, V any](task *run.Task, t Table[Windowed[K], V], keys serde
 	s := taskSpanCache[K, V](task, t.store)
 	*s = spanCache[K, V]{task: task, store: task.Store(t.store.name), keys: keys, values: t.values, layout: layout,
 		closeTime:  task.Clock(t.out.node.index, t.out.node.name, t.store.name, grace),
-		retention:  t.store.retentionAfterClose() - 1, // the end belongs to a span, so that it is closed a millisecond later than a window
+		retention:  t.store.retentionAfterClose() - 1, // a span's end is inclusive, so it closes 1 ms later than a window
 		hasReaders: t.store.hasReaders, committedExpiry: moldau.NoTimestamp,
 		emitOnCommit: emitOnCommit, emitFinal: o.emitFinal, sendOldValues: t.store.sendOldValues && !o.emitFinal,
 		dropped: task.DropCounters(t.out.node.name),
@@ -108,8 +113,8 @@ func openSpanCache[K, V any](task *run.Task, t Table[Windowed[K], V], keys serde
 	return s
 }
 
-// register has the spans committed with the task, and reads those that the store has.
-func (s *spanCache[K, V]) register(task *run.Task, n *node) {
+// register enrolls the cache in the task's commits and preloads it.
+func (s *spanCache[K, V]) register(task *taskrunner.Task, n *node) {
 	s.expiry = openExpiryIndex(s.store, s.closedLimit())
 	task.RegisterCache(n.index, s.store, s)
 	if s.emitFinal {
@@ -120,12 +125,13 @@ func (s *spanCache[K, V]) register(task *run.Task, n *node) {
 	}
 }
 
-// closedLimit sorts before the dues of spans that are not closed.
+// closedLimit returns the exclusive upper bound of the expiry keys of closed spans.
 func (s *spanCache[K, V]) closedLimit() string {
 	return expiryPrefix(s.closeTime.Now() - s.layout.endOffset)
 }
 
-// preload reads the rows of the store if they are few, so that no others have to be looked for.
+// preload loads the whole store if it fits in half of the cache, so that misses need no store
+// lookup. Otherwise the cache starts empty.
 func (s *spanCache[K, V]) preload() error {
 	s.index = make(map[string]*keySpans[K, V])
 	limit := s.store.CacheBytes() / 2
@@ -145,13 +151,14 @@ func (s *spanCache[K, V]) preload() error {
 	if err != nil || s.memBytes <= limit {
 		return err
 	}
-	clear(s.index) // a key may have more than was read
+	clear(s.index) // the loaded keys may be incomplete
 	s.ring, s.memBytes = nil, 0
 	s.uncachedSegments, err = s.store.Segments()
 	return err
 }
 
-// addStored adds a row of the store to those of its key. Mostly it is the last, but sessions of a processor may lie within one another.
+// addStored decodes a store entry and inserts it into ks. It usually belongs at the end, but
+// sessions written by a processor may be nested.
 func (s *spanCache[K, V]) addStored(ks *keySpans[K, V], key, value []byte, time moldau.Timestamp) (err error) {
 	sp := &span[K, V]{owner: ks, time: time, emitted: true}
 	sp.start, sp.end, sp.seq = s.layout.parse(key[len(key)-s.layout.size:])
@@ -168,7 +175,7 @@ func (s *spanCache[K, V]) newKeySpans(key string) *keySpans[K, V] {
 	return &keySpans[K, V]{rawKey: key, ringIndex: -1}
 }
 
-// addKey puts a key into memory.
+// addKey adds ks to the cache.
 func (s *spanCache[K, V]) addKey(ks *keySpans[K, V]) {
 	ks.ringIndex = len(s.ring)
 	s.ring = append(s.ring, ks)
@@ -176,7 +183,7 @@ func (s *spanCache[K, V]) addKey(ks *keySpans[K, V]) {
 	s.memBytes += int(unsafe.Sizeof(*ks)) + 2*len(ks.rawKey) + indexOverhead
 }
 
-// evictKey takes a key out of memory.
+// evictKey removes ks from the cache.
 func (s *spanCache[K, V]) evictKey(ks *keySpans[K, V]) {
 	for _, sp := range ks.list {
 		s.releaseSize(sp)
@@ -189,7 +196,7 @@ func (s *spanCache[K, V]) evictKey(ks *keySpans[K, V]) {
 	s.memBytes -= int(unsafe.Sizeof(*ks)) + 2*len(ks.rawKey) + indexOverhead
 }
 
-// updateSize counts a span with a value of so many bytes.
+// updateSize recomputes the size of sp for a serialized value of valueSize bytes.
 func (s *spanCache[K, V]) updateSize(sp *span[K, V], valueSize int) {
 	size := int32(int(unsafe.Sizeof(*sp)) + 8 + valueSize)
 	s.memBytes += int(size - sp.size)
@@ -201,7 +208,7 @@ func (s *spanCache[K, V]) releaseSize(sp *span[K, V]) {
 	sp.size = 0
 }
 
-// expiredBefore is the time before which spans end that nobody reads any more.
+// expiredBefore returns the time before which spans must end to be safely discarded.
 func (s *spanCache[K, V]) expiredBefore() moldau.Timestamp {
 	if s.hasReaders {
 		return s.committedExpiry
@@ -209,8 +216,9 @@ func (s *spanCache[K, V]) expiredBefore() moldau.Timestamp {
 	return s.closeTime.Now() - s.retention
 }
 
-// visibleFrom is the time before which spans end that others do not find. What comes to them with a commit is of all the time since the last one, and finds
-// what was there then.
+// visibleFrom returns the earliest end of a span that readers can see. Updates emitted during a
+// commit cover the whole commit interval, so their lookups see the spans that were visible at its
+// start.
 func (s *spanCache[K, V]) visibleFrom() moldau.Timestamp {
 	if s.hasReaders && s.task.EmittingBuffered() {
 		return s.committedExpiry
@@ -218,7 +226,7 @@ func (s *spanCache[K, V]) visibleFrom() moldau.Timestamp {
 	return s.closeTime.Now() - s.retention
 }
 
-// dropExpired lets go of what is over of a key.
+// dropExpired removes the expired spans from ks.
 func (s *spanCache[K, V]) dropExpired(ks *keySpans[K, V]) {
 	n, limit := 0, s.expiredBefore()
 	for ; n < len(ks.list) && ks.list[n].end < limit; n++ {
@@ -227,7 +235,7 @@ func (s *spanCache[K, V]) dropExpired(ks *keySpans[K, V]) {
 	ks.list = slices.Delete(ks.list, 0, n)
 }
 
-// spansFor are the spans of a key that are not over.
+// spansFor returns the unexpired spans of key, loading them if necessary.
 func (s *spanCache[K, V]) spansFor(key K) (ks *keySpans[K, V], err error) {
 	if s.key, err = s.keys.Append(s.key[:0], key); err != nil {
 		return nil, err
@@ -245,7 +253,8 @@ func (s *spanCache[K, V]) spansFor(key K) (ks *keySpans[K, V], err error) {
 	return ks, nil
 }
 
-// lookupRaw is of for a key whose bytes are known. It may be nil where there is nothing.
+// lookupRaw is like spansFor for a key that is already serialized. It may return nil if the key has
+// no spans.
 func (s *spanCache[K, V]) lookupRaw(rawKey string, key K) (ks *keySpans[K, V], err error) {
 	if ks = s.index[rawKey]; ks == nil && len(s.uncachedSegments) > 0 {
 		return s.spansFor(key)
@@ -256,7 +265,7 @@ func (s *spanCache[K, V]) lookupRaw(rawKey string, key K) (ks *keySpans[K, V], e
 	return ks, nil
 }
 
-// load reads the rows of a key.
+// load reads the spans of a key from the store.
 func (s *spanCache[K, V]) load(ks *keySpans[K, V]) error {
 	for _, segment := range s.uncachedSegments {
 		err := s.store.ScanKey(segment, []byte(ks.rawKey), func(key, value []byte, ts moldau.Timestamp) (bool, error) {
@@ -269,7 +278,7 @@ func (s *spanCache[K, V]) load(ks *keySpans[K, V]) error {
 	return nil
 }
 
-// search is the index of the first span that starts at a time or later.
+// search returns the index of the first span that starts at or after start.
 func (ks *keySpans[K, V]) search(start moldau.Timestamp) int {
 	i, _ := slices.BinarySearchFunc(ks.list, start, func(sp *span[K, V], start moldau.Timestamp) int { return cmp.Compare(sp.start, start) })
 	return i
@@ -280,18 +289,19 @@ func (s *spanCache[K, V]) insert(ks *keySpans[K, V], sp *span[K, V]) {
 	ks.list = slices.Insert(ks.list, ks.search(sp.start+1), sp)
 	s.updateSize(sp, s.avgValueSize)
 	if s.memBytes > 2*s.store.CacheBytes() {
-		s.store.RequestCommit() // only a commit lets go of what has changed
+		s.store.RequestCommit() // dirty spans can be evicted only after a commit
 	}
 }
 
-// saveOldValue keeps what a span was, for the change that is sent on. It comes before functions, which may change a value in place.
+// saveOldValue copies the value of sp for the next emitted change. It must run before user
+// functions, which may modify the value in place.
 func (s *spanCache[K, V]) saveOldValue(sp *span[K, V]) {
 	if s.sendOldValues && sp.emitted && !sp.old.ok {
 		sp.old = deepCopy(s.values, sp.value)
 	}
 }
 
-// markDirty is told of a span before it is changed.
+// markDirty must be called before sp is modified.
 func (s *spanCache[K, V]) markDirty(sp *span[K, V]) {
 	s.saveOldValue(sp)
 	if !sp.dirty {
@@ -300,40 +310,42 @@ func (s *spanCache[K, V]) markDirty(sp *span[K, V]) {
 	}
 }
 
-// trackResize is told of a span before it gets other times, or becomes a part of one that has them.
+// trackResize must be called before sp gets the bounds start and end, or is merged into a span with
+// those bounds. It lets joins find sp by its old bounds until the commit.
 func (s *spanCache[K, V]) trackResize(sp *span[K, V], start, end moldau.Timestamp) {
 	if s.emitOnCommit && s.sendOldValues && sp.emitted && !sp.isSuperseded() && (sp.start != start || sp.end != end) {
 		sp.owner.resized = append(sp.owner.resized, sp)
 	}
 }
 
-// scheduleFinalEmit has a final span sent on when it is closed. It is told of each that is new, or has other times.
+// scheduleFinalEmit arranges for sp to be emitted when it closes, if EmitFinal is set. It must be
+// called for every span that is new or has new bounds.
 func (s *spanCache[K, V]) scheduleFinalEmit(sp *span[K, V]) {
 	if s.emitFinal {
 		s.expiry.add(string(s.layout.append(nil, sp.start, sp.end, sp.seq)) + sp.owner.rawKey)
 	}
 }
 
-// emitSpan sends on that a span is as it is now.
+// emitSpan emits the current value of sp.
 func (s *spanCache[K, V]) emitSpan(sp *span[K, V]) {
 	ts := sp.end
 	if s.layout.timestamped {
 		ts = sp.time
 	}
 	change := Change[V]{New: Some(sp.value), Old: sp.old}
-	sp.emitted, sp.old = true, None[V]() // first, since whoever gets the change may look for the span
+	sp.emitted, sp.old = true, None[V]() // before forwarding: the receiver may look up the span
 	s.forward(Windowed[K]{sp.owner.key, sp.start, sp.end}, change, ts)
 }
 
-// emitTombstone sends on that there is nothing more from start to end.
+// emitTombstone retracts the window of sp that had the bounds start and end.
 func (s *spanCache[K, V]) emitTombstone(sp *span[K, V], start, end moldau.Timestamp) {
 	change := Change[V]{Old: sp.old}
 	sp.emitted, sp.old = false, None[V]()
 	s.forward(Windowed[K]{sp.owner.key, start, end}, change, end)
 }
 
-// emitClosed sends on the final spans that are closed, in the order of their ends and keys. It comes before anything is made of the record that has
-// closed them.
+// emitClosed emits the spans that have closed, ordered by end and key, if EmitFinal is set. It must
+// run before the record that closed them is aggregated.
 func (s *spanCache[K, V]) emitClosed() error {
 	if !s.emitFinal {
 		return nil
@@ -349,7 +361,7 @@ func (s *spanCache[K, V]) emitClosed() error {
 		s.lastExpired = expiryKey
 		start, end, _ := s.layout.parse([]byte(expiryKey[:s.layout.size]))
 		ks := s.index[expiryKey[s.layout.size:]]
-		if ks == nil { // it is not worth a place any more
+		if ks == nil { // load the key temporarily, without caching it
 			ks = s.newKeySpans(expiryKey[s.layout.size:])
 			if ks.key, err = s.keys.Decode([]byte(ks.rawKey)); err != nil {
 				return err
@@ -369,12 +381,14 @@ func (s *spanCache[K, V]) emitClosed() error {
 	}
 }
 
-// isSuperseded reports whether the row in the store is to go.
+// isSuperseded reports whether the span's committed store entry must be deleted because the span
+// was removed or has new bounds.
 func (sp *span[K, V]) isSuperseded() bool {
 	return sp.removed || sp.stored.start != sp.start || sp.stored.end != sp.end
 }
 
-// Emit sends on what has changed since the last commit: of spans that have moved, that they are no longer where they were.
+// Emit emits the spans modified since the last commit, with a tombstone for the old bounds of each
+// superseded one.
 func (s *spanCache[K, V]) Emit() {
 	if !s.emitOnCommit {
 		return
@@ -418,7 +432,7 @@ func (s *spanCache[K, V]) Save() (err error) {
 	}
 	s.committedExpiry = s.closeTime.Now() - s.retention
 	first := s.store.ExpireSegments(s.expiredBefore() - s.layout.endOffset)
-	s.uncachedSegments = slices.DeleteFunc(s.uncachedSegments, func(segment run.Segment) bool { return segment < first })
+	s.uncachedSegments = slices.DeleteFunc(s.uncachedSegments, func(segment taskrunner.Segment) bool { return segment < first })
 	return nil
 }
 
@@ -427,8 +441,9 @@ func (s *spanCache[K, V]) Committed() {
 		sp.stored.start, sp.stored.end, sp.stored.exists = sp.start, sp.end, true
 		sp.dirty = false
 	}
-	// Where a key leaves, one that has just come takes its place in the ring, and is gone over too: with two for each change, as many could come as
-	// leave, and no more would ever be let go.
+	// Evicting a key moves the newest key into its ring position, and that key uses up a step too.
+	// With only two steps per modified span, keys could be added as fast as they are evicted, and
+	// the cache would never shrink.
 	s.sweep(3*len(s.dirty) + 1)
 	clear(s.dirty)
 	s.dirty = s.dirty[:0]
@@ -437,7 +452,9 @@ func (s *spanCache[K, V]) Committed() {
 	}
 }
 
-// sweep goes over some keys and lets go of what is over, and over as many as it takes until what is left is within the bound, or in use.
+// sweep advances the CLOCK hand by at least minSteps keys and drops their expired spans. It
+// continues, evicting unreferenced keys, until the cache fits its limit or the hand has gone around
+// twice.
 func (s *spanCache[K, V]) sweep(minSteps int) {
 	maxSize := s.store.CacheBytes()
 	for maxSteps := 2 * len(s.ring); len(s.ring) > 0 && (minSteps > 0 || s.memBytes > maxSize && maxSteps > 0); minSteps, maxSteps = minSteps-1, maxSteps-1 {
@@ -445,7 +462,7 @@ func (s *spanCache[K, V]) sweep(minSteps int) {
 		ks := s.ring[s.clockHand]
 		s.dropExpired(ks)
 		switch {
-		case len(ks.list) == 0 && len(s.uncachedSegments) == 0: // nothing is read again if the key comes back
+		case len(ks.list) == 0 && len(s.uncachedSegments) == 0: // the key would not need reloading
 			s.evictKey(ks)
 		case ks.referenced:
 			ks.referenced = false
@@ -463,8 +480,8 @@ func (s *spanCache[K, V]) sweep(minSteps int) {
 	}
 }
 
-// markUncached notes that a segment has rows that are not in memory.
-func (s *spanCache[K, V]) markUncached(segment run.Segment) {
+// markUncached records that segment holds spans that are not in memory.
+func (s *spanCache[K, V]) markUncached(segment taskrunner.Segment) {
 	if i, found := slices.BinarySearch(s.uncachedSegments, segment); !found {
 		s.uncachedSegments = slices.Insert(s.uncachedSegments, i, segment)
 	}

@@ -5,23 +5,24 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// timedStore are the values that processors keep by key and time, in a task. They are gone when they end more than keep before the time of the stream.
-// (S-48, S-91)
+// timedStore implements WindowStore and SessionStore in one task. An entry expires when its end is
+// more than the retention before stream time (S-48, S-91).
 type timedStore[K, V any] struct {
 	spanCache[K, V]
 }
 
-// openTimedStore gives a processor its store, which is the same for all of a task.
+// openTimedStore returns the task's instance of store s, which all its processors share. It returns
+// nil if the store is not connected.
 func openTimedStore[K, V any](c AnyContext, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], layout spanLayout, retention moldau.Timestamp) *timedStore[K, V] {
 	t, n, ok := s.resolve(c)
 	if !ok {
 		return nil
 	}
-	return run.Once(t, s, func() *timedStore[K, V] {
+	return taskrunner.Once(t, s, func() *timedStore[K, V] {
 		store := &timedStore[K, V]{spanCache[K, V]{task: t, store: t.Store(s.name), keys: keys, values: values, layout: layout, closeTime: t.TaskClock(n.index, n.name), retention: retention}}
 		store.register(t, n)
 		return store
@@ -30,7 +31,7 @@ func openTimedStore[K, V any](c AnyContext, s *storeSpec, keys serde.Serde[K], v
 
 func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) error {
 	if start < 0 || end < start {
-		return fmt.Errorf("a store has no window from %d to %d: it has to begin in 1970 or later, and then to end", start, end)
+		return fmt.Errorf("invalid window from %d to %d: the start must not be before 1970 or after the end", start, end)
 	}
 	ks, i, found, err := s.find(key, start, end)
 	if err != nil || end < s.visibleFrom() {

@@ -6,35 +6,36 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// unmatchedStore are the records of a join that no other has matched yet. The store has a row for those of a time, side and key: the values, one after
-// another with their sizes. (section 1.9)
+// unmatchedStore holds the records of a left or outer join that have no match yet. An entry's key
+// is a timestamp, a side and a record key, and its value lists the values of those records (section
+// 1.9).
 type unmatchedStore struct {
 	entryCache[string, [][]byte]
-	expiry     expiryIndex // when a row's reach is over, and its key
+	expiry     expiryIndex // ordered by the end of the join window
 	lookAhead  joinLookAhead
 	emitBySide [2]func(key, value []byte, at moldau.Timestamp)
 }
 
-// joinLookAhead are how long the records of each side wait.
+// joinLookAhead holds, per side, how far the join window extends past a record's timestamp.
 type joinLookAhead [2]moldau.Timestamp
 
-// appendExpiryKey is that of a row: when its reach is over, and its key.
+// appendExpiryKey appends the expiry key of an entry: the end of its join window, then its key.
 func (r joinLookAhead) appendExpiryKey(dst, key, _ []byte) []byte {
 	if len(key) < unmatchedPrefixSize || key[8] > leftSide {
-		return dst // it is no such row
+		return dst // malformed entry
 	}
 	at := moldau.Timestamp(binary.BigEndian.Uint64(key)) + r[key[8]]
 	return append(append(dst, expiryPrefix(at)...), key...)
 }
 
-// unmatchedPrefixSize is what stands before the key of the records: time and side.
+// unmatchedPrefixSize is the size of the timestamp and the side that precede the record key.
 const unmatchedPrefixSize = 8 + 1
 
-func openUnmatchedStore(store *run.Store, lookAhead joinLookAhead) (*unmatchedStore, error) {
+func openUnmatchedStore(store *taskrunner.Store, lookAhead joinLookAhead) (*unmatchedStore, error) {
 	u := &unmatchedStore{entryCache: newEntryCache(store, serde.String, valueListSerde{}, false), expiry: openExpiryIndex(store, ""), lookAhead: lookAhead}
 	return u, u.preload()
 }
@@ -57,7 +58,7 @@ func (u *unmatchedStore) add(side byte, ts moldau.Timestamp, key string, value [
 	return nil
 }
 
-// markMatched is told that a record of a time is matched; so are those with the same time and key.
+// markMatched removes all records with the given side, timestamp and key.
 func (u *unmatchedStore) markMatched(side byte, ts moldau.Timestamp, key string, now moldau.Timestamp) error {
 	storeKey := unmatchedKey(side, ts, key)
 	if _, cached := u.index[storeKey]; u.complete && !cached {
@@ -75,7 +76,8 @@ func (u *unmatchedStore) remove(row *cacheEntry[string, [][]byte], now moldau.Ti
 	row.present, row.value, row.time = false, nil, now
 }
 
-// emitExpired sends on those whose time is over, in the order in which it ended, and then of time, side and key.
+// emitExpired emits and removes the records whose join window ended before closeTime, ordered by
+// window end, timestamp, side and key.
 func (u *unmatchedStore) emitExpired(closeTime moldau.Timestamp) error {
 	for limit := expiryPrefix(closeTime); ; {
 		expiryKey, ok, err := u.expiry.popBefore(limit)
@@ -108,7 +110,7 @@ func (u *unmatchedStore) Committed() {
 	u.expiry.Committed()
 }
 
-// valueListSerde is the serde of the values of a row.
+// valueListSerde encodes a list of values in the format of Kafka's ListSerializer.
 type valueListSerde struct{}
 
 func (valueListSerde) Append(dst []byte, values [][]byte) ([]byte, error) {
@@ -117,7 +119,7 @@ func (valueListSerde) Append(dst []byte, values [][]byte) ([]byte, error) {
 
 func (valueListSerde) Decode(b []byte) ([][]byte, error) { return parseValues(b) }
 
-// variableSize is what Kafka's serde of lists has in front of values that differ in size.
+// variableSize is the leading flag with which ListSerializer marks length-prefixed elements.
 const variableSize = 1
 
 func appendValues(dst []byte, values [][]byte) []byte {
@@ -129,7 +131,7 @@ func appendValues(dst []byte, values [][]byte) []byte {
 }
 
 func parseValues(b []byte) (values [][]byte, err error) {
-	errInvalid := fmt.Errorf("%d bytes are no list of values", len(b))
+	errInvalid := fmt.Errorf("invalid value list of %d bytes", len(b))
 	if len(b) < 5 || b[0] != variableSize {
 		return nil, errInvalid
 	}

@@ -9,17 +9,18 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// WindowStore is a store that processors use, with values by key and time. It is declared once, given to them by Uses, and found by In when
-// they begin. This one knows for an hour which orders there were:
+// WindowStore declares a state store for processors that holds values by key and time. Declare it
+// once, connect it with WithStores, and call Open in the processor's Init. This example drops
+// orders that were already seen within an hour:
 //
 //	var seen = streams.NewWindowStore("seen", serde.String, serde.Bool, time.Hour, time.Hour)
 //
-//	func (o *once) Process(c *streams.ProcessorContext[string, order], r streams.Record[string, order]) error {
-//		for _, err := range o.seen.Between(r.Key, r.Time().Add(-time.Hour), r.Time().Add(time.Hour)) {
-//			return err // nil where there is one: this is the same order
+//	func (d *dedup) Process(c *streams.ProcessorContext[string, order], r streams.Record[string, order]) error {
+//		for _, err := range d.seen.Fetch(r.Key, r.Time().Add(-time.Hour), r.Time().Add(time.Hour)) {
+//			return err // nil if an entry was found: r is a duplicate
 //		}
 //		c.Forward(r)
-//		return o.seen.Put(r.Key, r.Time(), true)
+//		return d.seen.Put(r.Key, r.Time(), true)
 //	}
 type WindowStore[K, V any] struct {
 	store           *storeSpec
@@ -28,28 +29,30 @@ type WindowStore[K, V any] struct {
 	size, retention moldau.Timestamp
 }
 
-// NewWindowStore declares a store for windows of a size. The size only says where they end; any time may be the start of one. Windows that begin
-// more than the retention before the time of the stream are gone.
+// NewWindowStore declares a store for windows of the given size. A window may start at any time;
+// size only determines its end. A window expires when its start is more than retention before
+// stream time. retention must be positive and at least size.
 func NewWindowStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], size, retention time.Duration) WindowStore[K, V] {
 	s := WindowStore[K, V]{store: newTimedStoreSpec(name, windowSuffixSize, retention), keys: keys, values: values, size: milliseconds(size), retention: milliseconds(retention)}
 	if size < 0 || retention < size {
-		s.store.declErr = fmt.Sprintf("store %s keeps windows of %v for %v: they have to stay for as long as they are, at least", name, size, retention)
+		s.store.declErr = fmt.Sprintf("invalid window store %s: size %v must be between zero and the retention %v", name, size, retention)
 	}
 	return s
 }
 
-// newTimedStoreSpec is one whose rows go when they are older than the retention.
+// newTimedStoreSpec returns the spec of a store whose entries expire after retention.
 func newTimedStoreSpec(name string, suffixSize int, retention time.Duration) *storeSpec {
 	s := &storeSpec{name: name, changelog: true, keySuffixSize: suffixSize, segmentInterval: max(milliseconds(retention), 1)}
 	if retention <= 0 {
-		s.declErr = fmt.Sprintf("store %s keeps nothing: its retention is %v", name, retention)
+		s.declErr = fmt.Sprintf("retention of store %s must be positive, got %v", name, retention)
 	}
 	return s
 }
 
 func (s WindowStore[K, V]) connectTo(b *Builder, n *node) { b.addStore(n, s.store) }
 
-// Open is the store as a processor's task has it.
+// Open returns the store's handle for the processor's task. If the store was not connected with
+// WithStores, Open fails the task and returns nil.
 func (s WindowStore[K, V]) Open(c AnyContext) *WindowHandle[K, V] {
 	store := openTimedStore(c, s.store, s.keys, s.values, timestampSeqLayout, s.retention)
 	if store == nil {
@@ -58,43 +61,46 @@ func (s WindowStore[K, V]) Open(c AnyContext) *WindowHandle[K, V] {
 	return &WindowHandle[K, V]{store, s.size}
 }
 
-// WindowHandle are those of a store of windows in a task. What is changed holds once the task commits, together with all else that it did.
+// WindowHandle accesses one task's partition of a WindowStore. Writes are committed together with
+// the task's other effects.
 type WindowHandle[K, V any] struct {
 	store *timedStore[K, V]
 	size  moldau.Timestamp
 }
 
-// Get returns the value of a key in the window that begins at a time.
+// Get returns the value of key in the window that begins at start.
 func (s *WindowHandle[K, V]) Get(key K, start time.Time) (value V, ok bool, err error) {
 	found, _, err := s.store.get(Windowed[K]{Key: key, Start: timestamp(start)}, false)
 	return found.value, found.ok, err
 }
 
-// Put sets the value of a key in the window that begins at a time, unless that is older than the retention. A value that is changed in place has to
-// be put again.
+// Put sets the value of key in the window that begins at start. It does nothing if that window has
+// expired. After modifying a value in place, call Put again.
 func (s *WindowHandle[K, V]) Put(key K, start time.Time, value V) error {
 	return s.store.put(key, timestamp(start), timestamp(start), value)
 }
 
-// Delete removes a key from the window that begins at a time.
+// Delete removes key from the window that begins at start.
 func (s *WindowHandle[K, V]) Delete(key K, start time.Time) error {
 	return s.store.remove(key, timestamp(start), timestamp(start))
 }
 
-// Fetch are the windows of a key that begin from one time to another, both included, in their order. They end with the first error.
+// Fetch iterates over the windows of key that start in [from, to], ordered by start. Iteration
+// stops after the first error.
 func (s *WindowHandle[K, V]) Fetch(key K, from, to time.Time) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	return func(yield func(KeyValue[Windowed[K], V], error) bool) {
 		s.store.fetch(Windowed[K]{Key: key}, timestamp(from), timestamp(to), s.withWindowEnd(yield))
 	}
 }
 
-// All are the windows of all keys in the task: those of a key in their order, and the keys in none. A window that is changed meanwhile is seen
-// as it is when its turn comes, and one that is new may be left out. They end with the first error.
+// All iterates over the windows of all keys in the task. The windows of a key are in time order;
+// the order of keys is unspecified. A window that is modified during the iteration is yielded with
+// its value at that point; one that is added may be missed. Iteration stops after the first error.
 func (s *WindowHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
 	return func(yield func(KeyValue[Windowed[K], V], error) bool) { s.store.all(s.withWindowEnd(yield)) }
 }
 
-// withWindowEnd tells where windows end, which the store does not have.
+// withWindowEnd wraps yield to fill in each window's end, which is not stored.
 func (s *WindowHandle[K, V]) withWindowEnd(yield func(KeyValue[Windowed[K], V], error) bool) func(KeyValue[Windowed[K], V], error) bool {
 	return func(r KeyValue[Windowed[K], V], err error) bool {
 		r.Key.End = r.Key.Start + s.size
@@ -102,7 +108,7 @@ func (s *WindowHandle[K, V]) withWindowEnd(yield func(KeyValue[Windowed[K], V], 
 	}
 }
 
-// SessionStore is a WindowStore for windows that each have a start and an end of their own:
+// SessionStore is like WindowStore, but each window has its own start and end:
 //
 //	var visits = streams.NewSessionStore("visits", serde.String, serde.Int64, 24*time.Hour)
 type SessionStore[K, V any] struct {
@@ -112,14 +118,16 @@ type SessionStore[K, V any] struct {
 	retention moldau.Timestamp
 }
 
-// NewSessionStore declares a store for sessions. Those that end more than the retention before the time of the stream are gone.
+// NewSessionStore declares a session store. A session expires when its end is more than retention
+// before stream time.
 func NewSessionStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], retention time.Duration) SessionStore[K, V] {
 	return SessionStore[K, V]{store: newTimedStoreSpec(name, sessionLayout.size, retention), keys: keys, values: values, retention: milliseconds(retention)}
 }
 
 func (s SessionStore[K, V]) connectTo(b *Builder, n *node) { b.addStore(n, s.store) }
 
-// Open is the store as a processor's task has it.
+// Open returns the store's handle for the processor's task. If the store was not connected with
+// WithStores, Open fails the task and returns nil.
 func (s SessionStore[K, V]) Open(c AnyContext) *SessionHandle[K, V] {
 	store := openTimedStore(c, s.store, s.keys, s.values, sessionLayout, s.retention)
 	if store == nil {
@@ -128,7 +136,8 @@ func (s SessionStore[K, V]) Open(c AnyContext) *SessionHandle[K, V] {
 	return &SessionHandle[K, V]{store}
 }
 
-// SessionHandle are those of a store of sessions in a task. What is changed holds once the task commits, together with all else that it did.
+// SessionHandle accesses one task's partition of a SessionStore. Writes are committed together with
+// the task's other effects.
 type SessionHandle[K, V any] struct{ store *timedStore[K, V] }
 
 // Get returns the value of a session.
@@ -137,7 +146,8 @@ func (s *SessionHandle[K, V]) Get(w Windowed[K]) (value V, ok bool, err error) {
 	return found.value, found.ok, err
 }
 
-// Put sets the value of a session, unless that is older than the retention. One that has grown is another session: Delete the one that was.
+// Put sets the value of a session. It does nothing if the session has expired. Sessions with
+// different bounds are distinct, so to extend one, Delete the old session.
 func (s *SessionHandle[K, V]) Put(w Windowed[K], value V) error {
 	return s.store.put(w.Key, w.Start, w.End, value)
 }
@@ -147,14 +157,15 @@ func (s *SessionHandle[K, V]) Delete(w Windowed[K]) error {
 	return s.store.remove(w.Key, w.Start, w.End)
 }
 
-// Fetch are the sessions of a key that have a time from one to another, both included, in the order of their starts. They end with the first
-// error.
+// Fetch iterates over the sessions of key that overlap [from, to], ordered by start. Iteration
+// stops after the first error.
 func (s *SessionHandle[K, V]) Fetch(key K, from, to time.Time) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	return func(yield func(KeyValue[Windowed[K], V], error) bool) {
 		s.store.fetch(Windowed[K]{Key: key}, timestamp(from), timestamp(to), yield)
 	}
 }
 
-// All are the sessions of all keys in the task, in no order. One that is changed meanwhile is seen as it is when its turn comes, and one that is new
-// may be left out. They end with the first error.
+// All iterates over the sessions of all keys in the task, in unspecified order. A session that is
+// modified during the iteration is yielded with its value at that point; one that is added may be
+// missed. Iteration stops after the first error.
 func (s *SessionHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] { return s.store.all }

@@ -7,46 +7,48 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// windowCache are the rows of windows that follow one another, while a task works: each window has its own, so that one that is over goes as
-// a whole, and nothing is looked for in the store of one that has only begun. (P-9)
+// windowCache is a task's write-back cache over a store of fixed-size windows. Each open window has
+// its own entryCache, so a closed window is dropped as a whole, and a new window needs no store
+// lookups (P-9).
 type windowCache[K, V any] struct {
 	Windows
-	task          *run.Task
-	store         *run.Store
+	task          *taskrunner.Task
+	store         *taskrunner.Store
 	keys          serde.Serde[K]
 	values        serde.Serde[V]
-	retention     moldau.Timestamp // for how long the store has windows that are closed
-	sendOldValues bool             // somebody asks for what changes replace
-	closeTime     *run.Clock       // windows that end then or earlier are closed
+	retention     moldau.Timestamp  // how long the store keeps closed windows
+	sendOldValues bool              // a downstream operator needs old values
+	closeTime     *taskrunner.Clock // windows that end at or before it are closed
 
-	open          []*window[K, V]                        // ascending
-	numClosed     int                                    // how many of them are closed, and only wait for the commit
-	deletedBefore moldau.Timestamp                       // windows that begin earlier are deleted from the store
-	emit          func(*window[K, V], *cacheEntry[K, V]) // nil where changes are not held back for the commit
+	open          []*window[K, V]                        // ordered by start
+	numClosed     int                                    // leading windows of open that are closed and await the commit
+	deletedBefore moldau.Timestamp                       // windows that start earlier are deleted from the store
+	emit          func(*window[K, V], *cacheEntry[K, V]) // nil unless updates are emitted at commit
 	key           []byte                                 // scratch
-	readKey       []byte                                 // scratch of readers
+	readKey       []byte                                 // scratch for readers
 	value         []byte                                 // scratch
 }
 
-// window is one of them.
+// window holds the cached entries of one window.
 type window[K, V any] struct {
 	start moldau.Timestamp
 	entryCache[K, V]
 }
 
-// windowSuffixSize are the bytes behind a key in a store: its window's start, and a number that tells rows apart in stores that have several of
-// one time; here it is 0. (section 1.9)
+// windowSuffixSize is the size of the suffix that follows a key in a window store: the window start
+// and a sequence number. The sequence number distinguishes duplicates and is 0 in aggregations
+// (section 1.9).
 const windowSuffixSize = 8 + 4
 
 func appendWindowSuffix(dst []byte, start moldau.Timestamp) []byte {
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(dst, uint64(start)), 0)
 }
 
-// loadOpenWindows finds the windows that the store has rows of.
+// loadOpenWindows creates a window for each open window that has entries in the store.
 func (s *windowCache[K, V]) loadOpenWindows() error {
 	from := max(0, s.closeTime.Now()-s.size+1)
 	for {
@@ -64,7 +66,7 @@ func (s *windowCache[K, V]) loadOpenWindows() error {
 	}
 }
 
-// windowAt is the window with a start, which begins if it is not there.
+// windowAt returns the window that begins at start, creating it if necessary.
 func (s *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
 	if n := len(s.open); n > 0 && s.open[n-1].start == start {
 		return s.open[n-1]
@@ -82,12 +84,13 @@ func (s *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
 	return w
 }
 
-// search is the place of the window with a start.
+// search returns the position of start in s.open and whether that window exists.
 func (s *windowCache[K, V]) search(start moldau.Timestamp) (int, bool) {
 	return slices.BinarySearchFunc(s.open, start, func(w *window[K, V], start moldau.Timestamp) int { return cmp.Compare(w.start, start) })
 }
 
-// findEntry is that of a key, whose bytes are in s.key, in a window.
+// findEntry returns the window that begins at start and its entry for key. s.key must hold the
+// serialized key.
 func (s *windowCache[K, V]) findEntry(start moldau.Timestamp, key K) (*window[K, V], *cacheEntry[K, V], error) {
 	w := s.windowAt(start)
 	w.key = append(w.key[:0], s.key...)
@@ -95,7 +98,8 @@ func (s *windowCache[K, V]) findEntry(start moldau.Timestamp, key K) (*window[K,
 	return w, r, err
 }
 
-// closeWindows takes the windows that are over, from the oldest on, and hands them to f before anybody else sees them so.
+// closeWindows marks the windows that have closed, oldest first, and calls f, if not nil, once for
+// each.
 func (s *windowCache[K, V]) closeWindows(f func(*window[K, V]) error) error {
 	for s.numClosed < len(s.open) && s.open[s.numClosed].start+s.size <= s.closeTime.Now() {
 		w := s.open[s.numClosed]
@@ -109,7 +113,8 @@ func (s *windowCache[K, V]) closeWindows(f func(*window[K, V]) error) error {
 	return nil
 }
 
-// forEachEntry calls f for the rows of a window in the order of the keys' bytes. Those that only the store has do not come into memory for that.
+// forEachEntry calls f for the window's entries in serialized key order. Entries that are only in
+// the store are not added to the cache.
 func (w *window[K, V]) forEachEntry(f func(*cacheEntry[K, V]) (more bool)) error {
 	cached := make([]*cacheEntry[K, V], 0, len(w.index))
 	for _, slot := range w.index {
@@ -125,7 +130,7 @@ func (w *window[K, V]) forEachEntry(f func(*cacheEntry[K, V]) (more bool)) error
 				cached = cached[1:]
 			}
 			if !more || len(cached) > 0 && cached[0].rawKey == inner {
-				return more, nil // what is in memory may be newer
+				return more, nil // the cached entry may be newer
 			}
 			r := cacheEntry[K, V]{time: at, present: true}
 			if r.key, err = w.keys.Decode([]byte(inner)); err == nil {

@@ -16,19 +16,20 @@ import (
 	"github.com/moldau/moldau/streams/state/disk"
 )
 
-// In the tests windows have a size of 10 ms, and both kinds stay for 100.
+// The test stores. Windows are 10 ms long, and both stores have a retention of 100 ms.
 var (
 	testWindowStore  = NewWindowStore("windows", serde.String, serde.String, millis(10), millis(100))
 	testSessionStore = NewSessionStore("sessions", serde.String, serde.String, millis(100))
 )
 
-// windowScanner is what the two kinds of stores have in common.
+// windowScanner is the part that WindowHandle and SessionHandle have in common.
 type windowScanner interface {
 	Fetch(key string, from, to time.Time) iter.Seq2[KeyValue[Windowed[string], string], error]
 	All() iter.Seq2[KeyValue[Windowed[string], string], error]
 }
 
-// storeCommandProcessor does with a store what records say, and sends on what it finds.
+// storeCommandProcessor executes each record as a command on a window or session store and forwards
+// the result.
 type storeCommandProcessor struct {
 	sessions bool
 	store    windowScanner
@@ -73,7 +74,7 @@ func (p *storeCommandProcessor) Process(c *ProcessorContext[string, string], r R
 		value, err = formatRows(p.store.Fetch(r.Key, from, to), true, nil)
 	case "all":
 		value, err = formatRows(p.store.All(), !p.sessions, nil)
-	case "thin": // all that have a value
+	case "thin": // delete all entries with the given value
 		_, err = formatRows(p.store.All(), !p.sessions, func(row KeyValue[Windowed[string], string]) error {
 			if row.Value == value {
 				return p.remove(row.Key)
@@ -86,7 +87,8 @@ func (p *storeCommandProcessor) Process(c *ProcessorContext[string, string], r R
 	return err
 }
 
-// formatRows writes rows down, after f has seen each.
+// formatRows returns the rows as sorted text. It calls f, if not nil, for each row, and checks the
+// time order per key if ordered is set.
 func formatRows(rows iter.Seq2[KeyValue[Windowed[string], string], error], ordered bool, f func(KeyValue[Windowed[string], string]) error) (string, error) {
 	var all []string
 	last := make(map[string]moldau.Timestamp)
@@ -107,12 +109,12 @@ func formatRows(rows iter.Seq2[KeyValue[Windowed[string], string], error], order
 	return strings.Join(all, " "), nil
 }
 
-// TestWindowStores (S-48, S-91): what processors keep by key and time is there until its retention is over, whether it is committed, changed since, or
-// not in memory any more, and after each kind of restart.
+// TestWindowStores checks against a model that entries are visible until their retention ends,
+// whether they are committed, dirty or evicted, and after each kind of restart (S-48, S-91).
 func TestWindowStores(t *testing.T) {
 	t.Parallel()
 	for _, sessions := range []bool{false, true} {
-		for _, mode := range []string{"roomy", "tight", "on disk"} {
+		for _, mode := range []string{"large cache", "small cache", "on disk"} {
 			t.Run(fmt.Sprintf("%s, sessions %t", mode, sessions), func(t *testing.T) {
 				t.Parallel()
 				b := NewBuilder()
@@ -122,7 +124,7 @@ func TestWindowStores(t *testing.T) {
 				}
 				Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return &storeCommandProcessor{sessions: sessions} }, stores).To("out")
 				s := newTestApp(t, b, 1, "in", "out")
-				if mode != "roomy" {
+				if mode != "large cache" {
 					s.config.CacheBytes = 3000
 				}
 				engine := func() state.Engine { return state.NewMemory() }
@@ -158,18 +160,18 @@ func TestWindowStores(t *testing.T) {
 				out := s.read("out")
 				for i, r := range out {
 					if string(r.Value) != m.want[i] {
-						t.Fatalf("answer %d, at %d, is\n%s, want\n%s", i, r.Timestamp, r.Value, m.want[i])
+						t.Fatalf("result %d, at %d, is\n%s, want\n%s", i, r.Timestamp, r.Value, m.want[i])
 					}
 				}
 				if len(out) != len(m.want) {
-					t.Errorf("%d answers, want %d", len(out), len(m.want))
+					t.Errorf("%d results, want %d", len(out), len(m.want))
 				}
 			})
 		}
 	}
 }
 
-// windowStoreModel knows what a historian has to answer.
+// windowStoreModel computes the expected output of a storeCommandProcessor.
 type windowStoreModel struct {
 	sessions bool
 	rows     map[Windowed[string]]string
@@ -177,7 +179,7 @@ type windowStoreModel struct {
 	want     []string
 }
 
-// next makes a record of about a time, and the answer to it.
+// next generates a random command with a timestamp near now and records its expected result.
 func (m *windowStoreModel) next(r *rand.Rand, now moldau.Timestamp) record.Record {
 	at := max(0, now-moldau.Timestamp(r.IntN(20)))
 	m.now = max(m.now, at)
@@ -221,7 +223,7 @@ func (m *windowStoreModel) next(r *rand.Rand, now moldau.Timestamp) record.Recor
 	return record.Record{Key: []byte(w.Key), Value: fmt.Appendf(nil, "%s %d %d %s", command, w.Start, w.End, value), Timestamp: at}
 }
 
-// find gives the rows that are not too old, in the order in which they are written down.
+// find returns the unexpired rows that match, sorted as by formatRows.
 func (m *windowStoreModel) find(match func(Windowed[string]) bool) (rows []KeyValue[Windowed[string], string]) {
 	for w, value := range m.rows {
 		last := w.Start
@@ -246,7 +248,8 @@ func (m *windowStoreModel) expectRows(match func(Windowed[string]) bool) {
 	m.want = append(m.want, strings.Join(all, " "))
 }
 
-// TestWindowStoreBytes (section 1.9): the changelogs are those of Kafka Streams, and forget what is over by the time of the records.
+// TestWindowStoreBytes checks that the changelogs use Kafka Streams' format and that entries expire
+// by event time (section 1.9).
 func TestWindowStoreBytes(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -273,7 +276,7 @@ func TestWindowStoreBytes(t *testing.T) {
 	}
 	for _, store := range []string{"windows", "sessions"} {
 		if n := len(s.read("app-" + store + "-changelog")); n > 6 {
-			t.Errorf("the changelog of %s has %d records of 20, of which 2 are not over", store, n)
+			t.Errorf("changelog of %s has %d of 20 records, but only 2 are within retention", store, n)
 		}
 	}
 }

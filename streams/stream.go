@@ -2,37 +2,39 @@ package streams
 
 import "github.com/moldau/moldau/streams/serde"
 
-// Stream is a stream of records. It is a small value that may be copied, and used as often as one likes: every operator on it gets all
-// of its records.
+// Stream is an unbounded sequence of records, like KStream. It is a small value that may be copied
+// and reused; every operator applied to it receives all of its records.
 type Stream[K, V any] struct {
 	b                   *Builder
 	out                 *nodeOutput[K, V]
-	keys                serde.Serde[K] // nil where none is known yet
+	keys                serde.Serde[K] // nil if not yet known
 	values              serde.Serde[V]
-	repartitionRequired bool // keys may have changed since the records were partitioned by them
+	repartitionRequired bool // an upstream operator may have changed the keys
 }
 
-// WithSerdes says how keys and values are written from here on: to topics and stores.
+// WithSerdes sets the serdes that downstream operators use for topics and state stores.
 func (s Stream[K, V]) WithSerdes(keys serde.Serde[K], values serde.Serde[V]) Stream[K, V] {
 	s.keys, s.values = keys, values
 	return s
 }
 
-// newStream is the stream behind a new node.
+// newStream returns the output stream of node n.
 func newStream[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], repartitionRequired bool) Stream[K, V] {
 	return Stream[K, V]{b: b, out: &nodeOutput[K, V]{node: n}, keys: keys, values: values, repartitionRequired: repartitionRequired}
 }
 
-// requireSerde is s, or the serde that stands for the type. Where there is none it is a mistake of the topology.
+// requireSerde is like serdeOrDefault, but records a build error if there is no serde. role is
+// "keys" or "values".
 func requireSerde[T any](b *Builder, s serde.Serde[T], role string) serde.Serde[T] {
 	if s = serdeOrDefault(b, s); s == nil {
 		var v T
-		b.addError("there is no serde for %s of type %T: name one by WithSerdes, or have all such types written as JSON by Builder.UseJSON", role, v)
+		b.addError("no serde for %s of type %T: set one with WithSerdes, or default to JSON with Builder.UseJSON", role, v)
 	}
 	return s
 }
 
-// serdeOrDefault is s, or the serde that stands for the type, or nil.
+// serdeOrDefault returns s if it is not nil, and otherwise the default serde for T, or nil if there
+// is none.
 func serdeOrDefault[T any](b *Builder, s serde.Serde[T]) serde.Serde[T] {
 	if s == nil {
 		s, _ = serde.For[T]()

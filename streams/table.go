@@ -2,39 +2,40 @@ package streams
 
 import (
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// Table is the last value of each key. Like a Stream it is a small value that may be copied and used again.
+// Table holds the latest value of each key, like KTable. Like a Stream, it is a small value that
+// may be copied and reused.
 type Table[K, V any] struct {
 	b                     *Builder
 	out                   *nodeOutput[K, Change[V]]
 	keys                  serde.Serde[K]
 	values                serde.Serde[V]
 	store                 *storeSpec
-	enableParentOldValues func(force bool) bool // enableOldValues of a table that is made of another; nil else
-	enableParentEmitEach  func()                // enableEmitEach of a table that is made of another; nil else
-	supplier              *readerSupplier[K, V] // how a table of windows has its rows; nil for others
+	enableParentOldValues func(force bool) bool // overrides enableOldValues; nil unless the table is derived
+	enableParentEmitEach  func()                // overrides enableEmitEach; nil unless the table is derived
+	supplier              *readerSupplier[K, V] // nil if the rows are read from store
 }
 
-// storeSpec is a store in the plan.
+// storeSpec describes a state store in the topology.
 type storeSpec struct {
 	name            string
 	changelog       bool
 	timestamped     bool
-	sendOldValues   bool                                // somebody wants to know what a change replaces (S-12)
-	emitEach        bool                                // changes are sent on at once, since somebody looks between commits into a table that is made of them
-	keySuffixSize   int                                 // bytes at the end of its keys that say when it was
-	hasReaders      bool                                // by joins and processors, for whom its windows stay for longer
-	openFor         moldau.Timestamp                    // for how long each of its windows is open; 0 for ever
-	retention       moldau.Timestamp                    // for how long it has them in all; 0 where nobody says
-	timers          bool                                // it has those of a processor
-	segmentInterval moldau.Timestamp                    // how much time lies together, in stores of spans
-	appendExpiryKey func(dst, key, value []byte) []byte // appends when a row is due, in stores with an agenda
-	headers         []Header                            // of what the changelog gets
-	onConnectReader func(reader *node)                  // is told of each operator that reads it as a part of a table; may be nil
-	declErr         string                              // that was made when it was declared
+	sendOldValues   bool                                // a downstream operator needs old values (S-12)
+	emitEach        bool                                // a derived table is read between commits
+	keySuffixSize   int                                 // bytes of window bounds at the end of each key
+	hasReaders      bool                                // joins or processors read it, which extends retention
+	openFor         moldau.Timestamp                    // how long a window is open; 0 means forever
+	retention       moldau.Timestamp                    // total window retention; 0 if not set
+	timers          bool                                // holds a processor's Timers
+	segmentInterval moldau.Timestamp                    // time range per segment of a span store
+	appendExpiryKey func(dst, key, value []byte) []byte // nil if the store has no expiry index
+	headers         []Header                            // added to changelog records
+	onConnectReader func(reader *node)                  // optional; called for each node that reads the table
+	declErr         string                              // error in the declaration, reported by Build
 }
 
 func newTable[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], s *storeSpec) Table[K, V] {
@@ -42,7 +43,8 @@ func newTable[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.S
 	return Table[K, V]{b: b, out: &nodeOutput[K, Change[V]]{node: n}, keys: serdeOrDefault(b, keys), values: serdeOrDefault(b, values), store: s}
 }
 
-// materialize sees that the table's rows are kept, for whoever looks into them.
+// materialize ensures that the table's rows can be read, from its own store or through its
+// supplier.
 func (t Table[K, V]) materialize() {
 	if t.supplier != nil {
 		t.supplier.prepare(false)
@@ -51,7 +53,7 @@ func (t Table[K, V]) materialize() {
 	t.materializeOwnStore()
 }
 
-// materializeOwnStore keeps the rows in a store of the table's own.
+// materializeOwnStore adds the table's own store to the topology, if it is not there yet.
 func (t Table[K, V]) materializeOwnStore() {
 	if !t.isMaterialized() {
 		requireSerde(t.b, t.keys, "keys")
@@ -60,24 +62,28 @@ func (t Table[K, V]) materializeOwnStore() {
 	}
 }
 
-// requireExactOldValues has changes tell what they replace as it was sent on. A table that is joined with one that is made of it changes twice at once, and its
-// readers tell the first time what has come of both: so it remembers its rows.
+// requireExactOldValues ensures that each change's old value is the value last emitted. A self-join
+// receives one update twice, and its first result already reflects both, so it needs its own store
+// to know what it emitted.
 func (t Table[K, V]) requireExactOldValues() {
 	t.enableOldValues(true)
 	switch {
 	case t.hasExactOldValues():
 	case t.supplier.windowed:
-		t.b.addError("a table of windows that is joined with one made of it cannot be grouped by other keys, nor one that is joined after EmitFinal: " +
-			"make the two aggregations apart, without EmitFinal; SuppressUntilClose behind the join sends on each row once")
+		t.b.addError("cannot regroup a windowed table that is joined with a table derived from it, or joined " +
+			"after EmitFinal: use two separate aggregations without EmitFinal, and put " +
+			"SuppressUntilWindowCloses after the join to emit each row once")
 	default:
 		t.materializeOwnStore()
 	}
 }
 
-// hasExactOldValues reports whether what changes say that they replace is what was sent on. Else a row may go of which they say that it was not there.
+// hasExactOldValues reports whether each change's old value is the value last emitted. If not, a
+// deletion may lack an old value although the row was emitted.
 func (t Table[K, V]) hasExactOldValues() bool { return t.supplier == nil || !t.supplier.readsAhead }
 
-// enableOldValues has changes tell what they replace. Where that takes to keep a table that is not kept yet, it happens only with force. (S-12)
+// enableOldValues makes the table's changes carry old values and reports whether it succeeded. If
+// that requires materializing a table, it does so only if force is set (S-12).
 func (t Table[K, V]) enableOldValues(force bool) bool {
 	if t.enableParentOldValues != nil {
 		return t.enableParentOldValues(force)
@@ -92,7 +98,8 @@ func (t Table[K, V]) enableOldValues(force bool) bool {
 	return true
 }
 
-// enableEmitEach has changes sent on at once: who looks between commits into a table that is made of others would not find them else.
+// enableEmitEach makes the upstream tables emit each update immediately, so that a materialized
+// derived table is current between commits.
 func (t Table[K, V]) enableEmitEach() {
 	if t.enableParentEmitEach != nil {
 		t.enableParentEmitEach()
@@ -101,23 +108,24 @@ func (t Table[K, V]) enableEmitEach() {
 	t.store.emitEach = true
 }
 
-// trackEmittedValues has the rows remember what was last sent on of them.
+// trackEmittedValues makes the table's store remember the last emitted value of each modified row.
 func (t Table[K, V]) trackEmittedValues() {
 	if t.supplier != nil {
 		t.supplier.prepare(true)
 		return
 	}
-	if t.enableParentOldValues == nil { // else it is what they have
+	if t.enableParentOldValues == nil { // the store of a derived table already holds the emitted values
 		t.store.sendOldValues = true
 	}
 }
 
-// materializeIfNamed keeps the table's rows if they are to have a store of that name.
+// materializeIfNamed materializes the table if the user named its store.
 func (t Table[K, V]) materializeIfNamed(store string) {
 	switch {
 	case store == "":
 	case t.supplier != nil:
-		t.b.addError("a table that is made of tables of windows has its rows from those, and no store that could be named %s: Changes and ToTable make one, which keeps them for ever", store)
+		t.b.addError("cannot materialize a table derived from windowed tables as store %s: use ToStream and "+
+			"ToTable, which keep the rows indefinitely", store)
 	default:
 		t.materialize()
 	}
@@ -125,10 +133,10 @@ func (t Table[K, V]) materializeIfNamed(store string) {
 
 func (t Table[K, V]) isMaterialized() bool { return t.b.stores[t.store.name] == t.store }
 
-// addStore puts a store into the plan and under a node.
+// addStore adds s to the topology and connects it to n.
 func (b *Builder) addStore(n *node, s *storeSpec) {
 	if other := b.stores[s.name]; other != nil && other != s {
-		b.addError("two stores are named %s; a processor that is to read the store of a table gets the table itself by Uses", s.name)
+		b.addError("duplicate state store name %s; to read a table from a processor, pass the table itself to WithStores", s.name)
 	}
 	if s.declErr != "" {
 		b.addError("%s", s.declErr)
@@ -137,11 +145,12 @@ func (b *Builder) addStore(n *node, s *storeSpec) {
 	n.stores = append(n.stores, s)
 }
 
-// ToStream is the stream of a table's changes: a row that goes is a record without a value.
+// ToStream returns the stream of the table's updates. A deleted row becomes a tombstone, a record
+// with a null value.
 func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 	n := t.b.addNode(processorNode, "KTABLE-TOSTREAM-", t.b.parseOptions(optNamed, opts))
 	to := newStream(t.b, n, t.keys, t.values, false)
-	t.out.addChild(n, func(task *run.Task) func(*Record[K, Change[V]]) {
+	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out := to.out.open(task), new(Record[K, V])
 		return func(r *Record[K, Change[V]]) {
 			value, ok := r.Value.New.Get()
@@ -152,16 +161,17 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 	return to
 }
 
-// tableWriter are the changes that an operator makes to the rows of a table in a task. They are sent on with the commit, or each at once.
+// tableWriter applies an operator's updates to a table in one task. Updates are emitted either at
+// commit or immediately.
 type tableWriter[K, V any] struct {
-	task  *run.Task
+	task  *taskrunner.Task
 	node  *node
 	cache *entryCache[K, V]
-	emit  func(*cacheEntry[K, V]) // nil where the commit does
+	emit  func(*cacheEntry[K, V]) // nil if updates are emitted at commit
 }
 
-// openWriter opens the rows of a table in a task, and what is behind it.
-func (t Table[K, V]) openWriter(task *run.Task, o *options) *tableWriter[K, V] {
+// openWriter opens the table's cache and its downstream operators in task.
+func (t Table[K, V]) openWriter(task *taskrunner.Task, o *options) *tableWriter[K, V] {
 	cache, next, out := t.openCache(task), t.out.open(task), new(Record[K, Change[V]])
 	u := &tableWriter[K, V]{task: task, node: t.out.node, cache: cache}
 	emit := func(r *cacheEntry[K, V]) {
@@ -177,7 +187,8 @@ func (t Table[K, V]) openWriter(task *run.Task, o *options) *tableWriter[K, V] {
 	return u
 }
 
-// beginUpdate gives the row of a key before functions are called with its value, or nil after a failure.
+// beginUpdate returns the entry for key with its old value saved, ready for user functions. On
+// error it fails the task and returns nil.
 func (u *tableWriter[K, V]) beginUpdate(key K) *cacheEntry[K, V] {
 	r, err := u.cache.find(key)
 	if err != nil {
@@ -188,7 +199,7 @@ func (u *tableWriter[K, V]) beginUpdate(key K) *cacheEntry[K, V] {
 	return r
 }
 
-// set gives a row what functions have made of it.
+// set stores the new value of r and, with EmitEach, emits it.
 func (u *tableWriter[K, V]) set(r *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp) {
 	u.cache.markDirty(r)
 	r.value, r.present, r.time = value.value, value.ok, ts
@@ -197,9 +208,10 @@ func (u *tableWriter[K, V]) set(r *cacheEntry[K, V], value Opt[V], ts moldau.Tim
 	}
 }
 
-// openForwarder sends on the changes of a table that is made of others, and keeps its rows where that is wanted. A quiet one does not tell of a row that
-// neither was there nor is.
-func (t Table[K, V]) openForwarder(task *run.Task, skipNoOps bool) func(*Record[K, Change[V]]) {
+// openForwarder returns a handler that forwards the changes of a derived table and, if the table is
+// materialized, stores them. If skipNoOps is set, it drops changes that have neither an old nor a
+// new value.
+func (t Table[K, V]) openForwarder(task *taskrunner.Task, skipNoOps bool) func(*Record[K, Change[V]]) {
 	next := t.out.open(task)
 	var cache *entryCache[K, V]
 	if t.isMaterialized() {

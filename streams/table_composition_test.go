@@ -16,8 +16,9 @@ import (
 	"github.com/moldau/moldau/streams/streamtest"
 )
 
-// TestComposedTables: whatever is made of tables ends with the rows that one gets from all records at once, and so does a sum over it, wherever
-// commits and crashes fall. A processor finds in it what it has sent on. (S-57, S-62, S-63, S-77)
+// TestComposedTables builds random compositions of table operators. Wherever commits and crashes
+// occur, the final table and a sum over it must match a model computed from all records, and a
+// processor that reads the table must see the emitted rows (S-57, S-62, S-63, S-77).
 func TestComposedTables(t *testing.T) {
 	checkRepeatedly(t, func(rt *rapid.T) {
 		c := &composition[string]{t: t, rt: rt, b: streams.NewBuilder()}
@@ -35,7 +36,8 @@ func TestComposedTables(t *testing.T) {
 	})
 }
 
-// TestComposedWindows is TestComposedTables for windows and sessions, of which Build may refuse some shapes. (S-48, S-55)
+// TestComposedWindows is like TestComposedTables for windowed tables. Build may reject some of the
+// topologies (S-48, S-55).
 func TestComposedWindows(t *testing.T) {
 	checkRepeatedly(t, func(rt *rapid.T) {
 		c := &composition[windowKey]{t: t, rt: rt, b: streams.NewBuilder(), windows: true}
@@ -57,7 +59,7 @@ func TestComposedWindows(t *testing.T) {
 	})
 }
 
-// checkRepeatedly tries more cases than rapid does by itself: few shapes are the hard ones.
+// checkRepeatedly runs more cases than rapid's default, because few topologies hit the hard cases.
 func checkRepeatedly(t *testing.T, property func(*rapid.T)) {
 	if testing.Short() {
 		t.Skip("takes seconds")
@@ -73,7 +75,8 @@ type (
 	numberRecord = streams.Record[string, int64]
 )
 
-// windowedCount counts a topic in some kind of windows, for which no record of these tests is too late.
+// windowedCount counts a topic in the given kind of windows. The grace period is long enough that
+// no test record is late.
 func windowedCount(b *streams.Builder, topic, kind string, opts ...streams.Option) streams.Table[windowKey, int64] {
 	const ms = time.Millisecond
 	g, grace := streams.Source(b, topic, serde.String, serde.Int64).GroupByKey(), streams.Grace(10*ms)
@@ -88,7 +91,8 @@ func windowedCount(b *streams.Builder, topic, kind string, opts ...streams.Optio
 	return streams.CountWindows(g, streams.Unlimited(time.UnixMilli(102)), opts...)
 }
 
-// countInOneCommit is what the aggregation alone makes of records in one commit. That this is right is for other tests.
+// countInOneCommit returns the result of the aggregation alone when all records are in one commit.
+// Other tests verify that result.
 func countInOneCommit(t *testing.T, kind string, records []numberRecord) map[windowKey]int64 {
 	b, rows := streams.NewBuilder(), make(map[windowKey]int64)
 	windowedCount(b, "in", kind).ToStream().ForEach(func(w windowKey, n int64) { rows[w] = n })
@@ -105,26 +109,27 @@ func countInOneCommit(t *testing.T, kind string, records []numberRecord) map[win
 	return rows
 }
 
-// modeledTable is a table with the rows that it is to end with, in a map that is the caller's.
+// modeledTable is a table with a function that returns its expected final rows in a new map.
 type modeledTable[K comparable] struct {
 	streams.Table[K, int64]
 	rows func() map[K]int64
 }
 
-// composition is a topology that is drawn, with its records.
+// composition is a randomly generated topology and its input records.
 type composition[K comparable] struct {
 	t          *testing.T
 	rt         *rapid.T
 	b          *streams.Builder
 	windows    bool
-	final      bool                                                                     // readers find what is not sent on yet
-	untilClose func(streams.Table[K, int64], ...streams.Option) streams.Table[K, int64] // nil where nothing closes
+	final      bool                                                                     // some input uses EmitFinal
+	untilClose func(streams.Table[K, int64], ...streams.Option) streams.Table[K, int64] // nil if no window closes
 	topics     []string
 	tables     []modeledTable[K]
 	sent       map[string][]numberRecord
 }
 
-// tick begins the keys of records that only move time on. They pass every filter, and count for nothing.
+// tick is the key prefix of records that only advance stream time. They pass every filter and are
+// excluded from the comparison.
 const tick = "tick"
 
 func isTick(key any) bool { return strings.Contains(fmt.Sprint(key), tick) }
@@ -140,12 +145,12 @@ func (c *composition[K]) maybe(label string, o streams.Option) []streams.Option 
 	return nil
 }
 
-// operand is one of the tables, and rather a late one.
+// operand draws one of the tables, preferring recent ones.
 func (c *composition[K]) operand() modeledTable[K] {
 	return c.tables[len(c.tables)-rapid.IntRange(1, len(c.tables)).Draw(c.rt, "tables back")]
 }
 
-// maybeMaterialize may name that of the next table.
+// maybeMaterialize randomly returns an option that names the next table's store.
 func (c *composition[K]) maybeMaterialize() []streams.Option {
 	if c.windows {
 		return nil
@@ -153,7 +158,7 @@ func (c *composition[K]) maybeMaterialize() []streams.Option {
 	return c.maybe("named", streams.Materialized(fmt.Sprint("store", len(c.tables))))
 }
 
-// addOperator makes a table of those that there are.
+// addOperator applies a random operator to existing tables.
 func (c *composition[K]) addOperator() modeledTable[K] {
 	operator, parent := c.choose("operator", "inner", "suppress", "filter", "left", "outer", "map", "stream"), c.operand()
 	switch operator {
@@ -185,7 +190,7 @@ func (c *composition[K]) addOperator() modeledTable[K] {
 
 func (c *composition[K]) join(kind string, left, right modeledTable[K]) (to modeledTable[K]) {
 	type opt = streams.Opt[int64]
-	mix := func(l, r int64) int64 { return (7*l*r + 3*l + 11*r + 1) % 1009 } // not linear, so that mistakes do not cancel out in a sum
+	mix := func(l, r int64) int64 { return (7*l*r + 3*l + 11*r + 1) % 1009 } // nonlinear, so that errors do not cancel in a sum
 	orZero := func(o opt) int64 {
 		if n, ok := o.Get(); ok {
 			return n
@@ -217,7 +222,7 @@ func (c *composition[K]) join(kind string, left, right modeledTable[K]) (to mode
 	return to
 }
 
-// check draws operators over some sources, and compares the last table with its model.
+// check builds random operators over the sources and compares the last table with its model.
 func (c *composition[K]) check(source func(topic string) modeledTable[K]) {
 	c.topics = []string{"in0", "in1", "in2"}[:rapid.IntRange(1, 3).Draw(c.rt, "topics")]
 	for _, topic := range c.topics {
@@ -228,7 +233,7 @@ func (c *composition[K]) check(source func(topic string) modeledTable[K]) {
 	}
 	last := c.tables[len(c.tables)-1]
 	streams.MapKeys(last.ToStream(), func(key K) string { return fmt.Sprint(key) }).To("out")
-	// Both change what tables keep and tell, so it has to hold without them too.
+	// The sum and the view each change what tables store and emit, so both are optional.
 	summed, viewed := rapid.Bool().Draw(c.rt, "summed"), !c.final && rapid.Bool().Draw(c.rt, "viewed")
 	if summed {
 		streams.GroupTable(last.Table, func(key K, n int64) (string, int64) {
@@ -245,7 +250,7 @@ func (c *composition[K]) check(source func(topic string) modeledTable[K]) {
 	}
 	topology, err := c.b.Build()
 	if err != nil {
-		if !c.windows || !strings.Contains(err.Error(), "SuppressUntilClose behind the join") { // as each such refusal advises
+		if !c.windows || !strings.Contains(err.Error(), "SuppressUntilWindowCloses after the join") { // every expected build error gives this advice
 			c.rt.Fatal(err)
 		}
 		return
@@ -257,7 +262,7 @@ func (c *composition[K]) check(source func(topic string) modeledTable[K]) {
 	if viewed {
 		streamtest.Input(d, "ask", serde.String, serde.Int64).SendRecord(numberRecord{Timestamp: now})
 		if emitted := streamtest.Latest(out); !maps.Equal(view.rows, emitted) {
-			c.rt.Fatalf("a processor finds %v, and sent on was %v", view.rows, emitted)
+			c.rt.Fatalf("processor sees %v, but the table emitted %v", view.rows, emitted)
 		}
 	}
 	c.drain(d, now)
@@ -276,7 +281,8 @@ func (c *composition[K]) check(source func(topic string) modeledTable[K]) {
 	}
 }
 
-// feed sends records a little out of order, and tells the time then. No window is over yet, if Retain is not given.
+// feed sends slightly out-of-order records and returns the final time. The time range is short
+// enough that no window expires, even without Retention.
 func (c *composition[K]) feed(d *streamtest.Driver) moldau.Timestamp {
 	c.sent = make(map[string][]numberRecord)
 	inputs := make(map[string]*streamtest.InputTopic[string, int64])
@@ -303,7 +309,8 @@ func (c *composition[K]) feed(d *streamtest.Driver) moldau.Timestamp {
 	return now
 }
 
-// drain has time jump until nothing is held back: once for each table, and once more, since each may hold back the tick that the next one waits for.
+// drain advances stream time until nothing is buffered. It needs one jump per table plus one,
+// because each table may buffer the tick that the next one waits for.
 func (c *composition[K]) drain(d *streamtest.Driver, now moldau.Timestamp) {
 	for i := range len(c.tables) + 1 {
 		now += 100
@@ -314,7 +321,7 @@ func (c *composition[K]) drain(d *streamtest.Driver, now moldau.Timestamp) {
 	}
 }
 
-// rowCopier notes the rows of a table when a record comes.
+// rowCopier copies the rows of a table whenever it receives a record.
 type rowCopier[K comparable] struct {
 	table streams.Table[K, int64]
 	view  *streams.TableView[K, int64]

@@ -4,29 +4,30 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// Timers call a processor back for single keys, each of which has at most one timer. They are a store: whoever has the task next has them too.
-// They are declared once, given to processors by Uses, and found by In when these begin:
+// Timers declares per-key timers for processors. Each key has at most one timer. Timers are kept in
+// a state store, so they survive restarts and move with their task. Declare them once, connect them
+// with WithStores, and call Open in the processor's Init:
 //
 //	var unanswered = streams.NewTimers("unanswered", serde.String)
 //
-// They follow the time of the records. A timer is called before a record of its time or a later one is processed, and so waits for one to
-// come; those that follow the clock do not.
+// By default timers use stream time: a timer fires just before the first record at or after its
+// time is processed, so it does not fire while the input is idle. See Timers.WallClock.
 type Timers[K any] struct {
 	store     *storeSpec
 	keys      serde.Serde[K]
 	wallClock bool
 }
 
-// NewTimers declares timers.
+// NewTimers declares stream-time timers that are kept in a store with the given name.
 func NewTimers[K any](name string, keys serde.Serde[K]) Timers[K] {
 	return Timers[K]{store: &storeSpec{name: name, changelog: true, timers: true, appendExpiryKey: appendTimerExpiryKey}, keys: keys}
 }
 
-// WallClock are the same timers, which follow the clock.
+// WallClock returns the same timers, driven by the wall clock instead of stream time.
 func (t Timers[K]) WallClock() Timers[K] {
 	t.wallClock = true
 	return t
@@ -34,15 +35,16 @@ func (t Timers[K]) WallClock() Timers[K] {
 
 func (t Timers[K]) connectTo(b *Builder, n *node) { b.addStore(n, t.store) }
 
-// Open are the timers as a processor's task has them. f is called with the key and the time of each that is due, which is over by then and may
-// be set again.
+// Open returns the handle for the processor's task. f is called with the key and the time of each
+// timer that fires. The timer has been removed by then, and f may set it again. If the timers were
+// not connected with WithStores, Open fails the task and returns nil.
 func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *TimersHandle[K] {
 	task, n, ok := t.store.resolve(c)
 	if !ok {
 		return nil
 	}
 	k := &TimersHandle[K]{deadlines: KeyValueHandle[K, int64]{task: task, cache: openEntryCache(task, t.store, t.keys, serde.Int64, n.index)}, f: f}
-	k.expiry = run.Once(task, timerIndexKey{t.store}, func() *expiryIndex {
+	k.expiry = taskrunner.Once(task, timerIndexKey{t.store}, func() *expiryIndex {
 		a := openExpiryIndex(k.deadlines.cache.store, "")
 		task.RegisterCache(n.index, a.store, timerIndexCommitter{&a})
 		return &a
@@ -54,23 +56,23 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 	return k
 }
 
-// timerIndexKey names the agenda of a store in a task.
+// timerIndexKey is the key under which a task holds the expiry index of a timer store.
 type timerIndexKey struct{ *storeSpec }
 
-// TimersHandle are the timers of a task.
+// TimersHandle sets and cancels the timers of one task.
 type TimersHandle[K any] struct {
-	deadlines KeyValueHandle[K, int64] // when each key is due, in milliseconds
-	expiry    *expiryIndex             // the same times, and the keys
-	alarm     *run.Alarm               // at the first of them
+	deadlines KeyValueHandle[K, int64] // by key, in Unix milliseconds
+	expiry    *expiryIndex             // the same timers, ordered by deadline
+	alarm     *taskrunner.Alarm        // set to the earliest deadline
 	f         func(K, time.Time) error
 }
 
-// appendTimerExpiryKey is when a row is due, and its key.
+// appendTimerExpiryKey appends the expiry key of a timer: its deadline, then its key.
 func appendTimerExpiryKey(dst, key, value []byte) []byte {
 	return append(append(dst, value...), key...)
 }
 
-// Set has the key's timer call at a time, instead of the one that was set before.
+// Set schedules the timer of key for the given time, replacing any previous timer of that key.
 func (t *TimersHandle[K]) Set(key K, at time.Time) error {
 	if err := t.deadlines.Put(key, at.UnixMilli()); err != nil {
 		return err
@@ -83,10 +85,10 @@ func (t *TimersHandle[K]) Set(key K, at time.Time) error {
 	return t.resetAlarm()
 }
 
-// Cancel ends the key's timer, if it has one.
+// Cancel removes the timer of key, if there is one.
 func (t *TimersHandle[K]) Cancel(key K) error { return t.deadlines.Delete(key) }
 
-// resetAlarm sets the alarm to the first time that there is.
+// resetAlarm sets the alarm to the earliest deadline.
 func (t *TimersHandle[K]) resetAlarm() error {
 	expiryKey, ok, err := t.expiry.peek()
 	if ok {
@@ -96,7 +98,7 @@ func (t *TimersHandle[K]) resetAlarm() error {
 }
 
 func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
-	defer func() { // also where a function fails, which is not to silence the others
+	defer func() { // a failing callback must not disable the remaining timers
 		if e := t.resetAlarm(); err == nil {
 			err = e
 		}
@@ -113,7 +115,7 @@ func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 		if err != nil {
 			return err
 		}
-		if !row.present || expiryPrefix(moldau.Timestamp(row.value)) != expiryKey[:8] { // it was stopped, or set to another time
+		if !row.present || expiryPrefix(moldau.Timestamp(row.value)) != expiryKey[:8] { // canceled or rescheduled
 			continue
 		}
 		key, at := row.key, row.value
@@ -126,7 +128,7 @@ func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 	}
 }
 
-// timerIndexCommitter has the agenda committed beside the rows.
+// timerIndexCommitter enrolls the timers' expiry index in the task's commits.
 type timerIndexCommitter struct{ *expiryIndex }
 
 func (timerIndexCommitter) Emit() {}

@@ -12,7 +12,8 @@ import (
 
 var deadlines = NewTimers("deadlines", serde.String)
 
-// timeoutProcessor wants a second record of a key within 10 ms, or on the clock within a minute, and complains where none comes.
+// timeoutProcessor sets a timer for each record's key and emits a "late" record if no further
+// record of that key arrives within wait.
 type timeoutProcessor struct {
 	deadlines *TimersHandle[string]
 	timers    Timers[string]
@@ -38,8 +39,8 @@ func (p *timeoutProcessor) Process(c *ProcessorContext[string, string], r Record
 	return p.deadlines.Set(r.Key, r.Time().Add(p.wait))
 }
 
-// TestTimers: a key's timer is called before a record of its time is processed, once, at the time that was set last; also by a process that has
-// come in between.
+// TestTimers checks that a timer fires once, at its most recently set time and before a record with
+// that timestamp, even across restarts.
 func TestTimers(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -51,9 +52,9 @@ func TestTimers(t *testing.T) {
 	for _, c := range []struct{ in, out string }{
 		{"a=x@1 b=x@2", "a=x@1 b=x@2"},
 		{"c=x@11", "a=late/11@11 c=x@11"},
-		{"c=x@13 c=x@5 d=x@14", "b=late/13@12 c=x@13 c=x@5 d=x@14"}, // put off, and taken back to 15
+		{"c=x@13 c=x@5 d=x@14", "b=late/13@12 c=x@13 c=x@5 d=x@14"}, // c is postponed, then moved back to 15
 		{"d=stop@15", "c=late/15@15 d=stop@15"},
-		{"a=x@30 a=x@5", "a=x@30 a=x@5 a=late/30@15"}, // it is late already
+		{"a=x@30 a=x@5", "a=x@30 a=x@5 a=late/30@15"}, // the timer is already due
 		{"a=x@31 a=x@33 b=x@32", "a=x@31 a=x@33 b=x@32"},
 		{"c=x@60", "b=late/60@42 a=late/60@43 c=x@60"},
 	} {
@@ -92,7 +93,8 @@ func TestWallClockTimers(t *testing.T) {
 	}
 }
 
-// TestTimerPanics: a function that panics without a record ends the application with an error, not the process.
+// TestTimerPanics checks that a panic in a punctuation stops the application with an error instead
+// of crashing the process.
 func TestTimerPanics(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -116,7 +118,8 @@ func (panickingPunctuator) Process(*ProcessorContext[string, string], Record[str
 	return nil
 }
 
-// failingTimerProcessor has a timer for each key at the time of its record, whose function fails for some.
+// failingTimerProcessor sets a timer 10 ms after each record. The callback fails for the keys
+// "error" and "panic".
 type failingTimerProcessor struct{ deadlines *TimersHandle[string] }
 
 func (p *failingTimerProcessor) Init(c *ProcessorContext[string, string]) error {
@@ -138,7 +141,8 @@ func (p *failingTimerProcessor) Process(c *ProcessorContext[string, string], r R
 	return p.deadlines.Set(r.Key, r.Time().Add(10*time.Millisecond))
 }
 
-// TestTimerFails: a timer whose function fails is no failure of the record that comes next, and does not silence the other timers.
+// TestTimerFails checks that a failing timer is not attributed to the next record and does not
+// disable other timers.
 func TestTimerFails(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -159,14 +163,15 @@ func TestTimerFails(t *testing.T) {
 		out = append(out, formatRecord(r))
 	}
 	if got := strings.Join(out, " "); got != "a=called@13 b=called@14 c=x@20" {
-		t.Errorf("%s comes out after two timers have failed", got)
+		t.Errorf("got output %s after two timers failed", got)
 	}
 	if got := strings.Join(failures, " "); got != "KSTREAM-PROCESSOR-0000000001 KSTREAM-PROCESSOR-0000000001" {
-		t.Errorf("the failures are told as those of %s", got)
+		t.Errorf("failures are attributed to %s", got)
 	}
 }
 
-// TestProcessValuesCannotForwardFromTimer: what ProcessValues sends on needs a record's key. In a timer that is called before a record there is none.
+// TestProcessValuesCannotForwardFromTimer checks that forwarding from a timer fails in
+// ProcessValues, because there is no input record to take the key from.
 func TestProcessValuesCannotForwardFromTimer(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -174,7 +179,7 @@ func TestProcessValuesCannotForwardFromTimer(t *testing.T) {
 	s := newTestApp(t, b, 1, "in", "out")
 	s.send("in", 0, parseRecord("a=x@1"))
 	s.send("in", 0, parseRecord("b=x@20"))
-	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "use Process to do so") {
-		t.Errorf("a value is sent on without a record: %v", err)
+	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "use Process to forward from a timer") {
+		t.Errorf("forwarding without an input record: got error %v", err)
 	}
 }

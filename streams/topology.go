@@ -5,19 +5,19 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// Topology is a plan that is complete. It does not change, and may be run by many.
+// Topology is a complete graph of operators. It is immutable, and several Apps may run it.
 type Topology struct {
-	*plan     // as the runtime takes it
+	*plan     // the runtime's representation
 	nodes     []*node
-	subs      [][]*node       // what has to be in one place, in the order of building
-	generated map[string]bool // the names that number has made
+	subs      [][]*node       // nodes by sub-topology, in creation order
+	generated map[string]bool // names returned by Builder.generateName
 }
 
-// newTopology cuts the plan where topics lie between operators. What is left in one piece, or shares a store, is a sub-topology.
-// They are numbered in the order of building, as in Kafka Streams. (S-96)
+// newTopology splits the graph into sub-topologies: sets of nodes that are connected by edges or
+// share a state store. As in Kafka Streams, they are numbered in creation order (S-96).
 func newTopology(nodes []*node, generated map[string]bool) *Topology {
 	t := &Topology{nodes: nodes, generated: generated}
 	subOf := make(map[*node]int)
@@ -51,27 +51,28 @@ func newTopology(nodes []*node, generated map[string]bool) *Topology {
 	return t
 }
 
-// plan is embedded so that package streamtest gets it by Plan, and users of a Topology do not see it.
-type plan = run.Plan
+// plan is embedded under an unexported name, so that package streamtest can call its Plan method
+// while the field stays hidden from users.
+type plan = taskrunner.Plan
 
-func (t *Topology) buildPlan() *run.Plan {
-	plan := &run.Plan{}
+func (t *Topology) buildPlan() *taskrunner.Plan {
+	plan := &taskrunner.Plan{}
 	for _, nodes := range t.subs {
-		sub := run.Subtopology{RepartitionSinks: make(map[string]moldau.Timestamp)} // of a global table it has no tasks
+		sub := taskrunner.Subtopology{RepartitionSinks: make(map[string]moldau.Timestamp)} // a global table's sub-topology has no tasks
 		delay := make(map[*node]moldau.Timestamp)
 		var sources []*source
 		for _, n := range nodes {
 			if n.global {
 				for _, s := range n.stores {
-					plan.Globals = append(plan.Globals, run.Global{Topic: n.parents[0].topic, Store: run.StoreSpec{Name: s.name}})
+					plan.Globals = append(plan.Globals, taskrunner.Global{Topic: n.parents[0].topic, Store: taskrunner.StoreSpec{Name: s.name}})
 				}
 				continue
 			}
-			for _, from := range n.parents { // which are there before it
+			for _, from := range n.parents { // parents precede their children
 				delay[n] = max(delay[n], delay[from]+n.maxDelay)
 			}
 			if n.kind == sourceNode {
-				sub.Sources = append(sub.Sources, run.Source{Topic: n.topic, Pattern: n.source.pattern, Internal: n.internal, Partitions: n.partitions, Latest: n.source.latest})
+				sub.Sources = append(sub.Sources, taskrunner.Source{Topic: n.topic, Pattern: n.source.pattern, Internal: n.internal, Partitions: n.partitions, Latest: n.source.latest})
 				sources = append(sources, n.source)
 			}
 			if n.kind == sinkNode && n.internal {
@@ -83,14 +84,14 @@ func (t *Topology) buildPlan() *run.Plan {
 				sub.Sinks = append(sub.Sinks, n.topic)
 			}
 			for _, s := range n.stores {
-				if !slices.ContainsFunc(sub.Stores, func(spec run.StoreSpec) bool { return spec.Name == s.name }) {
-					sub.Stores = append(sub.Stores, run.StoreSpec{Name: s.name, Changelog: s.changelog, Timestamped: s.timestamped, TimeSuffixLen: s.keySuffixSize, SegmentInterval: s.segmentInterval, AppendExpiryKey: s.appendExpiryKey, Headers: s.headers})
+				if !slices.ContainsFunc(sub.Stores, func(spec taskrunner.StoreSpec) bool { return spec.Name == s.name }) {
+					sub.Stores = append(sub.Stores, taskrunner.StoreSpec{Name: s.name, Changelog: s.changelog, Timestamped: s.timestamped, TimeSuffixLen: s.keySuffixSize, SegmentInterval: s.segmentInterval, AppendExpiryKey: s.appendExpiryKey, Headers: s.headers})
 				}
 			}
 		}
 		sub.CopartitionGroups, sub.Names = copartitionGroups(nodes), t.numberedNames(nodes)
-		sub.Open = func(task *run.Task) []func() run.SourceHandler {
-			heads := make([]func() run.SourceHandler, len(sources))
+		sub.Open = func(task *taskrunner.Task) []func() taskrunner.SourceHandler {
+			heads := make([]func() taskrunner.SourceHandler, len(sources))
 			for i, s := range sources {
 				heads[i] = s.open(task)
 			}
@@ -102,8 +103,10 @@ func (t *Topology) buildPlan() *run.Plan {
 	return plan
 }
 
-// markTimeAligned finds the sub-topologies whose tasks are to go on in step: those in front of others where the order of times counts.
-func (t *Topology) markTimeAligned(plan *run.Plan) {
+// markTimeAligned marks the sub-topologies whose tasks must advance through event time together:
+// those upstream of a sub-topology that depends on timestamp order because it has joins, windows or
+// timers.
+func (t *Topology) markTimeAligned(plan *taskrunner.Plan) {
 	ordered := make([]bool, len(t.subs))
 	for i, nodes := range t.subs {
 		ordered[i] = slices.ContainsFunc(nodes, func(n *node) bool {
@@ -123,7 +126,8 @@ func (t *Topology) markTimeAligned(plan *run.Plan) {
 	}
 }
 
-// copartitionGroups groups the sources among nodes whose records meet in joins, by their index among the sources. (S-92)
+// copartitionGroups returns the groups of sources whose records meet in joins and must be
+// co-partitioned. A source is identified by its index among the source nodes (S-92).
 func copartitionGroups(nodes []*node) (groups [][]int) {
 	var sources []*node
 	for _, n := range nodes {
@@ -149,7 +153,7 @@ func copartitionGroups(nodes []*node) (groups [][]int) {
 		for _, other := range n.joinedWith {
 			addSources(other)
 		}
-		groups = slices.DeleteFunc(groups, func(other []int) bool { // one that shares a source is part of it
+		groups = slices.DeleteFunc(groups, func(other []int) bool { // merge groups that share a source
 			if !slices.ContainsFunc(other, func(at int) bool { return group[at] }) {
 				return false
 			}

@@ -8,12 +8,13 @@ import (
 
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state"
 )
 
-// TestSharedStore (S-88): operators with a store in common are in one place, whatever else they have to do with one another.
+// TestSharedStore checks that operators that share a store are in one sub-topology, even if they
+// are not otherwise connected (S-88).
 func TestSharedStore(t *testing.T) {
 	t.Parallel()
 	for _, shared := range []bool{false, true} {
@@ -36,7 +37,7 @@ func TestSharedStore(t *testing.T) {
 	}
 }
 
-// topicRecordingCluster is a cluster that remembers what topics were to be like.
+// topicRecordingCluster records the settings of the topics that are created.
 type topicRecordingCluster struct {
 	*memory.Cluster
 	topics map[string]cluster.Topic
@@ -49,8 +50,9 @@ func (c topicRecordingCluster) CreateTopics(ctx context.Context, topics []cluste
 	return c.Cluster.CreateTopics(ctx, topics)
 }
 
-// TestInternalTopicConfigs (S-48, S-93, S-95, S-99): changelogs of windows forget nothing by the clock (J10) and can be cut off; others
-// keep the last of each key; and repartition topics keep all that was not read.
+// TestInternalTopicConfigs checks the configs of internal topics. Window changelogs have no
+// time-based retention (J10) but allow deletion, other changelogs are compacted, and repartition
+// topics retain all unconsumed records (S-48, S-93, S-95, S-99).
 func TestInternalTopicConfigs(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -71,8 +73,8 @@ func TestInternalTopicConfigs(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	config := run.Config{Application: application, InstanceID: "p", ExactlyOnce: true, Engine: state.NewMemory()}
-	if err := run.New(c, topology.Plan(), config).StartManual(t.Context()); err != nil {
+	config := taskrunner.Config{Application: application, InstanceID: "p", ExactlyOnce: true, Engine: state.NewMemory()}
+	if err := taskrunner.New(c, topology.Plan(), config).StartManual(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	const windowed = "compact,delete"
@@ -92,8 +94,8 @@ func TestInternalTopicConfigs(t *testing.T) {
 	}
 }
 
-// TestUnusedChangelogIsLogged: who takes a store out is told which changelog nobody uses any more, and what has a store go on with it. Topics of other
-// applications, and those that are in use, are not spoken of.
+// TestUnusedChangelogIsLogged checks that removing a store logs its orphaned changelog and how to
+// reuse it. Topics that are in use or belong to other applications are not reported.
 func TestUnusedChangelogIsLogged(t *testing.T) {
 	t.Parallel()
 	counts := func(count bool, opts ...Option) *Builder {
@@ -103,7 +105,7 @@ func TestUnusedChangelogIsLogged(t *testing.T) {
 			in.To("app-own-changelog")
 			return b
 		}
-		in.GroupByKey().Count(opts...).ToStream().To("app-own-changelog") // which a user has named so
+		in.GroupByKey().Count(opts...).ToStream().To("app-own-changelog") // a user topic that is named like a changelog
 		return b
 	}
 	s := newTestApp(t, counts(true), 1, "in", "app-own-changelog", "app-too-rows-changelog", "apple-changelog")
@@ -129,17 +131,17 @@ func TestUnusedChangelogIsLogged(t *testing.T) {
 		s.restart()
 	}
 	if redeploy(counts(true)); len(logs) != 0 {
-		t.Errorf("all is in use, and told is %q", logs)
+		t.Errorf("all topics are in use, but logged %q", logs)
 	}
 	redeploy(counts(false))
 	const store = "KSTREAM-AGGREGATE-STATE-STORE-0000000001"
-	if len(logs) != 1 || !strings.Contains(logs[0], "topic app-"+store+"-changelog is not used") || !strings.Contains(logs[0], `streams.Store("`+store+`")`) {
-		t.Fatalf("told is %q", logs)
+	if len(logs) != 1 || !strings.Contains(logs[0], "topic app-"+store+"-changelog is no longer used") || !strings.Contains(logs[0], `streams.Materialized("`+store+`")`) {
+		t.Fatalf("unexpected logs: %q", logs)
 	}
 	redeploy(counts(true, Materialized(store)))
 	s.send("in", 0, parseRecord("a=x@1"))
 	s.processAll()
 	if out := s.read("app-own-changelog"); len(out) != 2 || out[1].Value[7] != 2 {
-		t.Errorf("the store did not go on with its content: %v", out)
+		t.Errorf("store did not keep its contents: %v", out)
 	}
 }

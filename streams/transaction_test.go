@@ -13,16 +13,16 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// largeValues gives values that are each a batch of their own.
+// largeValues returns five values, each large enough to need its own batch.
 func largeValues(string) iter.Seq[string] {
 	return slices.Values(slices.Repeat([]string{strings.Repeat("x", 600<<10)}, 5))
 }
 
-// TestRejectedBatch: when a broker refuses the first of many batches, the others are forgotten with it. The next transaction has none of them, and
-// is not refused for what stands in them.
+// TestRejectedBatch checks that when a broker rejects the first of several batches, the others are
+// discarded too. The next transaction must not contain them or be rejected because of them.
 func TestRejectedBatch(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -45,12 +45,12 @@ func TestRejectedBatch(t *testing.T) {
 	}
 	s.processAll()
 	if out := s.read("out"); len(out) != 5 || rollbacks != 1 {
-		t.Errorf("%d records came out, after %d returns to the last commit; want 5 after one", len(out), rollbacks)
+		t.Errorf("got %d output records after %d rollbacks, want 5 after 1", len(out), rollbacks)
 	}
 }
 
-// TestFailureAbortsTransaction: an application that ends with an error ends its transaction too. Readers of its output do not wait until that has
-// timed out.
+// TestFailureAbortsTransaction checks that an application that stops with an error aborts its
+// transaction, so that consumers need not wait for the transaction timeout.
 func TestFailureAbortsTransaction(t *testing.T) {
 	t.Parallel()
 	written := make(chan struct{}, 10)
@@ -70,15 +70,15 @@ func TestFailureAbortsTransaction(t *testing.T) {
 		return nil
 	}
 	if err := s.app.RunUntilIdle(s.now); err == nil {
-		t.Fatal("the application goes on")
+		t.Fatal("application did not fail")
 	}
 	out, err := s.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: "out"}})
 	if err != nil || out[0].HighWatermark == 0 || out[0].LastStable != out[0].HighWatermark {
-		t.Errorf("the output ends at %d, and can be read up to %d (%v): want all of something", out[0].HighWatermark, out[0].LastStable, err)
+		t.Errorf("output has high watermark %d and last stable offset %d (%v), want them equal and positive", out[0].HighWatermark, out[0].LastStable, err)
 	}
 }
 
-// timeoutLimitCluster refuses transactions that may take longer than the limit of its brokers.
+// timeoutLimitCluster rejects transaction timeouts above 15 minutes and records the requested one.
 type timeoutLimitCluster struct {
 	*memory.Cluster
 	requested time.Duration
@@ -91,8 +91,9 @@ func (c *timeoutLimitCluster) InitProducer(ctx context.Context, id string, timeo
 	return c.Cluster.InitProducer(ctx, id, timeout)
 }
 
-// TestTransactionTimeoutExceedsCommitInterval: a transaction may take as long as it is until the next commit, and what is left open is not for ever. Where
-// brokers do not allow that, it is told what to change.
+// TestTransactionTimeoutExceedsCommitInterval checks that the transaction timeout is slightly
+// longer than the commit interval. If the brokers reject it, the error must name the setting to
+// change.
 func TestTransactionTimeoutExceedsCommitInterval(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -101,7 +102,7 @@ func TestTransactionTimeoutExceedsCommitInterval(t *testing.T) {
 	c := &timeoutLimitCluster{Cluster: s.cluster}
 	for _, interval := range []time.Duration{100 * time.Millisecond, time.Minute, time.Hour} {
 		s.config.CommitInterval = interval
-		s.app = run.New(c, s.plan, s.config)
+		s.app = taskrunner.New(c, s.plan, s.config)
 		if err := s.app.StartManual(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -109,13 +110,14 @@ func TestTransactionTimeoutExceedsCommitInterval(t *testing.T) {
 		if interval < time.Hour && (err != nil || c.requested < interval+5*time.Second || c.requested > interval+time.Minute) {
 			t.Errorf("with a commit every %v transactions time out after %v (%v)", interval, c.requested, err)
 		}
-		if interval == time.Hour && (err == nil || !strings.Contains(err.Error(), "CommitEvery")) {
-			t.Errorf("brokers that allow less than %v: %v", interval, err)
+		if interval == time.Hour && (err == nil || !strings.Contains(err.Error(), "CommitInterval")) {
+			t.Errorf("commit interval %v exceeds the brokers' limit: got error %v", interval, err)
 		}
 	}
 }
 
-// TestSlowFunctions: what a function takes long for is committed in small parts, however much there is to do.
+// TestSlowFunctions checks that slow user functions do not delay commits, however large the
+// backlog.
 func TestSlowFunctions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -136,13 +138,13 @@ func TestSlowFunctions(t *testing.T) {
 		}
 		s.processAll()
 		if commits < 10 {
-			t.Errorf("20 records that take a second each are committed in %d parts", commits)
+			t.Errorf("20 records of one second each took only %d commits", commits)
 		}
 	})
 }
 
-// TestSmallBatches: where a topic takes only small batches they become smaller. A record that is too large by itself ends the application, which
-// says what can be changed.
+// TestSmallBatches checks that batches shrink to fit a topic's size limit. A single oversized
+// record stops the application with an error that names the config to change.
 func TestSmallBatches(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -154,7 +156,7 @@ func TestSmallBatches(t *testing.T) {
 	}
 	s.processAll()
 	if out := s.read("out"); len(out) != 5 {
-		t.Errorf("%d records came out, want 5", len(out))
+		t.Errorf("got %d output records, want 5", len(out))
 	}
 	s.send("in", 0, record.Record{Key: []byte("k"), Value: make([]byte, 20<<10)})
 	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "max.message.bytes") {

@@ -14,10 +14,11 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// memberView is the cluster as one of several processes sees it, each of which has some of the partitions.
+// memberView is one instance's view of a cluster whose partitions are shared among several
+// instances.
 type memberView struct {
 	cluster.Cluster
-	member     cluster.Member // the one that the cluster knows
+	member     cluster.Member // the only member that the underlying cluster knows
 	generation int32
 	owns       func(partition int32) bool
 }
@@ -39,7 +40,8 @@ func (c *memberView) CommitOffsets(ctx context.Context, t cluster.Transaction, _
 	return c.Cluster.CommitOffsets(ctx, t, c.member, offsets)
 }
 
-// startInstances are processes that share what a bench would do alone. owner says whose a partition is, and may change.
+// startInstances starts n instances of the topology. owner maps a partition to its instance and may
+// change over time.
 func (s *testApp) startInstances(n int, owner func(partition int32) int) (all []*testApp) {
 	s.t.Helper()
 	joined, err := s.cluster.Join(s.t.Context(), cluster.JoinRequest{Member: cluster.Member{Group: application}})
@@ -56,7 +58,8 @@ func (s *testApp) startInstances(n int, owner func(partition int32) int) (all []
 	return all
 }
 
-// timeOrderedTopologies are topologies for which time counts behind topics in between. What they make of a backlog does not depend on who reads what when.
+// timeOrderedTopologies depend on timestamp order downstream of a repartition topic. Their result
+// for a backlog must not depend on the instances' relative progress.
 var timeOrderedTopologies = map[string]func(*Builder){
 	"windows": func(b *Builder) {
 		counts := CountWindows(rekeyedSource(b, "in"), Tumbling(10*time.Millisecond), EmitEach()).ToStream()
@@ -86,13 +89,14 @@ var timeOrderedTopologies = map[string]func(*Builder){
 	},
 }
 
-// rekeyedSource are the records of a topic under other keys.
+// rekeyedSource reads a topic, changes the keys and repartitions it.
 func rekeyedSource(b *Builder, topic string) GroupedStream[string, string] {
 	return SelectKey(stringSource(b, topic), func(_, v string) string { return v[:1] }).Repartition().GroupByKey()
 }
 
-// TestInstancesCatchUpTogether: processes that catch up together, however far one is behind the other, make of a backlog what one makes of it alone. No record is
-// late, though there is no grace, and what waits for time to pass comes once.
+// TestInstancesCatchUpTogether checks that several instances produce the same result from a backlog
+// as one, however far one lags. No record may be late, even without a grace period, and deferred
+// results must be emitted once.
 func TestInstancesCatchUpTogether(t *testing.T) {
 	t.Parallel()
 	const partitions, perPartition = 4, 200
@@ -119,7 +123,7 @@ func TestInstancesCatchUpTogether(t *testing.T) {
 				processes[0].processAll()
 				fillPartitions(s, partitions, perPartition/2, perPartition)
 				processes[0].processAll()
-				processes[0].restart() // as after a kill
+				processes[0].restart() // simulate a crash
 				owner = owners[1]
 				for _, instance := range processes {
 					if err := instance.app.Rebalance(s.now); err != nil {
@@ -138,7 +142,7 @@ func TestInstancesCatchUpTogether(t *testing.T) {
 	}
 }
 
-// fillPartitions sends records of some times to all partitions.
+// fillPartitions sends records with each timestamp in [from, to) to every partition.
 func fillPartitions(s *testApp, partitions int32, from, to int) {
 	for at := from; at < to; at++ {
 		r := rand.New(rand.NewPCG(1, uint64(at)))
@@ -151,7 +155,8 @@ func fillPartitions(s *testApp, partitions int32, from, to int) {
 	}
 }
 
-// TestStaleInputDoesNotBlockWindows: an input that has always more to read, and all of it old, holds windows open for seconds, and not for ever.
+// TestStaleInputDoesNotBlockWindows checks that an input that continuously delivers old timestamps
+// keeps windows open for seconds only.
 func TestStaleInputDoesNotBlockWindows(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -171,7 +176,7 @@ func TestStaleInputDoesNotBlockWindows(t *testing.T) {
 	}
 }
 
-// sortedOutput is what is in the output in the end, whatever its order.
+// sortedOutput returns the records of the topic out, sorted.
 func sortedOutput(s *testApp) (all []string) {
 	for _, r := range s.read("out") {
 		all = append(all, fmt.Sprintf("%q=%q", r.Key, r.Value))

@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state"
 	"github.com/moldau/moldau/streams/state/disk"
@@ -29,7 +29,7 @@ func wordCount(opts ...Option) *Builder {
 
 var text = []string{"the river and the sea", "the sea", "", "a river", "and a river and a sea"}
 
-// expectedCounts is what a plain count of the text gives, times n.
+// expectedCounts returns the serialized word counts for n copies of text.
 func expectedCounts(n int64) map[string]string {
 	counts := make(map[string]int64)
 	for _, line := range text {
@@ -63,13 +63,14 @@ func TestWordCount(t *testing.T) {
 	}
 }
 
-// TestNoLag: once all is processed the group stands at the end of each partition, behind the marker that comes after the last record.
+// TestNoLag checks that, once all input is processed, the committed offsets are at the high
+// watermark, past the final transaction marker.
 func TestNoLag(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, wordCount(), 2, "lines", "words")
 	s.sendText()
 	s.processAll()
-	s.processAll() // sees the marker of the transaction before
+	s.processAll() // consumes the previous transaction's marker
 	var partitions []moldau.TopicPartition
 	for _, topic := range []string{"lines", "app-counts-repartition"} {
 		partitions = append(partitions, moldau.TopicPartition{Topic: topic}, moldau.TopicPartition{Topic: topic, Partition: 1})
@@ -84,12 +85,12 @@ func TestNoLag(t *testing.T) {
 	}
 	for i, o := range offsets {
 		if bounds[i].HighWatermark == 0 || o.Offset != bounds[i].HighWatermark {
-			t.Errorf("%v: committed is %d, and the end is %d", o.TopicPartition, o.Offset, bounds[i].HighWatermark)
+			t.Errorf("%v: committed offset %d, high watermark %d", o.TopicPartition, o.Offset, bounds[i].HighWatermark)
 		}
 	}
 }
 
-// TestPurge: what was read of a topic that only the application reads is deleted.
+// TestPurge checks that consumed records are deleted from a repartition topic.
 func TestPurge(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, wordCount(), 2, "lines", "words")
@@ -98,21 +99,21 @@ func TestPurge(t *testing.T) {
 	s.sendText()
 	s.processAll()
 	if n := len(s.read("app-counts-repartition")); n != 2*15 {
-		t.Errorf("%d records are there, want those of two texts", n)
+		t.Errorf("repartition topic has %d records, want those of two texts", n)
 	}
 	s.now = s.now.Add(31 * time.Second)
 	s.sendText()
 	s.processAll()
 	if n := len(s.read("app-counts-repartition")); n != 15 {
-		t.Errorf("%d records are there, want those that came since", n)
+		t.Errorf("repartition topic has %d records, want only those of the last text", n)
 	}
 	if got, want := latestValues(s.read("words")), expectedCounts(3); !maps.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
-// TestAtLeastOnce lets each request fail once, as TestFailures does, without transactions. No word is lost, and the changelog and the output say the
-// same.
+// TestAtLeastOnce kills the instance at each request in turn, without transactions. No word may be
+// lost, and the changelog must match the output.
 func TestAtLeastOnce(t *testing.T) {
 	t.Parallel()
 	for failAt := 0; ; failAt++ {
@@ -122,7 +123,7 @@ func TestAtLeastOnce(t *testing.T) {
 		s.sendText()
 		stop := s.failRequest(failAt, func(string, bool) error {
 			s.kill()
-			return errors.New("no answer")
+			return errors.New("no response")
 		})
 		err := s.app.RunUntilIdle(s.now)
 		stop()
@@ -138,7 +139,7 @@ func TestAtLeastOnce(t *testing.T) {
 		out := latestValues(s.read("words"))
 		for word, want := range expectedCounts(2) {
 			if out[word] < want {
-				t.Fatalf("killed at request %d: %s is counted %q times, and is there %q", failAt, word, out[word], want)
+				t.Fatalf("killed at request %d: count of %s is %q, want at least %q", failAt, word, out[word], want)
 			}
 		}
 		if changelog := latestValues(s.read("app-counts-changelog")); !maps.Equal(changelog, out) {
@@ -147,7 +148,8 @@ func TestAtLeastOnce(t *testing.T) {
 	}
 }
 
-// TestSmallCache: what stores hold beside the engine is bounded, and that changes nothing.
+// TestSmallCache checks that the store cache respects its limit and that eviction does not change
+// the results.
 func TestSmallCache(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -170,11 +172,11 @@ func TestSmallCache(t *testing.T) {
 		}
 	}
 	if engine.n < 900 {
-		t.Errorf("the engine was asked for %d rows, and 1000 were read again: more than a few were held", engine.n)
+		t.Errorf("engine served %d reads, want about 1000: the cache retained too many entries", engine.n)
 	}
 }
 
-// readCountingEngine counts how often a row is read.
+// readCountingEngine counts the keys that are read from an engine.
 type readCountingEngine struct {
 	state.Engine
 	n int
@@ -190,8 +192,9 @@ func (e *readCountingEngine) GetMany(keys [][]byte, found func(int, []byte)) err
 	return e.Engine.GetMany(keys, found)
 }
 
-// TestFailures lets each request of a run fail once, before it reaches the cluster and after, and kills the process there or lets it live on.
-// Every word counts once all the same, the changelog says what the table does, and no count goes back. (E1, E2)
+// TestFailures fails each request of a run once, before and after it reaches the cluster, with and
+// without killing the instance. Every word must be counted exactly once, the changelog must match
+// the table, and no count may decrease (E1, E2).
 func TestFailures(t *testing.T) {
 	t.Parallel()
 	for _, kill := range []bool{false, true} {
@@ -204,7 +207,7 @@ func TestFailures(t *testing.T) {
 				if kill {
 					s.kill()
 				}
-				return errors.New("no answer")
+				return errors.New("no response")
 			})
 			err := s.app.RunUntilIdle(s.now)
 			stop()
@@ -246,8 +249,9 @@ func checkCounts(t *testing.T, s *testApp, where string) {
 	}
 }
 
-// TestTakeOver gives the tasks to another process, without a store of its own, right after a commit. The changelog's broker is the last to
-// learn that the transaction is over: the group's offsets have it before its records can be read. (E2)
+// TestTakeOver moves the tasks to an instance without local state right after a commit. The
+// changelog gets its transaction marker last, so the offsets are committed before the changelog
+// records become readable (E2).
 func TestTakeOver(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, wordCount(), 2, "lines", "words")
@@ -268,7 +272,8 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
-// TestStateOnDisk: a process that was killed goes on with the rows of its directory. There is no changelog that could bring them back.
+// TestStateOnDisk checks that a killed instance resumes from its state directory. The store has no
+// changelog to restore from.
 func TestStateOnDisk(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, wordCount(WithLoggingDisabled()), 2, "lines", "words")
@@ -292,7 +297,8 @@ func TestStateOnDisk(t *testing.T) {
 	}
 }
 
-// TestStaleStateWithoutChangelog: who has had the task in between has counted elsewhere, and what is left here has missed it.
+// TestStaleStateWithoutChangelog checks that local state without a changelog is discarded if
+// another instance has owned the task in the meantime.
 func TestStaleStateWithoutChangelog(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, wordCount(WithLoggingDisabled()), 2, "lines", "words")
@@ -308,7 +314,8 @@ func TestStaleStateWithoutChangelog(t *testing.T) {
 	}
 }
 
-// TestRecreatedChangelog: rows of a changelog that was deleted do not count in the one that has its name now, even if that is longer. (E2)
+// TestRecreatedChangelog checks that local state from a deleted changelog is discarded, even if the
+// new changelog of the same name is longer (E2).
 func TestRecreatedChangelog(t *testing.T) {
 	t.Parallel()
 	for _, texts := range []int64{1, 4} {
@@ -333,21 +340,22 @@ func TestRecreatedChangelog(t *testing.T) {
 	}
 }
 
-// TestStaleStoreIsRebuilt: a store comes back after its changelog has forgotten which rows are gone, or where its beginning was deleted, and none of them
-// rises from the dead. One that is not away for so long goes on with its rows, and so does one that has missed nothing. (E2)
+// TestStaleStoreIsRebuilt checks that deleted rows do not reappear when a store returns after its
+// changelog's tombstones were compacted away or the log start offset moved past it. A store that
+// was offline briefly, or missed nothing, keeps its rows (E2).
 func TestStaleStoreIsRebuilt(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name    string
 		offline time.Duration
 		missed  bool
-		deleted bool // the beginning of the changelog
+		deleted bool // the start of the changelog is deleted
 		rebuilt bool
 	}{
 		{name: "a day", offline: 24 * time.Hour, missed: true, rebuilt: true},
 		{name: "an hour", offline: time.Hour, missed: true},
-		{name: "a week in which nothing happened", offline: 7 * 24 * time.Hour},
-		{name: "an hour, in which the beginning was deleted", offline: time.Hour, missed: true, deleted: true, rebuilt: true},
+		{name: "a week without updates", offline: 7 * 24 * time.Hour},
+		{name: "an hour, log start offset advanced", offline: time.Hour, missed: true, deleted: true, rebuilt: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := NewBuilder()
@@ -355,7 +363,7 @@ func TestStaleStoreIsRebuilt(t *testing.T) {
 			JoinTable(Source(b, "ask", serde.String, serde.String), table, func(_, row string) string { return row }).To("answers")
 			s := newTestApp(t, b, 1, "rows", "ask", "answers")
 			rebuilt := false
-			s.config.Log = func(msg string, _ error) { rebuilt = rebuilt || strings.Contains(msg, "made anew") }
+			s.config.Log = func(msg string, _ error) { rebuilt = rebuilt || strings.Contains(msg, "rebuilding store") }
 			engine, err := disk.Open(t.TempDir(), disk.Options{})
 			if err != nil {
 				t.Fatal(err)
@@ -405,13 +413,14 @@ func TestStaleStoreIsRebuilt(t *testing.T) {
 				t.Errorf("found %q, want %q", got, want)
 			}
 			if rebuilt != c.rebuilt {
-				t.Errorf("made anew: %t, want %t", rebuilt, c.rebuilt)
+				t.Errorf("store rebuilt: %t, want %t", rebuilt, c.rebuilt)
 			}
 		})
 	}
 }
 
-// TestLostOffsets (P-15): an application that has its counts and has lost what they were made of does not count everything once more.
+// TestLostOffsets checks that an application that has state but has lost its committed offsets
+// fails instead of counting its input again (P-15).
 func TestLostOffsets(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, wordCount(), 2, "lines", "words")
@@ -420,21 +429,22 @@ func TestLostOffsets(t *testing.T) {
 	s.kill()
 	s.cluster.ExpireOffsets(application)
 	s.restart()
-	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "these would count again") {
-		t.Errorf("it says %v", err)
+	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "would be processed twice") {
+		t.Errorf("unexpected result: %v", err)
 	}
 	if got, want := latestValues(s.read("words")), expectedCounts(1); !maps.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
-// TestCancelDuringStartup: an application that is stopped while it finds out about topics has not failed.
+// TestCancelDuringStartup checks that canceling Run while it fetches topic metadata is not an
+// error.
 func TestCancelDuringStartup(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, wordCount(), 2, "lines", "words")
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
-	if err := run.New(s.cluster, s.plan, s.config).Run(ctx); err != nil {
-		t.Errorf("it says %v", err)
+	if err := taskrunner.New(s.cluster, s.plan, s.config).Run(ctx); err != nil {
+		t.Errorf("Run returned %v", err)
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncDisks waits until what was written is on the disk: only then can it leave the page cache.
+// syncDisks writes back all dirty pages, which cannot be evicted from the page cache until then.
 func syncDisks() { unix.Sync() }
 
-// evict takes files out of the page cache.
+// evict drops files from the page cache. It fails if more than 2% of their bytes remain.
 func evict(names []string) error {
 	for _, name := range names {
 		f, err := os.Open(name)
@@ -19,9 +19,9 @@ func evict(names []string) error {
 			return err
 		}
 		err = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
-		_ = f.Close() // it was not even read
+		_ = f.Close() // read-only
 		if err != nil {
-			return fmt.Errorf("take %s out of the page cache: %w", name, err)
+			return fmt.Errorf("evict %s from the page cache: %w", name, err)
 		}
 	}
 	cached, size, err := cachedBytes(names)
@@ -31,7 +31,7 @@ func evict(names []string) error {
 	return err
 }
 
-// cachedBytes is how many bytes of files are in the page cache, and how many they have.
+// cachedBytes returns how many bytes of the files are in the page cache, and their total size.
 func cachedBytes(names []string) (in, size int64, err error) {
 	for _, name := range names {
 		f, err := os.Open(name)
@@ -41,12 +41,12 @@ func cachedBytes(names []string) (in, size int64, err error) {
 		var found unix.Cachestat_t
 		err = unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{}, &found, 0) // the whole file
 		if errors.Is(err, unix.ENOSYS) {
-			err = fmt.Errorf("what is in the page cache is told by Linux 6.5 and later: %w", err)
+			err = fmt.Errorf("page cache statistics require Linux 6.5 or later: %w", err)
 		}
 		s, statErr := f.Stat()
-		_ = f.Close() // it was not even read
+		_ = f.Close() // read-only
 		if err = errors.Join(err, statErr); err != nil {
-			return 0, 0, fmt.Errorf("look for %s in the page cache: %w", name, err)
+			return 0, 0, fmt.Errorf("get page cache statistics of %s: %w", name, err)
 		}
 		in += int64(found.Cache) * int64(os.Getpagesize())
 		size += s.Size()

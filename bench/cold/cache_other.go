@@ -4,7 +4,7 @@ package main
 
 import "errors"
 
-var errSystem = errors.New("what is in the page cache is told by Linux 6.5 and later, not by this system")
+var errSystem = errors.New("page cache statistics require Linux 6.5 or later")
 
 func syncDisks() {}
 

@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-// TestMain makes the test's binary the command where measure has started it to read.
+// TestMain runs the reader subcommands when measure starts the test binary as the reader process.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && (os.Args[1] == consume || os.Args[1] == plain) {
 		main()
@@ -31,22 +31,22 @@ func TestVerdicts(t *testing.T) {
 			r.addTail(how, subject, &report)
 		}
 	}
-	tail(alone, "moldau", 1, 20, 1) // a fluke in the middle
+	tail(alone, "moldau", 1, 20, 1) // one outlier
 	tail(alone, "kafka", 2, 2, 2)
-	tail("beside a reader at full speed", "moldau", 3, 3, 3)
-	tail("beside a reader at full speed", "kafka", 3, 3, 3)
-	tail("beside a reader at 250 MB/s", "moldau", 1, 1, 9)
-	tail("beside plain reads at 250 MB/s", "moldau", 50)
+	tail("with a reader at full speed", "moldau", 3, 3, 3)
+	tail("with a reader at full speed", "kafka", 3, 3, 3)
+	tail("with a reader at 250 MB/s", "moldau", 1, 1, 9)
+	tail("with plain reads at 250 MB/s", "moldau", 50)
 	r.add(cachedAfter+"a reader at full speed", "%", "moldau", 2)
 	r.add(cachedAfter+"a reader at full speed", "%", "kafka", 100)
 	r.add(cachedAfter+"a reader at 250 MB/s", "%", "moldau", 6)
 	r.checkTargets()
 	for metric, want := range map[string]string{
 		"p99 alone":                            "",
-		"p50 beside a reader at full speed":    "",
-		"p99 beside a reader at full speed":    "FAIL ≤ 1.5",
-		"p99 beside a reader at 250 MB/s":      "PASS ≤ 1.5",
-		"p99 beside plain reads at 250 MB/s":   "", // nothing that a broker could help
+		"p50 with a reader at full speed":      "",
+		"p99 with a reader at full speed":      "FAIL ≤ 1.5",
+		"p99 with a reader at 250 MB/s":        "PASS ≤ 1.5",
+		"p99 with plain reads at 250 MB/s":     "", // the control has no target
 		cachedAfter + "a reader at full speed": "PASS ≤ 5",
 		cachedAfter + "a reader at 250 MB/s":   "FAIL ≤ 5",
 	} {
@@ -55,7 +55,7 @@ func TestVerdicts(t *testing.T) {
 		}
 	}
 	if !r.Failed() {
-		t.Error("a missed bar is not seen")
+		t.Error("a missed target was not reported")
 	}
 	var table, js bytes.Buffer
 	if err := r.WriteTable(&table); err != nil {
@@ -88,7 +88,7 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// Plain reads are of every byte of every file, and at their rate.
+// The plain reader reads every byte of every file at the given rate.
 func TestPlainReads(t *testing.T) {
 	dir := t.TempDir()
 	var names []string
@@ -100,7 +100,7 @@ func TestPlainReads(t *testing.T) {
 		}
 	}
 	var out bytes.Buffer
-	const rate = "62914570" // a tenth of a second for all
+	const rate = "62914570" // 100 ms for all files
 	if err := runReader(t.Context(), append([]string{plain, rate}, names...), &out); err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +113,7 @@ func TestPlainReads(t *testing.T) {
 	}
 }
 
-// TestMoldauAlone runs the whole command, shortly.
+// TestMoldauAlone runs a short version of the whole benchmark.
 func TestMoldauAlone(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes some seconds")
@@ -132,9 +132,9 @@ func TestMoldauAlone(t *testing.T) {
 		t.Fatalf("%v\n%s", err, progress.String())
 	}
 	for _, how := range []string{"a reader at full speed", "plain reads at 100 MB/s", "a reader at 100 MB/s"} {
-		p99, rate := r.row("p99 beside "+how), r.row("rate of "+how)
+		p99, rate := r.row("p99 with "+how), r.row("rate of "+how)
 		if p99 == nil || p99.Median[moldauName] <= 0 || p99.TimesAlone[moldauName] <= 0 || rate == nil || rate.Median[moldauName] <= 0 {
-			t.Errorf("beside %s: %+v, %+v", how, p99, rate)
+			t.Errorf("with %s: %+v, %+v", how, p99, rate)
 		}
 	}
 	if r := r.row("rate of a reader at 100 MB/s").Median[moldauName]; r > 101 {
@@ -142,7 +142,7 @@ func TestMoldauAlone(t *testing.T) {
 	}
 }
 
-// needsPageCache skips the test where files of dir cannot be taken out of the page cache.
+// needsPageCache skips the test if files in dir cannot be evicted from the page cache.
 func needsPageCache(t *testing.T, dir string) {
 	t.Helper()
 	f, err := os.Create(filepath.Join(dir, "file"))
@@ -153,7 +153,7 @@ func needsPageCache(t *testing.T, dir string) {
 	if _, err := f.Write(make([]byte, 1<<20)); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Sync(); err != nil { // what is not on the disk stays
+	if err := f.Sync(); err != nil { // dirty pages cannot be evicted
 		t.Fatal(err)
 	}
 	if err := evict([]string{f.Name()}); err != nil {
@@ -161,7 +161,7 @@ func needsPageCache(t *testing.T, dir string) {
 	}
 }
 
-// What was read is in the page cache, and what was taken out is not.
+// A file is cached after a read and uncached after evict.
 func TestEvict(t *testing.T) {
 	dir := t.TempDir()
 	needsPageCache(t, dir)

@@ -1,13 +1,14 @@
-// Command cold measures what a consumer that catches up over old data does to one that reads at the end of another topic: the tail's
-// latency alone and beside the reader, and how much of the old data is in the page cache afterwards, where it takes the place of what
-// others use.
+// Command cold measures how a catch-up consumer of cold data affects a tailing consumer of another
+// topic. It reports the tail's latency with and without the catch-up reader, and how much cold data
+// remains in the page cache afterwards, where it displaces hot data.
 //
-// A reader at full speed takes a core or two, and the tail suffers from that as well; one at a pace that leaves the processor idle shows
-// the rest. What the machine itself makes of such reads is seen beside a process that reads the same files without any broker.
+// A reader at full speed uses one or two cores, which also hurts the tail. A rate-limited reader
+// leaves the CPU idle and shows the remaining effects. As a control, a process reads the same files
+// directly, without a broker.
 //
-// Moldau and Apache Kafka run at the same time and are measured in turns. After each run the old data is taken out of the page cache, so
-// that the next one, of either, finds it cold and the memory free. Whoever reads it is a process of its own, so that the tail's client
-// shares neither memory nor a scheduler with it.
+// Moldau and Apache Kafka run concurrently and are measured alternately. The cold data is evicted
+// from the page cache after each run. The reader is a separate process, so it shares neither a heap
+// nor a scheduler with the tail's client.
 package main
 
 import (
@@ -23,7 +24,7 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-const usage = `cold measures a tail reader beside a reader of cold data, on Moldau and on Apache Kafka.
+const usage = `cold measures tail latency while another consumer reads cold data, on Moldau and Apache Kafka.
 
 Usage:
   cold [flags]
@@ -33,7 +34,7 @@ Examples:
   go run ./bench/cold -quick -only moldau
   go run ./bench/cold -pace 100 -o json >cold.json
 
-It needs Linux 6.5 or later, and twice -gib of room on a disk. The commands consume and plain are what it starts itself.
+It needs Linux 6.5 or later, and twice -gib of free disk space. The subcommands consume and plain are for internal use.
 `
 
 type options struct {
@@ -41,21 +42,22 @@ type options struct {
 	gib, rate, pace float64
 	seconds         int
 	warmup          time.Duration
-	readerGap       time.Duration // between two readers of the same data from Moldau, at least
-	evictPause      time.Duration // after data was taken out of the page cache
+	readerGap       time.Duration // minimum time between two cold reads from Moldau
+	evictPause      time.Duration // pause after evicting data from the page cache
 }
 
 const (
-	// readerGapMin is enough that a reader is the only one: Moldau takes one that comes within a minute for another of several who want the
-	// same, and keeps it in the page cache for them.
+	// readerGapMin keeps cold reads independent. If the same data is read again within a minute,
+	// Moldau assumes that several consumers want it and keeps it in the page cache.
 	readerGapMin = 65 * time.Second
-	// evictPauseMin is how long a virtual machine is given to hand the memory that has become free to its host, which stalls everyone.
+	// evictPauseMin gives a virtual machine time to return freed memory to its host, which stalls
+	// all processes.
 	evictPauseMin = 5 * time.Second
 )
 
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
-// run returns the exit code: 0, 1 failed, 2 usage.
+// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
 func run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -74,15 +76,15 @@ func run(args []string, stdout, stderr io.Writer) int {
 	return o.PrintResult(r, err, stdout, stderr)
 }
 
-// parse returns nil and an exit code where there is nothing to run.
+// parse returns nil and an exit code if there is nothing to run.
 func parse(args []string, stdout, stderr io.Writer) (*options, int) {
-	o := &options{Flags: subject.NewFlags("cold", usage, "moldau,kafka", "a first impression: one repetition, 2 GiB, short durations"), readerGap: readerGapMin, evictPause: evictPauseMin}
-	o.Float64Var(&o.gib, "gib", 10, "GiB of cold data that the reader catches up over")
-	o.Float64Var(&o.rate, "rate", 1000, "records a second through the tail")
-	o.Float64Var(&o.pace, "pace", 250, "MB a second of a reader that leaves the processor idle")
-	o.IntVar(&o.seconds, "seconds", 5, "how long the tail is measured alone, before each time that it is measured beside a reader")
+	o := &options{Flags: subject.NewFlags("cold", usage, "moldau,kafka", "short run: one repetition, 2 GiB, short durations"), readerGap: readerGapMin, evictPause: evictPauseMin}
+	o.Float64Var(&o.gib, "gib", 10, "GiB of cold data for the catch-up reader")
+	o.Float64Var(&o.rate, "rate", 1000, "records per second produced to the tail topic")
+	o.Float64Var(&o.pace, "pace", 250, "MB/s of the rate-limited reader")
+	o.IntVar(&o.seconds, "seconds", 5, "seconds to measure the tail alone before each run with a reader")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	if code, ok := o.ParseArgs(args, stdout, stderr, "-seconds too, -gib, -rate and -pace are above 0",
+	if code, ok := o.ParseArgs(args, stdout, stderr, "-seconds must be at least 1, -gib, -rate and -pace must be positive",
 		func() bool { return o.gib > 0 && o.rate > 0 && o.pace > 0 && o.seconds >= 1 }); !ok {
 		return nil, code
 	}

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// tailWarmup is how much of the beginning of a run of the tail is left out.
+	// tailWarmup is the initial part of a tail run that is not measured.
 	tailWarmup = time.Second
-	// tailDurationMax bounds a run of the tail.
+	// tailDurationMax limits the duration of a tail run.
 	tailDurationMax = 30 * time.Minute
 )
 
@@ -31,7 +31,7 @@ type bench struct {
 	result       *result
 }
 
-// measure starts the subjects, measures each in turns and stops them again.
+// measure starts the brokers, measures them alternately and stops them.
 func measure(ctx context.Context, o *options, progress io.Writer) (*result, error) {
 	dir, err := os.MkdirTemp(o.Dir, "moldau-cold-")
 	if err != nil {
@@ -74,7 +74,7 @@ func (b *bench) logf(format string, args ...any) {
 	fmt.Fprintf(b.progress, "[%s] %s\n", time.Since(b.start).Round(time.Second), fmt.Sprintf(format, args...))
 }
 
-// prepare writes what will be cold, and warms the tail up.
+// prepare writes the cold data, warms up the tail and evicts the cold data from the page cache.
 func (b *bench) prepare(ctx context.Context, s *subject.Subject) error {
 	for _, topic := range [...]string{coldTopic, tailTopic} {
 		if err := s.Cluster.CreateTopic(ctx, topic, 1, map[string]string{"retention.ms": "-1"}); err != nil {
@@ -117,7 +117,8 @@ func (b *bench) warmUp(ctx context.Context, s *subject.Subject) error {
 	return b.result.Warmups.Run(s, subject.WarmupSpec{Workload: "the tail", Unit: "CPU per record (µs)", Limit: b.warmup, Progress: b.progress, Round: round})
 }
 
-// segments are the files of the cold topic in the order of their offsets; the last one is the active segment.
+// segments returns the segment files of the cold topic in offset order. The last one is the active
+// segment.
 func segments(s *subject.Subject) ([]string, error) {
 	files, err := filepath.Glob(filepath.Join(s.Dir, "data", coldTopic+"-0", "*.log"))
 	if err == nil && len(files) == 0 {
@@ -126,7 +127,7 @@ func segments(s *subject.Subject) ([]string, error) {
 	return files, err
 }
 
-// evictAndPause takes files out of the page cache, and waits until the machine has got over that.
+// evictAndPause drops files from the page cache and waits for the machine to stabilize.
 func (b *bench) evictAndPause(ctx context.Context, files []string) error {
 	if err := evict(files); err != nil {
 		return err
@@ -134,7 +135,7 @@ func (b *bench) evictAndPause(ctx context.Context, files []string) error {
 	return sleep(ctx, b.evictPause)
 }
 
-// sleep waits for so long, unless ctx ends before.
+// sleep waits for d or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
@@ -144,14 +145,14 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// readMode is a way to read the old data.
+// readMode describes how the cold data is read.
 type readMode struct {
 	name    string
-	command string  // of this program
-	rate    float64 // in bytes a second, 0 for full speed
+	command string  // subcommand of this program
+	rate    float64 // bytes per second; 0 is unlimited
 }
 
-// readModes are in an order that leaves time between those that consume.
+// readModes returns the modes to measure, ordered so that the two consumer runs are not adjacent.
 func (b *bench) readModes() []readMode {
 	pace := fmt.Sprintf(" at %g MB/s", b.pace)
 	return []readMode{
@@ -161,7 +162,7 @@ func (b *bench) readModes() []readMode {
 	}
 }
 
-// run measures the tail of one subject alone, and beside one who reads the old data.
+// run measures one broker's tail latency, first alone and then during a cold read.
 func (b *bench) run(ctx context.Context, s *subject.Subject, w readMode, rep int) error {
 	files, err := segments(s)
 	if err != nil {
@@ -190,7 +191,7 @@ func (b *bench) run(ctx context.Context, s *subject.Subject, w readMode, rep int
 	}
 	b.result.addTail(withReader+w.name, s.Name, report)
 	b.result.add("rate of "+w.name, "MB/s", s.Name, r.rate())
-	b.logf("%d of %d, %s, alone: %s; beside %s, %.0f MB/s: %s", rep+1, b.Reps, s.Name, latencyAlone, w.name, r.rate(), formatLatencies(report))
+	b.logf("%d of %d, %s, alone: %s; with %s, %.0f MB/s: %s", rep+1, b.Reps, s.Name, latencyAlone, w.name, r.rate(), formatLatencies(report))
 	if w.command == consume {
 		b.lastColdRead[s] = time.Now()
 		if err := b.recordCacheUsage(s, w, files); err != nil {
@@ -200,17 +201,18 @@ func (b *bench) run(ctx context.Context, s *subject.Subject, w readMode, rep int
 	return b.evictAndPause(ctx, files)
 }
 
-// waitForReaderGap waits until nobody has consumed the old data from Moldau for a while.
+// waitForReaderGap waits until readerGap has passed since the last cold read from Moldau.
 func (b *bench) waitForReaderGap(ctx context.Context, s *subject.Subject) error {
 	wait := time.Until(b.lastColdRead[s].Add(b.readerGap))
 	if s.Name != moldauName || wait <= 0 {
 		return nil
 	}
-	b.logf("waiting %v, so that the next reader is the only one", wait.Round(time.Second))
+	b.logf("waiting %v, so that the next cold read is independent of the previous one", wait.Round(time.Second))
 	return sleep(ctx, wait)
 }
 
-// recordCacheUsage notes what a reader has left in the page cache. The active segment is meant to stay there.
+// recordCacheUsage records how much cold data the reader left in the page cache. The active segment
+// is expected to stay cached.
 func (b *bench) recordCacheUsage(s *subject.Subject, w readMode, files []string) error {
 	in, _, err := cachedBytes(files)
 	if err != nil {
@@ -227,13 +229,14 @@ func (b *bench) recordCacheUsage(s *subject.Subject, w readMode, files []string)
 	return nil
 }
 
-// tail sends records at a steady rate and receives them, for so long, or until meanwhile is done, which begins when measuring does.
+// tail produces records at a fixed rate and consumes them, for d or until concurrent returns.
+// concurrent, if not nil, starts when the measurement does.
 func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, concurrent func(ctx context.Context) error) (*load.Report, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var meter load.Meter
 	stop, done := make(chan struct{}), make(chan struct{})
-	go func() { // ends with meanwhile, which ctx cuts short
+	go func() { // exits when concurrent returns or ctx is done
 		defer close(done)
 		if concurrent == nil {
 			return
@@ -260,7 +263,7 @@ func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, c
 		err = failed
 	}
 	if err == nil && report.Latency.Count() == 0 {
-		err = errors.New("it was over before any record was measured")
+		err = errors.New("the run ended before any record was measured")
 	}
 	return report, err
 }

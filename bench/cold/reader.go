@@ -14,28 +14,28 @@ import (
 	"github.com/moldau/moldau/bench/load"
 )
 
-// coldTopic holds the old data, tailTopic the new; each has one partition.
+// coldTopic holds the cold data and tailTopic the live traffic. Each has one partition.
 const (
 	coldTopic = "cold"
 	tailTopic = "tail"
 )
 
-// The commands of a process that reads the old data.
+// Subcommands that run the reader process.
 const (
 	consume = "consume"
 	plain   = "plain"
 )
 
-// readStats is what a process that has read the old data prints.
+// readStats is the JSON output of the reader process.
 type readStats struct {
 	Bytes   int64   `json:"bytes"`
 	Seconds float64 `json:"seconds"`
 }
 
-// runReader is such a process: "consume RATE ADDRESS" consumes the cold topic of a broker, "plain RATE FILE..." reads files. The rate is in bytes a
-// second, 0 for full speed.
+// runReader is the reader process. "consume RATE ADDRESS" consumes the cold topic from a broker,
+// and "plain RATE FILE..." reads files directly. RATE is in bytes per second; 0 is unlimited.
 func runReader(ctx context.Context, args []string, stdout io.Writer) error {
-	usageErr := fmt.Errorf("there is no command %q; see cold --help", args[0])
+	usageErr := fmt.Errorf("unknown command %q; see cold --help", args[0])
 	if len(args) < 3 {
 		return usageErr
 	}
@@ -61,7 +61,7 @@ func runReader(ctx context.Context, args []string, stdout io.Writer) error {
 	return json.NewEncoder(stdout).Encode(readStats{n, time.Since(start).Seconds()})
 }
 
-// readFiles reads files from end to end, a MiB at a time, as a response to a fetch has it.
+// readFiles reads files sequentially in chunks of 1 MiB, the size of a fetch response.
 func readFiles(ctx context.Context, names []string, rate float64) (n int64, err error) {
 	buf := make([]byte, 1<<20)
 	start := time.Now()
@@ -81,7 +81,7 @@ func readFiles(ctx context.Context, names []string, rate float64) (n int64, err 
 				err = ctx.Err()
 			}
 		}
-		_ = f.Close() // it was only read
+		_ = f.Close() // read-only
 		if !errors.Is(err, io.EOF) {
 			return n, err
 		}
@@ -89,7 +89,7 @@ func readFiles(ctx context.Context, names []string, rate float64) (n int64, err 
 	return n, nil
 }
 
-// spawnReader runs such a process.
+// spawnReader runs the reader as a child process and returns its statistics.
 func spawnReader(ctx context.Context, command string, rate float64, from []string) (r readStats, err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -107,5 +107,5 @@ func spawnReader(ctx context.Context, command string, rate float64, from []strin
 	return r, err
 }
 
-// rate is in MB a second.
+// rate returns the throughput in MB/s.
 func (r readStats) rate() float64 { return float64(r.Bytes) / r.Seconds / 1e6 }

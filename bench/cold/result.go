@@ -12,18 +12,19 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-// moldauName is the subject that bars are for.
+// moldauName is the subject to which the targets apply.
 const moldauName = "moldau"
 
-// Parts of the names of metrics.
+// Components of metric names.
 const (
 	alone       = "alone"
-	withReader  = "beside "
+	withReader  = "with "
 	cachedAfter = "sealed segments in the page cache after "
 )
 
-// Bars: what Moldau's medians are to be at most. A reader may not make the tail's p99 more than so many times what it is alone, nor leave
-// more than so many percent of the sealed segments in the page cache.
+// Targets for Moldau's medians. A cold reader may raise the tail's p99 by at most a factor of
+// timesAloneMax, and may leave at most cachedPercentMax percent of the sealed segments in the page
+// cache.
 const (
 	timesAloneMax    = 1.5
 	cachedPercentMax = 5
@@ -34,13 +35,13 @@ type row struct {
 	Metric string `json:"metric"`
 	Unit   string `json:"unit"`
 	subject.Runs
-	// TimesAlone is the median in proportion to that of the tail alone.
+	// TimesAlone is the ratio of each median to the median without a cold reader.
 	TimesAlone map[string]float64 `json:"times_alone,omitempty"`
 	Target     float64            `json:"bar,omitempty"`
 	Pass       *bool              `json:"pass,omitempty"`
 }
 
-// result is everything that was measured.
+// result holds all measurements.
 type result struct {
 	CPUs     int      `json:"cpus"`
 	Platform string   `json:"platform"`
@@ -74,7 +75,7 @@ func (r *result) add(metric, unit, subjectName string, v float64) {
 	x.Add(subjectName, v)
 }
 
-// row returns nil where nothing has been added.
+// row returns the row for metric, or nil if it has no samples.
 func (r *result) row(metric string) *row {
 	if i := slices.IndexFunc(r.Rows, func(x *row) bool { return x.Metric == metric }); i >= 0 {
 		return r.Rows[i]
@@ -82,7 +83,8 @@ func (r *result) row(metric string) *row {
 	return nil
 }
 
-// checkTargets compares the medians, with each other and with the bars, once all samples are there.
+// checkTargets computes the ratios and checks them against the targets. Call it after all samples
+// are added.
 func (r *result) checkTargets() {
 	for _, x := range r.Rows {
 		quantile, how, _ := strings.Cut(x.Metric, " ")
@@ -108,18 +110,18 @@ func (x *row) checkTarget(v, target float64) {
 	x.Target, x.Pass = target, &pass
 }
 
-// Failed reports whether a bar is missed.
+// Failed reports whether a target was missed.
 func (r *result) Failed() bool {
 	return slices.ContainsFunc(r.Rows, func(x *row) bool { return x.Pass != nil && !*x.Pass })
 }
 
-// WriteTable prints the medians and the bars.
+// WriteTable prints the medians and the targets.
 func (r *result) WriteTable(out io.Writer) error {
-	fmt.Fprintf(out, "%d CPUs, %s, Kafka's heap %s; a tail of %g records a second beside readers of %g GiB; medians of %d\n\n",
+	fmt.Fprintf(out, "%d CPUs, %s, Kafka heap %s; tail at %g records/s, cold reads of %g GiB; medians of %d\n\n",
 		r.CPUs, r.Platform, r.Heap, r.Rate, r.GiB, r.Reps)
 	r.Warmups.Write(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "metric\t%s\tbar\n", strings.Join(r.Subjects, "\t"))
+	fmt.Fprintf(w, "metric\t%s\ttarget\n", strings.Join(r.Subjects, "\t"))
 	for _, x := range r.Rows {
 		fmt.Fprintf(w, "%s (%s)", x.Metric, x.Unit)
 		for _, s := range r.Subjects {

@@ -1,4 +1,5 @@
-// Command compaction measures what it costs to compact a topic, and what producers of other topics notice of it.
+// Command compaction measures the cost of compacting a topic, and its effect on the latency of a
+// producer to another topic.
 package main
 
 import (
@@ -23,11 +24,11 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-const usage = `compaction measures the rate at which Moldau compacts a topic, and how long a producer waits beside it.
+const usage = `compaction measures Moldau's compaction throughput and its effect on produce latency.
 
-A topic is filled with -keys different keys, and a quarter of them once more; then it is compacted as a whole, by
-several rounds where its keys do not fit into the memory for them. A producer of another topic goes on at -rate,
-in turns without a compaction and beside one, from its beginning to its end.
+It writes -keys distinct keys to a topic, adds a quarter as many overwrites, and compacts the whole
+topic. That takes several passes if the keys do not fit in the offset map. It then runs a producer to
+another topic at -rate, alternately without a compaction and for the duration of one.
 
 Usage:
   compaction [flags]
@@ -44,13 +45,13 @@ type options struct {
 
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
-// run returns the exit code: 0, 1 failed, 2 usage.
+// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
 func run(args []string, stdout, stderr io.Writer) int {
-	o := &options{Flags: subject.NewFlags("compaction", usage, "", "a first impression: one repetition, 1,000,000 keys")}
-	o.IntVar(&o.keys, "keys", 10_000_000, "different keys; the disk needs 2.5 times keys times size, and 4 GiB for the turns")
-	o.IntVar(&o.size, "size", 1024, "bytes of a record's value, random")
-	o.IntVar(&o.rate, "rate", 10_000, "records of 1 KiB a second that the producer sends")
-	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers too", func() bool { return o.keys >= 1 && o.size >= 1 && o.rate >= 1 }); !ok {
+	o := &options{Flags: subject.NewFlags("compaction", usage, "", "short run: one repetition, 1,000,000 keys")}
+	o.IntVar(&o.keys, "keys", 10_000_000, "number of distinct keys; needs 2.5 * keys * size bytes of disk space, plus 4 GiB for the latency runs")
+	o.IntVar(&o.size, "size", 1024, "size of each random value, in bytes")
+	o.IntVar(&o.rate, "rate", 10_000, "1 KiB records per second sent by the producer")
+	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be at least 1", func() bool { return o.keys >= 1 && o.size >= 1 && o.rate >= 1 }); !ok {
 		return code
 	}
 	if o.Quick {
@@ -100,7 +101,7 @@ type runner struct {
 	admin  *kadm.Client
 }
 
-// measureThroughput compacts one topic alone.
+// measureThroughput compacts one topic on an otherwise idle broker.
 func (r *runner) measureThroughput(ctx context.Context, f *subject.Metrics) error {
 	fmt.Fprintf(os.Stderr, "writing %d keys\n", r.o.keys)
 	if err := r.fill(ctx, "whole", r.o.keys); err != nil {
@@ -128,14 +129,14 @@ func (r *runner) measureThroughput(ctx context.Context, f *subject.Metrics) erro
 		return err
 	}
 	mb := float64(r.o.keys) * 1.25 * float64(r.o.size) / 1e6
-	f.AtLeast(150, fmt.Sprintf("compaction of %d keys, %.0f MB: rate of a core", r.o.keys, mb), mb/(after.cpu-before.cpu).Seconds(), "MB/s")
-	f.Add("the same by the clock", mb/elapsed.Seconds(), "MB/s")
+	f.AtLeast(150, fmt.Sprintf("compaction of %d keys, %.0f MB: throughput per core", r.o.keys, mb), mb/(after.cpu-before.cpu).Seconds(), "MB/s")
+	f.Add("wall-clock throughput", mb/elapsed.Seconds(), "MB/s")
 	f.Add("rounds", after.passes-before.passes, "")
-	f.AtMost(300, "memory that it took, 256 MiB of it for keys", float64(peakMemory-before.memory)/(1<<20), "MiB")
+	f.AtMost(300, "extra memory, including the 256 MiB offset map", float64(peakMemory-before.memory)/(1<<20), "MiB")
 	return nil
 }
 
-// brokerUsage is what the broker has used so far.
+// brokerUsage is a snapshot of the broker's resource usage and completed compaction passes.
 type brokerUsage struct {
 	cpu    time.Duration
 	memory int64
@@ -153,7 +154,8 @@ func (r *runner) sampleUsage() (t brokerUsage, err error) {
 	return t, err
 }
 
-// fill makes a topic that is not compacted yet and writes keys to it, and a quarter of them once more.
+// fill creates a topic whose compaction is deferred, and writes the keys plus a quarter as many
+// overwrites.
 func (r *runner) fill(ctx context.Context, topic string, keys int) error {
 	compact, never := "compact", strconv.Itoa(1<<40)
 	if _, err := r.admin.CreateTopic(ctx, 1, 1, map[string]*string{"cleanup.policy": &compact, "min.compaction.lag.ms": &never}, topic); err != nil {
@@ -193,7 +195,7 @@ func (r *runner) fill(ctx context.Context, topic string, keys int) error {
 		return fmt.Errorf("write to %s: %w", topic, err)
 	default:
 	}
-	// One record more in a segment of its own: the active segment is never compacted.
+	// Roll the segment with one more record, because the active segment is never compacted.
 	soon := "1"
 	if err := r.setConfig(ctx, topic, "segment.ms", soon); err != nil {
 		return err
@@ -210,7 +212,7 @@ func (r *runner) setConfig(ctx context.Context, topic, key, value string) error 
 	return err
 }
 
-// startCompaction has a topic compacted.
+// startCompaction makes a topic eligible for compaction.
 func (r *runner) startCompaction(ctx context.Context, topic string) error {
 	if err := r.setConfig(ctx, topic, "min.compaction.lag.ms", "0"); err != nil {
 		return err
@@ -218,7 +220,8 @@ func (r *runner) startCompaction(ctx context.Context, topic string) error {
 	return r.setConfig(ctx, topic, "min.cleanable.dirty.ratio", "0")
 }
 
-// awaitClean waits until passes have been made, and nothing is left for another.
+// awaitClean polls until the pass count exceeds before and no dirty bytes remain. It calls onPoll
+// between polls.
 func (r *runner) awaitClean(ctx context.Context, before float64, interval time.Duration, onPoll func() error) error {
 	for ctx.Err() == nil {
 		if clean, err := r.isClean(before); clean || err != nil {
@@ -236,17 +239,17 @@ func (r *runner) isClean(passesBefore float64) (bool, error) {
 	if passes, err := r.b.Metric("moldau_cleaner_passes_total"); err != nil || passes <= passesBefore {
 		return false, err
 	}
-	if active, err := r.b.Metric("moldau_cleaner_passes_underway"); err != nil || active > 0 {
+	if active, err := r.b.Metric("moldau_cleaner_passes_active"); err != nil || active > 0 {
 		return false, err
 	}
 	dirty, err := r.b.Metric("moldau_cleaner_dirty_bytes")
 	return dirty == 0, err
 }
 
-// latencyRunKeys is the size of a topic that is compacted beside a producer: some seconds of work.
+// latencyRunKeys is the number of keys compacted during a latency run, which takes a few seconds.
 const latencyRunKeys = 800_000
 
-// measureProduceLatency measures the producer, in turns.
+// measureProduceLatency measures a producer's p99, alternately without and during a compaction.
 func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) error {
 	c := load.Cluster{Address: r.b.Address}
 	if err := c.CreateTopic(ctx, "beside", 1, nil); err != nil {
@@ -263,11 +266,11 @@ func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) 
 	var alone, during []float64
 	for i := range r.o.Reps {
 		topic := "turn-" + strconv.Itoa(i)
-		fmt.Fprintf(os.Stderr, "turn %d of %d\n", i+1, r.o.Reps)
+		fmt.Fprintf(os.Stderr, "repetition %d of %d\n", i+1, r.o.Reps)
 		if err := r.fill(ctx, topic, latencyRunKeys); err != nil {
 			return err
 		}
-		time.Sleep(2 * time.Second) // until it idles
+		time.Sleep(2 * time.Second) // let the broker become idle
 		p99, err := produce(4*time.Second, nil)
 		if err != nil {
 			return err
@@ -282,9 +285,9 @@ func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) 
 		}
 		var waitErr error
 		clean := make(chan struct{})
-		go func() { // ends with the compaction, or with ctx
+		go func() { // exits when the compaction ends or ctx is done
 			defer close(clean)
-			waitErr = r.awaitClean(ctx, before.passes, time.Second, func() error { return nil }) // seldom: the producer notices that too
+			waitErr = r.awaitClean(ctx, before.passes, time.Second, func() error { return nil }) // poll rarely: it disturbs the producer
 		}()
 		p99, err = produce(time.Hour, clean)
 		<-clean
@@ -295,10 +298,10 @@ func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) 
 		if _, err := r.admin.DeleteTopics(ctx, topic); err != nil {
 			return err
 		}
-		fmt.Fprintf(os.Stderr, "p99 %.2f ms alone, %.2f ms beside\n", alone[i], during[i])
+		fmt.Fprintf(os.Stderr, "p99 %.2f ms alone, %.2f ms during compaction\n", alone[i], during[i])
 	}
 	f.Add(fmt.Sprintf("p99 of a producer at %d records a second, alone", r.o.rate), subject.Median(alone), "ms")
-	f.Add("beside a compaction", subject.Median(during), "ms")
-	f.AtMost(2, "in proportion", subject.Median(during)/subject.Median(alone), "times")
+	f.Add("during a compaction", subject.Median(during), "ms")
+	f.AtMost(2, "ratio", subject.Median(during)/subject.Median(alone), "times")
 	return nil
 }

@@ -57,7 +57,7 @@ func TestVerdicts(t *testing.T) {
 		t.Errorf("verdicts on the rate: %+v", got)
 	}
 	if !r.Failed() {
-		t.Error("a missed bar is not seen")
+		t.Error("a missed target was not reported")
 	}
 	var table, js bytes.Buffer
 	if err := r.WriteTable(&table); err != nil {
@@ -90,7 +90,7 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// TestFloorAlone runs every workload, shortly, on the floor.
+// TestFloorAlone runs a short version of every workload on the baseline server.
 func TestFloorAlone(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes some seconds")
@@ -109,7 +109,7 @@ func TestFloorAlone(t *testing.T) {
 	}
 	for _, w := range workloads {
 		if w.appliesTo(&subject.Subject{Name: "floor"}) != slices.ContainsFunc(r.Rows, func(x *row) bool { return x.Workload == w.name && len(x.Samples["floor"]) == 1 }) {
-			t.Errorf("%s: measured, or not, against its suit", w.name)
+			t.Errorf("%s: the presence of samples does not match appliesTo", w.name)
 		}
 	}
 }

@@ -1,8 +1,9 @@
-// Command compare measures Moldau beside Apache Kafka and beside the floor, in one run on one machine.
+// Command compare benchmarks Moldau against Apache Kafka and the baseline server (bench/floor) on
+// one machine.
 //
-// The three run at the same time; each workload goes to one after another, several times over in changing order, so that
-// what disturbs the machine disturbs them alike. What is compared are medians. A broker's CPU time is what the kernel
-// charged its process; the load generator's own is not in it.
+// All three run concurrently. Each workload runs against one at a time, repeatedly and in rotating
+// order, so that noise affects them equally. The results are medians. CPU time is what the kernel
+// charged to the broker process and excludes the load generator.
 package main
 
 import (
@@ -18,7 +19,7 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-const usage = `compare measures Moldau beside Apache Kafka and the floor, and prints how they relate.
+const usage = `compare benchmarks Moldau against Apache Kafka and the baseline server (floor), and prints the ratios.
 
 Usage:
   compare [flags]
@@ -40,7 +41,7 @@ type options struct {
 
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
-// run returns the exit code: 0, 1 failed, 2 usage.
+// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
 func run(args []string, stdout, stderr io.Writer) int {
 	o, code := parse(args, stdout, stderr)
 	if o == nil {
@@ -52,18 +53,18 @@ func run(args []string, stdout, stderr io.Writer) int {
 	return o.PrintResult(r, err, stdout, stderr)
 }
 
-// parse returns nil and an exit code where there is nothing to run.
+// parse returns nil and an exit code if there is nothing to run.
 func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	help := usage
 	for _, w := range workloads {
 		help += fmt.Sprintf("  %-12s %s\n", w.name, w.title)
 	}
-	o := &options{Flags: subject.NewFlags("compare", help, "moldau,kafka,floor", "a first impression: one repetition, 256 MiB, short durations, Kafka not warm")}
-	o.StringVar(&o.workloads, "workloads", "", "only those whose names begin with one of these, comma separated")
-	o.IntVar(&o.mib, "mib", 1024, "how much each produce workload writes, before compression")
-	o.IntVar(&o.seconds, "seconds", 6, "how long the workloads run that have a duration")
+	o := &options{Flags: subject.NewFlags("compare", help, "moldau,kafka,floor", "short run: one repetition, 256 MiB, short durations, Kafka not warmed up")}
+	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
+	o.IntVar(&o.mib, "mib", 1024, "MiB written by each produce workload, before compression")
+	o.IntVar(&o.seconds, "seconds", 6, "duration of the time-based workloads, in seconds")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	if code, ok := o.ParseArgs(args, stdout, stderr, "-mib too, -seconds at 2", func() bool { return o.mib >= 1 && o.seconds >= 2 }); !ok {
+	if code, ok := o.ParseArgs(args, stdout, stderr, "-mib must be at least 1, -seconds at least 2", func() bool { return o.mib >= 1 && o.seconds >= 2 }); !ok {
 		return nil, code
 	}
 	if o.Quick {

@@ -11,16 +11,17 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-// target is what Moldau has to reach: its metric at most (or, for a rate, at least) factor times that of another.
+// target requires Moldau's metric to be at most (for a rate, at least) factor times that of the
+// subject named by against.
 type target struct {
 	workload, metric, against string
 	factor                    float64
 }
 
-// atLeast says which metrics are the better the higher they are.
+// atLeast reports whether higher values of the metric are better.
 func (b target) atLeast() bool { return b.metric == "rate" }
 
-// memory stands where a workload's name would, for what holds over the whole run.
+// memory is the pseudo-workload for peak memory, which is measured over the whole run.
 const memory = "memory"
 
 var targets = []target{
@@ -47,7 +48,7 @@ type row struct {
 	Targets []verdict `json:"bars,omitempty"`
 }
 
-// verdict is a bar and whether Moldau reaches it.
+// verdict records whether Moldau meets one target.
 type verdict struct {
 	Against string  `json:"against"`
 	Ratio   float64 `json:"ratio"`
@@ -56,7 +57,7 @@ type verdict struct {
 	Pass    bool    `json:"pass"`
 }
 
-// result is everything that was measured.
+// result holds all measurements.
 type result struct {
 	CPUs     int      `json:"cpus"`
 	Platform string   `json:"platform"`
@@ -85,7 +86,7 @@ func (r *result) add(w workload, s *subject.Subject, m *measurement) {
 func (r *result) addMemory(s *subject.Subject) error {
 	peak, err := s.MemoryPeak()
 	if err == nil {
-		r.addSample(memory, "resident at its highest, under all of the above", "peak", "MiB", s.Name, float64(peak)/(1<<20))
+		r.addSample(memory, "peak resident memory over all workloads", "peak", "MiB", s.Name, float64(peak)/(1<<20))
 	}
 	return err
 }
@@ -101,7 +102,7 @@ func (r *result) addSample(workload, title, metric, unit, subjectName string, v 
 	x.checkTargets()
 }
 
-// checkTargets compares the medians with the bars.
+// checkTargets compares the medians with the targets.
 func (x *row) checkTargets() {
 	x.Targets = nil
 	ours, ok := x.Median["moldau"]
@@ -119,20 +120,20 @@ func (x *row) checkTargets() {
 	}
 }
 
-// Failed reports whether a bar is missed.
+// Failed reports whether a target was missed.
 func (r *result) Failed() bool {
 	return slices.ContainsFunc(r.Rows, func(x *row) bool {
 		return slices.ContainsFunc(x.Targets, func(v verdict) bool { return !v.Pass })
 	})
 }
 
-// WriteTable prints medians, what Moldau's are in proportion to the others', and the bars.
+// WriteTable prints the medians, Moldau's ratios to the other subjects, and the targets.
 func (r *result) WriteTable(out io.Writer) error {
 	fmt.Fprintf(out, "%d CPUs, %s, Kafka's heap %s, medians of %d\n", r.CPUs, r.Platform, r.Heap, r.Reps)
 	fmt.Fprint(out, "GB and MB are 10^9 and 10^6 bytes of record batches before compression\n\n")
 	r.Warmups.Write(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "workload\tmetric\t%s\tto kafka\tto floor\tbars\n", strings.Join(r.Subjects, "\t"))
+	fmt.Fprintf(w, "workload\tmetric\t%s\tto kafka\tto floor\ttargets\n", strings.Join(r.Subjects, "\t"))
 	last := ""
 	for _, x := range r.Rows {
 		name := x.Workload

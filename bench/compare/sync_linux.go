@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncDisks waits until what was written before is on the disk, so that its writing is not measured with what comes next.
+// syncDisks waits for earlier writes to reach the disk, so that their writeback does not affect the
+// next measurement.
 func syncDisks() {
 	unix.Sync()
 	time.Sleep(200 * time.Millisecond)

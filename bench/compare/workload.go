@@ -15,39 +15,41 @@ import (
 	"github.com/moldau/moldau/examples/pageviews"
 )
 
-// workload is one thing that every subject has to do.
+// workload is a benchmark that runs against every subject that supports it.
 type workload struct {
 	name, title string
-	// metrics in the order of the table.
+	// metrics lists the reported metrics in table order.
 	metrics []metric
 	spec    any // produceLoad, fetchLoad, acksLoad, endToEndLoad or transactionLoad
 }
 
 type (
-	// produceLoad writes 1 KiB records in 64 KiB batches, acks=all, as fast as it goes.
+	// produceLoad writes 1 KiB records in 64 KiB batches with acks=all, as fast as possible.
 	produceLoad struct {
 		partitions, clients int
 		codec               string
 		synced              bool
 	}
-	// fetchLoad reads what an uncompressed produceLoad of one partition writes.
+	// fetchLoad reads back the output of an uncompressed, single-partition produceLoad.
 	fetchLoad struct{}
-	// acksLoad has clients that each wait for the acknowledgement of every 100-byte record, one partition a request. Where it is
-	// synced, the topic has flush.messages=1: no record is acknowledged that is not on disk.
+	// acksLoad runs clients that each send one 100-byte record per request and wait for its
+	// acknowledgement. If synced is set, the topic has flush.messages=1, so records are on disk
+	// before they are acknowledged.
 	acksLoad struct {
 		clients, partitions int
 		synced              bool
 	}
 	// endToEndLoad sends at a fixed rate and measures how long records take to the consumer.
 	endToEndLoad struct{ rate float64 }
-	// transactionLoad has clients that each commit one transaction of a 100-byte record after another. Synced is as with acksLoad.
+	// transactionLoad runs clients that each commit transactions of one 100-byte record back to
+	// back. See acksLoad for synced.
 	transactionLoad struct {
 		clients int
 		synced  bool
 	}
 )
 
-// metric is something that a run yields.
+// metric is a value derived from a measurement.
 type metric struct {
 	name, unit string
 	compute    func(m *measurement) float64
@@ -76,12 +78,12 @@ var workloads = []workload{
 	{"synced-produce", "1 KiB records in 64 KiB batches, acks=all, one partition, every ack waits for the disk", []metric{megabytes, p50, p99, cpuPerGB}, produceLoad{1, 1, "none", true}},
 	{"e2e-1000", "end to end at 1,000 records a second, one a millisecond", []metric{p50, p99, cpuPerRecord}, endToEndLoad{1000}},
 	{"e2e-20000", "end to end at 20,000 records a second, 20 a millisecond", []metric{p50, p99, cpuPerRecord}, endToEndLoad{20000}},
-	{"txn-1", "one client that commits one transaction of a record after another, begin to commit", []metric{p50, p99, cpuPerTxn}, transactionLoad{1, false}},
+	{"txn-1", "one client committing single-record transactions back to back; latency from begin to commit", []metric{p50, p99, cpuPerTxn}, transactionLoad{1, false}},
 	{"txn-20", "20 such clients", []metric{transactions, p50, p99, cpuPerTxn}, transactionLoad{20, false}},
 	{"synced-txn-20", "20 such clients on a topic with flush.messages=1", []metric{transactions, p50, p99, cpuPerTxn}, transactionLoad{20, true}},
 }
 
-// measurement is one run and what it cost the broker.
+// measurement is the load report of one run and the broker's CPU time during it.
 type measurement struct {
 	load.Report
 	cpu time.Duration
@@ -121,7 +123,7 @@ func (w workload) warmUp(ctx context.Context, s *subject.Subject, o *options, r 
 
 // measure runs the workload once on a new topic of s: for d, or as the options say if d is 0.
 func (w workload) measure(ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration) (*measurement, error) {
-	partitions, config := 1, map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"} // nothing but the load
+	partitions, config := 1, map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"} // no background work
 	switch l := w.spec.(type) {
 	case produceLoad:
 		partitions = l.partitions
@@ -175,7 +177,8 @@ func awaitDeletion(ctx context.Context, s *subject.Subject, topic string) error 
 	}
 }
 
-// appliesTo reports whether s can be measured by the workload: the floor syncs nothing and knows no transactions.
+// appliesTo reports whether s supports the workload. The baseline server supports neither syncs nor
+// transactions.
 func (w workload) appliesTo(s *subject.Subject) bool {
 	_, transactional := w.spec.(transactionLoad)
 	return !w.synced() && !transactional || s.Name != "floor"
@@ -194,7 +197,8 @@ func (w workload) synced() bool {
 	return false
 }
 
-// prepare returns what runs the workload: for so long, or to its end with 0.
+// prepare sets up the workload and returns a function that runs it for d, or for the configured
+// size or duration if d is 0.
 func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, topic string) (func(d time.Duration) (*load.Report, error), error) {
 	switch l := w.spec.(type) {
 	case produceLoad:
@@ -243,10 +247,10 @@ func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, t
 			return s.Cluster.Transactions(ctx, t)
 		}, nil
 	}
-	return nil, fmt.Errorf("no workload is described by %T", w.spec)
+	return nil, fmt.Errorf("unknown workload type %T", w.spec)
 }
 
-// produceSpec is the spec that writes for d, or as much as the options say.
+// produceSpec returns a spec that writes for d, or -mib of data if d is 0.
 func (l produceLoad) produceSpec(o *options, topic string, b load.Batch, d time.Duration) load.ProduceSpec {
 	p := load.ProduceSpec{Topic: topic, Batch: b, Clients: l.clients, InFlight: 5, Acks: -1, Duration: d}
 	if d == 0 {
@@ -255,14 +259,14 @@ func (l produceLoad) produceSpec(o *options, topic string, b load.Batch, d time.
 	return p
 }
 
-// newTextBatch is a batch of 64 KiB with records of 1 KiB, cut from a web access log.
+// newTextBatch returns a 64 KiB batch of 1 KiB records taken from a web access log.
 func newTextBatch(codec string) (load.Batch, error) {
 	return load.NewBatch(0, 1024, 64<<10, codec, sampleText())
 }
 
-// sampleText is what records are made of: text, which compresses as text does.
+// sampleText returns a generated web access log, which compresses like real text.
 func sampleText() []byte {
 	var b bytes.Buffer
-	_ = pageviews.Generate(&b, 1, 2000) // a buffer takes everything
+	_ = pageviews.Generate(&b, 1, 2000) // writes to a bytes.Buffer cannot fail
 	return b.Bytes()
 }

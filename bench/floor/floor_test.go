@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau/bench/load"
 )
 
-// startFloor serves the floor on a free port until the test ends.
+// startFloor runs the baseline server on a free port until the test ends.
 func startFloor(t *testing.T) load.Cluster {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -93,7 +93,8 @@ func TestLoadAgainstFloor(t *testing.T) {
 	}
 }
 
-// TestGoClientReadsTheFloor proves that what load and floor agree on is the protocol, not a dialect of theirs.
+// franz-go can use the baseline server, which shows that it and package load implement the real
+// protocol.
 func TestGoClientReadsTheFloor(t *testing.T) {
 	c := startFloor(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -141,7 +142,7 @@ func TestEndToEnd(t *testing.T) {
 	}
 }
 
-// A run that is stopped has received what it has sent.
+// A stopped run still receives every record that it sent.
 func TestEndToEndIsStopped(t *testing.T) {
 	c := startFloor(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -163,7 +164,7 @@ func TestEndToEndIsStopped(t *testing.T) {
 	}
 }
 
-// A client reads at its rate, and all of it.
+// A rate-limited consumer reads all data and respects the rate.
 func TestConsumeAtARate(t *testing.T) {
 	c := startFloor(t)
 	spec := load.ProduceSpec{Topic: "t", Requests: 32, Acks: -1, Batch: batch(t, 0, 1024, 65536, "none")}
@@ -185,6 +186,6 @@ func TestFloorRejectsCorruptBatch(t *testing.T) {
 	b := batch(t, 3, 10, 0, "none")
 	b.Bytes[len(b.Bytes)-1] ^= 1
 	if _, err := c.Produce(t.Context(), load.ProduceSpec{Topic: "t", Requests: 1, Acks: -1, Batch: b}); err == nil {
-		t.Error("a batch with a wrong CRC was taken")
+		t.Error("a batch with a wrong CRC was accepted")
 	}
 }

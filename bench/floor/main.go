@@ -1,10 +1,11 @@
-// Command floor is the bar for what is possible: a broker that does nothing but the unavoidable. It reads frames, checks
-// the CRC of each batch, writes it to a file with one write, answers, and serves fetches by sendfile.
+// Command floor is the baseline for benchmarks: a broker that does only the unavoidable work. It
+// reads requests, checks the CRC of each batch, appends the batch with one write, responds, and
+// serves fetches with sendfile.
 //
-// It speaks just enough of Kafka's protocol for clients that know what they want: ApiVersions, Metadata, CreateTopics,
-// DeleteTopics, ListOffsets, InitProducerId, Produce and Fetch without sessions. Nothing is recovered, limited, checked
-// or configurable beyond that, and every topic exists, with one partition unless it was created with more. Never keep
-// data in it.
+// It implements a minimal subset of the Kafka protocol: ApiVersions, Metadata, CreateTopics,
+// DeleteTopics, ListOffsets, InitProducerId, Produce and Fetch without sessions. It has no
+// recovery, limits, further validation or configuration. Every topic exists implicitly, with one
+// partition unless it was created with more. Do not use it to store data.
 package main
 
 import (
@@ -14,7 +15,7 @@ import (
 	"os"
 )
 
-const usage = `floor is a minimal Kafka-like server, the bar that benchmarks compare a real broker with.
+const usage = `floor is a minimal Kafka-like server that serves as the baseline in benchmarks.
 
 Usage:
   floor [-listen host:port] -dir directory
@@ -27,15 +28,15 @@ Flags:
 
 func main() { os.Exit(run(os.Args[1:])) }
 
-// run returns the exit code: 0, 1 failed, 2 usage.
+// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
 func run(args []string) int {
 	flags := flag.NewFlagSet("floor", flag.ContinueOnError)
 	flags.Usage = func() {
 		fmt.Fprint(flags.Output(), usage)
 		flags.PrintDefaults()
 	}
-	listen := flags.String("listen", "127.0.0.1:9093", "where to listen")
-	dir := flags.String("dir", "", "where to put the partitions' files; created when absent")
+	listen := flags.String("listen", "127.0.0.1:9093", "address to listen on")
+	dir := flags.String("dir", "", "directory for the partition files; created if missing")
 	switch err := flags.Parse(args); {
 	case err == flag.ErrHelp:
 		return 0

@@ -13,7 +13,8 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// headerLen is the length of a record batch's header; the other constants are where its fields lie.
+// headerLen is the size of a record batch header. The other constants are byte positions of its
+// fields.
 const (
 	headerLen         = 61
 	lengthAt          = 8
@@ -22,27 +23,27 @@ const (
 	lastOffsetDeltaAt = 23
 )
 
-// partition is one file of batches and where each begins.
+// partition is one file of batches with an in-memory index.
 type partition struct {
 	file *os.File
 
 	mu struct {
 		sync.Mutex
 		index    []indexEntry
-		next     int64 // offset
+		next     int64 // log end offset
 		size     int64
-		appended chan struct{} // closed at the next append, when somebody waits
+		appended chan struct{} // closed by the next append; nil if no fetch is waiting
 	}
 }
 
-// indexEntry is where a batch begins.
+// indexEntry maps a batch's base offset to its file position.
 type indexEntry struct{ offset, pos int64 }
 
-// append gives the batch the next offsets and writes it.
+// append assigns the next offsets to the batch and writes it.
 func (p *partition) append(batch []byte) (base int64, err error) {
 	be := binary.BigEndian
 	if len(batch) < headerLen || int(be.Uint32(batch[lengthAt:]))+12 != len(batch) {
-		return 0, fmt.Errorf("a batch of %d bytes has another length in its header", len(batch))
+		return 0, fmt.Errorf("batch of %d bytes does not match the length in its header", len(batch))
 	}
 	if crc32.Checksum(batch[attributesAt:], castagnoli) != be.Uint32(batch[crcAt:]) {
 		return 0, fmt.Errorf("a batch of %d bytes has a wrong CRC", len(batch))
@@ -64,15 +65,15 @@ func (p *partition) append(batch []byte) (base int64, err error) {
 	return base, nil
 }
 
-// end is the offset that the next record gets.
+// end returns the log end offset.
 func (p *partition) end() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mu.next
 }
 
-// region waits until there is something at the offset, but not past the deadline, and returns up to limit bytes of the
-// file from there, with the end of the log.
+// region waits until offset exists or the deadline passes. It returns the position and length of up
+// to limit bytes, starting at the batch that contains offset, and the log end offset.
 func (p *partition) region(offset int64, limit int64, deadline time.Time) (pos, n, end int64) {
 	for {
 		p.mu.Lock()
@@ -123,7 +124,7 @@ func newTopics(dir string) *topics {
 	return t
 }
 
-// partitions is how many partitions a topic has.
+// partitions returns the partition count of a topic.
 func (t *topics) partitions(topic string) int32 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -136,14 +137,14 @@ func (t *topics) create(topic string, partitions int32) {
 	t.mu.count[topic] = partitions
 }
 
-// remove deletes the files of a topic; those who still read them have them until they close.
+// remove deletes a topic's files. Readers that have them open can finish.
 func (t *topics) remove(topic string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.mu.count, topic)
 	for k, p := range t.mu.open {
 		if k.topic == topic {
-			_ = os.Remove(p.file.Name()) // what stays behind is in a directory for throwing away
+			_ = os.Remove(p.file.Name()) // best effort: the directory is temporary
 			delete(t.mu.open, k)
 		}
 	}
@@ -152,7 +153,7 @@ func (t *topics) remove(topic string) {
 // partition returns the partition, whose file is created at its first use.
 func (t *topics) partition(topic []byte, n int32) (*partition, error) {
 	t.mu.RLock()
-	p := t.mu.open[key{string(topic), n}] // the compiler makes no copy for a look-up
+	p := t.mu.open[key{string(topic), n}] // the conversion does not allocate in a map lookup
 	t.mu.RUnlock()
 	if p != nil {
 		return p, nil

@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sendFile sends n bytes of f from pos on. Its offset is explicit: io.Copy would use the file's own, which is shared.
+// sendFile sends n bytes of f starting at pos. It passes an explicit position, because io.Copy
+// would use the shared file offset.
 func sendFile(c *net.TCPConn, f *os.File, pos, n int64) error {
 	socket, err := c.SyscallConn()
 	if err != nil {

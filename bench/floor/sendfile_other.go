@@ -8,7 +8,7 @@ import (
 	"os"
 )
 
-// sendFile sends n bytes of f from pos on, through memory.
+// sendFile sends n bytes of f starting at pos, copying them through user space.
 func sendFile(c *net.TCPConn, f *os.File, pos, n int64) error {
 	_, err := io.Copy(c, io.NewSectionReader(f, pos, n))
 	return err

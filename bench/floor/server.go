@@ -12,14 +12,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// frameMax bounds a request.
+// frameMax is the maximum request size in bytes.
 const frameMax = 100 << 20
 
-// sendBuffer is the size of a socket's buffer, that of Kafka's socket.send.buffer.bytes. With one that the kernel lets grow
-// to megabytes, sendfile takes twice the time.
+// sendBuffer is the socket send buffer size, equal to Kafka's default socket.send.buffer.bytes. If
+// the kernel autotunes it to several megabytes, sendfile takes twice as long.
 const sendBuffer = 100 << 10
 
-// supportedVersions is what ApiVersions tells: key and versions.
+// supportedVersions lists the API keys and versions advertised by ApiVersions.
 var supportedVersions = []struct{ key, min, max int16 }{
 	{0, 3, 12}, {1, 4, 12}, {2, 1, 7}, {3, 0, 9}, {18, 0, 4}, {19, 2, 6}, {20, 1, 5}, {22, 0, 4},
 }
@@ -33,7 +33,7 @@ type server struct {
 }
 
 func newServer(dir string, l net.Listener) *server {
-	host, port, _ := net.SplitHostPort(l.Addr().String()) // an address of our own listener has both
+	host, port, _ := net.SplitHostPort(l.Addr().String()) // a TCP listener's address always parses
 	n, _ := strconv.Atoi(port)
 	return &server{topics: newTopics(dir), listener: l, host: host, port: int32(n)}
 }
@@ -48,7 +48,7 @@ func (s *server) accept() error {
 		go func() { // ends with the connection
 			defer c.Close()
 			conn := &conn{server: s, tcp: c.(*net.TCPConn), in: make([]byte, 256<<10)}
-			_ = conn.tcp.SetWriteBuffer(sendBuffer) // a hint
+			_ = conn.tcp.SetWriteBuffer(sendBuffer) // best effort
 			if err := conn.serve(); err != nil {
 				fmt.Fprintf(os.Stderr, "connection from %s: %v\n", c.RemoteAddr(), err)
 			}
@@ -56,13 +56,13 @@ func (s *server) accept() error {
 	}
 }
 
-// conn is one connection: requests are read into in as they come, several with one read, and answered in order. Answers
-// gather in out until no whole request is left to read.
+// conn is a client connection. One read may fill in with several requests, which are handled in
+// order. Responses accumulate in out until no complete request remains.
 type conn struct {
 	server  *server
 	tcp     *net.TCPConn
 	in      []byte
-	r, w    int // unread bytes of in
+	r, w    int // in[r:w] is unread
 	out     []byte
 	produce produceRequest
 }
@@ -79,13 +79,13 @@ func (c *conn) serve() error {
 	}
 }
 
-// nextFrame returns the next frame without its length, nil at the end of the connection.
+// nextFrame returns the next request without its length prefix, or nil if the connection is closed.
 func (c *conn) nextFrame() ([]byte, error) {
 	for {
 		if have := c.w - c.r; have >= 4 {
 			n := int(binary.BigEndian.Uint32(c.in[c.r:]))
 			if n > frameMax || n < 8 {
-				return nil, fmt.Errorf("a frame of %d bytes", n)
+				return nil, fmt.Errorf("invalid frame size of %d bytes", n)
 			}
 			if have >= 4+n {
 				frame := c.in[c.r+4 : c.r+4+n]
@@ -104,13 +104,13 @@ func (c *conn) nextFrame() ([]byte, error) {
 		}
 		n, err := c.tcp.Read(c.in[c.w:])
 		if n == 0 && err != nil {
-			return nil, nil // the client has gone
+			return nil, nil // the client disconnected
 		}
 		c.w += n
 	}
 }
 
-// reserve makes in big enough for n unread bytes.
+// reserve compacts or grows c.in so that it can hold n unread bytes.
 func (c *conn) reserve(n int) {
 	if c.r+n <= len(c.in) && c.w < len(c.in) {
 		return
@@ -132,18 +132,18 @@ func (c *conn) flush() error {
 	return err
 }
 
-// handle answers one request.
+// handle processes one request and appends its response to c.out.
 func (c *conn) handle(frame []byte) error {
 	be := binary.BigEndian
 	if len(frame) < 10 {
-		return fmt.Errorf("a request of %d bytes", len(frame))
+		return fmt.Errorf("request of %d bytes is too short", len(frame))
 	}
 	k, version, id := int16(be.Uint16(frame)), int16(be.Uint16(frame[2:])), be.Uint32(frame[4:])
 	var request kmsg.Request
-	flexible := version >= 9 // a Produce request
+	flexible := version >= 9 // correct for Produce; other requests override it below
 	if k != 0 {
 		if request = kmsg.RequestForKey(k); request == nil {
-			return fmt.Errorf("a request with key %d", k)
+			return fmt.Errorf("unknown API key %d", k)
 		}
 		request.SetVersion(version)
 		flexible = request.IsFlexible()
@@ -154,7 +154,7 @@ func (c *conn) handle(frame []byte) error {
 	}
 	if flexible {
 		if len(body) == 0 || body[0] != 0 {
-			return fmt.Errorf("a request header with tags, or without an end")
+			return fmt.Errorf("request header is truncated or has tagged fields")
 		}
 		body = body[1:]
 	}
@@ -170,7 +170,7 @@ func (c *conn) handle(frame []byte) error {
 		return err
 	}
 	if err := request.ReadFrom(body); err != nil {
-		return fmt.Errorf("a request with key %d: %w", k, err)
+		return fmt.Errorf("decode request with API key %d: %w", k, err)
 	}
 	if f, ok := request.(*kmsg.FetchRequest); ok {
 		return c.handleFetch(f, at)
@@ -185,7 +185,8 @@ func (c *conn) handle(frame []byte) error {
 	return nil
 }
 
-// setFrameSize writes the length of the answer that begins at at; more bytes follow by sendfile.
+// setFrameSize fills in the length prefix of the response that starts at c.out[at]. more is the
+// number of bytes still to be sent.
 func (c *conn) setFrameSize(at int, more int64) {
 	binary.BigEndian.PutUint32(c.out[at:], uint32(int64(len(c.out)-at-4)+more))
 }
@@ -209,10 +210,11 @@ func (c *conn) handleProduce(version int16, body []byte) error {
 	return nil
 }
 
-// handleFetch serves the partitions of a request one after another, each by sendfile, and waits only for the first.
+// handleFetch sends each partition's records with sendfile. It waits for data only if the request
+// has a single partition.
 func (c *conn) handleFetch(f *kmsg.FetchRequest, at int) error {
 	if len(f.Topics) != 1 {
-		return fmt.Errorf("a fetch of %d topics", len(f.Topics))
+		return fmt.Errorf("fetch has %d topics, only one is supported", len(f.Topics))
 	}
 	t := f.Topics[0]
 	resp := kmsg.NewPtrFetchResponse()
@@ -263,7 +265,7 @@ func (c *conn) handleFetch(f *kmsg.FetchRequest, at int) error {
 	return nil
 }
 
-// respond answers everything that is not about records.
+// respond handles all requests other than Produce and Fetch.
 func (s *server) respond(r kmsg.Request) (kmsg.Response, error) {
 	switch r := r.(type) {
 	case *kmsg.ApiVersionsRequest:
@@ -299,7 +301,7 @@ func (s *server) respond(r kmsg.Request) (kmsg.Response, error) {
 		a.ProducerID = s.producerID.Add(1)
 		return a, nil
 	}
-	return nil, fmt.Errorf("a request with key %d, which is not served", r.Key())
+	return nil, fmt.Errorf("unsupported API key %d", r.Key())
 }
 
 func (s *server) metadata(r *kmsg.MetadataRequest) kmsg.Response {

@@ -7,7 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// produceRequest is a Produce request of one topic, versions 3 to 12: views into the frame.
+// produceRequest is a single-topic Produce request, versions 3 to 12. Its slices alias the request
+// frame.
 type produceRequest struct {
 	topic   []byte
 	batches []sentBatch
@@ -17,15 +18,15 @@ type produceRequest struct {
 type sentBatch struct {
 	partition int32
 	bytes     []byte
-	base      int64 // offset, once appended
+	base      int64 // base offset, set by the append
 }
 
-var errShort = errors.New("a Produce request ends early, or has more than one topic")
+var errShort = errors.New("Produce request is truncated or has more than one topic")
 
-// reader takes primitives off a body; what is missing sets bad and reads as zero.
+// reader decodes protocol primitives. Reading past the end sets bad and returns zeros.
 type reader struct {
 	b        []byte
-	flexible bool // since version 9: compact lengths, tags
+	flexible bool // version 9 and later: compact lengths and tagged fields
 	bad      bool
 }
 
@@ -42,7 +43,7 @@ func (r *reader) next(n int) []byte {
 func (r *reader) i16() int16 { return int16(binary.BigEndian.Uint16(r.next(2))) }
 func (r *reader) i32() int32 { return int32(binary.BigEndian.Uint32(r.next(4))) }
 
-// length reads the length of an array, of bytes, or (short) of a string.
+// length reads the length of an array or byte field, or of a string if short is true.
 func (r *reader) length(short bool) int {
 	switch {
 	case r.flexible:
@@ -59,7 +60,7 @@ func (r *reader) length(short bool) int {
 	return int(r.i32())
 }
 
-// tags skips the tagged fields, of which a Produce request has none.
+// tags reads the tagged field count, which must be zero.
 func (r *reader) tags() {
 	if r.flexible && r.next(1)[0] != 0 {
 		r.bad = true
@@ -71,8 +72,8 @@ func (p *produceRequest) parse(version int16, body []byte) error {
 	if n := r.length(true); n > 0 { // transactional id
 		r.next(n)
 	}
-	r.i16() // acks: all are answered alike
-	r.i32() // time-out
+	r.i16() // acks, ignored
+	r.i32() // timeout, ignored
 	topics := r.length(false)
 	p.topic = r.next(r.length(true))
 	n := r.length(false)
@@ -110,11 +111,12 @@ func (p *produceRequest) appendResponse(dst []byte, version int16) []byte {
 	return a.AppendTo(dst)
 }
 
-// recordsPlaceholder stands for the records of a partition while a Fetch answer is encoded, so that it can be cut there.
+// recordsPlaceholder replaces each partition's records while a Fetch response is encoded, to mark
+// where to split it.
 const recordsPlaceholder = "\xf1records\x8e"
 
-// splitFetch encodes the answer and cuts it where the records of each partition belong: the last part is what follows
-// the last of them. A part ends before the length of the records.
+// splitFetch encodes a response and splits it at each partition's records field. Each part ends
+// just before that field's length prefix, and the last part is the rest of the response.
 func splitFetch(a *kmsg.FetchResponse) [][]byte {
 	t := &a.Topics[0]
 	for i := range t.Partitions {

@@ -11,10 +11,11 @@ import (
 	"github.com/moldau/moldau/bench/load"
 )
 
-// joinTimeout bounds one rebalance.
+// joinTimeout limits the duration of one rebalance.
 const joinTimeout = 3 * time.Minute
 
-// join has members join a new group all at once, and returns how long it took until each had one of the topic's partitions.
+// join starts all members of a new group at once and returns the time until each is assigned
+// exactly one partition. consumer selects the KIP-848 protocol.
 func join(ctx context.Context, c load.Cluster, name string, members int, consumer bool) (time.Duration, error) {
 	if consumer {
 		name += "-consumer"
@@ -37,7 +38,7 @@ func join(ctx context.Context, c load.Cluster, name string, members int, consume
 	defer func() {
 		var closing sync.WaitGroup
 		for _, cl := range clients {
-			closing.Go(cl.Close) // ends when the member has left
+			closing.Go(cl.Close) // returns once the member has left the group
 		}
 		closing.Wait()
 	}()
@@ -60,9 +61,9 @@ func join(ctx context.Context, c load.Cluster, name string, members int, consume
 	}
 }
 
-// assignmentTracker counts what each member has.
+// assignmentTracker counts the partitions assigned to each member.
 type assignmentTracker struct {
-	complete chan struct{} // closed once each has one partition
+	complete chan struct{} // closed once every member has exactly one partition
 	mu       struct {
 		sync.Mutex
 		assigned []int

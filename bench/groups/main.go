@@ -1,6 +1,7 @@
-// Command groups measures consumer groups on Moldau and on Apache Kafka, which run at the same time and are measured in turns: how long
-// members that join at once take until each has its partitions, in the classic protocol and in the one in which the broker assigns
-// (KIP-848), and what the commits of many groups cost the broker.
+// Command groups benchmarks consumer groups on Moldau and Apache Kafka, which run concurrently and
+// are measured alternately. It measures the rebalance time when many members join at once, with the
+// classic and the consumer (KIP-848) protocols, and the broker's CPU cost of offset commits from
+// many groups.
 package main
 
 import (
@@ -40,16 +41,16 @@ type options struct {
 
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
-// run returns the exit code: 0, 1 failed, 2 usage.
+// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
 func run(args []string, stdout, stderr io.Writer) int {
-	o := &options{Flags: subject.NewFlags("groups", usage, "moldau,kafka", "a first impression: one repetition, 3 seconds of commits")}
-	o.IntVar(&o.members, "members", 100, "members that join a group at once; each is to get one partition")
-	o.DurationVar(&o.delay, "delay", 0, "how long an empty classic group waits for more members; brokers have 3 seconds by default")
+	o := &options{Flags: subject.NewFlags("groups", usage, "moldau,kafka", "short run: one repetition, 3 seconds of commits")}
+	o.IntVar(&o.members, "members", 100, "number of members that join at once; each gets one partition")
+	o.DurationVar(&o.delay, "delay", 0, "group.initial.rebalance.delay.ms for classic groups; the broker default is 3 seconds")
 	o.IntVar(&o.groups, "groups", 10_000, "groups that commit offsets in 10 partitions each")
-	o.Float64Var(&o.rate, "rate", 10_000, "commits a second of all groups; a broker that cannot keep up is measured at what it can")
+	o.Float64Var(&o.rate, "rate", 10_000, "total commits per second; a broker that cannot keep up is measured at its maximum")
 	o.DurationVar(&o.duration, "duration", 10*time.Second, "how long the groups commit")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers are above 0",
+	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive",
 		func() bool { return o.members >= 1 && o.groups >= 1 && o.rate > 0 && o.duration > 0 && o.delay >= 0 }); !ok {
 		return code
 	}
@@ -62,7 +63,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 	return o.PrintResult(r, err, stdout, stderr)
 }
 
-// joins is how many groups come together in each repetition: which client is the first decides much.
+// joins is the number of groups formed per repetition. The time varies widely with which client
+// joins first.
 const joins = 5
 
 func measure(ctx context.Context, o *options, progress io.Writer) (*result, error) {
@@ -89,12 +91,12 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		return &row{Metric: fmt.Sprintf("%d members join, %s protocol", o.members, protocol), Unit: "s", Target: targetRatio}
 	}
 	classic, consumer := newJoinRow("classic"), newJoinRow("consumer")
-	rate := &row{Metric: "commits a second", Unit: "1/s"}
+	rate := &row{Metric: "commits per second", Unit: "1/s"}
 	cpu := &row{Metric: "broker CPU for 1,000 commits of 10 offsets", Unit: "ms", Target: targetRatio}
 	latency := &row{Metric: "commit, p99", Unit: "ms"}
-	for rep := range o.Reps + 1 { // the first one warms up: Java compiles what runs often
+	for rep := range o.Reps + 1 { // the first repetition warms up the JVM
 		for _, s := range subjects {
-			fmt.Fprintf(progress, "%s, %d of %d, the first to warm up\n", s.Name, rep+1, o.Reps+1)
+			fmt.Fprintf(progress, "%s, repetition %d of %d (the first is a warm-up)\n", s.Name, rep+1, o.Reps+1)
 			addSample := func(r *row, v float64) {
 				if rep > 0 {
 					r.Add(s.Name, v)
@@ -141,7 +143,7 @@ func warmUpCommits(ctx context.Context, s *subject.Subject, o *options, warmups 
 	return warmups.Run(s, subject.WarmupSpec{Workload: "commits", Unit: "CPU per commit (µs)", Limit: o.warmup, Progress: progress, Round: round})
 }
 
-// commit has the groups commit, and tells what that took of the broker's CPU.
+// commit runs the commit load for d and returns its report and the broker's CPU time.
 func commit(ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration) (*load.Report, time.Duration, error) {
 	before, err := s.CPUTime()
 	if err != nil {
@@ -155,7 +157,7 @@ func commit(ctx context.Context, s *subject.Subject, o *options, topic string, d
 	return r, after - before, err
 }
 
-// targetRatio of what Kafka takes is the bar.
+// targetRatio is the target for Moldau's time and CPU cost, relative to Kafka's.
 const targetRatio = 0.5
 
 // row is one metric.
@@ -163,12 +165,12 @@ type row struct {
 	Metric string `json:"metric"`
 	Unit   string `json:"unit"`
 	subject.Runs
-	Target float64 `json:"bar,omitempty"` // Moldau's median is that part of Kafka's at most; 0: there is none
+	Target float64 `json:"bar,omitempty"` // maximum ratio of Moldau's median to Kafka's; 0 if none
 }
 
 func (x *row) ratio() float64 { return x.Ratio("moldau", "kafka") }
 
-// verdict is empty where there is no bar, or nothing to compare.
+// verdict returns PASS or FAIL, or "" if there is no target or no ratio.
 func (x *row) verdict() string {
 	switch ratio := x.ratio(); {
 	case x.Target == 0 || ratio == 0:
@@ -179,7 +181,7 @@ func (x *row) verdict() string {
 	return fmt.Sprintf("FAIL ≤ %g", x.Target)
 }
 
-// result is everything that was measured.
+// result holds all measurements.
 type result struct {
 	Reps     int      `json:"repetitions"`
 	Subjects []string `json:"subjects"`
@@ -188,11 +190,11 @@ type result struct {
 	Warmups subject.Warmups `json:"kafka_warmups"`
 }
 
-// WriteTable prints the medians, what Moldau's are in proportion to Kafka's, and the bars.
+// WriteTable prints the medians, Moldau's ratios to Kafka, and the targets.
 func (r *result) WriteTable(out io.Writer) error {
 	r.Warmups.Write(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "median of %d\t%s\tto kafka\tbar\n", r.Reps, strings.Join(r.Subjects, "\t"))
+	fmt.Fprintf(w, "median of %d\t%s\tto kafka\ttarget\n", r.Reps, strings.Join(r.Subjects, "\t"))
 	for _, x := range r.Rows {
 		fmt.Fprintf(w, "%s [%s]", x.Metric, x.Unit)
 		for _, s := range r.Subjects {
@@ -203,7 +205,7 @@ func (r *result) WriteTable(out io.Writer) error {
 	return w.Flush()
 }
 
-// Failed reports whether a bar is missed.
+// Failed reports whether a target was missed.
 func (r *result) Failed() bool {
 	return slices.ContainsFunc(r.Rows, func(x *row) bool { return strings.HasPrefix(x.verdict(), "FAIL") })
 }

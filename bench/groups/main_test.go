@@ -17,10 +17,10 @@ func TestTargets(t *testing.T) {
 	add("without a bar", 0, 4, 1)
 	add("without Kafka", targetRatio, 3, 0)
 	if r.Failed() {
-		t.Error("a bar is missed where all are met")
+		t.Error("reported a failure although all targets are met")
 	}
 	if add("slow", targetRatio, 3, 4); !r.Failed() {
-		t.Error("a missed bar is not seen")
+		t.Error("a missed target was not reported")
 	}
 	var table strings.Builder
 	if err := r.WriteTable(&table); err != nil {

@@ -10,15 +10,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Batch is a record batch (format 2) that is encoded once and sent many times.
+// Batch is a v2 record batch that is encoded once and sent many times.
 type Batch struct {
-	Bytes   []byte // as it goes over the wire
+	Bytes   []byte // wire encoding
 	Records int
-	// UncompressedBytes is the size in bytes that the batch has without compression: what "a GB" counts.
+	// UncompressedBytes is the size of the batch without compression. Throughput is reported in
+	// these bytes.
 	UncompressedBytes int
 }
 
-// Fields of the batch header, and its length.
+// Byte positions of the batch header fields, and the header size.
 const (
 	lengthAt          = 8
 	crcAt             = 17
@@ -33,7 +34,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Codecs are the names of the compressions.
+// Codecs maps compression names to codecs.
 var Codecs = map[string]kgo.CompressionCodec{
 	"none":   kgo.NoCompression(),
 	"gzip":   kgo.GzipCompression(),
@@ -42,12 +43,13 @@ var Codecs = map[string]kgo.CompressionCodec{
 	"zstd":   kgo.ZstdCompression(),
 }
 
-// NewBatch builds a batch of records with values of valueLen bytes, cut one after another from fill (which is repeated
-// as needed), without keys. With records 0 it holds as many as fit into plainMax bytes.
+// NewBatch builds a batch of records without keys. The values are consecutive valueLen-byte slices
+// of fill, which repeats as needed. If records is 0, the batch holds as many records as fit in
+// plainMax uncompressed bytes.
 func NewBatch(records, valueLen, plainMax int, codec string, fill []byte) (Batch, error) {
 	comp, ok := Codecs[codec]
 	if !ok {
-		return Batch{}, fmt.Errorf("no compression is called %q: none, gzip, snappy, lz4 and zstd are", codec)
+		return Batch{}, fmt.Errorf("unknown compression %q: use none, gzip, snappy, lz4 or zstd", codec)
 	}
 	if len(fill) == 0 {
 		fill = []byte{'x'}
@@ -85,12 +87,13 @@ func NewBatch(records, valueLen, plainMax int, codec string, fill []byte) (Batch
 	return Batch{Bytes: b, Records: n, UncompressedBytes: plain}, nil
 }
 
-// appendHeader appends a batch header for so many records in bodyLen bytes; the CRC is still to be stamped.
+// appendHeader appends the header of a batch with the given record count and body length. The
+// caller must set the CRC with stampCRC.
 func appendHeader(b []byte, records int, attributes int16, timestamp int64, bodyLen int) []byte {
 	be := binary.BigEndian
 	b = be.AppendUint64(b, 0)
 	b = be.AppendUint32(b, uint32(headerLen-12+bodyLen))
-	b = be.AppendUint32(b, 0xffffffff) // leader epoch: as Java sends it
+	b = be.AppendUint32(b, 0xffffffff) // leader epoch -1, as the Java client sends
 	b = append(b, 2, 0, 0, 0, 0)       // magic, CRC
 	b = be.AppendUint16(b, uint16(attributes))
 	b = be.AppendUint32(b, uint32(records-1))
@@ -102,10 +105,10 @@ func appendHeader(b []byte, records int, attributes int16, timestamp int64, body
 	return be.AppendUint32(b, uint32(records))
 }
 
-// appendRecord appends one record without headers; its offset and time count from those of the batch. A nil key or value is none.
+// appendRecord appends one record without headers. A nil key or value is encoded as null.
 func appendRecord(b []byte, offsetDelta, timestampDelta int64, key, value []byte) []byte {
 	var first, second [32]byte
-	head := binary.AppendVarint(append(first[:0], 0), timestampDelta) // behind the attributes
+	head := binary.AppendVarint(append(first[:0], 0), timestampDelta) // the 0 is the attributes byte
 	head = binary.AppendVarint(binary.AppendVarint(head, offsetDelta), length(key))
 	middle := binary.AppendVarint(second[:0], length(value))
 	b = binary.AppendVarint(b, int64(len(head)+len(key)+len(middle)+len(value)+1))
@@ -125,7 +128,7 @@ func stampCRC(batch []byte) {
 	binary.BigEndian.PutUint32(batch[crcAt:], crc32.Checksum(batch[attributesAt:], castagnoli))
 }
 
-// stampProducer makes the batch the next one of an idempotent producer.
+// stampProducer sets the producer ID, epoch and base sequence of the batch, and updates its CRC.
 func stampProducer(batch []byte, id int64, epoch int16, sequence int32) {
 	binary.BigEndian.PutUint64(batch[producerIDAt:], uint64(id))
 	binary.BigEndian.PutUint16(batch[producerEpochAt:], uint16(epoch))
@@ -133,8 +136,8 @@ func stampProducer(batch []byte, id int64, epoch int16, sequence int32) {
 	stampCRC(batch)
 }
 
-// eachBatch calls f with each whole batch in b, as a broker sends them; what is cut off at the end is left out. It
-// returns the offset behind the last of them, or at when there is none.
+// eachBatch calls f for each complete batch in b and ignores a partial batch at the end. It returns
+// the offset after the last batch, or at if there is none.
 func eachBatch(b []byte, at int64, f func(batch []byte)) (next int64) {
 	for len(b) >= headerLen {
 		n := 12 + int(binary.BigEndian.Uint32(b[lengthAt:]))
@@ -148,7 +151,7 @@ func eachBatch(b []byte, at int64, f func(batch []byte)) (next int64) {
 	return at
 }
 
-// recordCount is the number of records that the batch claims to hold.
+// recordCount returns the record count from the batch header.
 func recordCount(batch []byte) int { return int(binary.BigEndian.Uint32(batch[headerLen-4:])) }
 
 // eachValue calls f with the value of each record of an uncompressed batch.
@@ -157,7 +160,7 @@ func eachValue(batch []byte, f func(value []byte)) error {
 	for range recordCount(batch) {
 		n, k := binary.Varint(b)
 		if k <= 0 || n < 0 || int(n) > len(b)-k {
-			return fmt.Errorf("a record of %d bytes in the last %d of its batch", n, len(b))
+			return fmt.Errorf("record length %d is invalid with %d bytes left in the batch", n, len(b))
 		}
 		r := b[k : k+int(n)]
 		b = b[k+int(n):]
@@ -173,7 +176,7 @@ func eachValue(batch []byte, f func(value []byte)) error {
 		at += int(max(key, 0))
 		size := int(max(skip(), 0))
 		if at+size > len(r) {
-			return fmt.Errorf("a value of %d bytes in a record of %d", size, len(r))
+			return fmt.Errorf("value of %d bytes overflows a record of %d bytes", size, len(r))
 		}
 		f(r[at : at+size])
 	}

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// blockingConn is a TCP connection whose reads and writes wait in the kernel.
+// blockingConn is a TCP connection whose reads and writes block in the kernel instead of using the
+// Go poller.
 type blockingConn struct {
 	*os.File
 	local, remote net.Addr
@@ -15,7 +16,7 @@ type blockingConn struct {
 func (c *blockingConn) LocalAddr() net.Addr  { return c.local }
 func (c *blockingConn) RemoteAddr() net.Addr { return c.remote }
 
-// SetDeadline ends the connection where t has passed; there are no other deadlines.
+// SetDeadline shuts down the connection if t is in the past. Future deadlines are not supported.
 func (c *blockingConn) SetDeadline(t time.Time) error {
 	if t.IsZero() || time.Now().Before(t) {
 		return os.ErrNoDeadline

@@ -4,5 +4,6 @@ package load
 
 import "os"
 
-// shutdown closes the file: on systems without a shutdown of file descriptors that ends who waits for it.
+// shutdown closes the file, which is how blocked calls are interrupted on systems without
+// shutdown(2).
 func shutdown(f *os.File) error { return f.Close() }

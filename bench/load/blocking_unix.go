@@ -8,5 +8,5 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// shutdown ends both directions of a socket, so that whoever waits for it returns.
+// shutdown shuts down both directions of a socket, which interrupts blocked reads and writes.
 func shutdown(f *os.File) error { return unix.Shutdown(int(f.Fd()), unix.SHUT_RDWR) }

@@ -9,16 +9,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// CommitSpec describes groups that commit an offset in each partition of a topic, one group after another at an even pace.
+// CommitSpec describes an offset commit load. The groups take turns at a fixed rate, and each
+// commit covers all partitions of the topic.
 type CommitSpec struct {
 	Topic              string
 	Groups, Partitions int
-	Clients            int     // connections, each with its share of the groups and one commit at a time
-	Rate               float64 // commits a second of all groups together; 0 as many as can be
+	Clients            int     // connections; each has one commit in flight
+	Rate               float64 // total commits per second; 0 is unlimited
 	Duration           time.Duration
 }
 
-// commitVersion names topics by name, as most clients do.
+// commitVersion is an OffsetCommit version that identifies topics by name, as most clients do.
 const commitVersion = 9
 
 // Commit runs the spec and reports commits as requests, and offsets as records.
@@ -80,7 +81,8 @@ func (c *Conn) commit(req *kmsg.OffsetCommitRequest) error {
 	return nil
 }
 
-// awaitCoordinator has the offsets topic made, and waits until its partitions are served: a group for each of them can commit.
+// awaitCoordinator triggers the creation of the offsets topic, and commits with enough different
+// groups to confirm that all its partitions are loaded.
 func (c Cluster) awaitCoordinator(ctx context.Context, topic string) error {
 	conn, err := c.Connect(ctx, c.Address)
 	if err != nil {

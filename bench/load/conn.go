@@ -13,33 +13,35 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Cluster is a broker, or several, under load.
+// Cluster identifies the brokers to generate load against.
 type Cluster struct {
 	// Address is host:port of any broker.
 	Address string
-	// Dial opens a connection, with TLS or a login where the cluster wants it; nil dials plain TCP.
+	// Dial opens a connection, including TLS or authentication if required. If it is nil, plain TCP
+	// is used.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
-// clientID is how the load calls itself towards the broker.
+// clientID is the client ID sent in requests.
 const clientID = "moldau-bench"
 
-// responseBytesMax bounds a frame that a broker may send.
+// responseBytesMax is the maximum size of a response.
 const responseBytesMax = 128 << 20
 
-// Conn is one connection to one broker. It is used by one goroutine, or by one that writes and one that reads.
+// Conn is one connection to one broker. It is used by one goroutine, or by one that writes and one
+// that reads.
 type Conn struct {
 	net.Conn
 	address       string
 	format        *kmsg.RequestFormatter
-	versions      map[int16]int16 // key → the broker's highest version
-	correlationID int32           // correlation id
+	versions      map[int16]int16 // highest version supported by the broker, by API key
+	correlationID int32           // of the most recent request
 	out, in       []byte
 	stop          func() bool
 }
 
-// Connect dials the broker at address and asks which versions it speaks. Once ctx is done, everything that waits on the
-// connection fails. The caller closes it.
+// Connect dials the broker at address and negotiates API versions. Once ctx is done, all I/O on the
+// connection fails. The caller must close it.
 func (c Cluster) Connect(ctx context.Context, address string) (*Conn, error) {
 	dial := c.Dial
 	if dial == nil {
@@ -57,7 +59,7 @@ func (c Cluster) Connect(ctx context.Context, address string) (*Conn, error) {
 	conn.interruptOnDone(ctx)
 	resp, err := conn.Do(&kmsg.ApiVersionsRequest{})
 	if err != nil {
-		_ = conn.Close() // the first error is the one to tell
+		_ = conn.Close() // report the original error
 		return nil, err
 	}
 	for _, k := range resp.(*kmsg.ApiVersionsResponse).ApiKeys {
@@ -66,15 +68,15 @@ func (c Cluster) Connect(ctx context.Context, address string) (*Conn, error) {
 	return conn, nil
 }
 
-// interruptOnDone makes everything that waits on the connection fail once ctx is done.
+// interruptOnDone makes all I/O on the connection fail once ctx is done.
 func (c *Conn) interruptOnDone(ctx context.Context) {
 	nc := c.Conn
 	c.stop = context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) })
 }
 
-// useBlockingIO makes reads and writes wait in the kernel, so that what arrives wakes the thread that reads it: the way through
-// the runtime's poller would be part of the latency that is to be measured. Connections that are more than a socket
-// stay as they are.
+// useBlockingIO switches the connection to blocking system calls, so that the Go poller's wake-up
+// delay is not part of the measured latency. It does nothing for a connection that is not plain
+// TCP.
 func (c *Conn) useBlockingIO(ctx context.Context) error {
 	tcp, ok := c.Conn.(*net.TCPConn)
 	if !ok {
@@ -82,7 +84,7 @@ func (c *Conn) useBlockingIO(ctx context.Context) error {
 	}
 	f, err := tcp.File()
 	if err != nil {
-		return fmt.Errorf("take the connection to broker %s: %w", c.address, err)
+		return fmt.Errorf("duplicate the socket to broker %s: %w", c.address, err)
 	}
 	c.stop()
 	_ = tcp.Close() // f is the same socket
@@ -91,19 +93,19 @@ func (c *Conn) useBlockingIO(ctx context.Context) error {
 	return nil
 }
 
-// Close ends the connection.
+// Close closes the connection.
 func (c *Conn) Close() error {
 	c.stop()
 	return c.Conn.Close()
 }
 
-// version is the highest that the broker, kmsg and the caller (limit) know of a key.
+// version returns the broker's highest version of an API, capped at limit.
 func (c *Conn) version(key, limit int16) int16 { return min(c.versions[key], limit) }
 
-// Do sends one request in the highest version that both sides know and waits for its answer.
+// Do sends a request in the highest version that both sides support and waits for the response.
 func (c *Conn) Do(r kmsg.Request) (kmsg.Response, error) { return c.do(r, r.MaxVersion()) }
 
-// do is Do in a version up to limit.
+// do is like Do, with the version capped at limit.
 func (c *Conn) do(r kmsg.Request, limit int16) (kmsg.Response, error) {
 	r.SetVersion(c.version(r.Key(), limit))
 	c.correlationID++
@@ -118,21 +120,22 @@ func (c *Conn) do(r kmsg.Request, limit int16) (kmsg.Response, error) {
 	return resp, nil
 }
 
-// receive reads the answer to the request with the given correlation id. Its byte slices are good until the next call.
+// receive reads the response with correlation ID id into resp. Byte slices in resp are valid until
+// the next call.
 func (c *Conn) receive(id int32, resp kmsg.Response) error {
 	name := kmsg.NameForKey(resp.Key())
 	var err error
 	if c.in, err = readFrame(c.Conn, c.in); err != nil {
-		return fmt.Errorf("read answer to %s from %s: %w", name, c.address, err)
+		return fmt.Errorf("read %s response from %s: %w", name, c.address, err)
 	}
 	if len(c.in) < 4 || int32(binary.BigEndian.Uint32(c.in)) != id {
-		return fmt.Errorf("read answer to %s from %s: it is not the answer to request %d", name, c.address, id)
+		return fmt.Errorf("read %s response from %s: correlation id does not match request %d", name, c.address, id)
 	}
 	body := c.in[4:]
-	// The answer to ApiVersions has the old header in every version, so that any client can read it (KIP-511).
+	// ApiVersions responses always use header v0, so that any client can parse them (KIP-511).
 	if resp.IsFlexible() && resp.Key() != (&kmsg.ApiVersionsRequest{}).Key() {
 		if len(body) == 0 || body[0] != 0 {
-			return fmt.Errorf("read answer to %s from %s: its header bears tags", name, c.address)
+			return fmt.Errorf("read %s response from %s: unexpected tagged fields in the header", name, c.address)
 		}
 		body = body[1:]
 	}
@@ -142,7 +145,7 @@ func (c *Conn) receive(id int32, resp kmsg.Response) error {
 		err = resp.ReadFrom(body)
 	}
 	if err != nil {
-		return fmt.Errorf("decode answer to %s from %s: %w", name, c.address, err)
+		return fmt.Errorf("decode %s response from %s: %w", name, c.address, err)
 	}
 	return nil
 }
@@ -157,7 +160,7 @@ func readFrame(r io.Reader, buf []byte) ([]byte, error) {
 	}
 	n := int(binary.BigEndian.Uint32(buf[:4]))
 	if n > responseBytesMax {
-		return buf, fmt.Errorf("a frame of %d bytes, more than %d: is this a Kafka broker?", n, responseBytesMax)
+		return buf, fmt.Errorf("response of %d bytes exceeds the limit of %d: is this a Kafka broker?", n, responseBytesMax)
 	}
 	if cap(buf) < n {
 		buf = make([]byte, n)
@@ -166,7 +169,7 @@ func readFrame(r io.Reader, buf []byte) ([]byte, error) {
 	return buf[:n], err
 }
 
-// roundTrip connects to Address, sends one request and reads the answer.
+// roundTrip sends one request over a new connection to Address and returns the response.
 func (c Cluster) roundTrip(ctx context.Context, r kmsg.Request) (kmsg.Response, error) {
 	conn, err := c.Connect(ctx, c.Address)
 	if err != nil {
@@ -176,7 +179,7 @@ func (c Cluster) roundTrip(ctx context.Context, r kmsg.Request) (kmsg.Response, 
 	return conn.Do(r)
 }
 
-// Await waits until the broker answers, or ctx is done.
+// Await waits until the broker responds or ctx is done.
 func (c Cluster) Await(ctx context.Context) error {
 	for {
 		conn, err := c.Connect(ctx, c.Address)
@@ -191,7 +194,7 @@ func (c Cluster) Await(ctx context.Context) error {
 	}
 }
 
-// CreateTopic makes a topic and waits until each of its partitions has a leader that serves it.
+// CreateTopic creates a topic and waits until the leader of every partition serves requests.
 func (c Cluster) CreateTopic(ctx context.Context, name string, partitions int, config map[string]string) error {
 	t := kmsg.NewCreateTopicsRequestTopic()
 	t.Topic, t.NumPartitions, t.ReplicationFactor = name, int32(partitions), -1
@@ -225,7 +228,8 @@ func (c Cluster) CreateTopic(ctx context.Context, name string, partitions int, c
 	}
 }
 
-// checkLeadersReady asks the leader of each partition something that only a leader answers: some learn late that they are.
+// checkLeadersReady sends ListOffsets to each partition's leader. A broker may learn of its
+// leadership after the metadata already shows it.
 func (c Cluster) checkLeadersReady(ctx context.Context, topic string, partitions int) error {
 	leaders, err := c.Leaders(ctx, topic)
 	if err != nil {
@@ -244,7 +248,7 @@ func (c Cluster) checkLeadersReady(ctx context.Context, topic string, partitions
 			return err
 		}
 		_, err = conn.listOffsets(topic, numbers, latest)
-		_ = conn.Close() // nothing is on its way
+		_ = conn.Close() // no request is in flight
 		if err != nil {
 			return err
 		}
@@ -287,7 +291,7 @@ func (c Cluster) Leaders(ctx context.Context, topic string) ([]string, error) {
 		address[b.NodeID] = net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
 	}
 	if len(m.Topics) != 1 {
-		return nil, fmt.Errorf("metadata of topic %s: %d topics in the answer", topic, len(m.Topics))
+		return nil, fmt.Errorf("metadata of topic %s: response has %d topics", topic, len(m.Topics))
 	}
 	if err := kerr.ErrorForCode(m.Topics[0].ErrorCode); err != nil {
 		return nil, fmt.Errorf("metadata of topic %s: %w", topic, err)
@@ -298,7 +302,7 @@ func (c Cluster) Leaders(ctx context.Context, topic string) ([]string, error) {
 			return nil, fmt.Errorf("metadata of partition %s-%d: %w", topic, p.Partition, err)
 		}
 		if int(p.Partition) >= len(leaders) || address[p.Leader] == "" {
-			return nil, fmt.Errorf("metadata of partition %s-%d: broker %d is not in the answer", topic, p.Partition, p.Leader)
+			return nil, fmt.Errorf("metadata of partition %s-%d: leader %d is not in the response", topic, p.Partition, p.Leader)
 		}
 		leaders[p.Partition] = address[p.Leader]
 	}
@@ -311,7 +315,8 @@ const (
 	earliest = -2
 )
 
-// listOffsets asks the leader behind conn for the offset at a special timestamp.
+// listOffsets returns the earliest or latest offset of each partition. The broker must be their
+// leader.
 func (c *Conn) listOffsets(topic string, partitions []int32, timestamp int64) (map[int32]int64, error) {
 	r := kmsg.NewPtrListOffsetsRequest()
 	r.ReplicaID = -1

@@ -9,31 +9,33 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ConsumeSpec describes a consume run: each client reads its partitions from the start, Passes times, up to the end that
-// the log had when the run began.
+// ConsumeSpec describes a consume load. In each pass, a client reads its partitions from the start
+// up to the end offsets at the beginning of that pass.
 type ConsumeSpec struct {
 	Topic string
-	// Clients is the number of connections (default 1). Partitions are dealt out among those of one leader.
+	// Clients is the number of connections (default 1). Each leader's partitions are divided among
+	// its clients.
 	Clients int
 	// Passes is how often the log is read (default 1).
 	Passes int
-	// Duration, when given, ends the run earlier, or with Passes 0 is what ends it.
+	// Duration, if set, limits the run. If Passes is 0, it is the only limit.
 	Duration time.Duration
-	// Rate is how many bytes a second each client reads at most; 0 means as fast as they come.
+	// Rate limits each client to this many bytes per second. Zero is unlimited.
 	Rate float64
-	// PartitionBytes is how much a response may hold of one partition; default 1 MiB, as with Java clients.
+	// PartitionBytes is max.partition.fetch.bytes. The default is 1 MiB, as in the Java client.
 	PartitionBytes int32
 	Meter          *Meter
 }
 
-// Fetch asks by topic name up to this version, and waits for data as Java clients do.
+// fetchVersionMax is the last Fetch version that identifies topics by name. The other values are
+// the Java client's defaults.
 const (
 	fetchVersionMax  = 12
 	fetchWaitMs      = 500
 	fetchResponseMax = 50 << 20
 )
 
-// Consume runs the spec and reports what was read, before an error too.
+// Consume runs the load. On error, the report covers the data read so far.
 func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 	if s.Passes == 0 && s.Duration == 0 {
 		s.Passes = 1
@@ -60,7 +62,8 @@ func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 	return r, err
 }
 
-// assignPartitions gives each partition to one client of its leader only, and drops clients that get none.
+// assignPartitions assigns each partition to exactly one client of its leader, and drops clients
+// without partitions.
 func assignPartitions(all []client) []client {
 	n := map[string]int{}
 	for _, c := range all {
@@ -125,11 +128,11 @@ type fetcher struct {
 	conn    *Conn
 	request *kmsg.FetchRequest
 	resp    kmsg.FetchResponse
-	at, end map[int32]int64 // next offset; where to stop, for partitions that have such an end
+	at, end map[int32]int64 // next offset and optional end offset, by partition
 }
 
-// newFetcher reads each partition in from, at the offset there; one that reaches its end is left out from then on. A nil
-// end never comes.
+// newFetcher returns a fetcher that starts at the offsets in from and stops fetching a partition
+// when it reaches its offset in end. If end is nil, it never stops.
 func newFetcher(conn *Conn, topic string, from, end map[int32]int64, partitionBytes int32) *fetcher {
 	r := kmsg.NewPtrFetchRequest()
 	r.Version = conn.version(r.Key(), fetchVersionMax)
@@ -148,7 +151,8 @@ func newFetcher(conn *Conn, topic string, from, end map[int32]int64, partitionBy
 	return f
 }
 
-// updateRequest removes partitions that have reached their end and sets the others' offsets.
+// updateRequest removes finished partitions from the request and updates the fetch offsets of the
+// others.
 func (f *fetcher) updateRequest() {
 	t := &f.request.Topics[0]
 	kept := t.Partitions[:0]
@@ -163,7 +167,8 @@ func (f *fetcher) updateRequest() {
 	t.Partitions = kept
 }
 
-// fetch sends one request and gives each whole batch of the answer to each, which borrows it.
+// fetch sends one request and calls each for every complete batch in the response. The batch is
+// valid only during the call.
 func (f *fetcher) fetch(each func(batch []byte) error) error {
 	f.conn.correlationID++
 	f.conn.out = f.conn.format.AppendRequest(f.conn.out[:0], f.request, f.conn.correlationID)
@@ -174,12 +179,12 @@ func (f *fetcher) fetch(each func(batch []byte) error) error {
 		return err
 	}
 	if err := kerr.ErrorForCode(f.resp.ErrorCode); err != nil {
-		return fmt.Errorf("fetch refused: %w", err)
+		return fmt.Errorf("fetch failed: %w", err)
 	}
 	for _, t := range f.resp.Topics {
 		for _, p := range t.Partitions {
 			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-				return fmt.Errorf("fetch from partition %s-%d at offset %d refused: %w", t.Topic, p.Partition, f.at[p.Partition], err)
+				return fmt.Errorf("fetch from partition %s-%d at offset %d failed: %w", t.Topic, p.Partition, f.at[p.Partition], err)
 			}
 			var batchErr error
 			f.at[p.Partition] = eachBatch(p.RecordBatches, f.at[p.Partition], func(batch []byte) {

@@ -12,25 +12,25 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// EndToEndSpec describes a run that measures how long records take from when they are due to when a consumer has them.
-// All go through partition 0.
+// EndToEndSpec describes a run that measures the latency from a record's scheduled send time until
+// a consumer receives it. It uses only partition 0.
 type EndToEndSpec struct {
 	Topic string
-	// Rate is records a second. What is due in the same Tick leaves as one batch.
+	// Rate is in records per second. The records of one Tick are sent as one batch.
 	Rate float64
-	// Tick is the distance between two batches; default 1 ms.
+	// Tick is the interval between batches. The default is 1 ms.
 	Tick     time.Duration
-	ValueLen int // bytes; at least and by default 100
+	ValueLen int // in bytes; the minimum and default is 100
 	Duration time.Duration
-	// Ignore is how much of the beginning is left out of the latencies.
+	// Ignore is the initial period that is excluded from the latencies.
 	Ignore time.Duration
-	// Stop, when closed, ends the run before Duration has passed: nothing more is sent, and what was sent is awaited.
+	// Closing Stop ends the run early. Records that were already sent are still consumed.
 	Stop  <-chan struct{}
 	Meter *Meter
 }
 
-// A value begins with the identity of the run, the number of the record and when it was due, in nanoseconds from the
-// start of the run.
+// Each value starts with the run ID, the record's sequence number, and its scheduled time in
+// nanoseconds since the start of the run.
 const (
 	runIDLen       = 8
 	valueHeaderLen = runIDLen + 8 + 8
@@ -41,17 +41,17 @@ type endToEnd struct {
 	spec            EndToEndSpec
 	runID           [runIDLen]byte
 	start           time.Time
-	batches         atomic.Int64 // to be sent; fewer from when the run is stopped
-	recordsPerBatch int          // records in a batch
+	batches         atomic.Int64 // total to send; lowered if the run is stopped
+	recordsPerBatch int          // the same for every batch
 }
 
-// inFlightMax is how many unanswered batches the sender allows, as Java clients do.
+// inFlightMax is the maximum number of unacknowledged batches, as in the Java client.
 const inFlightMax = 5
 
-// drainTimeout is how long after the last record was due the consumer still hopes.
+// drainTimeout is how long the consumer waits after the last record's scheduled time.
 const drainTimeout = 30 * time.Second
 
-// EndToEnd runs the spec. The report fails when a record of the run is lost, comes twice or out of order.
+// EndToEnd runs the load. It returns an error if a record is lost, duplicated or reordered.
 func (c Cluster) EndToEnd(ctx context.Context, s EndToEndSpec) (*Report, error) {
 	if s.Tick == 0 {
 		s.Tick = time.Millisecond
@@ -85,7 +85,8 @@ func (c Cluster) EndToEnd(ctx context.Context, s EndToEndSpec) (*Report, error) 
 	if err != nil {
 		return &Report{}, err
 	}
-	// The consumer's first request is on its way before the first record is due.
+	// Start slightly later, so that the first fetch is already waiting when the first record is
+	// sent.
 	e.start = time.Now().Add(100 * time.Millisecond)
 	sent := make(chan error, 1)
 	go func() { sent <- e.send(ctx, sender) }() // ends after the batches, or when the connection is closed
@@ -96,12 +97,12 @@ func (c Cluster) EndToEnd(ctx context.Context, s EndToEndSpec) (*Report, error) 
 	return report, nil
 }
 
-// send produces the batches by the clock; it returns when all are acknowledged.
+// send produces the batches on schedule and returns when all are acknowledged.
 func (e *endToEnd) send(ctx context.Context, conn *Conn) error {
 	usePreciseTimers()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	window := make(chan struct{}, inFlightMax-1) // and one whose answer is awaited
+	window := make(chan struct{}, inFlightMax-1) // readResponses holds one more
 	readDone := make(chan error, 1)
 	first := conn.correlationID + 1
 	version := conn.version((&kmsg.ProduceRequest{}).Key(), produceVersionMax)
@@ -112,14 +113,15 @@ func (e *endToEnd) send(ctx context.Context, conn *Conn) error {
 	err := e.sendRequests(ctx, conn, version, window)
 	close(window)
 	if err != nil {
-		_ = conn.SetDeadline(time.Unix(1, 0)) // so that answers ends too
+		_ = conn.SetDeadline(time.Unix(1, 0)) // unblocks readResponses
 		<-readDone
 		return err
 	}
 	return <-readDone
 }
 
-// sendRequests sends a request for each batch when it is due, until the last, the stop of the run or the end of ctx.
+// sendRequests sends each batch at its scheduled time, until all are sent, the run is stopped or
+// ctx is done.
 func (e *endToEnd) sendRequests(ctx context.Context, conn *Conn, version int16, window chan<- struct{}) error {
 	due := pacer{start: e.start, interval: e.spec.Tick}
 	var out []byte
@@ -132,7 +134,7 @@ func (e *endToEnd) sendRequests(ctx context.Context, conn *Conn, version int16, 
 		select {
 		case window <- struct{}{}:
 		case <-ctx.Done():
-			return nil // who ended it knows why
+			return nil // the canceller reports the cause
 		}
 		conn.correlationID++
 		out = conn.format.AppendRequest(out[:0], e.request(version, n), conn.correlationID)
@@ -152,7 +154,7 @@ func (e *endToEnd) stopped() bool {
 	}
 }
 
-// readResponses reads the answer to each request that is in the window, until that is closed.
+// readResponses reads one response for each entry in window, until window is closed.
 func (e *endToEnd) readResponses(conn *Conn, id int32, version int16, window <-chan struct{}) error {
 	resp := kmsg.ProduceResponse{Version: version}
 	for range window {
@@ -162,7 +164,7 @@ func (e *endToEnd) readResponses(conn *Conn, id int32, version int16, window <-c
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
 				if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-					return fmt.Errorf("batch refused: %w", err)
+					return fmt.Errorf("batch rejected: %w", err)
 				}
 			}
 		}
@@ -171,7 +173,7 @@ func (e *endToEnd) readResponses(conn *Conn, id int32, version int16, window <-c
 	return nil
 }
 
-// request is the Produce request of the n-th batch.
+// request builds the Produce request for batch n.
 func (e *endToEnd) request(version int16, n int64) *kmsg.ProduceRequest {
 	due := time.Duration(n) * e.spec.Tick
 	value := make([]byte, e.spec.ValueLen)
@@ -195,7 +197,7 @@ func (e *endToEnd) request(version int16, n int64) *kmsg.ProduceRequest {
 	return r
 }
 
-// consume reads until it has every record that sent acknowledges.
+// consume reads until it has received every record. sent delivers the sender's result.
 func (e *endToEnd) consume(f *fetcher, sent <-chan error) (*Report, error) {
 	report := &Report{}
 	var next uint64
@@ -206,17 +208,17 @@ func (e *endToEnd) consume(f *fetcher, sent <-chan error) (*Report, error) {
 			break
 		}
 		if late := time.Since(e.start) - time.Duration(batches)*e.spec.Tick; late > drainTimeout {
-			return report, fmt.Errorf("%d of %d records have not come %v after the last was due", total-next, total, late.Round(time.Second))
+			return report, fmt.Errorf("%d of %d records are missing %v after the last was due", total-next, total, late.Round(time.Second))
 		}
 		err := f.fetch(func(batch []byte) error {
 			now := time.Since(e.start)
 			var orderErr error
 			err := eachValue(batch, func(v []byte) {
 				if len(v) < valueHeaderLen || [runIDLen]byte(v[:runIDLen]) != e.runID {
-					return // somebody else's
+					return // not from this run
 				}
 				if n := binary.BigEndian.Uint64(v[runIDLen:]); n != next && orderErr == nil {
-					orderErr = fmt.Errorf("record %d came where %d was due: lost, doubled or out of order", n, next)
+					orderErr = fmt.Errorf("received record %d, expected %d: lost, duplicated or reordered", n, next)
 				}
 				next++
 				report.Records++
@@ -237,7 +239,7 @@ func (e *endToEnd) consume(f *fetcher, sent <-chan error) (*Report, error) {
 			if sendErr != nil {
 				return report, sendErr
 			}
-			sent = nil // all acknowledged; what is left is on its way
+			sent = nil // all acknowledged; keep consuming the rest
 		default:
 		}
 		if err != nil {

@@ -10,13 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Record is a record of its own, for topics whose content matters. A nil key or value is none.
+// Record is an individual record, for benchmarks in which the content matters. A nil key or value
+// is encoded as null.
 type Record struct {
 	Key, Value []byte
 	Time       time.Time
 }
 
-// Encode makes one batch of records.
+// Encode encodes records, which must not be empty, as one uncompressed batch.
 func Encode(records []Record) Batch {
 	var body []byte
 	first := records[0].Time.UnixMilli()
@@ -32,7 +33,7 @@ func Encode(records []Record) Batch {
 	return Batch{Bytes: b, Records: len(records), UncompressedBytes: len(b)}
 }
 
-// Fill appends the batches of each partition of a topic in their order.
+// Fill produces the batches in partitions[p] to partition p of topic, in order.
 func (c Cluster) Fill(ctx context.Context, topic string, partitions [][]Batch) error {
 	conn, err := c.Connect(ctx, c.Address)
 	if err != nil {

@@ -5,11 +5,12 @@ import (
 	"time"
 )
 
-// subBits is the precision of a Histogram: each power of two is cut into 2^subBits steps, so a value is known to 1.6 %.
+// subBits is the precision of a Histogram: each power of two is cut into 2^subBits steps, so a
+// value is known to 1.6 %.
 const subBits = 6
 
-// Histogram counts durations. The zero value is ready; it is not safe for use by several goroutines, who keep one each
-// and Merge them.
+// Histogram counts durations. The zero value is ready; it is not safe for use by several
+// goroutines, who keep one each and Merge them.
 type Histogram struct {
 	counts [(64 - subBits) << subBits]uint64
 	n      uint64
@@ -56,7 +57,8 @@ func (h *Histogram) Count() uint64 { return h.n }
 // Max is the longest duration.
 func (h *Histogram) Max() time.Duration { return h.most }
 
-// Quantile returns the duration that a share q (0 to 1) of all does not exceed, 1.6 % too high at most; 0 when empty.
+// Quantile returns the duration that a share q (0 to 1) of all does not exceed, 1.6 % too high at
+// most; 0 when empty.
 func (h *Histogram) Quantile(q float64) time.Duration {
 	if h.n == 0 {
 		return 0

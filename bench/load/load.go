@@ -1,11 +1,14 @@
-// Package load drives a Kafka-compatible broker and measures it, with as little work of its own as can be, so that on a
-// machine shared with the broker most of the time is the broker's.
+// Package load generates load against a Kafka-compatible broker and measures it. It uses as little
+// CPU as possible, so that it can share a machine with the broker.
 //
-// Batches are encoded once and written as whole frames over plain connections; answers are read with no more care than
-// an offset and an error code need. Produce is a closed loop (each client keeps a number of requests in flight) or an
-// open one (requests leave by the clock, at Rate). In the open loop, and in EndToEnd, time counts from when a request was
-// due, not from when it was sent: a broker that stalls is charged for everyone who would have come meanwhile
-// ("coordinated omission").
+// Batches are encoded once and written as complete frames over plain connections. Responses are
+// checked only for offsets and error codes.
+//
+// Produce runs either a closed loop, in which each client keeps a fixed number of requests in
+// flight, or an open loop, in which requests are sent on a schedule at Rate. In the open loop and
+// in EndToEnd, latency is measured from the scheduled time instead of the actual send time. This
+// avoids coordinated omission: a stall counts against every request that would have been sent
+// during it.
 package load
 
 import (
@@ -16,20 +19,20 @@ import (
 	"time"
 )
 
-// Report is what one run measured.
+// Report holds the measurements of one run.
 type Report struct {
 	Requests int64
 	Records  int64
-	Bytes    int64 // of batches, as they would be without compression
+	Bytes    int64 // uncompressed batch bytes
 	Elapsed  time.Duration
-	// Latency is of requests for Produce, of responses for Consume, and of records for EndToEnd.
+	// Latency is per request for Produce and Consume, and per record for EndToEnd.
 	Latency Histogram
 }
 
-// RecordsPerSecond is the rate of records.
+// RecordsPerSecond returns the throughput in records.
 func (r *Report) RecordsPerSecond() float64 { return float64(r.Records) / r.Elapsed.Seconds() }
 
-// BytesPerSecond is the rate of bytes.
+// BytesPerSecond returns the throughput in bytes.
 func (r *Report) BytesPerSecond() float64 { return float64(r.Bytes) / r.Elapsed.Seconds() }
 
 func (r *Report) merge(o *Report) {
@@ -39,7 +42,7 @@ func (r *Report) merge(o *Report) {
 	r.Latency.Merge(&o.Latency)
 }
 
-// Meter shows how far a run is while it runs; a nil Meter is fine.
+// Meter exposes the progress of a run while it is running. A spec may leave it nil.
 type Meter struct{ records, bytes atomic.Int64 }
 
 func (m *Meter) add(records, bytes int) {
@@ -49,19 +52,20 @@ func (m *Meter) add(records, bytes int) {
 	}
 }
 
-// Records is the number of records so far.
+// Records returns the number of records so far.
 func (m *Meter) Records() int64 { return m.records.Load() }
 
-// Bytes is the number of bytes so far.
+// Bytes returns the number of bytes so far.
 func (m *Meter) Bytes() int64 { return m.bytes.Load() }
 
-// client is one connection's share of a run: a leader and the partitions there that it uses.
+// client is the leader address and the partitions that one connection uses.
 type client struct {
 	address    string
 	partitions []int32
 }
 
-// spreadClients spreads n clients over the leaders of a topic; a client may use every partition of its leader.
+// spreadClients distributes n clients round-robin over a topic's leaders. Each gets all partitions
+// of its leader.
 func spreadClients(n int, leaders []string) []client {
 	var addresses []string
 	at := map[string][]int32{}
@@ -79,8 +83,9 @@ func spreadClients(n int, leaders []string) []client {
 	return all
 }
 
-// run connects all clients, starts work on each at the same moment, waits for all and adds up their reports. The first
-// error cancels the others; the report then tells what was done until then. work always returns a report.
+// run connects all clients, runs work for each concurrently and merges the reports. The first error
+// cancels the others, and the report then covers the work done so far. work must always return a
+// non-nil report.
 func (c Cluster) run(ctx context.Context, all []client, work func(ctx context.Context, i int, conn *Conn) (*Report, error)) (*Report, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -101,14 +106,15 @@ func (c Cluster) run(ctx context.Context, all []client, work func(ctx context.Co
 	})
 }
 
-// runConcurrently starts the work of n clients at the same moment, waits for all and adds up their reports. The first error cancels ctx.
+// runConcurrently starts work for n clients at once, waits for them and merges their reports. The
+// first error cancels ctx.
 func runConcurrently(ctx context.Context, cancel context.CancelCauseFunc, n int, work func(i int) (*Report, error)) (*Report, error) {
 	total := &Report{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	start := time.Now()
 	for i := range n {
-		wg.Go(func() { // ends when its work ends, which ctx cuts short
+		wg.Go(func() { // exits when work returns or ctx is done
 			r, err := work(i)
 			if err != nil {
 				cancel(fmt.Errorf("client %d: %w", i, err))

@@ -76,7 +76,7 @@ func TestNewBatchEncodesV2(t *testing.T) {
 		}
 	}
 	if _, err := NewBatch(1, 1, 0, "brotli", nil); err == nil {
-		t.Error("brotli is no compression of Kafka's")
+		t.Error("the unknown codec brotli was accepted")
 	}
 }
 
@@ -105,8 +105,8 @@ func TestEachValue(t *testing.T) {
 	}
 }
 
-// TestOpenLoopCountsStall plants a broker that stands still for a while: the requests that were due meanwhile must
-// bear it, though the loop could not send them.
+// When the broker stalls, the latency must include the delay of the requests that were scheduled
+// during the stall but could not be sent.
 func TestOpenLoopCountsStall(t *testing.T) {
 	const stall = 200 * time.Millisecond
 	c := startStubBroker(t, func(n int) {
@@ -122,7 +122,7 @@ func TestOpenLoopCountsStall(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// 200 of 300 requests were due in the stall, at even distances.
+	// 200 of the 300 requests were scheduled, evenly spaced, during the stall.
 	if got := r.Latency.Quantile(0.7); got < stall/10 {
 		t.Errorf("after a stall of %v the 70th percentile is %v: the requests that had to wait are not counted", stall, got)
 	}
@@ -145,14 +145,15 @@ func TestErrorsNameTheBroker(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if err := (Cluster{Address: dead}).Await(ctx); err == nil {
-		t.Error("there is no broker, yet it answered")
+		t.Error("Await succeeded without a broker")
 	}
 	if _, err := (Cluster{Address: dead}).Produce(t.Context(), ProduceSpec{Topic: "t"}); err == nil {
-		t.Error("a run without an end was begun")
+		t.Error("Produce accepted a spec without Requests or Duration")
 	}
 }
 
-// startStubBroker is a broker that acknowledges everything; before is called with the number of each Produce request.
+// startStubBroker starts a broker that acknowledges everything. It calls before with the number of
+// each Produce request.
 func startStubBroker(t *testing.T, before func(n int)) Cluster {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -168,7 +169,7 @@ func startStubBroker(t *testing.T, before func(n int)) Cluster {
 			if err != nil {
 				return
 			}
-			go serveStubConn(c, host, port, func() { n++; before(n) }) // ends with its client; one produces at a time
+			go serveStubConn(c, host, port, func() { n++; before(n) }) // exits on disconnect; only one client produces at a time
 		}
 	}()
 	return Cluster{Address: l.Addr().String()}

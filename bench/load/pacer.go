@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// pacer is a clock that says when requests are due: every so often from start, whether or not one kept up.
+// pacer schedules requests at a fixed interval from start, regardless of whether the caller keeps
+// up.
 type pacer struct {
 	start    time.Time
 	interval time.Duration
 	n        int64
 }
 
-// wait returns when the next request is due, and when: at once with the time that has passed already for one that is
-// late. With every 0 it does not wait, and once ctx
-// is done neither.
+// wait sleeps until the next request is due and returns its scheduled time. It returns immediately
+// if that time has passed, interval is 0 or ctx is done.
 func (p *pacer) wait(ctx context.Context) time.Time {
 	due := p.start.Add(time.Duration(p.n) * p.interval)
 	p.n++

@@ -10,15 +10,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// usePreciseTimers ties the calling goroutine to a thread whose sleeps end within a few microseconds; the kernel otherwise takes
-// the liberty of 50 µs, which would be a good part of the latency that is to be measured. The goroutine keeps the thread.
+// usePreciseTimers permanently locks the goroutine to its thread and minimizes the thread's timer
+// slack. The default slack of 50 µs would be a significant part of the measured latency.
 func usePreciseTimers() {
 	runtime.LockOSThread()
-	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0) // nanoseconds; without it sleeps are less exact
+	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0) // 1 ns; best effort
 }
 
-// sleepUntil sleeps in the kernel. The runtime's own timers wake up to a millisecond late, since its poller waits in
-// whole milliseconds; that would be most of the latency that is to be measured.
+// sleepUntil sleeps with nanosleep. Go timers can fire up to a millisecond late, because the poller
+// waits in whole milliseconds, and that would dominate the measured latency.
 func sleepUntil(ctx context.Context, t time.Time) {
 	for ctx.Err() == nil {
 		remaining := time.Until(t)
@@ -26,6 +26,6 @@ func sleepUntil(ctx context.Context, t time.Time) {
 			return
 		}
 		ts := unix.NsecToTimespec(int64(min(remaining, 100*time.Millisecond)))
-		_ = unix.Nanosleep(&ts, nil) // an interrupted sleep is begun again
+		_ = unix.Nanosleep(&ts, nil) // the loop resumes an interrupted sleep
 	}
 }

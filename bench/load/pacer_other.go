@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// usePreciseTimers has nothing to do where sleeps are the runtime's.
+// usePreciseTimers does nothing on systems where sleepUntil uses Go timers.
 func usePreciseTimers() {}
 
 func sleepUntil(ctx context.Context, t time.Time) {

@@ -12,30 +12,33 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ProduceSpec describes a produce run. It ends after Requests or after Duration, whichever is given and comes first.
+// ProduceSpec describes a produce load. At least one of Requests and Duration must be set, and the
+// run ends at the first limit reached.
 type ProduceSpec struct {
 	Topic string
 	Batch Batch
-	// Clients is the number of connections (default 1); InFlight how many requests each keeps unanswered (default 1).
+	// Clients is the number of connections, and InFlight the number of outstanding requests on
+	// each. Both default to 1.
 	Clients, InFlight int
-	// PartitionsPerRequest is how many batches a request carries, each for another partition; 0 means one for each
-	// partition that the leader has. Requests of a client go through all partitions in turn.
+	// PartitionsPerRequest is the number of batches in a request, each for a different partition.
+	// Zero means all partitions of the leader. A client cycles through the partitions.
 	PartitionsPerRequest int
 	Acks                 int16 // -1 or 1
-	// Idempotent gives each client a producer id, and batches their sequences, as Java clients do unless told otherwise.
+	// Idempotent gives each client a producer ID and sequence numbers, as the Java client does by
+	// default.
 	Idempotent bool
 	Requests   int64
 	Duration   time.Duration
-	Stop       <-chan struct{} // ends the run sooner once it is closed; may be nil
-	// Rate in records a second makes the loop open: requests leave by the clock. 0 means as fast as answers come.
+	Stop       <-chan struct{} // closing it ends the run early; may be nil
+	// Rate, in records per second, selects the open loop. Zero selects the closed loop.
 	Rate  float64
 	Meter *Meter
 }
 
-// produceVersionMax is the last version that names topics by name.
+// produceVersionMax is the last Produce version that identifies topics by name.
 const produceVersionMax = 12
 
-// Produce runs the spec and reports the acknowledged requests, those before an error too.
+// Produce runs the load and reports the acknowledged requests, even on error.
 func (c Cluster) Produce(ctx context.Context, s ProduceSpec) (*Report, error) {
 	if s.Requests == 0 && s.Duration == 0 {
 		return &Report{}, fmt.Errorf("produce to %s: neither a number of requests nor a duration is given", s.Topic)
@@ -69,7 +72,7 @@ func (c Cluster) Produce(ctx context.Context, s ProduceSpec) (*Report, error) {
 	return r, err
 }
 
-// frame is one encoded Produce request and where its batches lie.
+// frame is an encoded Produce request and the byte positions of its batches.
 type frame struct {
 	bytes      []byte
 	batchAt    []int
@@ -81,14 +84,14 @@ type producer struct {
 	conn       *Conn
 	spec       ProduceSpec
 	perRequest int
-	frames     []frame // sent in turn
+	frames     []frame // sent round-robin
 	nextFrame  int
 	resp       kmsg.ProduceResponse
 	id         int64
 	epoch      int16
 	sequences  map[int32]int32
 	pacer      pacer
-	started    *atomic.Int64 // requests that all clients have begun
+	started    *atomic.Int64 // requests started by all clients
 	report     Report
 }
 
@@ -110,7 +113,7 @@ func newProducer(conn *Conn, s ProduceSpec, partitions []int32, firstFrame int) 
 		}
 		a := resp.(*kmsg.InitProducerIDResponse)
 		if err := kerr.ErrorForCode(a.ErrorCode); err != nil {
-			return nil, fmt.Errorf("ask for a producer id: %w", err)
+			return nil, fmt.Errorf("InitProducerId: %w", err)
 		}
 		p.id, p.epoch = a.ProducerID, a.ProducerEpoch
 	}
@@ -138,7 +141,7 @@ func (p *producer) encode(version int16, partitions []int32) frame {
 	return f
 }
 
-// claimRequest reports whether there is another request to send.
+// claimRequest reserves the next request. It returns false if the run is over.
 func (p *producer) claimRequest() bool {
 	select {
 	case <-p.spec.Stop:
@@ -151,10 +154,11 @@ func (p *producer) claimRequest() bool {
 	return p.spec.Requests == 0 || p.started.Add(1) <= p.spec.Requests
 }
 
-// correlationAt is where the correlation id lies in a frame, behind length, key and version.
+// correlationAt is the position of the correlation ID in a frame, after the length, API key and
+// version.
 const correlationAt = 8
 
-// send writes the next frame. The bytes may be changed again once they are written: the kernel has them.
+// send writes the next frame. The frame may be modified again as soon as the write returns.
 func (p *producer) send() error {
 	f := p.frames[p.nextFrame%len(p.frames)]
 	p.nextFrame++
@@ -173,7 +177,7 @@ func (p *producer) send() error {
 	return nil
 }
 
-// readAck reads one answer to a request that was due at the given time.
+// readAck reads the response to a request that was scheduled at due, and adds it to the report.
 func (p *producer) readAck(id int32, due time.Time) error {
 	if err := p.conn.receive(id, &p.resp); err != nil {
 		return err
@@ -183,7 +187,7 @@ func (p *producer) readAck(id int32, due time.Time) error {
 	for _, t := range p.resp.Topics {
 		for _, a := range t.Partitions {
 			if err := kerr.ErrorForCode(a.ErrorCode); err != nil {
-				return fmt.Errorf("batch for partition %s-%d refused: %w", t.Topic, a.Partition, err)
+				return fmt.Errorf("batch for partition %s-%d rejected: %w", t.Topic, a.Partition, err)
 			}
 			batches++
 		}
@@ -195,7 +199,7 @@ func (p *producer) readAck(id int32, due time.Time) error {
 	return nil
 }
 
-// runSynchronous waits for each answer before it sends the next request: one goroutine, no hand-over.
+// runSynchronous waits for each response before sending the next request, on a single goroutine.
 func (p *producer) runSynchronous() error {
 	for p.claimRequest() {
 		start := time.Now()
@@ -209,8 +213,8 @@ func (p *producer) runSynchronous() error {
 	return nil
 }
 
-// runPipelined keeps up to InFlight requests unanswered. One goroutine sends, this one reads; sent is the window between
-// them: a slot is taken before a request leaves and given back when its answer has come.
+// runPipelined keeps up to InFlight requests outstanding. A new goroutine sends while the caller
+// reads. A slot in window is acquired before each send and released after its response.
 func (p *producer) runPipelined(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -218,7 +222,7 @@ func (p *producer) runPipelined(ctx context.Context) error {
 	due := make(chan time.Time, p.spec.InFlight)
 	first := p.conn.correlationID + 1
 	failed := make(chan error, 1)
-	go func() { // ends with the requests, or with ctx; the receiver below waits for it by the closed channel
+	go func() { // the loop below waits for this goroutine to close due
 		defer close(due)
 		for p.claimRequest() {
 			at := p.pacer.wait(ctx)
@@ -242,7 +246,7 @@ func (p *producer) runPipelined(ctx context.Context) error {
 		if err == nil {
 			if err = p.readAck(first, at); err != nil {
 				cancel()
-				_ = p.conn.SetDeadline(time.Unix(1, 0)) // the sender may hang in a write
+				_ = p.conn.SetDeadline(time.Unix(1, 0)) // the sender may be blocked in a write
 			}
 			first++
 		}

@@ -9,7 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// TransactionSpec describes clients that each commit one transaction of one record after another, for Duration.
+// TransactionSpec describes clients that each commit single-record transactions back to back for
+// Duration.
 type TransactionSpec struct {
 	Topic    string
 	Clients  int
@@ -17,8 +18,9 @@ type TransactionSpec struct {
 	Duration time.Duration
 }
 
-// Transactions runs the spec and reports the committed transactions, with their time from begin to commit. It uses a real client:
-// what one does between two transactions is a good part of what they cost.
+// Transactions runs the load and reports the committed transactions, with their latency from begin
+// to commit. It uses franz-go, because a real client's behavior between transactions is a large
+// part of their cost.
 func (c Cluster) Transactions(ctx context.Context, s TransactionSpec) (*Report, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -53,7 +55,7 @@ func (c Cluster) Transactions(ctx context.Context, s TransactionSpec) (*Report, 
 	})
 }
 
-// runTransaction commits a record and counts it.
+// runTransaction commits one record in a transaction and adds it to the report.
 func (r *Report) runTransaction(ctx context.Context, cl *kgo.Client, value []byte) error {
 	start := time.Now()
 	if err := cl.BeginTransaction(); err != nil {

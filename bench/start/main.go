@@ -1,5 +1,6 @@
-// Command start measures how soon a broker is there: an open port on an empty directory, and all partitions after kill -9, with much data in
-// them or a hundred thousand without; what a client waits that lists these; the memory of an idle broker; the size of the binary.
+// Command start measures broker startup. It times the listener opening on an empty directory, and
+// recovery after kill -9 with large logs or with 100,000 empty partitions. It also measures the
+// latency of listing those partitions, idle memory and the binary size.
 package main
 
 import (
@@ -21,8 +22,8 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-const usage = `start measures how soon Moldau is there, also after kill -9 with much data or with many partitions, idle memory and the size of the
-binary.
+const usage = `start measures Moldau's startup time, recovery time after kill -9 with large logs or many partitions,
+idle memory and binary size.
 
 Usage:
   start [flags]
@@ -42,14 +43,14 @@ type options struct {
 
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
-// run returns the exit code: 0, 1 failed, 2 usage.
+// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
 func run(args []string, stdout, stderr io.Writer) int {
-	o := &options{Flags: subject.NewFlags("start", usage, "", "a first impression: one repetition, 1 GiB, 10,000 idle partitions")}
+	o := &options{Flags: subject.NewFlags("start", usage, "", "short run: one repetition, 1 GiB, 10,000 idle partitions")}
 	o.IntVar(&o.partitions, "partitions", 1000, "partitions to recover")
-	o.Float64Var(&o.gib, "gib", 10, "GiB in them; the disk needs as much room")
-	o.IntVar(&o.records, "records", 63, "records of 1 KiB in each batch: the smaller batches are, the more of them a recovery looks at")
+	o.Float64Var(&o.gib, "gib", 10, "total GiB in those partitions; needs as much disk space")
+	o.IntVar(&o.records, "records", 63, "1 KiB records per batch; smaller batches give recovery more headers to read")
 	o.IntVar(&o.idle, "idle", 100_000, "partitions without records")
-	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers are above 0", func() bool { return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1 }); !ok {
+	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", func() bool { return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1 }); !ok {
 		return code
 	}
 	if o.Quick {
@@ -86,7 +87,7 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 	return f, nil
 }
 
-// measureEmptyStart measures starts on empty directories.
+// measureEmptyStart measures startup time and idle memory on empty directories.
 func measureEmptyStart(_ context.Context, o *options, dir string, f *subject.Metrics) error {
 	fmt.Fprintln(os.Stderr, "starting on empty directories")
 	var opened, idle []float64
@@ -95,7 +96,7 @@ func measureEmptyStart(_ context.Context, o *options, dir string, f *subject.Met
 		if err != nil {
 			return err
 		}
-		time.Sleep(200 * time.Millisecond) // until it idles
+		time.Sleep(200 * time.Millisecond) // let the broker become idle
 		memory, err := b.Memory()
 		b.Kill()
 		if err != nil {
@@ -111,7 +112,8 @@ func measureEmptyStart(_ context.Context, o *options, dir string, f *subject.Met
 func ms(d time.Duration) float64 { return d.Seconds() * 1e3 }
 func mib(bytes int64) float64    { return float64(bytes) / (1 << 20) }
 
-// measureRecovery fills a directory, and measures starts after kill -9: to the open port, and until every partition serves.
+// measureRecovery fills a directory and measures, after kill -9, the time until the port opens and
+// until all partitions are online.
 func measureRecovery(ctx context.Context, o *options, dir string, f *subject.Metrics) error {
 	dir = filepath.Join(dir, "full")
 	defer os.RemoveAll(dir)
@@ -141,21 +143,21 @@ func measureRecovery(ctx context.Context, o *options, dir string, f *subject.Met
 	}
 	prefix := fmt.Sprintf("after kill -9, %d partitions with %g GiB: ", o.partitions, o.gib)
 	f.AtMost(300, prefix+"to open port", subject.Median(opened), "ms")
-	f.AtMost(2, prefix+"until all serve", subject.Median(served), "s")
+	f.AtMost(2, prefix+"until all are online", subject.Median(served), "s")
 	return nil
 }
 
-// measureIdlePartitions makes partitions that nobody writes to, and measures a start after kill -9, the memory that the broker has then, and how long
-// a client waits that asks for them all.
+// measureIdlePartitions creates empty partitions. It measures recovery after kill -9, the memory
+// used afterwards, and the latency of listing all partitions.
 func measureIdlePartitions(ctx context.Context, o *options, dir string, f *subject.Metrics) error {
 	dir = filepath.Join(dir, "idle")
 	b, err := subject.StartMoldau(o.Moldau, dir)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(os.Stderr, "making %d idle partitions\n", o.idle)
+	fmt.Fprintf(os.Stderr, "creating %d idle partitions\n", o.idle)
 	start := time.Now()
-	const perTopic = 5000 // below the limit of what one request may make
+	const perTopic = 5000 // below the partition limit of one request
 	for remaining, i := o.idle, 0; remaining > 0 && err == nil; remaining, i = remaining-perTopic, i+1 {
 		err = load.Cluster{Address: b.Address}.CreateTopic(ctx, "idle-"+strconv.Itoa(i), min(remaining, perTopic), nil)
 	}
@@ -178,14 +180,15 @@ func measureIdlePartitions(ctx context.Context, o *options, dir string, f *subje
 	}
 	listed, err := measureListTopics(ctx, b.Address, o)
 	prefix := fmt.Sprintf("%d idle partitions: ", o.idle)
-	f.Add(prefix+"made", createTime.Seconds(), "s")
-	f.AtMost(5, prefix+"after kill -9 until all serve", served.Seconds(), "s")
-	f.AtMost(500, prefix+"memory then", mib(memory), "MiB")
-	f.AtMost(1000, prefix+"listed", listed, "ms")
+	f.Add(prefix+"create", createTime.Seconds(), "s")
+	f.AtMost(5, prefix+"after kill -9 until all are online", served.Seconds(), "s")
+	f.AtMost(500, prefix+"memory after recovery", mib(memory), "MiB")
+	f.AtMost(1000, prefix+"list all", listed, "ms")
 	return err
 }
 
-// measureListTopics asks for the metadata of all topics, as every client does that lists them, and returns the median of some times in milliseconds.
+// measureListTopics returns the median latency of a Metadata request for all topics, in
+// milliseconds.
 func measureListTopics(ctx context.Context, address string, o *options) (float64, error) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	if err != nil {
@@ -205,7 +208,7 @@ func measureListTopics(ctx context.Context, address string, o *options) (float64
 			n += len(t.Partitions)
 		}
 		if n != o.idle {
-			return 0, fmt.Errorf("%d partitions are listed, and there are %d", n, o.idle)
+			return 0, fmt.Errorf("listed %d partitions, expected %d", n, o.idle)
 		}
 	}
 	return subject.Median(latencies), nil

@@ -18,13 +18,13 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-// The libraries that are measured.
+// Names of the libraries under test.
 const (
 	libMoldau = "moldau"
 	libKafka  = "kafka"
 )
 
-// appConfig is how an application is run.
+// appConfig is the thread count and cache size of an application.
 type appConfig struct {
 	Threads    int   `json:"threads"`
 	CacheBytes int64 `json:"cache_bytes"` // 0 is the library's default
@@ -41,17 +41,17 @@ func (s appConfig) String() string {
 	return text
 }
 
-// programs are the applications, compiled, and the broker that they use.
+// programs holds the compiled applications and the broker that they use.
 type programs struct {
-	goBinary string   // the binary
-	javaArgs []string // arguments, up to the name of the class
+	goBinary string   // path of the compiled app
+	javaArgs []string // JVM arguments, ending with the class name
 	dir      string
 	cluster  load.Cluster
 	broker   *subject.Subject
 	admin    *kadm.Client
 }
 
-// partitions are those of each topic.
+// partitions is the partition count of every topic.
 const partitions = 4
 
 // build compiles the applications into dir.
@@ -70,7 +70,7 @@ func build(ctx context.Context, dir, heap string, libraries []string) (*programs
 				return nil, err
 			}
 			get := exec.CommandContext(ctx, tool, "streams")
-			get.Stderr = os.Stderr // it tells what it fetches
+			get.Stderr = os.Stderr // shows download progress
 			jars, err := get.Output()
 			if err != nil {
 				return nil, fmt.Errorf("get Kafka Streams: %w", err)
@@ -87,26 +87,27 @@ func build(ctx context.Context, dir, heap string, libraries []string) (*programs
 			}
 			p.javaArgs = []string{"-Xmx" + heap, "-cp", classes + string(os.PathListSeparator) + path, "App"}
 		default:
-			return nil, fmt.Errorf("there is no library %q: %s and %s are", library, libMoldau, libKafka)
+			return nil, fmt.Errorf("unknown library %q: use %s or %s", library, libMoldau, libKafka)
 		}
 	}
 	return p, nil
 }
 
-// application is one that runs.
+// application is a running benchmark application.
 type application struct {
 	*subject.Process
-	name       string // of its group, too
+	name       string // application ID and group ID
 	admin      *kadm.Client
 	state      string
 	newCommand func() *exec.Cmd
 	log        string
 }
 
-// gcSetting has Go collect it when there is half as much as what is in use, and not as much: Java has a bound for its heap.
+// gcSetting limits the Go heap to 50% over the live data instead of 100%, for a fair comparison
+// with the JVM's bounded heap.
 const gcSetting = "GOGC=50"
 
-// start runs a topology. Its topics must be there.
+// start starts an application with the given topology. Its topics must exist.
 func (t *trial) start(topology string) (*application, error) {
 	a := &application{name: t.name, admin: t.admin, state: filepath.Join(t.dir, t.name), log: filepath.Join(t.dir, t.name+".log")}
 	args := []string{t.cluster.Address, t.name, topology, a.state, strconv.Itoa(t.Threads), strconv.FormatInt(t.CacheBytes, 10)}
@@ -126,14 +127,14 @@ func (a *application) run() error {
 	if err != nil {
 		return err
 	}
-	defer log.Close() // the process has its own
+	defer log.Close() // the child process has its own descriptor
 	c := a.newCommand()
 	c.Stdout, c.Stderr = log, log
 	a.Process, err = subject.Run(c)
 	return err
 }
 
-// cleanUp stops the application and removes what it leaves behind.
+// cleanUp stops the application and deletes its topics and state directory.
 func (a *application) cleanUp(ctx context.Context) error {
 	a.Stop()
 	all, err := a.admin.ListTopics(ctx)
@@ -150,15 +151,17 @@ func (a *application) cleanUp(ctx context.Context) error {
 	return errors.Join(err, os.RemoveAll(a.state))
 }
 
-// trailingMarkers are what Kafka Streams may leave at the end of a partition without committing its offset: no records stand there.
+// trailingMarkers is the number of transaction markers that may follow Kafka Streams' committed
+// offset in a fully processed partition.
 const trailingMarkers = 2
 
-// awaitCaughtUp waits until the application has committed that it has processed everything in its topics, those between its parts too.
+// awaitCaughtUp waits until the application's committed offsets reach the end of topics, which may
+// include repartition topics.
 func (a *application) awaitCaughtUp(ctx context.Context, topics ...string) error {
 	return a.awaitLag(ctx, func(left int64) bool { return left == 0 }, topics...)
 }
 
-// awaitLag waits until so many records are left.
+// awaitLag waits until the application's lag on topics satisfies enough.
 func (a *application) awaitLag(ctx context.Context, enough func(left int64) bool, topics ...string) error {
 	for {
 		lag, err := a.lag(ctx, topics)
@@ -168,7 +171,7 @@ func (a *application) awaitLag(ctx context.Context, enough func(left int64) bool
 		select {
 		case <-a.Exited():
 			output, _ := os.ReadFile(a.log)
-			return fmt.Errorf("%s has ended; it says:\n%s", a.name, output[max(0, len(output)-4000):])
+			return fmt.Errorf("%s exited; its output:\n%s", a.name, output[max(0, len(output)-4000):])
 		case <-ctx.Done():
 			return fmt.Errorf("wait for %s, which has %d records left: %w", a.name, lag, errors.Join(ctx.Err(), err))
 		case <-time.After(10 * time.Millisecond):
@@ -176,7 +179,8 @@ func (a *application) awaitLag(ctx context.Context, enough func(left int64) bool
 	}
 }
 
-// lag counts what is not processed yet. What was committed is looked at first: whatever it led to is in the topics by then.
+// lag returns the number of unprocessed records. It reads the committed offsets first, so that any
+// records produced by the committed input are included in the end offsets.
 func (a *application) lag(ctx context.Context, topics []string) (lag int64, err error) {
 	committed, err := a.admin.FetchOffsets(ctx, a.name)
 	if err != nil {
@@ -198,11 +202,11 @@ func (a *application) lag(ctx context.Context, topics []string) (lag int64, err 
 	return lag, nil
 }
 
-// resources are what was used up to some moment.
+// resources is a snapshot of cumulative resource usage.
 type resources struct {
 	at          time.Time
 	cpu, broker time.Duration
-	memory      float64 // at its highest, in MiB
+	memory      float64 // peak, in MiB
 }
 
 func (a *application) resources(t *trial) (r resources, err error) {

@@ -10,7 +10,7 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-// driver runs the benchmarks of streamtest.
+// driver is the workload that runs the Go benchmarks of package streamtest.
 type driver struct{}
 
 func (driver) measure(ctx context.Context, _ *trial) (measurement, error) {

@@ -11,16 +11,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// flow is a workload of records that go through a topology.
+// flow is a workload that sends records through a topology and verifies the output.
 type flow struct {
 	topology    string
-	repartition string    // behind the application's name: the topic by which records come to their keys
-	table       generator // what the second topic holds before anything else; nil for none
+	repartition string    // suffix of the repartition topic's name, if any
+	table       generator // preloaded into the second input topic; may be nil
 	in          generator
-	tally       func(results map[string]int64, records int) int64 // which is to be the number of records that went in
+	tally       func(results map[string]int64, records int) int64 // must equal the number of input records
 }
 
-// measure takes the time of the records that come when a quarter of them is processed already, so that Java has compiled what it needs.
+// measure warms up the application with a quarter of the record count, so that the JVM has compiled
+// the hot code, and then times the full count.
 func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	topics := []string{t.name + ".in", t.name + ".with"}
 	for _, topic := range append(topics, t.name+".out") {
@@ -67,14 +68,15 @@ func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) 
 	return m, f.check(ctx, t, warmup+t.records)
 }
 
-// fill appends the records from one to another, and tells when that began.
+// fill produces records from (inclusive) to end (exclusive), and returns the time at which
+// producing started.
 func (f flow) fill(ctx context.Context, t *trial, from, end int) (start time.Time, err error) {
 	batches := f.in.batches(from, end)
 	start = time.Now()
 	return start, t.cluster.Fill(ctx, t.name+".in", batches)
 }
 
-// sumCounts and number are answers: the counts of all words, and how many records there are.
+// sumCounts is a tally function that adds up the final count of every word.
 func sumCounts(last map[string]int64, _ int) (n int64) {
 	for _, count := range last {
 		n += count
@@ -82,9 +84,10 @@ func sumCounts(last map[string]int64, _ int) (n int64) {
 	return n
 }
 
+// countRecords is a tally function that returns the number of output records.
 func countRecords(_ map[string]int64, records int) int64 { return int64(records) }
 
-// check reads all that came out.
+// check consumes the output topic and verifies that its tally equals want.
 func (f flow) check(ctx context.Context, t *trial, want int) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -95,7 +98,7 @@ func (f flow) check(ctx context.Context, t *trial, want int) error {
 	if err != nil {
 		return err
 	}
-	pending := make(map[int32]int64) // where each partition ends that is not read yet
+	pending := make(map[int32]int64) // end offsets of the unfinished partitions
 	ends.Each(func(end kadm.ListedOffset) {
 		if end.Offset > 0 {
 			pending[end.Partition] = end.Offset
@@ -111,7 +114,7 @@ func (f flow) check(ctx context.Context, t *trial, want int) error {
 	for len(pending) > 0 {
 		fetched := client.PollFetches(ctx)
 		if err := errors.Join(fetched.Err0(), ctx.Err()); err != nil {
-			return fmt.Errorf("read the results of %s, of which %d came: %w", t.name, records, err)
+			return fmt.Errorf("read the output of %s, after %d records: %w", t.name, records, err)
 		}
 		fetched.EachRecord(func(r *kgo.Record) {
 			if end, ok := pending[r.Partition]; ok && r.Offset+1 >= end {
@@ -127,7 +130,7 @@ func (f flow) check(ctx context.Context, t *trial, want int) error {
 		})
 	}
 	if got := f.tally(last, records); got != int64(want) {
-		return fmt.Errorf("the answer of %s is %d instead of %d", t.name, got, want)
+		return fmt.Errorf("the output of %s tallies to %d, expected %d", t.name, got, want)
 	}
 	return nil
 }

@@ -7,11 +7,12 @@ import (
 	"time"
 )
 
-// join is a workload of two streams that are joined. Both are there before the application begins, and a quarter of them is processed before the time
-// is taken: what an application finds of one that has nothing for a while depends on how fast it reads the other, and Kafka Streams loses pairs then.
+// join is a stream-stream join workload. Both inputs are written before the application starts, and
+// timing begins after a warm-up of a quarter of the record count. If an input were temporarily
+// empty, the result would depend on how fast the other is read, and Kafka Streams would lose pairs.
 type join struct{ left, right generator }
 
-// joinWindow is how far apart records may be to be joined.
+// joinWindow is the maximum time difference between joined records.
 const joinWindow = 5 * time.Second
 
 func (j join) measure(ctx context.Context, t *trial) (m measurement, err error) {
@@ -50,13 +51,13 @@ func (j join) measure(ctx context.Context, t *trial) (m measurement, err error) 
 		return nil, err
 	}
 	m = measurement{peak: to.memory}
-	m.setCost(from, to, max(1, int(remaining))) // few are processed at once
+	m.setCost(from, to, max(1, int(remaining))) // a small input may already be fully processed
 	return m, flow{tally: countRecords}.check(ctx, t, want)
 }
 
-// expectedPairs counts those that so many records of each stream come to.
+// expectedPairs returns the number of join results for the given number of records in each stream.
 func (j join) expectedPairs(records int) (n int) {
-	times := make(map[string][]int64) // of the records with a key on the right, ascending
+	times := make(map[string][]int64) // ascending timestamps of the right stream, by key
 	for _, r := range j.right.records(0, records) {
 		times[string(r.Key)] = append(times[string(r.Key)], r.Time.UnixMilli())
 	}

@@ -1,4 +1,5 @@
-// Command streams measures the library streams beside Kafka Streams: programs that do the same, on the same broker, one after the other.
+// Command streams benchmarks the streams library against Kafka Streams, by running equivalent
+// applications one after the other on the same broker.
 package main
 
 import (
@@ -16,10 +17,11 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-const usage = `streams measures the library streams beside Kafka Streams.
+const usage = `streams benchmarks the streams library against Kafka Streams.
 
-Applications that do the same run one after the other on a broker of Moldau's: exactly once, with a commit every 100 ms and state on a disk.
-Each processes some records before it is measured. Kafka Streams gets the best of several settings.
+Equivalent applications run one after the other on a Moldau broker, with exactly-once processing,
+a commit interval of 100 ms and state on disk. Each is warmed up before it is measured.
+Kafka Streams uses the best of several configurations.
 
 Usage:
   streams [flags]
@@ -40,7 +42,7 @@ type options struct {
 
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
-// run returns the exit code: 0, 1 failed, 2 usage.
+// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
 func run(args []string, stdout, stderr io.Writer) int {
 	o, code := parse(args, stdout, stderr)
 	if o == nil {
@@ -55,17 +57,17 @@ func run(args []string, stdout, stderr io.Writer) int {
 	return 1
 }
 
-// parse returns nil and an exit code where there is nothing to run.
+// parse returns nil and an exit code if there is nothing to run.
 func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	help := usage
 	for _, w := range workloads {
 		help += fmt.Sprintf("  %-14s %s\n", w.name, w.title)
 	}
-	o := &options{Flags: subject.NewFlags("streams", help, "moldau,kafka", "a first impression in five minutes: one repetition, fewer records, one setting of Kafka Streams")}
-	o.StringVar(&o.workloads, "workloads", "", "only those whose names begin with one of these, comma separated")
-	o.IntVar(&o.records, "records", 2_000_000, "how many records are measured, after a quarter of them to warm up")
-	o.IntVar(&o.seconds, "seconds", 240, "how long soak goes on")
-	if code, ok := o.ParseArgs(args, stdout, stderr, "-records at 1000, -seconds at 4", func() bool { return o.records >= 1000 && o.seconds >= 4 }); !ok {
+	o := &options{Flags: subject.NewFlags("streams", help, "moldau,kafka", "short run of five minutes: one repetition, fewer records, one Kafka Streams configuration")}
+	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
+	o.IntVar(&o.records, "records", 2_000_000, "number of records to measure, after a warm-up with a quarter as many")
+	o.IntVar(&o.seconds, "seconds", 240, "duration of the soak workload, in seconds")
+	if code, ok := o.ParseArgs(args, stdout, stderr, "-records must be at least 1000, -seconds at least 4", func() bool { return o.records >= 1000 && o.seconds >= 4 }); !ok {
 		return nil, code
 	}
 	if o.Quick {
@@ -74,7 +76,8 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	return o, 0
 }
 
-// kafkaConfigs are those that Kafka Streams is tried with. The first one is taken where there is no time to try.
+// kafkaConfigs lists the configurations tried for Kafka Streams. With -quick, only the first is
+// used.
 var kafkaConfigs = []appConfig{{1, 256 << 20}, {1, 10 << 20}, {2, 256 << 20}, {2, 10 << 20}}
 
 func measure(ctx context.Context, o *options, progress io.Writer) (*result, error) {
@@ -128,13 +131,14 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 				return nil, err
 			}
 			fmt.Fprintln(progress, "streams:", err)
-			r.Errors = append(r.Errors, err.Error()) // the others are worth their time all the same
+			r.Errors = append(r.Errors, err.Error()) // continue with the other workloads
 		}
 	}
 	return r, nil
 }
 
-// compare measures a workload of the libraries in turns, after Kafka Streams was tried with each of its settings.
+// compare finds the best Kafka Streams configuration for a workload, and then measures the
+// libraries alternately.
 func compare(r *result, o *options, w workload, libraries []string, runTrial func(workload, string, appConfig) (measurement, error)) error {
 	best := map[string]appConfig{libMoldau: {Threads: r.CPUs}, libKafka: kafkaConfigs[0]}
 	compared := slices.Contains(libraries, libKafka) && !w.moldauOnly

@@ -11,27 +11,27 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-// metric is a figure of a run.
+// metric names a value measured in a run.
 type metric string
 
 const (
 	rate      metric = "records/s"
 	cpu       metric = "CPU s for a million records"
-	broker    metric = "the broker's, for the same"
-	peak      metric = "most memory, MiB"
-	growth    metric = "the last quarter's peak to the second's"
+	broker    metric = "broker CPU s for a million records"
+	peak      metric = "peak memory, MiB"
+	growth    metric = "peak memory, last quarter / second quarter"
 	seconds   metric = "s"
 	stateless metric = "records/s without state"
 	windowed  metric = "records/s in windows"
 )
 
-// metrics are in the order in which they are told.
+// metrics lists all metrics in output order.
 var metrics = []metric{rate, cpu, broker, peak, growth, seconds, stateless, windowed}
 
-// measurement is one run.
+// measurement holds the metrics of one run.
 type measurement map[metric]float64
 
-// setCost adds what so many records took.
+// setCost sets the throughput and CPU metrics for processing records between two snapshots.
 func (m measurement) setCost(from, to resources, records int) {
 	m[rate] = float64(records) / to.at.Sub(from.at).Seconds()
 	m[cpu] = (to.cpu - from.cpu).Seconds() * 1e6 / float64(records)
@@ -48,7 +48,8 @@ func (m measurement) String() string {
 	return strings.Join(all, ", ")
 }
 
-// target is what ours has to reach: so many times theirs, or a figure.
+// target is a goal for Moldau: a ratio to Kafka Streams, or an absolute value if the workload is
+// moldauOnly.
 type target struct {
 	metric  metric
 	value   float64
@@ -61,20 +62,20 @@ type row struct {
 	Title    string `json:"title"`
 	Metric   metric `json:"metric"`
 	subject.Runs
-	Setting map[string]string `json:"setting"` // with which each library was at its best
+	Setting map[string]string `json:"setting"` // configuration used, by library
 	Ratio   float64           `json:"ratio,omitempty"`
 	Target  string            `json:"bar,omitempty"`
 	Pass    *bool             `json:"pass,omitempty"`
 }
 
-// result is everything that was measured.
+// result holds all measurements.
 type result struct {
 	CPUs     int    `json:"cpus"`
 	Platform string `json:"platform"`
 	Heap     string `json:"java_heap"`
 	Reps     int    `json:"repetitions"`
 	Rows     []*row `json:"rows"`
-	// Errors say which workloads could not be measured.
+	// Errors describes the workloads that failed.
 	Errors []string `json:"errors,omitempty"`
 }
 
@@ -82,7 +83,7 @@ func newResult(o *options) *result {
 	return &result{CPUs: runtime.NumCPU(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Heap: o.Heap, Reps: o.Reps}
 }
 
-// addRun adds a run to the rows of its workload.
+// addRun adds a run's metrics to the rows of its workload.
 func (r *result) addRun(w workload, library string, s appConfig, m measurement) {
 	for _, name := range metrics {
 		v, ok := m[name]
@@ -98,7 +99,7 @@ func (r *result) addRun(w workload, library string, s appConfig, m measurement) 
 	}
 }
 
-// row is made when it is first asked for.
+// row returns the row for a workload and metric, creating it if needed.
 func (r *result) row(workload, title string, m metric) *row {
 	if i := slices.IndexFunc(r.Rows, func(x *row) bool { return x.Workload == workload && x.Metric == m }); i >= 0 {
 		return r.Rows[i]
@@ -108,7 +109,7 @@ func (r *result) row(workload, title string, m metric) *row {
 	return x
 }
 
-// checkTarget compares the medians with the bar.
+// checkTarget compares the medians with the target.
 func (x *row) checkTarget(b target, absolute bool) {
 	v, unit := x.Median[libMoldau], ""
 	if !absolute {
@@ -126,16 +127,16 @@ func (x *row) checkTarget(b target, absolute bool) {
 	x.Pass, x.Target = &pass, fmt.Sprintf("%s %s%s", sign, subject.FormatNumber(b.value), unit)
 }
 
-// Failed reports whether a bar is missed.
+// Failed reports whether a target was missed.
 func (r *result) Failed() bool {
 	return slices.ContainsFunc(r.Rows, func(x *row) bool { return x.Pass != nil && !*x.Pass })
 }
 
-// WriteTable prints the medians and the bars.
+// WriteTable prints the medians and the targets.
 func (r *result) WriteTable(out io.Writer) error {
 	fmt.Fprintf(out, "%d CPUs, %s, Java's heap %s, medians of %d\n\n", r.CPUs, r.Platform, r.Heap, r.Reps)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "workload\tmetric\tmoldau\tkafka streams\tratio\tbar\n")
+	fmt.Fprintf(w, "workload\tmetric\tmoldau\tkafka streams\tratio\ttarget\n")
 	last := ""
 	for _, x := range r.Rows {
 		name := x.Workload

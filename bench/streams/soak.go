@@ -10,13 +10,14 @@ import (
 	"github.com/moldau/moldau/bench/load"
 )
 
-// soak has an application count and join for a long time, and looks at whether it needs more memory as time goes by. Keys that are joined do not come
-// again, and there is a window for each minute: what is kept of them for longer than it should adds up.
+// soak runs a windowed count and a join for a long time and checks that memory does not grow. Join
+// keys never repeat and each minute opens a new window, so any state that is retained too long
+// accumulates.
 type soak struct{}
 
 const (
-	soakRate    = 5000 // records a second for each of two topics
-	soakSpeedup = 10   // seconds between the times of records that come within one
+	soakRate    = 5000 // records per second on each of the two topics
+	soakSpeedup = 10   // seconds of event time per second of wall-clock time
 	soakTick    = 200 * time.Millisecond
 )
 
@@ -52,7 +53,7 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 		records = next
 		memory, err := a.Memory()
 		if err != nil {
-			return nil, errors.Join(err, a.awaitCaughtUp(ctx, topics...)) // which tells why the application has ended
+			return nil, errors.Join(err, a.awaitCaughtUp(ctx, topics...)) // reports why the application exited
 		}
 		quarter := &peaks[4*at/length]
 		*quarter = max(*quarter, memory)
@@ -66,7 +67,7 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 		return nil, fmt.Errorf("after %d records: %w", records, err)
 	}
 	m = measurement{peak: float64(peaks[3]) / (1 << 20)}
-	if min(peaks[1], peaks[3]) > 0 { // in a few seconds a quarter may be missed
+	if min(peaks[1], peaks[3]) > 0 { // a very short run may have no sample in a quarter
 		m[growth] = float64(peaks[3]) / float64(peaks[1])
 	}
 	return m, flow{tally: countRecords}.check(ctx, t, records)

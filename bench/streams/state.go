@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/bench/load"
 )
 
-// restore is the time that a process takes longer to begin where its store is in the changelog alone than where there is none.
+// restore measures changelog restoration, as the difference in startup time between a full and an
+// empty changelog.
 type restore struct{}
 
 func (restore) measure(ctx context.Context, t *trial) (measurement, error) {
@@ -39,19 +40,20 @@ func (restore) measure(ctx context.Context, t *trial) (measurement, error) {
 	return m, nil
 }
 
-// measureStartup tells what a process needs until it has counted the first words with a store of so many rows.
+// measureStartup measures the resources that an application needs to restore a store with the given
+// number of entries and count its first words.
 func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err error) {
 	for _, topic := range []string{t.name + ".in", t.name + ".with", t.name + ".out"} {
 		if err := t.cluster.CreateTopic(ctx, topic, partitions, nil); err != nil {
 			return r, err
 		}
 	}
-	changelog := t.name + "-counts-changelog" // as both libraries would make it
+	changelog := t.name + "-counts-changelog" // the name that both libraries use
 	if err := t.cluster.CreateTopic(ctx, changelog, partitions, map[string]string{"cleanup.policy": "compact"}); err != nil {
 		return r, err
 	}
 	count := binary.BigEndian.AppendUint64(nil, 1)
-	partitioner := kgo.StickyKeyPartitioner(nil).ForTopic(changelog) // as all clients do, so that words are found where they are looked for
+	partitioner := kgo.StickyKeyPartitioner(nil).ForTopic(changelog) // the clients' default partitioner, so keys match their tasks
 	counted := generator(func(_ *rand.Rand, n int) (int, load.Record) {
 		key := numbered("word-", n)
 		return partitioner.Partition(&kgo.Record{Key: key}, partitions), load.Record{Key: key, Value: count, Time: baseTime}
@@ -62,7 +64,7 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 	if err := commitInitialOffsets(ctx, t); err != nil {
 		return r, err
 	}
-	const more = 1000 // words that are counted once the store is there
+	const more = 1000 // words counted after restoration
 	if err := lines(uniform(max(rows, 1))).fill(ctx, t, t.name+".in", more); err != nil {
 		return r, err
 	}
@@ -83,13 +85,14 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 	return r, flow{tally: func(last map[string]int64, _ int) int64 {
 		n := sumCounts(last, 0)
 		if rows > 0 {
-			n -= int64(len(last)) // each of them was there once already
+			n -= int64(len(last)) // subtract each word's restored count of 1
 		}
 		return n
 	}}.check(ctx, t, more)
 }
 
-// commitInitialOffsets commits offsets for the application, since one that has rows and none of them has lost them.
+// commitInitialOffsets commits offsets for the application. One that has state but no committed
+// offsets would assume that it has lost them.
 func commitInitialOffsets(ctx context.Context, t *trial) error {
 	topic := t.name + "-counts-repartition"
 	if err := t.cluster.CreateTopic(ctx, topic, partitions, nil); err != nil {
@@ -107,7 +110,7 @@ func commitInitialOffsets(ctx context.Context, t *trial) error {
 	return admin.CommitAllOffsets(ctx, t.name, offsets)
 }
 
-// fillRecords is how much is encoded at once.
+// fillRecords is the number of records encoded at a time.
 const fillRecords = 200_000
 
 func (f generator) fill(ctx context.Context, t *trial, topic string, records int) error {
@@ -119,11 +122,12 @@ func (f generator) fill(ctx context.Context, t *trial, topic string, records int
 	return nil
 }
 
-// takeover is the time from the start of a process, whose former self was killed in the middle of its work, to its first commit.
+// takeover measures the time from restarting an application, which was killed while processing, to
+// its first commit.
 type takeover struct{}
 
 func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error) {
-	rows := 256 << 10 // of a KiB
+	rows := 256 << 10 // of 1 KiB each
 	if t.full {
 		rows = 2 << 20
 	}
@@ -145,7 +149,7 @@ func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error
 	if err := a.awaitCaughtUp(ctx, in); err != nil {
 		return nil, err
 	}
-	if err := f.fill(ctx, t, in, rows/2); err != nil { // the first keys again
+	if err := f.fill(ctx, t, in, rows/2); err != nil { // overwrites the first half of the keys
 		return nil, err
 	}
 	a.Kill()
@@ -154,7 +158,7 @@ func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error
 		return nil, err
 	}
 	if lagAtKill == 0 {
-		return nil, errors.New("the process was killed too late: it had done everything")
+		return nil, errors.New("the process was killed too late: it had processed all records")
 	}
 	started := time.Now()
 	if err := a.run(); err != nil {

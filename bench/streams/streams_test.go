@@ -32,7 +32,7 @@ func TestVerdicts(t *testing.T) {
 		}
 	}
 	if !r.Failed() {
-		t.Error("a missed bar is not seen")
+		t.Error("a missed target was not reported")
 	}
 	if err := subject.WriteJSON(&js, r); err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// TestMoldauAlone runs every workload, shortly, with our library.
+// TestMoldauAlone runs a short version of every workload with the streams library.
 func TestMoldauAlone(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it builds a broker and runs it")

@@ -10,14 +10,15 @@ import (
 	"github.com/moldau/moldau/bench/load"
 )
 
-// workload is something that is measured of each library.
+// workload is a benchmark that runs with each library.
 type workload struct {
 	name, title string
 	spec        interface {
 		measure(ctx context.Context, t *trial) (measurement, error)
 	}
 	targets []target
-	// moldauOnly is for what Kafka Streams has nothing like, or takes minutes for: the bars are figures then, and not in proportion to its own.
+	// moldauOnly is true if Kafka Streams has no equivalent or would take minutes. The targets are
+	// then absolute values instead of ratios.
 	moldauOnly bool
 }
 
@@ -26,16 +27,16 @@ type trial struct {
 	*programs
 	appConfig
 	library string
-	name    string // of the application
-	records int    // to be measured
-	seconds int    // that soak takes
-	full    bool   // state of the size that the bars are for
+	name    string // application ID
+	records int    // number of records to measure
+	seconds int    // duration of the soak workload
+	full    bool   // use the full state size that the targets assume
 }
 
-// generator makes the n-th record of a topic, and says to which partition it belongs.
+// generator returns record n of a topic and its partition.
 type generator func(r *rand.Rand, n int) (partition int, record load.Record)
 
-// tableRows is how many rows there are to be joined with.
+// tableRows is the size of the table in the table-join workload.
 const tableRows = 100_000
 
 var (
@@ -44,28 +45,28 @@ var (
 )
 
 var workloads = []workload{
-	{name: "count-zipf", title: "words of 100,000 are counted, which are as frequent as in a text (Zipf, 1.05)", targets: countTargets,
+	{name: "count-zipf", title: "word count over 100,000 distinct words with a Zipf distribution (1.05)", targets: countTargets,
 		spec: flow{topology: "count", repartition: "-counts-repartition", in: lines(zipf(100_000)), tally: sumCounts}},
-	{name: "count-uniform", title: "words of 1,000,000 are counted, all equally frequent", targets: countTargets,
+	{name: "count-uniform", title: "word count over 1,000,000 distinct words with a uniform distribution", targets: countTargets,
 		spec: flow{topology: "count", repartition: "-counts-repartition", in: lines(uniform(1_000_000)), tally: sumCounts}},
-	{name: "windows", title: "words of 100,000 (Zipf) are counted in windows of a minute; 20,000 records are of the same second", targets: countTargets,
+	{name: "windows", title: "word count over 100,000 distinct words (Zipf) in one-minute windows; 20,000 records per second of event time", targets: countTargets,
 		spec: flow{topology: "windows", repartition: "-counts-repartition", in: lines(zipf(100_000)), tally: sumCounts}},
 	{name: "table-join", title: "each record looks up its key in a table of 100,000 rows", targets: joinTargets,
 		spec: flow{topology: "table-join", table: keyed(sequence, "a row of the table"),
 			in: withTimestamps(keyed(uniform(tableRows), "a record of the stream"), 20_000), tally: countRecords}},
-	{name: "stream-join", title: "two streams of 20,000 keys are joined within 5 seconds; 2,000 records of each are of the same second", targets: joinTargets,
+	{name: "stream-join", title: "join of two streams with 20,000 keys and a 5-second window; 2,000 records per second of event time in each", targets: joinTargets,
 		spec: join{withTimestamps(keyed(uniform(20_000), "a record of the other"), 2_000), withTimestamps(keyed(uniform(20_000), "a record of one stream"), 2_000)}},
 	{name: "restore", title: "a store of 5,000,000 counts (3,000,000 with -quick) is read from its changelog", spec: restore{},
 		targets: []target{{rate, 2.5, true}}},
-	{name: "takeover", title: "a process with 2 GiB of state (256 MiB with -quick) is killed, and started again: until it has committed something new",
+	{name: "takeover", title: "time to the first commit after killing and restarting a process with 2 GiB of state (256 MiB with -quick)",
 		spec: takeover{}, targets: []target{{seconds, 2, false}}, moldauOnly: true},
-	{name: "soak", title: "words are counted in windows and two streams joined for minutes (-seconds): the memory of the last quarter to that of the second",
+	{name: "soak", title: "windowed word count and stream join for -seconds; compares memory in the last and the second quarter",
 		spec: soak{}, targets: []target{{growth, 1.1, false}}, moldauOnly: true},
-	{name: "driver", title: "streamtest, without brokers: a topology without state, and a count in windows", spec: driver{},
+	{name: "driver", title: "streamtest, without brokers: a stateless topology and a windowed count", spec: driver{},
 		targets: []target{{stateless, 500_000, true}, {windowed, 150_000, true}}, moldauOnly: true},
 }
 
-// keyChooser chooses one of some things.
+// keyChooser picks the key number for record n.
 type keyChooser func(r *rand.Rand, n int) int
 
 func uniform(keys int) keyChooser { return func(r *rand.Rand, _ int) int { return r.IntN(keys) } }
@@ -83,14 +84,15 @@ func zipf(keys int) keyChooser {
 	}
 }
 
-// lines have one word each.
+// lines generates records whose value is one word.
 func lines(words keyChooser) generator {
 	return withTimestamps(func(r *rand.Rand, n int) (int, load.Record) {
 		return n % partitions, load.Record{Value: numbered("word-", words(r, n))}
 	}, 20_000)
 }
 
-// keyed records are where others with their key are, and older than those that are paced.
+// keyed generates records that are partitioned by key. Their timestamps precede those that
+// withTimestamps assigns.
 func keyed(keys keyChooser, value string) generator {
 	return func(r *rand.Rand, n int) (int, load.Record) {
 		key := keys(r, n)
@@ -100,10 +102,10 @@ func keyed(keys keyChooser, value string) generator {
 
 func numbered(prefix string, n int) []byte { return strconv.AppendInt([]byte(prefix), int64(n), 10) }
 
-// baseTime is the time of the first record.
+// baseTime is the timestamp of the first record.
 var baseTime = time.Now().Truncate(time.Hour)
 
-// withTimestamps gives records times, so many of them to a second.
+// withTimestamps assigns evenly spaced timestamps, with perSecond records per second.
 func withTimestamps(f generator, perSecond int) generator {
 	return func(r *rand.Rand, n int) (int, load.Record) {
 		partition, record := f(r, n)
@@ -112,10 +114,10 @@ func withTimestamps(f generator, perSecond int) generator {
 	}
 }
 
-// batchRecords is how many records a batch has.
+// batchRecords is the number of records per batch.
 const batchRecords = 1000
 
-// records are those of a feed from one to another, and their partitions: the same ones each time.
+// records yields the partition and record for each number in [from, end). It is deterministic.
 func (f generator) records(from, end int) iter.Seq2[int, load.Record] {
 	return func(yield func(int, load.Record) bool) {
 		r := rand.New(rand.NewPCG(1, uint64(from)))
@@ -124,7 +126,7 @@ func (f generator) records(from, end int) iter.Seq2[int, load.Record] {
 	}
 }
 
-// batches are the same, encoded.
+// batches returns the records in [from, end), encoded as batches and grouped by partition.
 func (f generator) batches(from, end int) [][]load.Batch {
 	var waiting [partitions][]load.Record
 	all := make([][]load.Batch, partitions)

@@ -8,7 +8,8 @@ import (
 	"os"
 )
 
-// Flags are those that the comparisons have in common, and how these tell what they have measured.
+// Flags holds the flags common to all benchmark commands, and prints results in the selected
+// format.
 type Flags struct {
 	Moldau, Only, Heap, Dir string
 	Reps                    int
@@ -18,29 +19,30 @@ type Flags struct {
 	format string
 }
 
-// NewFlags makes them for a command. help comes before the list of flags; only are all subjects, or empty where Moldau is the only one; quick
-// says what -quick is.
+// NewFlags returns the flags for the command name. help is printed before the flag list. only is
+// the default list of subjects, or empty if the command measures only Moldau. quick is the help
+// text of -quick.
 func NewFlags(name, help, only, quick string) *Flags {
 	f := &Flags{FlagSet: flag.NewFlagSet(name, flag.ContinueOnError)}
 	f.Usage = func() {
 		fmt.Fprintf(f.Output(), "%s\nFlags:\n", help)
 		f.PrintDefaults()
 	}
-	f.StringVar(&f.Moldau, "moldau", "", "the binary of Moldau; it is built where none is given")
+	f.StringVar(&f.Moldau, "moldau", "", "path of the Moldau binary; built from source if empty")
 	if only != "" {
-		f.StringVar(&f.Only, "only", only, "which of them")
-		f.StringVar(&f.Heap, "heap", "1g", "Java's heap")
+		f.StringVar(&f.Only, "only", only, "comma-separated subjects to measure")
+		f.StringVar(&f.Heap, "heap", "1g", "JVM heap size")
 	}
-	f.StringVar(&f.Dir, "dir", os.TempDir(), "where the data is kept, on a disk")
+	f.StringVar(&f.Dir, "dir", os.TempDir(), "directory for the data; must be on a disk")
 	f.StringVar(&f.format, "o", "table", "table or json")
-	f.IntVar(&f.Reps, "reps", 3, "how often each is measured; medians count")
+	f.IntVar(&f.Reps, "reps", 3, "number of repetitions; the median is reported")
 	f.BoolVar(&f.Quick, "quick", false, quick)
-	f.BoolVar(&f.Strict, "strict", false, "exit with code 1 when a bar is missed")
+	f.BoolVar(&f.Strict, "strict", false, "exit with code 1 if a target is missed")
 	return f
 }
 
-// ParseArgs parses the arguments. bounds are what own flags have to keep to, and kept whether they do. Where there is nothing to run, ok is false and
-// code the exit code.
+// ParseArgs parses args. valid checks the command's own flags, and constraints describes them in
+// the error message. If there is nothing to run, ok is false and code is the exit code.
 func (f *Flags) ParseArgs(args []string, stdout, stderr io.Writer, constraints string, valid func() bool) (code int, ok bool) {
 	f.SetOutput(stderr)
 	for _, a := range args {
@@ -54,19 +56,19 @@ func (f *Flags) ParseArgs(args []string, stdout, stderr io.Writer, constraints s
 	case err != nil:
 		return 2, false
 	case f.NArg() > 0 || f.Reps < 1 || f.format != "table" && f.format != "json" || !valid():
-		fmt.Fprintf(stderr, "%s: takes flags only; -reps begins at 1, %s, -o is table or json; see %[1]s --help\n", f.Name(), constraints)
+		fmt.Fprintf(stderr, "%s: takes flags only; -reps must be at least 1, %s, -o must be table or json; see %[1]s --help\n", f.Name(), constraints)
 		return 2, false
 	}
 	return 0, true
 }
 
-// Result is everything that was measured.
+// Result is the outcome of a benchmark command.
 type Result interface {
 	WriteTable(io.Writer) error
-	Failed() bool // a bar is missed
+	Failed() bool // reports whether a target was missed
 }
 
-// PrintResult prints a result, or why there is none, and returns the exit code.
+// PrintResult prints r, or err if it is not nil, and returns the exit code.
 func (f *Flags) PrintResult(r Result, err error, stdout, stderr io.Writer) int {
 	switch {
 	case err != nil:

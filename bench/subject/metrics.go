@@ -7,31 +7,31 @@ import (
 	"text/tabwriter"
 )
 
-// Metrics are what a command has measured of Moldau alone.
+// Metrics is the result of a benchmark that measures only Moldau.
 type Metrics []Metric
 
-// Metric is one of them, with the bar that it is held against, if there is one.
+// Metric is one measured value, with its target if it has one.
 type Metric struct {
 	Name    string  `json:"what"`
 	Value   float64 `json:"value"`
 	Unit    string  `json:"unit"`
 	Target  float64 `json:"bar,omitempty"`
-	AtLeast bool    `json:"at_least,omitempty"` // the bar; else it is to be that at most
+	AtLeast bool    `json:"at_least,omitempty"` // Target is a minimum instead of a maximum
 	Pass    *bool   `json:"pass,omitempty"`
 }
 
-// Add notes a figure without a bar.
+// Add records a metric without a target.
 func (f *Metrics) Add(name string, v float64, unit string) {
 	*f = append(*f, Metric{Name: name, Value: v, Unit: unit})
 }
 
-// AtMost notes one that is to be bar or less.
+// AtMost records a metric that must not exceed target.
 func (f *Metrics) AtMost(target float64, name string, v float64, unit string) {
 	pass := v <= target
 	*f = append(*f, Metric{Name: name, Value: v, Unit: unit, Target: target, Pass: &pass})
 }
 
-// AtLeast notes one that is to be bar or more.
+// AtLeast records a metric that must reach target.
 func (f *Metrics) AtLeast(target float64, name string, v float64, unit string) {
 	pass := v >= target
 	*f = append(*f, Metric{Name: name, Value: v, Unit: unit, Target: target, AtLeast: true, Pass: &pass})
@@ -45,7 +45,7 @@ func (f *Metrics) Failed() bool {
 // WriteTable implements Result.
 func (f *Metrics) WriteTable(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "what\tmeasured\tbar")
+	fmt.Fprintln(w, "metric\tmeasured\ttarget")
 	for _, x := range *f {
 		fmt.Fprintf(w, "%s\t%s %s\t%s\n", x.Name, FormatNumber(x.Value), x.Unit, x.verdict())
 	}

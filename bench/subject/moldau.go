@@ -14,16 +14,17 @@ import (
 	"time"
 )
 
-// Moldau is one run of the binary, for measurements of its own: starts, and what it tells on its status pages.
+// Moldau is a Moldau process for benchmarks that measure its startup or read its HTTP metrics.
 type Moldau struct {
 	Process
 	Address string        // host:port for clients
 	Started time.Time     // when the process was started
-	Opened  time.Duration // how long its port took from then
+	Opened  time.Duration // time from Started until the port accepted connections
 	status  string
 }
 
-// StartMoldau runs the binary on dir with further settings (key=value) and waits for its port. What it logs goes to the standard error.
+// StartMoldau starts the binary on dir with extra settings (key=value) and waits for its port to
+// open. Its log goes to standard error.
 func StartMoldau(binary, dir string, settings ...string) (*Moldau, error) {
 	kafka, err := freePort()
 	if err != nil {
@@ -53,24 +54,24 @@ func StartMoldau(binary, dir string, settings ...string) (*Moldau, error) {
 	return nil, fmt.Errorf("%s did not open its port in 30 s", binary)
 }
 
-// serveCommand is the command that runs the binary.
+// serveCommand returns the command that runs the broker.
 func serveCommand(binary, address, dir string, settings []string) (*exec.Cmd, error) {
 	if _, err := os.Stat(binary); err != nil {
-		return nil, fmt.Errorf("there is no binary %s: run make build first, or name another by -moldau", binary)
+		return nil, fmt.Errorf("binary %s not found: run make build first, or set -moldau", binary)
 	}
 	args := []string{"serve", "--set", "listeners=PLAINTEXT://" + address, "--set", "log.dirs=" + dir}
 	for _, s := range settings {
 		args = append(args, "--set", s)
 	}
 	c := exec.Command(binary, args...)
-	// Without MOLDAU_*, which would be taken for configuration.
+	// Drop MOLDAU_* variables, which the broker would read as configuration.
 	c.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool {
 		return strings.HasPrefix(kv, "MOLDAU_") || strings.HasPrefix(kv, "KAFKA_") || strings.HasPrefix(kv, "CLUSTER_ID=")
 	})
 	return c, nil
 }
 
-// AwaitReady waits until /readyz says that every partition serves.
+// AwaitReady waits until /readyz reports that all partitions are online.
 func (m *Moldau) AwaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -78,12 +79,12 @@ func (m *Moldau) AwaitReady(ctx context.Context) error {
 		if code, _, err := m.get("/readyz"); err == nil && code == http.StatusOK {
 			return nil
 		}
-		time.Sleep(2 * time.Millisecond) // that port opens a little later than the other
+		time.Sleep(2 * time.Millisecond) // the HTTP port opens slightly after the Kafka port
 	}
-	return fmt.Errorf("not every partition serves: %w", ctx.Err())
+	return fmt.Errorf("not all partitions are online: %w", ctx.Err())
 }
 
-// Metric is the value of a metric that has no labels.
+// Metric returns the value of a metric without labels.
 func (m *Moldau) Metric(name string) (float64, error) {
 	_, text, err := m.get("/metrics")
 	if err != nil {

@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// Process is a broker that runs, or a program of its users, and what it uses.
+// Process is a running broker or client application whose resource usage is measured.
 type Process struct {
-	PID     int // of the broker itself
+	PID     int // the measured process, which may be a child of command
 	command *exec.Cmd
 	exited  chan struct{}
 }
 
-// Run starts a program that is measured beside a broker. The caller stops it.
+// Run starts command. The caller must stop the process.
 func Run(command *exec.Cmd) (*Process, error) {
 	p := &Process{command: command}
 	return p, p.start()
@@ -33,21 +33,22 @@ func (p *Process) start() error {
 	}
 	p.PID, p.exited = p.command.Process.Pid, make(chan struct{})
 	go func() { // ends with the process
-		_ = p.command.Wait() // how it ended stands in its log
+		_ = p.command.Wait() // the process's log shows how it exited
 		close(p.exited)
 	}()
 	return nil
 }
 
-// Kill ends the process at once.
+// Kill kills the process and waits for it to exit.
 func (p *Process) Kill() {
-	_ = p.command.Process.Kill() // one that has gone has ended
+	_ = p.command.Process.Kill() // fails only if it has already exited
 	<-p.exited
 }
 
-// Stop ends the process: by SIGTERM, which run-kafka passes on, and after a while by force.
+// Stop sends SIGTERM, which run-kafka forwards, and kills the process if it has not exited after 40
+// seconds.
 func (p *Process) Stop() {
-	_ = p.command.Process.Signal(syscall.SIGTERM) // one that has gone has stopped
+	_ = p.command.Process.Signal(syscall.SIGTERM) // fails only if it has already exited
 	select {
 	case <-p.exited:
 	case <-time.After(40 * time.Second):
@@ -55,10 +56,11 @@ func (p *Process) Stop() {
 	}
 }
 
-// clockTick is the unit of times in /proc, the same on every Linux of today.
+// clockTick is the unit of CPU times in /proc on all current Linux systems.
 const clockTick = 10 * time.Millisecond
 
-// CPUTime is the user and system time that the broker has used so far, in steps of 10 ms; it needs Linux.
+// CPUTime returns the process's user and system time, with a resolution of 10 ms. It requires
+// Linux.
 func (p *Process) CPUTime() (time.Duration, error) { return cpuTime(p.PID) }
 
 func cpuTime(pid int) (time.Duration, error) {
@@ -66,7 +68,8 @@ func cpuTime(pid int) (time.Duration, error) {
 	if err != nil {
 		return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
-	// Behind the name in parentheses, which may hold anything: state is field 3, utime 14, stime 15.
+	// Skip the parenthesized name, which may contain any character. Then state is field 3, utime 14
+	// and stime 15.
 	f := bytes.Fields(text[bytes.LastIndexByte(text, ')')+1:])
 	if len(f) < 13 {
 		return 0, fmt.Errorf("CPU time of process %d: %q", pid, text)
@@ -79,10 +82,10 @@ func cpuTime(pid int) (time.Duration, error) {
 	return time.Duration(user+system) * clockTick, nil
 }
 
-// Memory is what the broker has resident, in bytes; it needs Linux.
+// Memory returns the resident set size in bytes. It requires Linux.
 func (p *Process) Memory() (int64, error) { return p.memory("VmRSS:") }
 
-// MemoryPeak is the most that the broker has had resident, in bytes; it needs Linux.
+// MemoryPeak returns the peak resident set size in bytes. It requires Linux.
 func (p *Process) MemoryPeak() (int64, error) { return p.memory("VmHWM:") }
 
 func (p *Process) memory(field string) (int64, error) {

@@ -7,13 +7,13 @@ import (
 	"slices"
 )
 
-// Runs are the samples of a metric, by subject.
+// Runs holds the samples and median of one metric, by subject.
 type Runs struct {
 	Samples map[string][]float64 `json:"samples"`
 	Median  map[string]float64   `json:"median"`
 }
 
-// Add takes in one more.
+// Add records a sample and updates the median.
 func (r *Runs) Add(subject string, v float64) {
 	if r.Samples == nil {
 		r.Samples, r.Median = make(map[string][]float64), make(map[string]float64)
@@ -22,7 +22,8 @@ func (r *Runs) Add(subject string, v float64) {
 	r.Median[subject] = Median(r.Samples[subject])
 }
 
-// Ratio is the median of one subject in proportion to that of another, or 0 where one of them has none.
+// Ratio returns the median of subject of divided by that of subject to, or 0 if either has no
+// samples.
 func (r *Runs) Ratio(of, to string) float64 {
 	if r.Median[to] == 0 {
 		return 0
@@ -30,14 +31,15 @@ func (r *Runs) Ratio(of, to string) float64 {
 	return r.Median[of] / r.Median[to]
 }
 
-// Median is that of at least one sample.
+// Median returns the median of samples, which must not be empty.
 func Median(samples []float64) float64 {
 	s := slices.Sorted(slices.Values(samples))
 	n := len(s)
 	return (s[(n-1)/2] + s[n/2]) / 2
 }
 
-// FormatNumber has three digits that count, or all before the point. 0 is what was not measured.
+// FormatNumber formats v with three significant digits, or as an integer from 100 up. Zero means
+// not measured and is formatted as "-".
 func FormatNumber(v float64) string {
 	switch {
 	case v == 0:
@@ -48,7 +50,7 @@ func FormatNumber(v float64) string {
 	return fmt.Sprintf("%.3g", v)
 }
 
-// WriteJSON writes what was measured for programs to read.
+// WriteJSON writes result as indented JSON.
 func WriteJSON(w io.Writer, result any) error {
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")

@@ -1,5 +1,6 @@
-// Package subject starts the brokers that are measured: Moldau alone, or side by side with Apache Kafka and the floor. It also has what the
-// commands that compare them share: flags, medians and how a result is printed.
+// Package subject starts the brokers under test: Moldau, Apache Kafka and the baseline server
+// (bench/floor). It also provides the flags, statistics, warm-up and output formatting that the
+// benchmark commands share.
 package subject
 
 import (
@@ -19,23 +20,24 @@ import (
 	"github.com/moldau/moldau/bench/load"
 )
 
-// Subject is a broker that is measured beside others.
+// Subject is a running broker under test.
 type Subject struct {
 	Process
 	Name    string
 	Cluster load.Cluster
-	Dir     string // above its data
+	Dir     string // parent of the data directory
 }
 
-// Options say how subjects are to run.
+// Options configures Start.
 type Options struct {
-	Moldau string // the binary; empty for one that is built
+	Moldau string // path of the binary; if empty, it is built from source
 	Heap   string // Kafka's Java heap
-	// Settings are of the broker, as key=value; Moldau and Kafka know the same keys.
+	// Settings are broker configs as key=value. Moldau and Kafka accept the same keys.
 	Settings []string
 }
 
-// Start runs a subject with its data in a folder of dir and waits until it answers. The caller stops it.
+// Start starts the named broker with its data under dir and waits until it responds. The caller
+// must stop it.
 func Start(ctx context.Context, name string, o Options, dir string) (*Subject, error) {
 	dir = filepath.Join(dir, name)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -71,12 +73,12 @@ func Start(ctx context.Context, name string, o Options, dir string) (*Subject, e
 		}
 		s.command = exec.Command(binary, "-listen", address, "-dir", filepath.Join(dir, "data"))
 	default:
-		return nil, errors.New("there are moldau, kafka and floor only")
+		return nil, errors.New("unknown subject: use moldau, kafka or floor")
 	}
 	return s, s.launch(ctx, dir)
 }
 
-// startTimeout bounds the start of a broker; Kafka may have to be fetched first.
+// startTimeout limits a broker's startup, which may include downloading Kafka.
 const startTimeout = 5 * time.Minute
 
 func (s *Subject) launch(ctx context.Context, dir string) error {
@@ -86,7 +88,7 @@ func (s *Subject) launch(ctx context.Context, dir string) error {
 	}
 	s.command.Stderr = log
 	var ready io.Reader
-	if s.Name == "kafka" { // whose process starts another, the broker
+	if s.Name == "kafka" { // run-kafka starts the broker as a child and prints its PID
 		if ready, err = s.command.StdoutPipe(); err != nil {
 			return err
 		}
@@ -105,7 +107,7 @@ func (s *Subject) launch(ctx context.Context, dir string) error {
 		if len(f) != 3 || err != nil {
 			s.Kill() // it has failed already
 			text, _ := os.ReadFile(log.Name())
-			return fmt.Errorf("it says:\n%s", text)
+			return fmt.Errorf("startup failed; output:\n%s", text)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
@@ -120,12 +122,13 @@ func (s *Subject) launch(ctx context.Context, dir string) error {
 	if err := s.Cluster.Await(ctx); err != nil {
 		s.Stop()
 		text, _ := os.ReadFile(log.Name())
-		return fmt.Errorf("%w; it says:\n%s", err, text)
+		return fmt.Errorf("%w; output:\n%s", err, text)
 	}
 	return nil
 }
 
-// Build compiles a command of one of the modules of this repository, by the module's folder.
+// Build compiles pkg to binary and returns that path. module is the directory of the Go module,
+// relative to the repository root.
 func Build(binary, module, pkg string) (string, error) {
 	root, err := Root()
 	if err != nil {
@@ -139,11 +142,11 @@ func Build(binary, module, pkg string) (string, error) {
 	return binary, nil
 }
 
-// Root is the folder of this repository.
+// Root returns the root directory of this repository.
 func Root() (string, error) {
 	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/moldau/moldau").Output()
 	if err != nil {
-		return "", fmt.Errorf("this command runs inside the repository of Moldau: %w", err)
+		return "", fmt.Errorf("this command must run inside the Moldau repository: %w", err)
 	}
 	return strings.TrimSpace(string(root)), nil
 }

@@ -15,7 +15,7 @@ func TestCPUTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	x := 0
-	for start := time.Now(); time.Since(start) < 2*time.Second; { // until the kernel has charged some of it
+	for start := time.Now(); time.Since(start) < 2*time.Second; { // spin until the kernel has accounted CPU time
 		for i := range 1 << 20 {
 			x += i
 		}

@@ -21,7 +21,7 @@ const (
 	WarmupUsage = "the longest that Kafka is warmed up for each workload, until its CPU cost is stable; 0 skips the warm-up"
 )
 
-// Warmup is the course of Kafka's warm-up for one workload.
+// Warmup records Kafka's warm-up for one workload.
 type Warmup struct {
 	Workload string    `json:"workload"`
 	Unit     string    `json:"unit"`  // of Costs, such as "CPU per GB (s)"

@@ -16,16 +16,15 @@ import (
 	"github.com/moldau/moldau/internal/node/backup"
 )
 
-// newBackup takes, checks and brings back backups of a broker.
 func newBackup(c *cli) *cobra.Command {
-	return newParentCommand("backup", "Back up a running broker, and restore it",
+	return newParentCommand("backup", "Create, verify and restore broker backups",
 		`  moldau backup create /mnt/backups
   moldau backup verify /mnt/backups
   moldau backup restore /mnt/backups --to /var/lib/moldau`,
 		newBackupCreate(c), withoutClientFlags(newBackupList(c)), withoutClientFlags(newBackupVerify(c)), withoutClientFlags(newBackupRestore(c)))
 }
 
-// createdBackup is what `backup create` shows.
+// createdBackup is the output of `backup create`.
 type createdBackup struct {
 	ID         string           `json:"id"`
 	ClusterID  string           `json:"cluster_id"`
@@ -35,7 +34,7 @@ type createdBackup struct {
 	Copied     int64            `json:"copied"`
 	Shared     int64            `json:"shared"`
 	Missing    []backup.Missing `json:"missing"`
-	Corrupt    []string         `json:"damaged"`
+	Corrupt    []string         `json:"corrupt"`
 }
 
 func newBackupCreate(c *cli) *cobra.Command {
@@ -43,13 +42,14 @@ func newBackupCreate(c *cli) *cobra.Command {
 	var limit float64
 	cmd := &cobra.Command{
 		Use:   "create REPO",
-		Short: "Take a backup of the broker on this machine",
-		Long: `Take a backup of the broker on this machine into the directory REPO, while it runs.
+		Short: "Back up the broker running on this host",
+		Long: `Back up the broker running on this host into the directory REPO.
 
-The files are read beside the broker, which is asked once how far each partition is
-acknowledged: each partition is taken up to there. Of what the backup before has too,
-sealed segments are not copied again. Every backup is whole by itself: to delete one,
-remove its directory. Of a broker that has stopped, name the directories with --from.`,
+The command asks the broker for the acknowledged end offset of each partition and
+copies the log files up to that offset directly from disk. Sealed segments that are
+in the previous backup are not copied again. Each backup is self-contained: to
+delete one, remove its directory. To back up a stopped broker, specify its log
+directories with --from.`,
 		Example: `  moldau backup create /mnt/backups
   moldau backup create /mnt/backups -b 127.0.0.1:19092 --limit 50
   moldau backup create /mnt/backups --from /var/lib/moldau -o json`,
@@ -63,8 +63,8 @@ remove its directory. Of a broker that has stopped, name the directories with --
 			})
 		},
 	}
-	cmd.Flags().StringSliceVar(&from, "from", nil, "log.dirs of the broker, with metadata.log.dir where that is another; default: the broker tells")
-	cmd.Flags().Float64Var(&limit, "limit", 0, "copy at most so many MiB a second; 0: as fast as it goes")
+	cmd.Flags().StringSliceVar(&from, "from", nil, "the broker's log.dirs, plus metadata.log.dir if it differs (default: query the broker)")
+	cmd.Flags().Float64Var(&limit, "limit", 0, "maximum copy rate in MiB/s; 0 for no limit")
 	return cmd
 }
 
@@ -91,45 +91,48 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	}
 	out := createdBackup{created.ID, created.ClusterID, created.NodeID, len(created.Partitions), created.Bytes(), created.Copied, created.Shared, created.Missing, created.CorruptPartitions()}
 	err = c.print(out, func(w io.Writer) {
-		fmt.Fprintf(w, "backup %s of node %d of cluster %s: %s, %s; %s copied, %s shared with the one before\n", out.ID, out.NodeID, out.ClusterID,
+		fmt.Fprintf(w, "backup %s of node %d of cluster %s: %s, %s; %s copied, %s shared with the previous backup\n", out.ID, out.NodeID, out.ClusterID,
 			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)), formatBytes(float64(out.Copied)), formatBytes(float64(out.Shared)))
 	})
 	if len(out.Missing) > 0 {
 		err = errors.Join(err, missingPartitionsError(out.ID, out.Missing))
 	}
-	return errors.Join(err, corruptPartitionsError(created.Manifest, "stop the broker, run 'moldau log repair' on them, and take another; the rest of this one is good"))
+	return errors.Join(err, corruptPartitionsError(created.Manifest, "stop the broker, run 'moldau log repair' on these partitions and create a new backup; the "+
+		"other partitions in this backup are intact"))
 }
 
-// missingPartitionsError tells of partitions that a backup has not.
+// missingPartitionsError reports the partitions that are missing from a backup.
 func missingPartitionsError(id string, missing []backup.Missing) error {
 	var list []string
-	caveat := "the rest of this one is good"
+	caveat := "the other partitions in this backup are intact"
 	for _, m := range missing {
 		if m.Topic == moldau.TransactionTopic {
-			caveat = "in the rest of this one the last transactions may be committed in part"
+			caveat = "the most recent transactions in this backup may be only partially committed"
 		}
 		list = append(list, fmt.Sprintf("%s-%d: %s", m.Topic, m.Partition, m.Reason))
 	}
 	return &userError{
-		message: fmt.Sprintf("backup %s lacks %s:\n  %s", id, plural(int64(len(missing)), "partition"), formatTruncatedList(list)),
-		hint:    "mend what is wrong with them (see the broker's log) and take another; " + caveat,
+		message: fmt.Sprintf("backup %s is missing %s:\n  %s", id, plural(int64(len(missing)), "partition"), formatTruncatedList(list)),
+		hint:    "fix these partitions (see the broker logs) and create a new backup; " + caveat,
 		err:     backup.ErrIncomplete,
 	}
 }
 
-// corruptPartitionsError tells of partitions that a backup has with their damage; nil where there are none.
+// corruptPartitionsError reports the partitions that were already corrupt when they were backed up.
+// It returns nil if there are none.
 func corruptPartitionsError(m *backup.Manifest, hint string) error {
 	list := m.CorruptPartitions()
 	if len(list) == 0 {
 		return nil
 	}
 	return &userError{
-		message: fmt.Sprintf("backup %s has %s, copied byte for byte:\n  %s", m.ID, plural(int64(len(list)), "damaged partition"), formatTruncatedList(list)),
+		message: fmt.Sprintf("backup %s contains %s, copied as is:\n  %s", m.ID, plural(int64(len(list)), "corrupt partition"), formatTruncatedList(list)),
 		hint:    hint,
 	}
 }
 
-// formatTruncatedList indents the first lines of a list, and counts the rest.
+// formatTruncatedList returns the first ten items as indented lines, followed by a count of the
+// rest.
 func formatTruncatedList(list []string) string {
 	const maxItems = 10
 	if more := len(list) - maxItems; more > 0 {
@@ -138,7 +141,7 @@ func formatTruncatedList(list []string) string {
 	return strings.Join(list, "\n  ")
 }
 
-// listedBackup is a line of `backup list`.
+// listedBackup is one row of `backup list`.
 type listedBackup struct {
 	ID         string    `json:"id"`
 	Created    time.Time `json:"created"`
@@ -146,7 +149,7 @@ type listedBackup struct {
 	NodeID     int32     `json:"node_id"`
 	Partitions int       `json:"partitions"`
 	Missing    int       `json:"missing"`
-	Corrupt    int       `json:"damaged"`
+	Corrupt    int       `json:"corrupt"`
 	Bytes      int64     `json:"bytes"`
 }
 
@@ -178,28 +181,28 @@ func newBackupList(c *cli) *cobra.Command {
 					rows = append(rows, []string{b.ID, b.Created.Format(time.RFC3339), b.ClusterID, strconv.Itoa(int(b.NodeID)),
 						strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), strconv.Itoa(b.Corrupt), formatBytes(float64(b.Bytes))})
 				}
-				writeTable(w, []string{"BACKUP", "TAKEN", "CLUSTER", "NODE", "PARTITIONS", "MISSING", "DAMAGED", "BYTES"}, rows)
+				writeTable(w, []string{"BACKUP", "CREATED", "CLUSTER", "NODE", "PARTITIONS", "MISSING", "CORRUPT", "BYTES"}, rows)
 			})
 			return errors.Join(append([]error{err}, manifestErrs...)...)
 		},
 	}
 }
 
-// verifiedBackup is what `backup verify` shows.
+// verifiedBackup is the output of `backup verify`.
 type verifiedBackup struct {
 	ID       string           `json:"id"`
 	Bytes    int64            `json:"bytes"`
 	Problems []backup.Problem `json:"problems"`
 	Missing  []backup.Missing `json:"missing"`
-	Corrupt  []string         `json:"damaged"`
+	Corrupt  []string         `json:"corrupt"`
 }
 
 func newBackupVerify(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify REPO [BACKUP]",
-		Short: "Read a whole backup and compare it with its checksums",
-		Long: `Read every file of a backup, the newest one unless another is named, and compare it with
-the checksums of the manifest. The exit code is 1 where something is not as it was.`,
+		Short: "Verify the checksums of a backup",
+		Long: `Read every file of a backup and verify it against the checksums in its manifest.
+BACKUP defaults to the most recent one. The exit code is 1 if a problem is found.`,
 		Example: `  moldau backup verify /mnt/backups
   moldau backup verify /mnt/backups 20261127T110000Z -o json`,
 		Args: argsBetween(1, 2),
@@ -226,11 +229,12 @@ the checksums of the manifest. The exit code is 1 where something is not as it w
 			if len(m.Missing) > 0 {
 				err = errors.Join(err, missingPartitionsError(m.ID, m.Missing))
 			}
-			return errors.Join(err, corruptPartitionsError(m, "take an earlier backup of the list, or run 'moldau log repair' on them after a restore"))
+			return errors.Join(err, corruptPartitionsError(m, "use an earlier backup, or run 'moldau log repair' on these partitions after restoring"))
 		},
 	}
 }
 
+// backupIDArg returns the optional BACKUP argument, or "" to select the most recent backup.
 func backupIDArg(args []string) string {
 	if len(args) > 1 {
 		return args[1]
@@ -238,7 +242,7 @@ func backupIDArg(args []string) string {
 	return ""
 }
 
-// restoredBackup is what `backup restore` shows.
+// restoredBackup is the output of `backup restore`.
 type restoredBackup struct {
 	ID         string           `json:"id"`
 	To         string           `json:"to"`
@@ -246,8 +250,8 @@ type restoredBackup struct {
 	Partitions int              `json:"partitions"`
 	Bytes      int64            `json:"bytes"`
 	Missing    []backup.Missing `json:"missing"`
-	Corrupt    []string         `json:"damaged"`
-	Open       []string         `json:"open_transactions"` // known once it is restored
+	Corrupt    []string         `json:"corrupt"`
+	Open       []string         `json:"open_transactions"` // empty in a dry run
 }
 
 func newBackupRestore(c *cli) *cobra.Command {
@@ -255,17 +259,17 @@ func newBackupRestore(c *cli) *cobra.Command {
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "restore REPO [BACKUP]",
-		Short: "Make a log directory of a backup",
-		Long: `Make the log directory --to of a backup, the newest one unless another is named. A broker
-starts on it with the cluster id, the node id, the topics and every record that the
-backup has. Leader epochs and producer ids go on from further up, so that clients which
-saw more than the backup has notice.`,
+		Short: "Restore a backup into a new log directory",
+		Long: `Restore a backup into the log directory given by --to. BACKUP defaults to the most
+recent one. A broker started on this directory has the cluster ID, node ID, topics
+and records of the backup. Leader epochs and producer IDs are advanced, so that
+clients that have seen data newer than the backup detect the loss.`,
 		Example: `  moldau backup restore /mnt/backups --to /var/lib/moldau --dry-run
   moldau backup restore /mnt/backups 20261127T110000Z --to /var/lib/moldau`,
 		Args: argsBetween(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.To == "" {
-				return usagef("--to is missing: the directory to be made, which is to be the log.dirs of 'moldau serve'")
+				return usagef("--to is required: the directory to create, for use as log.dirs of 'moldau serve'")
 			}
 			m, err := backup.Newest(env.ReadOnlyOS{}, args[0], backupIDArg(args))
 			if err != nil {
@@ -276,9 +280,9 @@ saw more than the backup has notice.`,
 			return c.restoreBackup(cmd, m, o, dryRun)
 		},
 	}
-	cmd.Flags().StringVar(&o.To, "to", "", "log directory to be made; it must be empty or absent")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "print what would be done, and change nothing")
-	cmd.Flags().BoolVar(&o.Incomplete, "incomplete", false, "go on although the backup lacks partitions; they are offline")
+	cmd.Flags().StringVar(&o.To, "to", "", "log directory to create; must be empty or not exist")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be restored without changing anything")
+	cmd.Flags().BoolVar(&o.Incomplete, "incomplete", false, "restore even if partitions are missing from the backup; they will be offline")
 	return cmd
 }
 
@@ -293,7 +297,7 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 		status.clear()
 	}
 	if errors.Is(err, backup.ErrIncomplete) {
-		return &userError{message: err.Error(), hint: "take another backup of the list, or go on without them with --incomplete", err: err}
+		return &userError{message: err.Error(), hint: "use another backup, or restore without these partitions with --incomplete", err: err}
 	}
 	if err != nil {
 		return err
@@ -306,8 +310,8 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 			fmt.Fprintf(w, "would restore %s, to %s; nothing was changed\n", summary, o.To)
 			return
 		}
-		writeOpenTransactions(w, out.Open, "the broker ends them when it starts; their clients are told to abort, and go on")
+		writeOpenTransactions(w, out.Open, "the broker completes these transactions at startup; their clients are told to abort and can then continue")
 		fmt.Fprintf(w, "restored %s, to %s\nstart it with: %s\n", summary, o.To, startCommand(c.program, o.To, m.NodeID))
 	})
-	return errors.Join(err, corruptPartitionsError(m, fmt.Sprintf("before the broker starts, run 'moldau log repair' on them in %s; the rest is good", o.To)))
+	return errors.Join(err, corruptPartitionsError(m, fmt.Sprintf("run 'moldau log repair' on these partitions in %s before starting the broker; the other partitions are intact", o.To)))
 }

@@ -16,7 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/node/backup"
 )
 
-// backupSource asks a running broker what a backup has to know, over one connection that is made at the first question.
+// backupSource queries a running broker for the state that a backup needs. It connects on first
+// use.
 type backupSource struct {
 	c  *cli
 	cl *client
@@ -36,7 +37,7 @@ func (a *backupSource) close() {
 	}
 }
 
-// logDirs are the log directories of the broker, which has to be on this machine.
+// logDirs returns the broker's log directories. It fails if they do not exist on this host.
 func (a *backupSource) logDirs(ctx context.Context) ([]string, error) {
 	cl, err := a.client(ctx)
 	if err != nil {
@@ -50,8 +51,8 @@ func (a *backupSource) logDirs(ctx context.Context) ([]string, error) {
 	for _, d := range all.Sorted() {
 		if _, err := os.Stat(d.Dir); err != nil {
 			return nil, &userError{
-				message: fmt.Sprintf("the broker has the log directory %s, which is not here: %v", d.Dir, err),
-				hint:    "run this on the broker's machine, and name its log.dirs with --from where they are relative to another directory",
+				message: fmt.Sprintf("the broker's log directory %s is not accessible on this host: %v", d.Dir, err),
+				hint:    "run this command on the broker's host; if its log.dirs are relative paths, specify them with --from",
 				err:     err,
 			}
 		}
@@ -60,7 +61,8 @@ func (a *backupSource) logDirs(ctx context.Context) ([]string, error) {
 	return dirs, nil
 }
 
-// fetchLiveState asks for offsets first and for the metadata's end after: see backup.BrokerOffsets.
+// fetchLiveState returns the partition offsets and the end of the metadata log. The offsets must be
+// fetched first; see backup.BrokerOffsets.
 func (a *backupSource) fetchLiveState(ctx context.Context) (backup.BrokerOffsets, error) {
 	live := backup.BrokerOffsets{
 		Starts: make(map[moldau.TopicPartition]moldau.Offset), Ends: make(map[moldau.TopicPartition]moldau.Offset),
@@ -76,7 +78,8 @@ func (a *backupSource) fetchLiveState(ctx context.Context) (backup.BrokerOffsets
 	}
 	live.ClusterID = meta.Cluster
 	if names := meta.Topics.Names(); len(names) > 0 {
-		starts, err := cl.admin.ListStartOffsets(ctx, names...) // first: what is deleted after the cut may be unread in it
+		// before the end offsets: records deleted later may still be unconsumed in the backup
+		starts, err := cl.admin.ListStartOffsets(ctx, names...)
 		if err != nil {
 			return live, translateError(err, "", "")
 		}
@@ -91,10 +94,12 @@ func (a *backupSource) fetchLiveState(ctx context.Context) (backup.BrokerOffsets
 	return live, err
 }
 
-// consistentEndOffsetsAttempts is how often a broker is asked for a cut; it tries for a second each time.
+// consistentEndOffsetsAttempts limits the requests for consistent end offsets. The broker tries for
+// one second per request.
 const consistentEndOffsetsAttempts = 5
 
-// consistentEndOffsets asks for all ends in one request, which makes them one cut (ADR 0021).
+// consistentEndOffsets lists all end offsets in a single request, for which the broker returns a
+// transactionally consistent snapshot (ADR 0021).
 func (cl *client) consistentEndOffsets(ctx context.Context, topics []string) (ends kadm.ListedOffsets, err error) {
 	for range consistentEndOffsetsAttempts {
 		if ends, err = cl.admin.ListEndOffsets(ctx, topics...); !errors.Is(ends[moldau.TransactionTopic][0].Err, kerr.RequestTimedOut) {
@@ -104,7 +109,8 @@ func (cl *client) consistentEndOffsets(ctx context.Context, topics []string) (en
 	return ends, err
 }
 
-// collectOffsets sorts what was answered into offsets and failures. Of a topic that is gone by now nothing is noted.
+// collectOffsets adds each listed partition to offsets or to failed. It skips topics that have been
+// deleted.
 func collectOffsets(listed kadm.ListedOffsets, offsets map[moldau.TopicPartition]moldau.Offset, failed map[moldau.TopicPartition]string) {
 	listed.Each(func(o kadm.ListedOffset) {
 		tp := moldau.TopicPartition{Topic: o.Topic, Partition: o.Partition}
@@ -112,12 +118,12 @@ func collectOffsets(listed kadm.ListedOffsets, offsets map[moldau.TopicPartition
 		case o.Err == nil:
 			offsets[tp] = moldau.Offset(o.Offset)
 		case !errors.Is(o.Err, kerr.UnknownTopicOrPartition):
-			failed[tp] = fmt.Sprintf("the broker does not tell its offsets: %v", o.Err)
+			failed[tp] = fmt.Sprintf("cannot list offsets: %v", o.Err)
 		}
 	})
 }
 
-// metadataEnd is the offset behind the last committed entry of the metadata.
+// metadataEnd returns the offset after the last committed record of the metadata log.
 func (cl *client) metadataEnd(ctx context.Context) (moldau.Offset, error) {
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	topic := kmsg.NewDescribeQuorumRequestTopic()
@@ -132,13 +138,14 @@ func (cl *client) metadataEnd(ctx context.Context) (moldau.Offset, error) {
 		return 0, translateError(err, "", "")
 	}
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return 0, &userError{message: "the broker does not tell how far its metadata is"}
+		return 0, &userError{message: "the DescribeQuorum response does not contain the metadata partition"}
 	}
 	p := resp.Topics[0].Partitions[0]
 	return moldau.Offset(p.HighWatermark), translateError(kerr.ErrorForCode(p.ErrorCode), "", "")
 }
 
-// throttledProgress is a progress that is shown once a second, from the first second on.
+// throttledProgress updates a progress line at most once per second, starting after the first
+// second.
 type throttledProgress struct {
 	p    *progress
 	now  func() time.Time
@@ -156,7 +163,6 @@ func (e *throttledProgress) show(line func() string) {
 	}
 }
 
-// showBytes shows how many bytes of how many are done.
 func (e *throttledProgress) showBytes(done, total int64) {
 	e.show(func() string { return fmt.Sprintf("%s of %s", formatBytes(float64(done)), formatBytes(float64(total))) })
 }

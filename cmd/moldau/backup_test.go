@@ -33,7 +33,7 @@ func TestBackupCommands(t *testing.T) {
 		t.Errorf("dry run: %s", out)
 	}
 	if _, err := os.Stat(to); err == nil {
-		t.Error("the dry run has made the target")
+		t.Error("the dry run created the target directory")
 	}
 	if out := s.mustRun("", "backup", "restore", repo, list[0].ID, "--to", to); !strings.Contains(out, "serve --set log.dirs="+to) {
 		t.Errorf("restored: %s", out)
@@ -45,8 +45,8 @@ func TestBackupCommands(t *testing.T) {
 	if err := os.WriteFile(records, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if r := s.run("", "backup", "verify", repo); r.code != exitFailed || !strings.Contains(r.stdout, records+": it has 1 bytes") {
-		t.Errorf("a damaged backup: exit code %d, %s%s", r.code, r.stdout, r.stderr)
+	if r := s.run("", "backup", "verify", repo); r.code != exitFailed || !strings.Contains(r.stdout, records+": file has 1 bytes") {
+		t.Errorf("verify of a corrupt backup: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
 }
 
@@ -63,7 +63,7 @@ func TestBackupCommandsFailOnCorruptPartition(t *testing.T) {
 	for _, args := range [][]string{
 		{"backup", "create", repo, "--from", from}, {"backup", "verify", repo}, {"backup", "restore", repo, "--to", t.TempDir()},
 	} {
-		if r := s.run("", args...); r.code != exitFailed || !strings.Contains(r.stderr, "1 damaged partition") {
+		if r := s.run("", args...); r.code != exitFailed || !strings.Contains(r.stderr, "1 corrupt partition") {
 			t.Errorf("%s: exit code %d, %s", args[1], r.code, r.stderr)
 		}
 	}
@@ -88,7 +88,7 @@ func TestRestoreReportsOpenTransactions(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.mustRun("", "backup", "create", repo)
-	if out := s.mustRun("", "backup", "restore", repo, "--to", t.TempDir()); !strings.Contains(out, "ends them when it starts") {
+	if out := s.mustRun("", "backup", "restore", repo, "--to", t.TempDir()); !strings.Contains(out, "completes these transactions at startup") {
 		t.Errorf("restored: %s", out)
 	}
 }

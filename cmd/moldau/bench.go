@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// benchOptions are the flags of the benches. Each command shows those that concern it.
+// benchOptions holds the flags of all benchmarks. Each command registers the ones it uses.
 type benchOptions struct {
 	topic       string
 	partitions  int32
@@ -23,10 +23,10 @@ type benchOptions struct {
 
 	records  int64         // 0 for no limit
 	duration time.Duration // used where records is 0
-	warmup   time.Duration // what happens in it is not counted
-	rate     float64       // records a second over all clients; 0 for as fast as it goes
+	warmup   time.Duration // excluded from the results
+	rate     float64       // records per second across all clients; 0 for no limit
 	clients  int
-	inflight int // records that a client may have on their way; 0 for no limit
+	inflight int // unacknowledged records per client; 0 for no limit
 
 	size        int
 	payload     string
@@ -37,53 +37,52 @@ type benchOptions struct {
 }
 
 func newBench(c *cli) *cobra.Command {
-	return newParentCommand("bench", "Measure any Kafka-compatible broker", `  moldau bench produce --records 1000000 --size 1024
+	return newParentCommand("bench", "Benchmark a Kafka-compatible broker", `  moldau bench produce --records 1000000 --size 1024
   moldau bench consume --records 1000000
   moldau bench e2e --rate 20000 --duration 30s
   moldau bench txn --clients 20`,
 		newBenchProduce(c), newBenchConsume(c), newBenchE2E(c), newBenchTxn(c))
 }
 
-// addTopicFlags are the flags about the topic: every bench uses one of its own unless it is given one.
+// addTopicFlags registers the flags that select or create the benchmark topic.
 func (o *benchOptions) addTopicFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.StringVar(&o.topic, "topic", "", "topic to use, created if absent and kept; without it a new one is made and deleted")
-	f.Int32VarP(&o.partitions, "partitions", "p", 6, "partitions of a topic that is created")
-	f.Int16VarP(&o.replication, "replication-factor", "r", -1, "replicas of a topic that is created; -1 is the brokers' default")
-	f.StringArrayVarP(&o.configs, "config", "c", nil, "key=value for a topic that is created; may be repeated")
-	f.IntVar(&o.clients, "clients", 1, "clients, each with connections of its own")
+	f.StringVar(&o.topic, "topic", "", "topic to use, created if needed and kept afterwards (default: a temporary topic)")
+	f.Int32VarP(&o.partitions, "partitions", "p", 6, "number of partitions, if the topic is created")
+	f.Int16VarP(&o.replication, "replication-factor", "r", -1, "replication factor, if the topic is created; -1 uses the broker default")
+	f.StringArrayVarP(&o.configs, "config", "c", nil, "topic config as key=value, if the topic is created (repeatable)")
+	f.IntVar(&o.clients, "clients", 1, "number of clients, each with its own connections")
 }
 
-// addRecordFlags are the flags about the records and how they are produced.
+// addRecordFlags registers the flags for record contents and producer settings.
 func (o *benchOptions) addRecordFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.IntVar(&o.size, "size", 1024, "bytes of a record's value")
-	f.Var(newEnumFlag(&o.payload, "random", "random", "text", "zero"), "payload", "content of the values: not compressible, like logs, or all the same")
-	f.Int32Var(&o.batchBytes, "batch-bytes", 64<<10, "the largest batch in bytes")
-	f.DurationVar(&o.linger, "linger", 0, "how long to wait for more records to a batch")
-	f.Var(newEnumFlag(&o.acks, "all", "all", "1", "0"), "acks", "who must have a record before it counts")
-	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression of batches")
+	f.IntVar(&o.size, "size", 1024, "record value size in bytes")
+	f.Var(newEnumFlag(&o.payload, "random", "random", "text", "zero"), "payload", "value contents: incompressible, log-like text, or zero bytes")
+	f.Int32Var(&o.batchBytes, "batch-bytes", 64<<10, "maximum batch size in bytes")
+	f.DurationVar(&o.linger, "linger", 0, "time to wait for more records before sending a batch")
+	f.Var(newEnumFlag(&o.acks, "all", "all", "1", "0"), "acks", "required acknowledgements")
+	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression codec")
 }
 
-// validate finds what is wrong with the flags together.
+// validate checks the flag values and their combination.
 func (o *benchOptions) validate() error {
 	switch {
 	case o.clients < 1:
 		return usagef("--clients must be at least 1")
 	case o.records < 0 || o.duration < 0 || o.warmup < 0 || o.rate < 0 || o.inflight < 0:
-		return usagef("numbers below 0 have no meaning here")
+		return usagef("numeric flags must not be negative")
 	case o.records == 0 && o.duration == 0:
-		return usagef("give --records or --duration")
+		return usagef("specify --records or --duration")
 	case math.IsNaN(o.rate) || math.IsInf(o.rate, 0):
-		return usagef("--rate must be a number of records a second")
+		return usagef("--rate must be a finite number of records per second")
 	case o.size < 0 || int64(o.size) > int64(o.batchBytes):
 		return usagef("--size must be between 0 and --batch-bytes (%d)", o.batchBytes)
 	}
 	return nil
 }
 
-// producerOptions are the client options for producing.
 func (o *benchOptions) producerOptions(topic string) []kgo.Opt {
 	opts := append(acksOptions(o.acks),
 		kgo.DefaultProduceTopic(topic),
@@ -99,8 +98,8 @@ func (o *benchOptions) producerOptions(topic string) []kgo.Opt {
 	return opts
 }
 
-// ensureBenchTopic makes sure that the bench has its topic. The returned function, never nil, deletes it if it was made for this run
-// only.
+// ensureBenchTopic creates the benchmark topic if needed. discard, which is never nil, deletes the
+// topic if it is temporary.
 func (c *cli) ensureBenchTopic(ctx context.Context, cl *client, o *benchOptions) (name string, discard func() error, err error) {
 	name, discard = o.topic, func() error { return nil }
 	if name != "" {
@@ -134,8 +133,8 @@ func (c *cli) ensureBenchTopic(ctx context.Context, cl *client, o *benchOptions)
 	return name, discard, err
 }
 
-// runBench is the frame of a bench: it makes the topic, runs work, deletes the topic and prints the report. An interrupt ends
-// the measurement early; what was measured until then is reported.
+// runBench sets up the topic, runs work, prints the report and deletes a temporary topic. An
+// interrupt ends the run early, and the partial results are reported.
 func (c *cli) runBench(ctx context.Context, o *benchOptions, work func(ctx context.Context, topic string) (benchReport, error)) (err error) {
 	if err := o.validate(); err != nil {
 		return err
@@ -157,7 +156,7 @@ func (c *cli) runBench(ctx context.Context, o *benchOptions, work func(ctx conte
 	return c.print(report, report.write)
 }
 
-// benchReport is the result of a bench.
+// benchReport is the result of a benchmark.
 type benchReport struct {
 	Bench         string  `json:"bench"`
 	Seconds       float64 `json:"seconds"`
@@ -167,16 +166,20 @@ type benchReport struct {
 	MiBPerSec     float64 `json:"mibPerSecond"`
 	Failed        int64   `json:"failed"`
 	TargetRate    float64 `json:"targetRate,omitempty"`
-	// Batches were written, of so many bytes after compression; those of the warm-up count too.
+	// Batches and BatchBytes count the produced batches and their compressed size, including
+	// warm-up.
 	Batches    int64 `json:"batches,omitempty"`
 	BatchBytes int64 `json:"batchBytes,omitempty"`
-	// Ack is from the moment at which a record was to be sent (with a rate) or was handed over (without) to its acknowledgement.
+	// Ack is the time until a record is acknowledged. It is measured from the scheduled send time
+	// if a rate is set, and otherwise from the call to Produce.
 	Ack *latencies `json:"ackLatency,omitempty"`
-	// EndToEnd is from the moment at which a record was to be sent until a consumer had it.
+	// EndToEnd is the time from a record's scheduled send time until a consumer receives it.
 	EndToEnd *latencies `json:"endToEndLatency,omitempty"`
-	// Commit is from the begin of a transaction of one record until its commit was acknowledged.
+	// Commit is the time from the start of a single-record transaction until its commit is
+	// acknowledged.
 	Commit *latencies `json:"commitLatency,omitempty"`
-	// ScheduleLag is how late this program itself was to send: a part of the latencies that is not the broker's.
+	// ScheduleLag is how late the benchmark itself sent records. This part of the latencies is not
+	// caused by the broker.
 	ScheduleLag *latencies `json:"scheduleLag,omitempty"`
 }
 
@@ -191,7 +194,7 @@ func newReport(bench string, m *meter, elapsed time.Duration) benchReport {
 func (r benchReport) write(w io.Writer) {
 	unit := "records"
 	if r.Commit != nil {
-		unit = "transactions" // of one record
+		unit = "transactions" // one record each
 	}
 	pairs := []string{
 		unit, formatCount(r.Records),

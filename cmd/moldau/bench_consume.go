@@ -156,8 +156,8 @@ which a record was to be sent until a consumer has it, so stalls count in full (
 	return cmd
 }
 
-// stampBytes is the length of the stamp at the beginning of an end-to-end value: nanoseconds since the schedule's zero, by this
-// process' monotonic clock.
+// stampBytes is the length of the stamp at the beginning of an end-to-end value: nanoseconds since
+// the schedule's zero, by this process' monotonic clock.
 const stampBytes = 8
 
 func stamped(value []byte, due time.Duration) []byte {
@@ -242,7 +242,8 @@ func (m *meter) follow(ctx context.Context, cl *client, l *load, expected *atomi
 		if n := expected.Load(); n >= 0 && counted >= n {
 			return
 		}
-		// The wait is short so that the last record is noticed when the number is known after its arrival.
+		// The wait is short so that the last record is noticed when the number is known after its
+		// arrival.
 		pollCtx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 		fetches := cl.PollRecords(pollCtx, 0)
 		cancel()

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// meter counts what one client does. Its figures are those of the measured time; interval is for the progress line.
+// meter counts what one client does. Its figures are those of the measured time; interval is for
+// the progress line.
 type meter struct {
 	sync.Mutex
 	records, bytes, failed int64

@@ -96,8 +96,8 @@ type load struct {
 	batches  batchCounter
 }
 
-// batchCounter counts the batches that the clients write, warm-up included: what a broker has to do depends on their size more
-// than on anything else.
+// batchCounter counts the batches that the clients write, warm-up included: what a broker has to do
+// depends on their size more than on anything else.
 type batchCounter struct{ number, bytes atomic.Int64 }
 
 // OnProduceBatchWritten is called by the client for each batch of a request.
@@ -106,7 +106,8 @@ func (b *batchCounter) OnProduceBatchWritten(_ kgo.BrokerMetadata, _ string, _ i
 	b.bytes.Add(int64(m.CompressedBytes))
 }
 
-// payloadBytes is the length of the bytes that values are cut out of: longer than a compressor's window of 64 KiB.
+// payloadBytes is the length of the bytes that values are cut out of: longer than a compressor's
+// window of 64 KiB.
 const payloadBytes = 4 << 20
 
 // newLoad connects the clients, so that no connection is made in the measured time.
@@ -142,7 +143,8 @@ func (l *load) begin() {
 	}
 }
 
-// run sends until the limit or the end of ctx, and waits for the acknowledgements. begin comes before it.
+// run sends until the limit or the end of ctx, and waits for the acknowledgements. begin comes
+// before it.
 func (l *load) run(ctx context.Context) {
 	var senders sync.WaitGroup
 	for i := range l.clients {
@@ -151,7 +153,8 @@ func (l *load) run(ctx context.Context) {
 	senders.Wait()
 }
 
-// send is one client. With a rate, its records are due at fixed moments: client i of n has every n-th of the schedule.
+// send is one client. With a rate, its records are due at fixed moments: client i of n has every
+// n-th of the schedule.
 func (l *load) send(ctx context.Context, client int) {
 	cl, m := l.clients[client].Client, l.meters[client]
 	random := rand.New(rand.NewPCG(uint64(client), 1))
@@ -211,7 +214,8 @@ func payload(kind string, n int) []byte {
 	return out
 }
 
-// fillText writes lines as web servers log them, which lz4 and zstd compress about as well as real ones.
+// fillText writes lines as web servers log them, which lz4 and zstd compress about as well as real
+// ones.
 func fillText(out []byte, random *rand.Rand) {
 	paths := []string{"/", "/index.html", "/news", "/api/v1/orders", "/static/app.js", "/images/logo.svg", "/search?q="}
 	for at := 0; at < len(out); {

@@ -7,8 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sleepUntil returns at t. Sleeping in the runtime is too coarse to keep a schedule by: an idle process waits in epoll, which
-// counts in milliseconds. The kernel's own sleep is off by some 60 µs.
+// sleepUntil returns at t. Sleeping in the runtime is too coarse to keep a schedule by: an idle
+// process waits in epoll, which counts in milliseconds. The kernel's own sleep is off by some 60
+// µs.
 func sleepUntil(t time.Time) {
 	for {
 		left := time.Until(t)

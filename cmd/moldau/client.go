@@ -17,20 +17,21 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// defaultAddress is where the tools look for a broker when nobody says otherwise.
+// defaultAddress is the bootstrap address used when none is configured.
 const defaultAddress = "127.0.0.1:9092"
 
-// probeTimeout bounds the wait for a first sign of life from one address.
+// probeTimeout limits the wait for the first response from one address.
 const probeTimeout = 5 * time.Second
 
-// client is a connection to a cluster whose first broker has been seen to answer.
+// client is a Kafka client and its admin wrapper.
 type client struct {
 	*kgo.Client
 	admin *kadm.Client
 }
 
-// bootstrapAddresses are the brokers to begin with: the flag --bootstrap-server, the flag --context, MOLDAU_BOOTSTRAP,
-// MOLDAU_CONTEXT, the context in use, the default; the first of these that is there.
+// bootstrapAddresses returns the seed brokers from the first of these sources that is set:
+// --bootstrap-server, --context, MOLDAU_BOOTSTRAP, MOLDAU_CONTEXT, the current context,
+// defaultAddress.
 func (c *cli) bootstrapAddresses() ([]string, error) {
 	if len(c.bootstrap) > 0 {
 		return normalizeAddresses(c.bootstrap)
@@ -59,32 +60,32 @@ func (c *cli) bootstrapAddresses() ([]string, error) {
 	return normalizeAddresses(chosen.Bootstrap)
 }
 
-// splitList reads a list with commas, without its empty items.
+// splitList splits s at commas and spaces, dropping empty items.
 func splitList(s string) []string {
 	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-// normalizeAddresses completes addresses that name no port with Kafka's usual one.
+// normalizeAddresses validates broker addresses and adds port 9092 to those without a port.
 func normalizeAddresses(list []string) ([]string, error) {
 	out := make([]string, len(list))
 	for i, address := range list {
 		if address == "" {
-			return nil, usagef("an address of a broker is empty; it has the form host:port")
+			return nil, usagef("empty broker address; expected host:port")
 		}
 		_, port, err := net.SplitHostPort(address)
 		var missing *net.AddrError
 		if errors.As(err, &missing) && missing.Err == "missing port in address" {
 			address = net.JoinHostPort(strings.Trim(address, "[]"), "9092")
 		} else if n, numErr := strconv.ParseUint(port, 10, 16); err != nil || numErr != nil || n == 0 {
-			return nil, usagef("%q is not the address of a broker; it has the form host:port", address)
+			return nil, usagef("invalid broker address %q; expected host:port", address)
 		}
 		out[i] = address
 	}
 	return out, nil
 }
 
-// connect returns a client for the cluster, once one of its brokers has answered. opts come on top of those that every
-// command uses. The caller closes the client.
+// connect checks that a bootstrap broker responds and returns a client for its cluster. opts are
+// applied after the default options. The caller must close the client.
 func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
 	addresses, err := c.bootstrapAddresses()
 	if err != nil {
@@ -114,10 +115,11 @@ func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
 	return &client{cl, kadm.NewClient(cl)}, nil
 }
 
-// retryBackoff is how long a command waits until it tries a broker again: somebody waits for it.
+// retryBackoff is the delay between retries. It is short because a user is waiting.
 const retryBackoff = 250 * time.Millisecond
 
-// probeAny returns nil as soon as one address turns out to be a broker, else what was found at each.
+// probeAny returns nil as soon as one address responds as a Kafka broker. Otherwise it returns the
+// joined errors of all addresses.
 func (c *cli) probeAny(ctx context.Context, addresses []string) error {
 	var errs []error
 	for _, address := range addresses {
@@ -133,7 +135,7 @@ func (c *cli) probeAny(ctx context.Context, addresses []string) error {
 	return errors.Join(errs...)
 }
 
-// dialBroker is a dialer whose errors bear the address that was tried.
+// dialBroker opens a connection. On failure it returns a dialError that names the address.
 func dialBroker(ctx context.Context, network, address string) (net.Conn, error) {
 	d := net.Dialer{KeepAlive: 30 * time.Second}
 	conn, err := d.DialContext(ctx, network, address)
@@ -143,8 +145,9 @@ func dialBroker(ctx context.Context, network, address string) (net.Conn, error) 
 	return conn, nil
 }
 
-// connectWarner tells the user once per broker that it cannot be reached while the client keeps trying, which it does
-// silently. A broker that advertises an address that only works elsewhere is the usual reason.
+// connectWarner is a kgo hook that prints one warning when a broker becomes unreachable and one
+// line when it is back. Without it the client would retry silently. The usual cause is an
+// advertised address that is not reachable from this machine.
 type connectWarner struct {
 	w  io.Writer
 	mu struct {
@@ -153,10 +156,10 @@ type connectWarner struct {
 	}
 }
 
-// OnBrokerConnect is called by the client after every attempt to connect.
+// OnBrokerConnect implements kgo.HookBrokerConnect.
 func (h *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
 	if meta.NodeID < 0 || errors.Is(err, context.Canceled) {
-		return // one of several addresses to begin with
+		return // seed brokers have negative IDs and need not all be reachable
 	}
 	h.mu.Lock()
 	warned := h.mu.warned[meta.NodeID]
@@ -170,13 +173,14 @@ func (h *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration
 	}
 	label := fmt.Sprintf("broker %d, advertised as %s", meta.NodeID, net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))))
 	if err != nil {
-		fmt.Fprintf(h.w, "moldau: %s: %v; still trying\n", label, translateNetError(err))
+		fmt.Fprintf(h.w, "moldau: %s: %v; retrying\n", label, translateNetError(err))
 		return
 	}
-	fmt.Fprintf(h.w, "moldau: %s: connected again\n", label)
+	fmt.Fprintf(h.w, "moldau: %s: reconnected\n", label)
 }
 
-// topicDetails returns the metadata of the named topics, by name, or the error of the first that has one.
+// topicDetails returns the metadata of the named topics. Per-topic errors are joined and returned
+// along with the metadata.
 func (cl *client) topicDetails(ctx context.Context, names ...string) (kadm.TopicDetails, error) {
 	details, err := cl.admin.ListTopicsWithInternal(ctx, names...)
 	if err != nil {
@@ -186,7 +190,7 @@ func (cl *client) topicDetails(ctx context.Context, names ...string) (kadm.Topic
 	for _, name := range names {
 		d, ok := details[name]
 		if !ok {
-			return nil, fmt.Errorf("the broker's metadata answer has no topic %s", name)
+			return nil, fmt.Errorf("topic %s is missing from the Metadata response", name)
 		}
 		if d.Err != nil {
 			errs = append(errs, translateError(d.Err, name, ""))
@@ -196,8 +200,9 @@ func (cl *client) topicDetails(ctx context.Context, names ...string) (kadm.Topic
 }
 
 // retryingBroker sends requests to one broker and retries them if the connection fails, which
-// kgo.Broker.Request does not. Connections also fail on a healthy broker: the client closes one when
-// it cancels a request on it, such as the pending fetch of a partition that is no longer consumed.
+// kgo.Broker.Request does not. Connections also fail on a healthy broker: the client closes one
+// when it cancels a request on it, such as the pending fetch of a partition that is no longer
+// consumed.
 type retryingBroker struct{ broker *kgo.Broker }
 
 // Request implements kmsg.Requestor.

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// clusterInfo is what `cluster info` shows.
+// clusterInfo is the output of `cluster info`.
 type clusterInfo struct {
 	ID              string          `json:"id"`
 	Controller      int32           `json:"controller"`
@@ -30,8 +30,9 @@ type clusterBroker struct {
 	ID      int32  `json:"id"`
 	Address string `json:"address"`
 	Rack    string `json:"rack,omitempty"`
-	// Version is the version of Apache Kafka whose protocol the broker speaks; where it has a part of it, how many APIs.
-	Version string `json:"speaks"`
+	// Version is the Apache Kafka version guessed from the broker's ApiVersions response, or the
+	// number of supported APIs if no version matches.
+	Version string `json:"version"`
 }
 
 // feature is a finalized feature level of the cluster (KIP-584).
@@ -41,13 +42,13 @@ type feature struct {
 }
 
 func newCluster(c *cli) *cobra.Command {
-	return newParentCommand("cluster", "Look at the cluster", "  moldau cluster info", newClusterInfo(c))
+	return newParentCommand("cluster", "Inspect the cluster", "  moldau cluster info", newClusterInfo(c))
 }
 
 func newClusterInfo(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "info",
-		Short: "Show the cluster's id, brokers, features and health",
+		Short: "Show the cluster ID, brokers, features and health",
 		Example: `  moldau cluster info
   moldau cluster info --bootstrap-server kafka1:9092 -o json`,
 		Args: argsBetween(0, 0),
@@ -100,17 +101,18 @@ func (cl *client) clusterInfo(ctx context.Context) (clusterInfo, error) {
 	return info, nil
 }
 
-// guessVersion says what a broker's ApiVersions answer amounts to.
+// guessVersion summarizes an ApiVersions response as a Kafka version or a number of APIs.
 func guessVersion(v kadm.BrokerApiVersions) string {
 	raw := v.Raw()
 	if v.Err != nil || raw == nil {
-		return "no answer"
+		return "no response"
 	}
 	guess := kversion.FromApiVersionsResponse(raw).VersionGuess()
 	if strings.HasPrefix(guess, "v") || strings.HasPrefix(guess, "at least v") {
 		return guess
 	}
-	// The guess asks for every API of a version, so a broker that has all but one counts as ancient.
+	// VersionGuess requires every API of a release, so it would report a very old version for a
+	// broker that lacks just one.
 	return plural(int64(len(raw.ApiKeys)), "API")
 }
 
@@ -130,7 +132,7 @@ func (info clusterInfo) write(w io.Writer) {
 		}
 		rows = append(rows, []string{strconv.Itoa(int(b.ID)), b.Address, rack, b.Version})
 	}
-	writeTable(w, []string{"BROKER", "ADDRESS", "RACK", "SPEAKS"}, rows)
+	writeTable(w, []string{"BROKER", "ADDRESS", "RACK", "VERSION"}, rows)
 	if len(info.Features) == 0 {
 		return
 	}

@@ -15,8 +15,9 @@ import (
 	"github.com/moldau/moldau/internal/node/broker"
 )
 
-// brokerShell is a shell for a broker, and the name of a topic that does not exist there. The broker is the one that
-// MOLDAU_TEST_BOOTSTRAP names, of whatever make; without it, one of ours that ends with the test.
+// brokerShell returns a shell connected to a broker, and an unused topic name. It uses the
+// Kafka-compatible broker at MOLDAU_TEST_BOOTSTRAP if that is set, and otherwise starts one for the
+// test.
 func brokerShell(t *testing.T) (shell, string) {
 	address := os.Getenv("MOLDAU_TEST_BOOTSTRAP")
 	if address == "" {
@@ -27,7 +28,7 @@ func brokerShell(t *testing.T) (shell, string) {
 	return s, topic
 }
 
-// startTestBroker runs a broker in this process and returns its address.
+// startTestBroker starts an in-process broker and returns its address.
 func startTestBroker(t *testing.T) string {
 	t.Helper()
 	b, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: map[string]string{
@@ -44,7 +45,7 @@ func startTestBroker(t *testing.T) string {
 	return b.Info().Bootstrap
 }
 
-// deleteTopic deletes what a test made. It runs after the test's context has ended.
+// deleteTopic deletes a test topic. It works after the test's context is cancelled.
 func (s shell) deleteTopic(topic string) {
 	var out strings.Builder
 	args := []string{"topic", "delete", topic, "--if-exists"}
@@ -53,7 +54,6 @@ func (s shell) deleteTopic(topic string) {
 	}
 }
 
-// Several topics are answered in the order in which they were named.
 func TestTopicResultsFollowArgumentOrder(t *testing.T) {
 	s, topic := brokerShell(t)
 	var names []string
@@ -104,7 +104,7 @@ func TestTopicLifecycle(t *testing.T) {
 		t.Errorf("configurations: %v", configs)
 	}
 	if r := s.run("", "topic", "alter", topic, "--delete-config", "retention.m"); r.code != exitFailed || !strings.Contains(r.stderr, "did you mean retention.ms") {
-		t.Errorf("a key set back that there is not: %d %s", r.code, r.stderr)
+		t.Errorf("deleting an unknown config key: %d %s", r.code, r.stderr)
 	}
 	if r := s.run("", "topic", "alter", topic, "-p", "1"); r.code != exitFailed || !strings.Contains(r.stderr, "INVALID_PARTITIONS") {
 		t.Errorf("fewer partitions: %d %s", r.code, r.stderr)
@@ -114,7 +114,7 @@ func TestTopicLifecycle(t *testing.T) {
 	}
 	s.mustRun("", "topic", "delete", topic)
 	if r := s.run("", "topic", "describe", topic); r.code != exitFailed || !strings.Contains(r.stderr, "moldau topic list") {
-		t.Errorf("describe a deleted one: %d %s", r.code, r.stderr)
+		t.Errorf("describing a deleted topic: %d %s", r.code, r.stderr)
 	}
 }
 
@@ -128,28 +128,28 @@ func TestProduceAndConsume(t *testing.T) {
 		t.Errorf("consumed %q, want %q", got, want)
 	}
 	if got := s.mustRun("", "consume", topic, "--from", "-2", "--max", "1"); got != "line 3\n" {
-		t.Errorf("the second last: %q", got)
+		t.Errorf("--from -2 --max 1: %q", got)
 	}
 	if got := s.mustRun("", "consume", topic, "--from", "1", "--until", "3"); got != "line 1\nline 2\n" {
 		t.Errorf("1 to 3: %q", got)
 	}
 	if got := s.mustRun("", "consume", topic, "--from", "@-1h", "--until", "@2100-01-01"); strings.Count(got, "\n") != 5 {
-		t.Errorf("of the last hour: %q", got)
+		t.Errorf("--from @-1h: %q", got)
 	}
 	if got := s.mustRun("", "consume", topic, "--from", "end", "--until", "end"); got != "" {
 		t.Errorf("from the end to the end: %q", got)
 	}
-	if r := s.run("", "consume", topic, "--from", "6"); r.code != exitFailed || !strings.Contains(r.stderr, "has 0 to 5") {
+	if r := s.run("", "consume", topic, "--from", "6"); r.code != exitFailed || !strings.Contains(r.stderr, "valid range: 0 to 5") {
 		t.Errorf("beyond the end: %d %s", r.code, r.stderr)
 	}
 
-	// What is consumed as JSON can be produced again, null and bytes included.
+	// JSON output round-trips through produce, including null and binary data.
 	s.mustRun(`{"key":null,"valueBase64":"/wA=","headers":{"b":"2","a":null},"timestamp":1700000000000}`, "produce", topic, "--json")
 	first := s.mustRun("", "consume", topic, "--from", "5", "--until", "6", "-o", "json")
 	s.mustRun(first, "produce", topic, "--json")
 	second := s.mustRun("", "consume", topic, "--from", "6", "--until", "7", "-o", "json")
 	if want := strings.Replace(first, `"offset":5`, `"offset":6`, 1); second != want || !strings.Contains(first, `"timestamp":1700000000000`) {
-		t.Errorf("there and back:\n%s%s", first, second)
+		t.Errorf("round trip changed the record:\n%s%s", first, second)
 	}
 }
 
@@ -158,15 +158,15 @@ func TestProduceReportsFailingLine(t *testing.T) {
 	s.mustRun("", "topic", "create", topic)
 	for in, want := range map[string]string{
 		"{}\n{}\n{\"vlaue\":1}\n{}\n":                              "<stdin>:3: ",
-		"{}\n{\"partition\":9}\n":                                  "<stdin>:2: there is no partition 9",
-		"{\"value\":\"" + strings.Repeat("x", 1<<20) + "\"}\n{}\n": "<stdin>:1: the record has 1,0",
+		"{}\n{\"partition\":9}\n":                                  "<stdin>:2: partition 9 does not exist",
+		"{\"value\":\"" + strings.Repeat("x", 1<<20) + "\"}\n{}\n": "<stdin>:1: record size of 1,0",
 	} {
 		if r := s.run(in, "produce", topic, "--json"); r.code != exitFailed || !strings.Contains(r.stderr, want) {
 			t.Errorf("%.40q: exit code %d, %s", in, r.code, r.stderr)
 		}
 	}
 	if got := s.mustRun("", "consume", topic, "--until", "end"); got != "\n\n\n" {
-		t.Errorf("the lines before the failing one are written, and no others: %q", got)
+		t.Errorf("want only the lines before the failing one, got %q", got)
 	}
 }
 

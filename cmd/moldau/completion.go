@@ -8,16 +8,16 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// completionFunc is a function that offers words to the shell.
+// completionFunc returns the shell completion candidates for word.
 type completionFunc = func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective)
 
-// enumFlagNames are the flags that take one of a few words.
+// enumFlagNames lists the flags whose value is an enumFlag.
 var enumFlagNames = [...]string{"output", "acks", "compression", "payload", "isolation"}
 
-// registerFlagCompletions has the shell complete the values of flags wherever the values are known.
+// registerFlagCompletions sets up shell completion for flags with a known set of values.
 func (c *cli) registerFlagCompletions(root *cobra.Command) {
 	register := func(cmd *cobra.Command, flag string, values completionFunc) {
-		_ = cmd.RegisterFlagCompletionFunc(flag, values) // it fails for a flag that there is not
+		_ = cmd.RegisterFlagCompletionFunc(flag, values) // fails if the flag does not exist
 	}
 	var visit func(*cobra.Command)
 	visit = func(cmd *cobra.Command) {
@@ -47,7 +47,7 @@ func (c *cli) registerFlagCompletions(root *cobra.Command) {
 	}
 }
 
-// keyCompletion offers the keys of a scope, each with what follows it.
+// keyCompletion completes the config keys of a scope, appending suffix to each.
 func keyCompletion(scope config.Scope, suffix string) completionFunc {
 	directive := cobra.ShellCompDirectiveNoFileComp
 	if suffix != "" {
@@ -62,7 +62,7 @@ func keyCompletion(scope config.Scope, suffix string) completionFunc {
 	}
 }
 
-// completeResourceKeys offers the keys of the thing that the words of the command line name first.
+// completeResourceKeys completes the config keys of the resource type in the first argument.
 func completeResourceKeys(suffix string) completionFunc {
 	return func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
@@ -74,7 +74,7 @@ func completeResourceKeys(suffix string) completionFunc {
 	}
 }
 
-// completeResource offers TYPE, and the names of topics.
+// completeResource completes the arguments TYPE [NAME]. Names are completed only for topics.
 func (c *cli) completeResource(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 	switch {
 	case len(args) == 0:
@@ -85,7 +85,7 @@ func (c *cli) completeResource(cmd *cobra.Command, args []string, word string) (
 	return nil, cobra.ShellCompDirectiveNoFileComp
 }
 
-// completeSet offers TYPE, the names of topics, and keys.
+// completeSet completes the arguments of `config set`: resource type, topic name and keys.
 func (c *cli) completeSet(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 1 || len(args) == 1 && args[0] == "broker" {
 		return completeResourceKeys("=")(cmd, args, word)

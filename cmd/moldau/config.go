@@ -16,7 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// resourceTypes are the things that bear configurations, by the word for them on the command line.
+// resourceTypes maps the TYPE argument to a config resource type.
 var resourceTypes = map[string]kmsg.ConfigResourceType{
 	"topic":          kmsg.ConfigResourceTypeTopic,
 	"broker":         kmsg.ConfigResourceTypeBroker,
@@ -27,7 +27,7 @@ var resourceTypes = map[string]kmsg.ConfigResourceType{
 
 const resourceTopic = kmsg.ConfigResourceTypeTopic
 
-// sourceNames say where a value comes from.
+// sourceNames maps a config source to its name in the SOURCE column.
 var sourceNames = map[kmsg.ConfigSource]string{
 	kmsg.ConfigSourceDynamicTopicConfig:         "topic",
 	kmsg.ConfigSourceDynamicBrokerConfig:        "broker",
@@ -39,7 +39,7 @@ var sourceNames = map[kmsg.ConfigSource]string{
 	kmsg.ConfigSourceGroupConfig:                "group",
 }
 
-// describedConfig is one configuration of a topic, a broker or the like.
+// describedConfig is one config entry of a resource such as a topic or a broker.
 type describedConfig struct {
 	Key       string  `json:"key"`
 	Value     *string `json:"value"`
@@ -48,7 +48,7 @@ type describedConfig struct {
 	Sensitive bool    `json:"sensitive"`
 }
 
-// configOp is what is done to a key; the numbers are those of IncrementalAlterConfigs (KIP-339).
+// configOp is an IncrementalAlterConfigs operation (KIP-339).
 type configOp = kmsg.IncrementalAlterConfigOp
 
 const (
@@ -63,7 +63,8 @@ type configChange struct {
 	op         configOp
 }
 
-// parseConfigChange reads key=value, key+=value (add to a list) and key-=value (take out of a list).
+// parseConfigChange parses key=value, key+=value (append to a list) or key-=value (remove from a
+// list).
 func parseConfigChange(s string) (configChange, error) {
 	key, value, ok := strings.Cut(s, "=")
 	change := configChange{key: key, value: value, op: opSet}
@@ -94,24 +95,24 @@ func parseConfigChanges(sets, deletes []string) ([]configChange, error) {
 }
 
 func newConfig(c *cli) *cobra.Command {
-	return newParentCommand("config", "Show, set, check and explain configurations", `  moldau config describe broker 1
+	return newParentCommand("config", "Describe, set, validate and document configuration", `  moldau config describe broker 1
   moldau config set topic orders retention.ms=3600000
   moldau config check --config server.properties
   moldau config docs retention.ms`,
 		newConfigDescribe(c), newConfigSet(c), withoutClientFlags(newConfigCheck(c)), withoutClientFlags(newConfigDocs(c)))
 }
 
-// parseResource reads the words TYPE [NAME].
+// parseResource parses the arguments TYPE [NAME].
 func parseResource(args []string) (kmsg.ConfigResourceType, string, error) {
 	kind, ok := resourceTypes[args[0]]
 	if !ok {
-		return 0, "", usagef("%q bears no configurations; it is one of %s", args[0], strings.Join(resourceTypeNames(), ", "))
+		return 0, "", usagef("unknown resource type %q; must be one of %s", args[0], strings.Join(resourceTypeNames(), ", "))
 	}
 	if len(args) > 1 {
 		return kind, args[1], nil
 	}
 	if kind != kmsg.ConfigResourceTypeBroker {
-		return 0, "", usagef("the name of the %s is missing", args[0])
+		return 0, "", usagef("missing %s name", args[0])
 	}
 	return kind, "", nil
 }
@@ -132,12 +133,13 @@ func newConfigDescribe(c *cli) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "describe TYPE [NAME]",
-		Short: "Show what is configured for a topic, a broker, …",
-		Long: `Show what is configured, and where each value comes from: the topic or broker itself, the cluster
-(dynamic defaults of all brokers), what the broker was started with (static), or the default.
+		Short: "Show the configuration of a topic, broker or other resource",
+		Long: `Show the configuration of a resource and the source of each value: the topic or
+broker itself, the cluster-wide dynamic default (cluster), the broker's startup
+configuration (static), or the built-in default.
 
-TYPE is topic, broker, broker-logger, client-metrics or group. A broker without a NAME (its id)
-stands for the dynamic defaults of all brokers.`,
+TYPE is topic, broker, broker-logger, client-metrics or group. For a broker, NAME
+is its ID; omit it to show the cluster-wide dynamic defaults.`,
 		Example: `  moldau config describe topic orders
   moldau config describe broker 1 --all
   moldau config describe broker
@@ -160,15 +162,15 @@ stands for the dynamic defaults of all brokers.`,
 			}
 			return c.print(configs, func(w io.Writer) {
 				if len(configs) == 0 {
-					fmt.Fprintln(w, "nothing is configured; --all shows the defaults")
+					fmt.Fprintln(w, "no configs are set; use --all to show defaults")
 					return
 				}
 				writeConfigs(w, configs)
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "show defaults too")
-	cmd.Flags().StringArrayVar(&keys, "key", nil, "only this key; may be repeated")
+	cmd.Flags().BoolVar(&all, "all", false, "include configs that have their default value")
+	cmd.Flags().StringArrayVar(&keys, "key", nil, "show only this key (repeatable)")
 	return cmd
 }
 
@@ -176,12 +178,12 @@ func newConfigSet(c *cli) *cobra.Command {
 	var deletes []string
 	cmd := &cobra.Command{
 		Use:   "set TYPE [NAME] key=value...",
-		Short: "Change what is configured for a topic, a broker, …",
-		Long: `Change configurations. key+=value and key-=value add to and take from a list; --delete sets a key
-back to what it would be without.
+		Short: "Change the configuration of a topic, broker or other resource",
+		Long: `Change the configuration of a resource. Use key+=value to append to a list and
+key-=value to remove from one. Use --delete to reset a key to its default.
 
-TYPE is topic, broker, broker-logger, client-metrics or group. A broker without a NAME (its id)
-stands for all brokers.`,
+TYPE is topic, broker, broker-logger, client-metrics or group. For a broker, NAME
+is its ID; omit it to change all brokers.`,
 		Example: `  moldau config set topic orders retention.ms=3600000 cleanup.policy+=compact
   moldau config set topic orders --delete retention.ms
   moldau config set broker log.cleaner.threads=2`,
@@ -201,7 +203,7 @@ stands for all brokers.`,
 				return err
 			}
 			if len(changes) == 0 {
-				return usagef("there is nothing to set: give key=value or --delete key")
+				return usagef("nothing to set: specify key=value or --delete key")
 			}
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
@@ -215,7 +217,7 @@ stands for all brokers.`,
 				for _, done := range []struct {
 					n    int
 					verb string
-				}{{len(changes) - len(deletes), "set"}, {len(deletes), "set back"}} {
+				}{{len(changes) - len(deletes), "set"}, {len(deletes), "reset"}} {
 					if done.n > 0 {
 						fmt.Fprintf(w, "%s %s for %s\n", plural(int64(done.n), "configuration"), done.verb, strings.Join(args[:resourceArgs], " "))
 					}
@@ -223,12 +225,12 @@ stands for all brokers.`,
 			})
 		},
 	}
-	cmd.Flags().StringArrayVar(&deletes, "delete", nil, "a key to set back; may be repeated")
+	cmd.Flags().StringArrayVar(&deletes, "delete", nil, "config key to reset to its default (repeatable)")
 	return cmd
 }
 
-// describeConfigs returns the configurations of one resource in the order of their keys: those of keys (nil for every
-// one), and without defaults unless all is set.
+// describeConfigs returns the configs of one resource, sorted by key. A nil keys selects every key.
+// Configs that have their default value are omitted unless all is set.
 func (cl *client) describeConfigs(ctx context.Context, kind kmsg.ConfigResourceType, name string, keys []string, all bool) ([]describedConfig, error) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	resource := kmsg.NewDescribeConfigsRequestResource()
@@ -257,13 +259,13 @@ func (cl *client) describeConfigs(ctx context.Context, kind kmsg.ConfigResourceT
 	slices.SortFunc(configs, func(a, b describedConfig) int { return strings.Compare(a.Key, b.Key) })
 	for _, key := range keys {
 		if !slices.ContainsFunc(configs, func(c describedConfig) bool { return c.Key == key }) {
-			return nil, &userError{message: fmt.Sprintf("there is no configuration %q of this kind", key), hint: unknownKeyHint(kind, key)}
+			return nil, &userError{message: fmt.Sprintf("unknown config key %q for this resource type", key), hint: unknownKeyHint(kind, key)}
 		}
 	}
 	return configs, nil
 }
 
-// configScopes are the kinds of keys that the things have, where Moldau documents them.
+// configScopes maps a resource type to the scope under which Moldau documents its keys.
 var configScopes = map[kmsg.ConfigResourceType]config.Scope{
 	kmsg.ConfigResourceTypeTopic:         config.ScopeTopic,
 	kmsg.ConfigResourceTypeBroker:        config.ScopeBroker,
@@ -271,17 +273,18 @@ var configScopes = map[kmsg.ConfigResourceType]config.Scope{
 	kmsg.ConfigResourceTypeGroupConfig:   config.ScopeGroup,
 }
 
-// unknownKeyHint advises after a key that does not exist.
+// unknownKeyHint returns the hint for an unknown config key, suggesting a similar key if there is
+// one.
 func unknownKeyHint(kind kmsg.ConfigResourceType, key string) string {
 	if scope, ok := configScopes[kind]; ok {
 		if near := config.Nearest(scope, key); near != "" && near != key {
-			return "did you mean " + near + "? Every key: moldau config docs"
+			return "did you mean " + near + "? List all keys with: moldau config docs"
 		}
 	}
-	return "every key: moldau config docs"
+	return "list all keys with: moldau config docs"
 }
 
-// alterConfigs makes the same changes to every named resource of a kind.
+// alterConfigs applies the same changes to each named resource.
 func (cl *client) alterConfigs(ctx context.Context, kind kmsg.ConfigResourceType, names []string, changes []configChange) error {
 	if err := cl.validateDeletedKeys(ctx, kind, names[0], changes); err != nil {
 		return err
@@ -311,8 +314,9 @@ func (cl *client) alterConfigs(ctx context.Context, kind kmsg.ConfigResourceType
 	return errors.Join(errs...)
 }
 
-// validateDeletedKeys returns an error where a key of a topic is to be set back that topics do not have. Brokers take that in silence, and
-// a misspelt key would be taken for done. Of other things they do not tell every key.
+// validateDeletedKeys returns an error if changes deletes a key that is not a topic config. Brokers
+// ignore such a deletion, so a misspelled key would appear to succeed. Other resource types are not
+// checked, because brokers do not list all of their keys.
 func (cl *client) validateDeletedKeys(ctx context.Context, kind kmsg.ConfigResourceType, name string, changes []configChange) error {
 	var deleted []string
 	for _, change := range changes {
@@ -327,7 +331,8 @@ func (cl *client) validateDeletedKeys(ctx context.Context, kind kmsg.ConfigResou
 	return err
 }
 
-// translateConfigError puts the outcome for one resource into words. The sentences about topics fit topics only.
+// translateConfigError converts the error code of one resource into a userError. The messages in
+// errorTexts are worded for topics, so other resource types use the broker's message.
 func translateConfigError(code int16, message *string, kind kmsg.ConfigResourceType, name string) error {
 	err := kerr.ErrorForCode(code)
 	brokerMessage := ""
@@ -342,7 +347,7 @@ func translateConfigError(code int16, message *string, kind kmsg.ConfigResourceT
 	}
 	return &userError{
 		message: fmt.Sprintf("%s (%s)", strings.TrimSuffix(brokerMessage, "."), kerr.TypedErrorForCode(code).Message),
-		hint:    "see what there is: moldau cluster info; every key: moldau config docs",
+		hint:    "list brokers with 'moldau cluster info' and config keys with 'moldau config docs'",
 		err:     err,
 	}
 }

@@ -126,7 +126,7 @@ func TestConfigCheckSaysWhatItSkipped(t *testing.T) {
 	}
 }
 
-// cancelOnWrite ends a broker as soon as it prints that it is ready.
+// cancelOnWrite stops the broker as soon as it prints its ready line.
 type cancelOnWrite struct {
 	strings.Builder
 	cancel context.CancelFunc

@@ -10,7 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// documentedKey is a configuration key as `config docs -o json` prints it.
+// documentedKey is the output of `config docs -o json` for one key.
 type documentedKey struct {
 	Scope   string  `json:"scope"`
 	Key     string  `json:"key"`
@@ -22,17 +22,19 @@ type documentedKey struct {
 	Doc     string  `json:"doc"`
 }
 
-// documentedScopes are the kinds of keys in the order in which they are printed.
+// documentedScopes lists the config scopes in output order.
 var documentedScopes = [...]config.Scope{config.ScopeBroker, config.ScopeTopic, config.ScopeGroup, config.ScopeClientMetrics}
 
 func newConfigDocs(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "docs [KEY...]",
-		Short: "Explain configuration keys: the named ones, or all as Markdown",
-		Long: `Explain the configuration keys of Moldau: those that are named, or all of them as a page of Markdown.
-A word that is no key, such as retention, stands for all keys that have it in their names.
+		Short: "Show documentation for configuration keys",
+		Long: `Show documentation for the given configuration keys. Without arguments, print the
+full reference as Markdown. An argument that is not a key, such as "retention",
+matches every key that contains it.
 
-The keys bear Apache Kafka's names. One without effect is understood and accepted, and changes nothing.`,
+Keys have the same names as in Apache Kafka. Keys marked as having no effect are
+accepted for compatibility and ignored.`,
 		Example: `  moldau config docs retention.ms log.dirs
   moldau config docs > configuration.md
   moldau config docs -o json`,
@@ -66,8 +68,8 @@ The keys bear Apache Kafka's names. One without effect is understood and accepte
 	}
 }
 
-// documentKeys returns the named keys in every scope that has them, or all keys where none is named. A name that is no key stands
-// for all that contain it.
+// documentKeys returns the documentation of the named keys in every scope that defines them, or of
+// all keys if names is empty. A name that is not a key is matched as a substring.
 func documentKeys(names []string) ([]documentedKey, error) {
 	keys := []documentedKey{}
 	if len(names) == 0 {
@@ -95,7 +97,7 @@ func documentKeys(names []string) ([]documentedKey, error) {
 	return keys, nil
 }
 
-// keysContaining returns the keys whose names contain a word.
+// keysContaining returns the keys whose names contain word.
 func keysContaining(word string) (keys []documentedKey) {
 	for _, scope := range documentedScopes {
 		for _, k := range config.Keys(scope) {
@@ -108,7 +110,7 @@ func keysContaining(word string) (keys []documentedKey) {
 }
 
 func unknownKey(name string) error {
-	f := &userError{message: fmt.Sprintf("there is no configuration key %q", name), hint: "every key: moldau config docs"}
+	f := &userError{message: fmt.Sprintf("unknown config key %q", name), hint: "list all keys with: moldau config docs"}
 	for _, scope := range documentedScopes {
 		if near := config.Nearest(scope, name); near != "" {
 			f.hint = "moldau config docs " + near
@@ -137,13 +139,13 @@ func (k documentedKey) write(w io.Writer) {
 	case k.Default != nil:
 		def = *k.Default
 	}
-	pairs := []string{k.Key, "a key of a " + k.Scope, "type", k.Type, "default", def}
+	pairs := []string{k.Key, "scope: " + k.Scope, "type", k.Type, "default", def}
 	if k.Valid != "" {
 		pairs = append(pairs, "valid", k.Valid)
 	}
 	pairs = append(pairs, "update", k.Update)
 	if !k.Effect {
-		pairs = append(pairs, "effect", "none: it is accepted and changes nothing")
+		pairs = append(pairs, "effect", "none (accepted and ignored)")
 	}
 	writeFields(w, pairs...)
 	fmt.Fprintln(w, k.Doc)

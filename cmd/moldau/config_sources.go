@@ -20,7 +20,7 @@ type configFlags struct {
 
 func (f *configFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.file, "config", "", "properties file with Kafka's key names")
-	cmd.Flags().StringArrayVar(&f.set, "set", nil, "one setting, key=value; may be repeated")
+	cmd.Flags().StringArrayVar(&f.set, "set", nil, "set a config as key=value (repeatable)")
 }
 
 // sources reads the configuration file and returns the inputs of config.Load.

@@ -29,21 +29,28 @@ func newConsume(c *cli) *cobra.Command {
 	var o consumeOptions
 	cmd := &cobra.Command{
 		Use:   "consume TOPIC...",
-		Short: "Print the records of topics, and follow them",
-		Long: `Print the records of topics, and follow them until interrupted, or until --until or --max is reached.
+		Short: "Consume records from topics and print them",
+		Long: `Consume records from topics and print them. The command waits for new records
+until it is interrupted or reaches --until or --max.
 
---from and --until are a place in each partition: start, end, an offset (42), the last few (-10), after
-the first few (+10), the first record of a time or later (@2026-01-01, @2026-01-01T15:04:05Z,
-@1767225600000) or of a while ago (@-1h, @-7d). --until end is the end as it is when the command starts.
-Where a partition is damaged before --until, the command says so and the exit code is 1.
+--from and --until select a position in each partition:
+  start, end             the start or end of the partition
+  42                     an offset
+  -10, +10               10 before the end, or 10 after the start
+  @2026-01-01, @2026-01-01T15:04:05Z, @1767225600000
+                         the first record at or after a time
+  @-1h, @-7d             the same, relative to now
 
-With --group the topics' partitions are shared out among the members of the group, and what was printed is
-committed: the next time the group goes on behind it. --from then counts only where nothing was committed yet.
-What a pipe has taken counts as printed, read or not: to take a few records use --max, not head.
-With --until a member ends once its own partitions are printed up to there; those that the group gives to other
-members are left to them. --partition does not go with --group.
+--until end stops at the end offsets as of the start of the command. If a
+partition is corrupt before --until, the command reports it and exits with 1.
 
--f says what to print of a record:
+With --group, the command joins a consumer group and commits the offsets of the
+records it has printed. --from then applies only to partitions without a
+committed offset, --until applies only to the partitions assigned to this member,
+and --partition is not allowed. Records written to a pipe count as printed even
+if they are never read, so limit the output with --max rather than head.
+
+--format accepts these verbs:
 ` + formatHelp,
 		Example: `  moldau consume orders
   moldau consume orders --from -10 -f '%t %p %o %k %v\n'
@@ -55,13 +62,13 @@ members are left to them. --partition does not go with --group.
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if c.output == "json" && cmd.Flags().Changed("format") {
-				return usagef("--format and -o json exclude each other: JSON has a form of its own")
+				return usagef("--format and -o json are mutually exclusive")
 			}
 			if o.max < 0 {
-				return usagef("--max must be at least 0; 0 is no limit")
+				return usagef("--max must be at least 0 (0 means no limit)")
 			}
 			if o.group == "" && cmd.Flags().Changed("group") {
-				return usagef("--group is empty: name a group, or leave the flag out")
+				return usagef("--group must not be empty")
 			}
 			if o.group != "" {
 				return c.consumeGroup(cmd.Context(), o, args)
@@ -70,19 +77,20 @@ members are left to them. --partition does not go with --group.
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.from, "from", "start", "where to begin")
-	f.StringVar(&o.until, "until", "", "where to stop, itself excluded; without it the topics are followed")
-	f.StringSliceVarP(&o.partitions, "partition", "p", nil, "only these partitions: 0,2-4")
+	f.StringVar(&o.from, "from", "start", "position to start consuming from")
+	f.StringVar(&o.until, "until", "", "position to stop at, exclusive; by default, wait for new records")
+	f.StringSliceVarP(&o.partitions, "partition", "p", nil, "consume only these partitions, such as 0,2-4")
 	f.Int64VarP(&o.max, "max", "n", 0, "stop after this many records; 0 for no limit")
-	f.StringVarP(&o.format, "format", "f", `%v\n`, "what to print of a record")
+	f.StringVarP(&o.format, "format", "f", `%v\n`, "output format for each record")
 	f.Lookup("format").DefValue = "%v\n" // the help quotes it, which would double the backslash
-	f.StringVarP(&o.group, "group", "g", "", "read as a member of this group, and commit what was printed")
+	f.StringVarP(&o.group, "group", "g", "", "join this consumer group and commit the offsets of printed records")
 	f.Var(newEnumFlag(&o.isolation, "read_committed", "read_committed", "read_uncommitted"), "isolation",
-		"show records of transactions that are committed, or all")
+		"isolation level for transactional records")
 	return cmd
 }
 
-// parsePartitions reads a list of numbers and ranges; nil stands for all partitions.
+// parsePartitions parses partition numbers and ranges into a sorted list without duplicates. An
+// empty list yields nil, which means all partitions.
 func parsePartitions(list []string) ([]int32, error) {
 	var partitions []int32
 	for _, item := range list {
@@ -93,7 +101,7 @@ func parsePartitions(list []string) ([]int32, error) {
 			to, err = strconv.ParseInt(high, 10, 32)
 		}
 		if err != nil || from < 0 || to < from || to-from > 100_000 {
-			return nil, fmt.Errorf("%q is neither a partition nor a range like 2-4", item)
+			return nil, fmt.Errorf("invalid partition %q: expected a number or a range such as 2-4", item)
 		}
 		for p := from; p <= to; p++ {
 			partitions = append(partitions, int32(p))
@@ -103,7 +111,8 @@ func parsePartitions(list []string) ([]int32, error) {
 	return slices.Compact(partitions), nil
 }
 
-// parseUntil reads the flag --until; nil stands for following.
+// parseUntil parses --until. It returns nil if the flag is empty, which means to consume
+// indefinitely.
 func parseUntil(s string, now time.Time) (until *position, err error) {
 	if s != "" {
 		until = new(position)
@@ -114,17 +123,17 @@ func parseUntil(s string, now time.Time) (until *position, err error) {
 	return until, nil
 }
 
-// directConsumer is what one run of `consume` reads, and how far it is.
+// directConsumer is the state of `consume` without --group, which assigns partitions directly.
 type directConsumer struct {
 	client    *client
 	topics    []string
-	selected  []int32 // nil for all partitions, those that are added later included
+	selected  []int32 // from --partition; nil means all, including partitions added later
 	isolation int8
 	max       int64 // 0 for no limit
 	printed   int64
-	next      offsets            // the offset after the last one seen, of each partition that is read
-	until     offsets            // where each partition ends; nil when following
-	toEnd     map[string][]int32 // the partitions of which until is the end that the broker told
+	next      offsets            // next offset to consume in each partition
+	until     offsets            // exclusive stop offset of each unfinished partition; nil without --until
+	toEnd     map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
 	out       *bufio.Writer
 	write     func(dst []byte, r *kgo.Record) ([]byte, error)
 	line      []byte // reused
@@ -154,7 +163,7 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 	if o.isolation == "read_committed" {
 		co.isolation, level = readCommitted, kgo.ReadCommitted()
 	}
-	// Control records are asked for because they move the position: a partition may end in one.
+	// Keep control records because they advance the position: a partition may end with one.
 	co.client, err = c.connect(ctx, kgo.FetchIsolationLevel(level), kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
 		return ignoreIfInterrupted(ctx, err)
@@ -166,7 +175,7 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 	return errors.Join(ignoreIfInterrupted(ctx, co.run(ctx)), co.out.Flush())
 }
 
-// recordWriter is how records are printed.
+// recordWriter returns the function that formats a record, as JSON or according to --format.
 func (c *cli) recordWriter(form string) (func(dst []byte, r *kgo.Record) ([]byte, error), error) {
 	format, err := parseFormat(form)
 	if err != nil {
@@ -178,7 +187,8 @@ func (c *cli) recordWriter(form string) (func(dst []byte, r *kgo.Record) ([]byte
 	return func(dst []byte, r *kgo.Record) ([]byte, error) { return format.append(dst, r), nil }, nil
 }
 
-// ignoreIfInterrupted takes the error of a command that ends by being interrupted, as following does: no error if it was.
+// ignoreIfInterrupted returns nil if ctx is done, and err otherwise. An interrupt is the normal way
+// to stop consuming.
 func ignoreIfInterrupted(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -186,7 +196,7 @@ func ignoreIfInterrupted(ctx context.Context, err error) error {
 	return err
 }
 
-// start finds out where to start and where to stop, and starts to fetch.
+// start resolves the start and stop offsets and starts fetching.
 func (co *directConsumer) start(ctx context.Context, from position, until *position) error {
 	partitions, err := co.listPartitions(ctx)
 	if err != nil {
@@ -199,7 +209,7 @@ func (co *directConsumer) start(ctx context.Context, from position, until *posit
 	if co.next, err = co.client.resolvePosition(ctx, from, partitions, b); err != nil {
 		return err
 	}
-	if err := b.checkInRange(co.next, "choose the partition with --partition, or begin with --from start"); err != nil {
+	if err := b.checkInRange(co.next, "select a partition with --partition, or use --from start"); err != nil {
 		return err
 	}
 	if from.kind == positionEnd && from.n > 0 {
@@ -224,8 +234,9 @@ func (co *directConsumer) start(ctx context.Context, from position, until *posit
 	return nil
 }
 
-// seekToLastRecords moves the beginning of each partition back until n records are left before its end. Not every offset has one: markers of
-// transactions, aborted records and compaction leave gaps, and a topic that is written by transactions always ends in a marker.
+// seekToLastRecords moves the start offset of each partition back until n records remain before the
+// end. Subtracting n is not enough: transaction markers, aborted records and compaction leave
+// offsets without a visible record, and a transactional topic always ends with a marker.
 func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, b offsetBounds) error {
 	for topic, partitions := range co.next {
 		for p, from := range partitions {
@@ -247,7 +258,7 @@ func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, b offs
 	return nil
 }
 
-// listPartitions lists what is to be read of each topic, by the metadata as it is now.
+// listPartitions returns the partitions to consume for each topic, based on current metadata.
 func (co *directConsumer) listPartitions(ctx context.Context) (map[string][]int32, error) {
 	details, err := co.client.topicDetails(ctx, co.topics...)
 	if err != nil {
@@ -259,7 +270,7 @@ func (co *directConsumer) listPartitions(ctx context.Context) (map[string][]int3
 		for _, p := range co.selected {
 			if int(p) >= n {
 				return nil, &userError{
-					message: fmt.Sprintf("there is no partition %d: %s has %s", p, topic, plural(int64(n), "partition")),
+					message: fmt.Sprintf("partition %d does not exist: %s has %s", p, topic, plural(int64(n), "partition")),
 					hint:    "moldau topic describe " + topic,
 				}
 			}
@@ -272,10 +283,10 @@ func (co *directConsumer) listPartitions(ctx context.Context) (map[string][]int3
 	return list, nil
 }
 
-// run prints records until there is an end to it.
+// run prints records until it reaches --until or --max, an error occurs, or ctx is done.
 func (co *directConsumer) run(ctx context.Context) error {
-	// How long to wait for records before looking for something else to do: for partitions that were added when following,
-	// for ends that no record marks otherwise.
+	// The consumer periodically checks for new partitions or, with --until, for partitions that
+	// have no visible record left before their stop offset.
 	checkInterval := 10 * time.Second
 	if co.until != nil {
 		checkInterval = time.Second
@@ -316,7 +327,7 @@ func (co *directConsumer) run(ctx context.Context) error {
 	return co.client.checkEnds(ctx, co.toEnd)
 }
 
-// finished reports whether everything that was asked for has been printed.
+// finished reports whether --max or every stop offset has been reached.
 func (co *directConsumer) finished() bool {
 	if co.max > 0 && co.printed >= co.max {
 		return true
@@ -324,7 +335,8 @@ func (co *directConsumer) finished() bool {
 	return co.until != nil && len(co.until) == 0
 }
 
-// printFetches prints what was fetched, in the order of offsets in each partition, and returns the first thing that went wrong.
+// printFetches prints the fetched records, in offset order within each partition, and returns the
+// first error.
 func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 	for it := fetches.RecordIter(); !it.Done(); {
 		r := it.Next()
@@ -348,15 +360,16 @@ func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 	var firstErr error
 	fetches.EachError(func(topic string, partition int32, err error) {
 		if errors.Is(err, context.DeadlineExceeded) || firstErr != nil {
-			return // nothing arrived in time, which is no error
+			return // a poll timeout is not an error
 		}
 		firstErr = fetchError(topic, partition, co.next[topic][partition], err, "--from and --partition")
 	})
 	return firstErr
 }
 
-// fetchError puts the error of a fetch into words. What is neither of the broker nor of the network is about the bytes that came; by is how
-// the reader can go on behind them. An offset below 0 is not known.
+// fetchError converts a fetch error into a userError. An error that comes from neither the broker
+// nor the network means that the fetched data is corrupt; skipWith then tells the user how to skip
+// it. offset is negative if it is unknown.
 func fetchError(topic string, partition int32, offset int64, err error, skipWith string) error {
 	err = translateError(err, topic, fmt.Sprintf("partition %d", partition))
 	var known *userError
@@ -369,12 +382,12 @@ func fetchError(topic string, partition int32, offset int64, err error, skipWith
 	}
 	return &userError{
 		message: fmt.Sprintf("partition %d of %s cannot be read%s: %v", partition, topic, where, err),
-		hint:    "go on behind it with " + skipWith + "; stop the broker and see what is damaged with: moldau log verify DIR",
+		hint:    "skip the corrupt data with " + skipWith + "; to inspect it, stop the broker and run: moldau log verify DIR",
 		err:     err,
 	}
 }
 
-// advance notes that everything before offset has been seen, and ends a partition that has reached its end.
+// advance sets the position of a partition and stops fetching it once it reaches its stop offset.
 func (co *directConsumer) advance(topic string, partition int32, offset int64) {
 	co.next.set(topic, partition, offset)
 	end, bounded := co.until[topic][partition]
@@ -388,11 +401,12 @@ func (co *directConsumer) advance(topic string, partition int32, offset int64) {
 	co.client.RemoveConsumePartitions(map[string][]int32{topic: {partition}})
 }
 
-// addNewPartitions begins to read partitions that were added to the topics since.
+// addNewPartitions starts consuming partitions that were added to the topics after the command
+// started.
 func (co *directConsumer) addNewPartitions(ctx context.Context) error {
 	partitions, err := co.listPartitions(ctx)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
-		return err // deleted while it was followed
+		return err // the topic was deleted
 	}
 	if err != nil {
 		return nil //nolint:nilerr // the client keeps trying, and says so
@@ -412,8 +426,9 @@ func (co *directConsumer) addNewPartitions(ctx context.Context) error {
 	return nil
 }
 
-// finishExhaustedPartitions ends the partitions that have nothing left before their end. The last offsets of a partition may have no
-// record: compaction and aborted transactions leave gaps, which the client passes silently.
+// finishExhaustedPartitions finishes the partitions that have no visible record left before their
+// stop offset. Compaction and aborted transactions can leave a gap at the end of a partition, which
+// the client skips without returning a record.
 func (co *directConsumer) finishExhaustedPartitions(ctx context.Context) error {
 	for topic, partitions := range co.until {
 		for p, end := range partitions {

@@ -11,22 +11,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// drainPollTimeout is how long a member with --until waits for records before it looks whether any are left for it.
+// drainPollTimeout is how long a group member with --until waits for records before it checks
+// whether it has finished.
 const drainPollTimeout = 200 * time.Millisecond
 
-// drain is what a member with --until has left to read.
+// drain tracks the stop offsets that a group member with --until has yet to reach.
 type drain struct {
 	group      string
 	isolation  int8
-	timeout    time.Duration // for the coordinator, at the beginning
-	reset      kgo.Offset    // what the client makes of --from
+	timeout    time.Duration // limits the initial wait for the coordinator
+	reset      kgo.Offset    // --from as the client's reset offset
 	partitions map[string][]int32
-	from       offsets            // where partitions without a commit begin; never changed once the member joins
-	until      offsets            // the ends that are not reached yet
-	toEnd      map[string][]int32 // the partitions of which until is the end that the broker told
+	from       offsets            // start offsets for partitions without a commit; immutable after joining
+	until      offsets            // exclusive stop offsets that have not been reached
+	toEnd      map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
 }
 
-// start fixes the places in all partitions, since any may become the member's.
+// start resolves the start and stop offsets of all partitions, since any of them may be assigned to
+// this member.
 func (d *drain) start(ctx context.Context, cl *client, topics kadm.TopicDetails, from, until position) error {
 	d.partitions = make(map[string][]int32)
 	for name, t := range topics {
@@ -45,15 +47,16 @@ func (d *drain) start(ctx context.Context, cl *client, topics kadm.TopicDetails,
 	if until.kind != positionOffset {
 		d.toEnd = b.partitionsAtEnd(d.until)
 	}
-	for begun := time.Now(); ; time.Sleep(retryBackoff) { // the first group of a cluster waits for its coordinator to be made
+	for begun := time.Now(); ; time.Sleep(retryBackoff) { // a new cluster must first create its group coordinator
 		if err := d.checkProgress(ctx, cl); !kerr.IsRetriable(err) || time.Since(begun) > d.timeout {
 			return err
 		}
 	}
 }
 
-// pinStartOffsets has partitions without a commit begin where --from was when the command started: the last ten of the moment at which
-// the member has joined may all lie behind --until.
+// pinStartOffsets makes partitions without a committed offset start where --from pointed when the
+// command started. If a relative position such as -10 were resolved after joining the group, it
+// could be past the stop offset.
 func (d *drain) pinStartOffsets(_ context.Context, fetched map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	for topic, partitions := range fetched {
 		for p, offset := range partitions {
@@ -65,10 +68,11 @@ func (d *drain) pinStartOffsets(_ context.Context, fetched map[string]map[int32]
 	return fetched, nil
 }
 
-// filterRecords returns the records that lie before their partition's end, and ends the partitions that have come to it.
+// filterRecords returns the fetched records that precede their partition's stop offset, and pauses
+// the partitions that have reached it.
 func (d *drain) filterRecords(cl *client, fetches kgo.Fetches) (records []*kgo.Record) {
 	fetches.EachPartition(func(p kgo.FetchTopicPartition) {
-		end := d.until[p.Topic][p.Partition] // 0 where it is reached, or the partition is new
+		end := d.until[p.Topic][p.Partition] // 0 if the partition is finished or new
 		for _, r := range p.Records {
 			if r.Offset < end {
 				records = append(records, r)
@@ -90,8 +94,9 @@ func (d *drain) markFinished(topic string, partition int32) {
 	}
 }
 
-// checkProgress finds the ends that no record tells of: of partitions that are empty, caught up, or end in markers and gaps. If only
-// those of other members are left then, the drain is over. All that was printed must be committed.
+// checkProgress finishes the partitions whose stop offset no fetched record will reveal: those that
+// are empty, already consumed, or end with markers or gaps. If only partitions of other members
+// remain, the drain is complete. The caller must have committed all printed records.
 func (d *drain) checkProgress(ctx context.Context, cl *client) error {
 	committed, err := cl.admin.FetchOffsets(ctx, d.group)
 	if err == nil {
@@ -121,7 +126,7 @@ func (d *drain) checkProgress(ctx context.Context, cl *client) error {
 			for at < end {
 				next, err := cl.nextRecordOffset(ctx, topic, p, at, d.isolation)
 				if err != nil || next <= at {
-					return err // a record is there, or is yet to come
+					return err // a record is available or still to come
 				}
 				at = next
 			}
@@ -132,8 +137,9 @@ func (d *drain) checkProgress(ctx context.Context, cl *client) error {
 	return nil
 }
 
-// stableAssignments says who has which partition once the group is stable with me in it, and nothing before. A member's own assignment would
-// not do: in a cooperative rebalance it is empty at first, while the partitions that it will get are nobody's.
+// stableAssignments returns the group's assignments if the group is stable and contains member me.
+// Otherwise the result is empty. The member's own assignment is not sufficient: in a cooperative
+// rebalance it is empty at first, while its future partitions are unassigned.
 func (d *drain) stableAssignments(ctx context.Context, cl *client, me string) (assignments, error) {
 	if me == "" {
 		return assignments{}, nil

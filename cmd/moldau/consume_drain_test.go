@@ -14,7 +14,7 @@ func TestGroupConsumeDoesNotCommitPastUntil(t *testing.T) {
 		t.Skip("waits for rebalances")
 	}
 	s, name := brokerShell(t)
-	s.mustRun("", "topic", "create", name, "-p", "2") // the second stays empty
+	s.mustRun("", "topic", "create", name, "-p", "2") // partition 1 stays empty
 	drain := func(flags, want, committed string) {
 		t.Helper()
 		got := s.mustRun("", append([]string{"consume", name, "--group", name}, strings.Fields(flags)...)...)

@@ -13,13 +13,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// leaveTimeout bounds how long a member that goes takes to commit and to leave.
+// leaveTimeout limits an offset commit or a LeaveGroup request, which must run even after an
+// interrupt.
 const leaveTimeout = 5 * time.Second
 
-// consumeGroup prints the records that a member of a group is given, and commits them once they are printed.
+// consumeGroup consumes as a group member and commits records after printing them.
 func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []string) error {
 	if len(o.partitions) > 0 {
-		return usagef("--group leaves the partitions to the group: --partition goes without it")
+		return usagef("--group and --partition are mutually exclusive")
 	}
 	from, err := parsePosition(o.from, c.now())
 	if err != nil {
@@ -41,16 +42,18 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	if o.isolation == "read_committed" {
 		level, isolation = readCommitted, kgo.ReadCommitted()
 	}
-	// A member that died of SIGPIPE would keep its partitions until its session ends. With the signal caught, the write fails instead.
+	// Catch SIGPIPE so that a write to a closed pipe fails with EPIPE. A member killed by the
+	// signal would keep its partitions until its session timed out.
 	brokenPipe := make(chan os.Signal, 1)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
 	m := &groupConsumer{group: o.group, max: o.max, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
 	opts := []kgo.Opt{
 		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(isolation),
-		// Members must have an assignor in common: librdkafka and kafka-python bring the last two.
+		// Group members need a common assignor. librdkafka and kafka-python offer range and
+		// round-robin.
 		kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer(), kgo.RoundRobinBalancer()),
-		kgo.FetchMaxWait(250 * time.Millisecond), // a partition that is ready later waits for the fetch of the idle ones
+		kgo.FetchMaxWait(250 * time.Millisecond), // a partition that becomes ready must wait for the in-flight fetch
 	}
 	if until != nil {
 		m.drain = &drain{group: o.group, isolation: level, timeout: c.timeout, reset: reset}
@@ -67,23 +70,23 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	if err != nil {
 		return ignoreIfInterrupted(ctx, err)
 	}
-	if !m.drained() { // who has nothing to read spares the group two rebalances
+	if !m.drained() { // with nothing to read, do not join: it would cause two rebalances
 		m.client.AddConsumeTopics(topics...)
 	}
 	return ignoreIfInterrupted(ctx, m.run(ctx))
 }
 
-// leaveGroupAndClose ends the client of a member. The last poll may still hold rebalances back, and the group may not be reachable any more:
-// neither keeps the command from ending.
+// leaveGroupAndClose leaves the group and closes the client. It does not hang if the last poll
+// still blocks rebalances or the coordinator is unreachable.
 func (cl *client) leaveGroupAndClose() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	cl.AllowRebalance()
-	_ = cl.LeaveGroupContext(ctx) // who is not heard of any more is out before long
+	_ = cl.LeaveGroupContext(ctx) // on failure, the session timeout removes the member
 	cl.Close()
 }
 
-// resetOffset is the place as a group's beginning, where nothing was committed.
+// resetOffset converts p to the reset offset for partitions without a committed offset.
 func (p position) resetOffset() (kgo.Offset, error) {
 	switch p.kind {
 	case positionStart:
@@ -93,17 +96,17 @@ func (p position) resetOffset() (kgo.Offset, error) {
 	case positionTime:
 		return kgo.NewOffset().AfterMilli(p.n), nil
 	default:
-		return kgo.NewOffset(), errors.New("a group begins at start, end, or a time; an offset would be another one in each partition")
+		return kgo.NewOffset(), errors.New("an absolute offset cannot be used with --group; use start, end or a time")
 	}
 }
 
-// groupConsumer is the run of one member.
+// groupConsumer is the state of `consume --group`.
 type groupConsumer struct {
 	client  *client
 	group   string
 	max     int64 // 0 for no limit
 	printed int64
-	drain   *drain // nil when following
+	drain   *drain // nil without --until
 	out     *bufio.Writer
 	write   func(dst []byte, r *kgo.Record) ([]byte, error)
 	line    []byte // reused
@@ -116,11 +119,12 @@ func (m *groupConsumer) run(ctx context.Context) error {
 		}
 		records, fetchErr := m.poll(ctx)
 		if ctx.Err() != nil {
-			return ctx.Err() // what was printed is committed
+			return ctx.Err() // all printed records are already committed
 		}
 		err := m.print(records)
 		if errors.Is(err, syscall.EPIPE) {
-			return nil // the reader has seen enough; how much of these records is not known, so none is committed
+			// the pipe was closed; commit nothing, since it is unknown which records were read
+			return nil
 		}
 		if err == nil {
 			err = errors.Join(m.commit(ctx, records), fetchErr)
@@ -138,7 +142,8 @@ func (m *groupConsumer) run(ctx context.Context) error {
 
 func (m *groupConsumer) drained() bool { return m.drain != nil && len(m.drain.until) == 0 }
 
-// poll returns the next records to print, and beside them what could not be read. Rebalances wait from then on.
+// poll returns the next records to print and the first fetch error. Rebalances are blocked until
+// the caller calls AllowRebalance.
 func (m *groupConsumer) poll(ctx context.Context) ([]*kgo.Record, error) {
 	limit := 10_000
 	if m.max > 0 {
@@ -171,7 +176,7 @@ func (m *groupConsumer) print(records []*kgo.Record) error {
 	return m.out.Flush()
 }
 
-// firstFetchError is what went wrong with the first partition that could not be read.
+// firstFetchError returns the first error in fetches as a userError, or nil.
 func (m *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 	fetches.EachError(func(topic string, partition int32, err error) {
 		switch {
@@ -186,7 +191,8 @@ func (m *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 	return firstErr
 }
 
-// position is the offset that a partition goes on from; -1 where nothing was read of it or committed yet.
+// position returns the next offset to consume, or -1 if nothing has been consumed or committed in
+// the partition.
 func (m *groupConsumer) position(topic string, partition int32) int64 {
 	for _, offsets := range []map[string]map[int32]kgo.EpochOffset{m.client.UncommittedOffsets(), m.client.CommittedOffsets()} {
 		if at, ok := offsets[topic][partition]; ok {
@@ -196,7 +202,7 @@ func (m *groupConsumer) position(topic string, partition int32) int64 {
 	return -1
 }
 
-// commit commits what was printed, also when the command is interrupted meanwhile.
+// commit commits the offsets of the printed records, even if ctx is cancelled.
 func (m *groupConsumer) commit(ctx context.Context, printed []*kgo.Record) error {
 	if len(printed) == 0 {
 		return nil
@@ -204,7 +210,7 @@ func (m *groupConsumer) commit(ctx context.Context, printed []*kgo.Record) error
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if err := m.client.CommitRecords(ctx, printed...); err != nil {
-		return fmt.Errorf("the records are printed, and their offsets could not be committed: %w", translateError(err, "", ""))
+		return fmt.Errorf("records were printed, but committing their offsets failed: %w", translateError(err, "", ""))
 	}
 	return nil
 }

@@ -14,21 +14,22 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// contextFile is the file of named contexts: contexts.json in MOLDAU_CONFIG_DIR, or in moldau in the user's configuration directory.
+// contextFile is the content of contexts.json. The file is in MOLDAU_CONFIG_DIR if that is set, and
+// otherwise in the moldau subdirectory of os.UserConfigDir.
 type contextFile struct {
 	Current  string                  `json:"current,omitempty"`
 	Contexts map[string]namedContext `json:"contexts"`
 }
 
-// namedContext is a cluster under a name.
+// namedContext holds the connection settings of one cluster.
 type namedContext struct {
 	Bootstrap []string `json:"bootstrap"`
 }
 
 func unknownContext(name string) error {
 	return &userError{
-		message: fmt.Sprintf("there is no context %q", name),
-		hint:    "moldau context list, or make it with: moldau context set " + name + " --bootstrap-server host:port",
+		message: fmt.Sprintf("context %q does not exist", name),
+		hint:    "list contexts with 'moldau context list', or create it with: moldau context set " + name + " --bootstrap-server host:port",
 	}
 }
 
@@ -43,8 +44,8 @@ func (c *cli) contextPath() (string, error) {
 	return filepath.Join(dir, "moldau", "contexts.json"), nil
 }
 
-// readContexts reads the file of contexts. An absent file, or no place for one, is one without contexts; a file that
-// cannot be read is an error, never an empty one.
+// readContexts loads the contexts file. A missing file or config directory yields no contexts. An
+// unreadable file is an error, so that a later write does not overwrite it.
 func (c *cli) readContexts() (contextFile, error) {
 	empty := contextFile{Contexts: map[string]namedContext{}}
 	path, err := c.contextPath()
@@ -56,11 +57,11 @@ func (c *cli) readContexts() (contextFile, error) {
 		return empty, nil
 	}
 	if err != nil {
-		return empty, fmt.Errorf("read the contexts: %w", err)
+		return empty, fmt.Errorf("read contexts: %w", err)
 	}
 	file := empty
 	if err := json.Unmarshal(data, &file); err != nil {
-		return empty, &userError{message: fmt.Sprintf("the contexts in %s cannot be read: %v", path, err), hint: "repair or remove the file", err: err}
+		return empty, &userError{message: fmt.Sprintf("cannot parse contexts file %s: %v", path, err), hint: "repair or remove the file", err: err}
 	}
 	return file, nil
 }
@@ -68,27 +69,27 @@ func (c *cli) readContexts() (contextFile, error) {
 func (c *cli) writeContexts(file contextFile) error {
 	path, err := c.contextPath()
 	if err != nil {
-		return fmt.Errorf("find a place for the contexts: %w", err)
+		return fmt.Errorf("locate contexts file: %w", err)
 	}
 	data, err := json.MarshalIndent(file, "", "  ")
 	if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return fmt.Errorf("make the directory of the contexts: %w", err)
+		return fmt.Errorf("create config directory: %w", err)
 	}
 	tmp := path + ".tmp"
 	if err := os.WriteFile(tmp, append(data, '\n'), 0o600); err != nil {
-		return fmt.Errorf("write the contexts: %w", err)
+		return fmt.Errorf("write contexts: %w", err)
 	}
 	if err := os.Rename(tmp, path); err != nil {
-		return fmt.Errorf("write the contexts: %w", err)
+		return fmt.Errorf("write contexts: %w", err)
 	}
 	return nil
 }
 
 func newContext(c *cli) *cobra.Command {
-	return newParentCommand("context", "Keep names for clusters", `  moldau context set prod --bootstrap-server k1:9092,k2:9092
+	return newParentCommand("context", "Manage named cluster connections (contexts)", `  moldau context set prod --bootstrap-server k1:9092,k2:9092
   moldau context use prod
   moldau topic list`,
 		newContextList(c), newContextUse(c), newContextSet(c), newContextDelete(c))
@@ -97,7 +98,7 @@ func newContext(c *cli) *cobra.Command {
 func newContextList(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
-		Short:   "List the contexts; * marks the one in use",
+		Short:   "List contexts",
 		Example: "  moldau context list",
 		Args:    argsBetween(0, 0),
 		RunE: func(*cobra.Command, []string) error {
@@ -118,13 +119,13 @@ func newContextList(c *cli) *cobra.Command {
 					}
 					rows = append(rows, []string{name, mark, strings.Join(file.Contexts[name].Bootstrap, ",")})
 				}
-				writeTable(w, []string{"NAME", "USED", "BOOTSTRAP"}, rows)
+				writeTable(w, []string{"NAME", "CURRENT", "BOOTSTRAP"}, rows)
 			})
 		},
 	}
 }
 
-// names are the names of the contexts in order.
+// names returns the sorted context names.
 func (f contextFile) names() []string {
 	names := make([]string, 0, len(f.Contexts))
 	for name := range f.Contexts {
@@ -137,7 +138,7 @@ func (f contextFile) names() []string {
 func newContextUse(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "use NAME",
-		Short: "Make a context the one in use; - for none",
+		Short: "Set the current context, or unset it with -",
 		Example: `  moldau context use prod
   moldau context use -`,
 		Args:              argsBetween(1, 1),
@@ -161,18 +162,19 @@ func newContextUse(c *cli) *cobra.Command {
 
 func newContextSet(c *cli) *cobra.Command {
 	return &cobra.Command{
+		// The first context that is created becomes the current one.
 		Use:   "set NAME --bootstrap-server host:port,…",
-		Short: "Make a context or change it; the first one is in use at once",
+		Short: "Create or update a context",
 		Example: `  moldau context set prod --bootstrap-server k1:9092,k2:9092
   moldau context set local -b 127.0.0.1:9092`,
 		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeContexts,
 		RunE: func(_ *cobra.Command, args []string) error {
 			if len(c.bootstrap) == 0 {
-				return usagef("--bootstrap-server is missing: a context is a name for brokers")
+				return usagef("--bootstrap-server is required")
 			}
 			if args[0] == "" || args[0] == "-" {
-				return usagef("%q cannot be the name of a context", args[0])
+				return usagef("invalid context name %q", args[0])
 			}
 			addresses, err := normalizeAddresses(c.bootstrap)
 			if err != nil {
@@ -217,7 +219,7 @@ func newContextDelete(c *cli) *cobra.Command {
 	}
 }
 
-// completeContexts offers the names of the contexts to the shell.
+// completeContexts provides shell completion for context names.
 func (c *cli) completeContexts(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	file, err := c.readContexts()
 	if err != nil {

@@ -20,32 +20,31 @@ const (
 	demoTopic      = "pageviews"
 	demoPartitions = 4
 	demoSeed       = 1
-	demoTop        = 10 // pages that the table shows
+	demoTop        = 10 // number of pages in the table
 )
 
-// demo is one run of the demonstration.
+// demo is the state of one `moldau demo` run.
 type demo struct {
 	*cli
 	lines int
 	dir   string
 	once  bool
 
-	busyPorts []string // usual ports that somebody else has; set before the broker is ready
+	busyPorts []string // default ports that were in use; set before the broker is ready
 	produced  atomic.Int64
-	counter   *counterProcess // the process that counts, or the last one that did
+	counter   *counterProcess // the most recently started counter process
 }
 
-// newDemo shows a broker and the library for streams at work.
 func newDemo(c *cli) *cobra.Command {
 	d := &demo{cli: c}
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Run a broker and count page views through it, exactly once",
-		Long: `Start a broker, write a web access log to it through the real protocol, and count the
-views of each page while they arrive, in another process, with the library for streams.
-Half way that process is killed (kill -9) and started again. In the end its counts are
-compared with a plain count over the same log. Broker and counter then go on, for clients
-of your own.`,
+		Short: "Run a broker and an exactly-once page view counter",
+		Long: `Start a broker, produce a web access log to it, and count the views per page with a
+stream processing application in a separate process. Halfway through, that process
+is killed with SIGKILL and restarted. The final counts are compared with a direct
+count of the same log. The broker and the counter then keep running, so that you
+can connect your own clients.`,
 		Example: `  moldau demo
   moldau demo --lines 1000000 --dir ./demo-data`,
 		Args: argsBetween(0, 0),
@@ -56,9 +55,9 @@ of your own.`,
 			return d.run(cmd.Context())
 		},
 	}
-	cmd.Flags().IntVar(&d.lines, "lines", 300_000, "lines of the access log")
-	cmd.Flags().StringVar(&d.dir, "dir", "", "where to keep the data; a temporary directory, removed at the end, where it is not given")
-	cmd.Flags().BoolVar(&d.once, "once", false, "stop after the count instead of serving on")
+	cmd.Flags().IntVar(&d.lines, "lines", 300_000, "number of access log lines to generate")
+	cmd.Flags().StringVar(&d.dir, "dir", "", "data directory (default: a temporary directory that is removed on exit)")
+	cmd.Flags().BoolVar(&d.once, "once", false, "exit after counting instead of continuing to serve")
 	cmd.AddCommand(newDemoCount(c))
 	return cmd
 }
@@ -70,16 +69,16 @@ func (d *demo) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		defer func() { _ = os.RemoveAll(tmp) }() // a temporary directory
+		defer func() { _ = os.RemoveAll(tmp) }() // best effort
 		dir = tmp
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	serving, stop := context.WithCancel(context.WithoutCancel(ctx)) // the counter leaves before the broker does
+	serving, stop := context.WithCancel(context.WithoutCancel(ctx)) // the broker must outlive the counter
 	defer stop()
 	started := make(chan broker.Info, 1)
 	ended := make(chan error, 1)
-	go func() { // ends with serving; run waits for it below
+	go func() { // exits when serving is cancelled; awaited below
 		err := d.serveDemo(serving, dir, func(b *broker.Broker) { started <- b.Info() })
 		cancel(err)
 		ended <- err
@@ -100,13 +99,13 @@ func (d *demo) run(ctx context.Context) error {
 	}
 }
 
-// serveDemo runs the broker on its usual ports, or on free ones where those are taken.
+// serveDemo runs the broker on the default ports, falling back to free ports if they are in use.
 func (d *demo) serveDemo(ctx context.Context, dir string, ready func(*broker.Broker)) error {
 	kafkaPort, httpPort := "9092", "9644"
 	for {
 		settings, err := config.Merge(nil, nil, []string{
 			"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:" + kafkaPort, "moldau.http.listener=127.0.0.1:" + httpPort,
-			"group.initial.rebalance.delay.ms=0", // one counter comes, and nobody is to be waited for
+			"group.initial.rebalance.delay.ms=0", // the counter is the only group member
 		})
 		if err != nil {
 			return err
@@ -124,7 +123,7 @@ func (d *demo) serveDemo(ctx context.Context, dir string, ready func(*broker.Bro
 	}
 }
 
-// formatPortFallbacks tells which ports the broker has for those that are taken.
+// formatPortFallbacks reports which port the broker uses in place of each busy port.
 func formatPortFallbacks(busyPorts []string, info broker.Info) string {
 	var b strings.Builder
 	for _, port := range busyPorts {
@@ -132,12 +131,12 @@ func formatPortFallbacks(busyPorts []string, info broker.Info) string {
 		if port == "9644" {
 			address = info.HTTP
 		}
-		fmt.Fprintf(&b, "%s is taken; using %s\n", port, address[strings.LastIndexByte(address, ':')+1:])
+		fmt.Fprintf(&b, "port %s is in use; using %s\n", port, address[strings.LastIndexByte(address, ':')+1:])
 	}
 	return b.String()
 }
 
-// countAndVerify fills the topic, counts along, compares, and tells how to connect.
+// countAndVerify produces and counts the log, verifies the counts, and prints how to connect.
 func (d *demo) countAndVerify(ctx context.Context, info broker.Info) error {
 	fmt.Fprint(d.stdout, formatPortFallbacks(d.busyPorts, info))
 	fmt.Fprintf(d.stdout, "broker ready in %s at %s, data in %s\n", info.StartupTime.Round(100*time.Microsecond), info.Bootstrap, strings.Join(info.LogDirs, ","))
@@ -158,9 +157,10 @@ func (d *demo) countAndVerify(ctx context.Context, info broker.Info) error {
 		return err
 	}
 	if !maps.Equal(counts, want) {
-		return fmt.Errorf("the counts differ: %d pages through the broker, %d in the plain count", len(counts), len(want))
+		return fmt.Errorf("the counts differ: %d pages counted through the broker, %d counted directly", len(counts), len(want))
 	}
-	fmt.Fprintf(d.stdout, "\n%d views of %d pages in %s (%.0f a second), and each counted once: the counts equal a plain count over the same log\n",
+	fmt.Fprintf(d.stdout, "\n%d views of %d pages in %s (%.0f per second), each counted exactly once: the results "+
+		"match a direct count of the same log\n",
 		d.lines, len(want), took.Round(time.Millisecond), float64(d.lines)/took.Seconds())
 	if !d.once {
 		fmt.Fprint(d.stdout, connectHelp(d.program, info.Bootstrap))
@@ -168,10 +168,10 @@ func (d *demo) countAndVerify(ctx context.Context, info broker.Info) error {
 	return nil
 }
 
-// connectHelp shows how to read the topic with clients that people have.
+// connectHelp returns examples of reading the demo topics with common clients.
 func connectHelp(program, bootstrap string) string {
 	return fmt.Sprintf(`
-Broker and counter go on; stop them with Ctrl-C. Watch the counts, or read the log with any Kafka client:
+The broker and the counter are still running; press Ctrl-C to stop. Watch the counts, or read the log with any Kafka client:
 
   counts   %[3]s consume %[4]s -b %[1]s --from -5 -f '%%k %%v{int}\n'
   moldau   %[3]s consume %[2]s -b %[1]s --from start --max 5

@@ -23,19 +23,21 @@ const (
 	demoCounts      = "pageviews-counts"
 )
 
-// newDemoCount is the program that counts for the demo, as a user would write it. It is a process of its own, so that it can be killed.
+// newDemoCount returns the hidden command that runs the demo's streams application. It runs in a
+// separate process so that the demo can kill it.
 func newDemoCount(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:     "count ADDRESS",
-		Short:   "Count the page views of the demo until the standard input ends",
+		Short:   "Count the demo's page views until standard input is closed",
 		Example: "  moldau demo count 127.0.0.1:9092",
 		Args:    argsBetween(1, 1),
 		Hidden:  true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			// An interrupt from the keyboard reaches this process too; the demo says when it is to end, so that the broker is still there.
+			// Ctrl-C also reaches this process. Ignore it and exit when the parent closes stdin, so
+			// that the broker is still running during shutdown.
 			ctx, cancel := context.WithCancel(context.WithoutCancel(cmd.Context()))
 			defer cancel()
-			go func() { // ends with the demo, whatever that dies of
+			go func() { // stdin also closes if the parent is killed
 				_, _ = io.Copy(io.Discard, c.stdin)
 				cancel()
 			}()
@@ -44,8 +46,8 @@ func newDemoCount(c *cli) *cobra.Command {
 	}
 }
 
-// countViews keeps the number of views of each page in demoCounts. What it remembers is in memory, and after a kill read again from the
-// broker.
+// countViews writes the view count of each page to demoCounts. Its state store is in memory and is
+// restored from the changelog after a crash.
 func countViews(ctx context.Context, address string) error {
 	b := streams.NewBuilder()
 	views := streams.Source(b, demoTopic, serde.String, serde.String)
@@ -61,16 +63,16 @@ func countViews(ctx context.Context, address string) error {
 	return app.Run(ctx)
 }
 
-// counterProcess is the process that counts.
+// counterProcess is the child process that runs countViews.
 type counterProcess struct {
 	command  *exec.Cmd
 	stdin    io.Closer
-	stderr   bytes.Buffer  // to be read once it has ended
-	exited   chan struct{} // closed
-	stopping atomic.Bool   // it is to end
+	stderr   bytes.Buffer  // read only after exited is closed
+	exited   chan struct{} // closed when the process exits
+	stopping atomic.Bool   // the exit is expected
 }
 
-// startCounter starts this program once more, as a counter.
+// startCounter runs `moldau demo count` as a child process.
 func startCounter(address string) (*counterProcess, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -84,24 +86,24 @@ func startCounter(address string) (*counterProcess, error) {
 	if err := c.command.Start(); err != nil {
 		return nil, fmt.Errorf("start the counter: %w", err)
 	}
-	go func() { // ends with the process
-		_ = c.command.Wait() // how it went is in said
+	go func() { // exits with the process
+		_ = c.command.Wait() // watch reports an unexpected exit
 		close(c.exited)
 	}()
 	return c, nil
 }
 
-// kill is kill -9: the process has no say.
+// kill sends SIGKILL and waits for the process to exit.
 func (c *counterProcess) kill() {
 	c.stopping.Store(true)
-	_ = c.command.Process.Kill() // one that has gone has ended
+	_ = c.command.Process.Kill() // the process may have exited already
 	<-c.exited
 }
 
-// stop lets the counter commit and leave its group.
+// stop lets the counter commit and leave its group, and kills it after five seconds.
 func (c *counterProcess) stop() {
 	c.stopping.Store(true)
-	_ = c.stdin.Close() // one that has gone reads nothing
+	_ = c.stdin.Close() // the process may have exited already
 	select {
 	case <-c.exited:
 	case <-time.After(5 * time.Second):
@@ -109,15 +111,15 @@ func (c *counterProcess) stop() {
 	}
 }
 
-// watch tells fail if the counter ends and nobody wanted it to.
+// watch waits for the process to exit and calls fail if the exit was unexpected.
 func (c *counterProcess) watch(fail func(error)) {
 	<-c.exited
 	if !c.stopping.Load() {
-		fail(fmt.Errorf("the process that counts has ended: %v\n%s", c.command.ProcessState, bytes.TrimSpace(c.stderr.Bytes())))
+		fail(fmt.Errorf("the counter process exited unexpectedly: %v\n%s", c.command.ProcessState, bytes.TrimSpace(c.stderr.Bytes())))
 	}
 }
 
-// countsReader is what the counter has committed, as any reader of demoCounts sees it.
+// countsReader consumes the committed counts from demoCounts.
 type countsReader struct {
 	client *kgo.Client
 	views  map[string]int
@@ -130,7 +132,7 @@ func newCountsReader(address string) (*countsReader, error) {
 	return &countsReader{client: client, views: make(map[string]int)}, err
 }
 
-// poll waits for more counts.
+// poll waits for more counts and applies them.
 func (t *countsReader) poll(ctx context.Context) error {
 	fetches := t.client.PollFetches(ctx)
 	if ctx.Err() != nil {
@@ -147,8 +149,8 @@ func (t *countsReader) poll(ctx context.Context) error {
 	return nil
 }
 
-// countLive has the log produced and counted at the same time, and prints the table while that goes on. Half way it kills the counter and
-// starts it again.
+// countLive produces and counts the log concurrently while showing the scoreboard. Halfway through,
+// it kills and restarts the counter.
 func (d *demo) countLive(ctx context.Context, address string) (map[string]int, error) {
 	if err := d.recreateTopics(ctx); err != nil {
 		return nil, err
@@ -157,7 +159,7 @@ func (d *demo) countLive(ctx context.Context, address string) (map[string]int, e
 	defer cancel(nil)
 	start := func() (err error) {
 		if d.counter, err = startCounter(address); err == nil {
-			go d.counter.watch(cancel) // ends with the process
+			go d.counter.watch(cancel) // exits with the process
 		}
 		return err
 	}
@@ -170,7 +172,7 @@ func (d *demo) countLive(ctx context.Context, address string) (map[string]int, e
 	}
 	defer counts.client.Close()
 	killed, produced := make(chan struct{}), make(chan error, 1)
-	go func() { // ends when everything is acknowledged, or with ctx
+	go func() { // exits when all records are acknowledged or ctx is done
 		err := d.produceLog(ctx, address, killed)
 		if err != nil {
 			cancel(err)
@@ -186,13 +188,13 @@ func (d *demo) countLive(ctx context.Context, address string) (map[string]int, e
 				return nil, err
 			}
 			close(killed)
-			board.logf("after %d views the counter was killed (kill -9), and started again", counts.total)
+			board.logf("the counter was killed (kill -9) after %d views and restarted", counts.total)
 		}
 		if err := counts.poll(ctx); err != nil {
 			return nil, err
 		}
 	}
-	if err := <-produced; err != nil { // the last records may be counted before their acknowledgement is here
+	if err := <-produced; err != nil { // the last records can be counted before they are acknowledged
 		return nil, err
 	}
 	board.show(counts, true)

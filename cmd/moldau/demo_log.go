@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/examples/pageviews"
 )
 
-// recreateTopics takes away what an earlier demonstration has left in a kept directory, which would be counted too, and makes the topics anew.
+// recreateTopics deletes the topics of an earlier run in the same --dir, whose records would
+// otherwise be counted too, and creates empty ones.
 func (d *demo) recreateTopics(ctx context.Context) error {
 	client, err := d.connect(ctx)
 	if err != nil {
@@ -41,8 +42,8 @@ func (d *demo) recreateTopics(ctx context.Context) error {
 	return err
 }
 
-// produceLog writes the access log, each line keyed by its page. The last tenth waits for the counter to be killed, so that this happens with
-// work left, however short the log is.
+// produceLog produces the access log, keyed by page. It holds back the last tenth until the counter
+// has been killed, so that the restarted counter has work left even if the log is short.
 func (d *demo) produceLog(ctx context.Context, bootstrap string, killed <-chan struct{}) error {
 	client, err := kgo.NewClient(kgo.SeedBrokers(bootstrap), kgo.DefaultProduceTopic(demoTopic), kgo.ProducerLinger(5*time.Millisecond))
 	if err != nil {
@@ -75,10 +76,10 @@ func (d *demo) produceLog(ctx context.Context, bootstrap string, killed <-chan s
 	return nil
 }
 
-// eachLine makes the log and hands on its lines.
+// eachLine generates the access log and calls fn for each line.
 func eachLine(lines int, fn func(path, line string)) error {
 	r, w := io.Pipe()
-	go func() { // ends when all is written, or when the reader goes
+	go func() { // exits when the log is written or the reader is closed
 		w.CloseWithError(pageviews.Generate(w, demoSeed, lines))
 	}()
 	defer r.Close()
@@ -89,7 +90,7 @@ func eachLine(lines int, fn func(path, line string)) error {
 	return log.Err()
 }
 
-// countDirectly counts the views of each page without a broker.
+// countDirectly counts the views per page without a broker.
 func countDirectly(lines int) (map[string]int, error) {
 	counts := make(map[string]int)
 	err := eachLine(lines, func(path, _ string) { counts[path]++ })

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// scoreboard prints the most viewed pages: redrawn in place on a terminal, elsewhere a line of progress now and then.
+// scoreboard prints the most viewed pages. On a terminal it redraws the table in place; otherwise
+// it prints a progress line every second and the table at the end.
 type scoreboard struct {
 	d          *demo
 	terminal   bool
@@ -27,7 +28,7 @@ func newScoreboard(d *demo) *scoreboard {
 	return s
 }
 
-// erase is what removes the table from the screen.
+// erase returns the escape sequence that removes the table from the terminal.
 func (s *scoreboard) erase() string {
 	if s.drawn == 0 {
 		return ""
@@ -36,7 +37,7 @@ func (s *scoreboard) erase() string {
 	return fmt.Sprintf("\x1b[%dA\x1b[J", s.drawn)
 }
 
-// logf prints a line that stays, above the table.
+// logf prints a permanent line above the table.
 func (s *scoreboard) logf(format string, args ...any) {
 	fmt.Fprintf(s.d.stdout, s.erase()+format+"\n", args...)
 }
@@ -50,7 +51,7 @@ func (s *scoreboard) show(counts *countsReader, last bool) {
 	if !s.terminal {
 		s.nextUpdate = now.Add(time.Second)
 	}
-	acknowledged := max(s.d.produced.Load(), int64(counts.total)) // a record that was counted is written, whether or not the producer knows yet
+	acknowledged := max(s.d.produced.Load(), int64(counts.total)) // a record can be counted before its acknowledgement arrives
 	progress := fmt.Sprintf("acknowledged %d  counted %d of %d  (%d %%)", acknowledged, counts.total, s.d.lines, counts.total*100/s.d.lines)
 	if !s.terminal && !last {
 		fmt.Fprintln(s.d.stdout, progress)

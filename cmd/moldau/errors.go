@@ -11,7 +11,7 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// usageError is a command line that was not understood; the program ends with exitUsage.
+// usageError reports an invalid command line. The program exits with exitUsage.
 type usageError struct{ err error }
 
 func (e *usageError) Error() string { return e.err.Error() }
@@ -21,17 +21,17 @@ func usagef(format string, args ...any) error {
 	return &usageError{fmt.Errorf(format, args...)}
 }
 
-// userError is an error for a person: what happened, and what to try.
+// userError is an error worded for the user, with an optional hint on how to fix it.
 type userError struct {
 	message string
-	hint    string // "" where there is nothing to advise
+	hint    string // empty if there is no known remedy
 	err     error  // the cause, for errors.Is and As; may be nil
 }
 
 func (e *userError) Error() string { return e.message }
 func (e *userError) Unwrap() error { return e.err }
 
-// withLocation puts a place before an error, and keeps its advice.
+// withLocation prefixes err with a location such as "file:line" and preserves its hint.
 func withLocation(location string, err error) error {
 	f := &userError{message: fmt.Sprintf("%s: %v", location, err), err: err}
 	var inner *userError
@@ -41,7 +41,7 @@ func withLocation(location string, err error) error {
 	return f
 }
 
-// printError writes err to w, each joined error with its own advice.
+// printError writes err and its hint to w. Joined errors are printed one by one.
 func printError(w io.Writer, err error) {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, err := range joined.Unwrap() {
@@ -52,60 +52,62 @@ func printError(w io.Writer, err error) {
 	fmt.Fprintf(w, "moldau: %v\n", err)
 	var f *userError
 	if errors.As(err, &f) && f.hint != "" {
-		fmt.Fprintf(w, "  try: %s\n", f.hint)
+		fmt.Fprintf(w, "  hint: %s\n", f.hint)
 	}
 }
 
-// errorText says in words what a broker's error code means for a topic, and what to do. %s is the topic.
+// errorText is the message and the hint for a Kafka error code. In both, %s stands for the topic or
+// other resource name.
 type errorText struct{ message, hint string }
 
 var errorTexts = map[moldau.Code]errorText{
-	moldau.UnknownTopicOrPartition:    {"topic %s does not exist", "see what there is: moldau topic list"},
-	moldau.TopicAlreadyExists:         {"topic %s exists already", "look at it with: moldau topic describe %s (--if-not-exists makes this no error)"},
-	moldau.InvalidTopicException:      {"%s is not a name that a topic can have", "use 1 to 249 of a-z A-Z 0-9 . _ -"},
-	moldau.InvalidPartitions:          {"topic %s cannot have that number of partitions", "a topic has at least 1; partitions can be added, never removed"},
-	moldau.InvalidReplicationFactor:   {"topic %s cannot have that replication factor", "it is at most the number of brokers: moldau cluster info"},
-	moldau.InvalidConfig:              {"a configuration of topic %s is not valid", "every key with its values: moldau config docs"},
-	moldau.InvalidReplicaAssignment:   {"the replica assignment of topic %s is not valid", "the brokers are listed by: moldau cluster info"},
-	moldau.PolicyViolation:            {"a policy of the cluster forbids this for topic %s", ""},
-	moldau.TopicDeletionDisabled:      {"the cluster does not delete topics, so %s stays", "set delete.topic.enable=true on the brokers"},
-	moldau.TopicAuthorizationFailed:   {"you may not do this with topic %s", "ask for the permission, or use other credentials"},
-	moldau.ClusterAuthorizationFailed: {"you may not do this with the cluster", "ask for the permission, or use other credentials"},
-	moldau.MessageTooLarge:            {"a record for topic %s is larger than the topic accepts", "raise it with: moldau topic alter %s -c max.message.bytes=…"},
-	moldau.RecordListTooLarge:         {"a batch for topic %s is larger than a segment", "send smaller batches, or raise segment.bytes of %s"},
-	moldau.NotEnoughReplicas:          {"topic %s has fewer in-sync replicas than min.insync.replicas demands", "see which are missing: moldau topic describe %s"},
+	moldau.UnknownTopicOrPartition:    {"topic %s does not exist", "list topics with: moldau topic list"},
+	moldau.TopicAlreadyExists:         {"topic %s already exists", "inspect it with: moldau topic describe %s (use --if-not-exists to ignore this error)"},
+	moldau.InvalidTopicException:      {"invalid topic name %s", "use 1 to 249 characters from a-z A-Z 0-9 . _ -"},
+	moldau.InvalidPartitions:          {"invalid partition count for topic %s", "a topic needs at least 1 partition, and the count can only be increased"},
+	moldau.InvalidReplicationFactor:   {"invalid replication factor for topic %s", "it cannot exceed the number of brokers; see: moldau cluster info"},
+	moldau.InvalidConfig:              {"invalid config for topic %s", "list valid keys and values with: moldau config docs"},
+	moldau.InvalidReplicaAssignment:   {"invalid replica assignment for topic %s", "list brokers with: moldau cluster info"},
+	moldau.PolicyViolation:            {"the request for topic %s violates a cluster policy", ""},
+	moldau.TopicDeletionDisabled:      {"cannot delete topic %s: topic deletion is disabled", "set delete.topic.enable=true on the brokers"},
+	moldau.TopicAuthorizationFailed:   {"not authorized to access topic %s", "request the permission, or use different credentials"},
+	moldau.ClusterAuthorizationFailed: {"not authorized to perform this cluster operation", "request the permission, or use different credentials"},
+	moldau.MessageTooLarge:            {"record exceeds the maximum message size of topic %s", "raise the limit with: moldau topic alter %s -c max.message.bytes=…"},
+	moldau.RecordListTooLarge:         {"batch exceeds the segment size of topic %s", "send smaller batches, or raise segment.bytes of %s"},
+	moldau.NotEnoughReplicas:          {"topic %s has fewer in-sync replicas than min.insync.replicas", "check the ISR with: moldau topic describe %s"},
 	moldau.NotEnoughReplicasAfterAppend: {
-		"the record is written, but topic %s has fewer in-sync replicas than min.insync.replicas demands", "see which are missing: moldau topic describe %s"},
-	moldau.LeaderNotAvailable:         {"a partition of topic %s has no leader", "see which: moldau topic describe %s"},
-	moldau.OffsetOutOfRange:           {"the offset lies outside of what topic %s holds", "see what it holds: moldau topic describe %s"},
-	moldau.UnsupportedVersion:         {"the broker is too old (or too new) for this request", "see its version: moldau cluster info"},
-	moldau.UnsupportedCompressionType: {"topic %s does not take this compression", "choose another with --compression"},
-	moldau.InvalidTimestamp:           {"the record's timestamp is outside of what topic %s takes", "see message.timestamp.before.max.ms and .after.max.ms of %s"},
-	moldau.InvalidRecord:              {"topic %s refused the record", ""},
-	moldau.CorruptMessage:             {"the batch for topic %s arrived damaged", "try again; if it stays, something between here and the broker changes bytes"},
-	moldau.KafkaStorageError:          {"a disk of the broker failed under topic %s", "look into the broker's log"},
-	moldau.RequestTimedOut:            {"the broker did not finish in time with topic %s; whether it will is not known", "look at: moldau topic describe %s"},
-	moldau.GroupIDNotFound:            {"there is no such group", "see what there is: moldau group list"},
-	moldau.NonEmptyGroup:              {"the group has members", "stop its consumers first; see which: moldau group describe"},
-	moldau.UnknownMemberID:            {"the group has members, and only they may set its offsets", "stop its consumers first; see which: moldau group describe"},
-	moldau.GroupSubscribedToTopic:     {"members of the group subscribe to topic %s", "stop its consumers first; see which: moldau group describe"},
-	moldau.GroupAuthorizationFailed:   {"you may not do this with the group", "ask for the permission, or use other credentials"},
-	moldau.InvalidGroupID:             {"a group must have a name", ""},
-	moldau.TransactionalIDNotFound:    {"there is no transactional id %s", "see what there is: moldau txn list"},
-	moldau.CoordinatorNotAvailable:    {"the group has no coordinator at the moment", "try again in a while; if that does not help, the broker's log and its /healthz say why"},
-	moldau.NotCoordinator:             {"the group's coordinator is not there at the moment", "try again in a while; if that does not help, the broker's log and its /healthz say why"},
-	moldau.ThrottlingQuotaExceeded:    {"the broker's quota for this kind of request is used up (topic %s)", "try again in a while"},
+		"the record was written, but topic %s has fewer in-sync replicas than min.insync.replicas", "check the ISR with: moldau topic describe %s"},
+	moldau.LeaderNotAvailable:         {"a partition of topic %s has no leader", "check the leaders with: moldau topic describe %s"},
+	moldau.OffsetOutOfRange:           {"offset is out of range for topic %s", "show the valid range with: moldau topic describe %s"},
+	moldau.UnsupportedVersion:         {"the broker does not support this request version", "check its version with: moldau cluster info"},
+	moldau.UnsupportedCompressionType: {"topic %s does not support this compression type", "choose another codec with --compression"},
+	moldau.InvalidTimestamp:           {"record timestamp is out of range for topic %s", "check message.timestamp.before.max.ms and message.timestamp.after.max.ms of %s"},
+	moldau.InvalidRecord:              {"topic %s rejected the record", ""},
+	moldau.CorruptMessage:             {"the broker received a corrupt batch for topic %s", "retry; if the error persists, check the network path to the broker for data corruption"},
+	moldau.KafkaStorageError:          {"broker storage error on topic %s", "check the broker logs"},
+	moldau.RequestTimedOut:            {"request for topic %s timed out; the outcome is unknown", "check the result with: moldau topic describe %s"},
+	moldau.GroupIDNotFound:            {"the group does not exist", "list groups with: moldau group list"},
+	moldau.NonEmptyGroup:              {"the group has active members", "stop its consumers first; list them with: moldau group describe"},
+	moldau.UnknownMemberID:            {"cannot set offsets while the group has active members", "stop its consumers first; list them with: moldau group describe"},
+	moldau.GroupSubscribedToTopic:     {"the group is still subscribed to topic %s", "stop its consumers first; list them with: moldau group describe"},
+	moldau.GroupAuthorizationFailed:   {"not authorized to access the group", "request the permission, or use different credentials"},
+	moldau.InvalidGroupID:             {"the group ID must not be empty", ""},
+	moldau.TransactionalIDNotFound:    {"transactional ID %s does not exist", "list transactional IDs with: moldau txn list"},
+	moldau.CoordinatorNotAvailable:    {"the group coordinator is not available", "retry later; if the error persists, check the broker logs and /healthz"},
+	moldau.NotCoordinator:             {"the broker is not currently the group's coordinator", "retry later; if the error persists, check the broker logs and /healthz"},
+	moldau.ThrottlingQuotaExceeded:    {"request quota exceeded for topic %s", "retry later"},
 }
 
-// unknownBroker is the text of the client's error for a broker id that the metadata does not have; it is not exported.
+// unknownBroker is the text of kgo's unexported error for a broker ID that is not in the metadata.
 const unknownBroker = "unknown broker"
 
 // connectionDied starts an unexported error of the client. Its text promises a retry, but a command
 // only sees it after the last retry.
 const connectionDied = "the broker connection has died"
 
-// translateError puts err into words for a person. topic is the one concerned; message is what the broker itself said, if it
-// did. Errors that already are for a person, and nil, come back as they are.
+// translateError converts a Kafka or network error into a userError. topic names the affected
+// topic, and message is the error message from the broker's response; either may be empty. Nil,
+// unrecognized errors and errors that already wrap a userError are returned unchanged.
 func translateError(err error, topic, message string) error {
 	if err == nil {
 		return nil
@@ -115,7 +117,7 @@ func translateError(err error, topic, message string) error {
 		return err
 	}
 	if err.Error() == unknownBroker {
-		return &userError{message: "the cluster has no such broker", hint: "see which it has: moldau cluster info", err: err}
+		return &userError{message: "the broker ID does not exist in the cluster", hint: "list brokers with: moldau cluster info", err: err}
 	}
 	if strings.HasPrefix(err.Error(), connectionDied) {
 		return &userError{message: "the connection closed before the broker responded", hint: "check the broker with: moldau cluster info", err: err}
@@ -144,19 +146,20 @@ func translateError(err error, topic, message string) error {
 	}
 }
 
-// hintFor is what to try after a code. Where the broker's message says more than the code, it decides.
+// hintFor returns the hint for an error code. For codes with several causes, the broker's message
+// selects the hint.
 func hintFor(code moldau.Code, message string) string {
 	switch {
 	case code == moldau.InvalidTopicException && (strings.Contains(message, "collide") || strings.Contains(message, "'.' and '_'")):
-		return "choose a name that differs in more than . and _"
+		return "choose a name that differs from existing topics by more than '.' and '_'"
 	case code == moldau.InvalidRecord && strings.Contains(strings.ToLower(message), "key"):
 		return keyRequiredHint
 	}
 	return errorTexts[code].hint
 }
 
-// keyRequiredHint is for a record without a key that a topic refused.
-const keyRequiredHint = "a compacted topic takes records with a key only: --key or --key-separator"
+// keyRequiredHint is the hint for a record that was rejected because it has no key.
+const keyRequiredHint = "compacted topics require a key; use --key or --key-separator"
 
 func topicPrefix(topic string) string {
 	if topic == "" {

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// nextRecordOffset returns the offset of the first record at offset at or later that a reader of this isolation level is shown; where
-// there is none, the offset after what the answer held.
+// nextRecordOffset returns the first offset >= at that has a record visible at the isolation level.
+// If one Fetch response contains no such record, it returns the offset after the fetched data.
 func (cl *client) nextRecordOffset(ctx context.Context, topic string, partition int32, at int64, level int8) (int64, error) {
 	record, next, err := cl.firstRecord(ctx, topic, partition, at, level)
 	if record != nil {
@@ -20,8 +20,8 @@ func (cl *client) nextRecordOffset(ctx context.Context, topic string, partition 
 	return next, err
 }
 
-// firstRecord returns the first record at offset at or later that a reader of this isolation level is shown, or nil and the
-// offset after what the answer held.
+// firstRecord returns the first record with offset >= at that is visible at the isolation level, or
+// nil if one Fetch response contains none. It also returns the offset after the fetched data.
 func (cl *client) firstRecord(ctx context.Context, topic string, partition int32, at int64, level int8) (*kgo.Record, int64, error) {
 	records, next, err := cl.fetchRecords(ctx, topic, partition, at, level)
 	if len(records) > 0 {
@@ -30,7 +30,8 @@ func (cl *client) firstRecord(ctx context.Context, topic string, partition int32
 	return nil, next, err
 }
 
-// visibleOffsets returns the offsets from at up to end that have a record which a reader of this isolation level is shown.
+// visibleOffsets returns the offsets in [at, end) that have a record visible at the isolation
+// level.
 func (cl *client) visibleOffsets(ctx context.Context, topic string, partition int32, at, end int64, level int8) ([]int64, error) {
 	var visible []int64
 	for at < end {
@@ -48,8 +49,9 @@ func (cl *client) visibleOffsets(ctx context.Context, topic string, partition in
 	return visible, nil
 }
 
-// fetchRecords returns records from offset at on that a reader of this isolation level is shown, as many as one answer holds, and the
-// offset after it. It asks the leader by a Fetch of its own, outside of the client's.
+// fetchRecords sends one Fetch request to the leader, bypassing the client's consumer. It returns
+// the records with offset >= at that are visible at the isolation level, and the offset after the
+// fetched data.
 func (cl *client) fetchRecords(ctx context.Context, topic string, partition int32, at int64, level int8) ([]*kgo.Record, int64, error) {
 	details, err := cl.topicDetails(ctx, topic)
 	if err != nil {
@@ -57,7 +59,7 @@ func (cl *client) fetchRecords(ctx context.Context, topic string, partition int3
 	}
 	leader := details[topic].Partitions[partition].Leader
 	if leader < 0 {
-		return nil, at, nil // nothing is known without one, and the client keeps trying
+		return nil, at, nil // no leader: report no progress; the client keeps retrying
 	}
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxBytes, req.IsolationLevel = 1<<20, level
@@ -82,7 +84,8 @@ func (cl *client) fetchRecords(ctx context.Context, topic string, partition int3
 	return nil, at, nil
 }
 
-// decodeFetchedPartition returns the records in a fetched partition, and where its bytes end.
+// decodeFetchedPartition returns the visible records of a fetched partition and the offset after
+// its data.
 func decodeFetchedPartition(rp *kmsg.FetchResponseTopicPartition, topic string, at int64, level int8) ([]*kgo.Record, int64, error) {
 	isolation := kgo.ReadUncommitted()
 	if level == readCommitted {
@@ -90,11 +93,12 @@ func decodeFetchedPartition(rp *kmsg.FetchResponseTopicPartition, topic string, 
 	}
 	opts := kgo.ProcessFetchPartitionOpts{Offset: at, IsolationLevel: isolation, Topic: topic, Partition: rp.Partition}
 	fetched, next := kgo.ProcessFetchPartition(opts, rp, kgo.DefaultDecompressor(), nil)
-	if errors.Is(fetched.Err, kerr.KafkaStorageError) { // retriable by the protocol, but damage stays until a person comes
+	if errors.Is(fetched.Err, kerr.KafkaStorageError) { // retriable in the protocol, but corruption needs an operator
 		return nil, at, &userError{
-			message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: its log is damaged, or its disk fails (KAFKA_STORAGE_ERROR)", rp.Partition, topic, at),
-			hint:    "look into the broker's log; stop the broker and see what is damaged with: moldau log verify DIR",
-			err:     fetched.Err,
+			message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: the log is corrupt or the disk has failed "+
+				"(KAFKA_STORAGE_ERROR)", rp.Partition, topic, at),
+			hint: "check the broker logs; to inspect the log, stop the broker and run: moldau log verify DIR",
+			err:  fetched.Err,
 		}
 	}
 	if kerr.IsRetriable(fetched.Err) {
@@ -106,17 +110,18 @@ func decodeFetchedPartition(rp *kmsg.FetchResponseTopicPartition, topic string, 
 	return fetched.Records, next, nil
 }
 
-// checkEnds returns an error for each of partitions whose end is only the end of what can be read. ListOffsets does not tell the two
-// apart; a Fetch there does. ADR 0006.
+// checkEnds returns an error for each partition whose reported end offset is really the start of a
+// corrupt range. ListOffsets cannot distinguish the two, but a Fetch at that offset fails with a
+// storage error. See ADR 0006.
 func (cl *client) checkEnds(ctx context.Context, partitions map[string][]int32) error {
-	ends, err := cl.listOffsets(ctx, partitions, timestampLatest, readUncommitted) // a transaction's marker may lie behind the damage
+	ends, err := cl.listOffsets(ctx, partitions, timestampLatest, readUncommitted) // a transaction's marker may come after the corruption
 	errs := []error{err}
 	for _, topic := range sortedKeys(ends) {
 		for _, p := range sortedKeys(ends[topic]) {
 			_, _, err := cl.fetchRecords(ctx, topic, p, ends[topic][p], readUncommitted)
 			errs = append(errs, err)
 			if err != nil && !errors.Is(err, kerr.KafkaStorageError) {
-				return errors.Join(errs...) // a broker that is gone is not waited for once for each partition
+				return errors.Join(errs...) // do not wait for an unreachable broker once per partition
 			}
 		}
 	}

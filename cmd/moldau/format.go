@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// recordFormat appends a record to dst in the form of a -f layout.
+// recordFormat is a compiled --format string. Each element appends one part of the output.
 type recordFormat []func(dst []byte, r *kgo.Record) []byte
 
 func (f recordFormat) append(dst []byte, r *kgo.Record) []byte {
@@ -23,14 +23,15 @@ func (f recordFormat) append(dst []byte, r *kgo.Record) []byte {
 }
 
 const formatHelp = `  %t topic       %p partition   %o offset      %e leader epoch
-  %k key         %K its length in bytes, -1 for a null key
-  %v value       %V its length in bytes, -1 for a null value   (%s and %S are the same)
-  %h headers     as name=value,name=value                      %H their number
-  %T timestamp   in milliseconds since 1970                    %d the same as 2026-01-01T15:04:05.000Z
-  %% a percent sign; \n \r \t \\ \0 \xHH bytes
-%k, %v and %s take an encoding: %v{hex}, %v{base64}, %v{quote}, and %v{int} for a number of 1, 2, 4 or 8 bytes`
+  %k key         %K key length in bytes (-1 if null)
+  %v value       %V value length in bytes (-1 if null); %s and %S are aliases
+  %h headers     as name=value,name=value;     %H number of headers
+  %T timestamp   in Unix milliseconds;         %d as 2026-01-01T15:04:05.000Z
+  %% a literal percent sign; escapes: \n \r \t \\ \0 \xHH
+%k, %v and %s accept an encoding: %v{hex}, %v{base64}, %v{quote}, or %v{int} for
+a big-endian integer of 1, 2, 4 or 8 bytes.`
 
-// formatVerbs are the verbs of a layout, those of kcat and rpk where the two agree.
+// formatVerbs holds the verbs that take no encoding. They match kcat and rpk where those two agree.
 var formatVerbs = map[byte]func(dst []byte, r *kgo.Record) []byte{
 	't': func(dst []byte, r *kgo.Record) []byte { return append(dst, r.Topic...) },
 	'p': func(dst []byte, r *kgo.Record) []byte { return strconv.AppendInt(dst, int64(r.Partition), 10) },
@@ -48,14 +49,14 @@ var formatVerbs = map[byte]func(dst []byte, r *kgo.Record) []byte{
 	'%': func(dst []byte, _ *kgo.Record) []byte { return append(dst, '%') },
 }
 
-// contentVerbs are the verbs that stand for bytes and take an encoding.
+// contentVerbs holds the verbs that print the key or the value and accept an encoding.
 var contentVerbs = map[byte]func(r *kgo.Record) []byte{
 	'k': func(r *kgo.Record) []byte { return r.Key },
 	'v': func(r *kgo.Record) []byte { return r.Value },
 	's': func(r *kgo.Record) []byte { return r.Value },
 }
 
-// encodings are the forms in which bytes can be written.
+// encodings maps the name in %v{name} to its encoder.
 var encodings = map[string]func(dst, src []byte) []byte{
 	"":       func(dst, src []byte) []byte { return append(dst, src...) },
 	"hex":    hex.AppendEncode,
@@ -66,8 +67,8 @@ var encodings = map[string]func(dst, src []byte) []byte{
 
 func appendQuoted(dst, src []byte) []byte { return strconv.AppendQuote(dst, string(src)) }
 
-// appendInteger writes a number as the serializers of Kafka's clients make it, big-endian with a sign. Bytes that are none are
-// quoted, which no number is.
+// appendInteger decodes src as a signed big-endian integer, the format of Kafka's integer
+// serializers. Input of any other length is quoted so that it cannot be mistaken for a number.
 func appendInteger(dst, src []byte) []byte {
 	switch len(src) {
 	case 0:
@@ -84,7 +85,7 @@ func appendInteger(dst, src []byte) []byte {
 	return appendQuoted(dst, src)
 }
 
-// parseFormat compiles a layout. Its errors name the position that is not understood.
+// parseFormat compiles a --format string. Errors include the 1-based position of the problem.
 func parseFormat(layout string) (recordFormat, error) {
 	var format recordFormat
 	var literal []byte
@@ -121,17 +122,17 @@ func parseFormat(layout string) (recordFormat, error) {
 	return format, nil
 }
 
-// parseVerb reads the verb at the beginning of s and returns how many bytes of s it takes.
+// parseVerb parses the verb at the start of s and returns its formatter and its length in bytes.
 func parseVerb(s string) (func(dst []byte, r *kgo.Record) []byte, int, error) {
 	if len(s) < 2 {
-		return nil, 0, fmt.Errorf("a lone %%; write %%%% for a percent sign")
+		return nil, 0, fmt.Errorf("trailing %%; use %%%% for a literal percent sign")
 	}
 	if verb, ok := formatVerbs[s[1]]; ok {
 		return verb, 2, nil
 	}
 	content, ok := contentVerbs[s[1]]
 	if !ok {
-		return nil, 0, fmt.Errorf("%%%c is no verb", s[1])
+		return nil, 0, fmt.Errorf("unknown verb %%%c", s[1])
 	}
 	name, n := "", 2
 	if strings.HasPrefix(s[2:], "{") {
@@ -141,20 +142,21 @@ func parseVerb(s string) (func(dst []byte, r *kgo.Record) []byte, int, error) {
 		}
 		name, n = s[3:end], end+1
 		if encodings[name] == nil || name == "" {
-			return nil, 0, fmt.Errorf("%q is no encoding; it is hex, base64, quote or int (write \\x7b for a brace)", name)
+			return nil, 0, fmt.Errorf("unknown encoding %q; must be hex, base64, quote or int (use \\x7b for a literal brace)", name)
 		}
 	}
 	encode := encodings[name]
 	return func(dst []byte, r *kgo.Record) []byte { return encode(dst, content(r)) }, n, nil
 }
 
-// escapes are the one-letter escapes of layouts and separators.
+// escapes holds the single-character escapes allowed in --format and --key-separator.
 var escapes = map[byte]byte{'n': '\n', 'r': '\r', 't': '\t', '\\': '\\', '0': 0}
 
-// parseEscape reads the escape at the beginning of s and returns the byte and how many bytes of s it takes.
+// parseEscape parses the escape sequence at the start of s and returns its value and its length in
+// bytes.
 func parseEscape(s string) (byte, int, error) {
 	if len(s) < 2 {
-		return 0, 0, fmt.Errorf(`a lone \; write \\ for a backslash`)
+		return 0, 0, fmt.Errorf(`trailing \; use \\ for a literal backslash`)
 	}
 	if b, ok := escapes[s[1]]; ok {
 		return b, 2, nil
@@ -164,7 +166,7 @@ func parseEscape(s string) (byte, int, error) {
 			return byte(b), 4, nil
 		}
 	}
-	return 0, 0, fmt.Errorf(`\%c is no escape; it is \n \r \t \\ \0 or \xHH`, s[1])
+	return 0, 0, fmt.Errorf(`invalid escape \%c; must be \n \r \t \\ \0 or \xHH`, s[1])
 }
 
 // unescape replaces the escapes in s.
@@ -205,5 +207,5 @@ func appendHeaders(dst []byte, r *kgo.Record) []byte {
 	return dst
 }
 
-// timeFromMillis is the time of a timestamp in milliseconds.
+// timeFromMillis converts a Unix timestamp in milliseconds to a time.
 func timeFromMillis(ms int64) time.Time { return time.UnixMilli(ms) }

@@ -44,7 +44,7 @@ func TestFormatVerbs(t *testing.T) {
 	}
 }
 
-// Numbers are read as the serializers of Kafka's clients write them.
+// %v{int} must decode the output of Kafka's integer serializers.
 func TestFormatIntEncoding(t *testing.T) {
 	format, err := parseFormat(`%v{int}`)
 	if err != nil {
@@ -72,14 +72,14 @@ func TestFormatDistinguishesNullFromEmpty(t *testing.T) {
 
 func TestFormatErrorsIncludePosition(t *testing.T) {
 	for layout, want := range map[string]string{
-		`%t %z`:    "at 4: %z is no verb",
-		`abc%`:     "at 4: a lone %",
-		`a\`:       `at 2: a lone \`,
-		`\q`:       `at 1: \q is no escape`,
-		`\x4`:      `at 1: \x is no escape`,
-		`\xzz`:     `at 1: \x is no escape`,
-		`%v{rot}`:  `at 1: "rot" is no encoding`,
-		`%v{}`:     `at 1: "" is no encoding`,
+		`%t %z`:    "at 4: unknown verb %z",
+		`abc%`:     "at 4: trailing %",
+		`a\`:       `at 2: trailing \`,
+		`\q`:       `at 1: invalid escape \q`,
+		`\x4`:      `at 1: invalid escape \x`,
+		`\xzz`:     `at 1: invalid escape \x`,
+		`%v{rot}`:  `at 1: unknown encoding "rot"`,
+		`%v{}`:     `at 1: unknown encoding ""`,
 		`%k %v{hx`: "at 4: %v{ has no closing brace",
 	} {
 		_, err := parseFormat(layout)

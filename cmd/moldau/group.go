@@ -17,17 +17,17 @@ import (
 )
 
 func newConsumerGroup(c *cli) *cobra.Command {
-	return newParentCommand("group", "List, describe, rewind and delete consumer groups", `  moldau group list
+	return newParentCommand("group", "Manage consumer groups and their offsets", `  moldau group list
   moldau group describe billing
   moldau group seek billing --to @-1h --topic orders --dry-run`,
 		newGroupList(c), newGroupDescribe(c), newGroupJournal(c), newGroupOffsets(c), newGroupSeek(c), newGroupDelete(c))
 }
 
-// listedGroup is what `group list` shows of a group.
+// listedGroup is one row of `group list`.
 type listedGroup struct {
 	Name         string `json:"name"`
 	State        string `json:"state"`
-	Type         string `json:"type"` // classic or consumer: who assigns, the members or the broker
+	Type         string `json:"type"` // "classic" or "consumer" (KIP-848)
 	ProtocolType string `json:"protocolType"`
 	Coordinator  int32  `json:"coordinator"`
 }
@@ -65,12 +65,14 @@ func newGroupList(c *cli) *cobra.Command {
 		},
 	}
 	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Dead"), "state",
-		"only groups in these states: Empty, Stable, of classic groups PreparingRebalance and CompletingRebalance, of others Assigning and Reconciling")
-	cmd.Flags().Var(newEnumListFlag(&types, "classic", "consumer", "share", "streams"), "type", "only groups of these types: classic, consumer")
+		"filter by state: Empty, Stable, PreparingRebalance, CompletingRebalance (classic groups), "+
+			"Assigning, Reconciling (consumer groups)")
+	cmd.Flags().Var(newEnumListFlag(&types, "classic", "consumer", "share", "streams"), "type", "filter by group type: classic, consumer")
 	return cmd
 }
 
-// listGroups lists the groups of all coordinators by name. The admin client does not tell their types.
+// listGroups returns the groups of all coordinators, sorted by name. It sends ListGroups directly
+// because kadm does not expose the group type.
 func (cl *client) listGroups(ctx context.Context, states, types []string) ([]listedGroup, error) {
 	req := kmsg.NewPtrListGroupsRequest()
 	req.StatesFilter, req.TypesFilter = states, types
@@ -102,7 +104,7 @@ func newGroupDelete(c *cli) *cobra.Command {
 	var topics []string
 	cmd := &cobra.Command{
 		Use:   "delete NAME...",
-		Short: "Delete groups that nobody is in, or their offsets in some topics",
+		Short: "Delete empty groups, or their committed offsets for specific topics",
 		Example: `  moldau group delete billing
   moldau group delete billing --topic orders`,
 		Args:              argsBetween(1, unlimitedArgs),
@@ -137,11 +139,11 @@ func newGroupDelete(c *cli) *cobra.Command {
 			return errors.Join(append(errs, err)...)
 		},
 	}
-	cmd.Flags().StringSliceVar(&topics, "topic", nil, "delete only the offsets in these topics, and keep the group")
+	cmd.Flags().StringSliceVar(&topics, "topic", nil, "delete only the committed offsets for these topics and keep the group")
 	return cmd
 }
 
-// deleteOffsets has groups forget their offsets in topics.
+// deleteOffsets deletes the groups' committed offsets for the given topics.
 func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []string) error {
 	var errs []error
 	deleted := []groupOffset{}
@@ -154,7 +156,7 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 		var partitions kadm.TopicsSet
 		for _, topic := range topics {
 			if len(committed[topic]) == 0 {
-				errs = append(errs, &userError{message: fmt.Sprintf("group %s has no offsets in %s", name, topic), hint: "see which it has: moldau group offsets " + name})
+				errs = append(errs, &userError{message: fmt.Sprintf("group %s has no offsets for topic %s", name, topic), hint: "list its offsets with: moldau group offsets " + name})
 			}
 			for p := range committed[topic] {
 				partitions.Add(topic, p)
@@ -177,13 +179,13 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 	}
 	err := c.print(deleted, func(w io.Writer) {
 		for _, f := range deleted {
-			fmt.Fprintf(w, "%s: offset %d of %s-%d forgotten\n", f.Group, f.Offset, f.Topic, f.Partition)
+			fmt.Fprintf(w, "%s: deleted offset %d of %s-%d\n", f.Group, f.Offset, f.Topic, f.Partition)
 		}
 	})
 	return errors.Join(append(errs, err)...)
 }
 
-// groupError says which group an error is about.
+// groupError translates err and prefixes it with the group name, preserving the hint.
 func groupError(name string, err error) error {
 	err = translateError(err, "", "")
 	f := &userError{message: fmt.Sprintf("group %s: %v", name, err), err: err}
@@ -194,7 +196,7 @@ func groupError(name string, err error) error {
 	return f
 }
 
-// fetchCommittedOffsets are the offsets that a group has committed; none is an error.
+// fetchCommittedOffsets returns a group's committed offsets. It returns an error if there are none.
 func (cl *client) fetchCommittedOffsets(ctx context.Context, name string) (offsets, error) {
 	responses, err := cl.admin.FetchOffsets(ctx, name)
 	if err != nil {
@@ -210,12 +212,12 @@ func (cl *client) fetchCommittedOffsets(ctx context.Context, name string) (offse
 		}
 	}
 	if len(found) == 0 {
-		return nil, &userError{message: fmt.Sprintf("group %s has committed no offsets", name), hint: "see what groups there are: moldau group list"}
+		return nil, &userError{message: fmt.Sprintf("group %s has committed no offsets", name), hint: "list groups with: moldau group list"}
 	}
 	return found, nil
 }
 
-// completeGroups offers the names of groups.
+// completeGroups provides shell completion for group names.
 func (c *cli) completeGroups(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 	cl, err := c.connect(cmd.Context())
 	if err != nil {

@@ -18,17 +18,17 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// describedGroup is what `group describe` shows of a group.
+// describedGroup is the output of `group describe` for one group.
 type describedGroup struct {
 	Name         string            `json:"name"`
 	State        string            `json:"state"`
-	Type         string            `json:"type"` // classic or consumer: who assigns, the members or the broker
+	Type         string            `json:"type"` // "classic" or "consumer" (KIP-848)
 	ProtocolType string            `json:"protocolType"`
 	Protocol     string            `json:"protocol"`
 	Coordinator  int32             `json:"coordinator"`
 	Members      []describedMember `json:"members"`
 	Partitions   []groupPartition  `json:"partitions"`
-	LagRecords   int64             `json:"lagRecords"` // of the partitions that have one
+	LagRecords   int64             `json:"lagRecords"` // sum over the partitions with a known lag
 }
 
 type describedMember struct {
@@ -39,14 +39,14 @@ type describedMember struct {
 	Partitions int    `json:"partitions"`
 }
 
-// groupPartition is how far a group is in a partition. What is not known is null.
+// groupPartition is a group's progress in one partition. Unknown values are nil.
 type groupPartition struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Offset    *int64 `json:"offset"` // committed
 	End       *int64 `json:"endOffset"`
 	Lag       *int64 `json:"lagRecords"`
-	// LagSeconds is how long the next record that the group reads has been there.
+	// LagSeconds is the age, by its timestamp, of the next record that the group will consume.
 	LagSeconds *float64 `json:"lagSeconds"`
 	Member     string   `json:"member,omitempty"`
 }
@@ -54,12 +54,13 @@ type groupPartition struct {
 func newGroupDescribe(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "describe NAME...",
-		Short: "Show how far groups are, and who is in them",
-		Long: `Show how far groups are, and who is in them.
+		Short: "Show the members, offsets and lag of groups",
+		Long: `Show the members, offsets and lag of groups.
 
-LAG is the number of records between the committed offset and the end of the partition, and how long the
-first of them has been there. It is not known where the offset is beyond the end, as in a damaged partition,
-or where nothing is committed. Markers of transactions and aborted records count, though nobody is shown them.`,
+LAG is the difference between the end offset and the committed offset. It includes
+transaction markers and aborted records, although consumers do not see them.
+LAG TIME is the age of the first unconsumed record. The lag is unknown if no offset
+is committed, or if the offset is beyond the end, as in a corrupt partition.`,
 		Example: `  moldau group describe billing
   moldau group describe billing -o json`,
 		Args:              argsBetween(1, unlimitedArgs),
@@ -105,7 +106,7 @@ func (cl *client) describeGroup(ctx context.Context, name string, now time.Time)
 	return g, err
 }
 
-// describeMembers describes a group without its lag, and says who has which partition.
+// describeMembers returns a group's description, without lag, and its partition assignments.
 func (cl *client) describeMembers(ctx context.Context, name string) (describedGroup, assignments, error) {
 	described, err := cl.admin.DescribeGroups(ctx, name)
 	d := described[name]
@@ -138,12 +139,13 @@ func (cl *client) describeMembers(ctx context.Context, name string) (describedGr
 	return g, assigned, nil
 }
 
-// describeConsumerProtocolGroup describes a group in which the broker assigns (KIP-848). Older brokers know none.
+// describeConsumerProtocolGroup is describeMembers for a group that uses the consumer protocol
+// (KIP-848). Older brokers have no such groups.
 func (cl *client) describeConsumerProtocolGroup(ctx context.Context, name string) (describedGroup, assignments, error) {
 	described, err := cl.admin.DescribeConsumerGroups(ctx, name)
 	d, known := described[name]
 	if !known || errors.Is(d.Err, kerr.GroupIDNotFound) {
-		return describedGroup{}, nil, &userError{message: fmt.Sprintf("there is no group %s", name), hint: "see what there is: moldau group list", err: kerr.GroupIDNotFound}
+		return describedGroup{}, nil, &userError{message: fmt.Sprintf("group %s does not exist", name), hint: "list groups with: moldau group list", err: kerr.GroupIDNotFound}
 	}
 	if err = cmp.Or(err, d.Err); err != nil {
 		return describedGroup{}, nil, groupError(name, err)
@@ -169,7 +171,7 @@ func (cl *client) describeConsumerProtocolGroup(ctx context.Context, name string
 	return g, assigned, nil
 }
 
-// assignments is the members that have partitions, by topic and partition.
+// assignments maps topic and partition to the ID of the assigned member.
 type assignments map[string]map[int32]string
 
 func (a assignments) add(topic string, partition int32, member string) {
@@ -179,7 +181,7 @@ func (a assignments) add(topic string, partition int32, member string) {
 	a[topic][partition] = member
 }
 
-// formatLag is the records that are left, of the partitions of which that is known.
+// formatLag describes the total lag and mentions partitions whose lag is unknown.
 func (g *describedGroup) formatLag() string {
 	var unknown, beyond int64
 	for _, p := range g.Partitions {
@@ -192,16 +194,17 @@ func (g *describedGroup) formatLag() string {
 	}
 	switch {
 	case beyond > 0:
-		return "unknown, the offset is beyond the end in " + plural(beyond, "partition") + ": records may be lost or damaged, look into the broker's log"
+		return "unknown, the offset is beyond the end in " + plural(beyond, "partition") + ": records may be lost or corrupt; check the broker logs"
 	case unknown == 0:
 		return plural(g.LagRecords, "record")
 	case unknown == int64(len(g.Partitions)):
-		return "unknown, nothing is committed or no end is known"
+		return "unknown (no committed offsets or end offsets)"
 	}
 	return plural(g.LagRecords, "record") + ", not counting " + plural(unknown, "partition") + " without a committed offset or a known end"
 }
 
-// measureLag fills in how far the group is in the partitions that it has committed or been assigned.
+// measureLag fills in the offsets and lag of every partition that has a committed offset or an
+// assigned member.
 func (cl *client) measureLag(ctx context.Context, g *describedGroup, assigned assignments, now time.Time) error {
 	responses, err := cl.admin.FetchOffsets(ctx, g.Name)
 	if err != nil {
@@ -235,14 +238,15 @@ func (cl *client) measureLag(ctx context.Context, g *describedGroup, assigned as
 	return nil
 }
 
-// addUnconsumedPartitions adds the partitions of the group's topics that have neither a commit nor a member: without them the lag would pass for all of it.
+// addUnconsumedPartitions adds the partitions of the group's topics that have neither a committed
+// offset nor a member. Without them, the reported lag would wrongly appear complete.
 func (cl *client) addUnconsumedPartitions(ctx context.Context, g *describedGroup) error {
 	var listed kadm.TopicsSet
 	for _, p := range g.Partitions {
 		listed.Add(p.Topic, p.Partition)
 	}
 	if len(listed) == 0 {
-		return nil // the client would ask for all topics
+		return nil // kadm treats an empty list as all topics
 	}
 	details, err := cl.admin.ListTopicsWithInternal(ctx, listed.Topics()...)
 	if err != nil {
@@ -254,7 +258,7 @@ func (cl *client) addUnconsumedPartitions(ctx context.Context, g *describedGroup
 			unconsumed[p.Topic] = append(unconsumed[p.Topic], p.Partition)
 		}
 	})
-	ends, _ := cl.listOffsets(ctx, unconsumed, timestampLatest, readUncommitted) // an end that is not told is shown as unknown
+	ends, _ := cl.listOffsets(ctx, unconsumed, timestampLatest, readUncommitted) // a missing end offset is shown as unknown
 	for topic, partitions := range unconsumed {
 		for _, p := range partitions {
 			g.Partitions = append(g.Partitions, groupPartition{Topic: topic, Partition: p, End: ends.lookup(topic, p)})
@@ -266,7 +270,7 @@ func (cl *client) addUnconsumedPartitions(ctx context.Context, g *describedGroup
 	return nil
 }
 
-// union is the keys of two maps.
+// union returns the set of keys that are in a or b.
 func union[K comparable, A, B any](a map[K]A, b map[K]B) map[K]bool {
 	both := make(map[K]bool, len(a)+len(b))
 	for k := range a {
@@ -280,7 +284,8 @@ func union[K comparable, A, B any](a map[K]A, b map[K]B) map[K]bool {
 
 func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }
 
-// lagSeconds is how long the record that the group reads next, at an offset, has been there; nil where that cannot be told.
+// lagSeconds returns the age in seconds of the first record at or after offset next, or nil if it
+// cannot be determined.
 func (cl *client) lagSeconds(ctx context.Context, at groupPartition, next int64, now time.Time) *float64 {
 	seconds := 0.0
 	if *at.Lag == 0 {
@@ -288,7 +293,7 @@ func (cl *client) lagSeconds(ctx context.Context, at groupPartition, next int64,
 	}
 	record, _, err := cl.firstRecord(ctx, at.Topic, at.Partition, next, readUncommitted)
 	if err != nil || record == nil {
-		return nil // it was deleted meanwhile, or there is no leader: the lag in records says enough
+		return nil // the record was deleted or there is no leader
 	}
 	seconds = max(now.Sub(record.Timestamp).Seconds(), 0)
 	return &seconds
@@ -344,7 +349,7 @@ type groupOffset struct {
 func newGroupOffsets(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "offsets NAME",
-		Short: "Print the offsets that a group has committed, in the form that seek --file reads",
+		Short: "Print a group's committed offsets in the format of 'group seek --file'",
 		Example: `  moldau group offsets billing >billing.csv
   moldau group offsets billing -o json`,
 		Args:              argsBetween(1, 1),
@@ -369,7 +374,7 @@ func newGroupOffsets(c *cli) *cobra.Command {
 	}
 }
 
-// toSortedList is the offsets of a group by topic and partition.
+// toSortedList returns the offsets sorted by topic and partition.
 func (o offsets) toSortedList(group string) []groupOffset {
 	list := []groupOffset{}
 	for _, topic := range sortedKeys(o) {
@@ -380,7 +385,7 @@ func (o offsets) toSortedList(group string) []groupOffset {
 	return list
 }
 
-// toCommitOffsets is the form in which kadm takes offsets to commit.
+// toCommitOffsets converts o to the type that kadm accepts for commits.
 func (o offsets) toCommitOffsets() kadm.Offsets {
 	var out kadm.Offsets
 	for topic, partitions := range o {

@@ -20,8 +20,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// groupJournal is the rebalances of a group, the oldest first, as its coordinator tells them over HTTP. What -o json prints is the
-// broker's own words, which have more than is read here.
+// groupJournal is a group's rebalance history, oldest first, as served by the coordinator's HTTP
+// listener. It holds only the fields needed for text output; -o json prints the full response.
 type groupJournal struct {
 	Cluster    string           `json:"clusterId"`
 	Since      time.Time        `json:"since"`
@@ -30,7 +30,7 @@ type groupJournal struct {
 
 type groupRebalance struct {
 	Began      time.Time
-	Seconds    *float64 // null: it is under way
+	Seconds    *float64 // nil while the rebalance is in progress
 	Generation int32
 	Members    int
 	Triggers   []struct {
@@ -38,7 +38,7 @@ type groupRebalance struct {
 		Member journalMember
 		Reason string
 	}
-	Partitions, Moved *int // null where the members' assignments cannot be read
+	Partitions, Moved *int // nil if the assignments cannot be decoded
 	Stops             []struct {
 		Partitions int
 		Seconds    float64
@@ -55,14 +55,17 @@ func newGroupJournal(c *cli) *cobra.Command {
 	var address string
 	cmd := &cobra.Command{
 		Use:   "journal NAME",
-		Short: "Show why a group rebalanced, what moved, and how long partitions stood still",
-		Long: `Show why a group rebalanced, what moved, and how long partitions stood still.
+		Short: "Show the rebalance history of a group",
+		Long: `Show the rebalance history of a group: the cause of each rebalance, the number of
+partitions that moved, and how long consumption was interrupted.
 
-STOPPED is how many partitions nobody read, since their members had let them go or were gone, and the longest
-time of them. -o json names the members and the partitions.
+STOPPED is the number of partitions that had no consumer, because they were revoked
+or their member was gone, and the longest such interval. Use -o json to see the
+members and partitions.
 
-The coordinator of the group keeps the journal, from its start on, and tells it at its address for metrics and
-health (moldau.http.listener). Out of the box only the broker's own machine reaches that.`,
+The group coordinator records the history since its last start and serves it on its
+HTTP listener (moldau.http.listener), which by default accepts only local
+connections.`,
 		Example: `  moldau group journal billing
   moldau group journal billing -o json
   moldau group journal billing --http broker1:9644`,
@@ -80,9 +83,9 @@ health (moldau.http.listener). Out of the box only the broker's own machine reac
 			}
 			var j groupJournal
 			if err := json.Unmarshal(raw, &j); err != nil {
-				return fmt.Errorf("the journal cannot be read: %w", err)
+				return fmt.Errorf("cannot decode the rebalance journal: %w", err)
 			}
-			if len(j.Rebalances) == 0 { // which the coordinator says of any name
+			if len(j.Rebalances) == 0 { // the journal is also empty for an unknown group
 				if _, err := cl.describeGroup(cmd.Context(), args[0], c.now()); errors.Is(err, kerr.GroupIDNotFound) {
 					return err
 				}
@@ -90,11 +93,12 @@ health (moldau.http.listener). Out of the box only the broker's own machine reac
 			return c.print(raw, func(w io.Writer) { j.write(w, args[0]) })
 		},
 	}
-	cmd.Flags().StringVar(&address, "http", "", "where the coordinator serves metrics and health, as host:port; the broker is asked by default")
+	cmd.Flags().StringVar(&address, "http", "", "host:port of the coordinator's HTTP listener (default: from the broker's config)")
 	return cmd
 }
 
-// fetchGroupJournal asks the coordinator of a group for its journal. address is where; empty: the broker says so.
+// fetchGroupJournal returns a group's journal from its coordinator. address is the coordinator's
+// HTTP listener; if it is empty, it is read from the broker's config.
 func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) (json.RawMessage, error) {
 	coordinators := cl.admin.FindGroupCoordinators(ctx, group)
 	coordinator := coordinators[group]
@@ -109,8 +113,8 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 	}
 	unreachable := func(err error) error {
 		return &userError{
-			message: fmt.Sprintf("broker %d keeps the journal, and http://%s cannot be reached from here: %v", coordinator.NodeID, address, translateNetError(err)),
-			hint:    "run this on the broker's machine, or name the way there with --http host:port",
+			message: fmt.Sprintf("cannot fetch the journal from broker %d at http://%s: %v", coordinator.NodeID, address, translateNetError(err)),
+			hint:    "run this command on the broker's host, or specify a reachable address with --http host:port",
 			err:     err,
 		}
 	}
@@ -124,12 +128,13 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 		return nil, translateError(err, "", "")
 	}
 	if json.Unmarshal(raw, &journal) != nil || journal.Cluster != meta.Cluster {
-		return nil, unreachable(errors.New("another program answers there"))
+		return nil, unreachable(errors.New("the server at this address does not belong to this cluster"))
 	}
 	return raw, nil
 }
 
-// httpListenerAddress is where a broker serves metrics and health.
+// httpListenerAddress returns the address of a broker's HTTP listener, substituting host for a
+// wildcard address.
 func (cl *client) httpListenerAddress(ctx context.Context, node int32, host string) (string, error) {
 	const key = "moldau.http.listener"
 	configs, err := cl.describeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(node)), nil, true)
@@ -142,17 +147,17 @@ func (cl *client) httpListenerAddress(ctx context.Context, node int32, host stri
 		}
 		listenHost, port, err := net.SplitHostPort(*c.Value)
 		if err != nil {
-			return "", &userError{message: fmt.Sprintf("broker %d serves no metrics, and with them no journal", node), hint: "give it an address: --set " + key + "=127.0.0.1:9644"}
+			return "", &userError{message: fmt.Sprintf("broker %d has no HTTP listener to serve the journal", node), hint: "enable it with: --set " + key + "=127.0.0.1:9644"}
 		}
 		if ip := net.ParseIP(listenHost); listenHost == "" || ip != nil && ip.IsUnspecified() {
 			listenHost = host
 		}
 		return net.JoinHostPort(listenHost, port), nil
 	}
-	return "", &userError{message: fmt.Sprintf("broker %d keeps no journal of rebalances: it is not one of Moldau", node), hint: "moldau group describe"}
+	return "", &userError{message: fmt.Sprintf("broker %d has no rebalance journal: it is not a Moldau broker", node), hint: "moldau group describe"}
 }
 
-// maxJournalBytes bounds what is read of an answer.
+// maxJournalBytes limits how much of the HTTP response is read.
 const maxJournalBytes = 32 << 20
 
 func fetchJournal(ctx context.Context, address, group string) (json.RawMessage, error) {
@@ -168,40 +173,40 @@ func fetchJournal(ctx context.Context, address, group string) (json.RawMessage, 
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("it answers %s", resp.Status)
+		return nil, fmt.Errorf("unexpected HTTP status %s", resp.Status)
 	}
 	return io.ReadAll(io.LimitReader(resp.Body, maxJournalBytes))
 }
 
-// causeDescriptions says what a member did that its group has to rebalance for.
+// causeDescriptions maps the cause of a rebalance to the text printed after the member's name.
 var causeDescriptions = map[string]string{
 	"join":              "joined",
 	"leave":             "left",
-	"removal":           "was taken out",
-	"session-timeout":   "was not heard of within its session time-out",
-	"rebalance-timeout": "kept the others waiting beyond the rebalance time-out",
-	"subscription":      "subscribes to other topics",
-	"assignor":          "offers other assignors",
-	"release":           "gave up partitions for others",
-	"request":           "asked for it",
-	"topics":            "topics came or went, or have more partitions",
-	"protocol":          "is now among members that all speak the classic protocol",
+	"removal":           "was removed",
+	"session-timeout":   "exceeded its session timeout",
+	"rebalance-timeout": "exceeded the rebalance timeout",
+	"subscription":      "changed its subscription",
+	"assignor":          "changed its assignors",
+	"release":           "revoked partitions for reassignment",
+	"request":           "requested a rebalance",
+	"topics":            "topics were created or deleted, or partitions were added",
+	"protocol":          "caused a downgrade to the classic protocol",
 }
 
 func (j groupJournal) write(w io.Writer, group string) {
 	if len(j.Rebalances) == 0 {
-		fmt.Fprintf(w, "group %s has not rebalanced since its coordinator started, %s\n", group, j.Since.Local().Format(time.DateTime))
+		fmt.Fprintf(w, "group %s has not rebalanced since its coordinator started at %s\n", group, j.Since.Local().Format(time.DateTime))
 		return
 	}
 	var rows [][]string
 	for _, r := range j.Rebalances {
 		rows = append(rows, r.row())
 	}
-	writeTable(w, []string{"BEGAN", "TOOK", "GENERATION", "MEMBERS", "MOVED", "STOPPED", "CAUSE"}, rows)
+	writeTable(w, []string{"STARTED", "DURATION", "GENERATION", "MEMBERS", "MOVED", "STOPPED", "CAUSE"}, rows)
 }
 
 func (r groupRebalance) row() []string {
-	row := []string{r.Began.Local().Format(time.DateTime), "under way", "-", "-", "-", "-", r.cause()}
+	row := []string{r.Began.Local().Format(time.DateTime), "in progress", "-", "-", "-", "-", r.cause()}
 	if r.Seconds == nil {
 		return row
 	}
@@ -219,7 +224,7 @@ func (r groupRebalance) row() []string {
 	return row
 }
 
-// cause is what the first trigger was, and how many more there were.
+// cause describes the first trigger of the rebalance and counts the others.
 func (r groupRebalance) cause() string {
 	if len(r.Triggers) == 0 {
 		return "-"

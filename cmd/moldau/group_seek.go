@@ -21,11 +21,11 @@ type seekOptions struct {
 	dryRun bool
 }
 
-// offsetChange is where `group seek` moves a group in one partition.
+// offsetChange is the committed offset of one partition before and after a seek.
 type offsetChange struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Before    *int64 `json:"before"` // null where nothing was committed
+	Before    *int64 `json:"before"` // nil if no offset was committed
 	After     int64  `json:"after"`
 }
 
@@ -33,13 +33,15 @@ func newGroupSeek(c *cli) *cobra.Command {
 	var o seekOptions
 	cmd := &cobra.Command{
 		Use:   "seek NAME",
-		Short: "Set where a group goes on reading",
-		Long: `Set where a group goes on reading. Nobody may be in the group meanwhile.
+		Short: "Set the committed offsets of a group",
+		Long: `Set the committed offsets of a group. The group must have no active members.
 
---to is a place in each partition: start, end, an offset (42), the last few (-10), after the first few (+10), the
-first record of a time or later (@2026-01-01T15:04:05Z) or of a while ago (@-1h). It is set in the topics that
-the group has committed offsets in, or in those that --topic names. --file takes lines of topic,partition,offset as
-"moldau group offsets" prints them; - is the standard input.`,
+--to selects a position in each partition: start, end, an offset (42), a distance
+from the end (-10) or from the start (+10), or the first record at or after a time
+(@2026-01-01T15:04:05Z, @-1h). It applies to the topics given with --topic or, by
+default, to all topics for which the group has committed offsets.
+
+--file reads lines of topic,partition,offset, as printed by 'moldau group offsets'.`,
 		Example: `  moldau group seek billing --to start
   moldau group seek billing --to @-1h --topic orders --dry-run
   moldau group seek billing --file billing.csv`,
@@ -47,19 +49,19 @@ the group has committed offsets in, or in those that --topic names. --file takes
 		ValidArgsFunction: c.completeGroups,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if (o.to == "") == (o.file == "") {
-				return usagef("say where to with --to PLACE or --file FILE, one of them")
+				return usagef("specify exactly one of --to and --file")
 			}
 			if o.file != "" && len(o.topics) > 0 {
-				return usagef("--file names the topics itself; leave --topic out")
+				return usagef("--file and --topic are mutually exclusive")
 			}
 			return c.seek(cmd.Context(), args[0], o)
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.to, "to", "", "the place to go to")
-	f.StringVar(&o.file, "file", "", "a file of offsets")
-	f.StringSliceVar(&o.topics, "topic", nil, "only in these topics, also where the group has committed nothing")
-	f.BoolVar(&o.dryRun, "dry-run", false, "show what would be set, and set nothing")
+	f.StringVar(&o.to, "to", "", "position to seek to")
+	f.StringVar(&o.file, "file", "", "file with lines of topic,partition,offset, or - for standard input")
+	f.StringSliceVar(&o.topics, "topic", nil, "seek in these topics, even if the group has no committed offsets for them")
+	f.BoolVar(&o.dryRun, "dry-run", false, "show the new offsets without committing them")
 	return cmd
 }
 
@@ -105,12 +107,12 @@ func (c *cli) seek(ctx context.Context, group string, o seekOptions) error {
 		}
 		writeTable(w, []string{"TOPIC", "PARTITION", "BEFORE", "AFTER"}, rows)
 		if o.dryRun {
-			fmt.Fprintln(w, "\nnothing was set; leave out --dry-run to set it")
+			fmt.Fprintln(w, "\ndry run: no offsets were committed")
 		}
 	})
 }
 
-// commitOffsets sets the offsets of a group that nobody is in.
+// commitOffsets commits offsets for a group that has no active members.
 func (cl *client) commitOffsets(ctx context.Context, group string, at offsets) error {
 	responses, err := cl.admin.CommitOffsets(ctx, group, at.toCommitOffsets())
 	if err == nil {
@@ -122,7 +124,8 @@ func (cl *client) commitOffsets(ctx context.Context, group string, at offsets) e
 	return nil
 }
 
-// resolveSeekOffsets is a place in each partition of the topics, or of those with offsets in before; never outside of what is there.
+// resolveSeekOffsets resolves to in every partition of topics or, if topics is empty, of the topics
+// in before. It returns an error if an offset is out of range.
 func (cl *client) resolveSeekOffsets(ctx context.Context, to position, topics []string, before offsets) (offsets, error) {
 	partitions := make(map[string][]int32)
 	if len(topics) == 0 {
@@ -143,10 +146,11 @@ func (cl *client) resolveSeekOffsets(ctx context.Context, to position, topics []
 	if err != nil {
 		return nil, err
 	}
-	return after, b.checkInRange(after, "name an offset that all partitions have, or say for each with --file")
+	return after, b.checkInRange(after, "specify an offset that is valid in all partitions, or set offsets per partition with --file")
 }
 
-// loadSeekOffsets is the offsets in a file. Where the records before the first one that is left were deleted since, the group goes on with that.
+// loadSeekOffsets reads offsets from a file and validates them against the cluster. An offset below
+// the log start offset is raised to it.
 func (cl *client) loadSeekOffsets(ctx context.Context, c *cli, file string) (offsets, error) {
 	saved, err := c.readOffsets(file)
 	if err != nil {
@@ -197,12 +201,12 @@ func (c *cli) readOffsets(name string) (offsets, error) {
 		}
 		f := strings.Split(line, ",")
 		if len(f) != 3 {
-			return nil, fmt.Errorf("%s, line %d: %q is not topic,partition,offset", name, n, line)
+			return nil, fmt.Errorf("%s, line %d: expected topic,partition,offset but got %q", name, n, line)
 		}
 		p, badPartition := strconv.ParseInt(f[1], 10, 32)
 		at, badOffset := strconv.ParseInt(f[2], 10, 64)
 		if err := errors.Join(badPartition, badOffset); err != nil || p < 0 || at < 0 {
-			return nil, fmt.Errorf("%s, line %d: %q is not topic,partition,offset", name, n, line)
+			return nil, fmt.Errorf("%s, line %d: expected topic,partition,offset but got %q", name, n, line)
 		}
 		found.set(f[0], int32(p), at)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// TestGroupLifecycle reads as a member, looks at the group, moves it, and ends it.
+// TestGroupLifecycle consumes in a group, then describes, seeks and deletes the group.
 func TestGroupLifecycle(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for rebalances")
@@ -27,24 +27,24 @@ func TestGroupLifecycle(t *testing.T) {
 		t.Errorf("the group read %q", got)
 	}
 	if got := s.mustRun("", "consume", topic, "--group", group, "--max", "1"); got != "d\n" {
-		t.Errorf("the group went on with %q", got)
+		t.Errorf("the group resumed with %q", got)
 	}
 	if got := s.mustRun("", "group", "list"); !strings.Contains(got, group) {
 		t.Errorf("listed:\n%s", got)
 	}
 
-	if r := s.run("", "group", "journal", group); r.code != exitOK && !strings.Contains(r.stderr, "not one of Moldau") || r.code == exitOK && strings.Count(r.stdout, " joined") != 2 {
-		t.Errorf("the journal of a group with two members after each other: %d\n%s%s", r.code, r.stdout, r.stderr)
+	if r := s.run("", "group", "journal", group); r.code != exitOK && !strings.Contains(r.stderr, "not a Moldau broker") || r.code == exitOK && strings.Count(r.stdout, " joined") != 2 {
+		t.Errorf("journal after two consecutive members: %d\n%s%s", r.code, r.stdout, r.stderr)
 	}
 	if got := s.mustRun("", "group", "list", "--type", "consumer"); strings.Contains(got, group) {
-		t.Errorf("a classic group is listed as one in which the broker assigns:\n%s", got)
+		t.Errorf("a classic group is listed under --type consumer:\n%s", got)
 	}
 
 	saved := filepath.Join(t.TempDir(), "offsets.csv")
 	if err := os.WriteFile(saved, []byte(s.mustRun("", "group", "offsets", group)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := s.mustRun("", "group", "seek", group, "--to", "-2", "--dry-run"); !strings.Contains(got, "nothing was set") {
+	if got := s.mustRun("", "group", "seek", group, "--to", "-2", "--dry-run"); !strings.Contains(got, "no offsets were committed") {
 		t.Errorf("dry run:\n%s", got)
 	}
 	s.mustRun("", "group", "seek", group, "--to", "+1")
@@ -53,25 +53,25 @@ func TestGroupLifecycle(t *testing.T) {
 	}
 	s.mustRun("", "group", "seek", group, "--file", saved)
 	if g := s.describeGroup(group); g.LagRecords != 0 {
-		t.Errorf("after the seek to what was saved: %+v", g)
+		t.Errorf("after seeking to the saved offsets: %+v", g)
 	}
-	for line, want := range map[string]string{topic + ",0,99": "lies outside of partition 0", topic + ",9,0": "has no partition 9", "nosuch-" + topic + ",0,0": "does not exist"} {
+	for line, want := range map[string]string{topic + ",0,99": "is out of range for partition 0", topic + ",9,0": "has no partition 9", "nosuch-" + topic + ",0,0": "does not exist"} {
 		if r := s.run(line, "group", "seek", group, "--file", "-"); r.code != exitFailed || !strings.Contains(r.stderr, want) {
 			t.Errorf("seek to %s: %d %s", line, r.code, r.stderr)
 		}
 	}
 	s.mustRun("", "group", "delete", group, "--topic", topic)
 	if r := s.run("", "group", "offsets", group); r.code != exitFailed || !strings.Contains(r.stderr, "no offsets") {
-		t.Errorf("offsets of a group that forgot them: %d %s", r.code, r.stderr)
+		t.Errorf("offsets after they were deleted: %d %s", r.code, r.stderr)
 	}
 	s.mustRun("", "group", "seek", group, "--to", "start", "--topic", topic)
 	s.mustRun("", "group", "delete", group)
-	if r := s.run("", "group", "describe", group); r.code != exitFailed || !strings.Contains(r.stderr, "there is no") {
+	if r := s.run("", "group", "describe", group); r.code != exitFailed || !strings.Contains(r.stderr, "does not exist") {
 		t.Errorf("a group that was deleted: %d %s", r.code, r.stderr)
 	}
 }
 
-// TestInterruptedGroupConsumeLeavesGroup: who waits for records and is interrupted leaves the group at once, and ends.
+// An interrupted member that is waiting for records must leave the group and exit promptly.
 func TestInterruptedGroupConsumeLeavesGroup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for a rebalance")
@@ -94,7 +94,7 @@ func TestInterruptedGroupConsumeLeavesGroup(t *testing.T) {
 	select {
 	case <-exited:
 	case <-time.After(leaveTimeout):
-		t.Fatal("a member that was interrupted does not end")
+		t.Fatal("the interrupted member did not exit")
 	}
 	if g := s.describeGroup(group); g.State != "Empty" || g.LagRecords != 0 {
 		t.Errorf("after a member was interrupted: %+v", g)
@@ -110,7 +110,7 @@ func (s shell) describeGroup(name string) describedGroup {
 	return groups[0]
 }
 
-// TestDescribeConsumerProtocolGroup looks at a group of the consumer protocol.
+// TestDescribeConsumerProtocolGroup describes and lists a KIP-848 group.
 func TestDescribeConsumerProtocolGroup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a broker")
@@ -138,7 +138,7 @@ func TestDescribeConsumerProtocolGroup(t *testing.T) {
 	}
 }
 
-// What was never committed is no lag of 0.
+// A partition without a committed offset has an unknown lag, not a lag of 0.
 func TestFormatLagWithUncommittedPartitions(t *testing.T) {
 	three := int64(3)
 	known, unknown := groupPartition{Lag: &three}, groupPartition{}
@@ -146,7 +146,7 @@ func TestFormatLagWithUncommittedPartitions(t *testing.T) {
 		"0 records": {},
 		"3 records": {LagRecords: 3, Partitions: []groupPartition{known}},
 		"3 records, not counting 1 partition without a committed offset or a known end": {LagRecords: 3, Partitions: []groupPartition{known, unknown}},
-		"unknown, nothing is committed or no end is known":                              {Partitions: []groupPartition{unknown, unknown}},
+		"unknown (no committed offsets or end offsets)":                                 {Partitions: []groupPartition{unknown, unknown}},
 	} {
 		if got := g.formatLag(); got != want {
 			t.Errorf("%q, want %q", got, want)
@@ -188,7 +188,8 @@ func TestLagIsUnknownWhenOffsetIsBeyondEnd(t *testing.T) {
 	}
 }
 
-// TestGroupConsumeHandlesBrokenPipe: moldau consume -g | head. It takes a process, since only its standard output raises SIGPIPE.
+// TestGroupConsumeHandlesBrokenPipe simulates `moldau consume -g | head`. It needs a subprocess
+// because only a write to the real standard output raises SIGPIPE.
 func TestGroupConsumeHandlesBrokenPipe(t *testing.T) {
 	if name := os.Getenv("MOLDAU_TEST_MEMBER_OF"); name != "" {
 		os.Args = []string{"moldau", "consume", name, "--group", name}
@@ -210,26 +211,27 @@ func TestGroupConsumeHandlesBrokenPipe(t *testing.T) {
 	member := exec.CommandContext(t.Context(), os.Args[0], "-test.run="+t.Name())
 	member.Env, member.Stdout = append(s.env, "MOLDAU_TEST_MEMBER_OF="+topic), w
 	if err := member.Run(); err != nil {
-		t.Errorf("the member ends with %v", err)
+		t.Errorf("the member exited with %v", err)
 	}
 	if g := s.describeGroup(topic); g.State != "Empty" || g.LagRecords != 1 {
-		t.Errorf("after the member has ended: %+v", g)
+		t.Errorf("after the member exited: %+v", g)
 	}
 }
 
 func TestJournalOfUnknownOrIdleGroup(t *testing.T) {
 	s := newShell(t, "MOLDAU_BOOTSTRAP="+startTestBroker(t))
-	if r := s.run("", "group", "journal", "g"); r.code != exitFailed || !strings.Contains(r.stderr, "there is no group g") {
+	if r := s.run("", "group", "journal", "g"); r.code != exitFailed || !strings.Contains(r.stderr, "group g does not exist") {
 		t.Errorf("%d %s%s", r.code, r.stdout, r.stderr)
 	}
 	s.mustRun("", "topic", "create", "orders")
 	s.mustRun("", "group", "seek", "g", "--to", "start", "--topic", "orders")
 	if got := s.mustRun("", "group", "journal", "g"); !strings.Contains(got, "has not rebalanced") {
-		t.Errorf("of a group that only has offsets: %s", got)
+		t.Errorf("journal of a group that only has offsets: %s", got)
 	}
 }
 
-// setUpPartiallyCommittedGroup makes a topic with a record in the second of two partitions, and a group of its name with an offset in the first alone.
+// setUpPartiallyCommittedGroup creates a two-partition topic with a record in partition 1, and a
+// group of the same name with a committed offset only in partition 0.
 func setUpPartiallyCommittedGroup(t *testing.T) (shell, string) {
 	s, name := brokerShell(t)
 	s.mustRun("", "topic", "create", name, "-p", "2")
@@ -255,7 +257,7 @@ func TestLagReportsUncommittedPartitions(t *testing.T) {
 
 func TestDeleteMissingOffsetsFails(t *testing.T) {
 	s, name := setUpPartiallyCommittedGroup(t)
-	if r := s.run("", "group", "delete", name, "--topic", "typo"); r.code != exitFailed || !strings.Contains(r.stderr, "no offsets in typo") {
+	if r := s.run("", "group", "delete", name, "--topic", "typo"); r.code != exitFailed || !strings.Contains(r.stderr, "no offsets for topic typo") {
 		t.Errorf("%d %s", r.code, r.stderr)
 	}
 }

@@ -6,11 +6,13 @@ import (
 	"time"
 )
 
-// histogramBits is the precision: a power of two is divided into 2^histogramBits steps, so a value is at most 0.8 % off.
+// histogramBits is the precision: a power of two is divided into 2^histogramBits steps, so a value
+// is at most 0.8 % off.
 const histogramBits = 7
 
-// histogram counts durations in steps that grow with them, from 1 ns to 292 years, after Gil Tene's HdrHistogram. It takes
-// 59 KiB and no allocation per value; the zero value is empty. It is not safe for concurrent use.
+// histogram counts durations in steps that grow with them, from 1 ns to 292 years, after Gil Tene's
+// HdrHistogram. It takes 59 KiB and no allocation per value; the zero value is empty. It is not
+// safe for concurrent use.
 type histogram struct {
 	counts [(64 - histogramBits) << histogramBits]uint64
 	total  uint64
@@ -18,7 +20,8 @@ type histogram struct {
 	max    time.Duration
 }
 
-// bucketOf returns the step of a value: exact below 2^histogramBits, from there on by its leading bits.
+// bucketOf returns the step of a value: exact below 2^histogramBits, from there on by its leading
+// bits.
 func bucketOf(v uint64) int {
 	shift := max(bits.Len64(v)-histogramBits-1, 0)
 	return shift<<histogramBits + int(v>>shift)
@@ -49,7 +52,8 @@ func (h *histogram) merge(other *histogram) {
 	h.max = max(h.max, other.max)
 }
 
-// quantile returns the smallest duration that at least the share q (0 to 1) of the values do not exceed.
+// quantile returns the smallest duration that at least the share q (0 to 1) of the values do not
+// exceed.
 func (h *histogram) quantile(q float64) time.Duration {
 	if h.total == 0 {
 		return 0

@@ -16,28 +16,28 @@ import (
 	"github.com/moldau/moldau/internal/node/importer"
 )
 
-// newImport makes a log directory of ours from one of Apache Kafka's.
+// newImport returns the command that creates a Moldau log directory from Apache Kafka's.
 func newImport(c *cli) *cobra.Command {
 	var o importer.Options
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "import DIR...",
-		Short: "Take over the data of a stopped Apache Kafka",
-		Long: `Take over the log directories of a node of Apache Kafka 4.3 or 4.4 (KRaft) that has stopped: its
-topics with their ids and configurations, and the partitions' logs with every offset,
-leader epoch and producer. DIR is each of its log.dirs; the directory of --to is made.
+		Short: "Import the data of a stopped Apache Kafka node",
+		Long: `Import the log directories of a stopped Apache Kafka 4.3 or 4.4 (KRaft) node into a
+new Moldau log directory. Topic IDs, configs, offsets, leader epochs and producer
+state are preserved. Pass each of the node's log.dirs as DIR.
 
-The sources are read and never changed, and Kafka can be started on them again as if
-nothing had happened. Records that are appended to the copy are not in the source:
-docs/import.md tells how a partition goes back to Kafka. What this version cannot
-hold (ACLs, SCRAM credentials, quotas, delegation tokens) is listed.`,
+The source directories are never modified, so Kafka can be restarted on them.
+Records produced after the import are not in the source; see docs/import.md for how
+to move a partition back to Kafka. Metadata that this version does not support
+(ACLs, SCRAM credentials, quotas, delegation tokens) is listed and skipped.`,
 		Example: `  moldau import /var/lib/kafka --to /var/lib/moldau --dry-run
   moldau import /var/lib/kafka --to /var/lib/moldau
   moldau import /disk1/kafka /disk2/kafka --to /disk1/moldau --link`,
 		Args: argsBetween(1, unlimitedArgs),
 		RunE: func(cmd *cobra.Command, dirs []string) error {
 			if o.To == "" {
-				return usagef("--to is missing: the directory to be made, which is to be the log.dirs of 'moldau serve'")
+				return usagef("--to is required: the directory to create, for use as log.dirs of 'moldau serve'")
 			}
 			o.Env, o.Logger = env.Real(), newLogger(c.stderr, "text", "warn")
 			o.Command = "moldau import " + strings.Join(dirs, " ") + " --to " + o.To
@@ -49,16 +49,16 @@ hold (ACLs, SCRAM credentials, quotas, delegation tokens) is listed.`,
 			return errors.Join(err, plan.Close())
 		},
 	}
-	cmd.Flags().StringVar(&o.To, "to", "", "log directory to be made; it must be empty or absent")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "print what would be done, and change nothing")
+	cmd.Flags().StringVar(&o.To, "to", "", "log directory to create; must be empty or not exist")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be imported without changing anything")
 	cmd.Flags().BoolVar(&o.Link, "link", false,
-		"give sealed segments a second name in place of a copy: quick and without more space, on one volume only")
-	cmd.Flags().BoolVar(&o.Recover, "recover", false, "go on although Kafka was not stopped cleanly: the copy is recovered")
-	cmd.Flags().BoolVar(&o.Partial, "partial", false, "go on although topics are left out that are not whole in DIR")
+		"hard-link sealed segments instead of copying them; requires the same file system")
+	cmd.Flags().BoolVar(&o.Recover, "recover", false, "import after an unclean Kafka shutdown and run log recovery on the copy")
+	cmd.Flags().BoolVar(&o.Partial, "partial", false, "skip topics whose data in DIR is incomplete instead of failing")
 	return cmd
 }
 
-// importResult is what the command prints as JSON: the plan, and what was done unless it was only looked at.
+// importResult is the JSON output of `import`: the plan and, unless it is a dry run, the report.
 type importResult struct {
 	*importer.Plan
 	DryRun bool             `json:"dry_run"`
@@ -70,7 +70,7 @@ func (c *cli) importPlan(cmd *cobra.Command, plan *importer.Plan, o importer.Opt
 	if dryRun || checkErr != nil {
 		err := c.print(importResult{Plan: plan, DryRun: true}, func(w io.Writer) {
 			writePlan(w, plan)
-			fmt.Fprintf(w, "would bring %s, %s, to %s; nothing was changed\n", plural(int64(plan.Partitions), "partition"), formatBytes(float64(plan.Bytes)), o.To)
+			fmt.Fprintf(w, "would import %s, %s, to %s; nothing was changed\n", plural(int64(plan.Partitions), "partition"), formatBytes(float64(plan.Bytes)), o.To)
 		})
 		return errors.Join(err, checkErr)
 	}
@@ -79,7 +79,7 @@ func (c *cli) importPlan(cmd *cobra.Command, plan *importer.Plan, o importer.Opt
 	report, err := plan.Run(cmd.Context(), o)
 	status.clear()
 	if err != nil {
-		return &userError{message: err.Error(), hint: "run it again: what is in " + o.To + " is marked as unfinished, and the source is as it was", err: err}
+		return &userError{message: err.Error(), hint: "run the command again: " + o.To + " is marked as incomplete, and the source is unchanged", err: err}
 	}
 	return c.print(importResult{Plan: plan, Report: &report}, func(w io.Writer) {
 		writePlan(w, plan)
@@ -88,16 +88,17 @@ func (c *cli) importPlan(cmd *cobra.Command, plan *importer.Plan, o importer.Opt
 	})
 }
 
-// withImportHint adds what to do to a refusal.
+// withImportHint adds a hint to the error of a rejected import plan.
 func withImportHint(err error) error {
 	hint := ""
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, importer.ErrUnclean):
-		hint = "start Kafka once more and stop it with kafka-server-stop.sh, or take what a crash has left with --recover"
+		hint = "start Kafka and stop it cleanly with kafka-server-stop.sh, or use --recover"
 	case errors.Is(err, importer.ErrPartial):
-		hint = "name all log directories of a node that has every partition in sync, or go on without them with --partial"
+		hint = "specify all log directories of a node that is in sync for every partition, or skip these " +
+			"topics with --partial"
 	}
 	return &userError{message: err.Error(), hint: hint, err: err}
 }
@@ -130,7 +131,7 @@ func writePlan(w io.Writer, p *importer.Plan) {
 		for _, l := range p.Skipped {
 			rows = append(rows, []string{l.Kind, l.Name, l.Reason})
 		}
-		writeTable(w, []string{"LEFT OUT", "", "WHY"}, rows)
+		writeTable(w, []string{"SKIPPED", "", "REASON"}, rows)
 	}
 	for _, warning := range p.Warnings {
 		fmt.Fprintln(w, "note:", warning)
@@ -142,13 +143,15 @@ func writeImportReport(w io.Writer, r importer.Report) {
 		fmt.Fprintln(w, "recovered:", line)
 	}
 	for _, line := range r.Corrupt {
-		fmt.Fprintln(w, "damaged:", line)
+		fmt.Fprintln(w, "corrupt:", line)
 	}
-	writeOpenTransactions(w, r.Open, "read_committed stops there until their time is up; the broker aborts those that it knows nothing of, after 20 to 25 minutes with the default settings: moldau txn find-hanging")
-	fmt.Fprintf(w, "brought %s, %s, to %s\n", plural(int64(r.Partitions), "partition"), formatBytes(float64(r.Bytes)), r.To)
+	writeOpenTransactions(w, r.Open, "read_committed consumers are blocked until these transactions time out; the broker aborts "+
+		"hanging ones after 20 to 25 minutes by default (see: moldau txn find-hanging)")
+	fmt.Fprintf(w, "imported %s, %s, to %s\n", plural(int64(r.Partitions), "partition"), formatBytes(float64(r.Bytes)), r.To)
 }
 
-// writeOpenTransactions tells of transactions that are open in what was brought, and what becomes of them.
+// writeOpenTransactions lists the transactions that are open in imported or restored data, followed
+// by outcome if there are any.
 func writeOpenTransactions(w io.Writer, transactions []string, outcome string) {
 	for _, line := range transactions {
 		fmt.Fprintln(w, "open transaction:", line)
@@ -158,7 +161,7 @@ func writeOpenTransactions(w io.Writer, transactions []string, outcome string) {
 	}
 }
 
-// formatConfigs writes settings as key=value, sorted.
+// formatConfigs returns the configs as sorted key=value pairs, or "-" if there are none.
 func formatConfigs(set map[string]string) string {
 	if len(set) == 0 {
 		return "-"
@@ -170,7 +173,7 @@ func formatConfigs(set map[string]string) string {
 	return strings.Join(all, " ")
 }
 
-// startCommand is how a broker starts on a directory that was made for a node.
+// startCommand returns the command that starts a broker with the given log directory and node ID.
 func startCommand(program, dir string, node int32) string {
 	if abs, err := filepath.Abs(dir); err == nil {
 		dir = abs

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// copyKafkaLogDir is a log directory that Apache Kafka has written.
+// copyKafkaLogDir returns a temporary copy of a log directory written by Apache Kafka.
 func copyKafkaLogDir(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "kafka")
@@ -21,7 +21,7 @@ func copyKafkaLogDir(t *testing.T) string {
 	return dir
 }
 
-// snapshotDir is every name under dir with its time, its size and its content.
+// snapshotDir returns the path, modification time and content of every entry under dir.
 func snapshotDir(t *testing.T, dir string) (list []string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -52,13 +52,13 @@ func TestImport(t *testing.T) {
 	before := snapshotDir(t, from)
 	out := s.mustRun("", "import", from, "--to", to, "--dry-run")
 	for _, want := range []string{"node 1 of cluster bW9sZGF1LXRlc3QtcGVlcg, stopped cleanly", "orders", "retention.ms=-1", "acl", "server.properties",
-		"would bring 5 partitions", "nothing was changed"} {
+		"would import 5 partitions", "nothing was changed"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %q in the plan:\n%s", want, out)
 		}
 	}
 	if _, err := os.Stat(to); err == nil {
-		t.Error("the dry run has made the target")
+		t.Error("the dry run created the target directory")
 	}
 	var result struct {
 		DryRun bool `json:"dry_run"`
@@ -68,7 +68,7 @@ func TestImport(t *testing.T) {
 		t.Errorf("%+v, %v", result, err)
 	}
 	if r := s.run("", "import", from, "--to", to); r.code != exitFailed || !strings.Contains(r.stderr, "not empty") {
-		t.Errorf("into a directory that is in use: exit code %d, %s", r.code, r.stderr)
+		t.Errorf("import into a non-empty directory: exit code %d, %s", r.code, r.stderr)
 	}
 	if after := snapshotDir(t, from); !slices.Equal(before, after) {
 		t.Error("the source was changed")
@@ -77,12 +77,13 @@ func TestImport(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := s.run("", "import", from, "--to", to+"2"); r.code != exitFailed || !strings.Contains(r.stderr, "--recover") {
-		t.Errorf("after an unclean stop: exit code %d, %s", r.code, r.stderr)
+		t.Errorf("after an unclean shutdown: exit code %d, %s", r.code, r.stderr)
 	}
 	s.mustRun("", "import", from, "--to", to+"2", "--recover")
 }
 
-// L-43: what Apache Kafka has formatted is refused with a word what to do, and not a byte or a time of it changes.
+// L-43: serve rejects a directory formatted by Apache Kafka, suggests `moldau import`, and changes
+// neither contents nor modification times.
 func TestServeRejectsKafkaLogDirWithoutModifyingIt(t *testing.T) {
 	dir := copyKafkaLogDir(t)
 	before := snapshotDir(t, dir)

@@ -13,8 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// jsonRecord is a record as a line of JSON: what `consume -o json` writes and `produce --json` reads. Bytes that are not
-// UTF-8 stand in the field with Base64 at its end, so that every record survives the way there and back.
+// jsonRecord is the JSON form of a record, written by `consume -o json` and read by `produce
+// --json`. A key or value that is not valid UTF-8 goes in the corresponding Base64 field, so that
+// every record round-trips.
 type jsonRecord struct {
 	Topic       string          `json:"topic,omitempty"`
 	Partition   *int32          `json:"partition,omitempty"`
@@ -27,7 +28,8 @@ type jsonRecord struct {
 	Headers     json.RawMessage `json:"headers,omitempty"`
 }
 
-// jsonHeader is one header of a jsonRecord: an array of them keeps order and repeated names.
+// jsonHeader is one header of a jsonRecord. Headers are an array to preserve order and duplicate
+// keys.
 type jsonHeader struct {
 	Key         string          `json:"key"`
 	Value       json.RawMessage `json:"value,omitempty"`
@@ -58,7 +60,7 @@ func appendJSONRecord(dst []byte, r *kgo.Record) ([]byte, error) {
 	return append(append(dst, line...), '\n'), err
 }
 
-// marshalUnescaped is json.Marshal that leaves <, > and & as they are.
+// marshalUnescaped is like json.Marshal but does not escape <, > and &.
 func marshalUnescaped(v any) ([]byte, error) {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
@@ -67,7 +69,8 @@ func marshalUnescaped(v any) ([]byte, error) {
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
 }
 
-// toJSON returns content as a JSON string (null for nil), or as bytes for base64 where it is not UTF-8.
+// toJSON returns content as a JSON string, or as null if it is nil. If content is not valid UTF-8,
+// it is returned in the second result instead, for base64 encoding.
 func toJSON(content []byte) (json.RawMessage, *[]byte) {
 	if content == nil {
 		return json.RawMessage("null"), nil
@@ -82,8 +85,9 @@ func toJSON(content []byte) (json.RawMessage, *[]byte) {
 	return text, nil
 }
 
-// parseJSONRecord reads a line of JSON. A string is its bytes, null is null, and any other JSON value stands for its own
-// text. Topic and offset are allowed, so that what was consumed can be produced again, and have no effect.
+// parseJSONRecord parses one line of JSON. A string key or value yields its bytes, null yields nil,
+// and any other JSON value yields its JSON text. The topic and offset fields are accepted and
+// ignored, so that consumed records can be produced again.
 func parseJSONRecord(line []byte) (*kgo.Record, error) {
 	var j jsonRecord
 	dec := json.NewDecoder(bytes.NewReader(line))
@@ -92,7 +96,7 @@ func parseJSONRecord(line []byte) (*kgo.Record, error) {
 		return nil, fmt.Errorf("not a JSON record: %w", err)
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("not a JSON record: something follows the object")
+		return nil, errors.New("not a JSON record: unexpected data after the object")
 	}
 	r := &kgo.Record{Partition: anyPartition}
 	var err error
@@ -115,11 +119,11 @@ func parseJSONRecord(line []byte) (*kgo.Record, error) {
 	return r, err
 }
 
-// fromJSON returns the bytes for which a field and its Base64 twin stand.
+// fromJSON decodes a key or value from either its text field or its Base64 field.
 func fromJSON(name string, text json.RawMessage, raw *[]byte) ([]byte, error) {
 	switch {
 	case raw != nil && text != nil:
-		return nil, fmt.Errorf("%s and %sBase64 are both given", name, name)
+		return nil, fmt.Errorf("%s and %sBase64 are mutually exclusive", name, name)
 	case raw != nil:
 		return *raw, nil
 	case text == nil || string(text) == "null":
@@ -132,7 +136,8 @@ func fromJSON(name string, text json.RawMessage, raw *[]byte) ([]byte, error) {
 	return text, nil
 }
 
-// timeFromJSON reads milliseconds since 1970 or a string in RFC 3339; absent means now, by the client.
+// timeFromJSON parses Unix milliseconds or an RFC 3339 string. An absent timestamp yields the zero
+// time, which the client replaces with the current time.
 func timeFromJSON(text json.RawMessage) (time.Time, error) {
 	if text == nil || string(text) == "null" {
 		return time.Time{}, nil
@@ -142,12 +147,13 @@ func timeFromJSON(text json.RawMessage) (time.Time, error) {
 	}
 	var t time.Time
 	if err := json.Unmarshal(text, &t); err != nil {
-		return t, fmt.Errorf("timestamp %s is neither milliseconds since 1970 nor a time like \"2026-01-01T15:04:05Z\"", text)
+		return t, fmt.Errorf("invalid timestamp %s: expected Unix milliseconds or a time such as \"2026-01-01T15:04:05Z\"", text)
 	}
 	return t, nil
 }
 
-// headersFromJSON reads headers from an array of {"key", "value"}, or from an object in the order of its fields.
+// headersFromJSON reads headers from an array of {"key", "value"}, or from an object in the order
+// of its fields.
 func headersFromJSON(text json.RawMessage) ([]kgo.RecordHeader, error) {
 	if text == nil || string(text) == "null" {
 		return nil, nil
@@ -168,7 +174,7 @@ func headersFromJSON(text json.RawMessage) ([]kgo.RecordHeader, error) {
 		return headers, nil
 	}
 	if text[0] != '{' {
-		return nil, fmt.Errorf("headers are %s, not an object or an array of {\"key\", \"value\"}", text)
+		return nil, fmt.Errorf("invalid headers %s: expected an object or an array of {\"key\", \"value\"}", text)
 	}
 	dec := json.NewDecoder(bytes.NewReader(text))
 	if _, err := dec.Token(); err != nil { // the opening brace

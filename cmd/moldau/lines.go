@@ -12,29 +12,29 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// anyPartition in a record that is to be produced leaves the choice to the partitioner.
+// anyPartition, as a record's partition, lets the partitioner choose.
 const anyPartition int32 = -1
 
-// maxLineBytes is the longest line that is read: no broker takes a record as large.
+// maxLineBytes limits the length of an input line. No broker accepts a record this large.
 const maxLineBytes = 256 << 20
 
-// line is one line of input without its newline, and where it stands.
+// line is one line of input, without its newline, and its location.
 type line struct {
-	source string // the name of the file; <stdin>
-	number int64  // from 1
+	source string // file name or "<stdin>"
+	number int64  // 1-based
 	text   []byte
 }
 
 func (l line) location() string { return fmt.Sprintf("%s:%d", l.source, l.number) }
 
-// recordParser makes a record of a line; the record keeps slices of the line.
+// recordParser converts a line to a record. The record may alias text.
 type recordParser func(text []byte) (*kgo.Record, error)
 
-// textParser parses lines of text: the value, or key, separator and value.
+// textParser parses a line as a value, or as a key, a separator and a value.
 type textParser struct {
 	key       *string // the key of every record; nil for none
-	separator string  // between key and value; "" where lines have no key
-	tombstone bool    // an empty value is a null one, which deletes the key from a compacted topic
+	separator string  // between key and value; empty if lines have no key
+	tombstone bool    // convert an empty value to null
 }
 
 func (p textParser) parse(text []byte) (*kgo.Record, error) {
@@ -55,8 +55,9 @@ func (p textParser) parse(text []byte) (*kgo.Record, error) {
 	return r, nil
 }
 
-// readLines sends the lines of the named files, or of stdin where there are none or one is "-", until the end or until ctx is
-// done. The last line need not end in a newline; one that is empty after the last newline is no line.
+// readLines sends the lines of the named files to the channel until the input ends or ctx is done.
+// An empty list or the name "-" means stdin. The last line does not need a trailing newline, and a
+// trailing newline does not start another line.
 func readLines(ctx context.Context, stdin io.Reader, files []string, to chan<- line) error {
 	if len(files) == 0 {
 		files = []string{"-"}
@@ -101,7 +102,7 @@ func readFileLines(ctx context.Context, stdin io.Reader, name string, to chan<- 
 	}
 }
 
-// readLine returns the next line without its newline in a slice of its own.
+// readLine returns the next line, without its newline, in a newly allocated slice.
 func readLine(r *bufio.Reader) ([]byte, error) {
 	text := []byte{} // never nil: an empty line is an empty value, not a null one
 	for {

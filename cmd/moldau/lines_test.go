@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// collectLines reads all lines of in (and files) as place and text.
+// collectLines returns each line of in or files, prefixed with its location.
 func collectLines(t *testing.T, in string, files ...string) ([]string, error) {
 	t.Helper()
 	lines := make(chan line, 100)
@@ -54,7 +54,7 @@ func TestReadLines(t *testing.T) {
 		}
 	}
 	if _, err := collectLines(t, "", filepath.Join(t.TempDir(), "absent")); err == nil {
-		t.Error("an absent file is no error")
+		t.Error("want an error for a missing file")
 	}
 }
 
@@ -62,7 +62,7 @@ func TestReadLinesStopsOnCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if err := readLines(ctx, strings.NewReader("a\n"), nil, make(chan line)); err == nil {
-		t.Error("nobody takes the line and the context is done, but there is no error")
+		t.Error("want an error when the context is cancelled and the channel has no receiver")
 	}
 }
 
@@ -144,9 +144,9 @@ func TestParseJSONRecord(t *testing.T) {
 		``:                                   "not a JSON record",
 		`7`:                                  "not a JSON record",
 		`{"vlaue":"x"}`:                      `unknown field "vlaue"`,
-		`{} {}`:                              "something follows",
+		`{} {}`:                              "unexpected data after",
 		`{"value":"a","valueBase64":"YQ"}`:   "",
-		`{"value":"a","valueBase64":"YQ=="}`: "both given",
+		`{"value":"a","valueBase64":"YQ=="}`: "mutually exclusive",
 		`{"partition":-1}`:                   "negative",
 		`{"partition":"1"}`:                  "partition",
 		`{"timestamp":"noon"}`:               "timestamp",
@@ -198,7 +198,7 @@ func FuzzParseJSONRecord(f *testing.F) {
 			t.Fatal(err)
 		}
 		if r.Partition == anyPartition {
-			return // what is consumed has a partition
+			return // a consumed record always has a partition
 		}
 		again, err := parseJSONRecord(text)
 		if err != nil || !bytes.Equal(again.Key, r.Key) || !bytes.Equal(again.Value, r.Value) {

@@ -11,24 +11,26 @@ import (
 	"github.com/moldau/moldau/internal/node/offline"
 )
 
-// newLog is the commands that look at log directories from outside, and mend them.
+// newLog returns the commands that work directly on log directories, without a broker.
 func newLog(c *cli) *cobra.Command {
-	cmd := newParentCommand("log", "Look at what is on the disk, check it, and mend it",
+	cmd := newParentCommand("log", "Inspect, verify and repair log segments",
 		`  moldau log verify moldau-data
   moldau log dump moldau-data/orders-0 --records
-  moldau log repair moldau-data --leave-out`,
+  moldau log repair moldau-data --skip-corrupt`,
 		newLogDump(c), newLogVerify(c), newLogRepair(c))
-	cmd.Long = `Look at what is on the disk, check it, and mend it.
+	cmd.Long = `Inspect, verify and repair log segments on disk.
 
-DIR is a log directory, the directory of one partition in it, or a copy of either. verify and repair refuse
-a directory that a broker holds, dump only on Windows. dump and verify change nothing, and read
-directories of Apache Kafka too.`
+DIR is a log directory, a partition directory, or a copy of either. verify and
+repair require the broker to be stopped; dump requires this only on Windows. dump
+and verify are read-only and also work on Apache Kafka's log directories.`
 	return cmd
 }
 
-// openLogPath takes the place that path names.
+// openLogPath opens and locks the log directory, partition directory or file at path. The caller
+// must close the result.
 func openLogPath(fsys env.FS, path string) (*offline.Target, error) {
-	if filepath.Clean(path) == "." { // it tells neither the partition nor the log directory above, which has the lock
+	// "." names neither the partition nor the parent log directory, which holds the lock
+	if filepath.Clean(path) == "." {
 		var err error
 		if path, err = filepath.Abs(path); err != nil {
 			return nil, err
@@ -37,14 +39,15 @@ func openLogPath(fsys env.FS, path string) (*offline.Target, error) {
 	p, err := offline.Open(fsys, resolveIntoLogDir(fsys, path), env.Real().BootID())
 	switch {
 	case errors.Is(err, env.ErrLocked):
-		return nil, &userError{message: err.Error(), hint: "stop the broker, or copy the directory and look at the copy", err: err}
+		return nil, &userError{message: err.Error(), hint: "stop the broker, or run the command on a copy of the directory", err: err}
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, &userError{message: err.Error(), hint: "the directory that log.dirs names; moldau-data where nothing was configured", err: err}
+		return nil, &userError{message: err.Error(), hint: "specify a directory from log.dirs (default: moldau-data)", err: err}
 	}
 	return p, err
 }
 
-// resolveIntoLogDir follows the symbolic links in a path that leads into a log directory and does not show it, so that its lock is not missed.
+// resolveIntoLogDir returns the symlink target of path if only the target reveals the enclosing log
+// directory. Otherwise that directory's lock would be missed.
 func resolveIntoLogDir(fsys env.FS, path string) string {
 	hasLogDir := func(path string) bool {
 		p, err := offline.OpenUnlocked(fsys, path)

@@ -26,19 +26,21 @@ func newLogDump(c *cli) *cobra.Command {
 	var o offline.DumpOptions
 	cmd := &cobra.Command{
 		Use:   "dump DIR|FILE",
-		Short: "Show batches, records, indexes, checkpoints and metadata in readable form",
-		Long: `Show what files hold, in readable form: batches of segments and the records in them, indexes, producer
-snapshots, leader epochs, checkpoints, the manifest, and the metadata log with its records decoded.
+		Short: "Print segments, indexes, checkpoints and metadata in readable form",
+		Long: `Print the contents of log files in readable form: batches and records, indexes,
+producer snapshots, leader epochs, checkpoints, the manifest and the decoded
+metadata log.
 
-With -o json each line is one JSON object; that of a file comes before those of what it holds.`,
+With -o json, each line is one JSON object. The object for a file precedes the
+objects for its contents.`,
 		Example: `  moldau log dump moldau-data/orders-0
   moldau log dump moldau-data/orders-0/00000000000000000000.log --records
   moldau log dump moldau-data/moldau-metadata -o json`,
 		Args: argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			target, err := openLogPath(env.ReadOnlyOS{}, args[0])
-			if errors.Is(err, env.ErrLocked) && runtime.GOOS != "windows" { // there the broker could not rename a file that is being read
-				fmt.Fprintf(c.stderr, "moldau: %s is in use: what is written or deleted meanwhile may look damaged, and indexes may be behind\n", args[0])
+			if errors.Is(err, env.ErrLocked) && runtime.GOOS != "windows" { // on Windows, an open file would block the broker's renames
+				fmt.Fprintf(c.stderr, "moldau: %s is in use: files that change during the dump may appear corrupt, and indexes may be out of date\n", args[0])
 				target, err = offline.OpenUnlocked(env.ReadOnlyOS{}, args[0])
 			}
 			if err != nil {
@@ -59,17 +61,17 @@ With -o json each line is one JSON object; that of a file comes before those of 
 			})
 			err = errors.Join(err, out.Flush(), target.Close())
 			if errors.Is(err, context.Canceled) {
-				return nil // the user has seen enough
+				return nil // interrupted by the user
 			}
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&o.Records, "records", false, "show each record with key, value and headers")
-	cmd.Flags().BoolVar(&o.Keys, "keys", false, "show each record with its key")
+	cmd.Flags().BoolVar(&o.Records, "records", false, "print each record's key, value and headers")
+	cmd.Flags().BoolVar(&o.Keys, "keys", false, "print each record's key")
 	return cmd
 }
 
-// writeItem writes a line for a person.
+// writeItem writes one item as text.
 func writeItem(w io.Writer, it offline.Item) error {
 	var err error
 	switch it := it.(type) {
@@ -116,7 +118,7 @@ func formatBatch(b offline.BatchItem) string {
 	return line
 }
 
-// formatTimestamp writes a timestamp, and a dash for none.
+// formatTimestamp formats t in UTC, or returns "-" if there is no timestamp.
 func formatTimestamp(t moldau.Timestamp) string {
 	if t < 0 {
 		return "-"
@@ -137,7 +139,7 @@ func formatRecord(r offline.RecordItem) string {
 	return line
 }
 
-// quoteOrNull writes bytes so that none can be mistaken; null for none.
+// quoteOrNull returns b as a quoted string, or the unquoted word null.
 func quoteOrNull(b *offline.Content) string {
 	if b == nil || *b == nil {
 		return "null"
@@ -151,12 +153,12 @@ func formatCorruption(b offline.CorruptItem) string {
 		line += fmt.Sprintf(" bytes %d to %d", b.Byte, b.End)
 	}
 	if b.Offset >= 0 {
-		line += fmt.Sprintf(" from offset %d on", b.Offset)
+		line += fmt.Sprintf(" starting at offset %d", b.Offset)
 	}
 	return line + ": " + b.Reason
 }
 
-// writeItemJSON writes a line for a machine.
+// writeItemJSON writes one item as a line of JSON.
 func writeItemJSON(w io.Writer, it offline.Item) error {
 	var v any = it
 	switch it := it.(type) {
@@ -193,7 +195,8 @@ func writeRowJSON(w io.Writer, r offline.RowItem) error {
 	return err
 }
 
-// dumpedRecord is a record as `log dump -o json` prints it. Bytes that are no text are in base64, under another name.
+// dumpedRecord is a record in the output of `log dump -o json`. See jsonContent for the encoding of
+// keys and values.
 type dumpedRecord struct {
 	offline.RecordItem
 	Key     any            `json:"key,omitempty"`
@@ -214,7 +217,7 @@ func recordJSON(r offline.RecordItem) dumpedRecord {
 	return d
 }
 
-// jsonContent is text as it is, and other bytes as an object with their base64.
+// jsonContent returns b as a string if it is valid UTF-8, and otherwise as {"base64": ...}.
 func jsonContent(b *offline.Content) any {
 	switch {
 	case b == nil || *b == nil:

@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// repairResult is what `log repair -o json` prints.
+// repairResult is the output of `log repair -o json`.
 type repairResult struct {
 	*offline.Repair
 	Applied bool `json:"applied"`
@@ -22,25 +22,28 @@ func newLogRepair(c *cli) *cobra.Command {
 	var truncate, skipCorrupt, apply bool
 	cmd := &cobra.Command{
 		Use:   "repair DIR",
-		Short: "Mend what verify finds; shows what it would do until --apply",
-		Long: `Mend what verify finds. Without --apply it says what it would do, and changes nothing.
+		Short: "Repair the problems found by verify (dry run unless --apply is set)",
+		Long: `Repair the problems found by 'moldau log verify'. Without --apply, the command
+prints the repair plan and changes nothing.
 
-Files that can be built anew from the batches, such as indexes, are built anew. Where records cannot be read
-there is a choice, which is yours:
+Derived files, such as indexes, are rebuilt from the batches. If records are
+corrupt, choose how to handle them:
 
-  --cut        the log ends before the damage; what is behind is lost, and its offsets are given out again
-  --leave-out  what is damaged is taken out, and what is behind it is kept; consumers pass over the offsets
+  --truncate      truncate the log before the corruption; all later records are
+                  lost and their offsets are reused
+  --skip-corrupt  remove only the corrupt batches and keep later records;
+                  consumers skip the missing offsets
 
-Whatever is taken out stays beside the log in files that end with .aside.`,
+Removed data is kept next to the log in files with the suffix .aside.`,
 		Example: `  moldau log repair moldau-data
-  moldau log repair moldau-data/orders-0 --leave-out
-  moldau log repair moldau-data/orders-0 --leave-out --apply`,
+  moldau log repair moldau-data/orders-0 --skip-corrupt
+  moldau log repair moldau-data/orders-0 --skip-corrupt --apply`,
 		Args: argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			var mode commitlog.RepairMode
 			switch {
 			case truncate && skipCorrupt:
-				return usagef("--cut and --leave-out exclude each other")
+				return usagef("--truncate and --skip-corrupt are mutually exclusive")
 			case truncate:
 				mode = commitlog.RepairTruncate
 			case skipCorrupt:
@@ -75,9 +78,9 @@ Whatever is taken out stays beside the log in files that end with .aside.`,
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&truncate, "cut", false, "where records cannot be read, end the log there")
-	cmd.Flags().BoolVar(&skipCorrupt, "leave-out", false, "where records cannot be read, take them out and keep what is behind")
-	cmd.Flags().BoolVar(&apply, "apply", false, "do it; without this nothing is changed")
+	cmd.Flags().BoolVar(&truncate, "truncate", false, "truncate the log at the first corrupt batch")
+	cmd.Flags().BoolVar(&skipCorrupt, "skip-corrupt", false, "remove corrupt batches and keep later records")
+	cmd.Flags().BoolVar(&apply, "apply", false, "apply the repair instead of only printing the plan")
 	return cmd
 }
 
@@ -89,29 +92,29 @@ func writeRepair(w io.Writer, r *offline.Repair, applied bool) {
 		}
 	}
 	for _, f := range r.Undecided {
-		fmt.Fprintf(w, "%s\n  %s\n  offsets %d to %d: choose --cut or --leave-out\n", f.File, f.What, f.Offset, f.Next-1)
+		fmt.Fprintf(w, "%s\n  %s\n  offsets %d to %d: choose --truncate or --skip-corrupt\n", f.File, f.What, f.Offset, f.Next-1)
 	}
 	for _, f := range r.Unrepairable {
 		fmt.Fprintf(w, "%s\n  %s\n  %s\n", f.File, f.What, offline.Advice(f.Kind, ""))
 	}
 	switch {
 	case len(r.Logs) == 0 && len(r.Undecided) == 0 && len(r.Unrepairable) == 0:
-		fmt.Fprintln(w, "there is nothing to mend")
+		fmt.Fprintln(w, "nothing to repair")
 	case len(r.Logs) == 0:
 	case applied:
-		fmt.Fprintf(w, "done; %s given up\n", formatOffsetCount(r.Lost))
+		fmt.Fprintf(w, "repair complete; %s discarded\n", formatOffsetCount(r.Lost))
 	default:
-		fmt.Fprintf(w, "nothing was changed; with --apply this is done, and %s given up\n", formatOffsetCount(r.Lost))
+		fmt.Fprintf(w, "nothing was changed; run with --apply to repair (%s discarded)\n", formatOffsetCount(r.Lost))
 	}
 }
 
-// formatOffsetCount is how many offsets, with the verb.
+// formatOffsetCount formats a number of offsets for the repair summary.
 func formatOffsetCount(n int64) string {
 	switch n {
 	case 0:
-		return "no offset is"
+		return "no offsets"
 	case 1:
-		return "1 offset is"
+		return "1 offset"
 	}
-	return formatCount(n) + " offsets are"
+	return formatCount(n) + " offsets"
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// setUpLogDir is a log directory in which a broker has worked and stopped: topic orders with three batches of ten records.
+// setUpLogDir returns the log directory of a stopped broker. Its topic orders has three batches of
+// ten records.
 func setUpLogDir(t *testing.T) (s shell, dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -32,7 +33,7 @@ func setUpLogDir(t *testing.T) (s shell, dir string) {
 	return s, dir
 }
 
-// startBrokerInDir runs a broker of ours over dir until stop is called.
+// startBrokerInDir runs a broker on dir until stop is called or the test ends.
 func startBrokerInDir(t *testing.T, dir string) (s shell, stop func()) {
 	t.Helper()
 	b, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: map[string]string{
@@ -54,7 +55,8 @@ func startBrokerInDir(t *testing.T, dir string) (s shell, stop func()) {
 	return newShell(t, "MOLDAU_BOOTSTRAP="+b.Info().Bootstrap), stop
 }
 
-// corruptSecondBatch changes a byte of the second batch of a segment; it returns where that begins.
+// corruptSecondBatch flips a bit in byte at of a segment's second batch and returns the batch's
+// file position.
 func corruptSecondBatch(t *testing.T, file string, at int) int {
 	t.Helper()
 	b, err := os.ReadFile(file)
@@ -71,16 +73,16 @@ func corruptSecondBatch(t *testing.T, file string, at int) int {
 
 func TestLogVerify(t *testing.T) {
 	s, dir := setUpLogDir(t)
-	if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "all is sound") || !strings.Contains(out, "2 logs") {
-		t.Errorf("of a sound directory it says %s", out)
+	if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "no problems found") || !strings.Contains(out, "2 logs") {
+		t.Errorf("verify of an intact directory: %s", out)
 	}
 	log := filepath.Join(dir, "orders-0", "00000000000000000000.log")
 	second := corruptSecondBatch(t, log, 100)
 	for _, target := range []string{dir, filepath.Join(dir, "orders-0")} {
 		r := s.run("", "log", "verify", target)
-		for _, part := range []string{fmt.Sprintf("bytes %d to", second), "the CRC of the batch at offset 10 is wrong", "offsets 10 to 19 cannot be read", "--leave-out"} {
+		for _, part := range []string{fmt.Sprintf("bytes %d to", second), "CRC mismatch in the batch at offset 10", "offsets 10 to 19 cannot be read", "--skip-corrupt"} {
 			if r.code != exitFailed || !strings.Contains(r.stdout, part) {
-				t.Errorf("verify %s: exit code %d, it lacks %q:\n%s%s", target, r.code, part, r.stdout, r.stderr)
+				t.Errorf("verify %s: exit code %d, output is missing %q:\n%s%s", target, r.code, part, r.stdout, r.stderr)
 			}
 		}
 	}
@@ -100,38 +102,38 @@ func TestLogVerify(t *testing.T) {
 	if err := os.Rename(filepath.Join(dir, "orders-0"), deleted); err != nil {
 		t.Fatal(err)
 	}
-	if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "all is sound") {
-		t.Errorf("after a kill in the midst of a deletion: %s", out)
+	if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "no problems found") {
+		t.Errorf("after a crash during partition deletion: %s", out)
 	}
 	if err := os.RemoveAll(deleted); err != nil {
 		t.Fatal(err)
 	}
-	if r := s.run("", "log", "verify", dir); r.code != exitFailed || !strings.Contains(r.stdout, "the manifest lists it") {
+	if r := s.run("", "log", "verify", dir); r.code != exitFailed || !strings.Contains(r.stdout, "listed in the manifest") {
 		t.Errorf("without the partition's directory: %d %s", r.code, r.stdout)
 	}
 }
 
-// What a broker with a damaged partition asks for is what the command does: a plan first, then the choice, and the broker serves
-// again.
+// TestLogRepair follows the steps that the broker recommends for a corrupt partition: print the
+// plan, apply a repair mode, and restart the broker.
 func TestLogRepair(t *testing.T) {
-	for mode, want := range map[string]string{"--cut": "aaaaaaaaaa", "--leave-out": "aaaaaaaaaacccccccccc"} {
+	for mode, want := range map[string]string{"--truncate": "aaaaaaaaaa", "--skip-corrupt": "aaaaaaaaaacccccccccc"} {
 		s, dir := setUpLogDir(t)
 		log := filepath.Join(dir, "orders-0", "00000000000000000000.log")
 		corruptSecondBatch(t, log, 100)
 		before, _ := os.ReadFile(log)
-		if r := s.run("", "log", "repair", dir); r.code != exitFailed || !strings.Contains(r.stdout, "choose --cut or --leave-out") {
-			t.Errorf("without a choice: %d %s%s", r.code, r.stdout, r.stderr)
+		if r := s.run("", "log", "repair", dir); r.code != exitFailed || !strings.Contains(r.stdout, "choose --truncate or --skip-corrupt") {
+			t.Errorf("without a repair mode: %d %s%s", r.code, r.stdout, r.stderr)
 		}
 		if out := s.mustRun("", "log", "repair", dir, mode); !strings.Contains(out, "nothing was changed") {
 			t.Errorf("without --apply: %s", out)
 		}
 		if after, _ := os.ReadFile(log); string(after) != string(before) {
-			t.Fatal("a plan has changed the file")
+			t.Fatal("the dry run modified the file")
 		}
 		if out := s.mustRun("", "log", "repair", dir, mode, "--apply", "-o", "json"); !strings.Contains(out, `"applied": true`) {
 			t.Errorf("with --apply: %s", out)
 		}
-		if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "all is sound") {
+		if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "no problems found") {
 			t.Errorf("after the repair: %s", out)
 		}
 		if _, err := os.Stat(filepath.Join(dir, "moldau.synced")); !os.IsNotExist(err) {
@@ -147,7 +149,7 @@ func TestLogRepair(t *testing.T) {
 			}
 		}
 		if first.String() != want {
-			t.Errorf("after %s it serves %q, want %q", mode, first.String(), want)
+			t.Errorf("after %s the broker serves %q, want %q", mode, first.String(), want)
 		}
 		stop()
 	}
@@ -166,7 +168,7 @@ func TestLogDump(t *testing.T) {
 		out := s.mustRun("", "log", "dump", filepath.Join(dir, name))
 		for _, part := range want {
 			if !strings.Contains(out, part) {
-				t.Errorf("dump %s lacks %q:\n%s", name, part, out)
+				t.Errorf("dump %s is missing %q:\n%s", name, part, out)
 			}
 		}
 		for line := range strings.Lines(s.mustRun("", "log", "dump", filepath.Join(dir, name), "-o", "json", "--records")) {
@@ -184,7 +186,7 @@ func TestLogDump(t *testing.T) {
 	}
 	second := corruptSecondBatch(t, log, 100)
 	if out := s.mustRun("", "log", "dump", log); !strings.Contains(out, fmt.Sprintf("!! bytes %d to", second)) || !strings.Contains(out, "offsets 20-29") {
-		t.Errorf("a damaged segment: %s", out)
+		t.Errorf("dump of a corrupt segment: %s", out)
 	}
 }
 
@@ -198,7 +200,6 @@ func TestLogDumpWhileBrokerRuns(t *testing.T) {
 	}
 }
 
-// A directory that a broker holds is left alone.
 func TestLogCommandsRejectLockedDirectory(t *testing.T) {
 	dir := t.TempDir()
 	s, stop := startBrokerInDir(t, dir)
@@ -208,8 +209,8 @@ func TestLogCommandsRejectLockedDirectory(t *testing.T) {
 	}
 	t.Chdir(link)
 	for _, args := range [][]string{
-		{"log", "verify", dir}, {"log", "verify", filepath.Join(dir, "moldau-metadata")}, {"log", "repair", dir, "--cut", "--apply"},
-		{"log", "repair", link, "--cut", "--apply"}, {"log", "verify", "."}, {"log", "verify", "00000000000000000000.log"},
+		{"log", "verify", dir}, {"log", "verify", filepath.Join(dir, "moldau-metadata")}, {"log", "repair", dir, "--truncate", "--apply"},
+		{"log", "repair", link, "--truncate", "--apply"}, {"log", "verify", "."}, {"log", "verify", "00000000000000000000.log"},
 	} {
 		if r := s.run("", args...); r.code != exitFailed || !strings.Contains(r.stderr, "stop the broker") {
 			t.Errorf("%v: %d %s", args, r.code, r.stderr)
@@ -222,7 +223,7 @@ func TestLogCommandsRejectLockedDirectory(t *testing.T) {
 		args []string
 	}{
 		{exitUsage, []string{"log", "verify"}},
-		{exitUsage, []string{"log", "repair", dir, "--cut", "--leave-out"}},
+		{exitUsage, []string{"log", "repair", dir, "--truncate", "--skip-corrupt"}},
 		{exitFailed, []string{"log", "verify", filepath.Join(dir, "nowhere")}},
 		{exitFailed, []string{"log", "dump", t.TempDir()}},
 	} {
@@ -232,7 +233,8 @@ func TestLogCommandsRejectLockedDirectory(t *testing.T) {
 	}
 }
 
-// A directory is not a sound partition for having a file that ends in .log, or for standing in a log directory.
+// Containing a .log file or being inside a log directory does not make a directory a valid
+// partition.
 func TestLogVerifyRejectsUnrelatedDirectory(t *testing.T) {
 	s, root := setUpLogDir(t)
 	for _, parent := range []string{t.TempDir(), root} {
@@ -246,7 +248,8 @@ func TestLogVerifyRejectsUnrelatedDirectory(t *testing.T) {
 	}
 }
 
-// startBrokerWithMissingSegment is a broker whose topic orders has lost the second of three segments, after group g had read them all.
+// startBrokerWithMissingSegment starts a broker whose topic orders lost the second of its three
+// segments after group g committed the end offset.
 func startBrokerWithMissingSegment(t *testing.T) shell {
 	t.Helper()
 	if testing.Short() {
@@ -279,13 +282,14 @@ func TestConsumeUntilReportsCorruption(t *testing.T) {
 	s.mustRun("", "consume", "orders", "--until", "end", "--max", "1")
 }
 
-// What retention has deleted waits for file.delete.delay.ms, and a clean stop does not wait with it.
+// Segments deleted by retention stay on disk for file.delete.delay.ms and can outlast a clean
+// shutdown.
 func TestLogVerifyIgnoresDeletedSegments(t *testing.T) {
 	s, dir := setUpLogDir(t)
 	if err := os.WriteFile(filepath.Join(dir, "orders-0", "00000000000000000000.log.1.deleted"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "all is sound") {
+	if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "no problems found") {
 		t.Error(out)
 	}
 }
@@ -294,7 +298,7 @@ func TestLogRepairInPartitionDirHonorsLock(t *testing.T) {
 	dir := t.TempDir()
 	s, _ := startBrokerInDir(t, dir)
 	t.Chdir(filepath.Join(dir, "moldau-metadata"))
-	if r := s.run("", "log", "repair", ".", "--cut", "--apply"); r.code != exitFailed || !strings.Contains(r.stderr, "stop the broker") {
+	if r := s.run("", "log", "repair", ".", "--truncate", "--apply"); r.code != exitFailed || !strings.Contains(r.stderr, "stop the broker") {
 		t.Errorf("%d %s%s", r.code, r.stdout, r.stderr)
 	}
 }

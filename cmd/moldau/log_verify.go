@@ -15,13 +15,13 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// errProblemsFound is what a command ends with that has found something and told it.
-var errProblemsFound = errors.New("not all is as it should be")
+// errProblemsFound makes a command exit with 1 after it has printed its findings.
+var errProblemsFound = errors.New("problems were found")
 
 func newLogVerify(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify DIR",
-		Short: "Check every batch, and indexes, checkpoints and the manifest against what is there",
+		Short: "Verify batches, indexes, checkpoints and the manifest",
 		Long: `Check every batch (CRC, offsets, leader epochs, records), the indexes against the batches, the checkpoints
 against the logs, the manifest against the directories, and the metadata log. Nothing is changed.
 
@@ -49,7 +49,7 @@ The exit code is 0 where all is sound, 1 where something is found that a start w
 	}
 }
 
-// verify reads all that is at the place, and shows how it comes along where that takes long.
+// verify checks all files of target and shows progress if that takes more than a second.
 func (c *cli) verify(ctx context.Context, target *offline.Target) (*offline.Report, error) {
 	const interval = time.Second
 	line, last := newProgress(c.stderr), c.now()
@@ -64,7 +64,7 @@ func (c *cli) verify(ctx context.Context, target *offline.Target) (*offline.Repo
 	return report, err
 }
 
-// writeReport tells what there is, then what is wrong: what, where, how bad, what to do.
+// writeReport prints the totals, followed by each finding with its severity, location and remedy.
 func writeReport(w io.Writer, r *offline.Report) {
 	var sum commitlog.LogReport
 	for _, l := range r.Logs {
@@ -88,13 +88,12 @@ func writeReport(w io.Writer, r *offline.Report) {
 	}
 	switch all := r.All(); {
 	case len(all) == 0:
-		fmt.Fprintln(w, "all is sound")
+		fmt.Fprintln(w, "no problems found")
 	case r.Worst() == offline.Harmless:
-		fmt.Fprintln(w, "\nnothing is wrong that the next start does not set right")
+		fmt.Fprintln(w, "\nall findings are harmless and will be fixed at the next startup")
 	}
 }
 
-// formatBatchCount writes a number of batches.
 func formatBatchCount(n int64) string {
 	if n == 1 {
 		return "1 batch"

@@ -15,7 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// Timestamps of ListOffsets with a meaning of their own.
+// Special timestamps in a ListOffsets request.
 const (
 	timestampLatest   = -1
 	timestampEarliest = -2
@@ -27,26 +27,26 @@ const (
 	readCommitted   int8 = 1
 )
 
-// positionKind says from where a place is counted.
+// positionKind selects how position.n is interpreted.
 type positionKind int
 
 const (
 	positionStart  positionKind = iota // n records after the start of the partition
 	positionEnd                        // n records before its end
 	positionOffset                     // the offset n
-	positionTime                       // the first record of timestamp n, in milliseconds, or later
+	positionTime                       // the first record with timestamp >= n, in Unix milliseconds
 )
 
-// position is a position in a partition as a user writes it.
+// position is a parsed --from, --until or --to value. It resolves to one offset in each partition.
 type position struct {
 	kind positionKind
 	n    int64
 }
 
-const positionSyntax = "start, end, an offset (42), the last few (-10), after the first few (+10), " +
-	"a time (@2026-01-01, @2026-01-01T15:04:05Z, @1767225600000) or a while ago (@-1h, @-7d)"
+const positionSyntax = "start, end, an offset (42), a distance from the end (-10) or from the start (+10), a time " +
+	"(@2026-01-01, @2026-01-01T15:04:05Z, @1767225600000) or a relative time (@-1h, @-7d)"
 
-// parsePosition reads a place. Times without a zone are in that of now.
+// parsePosition parses a position. A time without a zone is in the location of now.
 func parsePosition(s string, now time.Time) (position, error) {
 	switch {
 	case s == "start":
@@ -64,7 +64,7 @@ func parsePosition(s string, now time.Time) (position, error) {
 	digits := strings.TrimLeft(s, "+-")
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || len(s)-len(digits) > 1 {
-		return position{}, fmt.Errorf("%q is no place in a partition; it is %s", s, positionSyntax)
+		return position{}, fmt.Errorf("invalid position %q; expected %s", s, positionSyntax)
 	}
 	switch s[0] {
 	case '-':
@@ -75,14 +75,14 @@ func parsePosition(s string, now time.Time) (position, error) {
 	return position{positionOffset, n}, nil
 }
 
-// timeLayouts are the forms of a point in time, all beginnings of RFC 3339.
+// timeLayouts lists the accepted time formats: RFC 3339 and its prefixes.
 var timeLayouts = []string{
 	time.RFC3339Nano, "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02",
 	"2006-01-02 15:04:05", "2006-01-02 15:04",
 }
 
-// parseTime reads a date, a time, a number of seconds (up to 11 digits) or milliseconds since 1970, or a duration that
-// counts from now.
+// parseTime parses a date, a date and time, Unix seconds (up to 11 digits), Unix milliseconds, or a
+// duration relative to now.
 func parseTime(s string, now time.Time) (time.Time, error) {
 	if n, err := strconv.ParseUint(s, 10, 63); err == nil {
 		if len(s) <= 11 {
@@ -98,10 +98,10 @@ func parseTime(s string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, fmt.Errorf("%q is no time; write 2026-01-01, 2026-01-01T15:04:05Z, milliseconds since 1970, or -1h for an hour ago", s)
+	return time.Time{}, fmt.Errorf("invalid time %q; expected 2026-01-01, 2026-01-01T15:04:05Z, Unix milliseconds, or a relative time such as -1h", s)
 }
 
-// parseDuration reads a Go duration, or days and weeks: -7d, -2w.
+// parseDuration parses a Go duration or a whole number of days or weeks, such as -7d or -2w.
 func parseDuration(s string) (time.Duration, bool) {
 	if d, err := time.ParseDuration(s); err == nil {
 		return d, true
@@ -116,7 +116,7 @@ func parseDuration(s string) (time.Duration, bool) {
 	return 0, false
 }
 
-// offsets are one offset per partition of some topics.
+// offsets maps topic and partition to an offset.
 type offsets map[string]map[int32]int64
 
 func (o offsets) set(topic string, partition int32, offset int64) {
@@ -126,7 +126,7 @@ func (o offsets) set(topic string, partition int32, offset int64) {
 	o[topic][partition] = offset
 }
 
-// lookup returns the offset of a partition, or nil where it is not known.
+// lookup returns the offset of a partition, or nil if there is none.
 func (o offsets) lookup(topic string, partition int32) *int64 {
 	if offset, ok := o[topic][partition]; ok {
 		return &offset
@@ -134,8 +134,9 @@ func (o offsets) lookup(topic string, partition int32) *int64 {
 	return nil
 }
 
-// listOffsets asks the leaders of partitions for an offset each: the first one of a timestamp in milliseconds or later, or
-// that of one of the special timestamps. Partitions without such an offset are absent from the answer.
+// listOffsets returns, for each partition, the first offset whose timestamp is at least timestamp,
+// given in Unix milliseconds or as timestampLatest or timestampEarliest. Partitions without such an
+// offset are omitted.
 func (cl *client) listOffsets(ctx context.Context, partitions map[string][]int32, timestamp int64, isolation int8) (offsets, error) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.IsolationLevel = isolation
@@ -179,7 +180,8 @@ func firstTopic(req kmsg.Request) string {
 	return ""
 }
 
-// offsetBounds are the first offset of each partition and the one after the last that may be read.
+// offsetBounds holds each partition's log start offset and its exclusive end offset at the
+// requested isolation level.
 type offsetBounds struct{ start, end offsets }
 
 func (cl *client) fetchOffsetBounds(ctx context.Context, partitions map[string][]int32, isolation int8) (offsetBounds, error) {
@@ -191,8 +193,8 @@ func (cl *client) fetchOffsetBounds(ctx context.Context, partitions map[string][
 	return offsetBounds{start, end}, err
 }
 
-// resolvePosition turns a place into an offset of each partition. Places that are counted from the start, the end or a time lie
-// within the bounds; an absolute offset is taken as it is.
+// resolvePosition converts a position to an offset in each partition. Relative positions and times
+// are clamped to b. An absolute offset is returned unchanged.
 func (cl *client) resolvePosition(ctx context.Context, pos position, partitions map[string][]int32, b offsetBounds) (offsets, error) {
 	var timed offsets
 	if pos.kind == positionTime {
@@ -223,13 +225,13 @@ func (cl *client) resolvePosition(ctx context.Context, pos position, partitions 
 	return resolved, nil
 }
 
-// checkInRange returns an error for the first offset that lies outside of the bounds, with what to try: no record can be read from there.
+// checkInRange returns an error with the given hint if an offset in o is outside the bounds.
 func (b offsetBounds) checkInRange(o offsets, hint string) error {
 	for topic, partitions := range o {
 		for p, offset := range partitions {
 			if start, end := b.start[topic][p], b.end[topic][p]; offset < start || offset > end {
 				return &userError{
-					message: fmt.Sprintf("offset %d lies outside of partition %d of %s, which has %d to %d", offset, p, topic, start, end),
+					message: fmt.Sprintf("offset %d is out of range for partition %d of %s (valid range: %d to %d)", offset, p, topic, start, end),
 					hint:    hint,
 				}
 			}
@@ -238,7 +240,7 @@ func (b offsetBounds) checkInRange(o offsets, hint string) error {
 	return nil
 }
 
-// partitionsAtEnd lists the partitions whose offset is their end.
+// partitionsAtEnd returns the partitions whose offset in o equals their end offset.
 func (b offsetBounds) partitionsAtEnd(o offsets) map[string][]int32 {
 	list := make(map[string][]int32)
 	for topic, partitions := range o {
@@ -251,7 +253,7 @@ func (b offsetBounds) partitionsAtEnd(o offsets) map[string][]int32 {
 	return list
 }
 
-// toConsumeOffsets is the form in which kgo takes offsets to consume from.
+// toConsumeOffsets converts o to the type that kgo accepts as start offsets.
 func (o offsets) toConsumeOffsets() map[string]map[int32]kgo.Offset {
 	out := make(map[string]map[int32]kgo.Offset, len(o))
 	for topic, partitions := range o {

@@ -61,7 +61,7 @@ func TestParsePartitions(t *testing.T) {
 		}
 	}
 	if got, err := parsePartitions(nil); err != nil || got != nil {
-		t.Errorf("none: %v, %v, want nil, which stands for all", got, err)
+		t.Errorf("empty list: %v, %v, want nil (all partitions)", got, err)
 	}
 	for _, list := range []string{"", "a", "-1", "3-1", "1-", "0-4000000", "2147483648"} {
 		if got, err := parsePartitions([]string{list}); err == nil {

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// print writes the result of a command: v as JSON, or what text writes.
+// print writes a command's result to standard output. It encodes v with -o json and calls text
+// otherwise.
 func (c *cli) print(v any, text func(w io.Writer)) error {
 	if c.output == "json" {
 		enc := json.NewEncoder(c.stdout)
@@ -25,26 +26,26 @@ func (c *cli) print(v any, text func(w io.Writer)) error {
 	return err
 }
 
-// writeTable writes rows in aligned columns under a header.
+// writeTable writes a header and rows in aligned columns.
 func writeTable(w io.Writer, header []string, rows [][]string) {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, strings.Join(header, "\t"))
 	for _, row := range rows {
 		fmt.Fprintln(tw, strings.Join(row, "\t"))
 	}
-	_ = tw.Flush() // its errors are those of w, a buffer
+	_ = tw.Flush() // w is an in-memory buffer
 }
 
-// writeFields writes name and value pairs as two aligned columns.
+// writeFields writes alternating names and values as two aligned columns.
 func writeFields(w io.Writer, pairs ...string) {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for i := 0; i+1 < len(pairs); i += 2 {
 		fmt.Fprintf(tw, "%s\t%s\n", pairs[i], pairs[i+1])
 	}
-	_ = tw.Flush() // its errors are those of w, a buffer
+	_ = tw.Flush() // w is an in-memory buffer
 }
 
-// formatInts writes numbers as a list: 1,2,3; a dash for none.
+// formatInts returns ns as a comma-separated list, or "-" if it is empty.
 func formatInts(ns []int32) string {
 	if len(ns) == 0 {
 		return "-"
@@ -56,7 +57,7 @@ func formatInts(ns []int32) string {
 	return strings.Join(s, ",")
 }
 
-// formatOptional writes a number, or a dash where it is not known.
+// formatOptional formats *n, or returns "-" if n is nil.
 func formatOptional(n *int64) string {
 	if n == nil {
 		return "-"
@@ -64,7 +65,7 @@ func formatOptional(n *int64) string {
 	return strconv.FormatInt(*n, 10)
 }
 
-// formatCount writes n with a comma between thousands.
+// formatCount formats n with thousands separators.
 func formatCount(n int64) string {
 	s := strconv.FormatInt(n, 10)
 	start := 0
@@ -77,7 +78,7 @@ func formatCount(n int64) string {
 	return s
 }
 
-// plural writes a number with its noun: 1 record, 2 records.
+// plural formats a count and its noun: "1 record", "2 records".
 func plural(n int64, noun string) string {
 	if n == 1 {
 		return "1 " + noun
@@ -85,7 +86,7 @@ func plural(n int64, noun string) string {
 	return formatCount(n) + " " + noun + "s"
 }
 
-// formatBytes writes a number of bytes in a unit that suits it, of 1024.
+// formatBytes formats a byte count with a binary unit such as KiB or MiB.
 func formatBytes(n float64) string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"}
 	i := 0
@@ -99,10 +100,11 @@ func formatBytes(n float64) string {
 	return fmt.Sprintf("%.1f %s", n, units[i])
 }
 
-// formatSeconds writes a duration with two decimals.
+// formatSeconds formats d in seconds with two decimals.
 func formatSeconds(d time.Duration) string { return fmt.Sprintf("%.2f s", d.Seconds()) }
 
-// progress shows how a long command comes along: on a terminal one line that is written over, else a line each time.
+// progress prints the status of a long-running command. On a terminal each update overwrites the
+// previous one; otherwise each update is a new line.
 type progress struct {
 	w        io.Writer
 	terminal bool
@@ -120,7 +122,7 @@ func (p *progress) show(line string) {
 	fmt.Fprintln(p.w, line)
 }
 
-// clear takes the line off a terminal, before something else is written.
+// clear erases the status line from the terminal. Call it before writing other output.
 func (p *progress) clear() {
 	if p.terminal && p.shown {
 		fmt.Fprint(p.w, "\r\x1b[K")
@@ -128,7 +130,7 @@ func (p *progress) clear() {
 	p.shown = false
 }
 
-// isTerminal reports whether w (or a reader) is a character device, which a person is likely to sit at.
+// isTerminal reports whether w, a reader or a writer, is a character device.
 func isTerminal(w any) bool {
 	f, ok := w.(*os.File)
 	if !ok {

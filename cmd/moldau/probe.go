@@ -17,15 +17,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// probeCorrelationID is the correlation id of the probe's request: a server that answers with it speaks Kafka's protocol. To servers
-// of text protocols (HTTP, Redis, mail) its bytes are two ends of a line, at which they answer instead of waiting for more.
+// probeCorrelationID is the correlation ID of the probe request. A server that echoes it speaks the
+// Kafka protocol. Its bytes are "\r\n\r\n", so servers of text protocols (HTTP, Redis, SMTP)
+// respond instead of waiting for more input.
 const probeCorrelationID = 0x0d0a0d0a
 
-// maxProbeResponseBytes bounds the answer that the probe reads, in bytes. Brokers answer with about 500.
+// maxProbeResponseBytes limits the response that the probe reads. A broker's is about 500 bytes.
 const maxProbeResponseBytes = 64 << 10
 
-// probe finds out whether a Kafka broker answers at address, by the request with which every client begins
-// (ApiVersions, version 0). The error says what was found there instead and what to try.
+// probe checks that a Kafka broker is listening at address by sending ApiVersions v0. The error
+// describes what was found instead and includes a hint.
 func probe(ctx context.Context, address string, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -41,23 +42,24 @@ func probe(ctx context.Context, address string, timeout time.Duration) error {
 	}
 	if isTimeout(err) && !isDialError(err) {
 		return &userError{
-			message: fmt.Sprintf("%s accepts connections, but did not answer within %v", address, timeout),
-			hint:    "check that this is a broker's port and not another service's; if the broker is busy, a larger --timeout",
+			message: fmt.Sprintf("%s accepted the connection but did not respond within %v", address, timeout),
+			hint:    "check that this port belongs to a broker; if the broker is busy, increase --timeout",
 			err:     err,
 		}
 	}
 	if isClosed(err) {
 		return &userError{
-			message: fmt.Sprintf("%s closes the connection at a Kafka request: it is no Kafka broker, or demands something else first", address),
-			hint:    "check the port (9092 is the usual one) against the broker's listeners",
-			err:     err,
+			message: fmt.Sprintf("%s closed the connection after a Kafka request: it is not a Kafka broker, or it requires "+
+				"a different handshake", address),
+			hint: "check the port against the broker's listeners (the default is 9092)",
+			err:  err,
 		}
 	}
 	return translateNetError(err)
 }
 
-// sendProbe sends ApiVersions to address and returns the first bytes of the answer: a whole frame if it looks like ours,
-// whatever came otherwise.
+// sendProbe sends ApiVersions to address. It returns the whole response frame if the correlation ID
+// matches, and otherwise the first bytes received.
 func sendProbe(ctx context.Context, address string) ([]byte, error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "tcp", address)
@@ -92,7 +94,8 @@ func sendProbe(ctx context.Context, address string) ([]byte, error) {
 	return response[:8+n], err
 }
 
-// checkProbeResponse judges the bytes that a server sent to the probe.
+// checkProbeResponse returns nil if response comes from a Kafka broker. Otherwise it tries to
+// identify the server.
 func checkProbeResponse(address string, response []byte) error {
 	if len(response) > 8 && binary.BigEndian.Uint32(response[4:]) == probeCorrelationID {
 		return checkAPIKeys(address, response[8:])
@@ -104,17 +107,17 @@ func checkProbeResponse(address string, response []byte) error {
 		if bytes.HasPrefix(response[min(known.offset, len(response)):], []byte(known.bytes)) {
 			return &userError{
 				message: fmt.Sprintf("%s is %s, not a Kafka broker", address, known.server),
-				hint:    "name the broker's own address with --bootstrap-server host:port (9092 is the usual port)",
+				hint:    "specify the broker's address with --bootstrap-server host:port (the default port is 9092)",
 			}
 		}
 	}
 	return &userError{
-		message: fmt.Sprintf("%s is not a Kafka broker: it answered %q", address, response[:min(len(response), 32)]),
-		hint:    "name the broker's own address with --bootstrap-server host:port (9092 is the usual port)",
+		message: fmt.Sprintf("%s is not a Kafka broker: it responded with %q", address, response[:min(len(response), 32)]),
+		hint:    "specify the broker's address with --bootstrap-server host:port (the default port is 9092)",
 	}
 }
 
-// protocolSignatures are the first bytes by which servers of other protocols give themselves away.
+// protocolSignatures identifies other protocols by the bytes at a fixed position in their response.
 var protocolSignatures = []struct {
 	offset int
 	bytes  string
@@ -132,11 +135,12 @@ var protocolSignatures = []struct {
 	{0, "<", "an XML or HTML server"},
 }
 
-// checkAPIKeys judges an ApiVersions answer: a controller's listener answers it too, but serves no data.
+// checkAPIKeys checks that an ApiVersions response lists Metadata. A controller listener also
+// responds to ApiVersions but does not serve clients.
 func checkAPIKeys(address string, body []byte) error {
 	resp := kmsg.NewPtrApiVersionsResponse()
 	if err := resp.ReadFrom(body); err != nil {
-		return &userError{message: fmt.Sprintf("%s answers almost like a Kafka broker, but its ApiVersions cannot be read: %v", address, err), err: err}
+		return &userError{message: fmt.Sprintf("%s sent a malformed ApiVersions response: %v", address, err), err: err}
 	}
 	for _, key := range resp.ApiKeys {
 		if key.ApiKey == kmsg.Metadata.Int16() {
@@ -144,25 +148,25 @@ func checkAPIKeys(address string, body []byte) error {
 		}
 	}
 	return &userError{
-		message: fmt.Sprintf("%s is a listener for controllers, which clients cannot use", address),
-		hint:    "name a broker's listener: see listeners and controller.listener.names of its configuration",
+		message: fmt.Sprintf("%s is a controller listener, which clients cannot use", address),
+		hint:    "use a broker listener; see listeners and controller.listener.names in the broker's config",
 	}
 }
 
 func tlsRequiredError(address string, cause error) error {
 	return &userError{
-		message: fmt.Sprintf("%s speaks TLS, and this is a plaintext connection", address),
-		hint:    "name a PLAINTEXT listener of the broker with --bootstrap-server",
+		message: fmt.Sprintf("%s requires TLS, but the connection is plaintext", address),
+		hint:    "specify a PLAINTEXT listener with --bootstrap-server",
 		err:     cause,
 	}
 }
 
-// speaksTLS reports whether address answers a TLS handshake, whatever its outcome. Some servers close silently at
-// plaintext instead of sending an alert.
+// speaksTLS reports whether address responds to a TLS handshake, successfully or not. It is needed
+// because some TLS servers close a plaintext connection without sending an alert.
 func speaksTLS(ctx context.Context, address string, timeout time.Duration) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(timeout, time.Second))
 	defer cancel()
-	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} // nothing is sent: only whether it is TLS is asked
+	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} // only detects TLS; no data is sent
 	conn, err := d.DialContext(ctx, "tcp", address)
 	if err == nil {
 		_ = conn.Close() // nothing was written
@@ -172,7 +176,7 @@ func speaksTLS(ctx context.Context, address string, timeout time.Duration) bool 
 	return errors.As(err, &alert)
 }
 
-// dialError is a connection that did not come about, with the address that was tried.
+// dialError is a failed connection attempt and its address.
 type dialError struct {
 	address string
 	err     error
@@ -194,12 +198,13 @@ func isClosed(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// translateNetError puts errors of the network into words; others come back as they are.
+// translateNetError converts dial errors and timeouts into a userError and returns other errors
+// unchanged.
 func translateNetError(err error) error {
 	var dial *dialError
 	if !errors.As(err, &dial) {
 		if isTimeout(err) {
-			return &userError{message: "the brokers did not answer in time", hint: "a larger --timeout, or look at: moldau cluster info", err: err}
+			return &userError{message: "timed out waiting for the brokers", hint: "increase --timeout, or check the cluster with: moldau cluster info", err: err}
 		}
 		return err
 	}
@@ -209,28 +214,29 @@ func translateNetError(err error) error {
 	switch {
 	case errors.As(err, &dns):
 		return &userError{
-			message: fmt.Sprintf("the name %s (of %s) does not resolve", host, dial.address),
-			hint:    "check its spelling; if the broker itself advertises this name, set advertised.listeners to one that clients can reach",
-			err:     err,
+			message: fmt.Sprintf("cannot resolve host %s (in %s)", host, dial.address),
+			hint: "check the spelling; if the broker advertises this name, set advertised.listeners to a " +
+				"name that clients can resolve",
+			err: err,
 		}
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return &userError{
-			message: fmt.Sprintf("nothing listens at %s (connection refused)", dial.address),
-			hint:    "start a broker there with: moldau serve, or name another with --bootstrap-server",
+			message: fmt.Sprintf("cannot connect to %s: connection refused", dial.address),
+			hint:    "start a broker with 'moldau serve', or specify another with --bootstrap-server",
 			err:     err,
 		}
 	case isTimeout(err) || errors.As(err, &opErr) && opErr.Timeout():
 		return &userError{
-			message: fmt.Sprintf("%s cannot be reached: no answer to the connection attempt", dial.address),
-			hint:    "check host and port, and the firewalls on the way",
+			message: fmt.Sprintf("cannot connect to %s: connection timed out", dial.address),
+			hint:    "check the host, the port and any firewalls",
 			err:     err,
 		}
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
 		return &userError{
-			message: fmt.Sprintf("there is no way to %s from this machine", dial.address),
+			message: fmt.Sprintf("cannot connect to %s: no route to host", dial.address),
 			hint:    "check the address and the network",
 			err:     err,
 		}
 	}
-	return &userError{message: strings.TrimSpace(dial.Error()), hint: "an address has the form host:port", err: err}
+	return &userError{message: strings.TrimSpace(dial.Error()), hint: "specify the address as host:port", err: err}
 }

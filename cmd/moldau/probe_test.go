@@ -18,7 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fakeServer listens on a port of its own and handles each connection by handle, which need not close it.
+// fakeServer listens on a free port, passes each connection to handle and returns the address. It
+// closes the connections when the test ends.
 func fakeServer(t *testing.T, handle func(net.Conn)) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -27,13 +28,13 @@ func fakeServer(t *testing.T, handle func(net.Conn)) string {
 	}
 	var open sync.WaitGroup
 	done := make(chan struct{})
-	open.Go(func() { // ends when the listener is closed
+	open.Go(func() { // exits when the listener is closed
 		for {
 			conn, err := listener.Accept()
 			if err != nil {
 				return
 			}
-			open.Go(func() { // ends when handle does, at the latest when the test ends
+			open.Go(func() { // exits when the test ends
 				defer conn.Close()
 				stop := context.AfterFunc(t.Context(), func() { _ = conn.Close() })
 				defer stop()
@@ -43,23 +44,23 @@ func fakeServer(t *testing.T, handle func(net.Conn)) string {
 		}
 	})
 	t.Cleanup(func() {
-		_ = listener.Close() // nothing is written through it
+		_ = listener.Close()
 		close(done)
 		open.Wait()
 	})
 	return listener.Addr().String()
 }
 
-// respondWith is a server that reads some bytes of a request and answers with text.
+// respondWith returns a handler that reads the start of a request and responds with text.
 func respondWith(text string) func(net.Conn) {
 	return func(conn net.Conn) {
-		_, _ = io.ReadFull(conn, make([]byte, 8)) // whatever comes is answered
+		_, _ = io.ReadFull(conn, make([]byte, 8)) // respond regardless of the request
 		_, _ = io.WriteString(conn, text)         // the client may be gone
 		_ = conn.(*net.TCPConn).CloseWrite()
 	}
 }
 
-// respondWithAPIKeys is a server that answers ApiVersions with the given keys.
+// respondWithAPIKeys returns a handler that responds to ApiVersions with the given keys.
 func respondWithAPIKeys(keys ...kmsg.Key) func(net.Conn) {
 	return func(conn net.Conn) {
 		header := make([]byte, 12)
@@ -77,7 +78,7 @@ func respondWithAPIKeys(keys ...kmsg.Key) func(net.Conn) {
 	}
 }
 
-// tlsServer is an HTTPS server that does not log what it thinks of its clients.
+// tlsServer starts an HTTPS server that does not log handshake errors.
 func tlsServer(t *testing.T) *httptest.Server {
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -94,25 +95,25 @@ func TestProbe(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer free.Close() // before the cases run, and after their servers have taken other ports
+	defer free.Close() // frees the port after the servers bind and before the parallel subtests run
 	for name, c := range map[string]struct{ address, want string }{
-		"a broker":           {fakeServer(t, respondWithAPIKeys(kmsg.Produce, kmsg.Metadata)), ""},
-		"a controller":       {fakeServer(t, respondWithAPIKeys(kmsg.Fetch, kmsg.Vote)), "is a listener for controllers"},
-		"HTTP":               {web.Listener.Addr().String(), "is an HTTP server"},
-		"TLS":                {secure.Listener.Addr().String(), "speaks TLS"},
-		"TLS alert":          {fakeServer(t, respondWith("\x15\x03\x03\x00\x02\x02\x46")), "speaks TLS"},
-		"TLS alert, cut":     {fakeServer(t, respondWith("\x15\x03")), "speaks TLS"},
-		"Redis":              {fakeServer(t, respondWith("-ERR unknown command\r\n")), "is a Redis server"},
-		"SSH":                {fakeServer(t, respondWith("SSH-2.0-OpenSSH_9.6\r\n")), "is an SSH server"},
-		"MySQL":              {fakeServer(t, respondWith("\x4a\x00\x00\x00\x0a8.0.36\x00")), "is a MySQL server"},
-		"PostgreSQL":         {fakeServer(t, respondWith("E\x00\x00\x00\x1eSFATAL\x00")), "is a PostgreSQL server"},
-		"something else":     {fakeServer(t, respondWith("hello there\n")), `it answered "hello th"`},
-		"half a frame":       {fakeServer(t, respondWith("\x00\x00\x00\x40\r\n\r\n\x00\x00")), "cannot be read"},
-		"a huge length":      {fakeServer(t, respondWith("\x7f\xff\xff\xff\r\n\r\n")), "is not a Kafka broker"},
-		"closing":            {fakeServer(t, respondWith("")), "closes the connection"},
-		"silent":             {fakeServer(t, func(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }), "did not answer within"},
-		"nobody":             {free.Addr().String(), "nothing listens at"},
-		"a name that is not": {"no-such-host.invalid:9092", "does not resolve"},
+		"a broker":            {fakeServer(t, respondWithAPIKeys(kmsg.Produce, kmsg.Metadata)), ""},
+		"a controller":        {fakeServer(t, respondWithAPIKeys(kmsg.Fetch, kmsg.Vote)), "is a controller listener"},
+		"HTTP":                {web.Listener.Addr().String(), "is an HTTP server"},
+		"TLS":                 {secure.Listener.Addr().String(), "requires TLS"},
+		"TLS alert":           {fakeServer(t, respondWith("\x15\x03\x03\x00\x02\x02\x46")), "requires TLS"},
+		"truncated TLS alert": {fakeServer(t, respondWith("\x15\x03")), "requires TLS"},
+		"Redis":               {fakeServer(t, respondWith("-ERR unknown command\r\n")), "is a Redis server"},
+		"SSH":                 {fakeServer(t, respondWith("SSH-2.0-OpenSSH_9.6\r\n")), "is an SSH server"},
+		"MySQL":               {fakeServer(t, respondWith("\x4a\x00\x00\x00\x0a8.0.36\x00")), "is a MySQL server"},
+		"PostgreSQL":          {fakeServer(t, respondWith("E\x00\x00\x00\x1eSFATAL\x00")), "is a PostgreSQL server"},
+		"something else":      {fakeServer(t, respondWith("hello there\n")), `it responded with "hello th"`},
+		"half a frame":        {fakeServer(t, respondWith("\x00\x00\x00\x40\r\n\r\n\x00\x00")), "malformed ApiVersions response"},
+		"a huge length":       {fakeServer(t, respondWith("\x7f\xff\xff\xff\r\n\r\n")), "is not a Kafka broker"},
+		"closing":             {fakeServer(t, respondWith("")), "closed the connection"},
+		"silent":              {fakeServer(t, func(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }), "did not respond within"},
+		"no listener":         {free.Addr().String(), "connection refused"},
+		"unresolvable host":   {"no-such-host.invalid:9092", "cannot resolve host"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -127,8 +128,8 @@ func TestProbe(t *testing.T) {
 				}
 				return
 			}
-			if name == "a name that is not" && isTimeout(err) {
-				t.Skip("the resolver here does not answer")
+			if name == "unresolvable host" && isTimeout(err) {
+				t.Skip("the DNS resolver timed out")
 			}
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Fatalf("error %v, want %q in it", err, c.want)
@@ -136,7 +137,7 @@ func TestProbe(t *testing.T) {
 			host, _, _ := strings.Cut(c.address, ":")
 			var f *userError
 			if !strings.Contains(err.Error(), host) || !errors.As(err, &f) || name != "half a frame" && f.hint == "" {
-				t.Errorf("the error does not name the address, or has no advice: %v", err)
+				t.Errorf("the error is missing the address or a hint: %v", err)
 			}
 		})
 	}
@@ -144,12 +145,12 @@ func TestProbe(t *testing.T) {
 
 func TestProbeDetectsTLSServerThatClosesWithoutAlert(t *testing.T) {
 	secure := tlsServer(t)
-	// A TLS server that hangs up at anything but a handshake, and passes handshakes on.
+	// This server proxies TLS handshakes and closes every other connection.
 	address := fakeServer(t, func(conn net.Conn) {
 		in := bufio.NewReader(conn)
 		first, err := in.Peek(1)
 		if err != nil || first[0] != 0x16 {
-			_ = conn.Close() // that is the point
+			_ = conn.Close() // close without an alert
 			return
 		}
 		backend, err := net.Dial("tcp", secure.Listener.Addr().String())
@@ -158,16 +159,16 @@ func TestProbeDetectsTLSServerThatClosesWithoutAlert(t *testing.T) {
 		}
 		defer backend.Close()
 		var pump sync.WaitGroup
-		pump.Go(func() { // ends with conn
+		pump.Go(func() { // exits when conn is closed
 			_, _ = io.Copy(backend, in)
 			_ = backend.Close()
 		})
-		_, _ = io.Copy(conn, backend) // ends with back
+		_, _ = io.Copy(conn, backend) // returns when backend is closed
 		_ = conn.Close()
 		pump.Wait()
 	})
 	err := probe(context.Background(), address, 5*time.Second)
-	if err == nil || !strings.Contains(err.Error(), "speaks TLS") {
+	if err == nil || !strings.Contains(err.Error(), "requires TLS") {
 		t.Fatalf("error %v, want one that says TLS", err)
 	}
 }
@@ -176,10 +177,10 @@ func TestProbeAnyAcceptsAnyRespondingBroker(t *testing.T) {
 	c := &cli{timeout: 5 * time.Second}
 	broker, web := fakeServer(t, respondWithAPIKeys(kmsg.Metadata)), fakeServer(t, respondWith("HTTP/1.1 400 Bad Request\r\n\r\n"))
 	if err := c.probeAny(context.Background(), []string{web, broker}); err != nil {
-		t.Errorf("one of two is a broker, but: %v", err)
+		t.Errorf("one address is a broker, but got: %v", err)
 	}
 	err := c.probeAny(context.Background(), []string{web, web})
 	if err == nil || strings.Count(err.Error(), "HTTP server") != 2 {
-		t.Errorf("error %v, want what was found at each address", err)
+		t.Errorf("got %v, want one error per address", err)
 	}
 }

@@ -30,14 +30,16 @@ func newProduce(c *cli) *cobra.Command {
 	var o produceOptions
 	cmd := &cobra.Command{
 		Use:   "produce TOPIC [FILE...]",
-		Short: "Write lines to a topic, from files or standard input",
-		Long: `Write lines to a topic, from files or standard input (also as -): a record a line.
+		Short: "Produce records from files or standard input",
+		Long: `Produce one record per line, read from files or from standard input (no FILE, or -).
 
-With --json a line is an object with any of key, value, headers, partition and timestamp; a value
-that is no string is written as its JSON text. What consume -o json prints can be produced so.
+With --json, each line is an object with the optional fields key, value, headers,
+partition and timestamp. A value that is not a string is produced as its JSON
+text. The output of 'moldau consume -o json' is valid input. To produce lines
+that are themselves JSON values, omit --json.
 
-It stops at the first line that cannot be written, and names it. How many records the broker has
-acknowledged stands at the end.`,
+The command stops at the first line that fails and reports its line number. On
+exit it prints the number of acknowledged records.`,
 		Example: `  echo 'hello' | moldau produce orders
   moldau produce pageviews access.log --compression zstd
   moldau produce users --key-separator : users.txt -H origin=import
@@ -49,17 +51,17 @@ acknowledged stands at the end.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVarP(&o.key, "key", "k", "", "the key of every record")
-	f.StringVarP(&o.separator, "key-separator", "K", "", `what stands between key and value in a line, such as : or \t`)
-	f.BoolVar(&o.tombstone, "tombstone", false, "an empty value is a null one, which deletes its key from a compacted topic")
-	f.BoolVar(&o.json, "json", false, "lines are JSON records")
-	f.StringArrayVarP(&o.headers, "header", "H", nil, "a header name=value for every record; may be repeated")
-	f.Int32VarP(&o.partition, "partition", "p", anyPartition, "the partition to write to; -1 chooses by the hash of the key, as Java does")
-	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression of batches")
-	f.Var(newEnumFlag(&o.acks, "all", "all", "1", "0"), "acks", "who must have a record before it counts: all in-sync replicas, the leader, nobody")
-	f.DurationVar(&o.linger, "linger", 5*time.Millisecond, "how long to wait for more records to a batch")
-	f.Int32Var(&o.maxBatchBytes, "max-message-bytes", 1<<20, "the largest batch and so the largest record, in bytes")
-	f.BoolVar(&o.autoCreate, "auto-create", false, "let the broker create the topic if it is absent")
+	f.StringVarP(&o.key, "key", "k", "", "key for all records")
+	f.StringVarP(&o.separator, "key-separator", "K", "", `separator between key and value in each line, such as : or \t`)
+	f.BoolVar(&o.tombstone, "tombstone", false, "produce empty values as null (tombstones)")
+	f.BoolVar(&o.json, "json", false, "parse each line as a JSON record")
+	f.StringArrayVarP(&o.headers, "header", "H", nil, "header for all records as name=value (repeatable)")
+	f.Int32VarP(&o.partition, "partition", "p", anyPartition, "partition to produce to; -1 partitions by key hash, like the Java client")
+	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression codec")
+	f.Var(newEnumFlag(&o.acks, "all", "all", "1", "0"), "acks", "required acknowledgements: all in-sync replicas, the leader (1) or none (0)")
+	f.DurationVar(&o.linger, "linger", 5*time.Millisecond, "time to wait for more records before sending a batch")
+	f.Int32Var(&o.maxBatchBytes, "max-message-bytes", 1<<20, "maximum size of a batch, and therefore of a record, in bytes")
+	f.BoolVar(&o.autoCreate, "auto-create", false, "allow the broker to create the topic if it does not exist")
 	cmd.MarkFlagsMutuallyExclusive("key", "key-separator", "json")
 	return cmd
 }
@@ -71,7 +73,7 @@ func (c *cli) completeProduce(cmd *cobra.Command, args []string, word string) ([
 	return nil, cobra.ShellCompDirectiveDefault // files
 }
 
-// codecs are the compressions by name.
+// codecs maps the values of --compression to codecs.
 var codecs = map[string]func() kgo.CompressionCodec{
 	"none":   kgo.NoCompression,
 	"gzip":   kgo.GzipCompression,
@@ -91,7 +93,7 @@ func acksOptions(acks string) []kgo.Opt {
 	return []kgo.Opt{kgo.RequiredAcks(kgo.AllISRAcks())}
 }
 
-// parser returns what makes records of lines, headers and partition included.
+// parser returns a recordParser that applies the key, header and partition flags.
 func (o produceOptions) parser(keySet bool) (recordParser, error) {
 	separator, err := unescape(o.separator)
 	if err != nil {
@@ -137,7 +139,7 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 		kgo.ProducerLinger(o.linger),
 		kgo.ProducerBatchMaxBytes(o.maxBatchBytes),
 		kgo.MaxBufferedBytes(64<<20),
-		kgo.AllowIdempotentProduceCancellation(), // what is cancelled is the last that this producer does
+		kgo.AllowIdempotentProduceCancellation(), // safe: nothing is produced after a cancellation
 		kgo.RecordPartitioner(explicitPartitioner{kgo.StickyKeyPartitioner(nil)}),
 	)
 	if o.autoCreate {
@@ -159,7 +161,7 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 		p.partitions = int32(len(details[topic].Partitions))
 	}
 	if len(files) == 0 && isTerminal(c.stdin) {
-		fmt.Fprintln(c.stderr, "each line is a record; Ctrl-D ends the input")
+		fmt.Fprintln(c.stderr, "reading one record per line; press Ctrl-D to finish")
 	}
 	err = p.run(cmd.Context(), c.stdin, files, c.timeout)
 	if c.output == "json" {
@@ -169,16 +171,17 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 	return err
 }
 
-// withCreateTopicHint tells who would write to a topic that does not exist how to make it.
+// withCreateTopicHint replaces the hint of an unknown-topic error with how to create the topic.
 func withCreateTopicHint(err error, topic string) error {
 	var f *userError
 	if errors.As(err, &f) && errors.Is(err, kerr.UnknownTopicOrPartition) {
-		f.hint = "create it with: moldau topic create " + topic + ", or let the broker do it with --auto-create"
+		f.hint = "create it with: moldau topic create " + topic + ", or use --auto-create"
 	}
 	return err
 }
 
-// explicitPartitioner is a partitioner that obeys a record's own partition and asks another for the rest.
+// explicitPartitioner uses a record's own partition if it is set, and the fallback partitioner
+// otherwise.
 type explicitPartitioner struct{ fallback kgo.Partitioner }
 
 func (c explicitPartitioner) ForTopic(topic string) kgo.TopicPartitioner {
@@ -198,7 +201,7 @@ func (c explicitTopicPartitioner) Partition(r *kgo.Record, n int) int {
 	return c.fallback.Partition(r, n)
 }
 
-// OnNewBatch lets records without a key move on to another partition with each batch.
+// OnNewBatch lets the sticky partitioner switch partitions for records without a key.
 func (c explicitTopicPartitioner) OnNewBatch() {
 	if fallback, ok := c.fallback.(kgo.TopicPartitionerOnNewBatch); ok {
 		fallback.OnNewBatch()

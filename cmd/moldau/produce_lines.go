@@ -12,11 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// lineProducer produces lines and keeps count of what became of them.
+// lineProducer produces one record per input line and counts the outcomes.
 type lineProducer struct {
 	client        *kgo.Client
 	topic         string
-	partitions    int32 // 0 where the topic is to be created
+	partitions    int32 // 0 if the topic does not exist yet
 	maxBatchBytes int32
 	parse         recordParser
 	started       time.Time
@@ -25,14 +25,14 @@ type lineProducer struct {
 	mu struct {
 		sync.Mutex
 		read, acked, failed int64
-		bytes               int64     // of keys and values acknowledged
-		lastProgress        time.Time // when the broker last acknowledged something, or the wait for it began
-		err                 error     // the first
+		bytes               int64     // acknowledged key and value bytes
+		lastProgress        time.Time // time of the last acknowledgement, or when the wait for one began
+		err                 error     // first error
 	}
 }
 
-// produceSummary are the exact counts at the end. Unknown are records that may be written or not: the connection was lost,
-// or the user did not wait for the answer.
+// produceSummary holds the record counts of `produce`. Unknown counts the records that may or may
+// not have been written, because the connection was lost or the command ended before the response.
 type produceSummary struct {
 	Topic   string  `json:"topic"`
 	Read    int64   `json:"read"`
@@ -43,19 +43,19 @@ type produceSummary struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// progressLine is the summary as a line of progress.
+// progressLine formats the summary while records are still in flight.
 func (s produceSummary) progressLine() string {
-	return fmt.Sprintf("%s (%s) written to %s, %s on their way, %.0f s", plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic,
+	return fmt.Sprintf("%s (%s) written to %s, %s in flight, %.0f s", plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic,
 		formatCount(s.Unknown), s.Seconds)
 }
 
 func (s produceSummary) String() string {
 	text := fmt.Sprintf("%s (%s) written to %s in %.2f s", plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic, s.Seconds)
 	if s.Failed > 0 {
-		text += fmt.Sprintf(", %s not written", formatCount(s.Failed))
+		text += fmt.Sprintf(", %s failed", formatCount(s.Failed))
 	}
 	if s.Unknown > 0 {
-		text += fmt.Sprintf(", the outcome of %s is not known", formatCount(s.Unknown))
+		text += fmt.Sprintf(", %s with unknown outcome", formatCount(s.Unknown))
 	}
 	return text
 }
@@ -69,21 +69,24 @@ func (p *lineProducer) summary() produceSummary {
 	}
 }
 
-// run produces until the end of the input, the first error or the end of ctx, and then waits for what is on its way.
+// run produces until the input ends, an error occurs or ctx is done, and then waits for the
+// in-flight records.
 func (p *lineProducer) run(ctx context.Context, stdin io.Reader, files []string, timeout time.Duration) error {
 	readCtx, stopReading := context.WithCancel(ctx)
 	defer stopReading()
 	lines := make(chan line, 1024)
 	readErr := make(chan error, 1)
-	// Ends at the end of the input or with readCtx; in a read from a terminal it may outlive the command, and with it the process.
+	// This goroutine exits at the end of the input or when readCtx is done. It is not awaited,
+	// because a read from a terminal can block until the process exits.
 	go func() {
 		readErr <- readLines(readCtx, stdin, files, lines)
 		close(lines)
 	}()
-	// Records have a context of their own: an interrupt ends the reading, and those that are on their way still count.
+	// Records use a separate context, so that an interrupt stops reading but lets in-flight records
+	// complete.
 	sendCtx, cancelSend := context.WithCancelCause(context.WithoutCancel(ctx))
 	var watcher sync.WaitGroup
-	watcher.Go(func() { p.monitor(ctx, sendCtx, cancelSend, timeout) }) // ends with sendCtx, below
+	watcher.Go(func() { p.monitor(ctx, sendCtx, cancelSend, timeout) }) // exits when sendCtx is cancelled below
 	err := p.produceAll(ctx, sendCtx, lines)
 	if err == nil {
 		err = <-readErr
@@ -97,14 +100,14 @@ func (p *lineProducer) run(ctx context.Context, stdin io.Reader, files []string,
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.err != nil {
-		return p.mu.err // it came first
+		return p.mu.err // the produce error occurred first
 	}
 	return err
 }
 
-// monitor shows the progress each second, and gives up on the records on their way when the broker has acknowledged none for as
-// long as patience, or an interrupt is as long ago. The client's own time-out counts from the timestamp of a record, which may
-// be years ago.
+// monitor prints the progress every second. It cancels the in-flight records if none is
+// acknowledged for timeout, or once timeout has passed since an interrupt. The client's delivery
+// timeout is unsuitable because it counts from the record's timestamp, which may be years old.
 func (p *lineProducer) monitor(ctx, sendCtx context.Context, cancelSend context.CancelCauseFunc, timeout time.Duration) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -116,20 +119,20 @@ func (p *lineProducer) monitor(ctx, sendCtx context.Context, cancelSend context.
 			return
 		case <-interrupted:
 			interrupted = nil
-			defer time.AfterFunc(timeout, func() { cancelSend(errors.New("interrupted before the broker acknowledged everything")) }).Stop()
+			defer time.AfterFunc(timeout, func() { cancelSend(errors.New("interrupted before all records were acknowledged")) }).Stop()
 		case now := <-tick.C:
 			p.progress.show(p.summary().progressLine())
 			if p.stalledFor(now) > timeout {
 				cancelSend(&userError{
-					message: fmt.Sprintf("the broker has acknowledged nothing for %v", timeout),
-					hint:    "look at the partitions' leaders: moldau topic describe " + p.topic,
+					message: fmt.Sprintf("no acknowledgement from the broker for %v", timeout),
+					hint:    "check the partition leaders with: moldau topic describe " + p.topic,
 				})
 			}
 		}
 	}
 }
 
-// stalledFor returns how long ago the last sign of life from the broker is, if records are on their way.
+// stalledFor returns the time since the last acknowledgement, or 0 if no records are in flight.
 func (p *lineProducer) stalledFor(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -139,7 +142,7 @@ func (p *lineProducer) stalledFor(now time.Time) time.Duration {
 	return now.Sub(p.mu.lastProgress)
 }
 
-// produceAll hands the lines to the client, in order, until there are no more.
+// produceAll produces the lines in order until the channel is closed.
 func (p *lineProducer) produceAll(ctx, sendCtx context.Context, lines <-chan line) error {
 	for {
 		select {
@@ -163,19 +166,19 @@ func (p *lineProducer) produceLine(ctx context.Context, l line) error {
 	}
 	if p.partitions > 0 && r.Partition >= p.partitions {
 		return &userError{
-			message: fmt.Sprintf("%s: there is no partition %d: %s has %s", l.location(), r.Partition, p.topic, plural(int64(p.partitions), "partition")),
+			message: fmt.Sprintf("%s: partition %d does not exist: %s has %s", l.location(), r.Partition, p.topic, plural(int64(p.partitions), "partition")),
 			hint:    fmt.Sprintf("use 0 to %d, or add partitions with: moldau topic alter %s --partitions %d", p.partitions-1, p.topic, r.Partition+1),
 		}
 	}
 	if size := recordSize(r); size > int(p.maxBatchBytes) {
 		return &userError{
-			message: fmt.Sprintf("%s: the record has %s bytes, more than --max-message-bytes %d", l.location(), formatCount(int64(size)), p.maxBatchBytes),
-			hint:    "a larger --max-message-bytes, if the topic's max.message.bytes allows it",
+			message: fmt.Sprintf("%s: record size of %s bytes exceeds --max-message-bytes %d", l.location(), formatCount(int64(size)), p.maxBatchBytes),
+			hint:    "increase --max-message-bytes, up to the topic's max.message.bytes",
 		}
 	}
 	p.mu.Lock()
 	if p.mu.read == p.mu.acked+p.mu.failed {
-		p.mu.lastProgress = time.Now() // the wait begins
+		p.mu.lastProgress = time.Now() // first record in flight: restart the stall timer
 	}
 	err = p.mu.err
 	if err == nil {
@@ -189,7 +192,7 @@ func (p *lineProducer) produceLine(ctx context.Context, l line) error {
 	return nil
 }
 
-// recordSize is the number of bytes of a batch with this record alone, give or take a few.
+// recordSize estimates the size in bytes of a batch that contains only r.
 func recordSize(r *kgo.Record) int {
 	const batchHeader = 61 // of a v2 batch
 	size := batchHeader + 10 + len(r.Key) + len(r.Value)
@@ -199,7 +202,7 @@ func recordSize(r *kgo.Record) int {
 	return size
 }
 
-// onDelivery counts one record; the client calls it once for each.
+// onDelivery records the outcome of one record. The client calls it exactly once per record.
 func (p *lineProducer) onDelivery(ctx context.Context, l line, r *kgo.Record, err error) {
 	if errors.Is(err, context.Canceled) {
 		err = context.Cause(ctx)
@@ -219,13 +222,14 @@ func (p *lineProducer) onDelivery(ctx context.Context, l line, r *kgo.Record, er
 		err = translateError(err, p.topic, "")
 		var f *userError
 		if errors.As(err, &f) && errors.Is(err, kerr.InvalidRecord) && r.Key == nil {
-			f.hint = keyRequiredHint // the client does not hand on what the broker said
+			f.hint = keyRequiredHint // kgo does not expose the broker's error message
 		}
 		p.mu.err = withLocation(l.location(), err)
 	}
 }
 
-// isDefiniteFailure reports whether err means that the record is not in the log. After a time-out or a lost connection nobody knows.
+// isDefiniteFailure reports whether err guarantees that the record was not written. After a timeout
+// or a lost connection the outcome is unknown.
 func isDefiniteFailure(err error) bool {
 	var ke *kerr.Error
 	return errors.As(err, &ke) && ke != kerr.RequestTimedOut && ke != kerr.NotEnoughReplicasAfterAppend

@@ -15,17 +15,17 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Exit codes: what was asked for is done, it failed, it was not understood.
+// Process exit codes.
 const (
 	exitOK     = 0
 	exitFailed = 1
 	exitUsage  = 2
 )
 
-// environ is the environment as os.Environ gives it: key=value, the last of a key counts.
+// environ holds key=value pairs in the format of os.Environ. The last entry for a key wins.
 type environ []string
 
-// get returns the value of key, or "" where it is not set.
+// get returns the value of key, or "" if it is not set.
 func (e environ) get(key string) string {
 	for _, kv := range slices.Backward(e) {
 		if k, v, ok := strings.Cut(kv, "="); ok && k == key {
@@ -35,7 +35,7 @@ func (e environ) get(key string) string {
 	return ""
 }
 
-// cli is one invocation of the program: what surrounds it, and the global flags.
+// cli holds the process environment and the global flags of one invocation.
 type cli struct {
 	env    environ
 	stdin  io.Reader
@@ -43,15 +43,15 @@ type cli struct {
 	stderr io.Writer
 	now    func() time.Time
 
-	program string // how the user may start this program again
+	program string // how to invoke this program, for suggested commands
 
 	bootstrap []string      // --bootstrap-server
 	context   string        // --context
 	output    string        // --output: text or json
-	timeout   time.Duration // --timeout: how long one step may take before it is given up
+	timeout   time.Duration // --timeout: limit for a single operation
 }
 
-// run executes one command line and returns the exit code. Cancelling ctx is what an interrupt from the keyboard does.
+// run executes one command line and returns the exit code. Cancelling ctx acts like Ctrl-C.
 func run(ctx context.Context, args []string, env []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	c := &cli{env: env, stdin: stdin, stdout: stdout, stderr: stderr, now: time.Now, program: programName()}
 	root := newRoot(c)
@@ -59,7 +59,7 @@ func run(ctx context.Context, args []string, env []string, stdin io.Reader, stdo
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	c.initHelpAndCompletion(root) // after SetOut: the command that prints completions keeps the output that it finds
+	c.initHelpAndCompletion(root) // after SetOut: cobra's completion command captures the writer
 	started := trackRunStart(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
@@ -74,13 +74,13 @@ func run(ctx context.Context, args []string, env []string, stdin io.Reader, stdo
 	return exitFailed
 }
 
-// newRoot is the table of contents of the command line.
+// newRoot builds the command tree and registers the global flags.
 func newRoot(c *cli) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "moldau",
-		Short: "A streaming broker for every Kafka client, and its tools",
-		Long: `Moldau is a streaming broker that every Apache Kafka client can use, in one binary
-with the tools to work with it. The tools work with any Kafka-compatible broker.`,
+		Short: "A Kafka-compatible streaming broker and command-line tools",
+		Long: `Moldau is a streaming broker compatible with Apache Kafka clients. This binary
+contains the broker and tools that work with any Kafka-compatible cluster.`,
 		Example: `  moldau topic create orders -p 6
   echo 'hello' | moldau produce orders
   moldau consume orders --from start`,
@@ -89,10 +89,10 @@ with the tools to work with it. The tools work with any Kafka-compatible broker.
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			if cmd.Flags().Changed("bootstrap-server") && len(c.bootstrap) == 0 {
-				return usagef("--bootstrap-server is empty; it has the form host:port,…")
+				return usagef("--bootstrap-server is empty; expected a comma-separated list of host:port")
 			}
 			if c.timeout <= 0 {
-				return usagef("--timeout must be more than 0")
+				return usagef("--timeout must be greater than 0")
 			}
 			return nil
 		},
@@ -102,10 +102,10 @@ with the tools to work with it. The tools work with any Kafka-compatible broker.
 	flags := root.PersistentFlags()
 	flags.SortFlags = false
 	flags.StringSliceVarP(&c.bootstrap, "bootstrap-server", "b", nil,
-		"brokers to begin with, as host:port,… (env MOLDAU_BOOTSTRAP; default 127.0.0.1:9092)")
-	flags.StringVar(&c.context, "context", "", "named context to take the brokers from (env MOLDAU_CONTEXT; see: moldau context)")
-	flags.VarP(newEnumFlag(&c.output, "text", "text", "json"), "output", "o", "form of the output: text or json")
-	flags.DurationVar(&c.timeout, "timeout", 15*time.Second, "how long to try before a step is given up")
+		"comma-separated list of bootstrap brokers as host:port (env MOLDAU_BOOTSTRAP; default 127.0.0.1:9092)")
+	flags.StringVar(&c.context, "context", "", "name of the context to use (env MOLDAU_CONTEXT; see 'moldau context')")
+	flags.VarP(newEnumFlag(&c.output, "text", "text", "json"), "output", "o", "output format: text or json")
+	flags.DurationVar(&c.timeout, "timeout", 15*time.Second, "timeout for each operation, including retries")
 	root.AddCommand(
 		withoutClientFlags(newDemo(c)),
 		withoutClientFlags(newServe(c)),
@@ -127,7 +127,8 @@ with the tools to work with it. The tools work with any Kafka-compatible broker.
 	return root
 }
 
-// withoutClientFlags makes a command one that asks no broker: the flags that say which are not shown in its help, and not understood.
+// withoutClientFlags marks a command that does not connect to a broker. It hides the connection
+// flags from the command's help and rejects them if they are set.
 func withoutClientFlags(cmd *cobra.Command) *cobra.Command {
 	clientFlags := []string{"bootstrap-server", "context", "timeout"}
 	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
@@ -139,7 +140,7 @@ func withoutClientFlags(cmd *cobra.Command) *cobra.Command {
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		for _, name := range clientFlags {
 			if cmd.Flag(name).Changed {
-				return usagef("--%s is for commands that ask a broker, and this one asks none", name)
+				return usagef("--%s is not supported: this command does not connect to a broker", name)
 			}
 		}
 		return nil
@@ -147,7 +148,8 @@ func withoutClientFlags(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// newParentCommand is a command that only has commands under it: alone it prints its help, with a word it does not know it says so.
+// newParentCommand returns a command that only groups subcommands. It prints its help when run
+// without arguments and suggests similar names for an unknown subcommand.
 func newParentCommand(use, short, example string, sub ...*cobra.Command) *cobra.Command {
 	group := &cobra.Command{
 		Use:     use,
@@ -159,9 +161,9 @@ func newParentCommand(use, short, example string, sub ...*cobra.Command) *cobra.
 			}
 			suggestions := cmd.SuggestionsFor(args[0])
 			if len(suggestions) == 0 {
-				return usagef("%q is no command", args[0])
+				return usagef("unknown command %q", args[0])
 			}
-			return usagef("%q is no command; did you mean %s?", args[0], strings.Join(suggestions, " or "))
+			return usagef("unknown command %q; did you mean %s?", args[0], strings.Join(suggestions, " or "))
 		},
 		SuggestionsMinimumDistance: 2,
 	}
@@ -169,7 +171,8 @@ func newParentCommand(use, short, example string, sub ...*cobra.Command) *cobra.
 	return group
 }
 
-// programName is how the user started this program: the path as it was typed, or the go command that built it.
+// programName returns the command that invokes this program: the path as the user typed it, or the
+// "go run" command if the binary is in Go's build cache.
 func programName() string {
 	exe, err := os.Executable()
 	if err != nil {
@@ -185,8 +188,8 @@ func invocationName(executable, typed string) string {
 	return typed
 }
 
-// initHelpAndCompletion adds what the shell may complete, and the commands that cobra would add by itself. Its own ones take a word that they do not know for a
-// wish for help.
+// initHelpAndCompletion registers shell completion and adds the help and completion commands. It
+// overrides cobra's defaults, which print help for an unknown argument instead of failing.
 func (c *cli) initHelpAndCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	c.registerFlagCompletions(root)
@@ -196,12 +199,12 @@ func (c *cli) initHelpAndCompletion(root *cobra.Command) {
 	}
 	root.SetHelpCommand(&cobra.Command{
 		Use:     "help [COMMAND]",
-		Short:   "Print the help of a command",
+		Short:   "Show help for a command",
 		Example: "  moldau help topic create",
 		RunE: func(_ *cobra.Command, args []string) error {
 			target, rest, err := root.Find(args)
 			if err != nil || target.HasSubCommands() && len(rest) > 0 {
-				return usagef("%q is no command", strings.Join(args, " "))
+				return usagef("unknown command %q", strings.Join(args, " "))
 			}
 			target.InitDefaultHelpFlag()
 			return target.Help()
@@ -209,41 +212,42 @@ func (c *cli) initHelpAndCompletion(root *cobra.Command) {
 	})
 }
 
-// simplifyFlagError takes the name of a function of Go's library out of the error of a flag's value.
+// simplifyFlagError replaces strconv's wording in a flag parsing error with a plain message.
 func simplifyFlagError(err error) error {
 	prefix, cause, found := strings.Cut(err.Error(), ": strconv.")
 	switch {
 	case !found:
 		return err
 	case strings.HasSuffix(cause, "out of range"):
-		return fmt.Errorf("%s: it is too large or too small", prefix)
+		return fmt.Errorf("%s: value out of range", prefix)
 	case strings.HasPrefix(cause, "ParseBool"):
-		return fmt.Errorf("%s: it is true or false", prefix)
+		return fmt.Errorf("%s: must be true or false", prefix)
 	}
-	return fmt.Errorf("%s: it is not a number", prefix)
+	return fmt.Errorf("%s: must be a number", prefix)
 }
 
-// unlimitedArgs is the max of takes for a command that takes any number of words.
+// unlimitedArgs is the max argument of argsBetween for a command with no upper limit.
 const unlimitedArgs = math.MaxInt
 
-// argsBetween is the check of a command that takes min to max words.
+// argsBetween returns a validator that accepts min to max positional arguments, inclusive.
 func argsBetween(min, max int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		_, usage, _ := strings.Cut(cmd.Use, " ")
 		switch {
 		case len(args) < min:
-			return fmt.Errorf("something is missing: it takes %s", usage)
+			return fmt.Errorf("missing argument: expected %s", usage)
 		case len(args) > max && max == 0:
-			return fmt.Errorf("%q is too much: it takes flags only", args[0])
+			return fmt.Errorf("unexpected argument %q: this command accepts only flags", args[0])
 		case len(args) > max:
-			return fmt.Errorf("%q is too much: it takes %s", args[max], usage)
+			return fmt.Errorf("unexpected argument %q: expected %s", args[max], usage)
 		}
 		return nil
 	}
 }
 
-// trackRunStart makes every command of the tree note when its own work starts. An error before that moment is one of
-// usage: cobra gives errors of flags, arguments and unknown commands no type of their own.
+// trackRunStart wraps every RunE in the tree and returns a flag that is set once one of them
+// starts. Any earlier error is a usage error. Cobra has no error type for bad flags, bad arguments
+// or unknown commands.
 func trackRunStart(cmd *cobra.Command) *bool {
 	started := new(bool)
 	var wrap func(*cobra.Command)
@@ -262,7 +266,7 @@ func trackRunStart(cmd *cobra.Command) *bool {
 	return started
 }
 
-// enumFlag is the value of a flag that takes one of a few words.
+// enumFlag is a flag value that must be one of a fixed set of strings.
 type enumFlag struct {
 	value   *string
 	allowed []string
@@ -278,13 +282,14 @@ func (c *enumFlag) Type() string   { return strings.Join(c.allowed, "|") }
 
 func (c *enumFlag) Set(s string) error {
 	if !slices.Contains(c.allowed, s) {
-		return fmt.Errorf("it is one of %s", strings.Join(c.allowed, ", "))
+		return fmt.Errorf("must be one of %s", strings.Join(c.allowed, ", "))
 	}
 	*c.value = s
 	return nil
 }
 
-// enumListFlag is the value of a flag that takes some of a few words, with commas between them or repeated, in upper or lower case.
+// enumListFlag is a flag value that collects strings from a fixed set, ignoring case. Values may be
+// comma-separated, and the flag may be repeated.
 type enumListFlag struct {
 	values  *[]string
 	allowed []string
@@ -301,7 +306,7 @@ func (c *enumListFlag) Set(s string) error {
 	for _, word := range strings.Split(s, ",") {
 		i := slices.IndexFunc(c.allowed, func(a string) bool { return strings.EqualFold(a, strings.TrimSpace(word)) })
 		if i < 0 {
-			return fmt.Errorf("%q is none of %s", word, strings.Join(c.allowed, ", "))
+			return fmt.Errorf("%q is not one of %s", word, strings.Join(c.allowed, ", "))
 		}
 		*c.values = append(*c.values, c.allowed[i])
 	}

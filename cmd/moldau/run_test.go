@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// shell runs command lines with an environment of their own.
+// shell runs command lines in process with an isolated environment.
 type shell struct {
 	t   *testing.T
 	env []string
@@ -25,7 +25,7 @@ func newShell(t *testing.T, env ...string) shell {
 	return shell{t, append([]string{"MOLDAU_CONFIG_DIR=" + t.TempDir()}, env...)}
 }
 
-// result is what a command line did.
+// result is the exit code and output of a command line.
 type result struct {
 	code           int
 	stdout, stderr string
@@ -38,7 +38,7 @@ func (s shell) run(stdin string, args ...string) result {
 	return result{code, stdout.String(), stderr.String()}
 }
 
-// mustRun is run for a command line that must succeed, and returns its standard output.
+// mustRun runs a command line that must succeed and returns its standard output.
 func (s shell) mustRun(stdin string, args ...string) string {
 	s.t.Helper()
 	r := s.run(stdin, args...)
@@ -48,7 +48,7 @@ func (s shell) mustRun(stdin string, args ...string) string {
 	return r.stdout
 }
 
-// deadAddress refuses connections: port 1 of the loopback has no service.
+// deadAddress refuses connections: nothing listens on loopback port 1.
 const deadAddress = "127.0.0.1:1"
 
 func TestExitCodesAndMessages(t *testing.T) {
@@ -64,77 +64,77 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"version", exitOK, "platform"},
 		{"topc", exitUsage, "Did you mean this?"},
 		{"topic lst", exitUsage, "did you mean list?"},
-		{"topic frobnicate", exitUsage, `"frobnicate" is no command`},
-		{"topic create", exitUsage, "something is missing: it takes NAME..."},
-		{"topic list extra", exitUsage, `"extra" is too much`},
+		{"topic frobnicate", exitUsage, `unknown command "frobnicate"`},
+		{"topic create", exitUsage, "missing argument: expected NAME..."},
+		{"topic list extra", exitUsage, `unexpected argument "extra"`},
 		{"topic list --nope", exitUsage, "unknown flag: --nope"},
-		{"topic list -o yaml", exitUsage, "it is one of text, json"},
+		{"topic list -o yaml", exitUsage, "must be one of text, json"},
 		{"--version", exitOK, "moldau "},
 		{"help topic create", exitOK, "Create topics"},
-		{"help frob", exitUsage, `"frob" is no command`},
-		{"completion tcsh", exitUsage, `"tcsh" is no command`},
+		{"help frob", exitUsage, `unknown command "frob"`},
+		{"completion tcsh", exitUsage, `unknown command "tcsh"`},
 		{"completion bash", exitOK, "bash completion"},
 		{"demo --lines 0", exitUsage, "--lines must be at least 1"},
-		{"serve -b 127.0.0.1:19092", exitUsage, "--bootstrap-server is for commands that ask a broker"},
-		{"log verify . --timeout 1s", exitUsage, "--timeout is for commands that ask a broker"},
-		{"topic list --timeout 0", exitUsage, "--timeout must be more than 0"},
+		{"serve -b 127.0.0.1:19092", exitUsage, "--bootstrap-server is not supported"},
+		{"log verify . --timeout 1s", exitUsage, "--timeout is not supported"},
+		{"topic list --timeout 0", exitUsage, "--timeout must be greater than 0"},
 		{"context list", exitOK, "no contexts"},
-		{"topic create t -p x", exitUsage, `"x" for "-p, --partitions" flag: it is not a number` + "\n"},
-		{"topic create t -r 70000", exitUsage, "flag: it is too large or too small\n"},
+		{"topic create t -p x", exitUsage, "\"x\" for \"-p, --partitions\" flag: must be a number\n"},
+		{"topic create t -r 70000", exitUsage, "flag: value out of range\n"},
 		{"topic list --bootstrap-server=", exitUsage, "--bootstrap-server is empty"},
-		{"topic list -b a:1,", exitUsage, "an address of a broker is empty"},
+		{"topic list -b a:1,", exitUsage, "empty broker address"},
 		{"consume --help", exitOK, `(default "%v\n")`},
 		{"consume t --max -1", exitUsage, "--max must be at least 0"},
-		{"consume t -o json -f %v", exitUsage, "exclude each other"},
+		{"consume t -o json -f %v", exitUsage, "mutually exclusive"},
 		{"topic create t -c novalue", exitUsage, "not of the form key=value"},
 		{"topic create a/b", exitFailed, "a character other than"},
 		{"topic alter t", exitUsage, "nothing to alter"},
 		{"config set topic t", exitUsage, "nothing to set"},
-		{"config set nothing t a=b", exitUsage, "bears no configurations"},
-		{"config describe topic", exitUsage, "the name of the topic is missing"},
+		{"config set nothing t a=b", exitUsage, "unknown resource type"},
+		{"config describe topic", exitUsage, "missing topic name"},
 		{"config docs retenton.ms", exitFailed, "moldau config docs retention.ms"},
 		{"config docs retention.ms", exitOK, "604800000"},
 		{"config docs retention", exitOK, "log.retention.hours"},
-		{"group list --type shared", exitUsage, `"shared" is none of classic, consumer`},
-		{"group list --state Empty,Stabel", exitUsage, `"Stabel" is none of Empty, Stable`},
-		{"txn list --state ongoin", exitUsage, `"ongoin" is none of Empty, Ongoing`},
-		{"txn list --state ongoing", exitFailed, "nothing listens at " + deadAddress},
-		{"topic delete t __consumer_offsets", exitFailed, "nothing is deleted"},
-		{"topic delete t __consumer_offsets --internal", exitFailed, "nothing listens at " + deadAddress},
+		{"group list --type shared", exitUsage, `"shared" is not one of classic, consumer`},
+		{"group list --state Empty,Stabel", exitUsage, `"Stabel" is not one of Empty, Stable`},
+		{"txn list --state ongoin", exitUsage, `"ongoin" is not one of Empty, Ongoing`},
+		{"txn list --state ongoing", exitFailed, "cannot connect to " + deadAddress},
+		{"topic delete t __consumer_offsets", exitFailed, "no topics were deleted"},
+		{"topic delete t __consumer_offsets --internal", exitFailed, "cannot connect to " + deadAddress},
 		{"config docs", exitOK, "| `log.dirs` |"},
-		{"consume t --from noon", exitUsage, "is no place"},
-		{"consume t --until noon", exitUsage, "is no place"},
-		{"consume t -f %q", exitUsage, "%q is no verb"},
-		{"consume t -p x", exitUsage, "neither a partition nor a range"},
+		{"consume t --from noon", exitUsage, "invalid position"},
+		{"consume t --until noon", exitUsage, "invalid position"},
+		{"consume t -f %q", exitUsage, "unknown verb %q"},
+		{"consume t -p x", exitUsage, "invalid partition"},
 		{"produce t --json --key k", exitUsage, "none of the others can be"},
 		{"produce t -H x", exitUsage, "not of the form name=value"},
-		{"produce t -z rar", exitUsage, "it is one of none, gzip"},
+		{"produce t -z rar", exitUsage, "must be one of none, gzip"},
 		{"bench produce --clients 0", exitUsage, "--clients must be at least 1"},
-		{"bench produce --duration 0", exitUsage, "give --records or --duration"},
+		{"bench produce --duration 0", exitUsage, "specify --records or --duration"},
 		{"bench e2e --rate 0", exitUsage, "--rate must be more than 0"},
 		{"bench e2e --size 4", exitUsage, "--size must be at least 8"},
-		{"backup create", exitUsage, "it takes REPO"},
+		{"backup create", exitUsage, "expected REPO"},
 		{"backup create x --limit -1", exitUsage, "--limit must be at least 0"},
-		{"backup create x", exitFailed, "nothing listens at " + deadAddress},
-		{"backup restore x", exitUsage, "--to is missing"},
+		{"backup create x", exitFailed, "cannot connect to " + deadAddress},
+		{"backup restore x", exitUsage, "--to is required"},
 		{"backup restore testdata/none --to x", exitFailed, "testdata/none"},
 		{"backup list testdata/none", exitFailed, "testdata/none"},
-		{"backup verify .", exitFailed, "holds no backup"},
-		{"import --to x", exitUsage, "it takes DIR..."},
-		{"import x", exitUsage, "--to is missing"},
-		{"import testdata/none --to x", exitFailed, "testdata/none is no log directory"},
-		{"topic list", exitFailed, "nothing listens at " + deadAddress},
+		{"backup verify .", exitFailed, "contains no complete backup"},
+		{"import --to x", exitUsage, "expected DIR..."},
+		{"import x", exitUsage, "--to is required"},
+		{"import testdata/none --to x", exitFailed, "testdata/none is not a log directory"},
+		{"topic list", exitFailed, "cannot connect to " + deadAddress},
 		{"produce t", exitFailed, "connection refused"},
 		{"consume t", exitFailed, "moldau serve"},
 		{"cluster info -b nonsense:port", exitUsage, "host:port"},
-		{"cluster info --context nowhere", exitFailed, `there is no context "nowhere"`},
+		{"cluster info --context nowhere", exitFailed, `context "nowhere" does not exist`},
 	} {
 		r := s.run("", strings.Fields(c.args)...)
 		if r.code != c.code || !strings.Contains(r.stdout+r.stderr, c.want) {
 			t.Errorf("moldau %s: exit code %d, want %d, with %q in\n%s%s", c.args, r.code, c.code, c.want, r.stdout, r.stderr)
 		}
 		if c.code == exitUsage && !strings.Contains(r.stderr, "--help' for usage") {
-			t.Errorf("moldau %s: no word about help in %q", c.args, r.stderr)
+			t.Errorf("moldau %s: no reference to --help in %q", c.args, r.stderr)
 		}
 		if c.code == exitOK && r.stderr != "" {
 			t.Errorf("moldau %s: wrote %q to standard error", c.args, r.stderr)
@@ -150,7 +150,7 @@ func TestEveryCommandHasAnExample(t *testing.T) {
 		}
 		for _, text := range strings.Split(cmd.Example, "\n") {
 			if !strings.Contains(text, "moldau ") || !strings.HasPrefix(text, "  ") {
-				t.Errorf("%s: the example %q is no command line of moldau, indented by two", cmd.CommandPath(), text)
+				t.Errorf("%s: example %q must be a moldau command line indented by two spaces", cmd.CommandPath(), text)
 			}
 		}
 		for _, sub := range cmd.Commands() {
@@ -160,7 +160,6 @@ func TestEveryCommandHasAnExample(t *testing.T) {
 	visit(newRoot(&cli{}))
 }
 
-// TestHelpHidesClientFlagsForLocalCommands: the help of a command that asks no broker does not say how to choose one.
 func TestHelpHidesClientFlagsForLocalCommands(t *testing.T) {
 	for args, want := range map[string]bool{"serve": false, "log verify": false, "config docs": false, "config describe": true, "topic list": true} {
 		got := newShell(t).mustRun("", append(strings.Fields(args), "--help")...)
@@ -181,13 +180,13 @@ func TestExamplesUseValidCommandsAndFlags(t *testing.T) {
 				}
 				target, rest, err := root.Find(words[1:])
 				if err != nil || target.HasAvailableSubCommands() && len(rest) > 0 {
-					t.Errorf("%s: the example %q names no command: %v", cmd.CommandPath(), part, err)
+					t.Errorf("%s: example %q uses an unknown command: %v", cmd.CommandPath(), part, err)
 					continue
 				}
 				for _, word := range rest {
 					name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
 					if strings.HasPrefix(word, "--") && target.Flag(name) == nil {
-						t.Errorf("%s: the example %q has a flag %s that there is not", cmd.CommandPath(), part, word)
+						t.Errorf("%s: example %q uses the unknown flag %s", cmd.CommandPath(), part, word)
 					}
 				}
 			}
@@ -203,18 +202,18 @@ func TestExamplesUseValidCommandsAndFlags(t *testing.T) {
 func TestContexts(t *testing.T) {
 	s := newShell(t)
 	if got := s.mustRun("", "context", "list", "-o", "json"); !strings.Contains(got, `"contexts": {}`) {
-		t.Errorf("at first: %s", got)
+		t.Errorf("initial context list: %s", got)
 	}
 	s.mustRun("", "context", "set", "dev", "-b", "127.0.0.1:2,kafka")
 	s.mustRun("", "context", "set", "prod", "-b", "127.0.0.1:3")
-	if got, want := s.mustRun("", "context", "list"), "NAME  USED  BOOTSTRAP\ndev   *     127.0.0.1:2,kafka:9092\nprod        127.0.0.1:3\n"; got != want {
-		t.Errorf("two contexts, the first in use:\n%s\nwant\n%s", got, want)
+	if got, want := s.mustRun("", "context", "list"), "NAME  CURRENT  BOOTSTRAP\ndev   *        127.0.0.1:2,kafka:9092\nprod           127.0.0.1:3\n"; got != want {
+		t.Errorf("two contexts, the first current:\n%s\nwant\n%s", got, want)
 	}
 	s.mustRun("", "context", "use", "prod")
 	if r := s.run("", "topic", "list"); r.code != exitFailed || !strings.Contains(r.stderr, "127.0.0.1:3") {
-		t.Errorf("the context in use is not used: %s", r.stderr)
+		t.Errorf("the current context was ignored: %s", r.stderr)
 	}
-	if r := s.run("", "context", "use", "staging"); r.code != exitFailed || !strings.Contains(r.stderr, `no context "staging"`) {
+	if r := s.run("", "context", "use", "staging"); r.code != exitFailed || !strings.Contains(r.stderr, `context "staging" does not exist`) {
 		t.Errorf("use of an absent context: %d %s", r.code, r.stderr)
 	}
 	if r := s.run("", "context", "set", "x"); r.code != exitUsage {
@@ -222,7 +221,7 @@ func TestContexts(t *testing.T) {
 	}
 	s.mustRun("", "context", "delete", "prod")
 	if got := s.mustRun("", "context", "list"); strings.Contains(got, "prod") || strings.Contains(got, "*") {
-		t.Errorf("after the one in use was deleted: %s", got)
+		t.Errorf("after deleting the current context: %s", got)
 	}
 }
 
@@ -267,7 +266,7 @@ func TestBootstrapAddressPrecedence(t *testing.T) {
 	}
 	none := &cli{env: newShell(t).env}
 	if got, err := none.bootstrapAddresses(); err != nil || !slices.Equal(got, []string{defaultAddress}) {
-		t.Errorf("nothing said: %v, %v, want %s", got, err, defaultAddress)
+		t.Errorf("no configuration: %v, %v, want %s", got, err, defaultAddress)
 	}
 }
 
@@ -294,32 +293,31 @@ func TestTranslateError(t *testing.T) {
 		message    string
 		want, hint string
 	}{
-		{kerr.UnknownTopicOrPartition, "", "topic orders does not exist (UNKNOWN_TOPIC_OR_PARTITION)", "see what there is: moldau topic list"},
-		{kerr.InvalidTopicException, "", "orders is not a name that a topic can have (INVALID_TOPIC_EXCEPTION)", "use 1 to 249 of a-z A-Z 0-9 . _ -"},
-		{kerr.InvalidTopicException, "Topic 'a_c' collides with existing topics: a.c", "orders is not a name that a topic can have: " +
-			"Topic 'a_c' collides with existing topics: a.c (INVALID_TOPIC_EXCEPTION)", "choose a name that differs in more than . and _"},
-		{kerr.InvalidRecord, "bad offset", "topic orders refused the record: bad offset (INVALID_RECORD)", ""},
-		{kerr.InvalidRecord, "a Key is missing", "topic orders refused the record: a Key is missing (INVALID_RECORD)", keyRequiredHint},
-		{kerr.InvalidConfig, "Unknown topic config name: foo", "a configuration of topic orders is not valid: Unknown topic config name: foo (INVALID_CONFIG)",
-			"every key with its values: moldau config docs"},
+		{kerr.UnknownTopicOrPartition, "", "topic orders does not exist (UNKNOWN_TOPIC_OR_PARTITION)", "list topics with: moldau topic list"},
+		{kerr.InvalidTopicException, "", "invalid topic name orders (INVALID_TOPIC_EXCEPTION)", "use 1 to 249 characters from a-z A-Z 0-9 . _ -"},
+		{kerr.InvalidTopicException, "Topic 'a_c' collides with existing topics: a.c", "invalid topic name orders: Topic 'a_c' collides with existing topics: a.c (INVALID_TOPIC_EXCEPTION)", "choose a name that differs from existing topics by more than '.' and '_'"},
+		{kerr.InvalidRecord, "bad offset", "topic orders rejected the record: bad offset (INVALID_RECORD)", ""},
+		{kerr.InvalidRecord, "a Key is missing", "topic orders rejected the record: a Key is missing (INVALID_RECORD)", keyRequiredHint},
+		{kerr.InvalidConfig, "Unknown topic config name: foo", "invalid config for topic orders: Unknown topic config name: foo (INVALID_CONFIG)",
+			"list valid keys and values with: moldau config docs"},
 		{kerr.UnknownServerError, "it broke.", "topic orders: The server experienced an unexpected error when processing the request: it broke (UNKNOWN_SERVER_ERROR)", ""},
 		{errors.New("plain"), "", "plain", ""},
 	} {
 		err := translateError(c.err, "orders", c.message)
 		var f *userError
 		if errors.As(err, &f) && f.hint != c.hint || err.Error() != c.want || !errors.Is(err, c.err) {
-			t.Errorf("%v: %q (%+v), want %q, try %q", c.err, err, f, c.want, c.hint)
+			t.Errorf("%v: %q (%+v), want %q, hint %q", c.err, err, f, c.want, c.hint)
 		}
 		if again := translateError(err, "other", ""); again.Error() != c.want {
-			t.Errorf("explained twice: %q", again)
+			t.Errorf("translated twice: %q", again)
 		}
 	}
 	if translateError(nil, "t", "") != nil {
-		t.Error("no error became one")
+		t.Error("nil was translated to an error")
 	}
 }
 
-// TestFetchErrorIncludesLocation: the client's error for a wrong checksum does not say where.
+// kgo's error for a CRC mismatch does not include the partition or the offset.
 func TestFetchErrorIncludesLocation(t *testing.T) {
 	err := fetchError("orders", 3, 42, errors.New("encoded crc 1 does not match calculated crc 2"), "--from")
 	var f *userError
@@ -327,9 +325,9 @@ func TestFetchErrorIncludesLocation(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	if err := fetchError("orders", 3, -1, errors.New("a bad byte"), "--from"); !strings.Contains(err.Error(), "partition 3 of orders cannot be read: a bad byte") {
-		t.Errorf("where the offset is not known: %v", err)
+		t.Errorf("with an unknown offset: %v", err)
 	}
-	if err := fetchError("orders", 3, 42, kerr.TopicAuthorizationFailed, ""); !strings.Contains(err.Error(), "you may not") {
+	if err := fetchError("orders", 3, 42, kerr.TopicAuthorizationFailed, ""); !strings.Contains(err.Error(), "not authorized") {
 		t.Errorf("%v", err)
 	}
 }
@@ -345,7 +343,7 @@ func TestErrorTextsHaveAtMostOnePlaceholder(t *testing.T) {
 func TestPrintErrorPrintsHintPerJoinedError(t *testing.T) {
 	var b strings.Builder
 	printError(&b, errors.Join(&userError{message: "one", hint: "this"}, errors.New("two"), errors.Join(&userError{message: "three"})))
-	if got, want := b.String(), "moldau: one\n  try: this\nmoldau: two\nmoldau: three\n"; got != want {
+	if got, want := b.String(), "moldau: one\n  hint: this\nmoldau: two\nmoldau: three\n"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
@@ -353,12 +351,12 @@ func TestPrintErrorPrintsHintPerJoinedError(t *testing.T) {
 func TestFormatCountAndBytes(t *testing.T) {
 	for n, want := range map[int64]string{0: "0", 999: "999", 1000: "1,000", 1234567: "1,234,567", -1000: "-1,000", -100: "-100"} {
 		if got := formatCount(n); got != want {
-			t.Errorf("count(%d) = %q, want %q", n, got, want)
+			t.Errorf("formatCount(%d) = %q, want %q", n, got, want)
 		}
 	}
 	for n, want := range map[float64]string{0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 1536: "1.5 KiB", 3 << 30: "3.0 GiB"} {
 		if got := formatBytes(n); got != want {
-			t.Errorf("byteSize(%v) = %q, want %q", n, got, want)
+			t.Errorf("formatBytes(%v) = %q, want %q", n, got, want)
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// newServe runs a broker.
+// newServe returns the command that runs a broker.
 func newServe(c *cli) *cobra.Command {
 	var flags configFlags
 	cmd := &cobra.Command{
@@ -67,11 +67,11 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 	return broker.Run(ctx, broker.Options{Env: env.Real(), Logger: logger, Static: settings.Static(), Version: softwareVersion()}, ready)
 }
 
-// newLogger writes one line an event.
+// newLogger returns a text or JSON logger with the given minimum level.
 func newLogger(w io.Writer, format, level string) *slog.Logger {
 	var minLevel slog.Level
 	if err := minLevel.UnmarshalText([]byte(level)); err != nil {
-		minLevel = slog.LevelInfo // the configuration was checked; this is for callers without one
+		minLevel = slog.LevelInfo // unreachable with a validated config
 	}
 	opt := &slog.HandlerOptions{Level: minLevel}
 	if format == "json" {
@@ -80,10 +80,10 @@ func newLogger(w io.Writer, format, level string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, opt))
 }
 
-// printReady says that the broker serves, where, and what to do next.
+// printReady announces that the broker is serving, with its addresses and a first command to try.
 func (c *cli) printReady(info broker.Info) {
 	if c.output == "json" {
-		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // a broker runs without its ready line too
+		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the broker keeps running if this write fails
 			"ready": true, "cluster_id": info.ClusterID, "node_id": info.NodeID, "listeners": info.Listeners,
 			"http": info.HTTP, "log_dirs": info.LogDirs, "ready_ms": float64(info.StartupTime.Microseconds()) / 1000,
 		})
@@ -97,35 +97,36 @@ func (c *cli) printReady(info broker.Info) {
 	fmt.Fprintln(c.stdout, "try:", quickStartCommand(c.program, info.Bootstrap))
 }
 
-// quickStartCommand is a line for the shell that works with a broker that has no topic yet.
+// quickStartCommand returns a shell command that produces and consumes a record on a new broker.
 func quickStartCommand(program, bootstrap string) string {
 	return fmt.Sprintf("echo hello | %[1]s produce greetings --auto-create -b %[2]s && %[1]s consume greetings --from start -b %[2]s", program, bootstrap)
 }
 
-// withPortInUseHint adds what to do to the error of a broker whose port somebody has.
+// withPortInUseHint adds a hint to an "address already in use" error and returns other errors
+// unchanged.
 func withPortInUseHint(err error) error {
 	if !isAddressInUse(err) {
 		return err
 	}
-	hint := "another port with --set listeners=PLAINTEXT://127.0.0.1:19092"
+	hint := "use another port with --set listeners=PLAINTEXT://127.0.0.1:19092"
 	if isHTTPListenerError(err) {
-		hint = "another port with --set moldau.http.listener=127.0.0.1:19644"
+		hint = "use another port with --set moldau.http.listener=127.0.0.1:19644"
 	}
 	return &userError{message: err.Error(), hint: hint, err: err}
 }
 
-// isHTTPListenerError reports whether an error about a port is one about the port for metrics and health.
+// isHTTPListenerError reports whether a listen error concerns the HTTP listener for metrics and
+// health checks.
 func isHTTPListenerError(err error) bool {
 	return strings.Contains(err.Error(), "moldau.http.listener")
 }
 
-// tuneGC has the collector run a little less often than by default: the heap of a broker is small beside the page
-// cache, and the batches that pass through are pooled.
+// tuneGC makes garbage collection less frequent unless GOGC is set. The extra memory is cheap: the
+// broker's heap is small compared with the page cache, and batch buffers are pooled.
 func (c *cli) tuneGC() {
 	if c.env.get("GOGC") == "" {
 		debug.SetGCPercent(200)
 	}
 }
 
-// isAddressInUse reports whether a broker could not take a port because somebody has it.
 func isAddressInUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }

@@ -9,7 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/node/broker"
 )
 
-// What serve and demo print for the user to type is understood by the commands that it names.
+// The commands that serve and demo suggest must be valid command lines.
 func TestSuggestedCommandsAreValid(t *testing.T) {
 	lines := []string{quickStartCommand("moldau", "127.0.0.1:9092")}
 	for line := range strings.Lines(connectHelp("moldau", "127.0.0.1:9092")) {
@@ -53,18 +53,18 @@ func TestPortInUseHintNamesConfigKey(t *testing.T) {
 	} {
 		var b strings.Builder
 		err := withPortInUseHint(fmt.Errorf("%s: cannot listen on x: %w", where, syscall.EADDRINUSE))
-		if printError(&b, err); !strings.Contains(b.String(), "  try: another port with "+want+"\n") || !isAddressInUse(err) {
+		if printError(&b, err); !strings.Contains(b.String(), "  hint: use another port with "+want+"\n") || !isAddressInUse(err) {
 			t.Errorf("%s: %s", where, b.String())
 		}
 	}
 	if err := withPortInUseHint(nil); err != nil {
-		t.Errorf("no error became %v", err)
+		t.Errorf("nil was converted to %v", err)
 	}
 }
 
 func TestDemoReportsPortFallbacks(t *testing.T) {
 	info := broker.Info{Bootstrap: "127.0.0.1:35895", HTTP: "127.0.0.1:40001"}
-	if got, want := formatPortFallbacks([]string{"9644", "9092"}, info), "9644 is taken; using 40001\n9092 is taken; using 35895\n"; got != want {
+	if got, want := formatPortFallbacks([]string{"9644", "9092"}, info), "port 9644 is in use; using 40001\nport 9092 is in use; using 35895\n"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

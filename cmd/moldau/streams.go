@@ -19,31 +19,32 @@ import (
 )
 
 func newStreams(c *cli) *cobra.Command {
-	return newParentCommand("streams", "Look at applications that process streams, and have them start again", `  moldau streams describe wordcount
+	return newParentCommand("streams", "Inspect and reset stream processing applications", `  moldau streams describe wordcount
   moldau streams topology wordcount
   moldau streams lag wordcount
   moldau streams reset wordcount --dry-run`,
 		newStreamsDescribe(c), newStreamsTopology(c), newStreamsLag(c), newStreamsReset(c))
 }
 
-// application is one of the library streams, or of Kafka Streams, as the cluster sees it: a group, and topics that bear its name.
+// application is a Moldau streams or Kafka Streams application as seen from the cluster: a group,
+// and the internal topics whose names start with its ID.
 type application struct {
 	group    describedGroup
-	topics   kadm.TopicDetails // its own: repartition topics and changelogs
-	topology topology          // as far as the members tell
-	tasks    map[string]int    // the sub-topology that reads a topic, or writes a changelog
+	topics   kadm.TopicDetails // internal topics: repartition topics and changelogs
+	topology topology          // as reported by the members; may be partial or empty
+	tasks    map[string]int    // topic to ID of the sub-topology that reads it or uses it as a changelog
 }
 
-// The ways in which the members of applications share their work.
+// Assignor names that identify the library of an application.
 const (
 	protocolMoldau = "moldau-streams"
 	protocolKafka  = "stream"
 )
 
-// internalTopicSuffix is what follows an application's name in those of its own topics.
+// internalTopicSuffix matches the part of an internal topic's name after the application ID.
 var internalTopicSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|subscription-registration-topic|subscription-response-topic)$`)
 
-// topicKind says what a topic is to an application.
+// topicKind classifies a topic as "input", "repartition" or "changelog" for the application name.
 func topicKind(name, topic string) string {
 	rest, hasPrefix := strings.CutPrefix(topic, name)
 	switch found := internalTopicSuffix.FindStringSubmatch(rest); {
@@ -55,8 +56,9 @@ func topicKind(name, topic string) string {
 	return "repartition"
 }
 
-// loadApplication looks for everything that an application has in the cluster. A group that is none is an error; one that there is not is none
-// as long as there are topics.
+// loadApplication returns the group, internal topics and topology of an application. It fails if
+// the group is a plain consumer group. A missing group is not an error as long as internal topics
+// exist.
 func (cl *client) loadApplication(ctx context.Context, name string, now time.Time) (*application, error) {
 	topics, err := cl.listInternalTopics(ctx, name)
 	if err != nil {
@@ -70,7 +72,7 @@ func (cl *client) loadApplication(ctx context.Context, name string, now time.Tim
 		a.group = describedGroup{Name: name, State: "Dead"}
 	}
 	if p := a.group.Protocol; p != "" && p != protocolMoldau && p != protocolKafka {
-		return nil, &userError{message: fmt.Sprintf("%s is a group of plain consumers (%s), and no application of streams", name, p), hint: "moldau group describe " + name}
+		return nil, &userError{message: fmt.Sprintf("%s is a plain consumer group (assignor %s), not a streams application", name, p), hint: "moldau group describe " + name}
 	}
 	if err := cl.measureUncommittedLag(ctx, a, now); err != nil {
 		return nil, err
@@ -78,8 +80,8 @@ func (cl *client) loadApplication(ctx context.Context, name string, now time.Tim
 	return a, cl.loadTopology(ctx, a)
 }
 
-// listInternalTopics are the topics that an application has made for itself. Those of another one whose name begins with this one's and a dash are
-// not among them.
+// listInternalTopics returns an application's internal topics. It excludes those of other
+// applications whose ID starts with name and a dash.
 func (cl *client) listInternalTopics(ctx context.Context, name string) (kadm.TopicDetails, error) {
 	all, err := cl.admin.ListTopics(ctx)
 	if err != nil {
@@ -101,7 +103,8 @@ func (cl *client) listInternalTopics(ctx context.Context, name string) (kadm.Top
 	return internal, nil
 }
 
-// loadTopology learns from what members told each other which tasks there are.
+// loadTopology derives the topology and tasks from the members' subscription and assignment user
+// data.
 func (cl *client) loadTopology(ctx context.Context, a *application) error {
 	if len(a.group.Members) == 0 {
 		return nil
@@ -121,11 +124,11 @@ func (cl *client) loadTopology(ctx context.Context, a *application) error {
 	return nil
 }
 
-// decodeSubscription reads what members of the library streams say of their topology.
+// decodeSubscription reads the topology from the subscription user data of a Moldau streams member.
 func (a *application) decodeSubscription(b []byte) {
 	var decoded topology
 	if json.Unmarshal(b, &decoded) != nil || len(decoded.Subtopologies) == 0 {
-		return // of another version: the tasks stay unknown
+		return // unknown format: the tasks remain unknown
 	}
 	a.topology = decoded
 	for _, sub := range decoded.Subtopologies {
@@ -138,8 +141,9 @@ func (a *application) decodeSubscription(b []byte) {
 	}
 }
 
-// decodeAssignment reads what Kafka Streams assigns: behind two versions and a number there is a task for each partition, in the order of the
-// partitions by number and topic; from version 10 on each ends in the name of its topology.
+// decodeAssignment reads the tasks from the assignment user data of a Kafka Streams member. The
+// data starts with two version numbers and a task count. One task ID per partition follows, ordered
+// by partition number and then topic. From version 10, each task ID ends with its topology name.
 func (a *application) decodeAssignment(m *kmsg.ConsumerMemberAssignment) {
 	type partition struct {
 		topic  string
@@ -166,7 +170,7 @@ func (a *application) decodeAssignment(m *kmsg.ConsumerMemberAssignment) {
 	}
 	version, _, count := next(), next(), next()
 	if count != len(partitions) {
-		return // of another version: the tasks stay unknown
+		return // unknown format: the tasks remain unknown
 	}
 	for _, p := range partitions {
 		sub, number := next(), next()
@@ -180,7 +184,7 @@ func (a *application) decodeAssignment(m *kmsg.ConsumerMemberAssignment) {
 	}
 }
 
-// taskID names the one that has a partition, as far as that is known.
+// taskID returns the ID of the task that owns a partition, such as "1_0", or "" if it is unknown.
 func (a *application) taskID(topic string, partition int32) string {
 	sub, ok := a.tasks[topic]
 	if !ok {

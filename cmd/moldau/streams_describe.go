@@ -11,24 +11,24 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// describedApplication is what `streams describe` shows.
+// describedApplication is the output of `streams describe`.
 type describedApplication struct {
 	Name       string              `json:"name"`
 	State      string              `json:"state"`
-	Library    string              `json:"library,omitempty"` // moldau or kafka; not known while nobody runs it
+	Library    string              `json:"library,omitempty"` // "moldau" or "kafka"; empty if the application is not running
 	Members    []streamsMember     `json:"members"`
 	Inputs     []string            `json:"inputs"`
 	Topics     []internalTopicInfo `json:"internalTopics"`
 	LagRecords int64               `json:"lagRecords"`
 }
 
-// streamsMember is a process of the application, or a thread of one of Kafka Streams.
+// streamsMember is one group member: a Moldau streams instance or a Kafka Streams thread.
 type streamsMember struct {
 	describedMember
 	Tasks []string `json:"tasks"`
 }
 
-// internalTopicInfo is one that the application has made for itself.
+// internalTopicInfo describes a repartition topic or a changelog.
 type internalTopicInfo struct {
 	Name       string `json:"name"`
 	Kind       string `json:"kind"` // repartition or changelog
@@ -39,11 +39,12 @@ type internalTopicInfo struct {
 func newStreamsDescribe(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "describe APPLICATION",
-		Short: "Show who runs an application, with which tasks, and the topics that it has made",
-		Long: `Show who runs an application, with which tasks, and the topics that it has made.
+		Short: "Show the members, tasks and internal topics of an application",
+		Long: `Show the members, tasks and internal topics of an application.
 
-A task is a partition of a sub-topology: 1_0 is the first one of the second. An application is known by its
-id, that of Config.ApplicationID or, with Kafka Streams, application.id.`,
+APPLICATION is the application ID: Config.ApplicationID, or application.id in Kafka
+Streams. A task ID has the form SUBTOPOLOGY_PARTITION; for example, 1_0 processes
+partition 0 of sub-topology 1.`,
 		Example: `  moldau streams describe wordcount
   moldau streams describe wordcount -o json`,
 		Args:              argsBetween(1, 1),
@@ -55,7 +56,8 @@ id, that of Config.ApplicationID or, with Kafka Streams, application.id.`,
 	}
 }
 
-// withApplication runs a command on the application that its argument names.
+// withApplication returns a RunE that loads the application named by the first argument and calls
+// f.
 func (c *cli) withApplication(f func(context.Context, *client, *application) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		cl, err := c.connect(cmd.Context())
@@ -107,7 +109,7 @@ func (d describedApplication) write(w io.Writer, a *application) {
 		"application", d.Name,
 		"state", d.State,
 		"library", orDash(d.Library),
-		"reads", orDash(strings.Join(d.Inputs, ", ")),
+		"inputs", orDash(strings.Join(d.Inputs, ", ")),
 		"lag", a.group.formatLag(),
 	)
 	if len(d.Members) > 0 {

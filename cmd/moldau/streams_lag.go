@@ -14,23 +14,23 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// streamsLag is what `streams lag` shows of an application.
+// streamsLag is the output of `streams lag`.
 type streamsLag struct {
 	Name       string               `json:"name"`
-	Lag        int64                `json:"lagRecords"` // of all partitions that have one
-	LagSeconds float64              `json:"lagSeconds"` // the longest, in event time
+	Lag        int64                `json:"lagRecords"` // sum over the partitions with a known lag
+	LagSeconds float64              `json:"lagSeconds"` // maximum over the partitions, in event time
 	Partitions []sourcePartition    `json:"partitions"`
 	Changelogs []changelogPartition `json:"changelogs"`
 }
 
-// sourcePartition is how far the application is in a partition that it reads.
+// sourcePartition is the application's progress in a partition that it consumes.
 type sourcePartition struct {
-	Task string `json:"task,omitempty"` // sub-topology and partition; not known while nobody runs it
+	Task string `json:"task,omitempty"` // empty if the application is not running
 	Kind string `json:"kind"`           // input or repartition
 	groupPartition
 }
 
-// changelogPartition is a partition from which a task's store can be had again.
+// changelogPartition holds the offsets and size of the changelog partition of one state store.
 type changelogPartition struct {
 	Task      string `json:"task,omitempty"`
 	Topic     string `json:"topic"`
@@ -43,13 +43,14 @@ type changelogPartition struct {
 func newStreamsLag(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "lag APPLICATION",
-		Short: "Show how far each task of an application is behind",
-		Long: `Show how far each task of an application is behind, and how much its stores have written.
+		Short: "Show the lag of each task of an application",
+		Long: `Show the lag of each task of an application, and the size of its changelogs.
 
-LAG is what a task has still to read of a topic: how many records, from the start on where nothing is committed
-yet. LAG TIME is event time: how long ago the first of them happened, as its timestamp says, and not how long it
-has waited. A repartition topic is read by the application itself, so a lag there is work between two of its parts.
-A changelog is read when a store is lost: RECORDS is how many that would be at most.`,
+LAG is the number of records that a task has yet to consume, counted from the log
+start offset if nothing is committed. LAG TIME is in event time: the age of the first
+such record according to its timestamp. Lag on a repartition topic is pending work
+between two sub-topologies. For a changelog, RECORDS is the maximum number of records
+to replay when the state store is restored.`,
 		Example: `  moldau streams lag wordcount
   moldau streams lag wordcount -o json`,
 		Args:              argsBetween(1, 1),
@@ -64,8 +65,9 @@ A changelog is read when a store is lost: RECORDS is how many that would be at m
 	}
 }
 
-// measureUncommittedLag fills in how far the application is where it has committed nothing: it begins at the start there. The lag of a
-// partition that does not answer stays unknown, and is shown as that: one without a leader is no reason to show nothing.
+// measureUncommittedLag fills in the lag of partitions without a committed offset, which the
+// application consumes from the start. If a partition's offsets are unavailable, for example
+// because it has no leader, its lag remains unknown and the command still succeeds.
 func (cl *client) measureUncommittedLag(ctx context.Context, a *application, now time.Time) error {
 	g := &a.group
 	if g.State != "Stable" {
@@ -95,8 +97,8 @@ func (cl *client) measureUncommittedLag(ctx context.Context, a *application, now
 	return nil
 }
 
-// addUnassignedPartitions adds the partitions that nobody has, and of which nothing was committed, to those of the group: the rest of its inputs, and of
-// its repartition topics.
+// addUnassignedPartitions adds the partitions of input and repartition topics that have neither a
+// member nor a committed offset.
 func (cl *client) addUnassignedPartitions(ctx context.Context, a *application) error {
 	g, known, topics := &a.group, make(offsets), make(map[string]bool)
 	for _, p := range g.Partitions {
@@ -115,7 +117,7 @@ func (cl *client) addUnassignedPartitions(ctx context.Context, a *application) e
 	if err != nil {
 		return translateError(err, "", "")
 	}
-	for topic, d := range details { // one that was deleted has no partitions
+	for topic, d := range details { // a deleted topic has no partitions
 		for _, p := range d.Partitions.Numbers() {
 			if known.lookup(topic, p) == nil {
 				g.Partitions = append(g.Partitions, groupPartition{Topic: topic, Partition: p})

@@ -23,10 +23,10 @@ type resetOptions struct {
 	force  bool
 }
 
-// resetResult is what `streams reset` does.
+// resetResult is the output of `streams reset`.
 type resetResult struct {
 	Members []string       `json:"removedMembers,omitempty"`
-	Offsets []offsetChange `json:"offsets"` // of the inputs
+	Offsets []offsetChange `json:"offsets"` // input topics only
 	Topics  []string       `json:"deletedTopics"`
 }
 
@@ -34,18 +34,22 @@ func newStreamsReset(c *cli) *cobra.Command {
 	var o resetOptions
 	cmd := &cobra.Command{
 		Use:   "reset APPLICATION",
-		Short: "Have an application start anew: its inputs read again, its stores empty",
-		Long: `Have an application start anew: its inputs are read again from --to on, and its internal topics are deleted,
-with all that its stores had. What it has written to other topics stays. Nobody may run it meanwhile.
+		Short: "Reset an application to reprocess its input with empty state",
+		Long: `Reset an application: set the offsets of its input topics to --to and delete its
+internal topics, including all state store changelogs. Output topics are not changed.
+The application must be stopped.
 
---to is a place in each partition: start, end, an offset (42), the last few (-10), after the first few (+10), the
-first record of a time or later (@2026-01-01T15:04:05Z) or of a while ago (@-1h).
+--to selects a position in each partition: start, end, an offset (42), a distance
+from the end (-10) or from the start (+10), or the first record at or after a time
+(@2026-01-01T15:04:05Z, @-1h).
 
-A process that was killed is a member of the group until its session is over. --force removes it from there; where it
-comes back within a few seconds it is running, and nothing is reset.
+A killed instance remains a group member until its session times out. --force removes
+such members. If a member rejoins within a few seconds, the application is still
+running and nothing is reset.
 
-Processes of the library streams notice by themselves that the stores on their disks are out of date, but for
-stores without a changelog. Those of Kafka Streams do not: call KafkaStreams.cleanUp(), or remove state.dir.`,
+Moldau streams instances detect that their local state is stale and discard it, except
+for stores without a changelog. Kafka Streams instances do not: call
+KafkaStreams.cleanUp() or delete state.dir.`,
 		Example: `  moldau streams reset wordcount --dry-run
   moldau streams reset wordcount --to @-7d
   moldau streams reset wordcount --force`,
@@ -73,15 +77,16 @@ stores without a changelog. Those of Kafka Streams do not: call KafkaStreams.cle
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.to, "to", "start", "where to go on reading the inputs")
-	f.StringSliceVar(&o.inputs, "input", nil, "topics that it reads, instead of those in which it has committed offsets")
-	f.StringSliceVar(&o.keep, "keep", nil, "topics that are not the application's, though they bear its name and end in -changelog or -repartition")
-	f.BoolVar(&o.force, "force", false, "do not wait for the end of the sessions of processes that were killed")
-	f.BoolVar(&o.dryRun, "dry-run", false, "show what would be set and deleted, and do nothing")
+	f.StringVar(&o.to, "to", "start", "position to reset the input topics to")
+	f.StringSliceVar(&o.inputs, "input", nil, "input topics to reset (default: all input topics with committed offsets)")
+	f.StringSliceVar(&o.keep, "keep", nil, "topics to keep even though their names match the application's internal topics")
+	f.BoolVar(&o.force, "force", false, "remove group members instead of waiting for their sessions to time out")
+	f.BoolVar(&o.dryRun, "dry-run", false, "show what would be reset without changing anything")
 	return cmd
 }
 
-// resetApplicationState moves the group first: whoever is interrupted there, and tries again, finds the same inputs.
+// resetApplicationState commits the new input offsets and then deletes the internal topics. With
+// this order, a retry after an interruption finds the same input topics.
 func (cl *client) resetApplicationState(ctx context.Context, a *application, to position, o resetOptions) (resetResult, error) {
 	name := a.group.Name
 	result := resetResult{Offsets: []offsetChange{}, Topics: append([]string{}, sortedKeys(a.topics)...)}
@@ -91,8 +96,9 @@ func (cl *client) resetApplicationState(ctx context.Context, a *application, to 
 	}
 	if n := len(a.group.Members); n > 0 && !o.force {
 		return result, &userError{
-			message: fmt.Sprintf("nothing is reset: application %s is running (%s)", name, plural(int64(n), "member")),
-			hint:    "stop its processes; one that was killed counts until its session is over, or --force removes it: moldau streams describe " + name,
+			message: fmt.Sprintf("cannot reset: application %s is running (%s)", name, plural(int64(n), "member")),
+			hint: "stop all instances, and use --force to remove killed ones before their sessions time out; " +
+				"list members with: moldau streams describe " + name,
 		}
 	} else if n > 0 && !o.dryRun {
 		if err := cl.removeMembers(ctx, a.group); err != nil {
@@ -138,17 +144,17 @@ func (cl *client) resetApplicationState(ctx context.Context, a *application, to 
 	return result, nil
 }
 
-// rejoinWait is how long a member that is alive takes to notice that it was removed, and to come back: somewhat more than the time between the
-// heartbeats of Kafka's clients.
+// rejoinWait is how long a live member may take to notice its removal and rejoin. It is slightly
+// longer than the heartbeat interval of Kafka clients.
 const rejoinWait = 4 * time.Second
 
-// removeMembers ends the sessions of a group's members, and fails where one of them is alive.
+// removeMembers removes all members from a group. It fails if one rejoins within rejoinWait.
 func (cl *client) removeMembers(ctx context.Context, g describedGroup) error {
 	req := kmsg.NewPtrLeaveGroupRequest()
 	req.Group = g.Name
 	for _, m := range g.Members {
 		member := kmsg.NewLeaveGroupRequestMember()
-		if member.MemberID = m.ID; m.Instance != "" { // this alone names it (KIP-345)
+		if member.MemberID = m.ID; m.Instance != "" { // a static member is identified by its instance ID alone (KIP-345)
 			member.MemberID, member.InstanceID = "", &m.Instance
 		}
 		member.Reason = kmsg.StringPtr("moldau streams reset --force")
@@ -162,19 +168,19 @@ func (cl *client) removeMembers(ctx context.Context, g describedGroup) error {
 		return groupError(g.Name, err)
 	}
 	for _, m := range resp.Members {
-		if err := kerr.ErrorForCode(m.ErrorCode); err != nil && !errors.Is(err, kerr.UnknownMemberID) { // that one has just left
+		if err := kerr.ErrorForCode(m.ErrorCode); err != nil && !errors.Is(err, kerr.UnknownMemberID) { // the member has already left
 			return groupError(g.Name, err)
 		}
 	}
 	for begun := time.Now(); time.Since(begun) < rejoinWait; {
 		current, err := cl.describeGroup(ctx, g.Name, begun)
-		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // nothing is left of one that had committed nothing
+		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // an empty group without offsets may be deleted
 			return err
 		}
 		if n := len(current.Members); n > 0 {
 			return &userError{
-				message: fmt.Sprintf("nothing is reset: %s of application %s joined again, and so is running", plural(int64(n), "member"), g.Name),
-				hint:    "stop its processes first",
+				message: fmt.Sprintf("cannot reset: %s of application %s rejoined, so it is still running", plural(int64(n), "member"), g.Name),
+				hint:    "stop all instances first",
 			}
 		}
 		select {
@@ -206,6 +212,6 @@ func (r resetResult) write(w io.Writer, dryRun bool) {
 		fmt.Fprintf(w, "%s %sdeleted\n", t, would)
 	}
 	if dryRun {
-		fmt.Fprintln(w, "\nnothing was done; leave out --dry-run to do it")
+		fmt.Fprintln(w, "\ndry run: nothing was changed")
 	}
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// TestStreamsApplicationLifecycle runs one, looks at it, and has it start anew. (S-117)
+// TestStreamsApplicationLifecycle runs, inspects and resets an application. (S-117)
 func TestStreamsApplicationLifecycle(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for rebalances")
@@ -42,7 +42,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	var log bytes.Buffer
 	config := streams.Config{
 		ApplicationID: name, Brokers: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")}, Logger: slog.New(slog.NewTextHandler(&log, nil)),
-		InstanceID: "one", RemainInGroup: true, SessionTimeout: 5 * time.Minute, // it stays in the group, as if it was killed
+		InstanceID: "one", RemainInGroup: true, SessionTimeout: 5 * time.Minute, // remains in the group after stopping, as if killed
 	}
 	app, err := streams.New(topology, config)
 	if err != nil {
@@ -67,14 +67,14 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	}
 	for begun := time.Now(); changelogRecords(lag()) < 2; {
 		if time.Since(begun) > time.Minute {
-			t.Fatalf("nothing is counted: %+v", lag())
+			t.Fatalf("no changelog records were written: %+v", lag())
 		}
 	}
 	if l := lag(); len(l.Partitions) != 4 || l.Partitions[1].Task != "0_1" || l.Partitions[1].Kind != "input" || l.Partitions[2].Task != "1_0" || l.Changelogs[1].Task != "1_1" {
 		t.Errorf("the lag: %+v", l)
 	}
 	for _, p := range lag().Partitions {
-		if p.Lag == nil { // some partitions are empty, and nothing is ever committed of them
+		if p.Lag == nil { // includes empty partitions, which never get a committed offset
 			t.Errorf("the lag of %s-%d is not known", p.Topic, p.Partition)
 		}
 	}
@@ -87,7 +87,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	}
 	var metrics strings.Builder
 	if err := app.WriteMetrics(&metrics); err != nil || !strings.Contains(metrics.String(), fmt.Sprintf("\nmoldau_streams_tasks{application=%q} 4\n", name)) {
-		t.Errorf("it tells of itself: %v\n%s", err, metrics.String())
+		t.Errorf("unexpected metrics: %v\n%s", err, metrics.String())
 	}
 	for args, want := range map[string]string{"": wantTopology, "--dot": wantDOT, "--mermaid": wantMermaid} {
 		want = strings.NewReplacer("APP", name, "IN", topic).Replace(want)
@@ -95,6 +95,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 			t.Errorf("the topology %s:\n%s", args, got)
 		}
 	}
+	// A reset must fail while the application runs.
 	if r := s.run("", "streams", "reset", name); r.code != exitFailed || !strings.Contains(r.stderr, "is running (1 member)") {
 		t.Errorf("reset while it runs: %d %s%s", r.code, r.stdout, r.stderr)
 	}
@@ -102,11 +103,11 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	if err := <-runErr; err != nil {
 		t.Fatal(err)
 	}
-	if logged := log.String(); strings.Count(logged, "level=WARN") != 1 || !strings.Contains(logged, "topic "+kept+" is not used any more") {
-		t.Errorf("one topic is not used, and the log says:\n%s", logged)
+	if logged := log.String(); strings.Count(logged, "level=WARN") != 1 || !strings.Contains(logged, "topic "+kept+" is no longer used") {
+		t.Errorf("want one warning about the unused topic, got:\n%s", logged)
 	}
 
-	if got := s.mustRun("", "streams", "reset", name, "--force", "--dry-run"); !strings.Contains(got, "would be removed") || !strings.Contains(got, "nothing was done") || len(lag().Changelogs) != 3 {
+	if got := s.mustRun("", "streams", "reset", name, "--force", "--dry-run"); !strings.Contains(got, "would be removed") || !strings.Contains(got, "nothing was changed") || len(lag().Changelogs) != 3 {
 		t.Errorf("dry run:\n%s", got)
 	}
 	if app, err = streams.New(topology, config); err != nil {
@@ -116,23 +117,23 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	go func() { runErr <- app.Run(ctx) }()
 	for begun := time.Now(); len(app.Metrics()) == 0; {
 		if time.Since(begun) > time.Minute {
-			t.Fatal("it does not run again")
+			t.Fatal("the application did not restart")
 		}
 	}
-	if r := s.run("", "streams", "reset", name, "--force"); r.code != exitFailed || !strings.Contains(r.stderr, "joined again") {
-		t.Errorf("reset by force while it runs: %d %s%s", r.code, r.stdout, r.stderr)
+	if r := s.run("", "streams", "reset", name, "--force"); r.code != exitFailed || !strings.Contains(r.stderr, "rejoined") {
+		t.Errorf("forced reset while running: %d %s%s", r.code, r.stdout, r.stderr)
 	}
 	stop()
 	if err := <-runErr; err != nil {
 		t.Fatal(err)
 	}
-	// A topic of an application whose name begins with this one's stays.
+	// The reset must keep the topics of another application whose ID starts with this one's.
 	other, otherChangelog := name+"-too", name+"-too-counts-changelog"
 	s.mustRun("", "topic", "create", otherChangelog)
 	t.Cleanup(func() { s.deleteTopic(otherChangelog) })
 	s.mustRun("", "group", "seek", other, "--to", "start", "--topic", topic)
 	s.mustRun("", "streams", "reset", name, "--force", "--to", "+1", "--keep", kept)
-	if r := s.run("", "streams", "topology", name); r.code != exitFailed || !strings.Contains(r.stderr, "nobody runs "+name) {
+	if r := s.run("", "streams", "topology", name); r.code != exitFailed || !strings.Contains(r.stderr, "application "+name) {
 		t.Errorf("the topology of an application that does not run: %d %s%s", r.code, r.stdout, r.stderr)
 	}
 	s.mustRun("", "topic", "delete", kept)
@@ -141,8 +142,8 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	}
 	s.mustRun("", "topic", "describe", otherChangelog)
 	s.mustRun("", "group", "delete", name)
-	if r := s.run("", "streams", "lag", name); r.code != exitFailed || !strings.Contains(r.stderr, "there is no group") {
-		t.Errorf("an application that is gone: %d %s", r.code, r.stderr)
+	if r := s.run("", "streams", "lag", name); r.code != exitFailed || !strings.Contains(r.stderr, "does not exist") {
+		t.Errorf("lag of a deleted application: %d %s", r.code, r.stderr)
 	}
 	s.mustRun("", "group", "delete", other)
 }
@@ -152,7 +153,7 @@ const wantTopology = `sub-topology 0
   writes APP-counts-repartition
 sub-topology 1
   reads  APP-counts-repartition
-  keeps  counts (APP-counts-changelog)
+  store  counts (APP-counts-changelog)
 `
 
 const wantDOT = `digraph topology {
@@ -185,7 +186,8 @@ const wantMermaid = `flowchart LR
   n4 -.-> n5
 `
 
-// Where an application has committed nothing, all that is there is left to be read, whether or not somebody runs it.
+// Without a committed offset, the lag is the whole partition, whether or not the application is
+// running.
 func TestLagWithoutCommittedOffsets(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a broker")
@@ -215,7 +217,7 @@ func TestLagWithoutCommittedOffsets(t *testing.T) {
 		lags = append(lags, *p.Lag)
 	}
 	if !slices.Equal(lags, []int64{0, 3, 0, 3}) || l.Lag != 6 {
-		t.Errorf("%v records are left, %d in all", lags, l.Lag)
+		t.Errorf("lag per partition %v, total %d", lags, l.Lag)
 	}
 	if got := s.mustRun("", "streams", "describe", name); !strings.Contains(got, "6 records\n") {
 		t.Errorf("described:\n%s", got)
@@ -223,7 +225,8 @@ func TestLagWithoutCommittedOffsets(t *testing.T) {
 	s.mustRun("", "group", "delete", name)
 }
 
-// TestDecodeKafkaStreamsAssignment reads what a member of Kafka Streams 4.3.1 was assigned: two partitions of a word count.
+// TestDecodeKafkaStreamsAssignment decodes an assignment captured from Kafka Streams 4.3.1: a word
+// count with two partitions.
 func TestDecodeKafkaStreamsAssignment(t *testing.T) {
 	assigned, err := hex.DecodeString("0000000b0000000b00000004" + // versions, tasks
 		"000000010000000000000000" + "000000000000000000000000" + "000000010000000100000000" + "000000000000000100000000" +
@@ -244,7 +247,7 @@ func TestDecodeKafkaStreamsAssignment(t *testing.T) {
 	if want := "sub-topology 0\n  reads  lines\nsub-topology 1\n  reads  app-counts-repartition\n"; out.String() != want {
 		t.Errorf("the topology:\n%s", out.String())
 	}
-	for n := range assigned { // whatever a member sends, nothing panics
+	for n := range assigned { // truncated input must not cause a panic
 		m.UserData = assigned[:n]
 		a.decodeAssignment(m)
 	}

@@ -11,22 +11,23 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// topology is what the members of an application tell of theirs, and what `streams topology` shows.
+// topology is the summary that members publish in their subscription, and the output of `streams
+// topology`.
 type topology struct {
 	Subtopologies []subtopology `json:"subtopologies"`
 	GlobalTables  []storeInfo   `json:"globalTables,omitempty"`
 }
 
-// subtopology is what is processed in one place, for each partition.
+// subtopology is a connected part of the topology. It runs as one task per partition.
 type subtopology struct {
 	ID          int         `json:"id"`
 	Reads       []string    `json:"reads"`
 	Stores      []storeInfo `json:"stores,omitempty"`
 	Writes      []string    `json:"writes,omitempty"`
-	DynamicSink bool        `json:"chooses,omitempty"` // further topics, one for each record
+	DynamicSink bool        `json:"chooses,omitempty"` // also writes to topics chosen per record
 }
 
-// storeInfo is a store with its changelog, or a global table with the topic that it is.
+// storeInfo is a state store and its changelog, or a global table and its source topic.
 type storeInfo struct {
 	Store string `json:"store"`
 	Topic string `json:"topic,omitempty"`
@@ -36,14 +37,14 @@ func newStreamsTopology(c *cli) *cobra.Command {
 	var dot, mermaid bool
 	cmd := &cobra.Command{
 		Use:   "topology APPLICATION",
-		Short: "Show what each part of a running application reads, keeps and writes",
-		Long: `Show what each part of a running application reads, keeps and writes.
+		Short: "Show the topology of a running application",
+		Long: `Show the source topics, state stores and sink topics of each sub-topology of an
+application. Each store is listed with its changelog.
 
-A sub-topology is what is processed in one place; topics lie between one and the next. A store is shown with the
-changelog from which it is restored. Only the application's processes know all that, so one has to run. Those of
-Kafka Streams tell what each sub-topology reads, and no more.
+The topology is reported by the application's instances, so at least one must be
+running. Kafka Streams instances report only their source topics.
 
-With --dot it is a diagram for Graphviz, and with --mermaid one that Markdown shows at many places.`,
+Use --dot or --mermaid to print a Graphviz or Mermaid diagram.`,
 		Example: `  moldau streams topology wordcount
   moldau streams topology wordcount --dot | dot -Tsvg >wordcount.svg
   moldau streams topology wordcount --mermaid >wordcount.mmd
@@ -59,18 +60,18 @@ With --dot it is a diagram for Graphviz, and with --mermaid one that Markdown sh
 			case len(t.Subtopologies) > 0:
 				return c.print(t, t.write)
 			case len(a.group.Members) == 0:
-				return &userError{message: fmt.Sprintf("nobody runs %s, and only its processes know the topology", a.group.Name), hint: "start one; what is left of it in the cluster: moldau streams describe " + a.group.Name}
+				return &userError{message: fmt.Sprintf("application %s is not running, so its topology is unavailable", a.group.Name), hint: "start an instance, or inspect its offsets and topics with: moldau streams describe " + a.group.Name}
 			}
-			return &userError{message: fmt.Sprintf("the processes of %s do not tell their topology while they share out their tasks (%s)", a.group.Name, a.group.State), hint: "ask again in a moment"}
+			return &userError{message: fmt.Sprintf("the topology of %s is unavailable during a rebalance (state %s)", a.group.Name, a.group.State), hint: "retry in a moment"}
 		}),
 	}
-	cmd.Flags().BoolVar(&dot, "dot", false, "draw a diagram for Graphviz")
-	cmd.Flags().BoolVar(&mermaid, "mermaid", false, "draw a diagram for Mermaid")
+	cmd.Flags().BoolVar(&dot, "dot", false, "print a Graphviz diagram")
+	cmd.Flags().BoolVar(&mermaid, "mermaid", false, "print a Mermaid diagram")
 	cmd.MarkFlagsMutuallyExclusive("dot", "mermaid")
 	return cmd
 }
 
-// addSourceTopic adds a topic to those that a sub-topology reads.
+// addSourceTopic adds a source topic to a sub-topology, creating the sub-topology if needed.
 func (t *topology) addSourceTopic(id int, topic string) {
 	at, known := slices.BinarySearchFunc(t.Subtopologies, id, func(s subtopology, id int) int { return cmp.Compare(s.ID, id) })
 	if !known {
@@ -86,7 +87,7 @@ func (t topology) write(w io.Writer) {
 			fmt.Fprintln(w, "  reads ", topic)
 		}
 		for _, s := range sub.Stores {
-			fmt.Fprintln(w, "  keeps ", s)
+			fmt.Fprintln(w, "  store ", s)
 		}
 		for _, topic := range sub.Writes {
 			fmt.Fprintln(w, "  writes", topic)
@@ -96,11 +97,11 @@ func (t topology) write(w io.Writer) {
 		}
 	}
 	for _, s := range t.GlobalTables {
-		fmt.Fprintf(w, "global table\n  keeps  %s\n", s)
+		fmt.Fprintf(w, "global table\n  store  %s\n", s)
 	}
 }
 
-// dynamicSinkLabel stands for the topics that are known only when there is a record for them.
+// dynamicSinkLabel is shown in place of sink topics that are chosen per record.
 const dynamicSinkLabel = "a topic chosen for each record"
 
 func (s storeInfo) String() string {
@@ -110,11 +111,12 @@ func (s storeInfo) String() string {
 	return s.Store + " (" + s.Topic + ")"
 }
 
-// diagramSyntax is how a language for diagrams writes things, by an id and a name, and lines between two ids.
+// diagramSyntax holds the format strings of a diagram language. Node formats take an ID and a
+// label, and edge formats take two IDs.
 type diagramSyntax struct {
 	begin, end        string
 	sub, topic, store string
-	flowEdge          string // the way of records
+	flowEdge          string // direction of the record flow
 	storeEdge         string // from a sub-topology to its store
 	changelogEdge     string // from a store to its changelog
 }
@@ -141,7 +143,7 @@ var (
 	}
 )
 
-// writeDiagram writes a diagram: each thing before the first line that leads to it or from it.
+// writeDiagram writes t as a diagram. Each node is declared before its first edge.
 func (t topology) writeDiagram(w io.Writer, syntax *diagramSyntax) {
 	ids := make(map[string]string)
 	node := func(format, name string) string {

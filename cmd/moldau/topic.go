@@ -23,7 +23,7 @@ func newTopic(c *cli) *cobra.Command {
 		newTopicCreate(c), newTopicList(c), newTopicDescribe(c), newTopicAlter(c), newTopicDelete(c))
 }
 
-// createdTopic is what `topic create` reports of one topic.
+// createdTopic is the output of `topic create` for one topic.
 type createdTopic struct {
 	Name        string `json:"name"`
 	ID          string `json:"id,omitempty"`
@@ -59,14 +59,14 @@ func newTopicCreate(c *cli) *cobra.Command {
 			return c.createTopics(cmd.Context(), args, partitions, replication, settings, ifNotExists)
 		},
 	}
-	cmd.Flags().Int32VarP(&partitions, "partitions", "p", -1, "number of partitions; -1 is the brokers' num.partitions")
-	cmd.Flags().Int16VarP(&replication, "replication-factor", "r", -1, "replicas of each partition; -1 is the brokers' default.replication.factor")
-	cmd.Flags().StringArrayVarP(&configs, "config", "c", nil, "a configuration as key=value; may be repeated")
-	cmd.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "a topic that exists already is no error")
+	cmd.Flags().Int32VarP(&partitions, "partitions", "p", -1, "number of partitions; -1 uses the broker's num.partitions")
+	cmd.Flags().Int16VarP(&replication, "replication-factor", "r", -1, "number of replicas per partition; -1 uses the broker's default.replication.factor")
+	cmd.Flags().StringArrayVarP(&configs, "config", "c", nil, "topic config as key=value (repeatable)")
+	cmd.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "do not fail if the topic already exists")
 	return cmd
 }
 
-// parseTopicConfigs reads the configurations of a topic that is to be created.
+// parseTopicConfigs parses the --config values for a new topic.
 func parseTopicConfigs(configs []string) (map[string]*string, error) {
 	settings := make(map[string]*string, len(configs))
 	for _, kv := range configs {
@@ -79,7 +79,7 @@ func parseTopicConfigs(configs []string) (map[string]*string, error) {
 	return settings, nil
 }
 
-// inRequestOrder returns responses in the order in which the topics were named, each once.
+// inRequestOrder returns the responses in the order of names, without duplicates.
 func inRequestOrder[M ~map[string]R, R any](responses M, names []string) (ordered []R) {
 	for i, name := range names {
 		if r, ok := responses[name]; ok && !slices.Contains(names[:i], name) {
@@ -106,7 +106,7 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 		if r.Err != nil && !(existed && ifNotExists) {
 			message := r.ErrMessage
 			if existed {
-				message = "" // it says the same again
+				message = "" // it only repeats the error code
 			}
 			errs = append(errs, translateError(r.Err, r.Topic, message))
 			continue
@@ -114,7 +114,7 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 		t := createdTopic{Name: r.Topic, Partitions: r.NumPartitions, Replication: r.ReplicationFactor, Existed: existed}
 		detail, err := cl.awaitTopic(ctx, r.Topic, c.timeout)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("topic %s is created, but the brokers do not show it: %w", r.Topic, err))
+			errs = append(errs, fmt.Errorf("topic %s was created but is not yet visible in the metadata: %w", r.Topic, err))
 			continue
 		}
 		t.ID = moldau.TopicID(detail.ID).String()
@@ -126,7 +126,7 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 		for _, t := range created {
 			verb := "created"
 			if t.Existed {
-				verb = "exists already"
+				verb = "already exists"
 			}
 			fmt.Fprintf(w, "%s %s: %s, replication factor %d\n", t.Name, verb, plural(int64(t.Partitions), "partition"), t.Replication)
 		}
@@ -134,8 +134,9 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 	return errors.Join(append(errs, err)...)
 }
 
-// awaitTopic waits until the metadata shows the topic with a leader for every partition, so that the command that the
-// user types next finds it. The controller answers before the brokers have heard of the topic.
+// awaitTopic polls the metadata until every partition of the topic has a leader, so that the user's
+// next command finds the topic. The controller responds to CreateTopics before the brokers have
+// applied the change.
 func (cl *client) awaitTopic(ctx context.Context, name string, timeout time.Duration) (kadm.TopicDetail, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -164,7 +165,7 @@ func allHaveLeaders(partitions kadm.PartitionDetails) bool {
 	return len(partitions) > 0
 }
 
-// listedTopic is a line of `topic list`.
+// listedTopic is one row of `topic list`.
 type listedTopic struct {
 	Name            string `json:"name"`
 	ID              string `json:"id"`
@@ -215,9 +216,9 @@ func newTopicList(c *cli) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&internal, "internal", false, "list internal topics too")
-	cmd.Flags().BoolVar(&underReplicated, "under-replicated", false, "only topics with a partition that lacks in-sync replicas")
-	cmd.Flags().BoolVar(&offline, "offline", false, "only topics with a partition without a leader")
+	cmd.Flags().BoolVar(&internal, "internal", false, "include internal topics")
+	cmd.Flags().BoolVar(&underReplicated, "under-replicated", false, "list only topics with under-replicated partitions")
+	cmd.Flags().BoolVar(&offline, "offline", false, "list only topics with offline partitions")
 	return cmd
 }
 
@@ -261,7 +262,8 @@ func newTopicAlter(c *cli) *cobra.Command {
 		Short: "Add partitions to topics, or change their configuration",
 		Long: `Add partitions to topics, or change their configuration.
 
-Records keep their partition; with more partitions, new records of a key may go to another one than before.`,
+Existing records are not moved. After partitions are added, new records with the
+same key may be written to a different partition than before.`,
 		Example: `  moldau topic alter orders --partitions 12
   moldau topic alter orders -c retention.ms=3600000 -c cleanup.policy+=compact
   moldau topic alter orders --delete-config retention.ms`,
@@ -273,7 +275,7 @@ Records keep their partition; with more partitions, new records of a key may go 
 				return err
 			}
 			if len(changes) == 0 && !cmd.Flags().Changed("partitions") {
-				return usagef("there is nothing to alter: give --partitions, --config or --delete-config")
+				return usagef("nothing to alter: specify --partitions, --config or --delete-config")
 			}
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
@@ -297,9 +299,9 @@ Records keep their partition; with more partitions, new records of a key may go 
 			})
 		},
 	}
-	cmd.Flags().IntVarP(&partitions, "partitions", "p", 0, "the number of partitions to reach")
-	cmd.Flags().StringArrayVarP(&configs, "config", "c", nil, "key=value, or key+=value and key-=value for lists; may be repeated")
-	cmd.Flags().StringArrayVar(&deletes, "delete-config", nil, "a key to set back to its default; may be repeated")
+	cmd.Flags().IntVarP(&partitions, "partitions", "p", 0, "new total number of partitions")
+	cmd.Flags().StringArrayVarP(&configs, "config", "c", nil, "config to set as key=value; use key+=value or key-=value to edit a list (repeatable)")
+	cmd.Flags().StringArrayVar(&deletes, "delete-config", nil, "config key to reset to its default (repeatable)")
 	return cmd
 }
 
@@ -319,7 +321,7 @@ func newTopicDelete(c *cli) *cobra.Command {
 	var ifExists, internal bool
 	cmd := &cobra.Command{
 		Use:   "delete NAME...",
-		Short: "Delete topics and all their records, without asking",
+		Short: "Delete topics and their records without confirmation",
 		Example: `  moldau topic delete orders
   moldau topic delete orders payments --if-exists`,
 		Args:              argsBetween(1, unlimitedArgs),
@@ -327,8 +329,8 @@ func newTopicDelete(c *cli) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if i := slices.IndexFunc(args, moldau.IsInternalTopic); i >= 0 && !internal {
 				return &userError{
-					message: fmt.Sprintf("nothing is deleted: %s is where the cluster keeps the state of all groups or transactions", args[i]),
-					hint:    "if that is to be lost, say so with --internal",
+					message: fmt.Sprintf("no topics were deleted: %s is an internal topic that stores the state of all groups or transactions", args[i]),
+					hint:    "use --internal to delete it anyway; that state will be lost",
 				}
 			}
 			cl, err := c.connect(cmd.Context())
@@ -350,7 +352,7 @@ func newTopicDelete(c *cli) *cobra.Command {
 				case errors.Is(r.Err, kerr.UnknownTopicOrPartition):
 					errs = append(errs, &userError{
 						message: fmt.Sprintf("topic %s does not exist (%s)", r.Topic, kerr.UnknownTopicOrPartition.Message),
-						hint:    "see what there is: moldau topic list (--if-exists makes this no error)",
+						hint:    "list topics with: moldau topic list (use --if-exists to ignore this error)",
 						err:     r.Err,
 					})
 				default:
@@ -365,12 +367,12 @@ func newTopicDelete(c *cli) *cobra.Command {
 			return errors.Join(append(errs, err)...)
 		},
 	}
-	cmd.Flags().BoolVar(&ifExists, "if-exists", false, "a topic that does not exist is no error")
-	cmd.Flags().BoolVar(&internal, "internal", false, "delete internal topics too, with the state of all groups or transactions")
+	cmd.Flags().BoolVar(&ifExists, "if-exists", false, "do not fail if the topic does not exist")
+	cmd.Flags().BoolVar(&internal, "internal", false, "allow deleting internal topics, which discards all group or transaction state")
 	return cmd
 }
 
-// completeTopics offers the names of the cluster's topics to the shell; it gives up after a second.
+// completeTopics provides shell completion for topic names, with a one-second timeout.
 func (c *cli) completeTopics(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), time.Second)
 	defer cancel()

@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// describedTopic is what `topic describe` shows of a topic.
+// describedTopic is the output of `topic describe` for one topic.
 type describedTopic struct {
 	Name        string               `json:"name"`
 	ID          string               `json:"id"`
@@ -23,8 +23,8 @@ type describedTopic struct {
 	Configs     []describedConfig    `json:"configs"`
 }
 
-// describedPartition is one partition. What could not be learnt is null: offsets without a leader, the size where the
-// broker does not tell.
+// describedPartition is one partition of a describedTopic. Start and End are nil if the partition
+// has no leader. Bytes is nil if the broker did not report the size.
 type describedPartition struct {
 	Partition   int32   `json:"partition"`
 	Leader      int32   `json:"leader"`
@@ -40,11 +40,12 @@ func newTopicDescribe(c *cli) *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use:   "describe NAME...",
-		Short: "Show the partitions of topics and what is configured for them",
-		Long: `Show the partitions of topics and what is configured for them.
+		Short: "Show the partitions and configuration of topics",
+		Long: `Show the partitions and configuration of topics.
 
-START and END are the first offset and the one after the last that consumers can read; SIZE
-is the log of the leader on its disk. Of the configurations those are shown that are not defaults.`,
+START is the log start offset, and END is the offset after the last record that
+consumers can read. SIZE is the size of the leader's log on disk. Only configs
+that differ from the defaults are shown, unless --all-configs is set.`,
 		Example: `  moldau topic describe orders
   moldau topic describe orders --all-configs -o json`,
 		Args:              argsBetween(1, unlimitedArgs),
@@ -77,11 +78,11 @@ is the log of the leader on its disk. Of the configurations those are shown that
 			return errors.Join(errs, err)
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all-configs", false, "show the configurations that are defaults too")
+	cmd.Flags().BoolVar(&all, "all-configs", false, "include configs that have their default value")
 	return cmd
 }
 
-// describeTopic gathers what the brokers know of a topic.
+// describeTopic adds offsets, log sizes and configs to a topic's metadata.
 func (cl *client) describeTopic(ctx context.Context, d kadm.TopicDetail, allConfigs bool) (describedTopic, error) {
 	t := describedTopic{
 		Name:        d.Topic,
@@ -118,13 +119,14 @@ func (cl *client) describeTopic(ctx context.Context, d kadm.TopicDetail, allConf
 	return t, err
 }
 
-// logSizes returns the bytes of each partition's log at its leader, without those that could not be learnt: the log
-// directories are secondary here, and reading them is a permission of its own.
+// logSizes returns the size in bytes of each partition's log on its leader. It omits partitions
+// whose size is unavailable instead of failing, because sizes are optional and DescribeLogDirs
+// requires a separate permission.
 func (cl *client) logSizes(ctx context.Context, d kadm.TopicDetail) map[int32]int64 {
 	sizes := make(map[int32]int64)
 	var topic kadm.TopicsSet
 	topic.Add(d.Topic, d.Partitions.Numbers()...)
-	brokers, _ := cl.admin.DescribeAllLogDirs(ctx, topic) // what answered counts
+	brokers, _ := cl.admin.DescribeAllLogDirs(ctx, topic) // partial results are acceptable
 	for _, dir := range brokers.Sorted() {
 		for _, p := range dir.Topics[d.Topic] {
 			if !p.IsFuture && d.Partitions[p.Partition].Leader == p.Broker {

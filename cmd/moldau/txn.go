@@ -13,7 +13,7 @@ import (
 )
 
 func newTransaction(c *cli) *cobra.Command {
-	return newParentCommand("txn", "List, describe and end transactions", `  moldau txn list --state Ongoing
+	return newParentCommand("txn", "List, describe and abort transactions", `  moldau txn list --state Ongoing
   moldau txn describe billing-1
   moldau txn abort billing-1
   moldau txn find-hanging
@@ -21,7 +21,7 @@ func newTransaction(c *cli) *cobra.Command {
 		newTxnList(c), newTxnDescribe(c), newTxnFindHanging(c), newTxnAbort(c))
 }
 
-// listedTxn is what `txn list` shows of a transactional id.
+// listedTxn is one row of `txn list`.
 type listedTxn struct {
 	ID          string `json:"id"`
 	State       string `json:"state"`
@@ -33,7 +33,7 @@ func newTxnList(c *cli) *cobra.Command {
 	var states []string
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List transactional ids",
+		Short: "List transactional IDs",
 		Example: `  moldau txn list
   moldau txn list --state Ongoing -o json`,
 		Args: argsBetween(0, 0),
@@ -53,11 +53,11 @@ func newTxnList(c *cli) *cobra.Command {
 			}
 			return c.print(txns, func(w io.Writer) {
 				if len(txns) == 0 && len(states) > 0 {
-					fmt.Fprintln(w, "no transactional id is", strings.Join(states, " or "))
+					fmt.Fprintln(w, "no transactional IDs in state", strings.Join(states, " or "))
 					return
 				}
 				if len(txns) == 0 {
-					fmt.Fprintln(w, "no transactional ids")
+					fmt.Fprintln(w, "no transactional IDs")
 					return
 				}
 				var rows [][]string
@@ -69,18 +69,18 @@ func newTxnList(c *cli) *cobra.Command {
 		},
 	}
 	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead"), "state",
-		"only those in these states: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort")
+		"filter by state: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort")
 	return cmd
 }
 
-// describedTxn is what `txn describe` shows of a transactional id.
+// describedTxn is the output of `txn describe` for one transactional ID.
 type describedTxn struct {
 	ID             string         `json:"id"`
 	State          string         `json:"state"`
 	Producer       int64          `json:"producer"`
 	Epoch          int16          `json:"epoch"`
 	TimeoutSeconds float64        `json:"timeoutSeconds"`
-	Started        *time.Time     `json:"started"` // null where no transaction is open
+	Started        *time.Time     `json:"started"` // nil if no transaction is open
 	Partitions     []txnPartition `json:"partitions"`
 }
 
@@ -92,7 +92,7 @@ type txnPartition struct {
 func newTxnDescribe(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "describe ID...",
-		Short: "Show the producer, the transaction and the partitions of transactional ids",
+		Short: "Show the producer, state and partitions of transactional IDs",
 		Example: `  moldau txn describe billing-1
   moldau txn describe billing-1 billing-2 -o json`,
 		Args: argsBetween(1, unlimitedArgs),
@@ -120,7 +120,7 @@ func newTxnDescribe(c *cli) *cobra.Command {
 
 func (cl *client) describeTxns(ctx context.Context, ids []string) ([]describedTxn, error) {
 	if len(ids) == 0 {
-		return nil, nil // the client would ask for all
+		return nil, nil // kadm treats an empty list as all IDs
 	}
 	described, err := cl.admin.DescribeTransactions(ctx, ids...)
 	if err != nil {
@@ -150,7 +150,7 @@ func (cl *client) describeTxns(ctx context.Context, ids []string) ([]describedTx
 }
 
 func (d describedTxn) write(w io.Writer, now time.Time) {
-	fmt.Fprintf(w, "%s  %s, producer %d at epoch %d, time-out %v", d.ID, d.State, d.Producer, d.Epoch, time.Duration(d.TimeoutSeconds*float64(time.Second)))
+	fmt.Fprintf(w, "%s  %s, producer %d at epoch %d, timeout %v", d.ID, d.State, d.Producer, d.Epoch, time.Duration(d.TimeoutSeconds*float64(time.Second)))
 	if d.Started != nil {
 		fmt.Fprintf(w, ", open for %v", now.Sub(*d.Started).Round(time.Second))
 	}
@@ -171,7 +171,8 @@ type openTxn struct {
 	LastWrite        time.Time `json:"lastWrite"`
 }
 
-// listOpenTxns are the transactions that are open in topics, or in those partitions of them that are given.
+// listOpenTxns returns the transactions that are open in the given topics or partitions, according
+// to DescribeProducers.
 func (cl *client) listOpenTxns(ctx context.Context, topics kadm.TopicsSet) ([]openTxn, error) {
 	described, err := cl.admin.DescribeProducers(ctx, topics)
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// abortedTxn is what `txn abort ID` shows: the producer that was fenced, and where its transaction was open.
+// abortedTxn is the output of `txn abort ID`: the fenced producer and the partitions of its
+// transaction.
 type abortedTxn struct {
 	ID         string         `json:"id"`
 	Producer   int64          `json:"producer"`
@@ -20,43 +21,44 @@ type abortedTxn struct {
 	Partitions []txnPartition `json:"partitions"`
 }
 
-// abortByID has the coordinator abort the open transaction of a transactional id.
+// abortByID makes the coordinator abort the open transaction of a transactional ID.
 func (c *cli) abortByID(ctx context.Context, id string) error {
 	if id == "" {
-		return usagef("the transactional id is empty")
+		return usagef("the transactional ID must not be empty")
 	}
 	cl, err := c.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	described, err := cl.describeTxns(ctx, []string{id}) // first, since fencing would create an id that is unknown
+	described, err := cl.describeTxns(ctx, []string{id}) // check first: fencing would create an unknown ID
 	if err != nil {
 		return err
 	}
 	if len(described) == 0 {
-		return fmt.Errorf("the broker's answer has no transactional id %s", id)
+		return fmt.Errorf("transactional ID %s is missing from the DescribeTransactions response", id)
 	}
 	d := described[0]
 	if d.State != "Ongoing" {
-		return &userError{message: fmt.Sprintf("%s has no open transaction: it is %s", id, d.State), hint: "see which have: moldau txn list --state Ongoing"}
+		return &userError{message: fmt.Sprintf("%s has no open transaction (state %s)", id, d.State), hint: "list open transactions with: moldau txn list --state Ongoing"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	if err := cl.fenceProducer(ctx, d); err != nil {
 		return &userError{
-			message: fmt.Sprintf("the transaction of %s is not known to be aborted: %v", id, translateError(err, "", "")),
-			hint:    "look at: moldau txn describe " + id,
+			message: fmt.Sprintf("could not confirm that the transaction of %s was aborted: %v", id, translateError(err, "", "")),
+			hint:    "check its state with: moldau txn describe " + id,
 			err:     err,
 		}
 	}
 	return c.print(abortedTxn{id, d.Producer, d.Epoch, d.Partitions}, func(w io.Writer) {
-		fmt.Fprintf(w, "the transaction of %s, open in %s, is aborted, and producer %d is fenced\n", id, plural(int64(len(d.Partitions)), "partition"), d.Producer)
+		fmt.Fprintf(w, "aborted the transaction of %s in %s and fenced producer %d\n", id, plural(int64(len(d.Partitions)), "partition"), d.Producer)
 	})
 }
 
-// fenceProducer does what a new producer with the id of d does, and returns once the markers of what was open are written (T-3).
-// The id keeps its time-out.
+// fenceProducer sends InitProducerId for d's transactional ID, as a new producer would, keeping the
+// transaction timeout unchanged. It returns once the markers of the open transaction are written
+// (T-3).
 func (cl *client) fenceProducer(ctx context.Context, d describedTxn) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &d.ID, int32(math.Round(d.TimeoutSeconds*1000))
@@ -65,7 +67,7 @@ func (cl *client) fenceProducer(ctx context.Context, d describedTxn) error {
 		if err == nil {
 			err = kerr.ErrorForCode(resp.ErrorCode)
 		}
-		if !errors.Is(err, kerr.ConcurrentTransactions) { // the answer while markers are on their way
+		if !errors.Is(err, kerr.ConcurrentTransactions) { // returned while the markers are being written
 			return err
 		}
 		select {

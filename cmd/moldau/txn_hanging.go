@@ -17,13 +17,15 @@ func newTxnFindHanging(c *cli) *cobra.Command {
 	var olderThan time.Duration
 	cmd := &cobra.Command{
 		Use:   "find-hanging [TOPIC...]",
-		Short: "Find transactions that are open in a partition and that no coordinator knows of",
-		Long: `Find transactions that are open in a partition and that no coordinator knows of.
+		Short: "Find hanging transactions",
+		Long: `Find hanging transactions: those that are open in a partition but unknown to every
+transaction coordinator. All topics are searched unless TOPIC is given.
 
-Who reads committed records waits before such a transaction. Moldau aborts it at the start after a loss of power, or else some minutes after
-the longest time-out of a transaction, Apache Kafka never does, and "moldau txn abort" does at once. All topics are looked at, or those that are named.`,
+A hanging transaction blocks read_committed consumers. Moldau aborts it at startup
+after a power loss, and otherwise a few minutes after the maximum transaction timeout.
+Apache Kafka never aborts it. Use 'moldau txn abort' to abort it immediately.`,
 		Example: `  moldau txn find-hanging
-  moldau txn find-hanging orders --older 1h`,
+  moldau txn find-hanging orders --older-than 1h`,
 		Args: argsBetween(0, unlimitedArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := c.connect(cmd.Context())
@@ -37,7 +39,7 @@ the longest time-out of a transaction, Apache Kafka never does, and "moldau txn 
 			}
 			return c.print(hanging, func(w io.Writer) {
 				if len(hanging) == 0 {
-					fmt.Fprintln(w, "no transaction hangs")
+					fmt.Fprintln(w, "no hanging transactions")
 					return
 				}
 				var rows [][]string
@@ -49,12 +51,12 @@ the longest time-out of a transaction, Apache Kafka never does, and "moldau txn 
 			})
 		},
 	}
-	cmd.Flags().DurationVar(&olderThan, "older", time.Minute, "only where the producer has written nothing for this time")
+	cmd.Flags().DurationVar(&olderThan, "older-than", time.Minute, "report only transactions whose last write is at least this old")
 	return cmd
 }
 
-// findHangingTxns are the open transactions of topics, of all where none is named, that have written nothing since before and that no
-// transactional id has.
+// findHangingTxns returns the open transactions that no coordinator tracks and whose last write is
+// not after before. It searches all topics if topics is empty.
 func (cl *client) findHangingTxns(ctx context.Context, topics []string, before time.Time) ([]openTxn, error) {
 	details, err := cl.admin.ListTopicsWithInternal(ctx, topics...)
 	if err != nil {
@@ -80,7 +82,7 @@ func (cl *client) findHangingTxns(ctx context.Context, topics []string, before t
 	return slices.DeleteFunc(open, func(o openTxn) bool { return slices.ContainsFunc(known, o.isPartOf) }), nil
 }
 
-// describeProducerTxns is what the coordinators know of the producers of open.
+// describeProducerTxns returns the coordinators' state for the producers of the given transactions.
 func (cl *client) describeProducerTxns(ctx context.Context, open ...openTxn) ([]describedTxn, error) {
 	var producers []int64
 	for _, o := range open {
@@ -102,14 +104,19 @@ func newTxnAbort(c *cli) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "abort {ID | TOPIC PARTITION}",
-		Short: "Abort the open transaction of a transactional id, or one that hangs in a partition",
-		Long: `Abort the open transaction of a transactional id, or one that hangs in a partition.
+		Short: "Abort an open or hanging transaction",
+		Long: `Abort the open transaction of a transactional ID, or a hanging transaction in one
+partition.
 
-With an ID all of the transaction is aborted, its offsets of groups too, and its producer is fenced, as if another had started with
-that id. A commit that reaches the coordinator first stands. An id that is unknown, or has nothing open, is an error and is left alone.
+With ID, the whole transaction is aborted, including its offset commits, and the
+producer is fenced as if a new producer had started with the same ID. A commit that
+reaches the coordinator first takes precedence. If the ID is unknown or has no open
+transaction, the command fails and changes nothing.
 
-With TOPIC and PARTITION a marker is written to that partition alone. It is for what "moldau txn find-hanging" finds. A transaction
-that its coordinator knows of is refused: the marker would tear it, and its commit would succeed without this part.`,
+With TOPIC and PARTITION, an abort marker is written to that partition only. Use this
+for transactions reported by 'moldau txn find-hanging'. The command rejects a
+transaction that its coordinator still tracks, because that transaction could then
+commit without its records in this partition.`,
 		Example: `  moldau txn abort billing-1
   moldau txn abort orders 3
   moldau txn abort orders 3 --producer 4017`,
@@ -118,13 +125,13 @@ that its coordinator knows of is refused: the marker would tear it, and its comm
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				if force || cmd.Flags().Changed("producer") {
-					return usagef("--producer and --force go with TOPIC PARTITION, not with a transactional id")
+					return usagef("--producer and --force require TOPIC PARTITION, not a transactional ID")
 				}
 				return c.abortByID(cmd.Context(), args[0])
 			}
 			partition, err := strconv.ParseInt(args[1], 10, 32)
 			if err != nil || partition < 0 {
-				return usagef("%q is not the number of a partition", args[1])
+				return usagef("invalid partition number %q", args[1])
 			}
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
@@ -136,16 +143,18 @@ that its coordinator knows of is refused: the marker would tear it, and its comm
 				return err
 			}
 			return c.print(o, func(w io.Writer) {
-				fmt.Fprintf(w, "the transaction of producer %d in %s/%d, open since offset %d, is aborted\n", o.Producer, o.Topic, o.Partition, o.Start)
+				fmt.Fprintf(w, "aborted the transaction of producer %d in %s/%d, open since offset %d\n", o.Producer, o.Topic, o.Partition, o.Start)
 			})
 		},
 	}
-	cmd.Flags().Int64Var(&producer, "producer", -1, "the producer id whose transaction it is, where several are open")
-	cmd.Flags().BoolVar(&force, "force", false, "do not ask the coordinators, and tear the transaction if it does not hang")
+	cmd.Flags().Int64Var(&producer, "producer", -1, "producer ID, required if several transactions are open in the partition")
+	cmd.Flags().BoolVar(&force, "force", false, "skip the coordinator check; breaks atomicity if the transaction is not hanging")
 	return cmd
 }
 
-// abortInPartition aborts the one transaction that is open in a partition, or that of a producer; without force only if it hangs.
+// abortInPartition writes an abort marker for the only open transaction in a partition or, if
+// producer is not negative, for that producer's. Unless force is set, the transaction must be
+// hanging.
 func (cl *client) abortInPartition(ctx context.Context, topic string, partition int32, producer int64, force bool) (openTxn, error) {
 	details, err := cl.topicDetails(ctx, topic)
 	if err != nil {
@@ -163,9 +172,9 @@ func (cl *client) abortInPartition(ctx context.Context, topic string, partition 
 	open = slices.DeleteFunc(open, func(o openTxn) bool { return producer >= 0 && o.Producer != producer })
 	switch {
 	case len(open) == 0:
-		return openTxn{}, &userError{message: fmt.Sprintf("no such transaction is open in %s/%d", topic, partition), hint: "see what hangs: moldau txn find-hanging"}
+		return openTxn{}, &userError{message: fmt.Sprintf("no matching transaction is open in %s/%d", topic, partition), hint: "list hanging transactions with: moldau txn find-hanging"}
 	case len(open) > 1:
-		return openTxn{}, usagef("%d transactions are open in %s/%d: say which with --producer; the first is that of producer %d", len(open), topic, partition, open[0].Producer)
+		return openTxn{}, usagef("%d transactions are open in %s/%d: select one with --producer (the first belongs to producer %d)", len(open), topic, partition, open[0].Producer)
 	}
 	o := open[0]
 	if !force {
@@ -184,24 +193,29 @@ func (cl *client) abortInPartition(ctx context.Context, topic string, partition 
 	return o, errors.Join(errs...)
 }
 
-// checkHanging returns an error unless o hangs.
+// checkHanging returns an error unless o is a hanging transaction.
 func (cl *client) checkHanging(ctx context.Context, o openTxn) error {
 	known, err := cl.describeProducerTxns(ctx, o)
 	if err != nil {
-		return &userError{message: fmt.Sprintf("whether the transaction hangs is not known: %v", err), hint: "try again; --force does not ask, and may tear it", err: err}
+		return &userError{message: fmt.Sprintf("cannot determine whether the transaction is hanging: %v", err), hint: "retry, or skip this check with --force, which may break atomicity", err: err}
 	}
-	notHanging := fmt.Sprintf("the transaction of producer %d in %s/%d does not hang", o.Producer, o.Topic, o.Partition)
+	notHanging := fmt.Sprintf("the transaction of producer %d in %s/%d is not hanging", o.Producer, o.Topic, o.Partition)
 	if i := slices.IndexFunc(known, o.isPartOf); i >= 0 {
 		d := known[i]
 		return &userError{
-			message: fmt.Sprintf("%s: its coordinator knows it as %s (%s), and would commit it without this part", notHanging, d.ID, d.State),
-			hint:    fmt.Sprintf("end all of it with: moldau txn abort %s, or wait for its time-out of %s; --force tears it", d.ID, formatSecondsAsDuration(d.TimeoutSeconds)),
+			message: fmt.Sprintf("%s: its coordinator tracks it as %s (%s) and could commit it without this partition", notHanging, d.ID, d.State),
+			hint: fmt.Sprintf("abort the whole transaction with 'moldau txn abort %s', or wait for its timeout of %s; "+
+				"--force breaks atomicity", d.ID, formatSecondsAsDuration(d.TimeoutSeconds)),
 		}
 	}
-	// A sees the transaction open; B commits it; A hears that no coordinator has it; B begins the next, which A's marker would tear.
+	// Check that the transaction is still open, to avoid this race:
+	//  1. This command sees the transaction open.
+	//  2. The producer commits it.
+	//  3. This command finds that no coordinator tracks it.
+	//  4. The producer begins its next transaction, which the marker would partially abort.
 	open, err := cl.listOpenTxns(ctx, kadm.TopicsSet{o.Topic: {o.Partition: {}}})
 	if err == nil && !slices.ContainsFunc(open, func(still openTxn) bool { return still.Start == o.Start }) {
-		return &userError{message: notHanging + ": it has ended meanwhile", hint: "see what hangs: moldau txn find-hanging"}
+		return &userError{message: notHanging + ": it has just completed", hint: "list hanging transactions with: moldau txn find-hanging"}
 	}
 	return err
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// TestTransactionLifecycle looks at a transaction from its begin to its end, and tears one in a partition.
+// TestTransactionLifecycle lists and describes an open transaction, and force-aborts another in one
+// partition.
 func TestTransactionLifecycle(t *testing.T) {
 	s, topic := brokerShell(t)
 	id := "txn-of-" + topic
@@ -41,33 +42,33 @@ func TestTransactionLifecycle(t *testing.T) {
 	if got := s.mustRun("", "txn", "describe", id); !strings.Contains(got, topic+"/1") || !strings.Contains(got, "open for") {
 		t.Errorf("described:\n%s", got)
 	}
-	if got := s.mustRun("", "txn", "find-hanging", topic, "--older", "0s"); !strings.Contains(got, "no transaction hangs") {
-		t.Errorf("its coordinator knows of it, and hanging is\n%s", got)
+	if got := s.mustRun("", "txn", "find-hanging", topic, "--older-than", "0s"); !strings.Contains(got, "no hanging transactions") {
+		t.Errorf("a transaction tracked by its coordinator was reported as hanging:\n%s", got)
 	}
-	if r := s.run("", "txn", "abort", topic, "0"); r.code != exitFailed || !strings.Contains(r.stderr, "no such transaction") {
-		t.Errorf("abort where nothing is open: %d %s", r.code, r.stderr)
+	if r := s.run("", "txn", "abort", topic, "0"); r.code != exitFailed || !strings.Contains(r.stderr, "no matching transaction") {
+		t.Errorf("abort without an open transaction: %d %s", r.code, r.stderr)
 	}
 	if r := s.run("", "txn", "abort", topic, "1"); r.code != exitFailed || !strings.Contains(r.stderr, id) || !strings.Contains(r.stderr, "--force") {
-		t.Errorf("abort of what its coordinator knows of: %d %s", r.code, r.stderr)
+		t.Errorf("abort of a transaction tracked by its coordinator: %d %s", r.code, r.stderr)
 	}
 	if err := cl.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
 		t.Fatal(err)
 	}
 	begin()
-	if got := s.mustRun("", "txn", "abort", topic, "1", "--force"); !strings.Contains(got, "is aborted") {
+	if got := s.mustRun("", "txn", "abort", topic, "1", "--force"); !strings.Contains(got, "aborted the transaction") {
 		t.Errorf("abort:\n%s", got)
 	}
 	if r := s.run("", "txn", "abort", topic, "1"); r.code != exitFailed {
 		t.Errorf("abort again: %d %s", r.code, r.stderr)
 	}
 	if r := s.run("", "txn", "abort", topic, "9"); r.code != exitFailed || !strings.Contains(r.stderr, topic+" has no partition 9") {
-		t.Errorf("abort in a partition that is not there: %d %s", r.code, r.stderr)
+		t.Errorf("abort in an unknown partition: %d %s", r.code, r.stderr)
 	}
-	if got := s.mustRun("", "txn", "list", "--state", "Dead"); got != "no transactional id is Dead\n" {
+	if got := s.mustRun("", "txn", "list", "--state", "Dead"); got != "no transactional IDs in state Dead\n" {
 		t.Errorf("listed %q", got)
 	}
 	if r := s.run("", "txn", "describe", "nobody"); r.code != exitFailed || !strings.Contains(r.stderr, "nobody") {
-		t.Errorf("an id that nobody has: %d %s", r.code, r.stderr)
+		t.Errorf("describe of an unknown ID: %d %s", r.code, r.stderr)
 	}
 }
 
@@ -80,8 +81,8 @@ func (s shell) describeTxn(id string) describedTxn {
 	return txns[0]
 }
 
-// TestConsumeLastRecordsSkipsMarkersAndAborted: the last few are records, though a topic that is written by transactions ends in a marker and has
-// offsets that nobody is shown.
+// `--from -N` must count visible records, not offsets: a transactional topic also contains markers
+// and aborted records.
 func TestConsumeLastRecordsSkipsMarkersAndAborted(t *testing.T) {
 	s, topic := brokerShell(t)
 	s.mustRun("", "topic", "create", topic)
@@ -108,11 +109,11 @@ func TestConsumeLastRecordsSkipsMarkersAndAborted(t *testing.T) {
 		}
 	}
 	if got := s.mustRun("", "consume", topic, "--from", "-2", "--until", "end", "--isolation", "read_uncommitted"); got != "f\ng\n" {
-		t.Errorf("the last two of all: %q", got)
+		t.Errorf("last two records with read_uncommitted: %q", got)
 	}
 }
 
-// A transaction that no coordinator knows of is aborted without --force.
+// A transaction that no coordinator tracks can be aborted without --force.
 func TestAbortHangingTransaction(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts brokers")
@@ -133,7 +134,7 @@ func TestAbortHangingTransaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	stop()
-	other := t.TempDir() // of a broker that gets the segment, and has never heard of the transactional id
+	other := t.TempDir() // for a second broker that gets the segment but not the transaction state
 	s, stop = startBrokerInDir(t, other)
 	s.mustRun("", "topic", "create", "orders")
 	s.mustRun("a", "produce", "orders")
@@ -149,7 +150,8 @@ func TestAbortHangingTransaction(t *testing.T) {
 	s.mustRun("", "txn", "abort", "orders", "0")
 }
 
-// beginTransaction returns a producer, whose transactional id is the topic's name, with a transaction that has value in each of partitions.
+// beginTransaction returns a producer with an open transaction that has written value to each
+// partition. Its transactional ID is the topic name.
 func (s shell) beginTransaction(topic, value string, partitions ...int32) *kgo.Client {
 	s.t.Helper()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.TransactionalID(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -170,8 +172,8 @@ func (s shell) beginTransaction(topic, value string, partitions ...int32) *kgo.C
 
 func TestAbortByTransactionalID(t *testing.T) {
 	s, name := brokerShell(t)
-	for range 2 { // the first does not create it
-		if r := s.run("", "txn", "abort", name); r.code != exitFailed || !strings.Contains(r.stderr, "there is no transactional id") {
+	for range 2 { // the first attempt must not create the ID
+		if r := s.run("", "txn", "abort", name); r.code != exitFailed || !strings.Contains(r.stderr, "does not exist") {
 			t.Errorf("an unknown id: %d %s", r.code, r.stderr)
 		}
 	}
@@ -179,7 +181,7 @@ func TestAbortByTransactionalID(t *testing.T) {
 	producer := s.beginTransaction(name, "aborted", 0, 1)
 	s.mustRun("behind", "produce", name, "-p", "1")
 	if r := s.run("", "txn", "abort", name, "--force"); r.code != exitUsage {
-		t.Errorf("with a flag that is for a partition: %d %s", r.code, r.stderr)
+		t.Errorf("--force with a transactional ID: %d %s", r.code, r.stderr)
 	}
 	before := s.describeTxn(name)
 	var aborted abortedTxn
@@ -197,6 +199,6 @@ func TestAbortByTransactionalID(t *testing.T) {
 		t.Errorf("again: %d %s", r.code, r.stderr)
 	}
 	if d := s.describeTxn(name); d.Epoch != epoch || d.TimeoutSeconds != before.TimeoutSeconds {
-		t.Errorf("%+v, want epoch %d and the time-out of %+v", d, epoch, before)
+		t.Errorf("%+v, want epoch %d and the timeout of %+v", d, epoch, before)
 	}
 }

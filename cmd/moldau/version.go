@@ -8,10 +8,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// version is set by the linker (-X main.version=1.2.3); else the build information of the module is used.
+// version is set by the linker (-X main.version=1.2.3). If it is empty, the module's build
+// information is used.
 var version string
 
-// buildVersion is what `moldau version` prints.
+// buildVersion is the output of `moldau version`.
 type buildVersion struct {
 	Version  string `json:"version"`
 	Commit   string `json:"commit,omitempty"`
@@ -45,7 +46,8 @@ func readVersion() buildVersion {
 	return v
 }
 
-// softwareVersion is the version in the form that brokers accept as a client's (KIP-511).
+// softwareVersion returns the version with the characters that KIP-511 does not allow in a client
+// software version replaced by dashes.
 func softwareVersion() string {
 	out := []byte(readVersion().Version)
 	for i, b := range out {
@@ -60,7 +62,7 @@ func softwareVersion() string {
 func newVersion(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
-		Short: "Print which Moldau this is",
+		Short: "Print version information",
 		Example: `  moldau version
   moldau version -o json`,
 		Args: argsBetween(0, 0),

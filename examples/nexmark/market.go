@@ -1,10 +1,10 @@
-// Package nexmark has queries of the Nexmark benchmark as topologies, over the events of a market that is made from a seed. Package plain answers
-// them in the simple way.
+// Package nexmark implements queries of the Nexmark benchmark as topologies, and generates their
+// input from a seed. Package plain has reference implementations.
 package nexmark
 
 import "math/rand/v2"
 
-// Person has registered. Times are in milliseconds since 1970.
+// Person is a registration event. All times are Unix milliseconds.
 type Person struct {
 	ID    int64  `json:"id"`
 	Name  string `json:"name"`
@@ -13,7 +13,7 @@ type Person struct {
 	At    int64  `json:"at"`
 }
 
-// Auction is a thing that a person sells to the highest bid before it expires.
+// Auction offers an item, which goes to the highest bid placed before Expires.
 type Auction struct {
 	ID       int64 `json:"id"`
 	Seller   int64 `json:"seller"`
@@ -22,7 +22,7 @@ type Auction struct {
 	At       int64 `json:"at"`
 }
 
-// Bid is for an auction.
+// Bid is an offer in an auction.
 type Bid struct {
 	Auction int64 `json:"auction"`
 	Bidder  int64 `json:"bidder"`
@@ -30,7 +30,7 @@ type Bid struct {
 	At      int64 `json:"at"`
 }
 
-// Market is what has happened, each kind in its order. No two events are at the same time.
+// Market holds the generated events, each kind in time order. All timestamps are distinct.
 type Market struct {
 	Persons  []Person
 	Auctions []Auction
@@ -38,8 +38,8 @@ type Market struct {
 }
 
 const (
-	epoch = 1_767_225_600_000 // 2026 begins
-	gap   = 10                // between two events
+	epoch = 1_767_225_600_000 // 2026-01-01 UTC
+	gap   = 10                // milliseconds between events
 )
 
 var (
@@ -47,7 +47,8 @@ var (
 	places = [...][2]string{{"Portland", "OR"}, {"Boise", "ID"}, {"Los Angeles", "CA"}, {"Seattle", "WA"}, {"Phoenix", "AZ"}, {"Cheyenne", "WY"}}
 )
 
-// Generate makes a market of so many events: of 50, one is a person, three are auctions and the others are bids. The same seed makes the same.
+// Generate deterministically creates the given number of events. Of every 50, one is a person,
+// three are auctions and the rest are bids.
 func Generate(seed uint64, events int) Market {
 	var m Market
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -61,7 +62,7 @@ func Generate(seed uint64, events int) Market {
 		case n < 4:
 			m.Auctions = append(m.Auctions, Auction{ID: int64(len(m.Auctions)), Seller: person(20), Category: 10 + r.Int64N(5), Expires: at + 2_000 + r.Int64N(20_000), At: at})
 		default:
-			recent := 1 + r.IntN(min(60, len(m.Auctions))) // more bids are for new ones
+			recent := 1 + r.IntN(min(60, len(m.Auctions))) // recent auctions get more bids
 			m.Bids = append(m.Bids, Bid{Auction: int64(len(m.Auctions) - 1 - r.IntN(recent)), Bidder: person(200), Price: 100 + r.Int64N(1_000)*r.Int64N(1_000), At: at})
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/moldau/moldau/streams/streamtest"
 )
 
-// TestQueries: all answers are those of plain loops over the same market, which comes in parts, between which the process is killed or starts
-// on another machine.
+// TestQueries compares all queries with the reference results. The input arrives in parts, with
+// crashes and restarts in between.
 func TestQueries(t *testing.T) {
 	t.Parallel()
 	topology, err := nexmark.Build()

@@ -9,17 +9,18 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// Topics of a market: persons and auctions by their ids, bids by those of auctions. Query n writes the topic qn.
+// Input topics. Persons and auctions are keyed by their ID, and bids by auction ID. Query n writes
+// the topic qn.
 const (
 	Persons  = "persons"
 	Auctions = "auctions"
 	Bids     = "bids"
 )
 
-// Queries are the numbers of those that there are.
+// Queries lists the implemented query numbers.
 var Queries = []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 11, 12}
 
-// market is what the queries read.
+// market holds the inputs that the queries share.
 type market struct {
 	persons  streams.Stream[int64, Person]
 	auctions streams.Stream[int64, Auction]
@@ -27,7 +28,7 @@ type market struct {
 	sales    streams.Table[int64, sale]
 }
 
-// Build has all queries in one topology, which reads each topic once.
+// Build returns one topology with all queries, which reads each topic once.
 func Build() (*streams.Topology, error) {
 	b := streams.NewBuilder().UseJSON()
 	m := market{
@@ -42,10 +43,10 @@ func Build() (*streams.Topology, error) {
 	return b.Build()
 }
 
-// q0 passes on all bids.
+// q0 passes bids through unchanged.
 func q0(m market) { m.bids.To("q0") }
 
-// q1 has their prices in another currency.
+// q1 converts bid prices to another currency.
 func q1(m market) {
 	streams.MapValues(m.bids, func(b Bid) Bid {
 		b.Price = b.Price * 908 / 1000
@@ -53,19 +54,19 @@ func q1(m market) {
 	}).To("q1")
 }
 
-// q2 has the prices for some auctions.
+// q2 selects the bid prices of a subset of auctions.
 func q2(m market) {
 	some := m.bids.Filter(func(auction int64, _ Bid) bool { return auction%123 == 0 })
 	streams.MapValues(some, func(b Bid) int64 { return b.Price }).To("q2")
 }
 
-// Offer is who sells something, and where.
+// Offer is an auction with its seller's name and location.
 type Offer struct {
 	Auction           int64
 	Name, City, State string
 }
 
-// q3 tells who sells things of category 10 in three states.
+// q3 finds the auctions in category 10 whose sellers live in OR, ID or CA.
 func q3(m market) {
 	near := m.persons.Filter(func(_ int64, p Person) bool { return p.State == "OR" || p.State == "ID" || p.State == "CA" }).ToTable(streams.Materialized("near"))
 	auctions := m.auctions.Filter(func(_ int64, a Auction) bool { return a.Category == 10 })
@@ -79,7 +80,7 @@ type sale struct {
 	Price int64
 }
 
-// sales are those of all auctions. A bid that comes when an auction has expired is none.
+// sales returns the highest bid of each auction. Bids after the expiry are ignored.
 func sales(m market) streams.Table[int64, sale] {
 	auctions := m.auctions.ToTable(streams.Materialized("auctions"))
 	bids := streams.JoinTable(m.bids, auctions, func(b Bid, a Auction) sale {
@@ -97,15 +98,16 @@ func sales(m market) streams.Table[int64, sale] {
 		}, streams.Materialized("sales"))
 }
 
-// total is what an average is made of.
+// total is the accumulator of an average.
 type total struct{ Sum, Count int64 }
 
-// Average is one of prices.
+// Average is an average price.
 type Average struct{ Price float64 }
 
 func (t total) average() Average { return Average{float64(t.Sum) / float64(t.Count)} }
 
-// q4 is the average price in each category. When a sale gets a higher bid, the lower one no longer counts.
+// q4 computes the average sale price per category. A higher bid replaces the previous one in the
+// average.
 func q4(m market) {
 	prices := streams.GroupTable(m.sales, func(_ int64, s sale) (int64, int64) { return s.Category, s.Price })
 	totals := streams.AggregateTable(prices, serde.JSON[total](), func() total { return total{} },
@@ -117,7 +119,7 @@ func q4(m market) {
 // Hot is an auction with its number of bids.
 type Hot struct{ Auction, Bids int64 }
 
-// q5 is the auction with the most bids in ten seconds, every two seconds.
+// q5 finds the auction with the most bids in 10-second windows that advance by 2 seconds.
 func q5(m market) {
 	counts := streams.CountWindows(m.bids.GroupByKey(), streams.Hopping(10*time.Second, 2*time.Second), streams.Materialized("bids-per-window"))
 	byWindow := streams.Map(counts.ToStream(), func(auction streams.Windowed[int64], n int64) (int64, Hot) {
@@ -131,7 +133,7 @@ func q5(m market) {
 	}, streams.Materialized("hot")).ToStream().To("q5")
 }
 
-// q6 is the average price of the last ten things that somebody has sold, by the end of the auctions.
+// q6 computes each seller's average price over the ten auctions that end last.
 func q6(m market) {
 	bySeller := streams.GroupBy(m.sales.ToStream(), func(_ int64, s sale) int64 { return s.Seller })
 	last := streams.Aggregate(bySeller, serde.JSON[[]sale](), func() []sale { return nil }, func(_ int64, s sale, last []sale) []sale {
@@ -148,7 +150,8 @@ func q6(m market) {
 	}).ToStream().To("q6")
 }
 
-// q7 is the highest bid in each ten seconds. Most of the work is done for each auction, where the bids are.
+// q7 finds the highest bid in each 10-second window. It pre-aggregates per auction, so that little
+// data is repartitioned.
 func q7(m market) {
 	higher := func(a, b Bid) Bid {
 		if b.Price > a.Price || b.Price == a.Price && b.At < a.At {
@@ -161,13 +164,14 @@ func q7(m market) {
 	byWindow.GroupByKey().Reduce(higher, streams.Materialized("highest")).ToStream().To("q7")
 }
 
-// Newcomer has sold something in the same ten seconds as they have registered.
+// Newcomer is a person who registered and opened an auction in the same 10-second window.
 type Newcomer struct {
 	Name    string
 	Auction int64
 }
 
-// q8 tells of newcomers. The two topics are not read in step; an hour of grace costs no time here, since a pair is sent on when it is there.
+// q8 finds newcomers. The two inputs can drift apart, so the join has an hour of grace. That adds
+// no latency, because an inner join emits matches immediately.
 func q8(m market) {
 	bySeller := streams.SelectKey(m.auctions, func(_ int64, a Auction) int64 { return a.Seller })
 	const window = 10_000
@@ -180,14 +184,14 @@ func q8(m market) {
 	pairs.Filter(func(_ int64, n Newcomer) bool { return n.Name != "" }).To("q8")
 }
 
-// q11 is how many bids somebody makes without a break of two seconds.
+// q11 counts each bidder's bids in sessions with a 2-second inactivity gap.
 func q11(m market) {
 	byBidder := streams.GroupBy(m.bids, func(_ int64, b Bid) int64 { return b.Bidder })
 	streams.CountSessions(byBidder, streams.Session(2*time.Second), streams.Materialized("sessions")).
 		ToStream().WithSerdes(serde.JSON[streams.Windowed[int64]](), serde.Int64).To("q11")
 }
 
-// q12 is how many bids of somebody arrive in each ten seconds of the clock, whatever their own times are.
+// q12 counts each bidder's bids in 10-second windows of processing time.
 func q12(m market) {
 	arrived := streams.ProcessValues(m.bids, func() streams.Processor[int64, Bid, int64, Bid] { return processingTime{} })
 	byBidder := streams.GroupBy(arrived, func(_ int64, b Bid) int64 { return b.Bidder })
@@ -195,7 +199,7 @@ func q12(m market) {
 		ToStream().WithSerdes(serde.JSON[streams.Windowed[int64]](), serde.Int64).To("q12")
 }
 
-// processingTime gives bids the time at which they are processed.
+// processingTime replaces each record's timestamp with the wall-clock time.
 type processingTime struct{}
 
 func (processingTime) Process(c *streams.ProcessorContext[int64, Bid], r streams.Record[int64, Bid]) error {

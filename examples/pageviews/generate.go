@@ -1,12 +1,13 @@
-// Package pageviews makes web access logs out of a seed, and reads them: the input of the demo, of the client tests and
-// of the benchmarks.
+// Package pageviews generates and parses web access logs. They are the input of the demo, the
+// client tests and the benchmarks.
 //
-// The lines are in the combined format that Apache httpd and nginx write:
+// The lines are in the combined format of Apache httpd and nginx:
 //
 //	198.18.3.77 - - [01/Jan/2026:00:00:01 +0000] "GET /docs/quickstart HTTP/1.1" 200 18211 "https://example.org/" "Mozilla/5.0 …"
 //
-// Visitors come and go, follow links (so the referrer is the page before), prefer few pages over many (Zipf), and sleep
-// at night. A path has neither a blank nor a query, so that awk '{n[$7]++}' counts the views of each page.
+// Simulated visitors follow links, so the referrer is their previous page. Page popularity has a
+// Zipf distribution, and traffic drops at night. Paths contain no spaces or query strings, so awk
+// '{n[$7]++}' counts the views per page.
 package pageviews
 
 import (
@@ -21,8 +22,8 @@ import (
 // Epoch is the time of the first line; a million lines cover about a day.
 var Epoch = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// Generate writes so many lines to w. The same seed and number make the same bytes on every platform, and a longer log
-// begins with the shorter one of its seed.
+// Generate writes the given number of lines to w. The output for a seed is the same on every
+// platform, and a shorter log is a prefix of a longer one.
 func Generate(w io.Writer, seed uint64, lines int) error {
 	out := bufio.NewWriterSize(w, 256<<10)
 	g := newGenerator(seed)
@@ -39,16 +40,16 @@ func Generate(w io.Writer, seed uint64, lines int) error {
 	return nil
 }
 
-// visitorsMax is how many visitors are on the site at a time.
+// visitorsMax is the number of concurrent visitors.
 const visitorsMax = 2048
 
 // visitor is one person or robot on the site.
 type visitor struct {
 	host  string
 	agent string
-	// from is the referrer of the next view: where the visitor came from, then the page before.
+	// from is the referrer of the next view: an external site at first, then the previous page.
 	from string
-	// seen holds the latest pages, which a browser has in its cache.
+	// seen holds the most recent pages, which are in the browser's cache.
 	seen [4]int32
 	left int // views until the visitor leaves
 }
@@ -75,7 +76,7 @@ func newGenerator(seed uint64) *generator {
 	return g
 }
 
-// replaceVisitor replaces v by a visitor who has just come.
+// replaceVisitor resets v to a new visitor.
 func (g *generator) replaceVisitor(v *visitor) {
 	a := &agents[pick(g.rand, agentWeights)]
 	v.agent = a.name
@@ -88,7 +89,8 @@ func (g *generator) replaceVisitor(v *visitor) {
 	v.host = g.host()
 }
 
-// host draws an address from the ranges that are set aside for benchmarks (RFC 2544) and documentation (RFC 3849).
+// host draws an address from the ranges that are set aside for benchmarks (RFC 2544) and
+// documentation (RFC 3849).
 func (g *generator) host() string {
 	n := g.rand.Uint32()
 	if n%5 == 0 {
@@ -135,13 +137,13 @@ func (g *generator) appendLine(b []byte) []byte {
 	return b
 }
 
-// load is how busy each hour of the day is, in hundredths of the mean.
+// load is the traffic in each hour of the day, as a percentage of the mean.
 var load = [24]uint64{55, 42, 34, 30, 30, 36, 52, 78, 104, 126, 138, 142, 138, 140, 142, 138, 132, 128, 130, 138, 142, 130, 104, 76}
 
 // gapMean is the mean time between two lines.
 const gapMean = 86 * time.Millisecond
 
-// advanceTime lets time pass until the next request.
+// advanceTime moves the clock to the next request.
 func (g *generator) advanceTime() {
 	hour := g.now / time.Hour % 24
 	g.now += time.Duration(g.rand.Uint64N(2*uint64(gapMean)) * 100 / load[hour])
@@ -151,7 +153,7 @@ func (g *generator) advanceTime() {
 	}
 }
 
-// stampFormat is the time as the combined format has it.
+// stampFormat is the time layout of the combined format.
 const stampFormat = "02/Jan/2006:15:04:05 -0700"
 
 // pick draws an index with the given cumulative weights; the last one is the sum of all.

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Line is one request as the log tells it. Its strings are parts of the line that was parsed.
+// Line is one parsed request. Its strings are substrings of the input.
 type Line struct {
 	Host     string
 	Time     time.Time
@@ -28,7 +28,7 @@ func Parse(s string) (Line, error) {
 	cut := func(sep string) (before string) {
 		var ok bool
 		if before, rest, ok = strings.Cut(rest, sep); !ok {
-			rest = "" // what follows fails on the empty rest
+			rest = "" // makes the check below fail
 		}
 		return before
 	}
@@ -43,7 +43,7 @@ func Parse(s string) (Line, error) {
 	agent, ok := strings.CutSuffix(rest, `"`)
 	l.Agent = agent
 	if !ok || l.Path == "" {
-		return Line{}, fmt.Errorf("%.200q is no line of the combined log format", s)
+		return Line{}, fmt.Errorf("%.200q is not in the combined log format", s)
 	}
 	var err error
 	if l.Time, err = time.Parse(stampFormat, stamp); err != nil {
@@ -66,7 +66,7 @@ func (l *Line) UnmarshalText(b []byte) (err error) {
 	return err
 }
 
-// MarshalText writes the line as it stands in a log, without a line break.
+// MarshalText formats l as a log line without a line break.
 func (l Line) MarshalText() ([]byte, error) {
 	size := "-"
 	if l.Bytes > 0 {
@@ -90,10 +90,10 @@ type Reader struct {
 	err     error
 }
 
-// NewReader reads from r; a line may have 64 KiB.
+// NewReader returns a Reader for r. Lines are limited to 64 KiB.
 func NewReader(r io.Reader) *Reader { return &Reader{scanner: bufio.NewScanner(r)} }
 
-// Next goes to the next line; it reports false at the end of the log and at the first error.
+// Next advances to the next line. It returns false at the end of the log or after an error.
 func (r *Reader) Next() bool {
 	if r.err != nil || !r.scanner.Scan() {
 		return false
@@ -106,13 +106,13 @@ func (r *Reader) Next() bool {
 	return r.err == nil
 }
 
-// Line is the line that Next went to.
+// Line returns the current line.
 func (r *Reader) Line() Line { return r.line }
 
-// Text is the same line as it stands in the log, without its line break.
+// Text returns the current line unparsed, without its line break.
 func (r *Reader) Text() string { return r.text }
 
-// Err is what ended the reading, nil for the end of the log.
+// Err returns the error that stopped Next, or nil at the end of the log.
 func (r *Reader) Err() error {
 	if r.err != nil {
 		return r.err

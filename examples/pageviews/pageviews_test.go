@@ -33,10 +33,10 @@ func TestSameSeedSameBytes(t *testing.T) {
 	if bytes.Equal(a, generate(t, 8, 5000)) {
 		t.Error("two seeds made the same log")
 	}
-	// The bytes are part of what others compare with: a change here is a change of every recorded number.
+	// Recorded benchmark results depend on these exact bytes.
 	const want = "b31189879137a439"
 	if sum := sha256.Sum256(a); hex.EncodeToString(sum[:8]) != want {
-		t.Errorf("seed 7 begins another log than before: %x, want %s", sum[:8], want)
+		t.Errorf("the log for seed 7 has changed: %x, want %s", sum[:8], want)
 	}
 }
 
@@ -73,11 +73,11 @@ func TestLinesAreRealistic(t *testing.T) {
 	}
 	for _, s := range []int{200, 204, 301, 304, 404, 422, 500, 503} {
 		if status[s] == 0 {
-			t.Errorf("no answer %d in %d lines", s, lines)
+			t.Errorf("no status %d in %d lines", s, lines)
 		}
 	}
 	if status[200] < lines/2 {
-		t.Errorf("only %d of %d answers are 200", status[200], lines)
+		t.Errorf("only %d of %d responses are 200", status[200], lines)
 	}
 }
 
@@ -134,7 +134,7 @@ func TestParse(t *testing.T) {
 	}
 	r := NewReader(strings.NewReader("nonsense\n"))
 	if r.Next() || r.Err() == nil || !strings.Contains(r.Err().Error(), "line 1") {
-		t.Errorf("an error without its line: %v", r.Err())
+		t.Errorf("error lacks the line number: %v", r.Err())
 	}
 }
 

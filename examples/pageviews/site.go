@@ -6,26 +6,26 @@ import (
 	"strconv"
 )
 
-// page is one thing on the site that can be asked for.
+// page is one resource of the site.
 type page struct {
 	method string
 	path   string
-	url    string // as it stands in a referrer
-	size   uint32 // bytes, usually
+	url    string // as it appears in a referrer
+	size   uint32 // base size in bytes
 	kind   kind
 }
 
-// kind says how a page answers.
+// kind determines a page's usual response status.
 type kind uint8
 
 const (
 	found kind = iota
 	moved
 	missing
-	action // a POST that changes something: never cached
+	action // a POST, which is never cached
 )
 
-// respond draws status and size of one answer; size 0 is written as a dash.
+// respond draws the status and size of a response. Size 0 is logged as a dash.
 func (p *page) respond(r *rand.Rand, cached bool) (status string, size uint32) {
 	n := r.Uint32N(1000)
 	switch {
@@ -47,7 +47,7 @@ func (p *page) respond(r *rand.Rand, cached bool) (status string, size uint32) {
 	return "200", p.size + r.Uint32N(p.size/8+1)
 }
 
-// site is the map of the web site and how popular each page is.
+// site holds the pages and their popularity.
 type site struct {
 	pages      []page
 	cumulative []uint32 // of the popularity, in the order of pages
@@ -63,8 +63,9 @@ var (
 	angles = []string{"guide", "history", "prices", "reviews", "faq", "release-notes", "reference", "tour", "news", "archive"}
 )
 
-// newSite lays out the same site every time. The first pages are the most popular ones: the page of rank r is asked for
-// in proportion to 1/(r+2), Zipf's law for texts and web pages, in integers so that each platform draws alike.
+// newSite builds the same site every time, with the pages in order of popularity. The page of rank
+// r is requested in proportion to 1/(r+2) (Zipf's law). The weights are integers, so that all
+// platforms draw the same pages.
 func newSite() *site {
 	s := &site{}
 	add := func(method, path string, size uint32, k kind) {
@@ -111,7 +112,7 @@ func (s *site) draw(r *rand.Rand) int {
 	return sort.Search(len(s.cumulative), func(i int) bool { return n < s.cumulative[i] })
 }
 
-// agents are the programs that visitors use: views is how many pages such a visitor looks at, at most.
+// agents lists the user agents. views is the maximum number of pages per visit.
 var agents = [...]struct {
 	name  string
 	views uint16

@@ -7,13 +7,13 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// payment is one with a card, whose number is the key.
+// payment is a card payment. The record key is the card number.
 type payment struct {
 	Amount float64 `json:"amount"`
-	At     string  `json:"at"` // where
+	At     string  `json:"at"` // the merchant
 }
 
-// suspicion is a payment that looks as if the card was stolen: somebody has tried it shortly before.
+// suspicion is a large payment shortly after a trial payment, which suggests a stolen card.
 type suspicion struct {
 	payment
 	Trial payment `json:"trial"`
@@ -30,13 +30,13 @@ var (
 	expiry = streams.NewTimers("trials-expiry", serde.String)
 )
 
-// fraud tells of large payments within ten minutes of a tiny one with the same card.
+// fraud reports large payments within ten minutes of a tiny one on the same card.
 func fraud(b *streams.Builder) {
 	payments := streams.Source(b, "payments", serde.String, serde.JSON[payment]())
 	streams.Process(payments, func() streams.Processor[string, payment, string, suspicion] { return &fraudDetector{} }, streams.WithStores(trials, expiry)).To("suspicions")
 }
 
-// fraudDetector remembers the trial of each card, for as long as its timer runs.
+// fraudDetector stores each card's last trial payment until its timer fires.
 type fraudDetector struct {
 	trials *streams.KeyValueHandle[string, payment]
 	expiry *streams.TimersHandle[string]

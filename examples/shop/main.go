@@ -1,8 +1,10 @@
-// Command shop does what a web shop wants of its streams. Each topology is a file of its own: views, products, visits, top, fraud and orders.
+// Command shop runs example topologies for a web shop. Each is in its own file: views, products,
+// visits, top, fraud and orders.
 //
 //	shop -brokers localhost:9092 -state /var/lib/shop-views views
 //
-// Each is an application, started as often as it takes, with a directory for each process.
+// Each topology is a separate application. Start any number of instances, each with its own state
+// directory.
 package main
 
 import (
@@ -24,15 +26,15 @@ import (
 
 var topologies = map[string]func(*streams.Builder){"views": views, "products": products, "visits": visits, "top": top, "fraud": fraud, "orders": orders}
 
-// accessLog are the lines that the web servers write. Their time is the one that they tell, not that of their arrival.
+// accessLog returns the web servers' log lines, timestamped with the time in each line.
 func accessLog(b *streams.Builder) streams.Stream[string, pageviews.Line] {
 	return streams.Source(b, "access-log", serde.String, serde.Text[pageviews.Line](),
 		streams.TimestampExtractor(func(_ string, l pageviews.Line) time.Time { return l.Time }))
 }
 
 func main() {
-	brokers := flag.String("brokers", "localhost:9092", "some of the cluster's, with commas between")
-	dir := flag.String("state", "", "a directory of this process's own; shop-NAME without it")
+	brokers := flag.String("brokers", "localhost:9092", "comma-separated bootstrap brokers")
+	dir := flag.String("state", "", "state directory of this instance (default shop-NAME)")
 	flag.Parse()
 	if err := run(flag.Arg(0), strings.Split(*brokers, ","), cmp.Or(*dir, "shop-"+flag.Arg(0))); err != nil {
 		log.Fatal(err)
@@ -44,7 +46,7 @@ func run(name string, brokers []string, dir string) error {
 	defer stop()
 	build, ok := topologies[name]
 	if !ok {
-		return fmt.Errorf("there is no topology %q: say views, products, visits, top, fraud or orders", name)
+		return fmt.Errorf("unknown topology %q: use views, products, visits, top, fraud or orders", name)
 	}
 	b := streams.NewBuilder().UseJSON()
 	build(b)

@@ -6,19 +6,19 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// product is a row of the shop's catalogue, which the topic products has by the path of its page.
+// product is a catalogue entry. The products topic is keyed by the path of the product's page.
 type product struct {
 	Name  string  `json:"name"`
 	Price float64 `json:"price"`
 }
 
-// interest is somebody who has looked at a product.
+// interest is a view of a product page.
 type interest struct {
 	Host string `json:"host"`
 	product
 }
 
-// products tells which products are looked at, with their names and prices as they are at that time.
+// products joins page views with the product's name and price at the time of the view.
 func products(b *streams.Builder) {
 	catalogue := streams.TableSource(b, "products", serde.String, serde.JSON[product](), streams.Materialized("products"))
 	byPage := streams.SelectKey(accessLog(b), func(_ string, l pageviews.Line) string { return l.Path })

@@ -27,12 +27,13 @@ func start(t *testing.T, build func(*streams.Builder)) *streamtest.Driver {
 	return streamtest.New(t, topology)
 }
 
-// request is a line of the access log, minutes after midnight.
+// request returns a log line at the given number of minutes after midnight.
 func request(minutes float64, host, method, path string) pageviews.Line {
 	return pageviews.Line{Host: host, Time: pageviews.Epoch.Add(time.Duration(minutes * float64(time.Minute))), Method: method, Path: path, Status: 200, Referrer: "-", Agent: "-"}
 }
 
-// lines is an hour of the log and more. Each line comes up to nine seconds late, so that they are out of order, and a last one ends all minutes.
+// lines returns a generated log in which each line is delayed by up to nine seconds. A final line,
+// a day later, closes all windows.
 func lines(t *testing.T) (all []pageviews.Line) {
 	var text bytes.Buffer
 	if err := pageviews.Generate(&text, 1, 30_000); err != nil {
@@ -48,7 +49,7 @@ func lines(t *testing.T) (all []pageviews.Line) {
 	return append(all, request(24*60, "-", "GET", "/"))
 }
 
-// TestViews: lines that are out of order count in their minute, as in a plain count of the whole log.
+// TestViews checks that out-of-order lines are counted in the right minute.
 func TestViews(t *testing.T) {
 	type minute struct {
 		page string
@@ -97,8 +98,8 @@ func TestVisits(t *testing.T) {
 	log := streamtest.Input(d, "access-log", serde.String, serde.Text[pageviews.Line]())
 	for _, l := range []pageviews.Line{
 		request(0, "ann", "GET", "/"), request(1, "bob", "GET", "/"), request(30.1, "ann", "GET", "/news"),
-		request(20, "ann", "POST", "/api/v1/cart"),                                                        // it comes late, and joins what seemed to be two visits
-		request(50, "bob", "GET", "/news"), request(60, "bob", "GET", "/"), request(9, "eve", "GET", "/"), // her visit was over before she came
+		request(20, "ann", "POST", "/api/v1/cart"),                                                        // arrives late and merges two sessions
+		request(50, "bob", "GET", "/news"), request(60, "bob", "GET", "/"), request(9, "eve", "GET", "/"), // eve's session has already closed
 		request(1000, "-", "GET", "/"),
 	} {
 		log.Send("", l)
@@ -126,7 +127,7 @@ func TestTop(t *testing.T) {
 		}
 		hours[hour][l.Path]++
 		if i%1000 == 0 {
-			if err := d.Run(); err != nil { // a commit, after which the list follows
+			if err := d.Run(); err != nil { // each commit updates the list
 				t.Fatal(err)
 			}
 		}
@@ -153,7 +154,7 @@ func TestFraud(t *testing.T) {
 	payments.SendAt(at(1), "card 2", payment{900, "a jeweller"})
 	d.Crash()
 	payments.SendAt(at(9), "card 1", payment{900, "a jeweller"})
-	payments.SendAt(at(10), "card 1", payment{800, "another"}) // the trial is forgotten
+	payments.SendAt(at(10), "card 1", payment{800, "another"}) // the trial has expired
 	got := suspicions.All()
 	if len(got) != 1 || got[0].Key != "card 1" || got[0].Value != (suspicion{payment{900, "a jeweller"}, payment{0.50, "a kiosk"}}) {
 		t.Errorf("got %v", got)
@@ -168,9 +169,9 @@ func TestOrders(t *testing.T) {
 	in.SendAt(at(11), "order 2", order{"bob", 30})
 	in.SendAt(at(11), "order 1", order{"ann", 20})
 	d.Crash()
-	in.SendAt(at(9), "order 2", order{"bob", 30}) // it was on its way for longer
+	in.SendAt(at(9), "order 2", order{"bob", 30}) // an out-of-order duplicate
 	in.SendAt(at(70), "order 1", order{"ann", 20})
-	in.SendAt(at(71), "order 1", order{"eve", 40}) // numbers begin anew
+	in.SendAt(at(71), "order 1", order{"eve", 40}) // the number is reused after the window
 	var got []string
 	for _, r := range streamtest.Output(d, "orders-once", serde.String, serde.JSON[order]()).All() {
 		got = append(got, r.Value.Customer)

@@ -16,7 +16,7 @@ type ranked struct {
 	Views int64  `json:"views"`
 }
 
-// top has the ten pages of each hour that are looked at most, and follows while they are.
+// top maintains the ten most viewed pages of each hour.
 func top(b *streams.Builder) {
 	byPage := streams.GroupBy(accessLog(b), func(_ string, l pageviews.Line) string { return l.Path })
 	perHour := streams.CountWindows(byPage, streams.Tumbling(time.Hour, streams.Grace(time.Minute)), streams.Materialized("views-per-hour"))
@@ -28,14 +28,15 @@ func top(b *streams.Builder) {
 		ToStream().To("top-pages")
 }
 
-// addRanked puts a page in its place. One that falls out is back as soon as it has more views: they never become fewer.
+// addRanked inserts a page into the list. Truncating the list is safe because counts only grow, and
+// a dropped page is added again with its next update.
 func addRanked(_ string, r ranked, list []ranked) []ranked {
 	list = append(list, r)
 	slices.SortFunc(list, func(a, b ranked) int { return cmp.Or(cmp.Compare(b.Views, a.Views), cmp.Compare(a.Page, b.Page)) })
 	return list[:min(len(list), 10)]
 }
 
-// removeRanked takes a page out, before it comes again with more views.
+// removeRanked removes a page's old count before its new count is added.
 func removeRanked(_ string, r ranked, list []ranked) []ranked {
 	return slices.DeleteFunc(list, func(other ranked) bool { return other.Page == r.Page })
 }

@@ -7,14 +7,14 @@ import (
 	"github.com/moldau/moldau/streams"
 )
 
-// pageViews is how often a page was looked at in a minute.
+// pageViews is the number of views of a page in one minute.
 type pageViews struct {
 	Minute time.Time `json:"minute"`
 	Views  int64     `json:"views"`
 }
 
-// views counts the views of each page in each minute, and tells each number once, when the minute is over. Lines of several servers do not
-// come in order: a minute waits ten seconds for what is late.
+// views counts the views per page and minute, and emits each count once, when its window closes.
+// The grace period of ten seconds allows for out-of-order lines from different servers.
 func views(b *streams.Builder) {
 	byPage := streams.GroupBy(accessLog(b), func(_ string, l pageviews.Line) string { return l.Path })
 	perMinute := streams.CountWindows(byPage, streams.Tumbling(time.Minute, streams.Grace(10*time.Second)),

@@ -8,15 +8,15 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// visit is what somebody does in the shop without a break of half an hour.
+// visit is one host's activity up to a gap of 30 minutes.
 type visit struct {
 	Start   time.Time `json:"start"`
 	Minutes float64   `json:"minutes"`
 	Pages   int       `json:"pages"`
-	Buys    int       `json:"buys"` // things put into the cart
+	Buys    int       `json:"buys"` // items added to the cart
 }
 
-// visits tells of each visit once, when it is over.
+// visits emits each visit once, when its session closes.
 func visits(b *streams.Builder) {
 	byHost := streams.GroupBy(accessLog(b), func(_ string, l pageviews.Line) string { return l.Host })
 	sessions := streams.AggregateSessions(byHost, streams.Session(30*time.Minute, streams.Grace(10*time.Second)), serde.JSON[visit](),
@@ -36,7 +36,7 @@ func addRequest(_ string, l pageviews.Line, v visit) visit {
 	return v
 }
 
-// mergeVisits makes one visit of two, when a line comes late that lies between them.
+// mergeVisits combines two sessions when an out-of-order line bridges the gap between them.
 func mergeVisits(_ string, a, b visit) visit {
 	return visit{Pages: a.Pages + b.Pages, Buys: a.Buys + b.Buys}
 }

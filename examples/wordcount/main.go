@@ -1,8 +1,8 @@
-// Command wordcount counts the words of a topic as they come, each exactly once.
+// Command wordcount continuously counts the words in a topic, with exactly-once semantics.
 //
 //	wordcount -brokers localhost:9092 -from lines -to word-counts -state /var/lib/wordcount
 //
-// Started more than once, with a directory each, its processes share the work.
+// Several instances share the work. Each needs its own state directory.
 package main
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/moldau/moldau/streams/state/disk"
 )
 
-// topology reads lines and writes the count of each word whenever it has changed.
+// topology reads lines and writes the updated count of each word.
 func topology(from, to string) (*streams.Topology, error) {
 	b := streams.NewBuilder()
 	lines := streams.Source(b, from, serde.String, serde.String)
@@ -29,10 +29,10 @@ func topology(from, to string) (*streams.Topology, error) {
 }
 
 func main() {
-	brokers := flag.String("brokers", "localhost:9092", "some of the cluster's, with commas between")
-	from := flag.String("from", "lines", "the topic with text")
-	to := flag.String("to", "word-counts", "the topic for the counts, big-endian numbers of 64 bits")
-	dir := flag.String("state", "wordcount-state", "a directory of this process's own")
+	brokers := flag.String("brokers", "localhost:9092", "comma-separated bootstrap brokers")
+	from := flag.String("from", "lines", "input topic with lines of text")
+	to := flag.String("to", "word-counts", "output topic for the counts (big-endian int64)")
+	dir := flag.String("state", "wordcount-state", "state directory of this instance")
 	flag.Parse()
 	if err := run(strings.Split(*brokers, ","), *from, *to, *dir); err != nil {
 		log.Fatal(err)

@@ -5,7 +5,8 @@ import (
 	"encoding/json"
 )
 
-// JSON writes values as encoding/json does, without turning <, > and & into escapes, which other languages do not either.
+// JSON returns a serde that uses encoding/json. Like JSON libraries in other languages, it does not
+// escape <, > and &.
 func JSON[T any]() Serde[T] { return jsonSerde[T]{} }
 
 type jsonSerde[T any] struct{}

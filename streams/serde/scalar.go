@@ -8,24 +8,25 @@ import (
 	"math"
 )
 
-// The serdes of simple values, in the formats of Kafka's serializers.
+// Serdes for scalar types, in the formats of Kafka's serializers.
 var (
-	// String is UTF-8. Bytes that are none are kept as they are.
+	// String is UTF-8. Invalid UTF-8 is preserved.
 	String Serde[string] = stringSerde{}
-	// Bytes are themselves.
+	// Bytes copies bytes unchanged.
 	Bytes Serde[[]byte] = bytesSerde{}
-	// Int16, Int32 and Int64 are big-endian two's complements. Negative numbers sort behind the others; see SortedInt64.
+	// Int16, Int32 and Int64 are big-endian two's complement. Negative numbers sort after positive
+	// ones; see SortedInt64.
 	Int16 Serde[int16] = int16Serde{}
 	Int32 Serde[int32] = int32Serde{}
 	Int64 Serde[int64] = int64Serde{}
-	// Float32 and Float64 are the big-endian bits of IEEE 754; every NaN has the same.
+	// Float32 and Float64 are big-endian IEEE 754. All NaNs have one encoding.
 	Float32 Serde[float32] = float32Serde{}
 	Float64 Serde[float64] = float64Serde{}
 	// Bool is a byte, 0 or 1.
 	Bool Serde[bool] = boolSerde{}
 
-	// SortedInt32 and SortedInt64 are big-endian with the sign turned over, so that their bytes sort as the numbers do:
-	// for keys whose ranges are asked for. Kafka has no such serde.
+	// SortedInt32 and SortedInt64 are big-endian with the sign bit flipped, so that byte order
+	// matches numeric order. Use them for keys in range queries. Kafka has no equivalent.
 	SortedInt32 Serde[int32] = sortedInt32Serde{}
 	SortedInt64 Serde[int64] = sortedInt64Serde{}
 )
@@ -41,7 +42,7 @@ type bytesSerde struct{}
 func (bytesSerde) Append(dst, v []byte) ([]byte, error) { return append(dst, v...), nil }
 func (bytesSerde) Ordered() bool                        { return true }
 
-// Decode gives no nil, which would stand for null.
+// Decode never returns nil, which would mean null.
 func (bytesSerde) Decode(b []byte) ([]byte, error) { return append(make([]byte, 0, len(b)), b...), nil }
 
 type int16Serde struct{}
@@ -88,7 +89,7 @@ type float32Serde struct{}
 func (float32Serde) Append(dst []byte, v float32) ([]byte, error) {
 	bits := math.Float32bits(v)
 	if v != v {
-		bits = 0x7fc00000 // Java's only NaN
+		bits = 0x7fc00000 // Java's canonical NaN
 	}
 	return binary.BigEndian.AppendUint32(dst, bits), nil
 }
@@ -105,7 +106,7 @@ type float64Serde struct{}
 func (float64Serde) Append(dst []byte, v float64) ([]byte, error) {
 	bits := math.Float64bits(v)
 	if v != v {
-		bits = 0x7ff8000000000000 // Java's only NaN; Go's ends in 1
+		bits = 0x7ff8000000000000 // Java's canonical NaN; Go's ends in 1
 	}
 	return binary.BigEndian.AppendUint64(dst, bits), nil
 }
@@ -131,7 +132,7 @@ func (boolSerde) Decode(b []byte) (bool, error) {
 	case len(b) != 1:
 		return false, wrongSize("bool", b, 1)
 	case b[0] > 1:
-		return false, fmt.Errorf("bool of the byte %#02x, want 0 or 1", b[0])
+		return false, fmt.Errorf("invalid bool byte %#02x, want 0 or 1", b[0])
 	}
 	return b[0] == 1, nil
 }
@@ -164,13 +165,13 @@ func (sortedInt64Serde) Decode(b []byte) (int64, error) {
 
 func (sortedInt64Serde) Ordered() bool { return true }
 
-// UUID is the text form in lower case, 8-4-4-4-12 digits, as Kafka writes it. T is whatever type of 16 bytes a program has
-// for them.
+// UUID returns a serde for the lowercase 8-4-4-4-12 text form that Kafka uses. T may be any 16-byte
+// array type.
 func UUID[T ~[16]byte]() Serde[T] { return uuid[T]{} }
 
 type uuid[T ~[16]byte] struct{}
 
-// uuidGroups are where the groups of digits begin in the text and how many bytes each is.
+// uuidGroups holds the text offset and the decoded size in bytes of each group of digits.
 var uuidGroups = [...]struct{ at, size int }{{0, 4}, {9, 2}, {14, 2}, {19, 2}, {24, 6}}
 
 const uuidSize = 36
@@ -196,7 +197,7 @@ func (uuid[T]) Decode(b []byte) (T, error) {
 	rest := id[:]
 	for _, g := range uuidGroups {
 		if _, err := hex.Decode(rest, b[g.at:g.at+2*g.size]); err != nil || g.at > 0 && b[g.at-1] != '-' {
-			return T{}, fmt.Errorf("%q is no UUID", bytes.ToValidUTF8(b, []byte("?")))
+			return T{}, fmt.Errorf("%q is not a UUID", bytes.ToValidUTF8(b, []byte("?")))
 		}
 		rest = rest[g.size:]
 	}

@@ -1,34 +1,35 @@
-// Package serde turns values of Go into the bytes of records and stores, and back.
+// Package serde serializes and deserializes the keys and values of records and state stores.
 //
-// The formats are those of the serdes that Kafka Streams ships, so that a program in Java reads what one in Go wrote and
-// the other way round. Null is no value here: a record without a key or a value does not come to a serde. Messages of Protobuf have their serde in
-// package protobuf, below this one.
+// The formats match the built-in serdes of Kafka Streams, so Java and Go programs can share topics.
+// Serdes never see null keys or values; the library handles those. The Protobuf serde is in the
+// subpackage protobuf.
 package serde
 
 import "fmt"
 
-// Serde writes and reads values of one type. It has no state and may be used by many goroutines at once.
+// Serde encodes and decodes values of type T. It must be stateless and safe for concurrent use.
 type Serde[T any] interface {
-	// Append adds the bytes of v to dst and returns the longer slice, as append does. After an error what was added
-	// means nothing. (D-1)
+	// Append appends the encoding of v to dst and returns the extended slice. After an error, the
+	// appended bytes are undefined (D-1).
 	Append(dst []byte, v T) ([]byte, error)
-	// Decode reads a value that takes up all of b. The value shares no memory with b, which belongs to somebody else
-	// after the call. Bytes that are no such value are an error that says why. (D-2)
+	// Decode decodes a value that occupies all of b, or returns a descriptive error. The value must
+	// not alias b, which the caller reuses (D-2).
 	Decode(b []byte) (T, error)
 }
 
-// Ordered is a serde whose bytes, compared one by one, sort as its values do. Only such keys have ranges. (D-5)
+// Ordered is implemented by serdes whose encodings sort bytewise in the same order as their values.
+// Range queries require such a key serde (D-5).
 type Ordered interface {
 	Ordered() bool
 }
 
-// KeepsOrder reports whether the bytes of s sort as its values do.
+// KeepsOrder reports whether s is order-preserving; see [Ordered].
 func KeepsOrder[T any](s Serde[T]) bool {
 	o, ok := s.(Ordered)
 	return ok && o.Ordered()
 }
 
-// Of is the serde that two functions make. They keep to what Serde says of its methods.
+// Of builds a serde from two functions, which must follow the contracts of the [Serde] methods.
 func Of[T any](appendTo func(dst []byte, v T) ([]byte, error), decode func(b []byte) (T, error)) Serde[T] {
 	return funcSerde[T]{appendTo, decode}
 }
@@ -41,8 +42,8 @@ type funcSerde[T any] struct {
 func (p funcSerde[T]) Append(dst []byte, v T) ([]byte, error) { return p.appendTo(dst, v) }
 func (p funcSerde[T]) Decode(b []byte) (T, error)             { return p.decode(b) }
 
-// For is the serde that stands for a type where none was named: those of this package for string, []byte, the numbers
-// and bool. Other types have none. (D-3)
+// For returns the default serde for T. Defaults exist for string, []byte, int16, int32, int64,
+// float32, float64 and bool (D-3).
 func For[T any]() (Serde[T], bool) {
 	for _, s := range defaults {
 		if s, ok := s.(Serde[T]); ok {

@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestJavaBytes (D-1): the bytes are those that the serializers of Apache Kafka 4.3.1 write.
+// TestJavaBytes checks the encodings against the serializers of Apache Kafka 4.3.1 (D-1).
 func TestJavaBytes(t *testing.T) {
 	t.Parallel()
 	type id [16]byte
@@ -39,7 +39,7 @@ func TestJavaBytes(t *testing.T) {
 	}
 }
 
-// encoded appends to a slice that has something already, which must stay.
+// encoded returns the encoding of v in hex, and checks that Append preserves the contents of dst.
 func encoded[T any](t *testing.T, s Serde[T], v T) string {
 	t.Helper()
 	b, err := s.Append([]byte("before"), v)
@@ -48,7 +48,7 @@ func encoded[T any](t *testing.T, s Serde[T], v T) string {
 	}
 	rest, ok := bytes.CutPrefix(b, []byte("before"))
 	if !ok {
-		t.Fatalf("Append lost what was there: %q", b)
+		t.Fatalf("Append overwrote dst: %q", b)
 	}
 	return hex.EncodeToString(rest)
 }
@@ -88,20 +88,20 @@ func roundTrip[T comparable](s Serde[T], values *rapid.Generator[T]) func(*rapid
 	}
 }
 
-// TestOrder (D-5): the serdes that say so sort as their values do, and the others do not say so.
+// TestOrder checks that exactly the order-preserving serdes report themselves as Ordered (D-5).
 func TestOrder(t *testing.T) {
 	t.Parallel()
 	t.Run("int32", rapid.MakeCheck(func(t *rapid.T) { checkOrder(t, SortedInt32, rapid.Int32(), func(a, b int32) bool { return a < b }) }))
 	t.Run("int64", rapid.MakeCheck(func(t *rapid.T) { checkOrder(t, SortedInt64, rapid.Int64(), func(a, b int64) bool { return a < b }) }))
 	t.Run("string", rapid.MakeCheck(func(t *rapid.T) { checkOrder(t, String, rapid.String(), func(a, b string) bool { return a < b }) }))
 	if KeepsOrder(Int32) || KeepsOrder(Int64) || KeepsOrder(Float64) || KeepsOrder(JSON[int]()) {
-		t.Error("a serde says that it keeps the order, and does not")
+		t.Error("an unordered serde claims to preserve order")
 	}
 }
 
 func checkOrder[T any](t *rapid.T, s Serde[T], values *rapid.Generator[T], less func(a, b T) bool) {
 	if !KeepsOrder(s) {
-		t.Fatal("does not say that it keeps the order")
+		t.Fatal("serde does not claim to preserve order")
 	}
 	a, b := values.Draw(t, "a"), values.Draw(t, "b")
 	left, err1 := s.Append(nil, a)
@@ -110,7 +110,7 @@ func checkOrder[T any](t *rapid.T, s Serde[T], values *rapid.Generator[T], less 
 		t.Fatal(err)
 	}
 	if (bytes.Compare(left, right) < 0) != less(a, b) {
-		t.Fatalf("%v and %v sort otherwise than %x and %x", a, b, left, right)
+		t.Fatalf("%v and %v sort differently from %x and %x", a, b, left, right)
 	}
 }
 
@@ -119,7 +119,7 @@ func TestDecodeErrors(t *testing.T) {
 	expectError := func(want string, err error) {
 		t.Helper()
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("told %v, want %q", err, want)
+			t.Errorf("got %v, want %q", err, want)
 		}
 	}
 	_, err := Int64.Decode([]byte("abc"))
@@ -127,9 +127,9 @@ func TestDecodeErrors(t *testing.T) {
 	_, err = Int32.Decode(make([]byte, 8))
 	expectError("int32 of 8 bytes, want 4", err)
 	_, err = Bool.Decode([]byte{2})
-	expectError("bool of the byte 0x02, want 0 or 1", err)
+	expectError("invalid bool byte 0x02, want 0 or 1", err)
 	_, err = UUID[[16]byte]().Decode([]byte("123e4567-e89b-12d3-a456+426614174000"))
-	expectError("is no UUID", err)
+	expectError("is not a UUID", err)
 	_, err = Text[netip.Addr]().Decode([]byte("here"))
 	expectError("unable to parse IP", err)
 	_, err = JSON[int]().Decode([]byte(`1 2`))
@@ -138,7 +138,7 @@ func TestDecodeErrors(t *testing.T) {
 	expectError("unsupported type", err)
 }
 
-// TestDecodeDoesNotAlias (D-2): what was decoded stays when the bytes change.
+// TestDecodeDoesNotAlias checks that decoded values do not share memory with the input (D-2).
 func TestDecodeDoesNotAlias(t *testing.T) {
 	t.Parallel()
 	b := []byte("abc")
@@ -149,11 +149,11 @@ func TestDecodeDoesNotAlias(t *testing.T) {
 		t.Errorf("decoded values became %q and %q", s, r)
 	}
 	if empty, _ := Bytes.Decode(nil); empty == nil {
-		t.Error("no bytes were decoded as null")
+		t.Error("empty input was decoded as null")
 	}
 }
 
-// TestFor (D-3).
+// TestFor checks the default serdes (D-3).
 func TestFor(t *testing.T) {
 	t.Parallel()
 	if s, ok := For[int64](); !ok || s != Int64 {
@@ -184,7 +184,7 @@ func TestScalarsDoNotAllocate(t *testing.T) {
 	}
 }
 
-// FuzzDecode: no bytes make a serde panic, and what it takes for a value it writes as the same bytes.
+// FuzzDecode checks that no input panics and that accepted input re-encodes to the same bytes.
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 0, 0, 0, 0, 1})
 	f.Add([]byte{1})

@@ -2,8 +2,8 @@ package serde
 
 import "encoding"
 
-// Text writes values as they write themselves, by MarshalText: netip.Addr, big.Int, and types of your own that have a text form.
-// P is *T and need not be named: serde.Text[netip.Addr]().
+// Text returns a serde that uses MarshalText and UnmarshalText, for types such as netip.Addr. P is
+// inferred as *T: serde.Text[netip.Addr]().
 func Text[T encoding.TextMarshaler, P interface {
 	*T
 	encoding.TextUnmarshaler

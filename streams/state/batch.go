@@ -9,40 +9,42 @@ import (
 	"slices"
 )
 
-// Batch is a list of changes, each of which sees those before it. It may be used again after a Reset.
+// Batch is an ordered list of changes that an Engine applies atomically. The zero value is empty. A
+// Batch can be reused after Reset.
 type Batch struct {
 	changes []change
-	bytes   []byte // keys and values, one after another
+	bytes   []byte // all keys and values, concatenated
 	ranges  bool
 }
 
-// Op is what a change does.
+// Op is the kind of a change.
 type Op uint8
 
-// The changes that there are.
+// The kinds of changes.
 const (
-	Set         Op = iota // key has value from now on
-	Delete                // key has no row; it is no error if it had none
-	DeleteRange           // no row is left with key <= its key < value
+	Set         Op = iota // sets Key to Value
+	Delete                // deletes Key, which need not exist
+	DeleteRange           // deletes the keys in [Key, Value)
 )
 
-// change is one of them. Its key begins where the one before it ends, and the value follows.
+// change locates a change in Batch.bytes. Its key starts where the previous change ends, and its
+// value follows the key.
 type change struct {
 	end     int
 	keySize int32
 	op      Op
 }
 
-// Change is one change of a batch, in bytes that belong to the batch.
+// Change is one change of a batch. Key and Value alias the batch's memory.
 type Change struct {
 	Op         Op
 	Key, Value []byte
 }
 
-// Set gives key the value. Both are copied, here and below.
+// Set sets key to value. Like all Batch methods, it copies its arguments.
 func (b *Batch) Set(key, value []byte) { b.add(Set, key, value) }
 
-// Delete removes the row of key.
+// Delete deletes key.
 func (b *Batch) Delete(key []byte) { b.add(Delete, key, nil) }
 
 // DeleteRange removes all rows with low <= key < high.
@@ -67,10 +69,10 @@ func (b *Batch) Len() int { return len(b.changes) }
 // Size is the number of bytes of all keys and values.
 func (b *Batch) Size() int { return len(b.bytes) }
 
-// HasRanges reports whether one of the changes is a DeleteRange.
+// HasRanges reports whether the batch contains a DeleteRange.
 func (b *Batch) HasRanges() bool { return b.ranges }
 
-// All are the changes in their order.
+// All iterates over the changes in insertion order.
 func (b *Batch) All() iter.Seq[Change] {
 	return func(yield func(Change) bool) {
 		for i := range b.changes {
@@ -87,7 +89,7 @@ func (b *Batch) at(i int) Change {
 	return Change{c.op, key, b.bytes[value:c.end:c.end]}
 }
 
-// keyOffset is where the key of a change begins.
+// keyOffset returns the position of change i's key in b.bytes.
 func (b *Batch) keyOffset(i int) int {
 	if i == 0 {
 		return 0
@@ -95,9 +97,10 @@ func (b *Batch) keyOffset(i int) int {
 	return b.changes[i-1].end
 }
 
-// Steps are the changes in a form that is quick to apply: either one DeleteRange alone, or changes of single keys that
-// ascend, where only the last one of a key is left. Changes that were made in the order of their keys are not sorted
-// again. (P-4)
+// Steps iterates over the batch in groups that are cheap to apply. A group is either a single
+// DeleteRange, or point changes in key order with only the last change of each key. Changes that
+// were added in key order are not sorted again (P-4). A group is valid until the next one is
+// yielded.
 func (b *Batch) Steps() iter.Seq[[]Change] {
 	return func(yield func([]Change) bool) {
 		step := make([]Change, 0, len(b.changes))
@@ -117,7 +120,7 @@ func (b *Batch) Steps() iter.Seq[[]Change] {
 	}
 }
 
-// appendSorted appends the last changes of each key to step, of those from one to another.
+// appendSorted appends the last change of each key in [from, end) to step, in key order.
 func (b *Batch) appendSorted(step []Change, from, end int) []Change {
 	order, sorted := b.sortKeys(from, end)
 	if !sorted {
@@ -136,13 +139,14 @@ func (b *Batch) appendSorted(step []Change, from, end int) []Change {
 	return step
 }
 
-// sortKey is where a change comes in the order of the keys.
+// sortKey stands for a change while sorting.
 type sortKey struct {
-	abbreviation uint64 // of the key, behind what most keys have in common: so few are looked up to be compared
+	abbreviation uint64 // the 8 key bytes after the common prefix, which decide most comparisons
 	index        int32
 }
 
-// sortKeys lists changes as they come, and tells whether their keys ascend.
+// sortKeys returns a sortKey for each change in [from, end), and reports whether they are already
+// in order. It estimates the common prefix from a sample.
 func (b *Batch) sortKeys(from, end int) (order []sortKey, sorted bool) {
 	const samples = 8
 	common := b.key(from)
@@ -163,7 +167,7 @@ func (b *Batch) sortKeys(from, end int) (order []sortKey, sorted bool) {
 			var buf [8]byte
 			copy(buf[:], rest)
 			p.abbreviation = binary.BigEndian.Uint64(buf[:])
-		} else if bytes.Compare(key, common) > 0 { // it is behind all that have it
+		} else if bytes.Compare(key, common) > 0 { // sorts after all keys with the common prefix
 			p.abbreviation = math.MaxUint64
 		}
 		order[i] = p

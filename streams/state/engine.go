@@ -1,36 +1,40 @@
-// Package state keeps what operators remember: rows of bytes, sorted by key, in memory or, with package disk, on a disk.
+// Package state defines the sorted key/value engine that backs state stores, and implements it in
+// memory. Package disk has a persistent implementation.
 //
-// One engine has the rows of all stores of a process. What a commit changes in all of them is one Batch, together with the
-// offsets that it stands for, so that after a crash data and offsets agree.
+// One engine holds all stores of a process. A commit writes the changes to its stores and their
+// changelog positions in one atomic [Batch], so data and positions agree after a crash.
 package state
 
 import "errors"
 
-// Engine keeps rows sorted by the bytes of their keys. Its methods may be called by many goroutines at once.
+// Engine is a key/value store sorted by key bytes. It is safe for concurrent use.
 type Engine interface {
-	// Get appends the value of key to dst. Without a row it returns dst and false.
+	// Get appends the value of key to dst. If the key does not exist, it returns dst and false.
 	Get(key, dst []byte) (value []byte, found bool, err error)
-	// GetMany looks for many keys, which ascend, at less cost than as many calls of Get. found gets the index of each
-	// key that has a row, in order, and the value, which is valid during the call.
+	// GetMany looks up keys, which must be sorted, more cheaply than repeated calls to Get. It
+	// calls found in order with the index of each key that exists. The value is valid only during
+	// the call.
 	GetMany(keys [][]byte, found func(i int, value []byte)) error
-	// Scan walks the rows with low <= key < high as they are now, whatever is applied meanwhile; nil for high is no
-	// bound. Whoever scans closes the Rows.
+	// Scan iterates over a snapshot of the keys in [low, high). A nil high means no upper bound.
+	// The caller must close the result.
 	Scan(low, high []byte, backward bool) Rows
-	// Apply makes all changes of b, or none of them, and keeps nothing of b. Whoever reads sees all or none.
-	// An engine that is on a disk has them after the process was killed. After a loss of power it has the changes of all
-	// batches up to one of them, and of none behind. Where the disk has no room the error is an ErrNoSpace, and nothing has changed: it may be tried
-	// again once there is some.
+	// Apply applies b atomically and does not retain it.
+	//
+	// In a persistent engine, an applied batch survives a process crash. After a power loss, a
+	// prefix of the applied batches survives. If the disk is full, Apply changes nothing and
+	// returns ErrNoSpace; the call can be retried.
 	Apply(b *Batch) error
-	// Close ends the engine; no other call may be under way, and no Rows open.
+	// Close closes the engine. No other call may be in progress, and all Rows must be closed.
 	Close() error
 }
 
-// ErrNoSpace is what a disk is told to be that is too full to go on.
-var ErrNoSpace = errors.New("the disk is too full")
+// ErrNoSpace reports that the disk has too little free space.
+var ErrNoSpace = errors.New("not enough disk space")
 
-// Rows are at no row before the first call of Next.
+// Rows is an iterator over key/value pairs. It starts before the first pair.
 type Rows interface {
-	// Next goes to the next row and reports whether there is one. Without one, Err says whether that is due to a failure.
+	// Next advances to the next pair and reports whether there is one. After it returns false,
+	// check Err.
 	Next() bool
 	// Key and Value are valid until the next call of Next.
 	Key() []byte

@@ -8,20 +8,21 @@ import (
 	"sync/atomic"
 )
 
-// Memory is an engine that forgets everything when it is closed.
+// Memory is an in-memory engine.
 //
-// It is a B+ tree whose nodes never change. Apply makes new ones for those that a batch touches, and shows them all at
-// once by a new root, so readers take no lock and a Scan is a snapshot for free. The rows of a leaf are one piece of memory
-// without pointers, so the garbage collector has a hundredth of the work that a map of slices gives it (P-11).
+// It is a copy-on-write B+ tree. Apply copies the nodes that a batch touches and publishes them by
+// replacing the root, so readers need no lock and every Scan is a snapshot. A leaf stores its rows
+// in one pointer-free slice, which gives the garbage collector about a hundredth of the work of a
+// map of slices (P-11).
 type Memory struct {
-	root atomic.Pointer[node] // nil without rows
+	root atomic.Pointer[node] // nil if the tree is empty
 	mu   struct {
 		sync.Mutex // held by Apply
 		leafWriter
 	}
 }
 
-// NewMemory returns an engine without rows.
+// NewMemory returns an empty engine.
 func NewMemory() *Memory { return &Memory{} }
 
 // Get implements Engine.
@@ -92,14 +93,15 @@ func (m *Memory) Scan(low, high []byte, backward bool) Rows {
 	return r
 }
 
-// memoryRows walks one leaf after another. From a leaf it finds the next one from the root, by the key that parts them.
+// memoryRows iterates leaf by leaf. Leaves have no sibling links, so it finds the next one from the
+// root by its separator key.
 type memoryRows struct {
 	root      *node
 	low, high []byte
 	backward  bool
 	leaf      *node
 	at        int    // the row in leaf
-	next      []byte // forward: where the next leaf begins; backward: where this one does; nil if there is none
+	next      []byte // separator key of the next leaf in scan direction; nil if there is none
 }
 
 func (r *memoryRows) Next() bool {
@@ -129,17 +131,18 @@ func (r *memoryRows) Value() []byte { return r.leaf.value(r.at) }
 func (r *memoryRows) Err() error    { return nil }
 func (r *memoryRows) Close() error  { return nil }
 
-// node is a leaf, or has children, all of the same height. A nil node is a leaf without rows.
+// node is a leaf or an internal node, whose children all have the same height. A nil node is an
+// empty leaf.
 type node struct {
 	children []*node
-	keys     [][]byte // where each child begins: its first key when it was made
+	keys     [][]byte // lower bound of each child: its first key when it was created
 
-	rows    []byte   // of a leaf: the size of the key as a varint, the key, the value, and so on
-	offsets []uint32 // where each row begins
+	rows    []byte   // leaf only: repeated varint key length, key and value
+	offsets []uint32 // start of each row in rows
 }
 
 const (
-	leafBytesMax = 2 << 10 // beyond it a leaf is parted, unless it is one row
+	leafBytesMax = 2 << 10 // larger leaves are split, unless they hold a single row
 	childrenMax  = 64
 )
 
@@ -181,7 +184,8 @@ func (n *node) row(i int) (key, value []byte) {
 	return row[w:keyEnd:keyEnd], row[keyEnd:]
 }
 
-// search finds the first row of a leaf whose key is not below the given one, and whether it is that key's.
+// search returns the index of the leaf's first row with a key >= key, and whether the keys are
+// equal.
 func (n *node) search(key []byte) (i int, found bool) {
 	low, high := 0, n.len()
 	for low < high {
@@ -198,7 +202,7 @@ func (n *node) search(key []byte) (i int, found bool) {
 	return low, false
 }
 
-// countBelow is the number of rows of a leaf whose keys are below end; nil is no bound.
+// countBelow returns the number of the leaf's keys below end. A nil end means no bound.
 func (n *node) countBelow(end []byte) int {
 	if end == nil {
 		return n.len()
@@ -207,7 +211,7 @@ func (n *node) countBelow(end []byte) int {
 	return i
 }
 
-// child is the index of the child that has key, if any has.
+// child returns the index of the child whose range contains key.
 func (n *node) child(key []byte) int {
 	i, found := slices.BinarySearchFunc(n.keys, key, bytes.Compare)
 	if found || i == 0 {
@@ -216,7 +220,8 @@ func (n *node) child(key []byte) int {
 	return i - 1
 }
 
-// leafOf finds the leaf where key is or would be, and where the next leaf begins, or nil if it is the last one.
+// leafOf returns the leaf whose range contains key, and the lower bound of the next leaf, or nil
+// for the last leaf.
 func (n *node) leafOf(key []byte) (leaf *node, next []byte) {
 	for n != nil && n.children != nil {
 		i := n.child(key)
@@ -228,8 +233,8 @@ func (n *node) leafOf(key []byte) (leaf *node, next []byte) {
 	return n, next
 }
 
-// leafBefore finds the leaf that has the last key below end, and where it begins, or nil if it is the first one. nil for
-// end is no bound.
+// leafBefore returns the leaf with the last key below end, and its lower bound, or nil for the
+// first leaf. A nil end means no bound.
 func (n *node) leafBefore(end []byte) (leaf *node, begin []byte) {
 	for n != nil && n.children != nil {
 		i := len(n.keys) - 1

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// merge returns what takes the place of n once changes are made, which are of single keys and ascend: nodes of the same
-// height, or none.
+// merge applies sorted point changes to a copy of n. It returns zero or more nodes of n's height
+// that replace n.
 func (n *node) merge(changes []Change, w *leafWriter) []*node {
 	if n == nil || n.children == nil {
 		return n.mergeRows(changes, w)
@@ -44,7 +44,7 @@ func (n *node) mergeRows(changes []Change, w *leafWriter) []*node {
 	return w.leaves()
 }
 
-// deleteRange returns what takes the place of n without the rows with low <= key < high.
+// deleteRange returns the nodes that replace n after deleting the keys in [low, high).
 func (n *node) deleteRange(low, high []byte, w *leafWriter) []*node {
 	switch {
 	case n == nil:
@@ -60,7 +60,7 @@ func (n *node) deleteRange(low, high []byte, w *leafWriter) []*node {
 		switch {
 		case bounded && bytes.Compare(n.keys[i+1], low) <= 0, bytes.Compare(n.keys[i], high) >= 0:
 			all.add(child, n.keys[i])
-		case bounded && bytes.Compare(low, n.keys[i]) <= 0 && bytes.Compare(n.keys[i+1], high) <= 0: // all of it goes
+		case bounded && bytes.Compare(low, n.keys[i]) <= 0 && bytes.Compare(n.keys[i+1], high) <= 0: // the child lies entirely within the range
 		default:
 			all.addAll(child.deleteRange(low, high, w))
 		}
@@ -68,7 +68,8 @@ func (n *node) deleteRange(low, high []byte, w *leafWriter) []*node {
 	return all.parents()
 }
 
-// buildRoot puts nodes of one height under a single one, and takes away parents of a single child.
+// buildRoot adds parents above nodes of equal height until one root remains, and collapses roots
+// with a single child.
 func buildRoot(top []*node) *node {
 	for len(top) > 1 {
 		var all siblings
@@ -85,7 +86,7 @@ func buildRoot(top []*node) *node {
 	return root
 }
 
-// siblings are nodes of one height that are to have parents.
+// siblings collects nodes of equal height to build their parents.
 type siblings struct {
 	nodes []*node
 	keys  [][]byte
@@ -97,8 +98,8 @@ func (s *siblings) addAll(nodes []*node) {
 	}
 }
 
-// add takes a node, together with the one before where both are small: what deletes leave behind is no long list of
-// nodes that have next to nothing.
+// add appends a node. It merges the node with its predecessor if both are small, so that deletions
+// do not leave many nearly empty nodes.
 func (s *siblings) add(n *node, key []byte) {
 	if last := len(s.nodes) - 1; last >= 0 {
 		if before := s.nodes[last]; before.fillRatio()+n.fillRatio() <= 0.5 {
@@ -110,7 +111,7 @@ func (s *siblings) add(n *node, key []byte) {
 	s.nodes, s.keys = append(s.nodes, n), append(s.keys, key)
 }
 
-// parents parts the nodes evenly.
+// parents distributes the nodes evenly over new parents.
 func (s *siblings) parents() []*node {
 	count := (len(s.nodes) + childrenMax - 1) / childrenMax
 	parents := make([]*node, 0, count)
@@ -128,7 +129,7 @@ func (n *node) firstKey() []byte {
 	return n.key(0)
 }
 
-// fillRatio is how full a node is; above 1 it is to be parted.
+// fillRatio returns the node's size as a fraction of its limit.
 func (n *node) fillRatio() float64 {
 	if n.children != nil {
 		return float64(len(n.children)) / childrenMax
@@ -146,7 +147,7 @@ func (n *node) concat(next *node) *node {
 	return w.leaves()[0]
 }
 
-// leafWriter gathers rows that ascend and parts them into leaves.
+// leafWriter collects rows in key order and splits them into leaves.
 type leafWriter struct {
 	rows    []byte
 	offsets []uint32
@@ -158,7 +159,7 @@ func (w *leafWriter) add(key, value []byte) {
 	w.rows = append(append(w.rows, key...), value...)
 }
 
-// copy adds the rows from from up to end of a leaf.
+// copy appends the rows of leaf with indexes in [from, end).
 func (w *leafWriter) copy(leaf *node, from, end int) {
 	if from >= end {
 		return
@@ -174,7 +175,7 @@ func (w *leafWriter) copy(leaf *node, from, end int) {
 	}
 }
 
-// leaves makes leaves of about the same size, in memory of their own, and empties the writer.
+// leaves copies the rows into leaves of about equal size and resets the writer.
 func (w *leafWriter) leaves() []*node {
 	if len(w.offsets) == 0 {
 		return nil

@@ -1,5 +1,6 @@
-// Package streamtest runs a topology in a test: without brokers, on a clock that the test turns, and all the same through everything that
-// the library does in production. Transactions are committed, and after Crash and Restart stores and positions are found again.
+// Package streamtest runs a topology in a test, without brokers and with a manual clock. It uses
+// the production runtime on an in-memory cluster, so transactions are committed, and [Driver.Crash]
+// and [Driver.Restart] exercise real recovery.
 //
 //	d := streamtest.New(t, topology)
 //	lines := streamtest.Input(d, "lines", serde.String, serde.String)
@@ -7,8 +8,9 @@
 //	lines.Send("", "the river and the sea")
 //	if got := streamtest.Latest(counts); got["the"] != 2 { … }
 //
-// What is sent is processed and committed when the test looks at something, turns the clock, or calls Run: all at once, as one commit.
-// Tables that send on a row once for each commit do so for each of these.
+// Sent records are processed when the test reads an output or store, advances the clock or calls
+// [Driver.Run]. They are committed together, so a table that emits once per commit emits each
+// modified row once per such call.
 package streamtest
 
 import (
@@ -25,52 +27,53 @@ import (
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/state"
 )
 
-// Driver runs a topology for a test. It is used by one goroutine.
+// Driver runs a topology for a test. It is not safe for concurrent use.
 type Driver struct {
 	t        testing.TB
 	cluster  *autoCreateCluster
-	plan     *run.Plan
-	config   run.Config
-	instance *run.Instance
-	kill     context.CancelFunc // ends the process as it stands
+	plan     *taskrunner.Plan
+	config   taskrunner.Config
+	instance *taskrunner.Instance
+	kill     context.CancelFunc // stops the instance without a commit
 	now      time.Time
-	flush    []func() error // of the inputs
-	topics   []string       // that are there at the start, besides those that the topology names
+	flush    []func() error // one per InputTopic
+	topics   []string       // created at startup, in addition to those that the topology names
 }
 
-// Option says how a driver is to be.
+// Option configures a Driver.
 type Option func(*Driver)
 
-// Partitions is how many partitions the topics have that the topology reads and writes; default 1.
+// Partitions sets the partition count of the input and output topics. The default is 1.
 func Partitions(n int) Option { return func(d *Driver) { d.cluster.numPartitions = int32(n) } }
 
-// Topics are there when the application starts, for sources that read by a pattern. Others that Input names come later, and are found once half a
-// minute has passed on the driver's clock.
+// Topics creates topics before the application starts, for pattern sources. Topics that Input
+// creates later are discovered within 30 seconds on the driver's clock.
 func Topics(names ...string) Option { return func(d *Driver) { d.topics = names } }
 
-// StartAt sets the clock; default the beginning of 2020, UTC.
+// StartAt sets the initial time. The default is 2020-01-01 00:00 UTC.
 func StartAt(now time.Time) Option { return func(d *Driver) { d.now = now } }
 
-// Trace writes a line for each record that an operator sends on: its name, and key=value@timestamp.
+// Trace writes a line for each record that an operator emits: the operator's name and
+// key=value@timestamp.
 func Trace(to io.Writer) Option {
 	return func(d *Driver) {
 		d.config.Trace = func(node string, record any) { fmt.Fprintln(to, node, record) }
 	}
 }
 
-// application names the topics that the topology makes for itself.
+// application is the application ID, which prefixes the internal topics.
 const application = "streamtest"
 
-// New starts a topology. It ends with the test.
+// New starts a topology, which stops when the test ends.
 func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
 	t.Helper()
 	d := &Driver{t: t, cluster: &autoCreateCluster{Cluster: memory.New(), numPartitions: 1}, plan: topology.Plan(), now: time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)}
 	d.cluster.Now = func() time.Time { return d.now }
-	d.config = run.Config{Application: application, InstanceID: "p", CommitInterval: forever, ExactlyOnce: true, Engine: state.NewMemory(),
+	d.config = taskrunner.Config{Application: application, InstanceID: "p", CommitInterval: forever, ExactlyOnce: true, Engine: state.NewMemory(),
 		SessionTimeout: forever, RebalanceTimeout: forever}
 	for _, o := range opts {
 		o(d)
@@ -88,13 +91,14 @@ const forever = 1000 * time.Hour
 func (d *Driver) startInstance() {
 	d.t.Helper()
 	ctx, kill := context.WithCancel(d.t.Context())
-	d.instance, d.kill = run.New(d.cluster, d.plan, d.config), kill
+	d.instance, d.kill = taskrunner.New(d.cluster, d.plan, d.config), kill
 	if err := d.instance.StartManual(ctx); err != nil {
 		d.t.Fatal(err)
 	}
 }
 
-// Run processes what was sent, and commits. The error is one that would end an application, such as that of a function of the topology.
+// Run processes the sent records and commits. It returns any error that would stop an application,
+// such as a failure in a user function.
 func (d *Driver) Run() error {
 	for _, flush := range d.flush {
 		if err := flush(); err != nil {
@@ -111,10 +115,10 @@ func (d *Driver) mustRun() {
 	}
 }
 
-// Now is the time on the driver's clock.
+// Now returns the time on the driver's clock.
 func (d *Driver) Now() time.Time { return d.now }
 
-// Advance processes what was sent, turns the clock and does what is due then.
+// Advance processes the sent records, advances the clock and fires the timers that are due.
 func (d *Driver) Advance(by time.Duration) {
 	d.t.Helper()
 	d.mustRun()
@@ -122,8 +126,8 @@ func (d *Driver) Advance(by time.Duration) {
 	d.mustRun()
 }
 
-// Rebalance has the process lose its tasks and get them again, as when others join the application and leave it: processors are closed, and new
-// ones begin with what is in the stores.
+// Rebalance revokes and reassigns all tasks, as when other instances join and leave. Processors are
+// closed, and new ones start with the existing stores.
 func (d *Driver) Rebalance() {
 	d.t.Helper()
 	d.mustRun()
@@ -133,7 +137,8 @@ func (d *Driver) Rebalance() {
 	d.mustRun()
 }
 
-// Restart stops the process in good order and starts one on another machine: its stores come back from their changelogs.
+// Restart commits and replaces the instance with one that has no local state. The stores are
+// restored from their changelogs.
 func (d *Driver) Restart() {
 	d.t.Helper()
 	d.mustRun()
@@ -142,8 +147,8 @@ func (d *Driver) Restart() {
 	d.startInstance()
 }
 
-// Crash kills the process at the worst of moments: everything that was sent is processed and written, and not committed. Another one
-// starts on the same machine, finds what was committed in its stores, and does the rest anew.
+// Crash processes the sent records and kills the instance just before it commits the transaction. A
+// new instance starts with the same local state and reprocesses the records.
 func (d *Driver) Crash() {
 	d.t.Helper()
 	killed := errors.New("killed")
@@ -157,12 +162,12 @@ func (d *Driver) Crash() {
 	if err := d.Run(); err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, killed) {
 		d.t.Fatal(err)
 	}
-	d.kill() // where there was nothing to commit
+	d.kill() // in case there was nothing to commit
 	d.cluster.Fail = nil
 	d.startInstance()
 }
 
-// autoCreateCluster is a cluster where every topic of the world outside is there.
+// autoCreateCluster creates external topics on first use.
 type autoCreateCluster struct {
 	*memory.Cluster
 	numPartitions int32
@@ -171,7 +176,7 @@ type autoCreateCluster struct {
 func (c *autoCreateCluster) Partitions(ctx context.Context, names []string) (map[string]int32, error) {
 	for _, name := range names {
 		if strings.HasPrefix(name, application+"-") {
-			continue // those the application makes
+			continue // the application creates its internal topics
 		}
 		if err := c.CreateTopics(ctx, []cluster.Topic{{Name: name, Partitions: c.numPartitions}}); err != nil {
 			return nil, err
@@ -180,7 +185,7 @@ func (c *autoCreateCluster) Partitions(ctx context.Context, names []string) (map
 	return c.Cluster.Partitions(ctx, names)
 }
 
-// append puts a batch into a partition as a producer would that is not ours.
+// append writes a batch as an external, non-transactional producer.
 func (c *autoCreateCluster) append(at moldau.TopicPartition, b record.Batch) error {
 	results, err := c.Produce(context.Background(), "", []cluster.Batch{{TopicPartition: at, Records: b}})
 	if err != nil {

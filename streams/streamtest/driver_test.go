@@ -34,7 +34,8 @@ func wordCount(t testing.TB) *streams.Topology {
 	return build(t, b)
 }
 
-// TestDriver (S-118): what was sent counts once, whatever ends the process in between, and the store is what its changelog says. (E1, E2)
+// TestDriver checks that records count once across crashes, restarts and rebalances, and that the
+// changelog matches the output (S-118, E1, E2).
 func TestDriver(t *testing.T) {
 	t.Parallel()
 	for _, partitions := range []int{1, 3} {
@@ -57,7 +58,7 @@ func TestDriver(t *testing.T) {
 			}
 		}
 		if got := counts.Next(); len(got) != 24 || got[0].Timestamp != 1_000_000 {
-			t.Errorf("%d records, the first of %v; want 4 for each commit, and the driver's clock", len(got), got[0].Time())
+			t.Errorf("%d records, the first at %v; want 4 per commit, at the driver's time", len(got), got[0].Time())
 		}
 		if got := counts.Next(); len(got) != 0 {
 			t.Errorf("read again: %v", got)
@@ -65,7 +66,7 @@ func TestDriver(t *testing.T) {
 	}
 }
 
-// TestRebalance: who loses a task and gets it again has a new processor, which finds the store.
+// TestRebalance checks that a reassigned task gets a new processor and keeps its store.
 func TestRebalance(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
@@ -82,11 +83,11 @@ func TestRebalance(t *testing.T) {
 	records.Send("k", "two")
 	d.Advance(time.Second)
 	if got := strings.Join(calls, ", "); got != "init, after  one, close, init, after one two" {
-		t.Errorf("it went: %s", got)
+		t.Errorf("calls: %s", got)
 	}
 }
 
-// recordingProcessor is a processor that notes what happens to it.
+// recordingProcessor records the calls that it receives.
 type recordingProcessor struct {
 	calls  *[]string
 	last   streams.KeyValueStore[string, string]
@@ -110,7 +111,7 @@ func (p *recordingProcessor) Close() error {
 	return nil
 }
 
-// TestEmptyKeyIsRestored: a key without a byte is a key, also for a process that gets it from the changelog.
+// TestEmptyKeyIsRestored checks that an empty key is not treated as null in the changelog.
 func TestEmptyKeyIsRestored(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
@@ -161,11 +162,11 @@ func TestRunReturnsFailure(t *testing.T) {
 	d := streamtest.New(t, build(t, b))
 	streamtest.Input(d, "numbers", serde.String, serde.String).Send("a", "no number")
 	if err := d.Run(); err == nil || errors.Unwrap(err) == nil || !strings.Contains(err.Error(), "offset 0 of numbers-0") {
-		t.Errorf("a value that cannot be read: %v", err)
+		t.Errorf("undecodable value: %v", err)
 	}
 }
 
-// fatalRecorder is a test that notes why it was failed, and ends.
+// fatalRecorder is a testing.TB that records the Fatalf message and exits the goroutine.
 type fatalRecorder struct {
 	testing.TB
 	msg string
@@ -176,7 +177,7 @@ func (r *fatalRecorder) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// TestUnknownTopic: a topic whose name is mistyped is told, not silently empty.
+// TestUnknownTopic checks that a mistyped topic name fails the test.
 func TestUnknownTopic(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
@@ -208,19 +209,19 @@ func TestUnknownTopic(t *testing.T) {
 		{output("named"), ""},
 	} {
 		if got := fatalMessage(topology, c.use); got != c.want {
-			t.Errorf("told %q, want %q", got, c.want)
+			t.Errorf("got %q, want %q", got, c.want)
 		}
 	}
 	named.ToFunc(func(r *streams.Record[string, string]) string { return r.Value })
 	if got := fatalMessage(build(t, b), output("whatever")); got != "" {
-		t.Errorf("told %q of a topic that the records choose", got)
+		t.Errorf("got %q for a topology with a dynamic sink", got)
 	}
 }
 
-// recordsPerRead is how many records the benchmarks send before they look at what has come of them, as tests do.
+// recordsPerRead is the number of records that the benchmarks send between reads of the output.
 const recordsPerRead = 1000
 
-// BenchmarkWindows: records that count in windows, from Send to the changes of their rows.
+// BenchmarkWindows measures a windowed count from Send to the output topic.
 func BenchmarkWindows(b *testing.B) {
 	builder := streams.NewBuilder()
 	words := streams.Source(builder, "in", serde.String, serde.String).GroupByKey()
@@ -235,7 +236,7 @@ func BenchmarkWindows(b *testing.B) {
 	n := 0
 	for b.Loop() {
 		for range recordsPerRead {
-			in.SendAt(time.UnixMilli(int64(n/10)), keys[n*7919%len(keys)], "value") // each key once before the first comes again
+			in.SendAt(time.UnixMilli(int64(n/10)), keys[n*7919%len(keys)], "value") // cycles through all keys before repeating one
 			n++
 		}
 		if got := len(out.Next()); got != recordsPerRead {
@@ -252,7 +253,7 @@ func BenchmarkWindows(b *testing.B) {
 	}
 }
 
-// BenchmarkStateless: records through an operator, from Send to what comes out.
+// BenchmarkStateless measures one stateless operator from Send to the output topic.
 func BenchmarkStateless(b *testing.B) {
 	builder := streams.NewBuilder()
 	lines := streams.Source(builder, "in", serde.String, serde.String)
@@ -272,7 +273,7 @@ func BenchmarkStateless(b *testing.B) {
 	b.ReportMetric(float64(n)/b.Elapsed().Seconds(), "records/s")
 }
 
-// TestTopicsOfPattern: some are there at the start, and others come later.
+// TestTopicsOfPattern checks that a pattern source reads both initial and later topics.
 func TestTopicsOfPattern(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
@@ -285,7 +286,7 @@ func TestTopicsOfPattern(t *testing.T) {
 	}
 	streamtest.Input(d, "shop-two", serde.String, serde.String).Send("b", "2")
 	if got := streamtest.Latest(all); len(got) != 1 {
-		t.Errorf("at once %v", got)
+		t.Errorf("before the metadata refresh: %v", got)
 	}
 	d.Advance(time.Minute)
 	if got := streamtest.Latest(all); got["b"] != "2" {

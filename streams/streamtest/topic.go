@@ -11,7 +11,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
-	"github.com/moldau/moldau/streams/internal/run"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -26,7 +26,8 @@ type InputTopic[K, V any] struct {
 	key, value []byte
 }
 
-// Input gives the test a topic to write to, which the topology reads.
+// Input returns a writer for one of the topology's input topics. It fails the test if the topology
+// does not read the topic.
 func Input[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde.Serde[V]) *InputTopic[K, V] {
 	d.t.Helper()
 	var reads []string
@@ -54,15 +55,15 @@ func Input[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde.
 	return in
 }
 
-// Send writes a record with the time of the driver's clock.
+// Send writes a record timestamped with the driver's clock.
 func (in *InputTopic[K, V]) Send(key K, value V) {
 	if err := in.add(&streams.Record[K, V]{Key: key, Value: value, Timestamp: moldau.Timestamp(in.d.now.UnixMilli())}); err != nil {
-		in.d.t.Helper() // not for each record: it costs more than all else here
+		in.d.t.Helper() // only on failure, because Helper is expensive
 		in.d.t.Fatal(err)
 	}
 }
 
-// SendAt writes a record with a time of its own.
+// SendAt writes a record with the given timestamp.
 func (in *InputTopic[K, V]) SendAt(at time.Time, key K, value V) {
 	if err := in.add(&streams.Record[K, V]{Key: key, Value: value, Timestamp: moldau.Timestamp(at.UnixMilli())}); err != nil {
 		in.d.t.Helper()
@@ -70,7 +71,7 @@ func (in *InputTopic[K, V]) SendAt(at time.Time, key K, value V) {
 	}
 }
 
-// SendRecord writes a record, as it is: it may lack a key or a value.
+// SendRecord writes r, which may have headers, a null key or a null value.
 func (in *InputTopic[K, V]) SendRecord(r streams.Record[K, V]) {
 	if err := in.add(&r); err != nil {
 		in.d.t.Helper()
@@ -96,7 +97,7 @@ func (in *InputTopic[K, V]) add(r *streams.Record[K, V]) (err error) {
 	if len(in.parts) == 1 {
 		at = 0
 	} else if raw.Key != nil {
-		at = int(run.PartitionOf(raw.Key, int32(len(in.parts))))
+		at = int(taskrunner.PartitionOf(raw.Key, int32(len(in.parts))))
 	} else {
 		in.next = (in.next + 1) % len(in.parts)
 	}
@@ -107,10 +108,10 @@ func (in *InputTopic[K, V]) add(r *streams.Record[K, V]) (err error) {
 	return err
 }
 
-// batchBytes is where a batch ends, as that of a producer would.
+// batchBytes is the size at which an input batch is closed.
 const batchBytes = 64 << 10
 
-// resetBuffer is memory to write into that is there even if nothing is written.
+// resetBuffer returns b emptied and non-nil, so that an empty encoding is not mistaken for null.
 func resetBuffer(b []byte) []byte {
 	if b == nil {
 		return make([]byte, 0, 64)
@@ -138,19 +139,20 @@ func (in *InputTopic[K, V]) flushPartition(i int) error {
 	return err
 }
 
-// OutputTopic is a topic that the test reads. What a transaction left behind that was not committed is not seen.
+// OutputTopic is a topic that the test reads. Only committed records are visible.
 type OutputTopic[K, V any] struct {
 	d           *Driver
 	topic       string
 	keys        serde.Serde[K]
 	values      serde.Serde[V]
-	keySuffix   int // of a key, bytes that are not read
+	keySuffix   int // trailing key bytes to ignore
 	all         []streams.Record[K, V]
-	allOffsets  []moldau.Offset // by partition: the next of all
-	nextOffsets []moldau.Offset // where Next goes on
+	allOffsets  []moldau.Offset // by partition, where All continues
+	nextOffsets []moldau.Offset // by partition, where Next continues
 }
 
-// Output gives the test a topic to read, which the topology writes.
+// Output returns a reader for one of the topology's output topics. It fails the test if the
+// topology cannot write the topic.
 func Output[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde.Serde[V]) *OutputTopic[K, V] {
 	d.t.Helper()
 	var writes []string
@@ -165,20 +167,21 @@ func Output[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde
 	return &OutputTopic[K, V]{d: d, topic: topic, keys: keys, values: values, allOffsets: make([]moldau.Offset, n), nextOffsets: make([]moldau.Offset, n)}
 }
 
-// All are the records of the topic, in their order within each partition.
+// All returns all records of the topic, ordered within each partition.
 func (out *OutputTopic[K, V]) All() []streams.Record[K, V] {
 	out.d.t.Helper()
 	out.all = out.readFrom(out.allOffsets, out.all)
 	return out.all
 }
 
-// Next are the records that have come since Next was called last.
+// Next returns the records written since the previous call to Next.
 func (out *OutputTopic[K, V]) Next() []streams.Record[K, V] {
 	out.d.t.Helper()
 	return out.readFrom(out.nextOffsets, nil)
 }
 
-// readFrom appends the records from some offsets on, and moves these behind them.
+// readFrom processes pending input, appends the records at and after the offsets in next to all,
+// and advances next.
 func (out *OutputTopic[K, V]) readFrom(next []moldau.Offset, all []streams.Record[K, V]) []streams.Record[K, V] {
 	out.d.t.Helper()
 	out.d.mustRun()
@@ -211,7 +214,7 @@ func (out *OutputTopic[K, V]) decode(raw *record.Record) (r streams.Record[K, V]
 	return r, err
 }
 
-// Latest is what a table of the topic would have: the last value of each key that has one.
+// Latest returns the topic as a table: the last value of each key, without deleted keys.
 func Latest[K comparable, V any](out *OutputTopic[K, V]) map[K]V {
 	out.d.t.Helper()
 	rows := make(map[K]V)
@@ -225,29 +228,31 @@ func Latest[K comparable, V any](out *OutputTopic[K, V]) map[K]V {
 	return rows
 }
 
-// Store is what a store has, by its name: as its changelog says, from which another machine would get it. The keys of windows are read by
-// streams.TimeWindowedSerde, and those of sessions by streams.SessionWindowedSerde; what is older than its retention may still be there.
+// Store returns the contents of the named store, as read from its changelog. Use
+// streams.TimeWindowedSerde for the keys of a window store, and streams.SessionWindowedSerde for
+// sessions. Expired entries may still be included.
 func Store[K comparable, V any](d *Driver, name string, keys serde.Serde[K], values serde.Serde[V]) map[K]V {
 	d.t.Helper()
 	return Latest(StoreTopic(d, name, keys, values))
 }
 
-// StoreTopic is the changelog of a store, by its name.
+// StoreTopic returns a reader for the changelog of the named store.
 func StoreTopic[K, V any](d *Driver, name string, keys serde.Serde[K], values serde.Serde[V]) *OutputTopic[K, V] {
 	d.t.Helper()
 	out := Output(d, application+"-"+name+"-changelog", keys, values)
 	for _, sub := range d.plan.Subs {
-		if slices.ContainsFunc(sub.Stores, func(s run.StoreSpec) bool { return s.Name == name && s.TimeSuffixLen == 8+seqSize }) {
+		if slices.ContainsFunc(sub.Stores, func(s taskrunner.StoreSpec) bool { return s.Name == name && s.TimeSuffixLen == 8+seqSize }) {
 			out.keySuffix = seqSize
 		}
 	}
 	return out
 }
 
-// seqSize is what stores of windows have behind the key and the start: a number that tells equals apart.
+// seqSize is the size of the sequence number at the end of a window store key, which distinguishes
+// duplicates.
 const seqSize = 4
 
-// checkTopic fails the test if a topic is none of those with which the topology does something, nor one that it makes for itself.
+// checkTopic fails the test unless topic is in known or is an internal topic.
 func (d *Driver) checkTopic(topic, verb string, known []string) {
 	d.t.Helper()
 	if slices.Contains(known, topic) || strings.HasPrefix(topic, application+"-") {
@@ -261,7 +266,7 @@ func (d *Driver) checkTopic(topic, verb string, known []string) {
 	d.t.Fatalf("the topology does not %s %s; it %ss %s", verb, topic, verb, all)
 }
 
-// partitionCount is the number of partitions of a topic.
+// partitionCount returns the number of partitions of a topic.
 func (d *Driver) partitionCount(topic string) int32 {
 	d.t.Helper()
 	counts, err := d.cluster.Partitions(context.Background(), []string{topic})
@@ -269,7 +274,7 @@ func (d *Driver) partitionCount(topic string) int32 {
 		d.t.Fatal(err)
 	}
 	if counts[topic] == 0 {
-		d.t.Fatalf("there is no topic %s: the topology has no store of this name that others could restore", topic)
+		d.t.Fatalf("topic %s does not exist: the topology has no store of that name with a changelog", topic)
 	}
 	return counts[topic]
 }

@@ -1,4 +1,5 @@
-// Package assignors records what Apache Kafka's own assignors answer, for the tests of ours in internal/core/group.
+// Package assignors records the output of Apache Kafka's assignors. The tests in
+// internal/core/group compare Moldau's assignors with it.
 package assignors
 
 import (
@@ -11,13 +12,13 @@ import (
 	"github.com/moldau/moldau/test/peers"
 )
 
-var record = flag.Bool("record", false, "write the answers of Apache Kafka's assignors, and draw the walks anew")
+var record = flag.Bool("record", false, "regenerate the random cases and record the output of Apache Kafka's assignors")
 
 const goldenDir = "../../internal/core/group/testdata/assignors"
 
-// TestRecorded sees that the answers that our assignors are held to are those of Apache Kafka. A line is a problem and its
-// answer; a problem is the assignor, the topics with their partitions, and the members, each as id[/instance]:topics:owned.
-// What stands behind the arrow may be left out of a new line before -record.
+// TestRecorded checks that the golden files match Apache Kafka's assignors. Each line has the form
+// "input -> result". The input lists the assignor, the topics with their partition counts, and the
+// members as id[/instance]:topics:owned. A new line may omit the result, which -record fills in.
 func TestRecorded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a JVM")
@@ -34,7 +35,7 @@ func TestRecorded(t *testing.T) {
 	}
 	files, err := filepath.Glob(filepath.Join(goldenDir, "*.txt"))
 	if err != nil || len(files) < 2 {
-		t.Fatal("recorded answers are missing", files, err)
+		t.Fatal("golden files are missing", files, err)
 	}
 	for _, file := range files {
 		old, err := os.ReadFile(file)
@@ -48,7 +49,7 @@ func TestRecorded(t *testing.T) {
 		if *record {
 			write(t, file, got)
 		} else if got != string(old) {
-			t.Errorf("%s is not what Apache Kafka %s answers: run go test ./assignors -record", file, peers.Version)
+			t.Errorf("%s does not match Apache Kafka %s: run go test ./assignors -record", file, peers.Version)
 		}
 	}
 }

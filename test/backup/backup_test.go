@@ -1,4 +1,4 @@
-// Package backup takes backups of a broker under load, brings them back, and looks at what is in them.
+// Package backup takes backups of a broker under load, restores them and checks their contents.
 package backup
 
 import (
@@ -23,16 +23,16 @@ func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
 const partitions = 3
 
-// workload writes to a topic until it is stopped, and knows what was acknowledged.
+// workload produces to a topic until it is stopped and tracks the acknowledged records.
 type workload struct {
 	topic string
 	mu    sync.Mutex
 	value [partitions]map[int64]int // by offset
-	end   [partitions]int64         // behind the last that was acknowledged
+	end   [partitions]int64         // last acknowledged offset + 1
 	err   error
 }
 
-// run produces until ctx is done: numbers, each partition its own.
+// run produces increasing numbers round-robin to the partitions until ctx is done.
 func (l *workload) run(ctx context.Context, client *kgo.Client) {
 	pad := make([]byte, 2000)
 	for n := 0; ctx.Err() == nil; n++ {
@@ -49,12 +49,12 @@ func (l *workload) run(ctx context.Context, client *kgo.Client) {
 				l.end[p] = max(l.end[p], r.Offset+1)
 			})
 		if n%50 == 0 {
-			time.Sleep(5 * time.Millisecond) // a rate that a busy machine keeps up with
+			time.Sleep(5 * time.Millisecond) // throttle for busy machines
 		}
 	}
 }
 
-// commitLoop commits, for a group, all that is acknowledged, again and again until ctx is done.
+// commitLoop repeatedly commits the acknowledged end offsets for the group until ctx is done.
 func (l *workload) commitLoop(ctx context.Context, t *testing.T, client *kgo.Client) {
 	admin := kadm.NewClient(client)
 	for ctx.Err() == nil {
@@ -69,7 +69,7 @@ func (l *workload) commitLoop(ctx context.Context, t *testing.T, client *kgo.Cli
 	}
 }
 
-// group is the consumer group that commits.
+// group is the consumer group for which offsets are committed.
 const group = "readers"
 
 func (l *workload) ends() [partitions]int64 {
@@ -78,15 +78,17 @@ func (l *workload) ends() [partitions]int64 {
 	return l.end
 }
 
-// backupInfo is a backup, with what was acknowledged before it began and where the logs began when it was done.
+// backupInfo describes a backup: its ID, the acknowledged end offsets before it began, and the log
+// start offsets after it completed.
 type backupInfo struct {
 	id          string
 	ackedBefore [partitions]int64
 	startsAfter [partitions]int64
 }
 
-// TestUnderLoad: producers write, segments roll and retention deletes while backups are taken, and one is killed. Each of the
-// others comes back as a prefix of what was acknowledged, with nothing missing that was acknowledged before it began.
+// TestUnderLoad takes backups while producers write, segments roll and retention deletes data, and
+// kills one backup midway. Each completed backup must restore to a gap-free range of the
+// acknowledged records that reaches at least the offsets acknowledged before it began.
 func TestUnderLoad(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes and restores some hundred megabytes")
@@ -105,12 +107,12 @@ func TestUnderLoad(t *testing.T) {
 	defer client.Close()
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
-	go func() { // ends with ctx
+	go func() {
 		defer close(done)
 		l.run(ctx, client)
 	}()
 	committing := make(chan struct{})
-	go func() { // ends with ctx
+	go func() {
 		defer close(committing)
 		l.commitLoop(ctx, t, client)
 	}()
@@ -134,7 +136,7 @@ func TestUnderLoad(t *testing.T) {
 		t.Fatal(err, l.err)
 	}
 	if backups[2].startsAfter[0] == 0 {
-		t.Error("retention has deleted nothing: the test does not show what it is for")
+		t.Error("retention deleted nothing, so the test did not cover concurrent deletion")
 	}
 	b.Stop(t)
 	for _, backup := range backups {
@@ -154,7 +156,7 @@ func TestUnderLoad(t *testing.T) {
 	checkCorruptionDetected(t, filepath.Join(repo, backups[1].id), l.topic)
 }
 
-// createBackup takes a backup.
+// createBackup runs "moldau backup create" and records the offsets before and after it.
 func createBackup(t *testing.T, b *subject.Broker, repo string, l *workload) backupInfo {
 	t.Helper()
 	backup := backupInfo{ackedBefore: l.ends()}
@@ -179,7 +181,8 @@ func createBackup(t *testing.T, b *subject.Broker, repo string, l *workload) bac
 	return backup
 }
 
-// checkKilledBackup kills a backup in the middle: what there was is there, and nothing that looks like another.
+// checkKilledBackup kills a backup in progress and checks that only the earlier backup id is
+// listed.
 func checkKilledBackup(t *testing.T, b *subject.Broker, repo, id string) {
 	t.Helper()
 	c := subject.NewCommand(t, t.Context(), "backup", "create", repo, "-b", b.Address, "--limit", "1")
@@ -191,7 +194,7 @@ func checkKilledBackup(t *testing.T, b *subject.Broker, repo, id string) {
 			break
 		}
 		if time.Since(start) > time.Minute {
-			t.Fatal("the backup that is to be killed has not begun within a minute")
+			t.Fatal("the backup to be killed did not start within a minute")
 		}
 	}
 	if err := c.Process.Kill(); err != nil {
@@ -201,11 +204,12 @@ func checkKilledBackup(t *testing.T, b *subject.Broker, repo, id string) {
 	out, _, code := subject.RunCommand(t, "backup", "list", repo, "-o", "json")
 	var list []struct{ ID string }
 	if err := json.Unmarshal([]byte(out), &list); err != nil || code != 0 || len(list) != 1 || list[0].ID != id {
-		t.Errorf("after a backup was killed there are %+v, exit code %d, %v", list, code, err)
+		t.Errorf("backups listed after the kill: %+v, exit code %d, %v", list, code, err)
 	}
 }
 
-// checkRestored reads a partition of a restored broker and compares it with the load.
+// checkRestored reads a partition of a restored broker and compares it with the acknowledged
+// records.
 func (l *workload) checkRestored(t *testing.T, address string, p int32, backup backupInfo) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -225,7 +229,8 @@ func (l *workload) checkRestored(t *testing.T, address string, p int32, backup b
 	}
 	start, end := starts[l.topic][p].Offset, ends[l.topic][p].Offset
 	if end < backup.ackedBefore[p] || start > backup.startsAfter[p] {
-		t.Errorf("backup %s, partition %d: it has offsets %d to %d; %d were acknowledged before, and the log began at %d after", backup.id, p, start, end, backup.ackedBefore[p], backup.startsAfter[p])
+		t.Errorf("backup %s, partition %d: has offsets %d to %d; acknowledged end before the backup was %d, "+
+			"log start offset after it was %d", backup.id, p, start, end, backup.ackedBefore[p], backup.startsAfter[p])
 	}
 	committed, err := kadm.NewClient(c).FetchOffsets(ctx, group)
 	if err != nil {
@@ -243,14 +248,15 @@ func (l *workload) checkRestored(t *testing.T, address string, p int32, backup b
 			digits, _, _ := strings.Cut(string(r.Value), "\x00")
 			n, known := l.value[p][r.Offset]
 			if !known || digits != strconv.Itoa(n) || r.Offset != at {
-				t.Errorf("backup %s, partition %d: offset %d has %.10q where %d is to have %d (acknowledged: %t)", backup.id, p, r.Offset, digits, at, n, known)
+				t.Errorf("backup %s, partition %d: offset %d has %.10q, want offset %d with %d (acknowledged: %t)", backup.id, p, r.Offset, digits, at, n, known)
 			}
 			at = r.Offset + 1
 		})
 	}
 }
 
-// checkCorruptionDetected flips a bit of a segment in a backup and sees it named.
+// checkCorruptionDetected flips a bit in a segment of a backup. Verify must name the file and
+// restore must fail.
 func checkCorruptionDetected(t *testing.T, dir, topic string) {
 	t.Helper()
 	segments, err := filepath.Glob(filepath.Join(dir, topic+"-0", "*.log"))
@@ -267,9 +273,9 @@ func checkCorruptionDetected(t *testing.T, dir, topic string) {
 		t.Fatal(err)
 	}
 	if out, _, code := subject.RunCommand(t, "backup", "verify", repo, id); code != 1 || !strings.Contains(out, segment) {
-		t.Errorf("verify: exit code %d, no word of %s in\n%s", code, segment, out)
+		t.Errorf("verify: exit code %d, want 1 and a mention of %s in\n%s", code, segment, out)
 	}
 	if out, _, code := subject.RunCommand(t, "backup", "restore", repo, id, "--to", filepath.Join(t.TempDir(), "x")); code != 1 {
-		t.Errorf("a damaged backup was restored: exit code %d\n%s", code, fmt.Sprint(out))
+		t.Errorf("a corrupt backup was restored: exit code %d\n%s", code, fmt.Sprint(out))
 	}
 }

@@ -19,7 +19,8 @@ import (
 
 const keys = 50
 
-// counters are keys whose values rise, and what was acknowledged of each.
+// counters produces increasing values for a fixed set of keys and tracks the highest acknowledged
+// value of each.
 type counters struct {
 	mu    sync.Mutex
 	value [keys]int
@@ -32,7 +33,7 @@ func (c *counters) snapshot() [keys]int {
 	return c.value
 }
 
-// run raises them until ctx is done.
+// run produces until ctx is done.
 func (c *counters) run(ctx context.Context, client *kgo.Client, topic string) {
 	pad := strings.Repeat(" ", 3000)
 	for n := 1; ctx.Err() == nil; n++ {
@@ -47,13 +48,13 @@ func (c *counters) run(ctx context.Context, client *kgo.Client, topic string) {
 				c.value[key] = max(c.value[key], n)
 			})
 		if n%10 == 0 {
-			time.Sleep(2 * time.Millisecond) // a rate that the compaction keeps up with
+			time.Sleep(2 * time.Millisecond) // let compaction keep up
 		}
 	}
 }
 
-// TestDuringCompaction: a topic is compacted, and another loses what is old, while backups are taken. In each the last value of a key is
-// the one that was acknowledged before the backup began, or a later one.
+// TestDuringCompaction takes backups while a topic is being compacted. In each backup, the latest
+// value of a key must be at least the one acknowledged before the backup began.
 func TestDuringCompaction(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes and restores some hundred megabytes")
@@ -70,7 +71,7 @@ func TestDuringCompaction(t *testing.T) {
 	var c counters
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { c.run(ctx, client, topic) }) // ends with ctx
+	running.Go(func() { c.run(ctx, client, topic) })
 	before := map[string][keys]int{}
 	for len(before) < 3 {
 		time.Sleep(time.Second)
@@ -100,7 +101,7 @@ func TestDuringCompaction(t *testing.T) {
 		last, n := readLatestValues(t, r.Address, topic)
 		for key, value := range acked {
 			if last[key] < value {
-				t.Errorf("backup %s: key %d is %d, and %d was acknowledged before", id, key, last[key], value)
+				t.Errorf("backup %s: key %d is %d, but %d was acknowledged before the backup", id, key, last[key], value)
 			}
 		}
 		t.Logf("backup %s has %d records", id, n)

@@ -15,11 +15,13 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// copiers is how many groups copy the input at a time, each record to every partition of the output in one transaction.
+// copiers is the number of groups that copy the input concurrently. Each writes every input record
+// to all output partitions in one transaction.
 const copiers = 4
 
-// TestTransactionsAreAtomic: in a backup that was taken beside consume-transform-produce, each partition of the output has
-// committed just those records that the group has committed of the input.
+// TestTransactionsAreAtomic takes backups during a consume-transform-produce workload. In each
+// backup, every output partition must hold exactly one committed record per input record that the
+// group has committed.
 func TestTransactionsAreAtomic(t *testing.T) {
 	if testing.Short() {
 		t.Skip("restores several backups")
@@ -43,7 +45,7 @@ func TestTransactionsAreAtomic(t *testing.T) {
 			var started, running sync.WaitGroup
 			started.Add(copiers)
 			for i := range copiers {
-				running.Go(func() { // ends with ctx
+				running.Go(func() {
 					committed := sync.OnceFunc(started.Done)
 					defer committed()
 					if err := copyRecords(ctx, b.Address, fmt.Sprint(i), in, out, committed); ctx.Err() == nil {
@@ -79,7 +81,8 @@ func connect(t *testing.T, address string, opts ...kgo.Opt) *kgo.Client {
 	return c
 }
 
-// copyRecords is the copier whose group, transactional id and keys are name, until ctx is done.
+// copyRecords runs one copier until ctx is done. name is its group, transactional ID and record
+// key. It calls committed after each transaction.
 func copyRecords(ctx context.Context, address, name, in, out string, committed func()) error {
 	s, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(address), kgo.TransactionalID(name), kgo.ConsumerGroup(name), kgo.ConsumeTopics(in),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
@@ -109,7 +112,8 @@ func copyRecords(ctx context.Context, address, name, in, out string, committed f
 	}
 }
 
-// checkConsistentEndOffsets asks for the ends as a backup does, often enough to meet markers on their way: each partition has as many below its end.
+// checkConsistentEndOffsets lists the end offsets as the backup tool does, often enough to race
+// with marker writes. Every partition must have the same number of markers below its end offset.
 func checkConsistentEndOffsets(t *testing.T, address, out string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -135,13 +139,13 @@ func checkConsistentEndOffsets(t *testing.T, address, out string) {
 			below[p], _ = slices.BinarySearch(markers[p], end.Offset)
 		}
 		if slices.Min(below[:]) != slices.Max(below[:]) {
-			t.Errorf("the partitions have %v markers below their ends", below)
+			t.Errorf("marker counts below the end offsets differ between partitions: %v", below)
 			return
 		}
 	}
 }
 
-// checkCopies restores a backup, and compares what each copier has read with what it has written.
+// checkCopies restores a backup and compares each copier's committed offset with its output.
 func checkCopies(t *testing.T, repo, in, out string) {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "restored")
@@ -154,7 +158,7 @@ func checkCopies(t *testing.T, repo, in, out string) {
 	defer cancel()
 	c := connect(t, b.Address, kgo.ConsumeTopics(out), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(50*time.Millisecond))
 	var written [partitions]map[string]int64
-	for p := range written { // a last record, which is read once all that was open has ended
+	for p := range written { // a sentinel, readable once all open transactions have ended
 		written[p] = make(map[string]int64)
 		if err := c.ProduceSync(ctx, &kgo.Record{Topic: out, Partition: int32(p), Key: []byte("last")}).FirstErr(); err != nil {
 			t.Fatal(err)
@@ -172,7 +176,7 @@ func checkCopies(t *testing.T, repo, in, out string) {
 	for i := range copiers {
 		name := fmt.Sprint(i)
 		offsets, err := kadm.NewClient(c).FetchOffsets(kadm.RequireStable(ctx), name)
-		for ctx.Err() == nil && (err != nil || offsets.Error() != nil) { // its marker is on the way
+		for ctx.Err() == nil && (err != nil || offsets.Error() != nil) { // a marker is still pending
 			offsets, err = kadm.NewClient(c).FetchOffsets(kadm.RequireStable(ctx), name)
 		}
 		if err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestToolsOnConsumerGroups has Kafka's tools look at a group of the consumer protocol while it is in use, and work on it afterwards.
+// TestToolsOnConsumerGroups uses Kafka's tools to describe an active group of the consumer
+// protocol, and to reset and delete it once it is empty.
 func TestToolsOnConsumerGroups(t *testing.T) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 1)
@@ -45,7 +46,8 @@ func TestToolsOnConsumerGroups(t *testing.T) {
 	expectOutput(t, groups("--delete"), "successful")
 }
 
-// TestRegexSubscription subscribes by an expression that the broker evaluates, and finds a topic that comes later (G-26).
+// TestRegexSubscription subscribes with a regular expression that the broker evaluates, and expects
+// it to match a topic created later (G-26).
 func TestRegexSubscription(t *testing.T) {
 	address := subject.Address(t)
 	first := subject.CreateTopic(t, address, 1)
@@ -60,7 +62,7 @@ func TestRegexSubscription(t *testing.T) {
 			if rs := c.PollRecords(ctx, 1).Records(); len(rs) == 1 && rs[0].Topic == topic {
 				return
 			} else if ctx.Err() != nil {
-				t.Fatalf("nothing comes of %s", topic)
+				t.Fatalf("no record received from %s", topic)
 			}
 		}
 	}

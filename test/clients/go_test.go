@@ -18,7 +18,7 @@ func TestFranzGo(t *testing.T) {
 			return franzConsume(t, address, topic, n, "")
 		},
 		member:         franzMember,
-		skipMixedGroup: true, // TestMembersShareATopic has several of them
+		skipMixedGroup: true, // TestMembersShareATopic covers several franz-go members
 	})
 }
 
@@ -29,7 +29,7 @@ func TestSarama(t *testing.T) {
 	config.Version = sarama.MaxVersion
 	config.Producer.RequiredAcks = sarama.WaitForAll
 	config.Producer.Idempotent = true
-	config.Net.MaxOpenRequests = 1 // which idempotence asks for
+	config.Net.MaxOpenRequests = 1 // required for idempotence
 	config.Producer.Return.Successes = true
 	config.Producer.Partitioner = sarama.NewManualPartitioner
 	testClient(t, client{
@@ -92,7 +92,7 @@ func TestKafkaGo(t *testing.T) {
 		name: "kafka-go",
 		produce: func(t *testing.T, address, topic, codec string, rs []record) {
 			w := &kafkago.Writer{Addr: kafkago.TCP(address), Topic: topic, RequiredAcks: kafkago.RequireAll,
-				Transport:   &kafkago.Transport{}, // the shared one knows only the topics of its first request for some seconds
+				Transport:   &kafkago.Transport{}, // the shared transport caches stale topic metadata
 				Compression: byName[codec], BatchTimeout: 20 * time.Millisecond}
 			defer w.Close()
 			var send []kafkago.Message
@@ -178,7 +178,7 @@ func saramaMember(t *testing.T, address, topic, group string, n int) []record {
 	return h.records
 }
 
-// saramaHandler takes the first records that come, of whatever partition.
+// saramaHandler collects and commits a fixed number of records from any partition.
 type saramaHandler struct {
 	mu        sync.Mutex
 	remaining int

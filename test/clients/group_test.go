@@ -15,7 +15,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// testGroupResume has two members of a group read a topic one after another: the second goes on where the first has left.
+// testGroupResume has two members of a group consume a topic in turn. The second must resume at the
+// offsets that the first committed.
 func testGroupResume(t *testing.T, c client) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 3)
@@ -30,8 +31,9 @@ func testGroupResume(t *testing.T, c client) {
 	expectRecords(t, c.name+" in a group", got, want)
 }
 
-// testMixedGroup has a member join a group in which franz-go reads, and leave it again: each gives up partitions to the other and goes on where
-// that has left, so that every record is read once. assigned says how franz-go comes to its partitions.
+// testMixedGroup has c join and then leave a group in which franz-go is consuming. Partitions must
+// be handed over in both directions so that every record is read exactly once. assignorOpts selects
+// franz-go's group protocol and assignors.
 func testMixedGroup(t *testing.T, c client, assignorOpts ...kgo.Opt) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 3)
@@ -44,7 +46,7 @@ func testMixedGroup(t *testing.T, c client, assignorOpts ...kgo.Opt) {
 	otherRecords := make(chan []record, 1)
 	read, written, left := map[string]int{}, 0, false
 	for joined := false; !left || len(read) < written; {
-		if !left && len(read) > written-1000 { // records come until the other one has what it wants
+		if !left && len(read) > written-1000 { // keep producing until the other member has left
 			var more []record
 			for range 30 {
 				more = append(more, record{key: fmt.Append(nil, "key ", written), value: []byte("x")})
@@ -62,7 +64,7 @@ func testMixedGroup(t *testing.T, c client, assignorOpts ...kgo.Opt) {
 		franz.AllowRebalance()
 		if !joined && fetches.NumRecords() > 0 {
 			joined = true
-			go func() { // ends with its last record, or a failure
+			go func() { // exits after its last record or a failure
 				defer close(otherRecords)
 				otherRecords <- c.member(t, address, topic, group, 25)
 			}()
@@ -88,7 +90,7 @@ func testMixedGroup(t *testing.T, c client, assignorOpts ...kgo.Opt) {
 	}
 }
 
-// franzMember reads n records as a member.
+// franzMember consumes and commits n records as a group member.
 func franzMember(t *testing.T, address, topic, group string, n int) (rs []record) {
 	t.Helper()
 	c := franzClient(t, address, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(),
@@ -115,7 +117,8 @@ func franzMember(t *testing.T, address, topic, group string, n int) (rs []record
 	return rs
 }
 
-// TestHandoverNeedsNoHeartbeat: a cooperative member gets what another gives up for it without having to ask whether there is a rebalance.
+// TestHandoverNeedsNoHeartbeat checks that a cooperative member receives the partitions revoked for
+// it without first having to discover the second rebalance through a heartbeat.
 func TestHandoverNeedsNoHeartbeat(t *testing.T) {
 	subject.SkipIfExternal(t)
 	address := subject.Address(t)
@@ -133,7 +136,7 @@ func TestHandoverNeedsNoHeartbeat(t *testing.T) {
 		select {
 		case n := <-assigned:
 			if n > 0 {
-				t.Errorf("member %d has a partition after %d heartbeats", member, n)
+				t.Errorf("member %d got a partition only after %d heartbeats", member, n)
 			}
 		case <-time.After(time.Minute):
 			t.Fatalf("member %d gets no partition", member)
@@ -141,7 +144,7 @@ func TestHandoverNeedsNoHeartbeat(t *testing.T) {
 	}
 }
 
-// heartbeatCounter counts those that a client sends.
+// heartbeatCounter is a kgo hook that counts Heartbeat requests.
 type heartbeatCounter struct{ atomic.Int32 }
 
 func (h *heartbeatCounter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
@@ -150,5 +153,5 @@ func (h *heartbeatCounter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int,
 	}
 }
 
-// consumerProtocolOpts has franz-go speak the consumer protocol (KIP-848).
+// consumerProtocolOpts makes franz-go use the consumer protocol (KIP-848).
 var consumerProtocolOpts = []kgo.Opt{kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer()}

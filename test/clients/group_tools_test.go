@@ -22,7 +22,8 @@ func groupTool(t *testing.T, group string, args ...string) string {
 	return runTool(t, "kafka-consumer-groups", append([]string{"--group", group}, args...)...)
 }
 
-// TestConsumerGroupsTool looks at a group with a member, and once that has gone moves its offsets in every way, and deletes them.
+// TestConsumerGroupsTool describes an active classic group. After the member has left, it resets
+// the offsets in every supported way and deletes them.
 func TestConsumerGroupsTool(t *testing.T) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 1)
@@ -44,7 +45,7 @@ func TestConsumerGroupsTool(t *testing.T) {
 	expectOutput(t, groupTool(t, group, "--describe", "--state"), "range", "Stable", "1")
 	expectOutput(t, runTool(t, "kafka-groups", "--list"), group, "Classic", "consumer")
 	if out := groupTool(t, group, "--reset-offsets", "--to-earliest", "--all-topics", "--execute"); !strings.Contains(out, "inactive") {
-		t.Errorf("the offsets of a group in use were set:\n%s", out)
+		t.Errorf("the offsets of an active group were reset:\n%s", out)
 	}
 	c.Close()
 	removeStaticMember(t, group, address)
@@ -85,7 +86,8 @@ func TestConsumerGroupsTool(t *testing.T) {
 	}
 }
 
-// removeStaticMember takes all members out of a group, as an administrator does with static ones that are not coming back.
+// removeStaticMember removes the static member from a group, as an administrator does when the
+// instance will not return.
 func removeStaticMember(t *testing.T, group, address string) {
 	t.Helper()
 	admin, err := sarama.NewClusterAdmin([]string{address}, saramaConfig())
@@ -105,7 +107,7 @@ func saramaConfig() *sarama.Config {
 	return c
 }
 
-// committedOffset is the offset that a group has committed in partition 0, or -1.
+// committedOffset returns a group's committed offset for partition 0, or -1.
 func committedOffset(t *testing.T, address, group, topic string) int64 {
 	t.Helper()
 	admin, err := sarama.NewClusterAdmin([]string{address}, saramaConfig())
@@ -120,7 +122,8 @@ func committedOffset(t *testing.T, address, group, topic string) int64 {
 	return r.GetBlock(topic, 0).Offset
 }
 
-// TestVerifiableClients has Kafka's own system test clients write and read, in the classic and in the consumer protocol.
+// TestVerifiableClients runs Kafka's system test clients with the classic and the consumer
+// protocol.
 func TestVerifiableClients(t *testing.T) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 3)
@@ -140,7 +143,8 @@ func TestVerifiableClients(t *testing.T) {
 	}
 }
 
-// TestLagExporterRequests sends what kafka_exporter and its like send for the lag of groups: the oldest versions, to each broker.
+// TestLagExporterRequests computes consumer lag as kafka_exporter and similar tools do, by sending
+// the oldest request versions to each broker.
 func TestLagExporterRequests(t *testing.T) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 2)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestKcat is librdkafka as a command line tool. It handles records as text.
+// TestKcat tests librdkafka through kcat, which handles records as text.
 func TestKcat(t *testing.T) {
 	kcat := requireProgram(t, "kcat", "apt-get install kcat")
 	testClient(t, client{
@@ -37,7 +37,7 @@ func TestKcat(t *testing.T) {
 	})
 }
 
-// parseKcatRecords reads what kcat -J has printed.
+// parseKcatRecords parses the output of kcat -J.
 func parseKcatRecords(t *testing.T, out string) (rs []record) {
 	t.Helper()
 	for line := range strings.Lines(out) {

@@ -6,8 +6,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestMigration has Java consumers of both protocols in one group: it changes its type with those who come and go, and all partitions
-// find a reader each time (G-29).
+// TestMigration mixes Java consumers of both protocols in one group. The group must change its type
+// as members join and leave, and every partition must be assigned after each change (G-29).
 func TestMigration(t *testing.T) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 4)

@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestMoveReplica has Apache Kafka's Admin move a partition from one log directory to the other.
+// TestMoveReplica moves a replica between log directories with the Java Admin client.
 func TestMoveReplica(t *testing.T) {
 	if err := peers.CheckPrerequisites(); err != nil {
 		peers.SkipOrFail(t, err)
@@ -60,7 +60,8 @@ func TestMoveReplica(t *testing.T) {
 	}
 }
 
-// TestReassignPartitions has Kafka's own tool move partitions between log directories: what it is told to execute, it verifies.
+// TestReassignPartitions moves replicas between log directories with kafka-reassign-partitions
+// --execute and --verify.
 func TestReassignPartitions(t *testing.T) {
 	if err := peers.CheckPrerequisites(); err != nil {
 		peers.SkipOrFail(t, err)
@@ -83,7 +84,7 @@ func TestReassignPartitions(t *testing.T) {
 		out, errs, _ := peers.Tool(t.Context(), nil, "kafka-reassign-partitions", append([]string{"--bootstrap-server", b.Address, "--reassignment-json-file", plan}, args...)...)
 		return out + errs
 	}
-	to := dirs[1] // one of them is there, as partitions go round the directories
+	to := dirs[1] // placement is round-robin, so one replica is already there
 	if out := run(to, "1", "--execute"); !strings.Contains(out, "Successfully started partition reassignments") {
 		t.Fatal(out)
 	}
@@ -96,7 +97,7 @@ func TestReassignPartitions(t *testing.T) {
 		t.Errorf("%s still has %v %v", dirs[0], at, err)
 	}
 	if out := run(dirs[0], "2", "--execute"); !strings.Contains(out, "2") || !strings.Contains(out, "Unknown broker id") {
-		t.Errorf("to a broker that does not exist: %s", out)
+		t.Errorf("reassignment to an unknown broker: %s", out)
 	}
 	out := peers.RunTool(t, "kafka-reassign-partitions", "--bootstrap-server", b.Address, "--list")
 	if !strings.Contains(out, "No partition reassignments found") {

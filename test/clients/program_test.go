@@ -22,7 +22,8 @@ import (
 // programTimeout bounds one run of a client program.
 const programTimeout = 90 * time.Second
 
-// runProgram runs a program and returns its standard output; an error, with what it printed, ends the test.
+// runProgram runs a program and returns its standard output. If the program fails, the test fails
+// with its output.
 func runProgram(t *testing.T, in io.Reader, name string, args ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), programTimeout)
@@ -37,7 +38,7 @@ func runProgram(t *testing.T, in io.Reader, name string, args ...string) string 
 	return stdout.String()
 }
 
-// requireProgram returns the path of a program that the machine must have.
+// requireProgram returns the path of a program, or ends the test with hint if it is not installed.
 func requireProgram(t *testing.T, name, hint string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
@@ -53,8 +54,9 @@ func (m *missingProgramError) Error() string {
 	return "there is no " + m.name + " on this machine: " + m.hint
 }
 
-// programClient makes a client of a program that gets "produce ADDRESS TOPIC CODEC" with records on its standard input, or
-// "consume ADDRESS TOPIC NUMBER" or "group ADDRESS TOPIC NUMBER GROUP" and prints them; more are further arguments of the last.
+// programClient adapts an external program to a client. The program takes "produce ADDRESS TOPIC
+// CODEC" with records on standard input. It takes "consume ADDRESS TOPIC NUMBER" or "group ADDRESS
+// TOPIC NUMBER GROUP" and prints the records. groupArgs are appended to the group command.
 func programClient(name string, command func(t *testing.T) []string, groupArgs ...string) client {
 	run := func(t *testing.T, in io.Reader, args ...string) string {
 		c := append(command(t), args...)
@@ -74,7 +76,7 @@ func programClient(name string, command func(t *testing.T) []string, groupArgs .
 	}
 }
 
-// python is the interpreter of a virtual environment with the clients from PyPI.
+// python returns the interpreter of a virtual environment with the Python clients.
 func python(t *testing.T) string {
 	t.Helper()
 	return peers.Python(t, "testdata/requirements.txt")
@@ -110,7 +112,8 @@ func TestAIOKafka(t *testing.T) {
 	testClient(t, pythonClient("aiokafka", "aiokafka_client.py"))
 }
 
-// TestKafkaJS reads in a group alone: kafkajs has no other way. Then several members of it come, and one of them goes.
+// TestKafkaJS consumes only in a group, because kafkajs has no other mode. It then runs several
+// kafkajs members and stops one of them.
 func TestKafkaJS(t *testing.T) {
 	node := requireProgram(t, "node", "kafkajs runs on it")
 	npm := requireProgram(t, "npm", "it installs kafkajs")
@@ -157,7 +160,7 @@ func TestKafkaJS(t *testing.T) {
 	})
 }
 
-// TestJavaClient is the client that Apache Kafka itself ships.
+// TestJavaClient tests the Java client of Apache Kafka.
 func TestJavaClient(t *testing.T) {
 	command := compileJava(t, "JavaClient")
 	testClient(t, programClient("the Java client", command))
@@ -166,8 +169,9 @@ func TestJavaClient(t *testing.T) {
 	})
 }
 
-// TestStaticMembers: a static member that ends and starts again within the session time-out finds its partitions, and nobody else notices. Who
-// claims its name while it lives takes its place in a classic group, and is refused in one of consumers (KIP-345, KIP-848).
+// TestStaticMembers checks that a static member that restarts within the session timeout keeps its
+// partitions without disturbing the others. A duplicate instance ID fences the old member in a
+// classic group and is rejected in a consumer group (KIP-345, KIP-848).
 func TestStaticMembers(t *testing.T) {
 	address, command := subject.Address(t), compileJava(t, "StaticMembers")(t)
 	for protocol, wantError := range map[string]string{"classic": "the old one is told FencedInstanceIdException", "consumer": "the new one is told UnreleasedInstanceIdException"} {
@@ -175,13 +179,14 @@ func TestStaticMembers(t *testing.T) {
 			topic := subject.CreateTopic(t, address, 4)
 			got := runProgram(t, nil, command[0], append(command[1:len(command):len(command)], address, topic, "static-"+topic, protocol)...)
 			if want := "it has the same partitions\nthe other one was disturbed 0 times\n" + wantError + "\n"; got != want {
-				t.Errorf("seen was\n%s\nwant\n%s", got, want)
+				t.Errorf("got\n%s\nwant\n%s", got, want)
 			}
 		})
 	}
 }
 
-// compileJava compiles a program of testdata that uses Kafka's classes, and returns how it is run.
+// compileJava compiles a program from testdata against Kafka's jars and returns a function that
+// yields its command line.
 func compileJava(t *testing.T, program string) func(*testing.T) []string {
 	t.Helper()
 	if err := peers.CheckPrerequisites(); err != nil {

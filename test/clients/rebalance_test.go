@@ -12,9 +12,10 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestMembersShareATopic has four members come one by one, and the first three go again, while records are written. After each change every
-// member has a partition and reads from it, and every partition has a member; none has two at a time, and each record is read once (G1, G2).
-// So it is with the eager and the cooperative protocol, and with the one in which the broker assigns (KIP-848).
+// TestMembersShareATopic adds four members one by one and then removes the first three, while
+// records are produced. After each change, every member must be consuming and every partition must
+// have exactly one owner. Each record must be read once (G1, G2). It covers the eager, cooperative
+// and consumer (KIP-848) protocols.
 func TestMembersShareATopic(t *testing.T) {
 	for _, balancer := range []kgo.GroupBalancer{kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()} {
 		t.Run(balancer.ProtocolName(), func(t *testing.T) { shareTopic(t, kgo.Balancers(balancer)) })
@@ -24,7 +25,7 @@ func TestMembersShareATopic(t *testing.T) {
 
 const sharedPartitions = 6
 
-// rebalanceTest is a topic and what the members of its group have seen.
+// rebalanceTest holds a topic and the observations of the group's members.
 type rebalanceTest struct {
 	t              *testing.T
 	address, topic string
@@ -33,7 +34,7 @@ type rebalanceTest struct {
 	mu             struct {
 		sync.Mutex
 		owner  map[int32]int   // partition → member
-		reader map[int32]int   // the same, once the owner has read from it
+		reader map[int32]int   // like owner, but set once the owner has read a record
 		read   map[string]bool // by key
 	}
 }
@@ -56,7 +57,8 @@ func shareTopic(t *testing.T, assignorOpts ...kgo.Opt) {
 	s.await("all is read", func() {}, func() bool { return len(s.mu.read) == s.written })
 }
 
-// join has member m read until leave is called. It commits when it gives partitions up.
+// join starts member m, which consumes until leave is called. It commits when its partitions are
+// revoked.
 func (s *rebalanceTest) join(m int, assignorOpts []kgo.Opt) (leave func()) {
 	c := franzClient(s.t, s.address, append([]kgo.Opt{kgo.ConsumerGroup("shared-" + s.topic), kgo.ConsumeTopics(s.topic), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.BlockRebalanceOnPoll(), kgo.HeartbeatInterval(100 * time.Millisecond),
@@ -65,7 +67,7 @@ func (s *rebalanceTest) join(m int, assignorOpts []kgo.Opt) (leave func()) {
 			defer s.mu.Unlock()
 			for _, p := range got[s.topic] {
 				if other, taken := s.mu.owner[p]; taken {
-					s.t.Errorf("partition %d is given to member %d, and member %d has it", p, m, other)
+					s.t.Errorf("partition %d was assigned to member %d while member %d owns it", p, m, other)
 				}
 				s.mu.owner[p] = m
 			}
@@ -86,7 +88,7 @@ func (s *rebalanceTest) join(m int, assignorOpts []kgo.Opt) (leave func()) {
 		})}, assignorOpts...)...)
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var polling sync.WaitGroup
-	polling.Go(func() { // ends with ctx
+	polling.Go(func() {
 		defer c.CloseAllowingRebalance()
 		for ctx.Err() == nil {
 			c.PollFetches(ctx).EachRecord(func(r *kgo.Record) { s.recordRead(m, r) })
@@ -96,7 +98,7 @@ func (s *rebalanceTest) join(m int, assignorOpts []kgo.Opt) (leave func()) {
 	return func() { cancel(); polling.Wait() }
 }
 
-// recordRead takes down that member m has read r.
+// recordRead checks and records that member m has read r.
 func (s *rebalanceTest) recordRead(m int, r *kgo.Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,7 +123,8 @@ func (s *rebalanceTest) write() {
 	}
 }
 
-// awaitReaders writes until each partition is read by its owner, those are n, and their shares are even: then nothing is left to hand over.
+// awaitReaders produces until n members own balanced shares and have read from all of their
+// partitions, which means that the rebalance is complete.
 func (s *rebalanceTest) awaitReaders(n int) {
 	s.t.Helper()
 	s.await(fmt.Sprint(n, " members share all partitions"), s.write, func() bool {
@@ -138,7 +141,7 @@ func (s *rebalanceTest) awaitReaders(n int) {
 	})
 }
 
-// await calls meanwhile again and again, until a condition holds, which is looked at under mu.
+// await calls onPoll repeatedly until holdsLocked, which runs with mu held, returns true.
 func (s *rebalanceTest) await(condition string, onPoll func(), holdsLocked func() bool) {
 	s.t.Helper()
 	tick := time.Tick(10 * time.Millisecond)
@@ -151,7 +154,7 @@ func (s *rebalanceTest) await(condition string, onPoll func(), holdsLocked func(
 			return
 		}
 		if time.Now().After(deadline) {
-			s.t.Fatalf("waited in vain until %s: %s", condition, state)
+			s.t.Fatalf("timed out waiting until %s: %s", condition, state)
 		}
 	}
 }

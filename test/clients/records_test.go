@@ -1,5 +1,6 @@
-// Package clients lets the clients that people use, unmodified and from their package registries, write to the broker
-// under test and read from it, in every compression.
+// Package clients tests the broker with popular Kafka clients and tools, unmodified and installed
+// from their package registries. Each client produces and consumes with every compression codec and
+// takes part in consumer groups.
 package clients
 
 import (
@@ -20,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
-// record is what a client writes and another must read.
+// record is the client-independent form of a record.
 type record struct {
 	key, value []byte
 	headers    []header
@@ -35,11 +36,11 @@ func (r record) String() string {
 	return fmt.Sprintf("key %q value %.40q headers %q", r.key, r.value, r.headers)
 }
 
-// codecs are the compressions by the number that a batch bears.
+// codecs lists the compression codecs, indexed by their ID in the batch attributes.
 var codecs = []string{"none", "gzip", "snappy", "lz4", "zstd"}
 
-// sampleRecords is records that compress well and stress what clients differ in: characters beyond ASCII, an empty value, a
-// long one, bytes of every kind unless text is asked for.
+// sampleRecords returns 60 compressible records with cases that clients handle differently:
+// non-ASCII characters, a long value and, unless text is set, an empty value and binary values.
 func sampleRecords(text bool) []record {
 	var rs []record
 	for i := range 60 {
@@ -63,7 +64,7 @@ func sampleRecords(text bool) []record {
 	return rs
 }
 
-// expectRecords fails the test when got is not want, record for record.
+// expectRecords fails the test unless got equals want.
 func expectRecords(t *testing.T, reader string, got, want []record) {
 	t.Helper()
 	if len(got) != len(want) {
@@ -81,24 +82,27 @@ func expectRecords(t *testing.T, reader string, got, want []record) {
 	}
 }
 
-// client is one of those under test.
+// client adapts a client library to the shared tests.
 type client struct {
 	name string
-	// text says that the client handles records as lines of text.
+	// text is true if the client handles records only as lines of text.
 	text bool
-	// codecs that it has; nil means all.
+	// codecs lists the supported codecs; nil means all.
 	codecs []string
-	// produce writes the records to partition 0, compressed.
+	// produce writes the records to partition 0 with the given codec.
 	produce func(t *testing.T, address, topic, codec string, rs []record)
-	// consume reads so many records from the start of partition 0, without a group; nil when the client cannot.
+	// consume reads n records from the start of partition 0 without a group. It is nil if
+	// unsupported.
 	consume func(t *testing.T, address, topic string, n int) []record
-	// member reads so many records as a member of a group, commits each, and leaves; nil when the client cannot.
+	// member joins a group, consumes and commits n records, and leaves. It is nil if unsupported.
 	member func(t *testing.T, address, topic, group string, n int) []record
-	// alone: its assignors have names that no other client knows, so that its members share a group with none.
+	// skipMixedGroup skips the test in which the client shares a group with franz-go, for example
+	// because no other client knows its assignors.
 	skipMixedGroup bool
 }
 
-// testClient lets c and franz-go write and read each other's records, in every codec.
+// testClient checks that c and franz-go can read each other's records with every codec, and then
+// runs the group tests.
 func testClient(t *testing.T, c client) {
 	names := c.codecs
 	if names == nil {
@@ -128,7 +132,7 @@ func testClient(t *testing.T, c client) {
 	}
 }
 
-// franzCodecs are the codecs as franz-go calls them, by our names.
+// franzCodecs maps codec names to franz-go's codecs.
 var franzCodecs = map[string]kgo.CompressionCodec{
 	"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
 	"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
@@ -162,7 +166,8 @@ func franzProduce(t *testing.T, address, topic, codec string, rs []record) {
 	}
 }
 
-// franzConsume reads n records and checks that their batches are compressed with the codec, and the offsets gapless.
+// franzConsume reads n records and checks that their offsets are contiguous and their batches use
+// the codec.
 func franzConsume(t *testing.T, address, topic string, n int, codec string) []record {
 	t.Helper()
 	c := franzClient(t, address, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
@@ -189,15 +194,15 @@ func franzConsume(t *testing.T, address, topic string, n int, codec string) []re
 			rs = append(rs, r)
 		})
 	}
-	// A client may send a batch as it is when compression would make it larger, which short ones are.
+	// A client may leave a small batch uncompressed if compression would enlarge it.
 	if codec != "" && compressed < n/2 {
-		t.Errorf("only %d of %d records lie in batches with %s", compressed, n, codec)
+		t.Errorf("only %d of %d records are in batches compressed with %s", compressed, n, codec)
 	}
 	return rs
 }
 
-// encodeRecords writes records as lines, for programs of other languages: key, value and each header's name and value, as
-// base64, with tabs between them.
+// encodeRecords formats records for external programs. Each line holds the key, the value, and the
+// name and value of each header, base64-encoded and separated by tabs.
 func encodeRecords(rs []record) *bytes.Buffer {
 	var b bytes.Buffer
 	text := base64.StdEncoding.EncodeToString
@@ -221,12 +226,12 @@ func decodeRecords(t *testing.T, text string) []record {
 		for _, word := range strings.Split(s.Text(), "\t") {
 			b, err := base64.StdEncoding.DecodeString(word)
 			if err != nil {
-				t.Fatalf("the program printed %.200q, which is no record: %v", s.Text(), err)
+				t.Fatalf("the program printed %.200q, which is not a record: %v", s.Text(), err)
 			}
 			f = append(f, b)
 		}
 		if len(f) < 2 || len(f)%2 != 0 {
-			t.Fatalf("the program printed %.200q, which is no record", s.Text())
+			t.Fatalf("the program printed %.200q, which is not a record", s.Text())
 		}
 		r := record{key: f[0], value: f[1]}
 		for i := 2; i < len(f); i += 2 {

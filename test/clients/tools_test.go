@@ -15,13 +15,13 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// runTool runs one of Kafka's command line tools against the broker under test.
+// runTool runs one of Kafka's command-line tools against the broker under test.
 func runTool(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	return peers.RunTool(t, name, append([]string{"--bootstrap-server", subject.Address(t)}, args...)...)
 }
 
-// expectOutput fails the test when a tool's output lacks one of the texts.
+// expectOutput fails the test unless out contains each of the texts.
 func expectOutput(t *testing.T, out string, texts ...string) {
 	t.Helper()
 	for _, w := range texts {
@@ -51,7 +51,8 @@ func TestKafkaTopics(t *testing.T) {
 	expectOutput(t, errs, "InvalidTopicException")
 }
 
-// TestConsoleClients writes with the console producer in each compression and reads with the console consumer.
+// TestConsoleClients writes with the console producer in each compression and reads with the
+// console consumer.
 func TestConsoleClients(t *testing.T) {
 	for _, codec := range codecs {
 		t.Run(codec, func(t *testing.T) {
@@ -87,7 +88,7 @@ func TestKafkaConfigs(t *testing.T) {
 	expectOutput(t, runTool(t, "kafka-configs", append(entity, "--describe")...), "retention.ms=123456", "cleanup.policy=compact,delete", "DYNAMIC_TOPIC_CONFIG")
 	runTool(t, "kafka-configs", append(entity, "--alter", "--delete-config", "retention.ms")...)
 	if out := runTool(t, "kafka-configs", append(entity, "--describe")...); strings.Contains(out, "retention.ms=123456") {
-		t.Errorf("the deleted setting still holds:\n%s", out)
+		t.Errorf("the deleted config is still set:\n%s", out)
 	}
 	expectOutput(t, runTool(t, "kafka-configs", append(entity, "--describe", "--all")...), "segment.bytes=1073741824", "DEFAULT_CONFIG")
 	client := kadm.NewClient(franzClient(t, address))
@@ -115,14 +116,14 @@ func TestProducerPerfTest(t *testing.T) {
 				sum += n
 			}
 			if sum != 20000 {
-				t.Errorf("the partitions' ends add up to %d, want 20000", sum)
+				t.Errorf("the end offsets add up to %d, want 20000", sum)
 			}
 		})
 	}
 }
 
-// TestOffsetsDirsAndDeletion looks at a topic through kafka-get-offsets and kafka-log-dirs, before and after
-// kafka-delete-records.
+// TestOffsetsDirsAndDeletion runs kafka-get-offsets, kafka-log-dirs and kafka-delete-records on a
+// topic.
 func TestOffsetsDirsAndDeletion(t *testing.T) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 1)

@@ -1,4 +1,5 @@
-// Package compaction compares what Apache Kafka and the broker under test leave of the same compacted topic.
+// Package compaction checks that Apache Kafka and the broker under test retain the same records
+// when they compact the same input.
 package compaction
 
 import (
@@ -23,8 +24,9 @@ func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
 const batches, perBatch = 120, 40
 
-// createFilledTopic writes batches of records whose keys come again, every seventh a tombstone, and returns the topic. Of ten batches two are
-// transactions, one of which is aborted.
+// createFilledTopic creates a compacted topic, writes batches with repeating keys and returns the
+// topic's name. Every seventh record is a tombstone. Two batches in ten are transactional, and one
+// of those two is aborted.
 func createFilledTopic(t *testing.T, address string) string {
 	t.Helper()
 	topic := subject.CreateTopic(t, address, 1, "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.01")
@@ -77,7 +79,8 @@ func createFilledTopic(t *testing.T, address string) string {
 	return topic
 }
 
-// awaitMarker waits until no transaction is open: the marker follows the answer, and what comes next is to be behind it on each broker.
+// awaitMarker waits until no transaction is open. The marker is written after the EndTxn response,
+// and it must precede the next batch so that both brokers assign the same offsets.
 func awaitMarker(t *testing.T, client *kgo.Client, topic string) {
 	t.Helper()
 	admin := kadm.NewClient(client)
@@ -94,7 +97,8 @@ func awaitMarker(t *testing.T, client *kgo.Client, topic string) {
 	}
 }
 
-// readRetained is the records of a topic as a reader from its start sees them. The last one was not written in a transaction.
+// readRetained returns a description of every record in the topic. The last record must not be
+// transactional.
 func readRetained(t *testing.T, address, topic string, isolation kgo.IsolationLevel) (list []string) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.FetchIsolationLevel(isolation),
@@ -126,7 +130,7 @@ func readRetained(t *testing.T, address, topic string, isolation kgo.IsolationLe
 	}
 }
 
-// The same input leaves the same offsets, keys, times and values.
+// TestRetainsSameRecordsAsKafka compares offsets, keys, timestamps and values after compaction.
 func TestRetainsSameRecordsAsKafka(t *testing.T) {
 	subject.SkipIfExternal(t)
 	if testing.Short() {
@@ -145,19 +149,19 @@ func TestRetainsSameRecordsAsKafka(t *testing.T) {
 		if len(want) < batches*perBatch/3 && slices.Equal(want, got) {
 			want, got = readRetained(t, kafka.Address, kafkaTopic, kgo.ReadCommitted()), readRetained(t, moldau.Address, moldauTopic, kgo.ReadCommitted())
 			if !slices.Equal(want, got) {
-				t.Fatalf("of committed records Apache Kafka leaves %d, the broker under test %d", len(want), len(got))
+				t.Fatalf("read_committed: Apache Kafka retains %d records, the broker under test %d", len(want), len(got))
 			}
-			t.Logf("%d of %d records are left", len(got), batches*perBatch)
+			t.Logf("%d of %d records are retained", len(got), batches*perBatch)
 			moldau.Stop(t)
 			checkWithDumpLog(t, dir, moldauTopic)
 			return
 		}
-		time.Sleep(300 * time.Millisecond) // both compact in their own time
+		time.Sleep(300 * time.Millisecond) // both compact asynchronously
 	}
-	t.Fatalf("Apache Kafka leaves %d records, the broker under test %d; the first that differs is\n%.100s\n%.100s", len(want), len(got), firstDifference(want, got), firstDifference(got, want))
+	t.Fatalf("Apache Kafka retains %d records, the broker under test %d; first difference:\n%.100s\n%.100s", len(want), len(got), firstDifference(want, got), firstDifference(got, want))
 }
 
-// checkWithDumpLog has kafka-dump-log read the compacted files, which it takes for good.
+// checkWithDumpLog checks that kafka-dump-log finds no problem in the compacted files.
 func checkWithDumpLog(t *testing.T, dir, topic string) {
 	t.Helper()
 	for _, suffix := range []string{".log", ".index", ".timeindex"} {
@@ -179,7 +183,7 @@ func checkWithDumpLog(t *testing.T, dir, topic string) {
 	}
 }
 
-// firstDifference is the first element of a that b does not have in its place.
+// firstDifference returns the first element of a that differs from b at the same index.
 func firstDifference(a, b []string) string {
 	for i := range a {
 		if i >= len(b) || a[i] != b[i] {

@@ -12,10 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fixedTimestamp is the timestamp of records whose time does not matter. It is fixed, so that stored bytes are the same.
+// fixedTimestamp is used for records whose time does not matter, so that both brokers store the
+// same bytes.
 const fixedTimestamp = 1700000000000
 
-// Attributes of a batch.
+// Record batch attributes.
 const (
 	codecGzip = 1 + iota
 	codecSnappy
@@ -26,12 +27,13 @@ const (
 	control       = 0x20
 )
 
-// batch is a record batch, right or wrong: what is not set is derived.
+// batch describes a record batch, which may be deliberately invalid. Header fields that are not set
+// are derived from the records.
 type batch struct {
 	values     []string
 	noKeys     bool
 	attributes int16
-	timestamp  int64 // of the first record, each next one is 1 ms later
+	timestamp  int64 // of the first record; each further one is 1 ms later
 	maxTime    int64
 	producer   int64
 	epoch      int16
@@ -39,21 +41,21 @@ type batch struct {
 	base       int64
 	magic      int8
 
-	afterCRC  func(raw []byte)          // after the CRC
-	beforeCRC func(raw []byte)          // before it
+	afterCRC  func(raw []byte)          // modifies the encoded batch after the CRC is computed
+	beforeCRC func(raw []byte)          // modifies it before the CRC is computed
 	deltas    func(i int) int32         // offset deltas of the records
-	payload   func(plain []byte) []byte // instead of compression
-	trailer   []byte                    // after the batch
+	payload   func(plain []byte) []byte // replaces compression
+	trailer   []byte                    // appended after the batch
 }
 
-// newBatch is a good batch with these values, keyed k0, k1, ….
+// newBatch returns a valid batch with the given values and the keys k0, k1 and so on.
 func newBatch(values ...string) batch {
 	return batch{values: values, timestamp: fixedTimestamp, producer: -1, epoch: -1, sequence: -1, magic: 2}
 }
 
 func (b batch) withAttributes(attributes int16) batch { b.attributes |= attributes; return b }
 
-// withProducer makes it a batch of an idempotent producer.
+// withProducer sets the producer ID, epoch and base sequence.
 func (b batch) withProducer(producer int64, epoch int16, sequence int32) batch {
 	b.producer, b.epoch, b.sequence = producer, epoch, sequence
 	return b
@@ -114,7 +116,7 @@ func (b batch) encodeRecords() []byte {
 	return records
 }
 
-// encodeMessageSet is the batch as a message set of magic 0 or 1.
+// encodeMessageSet encodes the batch as a legacy message set with magic 0 or 1.
 func (b batch) encodeMessageSet() []byte {
 	var out []byte
 	for i, v := range b.values {
@@ -136,13 +138,14 @@ func compress(codec int16, plain []byte) []byte {
 	c, err := kgo.DefaultCompressor([]kgo.CompressionCodec{codecGzip: kgo.GzipCompression(), codecSnappy: kgo.SnappyCompression(),
 		codecLZ4: kgo.Lz4Compression(), codecZstd: kgo.ZstdCompression()}[codec])
 	if err != nil {
-		panic(err) // no codec of that number
+		panic(err) // unknown codec
 	}
 	out, _ := c.Compress(new(bytes.Buffer), plain)
 	return bytes.Clone(out)
 }
 
-// addBatches tells of stored record batches: their headers field by field, a sum of their bytes and what the records hold.
+// addBatches flattens fetched record batches into their header fields, a checksum of the payload
+// and a summary of the records.
 func (r *flattener) addBatches(path, parent, name string, raw []byte) {
 	if raw == nil {
 		r.fields = append(r.fields, field{parent, name, "null"})
@@ -181,7 +184,7 @@ func (r *flattener) addBatches(path, parent, name string, raw []byte) {
 	}
 }
 
-// summarizeRecords tells what a batch holds: offset delta, timestamp delta, key and value of each record.
+// summarizeRecords lists the offset delta, timestamp delta, key and value of each record.
 func summarizeRecords(b kmsg.RecordBatch) string {
 	plain, err := kgo.DefaultDecompressor().Decompress(b.Records, kgo.CompressionCodecType(b.Attributes&7))
 	if err != nil {

@@ -6,7 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// scriptCluster asks what a fresh broker says of itself, its cluster, and of what it does not have.
+// scriptCluster queries a fresh broker about itself, its cluster and the features that are not
+// configured.
 func scriptCluster(r *runner) {
 	scriptApiVersions(r)
 	r.recordEach("describe the cluster", func(v int16) kmsg.Request { return new(kmsg.DescribeClusterRequest) }, 0)
@@ -27,7 +28,7 @@ func scriptCluster(r *runner) {
 func scriptApiVersions(r *runner) {
 	good := &kmsg.ApiVersionsRequest{ClientSoftwareName: "compare", ClientSoftwareVersion: "1.0", NodeID: -1}
 	r.recordAll("api versions", good)
-	// The answer to a version that nobody has comes in the encoding of version 0.
+	// The response to an unknown version is encoded as version 0.
 	for _, v := range []int16{6, 99} {
 		if err := r.conn.send(v, good); err != nil {
 			r.Fatal(err)
@@ -71,7 +72,8 @@ func checkExpectedBroker(r *runner) {
 	}
 }
 
-// scriptUnsupportedVersions asks in versions, and for keys, that are gone or have not come yet (W-4).
+// scriptUnsupportedVersions sends versions and API keys that were removed, do not exist yet, or are
+// not for brokers (W-4).
 func scriptUnsupportedVersions(r *runner) {
 	r.recordAll("a version that is not served", &kmsg.ProduceRequest{Acks: 1}, 0, 2, 14)
 	r.recordAll("a version that is not served", kmsg.NewPtrFetchRequest(), 3, 19)
@@ -87,7 +89,8 @@ func scriptUnsupportedVersions(r *runner) {
 	r.recordAll("a key for controllers", &kmsg.AlterPartitionRequest{}, 2)
 }
 
-// scriptCoordinators comes last: Apache Kafka creates its internal topics when it is asked for coordinators.
+// scriptCoordinators must run after the scripts that list topics, because FindCoordinator makes
+// Apache Kafka create its internal topics.
 func scriptCoordinators(r *runner) {
 	for _, kind := range []int8{0, 1, 2, 3, -1} {
 		name := map[int8]string{0: "group", 1: "transaction", 2: "share", 3: "unknown", -1: "negative"}[kind]
@@ -151,7 +154,8 @@ func scriptFeatures(r *runner) {
 	update("update kraft.version beyond what is known", later, feature("kraft.version", 9, 1))
 }
 
-// scriptAbsentResources asks for what neither broker has: each must say so in the same way.
+// scriptAbsentResources describes ACLs, tokens, credentials, quotas and reassignments. Neither
+// broker has any, and both must report that in the same way.
 func scriptAbsentResources(r *runner) {
 	r.recordAll("acls without an authorizer", &kmsg.DescribeACLsRequest{ResourceType: 1, ResourcePatternType: 1, Operation: 1, PermissionType: 1})
 	r.recordAll("acls of a topic without an authorizer", &kmsg.DescribeACLsRequest{ResourceType: 2, ResourceName: ptr("a"), ResourcePatternType: 3, Operation: 1, PermissionType: 1})

@@ -1,9 +1,13 @@
-// Package compare tells the same requests, right and wrong ones, to Moldau and to Apache Kafka and compares the decoded
-// answers field by field. What Apache Kafka said is recorded in testdata; differences_test.go lists where Moldau means to
-// say something else, with the reason.
+// Package compare is a differential test. It sends the same valid and invalid requests to Moldau
+// and to Apache Kafka and compares the decoded responses field by field.
 //
-//	go test ./compare           compare with the recorded answers
-//	go test ./compare -record   start Apache Kafka and record its answers anew
+// A script is a function that sends a sequence of requests. Each response is flattened to a list of
+// fields and stored in a transcript under its script name, step name and version. Apache Kafka's
+// transcripts are recorded in testdata, so renaming a script or a step requires recording them
+// again. differences_test.go lists the intentional differences with their reasons.
+//
+//	go test ./compare           compare with the recorded responses
+//	go test ./compare -record   start Apache Kafka and record its responses again
 package compare
 
 import (
@@ -21,13 +25,13 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-var record = flag.Bool("record", false, "start Apache Kafka "+peers.Version+" and record its answers anew")
+var record = flag.Bool("record", false, " and record its responses again"+peers.Version+" and record its answers anew")
 
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
-// setup is a fresh broker with settings of its own and the scripts that are told to it, in this order.
+// setup describes a fresh broker's configs and the scripts to run against it, in order.
 type setup struct {
-	name    string // of the file with the recorded answers
+	name    string // prefix of the golden file's name
 	configs []string
 	scripts []script
 }
@@ -59,7 +63,8 @@ var scripts = []script{
 	{"transactions", scriptTransactions},
 }
 
-// baseConfigs are given to both brokers beside what they need to run, so that their configurations describe alike.
+// baseConfigs gives Moldau the configs that package peers sets for Apache Kafka, so that
+// DescribeConfigs matches.
 var baseConfigs = []string{
 	"node.id=1",
 	"offsets.topic.replication.factor=1",
@@ -69,7 +74,8 @@ var baseConfigs = []string{
 	"share.coordinator.state.topic.min.isr=1",
 }
 
-// restrictiveConfigs lets clients do less.
+// restrictiveConfigs disables topic auto-creation and deletion, and changes several defaults and
+// limits.
 var restrictiveConfigs = []string{
 	"auto.create.topics.enable=false", "delete.topic.enable=false", "num.partitions=3", "compression.type=zstd",
 	"log.message.timestamp.type=LogAppendTime", "message.max.bytes=2000", "max.request.partition.size.limit=2",
@@ -79,7 +85,7 @@ func (s setup) goldenPath() string {
 	return filepath.Join("testdata", s.name+"-"+peers.Version+".txt")
 }
 
-// configsFor is the settings of a broker whose first log directory is dir, for which they say <dir>.
+// configsFor returns the setup's configs with "<dir>" replaced by the first log directory.
 func (s setup) configsFor(dir string) (configs []string) {
 	for _, kv := range s.configs {
 		configs = append(configs, strings.ReplaceAll(kv, "<dir>", dir))
@@ -89,7 +95,7 @@ func (s setup) configsFor(dir string) (configs []string) {
 
 func TestResponsesMatchKafka(t *testing.T) {
 	if testing.Short() {
-		t.Skip("asks some thousand questions")
+		t.Skip("sends several thousand requests")
 	}
 	used := make([]bool, len(intended))
 	for _, s := range setups {
@@ -97,7 +103,7 @@ func TestResponsesMatchKafka(t *testing.T) {
 	}
 	for i, u := range used {
 		if !u && !t.Failed() {
-			t.Errorf("an intended difference does not show any more, drop it from the list: %+v", intended[i])
+			t.Errorf("an intended difference no longer occurs; remove it from the list: %+v", intended[i])
 		}
 	}
 }
@@ -121,18 +127,20 @@ func compare(t *testing.T, s setup, used []bool) {
 	reportDeviations(t, kafka, runScripts(t, b.Address, dir, s.scripts), used)
 }
 
-// recordKafka returns the answers of an Apache Kafka: one that it starts, or the fresh one that MOLDAU_COMPARE_KAFKA names.
+// recordKafka returns the transcript of an Apache Kafka broker. It uses the fresh broker at
+// MOLDAU_COMPARE_KAFKA if that is set, and starts one otherwise.
 func recordKafka(t *testing.T, s setup) transcript {
 	if address := os.Getenv("MOLDAU_COMPARE_KAFKA"); address != "" {
 		return runScripts(t, address, "", s.scripts)
 	}
 	dir := t.TempDir()
 	b := peers.Start(t, dir, s.configsFor(filepath.Join(dir, "data"))...)
-	defer b.Stop() // two brokers at a time are one too many for a small machine
+	defer b.Stop() // a small machine cannot run two brokers at once
 	return runScripts(t, b.Address, b.DataDir, s.scripts)
 }
 
-// reportDeviations fails the test for each deviation that is not intended, and notes which of the intended ones were used.
+// reportDeviations fails the test for each unintended deviation, and marks in used the intended
+// differences that occurred.
 func reportDeviations(t *testing.T, kafka, moldau transcript, used []bool) {
 	var last string
 	n := 0
@@ -150,11 +158,11 @@ func reportDeviations(t *testing.T, kafka, moldau transcript, used []bool) {
 		fmt.Fprintf(&out, "  %-10s %s: Kafka %s, Moldau %s\n", formatVersions(d.versions), d.path, d.kafka, d.moldau)
 	}
 	if n > 0 {
-		t.Errorf("%d answers differ from those of Apache Kafka:\n%s", n, &out)
+		t.Errorf("%d responses differ from those of Apache Kafka:\n%s", n, &out)
 	}
 }
 
-// deviation is one field that the brokers fill differently.
+// deviation is a field whose value differs between the brokers.
 type deviation struct {
 	key           int16
 	step          string
@@ -163,10 +171,11 @@ type deviation struct {
 	kafka, moldau string
 }
 
-// unset is how a field with its default value, or one that is not there, reads.
+// unset stands for a field that is absent or has its default value.
 const unset = "-"
 
-// findDeviations compares two transcripts; versions in which a field differs alike come together.
+// findDeviations compares two transcripts. It merges the versions in which a field differs in the
+// same way.
 func findDeviations(t *testing.T, kafka, moldau transcript) []deviation {
 	type id struct {
 		key     int16
@@ -177,19 +186,19 @@ func findDeviations(t *testing.T, kafka, moldau transcript) []deviation {
 	for _, a := range moldau {
 		k := id{a.key, a.step, a.version}
 		if _, twice := byID[k]; twice {
-			t.Fatalf("a script notes two answers for %s %s v%d", kmsg.NameForKey(a.key), a.step, a.version)
+			t.Fatalf("a script recorded two responses for %s %s v%d", kmsg.NameForKey(a.key), a.step, a.version)
 		}
 		byID[k] = a
 	}
 	if len(kafka) != len(moldau) {
-		t.Errorf("%d answers are recorded and %d were given: record anew with -record", len(kafka), len(moldau))
+		t.Errorf("the golden file has %d responses and the scripts produced %d: run with -record", len(kafka), len(moldau))
 	}
 	var out []deviation
 	indexOf := map[string]int{}
 	for _, want := range kafka {
 		got, ok := byID[id{want.key, want.step, want.version}]
 		if !ok {
-			t.Errorf("%s %s v%d is recorded and was not asked: record anew with -record", kmsg.NameForKey(want.key), want.step, want.version)
+			t.Errorf("%s %s v%d is in the golden file but was not sent: run with -record", kmsg.NameForKey(want.key), want.step, want.version)
 			continue
 		}
 		for _, d := range diffResponses(want, got) {
@@ -205,8 +214,8 @@ func findDeviations(t *testing.T, kafka, moldau transcript) []deviation {
 	return out
 }
 
-// diffResponses lists the fields in which two answers to the same request differ. Where one has a struct that the other lacks,
-// the struct is one difference, not each of its fields.
+// diffResponses lists the fields in which two responses to the same request differ. A struct that
+// only one of them has counts as a single deviation.
 func diffResponses(kafka, moldau response) []deviation {
 	values := func(a response) (map[string]string, map[string]bool) {
 		m, structs := map[string]string{}, map[string]bool{"": true}
@@ -240,14 +249,15 @@ func diffResponses(kafka, moldau response) []deviation {
 	for _, f := range moldau.fields {
 		if missing := missingStruct(f.parent, kafkaStructs); missing != "" {
 			add(missing, "nothing", formatStruct(moldau.fields, missing))
-		} else if _, ok := kafkaValues[f.path()]; !ok && f.name != "-" && f.name != "ErrorMessage" { // which may say more than Kafka's
+		} else if _, ok := kafkaValues[f.path()]; !ok && f.name != "-" && f.name != "ErrorMessage" { // Moldau may add an error message
 			add(f.path(), unset, f.value)
 		}
 	}
 	return out
 }
 
-// missingStruct returns the outermost struct around at that is an element of a list and not there.
+// missingStruct returns the outermost list element in path that is not in present, or "" if there
+// is none.
 func missingStruct(path string, present map[string]bool) string {
 	depth := 0
 	for i, c := range path {
@@ -277,7 +287,7 @@ func hasStruct(outer string, present map[string]bool) bool {
 	return false
 }
 
-// formatStruct is the text of the fields of one struct.
+// formatStruct formats the fields of the struct at path.
 func formatStruct(fs []field, path string) string {
 	out := []string{"it"}
 	for _, f := range fs {
@@ -303,7 +313,7 @@ func TestGoldenFilesRoundTrip(t *testing.T) {
 			for at < min(len(again), len(text)) && again[at] == text[at] {
 				at++
 			}
-			t.Errorf("%s reads and writes as something else from byte %d on: %.80q", s.goldenPath(), at, again[at:])
+			t.Errorf("%s changes in a decode/encode round trip, starting at byte %d: %.80q", s.goldenPath(), at, again[at:])
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 type resource = kmsg.DescribeConfigsRequestResource
 
-// scriptDescribeConfigs describes the configuration of everything that has one.
+// scriptDescribeConfigs describes the configs of every resource type.
 func scriptDescribeConfigs(r *runner) {
 	r.createTopic("conf", 1, "retention.ms", "5000", "cleanup.policy", "compact,delete")
 	describe := func(step string, rs ...resource) {
@@ -57,7 +57,8 @@ func scriptDescribeConfigs(r *runner) {
 	r.recordAll("list resources", &kmsg.ListConfigResourcesRequest{}, 0)
 }
 
-// alteration is one change of a configuration in both protocols.
+// alteration is a config change that is sent with IncrementalAlterConfigs and, if it is a set
+// operation, also with AlterConfigs.
 type alteration struct {
 	step         string
 	resourceType kmsg.ConfigResourceType
@@ -129,7 +130,7 @@ var alterations = []alteration{
 	{"an operation below all", 2, "alt", -1, "retention.ms", ptr("1")},
 }
 
-// scriptAlterConfigs changes configurations and looks at what became of them.
+// scriptAlterConfigs alters configs and records the resulting values after each change.
 func scriptAlterConfigs(r *runner) {
 	r.createTopic("alt", 1, "max.message.bytes", "5000")
 	recordConfigs := func(step string) {
@@ -142,7 +143,7 @@ func scriptAlterConfigs(r *runner) {
 			rs = append(rs, resource{ResourceType: x.t, ResourceName: x.name})
 		}
 		resp := r.sendUnrecorded(4, &kmsg.DescribeConfigsRequest{Resources: rs}).(*kmsg.DescribeConfigsResponse)
-		var changed []field // what is not set says nothing new
+		var changed []field // only values and sources are of interest
 		for _, f := range flatten(&r.placeholders, resp) {
 			if strings.HasPrefix(f.name, "Value") || f.name == "Source" {
 				changed = append(changed, f)
@@ -154,7 +155,8 @@ func scriptAlterConfigs(r *runner) {
 	scriptLegacyAlterConfigs(r, recordConfigs)
 }
 
-// onlyDynamicConfigs keeps the fields of configurations that are set for the resource itself.
+// onlyDynamicConfigs keeps the fields of the configs whose source is neither the default nor the
+// static broker config.
 func onlyDynamicConfigs(resp *kmsg.DescribeConfigsResponse, fs []field) []field {
 	var out []field
 	for _, res := range resp.Resources {
@@ -208,7 +210,7 @@ func scriptLegacyAlterConfigs(r *runner, recordConfigs func(string)) {
 			continue
 		}
 		rs := []item{{ResourceType: a.resourceType, ResourceName: a.name, Configs: []change{{Name: a.key, Value: a.value}}}}
-		if a.resourceType == kmsg.ConfigResourceTypeBroker && a.name == "" { // which Apache Kafka does not let go
+		if a.resourceType == kmsg.ConfigResourceTypeBroker && a.name == "" { // Apache Kafka does not allow removing this config
 			rs[0].Configs = append(rs[0].Configs, change{Name: "min.insync.replicas", Value: ptr("1")})
 		}
 		r.recordAll("replace: "+a.step+", only validated", &kmsg.AlterConfigsRequest{Resources: rs, ValidateOnly: true})

@@ -6,10 +6,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// consumerScript tells of groups in which the broker assigns (KIP-848).
+// consumerScript exercises groups that use the consumer protocol (KIP-848).
 type consumerScript struct {
 	groupScript
-	smallTopic [16]byte // a second topic
+	smallTopic [16]byte // ID of the topic "few"
 }
 
 func scriptConsumerGroups(r *runner) {
@@ -27,7 +27,8 @@ func scriptConsumerGroups(r *runner) {
 
 type heartbeatOption = func(*kmsg.ConsumerGroupHeartbeatRequest)
 
-// newHeartbeat is a heartbeat of a member; one of epoch 0 joins and subscribes to the topic grouped.
+// newHeartbeat returns a ConsumerGroupHeartbeat request. With epoch 0 it joins and subscribes to
+// the topic "grouped".
 func newHeartbeat(id, member string, epoch int32, opts ...heartbeatOption) *kmsg.ConsumerGroupHeartbeatRequest {
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	req.Group, req.MemberID, req.MemberEpoch = id, member, epoch
@@ -48,20 +49,20 @@ func withInstanceID(instance string) heartbeatOption {
 	return func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID = &instance }
 }
 
-// withOwned says which partitions of the topic grouped the member has.
+// withOwned sets the partitions of the topic "grouped" that the member reports as owned.
 func (c consumerScript) withOwned(partitions ...int32) heartbeatOption {
 	return func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 		r.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{{TopicID: c.topic, Partitions: partitions}}
 	}
 }
 
-// describe tells of groups in both versions.
+// describe sends ConsumerGroupDescribe in both versions.
 func (c consumerScript) describe(step string, ids ...string) {
 	c.Helper()
 	c.recordAll(step, &kmsg.ConsumerGroupDescribeRequest{Groups: ids, IncludeAuthorizedOperations: true})
 }
 
-// invalidHeartbeats sends heartbeats that no group takes.
+// invalidHeartbeats sends heartbeats that the coordinator must reject.
 func (c consumerScript) invalidHeartbeats() {
 	empty := ""
 	for _, f := range []struct {
@@ -93,7 +94,7 @@ func (c consumerScript) invalidHeartbeats() {
 	c.recordOne("refused: a member that brings no id", 1, newHeartbeat("refused", "", 0))
 }
 
-// singleMember is the life of a group of one, in each version.
+// singleMember runs the life cycle of a one-member group in each version.
 func (c consumerScript) singleMember() {
 	for v := range int16(2) {
 		id := fmt.Sprint("alone-", v)
@@ -120,7 +121,8 @@ func (c consumerScript) singleMember() {
 	c.describe("alone: described when deleted", "alone-1")
 }
 
-// together: the second member waits for what the first gives up.
+// twoMembers checks that a new member receives partitions only after the first member has revoked
+// them.
 func (c consumerScript) twoMembers() {
 	send := func(step string, req kmsg.Request) { c.recordOne("together: "+step, 1, req) }
 	send("the first joins", newHeartbeat("together", "a", 0))
@@ -139,7 +141,7 @@ func (c consumerScript) twoMembers() {
 	send("the second gets the rest", newHeartbeat("together", "b", 3))
 }
 
-// staticMembers are static members.
+// staticMembers covers leaving, replacing and fencing a static member.
 func (c consumerScript) staticMembers() {
 	send := func(step string, req kmsg.Request) { c.recordOne("instances: "+step, 1, req) }
 	send("joins", newHeartbeat("instances", "a", 0, withInstanceID("one")))
@@ -154,7 +156,7 @@ func (c consumerScript) staticMembers() {
 	c.describe("instances: described without", "instances")
 }
 
-// offsetCommits are those of members, and of others.
+// offsetCommits commits, fetches and deletes offsets as a member and as a non-member.
 func (c consumerScript) offsetCommits() {
 	c.recordOne("commits: a member joins", 1, newHeartbeat("commits", "m", 0))
 	c.recordAll("commits: of the member", c.newOffsetCommit("commits", "m", 2, 0, 5))
@@ -182,8 +184,8 @@ func (c consumerScript) offsetCommits() {
 	c.recordAll("commits: offsets that are left", c.newOffsetFetch("commits"), 9)
 }
 
-// staleEpochCommits are those of a member that has not heard of its newest epoch: one partition has been its own since before (KIP-1251),
-// and another is so no longer.
+// staleEpochCommits commits with a previous member epoch, for a partition that the member has owned
+// since that epoch (KIP-1251) and for one that it no longer owns.
 func (c consumerScript) staleEpochCommits() {
 	const id = "late"
 	c.sendUnrecorded(1, newHeartbeat(id, "a", 0))
@@ -211,7 +213,7 @@ func (c consumerScript) staleEpochCommits() {
 	x.awaitMarkers(id)
 }
 
-// regexSubscriptions subscribe to topics.
+// regexSubscriptions subscribes with regular expressions.
 func (c consumerScript) regexSubscriptions() {
 	withRegex := func(expression string) heartbeatOption {
 		return func(r *kmsg.ConsumerGroupHeartbeatRequest) {
@@ -223,7 +225,8 @@ func (c consumerScript) regexSubscriptions() {
 	c.describe("expressions: described", "expressions")
 }
 
-// migrates: a classic member and one of the consumer protocol in one group, which is empty in between.
+// protocolMigration adds a classic member to a consumer group. The group becomes a classic group
+// when its last consumer-protocol member leaves.
 func (c consumerScript) protocolMigration() {
 	subscription := kmsg.NewConsumerMemberMetadata()
 	subscription.Version, subscription.Topics = 1, []string{"grouped"}

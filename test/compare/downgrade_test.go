@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// scriptTransactionDowngrade lowers transaction.version to 0 and raises it again. At each level one
-// transactional id sends the request versions that a client would choose for that level.
+// scriptTransactionDowngrade lowers transaction.version to 0 and raises it again. At each level,
+// one transactional ID sends the request versions that a client would choose for that level.
 func scriptTransactionDowngrade(r *runner) {
 	x := txnScript{r, writer{r, map[string][16]byte{}}}
 	groupScript{runner: r}.awaitCoordinator()

@@ -14,7 +14,7 @@ type (
 	forgottenTopic = kmsg.FetchRequestForgottenTopic
 )
 
-// fetchFrom is a partition to be fetched from an offset on, with changes.
+// fetchFrom returns a fetch entry for a partition and offset, with the given changes applied.
 func fetchFrom(partition int32, offset int64, change ...func(*fetchPartition)) fetchPartition {
 	p := kmsg.NewFetchRequestTopicPartition()
 	p.Partition, p.FetchOffset, p.PartitionMaxBytes = partition, offset, 1<<20
@@ -24,7 +24,7 @@ func fetchFrom(partition int32, offset int64, change ...func(*fetchPartition)) f
 	return p
 }
 
-// newFetch is a sessionless fetch that does not wait.
+// newFetch returns a sessionless fetch request that does not wait.
 func newFetch(ts ...fetchTopic) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxBytes, req.Topics, req.SessionEpoch = 1<<20, ts, -1
@@ -120,7 +120,8 @@ func scriptFetchOptions(r *runner, f, b [16]byte) {
 	with("the quorum", []fetchTopic{{Topic: "__cluster_metadata", Partitions: []fetchPartition{fetchFrom(0, 0)}}}, func(*kmsg.FetchRequest) {})
 }
 
-// recordPartitionOrder notes the order of partitions in an answer, which limits on bytes give a meaning.
+// recordPartitionOrder records the order of the partitions in a response, which matters when byte
+// limits apply.
 func recordPartitionOrder(r *runner, req *kmsg.FetchRequest) {
 	resp := r.sendUnrecorded(13, req).(*kmsg.FetchResponse)
 	var order []string
@@ -132,7 +133,7 @@ func recordPartitionOrder(r *runner, req *kmsg.FetchRequest) {
 	r.addToTranscript("order of several", 13, req, []field{{"", "Order", strings.Join(order, ",")}})
 }
 
-// scriptFetchSessions lives through fetch sessions (KIP-227).
+// scriptFetchSessions runs the life cycle of fetch sessions (KIP-227).
 func scriptFetchSessions(r *runner) {
 	w := writer{r, map[string][16]byte{}}
 	for _, v := range []int16{7, 12, 13, 18} {
@@ -177,7 +178,7 @@ func scriptFetchSession(w writer, v int16) {
 	fetch("an absent topic joins", session, 14, []fetchTopic{{Topic: "absent", TopicID: absentID, Partitions: []fetchPartition{fetchFrom(0, 0)}}})
 	fetch("the absent topic is named again", session, 15, nil)
 	fetch("forget the absent topic", session, 16, nil, forgottenTopic{Topic: "absent", TopicID: absentID, Partitions: []int32{0}})
-	if v == 12 || v == 13 { // the other side of topic ids
+	if v == 12 || v == 13 { // switch between topic names (v12) and topic IDs (v13)
 		req := newFetch()
 		req.SessionID, req.SessionEpoch = session, 17
 		w.recordOne("with ids and without", 25-v, req)

@@ -12,41 +12,43 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// field is one field of a decoded answer. An answer lists those that do not have their default value, so that it reads
-// and compares well.
+// field is one field of a flattened response. Only fields with a non-default value are listed,
+// which keeps transcripts short and comparable.
 type field struct {
-	parent string // the struct that it is in: "Topics[a].Partitions[0]", empty for the response itself
+	parent string // such as "Topics[a].Partitions[0]"; empty at the top level
 	name   string
 	value  string
 }
 
 func (f field) path() string { return strings.TrimPrefix(f.parent+"."+f.name, ".") }
 
-// placeholders is what must differ between two brokers, by the word that stands for it in answers.
+// placeholders holds the values that necessarily differ between two brokers, so that transcripts
+// can replace them with stable names.
 type placeholders struct {
-	ids     map[[16]byte]string // topic ids
+	ids     map[[16]byte]string // topic names by ID
 	cluster string
 	port    int32
-	dir     string // data directory
+	dir     string // log directory
 	start   time.Time
-	names   map[string]string // what the broker has named, such as members of groups
+	names   map[string]string // aliases of broker-generated names, such as member IDs
 }
 
-// flattener turns a decoded response into fields.
+// flattener converts a decoded response to a list of fields.
 type flattener struct {
 	placeholders *placeholders
 	key          int16
 	fields       []field
 }
 
-// flatten returns the fields of a response in the order of the protocol, lists of structs sorted by what they are about.
+// flatten returns the fields of a response in protocol order, with lists of structs sorted by their
+// identifying fields.
 func flatten(k *placeholders, resp kmsg.Response) []field {
 	r := &flattener{placeholders: k, key: resp.Key()}
 	r.addStruct("", reflect.ValueOf(resp).Elem())
 	return r.fields
 }
 
-// The fields that are not compared: how long the broker throttles, and what no version of the protocol sends.
+// skipped lists the fields that are not compared: the throttle time and kmsg's bookkeeping fields.
 var skipped = map[string]bool{"Version": true, "ThrottleMillis": true, "UnknownTags": true}
 
 func (r *flattener) addStruct(parent string, v reflect.Value) {
@@ -66,12 +68,12 @@ func (r *flattener) addStruct(parent string, v reflect.Value) {
 		case f.Kind() == reflect.Slice && f.Type().Elem().Kind() == reflect.Struct, f.Kind() == reflect.Struct,
 			f.Kind() == reflect.Pointer && f.Type().Elem().Kind() == reflect.Struct:
 			lists = append(lists, i)
-		case name == "ErrorMessage" && f.Kind() == reflect.Pointer && !f.IsNil() && f.Elem().Len() == 0: // says nothing
+		case name == "ErrorMessage" && f.Kind() == reflect.Pointer && !f.IsNil() && f.Elem().Len() == 0: // an empty message counts as none
 		case !reflect.DeepEqual(f.Interface(), defaults.Field(i).Interface()):
 			r.fields = append(r.fields, field{parent, name, r.formatScalar(name, f)})
 		}
 	}
-	for _, i := range lists { // after the struct's own fields
+	for _, i := range lists { // nested values follow the struct's own fields
 		r.addNested(parent, v.Type().Field(i).Name, v.Field(i), defaults.Field(i))
 	}
 }
@@ -98,7 +100,7 @@ func (r *flattener) addNested(parent, name string, v, defaults reflect.Value) {
 	}
 }
 
-// ordered are the lists of structs whose order says something.
+// ordered names the lists of structs whose order is significant.
 var ordered = map[string]bool{"ConfigSynonyms": true,
 	"DescribeTopicPartitions.Topics": true, "DescribeTopicPartitions.Partitions": true, "ErrorRecords": true}
 
@@ -125,19 +127,20 @@ func (r *flattener) addList(path, name string, v reflect.Value) {
 		}
 		before := len(r.fields)
 		r.addStruct(path+"["+e.label+"]", e.v)
-		if len(r.fields) == before { // all of it is default, but it is there
+		if len(r.fields) == before { // record the element even if all its fields have default values
 			r.fields = append(r.fields, field{path + "[" + e.label + "]", "-", "-"})
 		}
 	}
 }
 
-// identityFields are the fields that say what an element of a list is about; the first ones that a struct has all count.
+// identityFields lists the sets of fields that identify a list element. The first set that a struct
+// has in full is used.
 var identityFields = [][]string{
 	{"ResourceType", "ResourceName"}, {"Type", "Name"}, {"Topic", "TopicID"}, {"TopicID"}, {"Topic"}, {"Partition"}, {"ApiKey"}, {"Key"}, {"NodeID"}, {"ReplicaID"},
 	{"Name"}, {"User"}, {"Dir"}, {"Group"}, {"MemberID"}, {"Feature"}, {"RelativeOffset"}, {"TransactionalID"}, {"ProducerID"},
 }
 
-// labelEscaper makes any name fit between the brackets of a path on one line.
+// labelEscaper makes a name safe to use between the brackets of a one-line path.
 var labelEscaper = strings.NewReplacer("\n", "\\n", "[", "(", "]", ")")
 
 func (r *flattener) elementLabel(v reflect.Value, index int) string {
@@ -151,7 +154,7 @@ func (r *flattener) elementLabel(v reflect.Value, index int) string {
 		if len(parts) != len(names) {
 			continue
 		}
-		if names[0] == "Topic" && len(parts) == 2 { // a topic goes by its name where it has one
+		if names[0] == "Topic" && len(parts) == 2 { // prefer the topic name to the ID
 			if f := v.FieldByName("Topic"); f.Kind() == reflect.Pointer && !f.IsNil() || f.Kind() == reflect.String && f.Len() > 0 {
 				parts = parts[:1]
 			} else {
@@ -163,7 +166,7 @@ func (r *flattener) elementLabel(v reflect.Value, index int) string {
 	return strconv.Itoa(index)
 }
 
-// formatScalar is the text of a value, with a word instead of what must differ.
+// formatScalar formats a value, replacing broker-specific values with placeholders.
 func (r *flattener) formatScalar(name string, v reflect.Value) string {
 	if v.Kind() == reflect.Pointer {
 		if v.IsNil() {
@@ -200,7 +203,7 @@ func (k *placeholders) formatTopicID(id [16]byte) string {
 	return "id(?)"
 }
 
-// signOnly are numbers of which only the sign is compared, per request.
+// signOnly lists the numeric fields, as "API.Field", of which only the sign is compared.
 var signOnly = map[string]bool{
 	"ApiVersions.FinalizedFeaturesEpoch": true, "InitProducerID.ProducerID": true, "EndTxn.ProducerID": true, "DescribeTransactions.ProducerID": true, "ListTransactions.ProducerID": true, "Fetch.SessionID": true,
 	"DescribeLogDirs.TotalBytes": true, "DescribeLogDirs.UsableBytes": true, "DescribeQuorum.HighWatermark": true,
@@ -223,7 +226,7 @@ func (r *flattener) formatNumber(name string, n int64) string {
 func (r *flattener) formatString(name, s string) string {
 	switch {
 	case name == "ErrorMessage" || name == "Documentation":
-		return "<text>" // in each broker's own words
+		return "<text>" // the wording differs between brokers
 	case s == r.placeholders.cluster && s != "":
 		return "<cluster>"
 	}
@@ -237,7 +240,7 @@ func (r *flattener) formatString(name, s string) string {
 	return strings.ReplaceAll(s, ":"+strconv.Itoa(int(r.placeholders.port)), ":<port>")
 }
 
-// learnTopicIDs notes the ids of topics from an answer that has both.
+// learnTopicIDs remembers the topic IDs in a response that has both names and IDs.
 func (k *placeholders) learnTopicIDs(resp kmsg.Response) {
 	remember := func(id [16]byte, name string) {
 		if _, ok := k.ids[id]; ok || id == [16]byte{} {
@@ -245,7 +248,7 @@ func (k *placeholders) learnTopicIDs(resp kmsg.Response) {
 		}
 		for _, other := range k.ids {
 			if other == name {
-				name += "'" // another one of this name
+				name += "'" // a recreated topic with the same name
 			}
 		}
 		k.ids[id] = name

@@ -8,13 +8,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// groupScript tells of groups: what their members have been called goes by words, since each broker makes ids of its own.
+// groupScript exercises classic groups. Each broker generates its own member IDs, so the transcript
+// uses aliases for them.
 type groupScript struct {
 	*runner
 	topic [16]byte
 }
 
-// scriptGroups comes behind the coordinators, which make the topic that it needs.
+// scriptGroups must run after scriptCoordinators, which creates __consumer_offsets.
 func scriptGroups(r *runner) {
 	g := groupScript{r, r.createTopic("grouped", 2)}
 	g.awaitCoordinator()
@@ -27,12 +28,12 @@ func scriptGroups(r *runner) {
 	g.listGroups()
 }
 
-// awaitCoordinator waits until groups are served.
+// awaitCoordinator waits until the group coordinator has loaded.
 func (g groupScript) awaitCoordinator() {
 	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		g.sendUnrecorded(4, &kmsg.FindCoordinatorRequest{CoordinatorKeys: []string{"any"}})
 		served := true
-		for i := range 60 { // so many names that every partition has some
+		for i := range 60 { // sample many partitions of __consumer_offsets
 			d := g.sendUnrecorded(5, &kmsg.DescribeGroupsRequest{Groups: []string{fmt.Sprint("name-", i)}}).(*kmsg.DescribeGroupsResponse)
 			served = served && d.Groups[0].ErrorCode == 0
 		}
@@ -60,7 +61,7 @@ func asStaticMember(instance string) func(*kmsg.JoinGroupRequest) {
 	return func(r *kmsg.JoinGroupRequest) { r.InstanceID = &instance }
 }
 
-// join sends a JoinGroup and calls the member that comes of it by a word.
+// join sends a JoinGroup request and registers alias for the member ID that the broker generates.
 func (g groupScript) join(step, alias string, v int16, req *kmsg.JoinGroupRequest) *kmsg.JoinGroupResponse {
 	resp, err := g.exchange(v, req, responseTimeout)
 	if err != nil {
@@ -74,7 +75,8 @@ func (g groupScript) join(step, alias string, v int16, req *kmsg.JoinGroupReques
 	return r
 }
 
-// joinNewMember joins in a version, with a second request where the first only gives an id, and returns the id and generation.
+// joinNewMember joins a group in version v, retrying after MEMBER_ID_REQUIRED, and returns the
+// member ID and generation.
 func (g groupScript) joinNewMember(step, id string, v int16, opts ...func(*kmsg.JoinGroupRequest)) (member string, generation int32) {
 	r := g.join(step+", first", id+"'s", v, newJoin(id, "", opts...))
 	if r.ErrorCode == 79 {
@@ -93,7 +95,7 @@ func newSync(id, member string, generation int32, instance *string, assign ...st
 	return req
 }
 
-// joins has members join alone in every version, and be refused.
+// joins sends valid and invalid JoinGroup requests in every version.
 func (g groupScript) joins() {
 	for _, v := range commonVersions(kmsg.JoinGroup) {
 		g.joinNewMember("join", fmt.Sprint("joined-", v), v)
@@ -114,7 +116,7 @@ func (g groupScript) joins() {
 	g.recordAll("join as an unknown instance with an id", newJoin("joined-9", "stranger", asStaticMember("nobody")), 5, 9)
 }
 
-// singleMember goes through a generation of a group of one in every version of what belongs to it.
+// singleMember runs the life cycle of a one-member group, sending each request in every version.
 func (g groupScript) singleMember() {
 	member, generation := g.joinNewMember("live", "lively", 9)
 	g.recordAll("describe while the assignment is missing", &kmsg.DescribeGroupsRequest{Groups: []string{"lively"}})
@@ -164,7 +166,8 @@ func newLeave(id, member string, instance *string) *kmsg.LeaveGroupRequest {
 	return &kmsg.LeaveGroupRequest{Group: id, MemberID: member, Members: []kmsg.LeaveGroupRequestMember{{MemberID: member, InstanceID: instance}}}
 }
 
-// twoMembers has two members go through a generation in every version: each waits for the other.
+// twoMembers rebalances a two-member group in every version. Each member's requests block until the
+// other's arrive.
 func (g groupScript) twoMembers() {
 	const id = "paired"
 	first, generation := g.joinNewMember("pairs: the first joins", id, 9)
@@ -179,7 +182,7 @@ func (g groupScript) twoMembers() {
 		stepName := func(step string) string { return fmt.Sprintf("pairs: %s in version %d", step, v) }
 		g.sendConcurrently(stepName("join"), v, newJoin(id, first), newJoin(id, second), func() {
 			g.awaitState(id, "PreparingRebalance")
-			if v == 0 { // the second is new
+			if v == 0 { // the second member is new
 				heartbeat("pairs: heartbeat while another joins", first, generation-1)
 				g.recordAll("pairs: commit while another joins", g.newOffsetCommit(id, first, generation-1, 0, 5))
 				g.recordAll("pairs: sync while another joins", newSync(id, first, generation-1, nil))
@@ -197,8 +200,8 @@ func (g groupScript) twoMembers() {
 	g.join("pairs: who is left leads", "", 9, newJoin(id, second))
 }
 
-// sendConcurrently sends the requests of two members of whom the first waits for the second, and notes both answers. between is called once the
-// first is on its way.
+// sendConcurrently sends first on a separate connection, calls between, sends second, and records
+// both responses. The broker delays the first response until the second request arrives.
 func (g groupScript) sendConcurrently(step string, v int16, first, second kmsg.Request, between func()) {
 	g.Helper()
 	other, err := dial(g.address)
@@ -218,7 +221,7 @@ func (g groupScript) sendConcurrently(step string, v int16, first, second kmsg.R
 	g.addToTranscript(step+", the one before", v, first, flatten(&g.placeholders, resp))
 }
 
-// awaitState waits until a group is in a state.
+// awaitState waits until a group is in the given state.
 func (g groupScript) awaitState(id, state string) {
 	g.Helper()
 	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
@@ -232,7 +235,7 @@ func (g groupScript) awaitState(id, state string) {
 	}
 }
 
-// staticMembers has static members come back.
+// staticMembers covers rejoining, fencing and removing a static member.
 func (g groupScript) staticMembers() {
 	one := "one"
 	first, generation := g.joinNewMember("static", "settled", 9, asStaticMember(one))
@@ -260,7 +263,7 @@ func (g groupScript) newOffsetCommit(id, member string, generation int32, partit
 	return req
 }
 
-// newOffsetFetch asks for the offsets of groups in partitions 0 and 1.
+// newOffsetFetch returns a request for the groups' offsets in partitions 0 and 1.
 func (g groupScript) newOffsetFetch(ids ...string) *kmsg.OffsetFetchRequest {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Group = ids[0]
@@ -274,7 +277,7 @@ func (g groupScript) newOffsetFetch(ids ...string) *kmsg.OffsetFetchRequest {
 	return req
 }
 
-// standaloneOffsets commits for groups without members, and asks for what is there.
+// standaloneOffsets commits, fetches and deletes offsets for groups without members.
 func (g groupScript) standaloneOffsets() {
 	g.recordEach("commit alone", func(v int16) kmsg.Request { return g.newOffsetCommit("simple", "", -1, 0, int64(10+v)) })
 	g.recordAll("commit for an unknown partition", g.newOffsetCommit("simple", "", -1, 7, 1))
@@ -326,7 +329,7 @@ func (g groupScript) standaloneOffsets() {
 	g.recordAll("describe a group of offsets", &kmsg.DescribeGroupsRequest{Groups: []string{"simple"}})
 }
 
-// unknownGroups asks for what is not there.
+// unknownGroups sends requests for unknown and empty group IDs.
 func (g groupScript) unknownGroups() {
 	g.recordAll("heartbeat in a group that is not there", &kmsg.HeartbeatRequest{Group: "absent", MemberID: "m", Generation: 1})
 	g.recordAll("heartbeat in a group without a name", &kmsg.HeartbeatRequest{MemberID: "m", Generation: 1})
@@ -340,7 +343,7 @@ func (g groupScript) unknownGroups() {
 	g.recordAll("delete no group", &kmsg.DeleteGroupsRequest{})
 }
 
-// listGroups lists groups by what they are.
+// listGroups lists groups with state and type filters.
 func (g groupScript) listGroups() {
 	g.recordAll("list", &kmsg.ListGroupsRequest{})
 	for _, states := range [][]string{{"Empty"}, {"stable"}, {"CompletingRebalance", "Empty"}, {"Dead"}, {"nonsense"}} {

@@ -16,7 +16,7 @@ func topicsByName(names ...string) []metadataTopic {
 	return ts
 }
 
-// scriptMetadata asks for topics by name, by id and by page.
+// scriptMetadata requests topic metadata by name, by ID and in pages.
 func scriptMetadata(r *runner) {
 	id := r.createTopic("meta", 3)
 	r.createTopic("meta-b", 1)
@@ -30,7 +30,7 @@ func scriptMetadata(r *runner) {
 	send("of all", nil, 1, 5, 7, 9, 12, 13)
 	send("of all in version 0", []metadataTopic{}, 0)
 	send("of none", []metadataTopic{}, 1, 4, 8, 9, 10, 12, 13)
-	noAutoCreate := []int16{4, 7, 9, 10, 12, 13} // which can forbid to create what is absent
+	noAutoCreate := []int16{4, 7, 9, 10, 12, 13} // versions that can disallow auto-creation
 	send("of an absent one", topicsByName("absent"), noAutoCreate...)
 	send("of bad names", topicsByName("", ".", "a/b", "ä"), noAutoCreate...)
 	send("of one twice", topicsByName("meta", "meta-b", "meta", "absent", "absent"), noAutoCreate...)

@@ -7,10 +7,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// secondDirSuffix is behind the name of the first log directory in that of the second.
+// secondDirSuffix is appended to the path of the first log directory to form that of the second.
 const secondDirSuffix = "-2"
 
-// scriptMoves moves replicas to where they can be, and to where they cannot.
+// scriptMoves requests valid and invalid replica moves and reassignments.
 func scriptMoves(r *runner) {
 	w := writer{r, map[string][16]byte{}}
 	w.addTopic("m", 3)
@@ -61,7 +61,7 @@ func scriptLogDirMoves(r *runner) {
 	r.recordAll("where they are", &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "m", Partitions: []int32{0, 1, 2}}}})
 }
 
-// awaitMoved waits until partitions are where they were asked to be, and nowhere else.
+// awaitMoved waits until the partitions are in the target directory and in no other.
 func (r *runner) awaitMoved(to dirMove) {
 	r.Helper()
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
@@ -88,7 +88,8 @@ func (r *runner) awaitMoved(to dirMove) {
 	}
 }
 
-// scriptReassignments asks for replicas on other brokers, of which there are none.
+// scriptReassignments requests reassignments in a one-broker cluster, where each is a no-op or
+// invalid.
 func scriptReassignments(r *runner) {
 	type p = kmsg.AlterPartitionAssignmentsRequestTopicPartition
 	reassign := func(step, topic string, ps ...p) {

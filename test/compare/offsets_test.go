@@ -6,7 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// scriptOffsets looks up offsets by time and epoch, and moves the start of logs.
+// scriptOffsets looks up offsets by timestamp and by leader epoch, before and after deleting
+// records.
 func scriptOffsets(r *runner) {
 	w := writer{r, map[string][16]byte{}}
 	w.addTopic("o", 2)
@@ -32,7 +33,8 @@ func newListOffsets(topic string, ps ...listOffsetsPartition) *kmsg.ListOffsetsR
 	return &kmsg.ListOffsetsRequest{ReplicaID: -1, TimeoutMillis: 5000, Topics: []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: ps}}}
 }
 
-// lookupTimestamps are special ones and some around the records that fill writes.
+// lookupTimestamps holds the special ListOffsets timestamps and some around those that
+// produceSample writes.
 var lookupTimestamps = []int64{-1, -2, -3, -4, -5, -6, -7, -100, 0, 1, fixedTimestamp - 1, fixedTimestamp, fixedTimestamp + 1, fixedTimestamp + 2, fixedTimestamp + 2000, fixedTimestamp + 2001, fixedTimestamp + 4001, fixedTimestamp + 4002}
 
 func scriptListOffsets(r *runner) {
@@ -129,7 +131,7 @@ func scriptDeleteRecords(r *runner) {
 	r.recordAll("offsets after all was deleted", newListOffsets("o", atTimestamp(0, -2)), 4, 11)
 }
 
-// scriptLogDirs asks for the sizes of logs.
+// scriptLogDirs requests the sizes of logs with DescribeLogDirs.
 func scriptLogDirs(r *runner) {
 	w := writer{r, map[string][16]byte{}}
 	w.addTopic("d", 2)

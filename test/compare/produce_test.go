@@ -14,10 +14,11 @@ type (
 	producePartition = kmsg.ProduceRequestTopicPartition
 )
 
-// infiniteRetention keeps records of long ago from retention.
+// infiniteRetention keeps retention from deleting the records, whose timestamps are old.
 var infiniteRetention = []string{"retention.ms", "-1"}
 
-// writer sends batches to topics by the name that the script gave them, by id where the version wants it.
+// writer creates topics and builds produce requests. It remembers the topic IDs for the versions
+// that need them.
 type writer struct {
 	*runner
 	ids map[string][16]byte
@@ -40,15 +41,15 @@ func toPartition(partition int32, records []byte) producePartition {
 	return producePartition{Partition: partition, Records: records}
 }
 
-// produceVersions are the versions in which something about Produce changed.
+// produceVersions lists the versions in which Produce changed.
 var produceVersions = []int16{3, 6, 7, 8, 9, 10, 12, 13}
 
 func scriptProduce(r *runner) {
 	w := writer{r, map[string][16]byte{}}
 	w.addTopic("p", 2)
 	w.addTopic("p-odd", 2)
-	w.addTopic("p-mess", 1)   // for what only one of the brokers appends, so that offsets elsewhere stay the same
-	w.addTopic("p-sealed", 1) // the same for compressed batches
+	w.addTopic("p-mess", 1)   // for batches that only one broker accepts, so other offsets match
+	w.addTopic("p-sealed", 1) // likewise, for compressed batches
 	w.addTopic("p-compact", 1, "cleanup.policy", "compact")
 	w.addTopic("p-now", 1, "message.timestamp.type", "LogAppendTime")
 	w.addTopic("p-small", 1, "max.message.bytes", "500")
@@ -148,7 +149,7 @@ func scriptInvalidBatches(w writer) {
 	w.recordAll("keys on a compacted topic", w.newProduce("p-compact", 1, toPartition(0, newBatch("a", "b").bytes())), 3, 13)
 }
 
-// withCounts sets last offset delta and count of a batch.
+// withCounts returns b and a function that overwrites its last offset delta and record count.
 func withCounts(b batch, last, count uint32) (batch, func([]byte)) {
 	return b, func(raw []byte) {
 		binary.BigEndian.PutUint32(raw[23:], last)
@@ -225,7 +226,7 @@ func scriptBatchSizes(w writer) {
 	w.recordAll("a batch larger than a segment", w.newProduce("p-segment", 1, toPartition(0, big(1100000))), 3, 8, 13)
 }
 
-// scriptFetchProduced reads everything back.
+// scriptFetchProduced fetches everything that the produce script stored.
 func scriptFetchProduced(w writer) {
 	for _, name := range []string{"p", "p-compact", "p-now", "p-small", "p-odd", "p-past", "p-past-now", "p-uncompressed", "p-gzip", "p-snappy", "p-lz4", "p-zstd"} {
 		w.recordAll("stored in "+name, fetchAll(w.ids[name], 0), 13)
@@ -233,7 +234,7 @@ func scriptFetchProduced(w writer) {
 	w.recordAll("stored in the other partition", fetchAll(w.ids["p"], 1), 13)
 }
 
-// fetchAll is a sessionless fetch of a whole partition.
+// fetchAll returns a sessionless fetch request for a whole partition.
 func fetchAll(id [16]byte, partition int32) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxBytes = 1 << 25
@@ -243,7 +244,8 @@ func fetchAll(id [16]byte, partition int32) *kmsg.FetchRequest {
 	return req
 }
 
-// awaitProducerIDs waits until the broker has producer ids: Apache Kafka fetches a block when it is first asked.
+// awaitProducerIDs waits until InitProducerId succeeds. Apache Kafka allocates a block of IDs on
+// first use.
 func (r *runner) awaitProducerIDs() {
 	r.Helper()
 	for start := time.Now(); time.Since(start) < setupTimeout; time.Sleep(10 * time.Millisecond) {
@@ -255,7 +257,7 @@ func (r *runner) awaitProducerIDs() {
 	r.Fatal("the broker has no producer ids")
 }
 
-// scriptIdempotence sends batches of idempotent producers in and out of order.
+// scriptIdempotence sends idempotent batches in order, out of order and as duplicates.
 func scriptIdempotence(r *runner) {
 	w := writer{r, map[string][16]byte{}}
 	r.awaitProducerIDs()

@@ -7,7 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// scriptRestrictive talks to a broker that neither creates topics by itself nor deletes any, and has defaults of its own.
+// scriptRestrictive runs against a broker that has restrictiveConfigs: it neither auto-creates nor
+// deletes topics, and it has non-standard defaults.
 func scriptRestrictive(r *runner) {
 	w := writer{r, map[string][16]byte{}}
 	r.recordEach("a topic that is not created", func(int16) kmsg.Request {
@@ -29,7 +30,7 @@ func scriptRestrictive(r *runner) {
 	good := newBatch("water", "water")
 	for codec := int16(0); codec <= codecZstd; codec++ {
 		r.recordEach("stamped and compressed, codec "+string('0'+rune(codec)), func(int16) kmsg.Request {
-			time.Sleep(3 * time.Millisecond) // a millisecond for each batch: the last has the highest time
+			time.Sleep(3 * time.Millisecond) // distinct append times, so the last batch has the highest
 			return w.newProduce("kept", -1, toPartition(0, good.withAttributes(codec).bytes()))
 		}, 7, 13)
 	}

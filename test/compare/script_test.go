@@ -13,13 +13,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// script is a story that is told to a broker: requests, what they depend on, and the wish to note the answers.
+// script is a named sequence of requests whose responses are recorded in the transcript.
 type script struct {
 	name string
 	run  func(*runner)
 }
 
-// runner is the scripts on their way over one broker, over one connection.
+// runner executes scripts against one broker over one connection and collects the transcript.
 type runner struct {
 	testing.TB
 	address      string
@@ -30,8 +30,8 @@ type runner struct {
 	barrier      int
 }
 
-// runScripts runs all scripts on the broker at address, in order, and returns its answers. dir is its data
-// directory, empty where that is not known.
+// runScripts runs the scripts in order against the broker at address and returns the transcript.
+// dir is the broker's log directory, or empty if unknown.
 func runScripts(t testing.TB, address, dir string, scripts []script) transcript {
 	t.Helper()
 	_, port, err := net.SplitHostPort(address)
@@ -47,7 +47,7 @@ func runScripts(t testing.TB, address, dir string, scripts []script) transcript 
 	defer func() { r.conn.Close() }()
 	first := r.sendUnrecorded(2, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).(*kmsg.MetadataResponse)
 	r.placeholders.cluster = *first.ClusterID
-	if dir == "" { // not known: as the broker says
+	if dir == "" { // get it from the broker
 		r.placeholders.dir = r.sendUnrecorded(1, &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}}).(*kmsg.DescribeLogDirsResponse).Dirs[0].Dir
 	}
 	r.createTopic(barrierTopic, 1)
@@ -59,8 +59,9 @@ func runScripts(t testing.TB, address, dir string, scripts []script) transcript 
 	return r.transcript
 }
 
-// setClusterDefault sets a key for all brokers. Apache Kafka does so by itself with min.insync.replicas when it has eligible leader
-// replicas (KIP-966), and the scripts would see it everywhere.
+// setClusterDefault sets a cluster-wide broker config. Apache Kafka sets min.insync.replicas this
+// way by itself when eligible leader replicas are enabled (KIP-966), which would otherwise show up
+// as a difference in many scripts.
 func (r *runner) setClusterDefault(key, value string) {
 	r.Helper()
 	r.sendUnrecorded(1, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
@@ -69,7 +70,7 @@ func (r *runner) setClusterDefault(key, value string) {
 	r.awaitMetadata()
 }
 
-// absentID is the id of no topic.
+// absentID is a topic ID that does not exist.
 var absentID = [16]byte{0: 0xab, 1: 0x5e, 6: 0x4e, 8: 0x80, 15: 0x77}
 
 func (r *runner) connect() {
@@ -80,7 +81,7 @@ func (r *runner) connect() {
 	r.conn = c
 }
 
-// commonVersions are what both brokers serve.
+// commonVersions returns the versions of an API that both brokers support.
 func commonVersions(key kmsg.Key) []int16 {
 	bounds, ok := map[kmsg.Key][2]int16{
 		kmsg.Produce: {3, 13}, kmsg.Fetch: {4, 18}, kmsg.ListOffsets: {1, 11}, kmsg.Metadata: {0, 13}, kmsg.FindCoordinator: {0, 6},
@@ -105,7 +106,8 @@ func commonVersions(key kmsg.Key) []int16 {
 	return vs
 }
 
-// recordEach sends a request in every version, or in those given, and notes the answers. make gets the version.
+// recordEach builds and sends a request for each version in vs, or each common version if vs is
+// empty, and records the responses.
 func (r *runner) recordEach(step string, build func(v int16) kmsg.Request, vs ...int16) {
 	r.Helper()
 	if len(vs) == 0 {
@@ -116,13 +118,14 @@ func (r *runner) recordEach(step string, build func(v int16) kmsg.Request, vs ..
 	}
 }
 
-// recordAll is each for a request that is the same in every version.
+// recordAll is like recordEach for a request that is the same in every version.
 func (r *runner) recordAll(step string, req kmsg.Request, vs ...int16) {
 	r.Helper()
 	r.recordEach(step, func(int16) kmsg.Request { return req }, vs...)
 }
 
-// recordOne sends a request and notes the answer, which may be that the broker hangs up or stays silent: then it returns nil.
+// recordOne sends a request and records the response. If the broker closes the connection or does
+// not respond, it records that instead, reconnects and returns nil.
 func (r *runner) recordOne(step string, v int16, req kmsg.Request) kmsg.Response {
 	r.Helper()
 	resp, err := r.exchange(v, req, responseTimeout)
@@ -130,7 +133,7 @@ func (r *runner) recordOne(step string, v int16, req kmsg.Request) kmsg.Response
 	case errors.Is(err, errConnClosed), errors.Is(err, os.ErrDeadlineExceeded):
 		state := "closed"
 		if !errors.Is(err, errConnClosed) {
-			state = "silent" // Apache Kafka forgets the answer where its handler fails in certain ways
+			state = "silent" // Apache Kafka sends no response after some handler failures
 		}
 		r.addToTranscript(step, v, req, []field{{"", "Connection", state}})
 		r.conn.Close()
@@ -144,7 +147,7 @@ func (r *runner) recordOne(step string, v int16, req kmsg.Request) kmsg.Response
 	return resp
 }
 
-// recordOneWay sends a request that gets no answer, and notes whether the connection goes on.
+// recordOneWay sends a request that has no response and records whether the connection stays open.
 func (r *runner) recordOneWay(step string, v int16, req kmsg.Request) {
 	r.Helper()
 	if err := r.conn.send(v, req); err != nil {
@@ -170,7 +173,7 @@ func (r *runner) addToTranscript(step string, v int16, req kmsg.Request, fields 
 	r.transcript = append(r.transcript, response{req.Key(), r.script + ": " + step, v, fields})
 }
 
-// sendUnrecorded sends a request whose answer is not noted.
+// sendUnrecorded sends a request and returns the response without adding it to the transcript.
 func (r *runner) sendUnrecorded(v int16, req kmsg.Request) kmsg.Response {
 	r.Helper()
 	resp, err := r.exchange(v, req, setupTimeout)
@@ -181,7 +184,8 @@ func (r *runner) sendUnrecorded(v int16, req kmsg.Request) kmsg.Response {
 	return resp
 }
 
-// createTopic makes a topic that other steps need, with configuration key, value, …, and returns its id.
+// createTopic creates a topic for later steps and returns its ID. config alternates keys and
+// values.
 func (r *runner) createTopic(name string, partitions int32, config ...string) [16]byte {
 	r.Helper()
 	t := kmsg.NewCreateTopicsRequestTopic()
@@ -200,7 +204,7 @@ func (r *runner) createTopic(name string, partitions int32, config ...string) [1
 	return resp.Topics[0].TopicID
 }
 
-// awaitPartitions waits until a topic's partitions serve.
+// awaitPartitions waits until all partitions of a topic serve requests.
 func (r *runner) awaitPartitions(name string, partitions int32) {
 	r.Helper()
 	var lookups []listOffsetsPartition
@@ -213,15 +217,17 @@ func (r *runner) awaitPartitions(name string, partitions int32) {
 			return
 		}
 		if time.Since(start) > setupTimeout {
-			r.Fatalf("%s: topic %s does not serve: %+v", r.script, name, resp.Topics[0].Partitions)
+			r.Fatalf("%s: topic %s is not ready: %+v", r.script, name, resp.Topics[0].Partitions)
 		}
 	}
 }
 
 const barrierTopic = "barrier"
 
-// awaitMetadata waits until everything that the controller has decided so far holds on the broker. Apache Kafka answers before:
-// a change of our own is seen by the broker after those that came earlier, and a second one once they took effect.
+// awaitMetadata waits until the broker has applied all metadata changes so far; Apache Kafka
+// responds before that. It changes a config of the barrier topic twice. Seeing the first change
+// shows that the broker has received all earlier ones, and seeing the second shows that they have
+// taken effect.
 func (r *runner) awaitMetadata() {
 	r.Helper()
 	for range 2 {
@@ -238,7 +244,7 @@ func (r *runner) awaitMetadata() {
 				break
 			}
 			if time.Since(start) > setupTimeout {
-				r.Fatalf("%s: the broker does not see its metadata", r.script)
+				r.Fatalf("%s: timed out waiting for the broker to apply its metadata", r.script)
 			}
 		}
 	}

@@ -23,7 +23,7 @@ func assignedTopicSpec(name string, as ...assignment) newTopic {
 
 func topicConfig(name, value string) newConfig { return newConfig{Name: name, Value: &value} }
 
-// scriptCreateTopics creates topics in every way, also where that must not work.
+// scriptCreateTopics sends valid and invalid CreateTopics requests.
 func scriptCreateTopics(r *runner) {
 	create := func(step string, build func(v int16) []newTopic, vs ...int16) {
 		r.recordEach(step, func(v int16) kmsg.Request {
@@ -98,7 +98,7 @@ func scriptTopicNames(r *runner, create func(string, func(int16) []newTopic, ...
 	create("names that collide in a request", func(int16) []newTopic { return []newTopic{topicSpec("new.col", 1, 1), topicSpec("new_col", 1, 1)} }, 7)
 }
 
-// scriptDeleteTopics deletes by name and by id.
+// scriptDeleteTopics deletes topics by name and by ID.
 func scriptDeleteTopics(r *runner) {
 	byName := func(v int16, names ...string) *kmsg.DeleteTopicsRequest {
 		req := &kmsg.DeleteTopicsRequest{TimeoutMillis: 10000, TopicNames: names}

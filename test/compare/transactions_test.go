@@ -8,19 +8,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// txnScript tells of transactional ids. Producer ids are each broker's own; epochs are compared.
+// txnScript exercises the transaction APIs. Producer IDs differ between brokers, so only their sign
+// is compared; epochs are compared exactly.
 type txnScript struct {
 	*runner
 	w writer
 }
 
-// producer is what a broker has given to a transactional id.
+// producer is the producer ID and epoch assigned to a transactional ID.
 type producer struct {
 	id    int64
 	epoch int16
 }
 
-// scriptTransactions comes behind the coordinators, which make the topic that it needs.
+// scriptTransactions must run after scriptCoordinators, which creates __transaction_state.
 func scriptTransactions(r *runner) {
 	x := txnScript{r, writer{r, map[string][16]byte{}}}
 	x.awaitCoordinator()
@@ -36,12 +37,12 @@ func scriptTransactions(r *runner) {
 	x.sequences()
 }
 
-// awaitCoordinator waits until transactional ids are served.
+// awaitCoordinator waits until the transaction coordinator has loaded.
 func (x txnScript) awaitCoordinator() {
 	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		x.sendUnrecorded(4, &kmsg.FindCoordinatorRequest{CoordinatorType: 1, CoordinatorKeys: []string{"any"}})
 		served := true
-		for i := range 60 { // so many names that every partition has some
+		for i := range 60 { // sample many partitions of __transaction_state
 			d := x.sendUnrecorded(0, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{fmt.Sprint("name-", i)}}).(*kmsg.DescribeTransactionsResponse)
 			served = served && d.TransactionStates[0].ErrorCode == 105
 		}
@@ -54,7 +55,7 @@ func (x txnScript) awaitCoordinator() {
 	}
 }
 
-// awaitMarkers waits until the markers of an id are written.
+// awaitMarkers waits until the markers of a transactional ID have been written.
 func (x txnScript) awaitMarkers(id string) {
 	for start := time.Now(); time.Since(start) < setupTimeout; time.Sleep(5 * time.Millisecond) {
 		d := x.sendUnrecorded(0, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{id}}).(*kmsg.DescribeTransactionsResponse)
@@ -71,14 +72,14 @@ func newInitProducerID(id string, p producer) *kmsg.InitProducerIDRequest {
 
 var noProducer = producer{-1, -1}
 
-// initProducer gets a producer for a transactional id.
+// initProducer obtains a producer ID and epoch for a transactional ID.
 func (x txnScript) initProducer(id string) producer {
 	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		r := x.sendUnrecorded(5, newInitProducerID(id, noProducer)).(*kmsg.InitProducerIDResponse)
 		switch {
 		case r.ErrorCode == 0:
 			return producer{r.ProducerID, r.ProducerEpoch}
-		case r.ErrorCode != 14 || time.Since(start) > setupTimeout: // the first producer ids are still on their way to the broker
+		case r.ErrorCode != 14 || time.Since(start) > setupTimeout: // 14: the broker is still allocating its first producer IDs
 			x.Fatalf("init of %s: code %d", id, r.ErrorCode)
 		}
 	}
@@ -152,7 +153,7 @@ func newEndTxn(id string, p producer, commit bool) *kmsg.EndTxnRequest {
 	return &kmsg.EndTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Commit: commit}
 }
 
-// commitThenAbort asks for a commit and for an abort.
+// commitThenAbort sends EndTxn first as a commit and then as an abort.
 func (x txnScript) commitThenAbort(step, id string, p producer, vs ...int16) {
 	for _, commit := range []bool{true, false} {
 		x.recordAll(fmt.Sprintf("%s, commit %t", step, commit), newEndTxn(id, p, commit), vs...)
@@ -162,7 +163,7 @@ func (x txnScript) commitThenAbort(step, id string, p producer, vs ...int16) {
 func (x txnScript) endTransactions() {
 	x.commitThenAbort("end an unknown id", "unheard-of", producer{5, 0})
 	x.commitThenAbort("end an id without a name", "", producer{5, 0})
-	for _, v := range []int16{0, 2, 4} { // the epoch stays
+	for _, v := range []int16{0, 2, 4} { // these versions do not bump the epoch
 		id := fmt.Sprint("ending-", v)
 		p := x.initProducer(id)
 		x.commitThenAbort("end nothing", id, p, v)
@@ -197,7 +198,7 @@ func (x txnScript) endTransactions() {
 	}
 }
 
-// newTxnProduce is a batch of a transaction for a partition of x.
+// newTxnProduce returns a request with a transactional batch for a partition of the topic "x".
 func (x txnScript) newTxnProduce(id string, partition int32, p producer, sequence int32, values ...string) *kmsg.ProduceRequest {
 	req := x.w.newProduce("x", -1, toPartition(partition, newBatch(values...).withAttributes(transactional).withProducer(p.id, p.epoch, sequence).bytes()))
 	req.TransactionID = &id
@@ -238,7 +239,7 @@ func (x txnScript) produceRecords() {
 	x.recordAll("produce a plain batch with an id", plain, 12)
 }
 
-// fetchCommitted fetches what is committed, and where it ends.
+// fetchCommitted records a read_committed fetch and the last stable offset of each partition.
 func (x txnScript) fetchCommitted(when string) {
 	for partition := range int32(3) {
 		req := fetchAll(x.w.ids["x"], partition)
@@ -251,7 +252,8 @@ func (x txnScript) fetchCommitted(when string) {
 	}
 }
 
-// listMaxTimestamp asks for the record with the highest time in a partition whose only record is that of a transaction.
+// listMaxTimestamp looks up the highest timestamp in a partition whose only record is
+// transactional.
 func (x txnScript) listMaxTimestamp(when string) {
 	for _, isolation := range []int8{0, 1} {
 		req := newListOffsets("x", atTimestamp(2, -3))
@@ -317,7 +319,8 @@ func (x txnScript) groupOffsets() {
 	x.recordAll("offsets with the epoch before", x.newTxnOffsetCommit(id, "xg", p, -1, "x", 0), 3, 4, 5, 6)
 }
 
-// memberCommits commit within a transaction as what they are to their group, which is of either type.
+// memberCommits commits offsets in a transaction with valid and invalid member IDs and generations,
+// for both group types.
 func (x txnScript) memberCommits() {
 	const id = "members"
 	p := x.initProducer(id)

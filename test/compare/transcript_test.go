@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// response is what a broker said to one request of a script.
+// response is a broker's flattened response to one request of a script.
 type response struct {
 	key     int16
 	step    string // "script: step"
@@ -19,10 +19,11 @@ type response struct {
 	fields  []field
 }
 
-// transcript is all answers of a broker in the order of the scripts.
+// transcript holds all responses of a broker in script order.
 type transcript []response
 
-// encode writes a transcript as text: a step's answers in several versions stand once where they are the same.
+// encode formats a transcript as text. Versions of a step that have identical responses are written
+// once.
 //
 //	# DescribeQuorum cluster: quorum of another topic
 //	v0-2
@@ -73,7 +74,7 @@ func encodeFields(fs []field) string {
 	return out.String()
 }
 
-// formatVersions is versions as text: "v0-3,5".
+// formatVersions formats versions as ranges, such as "v0-3,5".
 func formatVersions(versions []int16) string {
 	versions = slices.Clone(versions)
 	slices.Sort(versions)
@@ -95,7 +96,7 @@ func formatVersions(versions []int16) string {
 	return out
 }
 
-// decode reads what encode wrote.
+// decode parses the output of encode.
 func decode(text []byte) (transcript, error) {
 	keys := map[string]int16{}
 	for k := range int16(kmsg.MaxKey + 1) {
@@ -103,7 +104,7 @@ func decode(text []byte) (transcript, error) {
 	}
 	var t transcript
 	var head response
-	var current []int // the answers that lines belong to
+	var current []int // indexes of the responses that the next field lines belong to
 	lines := bufio.NewScanner(bytes.NewReader(text))
 	lines.Buffer(nil, 1<<20)
 	for n := 1; lines.Scan(); n++ {
@@ -173,7 +174,7 @@ func decodeFields(line string) ([]field, error) {
 	return fs, nil
 }
 
-// cutPath cuts the path off a line: the first colon outside brackets ends it.
+// cutPath splits a line at the first colon outside brackets, which ends the path.
 func cutPath(line string) (path, rest string, ok bool) {
 	depth := 0
 	for i, c := range line {

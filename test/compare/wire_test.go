@@ -12,8 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// responseTimeout bounds the wait for an answer that is to be noted: a broker that takes longer stays silent. Scripts ask no
-// broker to wait as long. setupTimeout bounds that for the other ones; a JVM that has just started is slow.
+// responseTimeout bounds the wait for a recorded response; a slower broker is recorded as silent.
+// No script makes a broker wait that long. setupTimeout bounds unrecorded requests and is generous
+// because a freshly started JVM is slow.
 const (
 	responseTimeout = 5 * time.Second
 	setupTimeout    = time.Minute
@@ -34,7 +35,7 @@ func dial(address string) (*conn, error) {
 	return &conn{Conn: c, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID("compare"))}, nil
 }
 
-// errConnClosed says that the broker closed the connection instead of an answer.
+// errConnClosed means that the broker closed the connection instead of responding.
 var errConnClosed = errors.New("the broker closed the connection")
 
 // send sends req in version v.
@@ -52,12 +53,12 @@ func (c *conn) receive(v int16, req kmsg.Request, wait time.Duration) (kmsg.Resp
 		return nil, err
 	}
 	if len(body) < 4 || int32(binary.BigEndian.Uint32(body)) != c.correlation {
-		return nil, fmt.Errorf("the response is not to correlation id %d: %x", c.correlation, body[:min(len(body), 16)])
+		return nil, fmt.Errorf("the response does not have correlation ID %d: %x", c.correlation, body[:min(len(body), 16)])
 	}
 	body = body[4:]
 	resp := req.ResponseKind()
 	resp.SetVersion(v)
-	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() { // whose header never has tags
+	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() { // the ApiVersions header never has tags
 		if len(body) == 0 || body[0] != 0 {
 			return nil, fmt.Errorf("the response's header has tags: %x", body[:min(len(body), 16)])
 		}
@@ -69,7 +70,7 @@ func (c *conn) receive(v int16, req kmsg.Request, wait time.Duration) (kmsg.Resp
 	return resp, nil
 }
 
-// readFrame reads one frame without its size.
+// readFrame reads one response and returns it without the size prefix.
 func (c *conn) readFrame(wait time.Duration) ([]byte, error) {
 	if err := c.SetReadDeadline(time.Now().Add(wait)); err != nil {
 		return nil, err
@@ -77,13 +78,13 @@ func (c *conn) readFrame(wait time.Duration) ([]byte, error) {
 	var size [4]byte
 	if _, err := io.ReadFull(c, size[:]); err != nil {
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			return nil, fmt.Errorf("no answer within %v: %w", wait, err)
+			return nil, fmt.Errorf("no response within %v: %w", wait, err)
 		}
 		return nil, errConnClosed
 	}
 	body := make([]byte, binary.BigEndian.Uint32(size[:]))
 	if _, err := io.ReadFull(c, body); err != nil {
-		return nil, fmt.Errorf("half a frame: %w", err)
+		return nil, fmt.Errorf("truncated frame: %w", err)
 	}
 	return body, nil
 }

@@ -16,10 +16,10 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// counters are keys whose values rise, or go: every tenth is a tombstone.
+// counters produces increasing numbers under random keys. Every tenth record is a tombstone.
 type counters struct {
 	mu    sync.Mutex
-	value map[string]int // the last that was acknowledged of each key
+	value map[string]int // last acknowledged number per key
 	err   error
 }
 
@@ -40,13 +40,13 @@ func (c *counters) run(ctx context.Context, client *kgo.Client) {
 			c.value[string(r.Key)] = n
 		})
 		if n%10 == 0 {
-			time.Sleep(2 * time.Millisecond) // a rate that the compaction keeps up with
+			time.Sleep(2 * time.Millisecond) // let compaction keep up
 		}
 	}
 }
 
-// TestKillNineWhileCompacting kills the broker while it compacts a topic that is written to. The last record of each key that a consumer
-// gets is never older than what was acknowledged, in the order of the log.
+// TestKillNineWhileCompacting kills the broker while it compacts a topic that is being written.
+// After each restart, the last record of each key must be no older than the last acknowledged one.
 func TestKillNineWhileCompacting(t *testing.T) {
 	if testing.Short() {
 		t.Skip("kills and restarts a broker fifteen times")
@@ -62,7 +62,7 @@ func TestKillNineWhileCompacting(t *testing.T) {
 	c := counters{value: map[string]int{}}
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { c.run(ctx, client) }) // ends with ctx
+	running.Go(func() { c.run(ctx, client) })
 	timesCompacted := 0
 	for kill := range 15 {
 		time.Sleep(time.Duration(300+rand.IntN(900)) * time.Millisecond)
@@ -77,7 +77,7 @@ func TestKillNineWhileCompacting(t *testing.T) {
 		last, records, end := readLatestValues(t, b.Address, topic)
 		for key, n := range acked {
 			if last[key] < n && (last[key] > 0 || n%10 != 0) {
-				t.Fatalf("after kill %d: key %s is %d, and %d was acknowledged", kill+1, key, last[key], n)
+				t.Fatalf("after kill %d: key %s is %d, but %d was acknowledged", kill+1, key, last[key], n)
 			}
 		}
 		if int64(records) < end {
@@ -98,7 +98,8 @@ func TestKillNineWhileCompacting(t *testing.T) {
 	}
 }
 
-// readLatestValues reads a topic to its end, and returns the number of each key's last record.
+// readLatestValues reads a topic to its end. It returns the number in each key's last record, the
+// record count and the end offset.
 func readLatestValues(t *testing.T, address, topic string) (last map[string]int, records int, end int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -121,7 +122,7 @@ func readLatestValues(t *testing.T, address, topic string) (last map[string]int,
 		fetches.EachRecord(func(r *kgo.Record) {
 			n := 0
 			if _, err := fmt.Sscan(string(r.Headers[0].Value), &n); err != nil || r.Offset < at {
-				t.Fatalf("offset %d behind %d: %v", r.Offset, at, err)
+				t.Fatalf("got offset %d, want at least %d: %v", r.Offset, at, err)
 			}
 			last[string(r.Key)], at = n, r.Offset+1
 			records++

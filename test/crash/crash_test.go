@@ -1,5 +1,5 @@
-// Package crash kills the broker in the middle of producing, and under the members of a group, again and again. What clients saw
-// is checked by package history.
+// Package crash repeatedly kills the broker with SIGKILL while producers and consumer groups use
+// it. Package history checks what the clients observed.
 package crash
 
 import (
@@ -25,7 +25,8 @@ func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
 const partitions = 3
 
-// recordingProducer is a client that sends numbers to each partition in turn, and notes what becomes of them.
+// recordingProducer sends numbers round-robin to the partitions and records each acknowledgement in
+// a history.
 type recordingProducer struct {
 	*history.History
 	topic  string
@@ -38,7 +39,7 @@ func (h *recordingProducer) run(ctx context.Context, client *kgo.Client) {
 	pad := strings.Repeat(" ", 200)
 	for n := 0; ctx.Err() == nil; n++ {
 		sent := history.Event{Kind: history.Send, Client: "producer", From: history.Now(), Value: strconv.Itoa(n) + pad}
-		// Records wait here when too many are unacknowledged, as while the broker is down.
+		// Produce blocks when too many records are unacknowledged, as while the broker is down.
 		client.Produce(context.Background(), &kgo.Record{Topic: h.topic, Partition: int32(n % partitions), Value: []byte(sent.Value)}, func(r *kgo.Record, err error) {
 			if err != nil {
 				h.failed.Store(&err)
@@ -51,7 +52,8 @@ func (h *recordingProducer) run(ctx context.Context, client *kgo.Client) {
 	}
 }
 
-// TestKillNineTwentyTimes kills the broker under an idempotent producer: what it sends again is not there twice (Redpanda 3039).
+// TestKillNineTwentyTimes kills the broker under an idempotent producer. Retried batches must not
+// be duplicated (Redpanda issue 3039).
 func TestKillNineTwentyTimes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("kills and restarts a broker twenty times")
@@ -59,8 +61,8 @@ func TestKillNineTwentyTimes(t *testing.T) {
 	killRepeatedly(t, subject.Start(t, t.TempDir()), 20, func(context.Context, string) {})
 }
 
-// killRepeatedly kills the broker under an idempotent producer, beside something else that is told its topic, and compares what
-// is there in the end with what clients saw.
+// killRepeatedly kills and restarts the broker under an idempotent producer, then checks the final
+// log against the history. background runs concurrently and receives the topic name.
 func killRepeatedly(t *testing.T, b *subject.Broker, kills int, background func(ctx context.Context, topic string)) {
 	t.Helper()
 	topic := subject.CreateTopic(t, b.Address, partitions, "segment.bytes=1048576")
@@ -79,8 +81,8 @@ func killRepeatedly(t *testing.T, b *subject.Broker, kills int, background func(
 	h := &recordingProducer{History: history.New(nil), topic: topic}
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { h.run(ctx, client) })     // ends with ctx
-	running.Go(func() { background(ctx, topic) }) // likewise
+	running.Go(func() { h.run(ctx, client) })
+	running.Go(func() { background(ctx, topic) })
 	recordBounds := func() {
 		if err := h.RecordBounds(ctx, b.Address, topic); err != nil {
 			t.Error(err)
@@ -105,13 +107,14 @@ func killRepeatedly(t *testing.T, b *subject.Broker, kills int, background func(
 	flushCtx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := client.Flush(flushCtx); err != nil {
-		t.Fatalf("what was sent is not acknowledged a minute after the last restart: %v", err)
+		t.Fatalf("records are still unacknowledged a minute after the last restart: %v", err)
 	}
 	if failed := h.failed.Load(); failed != nil {
 		t.Fatalf("the producer failed: %v", *failed)
 	}
 
-	// What the last kill left is still so after a clean stop, and after one more kill without any load.
+	// The recovered log must stay the same after a clean shutdown and after another kill while
+	// idle.
 	recordFullRead(t, h.History, b.Address, topic)
 	b.Stop(t)
 	b.Restart(t)
@@ -128,7 +131,7 @@ func killRepeatedly(t *testing.T, b *subject.Broker, kills int, background func(
 	}
 }
 
-// awaitAcks waits until so many records are acknowledged.
+// awaitAcks waits until want records have been acknowledged.
 func awaitAcks(t *testing.T, b *subject.Broker, h *recordingProducer, want int64) {
 	t.Helper()
 	for start := time.Now(); ; time.Sleep(time.Millisecond) {
@@ -139,14 +142,15 @@ func awaitAcks(t *testing.T, b *subject.Broker, h *recordingProducer, want int64
 		case n >= want:
 			return
 		case !b.Alive():
-			t.Fatalf("after %d acknowledgements the broker ended by itself", n)
+			t.Fatalf("after %d acknowledgements the broker exited unexpectedly", n)
 		case time.Since(start) > time.Minute:
 			t.Fatalf("no progress within a minute: %d records acknowledged, %d wanted", n, want)
 		}
 	}
 }
 
-// checkLeaderEpochBumped checks that the leader epochs have risen since the start before, so that clients can see a lost tail (KIP-320).
+// checkLeaderEpochBumped checks that the leader epoch is higher than before the restart, and
+// returns it. Clients need the bump to detect log truncation (KIP-320).
 func checkLeaderEpochBumped(t *testing.T, address, topic string, before int32) int32 {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
@@ -174,7 +178,7 @@ func checkLeaderEpochBumped(t *testing.T, address, topic string, before int32) i
 	}
 }
 
-// recordFullRead reads all that is there, as a consumer that nobody has heard of.
+// recordFullRead reads the whole topic with a new consumer and records the reads.
 func recordFullRead(t *testing.T, h *history.History, address, topic string) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic))

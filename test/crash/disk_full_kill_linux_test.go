@@ -11,7 +11,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestKillNineOnAFullDisk kills the broker while somebody else fills its disk to the last byte and makes room again, over and over.
+// TestKillNineOnAFullDisk kills the broker while another writer repeatedly fills the disk
+// completely and frees it again.
 func TestKillNineOnAFullDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("kills and restarts a broker fifteen times")
@@ -27,7 +28,7 @@ func TestKillNineOnAFullDisk(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			for chunk := make([]byte, 1<<20); len(chunk) > 0; { // the last bytes too
+			for chunk := make([]byte, 1<<20); len(chunk) > 0; { // shrink the writes to use the last bytes
 				if _, err := f.Write(chunk); err != nil {
 					chunk = chunk[:len(chunk)/2]
 				}

@@ -15,13 +15,13 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// diskFiller is a producer with all its retries. It stands still while the disk is full.
+// diskFiller is a producer with unlimited retries, so it stalls while the disk is full.
 type diskFiller struct {
 	t       *testing.T
 	client  *kgo.Client
 	value   []byte
 	acked   int
-	pending chan error // the outcome of the record that waits
+	pending chan error // outcome of the record in flight
 }
 
 func newDiskFiller(t *testing.T, address string) *diskFiller {
@@ -34,7 +34,7 @@ func newDiskFiller(t *testing.T, address string) *diskFiller {
 	return &diskFiller{t: t, client: client, value: make([]byte, 700<<10)}
 }
 
-// produceUntilStalled produces until a record has waited for patience.
+// produceUntilStalled produces until a record is not acknowledged within timeout.
 func (f *diskFiller) produceUntilStalled(topic string, timeout time.Duration) {
 	f.t.Helper()
 	for {
@@ -52,7 +52,7 @@ func (f *diskFiller) produceUntilStalled(topic string, timeout time.Duration) {
 	}
 }
 
-// expectResume expects the record that waits to be taken.
+// expectResume waits for the stalled record to be acknowledged.
 func (f *diskFiller) expectResume() {
 	f.t.Helper()
 	select {
@@ -62,7 +62,7 @@ func (f *diskFiller) expectResume() {
 		}
 		f.acked++
 	case <-time.After(time.Minute):
-		f.t.Fatal("the producer stands still a minute after there is room again")
+		f.t.Fatal("the producer is still stalled a minute after space was freed")
 	}
 }
 
@@ -84,7 +84,7 @@ func offsetRange(t *testing.T, address, topic string) (start, end int64) {
 	return s.Offset, e.Offset
 }
 
-// readAll expects n records.
+// readAll consumes n records from the start of partition 0.
 func readAll(t *testing.T, address, topic string, n int) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
@@ -97,14 +97,15 @@ func readAll(t *testing.T, address, topic string, n int) {
 	for got := 0; got < n; {
 		fetches := client.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
-			t.Fatalf("%d of %d records are read: %v", got, n, err)
+			t.Fatalf("read %d of %d records: %v", got, n, err)
 		}
 		got += fetches.NumRecords()
 	}
 }
 
-// A disk of 64 MiB fills until the broker refuses records, with what it keeps back still free. All is read, topics are made and
-// deleted, a kill and a start in that state lose nothing, and the producer, which has only waited, goes on when a topic is deleted.
+// TestFullDisk fills a 64 MiB disk until the broker rejects records, with its reserve still free.
+// In that state, fetches and topic creation and deletion must work, and a kill and restart must
+// lose nothing. The stalled producer must resume once a topic is deleted.
 func TestFullDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it fills a disk")
@@ -124,14 +125,14 @@ func TestFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	if free := st.Bavail * uint64(st.Bsize); free < 4<<20 {
-		t.Errorf("%d bytes are kept back", free)
+		t.Errorf("only %d bytes of the reserve are free", free)
 	}
 	readAll(t, b.Address, topic, f.acked)
 	subject.CreateTopic(t, b.Address, 1)
 	b.Kill()
 	b.Restart(t)
 	if _, end := offsetRange(t, b.Address, topic); end < int64(f.acked) {
-		t.Errorf("after a kill the topic ends at %d, and %d records were acknowledged", end, f.acked)
+		t.Errorf("after a kill the topic ends at %d, but %d records were acknowledged", end, f.acked)
 	}
 	if _, err := kadm.NewClient(f.client).DeleteTopics(t.Context(), old); err != nil {
 		t.Fatal(err)
@@ -139,12 +140,13 @@ func TestFullDisk(t *testing.T) {
 	f.expectResume()
 	readAll(t, b.Address, topic, f.acked)
 	if !b.Alive() {
-		t.Error("the broker has ended")
+		t.Error("the broker exited")
 	}
 }
 
-// Nothing is kept back, and the disk fills to the last byte under the broker's writes. It takes back what found no space, goes on
-// serving, is killed and started in that state, and goes on producing when somebody else makes room.
+// TestFullDiskWithoutReserve disables the reserve, so the broker's own writes use the last byte of
+// the disk. The broker must roll back the failed write, keep serving, survive a kill and restart,
+// and accept records again once another file is removed.
 func TestFullDiskWithoutReserve(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it fills a disk")
@@ -161,12 +163,12 @@ func TestFullDiskWithoutReserve(t *testing.T) {
 	f.value = nil
 	readAll(t, b.Address, topic, f.acked)
 	if !b.Alive() {
-		t.Fatal("the broker has ended")
+		t.Fatal("the broker exited")
 	}
 	b.Kill()
 	b.Restart(t)
 	if _, end := offsetRange(t, b.Address, topic); end < int64(f.acked) {
-		t.Errorf("after a kill the topic ends at %d, and %d records were acknowledged", end, f.acked)
+		t.Errorf("after a kill the topic ends at %d, but %d records were acknowledged", end, f.acked)
 	}
 	if err := os.Remove(otherFile); err != nil {
 		t.Fatal(err)

@@ -20,19 +20,20 @@ const (
 	groupRecords    = 60_000
 )
 
-// groupWorkload is what the members of a group have read together.
+// groupWorkload runs the members of a consumer group and tracks what they read.
 type groupWorkload struct {
 	*history.History
 	topic, group string
-	classic      bool // all members go from one generation to the next; else each has an epoch of its own
+	classic      bool // classic protocol: one generation for all members, not per-member epochs
 
 	mu     sync.Mutex
-	read   map[string]int   // how often each value was read
-	active map[string]bool  // members that have read something
-	owner  map[int32]string // of each partition, as the members know it
+	read   map[string]int   // times each value was read
+	active map[string]bool  // members that have read a record
+	owner  map[int32]string // by partition, as seen by the members
 }
 
-// progress is how many records were read, once that was by so many members, or by fewer until nothing is left.
+// progress returns the number of distinct records read. It returns 0 until the given number of
+// members have read something, unless all records have been read.
 func (r *groupWorkload) progress(members int) (read int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -42,7 +43,7 @@ func (r *groupWorkload) progress(members int) (read int) {
 	return read
 }
 
-// rebalanceCallback notes what becomes of a member's partitions.
+// rebalanceCallback returns a kgo callback that records a change of a member's assignment.
 func (r *groupWorkload) rebalanceCallback(member string, kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
 	return func(_ context.Context, _ *kgo.Client, all map[string][]int32) {
 		r.mu.Lock()
@@ -58,7 +59,7 @@ func (r *groupWorkload) rebalanceCallback(member string, kind history.Kind, resu
 	}
 }
 
-// runMember reads and commits, a few records at a time, until ctx is done; then it leaves the group.
+// runMember consumes and commits a few records at a time until ctx is done, then leaves the group.
 func (r *groupWorkload) runMember(ctx context.Context, address, name string, protocol []kgo.Opt) error {
 	c, err := kgo.NewClient(append(protocol[:len(protocol):len(protocol)], kgo.SeedBrokers(address), kgo.ConsumerGroup(r.group), kgo.ConsumeTopics(r.topic), kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
@@ -77,12 +78,12 @@ func (r *groupWorkload) runMember(ctx context.Context, address, name string, pro
 			r.commit(ctx, c, name, records)
 		}
 		c.AllowRebalance()
-		time.Sleep(2 * time.Millisecond) // so that the work lasts for all kills
+		time.Sleep(2 * time.Millisecond) // make the input last through all kills
 	}
 	return nil
 }
 
-// recordReads notes records that a member was given.
+// recordReads records that a member received records.
 func (r *groupWorkload) recordReads(member string, records []*kgo.Record) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -93,7 +94,8 @@ func (r *groupWorkload) recordReads(member string, records []*kgo.Record) {
 	}
 }
 
-// commit commits that a member has read records, and notes what came of it. After an error the group goes back to what is committed.
+// commit commits the offsets of records and adds the outcome to the history. After an error the
+// group resumes from the committed offsets.
 func (r *groupWorkload) commit(ctx context.Context, c *kgo.Client, member string, records []*kgo.Record) {
 	next := map[int32]int64{}
 	for _, rec := range records {
@@ -114,8 +116,9 @@ func (r *groupWorkload) commit(ctx context.Context, c *kgo.Client, member string
 	}
 }
 
-// TestKillNineWithGroups kills the broker under the members of a group that read and commit, one of whom leaves for another after each
-// restart: no commit that was acknowledged is lost (O1, O2; Bufstream), and each record is read. Once the members assign, and once the broker does.
+// TestKillNineWithGroups kills the broker while group members consume and commit, and replaces one
+// member after each restart. No acknowledged commit may be lost (O1, O2; a bug found in Bufstream),
+// and every record must be read. It covers the classic and the consumer protocol.
 func TestKillNineWithGroups(t *testing.T) {
 	if testing.Short() {
 		t.Skip("kills and restarts a broker eight times")
@@ -140,7 +143,7 @@ func killUnderGroup(t *testing.T, classic bool, protocol ...kgo.Opt) {
 		joined++
 		name := fmt.Sprint("member-", joined)
 		ctx, cancel := context.WithCancel(t.Context())
-		members.Go(func() { // ends with ctx
+		members.Go(func() {
 			if err := r.runMember(ctx, b.Address, name, protocol); err != nil {
 				failed <- err
 			}
@@ -193,7 +196,7 @@ func killUnderGroup(t *testing.T, classic bool, protocol ...kgo.Opt) {
 	}
 }
 
-// produceInput writes the records that the group reads.
+// produceInput writes the records that the group consumes.
 func produceInput(t *testing.T, h *history.History, address, topic string) {
 	t.Helper()
 	c, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.DefaultProduceTopic(topic))
@@ -218,15 +221,15 @@ func produceInput(t *testing.T, h *history.History, address, topic string) {
 	}
 }
 
-// waitUntil waits for done.
+// waitUntil polls done. It fails the test if the broker exits or a minute passes.
 func waitUntil(t *testing.T, b *subject.Broker, condition string, done func() bool) {
 	t.Helper()
 	for start := time.Now(); !done(); time.Sleep(time.Millisecond) {
 		switch {
 		case !b.Alive():
-			t.Fatalf("the broker ended by itself before %s", condition)
+			t.Fatalf("the broker exited before %s", condition)
 		case time.Since(start) > time.Minute:
-			t.Fatalf("it is not so within a minute that %s", condition)
+			t.Fatalf("timed out after a minute waiting until %s", condition)
 		}
 	}
 }

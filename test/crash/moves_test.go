@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestKillNineWhileReplicasMove kills the broker while its replicas are on their way between two log directories, there and back.
+// TestKillNineWhileReplicasMove kills the broker while replicas move back and forth between two log
+// directories.
 func TestKillNineWhileReplicasMove(t *testing.T) {
 	if testing.Short() {
 		t.Skip("kills and restarts a broker fifteen times")
@@ -40,9 +41,9 @@ func TestKillNineWhileReplicasMove(t *testing.T) {
 			time.Sleep(time.Duration(rand.IntN(100)) * time.Millisecond)
 		}
 	})
-	done := strings.Count(b.Output(), "a replica was moved")
-	t.Logf("%d requests for moves were answered, %d moves have ended", moves, done)
-	if moves == 0 { // that one ends is a matter of luck where the machine is busy: the next kill may come first
-		t.Error("no move has begun, so nothing was tried")
+	done := strings.Count(b.Output(), "moved replica")
+	t.Logf("%d move requests got a response, %d moves completed", moves, done)
+	if moves == 0 { // completion is not required: on a busy machine a kill may always come first
+		t.Error("no move was started, so nothing was tested")
 	}
 }

@@ -1,4 +1,5 @@
-// Package dumplog lets Apache Kafka's own kafka-dump-log read the data directory of the broker under test.
+// Package dumplog checks that Apache Kafka's kafka-dump-log can read the log directory of the
+// broker under test.
 package dumplog
 
 import (
@@ -20,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
-// filledTopic is what fill has produced.
+// filledTopic describes the topic that createFilledTopic wrote.
 type filledTopic struct {
 	topic   string
 	records int
@@ -29,7 +30,7 @@ type filledTopic struct {
 
 var codecs = []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()}
 
-// createFilledTopic writes more than 3 MB in every codec to one partition, whose segments have 1 MiB.
+// createFilledTopic writes more than 3 MB, using every codec, to one partition with 1 MiB segments.
 func createFilledTopic(t *testing.T, address string) filledTopic {
 	t.Helper()
 	w := filledTopic{topic: subject.CreateTopic(t, address, 1, "segment.bytes=1048576"), codecs: map[string]bool{}}
@@ -40,7 +41,7 @@ func createFilledTopic(t *testing.T, address string) filledTopic {
 			t.Fatal(err)
 		}
 		for range 1500 {
-			value := make([]byte, 1000) // which compress to half their size
+			value := make([]byte, 1000) // compresses to about half
 			for i := range 500 {
 				value[i] = byte('0' + random.IntN(64))
 			}
@@ -66,7 +67,7 @@ func createFilledTopic(t *testing.T, address string) filledTopic {
 	return w
 }
 
-// partitionFiles lists the files of the partition with a suffix, in order.
+// partitionFiles returns the sorted paths of the files of partition 0 that have the suffix.
 func partitionFiles(t *testing.T, dir, topic, suffix string) []string {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, topic+"-0", "*"+suffix))
@@ -77,7 +78,7 @@ func partitionFiles(t *testing.T, dir, topic, suffix string) []string {
 	return names
 }
 
-// checkWithDumpLog reads the partition with kafka-dump-log and returns what is wrong with it.
+// checkWithDumpLog runs kafka-dump-log on the partition's files and returns the problems found.
 func checkWithDumpLog(t *testing.T, dir string, w filledTopic) (problems []string) {
 	t.Helper()
 	report := func(s string) { problems = append(problems, s) }
@@ -92,7 +93,7 @@ func checkWithDumpLog(t *testing.T, dir string, w filledTopic) (problems []strin
 		}
 		return out, errs
 	}
-	// The tool finds a gap before the first offset of each file but the first; that is no gap of ours.
+	// The tool reports a spurious gap before the first offset of every segment but the first.
 	spuriousGaps := map[string]bool{}
 	for _, s := range segments {
 		base, _ := strconv.Atoi(strings.TrimSuffix(filepath.Base(s), ".log"))
@@ -102,7 +103,7 @@ func checkWithDumpLog(t *testing.T, dir string, w filledTopic) (problems []strin
 	out, errs := run("--files", strings.Join(segments, ","), "--deep-iteration", "--print-data-log")
 	for line := range strings.Lines(errs) {
 		line = strings.TrimSpace(line)
-		if !spuriousGaps[line] && !strings.HasPrefix(line, "Non-consecutive offsets in ") { // the next line says which
+		if !spuriousGaps[line] && !strings.HasPrefix(line, "Non-consecutive offsets in ") { // the next line has the details
 			report(line)
 		}
 	}
@@ -144,7 +145,7 @@ func checkWithDumpLog(t *testing.T, dir string, w filledTopic) (problems []strin
 		if suffix == ".index" && strings.Count(out, "passed sanity check") != len(indexes) {
 			report("the index sanity check says: " + out)
 		}
-		for _, how := range [][]string{{}, {"--verify-index-only"}} { // each entry against the segment
+		for _, how := range [][]string{{}, {"--verify-index-only"}} { // checks each entry against the segment
 			out, errs := run(append(how, "--files", list)...)
 			problems = append(problems, indexProblems(out+errs)...)
 		}
@@ -160,7 +161,7 @@ func checkWithDumpLog(t *testing.T, dir string, w filledTopic) (problems []strin
 	return problems
 }
 
-// indexProblems picks the lines with which the tool complains about an index.
+// indexProblems returns the output lines in which the tool reports a problem with an index.
 func indexProblems(out string) (problems []string) {
 	for line := range strings.Lines(out) {
 		for _, word := range []string{"Mismatches", "mismatch", "Found timestamp", "out of order", "corrupt", "Index offset", "Exception"} {
@@ -185,7 +186,7 @@ func TestMoldauDirectory(t *testing.T) {
 	for _, problem := range checkWithDumpLog(t, dir, w) {
 		t.Error(problem)
 	}
-	b.Restart(t) // and after a crash and its recovery
+	b.Restart(t) // repeat after a crash and recovery
 	b.Kill()
 	b.Restart(t)
 	b.Stop(t)
@@ -194,7 +195,8 @@ func TestMoldauDirectory(t *testing.T) {
 	}
 }
 
-// TestCheckerDetectsCorruption reads a directory of Apache Kafka, in which nothing is wrong, and then one byte.
+// TestCheckerDetectsCorruption tests the checker: it must accept a directory written by Apache
+// Kafka and reject it once a bit is flipped.
 func TestCheckerDetectsCorruption(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts Apache Kafka")

@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestConsumerOffsets: Kafka's decoder reads what the coordinator of groups writes of a group of each protocol, from its first member to
-// its deletion.
+// TestConsumerOffsets checks that Kafka's decoder reads the __consumer_offsets records of a group
+// of each protocol, from its first member to its deletion.
 func TestConsumerOffsets(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it starts Java")
@@ -30,7 +30,7 @@ func TestConsumerOffsets(t *testing.T) {
 	offset := func(group string) string {
 		return `{"type":"1","data":{"group":"` + group + `","topic":"` + topic + `","partition":0}}`
 	}
-	for _, record := range []string{ // … is anything
+	for _, record := range []string{ // … matches anything
 		classic + `…"protocolType":"consumer","generation":1,"protocol":"range","leader":"dumped-…"clientId":"dumped","clientHost":"/127.0.0.1",` +
 			`"rebalanceTimeout":42000,"sessionTimeout":41000,"subscription":{"topics":["` + topic + `"]…{"topic":"` + topic + `","partitions":[0]}`,
 		classic + `…"generation":2,"protocol":null,"leader":null,…"members":[]`,
@@ -55,7 +55,8 @@ func TestConsumerOffsets(t *testing.T) {
 	}
 }
 
-// runGroupLifecycle has a member of a group write a record, commit the first of the topic and leave, and deletes the group.
+// runGroupLifecycle produces a record, has a group member consume it, commit and leave, and then
+// deletes the group.
 func runGroupLifecycle(t *testing.T, address, topic, group string, options ...kgo.Opt) {
 	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(address), kgo.ClientID("dumped"), kgo.DefaultProduceTopic(topic), kgo.ConsumeTopics(topic),
 		kgo.ConsumerGroup(group), kgo.Balancers(kgo.RangeBalancer()), kgo.SessionTimeout(41*time.Second), kgo.RebalanceTimeout(42*time.Second),

@@ -12,7 +12,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestTransactionState: Kafka's decoder reads what the coordinator of transactions writes, and the markers.
+// TestTransactionState checks that Kafka's decoder reads the __transaction_state records and the
+// transaction markers.
 func TestTransactionState(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it starts Java")

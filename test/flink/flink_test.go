@@ -83,8 +83,8 @@ func newJob(t *testing.T, address, topic string) *job {
 	return &job{t: t, address: address, topic: topic, dir: dir, classPath: dir + string(os.PathListSeparator) + classPath}
 }
 
-// run starts the job, waits for its snapshot and checks the topic. If pending is set, the snapshot's
-// transaction stays open. The caller kills the job with stop.
+// run starts the job, waits for its snapshot and checks the topic. If pending is set, the
+// snapshot's transaction stays open. The caller kills the job with stop.
 func (j *job) run(pending bool) (stop func()) {
 	ctx, cancel := context.WithTimeout(j.t.Context(), runTimeout)
 	defer cancel()
@@ -145,8 +145,8 @@ func (j *job) start(ctx context.Context, kind string) (stop func()) {
 	return stop
 }
 
-// checkCommitted checks that the committed records are the numbers below end, once each. A duplicate
-// that follows the last of them is found by the check after the next run.
+// checkCommitted checks that the committed records are the numbers below end, once each. A
+// duplicate that follows the last of them is found by the check after the next run.
 func (j *job) checkCommitted(ctx context.Context, end int) {
 	counts := j.read(ctx, kgo.ReadCommitted(), func(counts map[int]int) bool { return len(counts) >= end })
 	for n, count := range counts {

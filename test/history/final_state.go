@@ -13,11 +13,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// RecordFinalState notes what is left of topics when all is over: the records that consumers of committed records find, up to where the topics end
-// now, and where that is. of names the record that a value was made of; nil where none was.
+// RecordFinalState records the state of topics at the end of a test: the bounds of each partition,
+// every record visible to a read_committed consumer, and the producers' batch headers. sourceOf
+// maps the value of a copied record to the value of its source; it is nil if no records were
+// copied.
 func (h *History) RecordFinalState(ctx context.Context, address string, sourceOf func(value string) string, topics ...string) error {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topics...), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()) // a marker may be the last there is
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()) // the last record may be a marker
 	if err != nil {
 		return err
 	}
@@ -41,13 +43,14 @@ func (h *History) RecordFinalState(ctx context.Context, address string, sourceOf
 		})
 	}
 	if err != nil {
-		return fmt.Errorf("read the end of %q, of which %d partitions are left: %w", topics, len(remaining), err)
+		return fmt.Errorf("read final state of %q (%d partitions remaining): %w", topics, len(remaining), err)
 	}
 	return h.recordBatches(ctx, address, topics)
 }
 
-// recordBatches notes the batches of producers. It has a client that consumes nothing: on the connection of one that does, each fetch waits
-// until the one before has found a new record, or 5 seconds have passed.
+// recordBatches records a Batch event for every batch that has a producer ID. It uses a client that
+// does not consume, because on a consumer's connection each fetch would queue after a long poll of
+// up to 5 seconds.
 func (h *History) recordBatches(ctx context.Context, address string, topics []string) error {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	if err != nil {
@@ -75,7 +78,8 @@ func (h *History) recordBatches(ctx context.Context, address string, topics []st
 	return failed
 }
 
-// fetch returns whole batches and perhaps a part of one, as they are in the log from the one on that has the offset.
+// fetch returns the raw batches starting with the one that contains the offset. The last batch may
+// be incomplete.
 func fetch(ctx context.Context, leader *kgo.Broker, topic [16]byte, at Location) ([]byte, error) {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = 1000, 1, 1<<20
@@ -89,13 +93,14 @@ func fetch(ctx context.Context, leader *kgo.Broker, topic [16]byte, at Location)
 		return nil, err
 	}
 	if len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
-		return nil, fmt.Errorf("the answer to a fetch at %v has no partition, and code %d", at, resp.ErrorCode)
+		return nil, fmt.Errorf("fetch response for %v has no partition (error code %d)", at, resp.ErrorCode)
 	}
 	got := resp.Topics[0].Partitions[0]
 	return got.RecordBatches, kerr.ErrorForCode(got.ErrorCode)
 }
 
-// recordBatchHeaders notes whole batches, which follow one another, and returns where the next one begins.
+// recordBatchHeaders records the complete batches in a fetch response and returns the offset after
+// the last one.
 func (h *History) recordBatchHeaders(at Location, batches []byte) (next int64, err error) {
 	const control = 1 << 5
 	for next = at.Offset; len(batches) >= 61; {
@@ -114,7 +119,7 @@ func (h *History) recordBatchHeaders(at Location, batches []byte) (next int64, e
 				var r kmsg.Record
 				var m kmsg.EndTxnMarker
 				if r.ReadFrom(b.Records) != nil || m.ReadFrom(r.Value) != nil {
-					return 0, fmt.Errorf("the marker at %v cannot be read: %x", at, b.Records)
+					return 0, fmt.Errorf("cannot decode the marker at %v: %x", at, b.Records)
 				}
 				stamp.CoordinatorEpoch = m.CoordinatorEpoch
 			}
@@ -122,12 +127,13 @@ func (h *History) recordBatchHeaders(at Location, batches []byte) (next int64, e
 		}
 	}
 	if next == at.Offset {
-		return 0, fmt.Errorf("%d bytes have no whole batch at %v", len(batches), at)
+		return 0, fmt.Errorf("no complete batch in %d bytes at %v", len(batches), at)
 	}
 	return next, nil
 }
 
-// RecordBounds notes where the partitions of topics end now. A broker that has just started is asked until it knows.
+// RecordBounds records the last stable offset and high watermark of each partition. It retries
+// retriable errors for up to a minute, because the broker may have just started.
 func (h *History) RecordBounds(ctx context.Context, address string, topics ...string) error {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	if err != nil {
@@ -143,7 +149,7 @@ func (h *History) RecordBounds(ctx context.Context, address string, topics ...st
 	}
 }
 
-// recordBounds returns the last stable offset of each partition that has records.
+// recordBounds makes one attempt and returns the last stable offset of each non-empty partition.
 func (h *History) recordBounds(ctx context.Context, admin *kadm.Client, topics []string) (map[Location]int64, error) {
 	from := Now()
 	stable, err := admin.ListCommittedOffsets(ctx, topics...)
@@ -169,7 +175,8 @@ func (h *History) recordBounds(ctx context.Context, admin *kadm.Client, topics [
 	return stableOffsets, nil
 }
 
-// RecordPositions notes a group's positions in the partitions of a topic, once no transaction is open that may change them.
+// RecordPositions records a group's committed offsets for a topic, after waiting for pending
+// transactional commits to complete.
 func (h *History) RecordPositions(ctx context.Context, address, group, topic string, partitions int32) error {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	if err != nil {
@@ -185,7 +192,7 @@ func (h *History) RecordPositions(ctx context.Context, address, group, topic str
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("positions of the group %s: %w", group, err)
+		return fmt.Errorf("fetch committed offsets of group %s: %w", group, err)
 	}
 	for p := range partitions {
 		at := int64(-1)

@@ -1,8 +1,10 @@
-// Package history records what clients of a broker see, and checks it against what must hold (docs/verification.md: R1, T1, O1, G1 …).
+// Package history records what the clients of a broker observe and checks it against the invariants
+// in docs/verification.md (R1, T1, O1, G1 and so on).
 //
-// A client notes an event for each answer, and for each request that never had one. The rules know nothing of the broker, of how it
-// was disturbed, or of what the clients are for; each is a few lines in rules_*.go, and history_test.go shows each of them fail. A
-// history that is found wrong can be read by a person: it is a file with an event a line.
+// A client records an event for each response and for each request that got none. The rules know
+// nothing about the broker, the injected faults or the workload. Each rule is a short function in
+// rules_*.go, and history_test.go shows that each can fail. A history is written as one JSON event
+// per line, so that a person can inspect a violation.
 package history
 
 import (
@@ -16,38 +18,42 @@ import (
 	"time"
 )
 
-// Kind is what an event tells of.
+// Kind is the type of an event.
 type Kind string
 
-// The kinds of events, with the fields that they have beside Kind, Client, From and To.
+// The event kinds. Each comment lists the fields that are set in addition to Kind, Client, From and
+// To.
 const (
-	Send     Kind = "send"     // a record was sent: Place, Value, Result; ID and Txn
-	Begin    Kind = "begin"    // a client took a transactional id, and whoever had it is fenced: ID, Result
-	End      Kind = "end"      // a transaction is to be committed, or with Abort aborted: ID, Txn, Result. Noted before it is asked for too
-	Read     Kind = "read"     // a consumer of committed records was given one: Place, Value
-	Assign   Kind = "assign"   // a member of a group was given a partition: Group, Place
-	Revoke   Kind = "revoke"   // it gives the partition back: Group, Place; Result is Unknown where it had lost it before
-	Rewind   Kind = "rewind"   // it goes back to what is committed, of its own accord: Place
-	Commit   Kind = "commit"   // a group's position in a partition was committed: Group, Generation, Place, Result; Txn
-	Position Kind = "position" // a group's position was asked for, and waited for transactions; -1 for none: Group, Place
-	Log      Kind = "log"      // a record that consumers of committed records find when all is over: Place, Value, Of
-	Bounds   Kind = "bounds"   // of a partition: Place has the last stable offset, Until the high watermark
-	Batch    Kind = "batch"    // of a producer, as it is in the log when all is over: Place, Until is behind its last record, Producer
-	Stable   Kind = "calm"     // nothing has disturbed a group for so long that all its partitions have members: Group
+	Send  Kind = "send"  // a record was produced: Location, Value, Result; ID and Txn if transactional
+	Begin Kind = "begin" // a client took over a transactional ID, fencing its previous owner: ID, Result
+	// a commit or abort, recorded both before and after the request: ID, Txn, Abort, Result
+	End    Kind = "end"
+	Read   Kind = "read"   // a read_committed consumer received a record: Location, Value
+	Assign Kind = "assign" // a group member was assigned a partition: Group, Location
+	// a member released a partition: Group, Location; Result is Unknown if it was lost
+	Revoke Kind = "revoke"
+	Rewind Kind = "rewind" // a member rewound to the committed offset: Location
+	// a group offset was committed: Group, Generation, Location, Result; Txn if transactional
+	Commit   Kind = "commit"
+	Position Kind = "position" // a stable committed offset was fetched (-1 if none): Group, Location
+	Log      Kind = "log"      // a committed record in the final log: Location, Value, Source
+	Bounds   Kind = "bounds"   // Location has the last stable offset, Until the high watermark
+	Batch    Kind = "batch"    // a batch in the final log: Location, Until (exclusive end offset), Producer
+	Stable   Kind = "calm"     // faults have stopped and every partition should have an owner: Group
 )
 
-// Result is what a client knows of the outcome. An answer that never came, and each error that does not prove the contrary, is
-// Unknown: what was asked for may have happened, and may still happen.
+// Result is the outcome of a request as known to the client. A missing response, or an error that
+// does not prove failure, is Unknown: the request may have taken effect or may still do so.
 type Result string
 
-// The results.
+// The possible results.
 const (
 	Unknown Result = ""
 	OK      Result = "ok"
 	Failed  Result = "failed"
 )
 
-// Location is an offset of a partition.
+// Location identifies an offset in a topic partition.
 type Location struct {
 	Topic     string `json:"topic,omitempty"`
 	Partition int32  `json:"partition"`
@@ -56,57 +62,59 @@ type Location struct {
 
 func (p Location) String() string { return fmt.Sprintf("%s-%d@%d", p.Topic, p.Partition, p.Offset) }
 
-// partition is the place without its offset.
+// partition returns p with a zero offset, for use as a per-partition map key.
 func (p Location) partition() Location { p.Offset = 0; return p }
 
-// Event is something that a client saw. Values are unique: a value names the record that was sent with it.
+// Event is one observation by a client. Record values must be unique, because the rules identify a
+// record by its value.
 type Event struct {
 	Kind   Kind   `json:"kind"`
 	Client string `json:"client"`
-	From   int64  `json:"from"` // when it was asked for, in nanoseconds of this machine's clock
-	To     int64  `json:"to"`   // when the answer was there, or it was given up
+	From   int64  `json:"from"` // request time, in Unix nanoseconds
+	To     int64  `json:"to"`   // time of the response, or of giving up
 	Result Result `json:"result,omitempty"`
 	Location
 	Value      string        `json:"value,omitempty"`
-	Source     string        `json:"of,omitempty"`  // the value of the record that this one was made of
-	ID         string        `json:"id,omitempty"`  // transactional
-	Txn        int           `json:"txn,omitempty"` // number among the client's transactions, from 1 on; 0: none
+	Source     string        `json:"of,omitempty"`  // value of the record that this one was copied from
+	ID         string        `json:"id,omitempty"`  // transactional ID
+	Txn        int           `json:"txn,omitempty"` // the client's transaction number, from 1; 0 if none
 	Abort      bool          `json:"abort,omitempty"`
 	Group      string        `json:"group,omitempty"`
-	Generation int32         `json:"generation,omitempty"` // 0: not known
+	Generation int32         `json:"generation,omitempty"` // 0 if unknown
 	Until      int64         `json:"until,omitempty"`
 	Producer   *ProducerInfo `json:"producer,omitempty"`
 }
 
-// ProducerInfo is what a producer marks its batches with.
+// ProducerInfo holds the producer fields of a batch.
 type ProducerInfo struct {
 	ID       int64 `json:"id"`
 	Epoch    int16 `json:"epoch"`
 	Sequence int32 `json:"sequence"` // of the first record
 	Marker   bool  `json:"marker,omitempty"`
-	// CoordinatorEpoch is of who wrote the marker.
+	// CoordinatorEpoch is the epoch of the transaction coordinator that wrote the marker.
 	CoordinatorEpoch int32 `json:"coordinator_epoch,omitempty"`
 }
 
 func (e *Event) String() string {
-	line, _ := json.Marshal(e) // numbers and strings always can be
+	line, _ := json.Marshal(e) // cannot fail for numbers and strings
 	return string(line)
 }
 
-// History is the events of all clients.
+// History collects the events of all clients. It is safe for concurrent use.
 type History struct {
 	mu     sync.Mutex
 	events []Event
 	out    io.Writer
 }
 
-// New returns an empty history. Where out is not nil each event is written there at once, so that it outlives a kill of the client.
+// New returns an empty history. If out is not nil, each event is written to out immediately instead
+// of being kept in memory, so that it survives a kill of the client.
 func New(out io.Writer) *History { return &History{out: out} }
 
-// Now is the time for From and To.
+// Now returns the current time in the unit of Event.From and Event.To.
 func Now() int64 { return time.Now().UnixNano() }
 
-// Record adds events; those without a To have ended now.
+// Record adds events to the history. A zero To defaults to now, and a zero From defaults to To.
 func (h *History) Record(events ...Event) {
 	now := Now()
 	h.mu.Lock()
@@ -126,7 +134,8 @@ func (h *History) Record(events ...Event) {
 	}
 }
 
-// Load adds events that were written by the history of another process. A last line that was cut off by its end is left out.
+// Load adds the events that another process wrote. It ignores a malformed last line, which a kill
+// may have truncated.
 func (h *History) Load(in io.Reader) error {
 	lines := bufio.NewScanner(in)
 	for n := 1; lines.Scan(); n++ {
@@ -142,7 +151,7 @@ func (h *History) Load(in io.Reader) error {
 	return lines.Err()
 }
 
-// Write writes the events in the order of time.
+// Write writes the events as JSON lines, ordered by request time.
 func (h *History) Write(out io.Writer) error {
 	for _, e := range h.sorted() {
 		if _, err := fmt.Fprintln(out, e); err != nil {
@@ -152,7 +161,7 @@ func (h *History) Write(out io.Writer) error {
 	return nil
 }
 
-// sorted lists the events by when they were asked for.
+// sorted returns the events ordered by request time.
 func (h *History) sorted() []*Event {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -164,23 +173,23 @@ func (h *History) sorted() []*Event {
 	return list
 }
 
-// Rule is something that must hold of every history.
+// Rule is an invariant that every history must satisfy.
 type Rule struct {
-	Name        string // in docs/verification.md
+	Name        string // ID in docs/verification.md
 	Description string
 	check       func(*index, reportFunc)
 }
 
-// reportFunc tells of one way in which a rule is broken, with the events that show it.
+// reportFunc reports one violation of a rule, with the events that prove it.
 type reportFunc func(message string, evidence ...*Event)
 
-// Rules are all rules.
+// Rules returns all rules.
 func Rules() []Rule { return slices.Concat(recordRules, transactionRules, groupRules) }
 
-// maxViolationsPerRule is how many complaints of a rule are kept: one bug makes thousands.
+// maxViolationsPerRule limits the output, because one bug can cause thousands of violations.
 const maxViolationsPerRule = 5
 
-// Check says how the rules are broken; nothing where they hold.
+// Check evaluates all rules and returns a description of each violation.
 func (h *History) Check() (violations []string) {
 	s := buildIndex(h.sorted())
 	for _, r := range Rules() {
@@ -202,16 +211,16 @@ func (h *History) Check() (violations []string) {
 	return violations
 }
 
-// index is a history as rules look at it.
+// index organizes the events of a history for the rules.
 type index struct {
-	byKind map[Kind][]*Event   // each kind by time
-	sent   map[string]*Event   // by value
-	log    map[string]*Event   // by value, the first with it
-	logAt  map[Location]*Event // the log by place
-	ends   map[txn]*Event      // with what is known at last
+	byKind map[Kind][]*Event   // ordered by request time
+	sent   map[string]*Event   // Send events by value
+	log    map[string]*Event   // first Log event with each value
+	logAt  map[Location]*Event // Log events by location
+	ends   map[txn]*Event      // latest End event of each transaction
 }
 
-// txn is a transaction: the n-th of a client.
+// txn identifies the n-th transaction of a client.
 type txn struct {
 	client string
 	n      int
@@ -236,8 +245,8 @@ func buildIndex(events []*Event) *index {
 	return s
 }
 
-// commitPoint is when what e did was to take effect: e itself, or the end of its transaction. nil where that was never asked for, or is an
-// abort.
+// commitPoint returns the event at which e takes effect: e itself, or the commit of its
+// transaction. It returns nil if the transaction was aborted or its commit was never requested.
 func (s *index) commitPoint(e *Event) *Event {
 	if e.Txn == 0 {
 		return e
@@ -248,7 +257,7 @@ func (s *index) commitPoint(e *Event) *Event {
 	return nil
 }
 
-// tookEffect reports whether what e did is known to have taken effect.
+// tookEffect reports whether e and its commit point were both acknowledged.
 func (s *index) tookEffect(e *Event) bool {
 	end := s.commitPoint(e)
 	return e.Result == OK && end != nil && end.Result == OK

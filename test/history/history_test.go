@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// validHistory is a history in which nothing is wrong: records are sent to a topic; a copier takes two of them into a transaction and is killed
-// after it, another one takes the third; somebody reads the copies. Things happen one after another.
+// validHistory returns a sequential history that satisfies every rule. A producer writes three
+// records. One copier copies two of them in a transaction and is killed, a second copier copies the
+// third, and a consumer reads the copies.
 func validHistory() []Event {
 	in := func(offset int64) Location { return Location{"in", 0, offset} }
 	out := func(offset int64) Location { return Location{"out", 0, offset} }
@@ -64,34 +65,34 @@ func validHistory() []Event {
 	return events
 }
 
-// mutations are changes of that history, and the rule that each of them breaks.
+// mutations lists changes to the valid history, each with the rule that it violates.
 var mutations = []struct {
 	rule, name string
 	apply      func(*editableHistory)
 }{
-	{"R1", "two readers of an offset see two records", func(s *editableHistory) {
+	{"R1", "two consumers read different records at one offset", func(s *editableHistory) {
 		s.add(Event{Kind: Read, Client: "other", Location: Location{"out", 0, 0}, Value: "B"})
 	}},
 	{"R2", "an acknowledged record is lost", func(s *editableHistory) { s.drop(Log, "b") }},
-	{"R2", "a record is at another offset than was acknowledged", func(s *editableHistory) { s.find(Send, "c").Offset = 7 }},
-	{"R2", "a retry is told the offset of another record (T8)", func(s *editableHistory) { s.find(Send, "B").Offset = 0 }},
-	{"R3", "a record that nobody has sent", func(s *editableHistory) { s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "?"}) }},
-	{"R3", "a record that was refused", func(s *editableHistory) { s.find(Send, "c").Result = Failed }},
-	{"R4", "a record is there twice", func(s *editableHistory) { s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "c"}) }},
-	{"R5", "two records change places", func(s *editableHistory) { s.swap(Log, "a", "b") }},
+	{"R2", "a record is not at its acknowledged offset", func(s *editableHistory) { s.find(Send, "c").Offset = 7 }},
+	{"R2", "a retry is acknowledged with another record's offset (T8)", func(s *editableHistory) { s.find(Send, "B").Offset = 0 }},
+	{"R3", "the log has a record that was never sent", func(s *editableHistory) { s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "?"}) }},
+	{"R3", "the log has a rejected record", func(s *editableHistory) { s.find(Send, "c").Result = Failed }},
+	{"R4", "a record is duplicated", func(s *editableHistory) { s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "c"}) }},
+	{"R5", "two records are reordered", func(s *editableHistory) { s.swap(Log, "a", "b") }},
 	{"R6", "a reader skips a record", func(s *editableHistory) { s.drop(Read, "B") }},
-	{"R6", "a reader goes back", func(s *editableHistory) {
+	{"R6", "a consumer moves backwards", func(s *editableHistory) {
 		s.add(Event{Kind: Read, Client: "reader", Location: Location{"out", 0, 0}, Value: "A"})
 	}},
-	{"R7", "what was read is gone in the end", func(s *editableHistory) { s.drop(Log, "C") }},
-	{"R8", "the high watermark goes back", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 6}, Until: 6}) }},
-	{"R8", "the last stable offset is above it", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 9}, Until: 8}) }},
-	{"R9", "what was acknowledged is behind the end", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"in", 0, 2}, Until: 2}) }},
-	{"T1", "half of a transaction whose outcome is not known", func(s *editableHistory) { s.end("copier-1", 1).Result = Unknown; s.drop(Log, "B") }},
-	{"T1", "an aborted record is there", func(s *editableHistory) {
+	{"R7", "a consumed record is missing from the final log", func(s *editableHistory) { s.drop(Log, "C") }},
+	{"R8", "the high watermark decreases", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 6}, Until: 6}) }},
+	{"R8", "the last stable offset exceeds the high watermark", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 9}, Until: 8}) }},
+	{"R9", "an acknowledged record is beyond the high watermark", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"in", 0, 2}, Until: 2}) }},
+	{"T1", "a transaction with an unknown outcome is partly visible", func(s *editableHistory) { s.end("copier-1", 1).Result = Unknown; s.drop(Log, "B") }},
+	{"T1", "an aborted record is visible", func(s *editableHistory) {
 		s.add(Event{Kind: Log, Location: Location{"out", 0, 3}, Value: "lost", Source: "c"})
 	}},
-	{"T1", "the record of a client that was killed before the end", func(s *editableHistory) { s.end("copier-2", 2).Txn = 9 }},
+	{"T1", "a record of an unfinished transaction is visible", func(s *editableHistory) { s.end("copier-2", 2).Txn = 9 }},
 	{"T2", "a record is read before its commit", func(s *editableHistory) { s.find(Read, "A").From, s.find(Read, "A").To = 91, 95 }},
 	{"T2", "an aborted record is read", func(s *editableHistory) {
 		s.add(Event{Kind: Read, Client: "other", Location: Location{"out", 0, 3}, Value: "lost"})
@@ -109,30 +110,30 @@ var mutations = []struct {
 	{"T5", "a record is copied twice", func(s *editableHistory) { s.find(Log, "B").Source = "a" }},
 	{"T5", "a record is not copied", func(s *editableHistory) { s.drop(Log, "B") }},
 	{"T5", "the group would read a record again", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 2}}) }},
-	{"T6", "a transaction is open for ever", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 7}, Until: 9}) }},
-	{"T7", "an epoch goes back", func(s *editableHistory) { s.batch(5).Producer.Epoch = 0 }},
+	{"T6", "a transaction never completes", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 7}, Until: 9}) }},
+	{"T7", "a producer epoch decreases", func(s *editableHistory) { s.batch(5).Producer.Epoch = 0 }},
 	{"T7", "an older coordinator writes a marker", func(s *editableHistory) { s.batch(4).Producer.CoordinatorEpoch = 1 }},
 	{"T7", "a batch is missing", func(s *editableHistory) { s.batch(5).Producer.Sequence = 2 }},
-	{"O1", "a commit is forgotten", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, -1}}) }},
-	{"O1", "an older commit is back", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 2}}) }},
-	{"O1", "a position that nobody has committed", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 1}}) }},
-	{"O3", "a position counts though its transaction was aborted", func(s *editableHistory) { s.end("copier-2", 2).Abort = true }},
-	{"G1", "two members have a partition", func(s *editableHistory) {
+	{"O1", "an offset commit is lost", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, -1}}) }},
+	{"O1", "the committed offset reverts to an older one", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 2}}) }},
+	{"O1", "a fetched offset was never committed", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 1}}) }},
+	{"O3", "an offset from an aborted transaction is visible", func(s *editableHistory) { s.end("copier-2", 2).Abort = true }},
+	{"G1", "two members own the same partition", func(s *editableHistory) {
 		s.add(Event{Kind: Revoke, Client: "copier-1", Group: "g", Location: Location{"in", 0, 0}, Result: OK})
 	}},
 	{"G2", "a partition has no member", func(s *editableHistory) {
 		s.add(Event{Kind: Stable, Group: "g"})
 	}},
-	{"G3", "a commit of an older generation is taken", func(s *editableHistory) {
+	{"G3", "a commit from an older generation is accepted", func(s *editableHistory) {
 		s.add(Event{Kind: Commit, Client: "copier-1", Group: "g", Generation: 1, Location: Location{"in", 0, 3}, Result: OK})
 	}},
-	{"G4", "a position is committed over a record that nobody has read", func(s *editableHistory) { s.drop(Read, "a") }},
+	{"G4", "an offset is committed past an unread record", func(s *editableHistory) { s.drop(Read, "a") }},
 }
 
-// editableHistory is a history that is changed.
+// editableHistory is a list of events with helpers for mutating it.
 type editableHistory struct{ events []Event }
 
-// add tells an event behind all others.
+// add appends an event that happens after all others.
 func (s *editableHistory) add(e Event) {
 	e.From, e.To = s.events[len(s.events)-1].To+1, s.events[len(s.events)-1].To+5
 	s.events = append(s.events, e)
@@ -142,7 +143,7 @@ func (s *editableHistory) find(kind Kind, value string) *Event {
 	return &s.events[slices.IndexFunc(s.events, func(e Event) bool { return e.Kind == kind && e.Value == value })]
 }
 
-// batch is the one that begins at an offset.
+// batch returns the Batch event with the given base offset.
 func (s *editableHistory) batch(at int64) *Event {
 	return &s.events[slices.IndexFunc(s.events, func(e Event) bool { return e.Kind == Batch && e.Offset == at })]
 }
@@ -166,10 +167,11 @@ func check(events []Event) []string {
 	return h.Check()
 }
 
-// TestRulesDetectViolations plants what each rule is there for, and sees it found.
+// TestRulesDetectViolations checks that every rule has a mutation and detects each of its
+// mutations.
 func TestRulesDetectViolations(t *testing.T) {
 	if violations := check(validHistory()); len(violations) > 0 {
-		t.Fatalf("nothing is wrong, and these are found:\n%s", strings.Join(violations, "\n"))
+		t.Fatalf("violations reported for a valid history:\n%s", strings.Join(violations, "\n"))
 	}
 	for _, r := range Rules() {
 		found := false
@@ -181,16 +183,16 @@ func TestRulesDetectViolations(t *testing.T) {
 			s := &editableHistory{validHistory()}
 			p.apply(s)
 			if violations := check(s.events); !slices.ContainsFunc(violations, func(line string) bool { return strings.HasPrefix(line, r.Name+" ") }) {
-				t.Errorf("%s does not see that %s; found are:\n%s", r.Name, p.name, strings.Join(violations, "\n"))
+				t.Errorf("%s does not detect that %s; violations:\n%s", r.Name, p.name, strings.Join(violations, "\n"))
 			}
 		}
 		if !found {
-			t.Errorf("nothing shows that %s can fail", r.Name)
+			t.Errorf("no mutation shows that %s can fail", r.Name)
 		}
 	}
 }
 
-// TestLoad: a history outlives the process that wrote it, but for a line that its end has cut off.
+// TestLoad checks that a written history can be loaded again, ignoring a truncated last line.
 func TestLoad(t *testing.T) {
 	var file bytes.Buffer
 	New(&file).Record(validHistory()...)
@@ -202,10 +204,10 @@ func TestLoad(t *testing.T) {
 		}
 		var again bytes.Buffer
 		if err := h.Write(&again); err != nil || again.String() != whole {
-			t.Errorf("%v: what is written is not what was read:\n%s", err, again.String())
+			t.Errorf("%v: the history changed in a round trip:\n%s", err, again.String())
 		}
 	}
 	if err := New(nil).Load(strings.NewReader("{\n" + whole)); err == nil {
-		t.Error("a damaged line in the middle is passed over")
+		t.Error("Load ignored a corrupt line in the middle of the file")
 	}
 }

@@ -6,12 +6,13 @@ import (
 )
 
 var groupRules = []Rule{
-	{"O1", "a group's position is the newest that was committed", func(s *index, report reportFunc) {
+	{"O1", "a group's fetched offset is its latest committed offset", func(s *index, report reportFunc) {
 		for _, p := range s.byKind[Position] {
 			if !slices.ContainsFunc(s.byKind[Commit], func(c *Event) bool { return c.Group == p.Group }) {
-				continue // whoever commits has noted nothing
+				continue // the group's client does not record commits
 			}
-			// A commit that was over before the newest of those that p must know of began is not to be seen any more.
+			// Find the newest commit acknowledged before fetch p began. A commit that completed
+			// before that one began must no longer be visible.
 			var newest *Event
 			for _, c := range s.commitsOf(p) {
 				if s.tookEffect(c) && s.commitPoint(c).To < p.From && (newest == nil || s.commitPoint(c).From > s.commitPoint(newest).From) {
@@ -27,13 +28,13 @@ var groupRules = []Rule{
 			switch {
 			case valid:
 			case newest == nil:
-				report("nobody has committed that", p)
+				report("the offset was never committed", p)
 			default:
-				report("an older one, or none", newest, p)
+				report("the offset is stale or missing", newest, p)
 			}
 		}
 	}},
-	{"O3", "positions within a transaction count with its commit", func(s *index, report reportFunc) {
+	{"O3", "transactional offsets become visible only with the commit", func(s *index, report reportFunc) {
 		for _, p := range s.byKind[Position] {
 			var uncommitted *Event
 			for _, c := range s.commitsOf(p) {
@@ -47,23 +48,23 @@ var groupRules = []Rule{
 				uncommitted = c
 			}
 			if uncommitted != nil {
-				report("it was not committed, or not yet", uncommitted, p)
+				report("the offset is from an uncommitted transaction", uncommitted, p)
 			}
 		}
 	}},
-	{"G1", "a partition belongs to one member of a group at a time", func(s *index, report reportFunc) {
+	{"G1", "a partition has at most one owner in a group", func(s *index, report reportFunc) {
 		for _, list := range s.ownerships() {
 			slices.SortFunc(list, func(a, b ownership) int { return cmp.Compare(a.from.To, b.from.To) })
 			for i, t := range list[1:] {
 				if before := list[i]; before.until.From > t.from.To && before.from.Client != t.from.Client {
-					report("the first has it until the second, and the third begins before", before.from, before.until, t.from)
+					report("ownership from the first to the second event overlaps the third", before.from, before.until, t.from)
 				}
 			}
 		}
 	}},
-	{"G2", "where nothing goes wrong any more, each partition has a member", func(s *index, report reportFunc) {
+	{"G2", "after faults stop, every partition has an owner", func(s *index, report reportFunc) {
 		for _, stable := range s.byKind[Stable] {
-			last := map[Location]*Event{} // who was given a partition
+			last := map[Location]*Event{} // latest assignment per partition
 			for _, a := range s.byKind[Assign] {
 				if a.Group == stable.Group && a.To < stable.From {
 					last[a.partition()] = a
@@ -71,13 +72,13 @@ var groupRules = []Rule{
 			}
 			for _, a := range last {
 				if s.revokedBefore(a, stable) {
-					report("the first does not have it any more, and nobody has it since", a, stable)
+					report("the partition was revoked and not reassigned", a, stable)
 				}
 			}
 		}
 	}},
-	{"G3", "who commits in an older generation is refused", func(s *index, report reportFunc) {
-		newest := map[string]*Event{} // of each group, by generation
+	{"G3", "a commit from an older generation is rejected", func(s *index, report reportFunc) {
+		newest := map[string]*Event{} // per group, the commit with the highest generation
 		for _, e := range s.byKind[Commit] {
 			if e.Result != OK || e.Generation == 0 {
 				continue
@@ -86,11 +87,11 @@ var groupRules = []Rule{
 			case before == nil || e.Generation > before.Generation:
 				newest[e.Group] = e
 			case e.Generation < before.Generation && before.To < e.From:
-				report("the second was taken", before, e)
+				report("the second commit was accepted", before, e)
 			}
 		}
 	}},
-	{"G4", "what is committed was read", func(s *index, report reportFunc) {
+	{"G4", "every record below a committed offset was read", func(s *index, report reportFunc) {
 		read := map[Location]*Event{}
 		for _, e := range s.byKind[Read] {
 			if read[e.Location] == nil {
@@ -105,14 +106,14 @@ var groupRules = []Rule{
 			for at := c.Location; done[c.groupPartition()] < c.Offset; done[c.groupPartition()]++ {
 				at.Offset = done[c.groupPartition()]
 				if r := read[at]; s.logAt[at] != nil && (r == nil || r.From > c.To) {
-					report("nobody had read the second", c, s.logAt[at])
+					report("the record in the second event had not been read", c, s.logAt[at])
 				}
 			}
 		}
 	}},
 }
 
-// commitsOf lists the commits that p may tell of.
+// commitsOf returns the commits that may be visible to the offset fetch p.
 func (s *index) commitsOf(p *Event) (list []*Event) {
 	for _, c := range s.byKind[Commit] {
 		if c.groupPartition() == p.groupPartition() && c.Result != Failed {
@@ -122,18 +123,18 @@ func (s *index) commitsOf(p *Event) (list []*Event) {
 	return list
 }
 
-// revokedBefore reports whether a member that was given a partition did not have it any more at a time.
+// revokedBefore reports whether the assignment was revoked before the event at.
 func (s *index) revokedBefore(assignment, at *Event) bool {
 	return slices.ContainsFunc(s.byKind[Revoke], func(r *Event) bool {
 		return r.Client == assignment.Client && r.groupPartition() == assignment.groupPartition() && r.From > assignment.To && r.From < at.From
 	})
 }
 
-// ownership is the time for which a member certainly had a partition: until it gave it back, or where it lost it without a word to its
-// last commit that was taken.
+// ownership is an interval in which a member certainly owned a partition. It ends with the
+// revocation or, if the member lost the partition or died, with its last accepted commit.
 type ownership struct{ from, until *Event }
 
-// ownerships lists them for each partition of each group; there is at least one in each list.
+// ownerships returns the ownership intervals per group and partition. No list is empty.
 func (s *index) ownerships() map[groupPartition][]ownership {
 	lists := map[groupPartition][]ownership{}
 	for _, a := range s.byKind[Assign] {
@@ -156,7 +157,7 @@ func (s *index) ownerships() map[groupPartition][]ownership {
 	return lists
 }
 
-// groupPartition is a partition as one group sees it.
+// groupPartition identifies a partition within a consumer group.
 type groupPartition struct {
 	group     string
 	partition Location

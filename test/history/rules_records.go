@@ -6,38 +6,38 @@ import (
 )
 
 var recordRules = []Rule{
-	{"R1", "whoever reads an offset reads the same", func(s *index, report reportFunc) {
+	{"R1", "all consumers read the same record at an offset", func(s *index, report reportFunc) {
 		first := map[Location]*Event{}
 		for _, e := range s.byKind[Read] {
 			if before := first[e.Location]; before == nil {
 				first[e.Location] = e
 			} else if before.Value != e.Value {
-				report("two values", before, e)
+				report("different values at one offset", before, e)
 			}
 		}
 	}},
-	{"R2", "what was acknowledged is there, where it was acknowledged", func(s *index, report reportFunc) {
+	{"R2", "an acknowledged record is at its acknowledged offset", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Send] {
 			if found := s.logAt[e.Location]; s.tookEffect(e) && (found == nil || found.Value != e.Value) {
 				report("lost", e)
 			}
 		}
 	}},
-	{"R3", "nothing is there that was not sent", func(s *index, report reportFunc) {
+	{"R3", "the log contains only records that were sent", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Log] {
 			if sent := s.sent[e.Value]; sent == nil && e.Source == "" || sent != nil && sent.Result == Failed {
-				report("invented", e)
+				report("never sent, or rejected", e)
 			}
 		}
 	}},
-	{"R4", "nothing is there twice", func(s *index, report reportFunc) {
+	{"R4", "no record is duplicated", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Log] {
 			if first := s.log[e.Value]; first != e {
-				report("twice", first, e)
+				report("duplicate record", first, e)
 			}
 		}
 	}},
-	{"R5", "a partition has what a client sent in the order in which it was sent", func(s *index, report reportFunc) {
+	{"R5", "a partition preserves each client's send order", func(s *index, report reportFunc) {
 		type producerPartition struct {
 			client    string
 			partition Location
@@ -55,8 +55,8 @@ var recordRules = []Rule{
 			last[k] = sent
 		}
 	}},
-	{"R6", "a consumer is given one record after another, and skips none", func(s *index, report reportFunc) {
-		next := map[Location]*Event{} // by place, what comes behind
+	{"R6", "a consumer receives records in order and without gaps", func(s *index, report reportFunc) {
+		next := map[Location]*Event{} // successor of each record in the log
 		last := map[Location]*Event{}
 		for _, e := range s.byKind[Log] {
 			if before := last[e.partition()]; before != nil {
@@ -66,51 +66,52 @@ var recordRules = []Rule{
 		}
 		s.forEachReadPair(func(before, e *Event) {
 			if want := next[before.Location]; e.Offset <= before.Offset || want != nil && want.Location != e.Location {
-				report("the second comes behind the first", before, e)
+				report("the second read does not directly follow the first", before, e)
 			}
 		})
 	}},
-	{"R7", "what a consumer was given stays", func(s *index, report reportFunc) {
+	{"R7", "a consumed record stays in the log", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Read] {
 			if found := s.logAt[e.Location]; found == nil || found.Value != e.Value {
-				report("gone", e)
+				report("missing from the final log", e)
 			}
 		}
 	}},
-	{"R8", "the last stable offset is not above the high watermark, and neither goes back", func(s *index, report reportFunc) {
+	{"R8", "the last stable offset is at most the high watermark, and neither decreases", func(s *index, report reportFunc) {
 		last := map[Location]*Event{}
 		for _, e := range s.byKind[Bounds] {
 			before := last[e.partition()]
 			if e.Offset > e.Until {
-				report("above", e)
+				report("last stable offset above the high watermark", e)
 			}
 			if before != nil && before.To < e.From && (e.Offset < before.Offset || e.Until < before.Until) {
-				report("back", before, e)
+				report("offset decreased", before, e)
 			}
 			last[e.partition()] = e
 		}
 	}},
-	{"R9", "a partition ends behind all that was acknowledged before", checkHighWatermarkCoversAcks},
+	{"R9", "the high watermark is above every previously acknowledged record", checkHighWatermarkCoversAcks},
 }
 
-// checkHighWatermarkCoversAcks is R9.
+// checkHighWatermarkCoversAcks implements R9.
 func checkHighWatermarkCoversAcks(s *index, report reportFunc) {
 	for _, b := range s.byKind[Bounds] {
 		for _, e := range s.byKind[Send] {
 			if e.Result == OK && e.partition() == b.partition() && e.To < b.From && e.Offset >= b.Until {
-				report("the second tells of less than was acknowledged", e, b)
+				report("the high watermark does not cover an acknowledged record", e, b)
 			}
 		}
 	}
 }
 
-// forEachReadPair calls fn with each two records of a partition that a consumer was given one after the other, while it had the partition.
+// forEachReadPair calls fn for each pair of consecutive reads of a partition by one consumer,
+// unless the consumer was reassigned the partition or rewound in between.
 func (s *index) forEachReadPair(fn func(before, e *Event)) {
 	type reader struct {
 		client    string
 		partition Location
 	}
-	resetTimes := map[reader][]int64{} // when it was given the partition or went back in it, ascending
+	resetTimes := map[reader][]int64{} // assignments and rewinds, ascending
 	for _, e := range slices.Concat(s.byKind[Assign], s.byKind[Rewind]) {
 		k := reader{e.Client, e.partition()}
 		resetTimes[k] = append(resetTimes[k], e.To)

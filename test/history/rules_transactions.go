@@ -6,14 +6,14 @@ import (
 )
 
 var transactionRules = []Rule{
-	{"T1", "a transaction is there as a whole, or not at all", func(s *index, report reportFunc) {
+	{"T1", "a transaction is atomic", func(s *index, report reportFunc) {
 		present, missing := map[txn]*Event{}, map[txn]*Event{}
 		for _, e := range s.byKind[Send] {
 			k := txn{e.Client, e.Txn}
 			switch found := s.log[e.Value] != nil; {
 			case e.Txn == 0:
 			case found && s.commitPoint(e) == nil:
-				report("it was aborted, or never ended", e)
+				report("the record is visible, but its transaction was aborted or never ended", e)
 			case found:
 				present[k] = e
 			case e.Result == OK:
@@ -22,22 +22,22 @@ var transactionRules = []Rule{
 		}
 		for k, e := range present {
 			if missing[k] != nil {
-				report("the first is there, and the second is not", e, missing[k])
+				report("the first record is visible and the second is not", e, missing[k])
 			}
 		}
 	}},
-	{"T2", "nobody reads what is not committed yet", func(s *index, report reportFunc) {
+	{"T2", "uncommitted records are never read", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Read] {
 			sent := s.sent[e.Value]
 			if sent == nil || sent.Txn == 0 {
 				continue
 			}
 			if end := s.commitPoint(sent); end == nil || e.To < end.From {
-				report("too early", sent, e)
+				report("read without a preceding commit", sent, e)
 			}
 		}
 	}},
-	{"T4", "who was fenced changes nothing any more", func(s *index, report reportFunc) {
+	{"T4", "writes of a fenced producer have no effect", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Send] {
 			if e.Txn == 0 || s.log[e.Value] == nil {
 				continue
@@ -50,22 +50,22 @@ var transactionRules = []Rule{
 			}
 			for _, b := range s.byKind[Begin] {
 				if b.ID == e.ID && b.Client != e.Client && b.Result == OK && b.To < e.From && (own == nil || own.To < b.From) {
-					report("the second is committed", b, e)
+					report("a record sent after fencing was committed", b, e)
 					break
 				}
 			}
 		}
 	}},
-	{"T5", "each record is copied once, in order, and the group's position says so", func(s *index, report reportFunc) {
+	{"T5", "each record is copied exactly once, in order, and its offset is committed", func(s *index, report reportFunc) {
 		copies, sources := map[string]*Event{}, map[string]bool{}
-		last := map[[2]Location]*Event{} // by the partitions that it leads from and to
+		last := map[[2]Location]*Event{} // by source and destination partition
 		for _, e := range s.byKind[Log] {
 			if e.Source == "" {
 				continue
 			}
 			source := s.log[e.Source]
 			if source == nil {
-				report("a copy of nothing", e)
+				report("the source of the copy is missing", e)
 				continue
 			}
 			if first := copies[e.Source]; first != nil {
@@ -89,7 +89,7 @@ var transactionRules = []Rule{
 				report("not copied", e)
 			}
 			if p := positions[e.partition()]; p != nil && p.Offset <= e.Offset {
-				report("copied, and the group has yet to read it", e, p)
+				report("the committed offset does not cover the record", e, p)
 			}
 		}
 	}},
@@ -100,36 +100,36 @@ var transactionRules = []Rule{
 		}
 		for _, e := range last {
 			if e.Offset < e.Until {
-				report(fmt.Sprintf("%d records are behind one that is open", e.Until-e.Offset), e)
+				report(fmt.Sprintf("an open transaction blocks %d records", e.Until-e.Offset), e)
 			}
 		}
 	}},
-	{"T7", "the batches of a producer follow one another", func(s *index, report reportFunc) {
+	{"T7", "a producer's epochs never decrease and its sequences are contiguous", func(s *index, report reportFunc) {
 		type writer struct {
 			id        int64
 			partition Location
 		}
-		last, marker, data := map[writer]*Event{}, map[writer]*Event{}, map[writer]*Event{} // data: the last that is no marker
+		last, marker, data := map[writer]*Event{}, map[writer]*Event{}, map[writer]*Event{} // data: last non-marker batch
 		for _, e := range s.byKind[Batch] {
 			w := writer{e.Producer.ID, e.partition()}
 			if before := last[w]; before != nil && e.Producer.Epoch < before.Producer.Epoch {
-				report("its epoch goes back", before, e)
+				report("the producer epoch decreased", before, e)
 			}
 			last[w] = e
 			if e.Producer.Marker {
 				if before := marker[w]; before != nil && e.Producer.CoordinatorEpoch < before.Producer.CoordinatorEpoch {
-					report("the epoch of its coordinator goes back", before, e)
+					report("the coordinator epoch decreased", before, e)
 				}
 				marker[w] = e
 				continue
 			}
-			want := int32(0) // where an epoch begins
+			want := int32(0) // each epoch starts at sequence 0
 			before := data[w]
 			if before != nil && before.Producer.Epoch == e.Producer.Epoch {
 				want = int32((int64(before.Producer.Sequence) + before.Until - before.Offset) & math.MaxInt32)
 			}
 			if e.Producer.Sequence != want {
-				report(fmt.Sprintf("it is to go on with %d", want), e)
+				report(fmt.Sprintf("expected sequence %d", want), e)
 			}
 			data[w] = e
 		}

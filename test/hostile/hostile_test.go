@@ -1,5 +1,5 @@
-// Package hostile does to the broker what nobody should: it must shed the client that does it, in bounded memory, while
-// another client works as if nothing happened.
+// Package hostile attacks the broker with malformed and abusive traffic. The broker must disconnect
+// or hold back the attacker, keep its memory bounded, and continue to serve a well-behaved client.
 package hostile
 
 import (
@@ -26,7 +26,7 @@ func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 // target is the broker under attack.
 type target struct {
 	address string
-	broker  *subject.Broker // nil when it is given from outside
+	broker  *subject.Broker // nil for an external broker
 }
 
 func newTarget(t *testing.T) *target {
@@ -48,7 +48,8 @@ func (x *target) dial(t *testing.T) net.Conn {
 	return c
 }
 
-// checkHealthy fails the test unless a good client can create a topic, write and read within some seconds.
+// checkHealthy fails the test unless a well-behaved client can create a topic, produce and consume
+// within 15 seconds.
 func (x *target) checkHealthy(t *testing.T) {
 	t.Helper()
 	start := time.Now()
@@ -72,7 +73,7 @@ func (x *target) checkHealthy(t *testing.T) {
 	}
 }
 
-// checkPeakMemory fails the test when the broker has had more memory than that.
+// checkPeakMemory fails the test if the broker's peak RSS exceeds mib MiB.
 func (x *target) checkPeakMemory(t *testing.T, mib int64) {
 	t.Helper()
 	if x.broker == nil {
@@ -81,13 +82,13 @@ func (x *target) checkPeakMemory(t *testing.T, mib int64) {
 	if _, peak, err := x.broker.RSS(); err != nil {
 		t.Logf("memory not checked: %v", err)
 	} else if peak > mib<<20 {
-		t.Errorf("the broker has had %d MiB of memory, more than %d", peak>>20, mib)
+		t.Errorf("peak RSS is %d MiB, want at most %d", peak>>20, mib)
 	} else {
-		t.Logf("the broker has had %d MiB of memory", peak>>20)
+		t.Logf("peak RSS is %d MiB", peak>>20)
 	}
 }
 
-// expectClosed fails the test unless the broker closes the connection soon.
+// expectClosed fails the test unless the broker closes the connection within 20 seconds.
 func expectClosed(t *testing.T, c net.Conn, cause string) {
 	t.Helper()
 	if err := c.SetReadDeadline(time.Now().Add(20 * time.Second)); err != nil {
@@ -98,18 +99,18 @@ func expectClosed(t *testing.T, c net.Conn, cause string) {
 	}
 }
 
-// send writes what the broker may refuse to read.
+// send writes b and ignores errors, because the broker may stop reading.
 func send(c net.Conn, b []byte) {
 	_ = c.SetWriteDeadline(time.Now().Add(10 * time.Second))
-	_, _ = c.Write(b) // the broker may have closed already, which is its right
+	_, _ = c.Write(b) // the broker may have closed the connection
 }
 
-// frame puts the length before a request.
+// frame prefixes a request with its length.
 func frame(body []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...)
 }
 
-// header is a request header of version 1, without a client id.
+// header returns a v1 request header with a null client ID.
 func header(key, version int16) []byte {
 	b := binary.BigEndian.AppendUint16(nil, uint16(key))
 	b = binary.BigEndian.AppendUint16(b, uint16(version))
@@ -124,7 +125,7 @@ func TestSlowWriter(t *testing.T) {
 	for range 50 {
 		conns = append(conns, x.dial(t))
 	}
-	for i := range request { // one byte at a time, on all
+	for i := range request { // one byte at a time on every connection
 		for _, c := range conns {
 			send(c, request[i:i+1])
 		}
@@ -133,14 +134,14 @@ func TestSlowWriter(t *testing.T) {
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
-	// Slow is not wrong: each gets its answer.
+	// A slow request is still valid, so each one gets a response.
 	for _, c := range conns {
 		if err := c.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
 			t.Fatal(err)
 		}
 		var length [4]byte
 		if _, err := io.ReadFull(c, length[:]); err != nil {
-			t.Fatalf("a slow writer got no answer: %v", err)
+			t.Fatalf("a slow writer got no response: %v", err)
 		}
 	}
 	x.checkPeakMemory(t, 150)
@@ -160,7 +161,8 @@ func TestHugeLength(t *testing.T) {
 	x.checkPeakMemory(t, 150)
 }
 
-// TestPartialFrames announces frames that are allowed and sends a part: memory must follow what came, not what was said.
+// TestPartialFrames announces large but legal frames and sends only a part of each. Memory use must
+// follow the bytes received, not the announced length.
 func TestPartialFrames(t *testing.T) {
 	x := newTarget(t)
 	for range 100 {
@@ -174,7 +176,7 @@ func TestPartialFrames(t *testing.T) {
 		c := x.dial(t)
 		send(c, binary.BigEndian.AppendUint32(nil, 5000))
 		send(c, make([]byte, 2500))
-		_ = c.Close() // in the middle
+		_ = c.Close() // mid-frame
 	}
 	x.checkHealthy(t)
 }
@@ -224,9 +226,9 @@ func TestGarbageAfterApiVersions(t *testing.T) {
 		for j := range garbage {
 			garbage[j] = byte(random.Uint32())
 		}
-		if i%2 == 0 { // a good length, and then nonsense
+		if i%2 == 0 { // a valid length followed by garbage
 			garbage = frame(garbage)
-		} else { // a length that cannot be
+		} else { // an invalid length
 			garbage[0] |= 0x40
 		}
 		send(c, garbage)
@@ -236,7 +238,7 @@ func TestGarbageAfterApiVersions(t *testing.T) {
 	x.checkPeakMemory(t, 150)
 }
 
-// TestUnreadResponses asks for much and reads nothing.
+// TestUnreadResponses pipelines many requests and never reads the responses.
 func TestUnreadResponses(t *testing.T) {
 	x := newTarget(t)
 	for range 20 {
@@ -247,7 +249,7 @@ func TestUnreadResponses(t *testing.T) {
 			requests = f.AppendRequest(requests, &kmsg.ApiVersionsRequest{Version: 0}, id)
 		}
 		_ = c.SetWriteDeadline(time.Now().Add(time.Second))
-		_, _ = c.Write(requests) // the broker stops reading at some point, as it should
+		_, _ = c.Write(requests) // the broker is expected to stop reading
 	}
 	x.checkHealthy(t)
 	x.checkPeakMemory(t, 200)
@@ -264,10 +266,10 @@ func TestTenThousandConnections(t *testing.T) {
 	}
 	limit.Cur = limit.Max
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-		t.Logf("the limit of open files stays: %v", err)
+		t.Logf("cannot raise the open file limit: %v", err)
 	}
 	if room := int(min(limit.Max, 1<<30)) - 500; n > room {
-		t.Logf("only %d files may be open here, so fewer connections", limit.Max)
+		t.Logf("the open file limit is %d; using fewer connections", limit.Max)
 		n = room
 	}
 	x := newTarget(t)
@@ -284,7 +286,7 @@ func TestTenThousandConnections(t *testing.T) {
 			t.Fatalf("connection %d: %v", len(conns), err)
 		}
 		conns = append(conns, c)
-		if len(conns)%2 == 0 { // half of them say something and wait
+		if len(conns)%2 == 0 { // half of the connections send one request
 			send(c, request)
 		}
 	}

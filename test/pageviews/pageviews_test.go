@@ -1,5 +1,5 @@
-// Package pageviews sends a web access log through the broker under test, keyed by path, and counts views per page on
-// the other side: the counts must be those that awk finds in the file.
+// Package pageviews sends a web access log, keyed by path, through the broker under test. The
+// consumed views per page must equal the counts that awk computes from the file.
 package pageviews
 
 import (
@@ -29,7 +29,8 @@ const (
 	partitions = 4
 )
 
-// accessLog writes the log to a file and returns its path, and the views of each page as awk counts them.
+// accessLog writes the log to a file and returns its path, and the views of each page as awk counts
+// them.
 func accessLog(t *testing.T) (path string, views map[string]int) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "access.log")
@@ -70,7 +71,7 @@ func lookPath(t *testing.T, name string) string {
 	return path
 }
 
-// forEachLine reads the log and calls f with each line and its path.
+// forEachLine calls f with the request path and text of each log line.
 func forEachLine(t *testing.T, path string, f func(page, line string)) {
 	t.Helper()
 	file, err := os.Open(path)
@@ -102,7 +103,7 @@ func compare(t *testing.T, got, want map[string]int) {
 	t.Errorf("counted %d views of %d pages, awk has %d of %d", total, len(got), lines, len(want))
 }
 
-// TestKcatWritesGoReads also sees that all views of a page are in one partition, in the order of the file.
+// TestKcatWritesGoReads also checks that all views of a page are in one partition, in file order.
 func TestKcatWritesGoReads(t *testing.T) {
 	kcat := lookPath(t, "kcat")
 	log, want := accessLog(t)

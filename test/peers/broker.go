@@ -16,19 +16,19 @@ import (
 	"time"
 )
 
-// Options say how a broker of Apache Kafka is to run. Dir must be given.
+// Options configures an Apache Kafka broker. Dir is required.
 type Options struct {
-	// Dir gets configuration, log and data. A directory that was used before goes on with its data.
+	// Dir holds the configuration, the server log and the data. Existing data is reused.
 	Dir string
-	// Port is where clients connect; 0 picks a free one. The controller always has a free one.
+	// Port is the client port; 0 picks a free one. The controller always uses a free port.
 	Port int
-	// Heap is the size of the Java heap; default 1g, as in the distribution's own script.
+	// Heap is the Java heap size. The default is 1g, as in Kafka's start script.
 	Heap string
-	// Properties are added to the configuration, key=value each; the last one of a key holds.
+	// Properties are additional "key=value" broker configs. The last value of a key wins.
 	Properties []string
 }
 
-// Broker is a running Apache Kafka: one process, broker and controller in one.
+// Broker is a running Apache Kafka process in combined broker and controller mode.
 type Broker struct {
 	Address string // host:port
 	PID     int
@@ -36,13 +36,13 @@ type Broker struct {
 
 	command *exec.Cmd
 	logPath string
-	exited  chan struct{} // closed when the process has ended
+	exited  chan struct{} // closed when the process exits
 }
 
-// startTimeout bounds the time from the start of the process to an open port.
+// startTimeout bounds the time from process start until the broker is ready.
 const startTimeout = 3 * time.Minute
 
-// Run starts a broker and waits until it serves. The caller stops it.
+// Run starts a broker and waits until it is ready. The caller must stop it.
 func Run(ctx context.Context, o Options) (*Broker, error) {
 	classPath, err := ClassPath()
 	if err != nil {
@@ -86,8 +86,8 @@ func (b *Broker) start(ctx context.Context, classPath, config, heap string) erro
 	if err != nil {
 		return err
 	}
-	defer out.Close() // the process has its own
-	// The collector's settings are those of the distribution's kafka-run-class.
+	defer out.Close() // the child has its own descriptor
+	// The GC flags match those of kafka-run-class.sh.
 	b.command = exec.Command("java", "-Xmx"+heap, "-Xms"+heap, "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
 		"-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
 		"-cp", classPath, "kafka.Kafka", config)
@@ -96,8 +96,8 @@ func (b *Broker) start(ctx context.Context, classPath, config, heap string) erro
 		return fmt.Errorf("start Apache Kafka: %w", err)
 	}
 	b.PID = b.command.Process.Pid
-	go func() { // ends with the process
-		_ = b.command.Wait() // how it ended stands in its log
+	go func() { // exits with the process
+		_ = b.command.Wait() // the log shows why it exited
 		close(b.exited)
 	}()
 	deadline := time.After(startTimeout)
@@ -111,10 +111,10 @@ func (b *Broker) start(ctx context.Context, classPath, config, heap string) erro
 		}
 		select {
 		case <-b.exited:
-			return fmt.Errorf("broker of Apache Kafka has stopped; the end of %s:\n%s", b.logPath, tail(text))
+			return fmt.Errorf("the Apache Kafka broker exited during startup; tail of %s:\n%s", b.logPath, tail(text))
 		case <-deadline:
 			b.Kill()
-			return fmt.Errorf("broker of Apache Kafka does not serve after %v; the end of %s:\n%s", startTimeout, b.logPath, tail(text))
+			return fmt.Errorf("the Apache Kafka broker is not ready after %v; tail of %s:\n%s", startTimeout, b.logPath, tail(text))
 		case <-ctx.Done():
 			b.Kill()
 			return ctx.Err()
@@ -123,9 +123,9 @@ func (b *Broker) start(ctx context.Context, classPath, config, heap string) erro
 	}
 }
 
-// Stop asks the broker to stop and waits; after half a minute it kills.
+// Stop sends SIGTERM and waits for the broker to exit. It kills the broker after 30 seconds.
 func (b *Broker) Stop() {
-	_ = b.command.Process.Signal(syscall.SIGTERM) // one that has gone has stopped
+	_ = b.command.Process.Signal(syscall.SIGTERM) // fails only if already exited
 	select {
 	case <-b.exited:
 	case <-time.After(30 * time.Second):
@@ -133,13 +133,13 @@ func (b *Broker) Stop() {
 	}
 }
 
-// Kill ends the broker at once (SIGKILL) and waits for its end.
+// Kill sends SIGKILL and waits for the broker to exit.
 func (b *Broker) Kill() {
-	_ = b.command.Process.Kill() // one that has gone has stopped
+	_ = b.command.Process.Kill() // fails only if already exited
 	<-b.exited
 }
 
-// Log is what the broker has printed so far.
+// Log returns the broker's output so far.
 func (b *Broker) Log() string {
 	text, err := os.ReadFile(b.logPath)
 	if err != nil {
@@ -148,7 +148,8 @@ func (b *Broker) Log() string {
 	return string(text)
 }
 
-// Start runs a broker for the length of a test and returns it. Errors, and a machine that cannot run it, end the test.
+// Start runs a broker until the test ends. A startup error fails the test, and missing
+// prerequisites are handled by [SkipOrFail].
 func Start(t testing.TB, dir string, properties ...string) *Broker {
 	t.Helper()
 	if err := CheckPrerequisites(); err != nil {
@@ -194,7 +195,7 @@ func serverProperties(b *Broker, controller int, overrides []string) []byte {
 	return out.Bytes()
 }
 
-// freePort returns port, or one that nobody uses for 0.
+// freePort returns port, or an unused port if port is 0.
 func freePort(port int) (int, error) {
 	if port != 0 {
 		return port, nil

@@ -30,8 +30,8 @@ const flinkPOM = `<project xmlns="http://maven.apache.org/POM/4.0.0">
 </project>
 `
 
-// FlinkClassPath downloads Apache Flink and its Kafka connector, unless they are cached, and returns
-// their class path.
+// FlinkClassPath downloads Apache Flink and its Kafka connector, unless they are cached, and
+// returns their class path.
 func FlinkClassPath() (string, error) {
 	if err := CheckPrerequisites(); err != nil {
 		return "", err

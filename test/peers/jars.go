@@ -1,9 +1,9 @@
-// Package peers gets and runs Apache Kafka, for tests and benchmarks that need the original: as a broker beside ours, as
-// the Java client, and as the command line tools that its users have.
+// Package peers downloads and runs Apache Kafka for tests and benchmarks: the broker as a reference
+// implementation, the Java client, and the command-line tools.
 //
-// Its parts come from Maven Central by way of mvn, once, into the user's cache directory (or $MOLDAU_CACHE). Nothing else
-// is installed. A machine without java (17 or later) or mvn skips the tests that need them, with a loud word why; with
-// CI=true such a test fails instead.
+// The jars are fetched once from Maven Central with mvn, into the user's cache directory (or
+// $MOLDAU_CACHE). Nothing else is installed. On a machine without java (17 or later) or mvn, the
+// tests that need them are skipped with a prominent message. With CI=true they fail instead.
 package peers
 
 import (
@@ -16,7 +16,7 @@ import (
 	"testing"
 )
 
-// Version is that of Apache Kafka. It stands in pom.xml too, which a test compares.
+// Version is the Apache Kafka version. A test checks that pom.xml has the same one.
 const Version = "4.4.0"
 
 //go:embed pom.xml
@@ -25,7 +25,7 @@ var pom []byte
 //go:embed log4j2.xml
 var log4j []byte
 
-// CacheDir is the directory where the tests keep what they fetch.
+// CacheDir returns the directory for downloaded dependencies, creating it if necessary.
 func CacheDir() (string, error) {
 	dir := os.Getenv("MOLDAU_CACHE")
 	if dir == "" {
@@ -38,8 +38,9 @@ func CacheDir() (string, error) {
 	return dir, os.MkdirAll(dir, 0o755)
 }
 
-// EnsureCached makes what dir in the cache is to hold, unless an earlier run did: fill gets an empty directory, which takes its
-// place when fill succeeds. Processes that want the same at the same time wait for one of them. It returns the path.
+// EnsureCached returns the path of the cache subdirectory dir, populating it unless an earlier run
+// did. fill receives an empty directory, which is marked complete if fill succeeds. A file lock
+// ensures that only one process at a time runs fill.
 func EnsureCached(dir string, fill func(dir string) error) (string, error) {
 	cache, err := CacheDir()
 	if err != nil {
@@ -76,26 +77,27 @@ func EnsureCached(dir string, fill func(dir string) error) (string, error) {
 	return path, os.WriteFile(complete, nil, 0o644)
 }
 
-// CheckPrerequisites says which program of those that Kafka needs is not there, or nil.
+// CheckPrerequisites returns an error if java or mvn is not on the PATH.
 func CheckPrerequisites() error {
 	for _, p := range []string{"java", "mvn"} {
 		if _, err := exec.LookPath(p); err != nil {
-			return fmt.Errorf("there is no %s on this machine: Apache Kafka needs java (17 or later) and mvn", p)
+			return fmt.Errorf("%s not found: Apache Kafka needs java (17 or later) and mvn", p)
 		}
 	}
 	return nil
 }
 
-// SkipOrFail ends a test whose tool is not there: by a failure where CI=true, else by a skip.
+// SkipOrFail ends a test that lacks a required tool. It fails the test if CI=true and skips it
+// otherwise.
 func SkipOrFail(t testing.TB, err error) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {
-		t.Fatalf("CI must have everything that the tests use: %v", err)
+		t.Fatalf("a test dependency is missing in CI: %v", err)
 	}
 	t.Skipf("SKIPPED, NOT TESTED: %v", err)
 }
 
-// ClassPath fetches Apache Kafka if need be and returns the class path with all of it.
+// ClassPath downloads Apache Kafka if necessary and returns a class path with all its jars.
 func ClassPath() (string, error) {
 	if err := CheckPrerequisites(); err != nil {
 		return "", err

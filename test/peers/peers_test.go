@@ -24,6 +24,6 @@ func TestStartAndTools(t *testing.T) {
 	}
 	b.Kill()
 	if _, err := Run(t.Context(), Options{Dir: t.TempDir(), Properties: []string{"log.dirs="}}); err == nil {
-		t.Error("a broker without log directories has started")
+		t.Error("a broker without log directories started")
 	}
 }

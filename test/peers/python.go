@@ -10,12 +10,13 @@ import (
 	"testing"
 )
 
-// Python is the interpreter of a virtual environment with the packages that the file requirements lists, from PyPI.
+// Python returns the interpreter of a cached virtual environment that has the PyPI packages listed
+// in the requirements file.
 func Python(t testing.TB, requirements string) string {
 	t.Helper()
 	base, err := exec.LookPath("python3")
 	if err != nil {
-		SkipOrFail(t, fmt.Errorf("there is no python3 on this machine: the Python clients need it"))
+		SkipOrFail(t, fmt.Errorf("python3 not found: the Python clients need it"))
 	}
 	path, err := filepath.Abs(requirements)
 	if err != nil {
@@ -37,7 +38,8 @@ func Python(t testing.TB, requirements string) string {
 	return filepath.Join(dir, "bin", "python")
 }
 
-// Fingerprint names the content of a file, so that a changed list of packages is installed anew.
+// Fingerprint returns a checksum of the file for use as a cache key, so that a changed package list
+// is reinstalled.
 func Fingerprint(t testing.TB, file string) string {
 	t.Helper()
 	b, err := os.ReadFile(file)

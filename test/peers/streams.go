@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 )
 
-// streamsPOM asks for Apache Kafka Streams and its driver for tests.
+// streamsPOM is a Maven project that depends on Kafka Streams and its test driver.
 const streamsPOM = `<project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>moldau.test</groupId>
@@ -19,7 +19,7 @@ const streamsPOM = `<project xmlns="http://maven.apache.org/POM/4.0.0">
 </project>
 `
 
-// StreamsClassPath fetches Apache Kafka Streams if need be and returns the class path with all of it.
+// StreamsClassPath downloads Kafka Streams if necessary and returns a class path with all its jars.
 func StreamsClassPath() (string, error) {
 	if err := CheckPrerequisites(); err != nil {
 		return "", err

@@ -14,7 +14,7 @@ import (
 // toolTimeout bounds one run of a tool.
 const toolTimeout = 2 * time.Minute
 
-// toolClasses are the tools by the names that their scripts have in the distribution.
+// toolClasses maps the name of each script in the Kafka distribution to its main class.
 var toolClasses = map[string]string{
 	"kafka-transactions":        "org.apache.kafka.tools.TransactionsCommand",
 	"kafka-topics":              "org.apache.kafka.tools.TopicCommand",
@@ -35,18 +35,18 @@ var toolClasses = map[string]string{
 	"kafka-reassign-partitions": "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",
 }
 
-// Tool runs a command line tool, by the name of its script without ".sh", with in on its standard input. It returns what
-// the tool printed, to standard output and to standard error.
+// Tool runs a Kafka command-line tool, named like its script without ".sh", with in as standard
+// input. It returns the tool's standard output and standard error.
 func Tool(ctx context.Context, in io.Reader, name string, args ...string) (out, errs string, err error) {
 	class, ok := toolClasses[name]
 	if !ok {
-		return "", "", fmt.Errorf("there is no tool %s", name)
+		return "", "", fmt.Errorf("unknown tool %s", name)
 	}
 	return Java(ctx, in, append([]string{class}, args...)...)
 }
 
-// Java runs a class, or a source file with one, with everything of Kafka on its class path. What it logs goes to standard
-// error.
+// Java runs a class or a single source file with the Kafka jars on the class path. Log output goes
+// to standard error.
 func Java(ctx context.Context, in io.Reader, args ...string) (out, errs string, err error) {
 	classPath, err := ClassPath()
 	if err != nil {
@@ -63,20 +63,20 @@ func Java(ctx context.Context, in io.Reader, args ...string) (out, errs string, 
 	return stdout.String(), stderr.String(), nil
 }
 
-// javaCommand is a JVM that starts as fast as one can, for a short life.
+// javaCommand returns a command for a short-lived JVM that is tuned for fast startup.
 func javaCommand(ctx context.Context, classPath string, args ...string) *exec.Cmd {
 	flags := []string{"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-Dpeer.log.level=WARN",
 		"-Dpeer.log.target=SYSTEM_ERR", "-cp", classPath}
 	return exec.CommandContext(ctx, "java", append(flags, args...)...)
 }
 
-// RunTool runs a tool in a test, which an error of the tool ends, and returns what it printed to standard output.
+// RunTool runs a tool and returns its standard output. It fails the test if the tool fails.
 func RunTool(t testing.TB, name string, args ...string) string {
 	t.Helper()
 	return RunToolWithInput(t, nil, name, args...)
 }
 
-// RunToolWithInput is RunTool with a standard input.
+// RunToolWithInput is like RunTool but supplies the tool's standard input.
 func RunToolWithInput(t testing.TB, in io.Reader, name string, args ...string) string {
 	t.Helper()
 	if err := CheckPrerequisites(); err != nil {

@@ -1,6 +1,6 @@
-// Command plant builds Moldau with one planted bug after another (internal/kit/plant) and runs the tests that are to catch it, which
-// stand in a table of docs/verification.md. It prints how long each took, and fails where one took longer than allowed, or never
-// failed.
+// Command plant builds Moldau with one planted bug after another (internal/kit/plant) and runs the
+// tests that are to catch it, which stand in a table of docs/verification.md. It prints how long
+// each took, and fails where one took longer than allowed, or never failed.
 //
 //	go run ./plant                  all of them: make plant
 //	go run ./plant tombstone-early  one

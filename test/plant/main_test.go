@@ -20,8 +20,9 @@ func TestEveryPlantedBugIsCaught(t *testing.T) {
 	}
 }
 
-// TestHistoryShowsAPlantedBug: the rules of test/history find a bug of a real broker in what real clients have noted. A copier is fenced when
-// its offsets are sent and its EndTxn is not; where those count, the next one skips records.
+// TestHistoryShowsAPlantedBug: the rules of test/history find a bug of a real broker in what real
+// clients have noted. A copier is fenced when its offsets are sent and its EndTxn is not; where
+// those count, the next one skips records.
 func TestHistoryShowsAPlantedBug(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds moldau")

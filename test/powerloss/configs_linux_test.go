@@ -7,14 +7,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// configWorkload is a key that changes all the time: a topic's, or one of all brokers.
+// configWorkload continuously alters a topic config or, if topic is empty, a cluster-wide broker
+// config.
 type configWorkload struct {
 	topic, key   string
-	acknowledged int // the last value that was
-	attempted    int // the last one that was sent
+	acknowledged int // last acknowledged value
+	attempted    int // last value sent
 }
 
-// run raises the value again and again until the broker is gone.
+// run increments the value until the broker is killed.
 func (s *configWorkload) run(ctx context.Context, w *harness) {
 	cl := w.client()
 	defer cl.Close()
@@ -31,13 +32,13 @@ func (s *configWorkload) run(ctx context.Context, w *harness) {
 			resps, err = admin.AlterBrokerConfigs(ctx, set)
 		}
 		if err != nil || resps[0].Err != nil {
-			return // it may hold or not
+			return // the outcome is unknown
 		}
 		s.acknowledged = s.attempted
 	}
 }
 
-// check sees that the value is the last one that was acknowledged, or one that was sent after it.
+// check verifies that the value is the last acknowledged one or one sent later.
 func (s *configWorkload) check(w *harness, fail func(string, ...any)) {
 	w.t.Helper()
 	cl := w.client()
@@ -60,6 +61,6 @@ func (s *configWorkload) check(w *harness, fail func(string, ...any)) {
 		}
 	}
 	if value < s.acknowledged || value > s.attempted {
-		fail("%s of %q is %d; %d was acknowledged, and the last that was sent is %d", s.key, s.topic, value, s.acknowledged, s.attempted)
+		fail("%s of %q is %d; last acknowledged %d, last sent %d", s.key, s.topic, value, s.acknowledged, s.attempted)
 	}
 }

@@ -1,10 +1,10 @@
-// Package powerloss takes the power away from the real broker: its data lies on a file system of ours, which holds back what
-// was not synced and, when told, forgets it. What each row of README's table of acknowledgements promises is checked after
-// every cut.
+// Package powerloss simulates power loss under the real broker binary. The broker's data is on an
+// in-memory FUSE file system that tracks which writes were synced and can discard the rest. After
+// every power loss, the test checks each of the documented durability guarantees.
 //
-//	go test ./powerloss                        a short run, as CI has it
+//	go test ./powerloss                        a short run, as in CI
 //	make powerloss                             ten minutes; POWERLOSS_TIME=1h for more
-//	POWERLOSS_SEED=7 go test -v ./powerloss    one sequence of cuts again
+//	POWERLOSS_SEED=7 go test -v ./powerloss    repeat one sequence of power losses
 package powerloss
 
 import (
@@ -17,16 +17,16 @@ import (
 	"time"
 )
 
-// lossMode is what a cut leaves of that which was not synced.
+// lossMode determines which unsynced data survives a power loss.
 type lossMode int
 
 const (
-	dropAll      lossMode = iota // nothing
-	keepSome                     // each block of 4 KiB and each name by chance
-	tearBlocks                   // of one block in each file some sectors of 512 bytes, nothing else
-	zeroTails                    // the sizes of files, with zeros instead of what was written
-	keepAll                      // everything: the system died after it had written it all
-	numLossModes                 // their number
+	dropAll    lossMode = iota // nothing survives
+	keepSome                   // each 4 KiB block and directory entry survives at random
+	tearBlocks                 // only random 512-byte sectors of one block per file survive
+	zeroTails                  // file sizes survive, but appended data reads as zeros
+	keepAll                    // everything survives
+	numLossModes
 )
 
 func (m lossMode) String() string {
@@ -38,24 +38,24 @@ const (
 	sectorLen = 512
 )
 
-// node is a file or a directory, as programs see it and as it would be after a cut.
+// node is a file or directory. It holds both the current state and the last synced state.
 type node struct {
 	id            uint64
 	dir           bool
-	entries       map[string]*node // of a directory
-	syncedEntries map[string]*node // as of its last sync
-	data          []byte           // of a file
-	syncedData    []byte           // as of its last sync
+	entries       map[string]*node // directory entries
+	syncedEntries map[string]*node // entries as of the last sync
+	data          []byte           // file contents
+	syncedData    []byte           // data as of the last sync
 	modified      time.Time
-	syncsStarted  int // begun
-	lastSyncDone  int // the latest that has ended
+	syncsStarted  int
+	lastSyncDone  int // number of the newest completed sync
 }
 
-// disk is the whole file system.
+// disk is the simulated file system.
 type disk struct {
 	mu     sync.Mutex
 	root   *node
-	lastID uint64 // id given out
+	lastID uint64
 }
 
 func newDisk() *disk {
@@ -73,8 +73,8 @@ func (d *disk) newNode(dir bool) *node {
 	return n
 }
 
-// beginSync returns what makes the node durable as it is now: the content of a file, or the names in a directory. Of several that are
-// under way the latest counts.
+// beginSync snapshots the node's data or entries and returns a function that makes the snapshot
+// durable. If syncs overlap, the one that started last wins.
 func (n *node) beginSync() (complete func()) {
 	n.syncsStarted++
 	seq, names, data := n.syncsStarted, maps.Clone(n.entries), slices.Clone(n.data)
@@ -91,7 +91,7 @@ func (n *node) beginSync() (complete func()) {
 	}
 }
 
-// write puts p at off, with zeros before it where the file was shorter.
+// write stores p at off, filling any gap after the end of the file with zeros.
 func (n *node) write(p []byte, off int64) {
 	if need := int(off) + len(p); need > len(n.data) {
 		if need > cap(n.data) {
@@ -114,7 +114,7 @@ func (n *node) truncate(size int64) {
 	n.modified = time.Now()
 }
 
-// losePower takes the power away. Nobody may have the file system mounted.
+// losePower discards unsynced data according to m. The file system must be unmounted.
 func (d *disk) losePower(m lossMode, r *rand.Rand) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -122,7 +122,8 @@ func (d *disk) losePower(m lossMode, r *rand.Rand) {
 	simulateReboot(d.root, r)
 }
 
-// survivor is what is left of n; a node with two names is left once.
+// survivor returns the state of n after a power loss. done ensures that a node with two names is
+// processed only once.
 func (d *disk) survivor(n *node, m lossMode, r *rand.Rand, done map[*node]*node) *node {
 	if kept := done[n]; kept != nil {
 		return kept
@@ -194,7 +195,7 @@ func (n *node) survivingData(m lossMode, r *rand.Rand) []byte {
 	return kept
 }
 
-// firstUnsyncedSector is the first byte that is not as it was synced.
+// firstUnsyncedSector returns the position of the first sector that differs from the synced data.
 func (n *node) firstUnsyncedSector() int {
 	for at := 0; at < len(n.data); at += sectorLen {
 		end := min(at+sectorLen, len(n.data))
@@ -205,7 +206,7 @@ func (n *node) firstUnsyncedSector() int {
 	return len(n.data)
 }
 
-// overlay puts data[from:to] at the same place of left, with zeros before it where left is shorter.
+// overlay copies data[from:to] to the same range of dst, extending dst with zeros if necessary.
 func overlay(dst, data []byte, from, to int) []byte {
 	if to > len(dst) {
 		dst = append(dst, make([]byte, to-len(dst))...)
@@ -214,7 +215,8 @@ func overlay(dst, data []byte, from, to int) []byte {
 	return dst
 }
 
-// simulateReboot gives the broker's note of the system's boot another boot id, as after a reboot: the system itself goes on.
+// simulateReboot rewrites the boot IDs in moldau.boot. The machine does not really reboot, so the
+// recorded IDs must change for the broker to detect a power loss.
 func simulateReboot(n *node, r *rand.Rand) {
 	for name, child := range n.entries {
 		if child.dir {

@@ -11,20 +11,20 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// mount makes the disk a file system at dir, and returns what unmounts it.
+// mount mounts the disk at dir and returns a function that unmounts it.
 func (d *disk) mount(dir string) (unmount func() error, err error) {
-	none := time.Duration(0) // nothing is cached: a cut changes everything
+	none := time.Duration(0) // no kernel caching: a power loss invalidates everything
 	server, err := fs.Mount(dir, &inode{disk: d, node: d.root}, &fs.Options{
 		EntryTimeout: &none, AttrTimeout: &none, NegativeTimeout: &none,
 		MountOptions: fuse.MountOptions{DirectMountStrict: true, FsName: "powerloss", Name: "powerloss", MaxWrite: 1 << 20},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("mount a file system of our own, which needs root and /dev/fuse: %w", err)
+		return nil, fmt.Errorf("mount FUSE file system (needs root and /dev/fuse): %w", err)
 	}
 	return server.Unmount, nil
 }
 
-// inode is a node as the kernel asks for it.
+// inode exposes a node through FUSE.
 type inode struct {
 	fs.Inode
 	disk *disk
@@ -160,8 +160,8 @@ func (i *inode) Write(_ context.Context, _ fs.FileHandle, p []byte, off int64) (
 	return uint32(len(p)), 0
 }
 
-// Fsync takes as long as a disk may, now and then very long: who does not wait for it is found out. What is written meanwhile it does
-// not cover.
+// Fsync simulates disk latency, with occasional long delays, to expose code that does not wait for
+// a sync. It does not cover data written while it is in progress.
 func (i *inode) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
 	i.disk.mu.Lock()
 	complete := i.node.beginSync()
@@ -200,7 +200,7 @@ func (i *inode) Setattr(_ context.Context, _ fs.FileHandle, in *fuse.SetAttrIn, 
 	return 0
 }
 
-// Statfs says that there is room: the broker looks before it takes records.
+// Statfs reports ample free space, because the broker checks it before accepting records.
 func (i *inode) Statfs(_ context.Context, out *fuse.StatfsOut) syscall.Errno {
 	out.Bsize, out.Frsize, out.NameLen = blockLen, blockLen, 255
 	out.Blocks, out.Bfree, out.Bavail = 64<<20, 60<<20, 60<<20 // 256 GiB

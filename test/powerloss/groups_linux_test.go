@@ -12,15 +12,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// offsetWorkload is how far a group has read, which it commits again and again, one further each time.
+// offsetWorkload commits a steadily increasing offset for a consumer group.
 type offsetWorkload struct {
-	acknowledged int64 // the last that was
-	attempted    int64 // the last one that was sent
+	acknowledged int64 // last acknowledged offset
+	attempted    int64 // last offset sent
 }
 
 const readersGroup = "readers"
 
-// commit goes on until the broker is gone.
+// commit commits offsets until the broker is killed.
 func (p *offsetWorkload) commit(ctx context.Context, w *harness) {
 	cl := w.client()
 	defer cl.Close()
@@ -30,24 +30,24 @@ func (p *offsetWorkload) commit(ctx context.Context, w *harness) {
 		var offsets kadm.Offsets
 		offsets.AddOffset("pageviews", 0, p.attempted, -1)
 		if resps, err := admin.CommitOffsets(ctx, readersGroup, offsets); errors.Join(err, resps.Error()) != nil {
-			return // it may hold or not
+			return // the outcome is unknown
 		}
 		p.acknowledged = p.attempted
 	}
 }
 
-// check sees that the group goes on from the last position that was acknowledged, or from one that was sent after it.
+// check verifies that the committed offset is the last acknowledged one or one sent later.
 func (p *offsetWorkload) check(w *harness, fail func(string, ...any)) {
 	w.t.Helper()
 	cl := w.client()
 	defer cl.Close()
 	at, err := committedOffset(w.t.Context(), cl, readersGroup, "pageviews")
 	if err != nil || at < p.acknowledged || at > p.attempted {
-		fail("the group's offset is %d (%v); %d was acknowledged, and the last that was sent is %d", at, err, p.acknowledged, p.attempted)
+		fail("the group's offset is %d (%v); last acknowledged %d, last sent %d", at, err, p.acknowledged, p.attempted)
 	}
 }
 
-// committedOffset is a group's offset of partition 0, 0 where it has none.
+// committedOffset returns a group's committed offset for partition 0, or 0 if it has none.
 func committedOffset(ctx context.Context, cl *kgo.Client, group, topic string) (int64, error) {
 	resps, err := kadm.NewClient(cl).FetchOffsets(kadm.RequireStable(ctx), group)
 	if errors.Is(err, kerr.GroupIDNotFound) {
@@ -57,22 +57,23 @@ func committedOffset(ctx context.Context, cl *kgo.Client, group, topic string) (
 	return o.At, errors.Join(err, resps.Error())
 }
 
-// txnWorkload is a client with transactions. The n-th that is committed puts n into both partitions of a durable topic, and makes n the
-// offset of a group; between them are some that are taken back.
+// txnWorkload is a transactional client. Its n-th committed transaction writes n to both partitions
+// of a durable topic and commits n as a group offset. Every fourth transaction is aborted.
 type txnWorkload struct {
-	committed int // that are known to be
-	attempted int // this one more, or the same
+	committed int // transactions known to be committed
+	attempted int // committed, plus one if a commit is in doubt
 }
 
 const transfersTopic, tellersGroup = "transfers", "tellers"
 
-// client begins with the transactional id, and so ends what is open under it.
+// client returns a client with the workload's transactional ID. Initializing it ends any open
+// transaction of that ID.
 func (x *txnWorkload) client(w *harness) *kgo.Client {
 	w.t.Helper()
 	return w.client(kgo.TransactionalID("teller"), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
 }
 
-// run makes one transaction after another until the broker is gone.
+// run executes transactions until the broker is killed.
 func (x *txnWorkload) run(ctx context.Context, w *harness) {
 	cl := x.client(w)
 	defer cl.Close()
@@ -83,7 +84,7 @@ func (x *txnWorkload) run(ctx context.Context, w *harness) {
 	}
 }
 
-// runTransaction is one transaction. After an error nobody knows whether it was committed.
+// runTransaction executes one transaction. After an error its outcome is unknown.
 func (x *txnWorkload) runTransaction(ctx context.Context, cl *kgo.Client, commit bool) error {
 	if err := cl.BeginTransaction(); err != nil {
 		return err
@@ -102,7 +103,7 @@ func (x *txnWorkload) runTransaction(ctx context.Context, cl *kgo.Client, commit
 			if err != nil {
 				return err
 			}
-		case <-ctx.Done(): // the client itself does not give up a record that was sent
+		case <-ctx.Done(): // kgo never gives up on a record that it has sent
 			return ctx.Err()
 		}
 	}
@@ -120,7 +121,7 @@ func (x *txnWorkload) runTransaction(ctx context.Context, cl *kgo.Client, commit
 	return err
 }
 
-// commitOffsetInTxn makes at the group's offset as a part of the transaction.
+// commitOffsetInTxn commits the group offset as part of the open transaction.
 func commitOffsetInTxn(ctx context.Context, cl *kgo.Client, offset int64) error {
 	id, epoch, err := cl.ProducerID(ctx)
 	if err != nil {
@@ -142,24 +143,24 @@ func commitOffsetInTxn(ctx context.Context, cl *kgo.Client, offset int64) error 
 	return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
-// check sees that each transaction is there as a whole or not at all, those whose commit was acknowledged as a whole, and that the
-// next one can be made.
+// check verifies that every transaction is atomic, that acknowledged commits survived, and that a
+// new transaction succeeds.
 func (x *txnWorkload) check(w *harness, fail func(string, ...any)) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second)
 	defer cancel()
 	cl := x.client(w)
 	defer cl.Close()
-	if _, _, err := cl.ProducerID(ctx); err != nil { // behind it the outcome of the last one is certain
-		fail("the client with transactions cannot begin again: %v", err)
+	if _, _, err := cl.ProducerID(ctx); err != nil { // resolves the last transaction
+		fail("cannot reinitialize the transactional producer: %v", err)
 	}
 	at, err := committedOffset(ctx, cl, tellersGroup, transfersTopic)
 	if n := int(at); err != nil || n < x.committed || n > x.attempted {
-		fail("the offset within transactions is %d (%v); %d were acknowledged as committed, and %d tried", n, err, x.committed, x.attempted)
+		fail("the transactional offset is %d (%v); %d commits acknowledged, %d attempted", n, err, x.committed, x.attempted)
 	}
 	x.committed = int(at)
 	if err := x.runTransaction(ctx, cl, true); err != nil {
-		fail("the transaction behind the last: %v", err)
+		fail("first transaction after the restart: %v", err)
 	}
 	reader := w.client(kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{transfersTopic: {0: kgo.NewOffset().AtStart(), 1: kgo.NewOffset().AtStart()}}))
@@ -167,7 +168,7 @@ func (x *txnWorkload) check(w *harness, fail func(string, ...any)) {
 	for read := [2]int{}; min(read[0], read[1]) < x.committed; {
 		fetches := reader.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
-			fail("of %d transactions %v are read in the two partitions: %v", x.committed, read, err)
+			fail("want %d transactions, read %v from the two partitions: %v", x.committed, read, err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			read[r.Partition]++

@@ -13,29 +13,31 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// idempotentProducer is an idempotent producer that speaks the protocol by hand, to one partition of a durable topic. It goes on over the cuts with
-// the same id, epoch and sequence, as a client does that sees no more than a lost connection.
+// idempotentProducer sends hand-built produce requests to one partition of a durable topic. It
+// keeps its producer ID, epoch and sequence across power losses, like a client that notices only a
+// dropped connection.
 type idempotentProducer struct {
 	topic  kadm.TopicID
 	id     int64
 	epoch  int16
-	next   int32        // the first sequence that was not acknowledged
-	recent []ackedBatch // the last that were acknowledged, as many as a broker remembers
-	count  int          // of all that were
+	next   int32        // first unacknowledged sequence
+	recent []ackedBatch // the last maxRecentBatches acknowledged batches
+	count  int          // total acknowledged batches
 }
 
-// ackedBatch is a batch of one record that was acknowledged.
+// ackedBatch is an acknowledged single-record batch.
 type ackedBatch struct {
 	sequence int32
 	offset   int64
 }
 
-// maxRecentBatches is how many of them a broker knows again for sure: five, of which one may be a batch whose answer was lost.
+// maxRecentBatches is the number of acknowledged batches that the broker is sure to deduplicate. It
+// remembers five, one of which may be a batch whose response was lost.
 const maxRecentBatches = 4
 
 const sequencedTopic = "sequences"
 
-// initIDs gets the ids of the topic and of the producer.
+// initIDs fetches the topic ID and obtains a producer ID.
 func (s *idempotentProducer) initIDs(ctx context.Context, cl *kgo.Client) error {
 	topics, err := kadm.NewClient(cl).ListTopics(ctx, sequencedTopic)
 	if err != nil {
@@ -54,7 +56,7 @@ func (s *idempotentProducer) initIDs(ctx context.Context, cl *kgo.Client) error 
 	return err
 }
 
-// produce sends one batch after another until the broker is gone.
+// produce sends batches until the broker is killed.
 func (s *idempotentProducer) produce(ctx context.Context, w *harness) {
 	cl := w.client()
 	defer cl.Close()
@@ -65,12 +67,12 @@ func (s *idempotentProducer) produce(ctx context.Context, w *harness) {
 	}
 }
 
-// send sends the record with a sequence, once, and notes where it is.
+// send makes one attempt to produce the record with the given sequence and returns its offset.
 func (s *idempotentProducer) send(ctx context.Context, cl *kgo.Client, sequence int32) (offset int64, err error) {
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks, req.TimeoutMillis = -1, 10_000
 	req.Topics = []kmsg.ProduceRequestTopic{{Topic: sequencedTopic, TopicID: s.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: s.encodeBatch(sequence)}}}}
-	resp, err := cl.Broker(1).Request(ctx, req) // which does not try again
+	resp, err := cl.Broker(1).Request(ctx, req) // does not retry
 	if err != nil {
 		return 0, err
 	}
@@ -87,7 +89,7 @@ func (s *idempotentProducer) send(ctx context.Context, cl *kgo.Client, sequence 
 	return p.BaseOffset, nil
 }
 
-// encodeBatch is the record with a sequence, as a batch of its own.
+// encodeBatch returns a single-record batch with the given sequence.
 func (s *idempotentProducer) encodeBatch(sequence int32) []byte {
 	r := kmsg.Record{Value: fmt.Append(nil, sequence)}
 	r.Length = int32(len(r.AppendTo(nil)) - 1) // a length of 0 takes one byte
@@ -100,8 +102,9 @@ func (s *idempotentProducer) encodeBatch(sequence int32) []byte {
 	return raw
 }
 
-// check sees that the broker knows the producer after a cut: its last batches again, where they were, and the next one as the next. Of one
-// whose answer was lost it does not matter whether it is there. Then each record is there once, and in order.
+// check verifies that the producer state survived a power loss. Resent batches must get their
+// original offsets, and the next sequence must be accepted whether or not an earlier attempt was
+// written. The log must then hold each record once, in order.
 func (s *idempotentProducer) check(w *harness, fail func(string, ...any)) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second)
@@ -114,14 +117,14 @@ func (s *idempotentProducer) check(w *harness, fail func(string, ...any)) {
 		}
 	}
 	if _, err := s.send(ctx, cl, s.next); err != nil {
-		fail("the batch with sequence %d, behind the last that was acknowledged: %v", s.next, err)
+		fail("the batch with the next sequence %d failed: %v", s.next, err)
 	}
 	reader := w.client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{sequencedTopic: {0: kgo.NewOffset().AtStart()}}))
 	defer reader.Close()
 	for n := int32(0); n < s.next; {
 		fetches := reader.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
-			fail("%d of %d records of the sequence are read: %v", n, s.next, err)
+			fail("read %d of %d records of the idempotent producer: %v", n, s.next, err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			if string(r.Value) != fmt.Sprint(n) {

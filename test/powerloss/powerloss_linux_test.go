@@ -21,13 +21,13 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
-// defaultDuration is how long the cuts go on where POWERLOSS_TIME does not say otherwise.
+// defaultDuration is the length of the test if POWERLOSS_TIME is not set.
 const defaultDuration = 40 * time.Second
 
-// TestPowerLoss cuts the power again and again under load.
+// TestPowerLoss repeatedly simulates a power loss under load.
 func TestPowerLoss(t *testing.T) {
 	if testing.Short() {
-		t.Skip("cuts the power for most of a minute")
+		t.Skip("simulates power loss for most of a minute")
 	}
 	subject.SkipIfExternal(t)
 	requireFUSE(t)
@@ -51,31 +51,33 @@ func TestPowerLoss(t *testing.T) {
 	for start := time.Now(); time.Since(start) < length || w.powerLosses < int(numLossModes); {
 		w.runRound()
 	}
-	t.Logf("%d cuts; %d records acknowledged, %d of them on topics whose acknowledgements are durable; %d lost that were not promised; "+
-		"%d batches of one sequence; %d commits of a group; %d transactions; %d and %d changes of settings",
+	t.Logf("%d power losses; %d records acknowledged, %d of them on durable topics; %d non-durable "+
+		"records lost; %d idempotent batches; %d offset commits; %d transactions; %d topic and %d "+
+		"broker config changes",
 		w.powerLosses, w.acked, w.ackedDurable, w.lost, w.sequence.count, w.offsets.acknowledged, w.txns.committed, w.configs[0].acknowledged, w.configs[1].acknowledged)
 	// Each check commits a transaction itself.
 	if min(w.acked, w.ackedDurable, w.sequence.count, int(w.offsets.acknowledged), w.txns.committed-w.rounds, w.configs[0].acknowledged, w.configs[1].acknowledged) <= 0 {
-		t.Error("of some kind nothing was acknowledged, so nothing was tried")
+		t.Error("a workload had no acknowledgements, so it tested nothing")
 	}
 }
 
-// The topics: one that asks for durable acknowledgements, one with many partitions, and one that asks for nothing. Each log is
-// synced by itself here: the broker takes only file systems that it knows for ones that syncfs makes durable.
+// topics lists a durable topic (flush.messages=1), a durable topic with many partitions, and a
+// topic with default durability. Each log is synced individually here, because the broker uses
+// syncfs only on file systems where it is known to be durable.
 var topics = []struct {
 	name       string
 	partitions int32
 	durable    bool
 }{{"ledger", 3, true}, {"accounts", 40, true}, {"pageviews", 3, false}}
 
-// location is a place in a topic.
+// location identifies an offset in a topic partition.
 type location struct {
 	topic     string
 	partition int32
 	offset    int64
 }
 
-// harness is the broker on its disk, and what clients know of it.
+// harness holds the broker, its simulated disk and the state that the clients expect.
 type harness struct {
 	t      *testing.T
 	rand   *rand.Rand
@@ -88,12 +90,12 @@ type harness struct {
 	sent                                           int
 
 	mu            sync.Mutex
-	ackedValues   map[location]string // what was acknowledged and not found lost
-	readValues    map[location]string // what a consumer has read, on the durable topics
-	sentValues    map[string]struct{} // every value that was sent
-	topicExists   map[string]bool     // topics beside: whether they were acknowledged as made (true) or deleted
-	epoch         int32               // of ledger-0 after the last start
-	minEndOffsets map[int32]int64     // where pageviews may not end before, by partition
+	ackedValues   map[location]string // acknowledged and not yet found lost
+	readValues    map[location]string // consumed from the durable topics
+	sentValues    map[string]struct{}
+	topicExists   map[string]bool // acknowledged creations (true) and deletions (false)
+	epoch         int32           // leader epoch of ledger-0 after the last start
+	minEndOffsets map[int32]int64 // per partition of pageviews
 
 	sequence idempotentProducer
 	offsets  offsetWorkload
@@ -145,8 +147,9 @@ func (w *harness) mount() {
 	w.umount = umount
 }
 
-// requireFUSE skips where this machine lets nobody mount a file system: no package can bring a device. Who has said how long the power is to
-// be cut is not told that all is well without a cut.
+// requireFUSE skips the test if a FUSE file system cannot be mounted, which no package installation
+// could fix. If POWERLOSS_TIME is set, it fails instead, so that an explicit run cannot pass
+// without testing anything.
 func requireFUSE(t *testing.T) {
 	t.Helper()
 	f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
@@ -159,9 +162,9 @@ func requireFUSE(t *testing.T) {
 	switch {
 	case err == nil:
 	case os.Getenv("POWERLOSS_TIME") != "":
-		t.Fatalf("no power was cut: %v", err)
+		t.Fatalf("cannot simulate power loss: %v", err)
 	default:
-		t.Skipf("SKIPPED, a loss of power is not tested with the binary: %v", err)
+		t.Skipf("SKIPPED, power loss is not tested with the binary: %v", err)
 	}
 }
 
@@ -174,7 +177,7 @@ func (w *harness) client(options ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-// runRound is a while of load, a cut, and a look at what is left.
+// runRound applies load, simulates a power loss, restarts the broker and checks the result.
 func (w *harness) runRound() {
 	w.t.Helper()
 	if w.rounds%agingInterval == 0 {
@@ -184,10 +187,10 @@ func (w *harness) runRound() {
 	w.runLoadAndKill()
 	m := lossMode(w.rand.IntN(int(numLossModes)))
 	if w.powerLosses < int(numLossModes) {
-		m = lossMode(w.powerLosses) // each of them at least once
+		m = lossMode(w.powerLosses) // use each mode at least once
 	}
 	w.losePower(m)
-	for w.rand.IntN(3) == 0 { // and again while it recovers
+	for w.rand.IntN(3) == 0 { // sometimes lose power again during recovery
 		w.broker.Restart(w.t)
 		time.Sleep(time.Duration(w.rand.IntN(40)) * time.Millisecond)
 		w.broker.Kill()
@@ -198,7 +201,7 @@ func (w *harness) runRound() {
 	w.check(m)
 }
 
-// losePower ends a broker that was killed for good: what it had not synced goes.
+// losePower discards the unsynced data of a broker that has been killed.
 func (w *harness) losePower(m lossMode) {
 	w.t.Helper()
 	if err := w.umount(); err != nil {
@@ -209,14 +212,14 @@ func (w *harness) losePower(m lossMode) {
 	w.mount()
 }
 
-// runLoadAndKill lets clients write, read and change topics, and kills the broker in the midst of it.
+// runLoadAndKill runs all workloads for a random time and kills the broker while they are active.
 func (w *harness) runLoadAndKill() {
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Duration(500+w.rand.IntN(1500))*time.Millisecond)
 	defer cancel()
 	var running sync.WaitGroup
 	run := func(fn func(context.Context)) {
 		running.Add(1)
-		go func() { // ends with ctx
+		go func() {
 			defer running.Done()
 			fn(ctx)
 		}()
@@ -237,13 +240,13 @@ func (w *harness) runLoadAndKill() {
 	running.Wait()
 }
 
-// produce writes values of which no two are alike, with acks=all, and notes what is acknowledged.
+// produce writes unique values with acks=all and tracks the acknowledgements.
 func (w *harness) produce(ctx context.Context, topic string, partitions int32, durable bool) {
 	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.MaxBufferedRecords(500), kgo.ProducerBatchMaxBytes(20_000))
-	defer cl.Close() // without a flush: the broker is gone
+	defer cl.Close() // no flush: the broker is dead
 	acknowledged := func(r *kgo.Record, err error) {
 		if err != nil {
-			return // it may be there or not
+			return // the outcome is unknown
 		}
 		w.recordAck(r, durable)
 	}
@@ -255,7 +258,7 @@ func (w *harness) produce(ctx context.Context, topic string, partitions int32, d
 	}
 }
 
-// nextRecord is the next one to be sent.
+// nextRecord returns a record with a new unique value.
 func (w *harness) nextRecord(topic string, partition int32) *kgo.Record {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -276,15 +279,15 @@ func (w *harness) recordAck(r *kgo.Record, durable bool) {
 }
 
 const (
-	// durableAge is how old a record has to be for no cut to take it, whatever its topic asks for: its sync begins within ten seconds, and
-	// the rest is for that, on a machine that is busy.
+	// durableAge is the age at which a record must survive a power loss on any topic. The
+	// background flush starts within ten seconds, and the rest is slack for a busy machine.
 	durableAge = 13 * time.Second
-	// agingInterval is how many rounds have one in which a record gets so old.
+	// agingInterval is the number of rounds between runs of ageRecords.
 	agingInterval = 50
 )
 
-// ageRecords writes to the topic that asks for nothing until the first of these records are safe. The others are behind them all the time: a log
-// is synced in time also where it never rests.
+// ageRecords writes to the non-durable topic until the first records reach durableAge. It writes
+// continuously, to check that a log is flushed on time even if it is never idle.
 func (w *harness) ageRecords() {
 	w.t.Helper()
 	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
@@ -304,7 +307,8 @@ func (w *harness) ageRecords() {
 	}
 }
 
-// consumeDurable notes what can be read at the ends of the durable topics: nobody may see what a cut can take back.
+// consumeDurable tails the durable topics and tracks what it reads. A consumer must never see a
+// record that a power loss can remove.
 func (w *harness) consumeDurable(ctx context.Context) {
 	cl := w.client(kgo.ConsumeTopics("ledger", "accounts"), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), kgo.FetchMaxWait(100*time.Millisecond))
 	defer cl.Close()
@@ -317,7 +321,7 @@ func (w *harness) consumeDurable(ctx context.Context) {
 	}
 }
 
-// churnTopics makes topics and deletes them, and notes what was acknowledged.
+// churnTopics creates and deletes topics and tracks the acknowledged changes.
 func (w *harness) churnTopics(ctx context.Context) {
 	cl := w.client()
 	defer cl.Close()
@@ -330,7 +334,7 @@ func (w *harness) churnTopics(ctx context.Context) {
 		w.setTopicExists(name, true)
 		if n%3 == 2 {
 			w.mu.Lock()
-			delete(w.topicExists, name) // until it is known
+			delete(w.topicExists, name) // unknown until the deletion is acknowledged
 			w.mu.Unlock()
 			if _, err := admin.DeleteTopic(ctx, name); err != nil {
 				return
@@ -346,7 +350,7 @@ func (w *harness) setTopicExists(topic string, exists bool) {
 	w.topicExists[topic] = exists
 }
 
-// check reads everything back and compares it with what was promised.
+// check reads everything back and verifies the durability guarantees.
 func (w *harness) check(m lossMode) {
 	w.t.Helper()
 	cl := w.client()
@@ -354,7 +358,7 @@ func (w *harness) check(m lossMode) {
 	admin := kadm.NewClient(cl)
 	fail := func(format string, args ...any) {
 		w.t.Helper()
-		w.t.Fatalf("after cut %d (%v): %s", w.powerLosses, m, fmt.Sprintf(format, args...))
+		w.t.Fatalf("after power loss %d (%v): %s", w.powerLosses, m, fmt.Sprintf(format, args...))
 	}
 	details, err := admin.ListTopics(w.t.Context())
 	if err != nil {
@@ -362,11 +366,11 @@ func (w *harness) check(m lossMode) {
 	}
 	for name, exists := range w.topicExists {
 		if details.Has(name) != exists {
-			fail("topic %s: acknowledged as made %t, there %t", name, exists, details.Has(name))
+			fail("topic %s: want exists=%t, got %t", name, exists, details.Has(name))
 		}
 	}
 	if epoch := details["ledger"].Partitions[0].LeaderEpoch; epoch <= w.epoch {
-		fail("the leader epoch is %d, and was %d before the cut", epoch, w.epoch)
+		fail("the leader epoch is %d, and was %d before the power loss", epoch, w.epoch)
 	} else {
 		w.epoch = epoch
 	}
@@ -380,7 +384,7 @@ func (w *harness) check(m lossMode) {
 	}
 	for place, value := range stored {
 		if _, ok := w.sentValues[value]; !ok {
-			fail("%+v has %q, which nobody wrote", place, value)
+			fail("%+v has %q, which was never sent", place, value)
 		}
 	}
 	w.sequence.check(w, fail)
@@ -398,7 +402,7 @@ func (w *harness) check(m lossMode) {
 	}
 }
 
-// promised: on a durable topic everything that was acknowledged or read is there, unchanged.
+// checkDurableTopic verifies that every acknowledged or consumed record is present and unchanged.
 func (w *harness) checkDurableTopic(topic string, stored map[location]string, fail func(string, ...any)) {
 	w.t.Helper()
 	for _, claims := range []struct {
@@ -413,12 +417,14 @@ func (w *harness) checkDurableTopic(topic string, stored map[location]string, fa
 	}
 }
 
-// prefix: on another topic the end may be gone, but for what was old enough or has outlived a cut before, and what is left is as it was.
+// checkNonDurableTopic verifies that at most a tail of each log was lost and that the rest is
+// unchanged. Records that reached durableAge or survived an earlier power loss must be present.
 func (w *harness) checkNonDurableTopic(topic string, stored map[location]string, ends map[string]map[int32]int64, fail func(string, ...any)) {
 	w.t.Helper()
 	for p, safe := range w.minEndOffsets {
 		if ends[topic][p] < safe {
-			fail("%s-%d ends at %d, and what is before %d was acknowledged %v before, or there after the last cut", topic, p, ends[topic][p], safe, durableAge)
+			fail("%s-%d ends at %d, but the records below %d were acknowledged at least %v ago or survived "+
+				"the previous power loss", topic, p, ends[topic][p], safe, durableAge)
 		}
 	}
 	maps.Copy(w.minEndOffsets, ends[topic])
@@ -434,7 +440,7 @@ func (w *harness) checkNonDurableTopic(topic string, stored map[location]string,
 	}
 }
 
-// endOffsets are the ends of all partitions, once all are open.
+// endOffsets returns the end offsets of all partitions, retrying until every log is loaded.
 func (w *harness) endOffsets(admin *kadm.Client) (map[string]map[int32]int64, error) {
 	var last error
 	for start := time.Now(); time.Since(start) < 30*time.Second; time.Sleep(20 * time.Millisecond) {

@@ -8,8 +8,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestApacheKafka: applications on Apache Kafka go from one process to four and back, and survive it when one is frozen until another has taken over,
-// and when one is killed. (E1, E2)
+// TestApacheKafka: applications on Apache Kafka go from one process to four and back, and survive
+// it when one is frozen until another has taken over, and when one is killed. (E1, E2)
 //
 // The broker is not killed during transactions, because Kafka does not write the marker of a
 // partition that has no leader (findings/kafka-skips-markers-of-leaderless-partition.sh). TestKills
@@ -32,11 +32,11 @@ func TestApacheKafka(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Run("scale", func(t *testing.T) { scale(t, b.Address) })
-	t.Run("lost end", func(t *testing.T) { testInputTruncated(t, b.Address, b.DataDir, b) })
+	t.Run("truncated log", func(t *testing.T) { testInputTruncated(t, b.Address, b.DataDir, b) })
 	t.Run("kills", func(t *testing.T) { runWithFaults(t, b.Address, b, freezeCounter, killCounter) })
 }
 
-// apacheBroker is a broker that is started again where it was.
+// apacheBroker is an Apache Kafka broker that restarts on the same port and directory.
 type apacheBroker struct {
 	*peers.Broker
 	options peers.Options

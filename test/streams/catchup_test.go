@@ -18,7 +18,7 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// countMinutes counts words in each minute, without any grace, and tells of each minute once.
+// countMinutes counts words per minute with no grace period and emits final results.
 func countMinutes(address, state, from, to string) error {
 	b := streams.NewBuilder()
 	words := streams.GroupBy(streams.Source(b, from, serde.String, serde.String), func(_, w string) string { return w })
@@ -38,8 +38,9 @@ func countMinutes(address, state, from, to string) error {
 	return app.Run(context.Background())
 }
 
-// TestCatchUpTogether: three processes share a backlog of a day, of which one partition has twenty times as much as the others, and one of them is killed on the
-// way. Each minute has the counts that a batch job finds, and comes once.
+// TestCatchUpTogether has three processes work through a day's backlog in which one partition is
+// twenty times larger than the others. One process is killed. Every window must be emitted once,
+// with the count that a batch job computes.
 func TestCatchUpTogether(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it kills processes")
@@ -47,7 +48,7 @@ func TestCatchUpTogether(t *testing.T) {
 	address := subject.Address(t)
 	from, to := subject.CreateTopic(t, address, partitions), subject.CreateTopic(t, address, partitions)
 	var counters []*counter
-	for range 3 { // two would part the work so that one reads the whole backlog
+	for range 3 { // with two, one process would read the whole backlog
 		counters = append(counters, startProcess(t, address, t.TempDir(), from, to))
 	}
 	awaitAssignments(t, address, "minutes-"+from, len(counters))
@@ -66,7 +67,7 @@ func TestCatchUpTogether(t *testing.T) {
 			}
 		}
 	}
-	for i := range distinct { // which end the last minute everywhere
+	for i := range distinct { // closes the last window in every partition
 		all = append(all, &kgo.Record{Topic: from, Value: []byte(word(i)), Timestamp: day.Add(25 * time.Hour)})
 	}
 	produceAtOnce(t, address, all)
@@ -80,7 +81,7 @@ func TestCatchUpTogether(t *testing.T) {
 			window := len(rec.Key) - 8
 			key := fmt.Sprint(string(rec.Key[:window]), " ", binary.BigEndian.Uint64(rec.Key[window:]))
 			if counts[key] != 0 {
-				t.Errorf("%s comes again", key)
+				t.Errorf("%s was emitted twice", key)
 			}
 			counts[key] = int64(binary.BigEndian.Uint64(rec.Value))
 		})
@@ -102,7 +103,7 @@ func TestCatchUpTogether(t *testing.T) {
 	}
 }
 
-// awaitAssignments waits until so many processes have some.
+// awaitAssignments waits until the given number of group members have tasks.
 func awaitAssignments(t *testing.T, address, group string, processes int) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
@@ -113,7 +114,7 @@ func awaitAssignments(t *testing.T, address, group string, processes int) {
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		groups, err := kadm.NewClient(client).DescribeGroups(t.Context(), group)
 		if err != nil {
-			continue // its coordinator may only begin
+			continue // the coordinator may still be loading
 		}
 		busy := 0
 		for _, m := range groups[group].Members {
@@ -125,10 +126,11 @@ func awaitAssignments(t *testing.T, address, group string, processes int) {
 			return
 		}
 	}
-	t.Fatal("the processes do not share their tasks")
+	t.Fatal("timed out waiting for all processes to get tasks")
 }
 
-// produceAtOnce has all records come at one moment, each in its partition.
+// produceAtOnce writes records in one transaction, so that they become visible together. It honors
+// their Partition fields.
 func produceAtOnce(t *testing.T, address string, records []*kgo.Record) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("backlog-"+records[0].Topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))

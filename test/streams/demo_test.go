@@ -7,7 +7,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestDemo: the first command of the README does what it says, also on what it has left behind, and with the shortest log.
+// TestDemo runs the README's first command, and then runs it again in the same directory with a
+// one-line log.
 func TestDemo(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it starts a broker and two processes")

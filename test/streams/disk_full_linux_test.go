@@ -17,8 +17,9 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestFullDisk: the disk of the broker, or that of the state, fills up in the middle of the work, and stays so for longer than a transaction may take.
-// Once there is room the application goes on by itself, and every record counts once.
+// TestFullDisk fills the broker's disk or the state disk during processing, for longer than the
+// transaction timeout. Once space is freed, the application must resume by itself and count every
+// record once.
 func TestFullDisk(t *testing.T) {
 	subject.SkipIfExternal(t)
 	if testing.Short() {
@@ -61,7 +62,7 @@ func TestFullDisk(t *testing.T) {
 			close(resume)
 			select {
 			case err := <-w.done:
-				t.Fatalf("the application ends: %v", err)
+				t.Fatalf("the application stopped: %v", err)
 			case <-time.After(15 * time.Second):
 			}
 			if err := os.Remove(filler); err != nil {

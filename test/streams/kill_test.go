@@ -1,4 +1,5 @@
-// Package streams runs applications of the library streams in processes of their own, against a broker of its own, and kills both.
+// Package streams has end-to-end tests of the streams library. They run applications against a real
+// broker, often as separate processes, and kill both.
 package streams
 
 import (
@@ -21,8 +22,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// counterEnv is the environment variable that makes the test program a counter: address, state, and the names of its topics. One with two topics counts
-// minutes.
+// counterEnv makes the test binary run as a counter application. Its value lists the broker
+// address, the state directory and the topics. With only two topics, it runs countMinutes.
 const counterEnv = "MOLDAU_TEST_COUNTER"
 
 func TestMain(m *testing.M) {
@@ -35,21 +36,21 @@ func TestMain(m *testing.M) {
 	default:
 		os.Exit(subject.Main(m))
 	}
-	fmt.Fprintln(os.Stderr, "the counter has ended:", err)
+	fmt.Fprintln(os.Stderr, "counter exited:", err)
 	os.Exit(1)
 }
 
 const (
 	application   = "counter"
 	partitions    = 3
-	distinctWords = 500 // words
-	perWord       = 60  // of every word
+	distinctWords = 500
+	perWord       = 60 // occurrences of each word
 	session       = 6 * time.Second
-	spread        = time.Hour     // of the times of lines
-	lateMax       = 2 * time.Hour // more than that
+	spread        = time.Hour     // range of the line timestamps
+	lateMax       = 2 * time.Hour // exceeds spread, so no record is late
 )
 
-// runCounter runs the topology of a counter, until SIGTERM.
+// runCounter runs the counter topology until SIGTERM.
 func runCounter(address, state string, ts topics) error {
 	topology, err := ts.topology()
 	if err != nil {
@@ -68,7 +69,7 @@ func runCounter(address, state string, ts topics) error {
 	return app.Run(ctx)
 }
 
-// counter is a process that counts, started again whenever it was killed.
+// counter is a restartable child process that runs a counter application.
 type counter struct {
 	t       *testing.T
 	env     string
@@ -81,7 +82,7 @@ func startCounter(t *testing.T, address string, ts topics) *counter {
 	return startProcess(t, address, t.TempDir(), ts.lines, ts.marks, ts.counts, ts.minutes, ts.pairs, ts.lookups, ts.rows)
 }
 
-// startProcess is told what counterEnv is to say.
+// startProcess starts a counter with words as the value of counterEnv.
 func startProcess(t *testing.T, words ...string) *counter {
 	c := &counter{t: t, env: counterEnv + "=" + strings.Join(words, " "), state: words[1], stderr: &strings.Builder{}}
 	c.start()
@@ -89,7 +90,7 @@ func startProcess(t *testing.T, words ...string) *counter {
 		c.kill()
 		if t.Failed() {
 			output := c.stderr.String()
-			t.Logf("the counter has said:\n%s", output[max(0, len(output)-6000):])
+			t.Logf("counter output:\n%s", output[max(0, len(output)-6000):])
 		}
 	})
 	return c
@@ -106,14 +107,14 @@ func (c *counter) start() {
 }
 
 func (c *counter) kill() {
-	_ = c.command.Process.Kill() // one that has gone has ended
+	_ = c.command.Process.Kill() // it may have exited already
 	_ = c.command.Wait()
 }
 
-// stop stops the process in good order, so that its disk has the last commit.
+// stop shuts the process down cleanly, so that its disk has the last commit.
 func (c *counter) stop() {
 	signal(c.t, c.command.Process, syscall.SIGTERM)
-	_ = c.command.Wait() // a counter never ends with 0
+	_ = c.command.Wait() // a counter always exits with status 1
 }
 
 // broker is Moldau or Apache Kafka.
@@ -122,10 +123,12 @@ type broker interface {
 	Restart(*testing.T)
 }
 
-// TestKills: words are counted while counters and the broker are killed in turn, and one counter is frozen until the other has taken over. Each
-// word's committed count only rises, and in the end all are those of a plain count over the same lines, which come in any order of their times: in
-// the outputs and in the changelogs. Each line has met its mark, in joins of streams and of tables, and each store on the disks is the fold of its
-// changelog. (E1, E2)
+// TestKills counts and joins out-of-order input while counters and the broker are killed, and while
+// one counter is frozen until the other takes over. It checks (E1, E2):
+//   - Committed counts only increase.
+//   - The final counts in the outputs and changelogs equal a batch computation.
+//   - Every line is joined with its mark, in stream and table joins.
+//   - Every store on disk equals a replay of its changelog.
 func TestKills(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it kills brokers")
@@ -139,14 +142,14 @@ type moldauBroker struct{ *subject.Broker }
 
 func (b moldauBroker) Restart(t *testing.T) { b.Broker.Restart(t) }
 
-// fault is what happens while lines are processed.
+// fault is a failure that is injected during processing.
 type fault int
 
 const (
 	killCounter fault = iota
 	killBroker
 	killBoth
-	freezeCounter // for longer than its session, with work in its hands
+	freezeCounter // for longer than its session timeout, with uncommitted work
 )
 
 func runWithFaults(t *testing.T, address string, b broker, faults ...fault) {
@@ -157,7 +160,7 @@ func runWithFaults(t *testing.T, address string, b broker, faults ...fault) {
 	load := &workload{t: t, address: address, topics: ts, rounds: rounds}
 	load.write(0)
 	for i, fault := range faults {
-		r.readUntilTotal(distinctWords * perWord * (2*i + 1) / (2 * rounds)) // about half of what is new
+		r.readUntilTotal(distinctWords * perWord * (2*i + 1) / (2 * rounds)) // about half of the latest round
 		load.write(i + 1)
 		switch c := counters[i%2]; fault {
 		case killCounter:
@@ -194,7 +197,8 @@ func signal(t *testing.T, p *os.Process, s syscall.Signal) {
 
 func word(i int) string { return fmt.Sprintf("word-%d", i) }
 
-// produceLines writes the share of a round: each word as often as in others, in lines of some words, in any order, and at any time of an hour.
+// produceLines writes one round's share of every word, shuffled into lines with random timestamps
+// within an hour.
 func produceLines(t *testing.T, address, topic string, round, rounds int) (lines []*kgo.Record) {
 	t.Helper()
 	var all []string
@@ -214,7 +218,7 @@ func produceLines(t *testing.T, address, topic string, round, rounds int) (lines
 	return lines
 }
 
-// produceMarks writes a mark for each line, in another order.
+// produceMarks writes a mark for each line, in random order.
 func produceMarks(t *testing.T, address, topic string, lines []*kgo.Record) {
 	t.Helper()
 	r := rand.New(rand.NewPCG(2, uint64(len(lines))))
@@ -243,7 +247,7 @@ func produce(t *testing.T, address string, records []*kgo.Record) {
 	}
 }
 
-// reader reads committed counts, which only rise.
+// reader consumes committed counts and checks that they only increase.
 type reader struct {
 	t      *testing.T
 	client *kgo.Client
@@ -262,12 +266,12 @@ func newReader(t *testing.T, address, topic string, opts ...kgo.Opt) *reader {
 	return &reader{t: t, client: client, topic: topic, counts: make(map[string]int64)}
 }
 
-// readUntilTotal reads until n words are counted.
+// readUntilTotal reads until the counts add up to at least n.
 func (r *reader) readUntilTotal(n int) {
 	r.t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); r.total < n; {
 		if time.Now().After(deadline) {
-			r.t.Fatalf("%s: %d of %d words are counted, and nothing more comes", r.topic, r.total, n)
+			r.t.Fatalf("%s: timed out with %d of %d words counted", r.topic, r.total, n)
 		}
 		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
 		r.client.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {

@@ -16,7 +16,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestRemainInGroup: who is to come back is still a member when it has ended, and who is not has left. (S-111)
+// TestRemainInGroup checks that a stopped instance stays a group member only if RemainInGroup is
+// set (S-111).
 func TestRemainInGroup(t *testing.T) {
 	address := subject.Address(t)
 	members := func(name string) int {
@@ -50,7 +51,7 @@ func TestRemainInGroup(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !errors.Is(ctx.Err(), context.Canceled) {
-			t.Fatalf("%s: it does not work after a minute", name)
+			t.Fatalf("%s: not running after a minute", name)
 		}
 		if n := members(name); (n == 1) != remain {
 			t.Errorf("%s: there are %d members", name, n)
@@ -58,7 +59,8 @@ func TestRemainInGroup(t *testing.T) {
 	}
 }
 
-// TestDuplicateInstanceID: of two processes with the same name the newer one stays, and the other is told why it has to go.
+// TestDuplicateInstanceID checks that one of two instances with the same ID is fenced with a clear
+// error.
 func TestDuplicateInstanceID(t *testing.T) {
 	address := subject.Address(t)
 	b := streams.NewBuilder()
@@ -77,15 +79,16 @@ func TestDuplicateInstanceID(t *testing.T) {
 	}
 	select {
 	case err := <-ended:
-		if err == nil || !strings.Contains(err.Error(), "another process of application TestDuplicateInstanceID has the name twin") {
+		if err == nil || !strings.Contains(err.Error(), "another instance of application TestDuplicateInstanceID with instance ID twin") {
 			t.Errorf("it ended with: %v", err)
 		}
 	case <-time.After(time.Minute):
-		t.Error("both go on")
+		t.Error("neither instance was fenced")
 	}
 }
 
-// TestReplication: the application's own topics are asked for with as many replicas as it is told, which are more than there are brokers here. (S-95)
+// TestReplication checks that internal topics are created with the configured replication factor,
+// by requesting more replicas than there are brokers (S-95).
 func TestReplication(t *testing.T) {
 	address := subject.Address(t)
 	for topic, add := range map[string]func(streams.Stream[string, string]){
@@ -106,12 +109,13 @@ func TestReplication(t *testing.T) {
 		err = app.Run(ctx)
 		stop()
 		if err == nil || !strings.Contains(err.Error(), topic) || !strings.Contains(err.Error(), moldau.InvalidReplicationFactor.String()) {
-			t.Errorf("without brokers for the replicas of %s it ended with: %v", topic, err)
+			t.Errorf("with too few brokers for %s, Run returned: %v", topic, err)
 		}
 	}
 }
 
-// TestShiftedNames: a topology with an operator in front of a store without a name is refused, until the application is reset. (S-94)
+// TestShiftedNames checks that inserting an operator before an unnamed store is rejected until the
+// application is reset (S-94).
 func TestShiftedNames(t *testing.T) {
 	address := subject.Address(t)
 	from := subject.CreateTopic(t, address, 1)
@@ -135,14 +139,14 @@ func TestShiftedNames(t *testing.T) {
 		select {
 		case n := <-counted:
 			if n != 1 {
-				t.Errorf("it is counted %d times", n)
+				t.Errorf("count = %d, want 1", n)
 			}
 		case err := <-app.done:
 			t.Fatalf("version %d ended with: %v", version, err)
 		}
 		app.shutdown(t)
 		if err := <-start(version + 1).done; err == nil || !strings.Contains(err.Error(), "moldau streams reset "+t.Name()) {
-			t.Errorf("with an operator more it ended with: %v", err)
+			t.Errorf("with an extra operator, Run returned: %v", err)
 		}
 		if _, stderr, code := subject.RunCommand(t, "streams", "reset", t.Name(), "-b", address); code != 0 {
 			t.Fatal(stderr)

@@ -18,8 +18,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestNexmark: a market that was there before the application has begun gives the answers of plain loops over it. Nothing is late for a window
-// because other partitions were read faster.
+// TestNexmark processes a backlog of Nexmark events and compares the output with the reference
+// results. No record may be dropped as late because other partitions were read faster.
 func TestNexmark(t *testing.T) {
 	address := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0").Address
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
@@ -47,7 +47,7 @@ func TestNexmark(t *testing.T) {
 	want := plain.Results(m)
 	for _, query := range nexmark.Queries {
 		difference := func(records []plain.Record) string { return plain.Difference(query, records, want[query]) }
-		if query == 12 { // when bids arrive is not known, but how many there are
+		if query == 12 { // processing times are unpredictable, so check only the total
 			difference = func(records []plain.Record) string { return missingBids(records, len(m.Bids)) }
 		}
 		readUntil(t, address, fmt.Sprint("q", query), difference)
@@ -55,7 +55,7 @@ func TestNexmark(t *testing.T) {
 	w.shutdown(t)
 }
 
-// send writes events with their times and ids.
+// send produces events with the key and timestamp that keyAndTime returns.
 func send[E any](t *testing.T, client *kgo.Client, topic string, events []E, keyAndTime func(E) (id, at int64)) {
 	t.Helper()
 	var records []*kgo.Record
@@ -73,7 +73,7 @@ func send[E any](t *testing.T, client *kgo.Client, topic string, events []E, key
 	}
 }
 
-// readUntil reads a topic until its records do not differ any more from what they should be.
+// readUntil consumes a topic until difference returns "" for the records so far.
 func readUntil(t *testing.T, address, topic string, difference func([]plain.Record) string) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
@@ -98,7 +98,7 @@ func readUntil(t *testing.T, address, topic string, difference func([]plain.Reco
 	}
 }
 
-// missingBids tells how many bids are not in the last counts of the keys.
+// missingBids describes how far the final counts fall short of bids, or returns "" if they match.
 func missingBids(records []plain.Record, bids int) string {
 	counts := make(map[string]int64)
 	for _, r := range records {

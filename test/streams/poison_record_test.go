@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestSpoiledCommit: among many records one makes a sum that its store cannot keep. It is found and put aside, and all others are counted once. (S-104)
+// TestPoisonRecord has one record among many produce a sum that cannot be serialized. It must be
+// found and sent to the dead letter topic, and all others counted once (S-104).
 func TestPoisonRecord(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it looks for one record among many")

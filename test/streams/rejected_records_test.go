@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestRejectedRecords: a topic refuses records that are too large, without a key or too old. They are put aside, and all others are there once. (S-104)
+// TestRejectedRecords writes to a topic that rejects oversized, keyless and old records. Those go
+// to the dead letter topic, and all others are written once (S-104).
 func TestRejectedRecords(t *testing.T) {
 	address := subject.Address(t)
 	in, dead := subject.CreateTopic(t, address, 1), subject.CreateTopic(t, address, 1)
@@ -50,7 +51,7 @@ func TestRejectedRecords(t *testing.T) {
 		w := startInstance(t, topology, streams.Config{ApplicationID: fmt.Sprint(t.Name(), guarantee), Brokers: []string{address}, Guarantee: guarantee,
 			OnFailure: func(f streams.Failure) streams.FailureAction {
 				if !f.Rejected || f.Topic != out {
-					t.Errorf("what fails is %+v", f)
+					t.Errorf("unexpected failure %+v", f)
 				}
 				return streams.DeadLetter(dead)
 			}})

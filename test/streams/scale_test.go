@@ -9,7 +9,7 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// instance is an application within the test.
+// instance is an application instance that runs in the test process.
 type instance struct {
 	app  *streams.App
 	stop context.CancelFunc
@@ -24,27 +24,27 @@ func startInstance(t *testing.T, topology *streams.Topology, config streams.Conf
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	w := &instance{app, stop, make(chan error, 1)}
-	go func() { w.done <- app.Run(ctx) }() // ends with ctx, at the latest in end
+	go func() { w.done <- app.Run(ctx) }() // exits when ctx is canceled
 	t.Cleanup(stop)
 	return w
 }
 
-// shutdown stops the application as a signal would, and waits.
+// shutdown stops the instance cleanly and waits for it.
 func (w *instance) shutdown(t *testing.T) {
 	t.Helper()
 	w.stop()
 	select {
 	case err := <-w.done:
 		if err != nil {
-			t.Errorf("an application that was stopped says %v", err)
+			t.Errorf("Run returned %v after a clean stop", err)
 		}
 	case <-time.After(20 * time.Second):
-		t.Fatal("an application does not end")
+		t.Fatal("timed out waiting for the instance to stop")
 	}
 }
 
-// TestScale goes from one process to four and back while words are counted, also by the minute, and lines are joined. Whoever stops gives its tasks up at
-// once: nobody waits for the end of a session, which is longer than the test. (E1)
+// TestScale scales from one instance to four and back while counting and joining. The session
+// timeout is longer than the test, so a stopping instance must release its tasks immediately (E1).
 func TestScale(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for rebalances")
@@ -70,7 +70,7 @@ func scale(t *testing.T, address string) {
 			instances[0].shutdown(t)
 			instances = instances[1:]
 		}
-		if i == 3 { // else the first could do all before the others have joined
+		if i == 3 { // otherwise the first instance could finish before the others join
 			awaitTasks(t, instances)
 		}
 		load.write(i)
@@ -80,14 +80,14 @@ func scale(t *testing.T, address string) {
 	instances[0].shutdown(t)
 }
 
-// awaitTasks waits until each works on some task.
+// awaitTasks waits until every instance is running a task.
 func awaitTasks(t *testing.T, instances []*instance) {
 	t.Helper()
 	deadline := time.Now().Add(time.Minute)
 	for _, w := range instances {
 		for s := w.app.Status(); !s.Ready || len(s.Running) == 0; s = w.app.Status() {
 			if time.Now().After(deadline) {
-				t.Fatalf("a process does not get to work: %+v", s)
+				t.Fatalf("timed out waiting for an instance to run a task: %+v", s)
 			}
 			time.Sleep(10 * time.Millisecond)
 		}

@@ -11,8 +11,9 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestStaticMemberGetsNewInputs: a process that comes back within its session has the tasks that it had, from the group. What has come to be while it was away, a
-// topic that its new version reads and partitions that were added, is worked on too. (S-111)
+// TestStaticMemberGetsNewInputs restarts a static member within its session, so that it gets its
+// old assignment. It must also process a newly subscribed topic and partitions added in the
+// meantime (S-111).
 func TestStaticMemberGetsNewInputs(t *testing.T) {
 	address := subject.Address(t)
 	first, second := subject.CreateTopic(t, address, 1), subject.CreateTopic(t, address, 1)

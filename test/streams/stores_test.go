@@ -14,8 +14,9 @@ import (
 	"github.com/moldau/moldau/streams/state/disk"
 )
 
-// checkStores compares each store that counters have on their disks with the fold of its changelog, as far as the store says that it has got: so also
-// what is left of a task that went elsewhere. Of each partition one has all. (E2)
+// checkStores compares every store on the counters' disks with a replay of its changelog up to the
+// store's position. This includes leftovers of tasks that moved. For each partition, some counter
+// must be fully caught up (E2).
 func checkStores(t *testing.T, address string, ts topics, counters ...*counter) {
 	t.Helper()
 	var engines []*disk.Engine
@@ -37,18 +38,18 @@ func checkStores(t *testing.T, address string, ts topics, counters ...*counter) 
 			for i, e := range engines {
 				got, end := s.readEngine(t, e, p)
 				if want := s.replay(records, end); !maps.Equal(got, want) {
-					t.Errorf("%s-%d has %d rows before offset %d, and the %d of counter %d are not the same", s.changelog, p, len(want), end, len(got), i)
+					t.Errorf("%s-%d has %d rows before offset %d, which differ from the %d rows of counter %d", s.changelog, p, len(want), end, len(got), i)
 				}
 				caughtUp = caughtUp || len(records) > 0 && end > records[len(records)-1].Offset
 			}
 			if !caughtUp {
-				t.Errorf("nobody has all %d records of %s-%d", len(records), s.changelog, p)
+				t.Errorf("no counter has all %d records of %s-%d", len(records), s.changelog, p)
 			}
 		}
 	}
 }
 
-// storeLayout says how the rows of a changelog lie in an engine, where streams/internal/run has put them.
+// storeLayout describes how streams/internal/taskrunner encodes a store in the engine.
 type storeLayout struct {
 	changelog        string
 	timesBytes       int // at the end of a key
@@ -68,7 +69,8 @@ func storesOf(t *testing.T, ts topics) (all []storeLayout) {
 	return all
 }
 
-// replay makes rows of the records before an offset. No window of a counter is ever over, so none is left out.
+// replay applies the records below offset end. The counters' windows never expire, so expiry is not
+// modeled.
 func (s storeLayout) replay(records []*kgo.Record, end int64) map[string]string {
 	rows := make(map[string]string)
 	for _, r := range records {
@@ -85,7 +87,7 @@ func (s storeLayout) replay(records []*kgo.Record, end int64) map[string]string 
 	return rows
 }
 
-// readEngine are the rows that an engine has of a partition, by the keys of the changelog, and the offset behind them.
+// readEngine returns a partition's entries by changelog key, and the store's changelog position.
 func (s storeLayout) readEngine(t *testing.T, e *disk.Engine, partition int) (entries map[string]string, end int64) {
 	name := fnv.New64a()
 	fmt.Fprint(name, s.changelog)

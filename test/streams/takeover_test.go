@@ -14,8 +14,10 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestTakeOver: an application of Kafka Streams is stopped, one of ours goes on with its offsets and counts under the same name, those of all time and
-// those of each minute, and Kafka Streams goes on with ours. Nobody has named a store: the numbers are the same, and still noted for ours once Java has committed. (S-6, S-93, S-94)
+// TestTakeOver migrates an application from Kafka Streams to this library and back under one
+// application ID, keeping its offsets and its total and windowed counts. The stores are unnamed, so
+// the generated names must match. The names in the offset metadata must survive Java's commits
+// (S-6, S-93, S-94).
 func TestTakeOver(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it runs Java")
@@ -43,9 +45,9 @@ func TestTakeOver(t *testing.T) {
 		}
 		defer func() {
 			signal(t, c.Process, syscall.SIGTERM)
-			_ = c.Wait() // Java calls a signal a failure
+			_ = c.Wait() // the JVM exits non-zero after a signal
 			if t.Failed() {
-				t.Logf("Java has said:\n%s", stderr.String())
+				t.Logf("Java output:\n%s", stderr.String())
 			}
 		}()
 		count(part)
@@ -77,8 +79,8 @@ func TestTakeOver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := shifted.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "KSTREAM-AGGREGATE-STATE-STORE-0000000003 is KSTREAM-AGGREGATE-STATE-STORE-0000000004 now") {
-		t.Errorf("with an operator in front it ends with: %v", err)
+	if err := shifted.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "KSTREAM-AGGREGATE-STATE-STORE-0000000003 is now KSTREAM-AGGREGATE-STATE-STORE-0000000004") {
+		t.Errorf("with an extra operator, Run returned: %v", err)
 	}
 	for word, n := range r.counts {
 		if n != perWord {
@@ -86,6 +88,6 @@ func TestTakeOver(t *testing.T) {
 		}
 	}
 	if !maps.Equal(minuteReader.counts, minutes) {
-		t.Errorf("words are counted in %d minutes, and some not as often as they were there: %v", len(minuteReader.counts), minuteReader.counts)
+		t.Errorf("wrong counts in %d windows: %v", len(minuteReader.counts), minuteReader.counts)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestInputTruncated: a broker comes back without the last records of a topic. What is written in their place is processed, all of it, and
-// so is the topic that has the same name later. (P-16)
+// TestInputTruncated restarts a broker without the last records of an input topic. The application
+// must process all records written in their place, and later those of a recreated topic (P-16).
 func TestInputTruncated(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it kills a broker")
@@ -42,7 +42,7 @@ func testInputTruncated(t *testing.T, address, dir string, server broker) {
 		for _, want := range values {
 			select {
 			case v := <-processed:
-				if v == "a" && want == "d" { // it was not committed yet when the broker was killed
+				if v == "a" && want == "d" { // reprocessed, since it was uncommitted when the broker was killed
 					v = <-processed
 				}
 				if v != want {
@@ -60,7 +60,7 @@ func testInputTruncated(t *testing.T, address, dir string, server broker) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Truncate(segment, 12+int64(binary.BigEndian.Uint32(batches[8:]))); err != nil { // a is left
+	if err := os.Truncate(segment, 12+int64(binary.BigEndian.Uint32(batches[8:]))); err != nil { // keeps only "a"
 		t.Fatal(err)
 	}
 	server.Restart(t)
@@ -70,6 +70,6 @@ func testInputTruncated(t *testing.T, address, dir string, server broker) {
 			t.Fatalf("topic %v: %s", command, stderr)
 		}
 	}
-	write("1", "2", "3", "4", "5", "6") // more than were read of the one before
+	write("1", "2", "3", "4", "5", "6") // more than were read from the deleted topic
 	app.shutdown(t)
 }

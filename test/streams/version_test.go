@@ -6,8 +6,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestVersion1 counts where the cluster has transactions of version 1 only: partitions and offsets join them by requests, and the epoch stays
-// from one to the next. A counter and the broker are killed here too.
+// TestVersion1 counts words on a cluster with transaction version 1, where partitions and offsets
+// are added explicitly and the epoch is not bumped. It kills the counter and the broker.
 func TestVersion1(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it kills brokers")

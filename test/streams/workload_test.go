@@ -18,7 +18,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// topics are those of a counter. Lines have words; each has a mark, with its key and a time of its own. The others are outputs.
+// topics names the topics of a counter application. lines and marks are inputs: each line of words
+// has one mark with the same key and an independent timestamp. The rest are outputs.
 type topics struct{ lines, marks, counts, minutes, pairs, lookups, rows string }
 
 func newTopics(t *testing.T, address string) topics {
@@ -26,7 +27,8 @@ func newTopics(t *testing.T, address string) topics {
 	return topics{create(), create(), create(), create(), create(), create(), create()}
 }
 
-// topology counts words, and words in each minute, and joins lines with their marks: as two streams, as a stream and a table, and as two tables.
+// topology counts words in total and per minute. It also joins lines and marks with a
+// stream-stream, a stream-table and a table-table join.
 func (ts topics) topology() (*streams.Topology, error) {
 	b := streams.NewBuilder()
 	lines := streams.Source(b, ts.lines, serde.String, serde.String)
@@ -34,7 +36,7 @@ func (ts topics) topology() (*streams.Topology, error) {
 	words.Count(streams.Materialized("counts")).ToStream().To(ts.counts)
 	streams.CountWindows(words, streams.Tumbling(time.Minute, streams.Grace(lateMax)), streams.Materialized("minutes")).ToStream().To(ts.minutes)
 	marks := streams.Source(b, ts.marks, serde.String, serde.String)
-	table := lines.ToTable(streams.Materialized("lines")) // before the join, so a pair finds its line whichever topic is read first
+	table := lines.ToTable(streams.Materialized("lines")) // built before the join, so that every pair finds its line in the table
 	pairs := streams.Join(lines, marks, streams.Within(lateMax), both, streams.Materialized("pairs"))
 	pairs.To(ts.pairs)
 	streams.JoinTable(pairs, table, both).To(ts.lookups)
@@ -44,17 +46,18 @@ func (ts topics) topology() (*streams.Topology, error) {
 
 func both(left, right string) string { return left + " & " + right }
 
-// workload writes the input of counters, and computes from all of it at once what they have to make of it.
+// workload produces the counters' input and verifies their output against a batch computation.
 type workload struct {
 	t       *testing.T
 	address string
 	topics  topics
 	rounds  int
 	lines   []*kgo.Record
-	marked  int // of the lines
+	marked  int // number of lines whose mark was produced
 }
 
-// write writes the lines of a round. Half of them get their marks in the next one: joins have to remember them over what happens between.
+// write produces the lines of a round. Half of their marks follow in the next round, so join state
+// must survive the fault in between.
 func (b *workload) write(round int) {
 	lines := produceLines(b.t, b.address, b.topics.lines, round, b.rounds)
 	b.lines = append(b.lines, lines...)
@@ -66,7 +69,8 @@ func (b *workload) write(round int) {
 	b.marked = end
 }
 
-// check waits for the outputs of all rounds, and compares them and the changelogs of the counts. (E1)
+// check waits for the output of all rounds and verifies it, along with the changelogs of the counts
+// (E1).
 func (b *workload) check(id string) {
 	counts, minutes := make(map[string]int64), make(map[string]int64)
 	for i := range distinctWords {
@@ -87,16 +91,16 @@ func (b *workload) check(id string) {
 		key, pair := string(line.Key), both(string(line.Value), markOf(line))
 		once := func(join string, got []string, want string) {
 			if !slices.Equal(got, []string{want}) {
-				b.t.Fatalf("the join of %s makes %q of line %s, and not %q", join, got, key, want)
+				b.t.Fatalf("the %s join produced %q for line %s, want %q", join, got, key, want)
 			}
 		}
 		once("streams", pairs[key], pair)
 		once("stream and table", lookups[key], both(pair, string(line.Value)))
-		once("tables", slices.Compact(rows[key]), pair) // both sides may send on a row that has changed in one commit
+		once("tables", slices.Compact(rows[key]), pair) // both sides may emit a row that changed within one commit
 	}
 }
 
-// joined are the values that the output of a join has for each line.
+// joined returns a join's output values by line key.
 func (b *workload) joined(topic string) map[string][]string {
 	values := make(map[string][]string)
 	for _, r := range readAll(b.t, b.address, topic, len(b.lines)) {
@@ -108,7 +112,7 @@ func (b *workload) joined(topic string) map[string][]string {
 	return values
 }
 
-// countWords counts those of lines by their minute, with the keys of an output.
+// countWords adds the words of lines to the per-minute counts, using windowed output keys.
 func countWords(minutes map[string]int64, lines []*kgo.Record) {
 	for _, line := range lines {
 		for _, w := range strings.Fields(string(line.Value)) {
@@ -117,7 +121,7 @@ func countWords(minutes map[string]int64, lines []*kgo.Record) {
 	}
 }
 
-// withStoreKeys are windows as the changelog has them: with four bytes more behind the key.
+// withStoreKeys converts windowed keys to changelog keys, which end in a 4-byte sequence number.
 func withStoreKeys(windows map[string]int64) map[string]int64 {
 	all := make(map[string]int64)
 	for key, n := range windows {
@@ -126,7 +130,8 @@ func withStoreKeys(windows map[string]int64) map[string]int64 {
 	return all
 }
 
-// readAll reads committed records until so many keys are there, and on to where the topic ends then.
+// readAll reads committed records until it has seen the given number of keys, and then to the end
+// of the topic.
 func readAll(t *testing.T, address, topic string, keys int) (all []*kgo.Record) {
 	t.Helper()
 	r := newReader(t, address, topic, kgo.KeepControlRecords())
@@ -134,7 +139,7 @@ func readAll(t *testing.T, address, topic string, keys int) (all []*kgo.Record) 
 	read := func(more func() bool) {
 		for deadline := time.Now().Add(time.Minute); more(); {
 			if time.Now().After(deadline) {
-				t.Fatalf("%s: %d keys are there, and nothing more comes", topic, len(seen))
+				t.Fatalf("%s: timed out after reading %d keys", topic, len(seen))
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			r.client.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {

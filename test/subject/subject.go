@@ -1,7 +1,10 @@
-// Package subject runs the broker under test for the black-box tests: Moldau, built from the tree that these tests are
-// part of, as a process of its own. With MOLDAU_TEST_BOOTSTRAP=host:port the tests go against that broker instead, be it
-// ours or another's, and those that must start and kill the broker themselves are skipped. With MOLDAU_TEST_BINARY=path
-// that binary is run instead of one that is built: one with the race detector, or a release.
+// Package subject runs the broker under test for the black-box tests. By default it builds Moldau
+// from this source tree and runs it as a separate process.
+//
+// With MOLDAU_TEST_BOOTSTRAP=host:port the tests use an external broker instead, which may be
+// Moldau or another implementation. Tests that must start or kill the broker are then skipped. With
+// MOLDAU_TEST_BINARY=path the given binary, such as a release or a race-detector build, is run
+// instead of a fresh build.
 package subject
 
 import (
@@ -27,24 +30,25 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ExternalAddress is the address of the broker that is given from outside, "" when there is none.
+// ExternalAddress returns the broker address in MOLDAU_TEST_BOOTSTRAP, or "" if it is not set.
 func ExternalAddress() string { return os.Getenv("MOLDAU_TEST_BOOTSTRAP") }
 
-// SkipIfExternal skips a test that starts, kills or looks into the broker, when that is given from outside.
+// SkipIfExternal skips the test if the broker is external. Tests that start, kill or inspect the
+// broker call it.
 func SkipIfExternal(t testing.TB) {
 	t.Helper()
 	if a := ExternalAddress(); a != "" {
-		t.Skipf("this test needs a broker of its own, and MOLDAU_TEST_BOOTSTRAP says %s", a)
+		t.Skipf("this test must start its own broker, but MOLDAU_TEST_BOOTSTRAP is set to %s", a)
 	}
 }
 
-// built is the binary that the tests of one program run, in a temporary directory.
+// built caches the path of the moldau binary, which is built in a temporary directory.
 var built struct {
 	sync.Mutex
 	path string
 }
 
-// binary builds moldau, once per test program.
+// binary returns the path of the moldau binary, building it at most once per test process.
 func binary() (string, error) {
 	if path := os.Getenv("MOLDAU_TEST_BINARY"); path != "" {
 		return path, nil
@@ -66,20 +70,20 @@ func binary() (string, error) {
 	build := exec.Command("go", "build", "-o", path, "./cmd/moldau")
 	build.Dir = strings.TrimSpace(string(root))
 	if out, err := build.CombinedOutput(); err != nil {
-		_ = os.RemoveAll(dir) // empty, and temporary
+		_ = os.RemoveAll(dir) // best-effort cleanup
 		return "", fmt.Errorf("build moldau: %w\n%s", err, out)
 	}
 	built.path = path
 	return path, nil
 }
 
-// shared is the broker that the tests of one program use together.
+// shared holds the broker that all tests of one test process share.
 var shared struct {
 	sync.Mutex
 	broker *Broker
 }
 
-// Main runs the tests of a package and then stops what they shared:
+// Main runs the tests of a package, then stops the shared broker and removes the built binary:
 //
 //	func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 func Main(m *testing.M) int {
@@ -89,17 +93,18 @@ func Main(m *testing.M) int {
 	if shared.broker != nil {
 		shared.broker.kill()
 		if code != 0 {
-			fmt.Printf("the end of the broker's log:\n%s\n", shared.broker.output.tail())
+			fmt.Printf("tail of the broker log:\n%s\n", shared.broker.output.tail())
 		}
-		_ = os.RemoveAll(shared.broker.Dir) // a temporary directory
+		_ = os.RemoveAll(shared.broker.Dir) // best-effort cleanup
 	}
 	if built.path != "" {
-		_ = os.RemoveAll(filepath.Dir(built.path)) // another one
+		_ = os.RemoveAll(filepath.Dir(built.path)) // best-effort cleanup
 	}
 	return code
 }
 
-// Address returns where the broker under test serves: the one from outside, or one that the tests of a program share.
+// Address returns the host:port of the external broker if there is one, otherwise that of the
+// shared broker, which is started on first use.
 func Address(t testing.TB) string {
 	t.Helper()
 	if a := ExternalAddress(); a != "" {
@@ -112,10 +117,10 @@ func Address(t testing.TB) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// By default most of the time of many a test would be waiting for these.
+		// With the default values, many tests would spend most of their time waiting.
 		b, err := launch(dir, []string{"group.initial.rebalance.delay.ms=0", "group.consumer.heartbeat.interval.ms=300"})
 		if err != nil {
-			_ = os.RemoveAll(dir) // a temporary directory
+			_ = os.RemoveAll(dir) // best-effort cleanup
 			t.Fatal(err)
 		}
 		shared.broker = b
@@ -123,9 +128,9 @@ func Address(t testing.TB) string {
 	return shared.broker.Address
 }
 
-// Broker is a Moldau of one test's own.
+// Broker is a Moldau process that belongs to a single test.
 type Broker struct {
-	Address string // host:port; stays the same over restarts
+	Address string // host:port; stable across restarts
 	Dir     string // log.dirs
 
 	configs []string
@@ -134,7 +139,7 @@ type Broker struct {
 	output  *outputBuffer
 }
 
-// Start runs a Moldau on dir for the length of the test, with more settings, key=value each.
+// Start runs a broker on the log directory dir until the test ends. Each config is "key=value".
 func Start(t testing.TB, dir string, configs ...string) *Broker {
 	t.Helper()
 	SkipIfExternal(t)
@@ -145,7 +150,7 @@ func Start(t testing.TB, dir string, configs ...string) *Broker {
 	t.Cleanup(func() {
 		b.kill()
 		if t.Failed() {
-			t.Logf("the end of the broker's log:\n%s", b.output.tail())
+			t.Logf("tail of the broker log:\n%s", b.output.tail())
 		}
 	})
 	return b
@@ -164,8 +169,8 @@ func launch(dir string, configs []string) (*Broker, error) {
 	return b, b.startProcess()
 }
 
-// startTimeout bounds the time from the start of the process to an open port. It is far more than is promised: the
-// machine may be busy.
+// startTimeout bounds the time from process start until the port accepts connections. It is far
+// above the documented startup time because the machine may be busy.
 const startTimeout = 20 * time.Second
 
 func (b *Broker) startProcess() error {
@@ -186,8 +191,8 @@ func (b *Broker) startProcess() error {
 	exited := make(chan struct{})
 	b.exited = exited
 	command := b.command
-	go func() { // ends with the process
-		_ = command.Wait() // how it ended stands in its log
+	go func() { // exits with the process
+		_ = command.Wait() // the log shows why it exited
 		close(exited)
 	}()
 	for start := time.Now(); time.Since(start) < startTimeout; time.Sleep(2 * time.Millisecond) {
@@ -197,12 +202,12 @@ func (b *Broker) startProcess() error {
 		}
 		select {
 		case <-exited:
-			return fmt.Errorf("moldau has stopped before its port was open:\n%s", b.output.tail())
+			return fmt.Errorf("moldau exited before opening its port:\n%s", b.output.tail())
 		default:
 		}
 	}
 	b.kill()
-	return fmt.Errorf("moldau has not opened its port in %v:\n%s", startTimeout, b.output.tail())
+	return fmt.Errorf("moldau did not open its port within %v:\n%s", startTimeout, b.output.tail())
 }
 
 // environment is ours without the variables that the broker would take for its configuration.
@@ -213,14 +218,15 @@ func environment() []string {
 }
 
 func (b *Broker) kill() {
-	_ = b.command.Process.Kill() // one that has gone has ended
+	_ = b.command.Process.Kill() // fails only if already exited
 	<-b.exited
 }
 
-// Kill ends the broker as kill -9 does, and waits for its end.
+// Kill sends SIGKILL to the broker and waits for it to exit.
 func (b *Broker) Kill() { b.kill() }
 
-// Stop ends the broker cleanly, by SIGTERM.
+// Stop shuts the broker down with SIGTERM. It fails the test unless the broker exits with code 0
+// within 30 seconds.
 func (b *Broker) Stop(t testing.TB) {
 	t.Helper()
 	if err := b.command.Process.Signal(syscall.SIGTERM); err != nil {
@@ -229,14 +235,15 @@ func (b *Broker) Stop(t testing.TB) {
 	select {
 	case <-b.exited:
 	case <-time.After(30 * time.Second):
-		t.Fatalf("moldau does not stop within 30 s:\n%s", b.output.tail())
+		t.Fatalf("moldau did not stop within 30 s:\n%s", b.output.tail())
 	}
 	if code := b.command.ProcessState.ExitCode(); code != 0 {
-		t.Errorf("moldau ended with exit code %d after SIGTERM:\n%s", code, b.output.tail())
+		t.Errorf("moldau exited with code %d after SIGTERM:\n%s", code, b.output.tail())
 	}
 }
 
-// Restart runs the broker again, on the same address and directory, after Kill or Stop, with more settings.
+// Restart starts the broker again after Kill or Stop, on the same address and directory. The
+// configs are added to the earlier ones.
 func (b *Broker) Restart(t testing.TB, configs ...string) {
 	t.Helper()
 	b.configs = append(b.configs, configs...)
@@ -245,7 +252,7 @@ func (b *Broker) Restart(t testing.TB, configs ...string) {
 	}
 }
 
-// UseTransactionsV1 has transactions be of version 1 from now on.
+// UseTransactionsV1 downgrades the transaction.version feature to 1.
 func (b *Broker) UseTransactionsV1(t testing.TB) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address))
@@ -265,7 +272,7 @@ func (b *Broker) UseTransactionsV1(t testing.TB) {
 	}
 }
 
-// Alive reports whether the process runs.
+// Alive reports whether the broker process is running.
 func (b *Broker) Alive() bool {
 	select {
 	case <-b.exited:
@@ -275,14 +282,14 @@ func (b *Broker) Alive() bool {
 	}
 }
 
-// Output is all that the broker has printed, over its restarts.
+// Output returns everything that the broker has printed, across restarts.
 func (b *Broker) Output() string {
 	b.output.mu.Lock()
 	defer b.output.mu.Unlock()
 	return b.output.text.String()
 }
 
-// RSS is the memory of the process in bytes, now and at its highest; it needs Linux.
+// RSS returns the current and peak resident set size of the broker in bytes. It requires Linux.
 func (b *Broker) RSS() (current, peak int64, err error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.command.Process.Pid))
 	if err != nil {
@@ -308,7 +315,7 @@ func (b *Broker) RSS() (current, peak int64, err error) {
 	return current, peak, nil
 }
 
-// NewCommand is another command of the binary under test, to be started.
+// NewCommand returns a command that runs the moldau binary with args. The caller starts it.
 func NewCommand(t testing.TB, ctx context.Context, args ...string) *exec.Cmd {
 	t.Helper()
 	path, err := binary()
@@ -320,7 +327,8 @@ func NewCommand(t testing.TB, ctx context.Context, args ...string) *exec.Cmd {
 	return c
 }
 
-// RunCommand runs another command of the binary under test, to its end.
+// RunCommand runs the moldau binary with args and returns its output and exit code. The process is
+// killed after two minutes.
 func RunCommand(t testing.TB, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -335,7 +343,7 @@ func RunCommand(t testing.TB, args ...string) (stdout, stderr string, code int) 
 	return out.String(), errs.String(), c.ProcessState.ExitCode()
 }
 
-// CreateTopic creates a topic with a name of its own, with configuration key=value each, and returns the name.
+// CreateTopic creates a uniquely named topic and returns its name. Each config is "key=value".
 func CreateTopic(t testing.TB, address string, partitions int32, config ...string) string {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
@@ -355,7 +363,7 @@ func CreateTopic(t testing.TB, address string, partitions int32, config ...strin
 	if _, err := admin.CreateTopic(ctx, partitions, 1, configs, name); err != nil {
 		t.Fatalf("create topic %s: %v", name, err)
 	}
-	for { // Apache Kafka answers before each broker knows the topic
+	for { // Apache Kafka responds before the metadata has propagated
 		topics, err := admin.ListTopics(ctx, name)
 		if err != nil {
 			t.Fatalf("wait for topic %s: %v", name, err)
@@ -367,7 +375,7 @@ func CreateTopic(t testing.TB, address string, partitions int32, config ...strin
 	}
 }
 
-// outputBuffer keeps what a process prints.
+// outputBuffer collects the output of a process. It is safe for concurrent use.
 type outputBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer

@@ -9,12 +9,13 @@ import (
 	"testing"
 )
 
-// MountVolume mounts a file system of its own, of so many MiB, for the length of the test.
+// MountVolume mounts a tmpfs of the given size until the test ends and returns the mount point. It
+// skips the test if mounting is not permitted.
 func MountVolume(t *testing.T, mebibytes int) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", mebibytes)); err != nil {
-		t.Skipf("SKIPPED, a full disk is not tested: this machine lets nobody mount a tmpfs: %v", err)
+		t.Skipf("SKIPPED, full disks are not tested: cannot mount a tmpfs: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
@@ -24,7 +25,8 @@ func MountVolume(t *testing.T, mebibytes int) string {
 	return dir
 }
 
-// FillVolume leaves no byte of a volume free, until the file that it returns is removed.
+// FillVolume writes a file that uses all free space of the volume and returns its path. Removing
+// the file frees the space.
 func FillVolume(t *testing.T, volume string) (file string) {
 	t.Helper()
 	file = filepath.Join(volume, "somebody-elses-file")

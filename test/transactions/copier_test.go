@@ -13,23 +13,25 @@ import (
 	"github.com/moldau/moldau/test/history"
 )
 
-// recordingCopier is a copier of ours, which notes what it sees in a file that outlives it.
+// recordingCopier is a franz-go consume-transform-produce client. It writes its history to a file
+// that survives a kill.
 type recordingCopier struct {
 	*history.History
 	name      string
 	session   *kgo.GroupTransactSession
-	txnNumber int // of its transaction
+	txnNumber int
 	pauser    *pauser
 }
 
-// groupProtocols are the two ways to be in the group. In the classic one who comes after a kill takes the place of who was killed at once;
-// in the other one the broker has to miss that one first.
+// groupProtocols holds the client options for the two group protocols. With the classic protocol, a
+// restarted static member replaces the killed one immediately. With the consumer protocol, the old
+// member's session must expire first.
 var groupProtocols = map[string][]kgo.Opt{
 	"classic":  {kgo.InstanceID("copier")},
 	"consumer": {kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer()},
 }
 
-// runCopier copies in transactions of some records. Only an error that the client cannot go on after ends it.
+// runCopier copies records in transactions of up to 100 records. It returns only on a fatal error.
 func runCopier(address, from, to, dir, protocol string) error {
 	c := &recordingCopier{name: fmt.Sprint("copier-", os.Getpid()), pauser: &pauser{zombiePoint: pausePoint(os.Getenv(zombieAtEnv))}}
 	file, err := os.Create(filepath.Join(dir, c.name))
@@ -45,7 +47,8 @@ func runCopier(address, from, to, dir, protocol string) error {
 	if err != nil {
 		return err
 	}
-	// The session is never closed: a zombie would note that it gives back partitions which it has long lost.
+	// The session is never closed, because a zombie would then record the revocation of partitions
+	// that it lost long ago.
 	ctx := context.Background()
 	began := history.Now()
 	if _, _, err := c.session.Client().ProducerID(ctx); err != nil {
@@ -66,7 +69,7 @@ func runCopier(address, from, to, dir, protocol string) error {
 	}
 }
 
-// rebalanceCallback notes what becomes of partitions of the group.
+// rebalanceCallback returns a kgo callback that records a change of the assignment.
 func (c *recordingCopier) rebalanceCallback(kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
 	return func(_ context.Context, _ *kgo.Client, all map[string][]int32) {
 		for topic, list := range all {
@@ -77,7 +80,8 @@ func (c *recordingCopier) rebalanceCallback(kind history.Kind, result history.Re
 	}
 }
 
-// copy copies records in a transaction. Each copy bears whose it is, so that no two values are the same.
+// copy copies records in one transaction. Each value names the copier and the transaction, so that
+// values are unique.
 func (c *recordingCopier) copy(ctx context.Context, list []*kgo.Record, to string) error {
 	c.txnNumber++
 	if err := c.session.Begin(); err != nil {
@@ -118,7 +122,7 @@ func (c *recordingCopier) copy(ctx context.Context, list []*kgo.Record, to strin
 		at.Offset = offset
 		commits = append(commits, history.Event{Kind: history.Commit, Client: c.name, Txn: c.txnNumber, Group: group, Generation: generation, From: end.From, Location: at})
 	}
-	c.Record(append(commits, end)...) // it may not live to tell the outcome
+	c.Record(append(commits, end)...) // the process may be killed before it learns the outcome
 	committed, err := c.session.End(ctx, kgo.TransactionEndTry(tryCommit))
 	if err != nil {
 		return err

@@ -22,13 +22,15 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// copierEnv is the environment variable that makes the test program a copier: address, topic from, topic to, folder of its history.
+// copierEnv names the environment variable that makes the test binary run as a copier. Its value
+// holds the broker address, source topic, destination topic, history directory and group protocol,
+// separated by spaces.
 const copierEnv = "MOLDAU_TEST_COPIER"
 
 func TestMain(m *testing.M) {
 	if args := strings.Fields(os.Getenv(copierEnv)); len(args) == 5 {
 		err := runCopier(args[0], args[1], args[2], args[3], args[4])
-		fmt.Fprintln(os.Stderr, "the copier has ended:", err)
+		fmt.Fprintln(os.Stderr, "the copier exited:", err)
 		os.Exit(1)
 	}
 	os.Exit(subject.Main(m))
@@ -36,20 +38,20 @@ func TestMain(m *testing.M) {
 
 const (
 	partitions = 3
-	records    = 3000 // in each partition
+	records    = 3000 // per partition
 	group      = "copiers"
 )
 
-// copier is the process that copies, started again whenever it has ended.
+// copier manages a child process that runs a consume-transform-produce client.
 type copier struct {
 	t       *testing.T
-	args    []string // the command
+	args    []string
 	env     string
-	out     io.Writer // for what it prints; may be nil
+	out     io.Writer // standard output; may be nil
 	command *exec.Cmd
 	exited  chan struct{}
 
-	stderr bytes.Buffer // of all processes so far
+	stderr bytes.Buffer // accumulated across restarts
 }
 
 func (c *copier) start() {
@@ -63,15 +65,15 @@ func (c *copier) start() {
 	exited := make(chan struct{})
 	c.exited = exited
 	command := c.command
-	go func() { // ends with the process
-		_ = command.Wait() // it was killed, or has told its error
+	go func() { // exits with the process
+		_ = command.Wait() // it was killed or has printed its error
 		close(exited)
 	}()
 }
 
-// kill ends the copier as kill -9 does.
+// kill sends SIGKILL and waits for the process to exit.
 func (c *copier) kill() {
-	_ = c.command.Process.Kill() // one that has gone has ended
+	_ = c.command.Process.Kill() // fails only if already exited
 	<-c.exited
 }
 
@@ -82,7 +84,7 @@ func (c *copier) signal(s os.Signal) {
 	}
 }
 
-// restartIfExited starts the copier where it has given up, as a person would.
+// restartIfExited restarts a copier that gave up, as an operator would.
 func (c *copier) restartIfExited() {
 	select {
 	case <-c.exited:
@@ -91,18 +93,18 @@ func (c *copier) restartIfExited() {
 	}
 }
 
-// reader reads what is committed while it comes.
+// reader consumes the committed copies as they arrive and records the reads.
 type reader struct {
 	*history.History
 	t       *testing.T
 	client  *kgo.Client
-	reached [partitions]int // in each partition, how many originals there are up to that of the last copy
+	reached [partitions]int // per partition, index of the last copied source record + 1
 }
 
 func newReader(t *testing.T, h *history.History, address, topic string) *reader {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.MetadataMinAge(50*time.Millisecond)) // else it waits up to 5 seconds to learn of the leader epoch of a broker that has started
+		kgo.MetadataMinAge(50*time.Millisecond)) // otherwise a new leader epoch takes up to 5 s to discover
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,13 +119,13 @@ func (r *reader) total() (n int) {
 	return n
 }
 
-// readUntil reads until the copies have come n records far; whether some are missing or there twice is for the rules to say.
-// alive is called again and again meanwhile.
+// readUntil consumes until the copies cover n source records. Gaps and duplicates are left to the
+// history rules. onPoll is called before every poll.
 func (r *reader) readUntil(n int, onPoll func()) {
 	r.t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); r.total() < n; {
 		if time.Now().After(deadline) {
-			r.t.Fatalf("%d of %d records are committed, and nothing more comes", r.total(), n)
+			r.t.Fatalf("timed out with %d of %d records committed", r.total(), n)
 		}
 		onPoll()
 		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
@@ -131,7 +133,7 @@ func (r *reader) readUntil(n int, onPoll func()) {
 			r.Record(history.Event{Kind: history.Read, Client: "reader", Location: locationOf(rec), Value: string(rec.Value)})
 			var p, i int
 			if _, err := fmt.Sscanf(sourceValue(string(rec.Value)), "%d/%d", &p, &i); err != nil {
-				r.t.Fatalf("%q is no copy: %v", rec.Value, err)
+				r.t.Fatalf("%q is not a copy: %v", rec.Value, err)
 			}
 			r.reached[p] = i + 1
 		})
@@ -164,23 +166,27 @@ func produceInput(t *testing.T, h *history.History, address, topic string) {
 	}
 }
 
-// copierCommand makes the command line of a copier. One of ours leaves its history in dir.
+// copierCommand returns the command line and environment entry of a copier. A franz-go copier
+// writes its history to dir.
 type copierCommand func(t *testing.T, address, from, to, dir string) (args []string, env string)
 
-// Clients that speak transaction version 2, and for librdkafka version 1.
+// TestFranzGo covers transaction version 2 with both group protocols. The librdkafka test covers
+// version 1.
 func TestFranzGo(t *testing.T) {
 	for _, protocol := range []string{"classic", "consumer"} {
 		t.Run(protocol, func(t *testing.T) { copyUnderKills(t, newBroker(t), 8, franzGo(protocol)) })
 	}
 }
 
-// TestConfluentKafka: the leader epoch rises with each start of the broker, and batches come again (librdkafka 4953).
+// TestConfluentKafka covers batches that are retried after a broker restart has bumped the leader
+// epoch (librdkafka issue 4953).
 func TestConfluentKafka(t *testing.T) { copyUnderKills(t, newBroker(t), 6, confluentKafka) }
 
 func TestJava(t *testing.T) { copyUnderKills(t, newBroker(t), 4, javaClient) }
 
-// TestVersion1 has clients that know version 2 speak version 1, as where transaction.version was never raised: partitions and offsets join
-// transactions by requests, and the epoch stays from one to the next.
+// TestVersion1 runs clients that support transaction version 2 against transaction.version=1. They
+// must add partitions and offsets with explicit requests, and the producer epoch is not bumped
+// between transactions.
 func TestVersion1(t *testing.T) {
 	for name, program := range map[string]copierCommand{"franz-go": franzGo("classic"), "Java": javaClient} {
 		t.Run(name, func(t *testing.T) {
@@ -193,8 +199,8 @@ func TestVersion1(t *testing.T) {
 			}
 			defer client.Close()
 			ended, err := kadm.NewClient(client).DescribeTransactions(t.Context(), "copier")
-			if epoch := ended["copier"].ProducerEpoch; err != nil || epoch > 30 { // 90 transactions and more, and a few processes
-				t.Errorf("the producer's epoch is %d, as in version 2: %v", epoch, err)
+			if epoch := ended["copier"].ProducerEpoch; err != nil || epoch > 30 { // version 2 would bump it in each of 90 or more transactions
+				t.Errorf("the producer epoch is %d, which suggests transaction version 2: %v", epoch, err)
 			}
 		})
 	}
@@ -228,7 +234,7 @@ func newBroker(t *testing.T) *subject.Broker {
 	return subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0", "group.consumer.session.timeout.ms=1000", "group.consumer.heartbeat.interval.ms=200")
 }
 
-// copyUnderKills kills the copier and the broker in turn while records are copied.
+// copyUnderKills alternately kills the copier and the broker while records are copied.
 func copyUnderKills(t *testing.T, b *subject.Broker, kills int, program copierCommand) {
 	copyWithFaults(t, b, kills, program, (*copier).restartIfExited, func(i int, c *copier) {
 		if i%2 == 0 {
@@ -241,8 +247,9 @@ func copyUnderKills(t *testing.T, b *subject.Broker, kills int, program copierCo
 	})
 }
 
-// TestClientsSurvivePowerLoss: a broker that takes its end for one of the machine has its clients abort, since it may have lost a part of what they
-// did. They go on after that, and need not be started again.
+// TestClientsSurvivePowerLoss simulates a power loss by changing the boot ID. The broker may then
+// have lost transactional writes, so it makes its clients abort. The clients must continue
+// afterwards without a restart.
 func TestClientsSurvivePowerLoss(t *testing.T) {
 	for name, program := range map[string]copierCommand{"franz-go": franzGo("classic"), "confluent-kafka": confluentKafka, "Java": javaClient} {
 		t.Run(name, func(t *testing.T) {
@@ -264,8 +271,9 @@ func TestClientsSurvivePowerLoss(t *testing.T) {
 	}
 }
 
-// copyWithFaults has records copied while things happen, and checks what was seen. alive is called again and again meanwhile. Copiers that are not
-// ours note nothing: then it is what is sent to the one topic and read from the other.
+// copyWithFaults copies records, calls injectFault the given number of times, and checks the
+// history. onPoll is called regularly while waiting. Only franz-go copiers record events; for the
+// others, the check compares the input and output topics.
 func copyWithFaults(t *testing.T, b *subject.Broker, times int, program copierCommand, onPoll func(*copier), injectFault func(i int, c *copier)) {
 	h, dir := history.New(nil), t.TempDir()
 	from, to := subject.CreateTopic(t, b.Address, partitions), subject.CreateTopic(t, b.Address, partitions)
@@ -276,7 +284,7 @@ func copyWithFaults(t *testing.T, b *subject.Broker, times int, program copierCo
 	t.Cleanup(func() {
 		c.kill()
 		if t.Failed() {
-			t.Logf("the copiers have said:\n%s", c.stderr.String())
+			t.Logf("standard error of the copiers:\n%s", c.stderr.String())
 		}
 	})
 	r := newReader(t, h, b.Address, to)
@@ -306,7 +314,7 @@ func copyWithFaults(t *testing.T, b *subject.Broker, times int, program copierCo
 	checkHistory(t, h, dir)
 }
 
-// sourceValue is the value that one was copied of, "" where it is no copy.
+// sourceValue returns the value that a copy was made from, or "" if value is not a copy.
 func sourceValue(value string) string {
 	source, copied := strings.CutPrefix(value, "copy of ")
 	if !copied {
@@ -316,7 +324,7 @@ func sourceValue(value string) string {
 	return source
 }
 
-// checkHistory checks h together with what copiers have left in dir.
+// checkHistory merges the copiers' history files in dir into h and checks the result.
 func checkHistory(t *testing.T, h *history.History, dir string) {
 	files, err := filepath.Glob(filepath.Join(dir, "*"))
 	if err != nil {

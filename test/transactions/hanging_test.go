@@ -19,8 +19,9 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// createHangingTransaction writes a record in a transaction that no coordinator knows of, as a client of version 1 does that is late, or wrong. The broker
-// takes it where transaction.partition.verification.enable is false. It returns the producer id.
+// createHangingTransaction writes a transactional record without adding the partition to a
+// transaction, as a late or buggy version 1 client does. The broker accepts it only if
+// transaction.partition.verification.enable is false. It returns the producer ID.
 func createHangingTransaction(t *testing.T, address, topic string, partition int32) int64 {
 	t.Helper()
 	id := fmt.Sprint("hanging-", partition)
@@ -54,13 +55,13 @@ func createHangingTransaction(t *testing.T, address, topic string, partition int
 		t.Fatal(err)
 	}
 	if code := resp.Topics[0].Partitions[0].ErrorCode; code != 0 {
-		t.Fatalf("the record is refused with code %d", code)
+		t.Fatalf("the record was rejected with code %d", code)
 	}
 	return producer
 }
 
-// TestHangingTransactions: ours and Apache's tool find a transaction that nobody would ever end, and end it. One that its coordinator knows
-// of is none.
+// TestHangingTransactions checks that both "moldau txn" and kafka-transactions find and abort
+// hanging transactions. An open transaction that its coordinator knows must not be reported.
 func TestHangingTransactions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it starts Java")
@@ -83,11 +84,11 @@ func TestHangingTransactions(t *testing.T) {
 		t.Helper()
 		out, stderr, code := subject.RunCommand(t, append([]string{"txn", "-b", address, "-o", "json"}, args...)...)
 		if code != 0 {
-			t.Fatalf("moldau txn %v ends with %d: %s", args, code, stderr)
+			t.Fatalf("moldau txn %v exited with code %d: %s", args, code, stderr)
 		}
 		return out
 	}
-	// findHanging is the producers in each partition whose transactions hang.
+	// findHanging returns the producer ID of the hanging transaction in each partition.
 	findHanging := func() map[int32]int64 {
 		t.Helper()
 		var list []struct {
@@ -95,7 +96,7 @@ func TestHangingTransactions(t *testing.T) {
 			Partition int32
 			Producer  int64
 		}
-		if err := json.Unmarshal([]byte(moldauTxn("find-hanging", "--older", "0")), &list); err != nil {
+		if err := json.Unmarshal([]byte(moldauTxn("find-hanging", "--older-than", "0")), &list); err != nil {
 			t.Fatal(err)
 		}
 		producers := map[int32]int64{}
@@ -110,7 +111,7 @@ func TestHangingTransactions(t *testing.T) {
 	}
 	first, second := createHangingTransaction(t, address, topic, 0), createHangingTransaction(t, address, topic, 1)
 	if got := findHanging(); len(got) != 2 || got[0] != first || got[1] != second {
-		t.Errorf("hanging are %v, want %d and %d", got, first, second)
+		t.Errorf("hanging transactions: %v, want producers %d and %d", got, first, second)
 	}
 	if out := kafka("find-hanging", "--broker-id", "1", "--max-transaction-timeout", "0"); !strings.Contains(out, fmt.Sprint(first)) ||
 		!strings.Contains(out, fmt.Sprint(second)) || strings.Count(out, topic) != 2 {
@@ -132,13 +133,14 @@ func TestHangingTransactions(t *testing.T) {
 	if err := h.RecordFinalState(t.Context(), address, nil, topic); err != nil {
 		t.Fatal(err)
 	}
-	for _, violation := range h.Check() { // such as a record that was aborted, or a transaction that is open
+	for _, violation := range h.Check() { // such as a wrongly aborted record or an open transaction
 		t.Error(violation)
 	}
 }
 
-// TestHangingTransactionsAreAbortedAutomatically: a reader of committed records goes on behind a transaction that no coordinator knows of. One that
-// its client still has open, for longer than transaction.max.timeout.ms has it since a restart, is left alone.
+// TestHangingTransactionsAreAbortedAutomatically checks that a read_committed consumer gets past a
+// transaction that no coordinator knows. A legitimate open transaction must survive, even if it is
+// older than a transaction.max.timeout.ms that was lowered by a restart.
 func TestHangingTransactionsAreAbortedAutomatically(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for time-outs")
@@ -168,7 +170,7 @@ func TestHangingTransactionsAreAbortedAutomatically(t *testing.T) {
 	b.Stop(t)
 	b.Restart(t, "transaction.max.timeout.ms=1000")
 
-	producer := createHangingTransaction(t, b.Address, topic, 0) // heard of later than the other: once this one is late, both are
+	producer := createHangingTransaction(t, b.Address, topic, 0) // started later, so when it is overdue, both are
 	send(newClient(), 0, "behind")
 	reader := newClient(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	expectNext := func(want string) {
@@ -189,10 +191,10 @@ func TestHangingTransactionsAreAbortedAutomatically(t *testing.T) {
 	}
 	expectNext("behind")
 	if err := long.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
-		t.Errorf("the transaction that was long open: %v", err)
+		t.Errorf("commit of the long-running transaction: %v", err)
 	}
 	expectNext("long")
 	if logLine := fmt.Sprintf("partition=%s-0 producer=%d ", topic, producer); strings.Count(b.Output(), logLine) != 1 {
-		t.Errorf("the log does not tell once of %q", logLine)
+		t.Errorf("the broker log does not contain %q exactly once", logLine)
 	}
 }

@@ -17,11 +17,13 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// words is how many different ones are written at a time: enough for some to be counted in each partition.
+// words is the number of distinct words per write. It is large enough that every partition counts
+// some.
 const words = 40
 
-// TestKafkaStreams: Apache Kafka Streams counts words exactly once while it and the broker are killed, each time with counts in an open
-// transaction and with words that it has yet to read. The committed counts of a word rise one by one, to what a plain count gives.
+// TestKafkaStreams runs an exactly-once word count in Apache Kafka Streams while killing the
+// application and the broker. Each kill happens during an open transaction and with unread input.
+// The committed counts of each word must rise in steps of one to the true total.
 func TestKafkaStreams(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it kills brokers")
@@ -43,7 +45,7 @@ func TestKafkaStreams(t *testing.T) {
 		c.kill()
 		if t.Failed() {
 			stderr := c.stderr.String()
-			t.Logf("the counter has said:\n%s", stderr[max(0, len(stderr)-6000):])
+			t.Logf("standard error of the application:\n%s", stderr[max(0, len(stderr)-6000):])
 		}
 	})
 	r := newWordCounts(t, b.Address, from, to)
@@ -61,12 +63,13 @@ func TestKafkaStreams(t *testing.T) {
 			c.signal(syscall.SIGCONT)
 		}
 	}
-	// These go behind the others from each partition to each: once they are counted, no count of those is on its way any more.
+	// The final words follow all others on every path from input to output partition. Once they are
+	// counted, no earlier count is still in flight.
 	r.write("last")
 	r.catchUp(c.restartIfExited)
 }
 
-// wordCounts is how often each word was written, and what is committed of its count.
+// wordCounts tracks how often each word was written and its latest committed count.
 type wordCounts struct {
 	t                *testing.T
 	from, to         string
@@ -83,7 +86,7 @@ func newWordCounts(t *testing.T, address, from, to string) *wordCounts {
 	return &wordCounts{t: t, from: from, to: to, writer: writer, reader: newReader(t, nil, address, to).client, written: map[string]int{}, counted: map[string]int{}}
 }
 
-// write sends each word of a stem to each partition.
+// write sends each of the words with the given stem to every partition.
 func (r *wordCounts) write(stem string) {
 	var list []*kgo.Record
 	for i := range words * partitions {
@@ -96,7 +99,8 @@ func (r *wordCounts) write(stem string) {
 	}
 }
 
-// stopInTransaction gives the counter work until it is found with counts that are not committed, and leaves it stopped there.
+// stopInTransaction feeds the application until it has uncommitted counts, and leaves it suspended
+// with SIGSTOP.
 func (r *wordCounts) stopInTransaction(c *copier) {
 	r.t.Helper()
 	tick := time.Tick(20 * time.Millisecond)
@@ -114,15 +118,15 @@ func (r *wordCounts) stopInTransaction(c *copier) {
 		}
 		c.signal(syscall.SIGCONT)
 	}
-	r.t.Fatal("the counter is never found in a transaction")
+	r.t.Fatal("never caught the application in an open transaction")
 }
 
-// catchUp reads until all that was written is counted. alive is called again and again meanwhile.
+// catchUp consumes until all written words are counted. onPoll is called before every poll.
 func (r *wordCounts) catchUp(onPoll func()) {
 	r.t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); !maps.Equal(r.counted, r.written); {
 		if time.Now().After(deadline) {
-			r.t.Fatalf("nothing more comes:\ncounted %v\nwritten %v", r.counted, r.written)
+			r.t.Fatalf("timed out waiting for counts:\ncounted %v\nwritten %v", r.counted, r.written)
 		}
 		onPoll()
 		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
@@ -130,7 +134,7 @@ func (r *wordCounts) catchUp(onPoll func()) {
 			word := string(rec.Key)
 			count, err := strconv.Atoi(string(rec.Value))
 			if err != nil || count != r.counted[word]+1 || count > r.written[word] {
-				r.t.Fatalf("the count of %s goes from %d to %q, and it is there %d times", word, r.counted[word], rec.Value, r.written[word])
+				r.t.Fatalf("the count of %s went from %d to %q, but it was written %d times", word, r.counted[word], rec.Value, r.written[word])
 			}
 			r.counted[word] = count
 		})

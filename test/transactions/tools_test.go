@@ -11,7 +11,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestKafkaTransactions: Apache's own tool sees a transaction from its begin to its end, and ends it in a partition.
+// TestKafkaTransactions uses the kafka-transactions tool to inspect a transaction, abort it in a
+// partition and force-terminate it.
 func TestKafkaTransactions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it starts Java")
@@ -45,7 +46,7 @@ func TestKafkaTransactions(t *testing.T) {
 	expectOutput(tool("describe", "--transactional-id", "looked-at"), "Ongoing", topic+"-0")
 	expectOutput(tool("describe-producers", "--topic", topic, "--partition", "0"), "CurrentTransactionStartOffset")
 	if out := tool("find-hanging", "--broker-id", "1", "--max-transaction-timeout", "0"); strings.Contains(out, topic) {
-		t.Errorf("a transaction that its coordinator knows of hangs:\n%s", out)
+		t.Errorf("a transaction known to its coordinator is reported as hanging:\n%s", out)
 	}
 	tool("abort", "--topic", topic, "--partition", "0", "--start-offset", "0")
 	if out := tool("describe-producers", "--topic", topic, "--partition", "0"); !strings.Contains(out, "None") {
@@ -54,6 +55,6 @@ func TestKafkaTransactions(t *testing.T) {
 	tool("forceTerminateTransaction", "--transactionalId", "looked-at")
 	expectOutput(tool("describe", "--transactional-id", "looked-at"), "Empty")
 	if err := cl.EndTransaction(t.Context(), kgo.TryCommit); err == nil {
-		t.Error("a transaction is committed that was terminated")
+		t.Error("a terminated transaction was committed")
 	}
 }

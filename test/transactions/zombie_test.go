@@ -19,12 +19,14 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestZombies: a copier that was taken for dead goes on, and changes nothing (T4). For each moment of a transaction:
+// TestZombies checks that a fenced copier that resumes has no effect (T4). For each pause point in
+// a transaction:
 //
-//  1. A is stopped there.
-//  2. B takes its transactional id, and is stopped amid the records of a transaction.
-//  3. A goes on, until it gives up. What the broker took of it now would become a part of B's transaction, or end that.
-//  4. B goes on and commits. It is the next A.
+//  1. Copier A is suspended at that point.
+//  2. Copier B takes over the transactional ID and is suspended while producing in a transaction.
+//  3. A resumes and runs until it fails. Any request that the broker accepted from A now would join
+//     or end B's transaction.
+//  4. B resumes and commits. It becomes the next A.
 func TestZombies(t *testing.T) {
 	t.Run("version 2", func(t *testing.T) { copyAmongZombies(t, newBroker(t)) })
 	t.Run("version 1", func(t *testing.T) {
@@ -41,14 +43,14 @@ func copyAmongZombies(t *testing.T, b *subject.Broker) {
 	var zombie *copier
 	for _, at := range []pausePoint{beforeRecords, amidRecords, beforeOffsets, beforeEnd, never} {
 		t.Setenv(zombieAtEnv, string(at))
-		paused := make(pauseNotifier, 2) // as often as a copier does
+		paused := make(pauseNotifier, 2) // a copier pauses at most twice
 		c := &copier{t: t, out: paused}
 		c.args, c.env = franzGo("classic")(t, b.Address, from, to, dir)
 		c.start()
 		t.Cleanup(func() {
 			c.kill()
 			if t.Failed() {
-				t.Logf("the copier to be stopped %s has said: %s", at, c.stderr.String())
+				t.Logf("standard error of the copier paused %s: %s", at, c.stderr.String())
 			}
 		})
 		paused.suspendWhenPaused(c)
@@ -57,7 +59,7 @@ func copyAmongZombies(t *testing.T, b *subject.Broker) {
 			select {
 			case <-zombie.exited:
 			case <-time.After(time.Minute):
-				t.Fatal("a copier that was fenced does not give up")
+				t.Fatal("a fenced copier did not exit")
 			}
 		}
 		c.signal(syscall.SIGCONT)
@@ -73,7 +75,8 @@ func copyAmongZombies(t *testing.T, b *subject.Broker) {
 	checkHistory(t, h, dir)
 }
 
-// pauseNotifier is the standard output of a copier, on which it says that it waits to be stopped.
+// pauseNotifier receives a copier's standard output. The copier prints a line whenever it reaches a
+// pause point.
 type pauseNotifier chan struct{}
 
 func (w pauseNotifier) Write(p []byte) (int, error) {
@@ -81,23 +84,25 @@ func (w pauseNotifier) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// suspendWhenPaused stops all of c, its heartbeats too, once it waits.
+// suspendWhenPaused waits for the copier to reach a pause point and sends SIGSTOP, which also stops
+// its heartbeats.
 func (w pauseNotifier) suspendWhenPaused(c *copier) {
 	c.t.Helper()
 	select {
 	case <-w:
 		c.signal(syscall.SIGSTOP)
 	case <-c.exited:
-		c.t.Fatal("a copier that nobody has fenced has given up")
+		c.t.Fatal("a copier exited without having been fenced")
 	case <-time.After(time.Minute):
-		c.t.Fatal("the copier does not come to where it is to be stopped")
+		c.t.Fatal("the copier did not reach its pause point")
 	}
 }
 
-// zombieAtEnv is the environment variable that tells a copier the moment at which it becomes a zombie.
+// zombieAtEnv names the environment variable that holds the pause point at which a copier becomes a
+// zombie.
 const zombieAtEnv = "MOLDAU_TEST_ZOMBIE_AT"
 
-// pausePoint is one within a transaction.
+// pausePoint is a point within a transaction at which a copier can pause.
 type pausePoint string
 
 const (
@@ -108,10 +113,11 @@ const (
 	never         pausePoint = "never"
 )
 
-// pauser are where a copier waits for SIGCONT: amid its first transaction, and at a moment of its second.
+// pauser makes a copier wait for SIGCONT twice: amid the records of its first transaction, and at a
+// chosen point in its second.
 type pauser struct {
-	zombiePoint pausePoint   // "": it waits at neither
-	transaction atomic.Int32 // the one under way; 0 once it has waited in it
+	zombiePoint pausePoint   // "" disables both pauses
+	transaction atomic.Int32 // current transaction number; 0 after its pause
 }
 
 func (s *pauser) shouldPause(at pausePoint) bool {
@@ -119,7 +125,7 @@ func (s *pauser) shouldPause(at pausePoint) bool {
 	return s.zombiePoint != "" && (n == 1 && at == amidRecords || n == 2 && at == s.zombiePoint)
 }
 
-// maybePause waits where that is due.
+// maybePause blocks until SIGCONT if the copier should pause at this point.
 func (s *pauser) maybePause(at pausePoint) {
 	if !s.shouldPause(at) {
 		return
@@ -140,14 +146,14 @@ func (s *pauser) dial(ctx context.Context, network, address string) (net.Conn, e
 	return pausingConn{c, s}, nil
 }
 
-// pausingConn is a connection that holds requests up when the client can no longer think better of them.
+// pausingConn pauses just before a request is written, when the client can no longer cancel it.
 type pausingConn struct {
 	net.Conn
 	pauser *pauser
 }
 
 func (c pausingConn) Write(request []byte) (int, error) {
-	switch kmsg.Key(binary.BigEndian.Uint16(request[4:])) { // behind its length
+	switch kmsg.Key(binary.BigEndian.Uint16(request[4:])) { // the API key follows the length
 	case kmsg.TxnOffsetCommit:
 		c.pauser.maybePause(beforeOffsets)
 	case kmsg.EndTxn:

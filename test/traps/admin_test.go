@@ -11,7 +11,7 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// topicKeys is every topic configuration of Apache Kafka 4, with its default, sorted.
+// topicKeys lists every topic config of Apache Kafka 4 with its default, sorted by name.
 var topicKeys = []struct{ name, value string }{
 	{"cleanup.policy", "delete"}, {"compression.gzip.level", "-1"}, {"compression.lz4.level", "9"},
 	{"compression.type", "producer"}, {"compression.zstd.level", "3"}, {"delete.retention.ms", "86400000"},
@@ -29,16 +29,17 @@ var topicKeys = []struct{ name, value string }{
 	{"segment.jitter.ms", "0"}, {"segment.ms", "604800000"}, {"unclean.leader.election.enable", "false"},
 }
 
-// Sources and types of configurations in the protocol.
+// Config sources in the protocol.
 const (
 	sourceTopic   = 1
 	sourceDefault = 5
 )
 
-// minISRKey has a value for all brokers where eligible leader replicas are on, so it may have that source.
+// minISRKey is exempt from source checks, because enabling eligible leader replicas gives it a
+// cluster-wide value.
 const minISRKey = "min.insync.replicas"
 
-// describeConfigs describes the configurations of a topic or a broker.
+// describeConfigs returns the configs of a topic or broker by name.
 func describeConfigs(c *client, kind kmsg.ConfigResourceType, name string) map[string]kmsg.DescribeConfigsResponseResourceConfig {
 	c.t.Helper()
 	req := kmsg.NewPtrDescribeConfigsRequest()
@@ -55,7 +56,8 @@ func describeConfigs(c *client, kind kmsg.ConfigResourceType, name string) map[s
 	return all
 }
 
-// Kafka Streams creates its topics with replication factor -1, and shuts down where that is refused.
+// Kafka Streams creates its topics with replication factor -1 and shuts down if that is
+// rejected.
 func TestX50ReplicationFactorByDefault(t *testing.T) {
 	c := dialShared(t)
 	for v := int16(4); v <= 7; v++ {
@@ -77,7 +79,7 @@ func TestX50ReplicationFactorByDefault(t *testing.T) {
 	}
 }
 
-// ksqlDB describes the configuration of the broker and the ACLs before it starts.
+// ksqlDB describes the broker's configs and the ACLs at startup.
 func TestX50BrokerConfigsAndACLs(t *testing.T) {
 	c := dialShared(t)
 	brokers := roundTrip[*kmsg.MetadataResponse](c, 9, kmsg.NewPtrMetadataRequest()).Brokers
@@ -95,8 +97,8 @@ func TestX50BrokerConfigsAndACLs(t *testing.T) {
 	}
 }
 
-// Connect and the schema registry refuse to start without cleanup.policy; what nobody set must say that it is the
-// default, since tools compare sources.
+// Kafka Connect and the schema registry do not start without cleanup.policy. An unset config
+// must report the default source, because tools compare sources.
 func TestX51CleanupPolicyAndItsSource(t *testing.T) {
 	address := subject.Address(t)
 	unset, set := subject.CreateTopic(t, address, 1), subject.CreateTopic(t, address, 1, "cleanup.policy=compact")
@@ -123,8 +125,8 @@ func TestX51CleanupPolicyAndItsSource(t *testing.T) {
 	}
 }
 
-// an unknown but standard topic configuration fails those who set it: all of Apache's are taken, at creation and
-// later, one by one and together; and those that are gone since 4.0 are not.
+// Clients fail if a standard topic config is unknown. All of Apache Kafka's configs must be
+// accepted, both at creation and when altered. Those removed in 4.0 must be rejected.
 func TestX52EveryTopicConfigIsAccepted(t *testing.T) {
 	c := dialShared(t)
 	req := kmsg.NewPtrCreateTopicsRequest()
@@ -139,7 +141,7 @@ func TestX52EveryTopicConfigIsAccepted(t *testing.T) {
 		t.Fatalf("a topic with all configurations: error %d %s", created.ErrorCode, stringOrEmpty(created.ErrorMessage))
 	}
 	eventually(t, responseTimeout, func() string {
-		return map[bool]string{true: "the topic is not there"}[topicMetadata(c, topic.Topic).ErrorCode != 0]
+		return map[bool]string{true: "the topic does not exist"}[topicMetadata(c, topic.Topic).ErrorCode != 0]
 	})
 	set := func(name, value string) kmsg.IncrementalAlterConfigsResponseResource {
 		alter := kmsg.NewPtrIncrementalAlterConfigsRequest()
@@ -158,7 +160,8 @@ func TestX52EveryTopicConfigIsAccepted(t *testing.T) {
 	}
 }
 
-// CreateTopics v5 returns the effective configuration, all of it, sorted, and the counts that were taken.
+// CreateTopics v5+ returns the complete effective config, sorted by name, and the actual
+// partition and replica counts.
 func TestX53CreateTopicsReturnsItsConfigs(t *testing.T) {
 	c := dialShared(t)
 	for v := int16(5); v <= 7; v++ {
@@ -193,7 +196,8 @@ func TestX53CreateTopicsReturnsItsConfigs(t *testing.T) {
 	}
 }
 
-// legacy AlterConfigs, which rpk sends, puts back to its default whatever it does not list.
+// The legacy AlterConfigs, which rpk sends, resets every config that it does not list to its
+// default.
 func TestX54LegacyAlterConfigsResetsUnlistedConfigs(t *testing.T) {
 	topic := subject.CreateTopic(t, subject.Address(t), 1, "retention.ms=1000", "segment.bytes=2000000")
 	c := dialShared(t)
@@ -220,7 +224,7 @@ func TestX54LegacyAlterConfigsResetsUnlistedConfigs(t *testing.T) {
 	}
 }
 
-// deleteRecords deletes what is before an offset in partition 0.
+// deleteRecords deletes the records below an offset in partition 0.
 func deleteRecords(c *client, topic string, before int64) kmsg.DeleteRecordsResponseTopicPartition {
 	c.t.Helper()
 	req := kmsg.NewPtrDeleteRecordsRequest()
@@ -229,10 +233,11 @@ func deleteRecords(c *client, topic string, before int64) kmsg.DeleteRecordsResp
 	return roundTrip[*kmsg.DeleteRecordsResponse](c, 2, req).Topics[0].Partitions[0]
 }
 
-// Streams purges its repartition topics by DeleteRecords; where that fails, disks fill up.
+// Kafka Streams purges its repartition topics with DeleteRecords. If that fails, disks fill
+// up.
 func TestX55DeleteRecords(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
-	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=delete", "segment.bytes=52428800", "retention.ms=-1") // as Streams makes it
+	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=delete", "segment.bytes=52428800", "retention.ms=-1") // as Kafka Streams creates it
 	changelog := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact")
 	both := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact,delete")
 	c := dial(t, b.Address)
@@ -248,7 +253,7 @@ func TestX55DeleteRecords(t *testing.T) {
 		}
 	}
 	purge(topic, 4, 4) // inside a batch
-	purge(topic, 2, 4) // never back
+	purge(topic, 2, 4) // the log start offset never decreases
 	purge(both, -1, 12)
 	expectEqual(t, "error above the high watermark", deleteRecords(c, topic, 13).ErrorCode, offsetOutOfRange)
 	expectEqual(t, "error on a topic that is only compacted", deleteRecords(c, changelog, 1).ErrorCode, policyViolation)
@@ -270,8 +275,8 @@ func TestX55DeleteRecords(t *testing.T) {
 	expectEqual(t, "offset of the next record", mustProduce(c, topic, batch{values: []string{"d"}}), 12)
 }
 
-// UNKNOWN_SERVER_ERROR on Produce is fatal to Streams. A topic that is deleted, or never was, under producers is
-// a code that they know how to take.
+// UNKNOWN_SERVER_ERROR on Produce is fatal to Kafka Streams. Producing to a deleted or
+// nonexistent topic must return a code that producers handle.
 func TestX55ProduceHasNoUnknownServerErrors(t *testing.T) {
 	codes := make(map[int16]int)
 	var mu sync.Mutex
@@ -287,7 +292,7 @@ func TestX55ProduceHasNoUnknownServerErrors(t *testing.T) {
 	var writers sync.WaitGroup
 	for range 2 {
 		c := dialShared(t)
-		writers.Go(func() { // ends with stop
+		writers.Go(func() {
 			for {
 				select {
 				case <-stop:
@@ -317,12 +322,13 @@ func TestX55ProduceHasNoUnknownServerErrors(t *testing.T) {
 		switch code {
 		case 0, unknownTopicOrPart, notLeader, unknownTopicID, invalidTopic:
 		default:
-			t.Errorf("Produce answered error %d %d times", code, n)
+			t.Errorf("Produce returned error %d %d times", code, n)
 		}
 	}
 }
 
-// a broker that does not serve transactions of the second kind must not say that it does: Java 4 falls back.
+// A broker must not advertise a feature, such as transaction version 2, that it does not
+// implement. The Java 4 client falls back if the feature is absent.
 func TestX58FeaturesAreServed(t *testing.T) {
 	c := dialShared(t)
 	for v := int16(3); v <= 4; v++ {
@@ -338,7 +344,7 @@ func TestX58FeaturesAreServed(t *testing.T) {
 		for _, f := range resp.FinalizedFeatures {
 			found = found || f.Name == "metadata.version"
 			if f.MaxVersionLevel == 0 {
-				t.Errorf("v%d: %s is finalized at 0, and such features are left out", v, f.Name)
+				t.Errorf("v%d: %s is finalized at level 0 and should be omitted", v, f.Name)
 			}
 			if needs := map[string]kmsg.Key{"transaction.version": kmsg.EndTxn, "group.version": kmsg.ConsumerGroupHeartbeat,
 				"share.version": kmsg.ShareFetch, "streams.version": kmsg.StreamsGroupHeartbeat}; needs[f.Name] != 0 && !served[int16(needs[f.Name])] {

@@ -31,13 +31,13 @@ const (
 	unknownLeaderEpoch     = 75
 )
 
-// batch describes a record batch of magic 2; zero values are those of a client without idempotence.
+// batch describes a v2 record batch. The zero values describe a non-idempotent producer.
 type batch struct {
 	values      []string
 	codec       int16
-	compress    func(plain []byte) []byte // must be given with a codec
-	timestampMs int64                     // timestamp of all records in ms; 0: now
-	leaderEpoch int32                     // what the client claims
+	compress    func(plain []byte) []byte // required if codec is set
+	timestampMs int64                     // of all records; 0 means now
+	leaderEpoch int32                     // as sent by the client
 	idempotent  bool
 	producer    int64
 	epoch       int16
@@ -46,7 +46,7 @@ type batch struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// bytes is the batch on the wire, with a good checksum.
+// bytes encodes the batch with a valid CRC.
 func (b batch) bytes() []byte {
 	if b.timestampMs == 0 {
 		b.timestampMs = time.Now().UnixMilli()
@@ -73,10 +73,10 @@ func (b batch) bytes() []byte {
 	return raw
 }
 
-// setCRC puts the checksum into a batch.
+// setCRC computes and stores the CRC of an encoded batch.
 func setCRC(raw []byte) { binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(raw[21:], castagnoli)) }
 
-// newProduceRequest is a Produce request with one batch for partition 0 of the topic, by name.
+// newProduceRequest returns a request that sends one batch to partition 0 of the named topic.
 func newProduceRequest(topic string, raw []byte) *kmsg.ProduceRequest {
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks, req.TimeoutMillis = -1, 10_000
@@ -84,13 +84,14 @@ func newProduceRequest(topic string, raw []byte) *kmsg.ProduceRequest {
 	return req
 }
 
-// produce writes a batch in a version that names topics, and returns what is said of it.
+// produce sends a batch with Produce v9, which uses topic names, and returns the partition's
+// response.
 func produce(c *client, topic string, b batch) kmsg.ProduceResponseTopicPartition {
 	c.t.Helper()
 	return roundTrip[*kmsg.ProduceResponse](c, 9, newProduceRequest(topic, b.bytes())).Topics[0].Partitions[0]
 }
 
-// mustProduce writes a batch, which must succeed, and returns its base offset.
+// mustProduce sends a batch and returns its base offset. It fails the test on an error.
 func mustProduce(c *client, topic string, b batch) int64 {
 	c.t.Helper()
 	p := produce(c, topic, b)
@@ -107,7 +108,7 @@ func stringOrEmpty(s *string) string {
 	return *s
 }
 
-// newFetchRequest is a sessionless Fetch by name that does not wait, of partition 0 from an offset.
+// newFetchRequest returns a sessionless, non-blocking fetch of partition 0 of the named topic.
 func newFetchRequest(topic string, offset int64) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.ReplicaID, req.MaxBytes, req.SessionEpoch = -1, 50<<20, -1
@@ -117,7 +118,8 @@ func newFetchRequest(topic string, offset int64) *kmsg.FetchRequest {
 	return req
 }
 
-// fetch reads from an offset in a version that names topics. It does not wait for records, but for the log to be open.
+// fetch reads from an offset with Fetch v12, which uses topic names. It retries until the partition
+// has a leader but does not wait for records.
 func fetch(c *client, topic string, offset int64) (p kmsg.FetchResponseTopicPartition) {
 	c.t.Helper()
 	eventually(c.t, responseTimeout, func() string {
@@ -127,7 +129,7 @@ func fetch(c *client, topic string, offset int64) (p kmsg.FetchResponseTopicPart
 	return p
 }
 
-// decodeBatches are the record batches in the bytes that a fetch returned; a cut last one fails the test.
+// decodeBatches decodes fetched record batches. A truncated batch or a bad CRC fails the test.
 func decodeBatches(c *client, raw []byte) []kmsg.RecordBatch {
 	c.t.Helper()
 	var out []kmsg.RecordBatch

@@ -16,7 +16,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
-// responseTimeout bounds the wait for one response. It is far more than any test asks the broker to wait.
+// responseTimeout bounds the wait for one response. It is far longer than any wait that a test
+// expects from the broker.
 const responseTimeout = 20 * time.Second
 
 // client is one TCP connection to the broker, on which requests may be pipelined.
@@ -37,13 +38,13 @@ func dial(t testing.TB, address string) *client {
 	return &client{Conn: c, t: t, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID("traps"))}
 }
 
-// dialShared dials the broker that the tests of this package share.
+// dialShared connects to the broker that the tests of this package share.
 func dialShared(t testing.TB) *client {
 	t.Helper()
 	return dial(t, subject.Address(t))
 }
 
-// send sends req in version v and returns the correlation id that its response must bear.
+// send sends req in version v and returns its correlation ID.
 func (c *client) send(v int16, req kmsg.Request) int32 {
 	c.t.Helper()
 	req.SetVersion(v)
@@ -59,7 +60,7 @@ func (c *client) write(b []byte) {
 	}
 }
 
-// readFrame reads one response without its size.
+// readFrame reads one response and returns it without the size prefix.
 func (c *client) readFrame() []byte {
 	c.t.Helper()
 	if err := c.SetReadDeadline(time.Now().Add(responseTimeout)); err != nil {
@@ -71,21 +72,22 @@ func (c *client) readFrame() []byte {
 	}
 	body := make([]byte, binary.BigEndian.Uint32(size[:]))
 	if _, err := io.ReadFull(c, body); err != nil {
-		c.t.Fatalf("half a response: %v", err)
+		c.t.Fatalf("truncated response: %v", err)
 	}
 	return body
 }
 
-// receive reads the next response, which must be that to req with this correlation id.
+// receive reads and decodes the response to req, which must be next and have the given correlation
+// ID.
 func (c *client) receive(id int32, req kmsg.Request) kmsg.Response {
 	c.t.Helper()
 	body := c.readFrame()
 	if len(body) < 4 || int32(binary.BigEndian.Uint32(body)) != id {
-		c.t.Fatalf("the next response is not that to %s, correlation id %d: %x", kmsg.NameForKey(req.Key()), id, body[:min(len(body), 16)])
+		c.t.Fatalf("expected the response to %s with correlation ID %d, got %x", kmsg.NameForKey(req.Key()), id, body[:min(len(body), 16)])
 	}
 	body = body[4:]
 	resp := req.ResponseKind()
-	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() { // whose header never has tags
+	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() { // the ApiVersions header never has tags
 		if len(body) == 0 || body[0] != 0 {
 			c.t.Fatalf("the header of the response to %s has tags: %x", kmsg.NameForKey(req.Key()), body[:min(len(body), 16)])
 		}
@@ -97,7 +99,7 @@ func (c *client) receive(id int32, req kmsg.Request) kmsg.Response {
 	return resp
 }
 
-// roundTrip sends req in version v and returns its response, an R.
+// roundTrip sends req in version v and returns its response as an R.
 func roundTrip[R kmsg.Response](c *client, v int16, req kmsg.Request) R {
 	c.t.Helper()
 	resp, ok := c.receive(c.send(v, req), req).(R)
@@ -107,7 +109,8 @@ func roundTrip[R kmsg.Response](c *client, v int16, req kmsg.Request) R {
 	return resp
 }
 
-// expectClosed fails the test unless the broker closes the connection without another byte.
+// expectClosed fails the test unless the broker closes the connection without sending anything
+// more.
 func (c *client) expectClosed(after string) {
 	c.t.Helper()
 	if err := c.SetReadDeadline(time.Now().Add(responseTimeout)); err != nil {
@@ -118,11 +121,11 @@ func (c *client) expectClosed(after string) {
 		c.t.Errorf("the connection is still open after %s", after)
 	}
 	if n > 0 {
-		c.t.Errorf("%d bytes came after %s, and none should", n, after)
+		c.t.Errorf("received %d unexpected bytes after %s", n, after)
 	}
 }
 
-// eventually tries until ok, or fails the test after a while with what try last said.
+// eventually calls try until it returns "". After limit it fails the test with the last problem.
 func eventually(t testing.TB, limit time.Duration, try func() (problem string)) {
 	t.Helper()
 	start := time.Now()
@@ -138,19 +141,19 @@ func eventually(t testing.TB, limit time.Duration, try func() (problem string)) 
 	}
 }
 
-// topicMetadata asks for the metadata of one topic.
+// topicMetadata returns the metadata of one topic.
 func topicMetadata(c *client, name string) kmsg.MetadataResponseTopic {
 	c.t.Helper()
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
 	resp := roundTrip[*kmsg.MetadataResponse](c, 12, req)
 	if len(resp.Topics) != 1 {
-		c.t.Fatalf("one topic asked for, %d answered", len(resp.Topics))
+		c.t.Fatalf("requested one topic, got %d", len(resp.Topics))
 	}
 	return resp.Topics[0]
 }
 
-// leaderEpoch is the leader epoch of the topic's partition 0, as Metadata tells it.
+// leaderEpoch returns the leader epoch of partition 0 according to Metadata.
 func leaderEpoch(c *client, topic string) int32 {
 	c.t.Helper()
 	t := topicMetadata(c, topic)
@@ -160,12 +163,12 @@ func leaderEpoch(c *client, topic string) int32 {
 	return t.Partitions[0].LeaderEpoch
 }
 
-// uniqueName is a name for a topic that nobody else has.
+// uniqueName returns an unused topic or group name.
 func uniqueName(t testing.TB) string {
 	return t.Name() + "-" + time.Now().Format("150405.000000000")
 }
 
-// expectEqual fails the test unless got is what was wanted.
+// expectEqual reports an error unless got equals want.
 func expectEqual[T comparable](t testing.TB, label string, got, want T) {
 	t.Helper()
 	if got != want {

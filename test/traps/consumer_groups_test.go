@@ -9,7 +9,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestGroupSettings: what is set for one group holds with its next heartbeat, within the bounds for all groups (C-35).
+// TestGroupSettings checks that a group config takes effect with the next heartbeat and must lie
+// within the broker's bounds (C-35).
 func TestGroupSettings(t *testing.T) {
 	c := dialShared(t)
 	topic := subject.CreateTopic(t, subject.Address(t), 1)
@@ -32,7 +33,7 @@ func TestGroupSettings(t *testing.T) {
 	if joined.ErrorCode != 0 {
 		t.Fatalf("join: error %d", joined.ErrorCode)
 	}
-	awaitInterval := func(want int32) { // who has just joined is to come again sooner
+	awaitInterval := func(want int32) { // a new member gets a shorter interval at first
 		t.Helper()
 		for deadline := time.Now().Add(10 * time.Second); ; {
 			r := heartbeat(joined.MemberEpoch)
@@ -43,17 +44,17 @@ func TestGroupSettings(t *testing.T) {
 				return
 			}
 			if time.Now().After(deadline) {
-				t.Fatalf("the member is to come again in %d ms, want %d", r.HeartbeatIntervalMillis, want)
+				t.Fatalf("the heartbeat interval is %d ms, want %d", r.HeartbeatIntervalMillis, want)
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
 	}
-	awaitInterval(300) // as the broker is told by test/subject
+	awaitInterval(300) // the shared broker's config
 	if code := set("7000"); code != 0 {
 		t.Errorf("set: error %d", code)
 	}
 	awaitInterval(7000)
 	if code := set("100"); code != 40 {
-		t.Errorf("an interval below the bound for all groups: error %d", code)
+		t.Errorf("an interval below the broker's minimum: error %d", code)
 	}
 }

@@ -21,22 +21,23 @@ import (
 )
 
 var (
-	seed          = flag.Uint64("seed", 1, "of the hostile conversations")
-	conversations = flag.Int("conversations", 400, "how many hostile conversations there are")
+	seed          = flag.Uint64("seed", 1, "random seed for TestHostileConversations")
+	conversations = flag.Int("conversations", 400, "number of connections in TestHostileConversations")
 )
 
-// concurrency is how many conversations go on at a time.
+// concurrency is the number of simultaneous connections.
 const concurrency = 4
 
-// TestHostileConversations holds conversations with the broker that go wrong somewhere: requests of all keys and versions
-// filled at random, pipelined, in sessions and out of them, with bytes changed, cut or put in. Whatever it makes of them,
-// it must live, log no panic, answer each conversation in order or hang up, and serve a good client afterwards.
+// TestHostileConversations fuzzes the broker over TCP. Each conversation pipelines random requests
+// of all API keys and versions on one connection, with and without fetch sessions, and may corrupt
+// or truncate a frame. The broker must stay up, log no panic, respond in order or close the
+// connection, and serve a well-behaved client afterwards.
 func TestHostileConversations(t *testing.T) {
 	b := subject.Start(t, t.TempDir(), "auto.create.topics.enable=false")
 	known := createTopic(dial(t, b.Address), uniqueName(t))
 	served := advertisedVersions(dial(t, b.Address))
 	var keys []kmsg.ApiVersionsResponseApiKey
-	for key := range int16(100) { // a map has no order, and the seed must decide
+	for key := range int16(100) { // fixed order, so that the seed determines the run
 		if k, ok := served[key]; ok {
 			keys = append(keys, k)
 		}
@@ -44,7 +45,7 @@ func TestHostileConversations(t *testing.T) {
 	var total atomic.Int64
 	var clients sync.WaitGroup
 	for n := range concurrency {
-		clients.Go(func() { // ends with its share of the conversations
+		clients.Go(func() {
 			for i := n; i < *conversations && !t.Failed(); i += concurrency {
 				h := &fuzzClient{Rand: rand.New(rand.NewPCG(*seed, uint64(i))), keys: keys, topic: known.Topic, topicID: known.TopicID}
 				responses, err := h.converse(b.Address)
@@ -59,9 +60,9 @@ func TestHostileConversations(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	t.Logf("%d requests were answered", total.Load())
+	t.Logf("%d responses received", total.Load())
 	if n := total.Load(); n < int64(*conversations) {
-		t.Errorf("only %d requests were answered: the conversations are not what they should be", n)
+		t.Errorf("only %d responses received: the fuzzer is not generating valid requests", n)
 	}
 	c := dial(t, b.Address)
 	topic := createTopic(c, uniqueName(t)+"-after").Topic
@@ -72,39 +73,39 @@ func TestHostileConversations(t *testing.T) {
 		t.Errorf("a good client read %d batches", n)
 	}
 	if text := b.Output(); strings.Contains(text, "panic") || strings.Contains(text, "goroutine ") {
-		t.Errorf("the broker's log tells of a panic")
+		t.Errorf("the broker log contains a panic")
 	}
 	b.Kill()
-	b.Restart(t) // and what is left on disk can be opened
+	b.Restart(t) // the data on disk must still be recoverable
 	c = dial(t, b.Address)
 	if n := len(decodeBatches(c, fetch(c, topic, 0).RecordBatches)); n != 1 {
 		t.Errorf("after a restart a good client read %d batches", n)
 	}
 }
 
-// fuzzClient is a client that means no good, or does not know better.
+// fuzzClient generates random and malformed requests.
 type fuzzClient struct {
 	*rand.Rand
 	keys    []kmsg.ApiVersionsResponseApiKey
-	topic   string // that is there
+	topic   string // an existing topic
 	topicID [16]byte
-	session int32 // of the last Fetch that was answered
+	session int32 // from the last Fetch response
 	epoch   int32
 }
 
-// chance is true n times in a hundred.
+// chance returns true with a probability of n percent.
 func (h *fuzzClient) chance(n int) bool { return h.IntN(100) < n }
 
-// converse talks over one connection, and returns how many requests were answered. It is an error when answers are in
-// another order than requests, or neither an answer comes nor the end.
+// converse sends requests on one connection and returns the number of responses. It fails if
+// responses are out of order, or if the broker neither responds nor closes the connection.
 func (h *fuzzClient) converse(address string) (responses int, err error) {
 	c, err := net.DialTimeout("tcp", address, responseTimeout)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = c.Close() }() // the broker may have been faster
+	defer func() { _ = c.Close() }() // the broker may have closed it already
 	format := kmsg.NewRequestFormatter(kmsg.FormatterClientID("hostile"))
-	wellFormed := true // nothing was spoilt yet, so that an answer to each request is owed
+	wellFormed := true // no frame has been corrupted, so responses must be in order
 	var pending []kmsg.Request
 	base := h.Int32()
 	for range 1 + h.IntN(12) {
@@ -117,7 +118,7 @@ func (h *fuzzClient) converse(address string) (responses int, err error) {
 			return 0, err
 		}
 		if _, err := c.Write(frame); err != nil {
-			return responses, nil // it hung up, which is its right
+			return responses, nil // the broker may close the connection
 		}
 		if p, ok := req.(*kmsg.ProduceRequest); !ok || p.Acks != 0 {
 			pending = append(pending, req)
@@ -127,10 +128,10 @@ func (h *fuzzClient) converse(address string) (responses int, err error) {
 		}
 	}
 	if h.chance(10) {
-		return responses, nil // goes without a word
+		return responses, nil // disconnect without reading
 	}
 	if tcp, ok := c.(*net.TCPConn); ok && !wellFormed {
-		_ = tcp.CloseWrite() // what is cut gets no more
+		_ = tcp.CloseWrite() // a truncated frame will not be completed
 	}
 	for i, req := range pending {
 		body, err := h.read(c)
@@ -138,7 +139,7 @@ func (h *fuzzClient) converse(address string) (responses int, err error) {
 			return responses, err
 		}
 		if got := int32(binary.BigEndian.Uint32(body)); wellFormed && got != base+int32(i) {
-			return responses, errors.New("the answer to " + kmsg.NameForKey(req.Key()) + " is not the next")
+			return responses, errors.New("the response to " + kmsg.NameForKey(req.Key()) + " is out of order")
 		}
 		responses++
 		h.trackSession(req, body[4:])
@@ -146,7 +147,7 @@ func (h *fuzzClient) converse(address string) (responses int, err error) {
 	return responses, nil
 }
 
-// read reads one response; nil where the connection has ended.
+// read reads one response. It returns nil if the connection was closed.
 func (h *fuzzClient) read(c net.Conn) ([]byte, error) {
 	if err := c.SetReadDeadline(time.Now().Add(responseTimeout)); err != nil {
 		return nil, err
@@ -154,22 +155,22 @@ func (h *fuzzClient) read(c net.Conn) ([]byte, error) {
 	var size [4]byte
 	if _, err := io.ReadFull(c, size[:]); err != nil {
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			return nil, errors.New("neither an answer nor the end of the connection has come")
+			return nil, errors.New("the broker neither responded nor closed the connection")
 		}
 		return nil, nil
 	}
 	n := binary.BigEndian.Uint32(size[:])
 	if n < 4 || n > 100<<20 {
-		return nil, errors.New("an answer has an absurd length")
+		return nil, errors.New("a response has an invalid length")
 	}
 	body := make([]byte, n)
 	if _, err := io.ReadFull(c, body); err != nil {
-		return nil, nil // it hung up in the middle
+		return nil, nil // closed mid-response
 	}
 	return body, nil
 }
 
-// trackSession keeps the fetch session, so that later requests go on with it.
+// trackSession remembers the fetch session of a response, so that later requests can continue it.
 func (h *fuzzClient) trackSession(req kmsg.Request, body []byte) {
 	resp, ok := req.ResponseKind().(*kmsg.FetchResponse)
 	if !ok {
@@ -183,10 +184,11 @@ func (h *fuzzClient) trackSession(req kmsg.Request, body []byte) {
 	}
 }
 
-// request is one of any key and version that is served, sometimes of one that is not, filled at random.
+// request returns a randomly filled request of an advertised API key, occasionally in an
+// unsupported version.
 func (h *fuzzClient) request() kmsg.Request {
 	k := h.keys[h.IntN(len(h.keys))]
-	if h.chance(25) { // these two have the most state
+	if h.chance(25) { // favor Produce and Fetch, which have the most state
 		k = h.keys[h.IntN(2)]
 	}
 	req := kmsg.RequestForKey(k.ApiKey)
@@ -210,16 +212,16 @@ func (h *fuzzClient) request() kmsg.Request {
 			req.SessionID, req.SessionEpoch = h.session, h.epoch
 		}
 	case *kmsg.DeleteTopicsRequest:
-		req.TopicNames, req.Topics = nil, nil // the known topic stays
+		req.TopicNames, req.Topics = nil, nil // keep the existing topic
 	case *kmsg.IncrementalAlterConfigsRequest:
-		req.ValidateOnly = true // so does the configuration of the broker
+		req.ValidateOnly = true // keep the broker's config
 	case *kmsg.AlterConfigsRequest:
 		req.ValidateOnly = true
 	}
 	return req
 }
 
-// fill gives every field of a struct a value of its type: what is there, what might be, what cannot be.
+// fill recursively sets v to random values: a mix of existing, plausible and invalid ones.
 func (h *fuzzClient) fill(v reflect.Value, name string, depth int) {
 	switch v.Kind() {
 	case reflect.Struct:
@@ -270,7 +272,7 @@ func (h *fuzzClient) fill(v reflect.Value, name string, depth int) {
 
 func truncated(n int64, bits int) int64 { return n << (64 - bits) >> (64 - bits) }
 
-// number is mostly a small one, and sometimes one at an end.
+// number returns a random integer, usually a small one and sometimes a boundary value.
 func (h *fuzzClient) number() int64 {
 	switch h.IntN(10) {
 	case 0:
@@ -290,7 +292,7 @@ func (h *fuzzClient) number() int64 {
 	}
 }
 
-// name is that of the topic that is there, or another that may be or not.
+// name returns the existing topic's name or another valid or invalid name.
 func (h *fuzzClient) name() string {
 	switch h.IntN(8) {
 	case 0, 1, 2, 3:
@@ -306,7 +308,7 @@ func (h *fuzzClient) name() string {
 	}
 }
 
-// blob is a batch for fields of records, good or not, and anything elsewhere.
+// blob returns random bytes or, for a Records field, usually a record batch that may be corrupt.
 func (h *fuzzClient) blob(name string) []byte {
 	if name != "Records" || h.chance(10) {
 		b := make([]byte, h.IntN(100))
@@ -323,12 +325,12 @@ func (h *fuzzClient) blob(name string) []byte {
 		raw[h.IntN(len(raw))] ^= byte(1 << h.IntN(8))
 	}
 	if h.chance(70) {
-		setCRC(raw) // what is wrong is not for the checksum to find
+		setCRC(raw) // get the corruption past the CRC check
 	}
 	return raw
 }
 
-// corruptFrame makes a frame wrong: other bytes, fewer, more, another length, key or version.
+// corruptFrame truncates a frame or changes its length, API key, version or random bytes.
 func (h *fuzzClient) corruptFrame(frame []byte) []byte {
 	switch h.IntN(6) {
 	case 0:

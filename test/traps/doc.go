@@ -1,6 +1,9 @@
-// Package traps holds a test for every trap that real Kafka clients have fallen into with some broker: the X-lines of
-// the contract. Each test is named by its trap, runs against the broker as a process, and speaks to it in bytes where a
-// good client library would hide what matters. traps.md lists every trap with its test, or says what is to come first.
+// Package traps has a regression test for each known compatibility pitfall, that is, a broker
+// behavior that has broken real Kafka clients. The pitfalls are the X-nn rules of the protocol
+// contract, and each test's name starts with its rule number. The tests run against a broker
+// process and use raw protocol requests where a client library would hide the behavior. traps.md
+// lists every pitfall with its tests, or with the feature that it is waiting for.
 //
-// TestHostileConversations goes through the same door with requests that are wrong in a thousand ways.
+// TestHostileConversations uses the same raw connections to fuzz the broker with malformed
+// requests.
 package traps

@@ -17,28 +17,29 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// newSessionFetch is the first Fetch of a session, by topic ids.
+// newSessionFetch returns a full fetch that creates a fetch session.
 func newSessionFetch(partitions ...kmsg.FetchRequestTopic) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.ReplicaID, req.MaxBytes, req.SessionEpoch, req.Topics = -1, 50<<20, 0, partitions
 	return req
 }
 
-// fetchTopicByID is partition 0 of a topic by id, from an offset.
+// fetchTopicByID returns a fetch entry for partition 0 of a topic, starting at offset.
 func fetchTopicByID(id [16]byte, offset int64) kmsg.FetchRequestTopic {
 	p := kmsg.NewFetchRequestTopicPartition()
 	p.FetchOffset, p.PartitionMaxBytes, p.CurrentLeaderEpoch = offset, 1<<20, -1
 	return kmsg.FetchRequestTopic{TopicID: id, Partitions: []kmsg.FetchRequestTopicPartition{p}}
 }
 
-// newIncrementalFetch is a later Fetch of a session.
+// newIncrementalFetch returns an incremental fetch in the given session.
 func newIncrementalFetch(session *kmsg.FetchResponse, epoch int32) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.ReplicaID, req.MaxBytes, req.SessionID, req.SessionEpoch = -1, 50<<20, session.SessionID, epoch
 	return req
 }
 
-// a forgotten topic with the zero id crashed Kafka up to 3.5: it is not in the session, and that is all.
+// A forgotten topic with the zero ID crashed Kafka up to 3.5. It is not in the session and
+// must be ignored.
 func TestX30ForgottenTopicWithZeroID(t *testing.T) {
 	topic := subject.CreateTopic(t, subject.Address(t), 1)
 	c := dialShared(t)
@@ -56,7 +57,7 @@ func TestX30ForgottenTopicWithZeroID(t *testing.T) {
 	mustProduce(c, topic, batch{values: []string{"still there"}})
 	third := roundTrip[*kmsg.FetchResponse](c, 13, newIncrementalFetch(first, 2))
 	if third.ErrorCode != 0 || len(third.Topics) != 1 || len(decodeBatches(c, third.Topics[0].Partitions[0].RecordBatches)) != 1 {
-		t.Errorf("the session goes on with %+v", third)
+		t.Errorf("next incremental fetch: %+v", third)
 	}
 	forgetAll := newIncrementalFetch(first, 3)
 	forgetAll.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{TopicID: id, Partitions: []int32{0}}}
@@ -66,7 +67,7 @@ func TestX30ForgottenTopicWithZeroID(t *testing.T) {
 	}
 }
 
-// recreateTopic deletes a topic and creates it again, and returns its new id.
+// recreateTopic deletes a topic, creates it again and returns its new ID.
 func recreateTopic(c *client, topic string) [16]byte {
 	c.t.Helper()
 	drop := kmsg.NewPtrDeleteTopicsRequest()
@@ -87,17 +88,17 @@ func createTopic(c *client, topic string) kmsg.CreateTopicsResponseTopic {
 	if created.ErrorCode != 0 {
 		c.t.Fatalf("CreateTopics: error %d %s", created.ErrorCode, stringOrEmpty(created.ErrorMessage))
 	}
-	eventually(c.t, responseTimeout, func() string { // Apache Kafka answers before the topic can be used
+	eventually(c.t, responseTimeout, func() string { // Apache Kafka responds before the topic is usable
 		if m := topicMetadata(c, topic); m.TopicID != created.TopicID || fetch(c, topic, 0).ErrorCode != 0 {
-			return "the topic is not there"
+			return "the topic is not ready"
 		}
 		return ""
 	})
 	return created
 }
 
-// which error a session gives for a topic that was deleted or created anew decides whether users see it. Nothing
-// of the new topic may come under the old id.
+// The error that a fetch session returns for a deleted or recreated topic determines whether
+// the application sees it. Records of the new topic must never be returned under the old ID.
 func TestX31SessionOverARecreatedTopic(t *testing.T) {
 	c, other := dialShared(t), dialShared(t)
 	name := uniqueName(t)
@@ -109,15 +110,15 @@ func TestX31SessionOverARecreatedTopic(t *testing.T) {
 	}
 	newID := recreateTopic(other, name)
 	mustProduce(other, name, batch{values: []string{"new"}})
-	for epoch := range int32(2) { // an error is told again and again
+	for epoch := range int32(2) { // the error is repeated in every response
 		resp := roundTrip[*kmsg.FetchResponse](c, 13, newIncrementalFetch(session, 1+epoch))
 		if resp.ErrorCode != 0 || len(resp.Topics) != 1 {
-			t.Fatalf("fetch %d after the topic was made anew: %+v", epoch, resp)
+			t.Fatalf("fetch %d after the topic was recreated: %+v", epoch, resp)
 		}
 		p := resp.Topics[0].Partitions[0]
 		expectEqual(t, "error for the old id in a session", p.ErrorCode, inconsistentTopicID)
 		expectEqual(t, "bytes for the old id", len(p.RecordBatches), 0)
-		expectEqual(t, "id in the answer", resp.Topics[0].TopicID, old)
+		expectEqual(t, "topic ID in the response", resp.Topics[0].TopicID, old)
 	}
 	swap := newIncrementalFetch(session, 3)
 	swap.Topics = []kmsg.FetchRequestTopic{fetchTopicByID(newID, 0)}
@@ -127,10 +128,11 @@ func TestX31SessionOverARecreatedTopic(t *testing.T) {
 		t.Errorf("the session with the new id: %+v", resp)
 	}
 	unknown := roundTrip[*kmsg.FetchResponse](other, 13, newSessionFetch(fetchTopicByID(old, 0)))
-	expectEqual(t, "error for an id that is not there", unknown.Topics[0].Partitions[0].ErrorCode, unknownTopicID)
+	expectEqual(t, "error for an unknown topic ID", unknown.Topics[0].Partitions[0].ErrorCode, unknownTopicID)
 }
 
-// a deleted topic, in a session that knew it and by name.
+// A session that contains a deleted topic returns UNKNOWN_TOPIC_OR_PARTITION, whether it uses
+// topic IDs or names.
 func TestX31SessionOverADeletedTopic(t *testing.T) {
 	c, other := dialShared(t), dialShared(t)
 	name := uniqueName(t)
@@ -151,12 +153,13 @@ func TestX31SessionOverADeletedTopic(t *testing.T) {
 	}
 }
 
-// a full answer with -1 for high watermark, last stable offset or start, and no error, loses a client its position.
+// A client loses its position if a full response without an error has -1 as high watermark,
+// last stable offset or log start offset.
 func TestX32OffsetsAreSetInFullResponses(t *testing.T) {
 	c := dialShared(t)
 	for _, records := range []int{0, 3} {
 		topic := subject.CreateTopic(t, subject.Address(t), 1)
-		fetch(c, topic, 0) // once it is open
+		fetch(c, topic, 0) // wait until the log is open
 		for range records {
 			mustProduce(c, topic, batch{values: []string{"x"}})
 		}
@@ -168,7 +171,7 @@ func TestX32OffsetsAreSetInFullResponses(t *testing.T) {
 					req.Topics[0].Topic, req.SessionEpoch, req.IsolationLevel = topic, epoch, isolation
 					resp := roundTrip[*kmsg.FetchResponse](c, v, req)
 					if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-						t.Fatalf("v%d: a full answer names not every partition: %+v", v, resp)
+						t.Fatalf("v%d: a full response omits a partition: %+v", v, resp)
 					}
 					p := resp.Topics[0].Partitions[0]
 					end := int64(records)
@@ -181,8 +184,8 @@ func TestX32OffsetsAreSetInFullResponses(t *testing.T) {
 	}
 }
 
-// a consumer stands still for ever where a fetch below the high watermark returns nothing: the first batch comes
-// whatever the limits say (KIP-74), in each partition's turn.
+// A consumer stalls forever if a fetch below the high watermark returns nothing. The first
+// batch must be returned regardless of the size limits (KIP-74).
 func TestX33NeverEmptyBelowTheHighWatermark(t *testing.T) {
 	topic := subject.CreateTopic(t, subject.Address(t), 1)
 	c := dialShared(t)
@@ -198,7 +201,7 @@ func TestX33NeverEmptyBelowTheHighWatermark(t *testing.T) {
 			req := newFetchRequest(topic, offset)
 			req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes = max(limit, 1), limit
 			if limit == 100 {
-				req.MaxWaitMillis, req.MinBytes = 100, 1<<20 // more than there is
+				req.MaxWaitMillis, req.MinBytes = 100, 1<<20 // more than is available
 			}
 			p := roundTrip[*kmsg.FetchResponse](c, 12, req).Topics[0].Partitions[0]
 			got := decodeBatches(c, p.RecordBatches)
@@ -215,8 +218,8 @@ func TestX33NeverEmptyBelowTheHighWatermark(t *testing.T) {
 	}
 }
 
-// what compaction and aborted transactions leave, here put into the log by hand: a batch without records, and
-// offsets that no batch has. Both must be passed, from every offset.
+// Compaction and aborted transactions leave empty batches and offset gaps, which this test
+// writes into the segment directly. A fetch from any offset must get past both.
 func TestX33FetchSkipsEmptyBatchesAndGaps(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
 	topic := subject.CreateTopic(t, b.Address, 1)
@@ -239,7 +242,7 @@ func TestX33FetchSkipsEmptyBatchesAndGaps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, raw := range [][]byte{rawBatch(3, 4), rawBatch(12, 1, "12", "13"), rawBatch(14, 5)} { // 3–7 empty, 8–11 nowhere, 14–19 empty
+	for _, raw := range [][]byte{rawBatch(3, 4), rawBatch(12, 1, "12", "13"), rawBatch(14, 5)} { // 3–7 empty, 8–11 a gap, 14–19 empty
 		if _, err := f.Write(raw); err != nil {
 			t.Fatal(err)
 		}
@@ -262,13 +265,13 @@ func TestX33FetchSkipsEmptyBatchesAndGaps(t *testing.T) {
 			t.Errorf("at offset %d: error %d, %d batches", offset, p.ErrorCode, len(got))
 		}
 		last := got[len(got)-1]
-		expectEqual(t, fmt.Sprintf("end of what is read from %d", offset), last.FirstOffset+int64(last.LastOffsetDelta)+1, 20)
+		expectEqual(t, fmt.Sprintf("end offset of a fetch from %d", offset), last.FirstOffset+int64(last.LastOffsetDelta)+1, 20)
 	}
 	expectEqual(t, "offset of the next record", mustProduce(c, topic, batch{values: []string{"20"}}), 20)
 }
 
-// load balancers drop idle connections without a word, so the broker ends them itself, with a FIN, and keeps TCP's
-// keepalive on.
+// Load balancers drop idle connections silently, so the broker closes them itself with a FIN
+// and enables TCP keepalive.
 func TestX36IdleConnectionsEndByFINAndTCPKeepaliveIsOn(t *testing.T) {
 	b := subject.Start(t, t.TempDir(), "connections.max.idle.ms=500")
 	idle, busy := dial(t, b.Address), dial(t, b.Address)
@@ -278,7 +281,7 @@ func TestX36IdleConnectionsEndByFINAndTCPKeepaliveIsOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 1)
-	go func() { // ends at the deadline
+	go func() { // exits at the deadline
 		_, err := idle.Read(make([]byte, 1))
 		ended <- err
 	}()
@@ -290,12 +293,12 @@ func TestX36IdleConnectionsEndByFINAndTCPKeepaliveIsOn(t *testing.T) {
 			}
 			return
 		case <-time.After(50 * time.Millisecond):
-			roundTrip[*kmsg.ApiVersionsResponse](busy, 3, apiVersionsRequest()) // one that works stays
+			roundTrip[*kmsg.ApiVersionsResponse](busy, 3, apiVersionsRequest()) // an active connection stays open
 		}
 	}
 }
 
-// expectKeepalive fails the test unless the broker's end of the connection has a timer for keepalive.
+// expectKeepalive fails the test unless the broker's end of the connection has a keepalive timer.
 func expectKeepalive(t *testing.T, c *client) {
 	t.Helper()
 	text, err := os.ReadFile("/proc/net/tcp")

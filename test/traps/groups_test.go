@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// newGroupID makes the broker coordinate a group that no other test has, and returns its name.
+// newGroupID returns an unused group ID after waiting until it has a coordinator.
 func newGroupID(t *testing.T, c *client) string {
 	t.Helper()
 	id := uniqueName(t)
@@ -24,7 +24,7 @@ func newGroupID(t *testing.T, c *client) string {
 	return id
 }
 
-// retryWhileLoading asks again while the answer is COORDINATOR_LOAD_IN_PROGRESS.
+// retryWhileLoading repeats a request while it fails with COORDINATOR_LOAD_IN_PROGRESS.
 func retryWhileLoading[R kmsg.Response](c *client, v int16, req kmsg.Request, code func(R) int16) R {
 	for {
 		if r := roundTrip[R](c, v, req); code(r) != 14 {
@@ -41,7 +41,7 @@ func newJoinRequest(id, member string, instance *string) *kmsg.JoinGroupRequest 
 	return req
 }
 
-// joinAndSync makes the group stable with one member and returns the member's id.
+// joinAndSync makes the group stable with one member and returns the member ID.
 func joinAndSync(c *client, id string, instance *string) string {
 	c.t.Helper()
 	code := func(r *kmsg.JoinGroupResponse) int16 { return r.ErrorCode }
@@ -62,7 +62,8 @@ func joinAndSync(c *client, id string, instance *string) string {
 	return joined.MemberID
 }
 
-// kafka-go, kafka_ex and brod send JoinGroup 0 and 1, which know no member ids before joining.
+// kafka-go, kafka_ex and brod send JoinGroup v0 and v1, which have no MEMBER_ID_REQUIRED round
+// trip.
 func TestX4JoinGroupZeroAndOneAreServed(t *testing.T) {
 	c := dialShared(t)
 	for v := int16(0); v <= 1; v++ {
@@ -74,7 +75,8 @@ func TestX4JoinGroupZeroAndOneAreServed(t *testing.T) {
 	}
 }
 
-// kafka-exporter describes groups in version 0, also those with static members, whose instance ids it cannot tell.
+// kafka-exporter uses DescribeGroups v0 even for groups with static members, whose instance
+// IDs that version cannot carry.
 func TestX40DescribeGroupsZeroWithStaticMembers(t *testing.T) {
 	c := dialShared(t)
 	id := newGroupID(t, c)
@@ -88,13 +90,13 @@ func TestX40DescribeGroupsZeroWithStaticMembers(t *testing.T) {
 			t.Errorf("v%d: %+v", v, g)
 		}
 		if (g.Members[0].InstanceID != nil) != (v >= 4) {
-			t.Errorf("v%d tells the instance id %v", v, g.Members[0].InstanceID)
+			t.Errorf("v%d returned instance ID %v", v, g.Members[0].InstanceID)
 		}
 	}
 }
 
-// admin clients try ConsumerGroupDescribe first. Where it is not advertised they describe as before, and a group that is
-// not there is Dead, from version 6 on with GROUP_ID_NOT_FOUND.
+// Admin clients try ConsumerGroupDescribe first and fall back to DescribeGroups. There an
+// unknown group is Dead, and from v6 it also has the error GROUP_ID_NOT_FOUND.
 func TestX41GroupDescriptionsFallBack(t *testing.T) {
 	c := dialShared(t)
 	newGroupID(t, c)

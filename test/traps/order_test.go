@@ -10,7 +10,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// two responses swapped on one connection reset every pipelining client. Slow and fast requests are mixed here.
+// Two swapped responses on one connection make every pipelining client reconnect. This test
+// mixes slow and fast requests.
 func TestX10ResponsesComeInRequestOrder(t *testing.T) {
 	address := subject.Address(t)
 	topic, empty := subject.CreateTopic(t, address, 1), subject.CreateTopic(t, address, 1)
@@ -43,10 +44,10 @@ func TestX10ResponsesComeInRequestOrder(t *testing.T) {
 			produces++
 			send(9, newProduceRequest(topic, batch{values: []string{fmt.Sprint(produces)}}.bytes()))
 		}
-		send(12, poll) // nothing to read: waits
+		send(12, poll) // blocks: the topic is empty
 		send(12, newFetchRequest(topic, 0))
 		send(9, meta)
-		send(7, create) // waits for the metadata quorum; the second and third find the topic there
+		send(7, create) // waits for the metadata quorum the first time
 		send(5, list)
 		send(4, init)
 		send(3, apiVersionsRequest())
@@ -62,19 +63,21 @@ func TestX10ResponsesComeInRequestOrder(t *testing.T) {
 			}
 			next++
 		case *kmsg.ListOffsetsResponse:
-			// Everything before it on this connection has been done, and it may be that later produces overtook no one.
+			// All earlier produce requests on this connection must be visible. Later ones may be
+			// visible too.
 			if at := resp.Topics[0].Partitions[0].Offset; at < next {
-				t.Errorf("ListOffsets behind %d produces says %d", next, at)
+				t.Errorf("ListOffsets after %d produce requests returned %d", next, at)
 			}
 		}
 	}
 	if took := time.Since(start); took < 300*time.Millisecond {
-		t.Errorf("all was answered after %v, and a poll of 300 ms was among it", took)
+		t.Errorf("all responses arrived within %v, despite a long poll of 300 ms", took)
 	}
 }
 
-// order is one of answers, not of work. A produce behind a long poll of its own partition must not wait for the poll
-// to end: it ends the poll. Apache Kafka serves one request after another, and here would need the whole minute.
+// Only responses are ordered, not processing. A produce request that follows a long poll of
+// the same partition must complete the poll instead of waiting for it. Apache Kafka handles
+// requests serially and would need the full minute here.
 func TestX10ProduceEndsTheLongPollBeforeIt(t *testing.T) {
 	subject.SkipIfExternal(t)
 	topic := subject.CreateTopic(t, subject.Address(t), 1)
@@ -89,8 +92,8 @@ func TestX10ProduceEndsTheLongPollBeforeIt(t *testing.T) {
 	expectEqual(t, "error of the produce", c.receive(wrote, write).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode, 0)
 }
 
-// a response that has to queue behind a slow one is written long after its request has left the memory. It must
-// still tell of its own topics, and of the version that was asked.
+// A response queued after a slow one is written long after its request buffer was released.
+// It must still have its own topic names and version.
 func TestX10QueuedResponsesMatchTheirRequests(t *testing.T) {
 	address := subject.Address(t)
 	empty := subject.CreateTopic(t, address, 1)
@@ -129,7 +132,8 @@ func TestX10QueuedResponsesMatchTheirRequests(t *testing.T) {
 	}
 }
 
-// checkAcrossRestarts runs check before and after a clean stop and a kill, again and again, with whether the last end was a kill.
+// checkAcrossRestarts runs check once and then after each of several clean shutdowns and kills.
+// killed reports whether the last stop was a kill.
 func checkAcrossRestarts(t *testing.T, b *subject.Broker, check func(c *client, killed bool)) {
 	t.Helper()
 	check(dial(t, b.Address), false)
@@ -144,8 +148,9 @@ func checkAcrossRestarts(t *testing.T, b *subject.Broker, check func(c *client, 
 	}
 }
 
-// a leader epoch that goes back, or is 0 or -1 while the leader is not known yet, makes clients ignore updates. It
-// must be there from the moment that the port is open, never go back over stops and kills, and be the one in the log.
+// Clients ignore metadata updates if the leader epoch decreases or is a placeholder such as 0
+// or -1. The epoch must be correct as soon as the port opens, never decrease across restarts, and
+// match the one in the log.
 func TestX11LeaderEpochIsMonotonicAndMatchesTheLog(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
 	topic := subject.CreateTopic(t, b.Address, 1)
@@ -168,8 +173,9 @@ func TestX11LeaderEpochIsMonotonicAndMatchesTheLog(t *testing.T) {
 	})
 }
 
-// two answers that name different leaders for one epoch park a consumer at the wrong broker. All keys that name a
-// leader and its epoch must agree, and one epoch has one leader for ever.
+// Two responses that name different leaders for one epoch leave a consumer stuck at the wrong
+// broker. All APIs that return a leader and its epoch must agree, and an epoch never changes its
+// leader.
 func TestX12OneEpochHasOneLeader(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
 	topic := subject.CreateTopic(t, b.Address, 1)
@@ -178,7 +184,7 @@ func TestX12OneEpochHasOneLeader(t *testing.T) {
 		checkLeader := func(api string, leader, epoch int32) {
 			t.Helper()
 			if known, ok := leaders[epoch]; ok && known != leader {
-				t.Errorf("%s: leader %d in epoch %d, which %d had", api, leader, epoch, known)
+				t.Errorf("%s: leader %d in epoch %d, whose leader was %d", api, leader, epoch, known)
 			}
 			leaders[epoch] = leader
 		}
@@ -194,7 +200,7 @@ func TestX12OneEpochHasOneLeader(t *testing.T) {
 	})
 }
 
-// listOffset looks up a timestamp, or a special one.
+// listOffset looks up a timestamp, or a special value such as -1 (latest), in partition 0.
 func listOffset(c *client, topic string, timestamp int64) kmsg.ListOffsetsResponseTopicPartition {
 	c.t.Helper()
 	part := kmsg.NewListOffsetsRequestTopicPartition()
@@ -204,7 +210,7 @@ func listOffset(c *client, topic string, timestamp int64) kmsg.ListOffsetsRespon
 	return roundTrip[*kmsg.ListOffsetsResponse](c, 8, req).Topics[0].Partitions[0]
 }
 
-// offsetForLeaderEpoch asks where a leader epoch ended.
+// offsetForLeaderEpoch returns the end offset of a leader epoch in partition 0.
 func offsetForLeaderEpoch(c *client, topic string, epoch, current int32) kmsg.OffsetForLeaderEpochResponseTopicPartition {
 	c.t.Helper()
 	part := kmsg.NewOffsetForLeaderEpochRequestTopicPartition()
@@ -215,8 +221,9 @@ func offsetForLeaderEpoch(c *client, topic string, epoch, current int32) kmsg.Of
 	return roundTrip[*kmsg.OffsetForLeaderEpochResponse](c, 4, req).Topics[0].Partitions[0]
 }
 
-// wrong answers of OffsetForLeaderEpoch make consumers report lost data or start at 0: a future epoch is -1/-1, a
-// past one is itself with its end, one without records is the one before it, and nothing is below what was acknowledged.
+// A wrong OffsetForLeaderEpoch response makes consumers report data loss or restart at 0. A
+// future epoch yields -1/-1, a past epoch yields itself and its end offset, and an epoch without
+// records yields the previous one. The end offset is never below an acknowledged record.
 func TestX13OffsetForLeaderEpoch(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
 	topic := subject.CreateTopic(t, b.Address, 1)
@@ -224,7 +231,7 @@ func TestX13OffsetForLeaderEpoch(t *testing.T) {
 		epoch int32
 		end   int64
 	}
-	var ranges []epochRange // with records, rising
+	var ranges []epochRange // epochs with records, ascending
 	end := int64(0)
 	round := 0
 	checkAcrossRestarts(t, b, func(c *client, _ bool) {
@@ -246,7 +253,7 @@ func TestX13OffsetForLeaderEpoch(t *testing.T) {
 				t.Errorf("past epoch %d in epoch %d: epoch %d end %d, want end %d", e.epoch, now, got.LeaderEpoch, got.EndOffset, e.end)
 			}
 		}
-		for requested := ranges[0].epoch; requested < now; requested++ { // also those that never wrote
+		for requested := ranges[0].epoch; requested < now; requested++ { // including epochs without records
 			want := ranges[0]
 			for _, e := range ranges {
 				if e.epoch <= requested {
@@ -273,8 +280,9 @@ func TestX13OffsetForLeaderEpoch(t *testing.T) {
 	})
 }
 
-// kafka-go gives up where the first Metadata of a topic that is created by asking brings anything but a retriable
-// error. Here it may bring the topic; and where creation is not allowed, nothing is created.
+// kafka-go gives up if the first Metadata response for an auto-created topic has a
+// non-retriable error. The response may also contain the topic already. If the request disallows
+// creation, no topic is created.
 func TestX14FirstMetadataOfAnAutoCreatedTopic(t *testing.T) {
 	for _, v := range []int16{0, 1, 3, 4, 6, 9, 12, 13} {
 		c := dialShared(t)
@@ -283,7 +291,7 @@ func TestX14FirstMetadataOfAnAutoCreatedTopic(t *testing.T) {
 		req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
 		if v >= 4 {
 			first := roundTrip[*kmsg.MetadataResponse](c, v, req).Topics[0]
-			expectEqual(t, fmt.Sprintf("error in v%d without leave to create", v), first.ErrorCode, unknownTopicOrPart)
+			expectEqual(t, fmt.Sprintf("error in v%d with auto-creation disallowed", v), first.ErrorCode, unknownTopicOrPart)
 			req.AllowAutoTopicCreation = true
 		}
 		eventually(t, 5*time.Second, func() string {
@@ -295,9 +303,9 @@ func TestX14FirstMetadataOfAnAutoCreatedTopic(t *testing.T) {
 				}
 				return ""
 			case unknownTopicOrPart, leaderNotAvailable:
-				return "the topic is not there"
+				return "the topic does not exist"
 			}
-			t.Fatalf("v%d: error %d is not one that clients try again", v, m.ErrorCode)
+			t.Fatalf("v%d: error %d is not retriable", v, m.ErrorCode)
 			return ""
 		})
 		expectEqual(t, "first offset", mustProduce(c, name, batch{values: []string{"at once"}}), 0)
@@ -305,10 +313,11 @@ func TestX14FirstMetadataOfAnAutoCreatedTopic(t *testing.T) {
 	bad := "no such/name"
 	req := kmsg.NewPtrMetadataRequest()
 	req.AllowAutoTopicCreation, req.Topics = true, []kmsg.MetadataRequestTopic{{Topic: &bad}}
-	expectEqual(t, "error for a name that cannot be", roundTrip[*kmsg.MetadataResponse](dialShared(t), 9, req).Topics[0].ErrorCode, invalidTopic)
+	expectEqual(t, "error for an invalid topic name", roundTrip[*kmsg.MetadataResponse](dialShared(t), 9, req).Topics[0].ErrorCode, invalidTopic)
 }
 
-// once CreateTopics is answered, its topic id must be known to every request on every connection.
+// Once CreateTopics has returned, the topic ID must be known to every request on every
+// connection.
 func TestX15TopicIDIsKnownOnceCreated(t *testing.T) {
 	admin, other := dialShared(t), dialShared(t)
 	for i := range 20 {
@@ -334,7 +343,7 @@ func TestX15TopicIDIsKnownOnceCreated(t *testing.T) {
 				switch code := try(); code {
 				case 0:
 					return ""
-				case notLeader: // known, but its log is being opened, and this fetch does not wait
+				case notLeader: // the ID is known, but the log is still being opened
 					return "the partition is not open"
 				default:
 					t.Fatalf("%s by id: error %d", what, code)

@@ -18,7 +18,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// sarama sends partition_leader_epoch 0 and Java -1: neither is looked at, and the log has the broker's.
+// sarama sends partition_leader_epoch 0 and Java sends -1. The broker ignores the value and
+// stores its own epoch.
 func TestX20LeaderEpochOfTheClientIsOverwritten(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
 	topic := subject.CreateTopic(t, b.Address, 1)
@@ -36,7 +37,7 @@ func TestX20LeaderEpochOfTheClientIsOverwritten(t *testing.T) {
 	}
 }
 
-// newProducer asks for a producer id.
+// newProducer obtains a producer ID.
 func newProducer(c *client) int64 {
 	c.t.Helper()
 	req := kmsg.NewPtrInitProducerIDRequest()
@@ -48,7 +49,7 @@ func newProducer(c *client) int64 {
 	return resp.ProducerID
 }
 
-// idempotentBatch is a batch of n records of an idempotent producer.
+// idempotentBatch returns a batch of n records from an idempotent producer.
 func idempotentBatch(producer int64, epoch int16, sequence int32, n int) batch {
 	b := batch{idempotent: true, producer: producer, epoch: epoch, sequence: sequence, timestampMs: 1_700_000_000_000}
 	for i := range n {
@@ -57,8 +58,8 @@ func idempotentBatch(producer int64, epoch int16, sequence int32, n int) batch {
 	return b
 }
 
-// appends out of the order of arrival, or a window of fewer than five batches, give a pipelining producer
-// OUT_OF_ORDER_SEQUENCE.
+// A pipelining producer gets OUT_OF_ORDER_SEQUENCE if the broker reorders appends or
+// remembers fewer than five batches.
 func TestX21FiveBatchesInFlightAndTheirRetries(t *testing.T) {
 	topic := subject.CreateTopic(t, subject.Address(t), 1)
 	c := dialShared(t)
@@ -77,7 +78,7 @@ func TestX21FiveBatchesInFlightAndTheirRetries(t *testing.T) {
 			t.Fatalf("batch %d in flight: error %d, base offset %d", i, p.ErrorCode, p.BaseOffset)
 		}
 	}
-	for i := range int32(5) { // a client that saw none of the last five answers sends them again
+	for i := range int32(5) { // retry the last five, as if their responses were lost
 		first := sequence - 10 + 2*i
 		expectEqual(t, fmt.Sprintf("offset of the retry of sequence %d", first), mustProduce(c, topic, idempotentBatch(producer, 0, first, 2)), int64(first))
 	}
@@ -91,14 +92,14 @@ func TestX21FiveBatchesInFlightAndTheirRetries(t *testing.T) {
 	expectEqual(t, "offset after all that", mustProduce(c, topic, idempotentBatch(producer, 0, sequence, 2)), int64(sequence))
 }
 
-// a producer that the broker does not know, as after retention, may begin anywhere; sequences wrap; a new epoch
-// begins at 0.
+// An unknown producer, for example after retention, may start at any sequence. Sequences wrap
+// around, and a new epoch starts at 0.
 func TestX21FirstSequenceWrapAndEpoch(t *testing.T) {
 	topic := subject.CreateTopic(t, subject.Address(t), 1)
 	c := dialShared(t)
 	producer := newProducer(c)
 	mustProduce(c, topic, idempotentBatch(producer, 0, math.MaxInt32-2, 3))
-	mustProduce(c, topic, idempotentBatch(producer, 0, 0, 1)) // after int32's end
+	mustProduce(c, topic, idempotentBatch(producer, 0, 0, 1)) // wraps after MaxInt32
 	across := newProducer(c)
 	mustProduce(c, topic, idempotentBatch(across, 0, math.MaxInt32-1, 4))
 	mustProduce(c, topic, idempotentBatch(across, 0, 2, 1))
@@ -107,8 +108,8 @@ func TestX21FirstSequenceWrapAndEpoch(t *testing.T) {
 	expectEqual(t, "error of the epoch before", produce(c, topic, idempotentBatch(across, 0, 3, 1)).ErrorCode, invalidProducerEpoch)
 }
 
-// where producer state is lost, every later batch fails with OUT_OF_ORDER_SEQUENCE, or a retry is written twice.
-// It survives clean stops and kills, snapshots of it or not.
+// If producer state is lost, later batches fail with OUT_OF_ORDER_SEQUENCE or a retry is
+// written twice. The state must survive clean shutdowns and kills, with or without a snapshot.
 func TestX22ProducerStateSurvivesRestarts(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
 	topic := subject.CreateTopic(t, b.Address, 1)
@@ -129,7 +130,8 @@ func TestX22ProducerStateSurvivesRestarts(t *testing.T) {
 	})
 }
 
-// gapError is the error for a batch that leaves one out; before the first there is no gap to be seen.
+// gapError returns the error code for a batch that skips a sequence. No gap is detectable before
+// the first batch, so it then returns the expected code directly.
 func gapError(c *client, topic string, producer int64, sequence int32) int16 {
 	if sequence == 0 {
 		return outOfOrderSequence
@@ -137,8 +139,9 @@ func gapError(c *client, topic string, producer int64, sequence int32) int16 {
 	return produce(c, topic, idempotentBatch(producer, 0, sequence+2, 2)).ErrorCode
 }
 
-// librdkafka takes OUT_OF_ORDER_SEQUENCE after a change of the leader as fatal: batches in flight when the leader
-// epoch moves can be sent again, known or not, and each is in the log once.
+// librdkafka treats OUT_OF_ORDER_SEQUENCE after a leader change as fatal. Batches in flight
+// during a leader epoch bump must be retriable, whether or not they were written, and each must be
+// stored once.
 func TestX23RetryAfterTheLeaderEpochMoved(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
 	topic := subject.CreateTopic(t, b.Address, 1)
@@ -146,7 +149,7 @@ func TestX23RetryAfterTheLeaderEpochMoved(t *testing.T) {
 	producer := newProducer(c)
 	mustProduce(c, topic, idempotentBatch(producer, 0, 0, 1))
 	before := leaderEpoch(c, topic)
-	for i := range int32(4) { // their answers are lost
+	for i := range int32(4) { // their responses are lost
 		c.send(9, newProduceRequest(topic, idempotentBatch(producer, 0, 1+i, 1).bytes()))
 	}
 	b.Kill()
@@ -161,8 +164,8 @@ func TestX23RetryAfterTheLeaderEpochMoved(t *testing.T) {
 	expectEqual(t, "high watermark", fetch(c, topic, 0).HighWatermark, 5)
 }
 
-// Java is idempotent from 3.0 on: InitProducerId must be there in every version, and no id is given twice, not
-// even after a kill.
+// The Java producer is idempotent by default since 3.0. InitProducerId must work in every
+// version and never reuse an ID, even after a kill.
 func TestX24ProducerIDsAreNeverReused(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
 	seen := make(map[int64]bool)
@@ -179,7 +182,8 @@ func TestX24ProducerIDsAreNeverReused(t *testing.T) {
 	})
 }
 
-// a producer that was idle for longer than its state is kept goes on with its id and its sequence.
+// A producer that was idle until its state expired can continue with the same ID and
+// sequence.
 func TestX24IdleProducerContinuesAfterStateExpiry(t *testing.T) {
 	b := subject.Start(t, t.TempDir(), "producer.id.expiration.ms=100", "producer.id.expiration.check.interval.ms=20")
 	topic := subject.CreateTopic(t, b.Address, 1)
@@ -200,7 +204,8 @@ func TestX24IdleProducerContinuesAfterStateExpiry(t *testing.T) {
 	expectEqual(t, "offset after the state expired", mustProduce(c, topic, idempotentBatch(producer, 0, 3, 2)), 3)
 }
 
-// since 4.0 a record more than an hour ahead is refused, which surprises replays; the topic's setting allows it.
+// Since Kafka 4.0, a timestamp more than an hour in the future is rejected, which breaks some
+// replays. A topic config lifts the limit.
 func TestX25TimestampsMoreThanAnHourAhead(t *testing.T) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 1)
@@ -230,7 +235,7 @@ func TestX25TimestampsMoreThanAnHourAhead(t *testing.T) {
 	mustProduce(c, server, ahead(1000*time.Hour)) // the client's time is not used
 }
 
-// xerial is snappy in the blocks with which snappy-java frames it.
+// xerial compresses with snappy in the block framing of snappy-java.
 func xerial(plain []byte) []byte {
 	out := append([]byte{0x82, 'S', 'N', 'A', 'P', 'P', 'Y', 0}, 0, 0, 0, 1, 0, 0, 0, 1)
 	for len(plain) > 0 {
@@ -277,12 +282,13 @@ func must(err error) {
 	}
 }
 
-// Filebeat and others report no more than a failure where a codec is refused: all are taken, in every form that
-// clients write, kept as sent, and opened where the topic asks for it.
+// Filebeat and others report only a generic failure if a codec is rejected. The broker must
+// accept every codec in every framing that clients use. It stores batches as sent and decompresses
+// them only if the topic config requires it.
 func TestX26EveryFormOfCompression(t *testing.T) {
 	address := subject.Address(t)
 	asSent := subject.CreateTopic(t, address, 1)
-	compacted := subject.CreateTopic(t, address, 1, "cleanup.policy=compact") // keys must be seen
+	compacted := subject.CreateTopic(t, address, 1, "cleanup.policy=compact") // the broker must check the keys
 	uncompressed := subject.CreateTopic(t, address, 1, "compression.type=uncompressed")
 	c := dialShared(t)
 	forms := []struct {

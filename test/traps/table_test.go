@@ -16,8 +16,8 @@ var (
 	trapID   = regexp.MustCompile(`^TestX([0-9]+)`)
 )
 
-// TestTable holds traps.md against the tests: each line names tests that are there and bear its number, or says what must
-// come first; and each test of a trap is in its line.
+// TestTable checks traps.md against the tests. Each row must name existing tests with the row's
+// number, or give a reason why there is none yet. Each TestXnn function must appear in its row.
 func TestTable(t *testing.T) {
 	text, err := os.ReadFile("traps.md")
 	if err != nil {
@@ -53,11 +53,11 @@ func TestTable(t *testing.T) {
 		delete(listed, name)
 	}
 	for name := range listed {
-		t.Errorf("traps.md names %s, which is not there", name)
+		t.Errorf("traps.md names %s, which does not exist", name)
 	}
 }
 
-// trapTests are the tests of traps in this package.
+// trapTests returns the names of the TestXnn functions in this package.
 func trapTests(t *testing.T) map[string]bool {
 	t.Helper()
 	files, err := filepath.Glob("*_test.go")

@@ -18,14 +18,14 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// apiVersionsRequest is one that v3 and above accept.
+// apiVersionsRequest returns a request with the software name and version that v3+ requires.
 func apiVersionsRequest() *kmsg.ApiVersionsRequest {
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName, req.ClientSoftwareVersion = "traps", "1.0"
 	return req
 }
 
-// advertisedVersions asks what the broker serves, by key.
+// advertisedVersions returns the broker's supported versions by API key.
 func advertisedVersions(c *client) map[int16]kmsg.ApiVersionsResponseApiKey {
 	c.t.Helper()
 	resp := roundTrip[*kmsg.ApiVersionsResponse](c, 3, apiVersionsRequest())
@@ -36,19 +36,21 @@ func advertisedVersions(c *client) map[int16]kmsg.ApiVersionsResponseApiKey {
 	return keys
 }
 
-// futureApiVersionsFrame is an ApiVersions request of a version that no broker knows, with the header that its client would send.
+// futureApiVersionsFrame encodes an ApiVersions request of an unknown version, with the header that
+// a future client would send.
 func futureApiVersionsFrame(version uint16, correlation uint32) []byte {
 	b := binary.BigEndian.AppendUint16(nil, 18)
 	b = binary.BigEndian.AppendUint16(b, version)
 	b = binary.BigEndian.AppendUint32(b, correlation)
 	b = append(b, 0, 5, 't', 'r', 'a', 'p', 's', 0)            // client id, tags
-	b = append(b, 6, 't', 'r', 'a', 'p', 's', 2, '1', 0xfe, 1) // something like v3's body, and what nobody knows
+	b = append(b, 6, 't', 'r', 'a', 'p', 's', 2, '1', 0xfe, 1) // a v3-like body with unknown trailing bytes
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(b))), b...)
 }
 
-// librdkafka up to 1.6 chokes on a null array of keys in the answer to an ApiVersions that is too new.
+// librdkafka up to 1.6 fails on a null key array in the response to an unsupported ApiVersions
+// version.
 func TestX1UnknownApiVersionsVersionGetsV0WithItsOwnRange(t *testing.T) {
-	for _, version := range []uint16{6, 99, 0x7fff, 0xffff, 0x8000} { // the last two are below 0
+	for _, version := range []uint16{6, 99, 0x7fff, 0xffff, 0x8000} { // the last two are negative
 		c := dialShared(t)
 		c.write(futureApiVersionsFrame(version, 77))
 		want := []byte{
@@ -58,12 +60,13 @@ func TestX1UnknownApiVersionsVersionGetsV0WithItsOwnRange(t *testing.T) {
 			0, 18, 0, 0, 0, 5,
 		}
 		if got := c.readFrame(); !bytes.Equal(got, want) {
-			t.Errorf("ApiVersions v%d is answered\n%x, want\n%x", int16(version), got, want)
+			t.Errorf("ApiVersions v%d returned\n%x, want\n%x", int16(version), got, want)
 		}
 	}
 }
 
-// Java from 2.4 on asks ApiVersions v3 or newer first, and goes on over the same connection with what it is told.
+// Java 2.4+ first sends ApiVersions v3 or newer. If that is unsupported, it retries with an
+// advertised version on the same connection.
 func TestX2ConnectionSurvivesUnknownApiVersionsVersion(t *testing.T) {
 	c := dialShared(t)
 	c.write(futureApiVersionsFrame(99, 1))
@@ -71,14 +74,14 @@ func TestX2ConnectionSurvivesUnknownApiVersionsVersion(t *testing.T) {
 	if n := len(advertisedVersions(c)); n < 20 {
 		t.Errorf("after the retry %d keys are advertised", n)
 	}
-	c.write(futureApiVersionsFrame(99, 2)) // and once more, after all is known
+	c.write(futureApiVersionsFrame(99, 2)) // again, after a successful negotiation
 	c.readFrame()
 	if resp := roundTrip[*kmsg.MetadataResponse](c, 1, kmsg.NewPtrMetadataRequest()); len(resp.Brokers) != 1 {
 		t.Errorf("Metadata on that connection names %d brokers", len(resp.Brokers))
 	}
 }
 
-// librdkafka switches features off where Produce 0 is not advertised, though nobody sends it.
+// librdkafka disables features unless Produce v0 is advertised, although no client sends it.
 func TestX3ProduceAdvertisedFromZeroAndRejectedBelowThree(t *testing.T) {
 	c := dialShared(t)
 	expectEqual(t, "lowest advertised version of Produce", advertisedVersions(c)[0].MinVersion, 0)
@@ -88,18 +91,19 @@ func TestX3ProduceAdvertisedFromZeroAndRejectedBelowThree(t *testing.T) {
 		old.send(v, newProduceRequest(topic, batch{values: []string{"old"}}.bytes()))
 		old.expectClosed(fmt.Sprintf("Produce v%d", v))
 	}
-	expectEqual(t, "high watermark after refused requests", fetch(c, topic, 0).HighWatermark, 0)
+	expectEqual(t, "high watermark after rejected requests", fetch(c, topic, 0).HighWatermark, 0)
 	resp := roundTrip[*kmsg.ProduceResponse](c, 3, newProduceRequest(topic, batch{values: []string{"old enough"}}.bytes()))
 	expectEqual(t, "error of Produce v3", resp.Topics[0].Partitions[0].ErrorCode, 0)
 }
 
-// kafka-python and aiokafka send Metadata v0 and v1 as a probe, often without ApiVersions before.
+// kafka-python and aiokafka probe with Metadata v0 and v1, often without sending ApiVersions
+// first.
 func TestX5MetadataV0AsAProbe(t *testing.T) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 2)
 	c := dialShared(t)
 	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = []kmsg.MetadataRequestTopic{} // all topics, in v0 alone
+	req.Topics = []kmsg.MetadataRequestTopic{} // an empty list means all topics only in v0
 	all := roundTrip[*kmsg.MetadataResponse](c, 0, req)
 	found := false
 	for _, m := range all.Topics {
@@ -120,8 +124,9 @@ func TestX5MetadataV0AsAProbe(t *testing.T) {
 	}
 }
 
-// sarama takes the versions of the Kafka release it is told and checks nothing: of every release since 2.4 each
-// key that is served must be served as far, and each version that is advertised must be answered.
+// sarama uses the versions of its configured Kafka release without negotiation. For every
+// release since 2.4, each advertised API must support that release's highest version. Every
+// advertised version must get a response.
 func TestX6EveryVersionOfEveryReleaseIsSupported(t *testing.T) {
 	c := dialShared(t)
 	keys := advertisedVersions(c)
@@ -131,7 +136,7 @@ func TestX6EveryVersionOfEveryReleaseIsSupported(t *testing.T) {
 	} {
 		release.EachMaxKeyVersion(func(key, highest int16) {
 			k, ok := keys[key]
-			ok = ok && kmsg.Key(key) != kmsg.WriteTxnMarkers // which no client sends; 4.0 dropped v0
+			ok = ok && kmsg.Key(key) != kmsg.WriteTxnMarkers // not sent by clients; 4.0 dropped v0
 			if ok && (highest < k.MinVersion || highest > k.MaxVersion) {
 				t.Errorf("%s: a client of %s sends version %d, and %d to %d are served",
 					kmsg.NameForKey(key), release.VersionGuess(), highest, k.MinVersion, k.MaxVersion)
@@ -143,7 +148,7 @@ func TestX6EveryVersionOfEveryReleaseIsSupported(t *testing.T) {
 			switch {
 			case kmsg.Key(key) == kmsg.Produce && v < 3:
 				continue
-			case kmsg.Key(key) == kmsg.AddPartitionsToTxn && v >= 4: // brokers send these; 4.3 does not answer an empty one
+			case kmsg.Key(key) == kmsg.AddPartitionsToTxn && v >= 4: // inter-broker only; Kafka 4.3 does not respond to an empty one
 				continue
 			}
 			req := kmsg.RequestForKey(key)
@@ -151,14 +156,15 @@ func TestX6EveryVersionOfEveryReleaseIsSupported(t *testing.T) {
 				q.ClientSoftwareName, q.ClientSoftwareVersion = "traps", "1.0"
 			}
 			if q, ok := req.(*kmsg.ProduceRequest); ok {
-				q.Acks = -1 // with 0 there is no answer
+				q.Acks = -1 // acks=0 gets no response
 			}
 			roundTrip[kmsg.Response](c, v, req)
 		}
 	}
 }
 
-// clients up to 2.4 negotiate wrongly where SaslHandshake has a version above 1. Without SASL it is told so.
+// Clients up to 2.4 negotiate incorrectly if SaslHandshake is advertised above v1. A listener
+// without SASL returns ILLEGAL_SASL_STATE.
 func TestX7SaslHandshakeEndsAtVersionOne(t *testing.T) {
 	c := dialShared(t)
 	k := advertisedVersions(c)[17]
@@ -174,7 +180,8 @@ func TestX7SaslHandshakeEndsAtVersionOne(t *testing.T) {
 	c.expectClosed("SaslHandshake v2")
 }
 
-// one key that is missing or refused fails a whole screen of a UI; here is what they ask, one after another.
+// One missing or rejected API breaks a whole page of an admin UI. This test sends the requests
+// that such UIs use.
 func TestX8AdminUIRequestsAreSupported(t *testing.T) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 2)
@@ -246,7 +253,8 @@ func TestX8AdminUIRequestsAreSupported(t *testing.T) {
 	}
 }
 
-// X-8, below what client libraries use: DescribeCluster with its operations, and DescribeQuorum without an error.
+// Admin UIs also need DescribeCluster with authorized operations and DescribeQuorum, which are
+// sent here as raw requests.
 func TestX8ClusterOperationsAndQuorum(t *testing.T) {
 	c := dialShared(t)
 	cluster := kmsg.NewPtrDescribeClusterRequest()

@@ -1,4 +1,5 @@
-// Package upgrade starts the broker under test on data directories that older states of it have left.
+// Package upgrade starts the broker under test on log directories written by older versions of
+// Moldau.
 package upgrade
 
 import (
@@ -20,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
-// unpack lays out an archive of testdata and returns the log.dirs in it.
+// unpack extracts an archive from testdata and returns the log directory in it.
 func unpack(t *testing.T, name string) string {
 	t.Helper()
 	f, err := os.Open(filepath.Join("testdata", name))
@@ -56,9 +57,10 @@ func unpack(t *testing.T, name string) string {
 	}
 }
 
-// TestBeforeTransactions: a directory of the last state that knew no transactions, whose transaction.version is 0, holds three
-// records of the topic old and the position 2 of the group readers. All of it is there, and clients speak version 2 from the first
-// start on.
+// TestBeforeTransactions starts on a directory from the last version without transactions
+// (transaction.version 0). It holds three records in the topic "old" and committed offset 2 for the
+// group "readers". The data must survive, and clients must use transaction version 2 from the first
+// start.
 func TestBeforeTransactions(t *testing.T) {
 	b := subject.Start(t, unpack(t, "before-transactions.tar.gz"), "log.retention.ms=-1", "offsets.retention.minutes=2147483647")
 	for _, start := range []string{"first", "second"} {
@@ -66,7 +68,7 @@ func TestBeforeTransactions(t *testing.T) {
 			t.Errorf("at the %s start transaction.version is %d", start, level)
 		}
 		if from, to := commit(t, b.Address, start); to != from+1 {
-			t.Errorf("at the %s start the commit leads from epoch %d to %d, and not to the next", start, from, to)
+			t.Errorf("at the %s start a commit changed the epoch from %d to %d, want a bump by one", start, from, to)
 		}
 		b.Stop(t)
 		b.Restart(t)
@@ -80,7 +82,7 @@ func TestBeforeTransactions(t *testing.T) {
 		t.Fatal(err)
 	}
 	if o, ok := offsets.Lookup("old", 0); !ok || o.At != 2 {
-		t.Errorf("the group's position is %+v", o)
+		t.Errorf("the group's committed offset is %+v", o)
 	}
 }
 
@@ -94,7 +96,7 @@ func connect(t *testing.T, address string, opts ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-// transactionVersion is the level that clients are told.
+// transactionVersion returns the finalized transaction.version from ApiVersions.
 func transactionVersion(t *testing.T, address string) int16 {
 	t.Helper()
 	resp, err := kmsg.NewPtrApiVersionsRequest().RequestWith(t.Context(), connect(t, address))
@@ -109,7 +111,7 @@ func transactionVersion(t *testing.T, address string) int16 {
 	return 0
 }
 
-// commit writes a value in a transaction, and returns the producer's epoch before and after it.
+// commit writes a value in a transaction and returns the producer epoch before and after it.
 func commit(t *testing.T, address, value string) (from, to int16) {
 	t.Helper()
 	client := connect(t, address, kgo.TransactionalID("upgraded"), kgo.DefaultProduceTopic("old"))
@@ -133,7 +135,7 @@ func commit(t *testing.T, address, value string) (from, to int16) {
 	return from, to
 }
 
-// readCommitted reads n committed values from the start.
+// readCommitted returns the first n committed values of the topic "old".
 func readCommitted(t *testing.T, address string, n int) (values []string) {
 	t.Helper()
 	client := connect(t, address, kgo.ConsumeTopics("old"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),

@@ -1,5 +1,5 @@
-// Command app is a program of the library streams, as a user would write it: what bench/streams measures beside App.java, which does the same
-// with Kafka Streams.
+// Command app is an ordinary application of the streams library. bench/streams compares it with
+// App.java, which implements the same topologies in Kafka Streams.
 package main
 
 import (
@@ -20,13 +20,14 @@ import (
 	"github.com/moldau/moldau/streams/state/disk"
 )
 
-const usage = `app runs one of the topologies that are measured, until it gets a signal.
+const usage = `app runs one benchmark topology until it receives a signal.
 
 Usage:
   app ADDRESS NAME TOPOLOGY DIRECTORY WORKERS CACHE
 
-NAME is that of the application, and begins the names of its topics: NAME.in, NAME.with and NAME.out.
-TOPOLOGY is count, windows, table-join, stream-join, soak or table; state is kept in DIRECTORY, and CACHE bytes of it in memory.
+NAME is the application ID and the prefix of its topics: NAME.in, NAME.with and NAME.out.
+TOPOLOGY is count, windows, table-join, stream-join, soak or table.
+DIRECTORY holds the state stores, and CACHE is the cache size in bytes.
 MOLDAU_PROFILE names a file for a CPU profile.
 `
 
@@ -100,12 +101,12 @@ func build(topology, name string) (*streams.Topology, error) {
 	case "table":
 		streams.TableSource(b, in, serde.String, serde.String, streams.Materialized("rows"))
 	default:
-		return nil, fmt.Errorf("there is no topology %q", topology)
+		return nil, fmt.Errorf("unknown topology %q", topology)
 	}
 	return b.Build()
 }
 
-// words are those of the lines, grouped by themselves.
+// words splits the lines of topic into words and groups them by word.
 func words(b *streams.Builder, topic string) streams.GroupedStream[string, string] {
 	all := streams.FlatMapValues(streams.Source(b, topic, serde.String, serde.String), strings.FieldsSeq)
 	return streams.GroupBy(all, func(_, word string) string { return word })

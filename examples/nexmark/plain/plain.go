@@ -1,5 +1,5 @@
-// Package plain answers the queries of package nexmark by loops over a whole market, for comparison: it has nothing of their topologies but the
-// types of events and answers.
+// Package plain computes reference results for the queries of package nexmark with simple loops. It
+// shares only the event and result types with the topologies.
 package plain
 
 import (
@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/examples/nexmark"
 )
 
-// Results are lines of a key and a value for each of the queries, by their numbers. Those for query 12 are of bids that arrive at their times.
+// Results returns each query's expected output as sorted "key value" lines. For query 12 it assumes
+// that bids are processed at their event time.
 func Results(m nexmark.Market) map[int][]string {
 	a := results{Market: m, lines: make(map[int][]string), best: make(map[int64]nexmark.Bid)}
 	for _, b := range m.Bids {
@@ -41,7 +42,7 @@ type results struct {
 func (a *results) add(query int, key, value any) {
 	k, err := json.Marshal(key)
 	if err != nil {
-		panic(err) // of a type that cannot be written
+		panic(err) // all result types can be marshaled
 	}
 	v, err := json.Marshal(value)
 	if err != nil {
@@ -50,7 +51,7 @@ func (a *results) add(query int, key, value any) {
 	a.lines[query] = append(a.lines[query], fmt.Sprintf("%s %s", k, v))
 }
 
-// perEvent answers the queries that look at each event by itself or at two that belong together.
+// perEvent computes the stateless queries and the joins.
 func (a *results) perEvent() {
 	for _, b := range a.Bids {
 		a.add(0, b.Auction, b)
@@ -123,7 +124,7 @@ func (a *results) windows() {
 	}
 }
 
-// span is a time of a bidder.
+// span is a time interval of one bidder.
 type span struct{ Key, Start, End int64 }
 
 func (a *results) bidders() {
@@ -153,22 +154,24 @@ func (a *results) bidders() {
 	}
 }
 
-// Record is one that a query has written. Without a value the key is gone.
+// Record is an output record of a query. A nil Value is a tombstone.
 type Record struct{ Key, Value []byte }
 
-// Difference tells where what a query has written is not what Answers has for it, or nothing.
+// Difference describes the first mismatch between a query's output and want, or returns "" if there
+// is none.
 func Difference(query int, records []Record, want []string) string {
 	got := lines(query, records)
 	for i := range max(len(got), len(want)) {
 		if i >= len(got) || i >= len(want) || got[i] != want[i] {
 			first := func(of []string) string { return strings.Join(of[min(i, len(of)):min(i+1, len(of))], "") }
-			return fmt.Sprintf("query %d: %d lines, and the plain answer has %d; the first that differs is\n%s\nand should be\n%s", query, len(got), len(want), first(got), first(want))
+			return fmt.Sprintf("query %d: got %d lines, want %d; the first difference is\n%s\nwant\n%s", query, len(got), len(want), first(got), first(want))
 		}
 	}
 	return ""
 }
 
-// lines are what the records of a query come to, sorted: all of them, or the last of each key where the query makes a table.
+// lines formats a query's output as sorted lines. For a query that produces a table, it keeps only
+// the last record of each key.
 func lines(query int, records []Record) (lines []string) {
 	table := make(map[string]string)
 	for _, r := range records {
@@ -185,7 +188,7 @@ func lines(query int, records []Record) (lines []string) {
 	return lines
 }
 
-// text is JSON as it is, and a number in decimal digits.
+// text formats an 8-byte integer in decimal and returns JSON unchanged.
 func text(b []byte) string {
 	if len(b) == 8 && b[0] != '{' {
 		return fmt.Sprint(int64(binary.BigEndian.Uint64(b)))

@@ -1,7 +1,8 @@
-// Package access decides who may do what, as functions over principals, operations and resources.
+// Package access defines Kafka's authorization model: principals, operations and resources. Request
+// handlers describe each access as an Action and submit it to an Authorizer.
 package access
 
-// Operation is what a request wants to do with a resource. The numbers are Kafka's (S-31).
+// Operation is an ACL operation. The values match Kafka's AclOperation (S-31).
 type Operation int8
 
 // The operations of Kafka's authorization model.
@@ -19,7 +20,7 @@ const (
 	TwoPhaseCommit  Operation = 15
 )
 
-// Resource is the kind of thing that is protected. The numbers are Kafka's (S-30).
+// Resource is an ACL resource type. The values match Kafka's ResourceType (S-30).
 type Resource int8
 
 // The resources of Kafka's authorization model.
@@ -33,7 +34,7 @@ const (
 // ClusterName is the name of the one Cluster resource.
 const ClusterName = "kafka-cluster"
 
-// Action is one thing that somebody wants to do.
+// Action is an attempt by a principal to perform an operation on a named resource.
 type Action struct {
 	Principal string // "User:alice"
 	Host      string // address without port
@@ -43,19 +44,19 @@ type Action struct {
 	Name      string
 }
 
-// Authorizer decides. Implementations are safe for concurrent use.
+// Authorizer decides whether an action is allowed. Implementations must be safe for concurrent use.
 type Authorizer interface {
 	Allowed(Action) bool
 }
 
-// AllowAll allows everything: the answer while no authorizer is configured (S-33).
+// AllowAll is the Authorizer used when none is configured (S-33).
 type AllowAll struct{}
 
 // Allowed is always true.
 func (AllowAll) Allowed(Action) bool { return true }
 
-// Operations returns the bit set of the operations that exist on a kind of resource, as Metadata and DescribeCluster
-// report it to a principal that may do them all (S-31, S-33).
+// Operations returns the bit set of all operations defined for a resource type, in the format of
+// the authorized operations fields of Metadata and DescribeCluster (S-31, S-33).
 func Operations(r Resource) int32 {
 	var set int32
 	for _, op := range operations[r] {

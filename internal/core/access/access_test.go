@@ -2,7 +2,8 @@ package access
 
 import "testing"
 
-// TestOperations compares with the bit sets that Apache Kafka reports to a principal that may do everything (S-31).
+// TestOperations compares with the bit sets that Apache Kafka reports to a principal that may do
+// everything (S-31).
 func TestOperations(t *testing.T) {
 	for resource, want := range map[Resource]int32{Topic: 3576, Group: 3400, Cluster: 8096, TransactionalID: 33040} {
 		if got := Operations(resource); got != want {
@@ -17,6 +18,6 @@ func TestOperations(t *testing.T) {
 func TestAllowAll(t *testing.T) {
 	var a Authorizer = AllowAll{}
 	if !a.Allowed(Action{Principal: "User:ANONYMOUS", Operation: ClusterAction, Resource: Cluster, Name: ClusterName}) {
-		t.Error("refused while no authorizer is configured (S-33)")
+		t.Error("AllowAll denied an action (S-33)")
 	}
 }

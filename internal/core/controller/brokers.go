@@ -10,14 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// RegistrationState is what the controller knows of a broker beside the Image when it registers.
+// RegistrationState is the input to a broker registration that is not part of the Image.
 type RegistrationState struct {
-	Fenced                bool // it registers out of service, to be unfenced when it has caught up
-	PreviousSessionActive bool // its former incarnation still has a session
+	Fenced                bool // register as fenced until the broker has caught up
+	PreviousSessionActive bool // the previous incarnation still has a session
 }
 
-// RegisterBroker makes a broker known, with a new epoch for a new incarnation. The epoch is the offset behind the
-// Image: larger than that of any registration before, since records of the cluster came in between.
+// RegisterBroker handles a BrokerRegistration request. A new incarnation gets the next
+// metadata log offset as its broker epoch, which exceeds every earlier epoch.
 func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s RegistrationState, env Env) (*kmsg.BrokerRegistrationResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.BrokerRegistrationResponse)
 	resp.BrokerEpoch = -1
@@ -29,7 +29,7 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s R
 		Broker: moldau.BrokerID(req.BrokerID), Incarnation: req.IncarnationID, Epoch: moldau.BrokerEpoch(im.Offset() + 1), Fenced: s.Fenced,
 	}
 	if before := im.Broker(rec.Broker); before != nil && before.Incarnation == rec.Incarnation {
-		rec.Epoch = before.Epoch // asked again
+		rec.Epoch = before.Epoch // a retried request
 	}
 	for _, l := range req.Listeners {
 		rec.Endpoints = append(rec.Endpoints, schema.Endpoint{Name: l.Name, Host: l.Host, Port: l.Port, SecurityProtocol: l.SecurityProtocol})
@@ -48,7 +48,7 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s R
 	return resp, withElections(im, rec)
 }
 
-// withElections is rec and the elections that it makes possible.
+// withElections returns rec followed by the leader elections that it enables.
 func withElections(im *metadata.Image, rec schema.Record) []schema.Record {
 	recs := []schema.Record{rec}
 	next, _ := im.Apply(im.Offset(), im.Epoch(), recs)
@@ -88,15 +88,15 @@ func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, 
 	return moldau.None
 }
 
-// isReservedID reports whether id is one of the first hundred, to which Kafka gives meanings of their own.
+// isReservedID reports whether id is one of the first 100 UUIDs, which Kafka reserves.
 func isReservedID(id moldau.DirectoryID) bool {
 	last := id[len(id)-1]
 	id[len(id)-1] = 0
 	return id.IsZero() && last < 100
 }
 
-// UnfenceBroker takes a registered broker into service, and makes it lead what only waited for it. It makes nothing of a
-// broker that is not fenced.
+// UnfenceBroker returns the records that unfence a broker and elect it for leaderless partitions
+// that it can lead. It returns nil if the broker is not registered or not fenced.
 func UnfenceBroker(im *metadata.Image, id moldau.BrokerID) []schema.Record {
 	b := im.Broker(id)
 	if b == nil || !b.Fenced {
@@ -105,8 +105,8 @@ func UnfenceBroker(im *metadata.Image, id moldau.BrokerID) []schema.Record {
 	return withElections(im, &schema.UnfenceBroker{Broker: id, Epoch: b.Epoch})
 }
 
-// LogDirsOnline notes which log directories a registered broker can use, so that new replicas go to no other. It makes nothing of
-// an outdated registration, of no directory at all, or where that is known.
+// LogDirsOnline returns the record that updates a broker's usable log directories, to which new
+// replicas are restricted. It returns nil if epoch is stale or dirs is empty or unchanged.
 func LogDirsOnline(im *metadata.Image, id moldau.BrokerID, epoch moldau.BrokerEpoch, dirs []moldau.DirectoryID) []schema.Record {
 	b := im.Broker(id)
 	if b == nil || b.Epoch != epoch || len(dirs) == 0 || slices.Equal(b.LogDirs, dirs) {
@@ -115,8 +115,8 @@ func LogDirsOnline(im *metadata.Image, id moldau.BrokerID, epoch moldau.BrokerEp
 	return []schema.Record{&schema.BrokerRegistrationChange{Broker: id, Epoch: epoch, LogDirs: dirs}}
 }
 
-// AssignDirectory notes in which of its log directories a broker keeps a replica. It makes nothing of a replica that is not
-// there, or where that is known.
+// AssignDirectory returns the record that assigns a replica to a log directory. It returns
+// nil if the replica does not exist or is already assigned to dir.
 func AssignDirectory(im *metadata.Image, broker moldau.BrokerID, topic moldau.TopicID, partition int32, dir moldau.DirectoryID) []schema.Record {
 	t := im.TopicByID(topic)
 	if t == nil || partition < 0 || int(partition) >= len(t.Partitions) {
@@ -135,17 +135,17 @@ func AssignDirectory(im *metadata.Image, broker moldau.BrokerID, topic moldau.To
 	}}
 }
 
-// producerIDBlockSize is how many producer ids a broker gets at a time.
+// producerIDBlockSize is the number of producer IDs allocated to a broker at a time.
 const producerIDBlockSize = 1000
 
-// ProducerIDBlock are producer ids that belong to one broker: Count of them from First on.
+// ProducerIDBlock is a range of Count producer IDs, starting at First, allocated to one broker.
 type ProducerIDBlock struct {
 	First moldau.ProducerID
 	Count int32
 }
 
-// AllocateProducerIDs gives a broker the next block of producer ids. Codes: STALE_BROKER_EPOCH where the registration is
-// not the current one, UNKNOWN_SERVER_ERROR where no ids are left.
+// AllocateProducerIDs allocates the next block of producer IDs to a broker. It returns
+// STALE_BROKER_EPOCH if epoch is not current, and UNKNOWN_SERVER_ERROR if the IDs are exhausted.
 func AllocateProducerIDs(im *metadata.Image, broker moldau.BrokerID, epoch moldau.BrokerEpoch) (ProducerIDBlock, moldau.Code, []schema.Record) {
 	b := im.Broker(broker)
 	if b == nil || b.Epoch != epoch {

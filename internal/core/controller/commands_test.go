@@ -14,7 +14,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// oneBroker is a cluster of one broker with its Env.
+// oneBroker returns the Image and Env of a single-broker cluster.
 func oneBroker(t testing.TB) (*metadata.Image, Env) {
 	static := map[string]string{"node.id": "1", "broker.id": "1"}
 	broker, err := config.ResolveBroker(static)
@@ -31,8 +31,8 @@ func oneBroker(t testing.TB) (*metadata.Image, Env) {
 	return im, env
 }
 
-// What a response says is so once the records are applied, whatever was asked: topics that it calls made or deleted are,
-// all others are as they were.
+// After a command's records are applied, exactly the topics that its response reports as created or
+// deleted have changed.
 func TestResponsesMatchAppliedRecords(t *testing.T) {
 	im0, env := oneBroker(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -96,7 +96,7 @@ func checkTopics(t *rapid.T, before, after *metadata.Image, deleted map[string]b
 	}
 }
 
-// C-3: the records of one operation are bounded whatever the request is, and a refusal by size makes none at all.
+// C-3: a request that exceeds the record limit is rejected and produces no records.
 func TestOperationsAreBounded(t *testing.T) {
 	im, env := oneBroker(t)
 	create := kmsg.NewPtrCreateTopicsRequest()
@@ -107,7 +107,7 @@ func TestOperationsAreBounded(t *testing.T) {
 	}
 	resp, recs := CreateTopics(im, create, env)
 	if len(recs) != 0 || len(resp.Topics) != 4000 || resp.Topics[3999].ErrorCode != int16(moldau.PolicyViolation) {
-		t.Fatalf("%d records, %d answers", len(recs), len(resp.Topics))
+		t.Fatalf("%d records, %d topic results", len(recs), len(resp.Topics))
 	}
 
 	alter := kmsg.NewPtrIncrementalAlterConfigsRequest()
@@ -142,11 +142,12 @@ func TestHideConfigs(t *testing.T) {
 		t.Errorf("%+v", a)
 	}
 	if !reflect.DeepEqual(resp.Topics[1], rejected) {
-		t.Errorf("a refusal has nothing to hide: %+v", resp.Topics[1])
+		t.Errorf("HideConfigs modified a rejected topic: %+v", resp.Topics[1])
 	}
 }
 
-// every topic key of Apache Kafka is there, sorted, and what nobody set says so.
+// all of Apache Kafka's topic configs are described in sorted order, and unset
+// ones report the default source.
 func TestDescribeListsAllTopicConfigs(t *testing.T) {
 	im, env := oneBroker(t)
 	create := kmsg.NewPtrCreateTopicsRequest()

@@ -13,8 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// IncrementalAlterConfigs changes single entries of configurations, each resource wholly or not at all (C-30 to C-37).
-// Levels of loggers are no metadata: their broker sets them, and here they are refused.
+// IncrementalAlterConfigs changes individual config entries, atomically per resource (C-30 to
+// C-37). It rejects broker logger resources: log levels are not metadata and are set by the broker
+// itself.
 func IncrementalAlterConfigs(im *metadata.Image, req *kmsg.IncrementalAlterConfigsRequest, env Env) (*kmsg.IncrementalAlterConfigsResponse, []schema.Record) {
 	b := alterBatch{im: im, env: env}
 	for _, r := range req.Resources {
@@ -31,7 +32,8 @@ func IncrementalAlterConfigs(im *metadata.Image, req *kmsg.IncrementalAlterConfi
 	return resp, recs
 }
 
-// AlterConfigs replaces whole configurations: entries that are not listed go.
+// AlterConfigs replaces the whole config of each resource, deleting entries that are not listed
+//
 func AlterConfigs(im *metadata.Image, req *kmsg.AlterConfigsRequest, env Env) (*kmsg.AlterConfigsResponse, []schema.Record) {
 	b := alterBatch{im: im, env: env}
 	for _, r := range req.Resources {
@@ -52,14 +54,14 @@ func resource(t kmsg.ConfigResourceType, name string) metadata.Resource {
 	return metadata.Resource{Type: schema.ResourceType(t), Name: name}
 }
 
-// alterBatch is the alterations of one request.
+// alterBatch holds the config changes of one request.
 type alterBatch struct {
 	im      *metadata.Image
 	env     Env
 	changes []resourceChange
 }
 
-// resourceChange is what a request asks of one resource: fill says what its configuration becomes.
+// resourceChange is the requested change to one resource. fill computes its new config.
 type resourceChange struct {
 	resource metadata.Resource
 	fill     func(*alteration) *apiError
@@ -69,8 +71,8 @@ func (b *alterBatch) add(t kmsg.ConfigResourceType, name string, fill func(*alte
 	b.changes = append(b.changes, resourceChange{resource(t, name), fill})
 }
 
-// run alters each resource by itself. It returns a refusal or nil for each, and the records of those that were not refused;
-// none where the request only asks whether it would be taken.
+// run alters each resource independently. It returns an error or nil per resource and, unless
+// validateOnly is set, the records of the accepted changes.
 func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Record) {
 	occurrences := map[metadata.Resource]int{}
 	for _, c := range b.changes {
@@ -97,17 +99,17 @@ func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Rec
 	return errs, recs
 }
 
-// alteration is the change of one resource's configuration: its entries before and after.
+// alteration holds the config of one resource before and after a change.
 type alteration struct {
 	im     *metadata.Image
 	env    Env
 	res    metadata.Resource
 	before map[string]string
 	after  map[string]string
-	set    []string // the keys that the request binds, to whatever value
+	set    []string // keys that the request sets, even if unchanged
 }
 
-// alter makes the configuration of one resource what c says and checks it.
+// alter computes and validates the new config of one resource and returns its records.
 func (b *alterBatch) alter(c resourceChange) ([]schema.Record, *apiError) {
 	a := &alteration{im: b.im, env: b.env, res: c.resource, before: b.im.Config(c.resource), after: map[string]string{}}
 	if apiErr := a.checkResource(); apiErr != nil {
@@ -122,8 +124,8 @@ func (b *alterBatch) alter(c resourceChange) ([]schema.Record, *apiError) {
 	return a.records(), nil
 }
 
-// records bind what is new or other and unbind what is gone. A broker's entries are written even where they are what they
-// were: a key store of the same name may have another content, and setting it again loads it (C-34).
+// records returns a record for each added, changed or deleted entry. Broker entries are written
+// even if unchanged, because setting a keystore path again reloads the file (C-34).
 func (a *alteration) records() []schema.Record {
 	var recs []schema.Record
 	for _, key := range slices.Sorted(maps.Keys(a.before)) {
@@ -141,7 +143,7 @@ func (a *alteration) records() []schema.Record {
 	return recs
 }
 
-// replaceAll makes the configuration just what is listed.
+// replaceAll sets the config to exactly the given entries.
 func (a *alteration) replaceAll(entries []kmsg.AlterConfigsRequestResourceConfig) *apiError {
 	for _, e := range entries {
 		if _, ok := a.after[e.Name]; ok {
@@ -156,7 +158,7 @@ func (a *alteration) replaceAll(entries []kmsg.AlterConfigsRequestResourceConfig
 	return nil
 }
 
-// applyIncremental changes what is listed and leaves the rest.
+// applyIncremental applies the given operations and keeps all other entries.
 func (a *alteration) applyIncremental(entries []kmsg.IncrementalAlterConfigsRequestResourceConfig) *apiError {
 	maps.Copy(a.after, a.before)
 	seen := map[string]bool{}
@@ -181,7 +183,7 @@ func (a *alteration) applyIncremental(entries []kmsg.IncrementalAlterConfigsRequ
 				return apiErr
 			}
 		default:
-			return apiErrorf(moldau.InvalidRequest, "there is no operation %d: 0 sets, 1 deletes, 2 appends, 3 subtracts", e.Op)
+			return apiErrorf(moldau.InvalidRequest, "unknown operation %d: expected 0 (SET), 1 (DELETE), 2 (APPEND) or 3 (SUBTRACT)", e.Op)
 		}
 		a.after[e.Name] = value
 		a.set = append(a.set, e.Name)
@@ -189,8 +191,8 @@ func (a *alteration) applyIncremental(entries []kmsg.IncrementalAlterConfigsRequ
 	return nil
 }
 
-// mergeList adds elements to a list or takes them out, beginning with the value in effect where the resource has none of its
-// own.
+// mergeList applies an APPEND or SUBTRACT to a list config. It starts from the effective value if
+// the resource has no override.
 func (a *alteration) mergeList(key, elements string, op kmsg.IncrementalAlterConfigOp) (string, *apiError) {
 	scope := config.Scope(a.res.Type)
 	k, ok := config.Lookup(scope, key)
@@ -198,7 +200,7 @@ func (a *alteration) mergeList(key, elements string, op kmsg.IncrementalAlterCon
 		return "", apiErrorf(moldau.InvalidConfig, "unknown %s key %.100q", scope, key)
 	}
 	if k.Type != config.TypeList {
-		return "", apiErrorf(moldau.InvalidConfig, "%s is no list, so nothing can be appended to it or subtracted from it", key)
+		return "", apiErrorf(moldau.InvalidConfig, "cannot append to or subtract from %s: it is not a list", key)
 	}
 	value, ok := a.before[key]
 	if !ok {
@@ -217,7 +219,7 @@ func (a *alteration) mergeList(key, elements string, op kmsg.IncrementalAlterCon
 	return strings.Join(list, ","), nil
 }
 
-// layers are those of the resource with own as its entries.
+// layers returns the resource's config layers with the given entries as its overrides.
 func (a *alteration) layers(overrides map[string]string) config.Layers {
 	l := configLayers(a.im, a.env, overrides)
 	if a.res.Type != schema.BrokerResource {
@@ -242,7 +244,7 @@ func splitList(list string) []string {
 	return elements
 }
 
-// checkResource refuses resources that are not there or have no configuration here.
+// checkResource rejects resources that do not exist or cannot be altered.
 func (a *alteration) checkResource() *apiError {
 	switch name := a.res.Name; a.res.Type {
 	case schema.TopicResource:
@@ -251,18 +253,18 @@ func (a *alteration) checkResource() *apiError {
 		return checkBroker(a.env, name)
 	case schema.ClientMetricsResource, schema.GroupResource:
 		if name == "" {
-			return apiErrorf(moldau.InvalidRequest, "the %s resource has no name, and there is none for all", config.Scope(a.res.Type))
+			return apiErrorf(moldau.InvalidRequest, "the %s resource requires a name: there is no default resource of this type", config.Scope(a.res.Type))
 		}
 	default:
-		return apiErrorf(moldau.InvalidRequest, "resources of type %d have no configuration that could be altered", a.res.Type)
+		return apiErrorf(moldau.InvalidRequest, "the config of resource type %d cannot be altered", a.res.Type)
 	}
 	return nil
 }
 
-// checkTopic refuses a topic that is not there; nameless is the code of one without a name.
+// checkTopic rejects an invalid or unknown topic. emptyNameCode is the code for an empty name.
 func checkTopic(im *metadata.Image, name string, emptyNameCode moldau.Code) *apiError {
 	if name == "" {
-		return apiErrorf(emptyNameCode, "the topic has no name, and there is no resource for all topics")
+		return apiErrorf(emptyNameCode, "a topic name is required: there is no default topic resource")
 	}
 	if err := moldau.CheckTopicName(name); err != nil {
 		return apiErrorf(moldau.InvalidTopicException, "%v", err)
@@ -273,7 +275,8 @@ func checkTopic(im *metadata.Image, name string, emptyNameCode moldau.Code) *api
 	return nil
 }
 
-// checkBroker refuses the resource of another broker than the one asked; no name means all brokers.
+// checkBroker rejects a broker resource that names another broker. An empty name is the
+// cluster-wide default.
 func checkBroker(env Env, name string) *apiError {
 	if name == "" {
 		return nil
@@ -281,9 +284,9 @@ func checkBroker(env Env, name string) *apiError {
 	id, err := strconv.ParseInt(name, 10, 32)
 	switch {
 	case err != nil:
-		return apiErrorf(moldau.InvalidRequest, "%.100q is no broker id", name)
+		return apiErrorf(moldau.InvalidRequest, "%.100q is not a broker ID", name)
 	case moldau.BrokerID(id) != env.Config.NodeID:
-		return apiErrorf(moldau.InvalidRequest, "this is broker %d: send what concerns broker %d to that broker", env.Config.NodeID, id)
+		return apiErrorf(moldau.InvalidRequest, "this is broker %d: send requests for broker %d to that broker", env.Config.NodeID, id)
 	}
 	return nil
 }

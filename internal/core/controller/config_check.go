@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// validate refuses what the configuration would become.
+// validate checks the config that would result from the change.
 func (a *alteration) validate() *apiError {
 	switch a.res.Type {
 	case schema.TopicResource:
@@ -29,12 +29,13 @@ func (a *alteration) validate() *apiError {
 	return nil
 }
 
-// listenerKeys say where the broker listens. Kafka lets them change at run time; here they are refused rather than taken and not
-// obeyed.
+// listenerKeys determine the addresses that the broker binds. Kafka can change them dynamically.
+// Moldau cannot, so it rejects changes instead of ignoring them.
 var listenerKeys = []string{"listeners", "listener.security.protocol.map"}
 
-// checkBrokerEntries refuses what cannot change while a broker runs, what its key does not take, and what does not fit the
-// rest. The code is that of Kafka, INVALID_REQUEST (C-37). Names that nobody knows are kept for plug-ins (C-33).
+// checkBrokerEntries rejects read-only keys, invalid values and conflicting configs with
+// INVALID_REQUEST, as Kafka does (C-37). Unknown keys are accepted because plugins may use them
+// (C-33).
 func (a *alteration) checkBrokerEntries() *apiError {
 	perBroker := a.res.Name != ""
 	for _, name := range slices.Sorted(slices.Values(a.set)) {
@@ -47,7 +48,7 @@ func (a *alteration) checkBrokerEntries() *apiError {
 		}
 		err := k.CheckAlter(perBroker)
 		if err == nil && slices.Contains(listenerKeys, name) && a.after[name] != a.before[name] {
-			err = fmt.Errorf("%s cannot be changed while the broker runs: ports are taken when it starts; set it in the configuration", name)
+			err = fmt.Errorf("%s cannot be changed while the broker runs: ports are bound at startup; change the static config and restart", name)
 		}
 		if err == nil {
 			err = k.Check(a.after[name])
@@ -68,7 +69,7 @@ func (a *alteration) checkBrokerEntries() *apiError {
 	return nil
 }
 
-// threadKeys are sizes of thread pools, which change by a factor of two at most in one step (C-33).
+// threadKeys are thread pool sizes, which one update may at most halve or double (C-33).
 var threadKeys = []string{"background.threads", "log.cleaner.threads", "num.io.threads", "num.network.threads",
 	"num.recovery.threads.per.data.dir", "num.replica.fetchers"}
 
@@ -78,16 +79,17 @@ func (a *alteration) checkThreads(k *config.Key) *apiError {
 	}
 	current, err := strconv.Atoi(a.layers(a.before).Effective(k).Value)
 	if err != nil {
-		return nil // the layers hold what the key does not take; the new value cures it
+		return nil // the current value is invalid, so allow replacing it
 	}
 	next, err := strconv.Atoi(strings.TrimSpace(a.after[k.Name]))
 	if err != nil || next < 1 || next > 2*current || next < current/2 {
-		return apiErrorf(moldau.InvalidRequest, "%s can change to between half and double of its %d at a time, not to %.20s", k.Name, current, a.after[k.Name])
+		return apiErrorf(moldau.InvalidRequest, "%s must be between half and double its current value %d, not %.20s", k.Name, current, a.after[k.Name])
 	}
 	return nil
 }
 
-// checkMetrics gives two mistakes another code than elsewhere, as Kafka does.
+// checkMetrics validates a client metrics config. As in Kafka, an unknown key or an out-of-range
+// interval.ms is INVALID_REQUEST, and other errors are INVALID_CONFIG.
 func (a *alteration) checkMetrics() *apiError {
 	for _, name := range slices.Sorted(slices.Values(a.set)) {
 		k, ok := config.Lookup(config.ScopeClientMetrics, name)
@@ -105,8 +107,8 @@ func (a *alteration) checkMetrics() *apiError {
 	return nil
 }
 
-// checkGroup holds the entries of a group against the bounds that the broker sets for all groups (C-35), and the session
-// time-out of each protocol against its heartbeat interval.
+// checkGroup checks a group config against the broker's minimums and maximums (C-35), and checks
+// that each protocol's session timeout exceeds its heartbeat interval.
 func (a *alteration) checkGroup() *apiError {
 	if err := config.CheckResource(config.ScopeGroup, a.after); err != nil {
 		return apiErrorf(moldau.InvalidConfig, "%v", err)
@@ -115,7 +117,7 @@ func (a *alteration) checkGroup() *apiError {
 	for _, name := range slices.Sorted(slices.Values(a.set)) {
 		value, err := strconv.ParseInt(strings.TrimSpace(a.after[name]), 10, 64)
 		if err != nil {
-			continue // its key takes something else than numbers
+			continue // not a numeric config
 		}
 		protocol, rest, _ := strings.Cut(name, ".")
 		rest = strings.TrimPrefix(rest, "num.") // streams.num.standby.replicas under group.streams.max.standby.replicas
@@ -136,7 +138,7 @@ func (a *alteration) checkGroup() *apiError {
 	return nil
 }
 
-// brokerLimit is the value of a broker key, if there is such a key.
+// brokerLimit returns the value of a numeric broker config, if the key exists.
 func brokerLimit(l config.Layers, key string) (n int64, name string, ok bool) {
 	if _, ok := config.Lookup(config.ScopeBroker, key); !ok {
 		return 0, "", false
@@ -144,7 +146,7 @@ func brokerLimit(l config.Layers, key string) (n int64, name string, ok bool) {
 	return intValue(l, config.ScopeBroker, key), key, true
 }
 
-// intValue is the value of a key that takes numbers, 0 where there is none.
+// intValue returns the effective value of a numeric config, or 0 if it has none.
 func intValue(l config.Layers, scope config.Scope, key string) int64 {
 	k, ok := config.Lookup(scope, key)
 	if !ok {

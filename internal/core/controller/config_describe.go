@@ -13,15 +13,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// DescribeConfigs tells the configuration in effect, with where each value comes from (C-31). Entries are sorted by key.
-// loggers are the levels of the broker's loggers by name. A request with a resource of an unknown type fails as a whole.
+// DescribeConfigs returns the effective configs and their sources, sorted by key (C-31). loggers
+// maps the broker's logger names to their levels. An unknown resource type fails the whole request.
 func DescribeConfigs(im *metadata.Image, req *kmsg.DescribeConfigsRequest, env Env, loggers map[string]string) *kmsg.DescribeConfigsResponse {
 	resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
 	d := &configDescriber{im: im, env: env, loggers: loggers, synonyms: req.IncludeSynonyms, docs: req.IncludeDocumentation && req.Version >= 3}
 	var unknown *apiError
 	for _, r := range req.Resources {
 		if d.entries(resource(r.ResourceType, r.ResourceName)) == nil {
-			unknown = apiErrorf(moldau.InvalidRequest, "there are no resources of type %d", r.ResourceType)
+			unknown = apiErrorf(moldau.InvalidRequest, "unknown resource type %d", r.ResourceType)
 		}
 	}
 	for _, r := range req.Resources {
@@ -58,7 +58,8 @@ func (d *configDescriber) isRequested(key string) bool {
 	return len(d.only) == 0 || slices.Contains(d.only, key)
 }
 
-// entries is how to describe a resource of res's type, nil where there is no such type.
+// describeFunc returns the method that describes resources of res's type, or nil if the type is
+// unknown.
 func (d *configDescriber) entries(res metadata.Resource) func(metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	switch res.Type {
 	case schema.TopicResource:
@@ -73,7 +74,7 @@ func (d *configDescriber) entries(res metadata.Resource) func(metadata.Resource)
 	return nil
 }
 
-// describe is the configuration of one resource, as far as only asks for it: all where that is empty.
+// describe returns the config of one resource, restricted to the keys in only unless it is empty.
 func (d *configDescriber) describe(res metadata.Resource, only []string) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	d.only = only
 	return d.entries(res)(res)
@@ -86,7 +87,8 @@ func (d *configDescriber) topic(res metadata.Resource) ([]kmsg.DescribeConfigsRe
 	return d.keys(config.ScopeTopic, configLayers(d.im, d.env, d.im.Config(res))), nil
 }
 
-// named describes a resource that need not exist: without entries of its own it has the defaults.
+// groupOrClientMetrics describes a group or client metrics resource. It need not exist; without
+// overrides it has the defaults.
 func (d *configDescriber) named(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	scope := config.Scope(res.Type)
 	if res.Name == "" {
@@ -110,7 +112,8 @@ func (d *configDescriber) keys(scope config.Scope, layers config.Layers) []kmsg.
 	return entries
 }
 
-// broker describes a broker with its static keys and what was set on it or on all, or without a name only the latter.
+// broker describes a broker's static and dynamic config, or only the cluster-wide dynamic defaults
+// if the resource name is empty.
 func (d *configDescriber) broker(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	if apiErr := checkBroker(d.env, res.Name); apiErr != nil {
 		return nil, apiErr
@@ -144,7 +147,7 @@ func (d *configDescriber) broker(res metadata.Resource) ([]kmsg.DescribeConfigsR
 	var entries []kmsg.DescribeConfigsResponseResourceConfig
 	for _, k := range keys {
 		e := layers.Effective(k)
-		if res.Name == "" { // the default of all brokers knows nothing of any one's file
+		if res.Name == "" { // the cluster-wide default has no static synonyms
 			e.Synonyms = slices.DeleteFunc(e.Synonyms, func(c config.Contribution) bool { return c.Source != config.SourceDynamicDefaultBroker })
 		}
 		entries = append(entries, d.entry(k, e))
@@ -154,7 +157,7 @@ func (d *configDescriber) broker(res metadata.Resource) ([]kmsg.DescribeConfigsR
 
 func (d *configDescriber) logger(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	if res.Name == "" {
-		return nil, apiErrorf(moldau.InvalidRequest, "the loggers of which broker? The resource has no name")
+		return nil, apiErrorf(moldau.InvalidRequest, "a broker logger resource requires a broker ID as its name")
 	}
 	if apiErr := checkBroker(d.env, res.Name); apiErr != nil {
 		return nil, apiErr
@@ -199,8 +202,8 @@ func (d *configDescriber) entry(k *config.Key, e config.Entry) kmsg.DescribeConf
 	return c
 }
 
-// ListConfigResources tells the resources that can be described: all topics and brokers, and the metrics subscriptions and
-// groups on which something was set. Version 0 is about subscriptions only.
+// ListConfigResources lists all topics and brokers, and the client metrics subscriptions and groups
+// that have overrides. Version 0 lists only subscriptions.
 func ListConfigResources(im *metadata.Image, req *kmsg.ListConfigResourcesRequest) *kmsg.ListConfigResourcesResponse {
 	resp := req.ResponseKind().(*kmsg.ListConfigResourcesResponse)
 	all := []schema.ResourceType{schema.TopicResource, schema.BrokerResource, schema.BrokerLoggerResource, schema.ClientMetricsResource, schema.GroupResource}

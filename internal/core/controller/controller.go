@@ -1,10 +1,13 @@
-// Package controller holds the commands on the cluster's metadata: functions from an Image and a request to a response
-// and the records that make it true.
+// Package controller implements the controller's commands as pure functions from a metadata Image
+// and a request to a response and metadata records.
 //
-// A command changes nothing. Its caller appends the records as one batch, applies them and releases the response when
-// they are committed; a response without records may leave at once. The Image given is the head, with all that the
-// controller has decided before. Requests arrive authorised: what the caller refused it takes out before and puts into
-// the response after. Codes are those of Apache Kafka 4.4.0 for the same request; messages are our own words.
+// A command has no side effects. The caller appends the records as one batch, applies them, and
+// sends the response once they are committed. A response without records may be sent immediately.
+// The Image must include all earlier commands, committed or not.
+//
+// The caller authorizes the request, removes the unauthorized parts, and adds their errors to the
+// response. Error codes match those of Apache Kafka 4.4.0 for the same request, but error messages
+// differ.
 package controller
 
 import (
@@ -17,19 +20,19 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Env is what commands need beside the Image.
+// Env holds the inputs of a command other than the Image and the request.
 type Env struct {
 	ClusterID  string
-	Config     *config.Broker        // of the broker that the client asked; its NodeID is that broker
-	Static     map[string]string     // where Config comes from: Settings.Static
+	Config     *config.Broker        // config of the broker that received the request
+	Static     map[string]string     // the raw settings of Config (Settings.Static)
 	NewTopicID func() moldau.TopicID // random, never zero or reserved (C-42)
-	Seed       uint64                // where the placement of new partitions starts: any random number
+	Seed       uint64                // random starting point for replica placement
 }
 
-// operationRecordsMax is the most records that one operation may make (C-3), and the most partitions.
+// operationRecordsMax limits the records, and the partitions, that one operation may create (C-3).
 const operationRecordsMax = 10_000
 
-// apiError is why a request, or one part of it, is not done. A nil refusal refuses nothing.
+// apiError is the error code and message for a request or one of its parts. nil means success.
 type apiError struct {
 	code    moldau.Code
 	message string
@@ -39,7 +42,7 @@ func apiErrorf(code moldau.Code, format string, args ...any) *apiError {
 	return &apiError{code, fmt.Sprintf(format, args...)}
 }
 
-// writeTo writes the refusal into the two fields that every response has for it.
+// writeTo stores r in the error fields of a response. r may be nil.
 func (r *apiError) writeTo(code *int16, message **string) {
 	if r == nil {
 		*code, *message = int16(moldau.None), nil
@@ -48,18 +51,19 @@ func (r *apiError) writeTo(code *int16, message **string) {
 	*code, *message = int16(r.code), &r.message
 }
 
-// tooLarge refuses a request that would make more than operationRecordsMax partitions or records at once.
+// tooLarge rejects a request that exceeds operationRecordsMax.
 func tooLarge(n int, unit string) *apiError {
-	return apiErrorf(moldau.PolicyViolation, "the request makes %d %s, more than the %d of one operation: split it into several", n, unit, operationRecordsMax)
+	return apiErrorf(moldau.PolicyViolation, "the request would create %d %s, more than the limit of %d per operation: split it into smaller requests", n, unit, operationRecordsMax)
 }
 
-// tooManyRecords refuses a request for its records. That each topic has one beside those of its partitions is why 10,000 partitions
-// are one too many for a request, as in Apache Kafka.
+// tooManyRecords rejects a request that would produce too many records. A topic needs one record in
+// addition to those of its partitions, so, as in Apache Kafka, a topic with 10,000 partitions
+// cannot be created in one request.
 func tooManyRecords(n int) *apiError {
 	return tooLarge(n, "metadata records (one for each topic, partition and configuration)")
 }
 
-// configLayers are the layers under which the topic's overrides take effect at the broker of env.
+// configLayers stacks a resource's overrides on the dynamic and static config of env's broker.
 func configLayers(im *metadata.Image, env Env, overrides map[string]string) config.Layers {
 	return config.Layers{
 		Resource: overrides,
@@ -69,17 +73,17 @@ func configLayers(im *metadata.Image, env Env, overrides map[string]string) conf
 	}
 }
 
-// TopicConfig is what decides the configuration of a topic at the broker of env, on which config.ResolveTopic is called.
+// TopicConfig returns the config layers of a topic on env's broker, for config.ResolveTopic.
 func TopicConfig(im *metadata.Image, topic string, env Env) config.Layers {
 	return configLayers(im, env, im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic}))
 }
 
-// GroupConfig is what decides the configuration of a group at the broker of env, on which config.ResolveGroup is called.
+// GroupConfig returns the config layers of a group on env's broker, for config.ResolveGroup.
 func GroupConfig(im *metadata.Image, group string, env Env) config.Layers {
 	return configLayers(im, env, im.Config(metadata.Resource{Type: schema.GroupResource, Name: group}))
 }
 
-// BrokerConfig is what decides the configuration of the broker of env, static and dynamic.
+// BrokerConfig returns the static and dynamic config layers of env's broker.
 func BrokerConfig(im *metadata.Image, env Env) config.Layers {
 	return configLayers(im, env, nil)
 }

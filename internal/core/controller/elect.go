@@ -15,8 +15,8 @@ const (
 	electUnclean   = 1
 )
 
-// ElectLeaders gives leaderships to the preferred replicas, or leaders to partitions that have none even where that loses
-// records. Without a list of topics it looks at all and leaves out the partitions that need no election.
+// ElectLeaders performs preferred or unclean leader elections. If the request has no topic list, it
+// considers all partitions and omits from the response those that need no election.
 func ElectLeaders(im *metadata.Image, req *kmsg.ElectLeadersRequest) (*kmsg.ElectLeadersResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.ElectLeadersResponse)
 	requested, all := req.Topics, req.Topics == nil
@@ -62,7 +62,7 @@ func allPartitions(im *metadata.Image) []kmsg.ElectLeadersRequestTopic {
 	return all
 }
 
-// dedupeElections drops the elections of partitions that a request names again.
+// dedupeElections keeps only the first election record for each partition.
 func dedupeElections(recs []schema.Record) []schema.Record {
 	type partition struct {
 		id moldau.TopicID
@@ -80,7 +80,7 @@ func dedupeElections(recs []schema.Record) []schema.Record {
 
 func electOne(im *metadata.Image, topic string, n int32, kind int8, numRecords int) (schema.Record, *apiError) {
 	if kind != electPreferred && kind != electUnclean {
-		return nil, apiErrorf(moldau.InvalidRequest, "there is no election of type %d: 0 is the preferred leader, 1 an unclean election", kind)
+		return nil, apiErrorf(moldau.InvalidRequest, "unknown election type %d: expected 0 (preferred) or 1 (unclean)", kind)
 	}
 	t := im.Topic(topic)
 	if t == nil {
@@ -97,9 +97,9 @@ func electOne(im *metadata.Image, topic string, n int32, kind int8, numRecords i
 		preferred := p.Replicas[0]
 		switch {
 		case p.Leader == preferred:
-			return nil, apiErrorf(moldau.ElectionNotNeeded, "broker %d, the preferred leader, leads already", preferred)
+			return nil, apiErrorf(moldau.ElectionNotNeeded, "preferred leader %d is already the leader", preferred)
 		case !slices.Contains(p.ISR, preferred) || !isActive(im, preferred):
-			return nil, apiErrorf(moldau.PreferredLeaderNotAvailable, "broker %d, the preferred leader, is not in sync or not in service", preferred)
+			return nil, apiErrorf(moldau.PreferredLeaderNotAvailable, "preferred leader %d is not in the ISR, is fenced or is shutting down", preferred)
 		}
 		c := schema.NewPartitionChange()
 		c.TopicID, c.Partition, c.Leader = t.ID, n, preferred
@@ -111,7 +111,7 @@ func electOne(im *metadata.Image, topic string, n int32, kind int8, numRecords i
 	if c := elect(im, t.ID, n, p, true); c != nil {
 		return c, nil
 	}
-	return nil, apiErrorf(moldau.EligibleLeadersNotAvailable, "none of the replicas %v is in service", p.Replicas)
+	return nil, apiErrorf(moldau.EligibleLeadersNotAvailable, "none of the replicas %v is on an active broker", p.Replicas)
 }
 
 func isActive(im *metadata.Image, id moldau.BrokerID) bool {
@@ -119,10 +119,12 @@ func isActive(im *metadata.Image, id moldau.BrokerID) bool {
 	return b != nil && b.Active()
 }
 
-// elect is the change that gives a partition without a leader its next one, or nil where none can lead: the first
-// active replica in sync, else the first active one that is eligible (it has all that was committed), else, where unclean
-// allows to lose records, the last one known to be eligible or any other active one. Such a leader is alone in sync and
-// recovers.
+// elect picks a leader for a leaderless partition, or returns nil if there is no candidate.
+// It takes the first active replica from, in order:
+//  1. The ISR.
+//  2. The eligible leader replicas (ELR), which have all committed records.
+//  3. If unclean is set, the last known ELR and then all replicas. This may lose records, so the
+//     leader becomes the only ISR member and is marked as recovering.
 func elect(im *metadata.Image, topic moldau.TopicID, n int32, p *metadata.Partition, unclean bool) *schema.PartitionChange {
 	first := func(among []moldau.BrokerID) moldau.BrokerID {
 		for _, id := range p.Replicas {
@@ -155,7 +157,7 @@ func elect(im *metadata.Image, topic moldau.TopicID, n int32, p *metadata.Partit
 	return c
 }
 
-// electLeaderless are the clean elections that im makes possible: of partitions without a leader.
+// electLeaderless returns the clean elections that are possible for leaderless partitions.
 func electLeaderless(im *metadata.Image) []schema.Record {
 	var recs []schema.Record
 	for t := range im.Topics() {

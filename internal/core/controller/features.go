@@ -10,24 +10,27 @@ import (
 )
 
 const (
-	// MetadataVersionFeature is the feature that a cluster always has finalised.
+	// MetadataVersionFeature is finalized in every cluster.
 	MetadataVersionFeature = "metadata.version"
-	// MetadataVersion is the level of a new cluster: 4.4-IV2, which Apache Kafka 4.4.0 gives a new cluster too.
+	// MetadataVersion is the level of a new cluster: 4.4-IV2, which Apache Kafka 4.4.0 gives a new
+	// cluster too.
 	MetadataVersion = 33
-	// kraftVersionFeature is told by the quorum, not by a record: its voters always have directory ids here, level 1.
+	// kraftVersionFeature has no feature record. It is always 1, because voters always have
+	// directory IDs.
 	kraftVersionFeature = "kraft.version"
 	kraftVersion        = 1
-	// transactionVersionFeature is what clients are to speak of transactions: from 2 on the epoch rises with each end and
-	// partitions join with the first record (KIP-890, X-58).
+	// transactionVersionFeature selects the transaction protocol. From level 2, the producer epoch
+	// is bumped after every transaction and partitions are added implicitly (KIP-890, X-58).
 	transactionVersionFeature = "transaction.version"
 	transactionVersion        = 2
-	// groupVersionFeature says from 1 on that there are groups of consumers (KIP-848).
+	// groupVersionFeature enables the consumer group protocol from level 1 (KIP-848).
 	groupVersionFeature = "group.version"
 	groupVersion        = 1
 )
 
-// SupportedFeatures are the features that this program can run, with their levels, sorted by name. share.version and
-// streams.version join when their coordinators exist, eligible.leader.replicas.version when replication maintains the set.
+// SupportedFeatures returns the supported features and their level ranges, sorted by name.
+// share.version, streams.version and eligible.leader.replicas.version are absent because they are
+// not implemented.
 func SupportedFeatures() []schema.Feature {
 	return []schema.Feature{
 		{Name: groupVersionFeature, Min: 0, Max: groupVersion},
@@ -37,8 +40,8 @@ func SupportedFeatures() []schema.Feature {
 	}
 }
 
-// Bootstrap are the first records of a new cluster. Features that are not named are at level 0. Without eligible leader
-// replicas no cluster-level min.insync.replicas entry is needed.
+// Bootstrap returns the first records of a new cluster. Unlisted features are at level 0. With
+// eligible leader replicas disabled, no cluster-level min.insync.replicas record is needed.
 func Bootstrap() []schema.Record {
 	return []schema.Record{
 		&schema.FeatureLevel{Name: MetadataVersionFeature, Level: MetadataVersion},
@@ -47,8 +50,8 @@ func Bootstrap() []schema.Record {
 	}
 }
 
-// Upgrade finalises what a cluster that began with an older program has not heard of. A level that somebody has chosen stays,
-// including level 0.
+// Upgrade returns the bootstrap feature records that a cluster created by an older release lacks.
+// It keeps any level that was set explicitly, including level 0.
 func Upgrade(im *metadata.Image) (recs []schema.Record) {
 	for _, r := range Bootstrap() {
 		if f, ok := r.(*schema.FeatureLevel); ok && !im.HasFeatureLevel(f.Name) {
@@ -58,7 +61,7 @@ func Upgrade(im *metadata.Image) (recs []schema.Record) {
 	return recs
 }
 
-// UpdateFeatures finalises features at other levels, all or none (C-20).
+// UpdateFeatures changes finalized feature levels. It applies all updates or none (C-20).
 func UpdateFeatures(im *metadata.Image, req *kmsg.UpdateFeaturesRequest) (*kmsg.UpdateFeaturesResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.UpdateFeaturesResponse)
 	var recs []schema.Record
@@ -124,13 +127,13 @@ func checkLevel(im *metadata.Image, feature string, level, want int16, kind int8
 	case want < supported[i].Min || want > supported[i].Max:
 		return bad("%s cannot be %d: the controller supports %d to %d", feature, want, supported[i].Min, supported[i].Max)
 	case kind < upgrade || kind > unsafeDowngrade:
-		return bad("there is no upgrade type %d: 1 upgrades, 2 downgrades safely, 3 unsafely", kind)
+		return bad("unknown upgrade type %d: expected 1 (upgrade), 2 (safe downgrade) or 3 (unsafe downgrade)", kind)
 	case want < level && kind == upgrade:
-		return bad("%s is %d; going down to %d needs one of the downgrade types", feature, level, want)
+		return bad("%s is at level %d; lowering it to %d requires a downgrade type", feature, level, want)
 	case want > level && kind != upgrade:
-		return bad("%s is %d; going up to %d needs the upgrade type 1", feature, level, want)
+		return bad("%s is at level %d; raising it to %d requires upgrade type 1", feature, level, want)
 	case want < level && feature != transactionVersionFeature:
-		return bad("%s cannot go down from %d to %d: it would lose metadata", feature, level, want)
+		return bad("%s cannot be downgraded from %d to %d: metadata would be lost", feature, level, want)
 	}
 	for b := range im.Brokers() {
 		if f, ok := findFeature(b.Features, feature); !ok || want < f.Min || want > f.Max {

@@ -8,7 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// TestUpgrade: a cluster of an older program gets the features that it has not heard of, and one that has chosen keeps its choice.
+// TestUpgrade checks that a cluster created by an older release gains the missing features and
+// keeps explicitly set levels.
 func TestUpgrade(t *testing.T) {
 	old, _ := metadata.Empty().Apply(1, 1, []schema.Record{&schema.FeatureLevel{Name: MetadataVersionFeature, Level: 30}})
 	recs := Upgrade(old)
@@ -26,7 +27,7 @@ func TestUpgrade(t *testing.T) {
 		chosen, _ := upgraded.Apply(3, 1, []schema.Record{&schema.FeatureLevel{Name: transactionVersionFeature, Level: level}})
 		restored, _ := metadata.Empty().Apply(3, 1, slices.Collect(chosen.Records()))
 		if recs := append(Upgrade(chosen), Upgrade(restored)...); len(recs) > 0 {
-			t.Errorf("a start upgrades the chosen level %d: %v", level, recs)
+			t.Errorf("Upgrade overrode the explicitly set level %d: %v", level, recs)
 		}
 	}
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// The scripts write messages as literals: {Field: value, ...} for structs, [a, b] for slices, bare or "quoted" words for
-// scalars, null for absent pointers, ids as 22 characters. Zero fields are left out.
+// Test scripts write messages as literals: {Field: value, ...} for structs, [a, b] for slices, bare
+// or quoted words for scalars, null for nil pointers, and 22 characters for UUIDs. Zero fields are
+// omitted.
 
 // parseLiteral fills v, which must be addressable, from the literal s.
 func parseLiteral(s string, v reflect.Value) error {
@@ -27,7 +28,7 @@ type literalParser struct{ rest string }
 
 func (p *literalParser) skip() { p.rest = strings.TrimLeft(p.rest, " \t\n,") }
 
-// consume reports whether c comes next, and consumes it.
+// consume skips c if it is the next character and reports whether it was.
 func (p *literalParser) consume(c byte) bool {
 	p.skip()
 	if p.rest == "" || p.rest[0] != c {
@@ -147,7 +148,8 @@ func (p *literalParser) elements(v reflect.Value) error {
 	return nil
 }
 
-// formatLiteral writes v as parseLiteral reads it; error codes as Kafka's names. Maps and unknown tags are left out.
+// formatLiteral writes v as parseLiteral reads it; error codes as Kafka's names. Maps and unknown
+// tags are left out.
 func formatLiteral(v reflect.Value) string {
 	switch {
 	case v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface:

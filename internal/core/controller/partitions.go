@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// CreatePartitions adds partitions to topics, each topic wholly or not at all.
+// CreatePartitions adds partitions to topics, atomically per topic.
 func CreatePartitions(im *metadata.Image, req *kmsg.CreatePartitionsRequest, env Env) (*kmsg.CreatePartitionsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.CreatePartitionsResponse)
 	var recs []schema.Record
@@ -51,11 +51,11 @@ func addPartitions(im *metadata.Image, placer replicaPlacer, req *kmsg.CreatePar
 	case want == have:
 		return nil, apiErrorf(moldau.InvalidPartitions, "the topic %q has %d partitions already", t.Name, have)
 	case want < have:
-		return nil, apiErrorf(moldau.InvalidPartitions, "the topic %q has %d partitions and cannot go down to %d", t.Name, have, want)
+		return nil, apiErrorf(moldau.InvalidPartitions, "the topic %q has %d partitions and cannot be reduced to %d", t.Name, have, want)
 	case want-have > operationRecordsMax:
 		return nil, tooLarge(want-have, "partitions")
 	case req.Assignment != nil && len(req.Assignment) != want-have:
-		return nil, apiErrorf(moldau.InvalidReplicaAssignment, "the topic %q gets %d new partitions, yet %d assignments", t.Name, want-have, len(req.Assignment))
+		return nil, apiErrorf(moldau.InvalidReplicaAssignment, "the topic %q would get %d new partitions, but the request has %d assignments", t.Name, want-have, len(req.Assignment))
 	}
 	factor := int(env.Config.DefaultReplicationFactor)
 	if have > 0 {
@@ -82,7 +82,8 @@ func addPartitions(im *metadata.Image, placer replicaPlacer, req *kmsg.CreatePar
 	return recs, nil
 }
 
-// checkAssignment checks an assignment by hand. factor is the number of replicas of the partitions before, 0 for the first.
+// checkAssignment validates a manual replica assignment. factor is the required number of replicas,
+// or 0 to allow any.
 func checkAssignment(im *metadata.Image, partition int32, brokers []int32, factor int) ([]moldau.BrokerID, *apiError) {
 	bad := func(format string, args ...any) ([]moldau.BrokerID, *apiError) {
 		return nil, apiErrorf(moldau.InvalidReplicaAssignment, format, args...)
@@ -106,16 +107,17 @@ func checkAssignment(im *metadata.Image, partition int32, brokers []int32, facto
 	case len(replicas) == 0:
 		return bad("partition %d is assigned to no broker", partition)
 	case factor > 0 && len(replicas) != factor:
-		return bad("partition %d is assigned to %d brokers, the partitions before it to %d", partition, len(replicas), factor)
+		return bad("partition %d has %d replicas, but earlier partitions have %d", partition, len(replicas), factor)
 	case live == 0:
 		return bad("partition %d is assigned to brokers that are all fenced or shutting down", partition)
 	}
 	return replicas, nil
 }
 
-// directoryFor is where a broker is to keep a new replica. It is settled before the broker hears of the partition, so that a
-// directory which is offline at some later start is known to have it, and it is not taken for empty in another. Partitions of one
-// topic go round the directories; topics begin anywhere, by their random ids.
+// directoryFor picks the log directory for a new replica. The choice is recorded before the broker
+// creates the replica. If that directory is offline at a later start, the broker therefore does not
+// recreate the replica, empty, in another one. A topic's partitions are assigned round-robin, from
+// a start derived from the topic ID.
 func directoryFor(b *metadata.Broker, topic moldau.TopicID, partition int32) moldau.DirectoryID {
 	dirs := slices.DeleteFunc(slices.Clone(b.LogDirs), func(d moldau.DirectoryID) bool { return slices.Contains(b.CordonedLogDirs, d) })
 	if len(dirs) == 0 {
@@ -127,8 +129,8 @@ func directoryFor(b *metadata.Broker, topic moldau.TopicID, partition int32) mol
 	return dirs[(int(binary.BigEndian.Uint16(topic[len(topic)-2:]))+int(partition))%len(dirs)]
 }
 
-// newPartition is the record of a partition in its first epoch: in sync are the active replicas, and the first of them
-// leads.
+// newPartition returns the record for a new partition. The active replicas form the ISR, and the
+// first of them is the leader.
 func newPartition(im *metadata.Image, topic moldau.TopicID, partition int32, replicas []moldau.BrokerID) *schema.Partition {
 	p := &schema.Partition{Partition: partition, TopicID: topic, Replicas: replicas, Leader: moldau.NoBroker}
 	for _, id := range replicas {

@@ -9,8 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 )
 
-// AlterPartitionReassignments has partitions be where they are asked to be, as long as that is where they are: replicas do not move
-// between brokers. What is wrong with a request is told as if they did.
+// AlterPartitionReassignments validates reassignments as Kafka does. Moving replicas between
+// brokers is not supported, so it accepts only a partition's current assignment.
 func AlterPartitionReassignments(im *metadata.Image, req *kmsg.AlterPartitionAssignmentsRequest) *kmsg.AlterPartitionAssignmentsResponse {
 	resp := req.ResponseKind().(*kmsg.AlterPartitionAssignmentsResponse)
 	resp.AllowReplicationFactorChange = req.AllowReplicationFactorChange
@@ -29,28 +29,30 @@ func AlterPartitionReassignments(im *metadata.Image, req *kmsg.AlterPartitionAss
 	return resp
 }
 
-// checkReassignment checks where the replicas of one partition are asked to be; nil ends the reassignment that is under way.
+// checkReassignment validates the target replicas of one partition. nil brokers is a request to
+// cancel a reassignment.
 func checkReassignment(im *metadata.Image, tp moldau.TopicPartition, brokers []int32, allowFactorChange bool) *apiError {
 	p := im.Partition(tp)
 	switch {
 	case p == nil:
 		return apiErrorf(moldau.UnknownTopicOrPartition, "there is no partition %d of a topic %.260q", tp.Partition, tp.Topic)
 	case brokers == nil:
-		return apiErrorf(moldau.NoReassignmentInProgress, "no replica of %v is on the move", tp)
+		return apiErrorf(moldau.NoReassignmentInProgress, "no reassignment of %v is in progress", tp)
 	}
 	replicas, apiErr := checkAssignment(im, tp.Partition, brokers, 0)
 	switch {
 	case apiErr != nil:
 		return apiErr
 	case !allowFactorChange && len(replicas) != len(p.Replicas):
-		return apiErrorf(moldau.InvalidReplicationFactor, "%v has %d replicas, is to have %d, and the request does not allow that", tp, len(p.Replicas), len(replicas))
+		return apiErrorf(moldau.InvalidReplicationFactor, "%v has %d replicas and the target has %d, but the request does not allow changing the replication factor", tp, len(p.Replicas), len(replicas))
 	case !slices.Equal(replicas, p.Replicas):
 		return apiErrorf(moldau.InvalidReplicaAssignment, "%v is on the brokers %v and cannot move to others", tp, p.Replicas)
 	}
 	return nil
 }
 
-// ListPartitionReassignments tells the partitions among those asked for, or among all, whose replicas are on the move.
+// ListPartitionReassignments returns the reassignments in progress for the requested partitions, or
+// for all partitions if none are specified.
 func ListPartitionReassignments(im *metadata.Image, req *kmsg.ListPartitionReassignmentsRequest) *kmsg.ListPartitionReassignmentsResponse {
 	resp := req.ResponseKind().(*kmsg.ListPartitionReassignmentsResponse)
 	requested := req.Topics

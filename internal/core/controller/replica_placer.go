@@ -8,12 +8,12 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 )
 
-// replicaPlacer places the replicas of new partitions: leaders go round the active brokers, one partition each; the
-// other replicas of a partition come from racks that it does not have yet, as long as there are such; fenced brokers
-// hold replicas only where there are too few active ones, and never lead. Brokers that are shutting down, or that have
-// cordoned all their directories, hold none.
+// replicaPlacer assigns the replicas of new partitions. Leaders rotate over the active
+// brokers, and followers prefer racks that the partition does not use yet. Fenced brokers are used
+// only if there are too few active ones, and never as leaders. Brokers that are shutting down or
+// have cordoned all their log directories get no replicas.
 type replicaPlacer struct {
-	active []*metadata.Broker // such that neighbours are of different racks, as far as possible
+	active []*metadata.Broker // interleaved by rack
 	fenced []*metadata.Broker
 	racks  int // among active
 }
@@ -50,7 +50,7 @@ func newReplicaPlacer(im *metadata.Image) replicaPlacer {
 	}
 }
 
-// isCordoned reports whether the broker takes no new replicas.
+// isCordoned reports whether all of the broker's log directories are cordoned.
 func isCordoned(b *metadata.Broker) bool {
 	for _, dir := range b.LogDirs {
 		if !slices.Contains(b.CordonedLogDirs, dir) {
@@ -60,7 +60,7 @@ func isCordoned(b *metadata.Broker) bool {
 	return len(b.LogDirs) > 0
 }
 
-// rackOf is the broker's rack; brokers without one stand together in a rack of their own.
+// rackOf returns the broker's rack. Brokers without one share the rack "".
 func rackOf(b *metadata.Broker) string {
 	if b.Rack == nil {
 		return ""
@@ -68,7 +68,7 @@ func rackOf(b *metadata.Broker) string {
 	return *b.Rack
 }
 
-// checkReplicationFactor refuses a replication factor that the brokers cannot give.
+// checkReplicationFactor rejects a replication factor that the usable brokers cannot satisfy.
 func (s replicaPlacer) checkReplicationFactor(factor int) *apiError {
 	switch all := len(s.active) + len(s.fenced); {
 	case len(s.active) == 0:
@@ -79,19 +79,20 @@ func (s replicaPlacer) checkReplicationFactor(factor int) *apiError {
 	return nil
 }
 
-// place is where the replicas of the n-th new partition go, counted from a random number: factor brokers, the leader
-// first. factor has passed check.
+// place returns the replicas for the n-th new partition, leader first. Callers offset n by a random
+// seed. factor must have passed checkReplicationFactor.
 func (s replicaPlacer) place(n uint64, factor int) []moldau.BrokerID {
 	count := uint64(len(s.active))
 	lead := n % count
-	// Each time round, the others shift by one, so that a broker's followers are not always the same.
+	// Shift the followers by one on each rotation, so that a leader does not always get the same
+	// ones.
 	shift := uint64(0)
 	if count > 1 {
 		shift = n / count % (count - 1)
 	}
 	replicas := []moldau.BrokerID{s.active[lead].ID}
 	racks := []string{rackOf(s.active[lead])}
-	for pass := 0; pass < 2; pass++ { // the first takes new racks only
+	for pass := 0; pass < 2; pass++ { // the first pass accepts only unused racks
 		for i := uint64(0); i+1 < count && len(replicas) < factor; i++ {
 			b := s.active[(lead+1+(shift+i)%(count-1))%count]
 			newRack := !slices.Contains(racks, rackOf(b))

@@ -35,8 +35,9 @@ func drawBrokers(t *rapid.T) *metadata.Image {
 	return im
 }
 
-// replicas are distinct brokers that may take them, on as many racks as there are; leaders go round the active
-// brokers evenly; fenced brokers come last and only where active ones are too few.
+// replicas are distinct usable brokers on as many racks as possible. Leaders are spread
+// evenly over the active brokers. Fenced brokers come last and only if there are too few active
+// ones.
 func TestPlacement(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		im := drawBrokers(t)
@@ -44,7 +45,7 @@ func TestPlacement(t *testing.T) {
 		factor := rapid.IntRange(1, 9).Draw(t, "factor")
 		if apiErr := s.checkReplicationFactor(factor); apiErr != nil {
 			if apiErr.code != moldau.InvalidReplicationFactor || len(s.active) > 0 && len(s.active)+len(s.fenced) >= factor {
-				t.Fatalf("refused: %+v", apiErr)
+				t.Fatalf("replication factor rejected: %+v", apiErr)
 			}
 			return
 		}
@@ -54,13 +55,13 @@ func TestPlacement(t *testing.T) {
 		for n := range partitions {
 			replicas := s.place(start+uint64(n), factor)
 			if again := s.place(start+uint64(n), factor); !slices.Equal(replicas, again) {
-				t.Fatal("the same place in two ways")
+				t.Fatal("placement is not deterministic")
 			}
 			checkReplicas(t, im, s, replicas, factor)
 			leaders[replicas[0]]++
 		}
 		if start > start+uint64(partitions) {
-			return // the start wraps to zero: an uneven seam that no random number below 2⁶⁴-40 meets
+			return // the counter wrapped around, which makes the spread uneven
 		}
 		for _, b := range s.active {
 			if n := leaders[b.ID]; n < partitions/len(s.active) || n > (partitions+len(s.active)-1)/len(s.active) {
@@ -78,10 +79,10 @@ func checkReplicas(t *rapid.T, im *metadata.Image, s replicaPlacer, replicas []m
 	for i, id := range replicas {
 		b := im.Broker(id)
 		if b.ShuttingDown || isCordoned(b) {
-			t.Fatalf("broker %d takes no replicas: %v", id, replicas)
+			t.Fatalf("broker %d must not get replicas: %v", id, replicas)
 		}
 		if fencedRank := i >= len(s.active); b.Fenced != fencedRank {
-			t.Fatalf("place %d of %v: fenced is %t, with %d active brokers", i, replicas, b.Fenced, len(s.active))
+			t.Fatalf("position %d of %v: fenced is %t, with %d active brokers", i, replicas, b.Fenced, len(s.active))
 		}
 		if !b.Fenced {
 			racks[rackOf(b)] = true
@@ -92,8 +93,8 @@ func checkReplicas(t *rapid.T, im *metadata.Image, s replicaPlacer, replicas []m
 	}
 }
 
-// What a record says of a new partition fits the brokers: the in-sync set is the active replicas and the first of them
-// leads, each with its directory.
+// In a new partition, the ISR is the active replicas, the first of them leads, and every replica
+// has a log directory.
 func TestNewPartition(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		im := drawBrokers(t)
@@ -108,7 +109,7 @@ func TestNewPartition(t *testing.T) {
 				active = append(active, id)
 			}
 			if p.Directories[i] != im.Broker(id).LogDirs[0] {
-				t.Fatalf("broker %d keeps it in %v", id, p.Directories[i])
+				t.Fatalf("replica on broker %d has directory %v", id, p.Directories[i])
 			}
 		}
 		leader := moldau.NoBroker
@@ -121,7 +122,7 @@ func TestNewPartition(t *testing.T) {
 	})
 }
 
-// A start near 2⁶⁴ wrapped round and gave a partition the same fenced broker twice.
+// Regression test: a seed near 2⁶⁴ overflowed and assigned the same fenced broker twice.
 func TestPlacementStartDoesNotWrap(t *testing.T) {
 	s := replicaPlacer{active: []*metadata.Broker{{ID: 9}}, fenced: []*metadata.Broker{{ID: 1}, {ID: 2}, {ID: 3}}, racks: 1}
 	for back := range uint64(4) {

@@ -17,21 +17,21 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write what the scripts in testdata print as what they should print")
+var rewrite = flag.Bool("rewrite", false, "update the expected output in testdata")
 
-// TestScripts plays the stories in testdata: comments, then a command, dashes and what it prints, up to an empty line.
+// TestScripts runs the data-driven tests in testdata. The commands are:
 //
-//	set KEY=VALUE            a static setting of the broker
-//	Bootstrap                the first records of a cluster
-//	RegisterBroker {…}       a BrokerRegistrationRequest; defaults fill what is not given; "fenced" or "former-live" may stand in front
+//	set KEY=VALUE        set a static broker config
+//	Bootstrap            apply the bootstrap records
+//	RegisterBroker {…}   register a broker; may be prefixed with "fenced" or "former-live"
 //	UnfenceBroker ID, AllocateProducerIDs ID EPOCH, AutoTopic NAME
-//	record TYPE {…}          applies a record that no command here makes
-//	steps ID                 what the last records mean for that broker
-//	partitions TOPIC         the partitions of a topic as they are
-//	NAME [vN] {…}            a request; what it makes is applied
+//	record TYPE {…}      apply a record directly
+//	steps ID             print the broker's steps for the last records
+//	partitions TOPIC     print a topic's partitions
+//	NAME [vN] {…}        run a request and apply its records
 //
-// Requests print their response, an element a line, and + for each record. Of the configuration in a CreateTopics response
-// only what is not a default is printed, and the number of all.
+// A request prints its response, one element per line, and then each record prefixed with "+". For
+// CreateTopics, only non-default configs and the total number of configs are printed.
 func TestScripts(t *testing.T) {
 	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
 		s := newScriptState(t)
@@ -39,7 +39,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// scriptState is a cluster on which a script plays.
+// scriptState is the cluster that a script operates on.
 type scriptState struct {
 	t      *testing.T
 	im     *metadata.Image
@@ -66,7 +66,7 @@ func (s *scriptState) resolve() {
 	}}
 }
 
-// apply makes recs part of the stage's Image and prints them.
+// apply applies recs to the Image and returns them formatted.
 func (s *scriptState) apply(recs []schema.Record) string {
 	if len(recs) == 0 {
 		return ""
@@ -238,7 +238,7 @@ func must(t *testing.T, ok bool, msg string) {
 	}
 }
 
-// formatResponse prints a response: its scalars on one line, its elements on one each.
+// formatResponse formats each nonzero scalar field and each list element on its own line.
 func formatResponse(resp kmsg.Response) string {
 	if c, ok := resp.(*kmsg.CreateTopicsResponse); ok {
 		return formatCreateTopicsResponse(c)

@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// CreateTopics makes topics, each wholly or not at all (C-40). The configuration of each new topic is in the response;
-// HideConfigs takes it out for who may not see it.
+// CreateTopics creates topics, atomically per topic (C-40). The response includes each new topic's
+// config; use HideConfigs if the client is not authorized to see it.
 func CreateTopics(im *metadata.Image, req *kmsg.CreateTopicsRequest, env Env) (*kmsg.CreateTopicsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 	c := topicCreator{im: im, env: env, placer: newReplicaPlacer(im)}
@@ -26,7 +26,7 @@ func CreateTopics(im *metadata.Image, req *kmsg.CreateTopicsRequest, env Env) (*
 		t := &req.Topics[i]
 		occurrences := seen[t.Topic]
 		if occurrences == 0 {
-			continue // told with the first of its name
+			continue // a duplicate name gets only one result
 		}
 		seen[t.Topic] = 0
 		rt, apiErr := c.create(t, occurrences)
@@ -48,7 +48,8 @@ func CreateTopics(im *metadata.Image, req *kmsg.CreateTopicsRequest, env Env) (*
 	return resp, c.recs
 }
 
-// notCreated is the response for a topic that was refused: no counts, and no configuration rather than an unknown one.
+// notCreated returns the result for a rejected topic: counts of -1 and an empty, non-null config
+// list.
 func notCreated(topic string, apiErr *apiError) kmsg.CreateTopicsResponseTopic {
 	rt := kmsg.NewCreateTopicsResponseTopic()
 	rt.Topic, rt.NumPartitions, rt.ReplicationFactor, rt.Configs = topic, -1, -1, []kmsg.CreateTopicsResponseTopicConfig{}
@@ -56,8 +57,8 @@ func notCreated(topic string, apiErr *apiError) kmsg.CreateTopicsResponseTopic {
 	return rt
 }
 
-// HideConfigs takes the configuration and the counts out of a response, for a client without DESCRIBE_CONFIGS on the
-// topic.
+// HideConfigs takes the configuration and the counts out of a response, for a client without
+// DESCRIBE_CONFIGS on the topic.
 func HideConfigs(t *kmsg.CreateTopicsResponseTopic) {
 	if t.ErrorCode == int16(moldau.None) {
 		t.ConfigErrorCode = int16(moldau.TopicAuthorizationFailed)
@@ -65,17 +66,17 @@ func HideConfigs(t *kmsg.CreateTopicsResponseTopic) {
 	}
 }
 
-// topicCreator gathers what a request creates.
+// topicCreator accumulates the state of one CreateTopics request.
 type topicCreator struct {
 	im         *metadata.Image
 	env        Env
 	placer     replicaPlacer
 	recs       []schema.Record
-	partitions int               // that the request asks for, made or not
-	collisions map[string]string // topic names by their metric name; filled by the first that needs it
+	partitions int               // partitions requested so far, even if rejected
+	collisions map[string]string // metric name to topic name; built lazily
 }
 
-// create makes one topic. times says how often its name is in the request.
+// create adds the records for one topic. occurrences is how often the request names it.
 func (c *topicCreator) create(req *kmsg.CreateTopicsRequestTopic, occurrences int) (kmsg.CreateTopicsResponseTopic, *apiError) {
 	rt := kmsg.NewCreateTopicsResponseTopic()
 	if apiErr := c.checkName(req.Topic, occurrences); apiErr != nil {
@@ -124,7 +125,7 @@ func (c *topicCreator) checkName(name string, occurrences int) *apiError {
 		return apiErrorf(moldau.InvalidTopicException, "%v", err)
 	}
 	if c.im.Topic(name) != nil {
-		return apiErrorf(moldau.TopicAlreadyExists, "there is a topic %q already", name)
+		return apiErrorf(moldau.TopicAlreadyExists, "the topic %q already exists", name)
 	}
 	if !strings.ContainsAny(name, "._") {
 		return nil
@@ -136,15 +137,16 @@ func (c *topicCreator) checkName(name string, occurrences int) *apiError {
 		}
 	}
 	if other, ok := c.collisions[metricName(name)]; ok {
-		return apiErrorf(moldau.InvalidTopicException, "the topic %q differs from %q only in '.' and '_', which metrics do not tell apart", name, other)
+		return apiErrorf(moldau.InvalidTopicException, "the topic %q collides with %q: '.' and '_' are equivalent in metric names", name, other)
 	}
 	return nil
 }
 
-// metricName is the topic's name as metrics have it, where '.' is not allowed.
+// metricName returns the topic name as it appears in metrics, where '.' is not allowed.
 func metricName(topic string) string { return strings.ReplaceAll(topic, ".", "_") }
 
-// parseConfigs are the overrides of a new topic; of several for one key the last counts.
+// parseConfigs validates the config overrides of a new topic. If a key is repeated, the last value
+// wins.
 func (c *topicCreator) parseConfigs(req []kmsg.CreateTopicsRequestTopicConfig) (map[string]string, *apiError) {
 	configs := map[string]string{}
 	for _, e := range req {
@@ -159,7 +161,7 @@ func (c *topicCreator) parseConfigs(req []kmsg.CreateTopicsRequestTopicConfig) (
 	return configs, nil
 }
 
-// assignReplicas are the brokers of each partition of a new topic.
+// assignReplicas returns the replicas of each partition of a new topic.
 func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]moldau.BrokerID, *apiError) {
 	if len(req.ReplicaAssignment) > 0 {
 		return c.manualAssignment(req)
@@ -191,13 +193,13 @@ func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]m
 	return replicas, nil
 }
 
-// manualAssignment are the brokers of each partition as the request says.
+// manualAssignment validates and returns the replica assignment given in the request.
 func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][]moldau.BrokerID, *apiError) {
 	switch {
 	case req.ReplicationFactor != -1:
-		return nil, apiErrorf(moldau.InvalidRequest, "replicas are assigned by hand, so the replication factor must be -1, not %d", req.ReplicationFactor)
+		return nil, apiErrorf(moldau.InvalidRequest, "with a manual replica assignment the replication factor must be -1, not %d", req.ReplicationFactor)
 	case req.NumPartitions != -1:
-		return nil, apiErrorf(moldau.InvalidRequest, "replicas are assigned by hand, so the number of partitions must be -1, not %d", req.NumPartitions)
+		return nil, apiErrorf(moldau.InvalidRequest, "with a manual replica assignment the number of partitions must be -1, not %d", req.NumPartitions)
 	}
 	if c.partitions += len(req.ReplicaAssignment); c.partitions > operationRecordsMax {
 		return nil, tooLarge(c.partitions, "partitions")
@@ -210,7 +212,7 @@ func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][
 		case apiErr != nil:
 			return nil, apiErr
 		case a.Partition < 0 || int(a.Partition) >= len(replicas):
-			return nil, apiErrorf(moldau.InvalidReplicaAssignment, "partition %d is assigned, yet with %d assignments partitions are 0 to %d", a.Partition, len(replicas), len(replicas)-1)
+			return nil, apiErrorf(moldau.InvalidReplicaAssignment, "partition %d is out of range: %d assignments must cover partitions 0 to %d", a.Partition, len(replicas), len(replicas)-1)
 		case replicas[a.Partition] != nil:
 			return nil, apiErrorf(moldau.InvalidReplicaAssignment, "partition %d is assigned more than once", a.Partition)
 		}
@@ -219,8 +221,9 @@ func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][
 	return replicas, nil
 }
 
-// AutoTopic is what the creation of a topic that a client merely used asks for: the defaults, or for an internal topic
-// what its coordinator needs (C-41). Replication that nobody set is min(3, brokers that can take replicas).
+// AutoTopic returns the CreateTopics entry for an auto-created topic. Ordinary topics use the
+// defaults, and internal topics use their coordinator's settings (C-41). An internal topic's
+// replication factor defaults to min(3, usable brokers).
 func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsRequestTopic {
 	t := kmsg.NewCreateTopicsRequestTopic()
 	t.Topic, t.NumPartitions, t.ReplicationFactor = name, -1, -1

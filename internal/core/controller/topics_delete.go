@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// DeleteTopics removes topics, named by name or by id. What is deleted is gone from the metadata; its files follow, and
-// whoever keeps something by topic drops it when the Delta tells (C-43).
+// DeleteTopics removes topics, identified by name or ID, from the metadata. Brokers delete the
+// files and other per-topic state when they apply the resulting Delta (C-43).
 func DeleteTopics(im *metadata.Image, req *kmsg.DeleteTopicsRequest, env Env) (*kmsg.DeleteTopicsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.DeleteTopicsResponse)
 	targets := deleteTargets(im, req)
@@ -20,7 +20,7 @@ func DeleteTopics(im *metadata.Image, req *kmsg.DeleteTopicsRequest, env Env) (*
 	for _, v := range targets {
 		occurrences := seen[v]
 		if occurrences == 0 {
-			continue // told with the first that meant the same
+			continue // a duplicate topic gets only one result
 		}
 		if v.malformed == 0 {
 			seen[v] = 0
@@ -46,12 +46,13 @@ func DeleteTopics(im *metadata.Image, req *kmsg.DeleteTopicsRequest, env Env) (*
 	return resp, recs
 }
 
-// deleteTarget is a topic that a request means: with both name and id where it exists.
+// deleteTarget is a topic referenced by a DeleteTopics request. Both name and id are set if the
+// topic exists.
 type deleteTarget struct {
 	name      string
 	named     bool
 	id        moldau.TopicID
-	malformed int // place in the request, from 1, of one that is named by both or by neither
+	malformed int // 1-based request position if both or neither of name and ID were given
 }
 
 func deleteTargets(im *metadata.Image, req *kmsg.DeleteTopicsRequest) []deleteTarget {

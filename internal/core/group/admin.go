@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// sorted lists the groups by id.
+// sorted returns the groups ordered by ID.
 func (s *Groups) sorted() []*group {
 	list := make([]*group, 0, len(s.byID))
 	for _, g := range s.byID { // order does not matter: they are sorted below
@@ -22,7 +22,8 @@ func (s *Groups) sorted() []*group {
 	return list
 }
 
-// Describe tells of one group. The reply is a kmsg.DescribeGroupsResponseGroup.
+// Describe handles DescribeGroups for one classic group. The reply is a
+// kmsg.DescribeGroupsResponseGroup.
 func (s *Groups) Describe(now time.Time, to rsm.Ticket, id string, version int16) Output {
 	return s.runOp(s.getOrNew(id), now, func(t *groupOp) { t.reply(to, t.describe(version)) })
 }
@@ -30,10 +31,10 @@ func (s *Groups) Describe(now time.Time, to rsm.Ticket, id string, version int16
 func (t *groupOp) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 	r := kmsg.NewDescribeGroupsResponseGroup()
 	r.Group = t.id
-	if !t.exists() || t.consumerGroup != nil { // of which ConsumerGroupDescribe tells
+	if !t.exists() || t.consumerGroup != nil { // consumer groups use ConsumerGroupDescribe
 		r.State = string(Dead)
 		if version >= 6 {
-			message := "there is no classic group " + t.id
+			message := "classic group not found: " + t.id
 			r.ErrorCode, r.ErrorMessage = int16(moldau.GroupIDNotFound), &message
 		}
 		return r
@@ -55,16 +56,16 @@ func (t *groupOp) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 	return r
 }
 
-// Filter says which groups a listing has; what is empty lets all pass. Names are compared without regard to case.
+// Filter selects groups by state and type, ignoring case. An empty list matches every group.
 type Filter struct{ States, Types []string }
 
-// The types of groups, as listings name them.
+// Group types, as ListGroups reports them.
 const (
 	groupTypeClassic  = "classic"
 	groupTypeConsumer = "consumer"
 )
 
-// List lists groups by id. The reply is a []kmsg.ListGroupsResponseGroup.
+// List handles ListGroups. The reply is a []kmsg.ListGroupsResponseGroup ordered by group ID.
 func (s *Groups) List(to rsm.Ticket, f Filter) Output {
 	matches := func(list []string, value string) bool {
 		return len(list) == 0 || slices.ContainsFunc(list, func(w string) bool { return strings.EqualFold(w, value) })
@@ -85,7 +86,7 @@ func (s *Groups) List(to rsm.Ticket, f Filter) Output {
 	return out
 }
 
-// Delete ends a group that nobody is in, with its offsets. The reply is a moldau.Code.
+// Delete deletes an empty group and its offsets. The reply is a moldau.Code.
 func (s *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
 	return s.runOp(s.getOrNew(id), now, func(t *groupOp) {
 		code := moldau.None
@@ -95,7 +96,7 @@ func (s *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
 		case t.membership().groupState() != Empty:
 			code = moldau.NonEmptyGroup
 		default:
-			t.out.NonAtomic = true // the group itself goes last
+			t.out.NonAtomic = true // safe to split: the group's tombstone comes last
 			for _, tp := range t.offsets.allPartitions() {
 				t.appendRecord(&OffsetCommitRecord{ID: t.id, Partition: tp})
 			}
@@ -105,10 +106,10 @@ func (s *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
 	})
 }
 
-// Counts are how many groups are in each state, and how many offsets they have committed.
+// Counts holds the number of groups in each state and the total number of committed offsets.
 type Counts struct {
 	ByState   map[State]int // classic groups
-	Consumers map[State]int // groups of consumers
+	Consumers map[State]int // consumer groups
 	Offsets   int
 }
 

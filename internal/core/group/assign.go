@@ -8,27 +8,28 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// assignment is what a member has: partitions by topic, ascending. One that was made does not change any more; several may
-// share their slices.
+// assignment maps topics to ascending partition indexes. It is immutable once built, so assignments
+// may share slices.
 type assignment map[moldau.TopicID][]int32
 
-// subscriber is a member as an assignor sees it.
+// subscriber is the assignor's view of a member.
 type subscriber struct {
 	id, instance string
 	topics       []moldau.TopicID // subscribed and existing, ascending
-	owned        assignment       // its target assignment until now
+	owned        assignment       // the previous target assignment
 }
 
-// topicSubscribers is a topic and who subscribes to it.
+// topicSubscribers is a topic with its partition count and its subscribed members.
 type topicSubscribers struct {
 	topic      moldau.TopicID
 	partitions int32
-	members    []int32 // by their index
+	members    []int32 // indexes into the assignor's member list
 }
 
-// subscribersByTopic turns subscriptions around: each topic that a member subscribes to, ascending, with its subscribers in the order
-// given. Where all have the same topics, as most groups do, all share one list, so that a group that follows thousands of
-// topics costs no more than one that follows a few.
+// subscribersByTopic inverts the subscriptions. It returns the subscribed topics in ascending
+// order, each with its subscribers in the given order. If all members have the same subscription,
+// as is usual, the topics share one subscriber list, which keeps groups with thousands of topics
+// cheap.
 func subscribersByTopic(members []subscriber, order []int32, partitions map[moldau.TopicID]int32) []topicSubscribers {
 	if len(members) == 0 {
 		return nil
@@ -57,7 +58,7 @@ func subscribersByTopic(members []subscriber, order []int32, partitions map[mold
 	return list
 }
 
-// unionOfTopics is the topics that at least one member subscribes to, ascending.
+// unionOfTopics returns the topics that at least one member subscribes to, in ascending order.
 func unionOfTopics(members []subscriber) []moldau.TopicID {
 	var all []moldau.TopicID
 	for _, m := range members {
@@ -76,14 +77,15 @@ func unionOfTopics(members []subscriber) []moldau.TopicID {
 	return all
 }
 
-// isHomogeneous reports whether all members subscribe to the same topics.
+// isHomogeneous reports whether all members subscribe to the same topics. members must not be
+// empty.
 func isHomogeneous(members []subscriber) bool {
 	first := members[0].topics
 	for _, m := range members[1:] {
 		if len(m.topics) != len(first) {
 			return false
 		}
-		// Members of one subscription share the list, as a rule, which saves the look.
+		// Members with the same subscription usually share the slice, which avoids the comparison.
 		if len(first) > 0 && &m.topics[0] != &first[0] && !slices.Equal(m.topics, first) {
 			return false
 		}
@@ -93,7 +95,7 @@ func isHomogeneous(members []subscriber) bool {
 
 func compareTopics(a, b moldau.TopicID) int { return bytes.Compare(a[:], b[:]) }
 
-// indexes is the numbers below n.
+// indexes returns 0, 1, ..., n-1.
 func indexes(n int) []int32 {
 	list := make([]int32, n)
 	for i := range list {
@@ -102,14 +104,14 @@ func indexes(n int) []int32 {
 	return list
 }
 
-// orderByInstanceID orders members for assignRange: static ones first, by their instance id, which outlives a restart and the
-// member id with it; then the others by member id.
+// orderByInstanceID returns the member order for assignRange. Static members come first, by
+// instance ID, which unlike the member ID survives a restart. Dynamic members follow, by member ID.
 func orderByInstanceID(members []subscriber) []int32 {
 	order := indexes(len(members))
 	slices.SortFunc(order, func(a, b int32) int {
 		x, y := &members[a], &members[b]
 		if (x.instance == "") != (y.instance == "") {
-			return cmp.Compare(y.instance, x.instance) // the empty one is the smaller, and comes last
+			return cmp.Compare(y.instance, x.instance) // reversed, so that the empty ID sorts last
 		}
 		return cmp.Or(cmp.Compare(x.instance, y.instance), cmp.Compare(x.id, y.id))
 	})

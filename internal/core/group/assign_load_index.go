@@ -2,15 +2,17 @@ package group
 
 import "slices"
 
-// loadIndex tells whose turn it is to take or to give a partition, among the subscribers of one topic, in constant time.
+// loadIndex yields the least and the most loaded subscriber of one topic in amortized constant
+// time. A member's load is its partition count.
 //
-// The subscribers stand in a row, the lightest first. Those who take are the row's beginning, up to receiverEnd: all have light
-// partitions, and each gets one before anybody gets another. Then light is one more, and those in the row who had that many
-// from the start join in. Those who give are its end in the same way, from donorStart to donorEnd.
+// sorted lists the subscribers by ascending initial load. The receivers are sorted[:receiverEnd].
+// They all have load minLoad, and each gets one partition per pass. After a pass, minLoad is
+// incremented and the range grows to include the members that started with that load. The donors,
+// sorted[donorStart:donorEnd], work the same way from the other end.
 type loadIndex struct {
-	load   []int32 // partitions of each member, which the user of the scale keeps true
+	load   []int32 // by member; the caller keeps it current
 	sorted []int32
-	keys   []int64 // of the row: weight and member in one number, since numbers sort three times as fast
+	keys   []int64 // load<<32 | member; plain integers sort three times as fast
 
 	minLoad                   int32
 	nextReceiver, receiverEnd int
@@ -19,7 +21,7 @@ type loadIndex struct {
 	nextDonor, donorStart, donorEnd int
 }
 
-// imbalance is the difference between the heaviest and the lightest.
+// imbalance returns the difference between the highest and the lowest load among members.
 func (s *loadIndex) imbalance(members []int32) int32 {
 	least, most := s.load[members[0]], s.load[members[0]]
 	for _, m := range members {
@@ -28,7 +30,7 @@ func (s *loadIndex) imbalance(members []int32) int32 {
 	return most - least
 }
 
-// reset sets up the row of these members, which are ascending.
+// reset rebuilds the index for members, which must be ascending.
 func (s *loadIndex) reset(members []int32) {
 	s.keys = s.keys[:0]
 	for _, m := range members {
@@ -44,7 +46,7 @@ func (s *loadIndex) reset(members []int32) {
 	s.maxLoad, s.nextDonor, s.donorStart, s.donorEnd = s.load[s.sorted[n-1]]+1, n-1, n, n
 }
 
-// nextLeastLoaded is who takes the next partition.
+// nextLeastLoaded returns the member that should receive the next partition.
 func (s *loadIndex) nextLeastLoaded() int32 {
 	if s.nextReceiver == s.receiverEnd {
 		s.minLoad++
@@ -57,10 +59,10 @@ func (s *loadIndex) nextLeastLoaded() int32 {
 	return s.sorted[s.nextReceiver-1]
 }
 
-// nextMostLoaded is who gives the next partition, or nobody.
+// nextMostLoaded returns the member that should give up the next partition, or noMember.
 func (s *loadIndex) nextMostLoaded() int32 {
 	if s.nextDonor < s.donorStart {
-		if s.donorStart == s.donorEnd && s.donorStart > 0 { // all of them had nothing to give
+		if s.donorStart == s.donorEnd && s.donorStart > 0 { // every donor so far was excluded
 			s.maxLoad = s.load[s.sorted[s.donorStart-1]]
 		} else {
 			s.maxLoad--
@@ -77,7 +79,8 @@ func (s *loadIndex) nextMostLoaded() int32 {
 	return s.sorted[s.nextDonor+1]
 }
 
-// excludeLastDonor takes the one that heaviest told out of the row: it has nothing of this topic to give.
+// excludeLastDonor removes the member that nextMostLoaded last returned from the donors, because it
+// owns no partition of this topic.
 func (s *loadIndex) excludeLastDonor() {
 	s.donorEnd--
 	s.sorted[s.nextDonor+1], s.sorted[s.donorEnd] = s.sorted[s.donorEnd], s.sorted[s.nextDonor+1]

@@ -16,8 +16,9 @@ import (
 
 var assignors = map[string]func([]subscriber, map[moldau.TopicID]int32) []assignment{"range": assignRange, "uniform": assignUniform}
 
-// TestAssignorsMatchKafka solves the problems that Apache Kafka's own assignors have solved (G-25). They are recorded by
-// go test ./assignors -record in test, which tells their form.
+// TestAssignorsMatchKafka compares the assignors with results recorded from Apache Kafka's (G-25).
+// To record them, run go test ./assignors -record in the test directory; that package documents the
+// format.
 func TestAssignorsMatchKafka(t *testing.T) {
 	files, err := filepath.Glob("testdata/assignors/*.txt")
 	if err != nil || len(files) < 2 {
@@ -35,7 +36,7 @@ func TestAssignorsMatchKafka(t *testing.T) {
 			}
 			problem, want, ok := strings.Cut(line, " -> ")
 			if !ok {
-				t.Fatalf("%s has no answer: %s", file, line)
+				t.Fatalf("%s has a line without an expected result: %s", file, line)
 			}
 			if got := runAssignor(problem); got != want {
 				t.Errorf("%s\ngot    %s\nKafka  %s", problem, got, want)
@@ -44,7 +45,8 @@ func TestAssignorsMatchKafka(t *testing.T) {
 	}
 }
 
-// runAssignor reads a problem as "uniform A=3 B=4 id/instance:AB:A0,B1 …" and writes the answer as "id:A0,A1 …".
+// runAssignor parses input such as "uniform A=3 B=4 id/instance:AB:A0,B1 …" and formats the
+// assignment as "id:A0,A1 …".
 func runAssignor(problem string) string {
 	words := strings.Fields(problem)
 	partitions := map[moldau.TopicID]int32{}
@@ -84,8 +86,9 @@ func runAssignor(problem string) string {
 
 func topicNamed(letter byte) moldau.TopicID { return moldau.TopicID{15: letter - 'A' + 1} }
 
-// TestUniformAssignorProperties walks through random changes of random groups: each partition has one owner, who subscribes to
-// its topic; no partition could move and bring balance; none has moved without need. It comes to an end (librdkafka 4783).
+// TestUniformAssignorProperties applies random changes to random groups. Each partition must have
+// one subscribed owner, no move may improve the balance, and no partition may move unnecessarily.
+// The assignor must also terminate (librdkafka 4783).
 func TestUniformAssignorProperties(t *testing.T) {
 	for seed := range uint64(400) {
 		w := newRandomGroup(seed)
@@ -107,8 +110,8 @@ func TestUniformAssignorProperties(t *testing.T) {
 	}
 }
 
-// TestRangeAssignorProperties: each member has one range of each topic, as long as the others' or one longer, and topics of
-// the same length are cut at the same places.
+// TestRangeAssignorProperties checks that each member gets one contiguous range per topic, that
+// range lengths differ by at most one, and that topics of equal size are split identically.
 func TestRangeAssignorProperties(t *testing.T) {
 	for seed := range uint64(400) {
 		w := newRandomGroup(seed)
@@ -119,7 +122,7 @@ func TestRangeAssignorProperties(t *testing.T) {
 			for i, a := range got {
 				for topic, list := range a {
 					if int(list[len(list)-1]-list[0]) != len(list)-1 {
-						t.Fatalf("seed %d: no range: %v", seed, list)
+						t.Fatalf("seed %d: not a contiguous range: %v", seed, list)
 					}
 					share := int(w.partitions[topic]) / w.subscribers(topic)
 					if len(list) != share && len(list) != share+1 {
@@ -127,7 +130,7 @@ func TestRangeAssignorProperties(t *testing.T) {
 					}
 					for other, n := range w.partitions {
 						if w.homogeneous && n == w.partitions[topic] && slices.Contains(w.members[i].topics, other) && !slices.Equal(list, a[other]) {
-							t.Fatalf("seed %d: %v and %v cannot be joined", seed, list, a[other])
+							t.Fatalf("seed %d: %v and %v are not co-partitioned", seed, list, a[other])
 						}
 					}
 				}
@@ -136,11 +139,11 @@ func TestRangeAssignorProperties(t *testing.T) {
 	}
 }
 
-// randomGroup is a group that changes at random.
+// randomGroup is an assignor input that changes at random.
 type randomGroup struct {
 	seed        uint64
 	random      *rand.Rand
-	homogeneous bool // all subscribe to the same
+	homogeneous bool // all members have the same subscription
 	partitions  map[moldau.TopicID]int32
 	members     []subscriber
 }
@@ -197,7 +200,8 @@ func (w *randomGroup) subscribers(topic moldau.TopicID) (n int) {
 	return n
 }
 
-// checkOwners sees that each partition that anybody wants is given out once, to one who wants it, and counts what all have.
+// checkOwners verifies that each partition of a subscribed topic is assigned once, to a subscriber.
+// It returns each member's partition count.
 func (w *randomGroup) checkOwners(t *testing.T, got []assignment) (load []int) {
 	t.Helper()
 	for topic, n := range w.partitions {
@@ -216,7 +220,7 @@ func (w *randomGroup) checkOwners(t *testing.T, got []assignment) (load []int) {
 			n = 0
 		}
 		if !slices.Equal(given, indexes(int(n))) {
-			t.Fatalf("seed %d: of %d partitions given out: %v", w.seed, n, given)
+			t.Fatalf("seed %d: the topic has %d partitions, but the assigned ones are %v", w.seed, n, given)
 		}
 	}
 	for _, a := range got {
@@ -229,21 +233,22 @@ func (w *randomGroup) checkOwners(t *testing.T, got []assignment) (load []int) {
 	return load
 }
 
-// checkBalance sees that nobody has a partition that another who wants it has two less than.
+// checkBalance verifies that no partition could move to a subscriber that has at least two fewer
+// partitions than its owner.
 func (w *randomGroup) checkBalance(t *testing.T, got []assignment, load []int) {
 	t.Helper()
 	for i, a := range got {
 		for topic := range a {
 			for j, m := range w.members {
 				if load[i]-load[j] > 1 && slices.Contains(m.topics, topic) {
-					t.Fatalf("seed %d: one has %d partitions and could give to one with %d: %v", w.seed, load[i], load[j], got)
+					t.Fatalf("seed %d: a member with %d partitions could give one to a member with %d: %v", w.seed, load[i], load[j], got)
 				}
 			}
 		}
 	}
 }
 
-// checkMoves counts the partitions that were taken from members: as few as an even share allows.
+// checkMoves verifies that no more partitions moved than an even balance requires.
 func (w *randomGroup) checkMoves(t *testing.T, got []assignment, load []int) {
 	t.Helper()
 	total := 0
@@ -272,7 +277,7 @@ func (w *randomGroup) checkMoves(t *testing.T, got []assignment, load []int) {
 		need += max(0, had-share)
 	}
 	if moved != need {
-		t.Fatalf("seed %d: %d partitions moved where %d had to", w.seed, moved, need)
+		t.Fatalf("seed %d: %d partitions moved, want %d", w.seed, moved, need)
 	}
 }
 
@@ -280,7 +285,7 @@ func equalAssignments(a, b []assignment) bool {
 	return slices.EqualFunc(a, b, func(a, b assignment) bool { return maps.EqualFunc(a, b, slices.Equal) })
 }
 
-// BenchmarkAssign is a large group that one member more joins.
+// BenchmarkAssign measures one member joining a large group.
 func BenchmarkAssign(b *testing.B) {
 	for _, topics := range []int{1, 100, 10_000} {
 		partitions := map[moldau.TopicID]int32{}

@@ -7,14 +7,15 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// noMember owns a partition that is free.
+// noMember is the owner of an unassigned partition.
 const noMember = -1
 
-// assignUniform gives all members the same number of partitions, give or take one, and moves no partition without need. Where
-// members subscribe to different topics that may be impossible; then it comes near (G-25).
+// assignUniform balances the members' partition counts to within one and moves as few partitions as
+// it can. If subscriptions differ, that balance may be impossible and is approximated (G-25).
 //
-// members ascending by id; partitions: the count of each topic. The result has one assignment for each member, in the same
-// order. The same as Apache Kafka's UniformAssignor, where that does not depend on the order of a hash table.
+// members must be sorted by ID, and partitions holds each topic's partition count. The result is
+// parallel to members. It matches Apache Kafka's UniformAssignor, except where that depends on hash
+// table order.
 func assignUniform(members []subscriber, partitions map[moldau.TopicID]int32) []assignment {
 	d := newAssignmentBuilder(members, partitions)
 	if len(members) > 0 && isHomogeneous(members) {
@@ -26,14 +27,16 @@ func assignUniform(members []subscriber, partitions map[moldau.TopicID]int32) []
 	return d.assignments()
 }
 
-// assignmentBuilder is partitions in the hands of members. Topics and members go by their index.
+// assignmentBuilder tracks the owner of each partition while assignUniform runs. Topics and members
+// are identified by index.
 type assignmentBuilder struct {
 	topics []topicSubscribers
-	owners [][]int32 // of each partition of each topic: a member, or nobody
-	load   []int32   // how many partitions each member has
+	owners [][]int32 // member index or noMember, by topic and partition
+	load   []int32   // partition count by member
 }
 
-// newAssignmentBuilder starts with what members had and still subscribe to.
+// newAssignmentBuilder starts from the previous assignment, keeping the partitions of topics that
+// their owner still subscribes to.
 func newAssignmentBuilder(members []subscriber, partitions map[moldau.TopicID]int32) *assignmentBuilder {
 	d := &assignmentBuilder{topics: subscribersByTopic(members, indexes(len(members)), partitions), load: make([]int32, len(members))}
 	topicIndex := make(map[moldau.TopicID]int, len(d.topics))
@@ -43,7 +46,7 @@ func newAssignmentBuilder(members []subscriber, partitions map[moldau.TopicID]in
 		d.owners[i] = slices.Repeat([]int32{noMember}, int(t.partitions))
 	}
 	for m := range members {
-		// order does not matter: each topic has owners of its own.
+		// order does not matter: topics are independent.
 		for t, list := range members[m].owned {
 			if _, ok := slices.BinarySearchFunc(members[m].topics, t, compareTopics); !ok {
 				continue
@@ -83,15 +86,15 @@ func (d *assignmentBuilder) assignments() []assignment {
 	return out
 }
 
-// partitionRef is a partition of a topic.
+// partitionRef identifies a partition by topic index and partition index.
 type partitionRef struct {
 	topic     int
 	partition int32
 }
 
-// assignHomogeneous deals for members that all subscribe to the same: everybody keeps what it has up to its share, and the rest goes to
-// those who have less. Some members have one partition more than the others, namely those who have it already, before
-// any that would have to be given it.
+// assignHomogeneous balances members that all have the same subscription. Each member keeps its
+// partitions up to its quota, and the rest go to members below quota. If the partitions do not
+// divide evenly, the larger quotas go first to members that already own that many.
 func (d *assignmentBuilder) assignHomogeneous() {
 	var free []partitionRef
 	ownedBy := make([][]partitionRef, len(d.load))
@@ -112,7 +115,7 @@ func (d *assignmentBuilder) assignHomogeneous() {
 	deficit := make([]int, len(ownedBy))
 	for m, owned := range ownedBy {
 		quota := minQuota
-		// The last ones have to take a larger share if nobody before them did.
+		// The last members must take the extra partitions that earlier members did not keep.
 		if extra > 0 && (len(owned) > minQuota || len(ownedBy)-m <= extra) {
 			quota++
 			extra--
@@ -130,8 +133,8 @@ func (d *assignmentBuilder) assignHomogeneous() {
 	}
 }
 
-// assignUnowned deals out what nobody has, always to the subscriber with the fewest partitions. Topics with few subscribers for
-// their partitions come first, since those that are left for later even out what the first ones made uneven.
+// assignUnowned gives each unassigned partition to the least loaded subscriber. Topics with many
+// partitions per subscriber go first, so that the more flexible topics can even out the imbalance.
 func (d *assignmentBuilder) assignUnowned() {
 	s := loadIndex{load: d.load}
 	for _, t := range d.topicsByPartitionsPerSubscriber() {
@@ -163,12 +166,13 @@ func (d *assignmentBuilder) topicsByPartitionsPerSubscriber() []int {
 	return order
 }
 
-// balanceRoundsMax bounds how often level looks at each topic. One round is enough where the subscribers of a topic subscribe to
-// the same topics; others come nearer to balance with each.
+// balanceRoundsMax limits how often balance visits each topic. One round suffices if the
+// subscribers of each topic have identical subscriptions; otherwise each round improves the
+// balance.
 const balanceRoundsMax = 16
 
-// balance moves partitions of one topic after the other from the subscribers with the most partitions to those with the
-// fewest, until no topic can give more.
+// balance moves partitions, topic by topic, from the most to the least loaded subscribers until no
+// topic allows an improvement.
 func (d *assignmentBuilder) balance() {
 	order := slices.DeleteFunc(d.topicsByPartitionsPerSubscriber(), func(t int) bool { return len(d.topics[t].members) < 2 })
 	s := loadIndex{load: d.load}
@@ -185,7 +189,7 @@ func (d *assignmentBuilder) balanceTopic(t int, s *loadIndex) (moved bool) {
 		return false
 	}
 	s.reset(d.topics[t].members)
-	ownedBy := map[int32][]int32{} // of this topic alone
+	ownedBy := map[int32][]int32{} // partitions of this topic, by member
 	for p, m := range d.owners[t] {
 		ownedBy[m] = append(ownedBy[m], int32(p))
 	}

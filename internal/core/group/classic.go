@@ -10,48 +10,55 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// classicGroup is the members of a group that speak the classic protocol, and the generation that they are in.
+// classicGroup is the membership of a group that uses the classic protocol (JoinGroup, SyncGroup,
+// Heartbeat and LeaveGroup).
 type classicGroup struct {
 	state        State
-	persisted    bool // there is a record of it that says more than nothing
+	persisted    bool // the latest group record is not a tombstone
 	generation   int32
 	protocolType string
-	protocol     string // of this generation
-	leader       string // a member's id, or empty
+	protocol     string // chosen for this generation
+	leader       string // member ID, or empty
 	members      []*member
-	// pendingMembers is the ids that were given to members that have yet to join with them, and until when they count (KIP-394).
+	// pendingMembers holds the member IDs that were returned with MEMBER_ID_REQUIRED and have not
+	// been used to join yet (KIP-394).
 	pendingMembers []pendingMember
 
-	// While Preparing.
-	joinDeadline     time.Time // then those who joined go on without the others
-	initialRebalance bool      // the group was empty
-	maxJoinDeadline  time.Time // then: until when joinDeadline may be put off for members that come
-	// syncDeadline is when members that have not sent SyncGroup in this generation are given up; zero where none owes it.
+	// The next three fields apply in state Preparing.
+	joinDeadline     time.Time // when the join phase ends even if members are missing
+	initialRebalance bool      // the group was empty when the rebalance began
+	maxJoinDeadline  time.Time // limit for extending an initial rebalance
+	// syncDeadline is when members that have not sent SyncGroup in this generation are removed. It
+	// is zero if all have.
 	syncDeadline time.Time
-	// delayedAssignment is the leader's assignment while it waits for clients that are about to join, until delayedUntil; see assignOrDelay.
+	// delayedAssignment is the leader's assignment while it is withheld for clients that are about
+	// to join. See assignOrDelay.
 	delayedAssignment []kmsg.SyncGroupRequestGroupAssignment
-	delayedUntil      time.Time // zero: none waits
+	delayedUntil      time.Time // zero if no assignment is delayed
 	handover          handover
 
-	unowned []pausedPartitions // partitions that nobody has since the last rebalance, for the journal
+	unowned []pausedPartitions // left unassigned by the last rebalance; for the journal
 }
 
+// pendingMember is a member ID that was issued to a client that has yet to join with it.
 type pendingMember struct {
 	id           string
-	awaitedUntil time.Time // until then others wait for who has it; zero: no more
+	awaitedUntil time.Time // the join phase waits until then; zero afterwards
 	expires      time.Time
 }
 
-// pendingMemberWait is how long others wait for a client that was given an id: they come back with it at once, or were killed.
+// pendingMemberWait is how long a rebalance waits for a client that was issued a member ID. A live
+// client rejoins immediately, so one that takes longer has probably died.
 const pendingMemberWait = time.Second
 
-// awaitsPendingMember reports whether somebody is about to join.
+// awaitsPendingMember reports whether a client that was just issued a member ID is still expected
+// to join.
 func (c *classicGroup) awaitsPendingMember() bool {
 	return slices.ContainsFunc(c.pendingMembers, func(p pendingMember) bool { return !p.awaitedUntil.IsZero() })
 }
 
-// classicOp is a classic group in a turn, as draft is one of consumers. It changes the group at once; what has to survive a restart is a
-// record besides, see store.
+// classicOp is an operation on a classic group. Unlike consumerOp, it modifies the group in place.
+// State that must survive a restart is also written as a record by persistGroup.
 type classicOp struct {
 	*groupOp
 	*classicGroup
@@ -65,12 +72,13 @@ func (c *classicGroup) types() (group, protocol string) { return groupTypeClassi
 
 func (c *classicGroup) isPersisted() bool { return c.persisted }
 
-// exists reports whether there is anything to say of it.
+// exists reports whether the group has a record, members or pending member IDs.
 func (c *classicGroup) exists() bool {
 	return c.persisted || len(c.members) > 0 || len(c.pendingMembers) > 0
 }
 
-// forEachDeadline calls sooner with each time at which something is to be done, see expire.
+// forEachDeadline calls visit with each deadline that classicOp.handleTimeouts acts on. Unset
+// deadlines are zero.
 func (c *classicGroup) forEachDeadline(visit func(time.Time)) {
 	visit(c.joinDeadline)
 	visit(c.syncDeadline)
@@ -87,7 +95,8 @@ func (c *classicGroup) forEachDeadline(visit func(time.Time)) {
 	}
 }
 
-// replay makes it what its record says. Members that are here keep what only those who live know.
+// replay applies a group record; a nil v is a tombstone. Members that are already in memory keep
+// the state that is not persisted, such as session deadlines and waiting requests.
 func (c *classicGroup) replay(v *kmsg.GroupMetadataValue) {
 	if v == nil {
 		*c = classicGroup{state: Empty}
@@ -113,7 +122,8 @@ func (c *classicGroup) replay(v *kmsg.GroupMetadataValue) {
 	}
 }
 
-// persistGroup records the generation as it is, with the members' assignments that are given.
+// persistGroup writes a record of the current generation with the given assignments, which are
+// keyed by member ID.
 func (t classicOp) persistGroup(assignments map[string][]byte) {
 	v := kmsg.NewGroupMetadataValue()
 	v.Version, v.ProtocolType, v.Generation = groupValueVersion, t.protocolType, t.generation
@@ -140,7 +150,7 @@ func (c *classicGroup) member(id string) *member {
 	return nil
 }
 
-// staticMember finds the static member of an instance id.
+// staticMember returns the member with the given instance ID, or nil.
 func (c *classicGroup) staticMember(id string) *member {
 	for _, m := range c.members {
 		if m.isStatic() && *m.instance == id {
@@ -150,7 +160,8 @@ func (c *classicGroup) staticMember(id string) *member {
 	return nil
 }
 
-// validateMember finds the member that a request names, or says why it is none (G-1).
+// validateMember returns the member that a request names, or UNKNOWN_MEMBER_ID or
+// FENCED_INSTANCE_ID (G-1).
 func (c *classicGroup) validateMember(id string, instance *string) (*member, moldau.Code) {
 	if instance != nil {
 		m := c.staticMember(*instance)
@@ -168,7 +179,7 @@ func (c *classicGroup) validateMember(id string, instance *string) (*member, mol
 	return nil, moldau.UnknownMemberID
 }
 
-// rebalanceTimeout is the longest of the members'.
+// rebalanceTimeout returns the longest rebalance timeout of any member.
 func (c *classicGroup) rebalanceTimeout() (longest time.Duration) {
 	for _, m := range c.members {
 		longest = max(longest, m.rebalanceTimeout)
@@ -176,7 +187,8 @@ func (c *classicGroup) rebalanceTimeout() (longest time.Duration) {
 	return longest
 }
 
-// supportsProtocols reports whether a member with these protocols could be in the group: they have one in common (G-3).
+// supportsProtocols reports whether a member may join with these protocols: the protocol type must
+// match, and all current members must support one of them (G-3).
 func (c *classicGroup) supportsProtocols(protocolType string, list []protocol) bool {
 	if protocolType == "" || len(list) == 0 {
 		return false
@@ -188,7 +200,7 @@ func (c *classicGroup) supportsProtocols(protocolType string, list []protocol) b
 	return protocolType == c.protocolType && slices.ContainsFunc(list, func(p protocol) bool { return counts[p.name] == len(c.members) })
 }
 
-// countSupporters counts the members that offer each protocol.
+// countSupporters returns the number of members that support each protocol.
 func (c *classicGroup) countSupporters() map[string]int {
 	counts := map[string]int{}
 	for _, m := range c.members {
@@ -199,8 +211,8 @@ func (c *classicGroup) countSupporters() map[string]int {
 	return counts
 }
 
-// selectProtocol is the protocol that most members like best among those that all support; of equals the one that the earliest
-// member likes (G-3).
+// selectProtocol returns the protocol with the most votes among those that all members support. A
+// tie goes to the vote of the member that joined first (G-3).
 func (c *classicGroup) selectProtocol() string {
 	counts := c.countSupporters()
 	votes := map[string]int{}
@@ -218,7 +230,8 @@ func (c *classicGroup) selectProtocol() string {
 	return best
 }
 
-// removeMember takes a member out and answers what it waits for.
+// removeMember removes m, fails its waiting requests with code, and picks another leader if m was
+// the leader.
 func (t classicOp) removeMember(m *member, code moldau.Code) {
 	t.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: m.id, Generation: -1})
 	t.failSync(m, code)

@@ -16,31 +16,35 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// classicSim is members of a classic group that assign partitions among themselves, read and commit. Answers are lost, members go silent,
-// and the coordinator is lost at any append.
+// classicSim simulates the clients of a classic group, which assign partitions, consume and commit.
+// Responses get lost, members stop responding, and the coordinator crashes at arbitrary appends.
 type classicSim struct {
 	consumerSim
 	clients              []*classicClient
-	owners               map[string]string // who was told to have a partition, by generation and partition
-	committed            []int             // the newest that was committed for sure, by partition
-	lastCommitGeneration int32             // generation in which anybody has committed
-	sent                 []*Commit         // which may arrive again
+	owners               map[string]string // member ID by generation and partition
+	committed            []int             // latest acknowledged offset, by partition
+	lastCommitGeneration int32             // latest generation with an acknowledged commit
+	sent                 []*Commit         // candidates for delayed redelivery
 }
 
-// classicClient is a member as it sees itself.
+// classicClient is the client-side state of a member.
 type classicClient struct {
-	id         string // "" before it has one
-	generation int32  // -1: it has to join
+	id         string // empty until assigned
+	generation int32  // -1 if the client must join
 	synced     bool
-	members    []string // it leads, and these are all
+	members    []string // all member IDs, if this client is the leader
 	owned      []int
 }
 
 const classicPartitions = 5
 
-// TestClassicGroupRandomized: in a generation a partition is one member's (G1), who commits in an older one is refused (G3), what was committed is
-// what the next reader goes on from (O1, O2), the machine is what a load finds (O4), and once nothing goes wrong any more all partitions have a
-// reader (G2; KAFKA-9752, KAFKA-12890) and the group comes to rest (KAFKA-14382, KAFKA-13406).
+// TestClassicGroupRandomized checks these properties:
+//   - A partition has one owner per generation (G1).
+//   - A commit from an older generation is rejected (G3).
+//   - The next owner resumes from the committed offset (O1, O2).
+//   - A load recovers the current state (O4).
+//   - Once faults stop, every partition has an owner (G2; KAFKA-9752, KAFKA-12890) and the group
+//     stops rebalancing (KAFKA-14382, KAFKA-13406).
 func TestClassicGroupRandomized(t *testing.T) {
 	runWithSeeds(t, func(t rapid.TB, seed uint64) { simulateClassic(t, simParams{seed: seed, compareEvery: 40}) })
 }
@@ -68,7 +72,7 @@ func (w *classicSim) randomStep() {
 	i := w.rand.IntN(len(w.clients))
 	switch r := w.clients[i]; w.rand.IntN(50) {
 	case 0:
-		w.clients = slices.Delete(w.clients, i, i+1) // it ends without a word
+		w.clients = slices.Delete(w.clients, i, i+1) // the client crashes without leaving
 	case 1:
 		w.call(func(to rsm.Ticket) Output {
 			return w.m.Leave(w.now, to, &kmsg.LeaveGroupRequest{Group: "g", MemberID: r.id})
@@ -85,7 +89,7 @@ func (w *classicSim) randomStep() {
 	}
 }
 
-// stepClient has a member do what it would do next.
+// stepClient sends the client's next request. faults enables fault injection.
 func (w *classicSim) stepClient(r *classicClient, faults bool) {
 	switch {
 	case r.generation < 0:
@@ -111,7 +115,7 @@ func (w *classicSim) join(r *classicClient, faults bool) {
 		return w.m.Join(w.now, to, Client{"c", "/host"}, req, fmt.Sprint(to))
 	}).(*kmsg.JoinGroupResponse)
 	switch {
-	case a == nil: // it waits for the others, and asks again
+	case a == nil: // no response yet; the client will retry
 	case moldau.Code(a.ErrorCode) == moldau.MemberIDRequired:
 		r.id = a.MemberID
 	default:
@@ -124,7 +128,7 @@ func (w *classicSim) join(r *classicClient, faults bool) {
 	}
 }
 
-// sync asks for the assignment; a leader brings it: each member has every n-th partition, from a place that the leader draws.
+// sync sends SyncGroup. The leader includes a round-robin assignment.
 func (w *classicSim) sync(r *classicClient, faults bool) {
 	req := &kmsg.SyncGroupRequest{Group: "g", MemberID: r.id, Generation: r.generation}
 	for i, id := range r.members {
@@ -134,17 +138,17 @@ func (w *classicSim) sync(r *classicClient, faults bool) {
 		}
 		req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: id, MemberAssignment: []byte(strings.Join(list, " "))})
 	}
-	w.rand.Shuffle(len(r.members), func(i, j int) { r.members[i], r.members[j] = r.members[j], r.members[i] }) // if it comes again
+	w.rand.Shuffle(len(r.members), func(i, j int) { r.members[i], r.members[j] = r.members[j], r.members[i] }) // a retry sends a different assignment
 	a, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.Sync(w.now, to, req) }).(*kmsg.SyncGroupResponse)
 	if a == nil {
-		return // it waits for the leader, and asks again
+		return // no response yet; the client will retry
 	}
 	if w.handleError(r, a.ErrorCode); a.ErrorCode != 0 {
 		return
 	}
 	r.synced, r.owned = true, nil
 	for _, word := range strings.Fields(string(a.MemberAssignment)) {
-		p, _ := strconv.Atoi(word) // the test wrote it
+		p, _ := strconv.Atoi(word) // always valid: this test encoded it
 		r.owned = append(r.owned, p)
 		at := fmt.Sprint(r.generation, " ", p)
 		if owner, ok := w.owners[at]; ok && owner != r.id {
@@ -154,7 +158,7 @@ func (w *classicSim) sync(r *classicClient, faults bool) {
 	}
 }
 
-// consumeAndCommit reads on from what is committed of a partition, and commits that.
+// consumeAndCommit fetches the committed offset of an owned partition and commits the next one.
 func (w *classicSim) consumeAndCommit(r *classicClient, faults bool) {
 	p := r.owned[w.rand.IntN(len(r.owned))]
 	at := moldau.TopicPartition{Topic: "t", Partition: int32(p)}
@@ -181,7 +185,7 @@ func (w *classicSim) consumeAndCommit(r *classicClient, faults bool) {
 	w.committed[p], w.lastCommitGeneration = next+1, r.generation
 }
 
-// resendStaleCommit brings a commit again that was sent in a generation before.
+// resendStaleCommit redelivers a commit from an earlier generation and checks that it is rejected.
 func (w *classicSim) resendStaleCommit() {
 	old := slices.DeleteFunc(slices.Clone(w.sent), func(c *Commit) bool { return c.Generation >= w.lastCommitGeneration })
 	if len(old) == 0 {
@@ -189,11 +193,11 @@ func (w *classicSim) resendStaleCommit() {
 	}
 	c := old[w.rand.IntN(len(old))]
 	if codes := w.call(func(to rsm.Ticket) Output { return w.m.CommitOffsets(w.now, to, c) }).([]moldau.Code); codes[0] == moldau.None {
-		w.t.Fatalf("G3: a commit of generation %d is taken in %d", c.Generation, w.lastCommitGeneration)
+		w.t.Fatalf("G3: a commit of generation %d was accepted in generation %d", c.Generation, w.lastCommitGeneration)
 	}
 }
 
-// handleError is what a member makes of an error.
+// handleError updates the client's state for an error code.
 func (w *classicSim) handleError(r *classicClient, code int16) {
 	switch moldau.Code(code) {
 	case moldau.None:
@@ -208,7 +212,8 @@ func (w *classicSim) handleError(r *classicClient, code int16) {
 	}
 }
 
-// settle: once nobody comes and goes, and no answer is lost, each partition has a reader.
+// checkConverges runs without faults and checks that every partition ends up with exactly one
+// owner.
 func (w *classicSim) checkConverges() {
 	w.clients = append(w.clients, &classicClient{generation: -1})
 	w.checkStopsRebalancing(60, func() {
@@ -222,6 +227,6 @@ func (w *classicSim) checkConverges() {
 		owned = append(owned, r.owned...)
 	}
 	if slices.Sort(owned); len(owned) != classicPartitions || len(slices.Compact(owned)) != classicPartitions {
-		w.t.Errorf("G2: partitions with a reader are %v of %d, and the group is %s", owned, classicPartitions, w.m.getOrNew("g").classicGroup.state)
+		w.t.Errorf("G2: the owned partitions are %v of %d; the group is %s", owned, classicPartitions, w.m.getOrNew("g").classicGroup.state)
 	}
 }

@@ -11,40 +11,42 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// The states of a group of consumers beside Empty and Stable (G-30).
+// States that a consumer group has in addition to Empty and Stable (G-30).
 const (
-	Assigning   State = "Assigning"   // what members are to have is reckoned anew
-	Reconciling State = "Reconciling" // members give up partitions, and get them
+	Assigning   State = "Assigning"   // the target assignment is older than the group epoch
+	Reconciling State = "Reconciling" // members are converging on the target assignment
 )
 
-// consumerGroup is what a group has whose members speak the consumer protocol (KIP-848), as its records say it. Each record tells of
-// something of its own, so that they can be replayed in whatever order compaction leaves (KAFKA-20254).
+// consumerGroup is the persistent state of a group that uses the consumer protocol (KIP-848). Each
+// record sets an independent part of it, so replay works for any order of records that compaction
+// leaves (KAFKA-20254).
 type consumerGroup struct {
-	persisted       bool // there is a record of the group's epoch
+	persisted       bool // the group epoch record exists
 	epoch           int32
 	topicsHash      int64
-	target          schema.TargetEpoch // of which epoch what members are to have is
+	target          schema.TargetEpoch // epoch and time of the target assignment
 	members         map[string]*consumer
 	regexes         map[string]*schema.RegularExpression
-	owners          map[moldau.TopicID]map[int32]string // who has a partition, or has to give it up first
-	hasLegacyTopics bool                                // there is a record of SubscribedTopics, which is to go
+	owners          map[moldau.TopicID]map[int32]string // member IDs; includes partitions pending revocation
+	hasLegacyTopics bool                                // a pre-4.1 SubscribedTopics record needs a tombstone
 }
 
-// consumer is a member of such a group. What a record says makes another one of it; none changes in place.
+// consumer is a member of a consumer group. It is immutable: replaying a record replaces it with a
+// modified copy.
 type consumer struct {
 	id string
 	*schema.ConsumerMember
-	target               assignment // what it is to have
+	target               assignment
 	epoch, previousEpoch int32
 	state                int8
 	assigned             partitionEpochs
-	revoking             partitionEpochs // that it has to give up
+	revoking             partitionEpochs // pending revocation
 }
 
-// partitionEpochs is partitions that a member has, with the epoch in which it got each.
+// partitionEpochs maps a member's partitions to the epoch in which each was assigned.
 type partitionEpochs map[moldau.TopicID]map[int32]int32
 
-// initialGroupEpoch is the epoch of a group that is not there yet, as Kafka counts them.
+// initialGroupEpoch is the epoch of a group before its first member joins, as in Kafka.
 const initialGroupEpoch = 1
 
 func newConsumerGroup() *consumerGroup {
@@ -53,14 +55,15 @@ func newConsumerGroup() *consumerGroup {
 	}
 }
 
-// clone returns a copy to which records can be replayed without a change of c.
+// clone returns a copy on which records can be replayed without modifying c. Members and the inner
+// maps of owners are shared, and are copied on write.
 func (c *consumerGroup) clone() *consumerGroup {
 	copied := *c
 	copied.members, copied.regexes, copied.owners = maps.Clone(c.members), maps.Clone(c.regexes), maps.Clone(c.owners)
 	return &copied
 }
 
-// exists reports whether there is a record of the group.
+// exists reports whether any record of the group is live. c may be nil.
 func (c *consumerGroup) exists() bool {
 	return c != nil && (c.persisted || c.hasLegacyTopics || c.target != schema.TargetEpoch{} || len(c.members) > 0 || len(c.regexes) > 0)
 }
@@ -88,7 +91,7 @@ func (c *consumerGroup) isPersisted() bool { return true }
 
 func (c *consumerGroup) writeTombstones(t *groupOp) { t.consumerOp().deleteGroup() }
 
-// member is the member of that id, or nil.
+// member returns the member with the given ID, or nil. c may be nil.
 func (c *consumerGroup) member(id string) *consumer {
 	if c == nil {
 		return nil
@@ -96,22 +99,22 @@ func (c *consumerGroup) member(id string) *consumer {
 	return c.members[id]
 }
 
-// isReconciledTo reports whether the member has all that it is to have in an epoch.
+// isReconciledTo reports whether the member has reached its target assignment for the given epoch.
 func (m *consumer) isReconciledTo(epoch int32) bool {
 	return m.state == schema.MemberStable && m.epoch == epoch
 }
 
-// isClassic reports whether the member speaks the classic protocol.
+// isClassic reports whether the member uses the classic protocol.
 func (m *consumer) isClassic() bool { return m.Classic != nil }
 
-// sortedMembers lists the members by id.
+// sortedMembers returns the members ordered by ID.
 func (c *consumerGroup) sortedMembers() []*consumer {
 	return slices.SortedFunc(maps.Values(c.members), compareConsumers)
 }
 
 func compareConsumers(a, b *consumer) int { return cmp.Compare(a.id, b.id) }
 
-// staticMember finds the static member of an instance id.
+// staticMember returns the member with the given instance ID, or nil. id may be nil.
 func (c *consumerGroup) staticMember(id *string) *consumer {
 	for _, m := range c.members { // order does not matter: there is one at most
 		if id != nil && m.Instance != nil && *m.Instance == *id {
@@ -121,7 +124,6 @@ func (c *consumerGroup) staticMember(id *string) *consumer {
 	return nil
 }
 
-// countMembers counts the members for which something is true.
 func (c *consumerGroup) countMembers(match func(*consumer) bool) (n int) {
 	for _, m := range c.members { // order does not matter: they are counted
 		if match(m) {
@@ -131,28 +133,28 @@ func (c *consumerGroup) countMembers(match func(*consumer) bool) (n int) {
 	return n
 }
 
-// replayConsumerRecord takes in a record of a group of consumers.
+// replayConsumerRecord applies r, creating or deleting the consumer group as necessary.
 func (g *group) replayConsumerRecord(r *ConsumerGroupRecord) {
 	if g.consumerGroup == nil {
 		g.consumerGroup = newConsumerGroup()
 	}
 	if r.Kind == schema.ConsumerMemberKind && r.Value == nil {
-		delete(g.deadlines, r.Name) // not in the draft, which may yet be refused
+		delete(g.deadlines, r.Name) // done here because a consumerOp may still be rejected
 	}
 	if g.consumerGroup.replay(r); !g.consumerGroup.exists() {
 		g.consumerGroup = nil
 	}
 }
 
-// resetMemberDeadlines begins the sessions of all members anew, after a load. Nobody has heard of a member without a record that says who
-// it is.
+// resetMemberDeadlines restarts the timeouts of all members after a load. It drops members that
+// have assignment records but no member record.
 func (g *group) resetMemberDeadlines(now time.Time, cfg config.Group) {
 	if g.consumerGroup == nil {
 		return
 	}
-	g.emptySince = now // when it lost its last member is not written down
+	g.emptySince = now // the real time is not persisted
 	maps.DeleteFunc(g.consumerGroup.members, func(_ string, m *consumer) bool { return m.ConsumerMember == nil })
-	for id, m := range g.consumerGroup.members { // order does not matter: members do not concern one another
+	for id, m := range g.consumerGroup.members { // order does not matter: members are independent
 		g.updateDeadlines(id, func(p *memberDeadlines) {
 			if p.session = now.Add(cfg.SessionTimeout); m.isClassic() {
 				p.session = now.Add(millis(m.Classic.SessionTimeoutMs))
@@ -163,7 +165,6 @@ func (g *group) resetMemberDeadlines(now time.Time, cfg config.Group) {
 	}
 }
 
-// replay takes in a record.
 func (c *consumerGroup) replay(r *ConsumerGroupRecord) {
 	switch v := r.Value.(type) {
 	case nil:
@@ -212,7 +213,8 @@ func (c *consumerGroup) replayTombstone(r *ConsumerGroupRecord) {
 	}
 }
 
-// updateMember puts a changed copy of a member into its place; one of which no record is left goes.
+// updateMember replaces a member with a copy modified by fn. The member is deleted once all three
+// of its records have been tombstoned.
 func (c *consumerGroup) updateMember(id string, fn func(*consumer)) {
 	next := consumer{id: id}
 	if m := c.members[id]; m != nil {
@@ -226,10 +228,10 @@ func (c *consumerGroup) updateMember(id string, fn func(*consumer)) {
 	c.members[id] = &next
 }
 
-// addOwner notes that m has its partitions.
+// addOwner makes m the owner of its assigned and revoking partitions.
 func (c *consumerGroup) addOwner(m *consumer) {
 	for _, h := range []partitionEpochs{m.assigned, m.revoking} {
-		for topic, partitions := range h { // order does not matter: topics do not concern one another
+		for topic, partitions := range h { // order does not matter: topics are independent
 			owners := maps.Clone(c.owners[topic])
 			if owners == nil {
 				owners = map[int32]string{}
@@ -242,10 +244,11 @@ func (c *consumerGroup) addOwner(m *consumer) {
 	}
 }
 
-// removeOwner notes that m has none of its partitions any more. What another one has got meanwhile stays with that one.
+// removeOwner clears m's ownership of its partitions. A partition that another member has acquired
+// since keeps that owner.
 func (c *consumerGroup) removeOwner(m *consumer) {
 	for _, h := range []partitionEpochs{m.assigned, m.revoking} {
-		for topic, partitions := range h { // order does not matter: topics do not concern one another
+		for topic, partitions := range h { // order does not matter: topics are independent
 			owners := maps.Clone(c.owners[topic])
 			maps.DeleteFunc(owners, func(p int32, owner string) bool {
 				_, had := partitions[p]
@@ -258,7 +261,7 @@ func (c *consumerGroup) removeOwner(m *consumer) {
 	}
 }
 
-// isOwnedByOther reports whether another member than that of the id has a partition, or has not given it up.
+// isOwnedByOther reports whether a member other than id owns the partition or has yet to revoke it.
 func (c *consumerGroup) isOwnedByOther(topic moldau.TopicID, partition int32, id string) bool {
 	owner := c.owners[topic][partition]
 	return owner != "" && owner != id
@@ -280,12 +283,13 @@ func (a assignment) toRecord() *schema.TargetAssignment {
 	return v
 }
 
-// sortedTopics lists the topics of an assignment in the order of their ids.
+// sortedTopics returns the keys of byTopic in ascending order.
 func sortedTopics[P any](byTopic map[moldau.TopicID]P) []moldau.TopicID {
 	return slices.SortedFunc(maps.Keys(byTopic), compareTopics)
 }
 
-// partitionEpochsOf reads partitions with their epochs; where a record has none, they are of the member's own.
+// partitionEpochsOf converts the partitions of a record. Older records have no assignment epochs,
+// and the member's epoch is used instead.
 func partitionEpochsOf(list []schema.OwnedPartitions, epoch int32) partitionEpochs {
 	h := make(partitionEpochs, len(list))
 	for _, t := range list {
@@ -312,7 +316,7 @@ func (h partitionEpochs) toRecord() (list []schema.OwnedPartitions) {
 	return list
 }
 
-// partitions is h without its epochs.
+// partitions returns the partitions of h without their epochs.
 func (h partitionEpochs) partitions() assignment {
 	a := make(assignment, len(h))
 	for topic, partitions := range h { // order does not matter: they go into a map
@@ -321,7 +325,7 @@ func (h partitionEpochs) partitions() assignment {
 	return a
 }
 
-// epochOf is the epoch in which the partition was given out; false where h does not have it.
+// epochOf returns the epoch in which the partition was assigned, or false if h does not contain it.
 func (h partitionEpochs) epochOf(topic moldau.TopicID, partition int32) (int32, bool) {
 	epoch, ok := h[topic][partition]
 	return epoch, ok

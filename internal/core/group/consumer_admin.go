@@ -11,11 +11,13 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// lastClassicCommitVersion is the last OffsetCommit version that has no word for a stale member epoch.
+// lastClassicCommitVersion is the last OffsetCommit version that cannot report a stale member
+// epoch.
 const lastClassicCommitVersion = 8
 
-// validateCommit looks at each partition (G-27): a member that has not heard of its newest epoch may commit for those that it has had since
-// before (KIP-1251). With one of another kind among them it is refused all, as by Kafka: clients take an error for that of the whole commit.
+// validateCommit checks each partition (G-27). A member with a stale epoch may commit a partition
+// that it has owned since that epoch or earlier (KIP-1251). As in Kafka, one invalid partition
+// fails the whole commit, because clients treat any error as applying to all of it.
 func (c *consumerGroup) validateCommit(_ *groupOp, commit *Commit) moldau.Code {
 	for _, o := range commit.Offsets {
 		if code := c.checkCommit(commit, o); code != moldau.None {
@@ -27,10 +29,10 @@ func (c *consumerGroup) validateCommit(_ *groupOp, commit *Commit) moldau.Code {
 
 func (c *consumerGroup) checkCommit(commit *Commit, o CommitOffset) moldau.Code {
 	if commit.Generation < 0 && len(c.members) == 0 {
-		return moldau.None // an administrator, or who does without a membership
+		return moldau.None // an admin client, or a consumer with manual assignment
 	}
 	if commit.Transactional && commit.Generation < 0 && commit.Member == "" && commit.Instance == nil {
-		return moldau.None // old producers say nothing of the group but its name
+		return moldau.None // old producers send only the group ID
 	}
 	m := c.members[commit.Member]
 	switch {
@@ -54,7 +56,7 @@ func (c *consumerGroup) checkCommit(commit *Commit, o CommitOffset) moldau.Code 
 	return m.staleEpochCode()
 }
 
-// staleEpochCode is the word for a member epoch that is not the member's any more.
+// staleEpochCode returns the error code for a stale epoch in the member's protocol.
 func (m *consumer) staleEpochCode() moldau.Code {
 	if m.isClassic() {
 		return moldau.IllegalGeneration
@@ -62,7 +64,7 @@ func (m *consumer) staleEpochCode() moldau.Code {
 	return moldau.StaleMemberEpoch
 }
 
-// validateFetch looks at who it is that asks, which classic groups do not.
+// validateFetch checks the member ID and epoch, if the request has them.
 func (c *consumerGroup) validateFetch(f *Fetch) moldau.Code {
 	if f.Member == nil && f.Epoch < 0 {
 		return moldau.None
@@ -77,7 +79,8 @@ func (c *consumerGroup) validateFetch(f *Fetch) moldau.Code {
 	return moldau.None
 }
 
-// DescribeConsumerGroup tells of one group of consumers. The reply is a kmsg.ConsumerGroupDescribeResponseGroup (G-30).
+// DescribeConsumerGroup handles ConsumerGroupDescribe for one group. The reply is a
+// kmsg.ConsumerGroupDescribeResponseGroup (G-30).
 func (s *Groups) DescribeConsumerGroup(now time.Time, to rsm.Ticket, id string) Output {
 	return s.runOp(s.getOrNew(id), now, func(t *groupOp) { t.reply(to, t.describeConsumerGroup()) })
 }
@@ -87,7 +90,7 @@ func (t *groupOp) describeConsumerGroup() kmsg.ConsumerGroupDescribeResponseGrou
 	r.Group = t.id
 	c := t.consumerGroup
 	if c == nil {
-		message := "there is no group of consumers " + t.id
+		message := "consumer group not found: " + t.id
 		r.ErrorCode, r.ErrorMessage = int16(moldau.GroupIDNotFound), &message
 		return r
 	}
@@ -99,7 +102,7 @@ func (t *groupOp) describeConsumerGroup() kmsg.ConsumerGroupDescribeResponseGrou
 		d.ClientID, d.ClientHost, d.SubscribedTopics, d.SubscribedTopicRegex = m.ClientID, m.ClientHost, m.Topics, m.Expression
 		owned := m.assigned.partitions()
 		for topic, partitions := range m.revoking.partitions() { // order does not matter: into a map
-			owned[topic] = slices.Sorted(slices.Values(append(owned[topic], partitions...))) // it has them until it has given them up
+			owned[topic] = slices.Sorted(slices.Values(append(owned[topic], partitions...))) // owned until the revocation is acknowledged
 		}
 		d.Assignment, d.TargetAssignment = describeAssignment(owned, t.cluster), describeAssignment(m.target, t.cluster)
 		if d.MemberType = 1; m.isClassic() {
@@ -110,7 +113,7 @@ func (t *groupOp) describeConsumerGroup() kmsg.ConsumerGroupDescribeResponseGrou
 	return r
 }
 
-// describeAssignment lists partitions of topics that are there.
+// describeAssignment converts a for a response, omitting deleted topics.
 func describeAssignment(a assignment, topics *metadata.Image) kmsg.Assignment {
 	r := kmsg.NewAssignment()
 	for _, id := range sortedTopics(a) {

@@ -14,17 +14,19 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Members that speak the classic protocol in a group of consumers (G-29). A generation is a member's own epoch there, nobody leads, and
-// who is to move on hears REBALANCE_IN_PROGRESS and joins again.
+// This file serves classic protocol members of a consumer group (G-29). Such a member's generation
+// is its member epoch, and there is no leader. To make the member reconcile, the coordinator
+// returns REBALANCE_IN_PROGRESS so that it rejoins.
 
-// decodeClassicMember reads what a member says in the protocol that it likes best: its subscription, and what it has.
+// decodeClassicMember decodes the subscription and the owned partitions from the metadata of a
+// classic member's preferred protocol.
 func decodeClassicMember(classic *schema.ClassicMember, client Client) (*schema.ConsumerMember, []kmsg.ConsumerMemberMetadataOwnedPartition, error) {
 	var s kmsg.ConsumerMemberMetadata
 	if len(classic.Protocols) == 0 {
-		return nil, nil, errors.New("it offers no protocol")
+		return nil, nil, errors.New("the member has no protocols")
 	}
 	if err := s.ReadFrom(classic.Protocols[0].Metadata); err != nil {
-		return nil, nil, fmt.Errorf("its subscription cannot be read: %w", err)
+		return nil, nil, fmt.Errorf("decode subscription: %w", err)
 	}
 	return &schema.ConsumerMember{
 		Rack: s.Rack, ClientID: client.ID, ClientHost: client.Host, Topics: slices.Compact(slices.Sorted(slices.Values(s.Topics))),
@@ -32,7 +34,8 @@ func decodeClassicMember(classic *schema.ClassicMember, client Client) (*schema.
 	}, s.OwnedPartitions, nil
 }
 
-// decodeClassicAssignment reads an assignment of a classic group. What an assignor of the client's own has written into it would be lost.
+// decodeClassicAssignment decodes a classic member's assignment, omitting deleted topics. It
+// rejects an assignment with user data, which a consumer group cannot preserve.
 func decodeClassicAssignment(bytes []byte, topics *metadata.Image) (assignment, error) {
 	assigned := assignment{}
 	if len(bytes) == 0 {
@@ -40,28 +43,28 @@ func decodeClassicAssignment(bytes []byte, topics *metadata.Image) (assignment, 
 	}
 	var a kmsg.ConsumerMemberAssignment
 	if err := a.ReadFrom(bytes); err != nil {
-		return nil, fmt.Errorf("its assignment cannot be read: %w", err)
+		return nil, fmt.Errorf("decode assignment: %w", err)
 	}
 	if len(a.UserData) > 0 {
-		return nil, errors.New("its assignment has data of an assignor of its own, which would be lost; choose another assignor first")
+		return nil, errors.New("the assignment has user data from a custom assignor, which would be lost; switch to another assignor first")
 	}
 	for _, t := range a.Topics {
 		if topic := topics.Topic(t.Topic); topic != nil {
 			assigned[topic.ID] = append(assigned[topic.ID], t.Partitions...)
 		}
 	}
-	for _, partitions := range assigned { // order does not matter: topics do not concern one another
+	for _, partitions := range assigned { // order does not matter: topics are independent
 		slices.Sort(partitions)
 	}
 	return assigned, nil
 }
 
-// encodeClassicAssignment is what a member has, as its client reads it.
+// encodeClassicAssignment encodes m's current assignment for a classic client.
 func encodeClassicAssignment(m *consumer, topics *metadata.Image) []byte {
 	var s kmsg.ConsumerMemberMetadata
 	a := kmsg.NewConsumerMemberAssignment()
 	if s.ReadFrom(m.Classic.Protocols[0].Metadata) == nil {
-		a.Version = min(s.Version, 2) // the newest that there is
+		a.Version = min(s.Version, 2) // the highest version that is written
 	}
 	assigned := m.assigned.partitions()
 	for _, id := range sortedTopics(assigned) {
@@ -94,26 +97,26 @@ func (d *consumerOp) join(client Client, req *kmsg.JoinGroupRequest, idSuffix st
 	isSupported := func(p kmsg.JoinGroupRequestProtocol) bool { return d.c.supportsProtocol(p.Name) }
 	switch {
 	case !d.cfg.Consumers.Upgrade && !d.cfg.Consumers.Downgrade:
-		return nil, rejectf(moldau.InconsistentGroupProtocol, "group.consumer.migration.policy keeps classic members out")
+		return nil, rejectf(moldau.InconsistentGroupProtocol, "group.consumer.migration.policy does not allow classic members")
 	case len(d.c.members) >= d.cfg.Consumers.MembersMax && d.c.members[id] == nil:
-		return nil, rejectf(moldau.GroupMaxSizeReached, "the group has as many members as it may have")
+		return nil, rejectf(moldau.GroupMaxSizeReached, "the group has reached its maximum size")
 	case req.ProtocolType != consumerProtocolType || !slices.ContainsFunc(req.Protocols, isSupported):
-		return nil, rejectf(moldau.InconsistentGroupProtocol, "the group's members offer other protocols")
+		return nil, rejectf(moldau.InconsistentGroupProtocol, "the member's protocols are incompatible with the group's")
 	case req.MemberID == "" && req.InstanceID == nil && req.Version >= memberIDRequiredVersion:
 		return &kmsg.JoinGroupResponse{ErrorCode: int16(moldau.MemberIDRequired), MemberID: id, Generation: -1}, nil
 	}
 	if old := d.c.staticMember(req.InstanceID); old != nil && old.id != id {
 		if req.MemberID != "" {
-			return nil, rejectf(moldau.FencedInstanceID, "the instance is member %s now", old.id)
+			return nil, rejectf(moldau.FencedInstanceID, "the instance ID now belongs to member %s", old.id)
 		}
 		d.replaceStaticMember(old, id)
 	} else if old == nil && req.InstanceID != nil && req.MemberID != "" {
-		return nil, rejectf(moldau.UnknownMemberID, "there is no member of the instance")
+		return nil, rejectf(moldau.UnknownMemberID, "the instance ID is unknown")
 	}
 	return d.joinClassicMember(id, client, req)
 }
 
-// joinClassicMember takes a classic member in, or hears it anew, and moves it one step on.
+// joinClassicMember adds or updates a classic member, and reconciles it by one step.
 func (d *consumerOp) joinClassicMember(id string, client Client, req *kmsg.JoinGroupRequest) (*kmsg.JoinGroupResponse, *rejection) {
 	classic := &schema.ClassicMember{SessionTimeoutMs: req.SessionTimeoutMillis}
 	for _, p := range req.Protocols {
@@ -125,19 +128,19 @@ func (d *consumerOp) joinClassicMember(id string, client Client, req *kmsg.JoinG
 	}
 	updated.Instance, updated.RebalanceTimeoutMs = req.InstanceID, req.RebalanceTimeoutMillis
 	if req.Version == 0 {
-		updated.RebalanceTimeoutMs = req.SessionTimeoutMillis // which has no field for it (G-2)
+		updated.RebalanceTimeoutMs = req.SessionTimeoutMillis // version 0 has no rebalance timeout (G-2)
 	}
 	before := &schema.ConsumerMember{}
 	if m := d.c.members[id]; m != nil {
 		before = m.ConsumerMember
 	}
 	if updated.Instance == nil {
-		updated.Instance = before.Instance // what a member leaves out is as it said before
+		updated.Instance = before.Instance // an omitted instance ID keeps its value
 	}
 	changed := d.writeMember(id, before, updated)
 	d.maybeBumpEpoch(changed || !d.c.persisted)
 	if d.c.target.Epoch < d.c.epoch {
-		d.updateTarget() // due or not: who is told of an old epoch joins again at once, and again
+		d.updateTarget() // ignore the interval: with a stale epoch the client would rejoin in a loop
 	}
 	reported := assignment{}
 	for _, t := range owned {
@@ -150,13 +153,14 @@ func (d *consumerOp) joinClassicMember(id string, client Client, req *kmsg.JoinG
 		*p = memberDeadlines{session: d.now.Add(millis(req.SessionTimeoutMillis)), sync: d.now.Add(millis(updated.RebalanceTimeoutMs))}
 	})
 	m, protocolType, protocol := d.c.members[id], consumerProtocolType, classic.Protocols[0].Name
-	if d.shouldDowngrade() { // it has taken the place of the last other one
+	if d.shouldDowngrade() { // m replaced the last consumer protocol member
 		d.downgradeToClassic()
 	}
 	return &kmsg.JoinGroupResponse{Generation: m.epoch, ProtocolType: &protocolType, Protocol: &protocol, MemberID: id}, nil
 }
 
-// validateClassicMember finds the member that a request of the classic protocol names.
+// validateClassicMember returns the classic member that a request names, after checking its
+// generation.
 func (c *consumerGroup) validateClassicMember(id string, instance *string, generation int32) (*consumer, moldau.Code) {
 	m, rej := c.findMember(id, instance)
 	switch {
@@ -170,13 +174,13 @@ func (c *consumerGroup) validateClassicMember(id string, instance *string, gener
 	return m, moldau.None
 }
 
-// needsRejoin reports whether a classic member has to join again: there is a new epoch, or it has to give up partitions, or can get
-// those that it waits for.
+// needsRejoin reports whether a classic member must rejoin: the group has a new epoch, the member
+// must revoke partitions, or the partitions it awaits have been released.
 func (c *consumerGroup) needsRejoin(m *consumer) bool {
 	return m.epoch < c.epoch || m.state == schema.MemberRevoking || m.state == schema.MemberAwaiting && !c.hasUnreleasedPartitions(m)
 }
 
-// hasUnreleasedPartitions reports whether somebody still has a partition that m is to have.
+// hasUnreleasedPartitions reports whether another member still owns a partition of m's target.
 func (c *consumerGroup) hasUnreleasedPartitions(m *consumer) bool {
 	for topic, partitions := range m.target { // order does not matter: any will do
 		for _, p := range partitions {
@@ -188,7 +192,8 @@ func (c *consumerGroup) hasUnreleasedPartitions(m *consumer) bool {
 	return false
 }
 
-// requestRejoin notes that a member was told to join again, and until when it is to have done so.
+// requestRejoin starts m's rejoin deadline, unless it is already running, and returns
+// REBALANCE_IN_PROGRESS.
 func (t *groupOp) requestRejoin(m *consumer) moldau.Code {
 	t.updateDeadlines(m.id, func(p *memberDeadlines) {
 		if p.join.IsZero() {
@@ -198,7 +203,7 @@ func (t *groupOp) requestRejoin(m *consumer) moldau.Code {
 	return moldau.RebalanceInProgress
 }
 
-// sync tells the member what it has.
+// sync handles SyncGroup by returning the member's current assignment.
 func (c *consumerGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest) {
 	m, code := c.validateClassicMember(req.MemberID, req.InstanceID, req.Generation)
 	if code == moldau.None {
@@ -234,7 +239,8 @@ func (c *consumerGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) moldau
 	return moldau.None
 }
 
-// leave takes out members whatever they speak: an administrator may remove them so.
+// leave handles LeaveGroup. It accepts members of either protocol, because administrators use it to
+// remove members.
 func (c *consumerGroup) leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
 	r := &kmsg.LeaveGroupResponse{}
 	var leaving []*consumer

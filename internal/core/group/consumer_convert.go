@@ -10,26 +10,28 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// A group changes between the protocols while it is in use (G-29): the first member that speaks the consumer protocol makes a classic
-// group one of consumers, where the others are served on in the classic protocol, and the last one to go makes it a classic one.
+// A group can change protocol while in use (G-29). The first member that joins with the consumer
+// protocol upgrades a classic group; the existing members keep using the classic protocol. When the
+// last such member leaves, the group is downgraded again.
 
-// upgradeFromClassic makes a classic group that is in use one of consumers, or says why it cannot be one.
+// upgradeFromClassic converts a non-empty classic group into a consumer group, or rejects the
+// request if that is not possible.
 func (d *consumerOp) upgradeFromClassic() *rejection {
 	before := &d.classicGroup
 	members := before.members
 	switch {
 	case !d.cfg.Consumers.Upgrade:
-		return rejectf(moldau.GroupIDNotFound, "%s is a classic group that is in use, and group.consumer.migration.policy lets it be", d.id)
+		return rejectf(moldau.GroupIDNotFound, "cannot upgrade classic group %s: it has members and group.consumer.migration.policy disables upgrades", d.id)
 	case before.protocolType != consumerProtocolType:
-		return rejectf(moldau.GroupIDNotFound, "%s is a classic group, and not one of consumers: its members are of type %q", d.id, before.protocolType)
+		return rejectf(moldau.GroupIDNotFound, "cannot upgrade classic group %s: its protocol type is %q, not consumer", d.id, before.protocolType)
 	case len(members) > d.cfg.Consumers.MembersMax:
-		return rejectf(moldau.GroupIDNotFound, "the classic group %s has %d members; a group of consumers may have %d", d.id, len(members), d.cfg.Consumers.MembersMax)
+		return rejectf(moldau.GroupIDNotFound, "cannot upgrade classic group %s: it has %d members and the limit for a consumer group is %d", d.id, len(members), d.cfg.Consumers.MembersMax)
 	}
 	d.deleteClassicGroup()
 	for _, m := range members {
 		info, assigned, err := m.toConsumerMember(before.protocol, d.cluster)
 		if err != nil {
-			return rejectf(moldau.GroupIDNotFound, "the classic group %s cannot become one of consumers: member %s: %v", d.id, m.id, err)
+			return rejectf(moldau.GroupIDNotFound, "cannot upgrade classic group %s: member %s: %v", d.id, m.id, err)
 		}
 		d.write(schema.ConsumerMemberKind, m.id, info)
 		d.write(schema.TargetAssignmentKind, m.id, assigned.toRecord())
@@ -49,11 +51,13 @@ func (d *consumerOp) upgradeFromClassic() *rejection {
 	return nil
 }
 
-// awaitRevocation has a member of a classic group give up what it had when it last joined, and what nobody was assigned. A cooperative
-// leader takes a partition from A by assigning it to nobody (KIP-429); A reads on until it hears of that, and says so by joining again. B,
-// who makes the group one of consumers meanwhile, must not get the partition before (G1).
+// awaitRevocation marks as pending revocation the partitions that a classic member owned at its
+// last join and that are now unassigned. This prevents two owners (G1) in the following race:
+//  1. A cooperative leader revokes a partition from A by assigning it to no member (KIP-429).
+//  2. A keeps consuming until it receives the assignment, and acknowledges it by rejoining.
+//  3. Before A rejoins, B upgrades the group. B must not get the partition yet.
 func (d *consumerOp) awaitRevocation(m *consumer) {
-	_, owned, _ := decodeClassicMember(m.Classic, Client{}) // it was read before
+	_, owned, _ := decodeClassicMember(m.Classic, Client{}) // already decoded successfully by the caller
 	revoking := partitionEpochs{}
 	for _, t := range owned {
 		topic := d.cluster.Topic(t.Topic)
@@ -70,7 +74,8 @@ func (d *consumerOp) awaitRevocation(m *consumer) {
 	}
 }
 
-// deleteClassicGroup ends the classic group. Who waits for others joins again, and finds one of consumers.
+// deleteClassicGroup writes the classic group's tombstone. Members that are blocked in JoinGroup or
+// SyncGroup are told to rejoin, and then find the consumer group.
 func (d *consumerOp) deleteClassicGroup() {
 	r := d.classicOp()
 	for _, m := range r.members {
@@ -78,18 +83,20 @@ func (d *consumerOp) deleteClassicGroup() {
 		r.failSync(m, moldau.RebalanceInProgress)
 	}
 	r.pendingMembers = nil
-	if r.exists() || r.state == Preparing { // the initial delay goes on when all have left
+	if r.exists() || r.state == Preparing { // the initial delay can outlast the last member
 		d.appendRecord(&GroupMetadataRecord{ID: d.id})
 	}
 }
 
-// shouldDowngrade reports whether only members are left that speak the classic protocol, and the group may follow them.
+// shouldDowngrade reports whether all remaining members are classic and a downgrade is allowed and
+// possible.
 func (d *consumerOp) shouldDowngrade() bool {
 	n := len(d.c.members)
 	return n > 0 && d.c.countMembers((*consumer).isClassic) == n && d.cfg.Consumers.Downgrade && n <= d.cfg.MembersMax && d.hasMetadata()
 }
 
-// downgradeToClassic makes the group a classic one, of a generation that has no leader yet: a rebalance follows at once, see headless.
+// downgradeToClassic converts the group into a classic group without a leader. The missing leader
+// triggers an immediate rebalance; see isLeaderless.
 func (d *consumerOp) downgradeToClassic() {
 	members := d.c.sortedMembers()
 	protocol := d.c.commonProtocol()
@@ -112,7 +119,8 @@ func (d *consumerOp) downgradeToClassic() {
 	d.appendRecord(&GroupMetadataRecord{ID: d.id, Value: &v})
 }
 
-// commonProtocol is one that all classic members offer, the first that the first of them likes; there is one, see joins.
+// commonProtocol returns the first protocol of the first classic member that all classic members
+// support. consumerOp.join ensures that one exists.
 func (c *consumerGroup) commonProtocol() string {
 	for _, m := range c.sortedMembers() {
 		if !m.isClassic() {
@@ -127,19 +135,20 @@ func (c *consumerGroup) commonProtocol() string {
 	return ""
 }
 
-// supportsProtocol reports whether all classic members offer a protocol.
+// supportsProtocol reports whether all classic members support the protocol.
 func (c *consumerGroup) supportsProtocol(protocol string) bool {
 	return c.countMembers(func(m *consumer) bool {
 		return m.isClassic() && !slices.ContainsFunc(m.Classic.Protocols, func(p schema.ClassicProtocol) bool { return p.Name == protocol })
 	}) == 0
 }
 
-// isLeaderless reports whether the group is of a generation that nobody leads, as it is after downgradeToClassic. Its members are to join again.
+// isLeaderless reports whether the group is stable but has no leader, as after downgradeToClassic.
+// Its members must rejoin.
 func (c *classicGroup) isLeaderless() bool {
 	return c.state == Stable && c.leader == "" && len(c.members) > 0
 }
 
-// rebalanceAfterDowngrade begins the rebalance of a headless group.
+// rebalanceAfterDowngrade picks a leader for a leaderless group and starts a rebalance.
 func (t classicOp) rebalanceAfterDowngrade() {
 	for _, m := range t.members {
 		m.renewSession(t.now)
@@ -149,14 +158,15 @@ func (t classicOp) rebalanceAfterDowngrade() {
 	t.startOrAdvanceRebalance()
 }
 
-// toConsumerMember is what a classic member says and has, in the words of a group of consumers.
+// toConsumerMember converts a classic member's metadata and assignment to their consumer group
+// form.
 func (m *member) toConsumerMember(protocol string, topics *metadata.Image) (*schema.ConsumerMember, assignment, error) {
 	classic := &schema.ClassicMember{SessionTimeoutMs: int32(m.sessionTimeout.Milliseconds())}
 	for _, p := range m.protocols {
 		classic.Protocols = append(classic.Protocols, schema.ClassicProtocol{Name: p.name, Metadata: p.metadata})
 	}
 	if i := slices.IndexFunc(classic.Protocols, func(p schema.ClassicProtocol) bool { return p.Name == protocol }); i > 0 {
-		classic.Protocols[0], classic.Protocols[i] = classic.Protocols[i], classic.Protocols[0] // the chosen one is that which it goes on with
+		classic.Protocols[0], classic.Protocols[i] = classic.Protocols[i], classic.Protocols[0] // the group's selected protocol must come first
 	}
 	c, _, err := decodeClassicMember(classic, m.client)
 	if err != nil {

@@ -5,15 +5,16 @@ import (
 	"time"
 )
 
-// memberDeadlines is until when the group waits for one of its consumers. It is not written down: after a load it begins anew.
+// memberDeadlines holds the timeouts of a consumer group member. The member is removed when any of
+// them passes; a zero time is unset. Deadlines are not persisted and restart after a load.
 type memberDeadlines struct {
-	session time.Time // then it is given up, unless it is heard of
-	revoke  time.Time // then it is to have given up its partitions; zero: it has none to give up
-	join    time.Time // then it is to have joined again, if it speaks the classic protocol; zero: it need not
-	sync    time.Time // and to have asked for its assignment
+	session time.Time // for the next heartbeat
+	revoke  time.Time // for acknowledging a revocation
+	join    time.Time // for a classic member to rejoin
+	sync    time.Time // for a classic member to send SyncGroup
 }
 
-// updateDeadlines changes the patience with a member.
+// updateDeadlines applies change to a member's deadlines and lowers earliestDeadline if necessary.
 func (g *group) updateDeadlines(id string, change func(*memberDeadlines)) {
 	if g.deadlines == nil {
 		g.deadlines = map[string]*memberDeadlines{}
@@ -29,7 +30,7 @@ func (g *group) updateDeadlines(id string, change func(*memberDeadlines)) {
 	}
 }
 
-// earliest is the earliest time at which it ends.
+// earliest returns the first deadline that is set, or the zero time.
 func (p *memberDeadlines) earliest() (end time.Time) {
 	for _, t := range [...]time.Time{p.session, p.revoke, p.join, p.sync} {
 		if !t.IsZero() && (end.IsZero() || t.Before(end)) {
@@ -39,7 +40,7 @@ func (p *memberDeadlines) earliest() (end time.Time) {
 	return end
 }
 
-// expireConsumers gives up those whose time is over.
+// expireConsumers removes the members whose deadline has passed, and recomputes earliestDeadline.
 func (t *groupOp) expireConsumers() {
 	if t.earliestDeadline.IsZero() || t.now.Before(t.earliestDeadline) {
 		return
@@ -61,7 +62,7 @@ func (t *groupOp) expireConsumers() {
 				t.expired[id] = memberExpiry{CauseSessionTimeout, p.session.Add(-t.sessionTimeout(m))}
 			}
 		} else {
-			delete(t.deadlines, id) // the log never took its record
+			delete(t.deadlines, id) // the member's record was never written
 		}
 	}
 	slices.SortFunc(timedOut, compareConsumers)
@@ -70,7 +71,6 @@ func (t *groupOp) expireConsumers() {
 	}
 }
 
-// sessionTimeout is how long a member may not be heard of.
 func (t *groupOp) sessionTimeout(m *consumer) time.Duration {
 	if m.isClassic() {
 		return millis(m.Classic.SessionTimeoutMs)

@@ -13,38 +13,42 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Heartbeat is a ConsumerGroupHeartbeat, with what else is known of its sender.
+// Heartbeat is a ConsumerGroupHeartbeat request with the context that the state machine cannot
+// compute itself.
 type Heartbeat struct {
 	Request     *kmsg.ConsumerGroupHeartbeatRequest
 	Client      Client
-	CanDescribe func(topic string) bool // be told of a topic
-	Regex       *RegexResult            // for the request's expression; nil if there is none, or matching it takes long
-	NewMemberID string                  // the id of a member that brings none
+	CanDescribe func(topic string) bool // whether the sender may describe the topic
+	Regex       *RegexResult            // for the request's regex; nil if absent or slow to match
+	NewMemberID string                  // used if the request has no member ID
 }
 
-// The member epochs of a heartbeat that are none, but say what the member is about to do (G-20).
+// Special member epochs with which a heartbeat joins or leaves the group (G-20).
 const (
 	JoinEpoch        = 0
 	LeaveEpoch       = -1
-	StaticLeaveEpoch = -2 // a static member, which is going to be back
+	StaticLeaveEpoch = -2 // a static member that intends to rejoin
 )
 
 const (
-	// A member that waits for something comes again after fastIntervalPerMember for each member of the group, fastIntervalMin at least.
+	// During a rebalance, the heartbeat interval is fastIntervalPerMember times the group size, and
+	// at least fastIntervalMin.
 	fastIntervalMin       = 100 * time.Millisecond
 	fastIntervalPerMember = 2 * time.Millisecond
-	// fastIntervalWindow is how long after a change the next one is likely.
+	// fastIntervalWindow is how long all members keep the short interval after a new target
+	// assignment.
 	fastIntervalWindow = 2 * time.Second
 )
 
-// ConsumerHeartbeat is ConsumerGroupHeartbeat: a consumer joins, says what it has and hears what it is to have, or leaves (G-20 to G-26).
-// The reply is a *kmsg.ConsumerGroupHeartbeatResponse.
+// ConsumerHeartbeat handles ConsumerGroupHeartbeat, with which a member joins, leaves, or reports
+// its owned partitions and receives its assignment (G-20 to G-26). The reply is a
+// *kmsg.ConsumerGroupHeartbeatResponse.
 func (s *Groups) ConsumerHeartbeat(now time.Time, to rsm.Ticket, b *Heartbeat) Output {
 	return s.runOp(s.getOrNew(b.Request.Group), now, func(t *groupOp) {
 		d := t.consumerOp()
 		r, rej := d.handleHeartbeat(b)
 		if rej != nil {
-			t.out.Records = nil // all or nothing
+			t.out.Records = nil // a rejected request writes nothing
 			r = kmsg.NewPtrConsumerGroupHeartbeatResponse()
 			r.ErrorCode, r.ErrorMessage = int16(rej.code), &rej.message
 		}
@@ -65,7 +69,7 @@ func (d *consumerOp) handleHeartbeat(b *Heartbeat) (*kmsg.ConsumerGroupHeartbeat
 		id = b.NewMemberID
 	}
 	if limit := d.cfg.Consumers.MembersMax; len(d.c.members) >= limit && d.c.members[id] == nil {
-		return nil, rejectf(moldau.GroupMaxSizeReached, "the group has %d members, as many as it may have", limit)
+		return nil, rejectf(moldau.GroupMaxSizeReached, "the group has reached its maximum size of %d members", limit)
 	}
 	if rej := d.validateMember(id, req); rej != nil {
 		return nil, rej
@@ -83,13 +87,14 @@ func (d *consumerOp) handleHeartbeat(b *Heartbeat) (*kmsg.ConsumerGroupHeartbeat
 	return d.heartbeatResponse(d.c.members[id], before, b), nil
 }
 
-// ensureConsumerGroup sees to it that there is a group of consumers: a member that joins begins one, or makes a classic group one (G-12, G-29).
+// ensureConsumerGroup checks that the consumer group exists. A joining member creates it, or
+// upgrades a classic group (G-12, G-29).
 func (d *consumerOp) ensureConsumerGroup(joins bool) *rejection {
 	switch {
 	case d.consumerGroup.exists():
 		return nil
 	case !joins:
-		return rejectf(moldau.GroupIDNotFound, "there is no group of consumers %s", d.id)
+		return rejectf(moldau.GroupIDNotFound, "consumer group %s not found", d.id)
 	case len(d.classicGroup.members) > 0:
 		return d.upgradeFromClassic()
 	}
@@ -97,7 +102,9 @@ func (d *consumerOp) ensureConsumerGroup(joins bool) *rejection {
 	return nil
 }
 
-// validateMember finds the member that a request is of, or makes it one, and says why it cannot be.
+// validateMember checks the member ID, instance ID and epoch of a heartbeat. A joining static
+// member replaces the previous member with its instance ID, provided that one has left or is a
+// classic member.
 func (d *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeatRequest) *rejection {
 	joins := req.MemberEpoch == JoinEpoch
 	m := d.c.members[id]
@@ -105,12 +112,12 @@ func (d *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeatR
 		old := d.c.staticMember(req.InstanceID)
 		switch {
 		case old == nil && !joins:
-			return rejectf(moldau.UnknownMemberID, "there is no member of the instance %s", *req.InstanceID)
+			return rejectf(moldau.UnknownMemberID, "instance ID %s is unknown", *req.InstanceID)
 		case old != nil && old.id != id && !joins:
-			return rejectf(moldau.FencedInstanceID, "the instance %s is member %s now", *req.InstanceID, old.id)
+			return rejectf(moldau.FencedInstanceID, "instance ID %s now belongs to member %s", *req.InstanceID, old.id)
 		case old != nil && old.id != id:
 			if old.epoch != StaticLeaveEpoch && !old.isClassic() {
-				return rejectf(moldau.UnreleasedInstanceID, "the instance %s is still member %s, which has not left", *req.InstanceID, old.id)
+				return rejectf(moldau.UnreleasedInstanceID, "instance ID %s is still in use by member %s, which has not left", *req.InstanceID, old.id)
 			}
 			d.replaceStaticMember(old, id)
 		}
@@ -120,16 +127,17 @@ func (d *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeatR
 	case joins:
 		return nil
 	case m == nil:
-		return rejectf(moldau.UnknownMemberID, "there is no member %s", id)
+		return rejectf(moldau.UnknownMemberID, "member %s is not in the group", id)
 	case req.MemberEpoch == m.epoch:
 		return nil
 	case req.MemberEpoch == m.previousEpoch && isSubset(reportedPartitions(req.Topics), m.assigned):
-		return nil // the answer that told it of its epoch was lost
+		return nil // the response that carried the new epoch was lost
 	}
-	return rejectf(moldau.FencedMemberEpoch, "the member is in epoch %d, not %d: it has to give up all partitions and to join again", m.epoch, req.MemberEpoch)
+	return rejectf(moldau.FencedMemberEpoch, "the member epoch is %d, not %d; the member must abandon all its partitions and rejoin", m.epoch, req.MemberEpoch)
 }
 
-// replaceStaticMember gives the place of a static member to its next incarnation. If that is a member already, it gives up the place that it had.
+// replaceStaticMember moves the subscription and assignments of old to the member ID id. If id is
+// already a member, its previous state is overwritten and the group epoch is bumped.
 func (d *consumerOp) replaceStaticMember(old *consumer, id string) {
 	overwritten := d.c.members[id]
 	d.removeRecords(old) // the successor inherits the expression, so its result stays
@@ -140,11 +148,12 @@ func (d *consumerOp) replaceStaticMember(old *consumer, id string) {
 	if overwritten != nil {
 		d.maybeDeleteRegex(deref(overwritten.Expression))
 		d.maybeBumpEpoch(true)
-		d.topicsHashedAt = noOffset // the request may yet be refused, and this epoch with it
+		d.topicsHashedAt = noOffset // force a rehash, because the request may still be rejected
 	}
 }
 
-// isSubset reports whether what a member says to have is part of what it has; false where it says nothing.
+// isSubset reports whether all reported partitions are in assigned. It returns false if the member
+// reported nothing (nil).
 func isSubset(reported assignment, assigned partitionEpochs) bool {
 	if reported == nil {
 		return false
@@ -157,6 +166,8 @@ func isSubset(reported assignment, assigned partitionEpochs) bool {
 	return true
 }
 
+// reportedPartitions converts a heartbeat's owned partitions. It returns nil if the heartbeat omits
+// them.
 func reportedPartitions(topics []kmsg.ConsumerGroupHeartbeatRequestTopic) assignment {
 	if topics == nil {
 		return nil
@@ -168,8 +179,8 @@ func reportedPartitions(topics []kmsg.ConsumerGroupHeartbeatRequestTopic) assign
 	return a
 }
 
-// updateMemberFromHeartbeat notes what a member says of itself; what it leaves out stays (G-21). It reports whether the topics are others to which it
-// subscribes.
+// updateMemberFromHeartbeat merges a heartbeat into the member's metadata; omitted fields keep
+// their values (G-21). It reports whether the subscription changed.
 func (d *consumerOp) updateMemberFromHeartbeat(id string, b *Heartbeat) (changed bool, rej *rejection) {
 	req := b.Request
 	before := &schema.ConsumerMember{RebalanceTimeoutMs: -1, Expression: new(string)}
@@ -193,7 +204,8 @@ func (d *consumerOp) updateMemberFromHeartbeat(id string, b *Heartbeat) (changed
 	return changed || topicsChanged, rej
 }
 
-// writeMember notes what a member says where it is news, and looks after expressions.
+// writeMember writes the member's record if it is new or modified, and deletes a regex that has
+// lost its last subscriber. It reports whether the subscription changed.
 func (d *consumerOp) writeMember(id string, before, updated *schema.ConsumerMember) (changed bool) {
 	if d.c.members[id] == nil || !reflect.DeepEqual(before, updated) {
 		d.write(schema.ConsumerMemberKind, id, updated)
@@ -211,7 +223,8 @@ func setIfPresent(into **string, value *string) {
 	}
 }
 
-// maybeUpdateTarget reckons what members are to have where an epoch began since, though not more often than the pace allows.
+// maybeUpdateTarget recomputes the target assignment if it is older than the group epoch, at most
+// once per assignment interval.
 func (d *consumerOp) maybeUpdateTarget() {
 	last := time.UnixMilli(int64(d.c.target.ComputedAt))
 	due := d.c.target.ComputedAt == 0 || d.now.Before(last) || !d.now.Before(last.Add(d.groupConfig().AssignmentInterval))
@@ -220,7 +233,8 @@ func (d *consumerOp) maybeUpdateTarget() {
 	}
 }
 
-// reconcile moves a member one step towards what it is to have. says is what it has, as far as it says.
+// reconcile moves a member one step towards its target assignment and writes a record if its state
+// changed. reported holds the partitions that the member claims to own, or is nil.
 func (d *consumerOp) reconcile(id string, reported assignment, subscriptionChanged bool) {
 	m := d.c.members[id]
 	r := &reconciler{target: m.target, epoch: d.c.target.Epoch, reported: reported, subscriptionChanged: subscriptionChanged}
@@ -246,8 +260,8 @@ func (d *consumerOp) reconcile(id string, reported assignment, subscriptionChang
 	})
 }
 
-// heartbeatResponse is what a member hears of its epoch. The assignment is told where it is another one, and to who joins or tells all of
-// itself (G-21).
+// heartbeatResponse builds the response for m. It includes the assignment only if that differs from
+// before, the member is joining, or the request is a full heartbeat with all fields set (G-21).
 func (d *consumerOp) heartbeatResponse(m *consumer, before partitionEpochs, b *Heartbeat) *kmsg.ConsumerGroupHeartbeatResponse {
 	r := kmsg.NewPtrConsumerGroupHeartbeatResponse()
 	r.MemberID, r.MemberEpoch = &m.id, m.epoch
@@ -265,9 +279,12 @@ func (d *consumerOp) heartbeatResponse(m *consumer, before partitionEpochs, b *H
 	return r
 }
 
-// heartbeatInterval is when the member is to come again. Who waits for something comes soon, so that a rebalance does not take several
-// intervals: the larger the group the later, for it asks for 500 heartbeats a second at most. So do all for a moment after a change, as
-// members seldom come alone, and the next one needs what the others have.
+// heartbeatInterval returns when m should send its next heartbeat.
+//
+// A member that is reconciling or waiting for a regex gets a short interval, so that a rebalance
+// does not take several full intervals. The short interval grows with the group to cap the load at
+// 500 heartbeats per second. All members get it briefly after a new target assignment, because
+// members tend to start together and the next one will need partitions from the others.
 func (d *consumerOp) heartbeatInterval(m *consumer) time.Duration {
 	cfg := d.groupConfig()
 	computedAt := time.UnixMilli(int64(d.c.target.ComputedAt))
@@ -277,10 +294,11 @@ func (d *consumerOp) heartbeatInterval(m *consumer) time.Duration {
 	return min(cfg.HeartbeatInterval, max(fastIntervalMin, time.Duration(len(d.c.members))*fastIntervalPerMember))
 }
 
-// handleLeave is a member that goes, for good or for a while (G-24).
+// handleLeave removes a member. A static member that leaves with StaticLeaveEpoch instead keeps its
+// assignment until its session expires (G-24).
 func (d *consumerOp) handleLeave(req *kmsg.ConsumerGroupHeartbeatRequest) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
 	if !d.consumerGroup.exists() {
-		return nil, rejectf(moldau.GroupIDNotFound, "there is no group of consumers %s", d.id)
+		return nil, rejectf(moldau.GroupIDNotFound, "consumer group %s not found", d.id)
 	}
 	m, rej := d.c.findMember(req.MemberID, req.InstanceID)
 	if rej != nil {
@@ -289,7 +307,7 @@ func (d *consumerOp) handleLeave(req *kmsg.ConsumerGroupHeartbeatRequest) (*kmsg
 	if req.MemberEpoch == StaticLeaveEpoch {
 		kept := m.assigned.toRecord()
 		for _, t := range kept {
-			clear(t.AssignmentEpochs) // so that nobody commits any more as who has left
+			clear(t.AssignmentEpochs) // the departed member must no longer be able to commit
 		}
 		d.write(schema.CurrentAssignmentKind, m.id, &schema.CurrentAssignment{Epoch: StaticLeaveEpoch, Previous: m.previousEpoch, Assigned: kept})
 		d.updateDeadlines(m.id, func(p *memberDeadlines) { p.revoke = time.Time{} })
@@ -301,14 +319,14 @@ func (d *consumerOp) handleLeave(req *kmsg.ConsumerGroupHeartbeatRequest) (*kmsg
 	return r, nil
 }
 
-// findMember finds the member that a request names.
+// findMember returns the member that a request names, or rejects an unknown or fenced one.
 func (c *consumerGroup) findMember(id string, instance *string) (*consumer, *rejection) {
 	if instance != nil {
 		switch m := c.staticMember(instance); {
 		case m == nil:
-			return nil, rejectf(moldau.UnknownMemberID, "there is no member of the instance %s", *instance)
+			return nil, rejectf(moldau.UnknownMemberID, "instance ID %s is unknown", *instance)
 		case m.id != id:
-			return nil, rejectf(moldau.FencedInstanceID, "the instance %s is member %s now", *instance, m.id)
+			return nil, rejectf(moldau.FencedInstanceID, "instance ID %s now belongs to member %s", *instance, m.id)
 		default:
 			return m, nil
 		}
@@ -316,5 +334,5 @@ func (c *consumerGroup) findMember(id string, instance *string) (*consumer, *rej
 	if m := c.member(id); m != nil {
 		return m, nil
 	}
-	return nil, rejectf(moldau.UnknownMemberID, "there is no member %s", id)
+	return nil, rejectf(moldau.UnknownMemberID, "member %s is not in the group", id)
 }

@@ -7,12 +7,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// consumerOp is a group of consumers as it is becoming in a turn. What a command notes is a record, and is replayed to a copy of the
-// group at once, so that the rest of the command goes on from there.
+// consumerOp is an operation on a consumer group. Each record that it writes is immediately
+// replayed on c, a copy of the group, so later steps see the change. The group itself changes only
+// when the runtime replays the records.
 type consumerOp struct {
 	*groupOp
 	c      *consumerGroup
-	cloned bool // c is a copy
+	cloned bool // c is private to this operation
 }
 
 func (t *groupOp) consumerOp() *consumerOp {
@@ -22,7 +23,7 @@ func (t *groupOp) consumerOp() *consumerOp {
 	return &consumerOp{t, t.consumerGroup, false}
 }
 
-// write notes a record; a nil value forgets what there is.
+// write adds a record to the output and applies it to d.c. A nil v writes a tombstone.
 func (d *consumerOp) write(kind schema.GroupKind, name string, v schema.GroupValue) {
 	if !d.cloned {
 		d.c, d.cloned = d.c.clone(), true
@@ -33,7 +34,7 @@ func (d *consumerOp) write(kind schema.GroupKind, name string, v schema.GroupVal
 	d.updated = d.c
 }
 
-// rejection is why a request is not done: a code, and a text for people.
+// rejection is the error code and message of a rejected request.
 type rejection struct {
 	code    moldau.Code
 	message string
@@ -43,11 +44,13 @@ func rejectf(code moldau.Code, format string, args ...any) *rejection {
 	return &rejection{code, fmt.Sprintf(format, args...)}
 }
 
-// hasMetadata reports whether the machine knows the cluster. After a load it does not before somebody asks for something.
+// hasMetadata reports whether a metadata image has been installed. After a load, the first image
+// arrives with a request.
 func (t *groupOp) hasMetadata() bool { return t.cluster.Offset() >= 0 }
 
-// maybeBumpEpoch begins the next epoch of the group where it has to: what members are to have is reckoned anew then. All epochs begin here.
-// changed: somebody came, went, or subscribes to something else.
+// maybeBumpEpoch bumps the group epoch if the members or subscriptions changed, as the caller
+// reports, or if the hash of the subscribed topics changed. It is the only place that increments
+// the epoch. A bump makes the target assignment stale.
 func (d *consumerOp) maybeBumpEpoch(changed bool) {
 	hash := d.c.topicsHash
 	if d.hasMetadata() && (changed || d.topicsHashedAt != d.cluster.Offset()) {
@@ -64,8 +67,8 @@ func (d *consumerOp) maybeBumpEpoch(changed bool) {
 	}
 }
 
-// removeMembers takes out members that leave or are given up. Where only members are left that speak the classic protocol, the group
-// becomes a classic one (G-29).
+// removeMembers removes members that left or timed out. If only classic members remain, the group
+// may be downgraded (G-29).
 func (d *consumerOp) removeMembers(leaving []*consumer) {
 	for _, m := range leaving {
 		d.removeMember(m)
@@ -77,11 +80,11 @@ func (d *consumerOp) removeMembers(leaving []*consumer) {
 	d.maybeBumpEpoch(true)
 	if len(d.c.members) == 0 {
 		d.emptySince = d.now
-		d.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: d.c.epoch, ComputedAt: d.c.target.ComputedAt}) // nobody is to have anything
+		d.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: d.c.epoch, ComputedAt: d.c.target.ComputedAt}) // an empty group needs no assignor run
 	}
 }
 
-// removeMember takes out a member and the expression that nobody else subscribes by.
+// removeMember removes m, and its regex if m was the last subscriber.
 func (d *consumerOp) removeMember(m *consumer) {
 	d.removeRecords(m)
 	d.maybeDeleteRegex(deref(m.Expression))
@@ -94,14 +97,14 @@ func (d *consumerOp) removeRecords(m *consumer) {
 	d.write(schema.ConsumerMemberKind, m.id, nil)
 }
 
-// maybeDeleteRegex forgets an expression that nobody subscribes by any more.
+// maybeDeleteRegex deletes the stored result of a regex that has no subscriber left.
 func (d *consumerOp) maybeDeleteRegex(expression string) {
 	if d.c.regexes[expression] != nil && !d.c.hasRegexSubscriber(expression) {
 		d.write(schema.RegularExpressionKind, expression, nil)
 	}
 }
 
-// deleteGroup forgets all of the group but its offsets.
+// deleteGroup writes tombstones for all of the group's records except its offsets.
 func (d *consumerOp) deleteGroup() {
 	for _, m := range d.c.sortedMembers() {
 		d.removeMember(m)

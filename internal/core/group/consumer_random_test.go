@@ -16,8 +16,9 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// consumerSim is members of a group that behave as clients do, on a stage: answers are lost, members go silent and come back, topics
-// grow and go, and the coordinator is lost and loaded again at any time.
+// consumerSim simulates well-behaved clients of a consumer group. Responses get lost, members pause
+// and resume, topics are expanded and deleted, and the coordinator crashes and reloads at arbitrary
+// times.
 type consumerSim struct {
 	*harness
 	rand           *rand.Rand
@@ -27,15 +28,15 @@ type consumerSim struct {
 	appends        int
 }
 
-// simClient is a member as it sees itself.
+// simClient is the client-side state of a member.
 type simClient struct {
 	id          string
-	epoch       int32 // 0: it has to join
+	epoch       int32 // 0 if the client must join
 	classic     bool
-	owned       map[simPartition]bool // partitions that it reads
-	needsReport bool                  // what it has changed since it was heard
-	synced      bool                  // of a classic one: it has asked for its assignment
-	evicted     bool                  // a classic one that was given up, and reads on until it asks for its assignment
+	owned       map[simPartition]bool // partitions that the client consumes
+	needsReport bool                  // owned must be sent in the next heartbeat
+	synced      bool                  // classic only: has completed SyncGroup
+	evicted     bool                  // removed from the group but may still be consuming
 	topics      []string
 }
 
@@ -44,17 +45,22 @@ type simPartition struct {
 	partition int32
 }
 
-// sortedOwned lists what the member has, in an order that the seed repeats: a classic member's is written down where it is another one.
+// sortedOwned returns the owned partitions in a deterministic order. A different order would change
+// a classic member's metadata and cause an extra record.
 func (m *simClient) sortedOwned() []simPartition {
 	return slices.SortedFunc(maps.Keys(m.owned), func(a, b simPartition) int {
 		return cmp.Or(compareTopics(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
 	})
 }
 
-// TestConsumerGroupRandomized: a member only reads partitions that the group knows it to have, so that no two ever read one (G1, KAFKA-16147); the machine
-// is what a load finds, whatever protocol the group has had and wherever compaction is (O4, KAFKA-20254, KAFKA-19862); an empty
-// group waits for no assignment (KAFKA-20442); and once nothing goes wrong any more all partitions have a reader (G2), and the group comes to
-// rest (KAFKA-14382, KAFKA-13406).
+// TestConsumerGroupRandomized checks these properties:
+//   - A member consumes only partitions that the group records as its own, so no partition has two
+//     consumers (G1, KAFKA-16147).
+//   - A load recovers the current state, across protocol changes and compaction (O4, KAFKA-20254,
+//     KAFKA-19862).
+//   - An empty group has no pending target assignment (KAFKA-20442).
+//   - Once faults stop, every partition has an owner (G2) and the group stops rebalancing
+//     (KAFKA-14382, KAFKA-13406).
 func TestConsumerGroupRandomized(t *testing.T) {
 	runWithSeeds(t, func(t rapid.TB, seed uint64) { simulateConsumers(t, simParams{seed: seed, compareEvery: 25}) })
 }
@@ -74,7 +80,7 @@ func simulateConsumers(t rapid.TB, c simParams) (appends int) {
 	return appends
 }
 
-// runWithSeeds tries a walk with many seeds; `make soak` tries new ones.
+// runWithSeeds runs a simulation with many seeds. `make soak` tries new ones.
 func runWithSeeds(t *testing.T, simulate func(t rapid.TB, seed uint64)) {
 	if testing.Short() {
 		simulate(t, 1)
@@ -94,7 +100,7 @@ func (w *consumerSim) step() {
 	i := w.rand.IntN(len(w.members))
 	switch m := w.members[i]; w.rand.IntN(40) {
 	case 0:
-		w.members = slices.Delete(w.members, i, i+1) // it ends without a word
+		w.members = slices.Delete(w.members, i, i+1) // the client crashes without leaving
 	case 1:
 		w.leave(m)
 		w.members = slices.Delete(w.members, i, i+1)
@@ -117,7 +123,8 @@ func (w *consumerSim) step() {
 	w.checkOwnership()
 }
 
-// expireSession has a member say nothing for longer than its session, while the others go on. Chance alone seldom does: each load begins all sessions anew.
+// expireSession keeps one member silent for longer than its session timeout while the others
+// continue. This rarely happens by chance, because every load restarts the sessions.
 func (w *consumerSim) expireSession(silent *simClient) {
 	for range 3 {
 		for _, m := range w.members {
@@ -131,7 +138,7 @@ func (w *consumerSim) expireSession(silent *simClient) {
 	}
 }
 
-// advanceClock lets time pass.
+// advanceClock advances the clock by d, calling Tick at each deadline.
 func (w *consumerSim) advanceClock(d time.Duration) {
 	for end := w.now.Add(d); ; {
 		at, ok := w.m.Deadline()
@@ -144,7 +151,7 @@ func (w *consumerSim) advanceClock(d time.Duration) {
 	}
 }
 
-// call returns the answer to what a member has sent, nil where there is none yet.
+// call runs a request and returns its response, or nil if there is none yet.
 func (w *consumerSim) call(request func(to rsm.Ticket) Output) any {
 	o := w.execute(request)
 	if !w.applyOrCrash(o) {
@@ -158,8 +165,8 @@ func (w *consumerSim) call(request func(to rsm.Ticket) Output) any {
 	return nil
 }
 
-// send is ask, but while things go wrong the coordinator may be lost with what it has just decided, written down or not, and an answer may
-// not arrive.
+// send is like call. If faults is true, the coordinator may crash before or after writing the
+// request's records, or the response may be lost.
 func (w *consumerSim) send(faults bool, request func(to rsm.Ticket) Output) any {
 	if faults && w.rand.IntN(20) == 0 {
 		w.crashAndReload(w.execute(request), w.rand.IntN(2) == 0)
@@ -178,7 +185,8 @@ func (w *consumerSim) execute(request func(to rsm.Ticket) Output) Output {
 	return request(w.tickets)
 }
 
-// applyOrCrash takes o, unless its append is the one at which the course has the coordinator crash.
+// applyOrCrash applies o and returns true, unless o is the append at which the parameters force a
+// crash.
 func (w *consumerSim) applyOrCrash(o Output) bool {
 	if len(o.Records) > 0 {
 		if w.appends++; w.appends == w.params.crashAt {
@@ -190,7 +198,8 @@ func (w *consumerSim) applyOrCrash(o Output) bool {
 	return true
 }
 
-// crashAndReload loses the coordinator before it has told anybody of o, and loads the next one.
+// crashAndReload crashes the coordinator before it replies, with or without the records of o
+// written, and loads a new one.
 func (w *consumerSim) crashAndReload(o Output, written bool) {
 	if written {
 		w.applyOutput(o)
@@ -198,7 +207,7 @@ func (w *consumerSim) crashAndReload(o Output, written bool) {
 	w.m = w.loadAll()
 }
 
-// stepClient has a member send what it would send next.
+// stepClient sends the client's next request. faults enables fault injection.
 func (w *consumerSim) stepClient(m *simClient, faults bool) {
 	if m.classic {
 		w.stepClassicClient(m, faults)
@@ -240,7 +249,8 @@ func (w *consumerSim) stepClient(m *simClient, faults bool) {
 	}
 }
 
-// stepClassicClient has a classic member send what it would send next; it gives up at once what it is not told to have.
+// stepClassicClient is stepClient for a classic member, which immediately revokes any partition
+// missing from its assignment.
 func (w *consumerSim) stepClassicClient(m *simClient, faults bool) {
 	if m.epoch > 0 && m.synced {
 		req := &kmsg.HeartbeatRequest{Group: "g", MemberID: m.id, Generation: m.epoch}
@@ -254,7 +264,7 @@ func (w *consumerSim) stepClassicClient(m *simClient, faults bool) {
 		req := &kmsg.SyncGroupRequest{Group: "g", MemberID: m.id, Generation: m.epoch}
 		r, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.Sync(w.now, to, req) }).(*kmsg.SyncGroupResponse)
 		if r == nil {
-			return // it waits for a leader, and asks again
+			return // no response yet; the client will retry
 		}
 		if w.handleClassicError(m, r.ErrorCode); r.ErrorCode != 0 {
 			return
@@ -291,14 +301,15 @@ func (w *consumerSim) join(m *simClient, faults bool) {
 		return w.m.Join(w.now, to, Client{"c", "/host"}, req, fmt.Sprint(w.tickets))
 	}).(*kmsg.JoinGroupResponse)
 	if r == nil {
-		return // it waits for the others, and asks again
+		return // no response yet; the client will retry
 	}
 	if w.handleClassicError(m, r.ErrorCode); r.ErrorCode == 0 {
 		m.id, m.epoch, m.synced = r.MemberID, r.Generation, false
 	}
 }
 
-// handleClassicError is what a classic member makes of an error: it joins again, with nothing and as somebody new where it was given up.
+// handleClassicError makes a classic client rejoin after an error. An evicted client drops its
+// partitions and its member ID.
 func (w *consumerSim) handleClassicError(m *simClient, code int16) {
 	switch moldau.Code(code) {
 	case moldau.None:
@@ -323,24 +334,24 @@ func (w *consumerSim) leave(m *simClient) {
 	w.send(true, func(to rsm.Ticket) Output { return w.m.ConsumerHeartbeat(w.now, to, &Heartbeat{Request: req}) })
 }
 
-// checkOwnership sees that nobody reads what the group does not know it to have.
+// checkOwnership verifies that clients consume only partitions that the group records as theirs.
 func (w *consumerSim) checkOwnership() {
 	c := w.m.getOrNew("g").consumerGroup
 	if c == nil {
 		return
 	}
 	if len(c.members) == 0 && c.target.Epoch != c.epoch {
-		w.t.Fatalf("KAFKA-20442: the group is empty in epoch %d, and what members are to have is of epoch %d", c.epoch, c.target.Epoch)
+		w.t.Fatalf("KAFKA-20442: the empty group has epoch %d but target assignment epoch %d", c.epoch, c.target.Epoch)
 	}
 	for _, m := range w.members {
 		known := c.member(m.id)
 		m.evicted = known == nil || m.evicted && m.classic && !m.synced
 		if m.evicted || m.epoch != known.epoch && m.epoch != known.previousEpoch {
-			continue // it was given up, and is going to hear of it
+			continue // evicted; the client will find out
 		}
 		for at := range m.owned {
 			if w.cluster.TopicByID(at.topic) == nil {
-				continue // nobody else can have it
+				continue // the topic was deleted
 			}
 			if _, has := known.assigned.epochOf(at.topic, at.partition); has {
 				continue
@@ -352,7 +363,8 @@ func (w *consumerSim) checkOwnership() {
 	}
 }
 
-// settle: once nobody comes and goes, and no answer is lost, all members have what is left of their topics.
+// checkConverges runs without faults and checks that the group becomes stable with one owner per
+// partition.
 func (w *consumerSim) checkConverges() {
 	w.members = append(w.members, &simClient{id: "last", owned: map[simPartition]bool{}, topics: []string{"t", "u"}})
 	w.checkStopsRebalancing(40, func() {
@@ -377,7 +389,8 @@ func (w *consumerSim) checkConverges() {
 	}
 }
 
-// checkStopsRebalancing has the group's members go on for so many rounds, and then sees that no epoch or generation begins any more.
+// checkStopsRebalancing runs the given number of rounds, and then verifies that further rounds
+// start no new epoch or generation.
 func (w *consumerSim) checkStopsRebalancing(rounds int, round func()) {
 	epoch := func() int32 {
 		g := w.m.getOrNew("g")
@@ -394,6 +407,6 @@ func (w *consumerSim) checkStopsRebalancing(rounds int, round func()) {
 		round()
 	}
 	if now := epoch(); now != settled {
-		w.t.Errorf("the group goes on from epoch %d to %d, and nothing happens to it", settled, now)
+		w.t.Errorf("the epoch advanced from %d to %d without any change to the group", settled, now)
 	}
 }

@@ -8,19 +8,21 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// reconciler is one step of a member towards what it is to have (G-22): it gives up first, and then gets what nobody else has.
+// reconciler computes one step of a member towards its target assignment (G-22). The member first
+// revokes the partitions that are not in its target, and then acquires target partitions as their
+// previous owners release them.
 type reconciler struct {
 	target              assignment
-	epoch               int32                            // of wanted
-	subscribed          func() topicSet                  // the topics that the member subscribes to
-	subscriptionChanged bool                             // these have just changed
-	reported            assignment                       // what the member says it has; nil: it says nothing of that
-	isOwnedByOther      func(moldau.TopicID, int32) bool // another member has the partition, or has not given it up
+	epoch               int32           // epoch of target
+	subscribed          func() topicSet // the member's subscribed topics
+	subscriptionChanged bool
+	reported            assignment // owned partitions in the request; nil if omitted
+	isOwnedByOther      func(moldau.TopicID, int32) bool
 }
 
 type topicSet map[moldau.TopicID]bool
 
-// step returns the member as it is after the step.
+// step returns the member's next state.
 func (r *reconciler) step(m consumer) consumer {
 	switch {
 	case m.state == schema.MemberRevoking && r.stillOwnsAny(m.revoking):
@@ -37,7 +39,8 @@ func (r *reconciler) step(m consumer) consumer {
 	return r.advance(m)
 }
 
-// stillOwnsAny reports whether the member still has partitions that it is to give up, as far as it says.
+// stillOwnsAny reports whether the member reports owning any of the revoking partitions. A member
+// that reports nothing is assumed to own them.
 func (r *reconciler) stillOwnsAny(revoking partitionEpochs) bool {
 	if r.reported == nil {
 		return true
@@ -50,15 +53,15 @@ func (r *reconciler) stillOwnsAny(revoking partitionEpochs) bool {
 	return false
 }
 
-// revokeUnsubscribed takes away the topics that the member does not subscribe to any more; what it is to have instead comes with the next
-// epoch.
+// revokeUnsubscribed revokes the partitions of topics that the member no longer subscribes to. Any
+// new partitions come with the next target assignment.
 func (r *reconciler) revokeUnsubscribed(m consumer) consumer {
 	subscribed := r.subscribed()
 	kept, revoked := partitionEpochs{}, maps.Clone(m.revoking)
 	if revoked == nil {
 		revoked = partitionEpochs{}
 	}
-	for topic, partitions := range m.assigned { // order does not matter: topics do not concern one another
+	for topic, partitions := range m.assigned { // order does not matter: topics are independent
 		if subscribed[topic] {
 			kept[topic] = partitions
 			continue
@@ -77,11 +80,12 @@ func (r *reconciler) revokeUnsubscribed(m consumer) consumer {
 	return m
 }
 
-// advance moves the member towards what it is to have. It stays in its epoch for as long as it has to give up something.
+// advance moves the member towards its target. The member keeps its epoch until it has nothing left
+// to revoke.
 func (r *reconciler) advance(m consumer) consumer {
 	subscribed := r.subscribed()
 	kept, revoked, hasUnreleased := partitionEpochs{}, partitionEpochs{}, false
-	for topic, partitions := range m.assigned { // order does not matter: topics do not concern one another
+	for topic, partitions := range m.assigned { // order does not matter: topics are independent
 		for p, since := range partitions { // order does not matter here either
 			if _, wanted := slices.BinarySearch(r.target[topic], p); wanted && subscribed[topic] {
 				kept.put(topic, p, since)
@@ -94,7 +98,7 @@ func (r *reconciler) advance(m consumer) consumer {
 		m.state, m.assigned, m.revoking = schema.MemberRevoking, kept, revoked
 		return m
 	}
-	for topic, partitions := range r.target { // order does not matter: topics do not concern one another
+	for topic, partitions := range r.target { // order does not matter: topics are independent
 		for _, p := range partitions {
 			if _, has := kept.epochOf(topic, p); has || !subscribed[topic] {
 				continue

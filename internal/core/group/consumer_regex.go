@@ -12,8 +12,7 @@ import (
 
 // The state machine never compiles or matches a regular expression, because that can take seconds.
 // It stores the matching topics, and receives them in two ways (G-26):
-//
-//  1. A heartbeat that contains an expression usually brings the result along (Beat.Regex).
+//  1. A heartbeat that contains an expression usually includes the result (Heartbeat.Regex).
 //  2. A heartbeat that finds a result missing or outdated emits a StaleRegex effect. The broker
 //     matches in the background and calls UpdateRegex.
 //
@@ -51,14 +50,15 @@ func (s *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexRe
 	})
 }
 
-// hasNewerRegex reports whether a heartbeat has stored a result for later metadata while r was being
-// matched. An offset beyond the current metadata comes from an import and does not count.
+// hasNewerRegex reports whether a heartbeat has stored a result for later metadata while r was
+// being matched. An offset beyond the current metadata comes from an import and does not count.
 func (d *consumerOp) hasNewerRegex(r *RegexResult) bool {
 	stored := d.c.regexes[r.Expression]
 	return stored != nil && r.AsOf < stored.AsOf && stored.AsOf <= d.cluster.Offset()
 }
 
-// HasRegexSubscriber replies with a bool: whether a member of the group subscribes to the expression.
+// HasRegexSubscriber replies with a bool: whether a member of the group subscribes to the
+// expression.
 func (s *Groups) HasRegexSubscriber(to rsm.Ticket, id, expression string) Output {
 	c := s.getOrNew(id).consumerGroup
 	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: c != nil && c.hasRegexSubscriber(expression)}}}

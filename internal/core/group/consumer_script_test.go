@@ -16,9 +16,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// What scripts say of groups of consumers.
+// This file holds the script commands and output formatting for consumer groups.
 
-// setTopic makes the cluster's metadata have a topic with so many partitions.
+// setTopic creates or expands a topic in the cluster metadata, or deletes it if partitions is 0.
 func (s *harness) setTopic(name string, partitions int) {
 	var recs []schema.Record
 	t := s.cluster.Topic(name)
@@ -82,7 +82,7 @@ func (s *harness) consumerHeartbeat(w commandArgs, to rsm.Ticket) Output {
 
 func canDescribe(topic string) bool { return !strings.HasPrefix(topic, "secret") }
 
-// resolveRegex resolves an expression in place of the broker.
+// resolveRegex matches an expression against the topics, as the broker would.
 func (s *harness) resolveRegex(expression string) *RegexResult {
 	r := &RegexResult{Expression: expression, AsOf: s.cluster.Offset()}
 	re, err := regexp.Compile(expression)
@@ -98,7 +98,8 @@ func (s *harness) resolveRegex(expression string) *RegexResult {
 	return r
 }
 
-// subscription is what a classic consumer says in a protocol, where the text begins with an at sign.
+// subscription encodes text that starts with "@" as consumer protocol metadata. Other text is used
+// verbatim.
 func (w commandArgs) subscription(text string) []byte {
 	list, consumer := strings.CutPrefix(text, "@")
 	if !consumer {
@@ -114,7 +115,8 @@ func (w commandArgs) subscription(text string) []byte {
 	return m.AppendTo(nil)
 }
 
-// assignment is what the leader of a classic group of consumers gives to a member, where the text begins with an at sign.
+// assignment encodes text that starts with "@" as a consumer protocol assignment. Other text is
+// used verbatim.
 func (w commandArgs) assignment(text string) []byte {
 	list, consumer := strings.CutPrefix(text, "@")
 	if !consumer {
@@ -128,7 +130,7 @@ func (w commandArgs) assignment(text string) []byte {
 	return a.AppendTo(nil)
 }
 
-// topicName is that of a topic which is there or was.
+// topicName returns the name of a topic, or "gone" if it was deleted.
 func (s *harness) topicName(id moldau.TopicID) string {
 	if t := s.cluster.TopicByID(id); t != nil {
 		return t.Name
@@ -225,7 +227,8 @@ func (s *harness) formatConsumerDescribe(r kmsg.ConsumerGroupDescribeResponseGro
 	return out
 }
 
-// formatClassicAssignment is an assignment of the classic protocol in words, or what else a script has in its place.
+// formatClassicAssignment formats an encoded consumer assignment. Plain text from a script is
+// returned unchanged.
 func formatClassicAssignment(bytes []byte) string {
 	var a kmsg.ConsumerMemberAssignment
 	if len(bytes) == 0 || bytes[0] != 0 {
@@ -241,7 +244,7 @@ func formatClassicAssignment(bytes []byte) string {
 	return out
 }
 
-// formatConsumerGroup is all that records say of a group of consumers.
+// formatConsumerGroup formats all persistent state of a consumer group.
 func (s *harness) formatConsumerGroup(c *consumerGroup) string {
 	out := fmt.Sprintf("epoch %d hash %d target %+v outdated %t stored %t\n", c.epoch, c.topicsHash, c.target, c.hasLegacyTopics, c.persisted)
 	for _, m := range c.sortedMembers() {

@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// subscription is the names of the topics that a member subscribes to, there or not: those that it names, and those that its
-// expression matches.
+// subscription returns the sorted names of the topics that m subscribes to by name or by regex. The
+// topics need not exist.
 func (c *consumerGroup) subscription(m *consumer) []string {
 	if m.Expression == nil || c.regexes[*m.Expression] == nil {
 		return m.Topics
@@ -26,7 +26,7 @@ func (c *consumerGroup) subscription(m *consumer) []string {
 }
 
 func (c *consumerGroup) subscribedTopics() (topics []string, all bool) {
-	var distinct [][]string       // most members subscribe to the same
+	var distinct [][]string       // most members have the same subscription
 	for _, m := range c.members { // order does not matter: the names are sorted below
 		names := c.subscription(m)
 		if !slices.ContainsFunc(distinct, func(known []string) bool { return slices.Equal(known, names) }) {
@@ -46,7 +46,7 @@ func (c *consumerGroup) topicUsage(emptied time.Time) func(topic string) (since 
 	return func(topic string) (time.Time, bool) { return emptied, !slices.Contains(subscribed, topic) }
 }
 
-// topicIDs are the ids of those topics that are there, ascending.
+// topicIDs returns the sorted IDs of the named topics that exist.
 func topicIDs(topics *metadata.Image, names []string) []moldau.TopicID {
 	ids := make([]moldau.TopicID, 0, len(names))
 	for _, name := range names {
@@ -58,8 +58,8 @@ func topicIDs(topics *metadata.Image, names []string) []moldau.TopicID {
 	return ids
 }
 
-// hashTopics stands for the topics of those names and how many partitions they have (G-28). Kafka's has the racks of their
-// replicas besides, at which none of its assignors looks any more. 0: there are none.
+// hashTopics hashes the IDs and partition counts of the named topics (G-28). It returns 0 only if
+// none exists. Kafka also hashes the replicas' racks, which its assignors no longer use.
 func hashTopics(topics *metadata.Image, names []string) int64 {
 	hash := fnv.New64a()
 	found := false
@@ -76,15 +76,16 @@ func hashTopics(topics *metadata.Image, names []string) int64 {
 	return int64(hash.Sum64() | 1)
 }
 
-// updateTarget reckons anew what the members are to have.
+// updateTarget runs the assignor and writes the target assignments that changed, followed by the
+// target epoch.
 func (d *consumerOp) updateTarget() {
 	members := d.c.sortedMembers()
 	list := make([]subscriber, len(members))
 	partitions := map[moldau.TopicID]int32{}
-	idsBySubscription := map[string][]moldau.TopicID{} // most members subscribe to the same
+	idsBySubscription := map[string][]moldau.TopicID{} // most members have the same subscription
 	for i, m := range members {
 		names := d.c.subscription(m)
-		key := strings.Join(names, "/") // which no topic has in its name
+		key := strings.Join(names, "/") // a topic name cannot contain a slash
 		ids, ok := idsBySubscription[key]
 		if !ok {
 			ids = topicIDs(d.cluster, names)
@@ -107,13 +108,14 @@ func (d *consumerOp) updateTarget() {
 	d.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: d.c.epoch, ComputedAt: moldau.Timestamp(d.now.UnixMilli())})
 }
 
-// The assignors that there are, in Kafka's words (G-25).
+// The server-side assignors, named as in Kafka (G-25).
 const (
 	uniformAssignor = "uniform"
 	rangeAssignor   = "range"
 )
 
-// preferredAssignor is the one that most members would like; of equals, and where nobody says anything, the first of those on offer.
+// preferredAssignor returns the assignor that the most members request. A tie, or no request at
+// all, goes to the earliest in configured.
 func (c *consumerGroup) preferredAssignor(configured []string) string {
 	votes := func(name string) int {
 		return c.countMembers(func(m *consumer) bool { return m.Assignor != nil && *m.Assignor == name })

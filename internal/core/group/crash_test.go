@@ -8,18 +8,19 @@ import (
 	"pgregory.net/rapid"
 )
 
-var seeds = flag.Uint64("seeds", 3, "how many seeds of each walk crash at every append")
+var seeds = flag.Uint64("seeds", 3, "number of seeds for TestCrashAtEveryAppend")
 
-// simParams is how a walk goes.
+// simParams configures one run of a randomized simulation.
 type simParams struct {
 	seed         uint64
-	compareEvery int  // see stage
-	crashAt      int  // the append, from 1, at which the coordinator is lost, beside those that the seed chooses; 0: none
-	written      bool // the log has the records of that append
+	compareEvery int  // see harness
+	crashAt      int  // 1-based append at which to force a crash; 0 for none
+	written      bool // whether that append reaches the log
 }
 
-// TestCrashAtEveryAppend goes a walk once with a comparison after each step (O4), and then twice for each append of a request or a tick
-// before the group is left to settle: the coordinator is lost there, with the records written and without, and the walk goes on to its end.
+// TestCrashAtEveryAppend first runs each simulation with a reload check after every step (O4). It
+// then reruns it twice for each append before the convergence phase, crashing the coordinator at
+// that append with and without its records written.
 func TestCrashAtEveryAppend(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
@@ -32,7 +33,7 @@ func TestCrashAtEveryAppend(t *testing.T) {
 
 func crashAtEveryAppend(t *testing.T, seed uint64, simulate func(rapid.TB, simParams) (appends int)) {
 	c := simParams{seed: seed}
-	defer func() { t.Logf("the last course was %+v", c) }()
+	defer func() { t.Logf("last parameters: %+v", c) }()
 	for n := range simulate(t, c) {
 		for _, written := range []bool{false, true} {
 			if t.Failed() {
@@ -40,7 +41,7 @@ func crashAtEveryAppend(t *testing.T, seed uint64, simulate func(rapid.TB, simPa
 			}
 			c = simParams{seed: seed, compareEvery: 150, crashAt: n + 1, written: written}
 			if simulate(t, c) < c.crashAt {
-				t.Fatal("the seed does not lead to the same append again")
+				t.Fatal("the simulation is not deterministic: the rerun did not reach the same append")
 			}
 		}
 	}

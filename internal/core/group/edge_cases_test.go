@@ -8,9 +8,10 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Requests that no usual client sends, or not in this order.
+// These tests send requests that ordinary clients do not send, or not in this order.
 
-// expectScriptOutput plays commands on a new stage with a topic t, and wants the last of them to print a text.
+// expectScriptOutput runs script commands (see TestScripts) on a new harness with a topic t, and
+// checks that the output of the last one contains want.
 func expectScriptOutput(t *testing.T, want string, commands ...string) {
 	t.Helper()
 	s, got := newHarness(t), ""
@@ -75,7 +76,7 @@ func TestCommitWithExcessiveNameBytesIsRejected(t *testing.T) {
 		s := newHarness(t)
 		out := s.m.CommitOffsets(s.now, 1, &Commit{Group: strings.Repeat("g", StringBytesMax), Generation: -1, Transactional: transactional, Offsets: make([]CommitOffset, 1000)})
 		if reply := s.formatReply(out.Replies[0].Response); len(out.Records) > 0 || !strings.Contains(reply, "INVALID_COMMIT_OFFSET_SIZE") {
-			t.Errorf("%d records, and the answer %.50s", len(out.Records), reply)
+			t.Errorf("got %d records and reply %.50s; want no records and a size error", len(out.Records), reply)
 		}
 	}
 }

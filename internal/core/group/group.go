@@ -9,65 +9,67 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// State is how far a group is (G-1).
+// State is the lifecycle state of a group (G-1).
 type State string
 
-// The states, in Kafka's words; groups of consumers have more (Assigning).
+// Group states, named as in Kafka. Consumer groups also use [Assigning] and [Reconciling].
 const (
-	Empty      State = "Empty"               // no members; perhaps offsets
-	Preparing  State = "PreparingRebalance"  // members join; their answers wait for the others
-	Completing State = "CompletingRebalance" // a generation began; its leader has not sent the assignment
-	Stable     State = "Stable"              // the members have their assignment
-	Dead       State = "Dead"                // told of a group that is not there
+	Empty      State = "Empty"               // no members, but possibly offsets
+	Preparing  State = "PreparingRebalance"  // waiting for all members to join
+	Completing State = "CompletingRebalance" // waiting for the leader's assignment
+	Stable     State = "Stable"              // the assignment is complete
+	Dead       State = "Dead"                // reported for a group that does not exist
 )
 
-// group is a group and its offsets.
+// group holds the membership and the committed offsets of one group ID.
 type group struct {
 	id         string
-	lastRecord moldau.Offset // of its newest record
+	lastRecord moldau.Offset // log offset of the group's latest record
 
-	classicGroup  classicGroup   // its members, unless there are consumers
-	consumerGroup *consumerGroup // nil: it is no group of these
-	emptySince    time.Time      // when it lost its last member
+	classicGroup  classicGroup   // used if consumerGroup is nil
+	consumerGroup *consumerGroup // nil unless the group uses the consumer protocol
+	emptySince    time.Time      // when the last member left
 
-	deadlines        map[string]*memberDeadlines // with each of the consumers
-	earliestDeadline time.Time                   // with none does it end before; zero: there is none
-	topicsHashedAt   moldau.Offset               // at the topics that they subscribe to, as of this metadata
+	deadlines        map[string]*memberDeadlines // of consumer group members, by member ID
+	earliestDeadline time.Time                   // lower bound of deadlines; zero if there are none
+	topicsHashedAt   moldau.Offset               // metadata offset at which the topics hash was computed
 
 	offsets       offsets
-	sweepAt       time.Time            // offsets that are not needed any longer are forgotten then; zero: not due
-	deletedTopics map[string]time.Time // topics that were deleted, and when: what was committed before is not needed either
+	sweepAt       time.Time            // when to delete expired offsets; zero if not scheduled
+	deletedTopics map[string]time.Time // deletion times; older commits are to be deleted
 
-	rebalance *activeRebalance // a rebalance under way, for the journal
+	rebalance *activeRebalance // journal entry of the rebalance in progress, or nil
 
 	timer rsm.QueueEntry
 }
 
-// membership is who is in a group: *classic or *consumers, by the protocol that the group has. What a group does whatever its members
-// speak asks it.
+// membership is the protocol-specific part of a group. It is implemented by *classicGroup and
+// *consumerGroup.
 type membership interface {
-	// groupState is the state of the group.
 	groupState() State
-	// types is the type of the group and of its protocol, as listings name them.
+	// types returns the group type and the protocol type, as ListGroups reports them.
 	types() (group, protocol string)
-	// isPersisted reports whether a record says that there is such a group.
+	// isPersisted reports whether the log has a record of the group itself.
 	isPersisted() bool
-	// subscribedTopics is the topics that members subscribe to, sorted; false where these are not all, or cannot be told.
+	// subscribedTopics returns the sorted topics that members subscribe to. all is false if the
+	// list may be incomplete because a subscription cannot be decoded.
 	subscribedTopics() (topics []string, all bool)
-	// topicUsage returns a function that tells since when nobody uses the offsets in a topic; false where somebody may (G-8). A zero time
-	// is as long ago as they were committed. emptied is when the group lost its last member.
+	// topicUsage returns a function that reports whether the group's offsets for a topic are
+	// unused, and since when (G-8). A zero time means that retention counts from the commit.
+	// emptied is when the last member left.
 	topicUsage(emptied time.Time) func(topic string) (since time.Time, unused bool)
 
-	// In a turn of the group, join, sync, heartbeat and leave are the requests of the classic protocol.
+	// join, sync, heartbeat and leave handle the requests of the classic protocol.
 	join(t *groupOp, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, unique string)
 	sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest)
 	heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) moldau.Code
 	leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse
-	// validateCommit says whether the sender may commit; it is all or nothing.
+	// validateCommit checks that the sender may commit offsets. The result applies to the whole
+	// commit.
 	validateCommit(t *groupOp, c *Commit) moldau.Code
-	// validateFetch says whether the sender may ask for offsets.
+	// validateFetch checks that the sender may fetch offsets.
 	validateFetch(f *Fetch) moldau.Code
-	// writeTombstones forgets the group, in which nobody is, but for its offsets.
+	// writeTombstones deletes the metadata of an empty group. It does not delete the offsets.
 	writeTombstones(t *groupOp)
 }
 
@@ -82,7 +84,7 @@ func (g *group) membership() membership {
 	return &g.classicGroup
 }
 
-// exists reports whether there is anything to say of the group.
+// exists reports whether the group has any state: a record, members, pending member IDs or offsets.
 func (g *group) exists() bool {
 	return g.consumerGroup != nil || len(g.deadlines) > 0 || g.classicGroup.exists() || g.offsets.hasAny()
 }
@@ -106,7 +108,7 @@ func (g *group) Due() (at time.Time, ok bool) {
 	return at, ok
 }
 
-// replayGroupMetadata takes in a record of a classic group; nil: there is none any more.
+// replayGroupMetadata applies the record of a classic group. A nil v is a tombstone.
 func (g *group) replayGroupMetadata(v *kmsg.GroupMetadataValue) {
 	if g.emptySince = (time.Time{}); v != nil {
 		g.emptySince = time.UnixMilli(v.CurrentStateTimestamp)

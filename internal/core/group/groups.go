@@ -9,33 +9,38 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// ConfigLookup says how a group of consumers is timed, by what is set for it in the cluster's metadata.
+// ConfigLookup returns the timeouts and intervals of a consumer group, including the overrides that
+// are set for it in the cluster metadata.
 type ConfigLookup func(cluster *metadata.Image, group string) config.Group
 
-// Output is what a step of Groups leads to.
+// Output holds the records, replies and effects of one operation on [Groups].
 type Output = rsm.Output[Record]
 
-// Groups is the groups of one partition of __consumer_offsets. It is an rsm.Machine.
+// Groups is the state machine for all groups in one partition of __consumer_offsets. It is not safe
+// for concurrent use.
 type Groups struct {
 	cfg             config.Groups
 	lookupConfig    ConfigLookup
 	byID            map[string]*group
-	txnGroups       map[moldau.ProducerID][]string // the groups in which a transaction has offsets
+	txnGroups       map[moldau.ProducerID][]string // groups with pending offsets, by producer
 	timers          rsm.DeadlineQueue[*group]
 	lookups         lookups
-	nextExpiryCheck time.Time       // of offsets is looked for then
-	cluster         *metadata.Image // the newest that was seen; an empty one after a load
+	nextExpiryCheck time.Time       // when to scan for expired offsets
+	cluster         *metadata.Image // latest metadata image; empty after a load
 }
 
 var _ rsm.Machine[Record] = (*Groups)(nil)
 
-// New returns the machine before anything was replayed.
+// New returns an empty state machine.
 func New(cfg config.Groups, lookupConfig ConfigLookup) *Groups {
 	return &Groups{cfg: cfg, lookupConfig: lookupConfig, byID: map[string]*group{}, txnGroups: map[moldau.ProducerID][]string{}, cluster: metadata.Empty()}
 }
 
-// OnMetadataUpdate tells the machine of the cluster's metadata: of the topics that members subscribe to. Offsets in topics that are gone go when it
-// sees some for the first time since its load: it may have been lost, or not have been there, before it had forgotten them.
+// OnMetadataUpdate installs a metadata image, unless it is no newer than the current one.
+//
+// The first image after a load also schedules the deletion of offsets whose topic no longer exists.
+// The topic may have been deleted while the partition had no coordinator, or the previous
+// coordinator may have stopped before it wrote the tombstones.
 func (s *Groups) OnMetadataUpdate(now time.Time, im *metadata.Image) {
 	if s.cluster.Offset() >= im.Offset() {
 		return
@@ -53,7 +58,8 @@ func (s *Groups) OnMetadataUpdate(now time.Time, im *metadata.Image) {
 	}
 }
 
-// noOffset is before the first offset of a log.
+// noOffset precedes the first offset of a log. As Output.After, it means that replies wait for no
+// earlier record.
 const noOffset moldau.Offset = -1
 
 // Replay implements rsm.Machine.
@@ -107,8 +113,8 @@ func (s *Groups) Deadline() (time.Time, bool) {
 	return s.nextExpiryCheck, !s.nextExpiryCheck.IsZero()
 }
 
-// Tick implements rsm.Machine. It deals with one group, so that what it leads to stays small; Deadline tells whether there
-// is more.
+// Tick implements rsm.Machine. It handles the timeouts of at most one group, to keep the output
+// small. The caller checks Deadline for remaining work.
 func (s *Groups) Tick(now time.Time) Output {
 	if g, ok := s.timers.PopExpired(now); ok {
 		return s.runOp(g, now, (*groupOp).handleTimeouts)
@@ -125,7 +131,8 @@ func (s *Groups) Tick(now time.Time) Output {
 	return Output{After: noOffset}
 }
 
-// runOp runs fn on a group and sees to what has to hold afterwards.
+// runOp runs fn on g. It then updates the rebalance journal, and registers and reschedules the
+// group, or removes it if it has no state left.
 func (s *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 	t := &groupOp{cfg: &s.cfg, lookupConfig: s.lookupConfig, cluster: s.cluster, lookups: &s.lookups, group: g, now: now, out: Output{After: g.lastRecord}}
 	fn(t)
@@ -140,7 +147,7 @@ func (s *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 	return t.out
 }
 
-// getOrNew returns a group, or one that is not there yet.
+// getOrNew returns the group with the given ID, or a new group that is not yet registered in byID.
 func (s *Groups) getOrNew(id string) *group {
 	if g := s.byID[id]; g != nil {
 		return g
@@ -153,7 +160,8 @@ func (s *Groups) removeGroup(g *group) {
 	s.timers.Cancel(g)
 }
 
-// groupOp is one step of one group, and what it leads to.
+// groupOp is the context of one operation (a request or a timeout) on one group. It accumulates the
+// operation's output.
 type groupOp struct {
 	*group
 	cfg          *config.Groups
@@ -162,12 +170,14 @@ type groupOp struct {
 	lookups      *lookups
 	now          time.Time
 	out          Output
-	// For the journal of a group of consumers: what it becomes in this turn, nil where nothing was noted, and who is given up.
+	// Input for the rebalance journal of a consumer group. updated is the group's state after this
+	// operation, or nil if it wrote no consumer group record. expired holds the members that timed
+	// out, by member ID.
 	updated *consumerGroup
 	expired map[string]memberExpiry
 }
 
-// handleTimeouts does what is due.
+// handleTimeouts processes all of the group's deadlines that have passed.
 func (t *groupOp) handleTimeouts() {
 	t.expireConsumers()
 	t.classicOp().handleTimeouts()
@@ -179,7 +189,7 @@ func (t *groupOp) handleTimeouts() {
 
 func (t *groupOp) groupConfig() config.Group { return t.lookupConfig(t.cluster, t.id) }
 
-// appendRecord notes a record; it takes effect when it is replayed.
+// appendRecord adds r to the output. The record takes effect when it is replayed.
 func (t *groupOp) appendRecord(r Record) { t.out.Records = append(t.out.Records, r) }
 
 func (t *groupOp) reply(to rsm.Ticket, response any) {

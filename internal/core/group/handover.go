@@ -6,24 +6,29 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// handoverWait is how long members that have nothing to read wait for others to give partitions up: what a heartbeat would take by default.
+// handoverWait is how long members without partitions wait for other members to revoke theirs. It
+// equals the default heartbeat interval.
 const handoverWait = 3 * time.Second
 
-// handover is a generation of cooperative consumers that another is expected to follow (KIP-429): a partition that is to move is taken from its
-// reader in one generation, and given to the next reader in the one after.
+// handover is the state between the two generations of a cooperative rebalance (KIP-429). The first
+// generation revokes a partition from its owner, and the second assigns it to the new owner.
+// Without special handling:
+//  1. A owns two partitions and B joins. The leader assigns one to A and nothing to B.
+//  2. A revokes the other partition and rejoins immediately.
+//  3. B learns of the rebalance from its next heartbeat, seconds later. Until then the partition is
+//     not consumed.
 //
-//	A reads two partitions, and B joins. The leader assigns one of them to A, and nothing to B.
-//	A gives the other up, and joins again at once.
-//	B hears of that with its next heartbeat, seconds later. Until then nobody reads the partition.
-//
-// So B's SyncGroup, whose answer would give it nothing and take nothing, waits, and is told to join again when A does. Members that read
-// something are answered as always: sticky assignors believe what a member says that it has only if it has seen the last generation.
+// The coordinator therefore delays B's SyncGroup response, which would change nothing for B, and
+// fails it with REBALANCE_IN_PROGRESS when A rejoins. Members that own partitions are never
+// delayed, because sticky assignors trust a member's owned partitions only if it has seen the
+// latest generation.
 type handover struct {
-	unassigned map[*member]bool // members that have no partitions, and had none
-	until      time.Time        // zero: there is no handover
+	unassigned map[*member]bool // members that neither owned nor received partitions
+	until      time.Time        // zero if no handover is in progress
 }
 
-// detectHandover tells whether an assignment begins a handover: a member reads a partition that nobody is given.
+// detectHandover returns the handover that an assignment starts, or the zero value. A handover
+// starts if a member owns a partition that the assignment gives to no member.
 func (t classicOp) detectHandover(assignment func(*member) []byte) handover {
 	after := t.decodeOwners(assignment)
 	if after == nil {

@@ -11,19 +11,23 @@ import (
 )
 
 const (
-	// memberIDRequiredVersion is the JoinGroup version from which a new member is first given an id and has to come back with it
-	// (KIP-394), so that a client which gives up waiting leaves no member behind.
+	// memberIDRequiredVersion is the first JoinGroup version in which a new member must obtain an
+	// ID and then rejoin with it (KIP-394). A client that times out and retries then leaves no
+	// orphaned member.
 	memberIDRequiredVersion = 4
-	// skipAssignmentVersion is the version from which a leader can be told that the assignment stands (KIP-814).
+	// skipAssignmentVersion is the first JoinGroup version whose response can tell the leader to
+	// keep the current assignment (KIP-814).
 	skipAssignmentVersion = 9
-	// newMemberJoinTimeout is how long a member that joined for the first time is kept while it waits. It does not know its id
-	// yet, and so can neither send a heartbeat nor leave.
+	// newMemberJoinTimeout is how long a new member may wait for its first JoinGroup response. It
+	// may not know its ID yet, and then can neither heartbeat nor leave.
 	newMemberJoinTimeout = 5 * time.Minute
-	// minJoinExtension is the least time between two looks at a group of which nobody has joined: a rebalance time-out may be zero.
+	// minJoinExtension is the minimum extension of a join phase in which no member has rejoined. It
+	// prevents a busy loop if the rebalance timeout is zero.
 	minJoinExtension = time.Second
 )
 
-// Join is JoinGroup (G-1 to G-4). unique makes the id of a new member one that no other has.
+// Join handles JoinGroup (G-1 to G-4). The reply is a *kmsg.JoinGroupResponse and may come from a
+// later operation. idSuffix must be unique; it is used to build the ID of a new member.
 func (s *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, idSuffix string) Output {
 	session := millis(req.SessionTimeoutMillis)
 	reject := func(code moldau.Code) Output {
@@ -48,7 +52,7 @@ func (c *classicGroup) join(t *groupOp, to rsm.Ticket, client Client, req *kmsg.
 	}
 }
 
-// joinOp is a JoinGroup on its way.
+// joinOp handles one JoinGroup request for a classic group.
 type joinOp struct {
 	classicOp
 	to        rsm.Ticket
@@ -94,8 +98,9 @@ func (j *joinOp) run(idSuffix string) moldau.Code {
 	return moldau.None
 }
 
-// hasRoom reports whether the group may take who asks. While members join, those who came first have the places; else the
-// members that are there have them.
+// hasRoom reports whether the group's size limit admits the sender. During the join phase only
+// members that have rejoined count, so the first to rejoin stay. Otherwise all current members
+// count.
 func (j *joinOp) hasRoom() bool {
 	m := j.member(j.req.MemberID)
 	switch j.state {
@@ -113,10 +118,10 @@ func (j *joinOp) hasRoom() bool {
 	return m != nil || len(j.members) < j.cfg.MembersMax
 }
 
-// joinWithMemberID is a JoinGroup with the id of a member.
+// joinWithMemberID handles a request that carries the ID of a current or pending member.
 func (j *joinOp) joinWithMemberID() moldau.Code {
 	id := j.req.MemberID
-	if j.req.InstanceID == nil && j.removePendingMember(id) { // static members are promised none
+	if j.req.InstanceID == nil && j.removePendingMember(id) { // static members are never pending
 		j.addMember(id)
 		return moldau.None
 	}
@@ -129,12 +134,13 @@ func (j *joinOp) joinWithMemberID() moldau.Code {
 	case j.state == Empty:
 		return moldau.UnknownMemberID
 	case j.state == Completing && same, j.state == Stable && same && m.id != j.leader:
-		// Its answer was lost, or it asks for no reason: it hears once more of the generation that is (G-4).
+		// The member lost its response, or rejoined without a change. Return the current generation
+		// without a rebalance (G-4).
 		m.renewSession(j.now)
 		j.reply(j.to, j.joinResponse(m, j.state == Completing && m.id == j.leader))
 		return moldau.None
 	}
-	if j.state != Preparing { // then it was asked to join
+	if j.state != Preparing { // in Preparing, the rejoin is not a new trigger
 		j.recordTrigger(j.rejoinCause(m.protocols, j.protocols), m, j.req.Reason)
 	}
 	m.updateFromJoin(j.client, j.req)
@@ -143,7 +149,7 @@ func (j *joinOp) joinWithMemberID() moldau.Code {
 	return moldau.None
 }
 
-// addMember makes a new member.
+// addMember adds the sender as a new member and starts or continues a rebalance.
 func (j *joinOp) addMember(id string) {
 	m := &member{id: id, instance: j.req.InstanceID, isNew: true}
 	m.updateFromJoin(j.client, j.req)
@@ -156,22 +162,23 @@ func (j *joinOp) addMember(id string) {
 	if j.leader == "" {
 		j.leader = id
 	}
-	if j.initialRebalance { // perhaps more come
+	if j.initialRebalance { // more members may be starting
 		j.extendInitialDelay()
 	}
 	j.deferResponse(m)
 	j.startOrAdvanceRebalance()
 }
 
-// deferResponse keeps the answer back until all have joined. A client that asks again does so since it gave up the request before.
+// deferResponse holds the response until the join phase ends. An earlier JoinGroup from the same
+// member is failed, because the client has abandoned it.
 func (j *joinOp) deferResponse(m *member) {
 	j.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(moldau.RebalanceInProgress), MemberID: m.id, Generation: -1})
 	m.pendingJoin, m.joinVersion = j.to, j.req.Version
 	j.recordJoin(m)
 }
 
-// replaceStaticMember gives the place of a static member to its next incarnation, which gets another id. Who still uses the old one
-// is fenced. In a stable group whose protocol stays nothing else changes (KIP-345).
+// replaceStaticMember gives the restarted static member m a new member ID, which fences the old ID.
+// A stable group does not rebalance unless the selected protocol changes (KIP-345).
 func (j *joinOp) replaceStaticMember(m *member, id string) {
 	old, wasLeader := m.id, j.leader == m.id
 	j.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(moldau.FencedInstanceID), MemberID: old, Generation: -1})
@@ -201,14 +208,15 @@ func (j *joinOp) replaceStaticMember(m *member, id string) {
 	if wasLeader && j.req.Version >= skipAssignmentVersion {
 		r.SkipAssignment = true
 	} else if wasLeader {
-		r.LeaderID = old // so that it does not take itself for the leader and assign anew
+		r.LeaderID = old // keeps the client from acting as leader and reassigning
 	}
 	j.reply(j.to, r)
 }
 
-// joinResponse is what a member is told of the generation that is; asLeader adds who the others are.
+// joinResponse builds m's response for the current generation. The leader's response also lists the
+// members and their metadata.
 func (t classicOp) joinResponse(m *member, asLeader bool) *kmsg.JoinGroupResponse {
-	protocolType, protocol := t.protocolType, t.protocol // which the group changes while the answer is on its way
+	protocolType, protocol := t.protocolType, t.protocol // copies: the group may change before the response is encoded
 	r := &kmsg.JoinGroupResponse{Generation: t.generation, ProtocolType: &protocolType, Protocol: &protocol, LeaderID: t.leader, MemberID: m.id}
 	if asLeader {
 		for _, o := range t.members {
@@ -218,14 +226,15 @@ func (t classicOp) joinResponse(m *member, asLeader bool) *kmsg.JoinGroupRespons
 	return r
 }
 
-// removePendingMember forgets an id that was given out and reports whether there was one.
+// removePendingMember removes a pending member ID and reports whether it existed.
 func (t classicOp) removePendingMember(id string) bool {
 	n := len(t.pendingMembers)
 	t.pendingMembers = slices.DeleteFunc(t.pendingMembers, func(p pendingMember) bool { return p.id == id })
 	return len(t.pendingMembers) < n
 }
 
-// startOrAdvanceRebalance begins a rebalance, or sees whether the one under way has everybody.
+// startOrAdvanceRebalance starts a rebalance unless the group is already in the join phase, and
+// completes the join phase if it can.
 func (t classicOp) startOrAdvanceRebalance() {
 	if t.state == Preparing {
 		t.maybeCompleteJoin()
@@ -233,7 +242,7 @@ func (t classicOp) startOrAdvanceRebalance() {
 	}
 	for _, m := range t.members {
 		if m.pendingSync != rsm.NoTicket {
-			m.renewSession(t.now) // it could not speak while it waited
+			m.renewSession(t.now) // it could not heartbeat while blocked
 		}
 		t.failSync(m, moldau.RebalanceInProgress)
 		m.needsSync = false
@@ -249,16 +258,18 @@ func (t classicOp) startOrAdvanceRebalance() {
 	t.maybeCompleteJoin()
 }
 
-// extendInitialDelay has an initial rebalance wait for members that may be about to come: the initial delay from the last one that came on, where
-// Kafka waits it out and then once more if anybody came (G-2).
+// extendInitialDelay moves the end of an initial rebalance to the initial delay after the latest
+// join, up to maxJoinDeadline. Kafka instead waits out the delay and repeats it if any member
+// joined meanwhile (G-2).
 func (t classicOp) extendInitialDelay() {
 	if t.joinDeadline = t.now.Add(t.cfg.InitialDelay); t.joinDeadline.After(t.maxJoinDeadline) {
 		t.joinDeadline = t.maxJoinDeadline
 	}
 }
 
-// maybeCompleteJoin ends the joining if everybody is there. An initial rebalance waits out its delay, for there is no telling who else
-// is to come.
+// maybeCompleteJoin ends the join phase if all members have rejoined and no pending member is
+// awaited. An initial rebalance always waits for its deadline, because the number of members to
+// expect is unknown.
 func (t classicOp) maybeCompleteJoin() {
 	if t.initialRebalance && t.now.Before(t.joinDeadline) || t.awaitsPendingMember() {
 		return
@@ -271,7 +282,8 @@ func (t classicOp) maybeCompleteJoin() {
 	t.completeJoin()
 }
 
-// completeJoin begins the next generation with those who have joined. Dynamic members that have not are out; static ones stay.
+// completeJoin starts the next generation and sends the JoinGroup responses. Dynamic members that
+// have not rejoined are removed; static members stay.
 func (t classicOp) completeJoin() {
 	for _, m := range slices.Clone(t.members) {
 		if m.pendingJoin == rsm.NoTicket && !m.isStatic() {
@@ -280,7 +292,7 @@ func (t classicOp) completeJoin() {
 		}
 	}
 	if !t.ensureLeaderJoined() {
-		t.joinDeadline = t.now.Add(max(t.rebalanceTimeout(), minJoinExtension)) // only static members, and none is back yet
+		t.joinDeadline = t.now.Add(max(t.rebalanceTimeout(), minJoinExtension)) // only absent static members remain
 		t.initialRebalance = false
 		return
 	}
@@ -302,7 +314,8 @@ func (t classicOp) completeJoin() {
 	}
 }
 
-// ensureLeaderJoined sees to it that the leader is one who has joined; false where nobody has and members are left.
+// ensureLeaderJoined makes a member that has rejoined the leader, if the current leader has not. It
+// returns false if the group has members but none has rejoined.
 func (t classicOp) ensureLeaderJoined() bool {
 	if m := t.member(t.leader); len(t.members) == 0 || m != nil && m.pendingJoin != rsm.NoTicket {
 		return true

@@ -9,74 +9,80 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// Cause is why a group rebalances.
+// Cause is the reason for a rebalance.
 type Cause string
 
-// The causes, as metrics and the journal name them.
+// The values appear in metric labels and in the journal.
 const (
-	CauseJoin             Cause = "join"              // a member is new
-	CauseLeave            Cause = "leave"             // a member said that it goes
-	CauseRemoval          Cause = "removal"           // an administrator took a member out, or it is one too many
-	CauseSessionTimeout   Cause = "session-timeout"   // a member was not heard of
-	CauseRebalanceTimeout Cause = "rebalance-timeout" // a member kept the others waiting for too long
-	CauseSubscription     Cause = "subscription"      // a member subscribes to other topics
-	CauseAssignor         Cause = "assignor"          // a member offers other assignors
-	CauseRelease          Cause = "release"           // a member gave up partitions that others are to get
-	CauseTopics           Cause = "topics"            // topics came or went, or have more partitions; no member caused it
-	CauseProtocol         Cause = "protocol"          // the group changes to the classic protocol, which all members speak
-	CauseRequest          Cause = "request"           // a member asks for it, such as a leader that sees other partitions
+	CauseJoin             Cause = "join"              // a new member joined
+	CauseLeave            Cause = "leave"             // a member left
+	CauseRemoval          Cause = "removal"           // removed by an administrator or by the size limit
+	CauseSessionTimeout   Cause = "session-timeout"   // a member's session expired
+	CauseRebalanceTimeout Cause = "rebalance-timeout" // a member did not rejoin, sync or revoke in time
+	CauseSubscription     Cause = "subscription"      // a member changed its subscription
+	CauseAssignor         Cause = "assignor"          // a member changed its assignors
+	CauseRelease          Cause = "release"           // a member revoked partitions for other members
+	CauseTopics           Cause = "topics"            // subscribed topics were created, deleted or expanded
+	CauseProtocol         Cause = "protocol"          // the group was downgraded to the classic protocol
+	CauseRequest          Cause = "request"           // a member requested it, e.g. after a metadata change
 )
 
-// Rebalance is an entry of a group's journal: one time that the group was neither stable nor empty. It is an effect of
-// Groups, once when it begins and once when it has ended.
+// Rebalance is an entry in a group's rebalance journal. It covers one period in which the group was
+// neither stable nor empty. [Groups] emits it as an effect twice: when the rebalance begins and
+// when it ends.
 type Rebalance struct {
 	Group        string
-	Began, Ended time.Time // Ended is zero while it is under way
-	Generation   int32     // that it led to
-	Members      int       // in that
-	// Triggers are what caused it, and what came to it before it ended; the last of very many are not here.
+	Began, Ended time.Time // Ended is zero while in progress
+	Generation   int32     // resulting generation or group epoch
+	Members      int       // number of members in that generation
+	// Triggers holds the event that started the rebalance, followed by those that occurred during
+	// it, up to triggersMax.
 	Triggers []Trigger
-	// LastToJoin is whom the others waited for, and how long after the beginning it came.
+	// LastToJoin is the member that the others waited for, and LastJoined is how long after Began
+	// it joined.
 	LastToJoin MemberIdentity
 	LastJoined time.Duration
 
-	// Partitions is how many are assigned, and Moved how many of all have another owner than before; -1 where the group's
-	// protocol is not that of consumers.
+	// Partitions is the number of assigned partitions, and Moved is the number whose owner changed.
+	// Both are -1 if the assignments cannot be decoded, as in a group whose protocol type is not
+	// "consumer".
 	Partitions, Moved int
-	Moves             []Move  // some of them
-	Pauses            []Pause // the longest
-	// TotalPause is the sum over partitions of the time that nobody read them.
+	Moves             []Move  // at most movesMax
+	Pauses            []Pause // the longest pauses
+	// TotalPause is the time for which partitions were not consumed, summed over partitions.
 	TotalPause time.Duration
 }
 
-// Trigger is something that a group has to rebalance for.
+// Trigger is an event that requires a rebalance.
 type Trigger struct {
 	At     time.Time
 	Cause  Cause
 	Member MemberIdentity
-	Reason string // in the words of the client (KIP-800), or empty
+	Reason string // supplied by the client (KIP-800); may be empty
 }
 
-// MemberIdentity is a member as a person may know it.
+// MemberIdentity identifies a member to an operator.
 type MemberIdentity struct {
-	Member, Instance string // Instance is empty where the member is not static
+	Member, Instance string // Instance is empty for a dynamic member
 	Client
 }
 
-// Move is a partition that went from one owner to another, each a member id or an instance id; empty: nobody.
+// Move is a change of a partition's owner. From and To are member IDs or instance IDs; empty means
+// unassigned.
 type Move struct {
 	Partition moldau.TopicPartition
 	From, To  string
 }
 
-// Pause is partitions that nobody read, since their owner had let them go or was gone, until the members had their assignment.
+// Pause is a period in which partitions were not consumed. It lasts from when their owner revoked
+// them or disappeared until they were assigned again.
 type Pause struct {
-	Member     MemberIdentity // who had them
+	Member     MemberIdentity // the previous owner
 	Partitions int
 	Duration   time.Duration
 }
 
-// What an entry has at most of each list, and of what a client says.
+// Limits on the lists in a Rebalance and on the client-supplied reason.
 const (
 	triggersMax    = 10
 	movesMax       = 50
@@ -84,26 +90,27 @@ const (
 	reasonBytesMax = 200
 )
 
-// activeRebalance is a rebalance under way.
+// activeRebalance collects the journal entry of a rebalance in progress.
 type activeRebalance struct {
 	entry       Rebalance
 	before      owners
-	ownedBefore map[string]int // partitions of each owner before
+	ownedBefore map[string]int // partition count by owner at the start
 	paused      []pausedPartitions
-	unowned     map[topicIDPartition]pausedPartitions // of a group of consumers: each partition that nobody has
+	unowned     map[topicIDPartition]pausedPartitions // consumer groups only: revoked and not yet reassigned
 }
 
-// pausedPartitions is a member's partitions while nobody reads them.
+// pausedPartitions counts the partitions of one member that have not been consumed since a given
+// time.
 type pausedPartitions struct {
 	owner      MemberIdentity
 	partitions int
 	since      time.Time
 }
 
-// owners is who has which partition, by the name of the owner.
+// owners maps each partition to its owner's name; see MemberIdentity.name.
 type owners map[moldau.TopicPartition]string
 
-// name is what an owner is known by, also when its client has started again.
+// name returns the instance ID, which is stable across client restarts, or else the member ID.
 func (w MemberIdentity) name() string {
 	if w.Instance != "" {
 		return w.Instance
@@ -111,7 +118,8 @@ func (w MemberIdentity) name() string {
 	return w.Member
 }
 
-// newActiveRebalance begins an entry. already is partitions that nobody reads already.
+// newActiveRebalance starts a journal entry. paused lists the partitions that are already not being
+// consumed.
 func newActiveRebalance(group string, now time.Time, before owners, paused []pausedPartitions) *activeRebalance {
 	u := &activeRebalance{entry: Rebalance{Group: group, Began: now}, before: before, ownedBefore: map[string]int{}, paused: paused, unowned: map[topicIDPartition]pausedPartitions{}}
 	for _, name := range before { // order does not matter: they are counted
@@ -120,7 +128,6 @@ func newActiveRebalance(group string, now time.Time, before owners, paused []pau
 	return u
 }
 
-// addTrigger notes what the group has to rebalance for.
 func (u *activeRebalance) addTrigger(t Trigger) {
 	if len(u.entry.Triggers) < triggersMax {
 		t.Reason = t.Reason[:min(len(t.Reason), reasonBytesMax)]
@@ -128,20 +135,22 @@ func (u *activeRebalance) addTrigger(t Trigger) {
 	}
 }
 
-// recordJoin notes that a member has come and still reads some partitions.
+// recordJoin records that a member has rejoined and still owns stillOwned partitions. Its other
+// partitions are paused from now on.
 func (u *activeRebalance) recordJoin(now time.Time, member MemberIdentity, stillOwned int) {
 	u.entry.LastToJoin, u.entry.LastJoined = member, now.Sub(u.entry.Began)
 	u.startPause(member, u.ownedBefore[member.name()]-stillOwned, now)
 }
 
-// startPause notes that nobody reads some partitions of a member any more.
+// startPause records that some of a member's partitions are no longer consumed. Only the first call
+// for a member counts.
 func (u *activeRebalance) startPause(member MemberIdentity, partitions int, since time.Time) {
 	if partitions > 0 && !slices.ContainsFunc(u.paused, func(i pausedPartitions) bool { return i.owner.name() == member.name() }) {
 		u.paused = append(u.paused, pausedPartitions{member, partitions, since})
 	}
 }
 
-// finish completes the entry: partitions have the owners in after, nil where that is not known.
+// finish returns the completed entry. after holds the new owners, or is nil if they are unknown.
 func (u *activeRebalance) finish(now time.Time, after owners) Rebalance {
 	e := u.entry
 	e.Ended = now
@@ -152,7 +161,7 @@ func (u *activeRebalance) finish(now time.Time, after owners) Rebalance {
 		e.Partitions, e.Moved = len(after), len(moves)
 		e.Moves = slices.Clone(moves[:min(len(moves), movesMax)])
 	}
-	if e.Members == 0 { // nobody reads them from now on either
+	if e.Members == 0 { // an empty group never resumes consuming
 		return e
 	}
 	for _, i := range u.paused {
@@ -165,7 +174,7 @@ func (u *activeRebalance) finish(now time.Time, after owners) Rebalance {
 	return e
 }
 
-// diffOwners is the partitions that have another owner after than before.
+// diffOwners returns the partitions whose owner differs between before and after, sorted.
 func diffOwners(before, after owners) (moves []Move) {
 	for at, from := range before { // order does not matter: they are sorted below
 		if to := after[at]; to != from {

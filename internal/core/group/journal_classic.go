@@ -11,7 +11,8 @@ import (
 
 func (m *member) identity() MemberIdentity { return MemberIdentity{m.id, deref(m.instance), m.client} }
 
-// recordTrigger notes in the journal what the group has to rebalance for. It comes before the change itself.
+// recordTrigger adds a trigger to the journal, starting an entry if necessary. The caller must call
+// it before modifying the group, so that the entry captures the previous owners.
 func (t classicOp) recordTrigger(cause Cause, m *member, reason *string) {
 	began := t.rebalance == nil
 	if began {
@@ -24,7 +25,8 @@ func (t classicOp) recordTrigger(cause Cause, m *member, reason *string) {
 	}
 }
 
-// recordJoin notes that a member has joined, and with it let go of the partitions that it does not name.
+// recordJoin records that m has joined, and so has revoked the partitions that its subscription
+// does not list as owned.
 func (t classicOp) recordJoin(m *member) {
 	if t.rebalance != nil {
 		_, ownedCount := t.decodeSubscription(m.protocols)
@@ -32,16 +34,18 @@ func (t classicOp) recordJoin(m *member) {
 	}
 }
 
-// recordDeparture is upset by a member that goes, and whose partitions nobody has read since.
+// recordDeparture is recordTrigger for a member that is being removed. Its partitions count as
+// paused from since.
 func (t classicOp) recordDeparture(m *member, cause Cause, reason *string, since time.Time) {
 	t.recordTrigger(cause, m, reason)
 	t.rebalance.startPause(m.identity(), t.rebalance.ownedBefore[m.identity().name()], since)
 }
 
-// finishJournalEntry ends the entry of the journal; assignment is what each member has now.
+// finishJournalEntry completes and emits the journal entry. assignment returns each member's new
+// assignment.
 func (t classicOp) finishJournalEntry(assignment func(*member) []byte) {
 	if t.rebalance == nil {
-		return // the group was loaded in the middle of it
+		return // the group was loaded during the rebalance
 	}
 	u, after := t.rebalance, t.decodeOwners(assignment)
 	t.rebalance = nil
@@ -50,7 +54,8 @@ func (t classicOp) finishJournalEntry(assignment func(*member) []byte) {
 	if after == nil {
 		return
 	}
-	// Members that assign cooperatively take a partition away in one generation, and give it to another member in the next.
+	// A cooperative assignor revokes a partition in one generation and reassigns it in the next, so
+	// the pause carries over to the next entry.
 	revoked := map[string]int{}
 	for at, name := range u.before { // order does not matter: they are counted
 		if after[at] == "" {
@@ -64,8 +69,9 @@ func (t classicOp) finishJournalEntry(assignment func(*member) []byte) {
 	}
 }
 
-// decodeOwners reads who has what; nil where that cannot be read. What members tell each other is looked at for the journal and to see
-// a handover coming; it is passed on as it is, whatever it says (G-6).
+// decodeOwners returns the owner of each partition, or nil if the assignments cannot be decoded.
+// The coordinator decodes them only for the journal and to detect a handover; it always forwards
+// them unchanged (G-6).
 func (t classicOp) decodeOwners(assignment func(*member) []byte) owners {
 	if t.protocolType != consumerProtocolType {
 		return nil
@@ -87,7 +93,8 @@ func (t classicOp) decodeOwners(assignment func(*member) []byte) owners {
 	return o
 }
 
-// decodeSubscription is what a consumer says with its first protocol.
+// decodeSubscription decodes the metadata of the first protocol and counts the partitions that it
+// lists as owned. It returns zero values if decoding fails.
 func (t classicOp) decodeSubscription(list []protocol) (s kmsg.ConsumerMemberMetadata, ownedCount int) {
 	if t.protocolType != consumerProtocolType || len(list) == 0 || s.ReadFrom(list[0].metadata) != nil {
 		return kmsg.ConsumerMemberMetadata{}, 0
@@ -98,7 +105,7 @@ func (t classicOp) decodeSubscription(list []protocol) (s kmsg.ConsumerMemberMet
 	return s, ownedCount
 }
 
-// rejoinCause is why a member that joins again upsets the group.
+// rejoinCause infers why a member rejoined by comparing its old and new protocols.
 func (t classicOp) rejoinCause(before, after []protocol) Cause {
 	if !slices.EqualFunc(before, after, func(a, b protocol) bool { return a.name == b.name }) {
 		return CauseAssignor

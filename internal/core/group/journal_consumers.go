@@ -7,7 +7,6 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// identity is a consumer as a person may know it.
 func (m *consumer) identity() MemberIdentity {
 	w := MemberIdentity{Member: m.id}
 	if m.ConsumerMember != nil {
@@ -16,17 +15,18 @@ func (m *consumer) identity() MemberIdentity {
 	return w
 }
 
-// memberExpiry is why a consumer was given up, and since when it was not heard of.
+// memberExpiry holds why a member timed out, and since when its partitions count as paused.
 type memberExpiry struct {
 	cause Cause
 	since time.Time
 }
 
-// updateConsumerJournal keeps the journal of a group of consumers. It compares the group as it was before the turn with what it becomes, so that it sees
-// every change, whatever led to it. A rebalance lasts from a new epoch until all members have what they are to have.
+// updateConsumerJournal maintains the journal of a consumer group. It compares the state before and
+// after the operation, so individual handlers need not report changes. A rebalance lasts from a
+// group epoch bump until all members have reached their target assignment.
 func (t *groupOp) updateConsumerJournal() {
 	if t.updated == nil || len(t.out.Records) == 0 {
-		return // nothing changes, or the request was refused
+		return // nothing changed, or the request was rejected
 	}
 	before, after := t.consumerGroup, t.updated
 	if before == nil {
@@ -36,7 +36,7 @@ func (t *groupOp) updateConsumerJournal() {
 	if after.epoch > before.epoch {
 		t.recordEpochBump(before, after, changed)
 	}
-	if t.rebalance == nil || !after.exists() { // in a group that becomes a classic one the rebalance goes on
+	if t.rebalance == nil || !after.exists() { // after a downgrade, the classic group continues the entry
 		return
 	}
 	for _, id := range changed {
@@ -53,7 +53,8 @@ func (t *groupOp) updateConsumerJournal() {
 	}
 }
 
-// changedMembers lists the ids of members that are new, gone, or not what they were.
+// changedMembers returns the sorted IDs of members that were added, removed or modified. Members
+// are immutable, so comparing pointers is enough.
 func changedMembers(before, after *consumerGroup) (ids []string) {
 	for id, m := range after.members { // order does not matter: they are sorted below
 		if before.members[id] != m {
@@ -69,12 +70,13 @@ func changedMembers(before, after *consumerGroup) (ids []string) {
 	return ids
 }
 
-// recordEpochBump notes why an epoch began.
+// recordEpochBump adds the triggers of a new group epoch to the journal, starting an entry if
+// necessary.
 func (t *groupOp) recordEpochBump(before, after *consumerGroup, changed []string) {
 	began := t.rebalance == nil
 	if began {
 		owners := t.consumerOwners(before)
-		if len(t.classicGroup.members) > 0 { // it was a classic group
+		if len(t.classicGroup.members) > 0 { // the group is being upgraded from classic
 			owners = t.classicOp().decodeOwners((*member).currentAssignment)
 		}
 		t.rebalance = newActiveRebalance(t.id, t.now, owners, nil)
@@ -101,13 +103,12 @@ func (t *groupOp) recordEpochBump(before, after *consumerGroup, changed []string
 	}
 }
 
-// topicIDPartition is a partition by the id of its topic.
 type topicIDPartition struct {
 	topic     moldau.TopicID
 	partition int32
 }
 
-// recordRevoked notes partitions that a member does not have any more: nobody reads them.
+// recordRevoked starts a pause for each partition that the member no longer owns.
 func (t *groupOp) recordRevoked(old, next *consumer) {
 	since := t.now
 	if old != nil && next == nil && !t.expired[old.id].since.IsZero() {
@@ -120,7 +121,8 @@ func (t *groupOp) recordRevoked(old, next *consumer) {
 	})
 }
 
-// recordAcquired notes partitions that a member gets, and that it was the last one so far to have all that it is to have.
+// recordAcquired ends the pause of each partition that the member has acquired. If the member has
+// reached its target, it becomes the entry's LastToJoin.
 func (t *groupOp) recordAcquired(old, next *consumer) {
 	next.forEachOwned(func(s topicIDPartition) {
 		if i, ok := t.rebalance.unowned[s]; ok && !old.owns(s) {
@@ -133,13 +135,14 @@ func (t *groupOp) recordAcquired(old, next *consumer) {
 	}
 }
 
-// forEachOwned calls fn for every partition that the member has, or has to give up; m may be nil.
+// forEachOwned calls fn for every partition that is assigned to m or pending revocation. m may be
+// nil.
 func (m *consumer) forEachOwned(fn func(topicIDPartition)) {
 	if m == nil {
 		return
 	}
 	for _, h := range []partitionEpochs{m.assigned, m.revoking} {
-		for topic, partitions := range h { // order does not matter: partitions do not concern one another
+		for topic, partitions := range h { // order does not matter: partitions are independent
 			for p := range partitions { // order does not matter: likewise
 				fn(topicIDPartition{topic, p})
 			}
@@ -156,7 +159,7 @@ func (m *consumer) owns(s topicIDPartition) bool {
 	return assigned || revoking
 }
 
-// addPause adds a partition that nobody read for a while to those that the member had.
+// addPause records that one partition, previously owned by owner, was not consumed for d.
 func (u *activeRebalance) addPause(owner MemberIdentity, d time.Duration) {
 	if d <= 0 {
 		return
@@ -172,7 +175,7 @@ func (u *activeRebalance) addPause(owner MemberIdentity, d time.Duration) {
 	u.entry.TotalPause += d
 }
 
-// consumerOwners is who has which partition of the topics that are there.
+// consumerOwners returns the owner of each partition, omitting deleted topics.
 func (t *groupOp) consumerOwners(c *consumerGroup) owners {
 	o := owners{}
 	for id, partitions := range c.owners { // order does not matter: into a map

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// formatJournal prints the rebalances of a group that have begun or ended since the last look.
+// formatJournal formats the group's rebalances that began or ended since the last call.
 func (s *harness) formatJournal(group string) string {
 	var out strings.Builder
 	for _, r := range s.journal {

@@ -16,11 +16,12 @@ type lookup struct {
 	at    time.Time
 }
 
-// lookups are in the order of their times. They are not part of a group: to ask for one does not make it.
+// lookups are in the order of their times. They are not part of a group: to ask for one does not
+// make it.
 type lookups []lookup
 
-// LookedUp tells that a client has asked for the coordinator of a group, which is the first that is seen of a new member. The reply is
-// an empty struct.
+// LookedUp tells that a client has asked for the coordinator of a group, which is the first that is
+// seen of a new member. The reply is an empty struct.
 func (s *Groups) LookedUp(now time.Time, to rsm.Ticket, id string) Output {
 	if s.lookups.expire(now); len(s.lookups) < lookupsMax {
 		s.lookups = append(s.lookups, lookup{id, now})

@@ -10,35 +10,37 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// Client is who sends a request.
+// Client identifies the sender of a request by its client ID and host.
 type Client struct{ ID, Host string }
 
 // member is a member of a classic group.
 type member struct {
 	id       string
-	instance *string // of a static member (KIP-345)
+	instance *string // group.instance.id of a static member (KIP-345), or nil
 	client   Client
 
 	sessionTimeout, rebalanceTimeout time.Duration
-	protocols                        []protocol // in the order of its preference
+	protocols                        []protocol // in order of preference
 	assignment                       []byte
 
-	// expires is when it is given up unless it is heard of, or waits for an answer of ours.
+	// expires is the session deadline. It is not enforced while the member awaits a response,
+	// unless the member is new.
 	expires     time.Time
-	pendingJoin rsm.Ticket // its JoinGroup that waits
+	pendingJoin rsm.Ticket // the JoinGroup that awaits a response
 	joinVersion int16      // the version of that request
-	pendingSync rsm.Ticket // its SyncGroup that waits
-	needsSync   bool       // it has to send SyncGroup in this generation
-	isNew       bool       // it joined for the first time and has not heard of it
+	pendingSync rsm.Ticket // the SyncGroup that awaits a response
+	needsSync   bool       // has not sent SyncGroup in this generation
+	isNew       bool       // has not received its first JoinGroup response
 }
 
-// protocol is a way to assign that a member offers, with what it has to say for that.
+// protocol is an assignment strategy that a member supports, with its opaque metadata (for
+// consumers, the subscription).
 type protocol struct {
 	name     string
 	metadata []byte
 }
 
-// protocolsOf is what a JoinGroup offers; of several with one name the first.
+// protocolsOf returns the protocols of req. Of duplicate names it keeps the first.
 func protocolsOf(req *kmsg.JoinGroupRequest) []protocol {
 	list, seen := make([]protocol, 0, len(req.Protocols)), map[string]bool{}
 	for _, p := range req.Protocols {
@@ -53,12 +55,12 @@ func equalProtocols(a, b []protocol) bool {
 	return slices.EqualFunc(a, b, func(a, b protocol) bool { return a.name == b.name && bytes.Equal(a.metadata, b.metadata) })
 }
 
-// updateFromJoin makes the member what a JoinGroup says.
+// updateFromJoin sets the member's client, timeouts and protocols from a JoinGroup request.
 func (m *member) updateFromJoin(c Client, req *kmsg.JoinGroupRequest) {
 	m.client = c
 	m.sessionTimeout = millis(req.SessionTimeoutMillis)
 	m.rebalanceTimeout = millis(req.RebalanceTimeoutMillis)
-	if req.Version == 0 { // which has no field for it (G-2)
+	if req.Version == 0 { // version 0 has no rebalance timeout (G-2)
 		m.rebalanceTimeout = m.sessionTimeout
 	}
 	m.protocols = protocolsOf(req)
@@ -68,17 +70,17 @@ func millis(ms int32) time.Duration { return time.Duration(ms) * time.Millisecon
 
 func (m *member) currentAssignment() []byte { return m.assignment }
 
-// renewSession notes that the member was heard of.
 func (m *member) renewSession(now time.Time) { m.expires = now.Add(m.sessionTimeout) }
 
-// isAwaitingResponse reports whether an answer to the member is held back, so that it cannot be expected to speak.
+// isAwaitingResponse reports whether the member is blocked in JoinGroup or SyncGroup, and so cannot
+// be expected to send heartbeats.
 func (m *member) isAwaitingResponse() bool {
 	return m.pendingJoin != rsm.NoTicket || m.pendingSync != rsm.NoTicket
 }
 
 func (m *member) isStatic() bool { return m.instance != nil }
 
-// metadata is what the member says for a protocol.
+// metadata returns the member's metadata for the named protocol, or nil.
 func (m *member) metadata(name string) []byte {
 	for _, p := range m.protocols {
 		if p.name == name {
@@ -88,7 +90,8 @@ func (m *member) metadata(name string) []byte {
 	return nil
 }
 
-// vote is the protocol that the member likes best among those that all support.
+// vote returns the member's most preferred protocol among those that every member supports.
+// supporters counts the members that support each protocol.
 func (m *member) vote(supporters map[string]int, memberCount int) string {
 	for _, p := range m.protocols {
 		if supporters[p.name] == memberCount {
@@ -106,8 +109,8 @@ func (m *member) toRecord(protocol string, assignment []byte) kmsg.GroupMetadata
 	return v
 }
 
-// replay makes the member what a record says of it. Of the protocols only the chosen one was written down; one that is here
-// already keeps what else it offers.
+// replay updates the member from its entry in a group record. The record holds only the chosen
+// protocol, so a member that is already in memory keeps its other protocols.
 func (m *member) replay(v *kmsg.GroupMetadataValueMember, chosen string) {
 	m.instance, m.client = v.InstanceID, Client{v.ClientID, v.ClientHost}
 	m.rebalanceTimeout, m.sessionTimeout = millis(v.RebalanceTimeoutMillis), millis(v.SessionTimeoutMillis)

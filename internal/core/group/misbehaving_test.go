@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// TestMisbehavingClients has clients of both protocols keep no rule: they take the ids of one another, change their protocol, and say what
-// cannot be read. Whatever they are told, the group is what its records say, and once they are silent it ends. A failure prints its story
-// in the words of TestScripts.
+// TestMisbehavingClients sends random requests of both protocols that reuse other members' IDs,
+// switch protocols and carry malformed metadata. The state must always match the log, and the group
+// must be deletable once the clients stop. A failure prints a script in the syntax of TestScripts.
 func TestMisbehavingClients(t *testing.T) {
 	seeds := uint64(600)
 	if testing.Short() {
@@ -22,7 +22,7 @@ func TestMisbehavingClients(t *testing.T) {
 	}
 }
 
-// requestFuzzer is the clients of the group g.
+// requestFuzzer generates random requests for the group "g".
 type requestFuzzer struct {
 	*harness
 	rng        *rand.Rand
@@ -36,11 +36,11 @@ func (u *requestFuzzer) runSeed(seed uint64) {
 			u.t.Logf("seed %d:\n%s", seed, &u.transcript)
 		}
 	}()
-	u.compareEvery = 1 << 30 // logs that were compacted take too long for each step
+	u.compareEvery = 1 << 30 // checking compacted logs at every step is too slow
 	u.runCommand("set delay=" + u.pick("0s", "0s", "1s") + " pause=" + u.pick("0s", "1s"))
 	u.runCommand("topic t 3")
 	u.runCommand("topic u 2")
-	classic := u.rng.IntN(5) // of 4 requests: some walks are of one protocol
+	classic := u.rng.IntN(5) // classic requests out of 4; some runs use one protocol
 	for range 5 + u.rng.IntN(35) {
 		switch {
 		case u.rng.IntN(6) == 0:
@@ -64,7 +64,8 @@ func (u *requestFuzzer) runCommand(command string) {
 
 func (u *requestFuzzer) pick(words ...string) string { return words[u.rng.IntN(len(words))] }
 
-// randomSender is a member, one that was promised an id, or a stranger; as is mostly its own instance.
+// randomSender picks a member, a pending member or an unknown ID. as is an instance ID option,
+// usually the member's own.
 func (u *requestFuzzer) randomSender() (id string, epoch int32, as string) {
 	type sender struct {
 		id       string
@@ -121,7 +122,7 @@ func (u *requestFuzzer) consumerRequest() string {
 	return fmt.Sprintf("beat g %s %d %s %s", id, epoch, as, u.pick("", "has=", "has=t-0,t-9", subscription))
 }
 
-// otherCommand is what is of neither protocol.
+// otherCommand returns a random command that belongs to neither membership protocol.
 func (u *requestFuzzer) otherCommand() string {
 	id, epoch, _ := u.randomSender()
 	return u.pick("wait 200ms", "wait 2s", "wait 7s", "wait 40s", "topic t 0", "topic t 5", "delete g", "look g", "describe g", "forget g t-0",
@@ -129,7 +130,7 @@ func (u *requestFuzzer) otherCommand() string {
 		fmt.Sprintf("commit g %s %d t-0=1", id, epoch))
 }
 
-// checkInvariants sees to what holds after each request.
+// checkInvariants checks the invariants that must hold after every request.
 func (u *requestFuzzer) checkInvariants() {
 	u.compareWith(u.loadAll())
 	g, instances := u.m.getOrNew("g"), map[string]int{}
@@ -141,28 +142,29 @@ func (u *requestFuzzer) checkInvariants() {
 	}
 	if g.consumerGroup != nil {
 		if len(g.classicGroup.members) > 0 {
-			u.t.Fatal("the group is of both kinds")
+			u.t.Fatal("the group has both classic and consumer state")
 		}
 		for _, m := range g.consumerGroup.sortedMembers() {
 			instances[deref(m.Instance)]++
 		}
 	}
 	if instances["x"] > 1 || instances["y"] > 1 {
-		u.t.Fatalf("an instance is several members: %v", instances)
+		u.t.Fatalf("several members share an instance ID: %v", instances)
 	}
 }
 
 var ticketOfReply = regexp.MustCompile(`(?m)^\d+ ←`)
 
-// checkCleanup has all be silent. The stage fails where something is due again and again.
+// checkCleanup lets all members time out, and checks that the group can be deleted and that every
+// request got one response. The wait fails on a busy loop.
 func (u *requestFuzzer) checkCleanup() {
 	u.runCommand("wait 8m")
 	u.runCommand("delete g")
 	if len(u.m.byID)+len(u.loadAll().byID) > 0 {
-		u.t.Fatal("the group does not end")
+		u.t.Fatal("the group still exists after deletion")
 	}
 	if n := len(ticketOfReply.FindAllString(u.transcript.String(), -1)); n != int(u.tickets) {
-		u.t.Fatalf("%d answers to %d requests", n, u.tickets)
+		u.t.Fatalf("%d responses to %d requests", n, u.tickets)
 	}
 	u.checkResponsesUnchanged()
 }

@@ -11,21 +11,21 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// offsets is what a group has committed.
+// offsets holds a group's committed offsets.
 type offsets struct {
 	byPartition map[moldau.TopicPartition]Offset
-	pending     map[moldau.ProducerID]map[moldau.TopicPartition]Offset // by the transaction with whose end they count
+	pending     map[moldau.ProducerID]map[moldau.TopicPartition]Offset // offsets of open transactions
 }
 
 // Offset is a committed position in a partition.
 type Offset struct {
-	Next       moldau.Offset // the record that the group reads next
+	Next       moldau.Offset // the next offset to consume
 	Epoch      moldau.LeaderEpoch
 	Metadata   string
-	CommitTime time.Time // of the commit
-	Expires    time.Time // where the commit came with a retention time of its own; else zero
+	CommitTime time.Time
+	Expires    time.Time // zero unless the commit specified a retention time
 
-	recordOffset moldau.Offset // where its record is
+	recordOffset moldau.Offset // position of the commit's record in __consumer_offsets
 }
 
 func (o *offsets) replay(tp moldau.TopicPartition, v *kmsg.OffsetCommitValue, record moldau.Offset) {
@@ -44,11 +44,11 @@ func (o *offsets) set(tp moldau.TopicPartition, c Offset) {
 	o.byPartition[tp] = c
 }
 
-// offsetOf is what a record says.
+// offsetOf converts the value of an offset commit record at the given log offset.
 func offsetOf(v *kmsg.OffsetCommitValue, record moldau.Offset) Offset {
 	c := Offset{recordOffset: record, Next: moldau.Offset(v.Offset), Epoch: moldau.LeaderEpoch(v.LeaderEpoch), Metadata: v.Metadata, CommitTime: time.UnixMilli(v.CommitTimestamp)}
 	if v.Version < offsetValueVersion {
-		c.Epoch = moldau.NoEpoch // which older values cannot say
+		c.Epoch = moldau.NoEpoch // older versions have no leader epoch
 	}
 	if v.Version == offsetExpiryVersion && v.ExpireTimestamp >= 0 {
 		c.Expires = time.UnixMilli(v.ExpireTimestamp)
@@ -56,15 +56,16 @@ func offsetOf(v *kmsg.OffsetCommitValue, record moldau.Offset) Offset {
 	return c
 }
 
-// hasAny reports whether there is an offset, or one that may come to count.
+// hasAny reports whether the group has a committed or pending offset.
 func (o *offsets) hasAny() bool { return len(o.byPartition) > 0 || len(o.pending) > 0 }
 
-// hasTopic reports whether there is an offset in the topic, or one that may come to count.
+// hasTopic reports whether the group has a committed or pending offset for the topic.
 func (o *offsets) hasTopic(topic string) bool {
 	return slices.ContainsFunc(o.allPartitions(), func(at moldau.TopicPartition) bool { return at.Topic == topic })
 }
 
-// committedPartitions lists the partitions by topic and number.
+// committedPartitions returns the partitions that have a committed offset, ordered by topic and
+// index.
 func (o *offsets) committedPartitions() []moldau.TopicPartition {
 	list := make([]moldau.TopicPartition, 0, len(o.byPartition))
 	for at := range o.byPartition { // order does not matter: they are sorted below
@@ -78,14 +79,14 @@ func comparePartitions(a, b moldau.TopicPartition) int {
 	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
-// Commit is an OffsetCommit whose topics were resolved.
+// Commit is an OffsetCommit or TxnOffsetCommit request whose topics have been resolved.
 type Commit struct {
 	Group, Member string
 	Instance      *string
 	Generation    int32
 	Version       int16         // of the request
-	Retention     time.Duration // of these offsets alone (versions 2 to 4); negative: as the broker has it
-	Transactional bool          // a transaction (TxnOffsetCommit)
+	Retention     time.Duration // versions 2 to 4 only; negative selects the broker's default
+	Transactional bool          // the request is a TxnOffsetCommit
 	Offsets       []CommitOffset
 }
 
@@ -98,22 +99,24 @@ func (c *Commit) acceptsGroupErrors() bool {
 	return c.Version >= 9
 }
 
-// CommitOffset is one position in a Commit.
+// CommitOffset is the offset to commit for one partition.
 type CommitOffset struct {
 	Partition moldau.TopicPartition
-	Topic     moldau.TopicID // of At
+	Topic     moldau.TopicID // ID of the partition's topic
 	Next      moldau.Offset
 	Epoch     moldau.LeaderEpoch
 	Metadata  string
-	// Timestamp is the commit time that the client gave (OffsetCommit v1). It is unset unless positive.
+	// Timestamp is the commit time that the client gave (OffsetCommit v1). It is unset unless
+	// positive.
 	Timestamp moldau.Timestamp
 }
 
-// commitNameBytesMax bounds the names in the records of one commit. A request has those of group and topic once and each record has them
-// again, so that a megabyte could become gigabytes. It is enough for 100,000 partitions with 160 characters.
+// commitNameBytesMax limits the total size of the group and topic names in the records of one
+// commit. A request holds each name once but every record repeats it, so a megabyte could expand to
+// gigabytes. The limit allows 100,000 partitions with 160 characters each.
 const commitNameBytesMax = 16 << 20
 
-// checkSize refuses a commit whose records would be out of all proportion.
+// checkSize rejects a commit that exceeds commitNameBytesMax.
 func (c *Commit) checkSize() moldau.Code {
 	size := 0
 	for i := range c.Offsets {
@@ -124,13 +127,14 @@ func (c *Commit) checkSize() moldau.Code {
 	return moldau.None
 }
 
-// CommitOffsets takes positions. The reply is a code for each, a []moldau.Code (G-8, G-9).
+// CommitOffsets handles OffsetCommit and TxnOffsetCommit. The reply is a []moldau.Code with one
+// code per element of c.Offsets (G-8, G-9).
 func (s *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
 	return s.runOp(s.getOrNew(c.Group), now, func(t *groupOp) {
 		t.out.NonAtomic = true
 		codes := make([]moldau.Code, len(c.Offsets))
 		t.out.Records = slices.Grow(t.out.Records, len(c.Offsets))
-		records, values := make([]OffsetCommitRecord, len(c.Offsets)), make([]kmsg.OffsetCommitValue, len(c.Offsets)) // not two allocations for each
+		records, values := make([]OffsetCommitRecord, len(c.Offsets)), make([]kmsg.OffsetCommitValue, len(c.Offsets)) // avoids two allocations per offset
 		commitErr := cmp.Or(t.membership().validateCommit(t, c), c.checkSize())
 		for i, o := range c.Offsets {
 			switch {
@@ -163,7 +167,8 @@ func (t *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitVal
 	return v
 }
 
-// validateCommit takes a commit for a sign of life. Which offsets there are makes no difference.
+// validateCommit checks the sender's membership; the partitions do not matter in a classic group. A
+// valid non-transactional commit also renews the member's session.
 func (c *classicGroup) validateCommit(t *groupOp, commit *Commit) moldau.Code {
 	return t.classicOp().checkCommit(commit)
 }
@@ -172,7 +177,7 @@ func (t classicOp) checkCommit(c *Commit) moldau.Code {
 	if !t.group.exists() {
 		switch {
 		case c.Generation < 0:
-			return moldau.None // a group of offsets alone begins
+			return moldau.None // creates a group that only stores offsets
 		case c.acceptsGroupErrors():
 			return moldau.GroupIDNotFound
 		}
@@ -185,7 +190,7 @@ func (t classicOp) checkCommit(c *Commit) moldau.Code {
 		return moldau.None
 	}
 	if c.Generation < 0 && c.Member == "" && c.Instance == nil {
-		return moldau.UnknownMemberID // only members commit for a group that has some
+		return moldau.UnknownMemberID // only members may commit to a non-empty group
 	}
 	m, code := t.validateMember(c.Member, c.Instance)
 	switch {
@@ -200,18 +205,21 @@ func (t classicOp) checkCommit(c *Commit) moldau.Code {
 	return moldau.None
 }
 
-// Fetch is an OffsetFetch for one group: the offsets of Partitions, or all.
+// Fetch is an OffsetFetch request for one group. All selects every committed offset instead of
+// Partitions.
 type Fetch struct {
 	Group      string
 	All        bool
-	Stable     bool // no offset that an open transaction may replace (KIP-447)
+	Stable     bool // reject offsets that an open transaction may replace (KIP-447)
 	Partitions []moldau.TopicPartition
-	// Member and Epoch are who asks, for groups of consumers (KIP-848); nil and -1 where nobody says.
+	// Member and Epoch identify the sender in a consumer group (KIP-848). They are nil and -1 if
+	// the request omits them.
 	Member *string
 	Epoch  int32
 }
 
-// FetchResult is the reply to a Fetch: a code for all, or an Offset and a code for each partition, Next -1 where there is none.
+// FetchResult is the reply to a [Fetch]. If Code is moldau.None, Offsets and Codes are parallel to
+// Partitions, and Next is -1 for a partition without a committed offset.
 type FetchResult struct {
 	Code       moldau.Code
 	Partitions []moldau.TopicPartition
@@ -219,7 +227,8 @@ type FetchResult struct {
 	Codes      []moldau.Code
 }
 
-// FetchOffsets is OffsetFetch for one group. A group that is not there has committed nothing.
+// FetchOffsets handles OffsetFetch for one group. The reply is a [FetchResult]. An unknown group is
+// treated as having no offsets.
 func (s *Groups) FetchOffsets(now time.Time, to rsm.Ticket, f *Fetch) Output {
 	return s.runOp(s.getOrNew(f.Group), now, func(t *groupOp) {
 		if code := t.membership().validateFetch(f); code != moldau.None {
@@ -245,14 +254,15 @@ func (s *Groups) FetchOffsets(now time.Time, to rsm.Ticket, f *Fetch) Output {
 	})
 }
 
-// DeleteOffsetsResult is the reply to DeleteOffsets: one code for all, or one for each partition.
+// DeleteOffsetsResult is the reply to DeleteOffsets: either a group-level error in Code, or one
+// code per partition in Codes.
 type DeleteOffsetsResult struct {
 	Code  moldau.Code
 	Codes []moldau.Code
 }
 
-// DeleteOffsets is OffsetDelete for one group. Offsets in topics that members subscribe to stay; where it cannot be told what
-// they subscribe to, all do.
+// DeleteOffsets handles OffsetDelete for one group. It rejects partitions of subscribed topics, and
+// all partitions if the subscriptions cannot be decoded.
 func (s *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partitions []moldau.TopicPartition) Output {
 	return s.runOp(s.getOrNew(id), now, func(t *groupOp) {
 		subscribed, all := t.membership().subscribedTopics()
@@ -281,7 +291,8 @@ func (s *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partitio
 	})
 }
 
-// consumerProtocolType is the protocol type of consumers; others have subscriptions that mean nothing here.
+// consumerProtocolType is the protocol type that consumers use. The member metadata of other
+// protocol types is opaque to the coordinator.
 const consumerProtocolType = "consumer"
 
 func (c *classicGroup) subscribedTopics() (topics []string, all bool) {
@@ -304,7 +315,7 @@ func (c *classicGroup) topicUsage(emptied time.Time) func(topic string) (since t
 	subscribed, known := c.subscribedTopics()
 	return func(topic string) (time.Time, bool) {
 		switch {
-		case c.protocolType == "": // nobody ever joined
+		case c.protocolType == "": // the group never had a member
 			return time.Time{}, true
 		case c.state == Empty:
 			return emptied, true
@@ -313,11 +324,12 @@ func (c *classicGroup) topicUsage(emptied time.Time) func(topic string) (since t
 	}
 }
 
-// expiryFunc returns a function that tells when an offset of the group is not kept any longer; false while it is needed (G-8).
+// expiryFunc returns a function that computes when an offset expires. That function returns false
+// while the offset is in use (G-8).
 func (g *group) expiryFunc(retention time.Duration) func(moldau.TopicPartition, Offset) (time.Time, bool) {
 	usage := g.membership().topicUsage(g.emptySince)
 	return func(tp moldau.TopicPartition, o Offset) (time.Time, bool) {
-		if g.offsets.hasPending(tp) { // what an open transaction has to say of it comes first
+		if g.offsets.hasPending(tp) { // wait for the open transaction to end
 			return time.Time{}, false
 		}
 		if !o.Expires.IsZero() {
@@ -335,19 +347,20 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// isPersistedAndEmpty reports whether there is a record of the group, and nobody in it.
+// isPersistedAndEmpty reports whether the group has a metadata record but no members.
 func (g *group) isPersistedAndEmpty() bool {
 	m := g.membership()
 	return m.groupState() == Empty && m.isPersisted()
 }
 
-// earliestExpiry is the earliest time at which an offset of the group, or the group itself, is not needed any longer.
+// earliestExpiry returns the first time at which an offset, or the empty group itself, can be
+// deleted.
 func (g *group) earliestExpiry(retention time.Duration) (first time.Time, ok bool) {
 	if !g.offsets.hasAny() && g.isPersistedAndEmpty() {
 		return g.emptySince, true
 	}
 	expires := g.expiryFunc(retention)
-	for tp, o := range g.offsets.byPartition { // order does not matter: the earliest is looked for
+	for tp, o := range g.offsets.byPartition { // order does not matter: this computes a minimum
 		if e, canExpire := expires(tp, o); canExpire && (!ok || e.Before(first)) {
 			first, ok = e, true
 		}
@@ -355,8 +368,8 @@ func (g *group) earliestExpiry(retention time.Duration) (first time.Time, ok boo
 	return first, ok
 }
 
-// deleteExpiredOffsets forgets the offsets that are not needed any longer or whose topic is gone, and the group with the last of
-// them.
+// deleteExpiredOffsets writes tombstones for offsets that have expired or whose topic was deleted.
+// An empty group is deleted with its last offset.
 func (t *groupOp) deleteExpiredOffsets() {
 	expires := t.expiryFunc(t.cfg.OffsetRetention)
 	all := t.offsets.allPartitions()
@@ -375,8 +388,9 @@ func (t *groupOp) deleteExpiredOffsets() {
 	}
 }
 
-// OnTopicDeleted notes that a topic was deleted: the offsets in it from before go, group by group, with the ticks that follow. Another topic
-// may have its name by now. The reply is moldau.None.
+// OnTopicDeleted schedules the deletion of the topic's offsets; subsequent ticks delete them one
+// group at a time. Offsets committed after the deletion time are kept, because they belong to a new
+// topic of the same name. The reply is moldau.None.
 func (s *Groups) OnTopicDeleted(now time.Time, to rsm.Ticket, topic string, deleted time.Time) Output {
 	for _, g := range s.sorted() {
 		if g.offsets.hasTopic(topic) {
@@ -386,7 +400,7 @@ func (s *Groups) OnTopicDeleted(now time.Time, to rsm.Ticket, topic string, dele
 	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: moldau.None}}}
 }
 
-// scheduleTopicCleanup has a group forget its offsets in a topic with the next tick.
+// scheduleTopicCleanup makes g delete its offsets for a deleted topic on its next tick.
 func (s *Groups) scheduleTopicCleanup(g *group, topic string, deleted, now time.Time) {
 	if g.deletedTopics == nil {
 		g.deletedTopics = map[string]time.Time{}

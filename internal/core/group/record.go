@@ -12,20 +12,23 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Record is one record of __consumer_offsets that this package knows: *Stored, *Kept or *Committed, or the marker *Ended.
+// Record is a record of __consumer_offsets: a *GroupMetadataRecord, *ConsumerGroupRecord,
+// *OffsetCommitRecord or *TxnMarker.
 type Record interface {
-	// Group is whose record it is.
+	// Group returns the ID of the group that the record belongs to.
 	Group() string
-	rsm.Record // as Kafka writes it (C-2)
+	rsm.Record // encodes in Kafka's format (C-2)
 }
 
-// GroupMetadataRecord is a generation of a classic group with its members, or without any; a nil Value ends the group.
+// GroupMetadataRecord holds one generation of a classic group, with its members and their
+// assignments. A nil Value is a tombstone.
 type GroupMetadataRecord struct {
 	ID    string
 	Value *kmsg.GroupMetadataValue
 }
 
-// ConsumerGroupRecord is something of a group of consumers, or of a member of it or an expression, by the name of these; a nil Value forgets it.
+// ConsumerGroupRecord holds one part of a consumer group's state, selected by Kind. Name is the
+// member ID or regular expression, for kinds that have one. A nil Value is a tombstone.
 type ConsumerGroupRecord struct {
 	ID    string
 	Kind  schema.GroupKind
@@ -33,32 +36,36 @@ type ConsumerGroupRecord struct {
 	Value schema.GroupValue
 }
 
-// OffsetCommitRecord is an offset that a group has committed; a nil Value forgets it.
+// OffsetCommitRecord holds a group's committed offset for one partition. A nil Value is a
+// tombstone.
 type OffsetCommitRecord struct {
 	ID        string
 	Partition moldau.TopicPartition
 	Value     *kmsg.OffsetCommitValue
-	// TxnProducer is whose transaction it belongs to, with whose end it comes to count; nil: it counts at once.
+	// TxnProducer is the producer whose transaction contains the record, or nil if the commit is
+	// not transactional.
 	TxnProducer *rsm.Producer
 }
 
-// TxnMarker is the end of a transaction of a producer. It has no key and value: it is the log's own.
+// TxnMarker commits or aborts a producer's transaction. It represents a control batch, and so
+// encodes no key or value.
 type TxnMarker struct {
 	Producer rsm.Producer
 	Commit   bool
 }
 
-// Versions of the keys and values, Kafka's. Readers take the older ones too.
+// The versions of Kafka's key and value schemas that are written. Decode also accepts older ones.
 const (
 	offsetKeyVersion    = 1
 	groupKeyVersion     = 2
 	offsetValueVersion  = 3
-	offsetExpiryVersion = 1 // of a commit that came with a retention time of its own
+	offsetExpiryVersion = 1 // for commits that specify a retention time
 	groupValueVersion   = 3
 )
 
-// StringBytesMax is the longest text that a key, or a value of a classic group, can hold. Longer ones would be cut off without a word, and whoever
-// loads the log could not read it.
+// StringBytesMax is the longest string that fits in a record key or in a classic group's value,
+// which use int16 lengths. A longer string would be silently truncated and make the record
+// unreadable.
 const StringBytesMax = 1<<15 - 1
 
 // Group implements Record.
@@ -70,7 +77,8 @@ func (k *ConsumerGroupRecord) Group() string { return k.ID }
 // Group implements Record.
 func (c *OffsetCommitRecord) Group() string { return c.ID }
 
-// Group implements Record: it concerns all in which the transaction has offsets.
+// Group implements Record. It returns "", because a marker applies to every group in which the
+// transaction has offsets.
 func (e *TxnMarker) Group() string { return "" }
 
 // AppendKey implements rsm.Record.
@@ -79,7 +87,8 @@ func (e *TxnMarker) AppendKey(dst []byte) []byte { return dst }
 // AppendValue implements rsm.Record.
 func (e *TxnMarker) AppendValue(dst []byte) []byte { return dst }
 
-// InTransaction makes r part of the transaction of by.
+// InTransaction returns a copy of an offset commit record that belongs to the producer's
+// transaction. Other records are returned unchanged.
 func InTransaction(r Record, producer rsm.Producer) Record {
 	if c, ok := r.(*OffsetCommitRecord); ok {
 		txnRecord := *c
@@ -89,7 +98,7 @@ func InTransaction(r Record, producer rsm.Producer) Record {
 	return r
 }
 
-// NewTxnMarker is the end of the transaction of by.
+// NewTxnMarker returns the record that commits or aborts the producer's transaction.
 func NewTxnMarker(producer rsm.Producer, commit bool) Record { return &TxnMarker{producer, commit} }
 
 // AppendKey implements rsm.Record.
@@ -133,12 +142,14 @@ func (c *OffsetCommitRecord) AppendValue(dst []byte) []byte {
 	return c.Value.AppendTo(dst)
 }
 
-// Decode reads a record of __consumer_offsets; what it keeps is its own. known is false for a key of a kind that this
-// package does not know, which is no error: other kinds of groups write some. Of what cannot be read nothing is known either, so that an
-// older record of the same counts: who reads again from an older position loses nothing.
+// Decode decodes a record of __consumer_offsets. It does not retain key or value.
+//
+// known is false, without an error, for the record types of other kinds of groups. It is also false
+// for a corrupt record, so that the previous record with the same key stays in effect: a consumer
+// that resumes from an older offset loses no data.
 func Decode(key, value []byte) (r Record, known bool, err error) {
 	if len(key) < 2 {
-		return nil, false, fmt.Errorf("a key of %d bytes, which has no version", len(key))
+		return nil, false, fmt.Errorf("key of %d bytes is too short to hold a version", len(key))
 	}
 	switch binary.BigEndian.Uint16(key) {
 	case 0, offsetKeyVersion:
@@ -168,7 +179,7 @@ func decodeConsumerGroupRecord(key, value []byte) (Record, bool, error) {
 func decodeOffsetCommit(key, value []byte) (Record, error) {
 	var k kmsg.OffsetCommitKey
 	if err := k.ReadFrom(key); err != nil {
-		return nil, fmt.Errorf("key of a committed offset: %w", err)
+		return nil, fmt.Errorf("decode offset commit key: %w", err)
 	}
 	c := &OffsetCommitRecord{ID: k.Group, Partition: moldau.TopicPartition{Topic: k.Topic, Partition: k.Partition}}
 	if value == nil {
@@ -176,7 +187,7 @@ func decodeOffsetCommit(key, value []byte) (Record, error) {
 	}
 	c.Value = new(kmsg.OffsetCommitValue)
 	if err := c.Value.ReadFrom(value); err != nil {
-		return nil, fmt.Errorf("offset of group %q for %v: %w", c.ID, c.Partition, err)
+		return nil, fmt.Errorf("decode offset of group %q for %v: %w", c.ID, c.Partition, err)
 	}
 	return c, nil
 }
@@ -184,14 +195,14 @@ func decodeOffsetCommit(key, value []byte) (Record, error) {
 func decodeGroupMetadata(key, value []byte) (Record, error) {
 	var k kmsg.GroupMetadataKey
 	if err := k.ReadFrom(key); err != nil {
-		return nil, fmt.Errorf("key of a group: %w", err)
+		return nil, fmt.Errorf("decode group metadata key: %w", err)
 	}
 	s := &GroupMetadataRecord{ID: k.Group}
 	if value == nil {
 		return s, nil
 	}
 	s.Value = new(kmsg.GroupMetadataValue)
-	if err := s.Value.ReadFrom(bytes.Clone(value)); err != nil { // it keeps parts of what it reads
+	if err := s.Value.ReadFrom(bytes.Clone(value)); err != nil { // ReadFrom aliases its input
 		return nil, fmt.Errorf("group %q: %w", s.ID, err)
 	}
 	return s, nil

@@ -7,7 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// FuzzDecode reads any key and value; what is understood is written back as it was, in the versions that we write.
+// FuzzDecode checks that Decode handles arbitrary input, and that a decoded record re-encodes
+// stably.
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte("\x00\x01\x00\x01g\x00\x01t\x00\x00\x00\x00"), []byte("\x00\x03\x00\x00\x00\x00\x00\x00\x00\x05\x00\x00\x00\x07\x00\x04note\x00\x00\x00\x00\x00\x00\x00\x09"))
 	f.Add([]byte("\x00\x02\x00\x01g"), []byte("\x00\x03\x00\x08consumer\x00\x00\x00\x01\x00\x05range\x00\x01m\x00\x00\x00\x00\x00\x00\x00\x09\x00\x00\x00\x00"))
@@ -26,11 +27,11 @@ func FuzzDecode(f *testing.F) {
 		}
 		again, known, err := Decode(rsm.Encode(r))
 		if err != nil || !known {
-			t.Fatalf("what was written cannot be read: %v", err)
+			t.Fatalf("cannot decode the re-encoded record: %v", err)
 		}
 		key, value = rsm.Encode(r)
 		if k, v := rsm.Encode(again); !bytes.Equal(k, key) || !bytes.Equal(v, value) {
-			t.Fatalf("written twice as %x %x and %x %x", key, value, k, v)
+			t.Fatalf("encoding is not stable: %x %x, then %x %x", key, value, k, v)
 		}
 	})
 }

@@ -20,34 +20,41 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write what the scripts in testdata print as what they should print")
+var rewrite = flag.Bool("rewrite", false, "overwrite the expected output of the scripts in testdata")
 
-// TestScripts plays the stories in testdata. In transactions.txt a position that is about to be replaced does not expire (Redpanda CORE-16998,
-// CORE-17000); limits.txt has KAFKA-9844, expiry.txt KAFKA-8069 and KAFKA-13636, versions.txt KAFKA-14422.
+// TestScripts runs the data-driven scripts in testdata. The commands are:
 //
-//	set KEY=VALUE…                                a setting: delay, size, retention, check
-//	join GROUP MEMBER [KEY=VALUE…] PROTOCOL:METADATA…  "-" is a member without an id; keys: as (an instance), client, v,
-//	                                              session, rebalance, type. METADATA of a consumer is @TOPIC+TOPIC/TOPIC-PARTITION…,
-//	                                              what it subscribes to and has
-//	sync GROUP MEMBER GENERATION [as=INSTANCE] [MEMBER=ASSIGNMENT…]  ASSIGNMENT of a consumer is @TOPIC-PARTITION+…
+//	set KEY=VALUE…                                config: delay, size, retention, check, pause, policy
+//	join GROUP MEMBER [KEY=VALUE…] PROTOCOL:METADATA…
+//	                                              JoinGroup; MEMBER "-" is an empty ID; keys: as (instance ID),
+//	                                              client, v, session, rebalance, type. A consumer's METADATA is
+//	                                              @TOPIC+TOPIC/TOPIC-PARTITION…: subscription/owned partitions
+//	sync GROUP MEMBER GENERATION [as=INSTANCE] [MEMBER=ASSIGNMENT…]
+//	                                              SyncGroup; a consumer's ASSIGNMENT is @TOPIC-PARTITION+…
 //	heartbeat, leave GROUP MEMBER [GENERATION] [as=INSTANCE]
 //	commit GROUP MEMBER GENERATION [v=, keep=] TOPIC-PARTITION=OFFSET…
-//	commit … by=PRODUCER                          within the transaction of a producer
-//	end PRODUCER commit|abort                     the marker of a transaction
-//	fetch GROUP [stable=yes, member=, epoch=] [TOPIC-PARTITION…], forget GROUP TOPIC-PARTITION…, drop TOPIC [ago=]
-//	describe GROUP, list [STATE…], delete GROUP, lookup GROUP
-//	topic NAME PARTITIONS                         makes a topic, or one of another size; 0: it is deleted
-//	resolved GROUP EXPRESSION                     a background resolution finishes; slow=1 in beat leaves the expression to it
-//	beat GROUP MEMBER EPOCH [KEY=VALUE…]          ConsumerGroupHeartbeat; keys: topics, like (an expression), has, as, client,
-//	                                              assignor, rebalance
+//	commit … by=PRODUCER                          TxnOffsetCommit
+//	end PRODUCER commit|abort                     write a transaction marker
+//	fetch GROUP [stable=yes, member=, epoch=] [TOPIC-PARTITION…]
+//	forget GROUP TOPIC-PARTITION…                 OffsetDelete
+//	drop TOPIC [ago=]                             report a topic deletion
+//	describe GROUP, list [STATE…], delete GROUP
+//	topic NAME PARTITIONS                         create or expand a topic; 0 deletes it
+//	beat GROUP MEMBER EPOCH [KEY=VALUE…]          ConsumerGroupHeartbeat; keys: topics, like (regex), has (owned
+//	                                              partitions), as, client, assignor, rebalance
+//	resolved GROUP EXPRESSION                     finish the background regex resolution that slow=1 in beat causes
 //	look GROUP                                    ConsumerGroupDescribe
-//	journal GROUP                                 the rebalances since the last look
-//	wait DURATION                                 time passes, and what is due is done
-//	reload                                        the machine is lost and loaded again
+//	journal GROUP                                 print the rebalances since the last journal command
+//	wait DURATION                                 advance the clock and process timeouts
+//	reload                                        discard the state machine and load it from the log
 //
-// A request prints the number of its ticket; what is told to whom stands behind "N ←", records behind "+". After each
-// command the machine is compared with one that is loaded from the records (O4, KAFKA-20254). A static member that was fenced joins again
-// (KAFKA-19233) in consumer_static.txt.
+// A request prints its ticket number N. Replies follow "N ←" and records follow "+". After each
+// command, the state machine is compared with one loaded from the log (O4, KAFKA-20254).
+//
+// Regression cases: transactions.txt checks that an offset with a pending replacement does not
+// expire (Redpanda CORE-16998, CORE-17000). limits.txt covers KAFKA-9844, expiry.txt KAFKA-8069 and
+// KAFKA-13636, and versions.txt KAFKA-14422. In consumer_static.txt a fenced static member rejoins
+// (KAFKA-19233).
 func TestScripts(t *testing.T) {
 	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
 		s := newHarness(t)
@@ -62,23 +69,23 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// harness is a machine and its log.
+// harness drives a state machine with an in-memory log and a fake clock.
 type harness struct {
 	t             rapid.TB
 	cfg           config.Groups
 	m             *Groups
 	log           []Record
-	keys          []string // of the records in log; a marker has none
+	keys          []string // parallel to log; empty for a marker
 	now           time.Time
 	tickets       rsm.Ticket
 	ids           int
 	journal       []Rebalance
-	txnProducer   *rsm.Producer // whose transaction the command's records belong to
+	txnProducer   *rsm.Producer // set while running a transactional command
 	cluster       *metadata.Image
 	groupConfig   config.Group
-	compareEvery  int // compare after each so many steps only; 0: after each
+	compareEvery  int // steps between reload checks; 0 checks every step
 	steps         int
-	sentResponses map[kmsg.Response][]byte // answers, as they were when they were told
+	sentResponses map[kmsg.Response][]byte // each response's encoding when it was returned
 }
 
 func newHarness(t rapid.TB) *harness {
@@ -98,7 +105,7 @@ func newHarness(t rapid.TB) *harness {
 
 func (s *harness) lookupConfig(*metadata.Image, string) config.Group { return s.groupConfig }
 
-// commandArgs takes a command apart: positional words, and those with an equals sign that are keys of it.
+// commandArgs is a parsed script command: positional words and KEY=VALUE options.
 type commandArgs struct {
 	t          rapid.TB
 	positional []string
@@ -310,7 +317,7 @@ func (s *harness) commit(w commandArgs, to rsm.Ticket) Output {
 	return s.m.CommitOffsets(s.now, to, c)
 }
 
-// wait lets time pass up to each deadline in turn.
+// wait advances the clock by the given duration, calling Tick at each deadline.
 func (s *harness) wait(text string) string {
 	d, err := time.ParseDuration(text)
 	if err != nil {
@@ -329,11 +336,12 @@ func (s *harness) wait(text string) string {
 		}
 		out.WriteString(s.applyOutput(s.m.Tick(s.now)))
 	}
-	s.t.Fatal("something is due for ever")
+	s.t.Fatal("the deadline never advances: Tick is in a busy loop")
 	return ""
 }
 
-// applyOutput does what a coordinator does: replay, then tell.
+// applyOutput acts as the coordinator runtime: it replays the records and collects the effects and
+// replies. It returns the script output.
 func (s *harness) applyOutput(o Output) string {
 	var out strings.Builder
 	for _, r := range o.Records {
@@ -369,25 +377,26 @@ func (s *harness) applyOutput(o Output) string {
 	return out.String()
 }
 
-// checkResponsesUnchanged sees that no answer has changed with the group since it was told: another goroutine writes it to the client.
+// checkResponsesUnchanged verifies that no response aliases group state that changed later. In the
+// broker, another goroutine encodes the response.
 func (s *harness) checkResponsesUnchanged() {
 	for response, encoded := range s.sentResponses {
 		if !bytes.Equal(response.AppendTo(nil), encoded) {
-			s.t.Errorf("an answer has changed since it was told: %+v", response)
+			s.t.Errorf("a response changed after it was returned: %+v", response)
 		}
 	}
 }
 
-// replay takes a record into the machine, and into the log as it would be read back.
+// replay applies r to the state machine and appends its decoded form to the log.
 func (s *harness) replay(r, decoded Record) {
 	s.m.Replay(moldau.Offset(len(s.log)), r)
 	s.log, s.keys = append(s.log, decoded), append(s.keys, string(decoded.AppendKey(nil)))
 }
 
-// loadAll is a machine that was loaded from the log.
+// loadAll returns a new state machine loaded from the whole log.
 func (s *harness) loadAll() *Groups { return s.load(func(int) bool { return true }) }
 
-// load loads a machine from those records of the log that were kept.
+// load returns a new state machine loaded from the records whose index satisfies keep.
 func (s *harness) load(keep func(i int) bool) *Groups {
 	m := New(s.cfg, s.lookupConfig)
 	for i, r := range s.log {
@@ -399,13 +408,14 @@ func (s *harness) load(keep func(i int) bool) *Groups {
 	return m
 }
 
-// survivesCompaction tells which records compaction keeps: of each key the newest that was not aborted, up to the first transaction that
-// is open, and all from there on (KAFKA-5247, KAFKA-14505).
+// survivesCompaction reports whether compaction keeps record i. Below the last stable offset it
+// keeps the latest non-aborted record of each key, and from there on everything (KAFKA-5247,
+// KAFKA-14505).
 func (s *harness) survivesCompaction(i int) bool {
 	return s.survivesCompactionTo(i, s.lastStableOffset())
 }
 
-// survivesCompactionTo is compacted where the cleaner came as far as end.
+// survivesCompactionTo is survivesCompaction for a log cleaner that has reached offset end.
 func (s *harness) survivesCompactionTo(i, end int) bool {
 	if i >= end {
 		return true
@@ -425,7 +435,8 @@ func (s *harness) survivesCompactionTo(i, end int) bool {
 	return !aborted(c, i)
 }
 
-// lastStableOffset is the first record of a transaction that is open, or the end.
+// lastStableOffset returns the offset of the first record of an open transaction, or the log end
+// offset.
 func (s *harness) lastStableOffset() int {
 	for i, r := range s.log {
 		if c, ok := r.(*OffsetCommitRecord); ok && c.TxnProducer != nil && s.findMarker(c.TxnProducer.ID, i) == nil {
@@ -435,7 +446,7 @@ func (s *harness) lastStableOffset() int {
 	return len(s.log)
 }
 
-// findMarker is the marker that ends the transaction of a record, or nil.
+// findMarker returns the producer's first marker at or after index i, or nil.
 func (s *harness) findMarker(id moldau.ProducerID, i int) *TxnMarker {
 	for _, r := range s.log[i:] {
 		if e, ok := r.(*TxnMarker); ok && e.Producer.ID == id {
@@ -445,7 +456,8 @@ func (s *harness) findMarker(id moldau.ProducerID, i int) *TxnMarker {
 	return nil
 }
 
-// checkReload sees that what the machine remembers is what a restart would find, also in a log that was compacted (O4).
+// checkReload verifies that a restart would recover the current state, from the full log and from
+// several stages of compaction (O4).
 func (s *harness) checkReload() {
 	if s.steps++; s.compareEvery > 0 && s.steps%s.compareEvery != 0 {
 		return
@@ -453,29 +465,30 @@ func (s *harness) checkReload() {
 	s.compareWith(s.loadAll())
 	s.compareWith(s.load(s.survivesCompaction))
 	s.compareWith(s.load(func(i int) bool { return s.survivesCompactionTo(i, s.lastStableOffset()/2) }))
-	s.compareWith(s.load(func(i int) bool { // and once tombstones are gone too
+	s.compareWith(s.load(func(i int) bool { // with tombstones removed as well
 		_, value := rsm.Encode(s.log[i])
 		return s.survivesCompaction(i) && (value != nil || i >= s.lastStableOffset() || s.log[i].Group() == "")
 	}))
-	s.compareWith(s.load(func(i int) bool { return i < s.lastStableOffset()/2 || s.survivesCompaction(i) })) // a pass came to its end while the load was half way
+	s.compareWith(s.load(func(i int) bool { return i < s.lastStableOffset()/2 || s.survivesCompaction(i) })) // a compaction finished halfway through the load
 }
 
 func (s *harness) compareWith(reloaded *Groups) {
 	for _, g := range s.m.sorted() {
 		other := reloaded.getOrNew(g.id)
-		persisted := g.classicGroup.state == Stable || g.classicGroup.state == Empty // a generation on which members still agree is not written down
+		persisted := g.classicGroup.state == Stable || g.classicGroup.state == Empty // a generation is not persisted during a rebalance
 		if live, loaded := s.formatPersistentState(g, persisted), s.formatPersistentState(other, persisted); live != loaded {
 			s.t.Fatalf("group %s is\n%s\nand after a load\n%s", g.id, live, loaded)
 		}
 	}
 	for _, g := range reloaded.sorted() {
 		if s.m.byID[g.id] == nil {
-			s.t.Fatalf("group %s comes back with a load", g.id)
+			s.t.Fatalf("deleted group %s reappears after a load", g.id)
 		}
 	}
 }
 
-// formatPersistentState is what records say of a group: its offsets, and its generation.
+// formatPersistentState formats the state of g that must survive a load. It includes the classic
+// generation only if generation is true.
 func (s *harness) formatPersistentState(g *group, generation bool) string {
 	var out strings.Builder
 	for _, at := range g.offsets.committedPartitions() {

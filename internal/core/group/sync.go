@@ -10,7 +10,9 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// Sync is SyncGroup: the leader brings the assignment, which is written down before anybody is told his part (G-5).
+// Sync handles SyncGroup. The leader's request carries the assignment, which is persisted before
+// any member receives its part (G-5). The reply is a *kmsg.SyncGroupResponse and may come from a
+// later operation.
 func (s *Groups) Sync(now time.Time, to rsm.Ticket, req *kmsg.SyncGroupRequest) Output {
 	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) {
 		t.membership().sync(t, to, req)
@@ -37,7 +39,7 @@ func (t classicOp) syncMember(to rsm.Ticket, req *kmsg.SyncGroupRequest) moldau.
 	case Preparing:
 		return moldau.RebalanceInProgress
 	case Completing, Stable:
-		t.failSync(m, moldau.RebalanceInProgress) // a request that the client has given up
+		t.failSync(m, moldau.RebalanceInProgress) // fail an earlier, abandoned request
 		m.pendingSync = to
 		t.markSynced(m)
 		if t.state == Stable {
@@ -50,7 +52,7 @@ func (t classicOp) syncMember(to rsm.Ticket, req *kmsg.SyncGroupRequest) moldau.
 	return moldau.UnknownMemberID
 }
 
-// markSynced notes that a member has sent its SyncGroup of this generation.
+// markSynced records that m has sent SyncGroup in this generation.
 func (t classicOp) markSynced(m *member) {
 	m.needsSync = false
 	if !slices.ContainsFunc(t.members, func(o *member) bool { return o.needsSync }) {
@@ -58,13 +60,15 @@ func (t classicOp) markSynced(m *member) {
 	}
 }
 
-// assignmentDelayMax is how long an assignment waits for clients that are about to join.
+// assignmentDelayMax is how long an assignment is withheld for clients that are about to join.
 const assignmentDelayMax = 100 * time.Millisecond
 
-// assignOrDelay takes the leader's assignment. A client that has just asked for the coordinator, or was given an id since the generation began
-// (KIP-394), is about to join: members that had their assignment by then would hear of the next rebalance from a heartbeat, seconds later, and all
-// others would wait for them. So they wait for the client, and once it joins are told at once to do so again. One that does not come holds up
-// nobody for long.
+// assignOrDelay applies the leader's assignment, or delays it by up to assignmentDelayMax if
+// another client is about to join, such as one that was just issued a member ID (KIP-394).
+//
+// Members that already had their assignment would learn of the next rebalance only from a
+// heartbeat, seconds later, and the whole group would wait for them. Members that are still blocked
+// in SyncGroup can be told to rejoin immediately.
 func (t classicOp) assignOrDelay(list []kmsg.SyncGroupRequestGroupAssignment) {
 	if !t.awaitsPendingMember() && t.lookups.find(t.now, t.id) < 0 {
 		t.applyAssignment(list)
@@ -73,7 +77,8 @@ func (t classicOp) assignOrDelay(list []kmsg.SyncGroupRequestGroupAssignment) {
 	t.delayedAssignment, t.delayedUntil = list, t.now.Add(assignmentDelayMax)
 }
 
-// applyAssignment records the generation with the leader's assignment, and answers those who wait for it.
+// applyAssignment persists the generation with the leader's assignment and responds to the waiting
+// SyncGroup requests.
 func (t classicOp) applyAssignment(list []kmsg.SyncGroupRequestGroupAssignment) {
 	assignments := map[string][]byte{}
 	for _, a := range list {
@@ -89,13 +94,13 @@ func (t classicOp) applyAssignment(list []kmsg.SyncGroupRequestGroupAssignment) 
 	}
 }
 
-// sendAssignment answers the SyncGroup of m that waits, unless a handover holds it back.
+// sendAssignment responds to m's waiting SyncGroup, if it has one and no handover delays it.
 func (t classicOp) sendAssignment(m *member, assignment []byte) {
 	if m.pendingSync == rsm.NoTicket || t.handover.unassigned[m] {
 		return
 	}
 	m.renewSession(t.now)
-	protocolType, protocol := t.protocolType, t.protocol // see joined
+	protocolType, protocol := t.protocolType, t.protocol // copies; see joinResponse
 	t.reply(m.pendingSync, &kmsg.SyncGroupResponse{ProtocolType: &protocolType, Protocol: &protocol, MemberAssignment: assignment})
 	m.pendingSync = rsm.NoTicket
 }
@@ -106,7 +111,8 @@ func (t classicOp) failSync(m *member, code moldau.Code) {
 	t.reply(to, &kmsg.SyncGroupResponse{ErrorCode: int16(code)})
 }
 
-// Heartbeat is Heartbeat: a member says that it lives, and hears whether it has to join again.
+// Heartbeat handles the classic Heartbeat request. It renews the member's session, and replies with
+// REBALANCE_IN_PROGRESS if the member must rejoin.
 func (s *Groups) Heartbeat(now time.Time, to rsm.Ticket, req *kmsg.HeartbeatRequest) Output {
 	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) {
 		t.reply(to, &kmsg.HeartbeatResponse{ErrorCode: int16(t.membership().heartbeat(t, req))})
@@ -130,7 +136,8 @@ func (c *classicGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) moldau.
 	return moldau.None
 }
 
-// Leave is LeaveGroup: members go, each by its id or, where an administrator says so, by its instance id alone (G-7).
+// Leave handles LeaveGroup. A member is named by its member ID or, if an administrator removes it,
+// by its instance ID alone (G-7).
 func (s *Groups) Leave(now time.Time, to rsm.Ticket, req *kmsg.LeaveGroupRequest) Output {
 	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) { t.reply(to, t.membership().leave(t, req)) })
 }
@@ -149,7 +156,7 @@ func (c *classicGroup) leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.Leav
 	return r
 }
 
-// leaveMember is a member that leaves, or an id that nobody will come with.
+// leaveMember removes one member or pending member ID for LeaveGroup.
 func (t classicOp) leaveMember(id string, instance, reason *string) moldau.Code {
 	if id != "" && instance == nil && t.removePendingMember(id) {
 		t.onPendingMemberGone()
@@ -171,22 +178,23 @@ func (t classicOp) leaveMember(id string, instance, reason *string) moldau.Code 
 	return moldau.None
 }
 
-// removeAndRebalance takes out a member that has left or is given up, and begins a rebalance, or lets the one under way go on without it.
+// removeAndRebalance removes a member that left or timed out, and starts or continues a rebalance
+// without it.
 func (t classicOp) removeAndRebalance(m *member) {
 	t.removeMember(m, moldau.UnknownMemberID)
 	t.startOrAdvanceRebalance()
 }
 
-// onPendingMemberGone goes on where the members that joined waited for one that has an id and will not come with it. Members that have
-// their assignment are not disturbed: it never was one of them (KIP-394).
+// onPendingMemberGone completes a join phase that was waiting only for a pending member. It never
+// starts a rebalance, because a pending member is not part of the group (KIP-394).
 func (t classicOp) onPendingMemberGone() {
 	if t.state == Preparing {
 		t.maybeCompleteJoin()
 	}
 }
 
-// handleTimeouts does what is due: members that were not heard of, ids that nobody came back with, the ends of joining, of holding an
-// assignment, of a handover and of waiting for SyncGroup.
+// handleTimeouts processes the deadlines that have passed: pending member IDs, sessions, the join
+// phase, a delayed assignment, a handover and the sync phase.
 func (t classicOp) handleTimeouts() {
 	if t.isLeaderless() {
 		t.rebalanceAfterDowngrade()

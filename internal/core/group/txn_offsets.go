@@ -8,9 +8,10 @@ import (
 	"github.com/moldau/moldau/internal/kit/plant"
 )
 
-// Offsets within transactions (T-10, T-11, KIP-98, KIP-447): they are in the log and count with the commit.
+// Transactional offset commits (T-10, T-11, KIP-98, KIP-447) are written to the log immediately,
+// but stay pending until the transaction's marker is replayed.
 
-// replayTxnOffset takes in an offset of an open transaction.
+// replayTxnOffset stores an offset of an open transaction as pending.
 func (s *Groups) replayTxnOffset(g *group, at moldau.Offset, c *OffsetCommitRecord) {
 	id := c.TxnProducer.ID
 	if g.offsets.pending == nil {
@@ -25,15 +26,16 @@ func (s *Groups) replayTxnOffset(g *group, at moldau.Offset, c *OffsetCommitReco
 	}
 }
 
-// replayTxnMarker makes the offsets of a transaction count, or drops them.
+// replayTxnMarker applies a producer's pending offsets on commit, and discards them on abort.
 func (s *Groups) replayTxnMarker(at moldau.Offset, e *TxnMarker) {
 	for _, id := range s.txnGroups[e.Producer.ID] {
 		g := s.byID[id]
 		if g == nil {
-			continue // it was deleted meanwhile
+			continue // the group was deleted during the transaction
 		}
-		for p, o := range g.offsets.pending[e.Producer.ID] { // order does not matter: partitions do not concern one another
-			// Two producers of one group may end in another order than that of their offsets; what came last counts.
+		for p, o := range g.offsets.pending[e.Producer.ID] { // order does not matter: partitions are independent
+			// Transactions may end in a different order than they wrote their offsets. The offset
+			// whose record is later in the log wins.
 			if before, ok := g.offsets.byPartition[p]; (e.Commit || plant.Has(plant.AbortedOffsetsCount)) && (!ok || before.recordOffset < o.recordOffset) {
 				g.offsets.set(p, o)
 			}
@@ -47,9 +49,9 @@ func (s *Groups) replayTxnMarker(at moldau.Offset, e *TxnMarker) {
 	delete(s.txnGroups, e.Producer.ID)
 }
 
-// dropPending: a partition's offset was forgotten, and what transactions were to make of it too.
+// dropPending discards the pending offsets of a partition whose offset was deleted.
 func (o *offsets) dropPending(tp moldau.TopicPartition) {
-	for id, list := range o.pending { // order does not matter: each is looked at
+	for id, list := range o.pending { // order does not matter: every entry is visited
 		delete(list, tp)
 		if len(list) == 0 {
 			delete(o.pending, id)
@@ -57,7 +59,7 @@ func (o *offsets) dropPending(tp moldau.TopicPartition) {
 	}
 }
 
-// hasPending reports whether an open transaction may replace the offset.
+// hasPending reports whether an open transaction has an offset for the partition.
 func (o *offsets) hasPending(tp moldau.TopicPartition) bool {
 	for _, list := range o.pending { // order does not matter: any will do
 		if _, ok := list[tp]; ok {
@@ -67,10 +69,10 @@ func (o *offsets) hasPending(tp moldau.TopicPartition) bool {
 	return false
 }
 
-// lastCommitTime is when the last offset of the partition was committed, one that may come to count among them.
+// lastCommitTime returns the time of the partition's latest commit, including pending ones.
 func (o *offsets) lastCommitTime(tp moldau.TopicPartition) time.Time {
 	last := o.byPartition[tp].CommitTime
-	for _, list := range o.pending { // order does not matter: the latest is looked for
+	for _, list := range o.pending { // order does not matter: this computes a maximum
 		if c := list[tp]; c.CommitTime.After(last) {
 			last = c.CommitTime
 		}
@@ -78,7 +80,7 @@ func (o *offsets) lastCommitTime(tp moldau.TopicPartition) time.Time {
 	return last
 }
 
-// allPartitions lists the partitions with an offset, or one that may come to count.
+// allPartitions returns the sorted partitions that have a committed or pending offset.
 func (o *offsets) allPartitions() []moldau.TopicPartition {
 	list := o.committedPartitions()
 	for _, pending := range o.pending { // order does not matter: they are sorted below
@@ -90,9 +92,9 @@ func (o *offsets) allPartitions() []moldau.TopicPartition {
 	return slices.Compact(list)
 }
 
-// checkTxnCommit says whether the sender may commit for the group in its transaction (T-11). Old clients say nothing of
-// the group but its name. It is no sign of life, and a rebalance under way is no reason to refuse: who has the partitions of
-// the generation may finish with them.
+// checkTxnCommit validates the sender of a TxnOffsetCommit (T-11). Old clients send only the group
+// ID. Unlike a plain commit, it does not renew the session, and it is accepted during a rebalance
+// so that a member can finish the work of its generation.
 func (t classicOp) checkTxnCommit(c *Commit) moldau.Code {
 	if c.Generation < 0 && (t.state == Empty || c.Member == "" && c.Instance == nil) {
 		return moldau.None

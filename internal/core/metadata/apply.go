@@ -8,11 +8,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Apply returns the Image after recs and what they changed. offset and epoch are those of the last of recs; without
-// records only they move on. The records are retained: their slices become part of the new Image.
+// Apply returns the Image that results from applying recs, and the Delta to it. offset and epoch
+// belong to the last record; if recs is empty, only they advance. The new Image retains the
+// records' slices.
 //
-// Apply is total. A record that does not fit the Image (a change of an unknown partition, a fencing of a broker's former
-// self) changes nothing, so that every replica of the log folds it alike.
+// Apply never fails. A record that does not match the Image, such as a change to an unknown
+// partition or a fence with a stale broker epoch, is ignored, so all replicas compute the same
+// result.
 func (im *Image) Apply(offset moldau.Offset, epoch moldau.LeaderEpoch, recs []schema.Record) (*Image, *Delta) {
 	next := *im
 	next.offset, next.epoch = offset, epoch
@@ -23,13 +25,14 @@ func (im *Image) Apply(offset moldau.Offset, epoch moldau.LeaderEpoch, recs []sc
 	return e.im, &Delta{Old: im, New: e.im, topics: e.topicOrder, resources: e.configOrder}
 }
 
-// imageBuilder is an Image in the making. What it has copied is its own and may be modified in place until it is published.
+// imageBuilder builds the next Image by copy-on-write. It modifies its own copies in place until
+// the Image is published.
 type imageBuilder struct {
 	im          *Image
-	topics      map[moldau.TopicID]*Topic      // own copies; nil: removed
-	topicOrder  []moldau.TopicID               // the keys of topics, as they came
-	configs     map[Resource]map[string]string // own copies; nil: removed
-	configOrder []Resource                     // the keys of configs, as they came
+	topics      map[moldau.TopicID]*Topic      // copied topics; nil if removed
+	topicOrder  []moldau.TopicID               // keys of topics in insertion order
+	configs     map[Resource]map[string]string // copied configs; nil if removed
+	configOrder []Resource                     // keys of configs in insertion order
 }
 
 func (e *imageBuilder) apply(r schema.Record) {
@@ -63,9 +66,10 @@ func (e *imageBuilder) apply(r schema.Record) {
 	}
 }
 
-// registerBroker also ends every leadership of a former incarnation: the process that comes back may have lost the
-// unsynced tail of its partitions, and only a higher leader epoch lets clients notice (KIP-320). That it is done here
-// makes it one record for a broker, not one for each partition.
+// registerBroker registers a broker and, for a new incarnation, bumps the leader epoch of every
+// partition it leads. The restarted broker may have lost unflushed records, and clients detect that
+// only through a higher leader epoch (KIP-320). Bumping here takes one record per broker instead of
+// one per partition.
 func (e *imageBuilder) registerBroker(r *schema.RegisterBroker) {
 	before := e.im.Broker(r.Broker)
 	e.im.brokers = e.im.brokers.set(r.Broker, &Broker{
@@ -88,7 +92,7 @@ func (e *imageBuilder) registerBroker(r *schema.RegisterBroker) {
 	}
 }
 
-// changeBroker changes a copy of the broker's registration, if epoch is that of the registration.
+// changeBroker applies change to a copy of the broker's registration, unless epoch is stale.
 func (e *imageBuilder) changeBroker(id moldau.BrokerID, epoch moldau.BrokerEpoch, change func(*Broker)) {
 	b := e.im.Broker(id)
 	if b == nil || b.Epoch != epoch {
@@ -117,7 +121,7 @@ func changeRegistration(b *Broker, r *schema.BrokerRegistrationChange) {
 	}
 }
 
-// mutableTopic is the edit's own copy of a topic, or nil where there is none.
+// mutableTopic returns the builder's own copy of a topic, or nil if the topic does not exist.
 func (e *imageBuilder) mutableTopic(id moldau.TopicID) *Topic {
 	if t, ok := e.topics[id]; ok {
 		return t
@@ -167,7 +171,8 @@ func (e *imageBuilder) removeTopic(id moldau.TopicID) {
 	}
 }
 
-// addPartition adds a partition behind the ones that the topic has: ids are given out without holes, in ascending order.
+// addPartition appends a partition to its topic. It ignores the record unless the partition index
+// is the next in sequence.
 func (e *imageBuilder) addPartition(r *schema.Partition) {
 	t := e.mutableTopic(r.TopicID)
 	if t == nil || int(r.Partition) != len(t.Partitions) {
@@ -208,14 +213,14 @@ func (e *imageBuilder) changePartition(r *schema.PartitionChange) {
 	e.mutableTopic(r.TopicID).Partitions[r.Partition] = &p
 }
 
-// replace sets *old to new unless new is nil, which in a change means "as it is".
+// replace sets *old to new unless new is nil, which in a change record means unchanged.
 func replace[T any](old *[]T, new []T) {
 	if new != nil {
 		*old = nilIfEmpty(new)
 	}
 }
 
-// nilIfEmpty is s, or nil where s is empty: in an Image nothing tells the two apart.
+// nilIfEmpty normalizes an empty slice to nil, so that equal Images compare equal.
 func nilIfEmpty[T any](s []T) []T {
 	if len(s) == 0 {
 		return nil
@@ -223,7 +228,7 @@ func nilIfEmpty[T any](s []T) []T {
 	return s
 }
 
-// setConfig binds key to *value, or unbinds it where value is nil.
+// setConfig sets key to *value, or deletes it if value is nil.
 func (e *imageBuilder) setConfig(r Resource, key string, value *string) {
 	entries := e.configs[r]
 	if entries == nil {

@@ -12,18 +12,18 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Delta is the way from one Image to a later one.
+// Delta is the difference between an Image and a later one.
 type Delta struct {
 	Old, New  *Image
-	topics    []moldau.TopicID // that may differ
-	resources []Resource       // that may differ
+	topics    []moldau.TopicID // topics that may have changed
+	resources []Resource       // config resources that may have changed
 }
 
-// Step is one thing that a broker has to do: a BecomeLeader, BecomeFollower, Delete or Reconfigure.
+// Step is an action that a broker must take: BecomeLeader, BecomeFollower, Delete or Reconfigure.
 type Step interface{ step() }
 
-// BecomeLeader says that the broker leads the partition, under this leader epoch and with this in-sync set. It comes for
-// each change of the partition: with a leader epoch that the replica has already, only the sets have changed.
+// BecomeLeader makes the broker the leader of a partition. It is emitted for every change to the
+// partition; if the leader epoch is unchanged, the broker only updates its replica state.
 type BecomeLeader struct {
 	TopicID        moldau.TopicID
 	Topic          string
@@ -32,10 +32,10 @@ type BecomeLeader struct {
 	PartitionEpoch int32
 	ISR            []moldau.BrokerID
 	Replicas       []moldau.BrokerID
-	Directory      moldau.DirectoryID // where the replica belongs; zero: not assigned
+	Directory      moldau.DirectoryID // the replica's log directory; zero if unassigned
 }
 
-// BecomeFollower says that the broker holds a replica of the partition and Leader, which may be NoBroker, leads it.
+// BecomeFollower makes the broker a follower of a partition. Leader may be NoBroker.
 type BecomeFollower struct {
 	TopicID        moldau.TopicID
 	Topic          string
@@ -45,18 +45,18 @@ type BecomeFollower struct {
 	PartitionEpoch int32
 	ISR            []moldau.BrokerID
 	Replicas       []moldau.BrokerID
-	Directory      moldau.DirectoryID // where the replica belongs; zero: not assigned
+	Directory      moldau.DirectoryID // the replica's log directory; zero if unassigned
 }
 
-// Delete says that the broker's replica of the partition is no longer wanted.
+// Delete removes the broker's replica of a partition.
 type Delete struct {
 	TopicID   moldau.TopicID
 	Topic     string
 	Partition int32
 }
 
-// Reconfigure says that the entries of a resource's configuration have changed. It comes for topics that were there
-// before and still are, for the default of all brokers and for the broker itself, and for client metrics and groups.
+// Reconfigure reports a change to a resource's config. It is emitted for topics that exist in both
+// Images, for this broker and the cluster-wide broker default, and for client metrics and groups.
 type Reconfigure struct {
 	Resource Resource
 }
@@ -66,8 +66,8 @@ func (BecomeFollower) step() {}
 func (Delete) step()         {}
 func (Reconfigure) step()    {}
 
-// Diff is the Delta between two Images that need not follow each other: for snapshots, and from Empty for a start. It
-// costs a walk over both.
+// Diff computes the Delta between any two Images, such as after loading a snapshot or from Empty at
+// startup. It iterates over both Images.
 func Diff(old, new *Image) *Delta {
 	d := &Delta{Old: old, New: new}
 	for id, t := range old.topicsByID.all() {
@@ -91,8 +91,8 @@ func Diff(old, new *Image) *Delta {
 	return d
 }
 
-// Steps is what the Delta means for the broker self, in the order in which to do it: deletions, then leaderships and
-// followerships, both by topic name and partition, then configurations by resource.
+// Steps returns the actions for broker self in execution order: deletions, then leader and follower
+// transitions, each sorted by topic and partition, then config changes sorted by resource.
 func (d *Delta) Steps(self moldau.BrokerID) []Step {
 	var steps []Step
 	changes := d.topicChanges()
@@ -112,14 +112,16 @@ func (d *Delta) Steps(self moldau.BrokerID) []Step {
 	return steps
 }
 
-// topicChange is a topic before and after, nil where it was not or is no more.
+// topicChange holds a topic before and after a Delta. A side is nil if the topic does not exist
+// there.
 type topicChange struct {
 	id            moldau.TopicID
 	name          string
 	before, after *Topic
 }
 
-// topicChanges are the topics that may differ, by name; of two with one name, the deleted and its successor, by id.
+// topicChanges returns the topics that may have changed, sorted by name and then, for a deleted and
+// recreated topic, by ID.
 func (d *Delta) topicChanges() []topicChange {
 	var changes []topicChange
 	for _, id := range d.topics {
@@ -168,8 +170,8 @@ func (c topicChange) appendTransitions(steps []Step, self moldau.BrokerID) []Ste
 	return steps
 }
 
-// needsReconfigure reports whether a change of r is a step of its own for self. A topic that begins or ends with this Delta
-// takes its configuration with it.
+// needsReconfigure reports whether a config change of r needs a Reconfigure step on broker self. A
+// topic that this Delta creates or deletes does not.
 func (d *Delta) needsReconfigure(r Resource, self moldau.BrokerID) bool {
 	switch r.Type {
 	case schema.TopicResource:

@@ -1,8 +1,9 @@
-// Package metadata folds the cluster's metadata log into an immutable Image (R-1, C-1).
+// Package metadata materializes the cluster metadata log as an immutable Image (R-1, C-1).
 //
-// An Image never changes. Apply makes the next one, which shares all that stayed the same with the one before, so a
-// change costs what it changes and not the cluster; whoever holds an Image may read it from any goroutine for as long
-// as it likes.
+// Apply returns a new Image that shares all unchanged data with its predecessor, so its cost
+// depends on the size of the change and not of the cluster. An Image may be read from any goroutine
+// without locking and kept indefinitely. A Delta between two Images yields the steps that a broker
+// must take.
 package metadata
 
 import (
@@ -16,8 +17,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Image is the state of the cluster after some record of the metadata log. What its methods return belongs to the Image
-// and must not be modified.
+// Image is the cluster state as of one metadata log offset. Values returned by its methods are
+// shared and must not be modified.
 type Image struct {
 	offset            moldau.Offset
 	epoch             moldau.LeaderEpoch
@@ -31,7 +32,7 @@ type Image struct {
 	nextProducerID    moldau.ProducerID
 }
 
-// Empty is the Image before the first record: its offset is -1.
+// Empty returns the Image before the first record. Its offset is -1.
 func Empty() *Image {
 	return &Image{
 		offset:     -1,
@@ -52,25 +53,26 @@ type Topic struct {
 
 // Partition is the registration of one partition. The first replica is the preferred leader.
 type Partition struct {
-	Leader             moldau.BrokerID    // NoBroker: none can lead
-	LeaderEpoch        moldau.LeaderEpoch // rises with each leadership, never falls
-	PartitionEpoch     int32              // rises with each change
-	Recovering         bool               // elected uncleanly and not recovered from it yet
+	Leader             moldau.BrokerID    // NoBroker if there is no leader
+	LeaderEpoch        moldau.LeaderEpoch // increases with every leader change
+	PartitionEpoch     int32              // increases with every change
+	Recovering         bool               // the leader is recovering from an unclean election
 	Replicas           []moldau.BrokerID
 	ISR                []moldau.BrokerID
-	Directories        []moldau.DirectoryID // one per replica, or none where nobody assigned them
-	reassignmentAndELR *ReassignmentAndELR  // nil, in most, where Exceptional has nothing
+	Directories        []moldau.DirectoryID // one per replica, or empty if unassigned
+	reassignmentAndELR *ReassignmentAndELR  // nil if empty
 }
 
-// ReassignmentAndELR is what partitions have while something is the matter with them. It is apart since there are many that are well.
+// ReassignmentAndELR holds the partition fields that are empty in a healthy partition. They are
+// stored separately to save memory.
 type ReassignmentAndELR struct {
-	Removing     []moldau.BrokerID // of a reassignment under way
-	Adding       []moldau.BrokerID // of a reassignment under way
-	ELR          []moldau.BrokerID // out of the ISR, yet with all that was committed. KIP-966
+	Removing     []moldau.BrokerID // replicas that a reassignment is removing
+	Adding       []moldau.BrokerID // replicas that a reassignment is adding
+	ELR          []moldau.BrokerID // not in the ISR but holding all committed records (KIP-966)
 	LastKnownELR []moldau.BrokerID
 }
 
-// ReassignmentAndELR is what is rare of p, empty in most.
+// ReassignmentAndELR returns the partition's reassignment state and eligible leader replicas.
 func (p *Partition) ReassignmentAndELR() ReassignmentAndELR {
 	if p.reassignmentAndELR == nil {
 		return ReassignmentAndELR{}
@@ -78,7 +80,7 @@ func (p *Partition) ReassignmentAndELR() ReassignmentAndELR {
 	return *p.reassignmentAndELR
 }
 
-// setReassignmentAndELR keeps r of p, if there is anything in it.
+// setReassignmentAndELR stores r, allocating only if it is not empty.
 func (p *Partition) setReassignmentAndELR(r ReassignmentAndELR) {
 	p.reassignmentAndELR = nil
 	if len(r.Removing)+len(r.Adding)+len(r.ELR)+len(r.LastKnownELR) > 0 {
@@ -91,7 +93,7 @@ func (p *Partition) HasReplica(broker moldau.BrokerID) bool {
 	return slices.Contains(p.Replicas, broker)
 }
 
-// Directory is where broker keeps its replica; the zero id where that is open.
+// Directory returns the log directory of broker's replica, or the zero ID if it is unassigned.
 func (p *Partition) Directory(broker moldau.BrokerID) moldau.DirectoryID {
 	if i := slices.Index(p.Replicas, broker); i >= 0 && i < len(p.Directories) {
 		return p.Directories[i]
@@ -110,7 +112,7 @@ func (p *Partition) equal(o *Partition) bool {
 // Broker is one registered broker.
 type Broker struct {
 	ID              moldau.BrokerID
-	Incarnation     moldau.UUID // of the process: another after each start
+	Incarnation     moldau.UUID // changes with every process start
 	Epoch           moldau.BrokerEpoch
 	Endpoints       []schema.Endpoint
 	Features        []schema.Feature
@@ -124,7 +126,7 @@ type Broker struct {
 // Active reports whether the broker can lead partitions and join in-sync sets.
 func (b *Broker) Active() bool { return !b.Fenced && !b.ShuttingDown }
 
-// Endpoint is where clients of the named listener reach the broker (W-8).
+// Endpoint returns the broker's advertised endpoint for the named listener (W-8).
 func (b *Broker) Endpoint(listener string) (schema.Endpoint, bool) {
 	for _, e := range b.Endpoints {
 		if e.Name == listener {
@@ -134,7 +136,8 @@ func (b *Broker) Endpoint(listener string) (schema.Endpoint, bool) {
 	return schema.Endpoint{}, false
 }
 
-// Resource is what a configuration belongs to. The default of all brokers is the broker resource without a name (C-30).
+// Resource identifies the owner of a config. A broker resource with an empty name is the
+// cluster-wide default (C-30).
 type Resource struct {
 	Type schema.ResourceType
 	Name string
@@ -144,20 +147,20 @@ func compareResources(a, b Resource) int {
 	return cmp.Or(cmp.Compare(a.Type, b.Type), strings.Compare(a.Name, b.Name))
 }
 
-// Offset is that of the last record in the Image, -1 before the first. It serves as the epoch of the finalised features
-// too (W-32).
+// Offset returns the offset of the last applied record, or -1. It also serves as the finalized
+// features epoch (W-32).
 func (im *Image) Offset() moldau.Offset { return im.offset }
 
 // Epoch is the leader epoch of the metadata log at Offset.
 func (im *Image) Epoch() moldau.LeaderEpoch { return im.epoch }
 
-// Topic is the topic of that name, or nil.
+// Topic returns the topic with the given name, or nil.
 func (im *Image) Topic(name string) *Topic {
 	t, _ := im.topics.get(name)
 	return t
 }
 
-// TopicByID is the topic of that id, or nil.
+// TopicByID returns the topic with the given ID, or nil.
 func (im *Image) TopicByID(id moldau.TopicID) *Topic {
 	t, _ := im.topicsByID.get(id)
 	return t
@@ -172,14 +175,15 @@ func (im *Image) Partition(tp moldau.TopicPartition) *Partition {
 	return t.Partitions[tp.Partition]
 }
 
-// Topics walks all topics in the order of their names.
+// Topics iterates over all topics in name order.
 func (im *Image) Topics() iter.Seq[*Topic] { return values(im.topics.all()) }
 
-// TopicsFrom walks the topics in the order of their names, beginning with the first whose name is not before name.
+// TopicsFrom iterates in name order over the topics whose name is at least name.
 func (im *Image) TopicsFrom(name string) iter.Seq[*Topic] { return values(im.topics.from(name)) }
 
-// LastTopicCreation is where the last topic was made: no later Image has one that this one has not, unless it says more. One that was
-// loaded from a snapshot may say more than it has to.
+// LastTopicCreation returns the offset at which a topic was last created. A later Image contains
+// additional topics only if it returns a higher value. After loading a snapshot, the value may be
+// higher than the true offset.
 func (im *Image) LastTopicCreation() moldau.Offset { return im.lastTopicCreation }
 
 // TopicCount is the number of topics.
@@ -188,25 +192,25 @@ func (im *Image) TopicCount() int { return im.topics.len() }
 // PartitionCount is the number of partitions of all topics.
 func (im *Image) PartitionCount() int { return im.partitions }
 
-// Broker is the registered broker of that id, or nil.
+// Broker returns the registered broker with the given ID, or nil.
 func (im *Image) Broker(id moldau.BrokerID) *Broker {
 	b, _ := im.brokers.get(id)
 	return b
 }
 
-// Brokers walks all registered brokers in the order of their ids, fenced ones too.
+// Brokers iterates over all registered brokers, including fenced ones, in ID order.
 func (im *Image) Brokers() iter.Seq[*Broker] { return values(im.brokers.all()) }
 
 // BrokerCount is the number of registered brokers.
 func (im *Image) BrokerCount() int { return im.brokers.len() }
 
-// Config is what was set explicitly on r, nil if nothing was.
+// Config returns the config overrides of r, or nil if it has none.
 func (im *Image) Config(r Resource) map[string]string {
 	m, _ := im.configs.get(r)
 	return m
 }
 
-// Resources walks the resources of one type on which something was set, in the order of their names.
+// Resources iterates in name order over the resources of type t that have config overrides.
 func (im *Image) Resources(t schema.ResourceType) iter.Seq[Resource] {
 	return func(yield func(Resource) bool) {
 		for r := range im.configs.from(Resource{Type: t}) {
@@ -217,7 +221,7 @@ func (im *Image) Resources(t schema.ResourceType) iter.Seq[Resource] {
 	}
 }
 
-// Feature is the level at which a feature is finalised, 0 if it is not.
+// Feature returns the finalized level of a feature, or 0 if it is not finalized.
 func (im *Image) Feature(name string) int16 {
 	level, _ := im.features.get(name)
 	return level
@@ -242,7 +246,7 @@ func (im *Image) Features() iter.Seq2[string, int16] {
 	}
 }
 
-// NextProducerID is the first producer id that no broker was given.
+// NextProducerID returns the first producer ID that has not been allocated to a broker.
 func (im *Image) NextProducerID() moldau.ProducerID { return im.nextProducerID }
 
 func values[K, V any](entries iter.Seq2[K, V]) iter.Seq[V] {

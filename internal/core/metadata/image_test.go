@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// dump is all that an Image says, by way of its snapshot.
+// dump formats the complete content of an Image, using its snapshot records.
 func dump(im *Image) string {
 	s := fmt.Sprintf("offset %d epoch %d partitions %d\n", im.Offset(), im.Epoch(), im.PartitionCount())
 	for r := range im.Records() {
@@ -28,7 +28,8 @@ func dump(im *Image) string {
 
 func topicID(n int) moldau.TopicID { return moldau.TopicID{15: byte(n)} }
 
-// drawRecord makes a random record over a few topics, brokers and keys, so that records meet each other.
+// drawRecord generates a random record. It uses few topics, brokers and keys, so that records
+// interact.
 func drawRecord(t *rapid.T) schema.Record {
 	small := func(label string, max int) int { return rapid.IntRange(1, max).Draw(t, label) }
 	broker := moldau.BrokerID(small("broker", 3))
@@ -90,7 +91,7 @@ func drawBatch(t *rapid.T) []schema.Record {
 	return recs
 }
 
-// Apply equals a fold over plain maps, whatever the batches, and leaves the Images before as they were.
+// Apply matches a map-based model for any batching and does not modify earlier Images.
 func TestApplyMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newModel()
@@ -106,7 +107,7 @@ func TestApplyMatchesModel(t *testing.T) {
 				t.Fatalf("after %v\n%s\nwant\n%s", recs, got, want)
 			}
 			if delta.Old != im || delta.New != next {
-				t.Fatal("the delta stands between other images")
+				t.Fatal("the delta refers to the wrong images")
 			}
 			images, dumps = append(images, next), append(dumps, dump(next))
 		}
@@ -118,7 +119,7 @@ func TestApplyMatchesModel(t *testing.T) {
 	})
 }
 
-// C-4: the snapshot of an Image, through bytes and back, is the Image.
+// C-4: encoding an Image as a snapshot and loading it yields an equal Image.
 func TestSnapshotRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		im := Empty()
@@ -143,8 +144,8 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	})
 }
 
-// Steps says the same whether the Delta comes from Apply or from Diff, and a broker that follows them holds what the
-// Image says.
+// Deltas from Apply and Diff yield the same steps, and a broker that executes them ends up with the
+// replicas in the Image.
 func TestStepsConvergeToImage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const self = moldau.BrokerID(1)
@@ -179,7 +180,7 @@ func applySteps(replicas map[string]Step, steps []Step) {
 	}
 }
 
-// a partition's leader epoch never falls, and another leader has another epoch.
+// a partition's leader epoch never decreases, and it changes whenever the leader does.
 func TestLeaderEpochsAreMonotonic(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		im := Empty()
@@ -220,7 +221,7 @@ func TestApplyCostIsIndependentOfClusterSize(t *testing.T) {
 	allocs := testing.AllocsPerRun(50, func() {
 		_, d := im.Apply(1, 1, []schema.Record{change})
 		if len(d.Steps(1)) != 1 {
-			t.Fatal("not one step")
+			t.Fatal("want exactly one step")
 		}
 	})
 	if allocs > 100 {
@@ -253,7 +254,7 @@ func TestAccessors(t *testing.T) {
 		t.Errorf("brokers %+v", slices.Collect(im.Brokers()))
 	}
 	if _, ok := im.Broker(1).Endpoint("SSL"); ok {
-		t.Error("a listener that is not there")
+		t.Error("found an endpoint for an unknown listener")
 	}
 	var names []string
 	for topic := range im.TopicsFrom("c") {

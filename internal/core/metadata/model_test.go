@@ -10,7 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// model is the Image said plainly: maps that are modified in place, and nothing shared.
+// model is a reference implementation of Image that uses plain mutable maps.
 type model struct {
 	brokers  map[moldau.BrokerID]schema.RegisterBroker
 	topics   map[string]moldau.TopicID

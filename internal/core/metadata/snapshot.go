@@ -9,9 +9,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Records walks the Image as records: applied to Empty, in one batch or many, they make an equal Image. Features come
-// first, since they say how to read the rest, and brokers before partitions, so that no registration ends a leadership.
-// The records share their slices with the Image.
+// Records iterates over records that rebuild the Image when applied to Empty, in any batching.
+// Features come first because they govern the other records. Brokers precede partitions so that
+// registering them does not bump leader epochs. The records share slices with the Image.
 func (im *Image) Records() iter.Seq[schema.Record] {
 	return func(yield func(schema.Record) bool) {
 		_ = im.featureRecords(yield) && im.brokerRecords(yield) && im.topicRecords(yield) && im.configRecords(yield) &&
@@ -54,7 +54,7 @@ func (im *Image) topicRecords(yield func(schema.Record) bool) bool {
 	return true
 }
 
-// record is the partition as the record that creates it.
+// record returns the record that creates the partition.
 func (p *Partition) record(topic moldau.TopicID, partition int32) *schema.Partition {
 	extra := p.ReassignmentAndELR()
 	r := &schema.Partition{

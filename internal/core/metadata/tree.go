@@ -2,9 +2,10 @@ package metadata
 
 import "iter"
 
-// tree is a persistent ordered map: set and remove return a new tree that shares all but the O(log n) nodes on one path
-// with the old, which stays as it was. It is balanced by weight (Adams 1992, with the factors 3 and 2 that Hirai and
-// Yamamoto proved in 2011), so its shape depends on nothing but the operations, and it knows its size for free.
+// tree is a persistent ordered map. set and remove leave the receiver unchanged and return a tree
+// that shares all but O(log n) nodes with it. It is a weight-balanced tree (Adams 1992, with the
+// parameters (3, 2) proved by Hirai and Yamamoto 2011), so its shape is deterministic and len is
+// O(1).
 type tree[K, V any] struct {
 	compare func(a, b K) int
 	root    *node[K, V]
@@ -59,7 +60,7 @@ func (t tree[K, V]) insert(n *node[K, V], key K, value V) *node[K, V] {
 	}
 }
 
-// remove returns the tree without key; the same tree where it is absent.
+// remove returns the tree without key, or t itself if key is absent.
 func (t tree[K, V]) remove(key K) tree[K, V] {
 	if _, ok := t.get(key); !ok {
 		return t
@@ -86,7 +87,8 @@ func (t tree[K, V]) delete(n *node[K, V], key K) *node[K, V] {
 	}
 }
 
-// join makes a balanced node of mid's entry between two balanced trees, one of which may have gained or lost one entry.
+// join returns a balanced tree of left, mid's entry and right. The subtrees may be out of balance
+// with each other by at most one insertion or deletion.
 func join[K, V any](left, mid, right *node[K, V]) *node[K, V] {
 	const delta, gamma = 3, 2
 	l, r := left.len()+1, right.len()+1
@@ -120,7 +122,7 @@ func (n *node[K, V]) walk(yield func(K, V) bool) bool {
 	return n == nil || n.left.walk(yield) && yield(n.key, n.value) && n.right.walk(yield)
 }
 
-// from walks the entries whose key is first or behind it, in ascending order.
+// from iterates in ascending order over the entries whose key is at least first.
 func (t tree[K, V]) from(first K) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) { t.walkFrom(t.root, first, yield) }
 }

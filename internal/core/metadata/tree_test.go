@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A tree does what a map does, every version of it stays as it was, and it stays balanced.
+// A tree behaves like a map, stays balanced, and never modifies its earlier versions.
 func TestTreeIsAMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type version struct {
@@ -92,7 +92,7 @@ func TestTreeWalkStopsEarly(t *testing.T) {
 	}
 }
 
-// A change costs a path: 2·log₂(n) nodes and little more, not the map.
+// An update copies one path of about 2·log₂(n) nodes, not the whole tree.
 func TestTreeSharesStructure(t *testing.T) {
 	tr := tree[int, int]{compare: cmp.Compare[int]}
 	for i := range 1 << 16 {

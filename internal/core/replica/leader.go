@@ -1,5 +1,8 @@
-// Package replica is the arithmetic of one partition's replication: in-sync set, high watermark, epochs. It decides;
-// who calls it reads, writes and sends. Nothing in it does I/O, reads a clock or locks.
+// Package replica tracks the leader-side replication state of a partition: follower progress, the
+// ISR and the high watermark.
+//
+// It is a pure state machine. The caller reports appends, flushes and fetches and acts on the
+// output. The package does no I/O, reads no clock and takes no locks.
 package replica
 
 import (
@@ -11,56 +14,58 @@ import (
 	"github.com/moldau/moldau/internal/kit/must"
 )
 
-// Config is what the cluster's metadata says of one leadership.
+// Config is the partition's metadata for one leader epoch.
 type Config struct {
 	Self     moldau.BrokerID
 	Epoch    moldau.LeaderEpoch
-	Began    time.Time // the leadership; in-sync followers count as caught up then
+	Began    time.Time // start of the epoch; ISR members count as caught up then
 	Replicas []moldau.BrokerID
 	InSync   []moldau.BrokerID
-	// MinInSync is min.insync.replicas of the topic; the effective value is at most the number of replicas (L-12).
+	// MinInSync is min.insync.replicas of the topic; the effective value is at most the number of
+	// replicas (L-12).
 	MinInSync int
-	// Durable makes the high watermark follow the ends that replicas have synced, so that nobody reads or is told of
-	// what a power loss could take back (flush.messages=1).
+	// Durable limits the high watermark to flushed offsets, so that records that a power loss could
+	// remove are neither readable nor acknowledged (flush.messages=1).
 	Durable bool
 }
 
-// Leader is the state of one leadership of one partition, from the moment the epoch began to the next one.
+// Leader is the replication state of a partition during one leader epoch.
 type Leader struct {
 	cfg           Config
-	end           moldau.Offset // of the own log
-	durable       moldau.Offset // what of the own log is synced
+	end           moldau.Offset // the leader's log end offset
+	durable       moldau.Offset // the leader's log is flushed below this offset
 	syncEnd       moldau.Offset // the high watermark follows durable until that has reached syncEnd
 	highWatermark moldau.Offset
-	followers     []follower // by id
+	followers     []follower // sorted by ID
 }
 
 type follower struct {
 	id         moldau.BrokerID
-	end        moldau.Offset // where its last fetch began: all below is in its log (synced, in durable mode)
+	end        moldau.Offset // last fetch offset; in durable mode, all below is flushed
 	fetchedAt  time.Time
-	caughtUpAt time.Time // when it last had all that the leader had at that time
+	caughtUpAt time.Time // last time it had reached the leader's log end offset
 	endAtFetch moldau.Offset
 }
 
-// Output says what a step changed.
+// Output reports the effect of an event.
 type Output struct {
 	// Advanced is set when the high watermark rose.
 	Advanced bool
 }
 
-// NewLeader begins a leadership over a log that ends at end, of which all below durable is synced and all below
-// highWatermark was known to be committed.
+// NewLeader returns the state for a new leader epoch, given the log end offset, the flushed offset
+// and the last known high watermark.
 func NewLeader(cfg Config, end, durable, highWatermark moldau.Offset) *Leader {
-	must.True(highWatermark <= end, "the high watermark %d is beyond the end %d of the log", highWatermark, end)
-	must.True(durable <= end, "synced %d beyond the end %d of the log", durable, end)
+	must.True(highWatermark <= end, "high watermark %d exceeds log end offset %d", highWatermark, end)
+	must.True(durable <= end, "flushed offset %d exceeds log end offset %d", durable, end)
 	l := &Leader{cfg: cfg, end: end, durable: durable, highWatermark: highWatermark}
 	l.setFollowers(cfg.Replicas)
 	l.maybeAdvanceHighWatermark()
 	return l
 }
 
-// setFollowers makes the replicas but the own one the followers; of those who stay what is known stays.
+// setFollowers rebuilds the follower list from replicas, keeping the progress of existing
+// followers.
 func (l *Leader) setFollowers(replicas []moldau.BrokerID) {
 	known := l.followers
 	l.followers = nil
@@ -83,48 +88,49 @@ func findFollower(followers []follower, id moldau.BrokerID) (int, bool) {
 	return slices.BinarySearchFunc(followers, id, func(f follower, id moldau.BrokerID) int { return cmp.Compare(f.id, id) })
 }
 
-// Config is what the leadership goes by. The caller does not change the sets.
+// Config returns the current config. The caller must not modify its slices.
 func (l *Leader) Config() Config { return l.cfg }
 
 // Epoch is the leader epoch.
 func (l *Leader) Epoch() moldau.LeaderEpoch { return l.cfg.Epoch }
 
-// HighWatermark is the offset below which all is committed: on every in-sync replica.
+// HighWatermark returns the offset below which all records are on every in-sync replica.
 func (l *Leader) HighWatermark() moldau.Offset { return l.highWatermark }
 
-// InSync is the in-sync set. The caller does not change it.
+// InSync returns the ISR. The caller must not modify it.
 func (l *Leader) InSync() []moldau.BrokerID { return l.cfg.InSync }
 
-// EnoughInSync reports whether an acks=all append may be taken (L-12).
+// EnoughInSync reports whether the ISR is large enough to accept an acks=all append (L-12).
 func (l *Leader) EnoughInSync() bool { return len(l.cfg.InSync) >= l.minInSync() }
 
-// minInSync is the effective minimum: a topic with fewer replicas than the minimum still works (L-12).
+// minInSync is the effective minimum: a topic with fewer replicas than the minimum still works
+// (L-12).
 func (l *Leader) minInSync() int { return min(l.cfg.MinInSync, len(l.cfg.Replicas)) }
 
-// Durable reports whether acknowledged means synced.
+// Durable reports whether records are flushed before they are acknowledged.
 func (l *Leader) Durable() bool { return l.cfg.Durable }
 
 // RequireSync keeps the high watermark below end until the leader's log is synced that far. Call it
 // before Appended.
 func (l *Leader) RequireSync(end moldau.Offset) { l.syncEnd = max(l.syncEnd, end) }
 
-// Appended tells that the own log now ends at end.
+// Appended records the leader's new log end offset.
 func (l *Leader) Appended(end moldau.Offset) Output {
-	must.True(end >= l.end, "the log's end went back from %d to %d during a leadership", l.end, end)
+	must.True(end >= l.end, "log end offset decreased from %d to %d within a leader epoch", l.end, end)
 	l.end = end
 	return l.maybeAdvanceHighWatermark()
 }
 
-// Flushed tells that the own log is synced below end.
+// Flushed records that the leader's log is flushed below end.
 func (l *Leader) Flushed(end moldau.Offset) Output {
-	must.True(end <= l.end, "synced %d beyond the end %d of the log", end, l.end)
+	must.True(end <= l.end, "flushed offset %d exceeds log end offset %d", end, l.end)
 	l.durable = max(l.durable, end)
 	return l.maybeAdvanceHighWatermark()
 }
 
-// Fetched tells that follower by asked for records from at on, which says that its log has all below. A follower
-// in durable mode asks on only after its own sync. An offset beyond the own end says nothing: that log is not a copy of
-// this one.
+// Fetched records a follower's fetch at offset at, which implies that it has all earlier records
+// . In durable mode, a follower flushes before it fetches further. A fetch beyond the leader's
+// log end offset is ignored, because that follower has diverged.
 func (l *Leader) Fetched(replicaID moldau.BrokerID, at moldau.Offset, now time.Time) Output {
 	i, ok := findFollower(l.followers, replicaID)
 	if !ok || at > l.end {
@@ -135,13 +141,13 @@ func (l *Leader) Fetched(replicaID moldau.BrokerID, at moldau.Offset, now time.T
 	case at == l.end:
 		f.caughtUpAt = now
 	case !f.fetchedAt.IsZero() && at >= f.endAtFetch:
-		f.caughtUpAt = f.fetchedAt // it now has what was the end at its fetch before
+		f.caughtUpAt = f.fetchedAt // it has reached the log end offset of its previous fetch
 	}
 	f.end, f.fetchedAt, f.endAtFetch = at, now, l.end
 	return l.maybeAdvanceHighWatermark()
 }
 
-// Reconfigured takes new metadata of the same epoch: replicas, in-sync set, minimum, durability.
+// Reconfigured applies new metadata within the same leader epoch.
 func (l *Leader) Reconfigured(cfg Config) Output {
 	must.True(cfg.Self == l.cfg.Self && cfg.Epoch == l.cfg.Epoch,
 		"broker %d, epoch %d: reconfigured as broker %d, epoch %d", l.cfg.Self, l.cfg.Epoch, cfg.Self, cfg.Epoch)
@@ -151,7 +157,8 @@ func (l *Leader) Reconfigured(cfg Config) Output {
 	return l.maybeAdvanceHighWatermark()
 }
 
-// Lagging returns the in-sync followers that were not caught up at any time since the deadline, by id.
+// Lagging returns the ISR followers that have not been caught up since deadline, sorted by ID
+//
 func (l *Leader) Lagging(deadline time.Time) []moldau.BrokerID {
 	var ids []moldau.BrokerID
 	for _, f := range l.followers {
@@ -162,8 +169,9 @@ func (l *Leader) Lagging(deadline time.Time) []moldau.BrokerID {
 	return ids
 }
 
-// maybeAdvanceHighWatermark recomputes the high watermark: the lowest end in the in-sync set. It stands still while the set is too small
-// and it never goes back during a leadership.
+// maybeAdvanceHighWatermark raises the high watermark to the lowest log end offset in the ISR. The
+// high watermark does not move while the ISR is below its minimum size and never decreases
+// within an epoch.
 func (l *Leader) maybeAdvanceHighWatermark() Output {
 	if !l.EnoughInSync() {
 		return Output{}

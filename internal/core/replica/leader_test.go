@@ -10,8 +10,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// TestHighWatermark drives a leadership at random beside a naive one: the high watermark is the lowest end of the in-sync
-// set when it advances, and it never goes back.
+// TestHighWatermark compares Leader with a model under random events. The high watermark advances
+// to the lowest log end offset in the ISR and never decreases.
 func TestHighWatermark(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		ids := []moldau.BrokerID{1, 2, 3, 4}[:rapid.IntRange(1, 4).Draw(t, "replicas")]
@@ -64,7 +64,7 @@ func TestHighWatermark(t *testing.T) {
 	})
 }
 
-// model is what a leader knows, and the definition of its high watermark.
+// model is a reference implementation of the high watermark.
 type model struct {
 	cfg          Config
 	end, durable moldau.Offset
@@ -98,7 +98,7 @@ func TestReconfiguredPanicsOnEpochChange(t *testing.T) {
 	l := NewLeader(Config{Self: 1, Epoch: 1, Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}}, 0, 0, 0)
 	defer func() {
 		if recover() == nil {
-			t.Error("a leadership took the metadata of another")
+			t.Error("Reconfigured accepted a different leader epoch")
 		}
 	}()
 	l.Reconfigured(Config{Self: 1, Epoch: 2})

@@ -13,19 +13,19 @@ import (
 	"github.com/moldau/moldau/internal/kit/script"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write what the scripts in testdata print as what they should print")
+var rewrite = flag.Bool("rewrite", false, "update the expected output in testdata")
 
-// TestScripts plays the stories in testdata: comments, then commands, dashes and what they print, up to an empty line.
+// TestScripts runs the data-driven tests in testdata. The commands are:
 //
-//	lead KEY=VALUE…          begins a leadership: self, epoch, replicas, isr, min, durable, end, synced, hw
-//	append END, flush END    the own log grows, or is synced
-//	fetch BROKER OFFSET      a follower asks for records from there on
-//	reconfigure KEY=VALUE…   new metadata of the same epoch: replicas, isr, min, durable
-//	wait DURATION            time passes
-//	lagging DURATION         who was not caught up for that long
-//	enough                   whether acks=all may be taken
+//	lead KEY=VALUE…         become leader: epoch, replicas, isr, min, durable, end, synced, hw
+//	append END, flush END   append to or flush the leader's log
+//	fetch BROKER OFFSET     record a follower fetch
+//	reconfigure KEY=VALUE…  update replicas, isr, min or durable within the epoch
+//	wait DURATION           advance the clock
+//	lagging DURATION        print the followers that have lagged for that long
+//	enough                  print whether an acks=all append is allowed
 //
-// After a block the high watermark is printed, with a + where the last command advanced it.
+// Each block prints the high watermark, followed by "+" if the last command advanced it.
 func TestScripts(t *testing.T) {
 	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
 		s := scriptState{now: time.Unix(1000, 0)}
@@ -40,7 +40,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// scriptState is a leadership on which a script plays.
+// scriptState is the leader that a script operates on.
 type scriptState struct {
 	leader *Leader
 	cfg    Config
@@ -92,7 +92,7 @@ func (s *scriptState) run(t *testing.T, command string) string {
 	return ""
 }
 
-// configure takes KEY=VALUE words into the configuration, and returns those that are offsets.
+// configure applies KEY=VALUE arguments to the config and returns the ones that are offsets.
 func (s *scriptState) configure(t *testing.T, words []string) map[string]moldau.Offset {
 	t.Helper()
 	offsets := make(map[string]moldau.Offset)

@@ -5,32 +5,32 @@ import (
 	"time"
 )
 
-// Scheduled is a part of a machine, such as one group, for which something is due at some time.
+// Scheduled is a part of a state machine, such as one group, that can have a deadline.
 type Scheduled interface {
-	// Due is the earliest time at which something is due; false where nothing is.
+	// Due returns the item's earliest deadline, if it has one.
 	Due() (time.Time, bool)
-	// QueueEntry is the sleeper's own place for what Wakeups knows of it.
+	// QueueEntry returns the item's storage for the DeadlineQueue's bookkeeping.
 	QueueEntry() *QueueEntry
 }
 
-// QueueEntry is when a sleeper is to be woken. Its zero value is of one that is not.
+// QueueEntry is an item's state in a DeadlineQueue. The zero value means not queued.
 type QueueEntry struct {
 	at       time.Time
-	position int // in the queue, counted from 1
+	position int // heap index plus one
 }
 
-// DeadlineQueue is the sleepers for which something is due at some time, the earliest first. A sleeper is found at its time or
-// before it: a deadline that moves away, as that of a session does with each heartbeat, moves nothing here, and one that
-// is woken too early is put back.
+// DeadlineQueue is a min-heap of items ordered by deadline. It handles postponed deadlines lazily:
+// extending a session on each heartbeat does not touch the heap, and an item that is popped too
+// early is requeued.
 type DeadlineQueue[S Scheduled] struct{ queue queue[S] }
 
-// Schedule sees to it that s is woken when something is due.
+// Schedule ensures that s is queued for its current deadline or earlier.
 func (w *DeadlineQueue[S]) Schedule(s S) {
 	at, ok := s.Due()
 	entry := s.QueueEntry()
 	switch {
 	case !ok:
-		return // at worst it is woken once for nothing
+		return // a stale entry is dropped when it is popped
 	case entry.position == 0:
 		entry.at = at
 		heap.Push(&w.queue, s)
@@ -40,14 +40,14 @@ func (w *DeadlineQueue[S]) Schedule(s S) {
 	}
 }
 
-// Cancel lets s sleep.
+// Cancel removes s from the queue.
 func (w *DeadlineQueue[S]) Cancel(s S) {
 	if position := s.QueueEntry().position; position > 0 {
 		heap.Remove(&w.queue, position-1)
 	}
 }
 
-// Next is when the first sleeper is to be woken.
+// Next returns the earliest queued time, which may precede the item's actual deadline.
 func (w *DeadlineQueue[S]) Next() (time.Time, bool) {
 	if len(w.queue) == 0 {
 		return time.Time{}, false
@@ -55,7 +55,7 @@ func (w *DeadlineQueue[S]) Next() (time.Time, bool) {
 	return w.queue[0].QueueEntry().at, true
 }
 
-// PopExpired takes out a sleeper for which something is due at now; false where there is none.
+// PopExpired removes and returns an item whose deadline has expired by now, if there is one.
 func (w *DeadlineQueue[S]) PopExpired(now time.Time) (s S, ok bool) {
 	for len(w.queue) > 0 && !now.Before(w.queue[0].QueueEntry().at) {
 		s := heap.Pop(&w.queue).(S)

@@ -1,13 +1,15 @@
-// Package rsm is the contract of replicated state machines: groups, transactions and whatever else is a fold over the
-// log of an internal topic.
+// Package rsm defines the interface of replicated state machines, such as the group and transaction
+// coordinators, whose state is derived from the log of an internal topic.
 //
-// A command looks at a machine, changes nothing that a restart has to remember, and says what follows from it: records,
-// replies, and effects outside. Who runs the machine reserves the next offsets of the log, replays the records into the machine at once,
-// appends them, and releases replies and effects when the records are committed. There is one order, that of the log, and no way
-// back: a machine whose append has failed is dropped and loaded again. Loading replays the same records through the same
-// function, so that a machine that lives and one that was loaded are equal.
+// A command reads the state machine and returns an Output of records, replies and external effects.
+// It does not change persistent state. The runtime reserves offsets for the records, replays them
+// into the state machine immediately and appends them. It releases the replies and effects once the
+// records are committed.
 //
-// Nothing in a machine does I/O, reads a clock, starts a goroutine or locks.
+// There is no rollback: if an append fails, the state machine is discarded and reloaded from the
+// log. Loading uses the same Replay method, so a reloaded state machine equals a running one.
+//
+// A state machine does no I/O, reads no clock, starts no goroutines and takes no locks.
 package rsm
 
 import (
@@ -16,13 +18,14 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Ticket names a caller that waits for its reply. A command that cannot reply yet keeps the ticket in the machine.
+// Ticket identifies a caller that is waiting for a reply. A command that defers its reply stores
+// the ticket in the state machine.
 type Ticket uint64
 
-// NoTicket is nobody.
+// NoTicket means that no caller is waiting.
 const NoTicket Ticket = 0
 
-// Reply is what a caller is told.
+// Reply is a response addressed to a waiting caller.
 type Reply struct {
 	To       Ticket
 	Response any
@@ -34,10 +37,10 @@ type Producer struct {
 	Epoch moldau.ProducerEpoch
 }
 
-// NoProducer is nobody's producer.
+// NoProducer returns the Producer value used outside transactions.
 func NoProducer() Producer { return Producer{moldau.NoProducer, -1} }
 
-// Record is what a machine has written down, as a key and a value of its log.
+// Record is a state change that is persisted as a key and value in the log.
 type Record interface {
 	// AppendKey appends the key to dst.
 	AppendKey(dst []byte) []byte
@@ -45,36 +48,39 @@ type Record interface {
 	AppendValue(dst []byte) []byte
 }
 
-// Encode returns the key and the value of r; that of a tombstone is nil.
+// Encode returns the key and value of r. The value is nil for a tombstone.
 func Encode(r Record) (key, value []byte) { return r.AppendKey(nil), r.AppendValue(nil) }
 
-// Output is what a step of a machine leads to. None of it is seen by anybody before the records are committed.
+// Output is the result of a command or tick. Nothing in it becomes visible until its records are
+// committed.
 type Output[R any] struct {
 	Records []R
-	// Loose: where the records are too large for one batch they may go into several, of which the last may be missing after a failure.
-	// Else they are refused.
+	// NonAtomic allows records that exceed one batch to be split across several, so a failure may
+	// lose a suffix of them. Without it, such records are rejected.
 	NonAtomic bool
-	// Sync: the records count as committed only once they are on disk, whatever flush.messages says.
+	// Sync: the records count as committed only once they are on disk, whatever flush.messages
+	// says.
 	Sync bool
-	// After is an offset whose record the replies build upon: they wait until it is committed, also where this step has no
-	// records of its own. Negative: they build upon none.
+	// After is the offset of a record that the replies depend on. They are held until it is
+	// committed, even if Records is empty. A negative value means no dependency.
 	After   moldau.Offset
 	Replies []Reply
-	// Effects are what is to be done outside of the machine, in the words of its package. They wait as replies do. A machine
-	// that was loaded asks for what was not done again: whoever does it may meet the same effect twice.
+	// Effects are external actions, with types defined by the state machine's package. They are
+	// held like replies. A reloaded state machine re-emits unfinished effects, so their handlers
+	// must be idempotent.
 	Effects []any
 }
 
-// Machine is a state that is a fold over records of type R.
+// Machine is a state machine driven by records of type R.
 type Machine[R any] interface {
-	// Replay takes a record in at its offset. It is the only way in which what a restart remembers changes, and it never
-	// fails.
+	// Replay applies the record at the given offset. It is the only way to change persistent state,
+	// and it cannot fail.
 	Replay(at moldau.Offset, r R)
-	// Loaded tells that everything there was has been replayed. Sessions of clients begin anew.
+	// Loaded signals that the whole log has been replayed. Client session timeouts restart at now.
 	Loaded(now time.Time)
-	// Deadline is the earliest time at which something is due; false where nothing is. Deadlines are part of the state, so
-	// there is no timer to cancel.
+	// Deadline returns the earliest time at which Tick has work to do, if any. Deadlines are part
+	// of the state, so there are no timers to cancel.
 	Deadline() (time.Time, bool)
-	// Tick does what is due at now.
+	// Tick processes the deadlines that have expired by now.
 	Tick(now time.Time) Output[R]
 }

@@ -2,18 +2,18 @@ package rsm
 
 import "time"
 
-// Stats is how the machines over the partitions of one topic are, as who runs them tells it.
+// Stats describes the state machines of one internal topic, as reported by their runtime.
 type Stats struct {
 	Loops                   int
-	Active, Loading, Failed int // machines; one that has failed could not be loaded
+	Active, Loading, Failed int // state machines by status; Failed ones could not be loaded
 
-	Waiting, WaitingMax           int // commands that were not looked at yet
-	AwaitingLoad, AwaitingLoadMax int // commands that wait for their machine to be loaded
-	Uncommitted, UncommittedMax   int // steps whose replies wait for a commit, of the machine that has most
+	Waiting, WaitingMax           int // queued commands
+	AwaitingLoad, AwaitingLoadMax int // commands waiting for their state machine to load
+	Uncommitted, UncommittedMax   int // outputs awaiting commit, in the state machine with the most
 
-	// Since the start:
-	LoadTimeMax time.Duration // from the lead of a partition until its log was read
-	Reloads     int           // machines that were dropped after a failure
-	Unreadable  int           // records that could not be read, each time that they were to be loaded
-	Rejected    int           // appends that were refused for a reason that passes, such as a full disk
+	// Cumulative since process start:
+	LoadTimeMax time.Duration // longest time from becoming leader to finishing the load
+	Reloads     int           // state machines discarded after a failure
+	Unreadable  int           // undecodable records, counted on every load
+	Rejected    int           // appends rejected with a retriable error, such as a full disk
 }

@@ -8,17 +8,19 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// Add is an AddPartitionsToTxn for one transactional id, or one that a Produce or TxnOffsetCommit implies (T-7).
+// Add is an AddPartitionsToTxn request for one transactional ID. A Produce or TxnOffsetCommit
+// request can also imply one (T-7).
 type Add struct {
 	ID         string
 	Producer   rsm.Producer
 	Partitions []moldau.TopicPartition
-	// VerifyOnly asks whether the partitions are in the transaction, and adds none.
+	// VerifyOnly checks that the partitions are in the transaction without adding them.
 	VerifyOnly bool
-	Version    int16 // of the transactions that the client speaks
+	Version    int16 // the client's transaction version
 }
 
-// AddPartitions is Add. The reply is a code for each partition, a []moldau.Code (T-4).
+// AddPartitions handles an Add request. The reply is a []moldau.Code with one code per partition
+// (T-4).
 func (s *Transactions) AddPartitions(now time.Time, to rsm.Ticket, q *Add) Output {
 	return s.step(s.find(q.ID), now, func(t *txnOp) { t.add(to, q) })
 }
@@ -41,8 +43,9 @@ func (t *txnOp) add(to rsm.Ticket, q *Add) {
 	}
 }
 
-// checkProducer says whether the producer may do something with the transaction, and ConcurrentTransactions where it may once the markers
-// of the one before are written.
+// checkProducer returns None if the request's producer may use the transaction. It returns
+// ConcurrentTransactions if the producer must first wait for the markers of the previous
+// transaction.
 func (t *txnOp) checkProducer(q *Add) moldau.Code {
 	switch p := q.Producer; {
 	case t.isNextProducer(p):
@@ -50,7 +53,7 @@ func (t *txnOp) checkProducer(q *Add) moldau.Code {
 	case t.isCurrentProducer(p):
 		return moldau.None
 	case t.isFencedByRecovery(p) && q.Version >= transactionV2 && !q.VerifyOnly:
-		return moldau.TransactionAbortable // clients of version 1 go on after the next code
+		return moldau.TransactionAbortable // version 1 clients recover from the code below instead
 	case t.isFencedByRecovery(p):
 		return moldau.InvalidProducerIDMapping
 	case !t.stored || p.ID != t.producer.ID:
@@ -59,7 +62,8 @@ func (t *txnOp) checkProducer(q *Add) moldau.Code {
 	return moldau.ProducerFenced
 }
 
-// verify answers whether each partition is in the transaction.
+// verify returns None for each partition that is in the ongoing transaction, and
+// TransactionAbortable for the others.
 func (t *txnOp) verify(partitions []moldau.TopicPartition) []moldau.Code {
 	codes := make([]moldau.Code, len(partitions))
 	for i, at := range partitions {
@@ -70,7 +74,7 @@ func (t *txnOp) verify(partitions []moldau.TopicPartition) []moldau.Code {
 	return codes
 }
 
-// addToTransaction takes the partitions into the transaction, which begins with the first of them.
+// addToTransaction adds the partitions, and starts a transaction if none is ongoing.
 func (t *txnOp) addToTransaction(q *Add) {
 	// A version 1 client uses the epoch of a committed transaction again. If a crash removed this
 	// record, the commit of the new transaction would look like a retry, and markers of the old one

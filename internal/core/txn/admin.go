@@ -10,7 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// Describe tells of one transactional id. The reply is a kmsg.DescribeTransactionsResponseTransactionState (T-14).
+// Describe handles DescribeTransactions for one transactional ID. The reply is a
+// kmsg.DescribeTransactionsResponseTransactionState (T-14).
 func (s *Transactions) Describe(now time.Time, to rsm.Ticket, id string) Output {
 	return s.step(s.find(id), now, func(t *txnOp) { t.reply(to, t.describe()) })
 }
@@ -37,14 +38,15 @@ func (t *txnOp) describe() kmsg.DescribeTransactionsResponseTransactionState {
 	return r
 }
 
-// Filter says which transactional ids a listing has; what is empty lets all pass.
+// Filter selects the transactional IDs that List returns. An empty slice matches all IDs.
 type Filter struct {
 	States      []string
 	Producers   []int64
-	MinDuration time.Duration // than this a transaction is open; negative: all pass
+	MinDuration time.Duration // match transactions running longer than this; negative matches all
 }
 
-// List lists transactional ids. The reply is a []kmsg.ListTransactionsResponseTransactionState (T-14).
+// List handles ListTransactions. The reply is a []kmsg.ListTransactionsResponseTransactionState
+// (T-14).
 func (s *Transactions) List(now time.Time, to rsm.Ticket, f *Filter) Output {
 	out := Output{After: noOffset}
 	list := []kmsg.ListTransactionsResponseTransactionState{}
@@ -73,12 +75,13 @@ type Participant struct {
 	Partition moldau.TopicPartition
 }
 
-// CheckParticipants tells which of the transactions in list a transactional id has, open or with markers to come. The reply is a []bool, and waits
-// until all that it builds upon is committed.
+// CheckParticipants reports, for each entry of list, whether it belongs to a transaction that is
+// ongoing or has markers pending. The reply is a []bool. It is sent once all records that it
+// depends on are committed.
 func (s *Transactions) CheckParticipants(_ time.Time, to rsm.Ticket, list []Participant) Output {
 	out := Output{After: noOffset}
 	known := make([]bool, len(list))
-	for _, x := range s.byID { // order does not matter: each is looked at by itself
+	for _, x := range s.byID { // order does not matter: each ID is checked independently
 		out.After = max(out.After, x.lastOffset)
 		if x.state != Ongoing && !x.isPreparing() {
 			continue
@@ -91,7 +94,8 @@ func (s *Transactions) CheckParticipants(_ time.Time, to rsm.Ticket, list []Part
 	return out
 }
 
-// Counts are how many transactional ids are in each state, and how many requests wait for markers.
+// Counts holds the number of transactional IDs in each state and the number of requests waiting for
+// markers.
 type Counts struct {
 	ByState  map[State]int
 	Deferred int

@@ -10,18 +10,19 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 )
 
-// copier is a client that copies an input exactly once, over a network that loses requests and answers, and brings some again late.
+// copier is a simulated client that copies one input partition exactly once. Its network drops
+// requests and responses, and delivers some requests again late.
 type copier struct {
 	*simulation
 	input    int32
 	name     string
-	version  int16 // of transactions: 0 or 2
+	version  int16 // transaction version: 0 or 2
 	producer rsm.Producer
 	sequence [outputs]int
 	dead     bool
 }
 
-// spawn starts a copier, who fences those before.
+// spawn starts a copier, which fences the earlier copiers of the same input.
 func (w *simulation) spawn(input int32) {
 	c := &copier{simulation: w, input: input, name: fmt.Sprint("copier ", len(w.copiers)), version: int16(2 * w.rand.IntN(2)), producer: rsm.NoProducer()}
 	w.copiers = append(w.copiers, c)
@@ -29,7 +30,8 @@ func (w *simulation) spawn(input int32) {
 	c.initProducer(rsm.NoProducer())
 }
 
-// die ends the copier. Another one comes where nobody is left, and at times where somebody is.
+// die stops the copier. A replacement starts if the input has no live copier, and sometimes even if
+// it has one.
 func (c *copier) die(why string) {
 	if c.dead {
 		return
@@ -46,11 +48,13 @@ func (c *copier) die(why string) {
 	})
 }
 
-// requestTimeout is when a client sends a request again. The broker holds one for less.
+// requestTimeout is how long a client waits before it resends a request. It exceeds the
+// coordinator's MaxMarkerWait.
 const requestTimeout = 10 * time.Second
 
-// call sends a request until there is an answer, and goes on with it. Of clients of version 1 nothing comes late: that protocol cannot
-// tell what is from a transaction before (KAFKA-17754).
+// call resends a request until it gets a response, and passes that to then. Requests of version 1
+// clients are never delivered late, because that protocol cannot detect a request from an earlier
+// transaction (KAFKA-17754).
 func call[T any](c *copier, request func(respond func(T)), then func(T)) {
 	responded := false
 	var send func()
@@ -85,7 +89,7 @@ func call[T any](c *copier, request func(respond func(T)), then func(T)) {
 	send()
 }
 
-// initProducer takes the transactional id, or goes on as who it was (KIP-360).
+// initProducer sends InitProducerId, either as a new client or with its current epoch (KIP-360).
 func (c *copier) initProducer(expected rsm.Producer) {
 	call(c, func(answer func(txn.ProducerReply)) {
 		c.submitWithProducerID(func(s *txn.Transactions, to rsm.Ticket, fresh moldau.ProducerID) txn.Output {
@@ -104,7 +108,8 @@ func (c *copier) initProducer(expected rsm.Producer) {
 	})
 }
 
-// submitWithProducerID asks for something that may need a fresh producer id.
+// submitWithProducerID submits a command, and resubmits it with a new producer ID if the
+// coordinator needs one.
 func (w *simulation) submitWithProducerID(decide func(*txn.Transactions, rsm.Ticket, moldau.ProducerID) txn.Output, respond func(txn.ProducerReply)) {
 	var submit func(fresh moldau.ProducerID)
 	submit = func(fresh moldau.ProducerID) {
@@ -127,7 +132,7 @@ func (c *copier) setProducer(p rsm.Producer) {
 		c.sequence = [outputs]int{}
 	}
 	if p.Epoch > 32766 {
-		c.fail("%s is given the epoch for fencing: %v", c.name, p)
+		c.fail("%s was given the epoch reserved for fencing: %v", c.name, p)
 	}
 	c.producer = p
 	c.tracef("%s is %v", c.name, p)
@@ -135,7 +140,7 @@ func (c *copier) setProducer(p rsm.Producer) {
 
 func (c *copier) later(fn func()) { c.after(c.upTo(200*time.Millisecond), fn) }
 
-// copy reads the group's position and copies some of what is behind it.
+// copy fetches the group's committed offset and copies a few records from there.
 func (c *copier) copy() {
 	call(c, func(answer func(group.FetchResult)) {
 		c.groups.submit(func(g *group.Groups, to rsm.Ticket) group.Output {
@@ -158,7 +163,7 @@ func (c *copier) copy() {
 	})
 }
 
-// send copies record n of those up to to, and then commits.
+// send copies the records from n up to to, exclusive, and then commits.
 func (c *copier) send(from, to, n int) {
 	if n == to {
 		c.commit(to)
@@ -186,7 +191,7 @@ func (c *copier) send(from, to, n int) {
 	c.addPartitionV1(out.at, produce)
 }
 
-// addPartitionV1 has a partition join, as clients of version 1 do.
+// addPartitionV1 sends AddPartitionsToTxn if the client uses transaction version 1.
 func (c *copier) addPartitionV1(at moldau.TopicPartition, then func()) {
 	if c.version >= 2 {
 		then()
@@ -197,7 +202,8 @@ func (c *copier) addPartitionV1(at moldau.TopicPartition, then func()) {
 	})
 }
 
-// verifyOrAdd asks a partition for leave, and the coordinator whether the partition has joined; of clients of version 2 it does so now.
+// verifyOrAdd does the broker's part before an append. It takes a verification guard from the
+// partition and asks the coordinator to verify the partition or, for a version 2 client, to add it.
 func (c *copier) verifyOrAdd(by rsm.Producer, p *partition, verify bool, then func(moldau.Code, int)) {
 	guard, needed := p.startVerification(by)
 	if !needed {
@@ -218,7 +224,7 @@ func (c *copier) add(by rsm.Producer, at moldau.TopicPartition, verify bool, res
 	})
 }
 
-// commit commits the group's position within the transaction, and ends that.
+// commit adds the group's offset to the transaction and ends the transaction.
 func (c *copier) commit(next int) {
 	by := c.producer
 	var offsets func()
@@ -257,7 +263,7 @@ func (c *copier) txnOffsetCommit(by rsm.Producer, next int, respond func(moldau.
 	})
 }
 
-// end commits or aborts, and goes on with what is committed.
+// end commits or aborts the transaction, and resumes from the committed offset.
 func (c *copier) end(commit bool) {
 	by := c.producer
 	call(c, func(answer func(txn.ProducerReply)) {
@@ -272,7 +278,7 @@ func (c *copier) end(commit bool) {
 			c.copy()
 		case moldau.ConcurrentTransactions, moldau.CoordinatorNotAvailable:
 			c.later(func() { c.end(commit) })
-		case moldau.InvalidTxnState: // it has timed out
+		case moldau.InvalidTxnState: // the transaction timed out
 			c.initProducer(by)
 		default:
 			c.die(g.Code.String())
@@ -280,7 +286,8 @@ func (c *copier) end(commit bool) {
 	})
 }
 
-// handleCode goes on after an answer, sends the request again, or gives up the transaction.
+// handleCode continues, retries the request or abandons the transaction, depending on the response
+// code.
 func (c *copier) handleCode(code moldau.Code, retry, then func()) {
 	switch code {
 	case moldau.None:

@@ -6,19 +6,21 @@ import (
 	"testing"
 )
 
-var seeds = flag.Uint64("seeds", 3, "how many seeds crash at every append")
+var seeds = flag.Uint64("seeds", 3, "number of seeds for TestCrashAtEveryAppend")
 
-// scenario is how a world goes.
+// scenario holds the parameters of one simulation run.
 type scenario struct {
 	seed       uint64
 	records    int  // in each input
-	checkEvery int  // compare after each so many appends only; 0: after each step
-	crashAt    int  // the append, from 1, at which its coordinator is lost, beside those that the seed chooses; 0: none
-	written    bool // the log has the records of that append
+	checkEvery int  // check replay equivalence every this many appends; 0 means every step
+	crashAt    int  // 1-based append at which to force a coordinator crash; 0 for none
+	written    bool // that append's records reach the log
 }
 
-// TestCrashAtEveryAppend copies once with a comparison after each step (O4), and then twice for each append of a request or a tick, of either
-// coordinator: that is lost there, with the records written and without, and all that TestExactlyOnceSimulation asks for holds in the end.
+// TestCrashAtEveryAppend runs the simulation once, checking replay equivalence after each step
+// (O4). For every append of either coordinator, it then reruns the simulation with a crash at that
+// append, once with the records written and once without. The invariants of
+// TestExactlyOnceSimulation must hold in every run.
 func TestCrashAtEveryAppend(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
@@ -30,7 +32,7 @@ func TestCrashAtEveryAppend(t *testing.T) {
 
 func crashAtEveryAppend(t *testing.T, seed uint64) {
 	c := scenario{seed: seed, records: 12}
-	defer func() { t.Logf("the last course was %+v", c) }()
+	defer func() { t.Logf("last scenario: %+v", c) }()
 	for n := range runSimulation(t, c) {
 		for _, written := range []bool{false, true} {
 			c.checkEvery, c.crashAt, c.written = 20, n+1, written

@@ -67,7 +67,8 @@ func (s *Transactions) Recover(now time.Time, loss *DataLoss) Output {
 		case commitLost:
 			after.started = time.Time{} // see confirmsCommit
 			after.partitions = slices.DeleteFunc(slices.Clone(x.partitions), func(at moldau.TopicPartition) bool {
-				// A commit marker would end an older transaction there, which may have been aborted.
+				// A commit marker would end an older transaction there, which may have been
+				// aborted.
 				p := loss.Partitions[at][x.producer.ID]
 				return p.Open && p.Epoch < x.commit.dataEpoch()
 			})
@@ -101,7 +102,7 @@ func (l *DataLoss) openProducers() (open map[moldau.ProducerID]bool, unreadable 
 // affectsCommit reports whether success could be the wrong response to a repeated commit of x.
 func (l *DataLoss) affectsCommit(x *txn, now time.Time) bool {
 	if l.Restored && x.version < transactionV2 {
-		return true // the request may be for a later transaction at the same epoch; see enter
+		return true // possibly a later transaction at the same epoch; see addToTransaction
 	}
 	return slices.ContainsFunc(x.commit.partitions, func(at moldau.TopicPartition) bool {
 		producers := l.Partitions[at]
@@ -136,8 +137,8 @@ func (c commit) dataEpoch() moldau.ProducerEpoch {
 	return c.marker.Epoch
 }
 
-// confirmsCommit reports whether the last transaction was committed and a repeated commit may be
-// told so. Recover withdraws the confirmation by removing the start time from the record.
+// confirmsCommit reports whether the last transaction was committed and a repeated commit may
+// succeed. Recover withdraws the confirmation by removing the start time from the record.
 func (x *txn) confirmsCommit() bool {
 	return x.isCommitted() && !(x.needsNewProducerID() && x.started.IsZero())
 }

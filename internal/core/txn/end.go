@@ -7,19 +7,21 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// End is an EndTxn.
+// End is an EndTxn request.
 type End struct {
 	ID            string
 	Producer      rsm.Producer
 	Commit        bool
-	Version       int16             // of the transactions that the client speaks
-	NewProducerID moldau.ProducerID // as in Init
-	// Renews: a client of version 1 asks for another producer when its abort is refused, as librdkafka does. Java clients fail then, and ask later.
+	Version       int16             // the client's transaction version
+	NewProducerID moldau.ProducerID // see Init.NewProducerID
+	// ReinitsOnAbortError is true for a version 1 client that calls InitProducerId when its abort
+	// is rejected, as librdkafka does. The Java client fails instead, so its abort must succeed; it
+	// reinitializes later.
 	ReinitsOnAbortError bool
 }
 
-// EndTransaction commits or aborts. Once the reply, a Granted, is released the outcome stands; the markers follow (T-5, T-6,
-// T-9).
+// EndTransaction commits or aborts a transaction. The reply is a ProducerReply. Once it is sent,
+// the outcome is final; the markers are written afterwards (T-5, T-6, T-9).
 func (s *Transactions) EndTransaction(now time.Time, to rsm.Ticket, q *End) Output {
 	return s.step(s.find(q.ID), now, func(t *txnOp) {
 		switch {
@@ -33,18 +35,19 @@ func (s *Transactions) EndTransaction(now time.Time, to rsm.Ticket, q *End) Outp
 	})
 }
 
-// endV1 is EndTxn of a client that keeps its epoch (T-5).
+// endV1 handles EndTxn under transaction version 1, in which the client keeps its epoch (T-5).
 func (t *txnOp) endV1(to rsm.Ticket, q *End) {
 	switch code := t.repeatedEndCode(q.Commit); {
 	case q.Commit && t.version >= transactionV2 && t.isCommitted() && t.isRetryOfEpochBump(q.Producer):
-		// Flink commits with EndTxn v5, and repeats the commit with v4 when it restores a checkpoint.
+		// Flink commits with EndTxn v5, and repeats the commit with v4 when it restores a
+		// checkpoint.
 		t.handleRepeatedEnd(to, q)
 	case q.Commit && t.version < transactionV2 && t.confirmsCommit() && t.isFencedByRecovery(q.Producer) && q.Producer == t.producer:
 		t.handleRepeatedEnd(to, q)
 	case q.Producer.ID != t.producer.ID, t.isFencedByRecovery(q.Producer) && (q.Commit || q.ReinitsOnAbortError):
 		t.reply(to, errorReply(moldau.InvalidProducerIDMapping))
 	case t.isFencedByRecovery(q.Producer):
-		t.reply(to, ProducerReply{Producer: t.producer}) // whatever it had is aborted; it hears the rest when it begins the next
+		t.reply(to, ProducerReply{Producer: t.producer}) // already aborted; the client's next transaction gets the error
 	case !t.isCurrentProducer(q.Producer):
 		t.reply(to, errorReply(moldau.ProducerFenced))
 	case t.state == Ongoing:
@@ -57,12 +60,13 @@ func (t *txnOp) endV1(to rsm.Ticket, q *End) {
 	}
 }
 
-// endV2 is EndTxn of a client that goes on with the epoch that the answer tells (T-6). A request that is sent again bears
-// the epoch before.
+// endV2 handles EndTxn under transaction version 2, in which the response gives the client a new
+// epoch (T-6). A retried request carries the previous epoch.
 func (t *txnOp) endV2(to rsm.Ticket, q *End) {
 	switch {
 	case t.isNextProducer(q.Producer):
-		// Nothing has joined its transaction, which waits for the markers of the one before; there may be a Produce that does.
+		// This ends the next transaction, which has no partitions yet because it waits for the
+		// previous markers. A deferred Produce may still add one, so this request waits too.
 		t.deferRequest(to, errorReply(moldau.ConcurrentTransactions), func(t *txnOp) { t.endV2(to, q) })
 	case t.state != Empty && t.isRetryOfEpochBump(q.Producer):
 		t.handleRepeatedEnd(to, q)
@@ -83,7 +87,7 @@ func (t *txnOp) endV2(to rsm.Ticket, q *End) {
 	}
 }
 
-// handleRepeatedEnd answers an end that comes again, or to a transaction that has timed out.
+// handleRepeatedEnd responds to a retried EndTxn, or to one for a transaction that has timed out.
 func (t *txnOp) handleRepeatedEnd(to rsm.Ticket, q *End) {
 	code, p := t.repeatedEndCode(q.Commit), t.producer
 	if code != moldau.None {
@@ -95,7 +99,7 @@ func (t *txnOp) handleRepeatedEnd(to rsm.Ticket, q *End) {
 		return
 	}
 	// A repeated commit changes nothing, so that it can be repeated again after any restart.
-	if !q.Commit && (p.Epoch > maxClientEpoch || t.needsNewProducerID()) { // a time-out had no other id to go on with
+	if !q.Commit && (p.Epoch > maxClientEpoch || t.needsNewProducerID()) { // a timeout or recovery could not allocate a new producer ID
 		if q.NewProducerID == moldau.NoProducer {
 			t.reply(to, needsProducerIDReply())
 			return
@@ -107,7 +111,7 @@ func (t *txnOp) handleRepeatedEnd(to rsm.Ticket, q *End) {
 	t.reply(to, ProducerReply{Producer: p})
 }
 
-// repeatedEndCode is the answer to an end that comes again.
+// repeatedEndCode returns the error code for a retried EndTxn with the given outcome.
 func (t *txnOp) repeatedEndCode(commit bool) moldau.Code {
 	switch t.state {
 	case prepareState(commit):
@@ -118,8 +122,10 @@ func (t *txnOp) repeatedEndCode(commit bool) moldau.Code {
 	return moldau.InvalidTxnState
 }
 
-// endAndBumpEpoch records how the transaction ends, and the epoch to go on with; that of an id whose epochs are used up is the first of
-// another id, once the markers are written. An abort needs no open transaction: there may be a Produce whose answer was lost.
+// endAndBumpEpoch records the outcome and replies with the next epoch. If the epochs are exhausted,
+// it replies with epoch 0 of a new producer ID, which takes effect once the markers are written. An
+// abort is valid even without an ongoing transaction, because the client cannot know whether a
+// Produce without a response started one.
 func (t *txnOp) endAndBumpEpoch(to rsm.Ticket, q *End) {
 	granted := rsm.Producer{ID: t.producer.ID, Epoch: t.producer.Epoch + 1}
 	next := moldau.NoProducer
@@ -134,11 +140,11 @@ func (t *txnOp) endAndBumpEpoch(to rsm.Ticket, q *End) {
 	t.reply(to, ProducerReply{Producer: granted})
 }
 
-// abortAndFence aborts the open transaction of a producer that is not to go on as it is: it has timed out, or another one has come
-// (T-3, T-8). The epoch rises, whatever the client speaks.
+// abortAndFence aborts the ongoing transaction because it timed out or a new producer took over
+// (T-3, T-8). It bumps the epoch regardless of the client's transaction version.
 func (t *txnOp) abortAndFence() { t.prepare(PrepareAbort, transactionV2, moldau.NoProducer) }
 
-// prepare records how the transaction ends, at the next epoch.
+// prepare emits a Prepare record with the next epoch.
 func (t *txnOp) prepare(state State, version int16, next moldau.ProducerID) {
 	t.emitRecord(func(x *txn) {
 		if x.state != Ongoing {

@@ -7,18 +7,21 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// Init is an InitProducerId with a transactional id.
+// Init is an InitProducerId request with a transactional ID.
 type Init struct {
 	ID      string
 	Timeout time.Duration
-	// Expected is the producer that the client goes on as (KIP-360); NoProducer where it begins.
+	// Expected is the client's current producer ID and epoch (KIP-360), or NoProducer for a new
+	// client.
 	Expected rsm.Producer
-	// NewProducerID is a producer id that nobody has had; NoProducer: none was asked for yet.
+	// NewProducerID is an unused producer ID, or NoProducer if the caller has not allocated one
+	// yet.
 	NewProducerID moldau.ProducerID
 }
 
-// ProducerReply is the reply to an Init, and to an End: the producer to go on as. With NeedsProducerID set nothing was decided: the
-// caller is to ask again with a fresh producer id.
+// ProducerReply is the reply to an Init or an End. Producer is the ID and epoch that the client
+// must use next. If NeedsProducerID is set, nothing has changed, and the caller must resubmit the
+// request with NewProducerID set.
 type ProducerReply struct {
 	Code            moldau.Code
 	Producer        rsm.Producer
@@ -33,8 +36,8 @@ func needsProducerIDReply() ProducerReply {
 	return ProducerReply{Producer: rsm.NoProducer(), NeedsProducerID: true}
 }
 
-// InitProducer gives a transactional id to the caller: whoever had it before is fenced, and its transaction aborted (T-3).
-// The reply is a Granted.
+// InitProducer assigns the transactional ID to the requesting client. It fences the previous
+// producer and aborts its ongoing transaction (T-3). The reply is a ProducerReply.
 func (s *Transactions) InitProducer(now time.Time, to rsm.Ticket, q *Init) Output {
 	return s.step(s.find(q.ID), now, func(t *txnOp) {
 		if q.Timeout <= 0 || q.Timeout > t.cfg.TimeoutMax {
@@ -59,14 +62,15 @@ func (t *txnOp) init(to rsm.Ticket, q *Init) {
 	}
 }
 
-// mayInit reports whether a producer that goes on is the one that has the transactional id, as far as it has heard. One that was
-// fenced may not abort the transaction of who has fenced it.
+// mayInit reports whether a client that presents expected may initialize: it must be a new client
+// or the current owner of the transactional ID. A producer that was fenced by another must not
+// abort its successor's transaction.
 func (t *txnOp) mayInit(expected rsm.Producer) bool {
 	return !t.stored || expected == rsm.NoProducer() || t.isCurrentProducer(expected) || t.isRetryOfEpochBump(expected) || t.isNextProducer(expected) || t.isFencedByRecovery(expected)
 }
 
-// assignProducer gives the transactional id to the caller, as the next epoch or, where there is none, another producer id. One that did not
-// hear the answer gets it again.
+// assignProducer gives the client the next epoch, or a new producer ID if the current one cannot be
+// used. A client that missed the previous response gets the same producer ID and epoch again.
 func (t *txnOp) assignProducer(to rsm.Ticket, q *Init) {
 	p := rsm.Producer{ID: t.producer.ID, Epoch: t.producer.Epoch + 1}
 	switch {

@@ -9,25 +9,26 @@ import (
 	"github.com/moldau/moldau/internal/kit/plant"
 )
 
-// Markers is an effect: the markers that are to be written to end a transaction. Whoever writes them tells Marked the outcome,
-// whatever it is.
+// Markers is an effect that asks the caller to write the markers that end a transaction. The caller
+// must report the result to OnMarkersWritten, even if every write failed.
 type Markers struct {
 	ID         string
-	At         moldau.Offset // of the record that has decided the end: which transaction it is
-	Producer   rsm.Producer  // with the epoch that the markers bear
+	At         moldau.Offset // offset of the Prepare record; identifies the transaction
+	Producer   rsm.Producer  // the producer ID and epoch for the markers
 	Commit     bool
-	Version    int16 // of the transactions that the client speaks
+	Version    int16 // the client's transaction version
 	Partitions []moldau.TopicPartition
-	Attempt    int // how often it was tried before
+	Attempt    int // number of earlier attempts
 }
 
-// Pause between two attempts to write the markers of a transaction, doubled with each up to the second.
+// The backoff between attempts to write markers. It doubles with each attempt, up to the maximum.
 const (
 	minMarkerBackoff = 10 * time.Millisecond
 	maxMarkerBackoff = time.Second
 )
 
-// sendMarkers has the markers written that are missing; without any the transaction is over.
+// sendMarkers emits a Markers effect for the partitions that still need a marker. If there are
+// none, it completes the transaction.
 func (t *txnOp) sendMarkers() {
 	if len(t.unmarked) == 0 {
 		t.complete()
@@ -49,13 +50,14 @@ func (t *txnOp) complete() {
 	})
 }
 
-// OnMarkersWritten tells which of the markers m are written, or not needed since their partition is gone. What is missing is tried
-// again until it is there. The reply is moldau.None.
+// OnMarkersWritten reports the result of the effect m. written lists the partitions that have their
+// marker or no longer exist. The remaining partitions are retried indefinitely. The reply is
+// moldau.None.
 func (s *Transactions) OnMarkersWritten(now time.Time, to rsm.Ticket, m *Markers, written []moldau.TopicPartition) Output {
 	return s.step(s.find(m.ID), now, func(t *txnOp) {
 		t.reply(to, moldau.None)
 		if !t.isPreparing() || t.lastOffset != m.At && !plant.Has(plant.LateMarkersCount) {
-			return // of a transaction that is over; the next may have the same producer and partitions
+			return // stale result; a later transaction may have the same producer and partitions
 		}
 		done := make(map[moldau.TopicPartition]struct{}, len(written))
 		for _, at := range written {

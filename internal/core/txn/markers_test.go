@@ -7,8 +7,9 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// TestKAFKA16352StaleMarkerResultIsIgnored: after a restart markers are asked for a second time, and the word of the first time comes late,
-// in the next transaction. It says nothing of that one's markers, though producer and partitions are the same (version 1).
+// After a reload the markers are requested again, and the result of the other attempt arrives late,
+// during the next transaction. It must not count for that transaction, although under version 1 the
+// producer and partitions are the same (KAFKA-16352).
 func TestKAFKA16352StaleMarkerResultIsIgnored(t *testing.T) {
 	s := newHarness(t)
 	for _, c := range []string{"init x", "add x 100/0 v=0 t-0", "commit x 100/0 v=0", "reload"} {

@@ -11,14 +11,15 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// randomWalk is clients that want one transactional id, on a stage: each acts on what it was told last, requests come twice and
-// late, answers are lost, and the coordinator is lost and loaded again at any time.
+// randomWalk has several clients compete for one transactional ID. Each acts on its last response.
+// Requests are duplicated and delayed, responses are lost, and the coordinator reloads at random
+// times.
 type randomWalk struct {
 	*harness
 	rand    *rand.Rand
 	clients []client
-	waiting map[rsm.Ticket]int // clients by the ticket of their InitProducerId or end
-	owner   rsm.Producer       // newest that was granted
+	waiting map[rsm.Ticket]int // client index by the ticket of its InitProducerId or EndTxn
+	owner   rsm.Producer       // the producer most recently granted
 }
 
 type client struct {
@@ -26,8 +27,9 @@ type client struct {
 	old      []rsm.Producer
 }
 
-// TestRandomWalk: from the moment at which somebody is granted the id, nobody who had it before changes anything any more (T4), and
-// whatever happens the machine is what a load finds (O4), its epochs do not go back (T7), and it comes to rest (T6).
+// TestRandomWalk checks that a fenced producer can change nothing (T4), that the state always
+// equals the replay of the log (O4), that epochs never decrease (T7), and that every transaction
+// eventually ends (T6).
 func TestRandomWalk(t *testing.T) {
 	once := func(t rapid.TB, seed uint64) {
 		w := &randomWalk{
@@ -52,7 +54,7 @@ func (w *randomWalk) step() {
 	c := &w.clients[i]
 	p := c.producer
 	if len(c.old) > 0 && w.rand.IntN(5) == 0 {
-		p = c.old[w.rand.IntN(len(c.old))] // comes late, or again
+		p = c.old[w.rand.IntN(len(c.old))] // a delayed or duplicated request
 	}
 	w.tickets++
 	version := int16(2 * w.rand.IntN(2))
@@ -88,10 +90,11 @@ func (w *randomWalk) freshID() moldau.ProducerID {
 	return w.lastProducerID
 }
 
-// handleOutput takes what a request of p has led to. p is nil where the request did not claim to be anybody.
+// handleOutput applies the output of a request from p. p is nil if the request carried no producer
+// ID.
 func (w *randomWalk) handleOutput(o Output, p *rsm.Producer) {
 	if p != nil && p.ID == w.owner.ID && p.Epoch < w.owner.Epoch && len(o.Records) > 0 {
-		w.t.Fatalf("producer %v was fenced by %v, and leads to %s", *p, w.owner, formatRecord(o.Records[0]))
+		w.t.Fatalf("producer %v was fenced by %v, but caused the record %s", *p, w.owner, formatRecord(o.Records[0]))
 	}
 	w.apply(o)
 	for _, r := range o.Replies {
@@ -105,7 +108,7 @@ func (w *randomWalk) handleOutput(o Output, p *rsm.Producer) {
 	}
 }
 
-// advance lets time pass.
+// advance advances time by d and handles each deadline on the way.
 func (w *randomWalk) advance(d time.Duration) {
 	end := w.now.Add(d)
 	for {
@@ -121,7 +124,7 @@ func (w *randomWalk) advance(d time.Duration) {
 	}
 }
 
-// settle: nothing is open for longer than its time-out, and the markers that it takes.
+// checkQuiesces lets timeouts expire and markers complete, and checks that nothing is left pending.
 func (w *randomWalk) checkQuiesces() {
 	w.advance(2 * time.Minute)
 	for range 3 {

@@ -8,13 +8,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Record is a record of __transaction_state: all of a transactional id, as Kafka writes it (C-2); a nil Value forgets it.
+// Record is a record of __transaction_state. It holds the full state of one transactional ID in
+// Kafka's format (C-2). A nil Value is a tombstone.
 type Record struct {
 	ID    string
 	Value *kmsg.TxnMetadataValue
 }
 
-// Versions of key and value, Kafka's. A value of version 0, of a Kafka before 3.5, can be read too.
+// Kafka's schema versions for the key and the value. Decode also accepts value version 0, which
+// Kafka wrote before 3.5.
 const (
 	keyVersion   = 0
 	valueVersion = 1
@@ -34,12 +36,17 @@ func (r Record) AppendValue(dst []byte) []byte {
 	return r.Value.AppendTo(dst)
 }
 
-// Decode reads a record of __transaction_state; what it keeps is its own. known is false for a key of another version, which
-// is no error: a newer Kafka may write some. Of a value that cannot be read the error comes with a record that forgets the id: what it
-// decided is not known, and an older record could end a transaction in the other way. Its partitions then wait for somebody who says how.
+// Decode parses a record of __transaction_state. The result does not alias key or value. known is
+// false for an unknown key version, which is not an error because a newer Kafka may write such
+// keys.
+//
+// If the value is unreadable, Decode returns a tombstone for the ID together with the error.
+// Falling back to an older record would be unsafe, because it could end a transaction with the
+// opposite outcome. The transaction instead stays open in its partitions until it is ended as a
+// hanging transaction.
 func Decode(key, value []byte) (r Record, known bool, err error) {
 	if len(key) < 2 {
-		return r, false, fmt.Errorf("a key of %d bytes, which has no version", len(key))
+		return r, false, fmt.Errorf("key of %d bytes is too short to hold a version", len(key))
 	}
 	if binary.BigEndian.Uint16(key) != keyVersion {
 		return r, false, nil
@@ -53,11 +60,11 @@ func Decode(key, value []byte) (r Record, known bool, err error) {
 		return r, true, nil
 	}
 	v := kmsg.NewTxnMetadataValue()
-	if err := v.ReadFrom(bytes.Clone(value)); err != nil { // it may keep parts of what it reads
+	if err := v.ReadFrom(bytes.Clone(value)); err != nil { // ReadFrom may alias its input
 		return r, true, fmt.Errorf("transactional id %q: %w", r.ID, err)
 	}
 	if v.State < Empty || v.State > CompleteAbort {
-		return r, true, fmt.Errorf("transactional id %q: a state %d, which is never written", r.ID, v.State)
+		return r, true, fmt.Errorf("transactional id %q: invalid state %d", r.ID, v.State)
 	}
 	r.Value = &v
 	return r, true, nil

@@ -10,7 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// TestRecordBytes: the bytes are those of Apache Kafka's TransactionLogKey and TransactionLogValue, version 1.
+// The encoding matches Apache Kafka's TransactionLogKey and version 1 of TransactionLogValue.
 func TestRecordBytes(t *testing.T) {
 	x := newTxn("x")
 	x.producer, x.previous, x.next, x.timeout = rsm.Producer{ID: 7, Epoch: 3}, 7, 9, time.Minute
@@ -20,7 +20,7 @@ func TestRecordBytes(t *testing.T) {
 	if got, want := hex.EncodeToString(key), "0000"+"000178"; got != want {
 		t.Errorf("key %s, want %s", got, want)
 	}
-	want := "0001" + "0000000000000007" + "0003" + "0000ea60" + "02" + // version, producer, epoch, time-out, state
+	want := "0001" + "0000000000000007" + "0003" + "0000ea60" + "02" + // version, producer, epoch, timeout, state
 		"03" + "0274" + "03" + "00000000" + "00000001" + "00" + "0275" + "02" + "00000002" + "00" + // partitions
 		"0000000000000006" + "0000000000000005" + // updated, started
 		"03" + "0008" + "0000000000000007" + "0108" + "0000000000000009" + "0202" + "0002" // tags: previous, next, version
@@ -33,7 +33,7 @@ func TestRecordBytes(t *testing.T) {
 	}
 }
 
-// TestUnreadableValue: of an id whose newest record cannot be read no older one decides.
+// An unreadable value decodes as a tombstone, so that no older record of the ID takes effect.
 func TestUnreadableValue(t *testing.T) {
 	x := newTxn("x")
 	x.producer, x.state = rsm.Producer{ID: 7}, Ongoing
@@ -47,7 +47,8 @@ func TestUnreadableValue(t *testing.T) {
 	}
 }
 
-// FuzzDecode reads any key and value; what is understood is written back as it was.
+// FuzzDecode decodes arbitrary keys and values. Every record that decodes must survive a round
+// trip.
 func FuzzDecode(f *testing.F) {
 	x := newTxn("x")
 	x.producer, x.state, x.partitions = rsm.Producer{ID: 7}, Ongoing, []moldau.TopicPartition{{Topic: "t"}}
@@ -62,7 +63,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		again, known, err := Decode(rsm.Encode(r))
 		if err != nil || !known {
-			t.Fatalf("what was written cannot be read: %v", err)
+			t.Fatalf("cannot decode an encoded record: %v", err)
 		}
 		key, value = rsm.Encode(r)
 		if k, v := rsm.Encode(again); !bytes.Equal(k, key) || !bytes.Equal(v, value) {

@@ -17,26 +17,28 @@ import (
 	"github.com/moldau/moldau/internal/kit/script"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write what the scripts in testdata print as what they should print")
+var rewrite = flag.Bool("rewrite", false, "update the expected output of the scripts in testdata")
 
-// TestScripts plays the stories in testdata: exhausted.txt of epochs that are used up (KAFKA-9666, KAFKA-18660, KAFKA-19367), late.txt of
-// clients that come back to a forgotten id (KAFKA-18019), ends.txt of the commit of nothing (librdkafka 3575).
+// TestScripts runs the data-driven tests in testdata. Among them, exhausted.txt covers epoch
+// exhaustion (KAFKA-9666, KAFKA-18660, KAFKA-19367), late.txt covers clients that return after
+// their ID has expired (KAFKA-18019), and ends.txt covers the commit of an empty transaction
+// (librdkafka 3575). The commands are:
 //
-//	init ID [as=PRODUCER/EPOCH] [timeout=]      as: what a producer that goes on had
-//	add ID PRODUCER/EPOCH [v=] PARTITION…      v: the transaction version of the client, 2 if not said
+//	init ID [as=PRODUCER/EPOCH] [timeout=]     as: the client's current producer ID and epoch
+//	add ID PRODUCER/EPOCH [v=] PARTITION…      v: the client's transaction version, 2 by default
 //	verify ID PRODUCER/EPOCH PARTITION…
 //	commit, abort ID PRODUCER/EPOCH [v=]
-//	marked ID [PARTITION…]                     the markers that were asked for last are written: all, or only these
+//	marked ID [PARTITION…]                     report the last requested markers as written
 //	describe ID, list [longer=] [STATE…]
-//	known PRODUCER PARTITION…                  who has the producer in a transaction with each partition
-//	wait DURATION                              time passes, and what is due is done
-//	reload                                     the machine is lost and loaded again
-//	outage [intact=1] [restored=1] [LOST…]     the same, after a machine crash; see parseDataLoss
-//	exhaust ID                                 its epochs are used up but for the last
+//	known PRODUCER PARTITION…                  call CheckParticipants
+//	wait DURATION                              advance time and handle deadlines
+//	reload                                     rebuild the state machine from its log
+//	outage [intact=1] [restored=1] [LOST…]     reload after a machine crash; see parseDataLoss
+//	exhaust ID                                 set the epoch to maxClientEpoch
 //
-// A request prints the number of its ticket; what is told to whom stands behind "N ←", records behind "+", effects behind
-// "!". Fresh producer ids are handed out from 100 on, as a caller does. After each command, what is due is done, as in a
-// loop, and the machine is compared with one that is loaded from the records (O4).
+// Each request prints its ticket number. Replies follow "N ←", records follow "+" and effects
+// follow "!". New producer IDs are allocated from 100. After each command, the harness handles due
+// deadlines and compares the state machine with one rebuilt from the records (O4).
 func TestScripts(t *testing.T) {
 	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
 		s := newHarness(t)
@@ -50,7 +52,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// harness is a machine and its log.
+// harness drives a state machine and keeps its log.
 type harness struct {
 	t              rapid.TB
 	cfg            Config
@@ -59,7 +61,7 @@ type harness struct {
 	now            time.Time
 	tickets        rsm.Ticket
 	lastProducerID moldau.ProducerID
-	lastMarkers    map[string]*Markers // markers that were asked for last, by transactional id
+	lastMarkers    map[string]*Markers // the last Markers effect per transactional ID
 	epochs         map[moldau.ProducerID]moldau.ProducerEpoch
 }
 
@@ -164,9 +166,9 @@ func (s *harness) request(words []string, keys map[string]string, to rsm.Ticket)
 	return Output{}
 }
 
-// parseDataLoss reads the partitions that are not intact: PARTITION is empty, PARTITION:offline cannot
-// be read, and PARTITION:PRODUCER/EPOCH:HOW knows one producer, whose transaction is "open", was
-// "ended" just now, or ended "earlier".
+// parseDataLoss reads the partitions that are not intact: PARTITION is empty, PARTITION:offline
+// cannot be read, and PARTITION:PRODUCER/EPOCH:HOW knows one producer, whose transaction is "open",
+// was "ended" just now, or ended "earlier".
 func (s *harness) parseDataLoss(words []string, keys map[string]string) *DataLoss {
 	loss := &DataLoss{
 		StateIntact: keys["intact"] != "", Restored: keys["restored"] != "", ProducerExpiration: 24 * time.Hour,
@@ -223,7 +225,7 @@ func partitions(t rapid.TB, words []string) (list []moldau.TopicPartition) {
 	return list
 }
 
-// wait lets time pass up to each deadline in turn.
+// wait advances time by d and handles each deadline on the way.
 func (s *harness) wait(d time.Duration) string {
 	var out strings.Builder
 	end := s.now.Add(d)
@@ -238,11 +240,12 @@ func (s *harness) wait(d time.Duration) string {
 		}
 		out.WriteString(s.apply(s.m.Tick(s.now)))
 	}
-	s.t.Fatal("something is due for ever")
+	s.t.Fatal("deadlines do not stop firing")
 	return ""
 }
 
-// apply does what a coordinator does: replay, then tell.
+// apply processes an output as the coordinator does: it replays the records and then delivers the
+// replies and effects. It returns a transcript.
 func (s *harness) apply(o Output) string {
 	var out strings.Builder
 	for _, r := range o.Records {
@@ -276,7 +279,7 @@ func (s *harness) apply(o Output) string {
 	return out.String()
 }
 
-// checkEpoch: the epochs of a producer id never go back (T7).
+// checkEpoch checks that the epoch of a producer ID never decreases (T7).
 func (s *harness) checkEpoch(r Record) {
 	if r.Value == nil {
 		return
@@ -288,7 +291,7 @@ func (s *harness) checkEpoch(r Record) {
 	s.epochs[id] = epoch
 }
 
-// reload is a machine that was loaded from the log.
+// reload returns a new state machine built from the log.
 func (s *harness) reload() *Transactions {
 	m := New(s.cfg)
 	for i, r := range s.log {
@@ -298,7 +301,8 @@ func (s *harness) reload() *Transactions {
 	return m
 }
 
-// checkReplay sees that what the machine remembers is what a restart would find, also from a log that was compacted (O4).
+// checkReplay checks that the live state equals the state rebuilt from the log, with and without
+// compaction (O4).
 func (s *harness) checkReplay() {
 	again := s.reload()
 	compacted := New(s.cfg)
@@ -319,7 +323,7 @@ func (s *harness) checkReplay() {
 	}
 }
 
-// persistentState is what records say of all transactional ids.
+// persistentState formats the persisted fields of all transactional IDs.
 func persistentState(m *Transactions) string {
 	var out strings.Builder
 	for _, x := range m.sorted() {

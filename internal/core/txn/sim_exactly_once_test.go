@@ -20,18 +20,24 @@ import (
 )
 
 const (
-	inputs  = 2 // partitions that are copied, each under a transactional id of its own
+	inputs  = 2 // input partitions, each with its own transactional ID
 	outputs = 3
 )
 
-// TestExactlyOnceSimulation: copiers fight for each input while requests, markers and coordinators are lost, late and doubled. In the end each
-// record is copied once and in order (T1, T4, T5), the group's positions are those of the inputs (O1, O3), no transaction is open (T6),
-// and at any time a coordinator is what its log says, compacted or not (O4). `make soak` tries new seeds.
+// TestExactlyOnceSimulation has copiers compete for each input while requests and markers are lost,
+// delayed and duplicated, and coordinators crash. At the end, each record has been copied once and
+// in order (T1, T4, T5), the group's offsets are at the end of the inputs (O1, O3), and no
+// transaction is open (T6). Throughout, each coordinator's state equals the replay of its log,
+// compacted or not (O4). `make soak` tries new seeds.
 //
-// Among what it is there for: positions that are others after a compaction (KAFKA-5247, KAFKA-14505) or a second load (Redpanda 10669), an
-// EndTxn that comes late (KAFKA-17754), an end that is written twice (KAFKA-10080), epochs that are used up (KAFKA-9666, KAFKA-18660,
-// KAFKA-19367), markers whose answer is lost (KAFKA-19999), a begin that nobody wrote down (Redpanda 6018), transactions that hang
-// (Redpanda 3232, Redpanda 8236, Redpanda 8486, Redpanda 17827), and a loss of power that takes the end of the coordinator's log alone.
+// The test targets these known bugs, and a power loss that truncates only the transaction log:
+//   - Offsets that change after compaction (KAFKA-5247, KAFKA-14505) or a second load (Redpanda
+//     10669).
+//   - A delayed EndTxn (KAFKA-17754), or an end that is written twice (KAFKA-10080).
+//   - Epoch exhaustion (KAFKA-9666, KAFKA-18660, KAFKA-19367).
+//   - A lost marker response (KAFKA-19999).
+//   - A transaction start that is not persisted (Redpanda 6018).
+//   - Hanging transactions (Redpanda 3232, Redpanda 8236, Redpanda 8486, Redpanda 17827).
 func TestExactlyOnceSimulation(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
@@ -58,9 +64,9 @@ func runSimulation(t rapid.TB, c scenario) (appends int) {
 	w.run(time.Hour, done)
 	w.faultsDisabled = true
 	if !w.run(time.Hour, done) {
-		w.fail("the copies do not come to an end")
+		w.fail("the copiers did not finish")
 	}
-	w.run(5*time.Minute, func() bool { return false }) // time-outs, markers, requests that come late
+	w.run(5*time.Minute, func() bool { return false }) // let timeouts, markers and delayed requests finish
 	w.checkInvariants()
 	return w.appends
 }
@@ -71,12 +77,12 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 		w.outputs = append(w.outputs, newPartition("out", i))
 	}
 	w.txns = &coordinator[*txn.Transactions, txn.Record]{
-		simulation: w, name: "coordinator of transactions", effect: w.writeMarkers, describe: w.describeTransactions, compact: compactTransactions,
+		simulation: w, name: "transaction coordinator", effect: w.writeMarkers, describe: w.describeTransactions, compact: compactTransactions,
 		make: func() *txn.Transactions {
 			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: 7 * 24 * time.Hour, MaxMarkerWait: 5 * time.Second})
 		},
 	}
-	if w.rand.IntN(2) == 0 { // the epochs are soon used up (KAFKA-9666, KAFKA-18660, KAFKA-19367)
+	if w.rand.IntN(2) == 0 { // start close to epoch exhaustion (KAFKA-9666, KAFKA-18660, KAFKA-19367)
 		for input := range int32(inputs) {
 			v := kmsg.NewTxnMetadataValue()
 			v.Version, v.ProducerID, v.ProducerEpoch, v.TimeoutMillis, v.StartTimestamp = 1, int64(input), int16(32766-w.rand.IntN(8)), 60_000, -1
@@ -86,7 +92,7 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 		}
 	}
 	w.groups = &coordinator[*group.Groups, group.Record]{
-		simulation: w, name: "coordinator of groups", describe: describePositions, compact: compactOffsets,
+		simulation: w, name: "group coordinator", describe: describePositions, compact: compactOffsets,
 		make: func() *group.Groups {
 			return group.New(config.Groups{OffsetMetadataBytesMax: 100, OffsetRetention: 7 * 24 * time.Hour, OffsetRetentionCheck: time.Hour},
 				func(*metadata.Image, string) config.Group { return config.Group{} })
@@ -103,7 +109,7 @@ func inputOf(input int32) moldau.TopicPartition {
 	return moldau.TopicPartition{Topic: "in", Partition: input}
 }
 
-// checkInvariants looks at what is left.
+// checkInvariants checks the final state of the output partitions and the coordinator.
 func (w *simulation) checkInvariants() {
 	last := map[string]int{}
 	copied := map[string]bool{}
@@ -131,7 +137,7 @@ func (w *simulation) checkInvariants() {
 	}
 }
 
-// position is that of the group, in the machine as it is.
+// position returns the group's committed offset for an input, from the live state machine.
 func (w *simulation) position(input int32) int {
 	return int(positions(w.groups.m, false).Offsets[input].Next)
 }
@@ -160,7 +166,7 @@ func (w *simulation) describeTransactions(m *txn.Transactions) string {
 	for input := range int32(inputs) {
 		d := m.Describe(w.now, 1, idOf(input)).Replies[0].Response.(kmsg.DescribeTransactionsResponseTransactionState)
 		if strings.HasPrefix(d.State, "Prepare") {
-			d.Topics = nil // those without a marker: which these are is not written down
+			d.Topics = nil // the set of partitions without a marker is not persisted
 		}
 		fmt.Fprintf(&out, "%+v\n", d)
 	}
@@ -175,8 +181,8 @@ func compactTransactions(log []logged[txn.Record]) (left []logged[txn.Record]) {
 	return slices.DeleteFunc(slices.Clone(log), func(l logged[txn.Record]) bool { return newest[l.r.ID] != l.at })
 }
 
-// compactOffsets does nothing while a transaction is open, as a cleaner would not go beyond it. What was aborted goes, and of the others all
-// but the newest of each key; markers stay.
+// compactOffsets models the log cleaner. It does nothing while a transaction is open. Otherwise it
+// removes aborted offsets and all but the latest offset of each key, and keeps the markers.
 func compactOffsets(log []logged[group.Record]) []logged[group.Record] {
 	open := map[moldau.ProducerID][]moldau.Offset{}
 	gone := map[moldau.Offset]bool{}
@@ -206,7 +212,8 @@ func compactOffsets(log []logged[group.Record]) []logged[group.Record] {
 	})
 }
 
-// writeMarkers does the effect of the coordinator of transactions. Some markers do not get there, and word of them comes late.
+// writeMarkers performs a Markers effect. Some writes fail, and the result is reported with a
+// delay.
 func (w *simulation) writeMarkers(effect any) {
 	m := effect.(*txn.Markers)
 	epoch := w.txns.epoch
@@ -221,7 +228,7 @@ func (w *simulation) writeMarkers(effect any) {
 	}
 	for _, at := range m.Partitions {
 		w.writeMarker(m, at, epoch, func(code moldau.Code) {
-			if code == moldau.None || code == moldau.InvalidProducerEpoch { // which has one already
+			if code == moldau.None || code == moldau.InvalidProducerEpoch { // the partition already has the marker
 				arrived = append(arrived, at)
 			}
 			finishOne()
@@ -239,7 +246,7 @@ func (w *simulation) writeMarker(m *txn.Markers, at moldau.TopicPartition, epoch
 		code := w.outputs[at.Partition].appendMarker(m.Producer, m.Commit, bumped, epoch)
 		w.tracef("marker %v commit=%t in %v: %v", m.Producer, m.Commit, at, code)
 		if code == moldau.None && w.injectFault(10) {
-			code = moldau.NotLeaderOrFollower // it is there, and nobody hears of it (KAFKA-19999)
+			code = moldau.NotLeaderOrFollower // written, but the response is lost (KAFKA-19999)
 		}
 		done(code)
 		return

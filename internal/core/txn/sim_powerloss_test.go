@@ -11,11 +11,12 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 )
 
-// maxLostRecords is how many records a loss of power takes at most.
+// maxLostRecords bounds the number of records that a power loss removes.
 const maxLostRecords = 30
 
-// losePower takes the end of the log of the coordinator of transactions, and leaves all else as it is. It waits for markers that are on their
-// way: of a commit that is not written everywhere a loss of power may take a part, and nobody promises more.
+// losePower removes the unsynced tail of the transaction log and leaves all other logs intact. It
+// first waits for pending markers, because a commit whose markers are only partly written is not
+// guaranteed to survive a power loss atomically.
 func (w *simulation) losePower() {
 	if w.faultsDisabled {
 		return
@@ -29,7 +30,7 @@ func (w *simulation) losePower() {
 	for lost > 0 && log[len(log)-lost].at < w.txns.synced {
 		lost--
 	}
-	w.tracef("power is lost, and %d records with it", lost)
+	w.tracef("power loss removes %d records", lost)
 	w.txns.log = slices.Clone(log[:len(log)-lost])
 	for _, r := range w.txns.replayed().Recover(w.now, &txn.DataLoss{}).Records {
 		w.txns.log = append(w.txns.log, logged[txn.Record]{w.txns.next, r})
@@ -54,13 +55,14 @@ func (w *simulation) losePower() {
 	w.after(w.upTo(10*time.Minute), w.losePower)
 }
 
-// openTxn is a transaction that was open in a partition when power was lost.
+// openTxn is a transaction that was open in a partition at the power loss.
 type openTxn struct {
 	in *partition
 	by rsm.Producer
 }
 
-// abortOrphans does what api.(*Broker).AbortOrphanedTransactions does, until none is left.
+// abortOrphans aborts the transactions that the coordinator does not know, as the broker does after
+// a crash. It retries until none remains.
 func (w *simulation) abortOrphans(left []openTxn) {
 	if len(left) == 0 {
 		return

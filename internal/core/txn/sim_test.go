@@ -16,29 +16,30 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 )
 
-// simulation is the coordinators of transactions and of groups, the partitions that they write markers to, and clients, without any
-// goroutine: all that takes time is an event, and a seed decides what is late, lost or doubled, and who dies when.
+// simulation is a deterministic, single-threaded model of the transaction coordinator, the group
+// coordinator, data partitions and clients. Everything that takes time is an event in a queue. A
+// seed determines which messages are delayed, lost or duplicated, and when components crash.
 type simulation struct {
 	t              rapid.TB
 	rand           *rand.Rand
 	now            time.Time
 	queue          queue
-	order          int  // of events at one time
-	faultsDisabled bool // nothing goes wrong any more
+	order          int  // tiebreaker for simultaneous events
+	faultsDisabled bool // fault injection is off
 
 	scenario scenario
 	appends  int // of both coordinators
 
 	txns           *coordinator[*txn.Transactions, txn.Record]
 	groups         *coordinator[*group.Groups, group.Record]
-	offsets        *partition // of __consumer_offsets, as far as producers are concerned
+	offsets        *partition // producer state of __consumer_offsets
 	outputs        []*partition
 	lastProducerID moldau.ProducerID
 	copiers        []*copier
-	trace          []string // what happened last, for a person who looks for a bug
+	trace          []string // recent events, printed on failure
 }
 
-// event is something that happens at a time.
+// event is a function scheduled at a simulated time.
 type event struct {
 	at    time.Time
 	order int
@@ -60,13 +61,13 @@ func (q *queue) Pop() any {
 	return e
 }
 
-// after has fn happen later.
+// after schedules fn to run after d.
 func (w *simulation) after(d time.Duration, fn func()) {
 	w.order++
 	heap.Push(&w.queue, event{w.now.Add(d), w.order, fn})
 }
 
-// run lets things happen until done, or until the time is up.
+// run processes events until done returns true or limit has passed, and reports whether done did.
 func (w *simulation) run(limit time.Duration, done func() bool) bool {
 	for end := w.now.Add(limit); len(w.queue) > 0 && !w.queue[0].at.After(end); {
 		e := heap.Pop(&w.queue).(event)
@@ -79,7 +80,7 @@ func (w *simulation) run(limit time.Duration, done func() bool) bool {
 	return false
 }
 
-// injectFault is true once in n times, while things go wrong.
+// injectFault returns true with probability 1/n, unless faults are disabled.
 func (w *simulation) injectFault(n int) bool { return !w.faultsDisabled && w.rand.IntN(n) == 0 }
 
 func (w *simulation) upTo(d time.Duration) time.Duration {
@@ -102,13 +103,13 @@ func (w *simulation) freshID() moldau.ProducerID {
 	return w.lastProducerID
 }
 
-// coordinator runs a machine as node/coordinator does.
+// coordinator runs a state machine as package node/coordinator does.
 type coordinator[M rsm.Machine[R], R any] struct {
 	*simulation
 	name    string
 	make    func() M
 	compact func([]logged[R]) []logged[R]
-	// describe is what anybody could ask the machine, as text.
+	// describe formats the externally visible state of a state machine.
 	describe func(M) string
 	effect   func(any)
 
@@ -116,10 +117,10 @@ type coordinator[M rsm.Machine[R], R any] struct {
 	log     []logged[R]
 	next    moldau.Offset
 	synced  moldau.Offset // a power loss keeps the records below it
-	epoch   int32         // how often it was loaded
+	epoch   int32         // number of loads; serves as the coordinator epoch
 	tickets rsm.Ticket
 	waiting map[rsm.Ticket]func(any, bool)
-	alarm   time.Time // an event is there for the machine's deadline; zero: none
+	alarm   time.Time // time of the scheduled deadline event; zero if none
 }
 
 type logged[R any] struct {
@@ -127,7 +128,8 @@ type logged[R any] struct {
 	r  R
 }
 
-// load makes the machine anew, from a log that may have been compacted meanwhile. Who waits is told that nobody knows.
+// load rebuilds the state machine from the log, which it sometimes compacts first. Waiting requests
+// complete with an unknown outcome.
 func (c *coordinator[M, R]) load() {
 	if c.epoch++; c.epoch > 1 {
 		c.tracef("%s is loaded again", c.name)
@@ -141,7 +143,7 @@ func (c *coordinator[M, R]) load() {
 	c.m.Loaded(c.now)
 	c.alarm = time.Time{}
 	c.rearm()
-	for to := rsm.Ticket(0); to <= c.tickets; to++ { // in an order that the seed repeats
+	for to := rsm.Ticket(0); to <= c.tickets; to++ { // in a deterministic order
 		if done := waiting[to]; done != nil {
 			done(nil, false)
 		}
@@ -156,14 +158,15 @@ func (c *coordinator[M, R]) replayed() M {
 	return m
 }
 
-// submit has the machine decide. done gets the response, or false where its outcome is not known.
+// submit runs a command. done receives the response, or false if the outcome is unknown.
 func (c *coordinator[M, R]) submit(decide func(m M, to rsm.Ticket) rsm.Output[R], done func(any, bool)) {
 	c.tickets++
 	c.waiting[c.tickets] = done
 	c.apply(decide(c.m, c.tickets))
 }
 
-// apply appends what was decided, and tells of it once that is committed. The append may fail, and nobody knows what it has left.
+// apply appends the output's records, and delivers its replies and effects once they are committed.
+// The coordinator may crash during the append, with or without the records written.
 func (c *coordinator[M, R]) apply(out rsm.Output[R]) {
 	lost, written := c.drawCrash(out)
 	if !written {
@@ -204,7 +207,8 @@ func (c *coordinator[M, R]) apply(out rsm.Output[R]) {
 	c.rearm()
 }
 
-// drawCrash tells whether the coordinator is lost at the append of out, and whether the log has its records.
+// drawCrash decides whether the coordinator crashes while it appends out, and whether the records
+// reach the log.
 func (c *coordinator[M, R]) drawCrash(out rsm.Output[R]) (lost, written bool) {
 	if len(out.Records) == 0 {
 		return false, true
@@ -223,7 +227,7 @@ func (c *coordinator[M, R]) respond(to rsm.Ticket, response any) {
 	}
 }
 
-// rearm sees to it that the machine is woken for its deadline.
+// rearm schedules an event for the state machine's next deadline.
 func (c *coordinator[M, R]) rearm() {
 	at, ok := c.m.Deadline()
 	if !ok || !c.alarm.IsZero() && !at.Before(c.alarm) {
@@ -245,11 +249,11 @@ func (c *coordinator[M, R]) rearm() {
 	})
 }
 
-// partition is what a partition makes of producers (L-20 to L-27), and what is in it.
+// partition models a partition's producer state (L-20 to L-27) and its log.
 type partition struct {
 	at        moldau.TopicPartition
 	writers   map[moldau.ProducerID]*producerState
-	guards    map[rsm.Producer]int // to begin a transaction
+	guards    map[rsm.Producer]int // verification guards, needed to begin a transaction
 	lastGuard int
 	log       []logEntry
 }
@@ -261,7 +265,7 @@ type producerState struct {
 	coordinator int32
 }
 
-// logEntry is a record, or a marker.
+// logEntry is a record or a marker.
 type logEntry struct {
 	by     moldau.ProducerID
 	value  string
@@ -280,7 +284,8 @@ func (p *partition) stateOf(by rsm.Producer) *producerState {
 	return p.writers[by.ID]
 }
 
-// startVerification asks for leave to begin a transaction; false where it is open.
+// startVerification returns a verification guard. needed is false if the producer already has an
+// open transaction.
 func (p *partition) startVerification(by rsm.Producer) (guard int, needed bool) {
 	if w := p.writers[by.ID]; w != nil && w.open && w.epoch == by.Epoch {
 		return 0, false
@@ -292,14 +297,14 @@ func (p *partition) startVerification(by rsm.Producer) (guard int, needed bool) 
 	return p.guards[by], true
 }
 
-// append takes a record in a transaction. Coordinators have no sequences: -1.
+// append appends a transactional record. Coordinator writes have sequence -1.
 func (p *partition) append(by rsm.Producer, guard, sequence int, value string) moldau.Code {
 	w := p.stateOf(by)
 	switch {
 	case by.Epoch < w.epoch:
 		return moldau.InvalidProducerEpoch
 	case by.Epoch == w.epoch && sequence >= 0 && sequence == w.sequence:
-		return moldau.None // it is there
+		return moldau.None // a duplicate
 	case sequence >= 0 && (by.Epoch == w.epoch && sequence != w.sequence+1 || by.Epoch > w.epoch && sequence != 0):
 		return moldau.OutOfOrderSequenceNumber
 	case !(w.open && w.epoch == by.Epoch) && (guard == 0 || p.guards[by] != guard):
@@ -324,7 +329,7 @@ func (p *partition) appendMarker(by rsm.Producer, commit, bumped bool, coordinat
 		w.sequence = -1
 	}
 	w.epoch, w.open, w.coordinator = by.Epoch, false, coordinator
-	for at := range p.guards { // order does not matter: each is looked at
+	for at := range p.guards { // order does not matter: each is checked independently
 		if at.ID == by.ID && (at.Epoch < by.Epoch || at.Epoch == by.Epoch && !bumped) {
 			delete(p.guards, at)
 		}
@@ -333,7 +338,8 @@ func (p *partition) appendMarker(by rsm.Producer, commit, bumped bool, coordinat
 	return moldau.None
 }
 
-// committed lists what readers of committed records read; open, whose transactions hang.
+// committed returns the values that a read_committed consumer sees, and the producers with an open
+// transaction.
 func (p *partition) committed() (values []string, open []moldau.ProducerID) {
 	outcome := make([]bool, len(p.log))
 	began := map[moldau.ProducerID][]int{}

@@ -9,18 +9,20 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// Config is what the broker's settings say of transactions.
+// Config holds the broker configs that apply to transactions.
 type Config struct {
-	TimeoutMax time.Duration // of a transaction
-	Expiration time.Duration // of a transactional id that is not used
-	// MaxMarkerWait is how long a request waits at most for the markers of the transaction before it (T-9).
+	TimeoutMax time.Duration // transaction.max.timeout.ms
+	Expiration time.Duration // transactional.id.expiration.ms
+	// MaxMarkerWait is how long a request may wait for the markers of the previous transaction
+	// (T-9).
 	MaxMarkerWait time.Duration
 }
 
-// Output is what a step of Transactions leads to. Its effects are *Markers and Recovered.
+// Output is the result of one command. Its effects are of type *Markers or Recovered.
 type Output = rsm.Output[Record]
 
-// Transactions is the transactional ids of one partition of __transaction_state. It is an rsm.Machine.
+// Transactions is the state machine for the transactional IDs of one partition of
+// __transaction_state. It implements rsm.Machine and is not safe for concurrent use.
 type Transactions struct {
 	cfg       Config
 	byID      map[string]*txn
@@ -29,10 +31,10 @@ type Transactions struct {
 
 var _ rsm.Machine[Record] = (*Transactions)(nil)
 
-// New returns the machine before anything was replayed.
+// New returns an empty state machine.
 func New(cfg Config) *Transactions { return &Transactions{cfg: cfg, byID: map[string]*txn{}} }
 
-// noOffset is before the first offset of a log.
+// noOffset precedes the first offset of any log.
 const noOffset moldau.Offset = -1
 
 // Replay implements rsm.Machine.
@@ -49,13 +51,14 @@ func (s *Transactions) Replay(at moldau.Offset, r Record) {
 	s.deadlines.Schedule(s.scheduled(x))
 }
 
-// Loaded implements rsm.Machine. Every transaction whose markers may not be written is due.
+// Loaded implements rsm.Machine. It has nothing to do, because Replay has already scheduled the
+// markers of every prepared transaction.
 func (s *Transactions) Loaded(time.Time) {}
 
 // Deadline implements rsm.Machine.
 func (s *Transactions) Deadline() (time.Time, bool) { return s.deadlines.Next() }
 
-// Tick implements rsm.Machine. It deals with one transactional id.
+// Tick implements rsm.Machine. It handles at most one transactional ID whose deadline has passed.
 func (s *Transactions) Tick(now time.Time) Output {
 	if x, ok := s.deadlines.PopExpired(now); ok {
 		return s.step(x.txn, now, (*txnOp).handleDeadline)
@@ -63,7 +66,7 @@ func (s *Transactions) Tick(now time.Time) Output {
 	return Output{After: noOffset}
 }
 
-// step runs fn on a transactional id.
+// step runs the command fn on x and reschedules x's deadline.
 func (s *Transactions) step(x *txn, now time.Time, fn func(*txnOp)) Output {
 	t := &txnOp{txn: x, cfg: &s.cfg, now: now, out: Output{After: x.lastOffset}}
 	fn(t)
@@ -75,7 +78,7 @@ func (s *Transactions) step(x *txn, now time.Time, fn func(*txnOp)) Output {
 
 func (s *Transactions) scheduled(x *txn) scheduledTxn { return scheduledTxn{x, &s.cfg} }
 
-// find returns a transactional id, or one that is not there yet.
+// find returns the state of a transactional ID, or a new, unregistered state if the ID is unknown.
 func (s *Transactions) find(id string) *txn {
 	if x := s.byID[id]; x != nil {
 		return x
@@ -83,7 +86,7 @@ func (s *Transactions) find(id string) *txn {
 	return newTxn(id)
 }
 
-// sorted lists the transactional ids.
+// sorted returns all transactional IDs in order, so that output is deterministic.
 func (s *Transactions) sorted() []*txn {
 	list := make([]*txn, 0, len(s.byID))
 	for _, x := range s.byID { // order does not matter: they are sorted below
@@ -93,7 +96,7 @@ func (s *Transactions) sorted() []*txn {
 	return list
 }
 
-// txnOp is one step of one transactional id, and what it leads to.
+// txnOp is one command in progress on one transactional ID. It accumulates the command's output.
 type txnOp struct {
 	*txn
 	cfg *Config
@@ -107,23 +110,25 @@ func (t *txnOp) reply(to rsm.Ticket, response any) {
 	}
 }
 
-// emitRecord records what change makes of the transactional id; it takes effect when it is replayed.
+// emitRecord applies change to a copy of the state and adds the result to the output as a record.
+// The state itself changes only when the record is replayed.
 func (t *txnOp) emitRecord(change func(*txn)) {
 	after := *t.txn
-	if !t.needsNewProducerID() { // which lasts until somebody is told of another producer
+	if !t.needsNewProducerID() { // keep the flag until a client gets a new producer ID
 		after.previous = t.producer.ID
 	}
 	if change(&after); !t.stored {
-		after.previous = after.producer.ID // as Kafka has it
+		after.previous = after.producer.ID // as in Kafka
 	}
 	t.out.Records = append(t.out.Records, Record{t.id, after.value(t.now)})
 }
 
-// maxDeferredRequests bounds the requests of one transactional id that wait: its client has one under way at a time, and a few more may
-// come from those who want its place.
+// maxDeferredRequests bounds the waiting requests per transactional ID. Its producer has one
+// request in flight at a time, and a few more may come from producers that try to take over the ID.
 const maxDeferredRequests = 16
 
-// deferRequest keeps a request until the markers are written, or answers late where that takes too long (T-9).
+// deferRequest calls retry once the pending markers are written. If that takes too long, or too
+// many requests are waiting, it replies with timeoutReply instead (T-9).
 func (t *txnOp) deferRequest(to rsm.Ticket, timeoutReply any, retry func(*txnOp)) {
 	if len(t.deferred) >= maxDeferredRequests {
 		t.reply(to, timeoutReply)
@@ -132,7 +137,8 @@ func (t *txnOp) deferRequest(to rsm.Ticket, timeoutReply any, retry func(*txnOp)
 	t.deferred = append(t.deferred, deferredRequest{to: to, since: t.now, deadline: t.now.Add(t.cfg.MaxMarkerWait), retry: retry, timeoutReply: timeoutReply})
 }
 
-// handleDeadline does what is due.
+// handleDeadline times out deferred requests. It then does one of the following if it is due: write
+// markers, retry a deferred request, abort a timed-out transaction, or expire the transactional ID.
 func (t *txnOp) handleDeadline() {
 	for len(t.deferred) > 0 && !t.now.Before(t.deferred[0].deadline) {
 		t.reply(t.deferred[0].to, t.deferred[0].timeoutReply)
@@ -144,7 +150,7 @@ func (t *txnOp) handleDeadline() {
 			t.sendMarkers()
 		}
 	case len(t.deferred) > 0:
-		// One at a time: the next is to see what this one has led to.
+		// Retry one request per step, because the next must see the replayed result of this one.
 		h := t.deferred[0]
 		t.deferred = t.deferred[1:]
 		h.retry(t)

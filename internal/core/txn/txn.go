@@ -1,9 +1,51 @@
-// Package txn is the transaction coordinator as a machine over a partition of __transaction_state: transactional ids with
-// their producer, their open transaction and how far it is.
+// Package txn implements the transaction coordinator (KIP-98) as a deterministic state machine over
+// one partition of __transaction_state. It does no I/O and reads no clock. Each command returns an
+// [Output]: the records to append, the replies to send once those records are committed, and
+// effects for the caller to perform. Rule IDs such as T-1 refer to docs/contract.md.
 //
-// All that a restart has to know of a transactional id is in its newest record. What is not written down: which markers were
-// written, who waits for them, and who a producer was that went on after an error, and did not hear as whom (KIP-360). Rules
-// are cited by the ids of docs/contract.md (T-1 …). KIP-98, KIP-890.
+// # States
+//
+// Each transactional ID has a producer ID and epoch, a set of partitions and a state:
+//
+//	Empty -> Ongoing -> PrepareCommit -> CompleteCommit
+//	                 -> PrepareAbort  -> CompleteAbort
+//
+// InitProducerId bumps the epoch, which fences the previous producer, and resets the state to
+// Empty. Adding the first partition starts a transaction, from Empty or from either Complete state.
+// Ending a transaction is a two-phase commit:
+//  1. EndTxn, a timeout or a new producer writes a Prepare record. Once that record is committed,
+//     the outcome is final and the client gets its response.
+//  2. The coordinator emits a [Markers] effect. The caller writes a marker to each partition and
+//     reports the result to [Transactions.OnMarkersWritten]. Failed writes are retried with
+//     backoff.
+//  3. When every partition has its marker, the coordinator writes a Complete record.
+//
+// A request for the next transaction that arrives during step 2 is deferred until the markers are
+// written, which saves the client a retry. It fails with CONCURRENT_TRANSACTIONS only if the wait
+// exceeds [Config.MaxMarkerWait].
+//
+// # Epochs
+//
+// With transaction version 1, a producer keeps its epoch from one transaction to the next. With
+// version 2 (KIP-890), every EndTxn bumps the epoch, so that a delayed write cannot join the next
+// transaction. A client that missed the response to a bump retries with its old epoch; the
+// coordinator recognizes the retry and does not fence the client (KIP-360). When the epochs of a
+// producer ID are exhausted, the client moves to a new producer ID. The state machine cannot
+// allocate one, so it replies with NeedsProducerID and the caller resubmits the request with an
+// unused ID.
+//
+// # Persistence
+//
+// Each record holds the full state of one transactional ID in Kafka's format, so the log can be
+// compacted. Commands do not modify that state directly: they emit a record, and
+// [Transactions.Replay] applies it, exactly as it does during loading. Three things are kept only
+// in memory: which markers have been written, the deferred requests, and the epoch that a client
+// had before InitProducerId bumped it. After a restart, all markers of a prepared transaction are
+// written again.
+//
+// A machine crash can remove acknowledged records from the state log or from data partitions.
+// [Transactions.Recover] then fences the affected producers, so that an incomplete transaction is
+// never committed (ADR 0019).
 package txn
 
 import (
@@ -18,65 +60,68 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// State is how far the transaction of a transactional id is (T-1). Its text is Kafka's word.
+// State is the state of a transactional ID (T-1). Its String method returns Kafka's name for it.
 type State = kmsg.TransactionState
 
-// The states that a transactional id may be in.
+// The states of a transactional ID.
 const (
 	Empty          = kmsg.TransactionStateEmpty
 	Ongoing        = kmsg.TransactionStateOngoing
-	PrepareCommit  = kmsg.TransactionStatePrepareCommit // decided; markers are on their way
+	PrepareCommit  = kmsg.TransactionStatePrepareCommit // outcome decided; markers pending
 	PrepareAbort   = kmsg.TransactionStatePrepareAbort
 	CompleteCommit = kmsg.TransactionStateCompleteCommit // all markers are written
 	CompleteAbort  = kmsg.TransactionStateCompleteAbort
 )
 
 const (
-	// maxClientEpoch is the highest epoch that a client is given. The one above is for fencing its holder, and nobody's.
+	// maxClientEpoch is the highest epoch given to a client. The epoch above it is reserved for
+	// fencing that client.
 	maxClientEpoch moldau.ProducerEpoch = math.MaxInt16 - 1
-	// transactionV2 is the transaction version from which on every end raises the epoch (KIP-890).
+	// transactionV2 is the first transaction version in which every EndTxn bumps the epoch
+	// (KIP-890).
 	transactionV2 = 2
 )
 
-// txn is a transactional id.
+// txn is the state of one transactional ID.
 type txn struct {
 	id         string
-	lastOffset moldau.Offset // of its newest record
+	lastOffset moldau.Offset // offset of its latest record
 
-	// What the newest record says.
+	// These fields mirror the latest record. stored is false if there is none.
 	stored     bool
 	producer   rsm.Producer
-	previous   moldau.ProducerID // before the last transition; NoProducer: see doubted
-	next       moldau.ProducerID // that the client has been told of, for when the markers are written
+	previous   moldau.ProducerID // ID before the last transition; see needsNewProducerID
+	next       moldau.ProducerID // ID that takes effect once the markers are written
 	timeout    time.Duration
 	state      State
-	partitions []moldau.TopicPartition // ascending
-	started    time.Time               // zero: not
+	partitions []moldau.TopicPartition // sorted
+	started    time.Time               // zero if no transaction has started
 	updated    time.Time
-	version    int16 // of the transactions that the client speaks (transaction.version)
+	version    int16 // the client's transaction.version
 
-	// A client that went on from one producer to the next may not have heard of it: it is known by what it was, while what it
-	// became is the current producer.
+	// bumpedFrom and bumpedTo describe the last epoch bump. The client may have missed the
+	// response, so a request from bumpedFrom is a retry as long as bumpedTo is the current
+	// producer.
 	bumpedFrom, bumpedTo rsm.Producer
 
 	// commit is known from the PrepareCommit record, until compaction removes that record.
 	commit commit
 
-	// While in a Prepare state.
-	unmarked []moldau.TopicPartition // whose markers are not known to be written
-	sending  bool                    // the markers are being written
-	attempts int                     // that did not write all
-	retryAt  time.Time               // then it is tried again
-	deferred []deferredRequest       // requests that wait for the markers
+	// These fields are used only in the Prepare states.
+	unmarked []moldau.TopicPartition // partitions whose marker is not confirmed
+	sending  bool                    // a Markers effect is in flight
+	attempts int                     // failed attempts to write all markers
+	retryAt  time.Time               // time of the next attempt
+	deferred []deferredRequest       // requests waiting for the markers
 
 	alarm rsm.QueueEntry
 }
 
-// deferredRequest is a request that is decided once the markers are written.
+// deferredRequest is a request that is processed again once the pending markers are written.
 type deferredRequest struct {
 	to           rsm.Ticket
 	since        time.Time
-	deadline     time.Time // then it gets the answer late
+	deadline     time.Time // when timeoutReply is sent instead
 	retry        func(*txnOp)
 	timeoutReply any
 }
@@ -88,31 +133,36 @@ func newTxn(id string) *txn {
 	}
 }
 
-// isPreparing reports whether it is decided how the transaction ends, and markers are to be written.
+// isPreparing reports whether the outcome is decided and markers are still to be written.
 func (x *txn) isPreparing() bool { return x.state == PrepareCommit || x.state == PrepareAbort }
 
 func (x *txn) isEpochExhausted() bool { return x.producer.Epoch >= maxClientEpoch }
 
-// needsNewProducerID reports whether the newest record may not tell the last of the transactional id (Transactions.Recover). Nobody goes on as its producer: that
-// may have a transaction of which nothing is known here.
+// needsNewProducerID reports whether [Transactions.Recover] has fenced the transactional ID, which
+// it records by clearing the previous producer ID. No client may continue with the current producer
+// ID, because it may have a transaction whose state records were lost.
 func (x *txn) needsNewProducerID() bool { return x.stored && x.previous == moldau.NoProducer }
 
-// isFencedByRecovery reports whether p may be who had the transactional id when it was doubted, at an epoch that is told or a later one.
+// isFencedByRecovery reports whether p may be the producer that [Transactions.Recover] fenced. Its
+// epoch can be higher than the recorded one, because the record of a bump may have been lost.
 func (x *txn) isFencedByRecovery(p rsm.Producer) bool {
 	return x.needsNewProducerID() && p.ID == x.producer.ID && p.Epoch >= x.producer.Epoch
 }
 
-// isCurrentProducer reports whether p is the current producer, and somebody was told so.
+// isCurrentProducer reports whether p is the current producer ID and epoch, and a client may use
+// it.
 func (x *txn) isCurrentProducer(p rsm.Producer) bool {
 	return x.stored && !x.needsNewProducerID() && p == x.producer && p.Epoch <= maxClientEpoch
 }
 
-// isRetryOfEpochBump reports whether p is who the client of the current producer was before, so that it may not have heard of that.
+// isRetryOfEpochBump reports whether p is the previous producer ID and epoch: the client may have
+// missed the response.
 func (x *txn) isRetryOfEpochBump(p rsm.Producer) bool {
 	return p != rsm.NoProducer() && p == x.bumpedFrom && x.bumpedTo == x.producer
 }
 
-// isNextProducer reports whether p is who the client goes on as once the markers are written. It may have heard of that already.
+// isNextProducer reports whether markers are pending and p is the producer ID and epoch for the
+// next transaction. The client may already have received p in the EndTxn response.
 func (x *txn) isNextProducer(p rsm.Producer) bool {
 	if x.next != moldau.NoProducer {
 		return x.isPreparing() && p == rsm.Producer{ID: x.next}
@@ -120,7 +170,7 @@ func (x *txn) isNextProducer(p rsm.Producer) bool {
 	return x.isPreparing() && x.isCurrentProducer(p)
 }
 
-// hasPartitions reports whether all partitions are in the transaction.
+// hasPartitions reports whether all of the partitions are in the transaction.
 func (x *txn) hasPartitions(partitions ...moldau.TopicPartition) bool {
 	for _, at := range partitions {
 		if _, ok := slices.BinarySearchFunc(x.partitions, at, comparePartitions); !ok {
@@ -137,7 +187,7 @@ func comparePartitions(a, b moldau.TopicPartition) int {
 // QueueEntry implements rsm.Scheduled.
 func (x *txn) QueueEntry() *rsm.QueueEntry { return &x.alarm }
 
-// scheduledTxn is a transactional id with what settings say of its deadlines.
+// scheduledTxn pairs a transactional ID with the config that determines its deadlines.
 type scheduledTxn struct {
 	*txn
 	cfg *Config
@@ -158,7 +208,7 @@ func (s scheduledTxn) Due() (at time.Time, ok bool) {
 		sooner(x.retryAt)
 	case x.isPreparing():
 	case len(x.deferred) > 0:
-		sooner(x.deferred[0].since) // the markers are written
+		sooner(x.deferred[0].since) // the markers are written, so it is due now
 	case x.state == Ongoing:
 		sooner(x.started.Add(x.timeout))
 	default:
@@ -170,7 +220,7 @@ func (s scheduledTxn) Due() (at time.Time, ok bool) {
 	return at, ok
 }
 
-// replay makes the transactional id what its record says.
+// replay sets the state from a record.
 func (x *txn) replay(v *kmsg.TxnMetadataValue) {
 	x.stored = true
 	x.producer = rsm.Producer{ID: moldau.ProducerID(v.ProducerID), Epoch: moldau.ProducerEpoch(v.ProducerEpoch)}
@@ -198,16 +248,16 @@ func (x *txn) replay(v *kmsg.TxnMetadataValue) {
 	}
 	switch {
 	case x.state == Ongoing:
-		x.bumpedFrom = rsm.NoProducer() // whoever began it knows who it is
+		x.bumpedFrom = rsm.NoProducer() // the client has used its new epoch
 	case x.state == Empty || x.version < transactionV2:
 	case x.producer.Epoch > 0:
 		x.bumpedFrom, x.bumpedTo = rsm.Producer{ID: x.producer.ID, Epoch: x.producer.Epoch - 1}, x.producer
-	case x.bumpedTo != x.producer: // else it is known who he was
+	case x.bumpedTo != x.producer: // otherwise bumpedFrom is already set
 		x.bumpedFrom, x.bumpedTo = rsm.Producer{ID: x.previous, Epoch: maxClientEpoch}, x.producer
 	}
 }
 
-// value is the record of the transactional id as it is.
+// value encodes the current state as a record value.
 func (x *txn) value(now time.Time) *kmsg.TxnMetadataValue {
 	v := kmsg.NewTxnMetadataValue()
 	v.Version = valueVersion
@@ -224,7 +274,7 @@ func (x *txn) value(now time.Time) *kmsg.TxnMetadataValue {
 	return &v
 }
 
-// groupByTopic gathers ascending partitions by topic; never nil.
+// groupByTopic groups sorted partitions by topic. The result is never nil.
 func groupByTopic(partitions []moldau.TopicPartition) []kmsg.TxnMetadataValueTopic {
 	topics := []kmsg.TxnMetadataValueTopic{}
 	for _, at := range partitions {

@@ -2,7 +2,7 @@ package env
 
 import "golang.org/x/sys/unix"
 
-// bootID is the identity of the session that began when the system started.
+// bootID returns the UUID of the current boot session.
 func bootID() string {
 	id, err := unix.Sysctl("kern.bootsessionuuid")
 	if err != nil {

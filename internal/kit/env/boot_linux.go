@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// bootID is the random number that the kernel took when it started.
+// bootID returns the random ID that the kernel generated at boot.
 func bootID() string {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {

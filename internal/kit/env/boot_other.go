@@ -2,5 +2,5 @@
 
 package env
 
-// bootID: the system tells none.
+// bootID returns "" because this platform has no boot ID.
 func bootID() string { return "" }

@@ -8,17 +8,19 @@ import (
 	"strings"
 )
 
-// Within reports whether path is dir or lies below it, by their names; links are not followed.
+// Within reports whether path is dir or lies below it. The check is lexical and does not follow
+// links.
 func Within(path, dir string) bool {
 	rel, err := filepath.Rel(dir, path)
 	return err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+separator)
 }
 
-// copyBuffer is how many bytes CopyFile moves at once.
+// copyBuffer is the size of CopyFile's buffer in bytes.
 const copyBuffer = 1 << 20
 
-// CopyFile makes the new file to of the first n bytes of from, and syncs its content. told, where not nil, is called with
-// the bytes of each step; its error ends the copy. What is there of an unfinished copy stays.
+// CopyFile copies the first n bytes of from to the new file to, and syncs it. onChunk, if not nil,
+// is called with each copied chunk and aborts the copy by returning an error. A partial copy is not
+// removed.
 func CopyFile(fsys FS, from, to string, n int64, onChunk func(p []byte) error) error {
 	in, err := fsys.OpenRead(from)
 	if err != nil {

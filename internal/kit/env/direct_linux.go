@@ -11,12 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// directAlign is what direct reads are aligned to, in memory and in the file: enough for every common device.
+// directAlign is the alignment of buffers and offsets for O_DIRECT. It suffices for all common
+// devices.
 const directAlign = 4096
 
-// DirectReader returns a reader of f that goes past the page cache (O_DIRECT) where the file system allows it: a long read of old data
-// pushes nothing out that others use, and sees what is on the device, not what was once read from it. f is to be read through
-// nothing else from then on, and by one goroutine.
+// DirectReader returns a reader of f that bypasses the page cache (O_DIRECT) if the file system
+// supports it. Such reads evict no cached pages and return the bytes on the device. Afterwards, f
+// must be read only through the returned reader, by one goroutine.
 func DirectReader(f File) io.ReaderAt {
 	of, ok := osFile(f)
 	if !ok {
@@ -32,7 +33,7 @@ func DirectReader(f File) io.ReaderAt {
 	return &directFile{file: of, flags: flags}
 }
 
-// osFile is the file of the operating system behind f, if there is one.
+// osFile unwraps f to its underlying OSFile, if it has one.
 func osFile(f File) (OSFile, bool) {
 	for {
 		switch x := f.(type) {
@@ -50,7 +51,7 @@ type directFile struct {
 	file     OSFile
 	flags    int // without O_DIRECT
 	buf      []byte
-	buffered bool // direct reads have failed
+	buffered bool // O_DIRECT failed, so reads use the page cache
 }
 
 func (c *directFile) ReadAt(p []byte, off int64) (int, error) {
@@ -61,7 +62,7 @@ func (c *directFile) ReadAt(p []byte, off int64) (int, error) {
 		c.buf = allocAligned(need, directAlign)
 	}
 	b, err := readDirect(int(c.file.Fd()), c.buf, off, len(p))
-	if errors.Is(err, unix.EINVAL) { // taken by fcntl and not by the file system
+	if errors.Is(err, unix.EINVAL) { // fcntl accepted O_DIRECT but the file system does not
 		_, _ = unix.FcntlInt(c.file.Fd(), unix.F_SETFL, c.flags)
 		c.buffered = true
 		return c.file.ReadAt(p, off)
@@ -69,8 +70,8 @@ func (c *directFile) ReadAt(p []byte, off int64) (int, error) {
 	return copy(p, b), err
 }
 
-// readDirect reads n bytes at off by means of buf, which is aligned and has n and twice directAlign bytes, and returns them.
-// Fewer come with io.EOF.
+// readDirect reads n bytes at off and returns them as a slice of buf, which must be aligned and
+// hold n+2*directAlign bytes. A short read returns io.EOF.
 func readDirect(fd int, buf []byte, off int64, n int) ([]byte, error) {
 	from := off &^ (directAlign - 1)
 	skip := int(off - from)
@@ -95,22 +96,24 @@ func readDirect(fd int, buf []byte, off int64, n int) ([]byte, error) {
 	return b[skip : skip+n], nil
 }
 
-// allocAligned returns n bytes of memory that begin at a multiple of to, a power of two.
+// allocAligned allocates n bytes at an address that is a multiple of align, a power of two.
 func allocAligned(n, align int) []byte {
 	b := make([]byte, n+align)
 	at := -int(uintptr(unsafe.Pointer(&b[0]))) & (align - 1)
 	return b[at : at+n]
 }
 
-// hugePage is the size of one on common processors.
+// hugePage is the huge page size of common processors.
 const hugePage = 2 << 20
 
-// DirectBuffer is memory into which files are read past the page cache while others read them through it. Its zero value is ready, and takes
-// 2 MiB when it is first used: one huge page if the system has one, so that the device gets one piece to fill and not 512.
+// DirectBuffer reads from a file with O_DIRECT while other readers keep using the page cache. The
+// zero value is ready to use and allocates 2 MiB on first use, as one huge page if possible, so
+// that the device fills one segment instead of 512.
 type DirectBuffer struct{ page []byte }
 
-// Load returns the n bytes at off of f, or the first of them if it has no room for all. They are valid until the next call.
-// Errors: io.EOF where the file ends before; others also where the file system cannot do it, or no descriptor is left.
+// Load reads n bytes of f at off, or as many as fit in the buffer. The result is valid until the
+// next call. Load returns io.EOF if the file is too short, and other errors if direct I/O is
+// unsupported or no file descriptor is available.
 func (c *DirectBuffer) Load(f File, off int64, n int) (b []byte, err error) {
 	of, ok := osFile(f)
 	if !ok {
@@ -121,11 +124,12 @@ func (c *DirectBuffer) Load(f File, off int64, n int) (b []byte, err error) {
 		_ = unix.Madvise(c.page, unix.MADV_HUGEPAGE) // a hint
 		_ = unix.Madvise(c.page, unix.MADV_DONTNEED) // the heap may have had small pages there
 	}
-	// A goroutine that the network has woken runs on the thread that was watching the network. If that waits for the disk nobody watches, and
-	// all connections wait with it; this has the runtime wake another.
+	// A goroutine woken by the network poller runs on the polling thread. If that thread blocks on
+	// the disk, all connections stall. Yielding makes the runtime start another thread.
 	runtime.Gosched()
 	err = withDescriptor(of.File, "read past the page cache", func(shared int) error {
-		// O_DIRECT holds for all who use a descriptor, and the file's name may be another's by now.
+		// Reopen the file, because O_DIRECT would affect all users of the shared descriptor. Use
+		// /proc, because the path may name another file by now.
 		fd, err := unix.Open("/proc/self/fd/"+strconv.Itoa(shared), unix.O_RDONLY|unix.O_DIRECT|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return err
@@ -137,15 +141,15 @@ func (c *DirectBuffer) Load(f File, off int64, n int) (b []byte, err error) {
 	return b, err
 }
 
-// Resident reports whether at least half of the n bytes at off of f are in the page cache, and true where that cannot be told: before
-// Linux 6.5. It reads nothing.
+// Resident reports whether at least half of the n bytes of f at off are in the page cache, without
+// reading them. It returns true if that is unknown, as before Linux 6.5.
 func Resident(f File, off int64, n int) bool {
 	of, ok := osFile(f)
 	if !ok {
 		return true
 	}
 	var found unix.Cachestat_t
-	err := withDescriptor(of.File, "look at", func(fd int) error {
+	err := withDescriptor(of.File, "cachestat", func(fd int) error {
 		return unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off), Len: uint64(n)}, &found, 0)
 	})
 	return err != nil || 2*found.Cache*uint64(os.Getpagesize()) >= uint64(n)

@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// What is written back is on its way to the disk without a sync.
+// WriteBack starts writing dirty pages without a sync.
 func TestWriteBack(t *testing.T) {
 	f, err := env.OS{}.Create(filepath.Join(t.TempDir(), "f"))
 	if err != nil {
@@ -26,7 +26,7 @@ func TestWriteBack(t *testing.T) {
 	dirty := func() uint64 {
 		var found unix.Cachestat_t
 		if err := unix.Cachestat(uint(f.(env.OSFile).Fd()), &unix.CachestatRange{}, &found, 0); err != nil {
-			t.Skip("before Linux 6.5 the page cache does not tell:", err)
+			t.Skip("cachestat requires Linux 6.5:", err)
 		}
 		return found.Dirty
 	}
@@ -35,15 +35,15 @@ func TestWriteBack(t *testing.T) {
 	}
 	env.WriteBack(f)
 	if n := dirty(); n > 0 {
-		t.Errorf("%d pages wait for somebody to write them", n)
+		t.Errorf("%d pages are still dirty", n)
 	}
 }
 
-// A cold read returns what a read returns, and leaves the page cache as it was: pages that somebody has there stay, others are
-// dropped again.
+// A direct read returns the same bytes as a buffered read, and neither evicts cached pages nor
+// caches new ones.
 func TestDirectReaderBypassesPageCache(t *testing.T) {
 	const size, half = 8 << 20, 4 << 20
-	fsys := env.Watch(env.OS{}, func(error) {}, func(error) {}) // as a broker has it
+	fsys := env.Watch(env.OS{}, func(error) {}, func(error) {}) // wrapped as in the broker
 	f, err := fsys.Create(filepath.Join(t.TempDir(), "f"))
 	if err != nil {
 		t.Fatal(err)
@@ -61,13 +61,13 @@ func TestDirectReaderBypassesPageCache(t *testing.T) {
 		t.Fatal(err)
 	}
 	if cachedPages(t, fd, 0, size) > 0 {
-		t.Skip("the file system of the temporary directory keeps what it has")
+		t.Skip("the temporary directory's file system does not evict pages")
 	}
 	got := make([]byte, size)
-	if _, err := f.ReadAt(got[:64<<10], 0); err != nil { // somebody uses the beginning
+	if _, err := f.ReadAt(got[:64<<10], 0); err != nil { // cache the start of the file
 		t.Fatal(err)
 	}
-	warm, ahead := cachedPages(t, fd, 0, half), cachedPages(t, fd, half, half) // the kernel may have read on
+	warm, ahead := cachedPages(t, fd, 0, half), cachedPages(t, fd, half, half) // includes readahead
 	direct := env.DirectReader(f)
 	for at := 0; at < size; at += 64 << 10 {
 		if n, err := direct.ReadAt(got[at:at+64<<10], int64(at)); n != 64<<10 || err != nil {
@@ -75,7 +75,7 @@ func TestDirectReaderBypassesPageCache(t *testing.T) {
 		}
 	}
 	if !bytes.Equal(got, want) {
-		t.Error("it reads something else")
+		t.Error("the direct read returned different bytes")
 	}
 	for _, c := range []struct{ off, n, want int }{{1, 10, 10}, {4095, 2, 2}, {size - 3, 3, 3}, {size - 3, 10, 3}, {size, 5, 0}, {100, 300_000, 300_000}} {
 		p := make([]byte, c.n)
@@ -88,11 +88,11 @@ func TestDirectReaderBypassesPageCache(t *testing.T) {
 		t.Errorf("%d pages that were in use are cached, %d before", now, warm)
 	}
 	if now := cachedPages(t, fd, half, half); now > ahead || ahead == half/4096 {
-		t.Errorf("%d pages that nobody used are cached, %d before", now, ahead)
+		t.Errorf("%d previously unread pages are cached, %d before", now, ahead)
 	}
 }
 
-// What was dropped is not in the page cache, and what else is there stays.
+// Resident distinguishes evicted ranges from cached ones.
 func TestResident(t *testing.T) {
 	const size, half = 8 << 20, 4 << 20
 	f, err := env.OS{}.Create(filepath.Join(t.TempDir(), "f"))
@@ -108,20 +108,20 @@ func TestResident(t *testing.T) {
 	}
 	fd := int(f.(env.OSFile).Fd())
 	if !env.Resident(f, 0, size) {
-		t.Error("what was written is not in the page cache")
+		t.Error("freshly written data is not resident")
 	}
 	if err := unix.Fadvise(fd, 0, half, unix.FADV_DONTNEED); err != nil {
 		t.Fatal(err)
 	}
 	if cachedPages(t, fd, 0, half) > 0 {
-		t.Skip("the file system of the temporary directory keeps what it has")
+		t.Skip("the temporary directory's file system does not evict pages")
 	}
 	if env.Resident(f, 0, half) || env.Resident(f, 0, size/8*5) || !env.Resident(f, half, half) {
-		t.Error("the half that was dropped is there, or the other one is not")
+		t.Error("want the evicted half not resident and the other half resident")
 	}
 }
 
-// cachedPages is how many pages of a part of a file are in the page cache.
+// cachedPages returns how many pages of a file range are in the page cache.
 func cachedPages(t *testing.T, fd, off, n int) (pages int) {
 	t.Helper()
 	m, err := unix.Mmap(fd, int64(off), n, unix.PROT_READ, unix.MAP_SHARED)

@@ -7,13 +7,13 @@ import (
 	"io"
 )
 
-// Cold returns a reader of f that leaves the page cache as it finds it; this system offers none.
+// DirectReader returns f, because direct I/O is not supported on this platform.
 func Cold(f File) io.ReaderAt { return f }
 
-// Resident would report whether bytes of f are in the page cache; this system does not tell.
+// Resident returns true, because page cache residency is unknown on this platform.
 func Resident(File, int64, int) bool { return true }
 
-// ColdBuffer would be memory into which files are read past the page cache.
+// DirectBuffer is a stub on platforms without direct I/O support.
 type ColdBuffer struct{}
 
 // Load fails with errors.ErrUnsupported.

@@ -1,5 +1,6 @@
-// Package env holds the seams through which a broker meets the world: clock, file system, network, randomness and the
-// start of goroutines. Production uses Real; tests and the simulator hand in substitutes.
+// Package env abstracts a broker's dependencies on the operating system: the clock, file system,
+// network, randomness and goroutine creation. Production code uses Real. Tests and the simulator
+// substitute their own implementations to control time and inject faults.
 package env
 
 import (
@@ -10,25 +11,25 @@ import (
 	"time"
 )
 
-// Env is the world as one broker sees it.
+// Env bundles the operating system services used by one broker.
 type Env struct {
 	Clock Clock
 	FS    FS
 	Net   Net
 	// Rand fills b with random bytes; it never fails.
 	Rand func(b []byte)
-	// Hostname is the name of this machine as others may know it.
+	// Hostname returns the machine's host name.
 	Hostname func() (string, error)
-	// BootID tells one life of the operating system from another: it changes when the page cache is lost. Empty where the
-	// system does not tell.
+	// BootID returns an ID that changes on every reboot, and hence whenever the page cache is lost.
+	// It is empty if the platform has none.
 	BootID func() string
-	// FilesMax is how many files and connections this process may have open, 0 where that is not known.
+	// FilesMax returns the process's file descriptor limit, or 0 if it is unknown.
 	FilesMax func() int
-	// Go starts fn on a goroutine of its own. The name says whose it is, in profiles and in the simulator's trace.
+	// Go runs fn in a new goroutine. name identifies it in profiles and simulator traces.
 	Go func(name string, fn func())
 }
 
-// Real is the world of the operating system.
+// Real returns an Env backed by the operating system.
 func Real() Env {
 	return Env{
 		Clock:    realClock{},
@@ -42,16 +43,17 @@ func Real() Env {
 	}
 }
 
-// Clock tells the time and wakes sleepers.
+// Clock provides the current time and timers.
 type Clock interface {
 	Now() time.Time
-	// AfterFunc runs f on a goroutine of its own once d has passed, unless the timer was stopped before.
+	// AfterFunc runs f on a goroutine of its own once d has passed, unless the timer was stopped
+	// before.
 	AfterFunc(d time.Duration, f func()) Timer
 	// NewTimer returns a timer whose C delivers once d has passed.
 	NewTimer(d time.Duration) Timer
 }
 
-// Timer is a pending wake-up.
+// Timer is the equivalent of time.Timer.
 type Timer interface {
 	// C delivers the time when the timer fires; nil for a timer made by AfterFunc.
 	C() <-chan time.Time
@@ -60,7 +62,8 @@ type Timer interface {
 	Reset(d time.Duration) bool
 }
 
-// Sleep waits until d has passed on clock or ctx is done, and returns ctx's error in the latter case.
+// Sleep waits until d has passed on clock or ctx is done, and returns ctx's error in the latter
+// case.
 func Sleep(ctx context.Context, clock Clock, d time.Duration) error {
 	t := clock.NewTimer(d)
 	defer t.Stop()

@@ -40,7 +40,7 @@ func TestReal(t *testing.T) {
 	e.Rand(a[:])
 	e.Rand(b[:])
 	if a == b {
-		t.Error("the same bytes twice")
+		t.Error("Rand returned the same bytes twice")
 	}
 	done := make(chan struct{})
 	e.Go("test", func() { close(done) })

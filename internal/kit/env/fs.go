@@ -6,51 +6,54 @@ import (
 	"io/fs"
 )
 
-// FS is the file system as storage code sees it. Names are paths with the separators of the operating system. Errors
-// satisfy errors.Is with fs.ErrNotExist and fs.ErrExist as those of package os do.
+// FS is the file system interface used by storage code. Names are OS paths. As in package os,
+// errors match fs.ErrNotExist and fs.ErrExist.
 //
-// What survives a crash is what was synced: the content of a file by File.Sync, the names in a directory (new, renamed,
-// removed) by SyncDir.
+// Only synced data is guaranteed to survive a power loss: File.Sync syncs a file's content, and
+// SyncDir syncs the creation, renaming and removal of directory entries.
 type FS interface {
-	// Create opens a new file for reading and writing; it fails with fs.ErrExist where the name is taken.
+	// Create creates a file for reading and writing. It fails with fs.ErrExist if the file exists.
 	Create(name string) (File, error)
 	// Open opens an existing file for reading and writing.
 	Open(name string) (File, error)
-	// OpenRead opens an existing file for reading only, such as one that is not this program's to change.
+	// OpenRead opens an existing file read-only.
 	OpenRead(name string) (File, error)
-	// Link gives the file from a second name, on the same volume; it fails with fs.ErrExist where the name is taken.
+	// Link creates to as a hard link to from. It fails with fs.ErrExist if to exists.
 	Link(from, to string) error
 	Rename(from, to string) error
 	Remove(name string) error
-	// RemoveAll removes name and what is below it; an absent name is no error.
+	// RemoveAll removes name recursively. It succeeds if name does not exist.
 	RemoveAll(name string) error
 	MkdirAll(dir string) error
 	// ReadDir lists a directory, sorted by name.
 	ReadDir(dir string) ([]fs.DirEntry, error)
 	Stat(name string) (fs.FileInfo, error)
-	// SyncDir makes the names in dir durable.
+	// SyncDir makes the entries of dir durable.
 	SyncDir(dir string) error
-	// Lock takes an exclusive lock on the file name, creating it if needed. It fails with ErrLocked while another
-	// process (or another Lock in this one) holds it, be that process Java's, which locks files in another way. Close
-	// releases it, and so does the end of the process.
+	// Lock takes an exclusive lock on the named file, creating it if needed. It fails with
+	// ErrLocked if the lock is held by this or another process, including a JVM, which uses fcntl
+	// locks. The lock is released by Close or when the process exits.
 	Lock(name string) (io.Closer, error)
-	// Space tells how many bytes the volume of dir has in all and how many are free for this process.
+	// Space returns the total size of dir's volume and the space available to this process, in
+	// bytes.
 	Space(dir string) (total, free int64, err error)
-	// OpenVolume returns the volume that holds dir. It fails with errors.ErrUnsupported where the system has no call that
-	// syncs a volume and tells what went wrong; then files are to be synced one by one.
+	// OpenVolume returns the volume that holds dir. It fails with errors.ErrUnsupported if the
+	// system cannot sync a whole volume and report errors; the caller must then sync files
+	// individually.
 	OpenVolume(dir string) (Volume, error)
 }
 
-// Volume is the file system that holds a directory, as a whole.
+// Volume is a mounted file system that can be synced as a whole.
 type Volume interface {
-	// Sync makes durable what was written to the volume before the call, by anybody: content and names. An error may be that
-	// of any file since OpenVolume or the Sync before, and is told once: nothing that was not durable before can be
-	// trusted.
+	// Sync makes all earlier writes to the volume durable, both content and directory entries, from
+	// any process. An error may stem from any file written since OpenVolume or the previous Sync,
+	// and is reported only once. After an error, all previously unsynced data must be considered
+	// lost.
 	Sync() error
 	io.Closer
 }
 
-// ErrLocked is returned by FS.Lock while somebody else holds the lock.
+// ErrLocked is returned by FS.Lock if the lock is already held.
 var ErrLocked = errors.New("locked by another process")
 
 // File is an open file. ReadAt and WriteAt may be called concurrently.
@@ -61,11 +64,12 @@ type File interface {
 	Name() string
 	Size() (int64, error)
 	Truncate(size int64) error
-	// Sync makes the content durable. After an error the unsynced bytes are lost: it is not to be tried again.
+	// Sync makes the content durable. After an error the unsynced bytes are lost, so it must not be
+	// retried.
 	Sync() error
 }
 
-// ReadFile returns the content of a whole file, at most limit bytes of it; a larger file is an error.
+// ReadFile returns the content of a file. It fails if the file is larger than limit bytes.
 func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 	f, err := fsys.OpenRead(name)
 	if err != nil {
@@ -77,7 +81,7 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	if size > limit {
-		return nil, &fs.PathError{Op: "read", Path: name, Err: errors.New("the file is larger than it can be")}
+		return nil, &fs.PathError{Op: "read", Path: name, Err: errors.New("file exceeds the size limit")}
 	}
 	b := make([]byte, size)
 	n, err := f.ReadAt(b, 0)
@@ -87,9 +91,9 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-// WriteFile replaces the file name by data so that after a crash either the old or the new content is there whole:
-// temporary file, sync, rename, sync of the directory. After an error that NoSpace knows it may be tried again; the old
-// content is in place and takes no more room than before.
+// WriteFile atomically replaces the named file in dir: it writes and syncs a temporary file,
+// renames it and syncs the directory. If the error satisfies NoSpace, the old content is intact, no
+// extra space is used, and the call may be retried.
 func WriteFile(fsys FS, dir, name string, data []byte) error {
 	path := dir + separator + name
 	tmp := path + ".tmp"
@@ -110,11 +114,11 @@ func WriteFile(fsys FS, dir, name string, data []byte) error {
 		err = fsys.Rename(tmp, path)
 	}
 	if err != nil {
-		_ = fsys.Remove(tmp) // what it takes may be what is missing; the next attempt or start removes it otherwise
+		_ = fsys.Remove(tmp) // free its space; on failure, the next attempt or startup removes it
 		return err
 	}
 	if err = fsys.SyncDir(dir); NoSpace(err) {
-		err = errors.New(err.Error()) // a sync that failed is not to be tried again, whatever the reason
+		err = errors.New(err.Error()) // hide NoSpace: a failed sync must not be retried
 	}
 	return err
 }

@@ -55,7 +55,7 @@ func (w *fsFixture) wantError(err, want error) {
 	}
 }
 
-// createFile creates a file with this content.
+// createFile creates a file with the given content.
 func (w *fsFixture) createFile(name, content string) env.File {
 	w.Helper()
 	f, err := w.Create(w.path(name))
@@ -76,7 +76,7 @@ func (w *fsFixture) wantContent(name, want string) {
 	}
 }
 
-// wantEntries checks what a directory lists.
+// wantEntries checks the entries of a directory.
 func (w *fsFixture) wantEntries(dir string, want ...string) {
 	w.Helper()
 	list, err := w.ReadDir(w.path(dir))
@@ -121,7 +121,7 @@ var suite = map[string]func(*fsFixture){
 		f, err := w.OpenRead(w.path("a"))
 		w.requireNoError(err)
 		if _, err := f.WriteAt([]byte("A"), 0); err == nil {
-			w.Error("what is open for reading was written")
+			w.Error("wrote to a read-only file")
 		}
 		w.requireNoError(f.Close())
 		w.wantContent("a", "alpha")
@@ -242,7 +242,7 @@ var suite = map[string]func(*fsFixture){
 	},
 	"an open file outlives its name": func(w *fsFixture) {
 		if runtime.GOOS == "windows" {
-			w.Skip("open files keep their names there")
+			w.Skip("open files cannot be renamed on Windows")
 		}
 		f := w.createFile("a", "alpha")
 		w.requireNoError(w.Rename(w.path("a"), w.path("b")))
@@ -293,7 +293,7 @@ var suite = map[string]func(*fsFixture){
 		second, err := w.Lock(w.path(".lock"))
 		w.requireNoError(err)
 		if first.Close() == nil {
-			w.Error("a lock was given back twice")
+			w.Error("closing a lock twice succeeded")
 		}
 		_, err = w.Lock(w.path(".lock"))
 		w.wantError(err, env.ErrLocked)
@@ -341,8 +341,8 @@ var suite = map[string]func(*fsFixture){
 	},
 }
 
-// TestWriteFileIsAtomic: a loss of power or a failure at any call leaves the old content or the new, whole; after success
-// it is the new, whatever was not synced.
+// TestWriteFileIsAtomic injects an error and a power loss at every call. The file must have the
+// complete old or new content, and the new content if WriteFile succeeded.
 func TestWriteFileIsAtomic(t *testing.T) {
 	old, next := bytes.Repeat([]byte("old "), 400), bytes.Repeat([]byte("next"), 500)
 	errInjected := errors.New("cut")
@@ -364,12 +364,12 @@ func TestWriteFileIsAtomic(t *testing.T) {
 			for seed := range uint64(20) {
 				got, rerr := env.ReadFile(fsys.Crash(keep, seed), "/a", 1<<20)
 				if rerr != nil || !bytes.Equal(got, next) && (err == nil || !bytes.Equal(got, old)) {
-					t.Fatalf("cut at call %d (%v), keeping %v, seed %d: %.20q…, %v", calls, err, keep, seed, got, rerr)
+					t.Fatalf("failure at call %d (%v), keeping %v, seed %d: %.20q…, %v", calls, err, keep, seed, got, rerr)
 				}
 			}
 		}
 		if n := fsys.Opened(); n != 0 {
-			t.Errorf("cut at call %d: %d files are open", calls, n)
+			t.Errorf("failure at call %d: %d files are open", calls, n)
 		}
 		if err == nil {
 			return

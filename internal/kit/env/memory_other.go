@@ -2,5 +2,5 @@
 
 package env
 
-// OffHeap returns n zeroed items, which are on the heap here, and nothing to do to give them back.
+// OffHeap returns n zeroed items. On this platform they are on the Go heap, and free does nothing.
 func OffHeap[T any](n int) (items []T, free func()) { return make([]T, n), func() {} }

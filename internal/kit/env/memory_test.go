@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestOffHeap: the collector hears nothing of such items, so that the heap does not grow for their sake.
+// TestOffHeap checks that the items do not grow the Go heap.
 func TestOffHeap(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -8,13 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OffHeap returns n zeroed items that the collector does not count, and what gives their memory back. It is for what is large and does not live
-// long: the heap may grow to some times of what lives there before the collector runs. Items have no pointers, and none is used after free.
+// OffHeap allocates n zeroed items outside the Go heap and returns a function that frees them. It
+// suits large temporary tables, which would otherwise inflate the garbage collector's heap target.
+// T must not contain pointers, and the items must not be used after free.
 func OffHeap[T any](n int) (items []T, free func()) {
 	var one T
 	mapped, err := unix.Mmap(-1, 0, max(n, 1)*int(unsafe.Sizeof(one)), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil { // out of mappings, or forbidden
 		return make([]T, n), func() {}
 	}
-	return unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(mapped))), n), func() { _ = unix.Munmap(mapped) } // fails for what is not mapped only
+	return unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(mapped))), n), func() { _ = unix.Munmap(mapped) } // Munmap fails only for unmapped memory
 }

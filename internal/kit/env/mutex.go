@@ -2,6 +2,7 @@ package env
 
 import "sync"
 
-// Mutex is the lock of a partition, the one lock that is held across a write. It is a type of its own so that the
-// simulator can make it a one-slot channel: a goroutine that waits for a sync.Mutex would hang synctest.Wait.
+// Mutex is the partition lock, the only lock that is held across a disk write. It is a distinct
+// type so that the simulator can replace it with a channel: a goroutine blocked on a sync.Mutex
+// would hang synctest.Wait.
 type Mutex struct{ sync.Mutex }

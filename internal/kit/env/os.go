@@ -28,10 +28,10 @@ func open(name string, flag int) (File, error) {
 	return OSFile{f}, nil
 }
 
-// ReadOnlyOS is the file system of the operating system for programs that only look: every change fails.
+// ReadOnlyOS is an OS on which all modifications fail, for inspection tools.
 type ReadOnlyOS struct{ OS }
 
-var errReadOnly = errors.New("this program only reads here")
+var errReadOnly = errors.New("file system is opened read-only")
 
 func (ReadOnlyOS) Open(name string) (File, error)   { return open(name, os.O_RDONLY) }
 func (ReadOnlyOS) Create(name string) (File, error) { return nil, readOnlyError("create", name) }
@@ -41,7 +41,7 @@ func (ReadOnlyOS) Remove(name string) error         { return readOnlyError("remo
 func (ReadOnlyOS) RemoveAll(name string) error      { return readOnlyError("remove", name) }
 func (ReadOnlyOS) MkdirAll(dir string) error        { return readOnlyError("mkdir", dir) }
 
-// Lock locks a file that is there; an absent one is fs.ErrNotExist.
+// Lock locks an existing file. It returns fs.ErrNotExist instead of creating one.
 func (ReadOnlyOS) Lock(name string) (io.Closer, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -80,10 +80,10 @@ func (OS) Lock(name string) (io.Closer, error) {
 	return f, nil
 }
 
-// OSFile is a File of the operating system. File gives the server what sendfile needs.
+// OSFile is a File backed by an *os.File, which is exposed for sendfile.
 type OSFile struct{ *os.File }
 
-// Sync makes the content durable, and of what describes the file what is needed to read it.
+// Sync makes the content durable, along with the metadata needed to read it.
 func (f OSFile) Sync() error { return syncContent(f.File) }
 
 func (f OSFile) Size() (int64, error) {

@@ -10,14 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setLock locks for the open file. A lock of the process, F_SETLK, would go when any other descriptor of the file is
-// closed; the two kinds contend with each other.
+// setLock takes an open file description lock. A process lock (F_SETLK) would be released when any
+// other descriptor of the file is closed. The two kinds conflict with each other, as required.
 const setLock = unix.F_OFD_SETLK
 
-// syncContent is fdatasync: a file that has only been touched costs no commit of the journal.
+// syncContent uses fdatasync, which avoids a journal commit if only timestamps changed.
 func syncContent(f *os.File) error { return withDescriptor(f, "fdatasync", unix.Fdatasync) }
 
-// withDescriptor calls fn again for as long as signals interrupt it.
+// withDescriptor calls fn with f's descriptor and retries on EINTR.
 func withDescriptor(f *os.File, op string, fn func(fd int) error) error {
 	c, err := f.SyscallConn()
 	if err != nil {
@@ -28,7 +28,7 @@ func withDescriptor(f *os.File, op string, fn func(fd int) error) error {
 			err = fn(int(fd))
 		}
 	})
-	if controlErr != nil { // of an open file it does not fail
+	if controlErr != nil { // Control fails only for a closed file
 		err = fs.ErrClosed
 	}
 	if err != nil {
@@ -37,11 +37,12 @@ func withDescriptor(f *os.File, op string, fn func(fd int) error) error {
 	return nil
 }
 
-// syncfsFileSystems are file systems whose syncfs makes durable what fsync would, and tells of errors. FUSE and network file
-// systems do not pass it on to whoever keeps the bytes.
+// syncfsFileSystems lists the file systems on which syncfs is as durable as fsync and reports
+// errors. FUSE and network file systems do not forward syncfs to their backing store.
 var syncfsFileSystems = [...]int64{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC}
 
-// volume is a descriptor of a directory. It is opened once: syncfs tells of what has failed since.
+// volume keeps a directory descriptor open, because syncfs reports only errors since the descriptor
+// was opened.
 type volume struct{ dir *os.File }
 
 func openVolume(dir string) (Volume, error) {
@@ -63,7 +64,7 @@ func openVolume(dir string) (Volume, error) {
 	return volume{d}, nil
 }
 
-// syncfsReportsErrors reports whether the kernel's syncfs returns errors of writing back: Linux 5.8 and later.
+// syncfsReportsErrors reports whether syncfs returns writeback errors, as it does since Linux 5.8.
 func syncfsReportsErrors() bool {
 	var u unix.Utsname
 	if unix.Uname(&u) != nil {
@@ -79,14 +80,14 @@ func syncfsReportsErrors() bool {
 	return err == nil && (m > 5 || m == 5 && n >= 8)
 }
 
-// WriteBack has the system begin to write f to the disk, and does not wait for it: many files are on their way before a sync of their
-// volume comes to them one by one. It makes nothing durable.
+// WriteBack starts asynchronous writeback of f, so that many files are written in parallel before a
+// volume sync. It does not make anything durable.
 func WriteBack(f File) {
 	of, ok := osFile(f)
 	if !ok {
 		return
 	}
-	_ = withDescriptor(of.File, "write back", func(fd int) error { // the sync tells of errors
+	_ = withDescriptor(of.File, "write back", func(fd int) error { // the later sync reports any error
 		return unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE)
 	})
 }

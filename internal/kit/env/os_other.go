@@ -4,5 +4,5 @@ package env
 
 import "golang.org/x/sys/unix"
 
-// setLock locks for the process.
+// setLock takes a per-process fcntl lock.
 const setLock = unix.F_SETLK

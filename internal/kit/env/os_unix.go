@@ -20,8 +20,8 @@ func syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// lockFile takes both kinds of locks that a file can have, which do not see each other: that of flock, which two Locks of
-// one process contend for too, and that of fcntl, which Java takes, and with it Apache Kafka.
+// lockFile takes both a flock and an fcntl lock, which are independent. The flock also excludes
+// other Lock calls in this process. The fcntl lock excludes Java programs such as Apache Kafka.
 func lockFile(f *os.File) error {
 	err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if errors.Is(err, unix.EWOULDBLOCK) {
@@ -31,7 +31,7 @@ func lockFile(f *os.File) error {
 		return fmt.Errorf("flock %s: %w", f.Name(), err)
 	}
 	err = unix.FcntlFlock(f.Fd(), setLock, &unix.Flock_t{Type: unix.F_WRLCK, Whence: io.SeekStart})
-	if errors.Is(err, unix.EBADF) { // it is open for reading only, which keeps writers out all the same
+	if errors.Is(err, unix.EBADF) { // f is read-only; a read lock still excludes writers
 		err = unix.FcntlFlock(f.Fd(), setLock, &unix.Flock_t{Type: unix.F_RDLCK, Whence: io.SeekStart})
 	}
 	if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EACCES) {
@@ -43,14 +43,14 @@ func lockFile(f *os.File) error {
 	return nil
 }
 
-// NoSpace reports whether err says that a volume, or the quota of its user, is full: nothing is wrong with the disk, and the
-// same call may succeed once there is room.
+// NoSpace reports whether err indicates a full volume or an exceeded quota. The disk is healthy,
+// and a retry may succeed once space is freed.
 func NoSpace(err error) bool {
 	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
 }
 
-// TooManyFiles reports whether err says that this process, or the system, has as many files open as it may: nothing is wrong
-// with the file, and the same call may succeed once another is closed.
+// TooManyFiles reports whether err indicates that the process or system is out of file descriptors.
+// A retry may succeed once a file is closed.
 func TooManyFiles(err error) bool {
 	return errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE)
 }

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// syncDir: NTFS journals its directories; there is nothing to ask for.
+// syncDir does nothing, because NTFS journals directory changes.
 func syncDir(string) error { return nil }
 
 func lockFile(f *os.File) error {
@@ -24,8 +24,8 @@ func lockFile(f *os.File) error {
 	return nil
 }
 
-// NoSpace reports whether err says that a volume, or the quota of its user, is full: nothing is wrong with the disk, and the
-// same call may succeed once there is room.
+// NoSpace reports whether err indicates a full volume or an exceeded quota. The disk is healthy,
+// and a retry may succeed once space is freed.
 func NoSpace(err error) bool {
 	for _, full := range [...]error{windows.ERROR_DISK_FULL, windows.ERROR_HANDLE_DISK_FULL, windows.ERROR_DISK_QUOTA_EXCEEDED, syscall.ENOSPC} {
 		if errors.Is(err, full) {
@@ -35,13 +35,13 @@ func NoSpace(err error) bool {
 	return false
 }
 
-// TooManyFiles reports whether err says that this process, or the system, has as many files open as it may: nothing is wrong
-// with the file, and the same call may succeed once another is closed.
+// TooManyFiles reports whether err indicates that the process or system is out of file handles. A
+// retry may succeed once a file is closed.
 func TooManyFiles(err error) bool {
 	return errors.Is(err, windows.ERROR_TOO_MANY_OPEN_FILES) || errors.Is(err, syscall.EMFILE)
 }
 
-// filesMax: handles are limited by memory alone.
+// filesMax returns 0, because Windows limits handles only by memory.
 func filesMax() int { return 0 }
 
 func space(dir string) (total, free int64, err error) {

@@ -2,8 +2,8 @@ package env
 
 import "sync"
 
-// Parallel calls fn with each number below n, on so many goroutines at a time, and returns when all that were called have
-// returned. After an error none is called any more; the first error is returned.
+// Parallel calls fn for each i in [0, n) on up to workers goroutines and waits for them. After an
+// error it starts no further calls and returns the first error.
 func (e Env) Parallel(name string, n, workers int, fn func(i int) error) error {
 	var mu sync.Mutex
 	next, firstErr := 0, error(nil)
@@ -17,7 +17,7 @@ func (e Env) Parallel(name string, n, workers int, fn func(i int) error) error {
 	var wg sync.WaitGroup
 	for range min(workers, n) {
 		wg.Add(1)
-		e.Go(name, func() { // ends when there is no number left
+		e.Go(name, func() { // exits when no index is left
 			defer wg.Done()
 			for i, ok := nextIndex(); ok; i, ok = nextIndex() {
 				if err := fn(i); err != nil {

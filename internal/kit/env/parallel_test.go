@@ -19,7 +19,7 @@ func TestParallel(t *testing.T) {
 		running++
 		most = max(most, running)
 		if running == 4 && len(seen) == 4 {
-			close(gate) // four are under way together
+			close(gate) // four calls are running concurrently
 		}
 		mu.Unlock()
 		<-gate

@@ -5,18 +5,20 @@ import (
 	"time"
 )
 
-// ReadTracker tells the first reader of a part of a file from those that come soon after. What the first has read is of no use to itself any
-// more; who comes behind it shows that others want it. Its zero value is ready, and it may be used concurrently.
+// ReadTracker distinguishes the leading reader of a file from readers that follow soon after. The
+// leading reader will not reread its data, whereas a second reader shows that caching is
+// worthwhile. The zero value is ready to use and safe for concurrent use.
 type ReadTracker struct {
 	mu   sync.Mutex
-	upTo int64 // where the first reader is
+	upTo int64 // end of the leading reader's last read
 	at   time.Time
 }
 
-// readTrackerTTL is for how long a reader is remembered.
+// readTrackerTTL is how long a read is remembered.
 const readTrackerTTL = time.Minute
 
-// RecordRead notes a read of n bytes at pos, and reports whether nobody has read there or further on lately.
+// RecordRead records a read of n bytes at pos. It reports whether this is the leading reader: no
+// recent read has covered pos or a later position.
 func (t *ReadTracker) RecordRead(pos int64, n int, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,5 +14,5 @@ func openVolume(dir string) (Volume, error) {
 	return nil, &fs.PathError{Op: "sync volume", Path: dir, Err: errors.ErrUnsupported}
 }
 
-// WriteBack would have the system begin to write f to the disk.
+// WriteBack does nothing on this platform.
 func WriteBack(File) {}

@@ -6,17 +6,20 @@ import (
 	"syscall"
 )
 
-// Watch is fsys with failed hearing of each change of the disk that failed, and full of each that found no space, before the
-// call returns: whoever learns of a failure from the call knows that failed has run. Names that are absent, taken
-// (by a directory that is not empty, too) or too long, files that are closed, and too many open ones are the caller's affair and none of the disk's. A sync without space has lost what it was
-// to write, and counts as failed. Both may be called from any goroutine, and must not block.
+// Watch wraps fsys to report errors of modifying calls: onFull for a full disk and onFailure for a
+// disk failure. The callback runs before the failing call returns. It may run on any goroutine and
+// must not block.
+//
+// Errors that do not indicate a disk problem are not reported: a name that is missing, exists
+// (including a non-empty directory) or is too long, a closed file, or too many open files. A sync
+// that fails on a full disk has lost data and counts as a failure.
 func Watch(fsys FS, onFailure, onFull func(error)) FS {
 	return watchedFS{fsys, watcher{onFailure, onFull}}
 }
 
 type watcher struct{ onFailure, onFull func(error) }
 
-// observeWrite hears the outcome of a change and returns it.
+// observeWrite reports the result of a modification to the callbacks and returns it.
 func (w watcher) observeWrite(err error) error {
 	switch {
 	case err == nil:
@@ -28,7 +31,7 @@ func (w watcher) observeWrite(err error) error {
 	return err
 }
 
-// observeSync is changed for a sync.
+// observeSync is like observeWrite but treats a full disk as a failure.
 func (w watcher) observeSync(err error) error {
 	if err == nil {
 		return nil
@@ -98,5 +101,5 @@ func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {
 func (f *watchedFile) Truncate(size int64) error { return f.observeWrite(f.File.Truncate(size)) }
 func (f *watchedFile) Sync() error               { return f.observeSync(f.File.Sync()) }
 
-// Unwrap is the file that is watched.
+// Unwrap returns the underlying file.
 func (f *watchedFile) Unwrap() File { return f.File }

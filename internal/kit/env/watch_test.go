@@ -8,7 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 )
 
-// Whoever has the error of a change knows that the watch was told before. What is the caller's own affair is not told.
+// Watch runs its callback before the failing call returns, and only for errors that indicate a disk
+// problem.
 func TestWatch(t *testing.T) {
 	inner := memfs.New()
 	failed, full := 0, 0
@@ -41,7 +42,7 @@ func TestWatch(t *testing.T) {
 	}
 	for _, c := range []struct {
 		err         error
-		failed, all int // how often failed is told, and both together
+		failed, all int // expected onFailure calls, and total callbacks
 		syncFails   bool
 	}{
 		{syscall.EIO, 1, 1, true}, {syscall.EROFS, 1, 1, true}, {syscall.ENOSPC, 0, 1, true}, {syscall.EMFILE, 0, 0, false}, {syscall.ENOENT, 0, 0, false},
@@ -55,12 +56,12 @@ func TestWatch(t *testing.T) {
 				want = 1
 			}
 			if err := change(); err == nil || failed != want || failed+full != c.all {
-				t.Errorf("%s that ends with %v: %v; told of %d failures and %d times of a full disk", kind, c.err, err, failed, full)
+				t.Errorf("%s with injected %v: got %v, %d onFailure calls and %d onFull calls", kind, c.err, err, failed, full)
 			}
 		}
 		failed, full = 0, 0
 		if _, err := f.ReadAt(make([]byte, 1), 0); err == nil || failed+full != 0 {
-			t.Errorf("a read that ends with %v: %v; it was told", c.err, err)
+			t.Errorf("read with injected %v: got %v; want an error and no callback", c.err, err)
 		}
 	}
 }

@@ -2,6 +2,6 @@ package env
 
 import "golang.org/x/sys/unix"
 
-// YieldProcessor lets threads run that wait for the caller's processor, of any process. Linux may put one that it wakes behind one that runs,
-// for up to a time slice of some milliseconds.
+// YieldProcessor yields the CPU to other runnable threads of any process. Without it, Linux may
+// leave a newly woken thread waiting for a time slice of several milliseconds.
 func YieldProcessor() { _, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0) } // it cannot fail

@@ -4,5 +4,5 @@ package env
 
 import "runtime"
 
-// YieldProcessor lets others run that wait for the caller's processor; here, goroutines alone.
+// YieldProcessor yields the CPU. On this platform it yields only to other goroutines.
 func YieldProcessor() { runtime.Gosched() }

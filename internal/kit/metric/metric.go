@@ -1,7 +1,7 @@
-// Package metric counts and times what happens, and writes it in the text format of Prometheus.
+// Package metric provides a latency histogram and a writer for the Prometheus text format.
 //
-// Values are kept where they arise, as plain atomics, and read at scrape: nothing is registered, so a partition costs
-// no series until somebody asks.
+// There is no registry. Components keep their values in plain atomics, which are read at scrape
+// time, so per-partition series cost nothing until they are scraped.
 package metric
 
 import (
@@ -15,20 +15,22 @@ import (
 	"time"
 )
 
-// Histogram counts durations in buckets that are at most an eighth of their value wide, from 1 µs to more than four
-// hours; what is longer counts as that. Its zero value is ready, and it may be used concurrently.
+// Histogram counts durations in log-linear buckets with a relative width of at most 1/8. It covers
+// 1 µs to over four hours; longer durations go in the last bucket. The zero value is ready to use
+// and safe for concurrent use.
 type Histogram struct {
 	count   atomic.Int64
 	sum     atomic.Int64               // nanoseconds
-	buckets [bucketCount]atomic.Uint64 // 32 bits would be full after half a day of a busy broker
+	buckets [bucketCount]atomic.Uint64 // 32 bits would overflow in half a day on a busy broker
 }
 
 const (
-	subBits     = 3 // buckets a power of two: 8
+	subBits     = 3 // 8 buckets per power of two
 	bucketCount = 32 << subBits
 )
 
-// bucketOf maps microseconds to a bucket: values below 8 exactly, then 8 buckets for each power of two.
+// bucketOf maps microseconds to a bucket: values below 8 exactly, then 8 buckets for each power of
+// two.
 func bucketOf(us uint64) int {
 	if us < 1<<subBits {
 		return int(us)
@@ -37,7 +39,7 @@ func bucketOf(us uint64) int {
 	return min((exp+1)<<subBits|int(us>>exp)&(1<<subBits-1), bucketCount-1)
 }
 
-// upperBound is the largest number of microseconds that falls into bucket i.
+// upperBound returns the largest value in bucket i, in microseconds.
 func upperBound(i int) uint64 {
 	if i < 1<<subBits {
 		return uint64(i)
@@ -51,19 +53,19 @@ func (h *Histogram) Observe(d time.Duration) {
 	d = max(d, 0)
 	h.count.Add(1)
 	h.sum.Add(int64(d))
-	h.buckets[bucketOf(uint64((d+time.Microsecond-1)/time.Microsecond))].Add(1) // rounded up: Quantile is not exceeded
+	h.buckets[bucketOf(uint64((d+time.Microsecond-1)/time.Microsecond))].Add(1) // round up, so that Quantile is an upper bound
 }
 
-// Count is the number of durations observed; Sum is their total.
+// Count returns the number of durations observed.
 func (h *Histogram) Count() int64 { return h.count.Load() }
 
 // Sum is the total of the durations observed.
 func (h *Histogram) Sum() time.Duration { return time.Duration(h.sum.Load()) }
 
-// Quantile returns a duration that at least the part q (0 to 1) of those observed did not exceed, or 0 without any.
+// Quantile returns an upper bound on the q-quantile (0 to 1), or 0 if h is empty.
 func (h *Histogram) Quantile(q float64) time.Duration { return h.quantile(q, 0) }
 
-// quantile is Quantile where zeros more durations were 0 and are not counted in h.
+// quantile is like Quantile but includes zeros additional observations of 0.
 func (h *Histogram) quantile(q float64, zeros uint64) time.Duration {
 	total := zeros
 	for i := range h.buckets {
@@ -81,11 +83,12 @@ func (h *Histogram) quantile(q float64, zeros uint64) time.Duration {
 	return 0
 }
 
-// Writer writes metrics in the text format of Prometheus. Metrics of one name are to be written one after another.
+// Writer writes metrics in the Prometheus text format. Samples with the same name must be written
+// consecutively.
 type Writer struct {
 	w    io.Writer
 	last string
-	text []byte // of the line
+	text []byte // reusable line buffer
 	err  error
 }
 
@@ -95,33 +98,34 @@ func NewWriter(w io.Writer) *Writer { return &Writer{w: w} }
 // Err is the first error of the underlying writer.
 func (w *Writer) Err() error { return w.err }
 
-// Counter writes a number that only rises. labels are pairs of name and value.
+// Counter writes an integer counter. labels holds alternating names and values.
 func (w *Writer) Counter(name, help string, value int64, labels ...string) {
 	w.writeSample(name, "counter", help, name, strconv.FormatInt(value, 10), labels)
 }
 
-// Gauge writes a number that goes up and down.
+// Gauge writes a gauge.
 func (w *Writer) Gauge(name, help string, value float64, labels ...string) {
 	w.writeSample(name, "gauge", help, name, strconv.FormatFloat(value, 'g', -1, 64), labels)
 }
 
-// FloatCounter writes a number that only rises, and may have a fraction.
+// FloatCounter writes a floating-point counter.
 func (w *Writer) FloatCounter(name, help string, value float64, labels ...string) {
 	w.writeSample(name, "counter", help, name, strconv.FormatFloat(value, 'g', -1, 64), labels)
 }
 
-// Seconds writes a time that only rises, in seconds.
+// Seconds writes a counter of elapsed time in seconds.
 func (w *Writer) Seconds(name, help string, value time.Duration, labels ...string) {
 	w.FloatCounter(name, help, value.Seconds(), labels...)
 }
 
-// Summary writes the quantiles, the count and the sum of h, in milliseconds as Kafka's dashboards expect.
+// Summary writes the quantiles, the count and the sum of h, in milliseconds as Kafka's dashboards
+// expect.
 func (w *Writer) Summary(name, help string, h *Histogram, labels ...string) {
 	w.SparseSummary(name, help, h, h.Count(), labels...)
 }
 
-// SparseSummary is Summary of count durations, of which h has those that were not 0: what is rare is not observed where it does not
-// happen.
+// SparseSummary writes a summary of count durations, of which h holds only the nonzero ones. It
+// lets callers skip Observe for a delay that is usually zero.
 func (w *Writer) SparseSummary(name, help string, h *Histogram, count int64, labels ...string) {
 	zeros := uint64(max(count-h.Count(), 0))
 	for _, q := range [...]float64{0.5, 0.95, 0.99, 0.999} {

@@ -9,12 +9,12 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestQuantile: a quantile is never below the value that it stands for, and at most an eighth above.
+// TestQuantile checks that an estimate is at least the exact quantile and at most 1/8 above it.
 func TestQuantile(t *testing.T) {
 	t.Parallel()
 	var h Histogram
 	if h.Quantile(0.5) != 0 {
-		t.Error("a quantile of nothing")
+		t.Error("an empty histogram has a nonzero quantile")
 	}
 	for ms := 1; ms <= 100; ms++ {
 		h.Observe(time.Duration(ms) * time.Millisecond)
@@ -31,7 +31,7 @@ func TestQuantile(t *testing.T) {
 	}
 }
 
-// TestQuantileOfFew: of two, the 99th percentile is the larger one.
+// TestQuantileOfFew checks that the 99th percentile of two values is the larger one.
 func TestQuantileOfFew(t *testing.T) {
 	t.Parallel()
 	var h Histogram
@@ -57,12 +57,12 @@ func TestBuckets(t *testing.T) {
 		last = top
 	}
 	if bucketOf(1<<63) != bucketCount-1 {
-		t.Error("what is beyond the last bucket is not in it")
+		t.Error("an overflowing value is not in the last bucket")
 	}
 	var h Histogram
 	h.Observe(-time.Second) // a clock that went back
 	if h.Quantile(1) != 0 || h.Sum() != 0 {
-		t.Error("a negative duration counts as one")
+		t.Error("a negative duration was not recorded as zero")
 	}
 }
 
@@ -90,7 +90,8 @@ c_seconds_total 1.5
 	}
 }
 
-// TestAccuracy: over all magnitudes a quantile is not below the duration, and at most an eighth and a microsecond above.
+// TestAccuracy: over all magnitudes a quantile is not below the duration, and at most an eighth and
+// a microsecond above.
 func TestAccuracy(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -130,7 +131,7 @@ time_ms_count{request="Produce"} 1000
 	}
 }
 
-// What was 0 is not observed, and counts all the same.
+// Durations that were not observed count as zeros.
 func TestSparseSummary(t *testing.T) {
 	t.Parallel()
 	var text strings.Builder

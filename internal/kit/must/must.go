@@ -1,4 +1,5 @@
-// Package must holds assertions. A broken invariant is a bug of ours: it stops the task that met it, with its reason.
+// Package must provides assertions. A violated invariant is a bug, so they panic with a description
+// of it.
 package must
 
 import "fmt"
@@ -10,7 +11,7 @@ func True(ok bool, format string, args ...any) {
 	}
 }
 
-// NoError panics where err is not nil: for calls that cannot fail with the arguments given.
+// NoError panics if err is not nil. Use it for calls that cannot fail with the given arguments.
 func NoError(err error, format string, args ...any) {
 	if err != nil {
 		panic("broken invariant: " + fmt.Sprintf(format, args...) + ": " + err.Error())

@@ -1,8 +1,9 @@
-// Package plant marks the places where a bug can be planted, so that it is seen which test catches it: a checker that has never
-// failed proves nothing. docs/verification.md lists the bugs and the tests; `make plant` plants one after another.
+// Package plant marks the places where a bug can be planted, so that it is seen which test catches
+// it: a checker that has never failed proves nothing. docs/verification.md lists the bugs and the
+// tests; `make plant` plants one after another.
 //
-// What is built without the tag plant has none of this: Has is false there at compile time, and the compiler drops what
-// depends on it.
+// What is built without the tag plant has none of this: Has is false there at compile time, and the
+// compiler drops what depends on it.
 package plant
 
 // Bug is one that can be planted, by the name that the linker is given.

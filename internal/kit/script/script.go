@@ -1,5 +1,6 @@
-// Package script plays the stories that tests of decisions are written as: testdata/*.txt, in blocks with empty lines
-// between them. A block is comments (#) and commands, a line of dashes, and what the commands print.
+// Package script plays the stories that tests of decisions are written as: testdata/*.txt, in
+// blocks with empty lines between them. A block is comments (#) and commands, a line of dashes, and
+// what the commands print.
 package script
 
 import (
@@ -9,8 +10,8 @@ import (
 	"testing"
 )
 
-// Play plays every story in testdata, each on a stage of its own: begin makes one and returns what runs the commands of a
-// block on it. With rewrite set what is printed replaces what should be.
+// Play plays every story in testdata, each on a stage of its own: begin makes one and returns what
+// runs the commands of a block on it. With rewrite set what is printed replaces what should be.
 func Play(t *testing.T, rewrite bool, begin func(t *testing.T) func(commands []string) string) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {

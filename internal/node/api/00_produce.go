@@ -2,17 +2,20 @@ package api
 
 // Produce (key 0), versions 3–13 (0–2 are advertised and refused, X-3)
 //
-// Behaviour: one v2 batch for each partition, checked outside any lock and appended in the order of arrival; acks=all is
-// answered once the high watermark passes it, acks=1 at once, or as acks=all where the topic has flush.messages=1; acks=0 never: an
-// error closes the connection (W-7).
-// The first batch of a transaction on a partition is appended once its coordinator has said that the partition has joined (L-23).
-// Version notes: v7 zstd; v8 the records that failed (KIP-467); v10 leader and endpoint to turn to (KIP-951); v11
-// TRANSACTION_ABORTABLE; v12 partitions join the transaction with their first batch (KIP-890); v13 topic ids (KIP-516).
-// Differs from Apache: a transaction that begins while the markers of the one before are being written waits for them, up to 5 s, not
-// 0.1 s (T-9). Clients never write to internal topics (L-11). A compressed batch that a mainstream consumer
-// cannot read gets INVALID_RECORD, and one above 2 GiB when decompressed gets MESSAGE_TOO_LARGE (L-4).
-// On a disk that is nearly full the answer tells to wait; on a full one it is
-// NOT_ENOUGH_REPLICAS, which every client retries, with a message (v8) that says which directory and what to do.
+// Behaviour: one v2 batch for each partition, checked outside any lock and appended in the order of
+// arrival; acks=all is answered once the high watermark passes it, acks=1 at once, or as acks=all
+// where the topic has flush.messages=1; acks=0 never: an error closes the connection (W-7). The
+// first batch of a transaction on a partition is appended once its coordinator has said that the
+// partition has joined (L-23).
+// Version notes: v7 zstd; v8 the records that failed (KIP-467); v10 leader and endpoint to turn to
+// (KIP-951); v11 TRANSACTION_ABORTABLE; v12 partitions join the transaction with their first batch
+// (KIP-890); v13 topic ids (KIP-516).
+// Differs from Apache: a transaction that begins while the markers of the one before are being
+// written waits for them, up to 5 s, not 0.1 s (T-9). Clients never write to internal topics
+// (L-11). A compressed batch that a mainstream consumer cannot read gets INVALID_RECORD, and one
+// above 2 GiB when decompressed gets MESSAGE_TOO_LARGE (L-4). On a disk that is nearly full the
+// answer tells to wait; on a full one it is NOT_ENOUGH_REPLICAS, which every client retries, with a
+// message (v8) that says which directory and what to do.
 
 import (
 	"errors"
@@ -68,7 +71,7 @@ func (b *Broker) produce(c *server.Call) server.Pending {
 	return p.wait()
 }
 
-// produceOp is one Produce request under way.
+// produceOp is the state of one Produce request.
 type produceOp struct {
 	b              *Broker
 	im             *metadata.Image
@@ -76,26 +79,26 @@ type produceOp struct {
 	acks           int16
 	txnID          []byte
 	listener       *server.Listener
-	call           *server.Call // only until the handler returns
+	call           *server.Call // valid only until the handler returns
 	deadline       time.Time
-	requestCode    moldau.Code // of the whole request
-	filesRequested bool        // partitions that were never written have been asked to get ready
+	requestCode    moldau.Code // error that applies to the whole request
+	filesRequested bool        // file creation was started for all partitions of the request
 	topics         []producedTopic
 	results        []wire.ProduceResult
 	endpoints      []wire.NodeEndpoint
 	unverified     []unverifiedBatch
-	throttle       time.Duration       // for which the client is to wait, since the disk is nearly full
-	reply          func(*server.Reply) // writes the response; bound once
+	throttle       time.Duration       // nonzero if a disk is nearly full
+	reply          func(*server.Reply) // p.write, bound once to avoid an allocation per request
 
-	// Appends that wait for the high watermark report through Committed, on goroutines of others.
-	waiting []int        // indexes of their results
-	pending atomic.Int32 // appends without an outcome, and one for the handler itself
+	// Appends that wait for the high watermark report to Committed from other goroutines.
+	waiting []int        // indexes into results
+	pending atomic.Int32 // unfinished appends, plus one for the handler
 	ready   chan struct{}
 	done    sync.Once // closes ready
 	mu      sync.Mutex
 	// Guarded by mu.
 	outcomes []appendOutcome
-	closed   bool // the response was made: outcomes do not matter any more
+	closed   bool // the response is encoded; later outcomes are ignored
 }
 
 type appendOutcome struct {
@@ -104,12 +107,12 @@ type appendOutcome struct {
 }
 
 type producedTopic struct {
-	name       []byte // a copy: a response may queue behind others, and the frame is released before
+	name       []byte // copied, because the frame may be released before the response is encoded
 	id         moldau.TopicID
 	partitions int
 }
 
-var produceOpPool sync.Pool // of *production
+var produceOpPool sync.Pool // of *produceOp
 
 func newProduceOp(b *Broker, c *server.Call, req wire.ProduceRequest) *produceOp {
 	p, ok := produceOpPool.Get().(*produceOp)
@@ -122,14 +125,14 @@ func newProduceOp(b *Broker, c *server.Call, req wire.ProduceRequest) *produceOp
 	p.pending.Store(1)
 	wait := min(time.Duration(max(req.TimeoutMs, 0))*time.Millisecond, maxWait)
 	p.deadline = c.Arrived.Add(wait)
-	p.results = slices.Grow(p.results[:0], req.PartitionCount) // parked appends hold indexes, never pointers
+	p.results = slices.Grow(p.results[:0], req.PartitionCount) // waiting appends hold indexes, not pointers
 	return p
 }
 
-// maxWait bounds every time-out that a client may ask for.
+// maxWait caps the timeouts of Produce and Fetch requests.
 const maxWait = 10 * time.Minute
 
-// recycle gives the production back; nobody else may hold it.
+// recycle returns p to the pool. No other goroutine may hold a reference to p.
 func (p *produceOp) recycle() {
 	clear(p.topics)
 	clear(p.results)
@@ -137,7 +140,7 @@ func (p *produceOp) recycle() {
 	produceOpPool.Put(p)
 }
 
-// validateRequest is the code with which the request as a whole is refused.
+// validateRequest returns the error code that rejects the whole request, or None.
 func (p *produceOp) validateRequest(req *wire.ProduceRequest) moldau.Code {
 	if p.acks != acksNone && p.acks != acksOne && p.acks != acksAll {
 		return moldau.InvalidRequiredAcks
@@ -147,14 +150,15 @@ func (p *produceOp) validateRequest(req *wire.ProduceRequest) moldau.Code {
 	}
 	switch producers := countTxnProducers(req); {
 	case producers > 0 && p.txnID == nil:
-		return moldau.TransactionalIDAuthorizationFailed // as for an id that may not be used: there is none
+		return moldau.TransactionalIDAuthorizationFailed // transactional batches need a transactional ID
 	case producers > 1:
 		return moldau.InvalidProducerIDMapping // L-25
 	}
 	return moldau.None
 }
 
-// countTxnProducers counts the producers whose transactions batches of the request belong to: 0, 1 or more. One at two epochs is two.
+// countTxnProducers returns 0, 1 or a larger number if the request has transactional batches from
+// no, one or several producers. Different epochs count as different producers.
 func countTxnProducers(req *wire.ProduceRequest) (producers int) {
 	first := rsm.NoProducer()
 	for t := range req.Topics() {
@@ -173,7 +177,7 @@ func countTxnProducers(req *wire.ProduceRequest) (producers int) {
 	return producers
 }
 
-// resolveTopic finds the topic that a part of the request is for, or says why nothing can be appended to it.
+// resolveTopic looks up and authorizes one topic of the request.
 func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, moldau.Code) {
 	if p.requestCode != moldau.None {
 		return nil, p.requestCode
@@ -201,7 +205,9 @@ func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, moldau.C
 	return topic, moldau.None
 }
 
-// appendPartition checks and appends the records for one partition, and notes the outcome.
+// appendPartition validates and appends one partition's batch and adds its result. A batch that
+// needs transaction verification is queued in p.unverified instead. code is the topic's error, if
+// any.
 func (p *produceOp) appendPartition(topic *metadata.Topic, code moldau.Code, req wire.ProducePartition) {
 	p.results = append(p.results, wire.ProduceResult{
 		Index: req.Index, Code: code, BaseOffset: -1, LogAppendTime: moldau.NoTimestamp, LogStart: -1,
@@ -209,7 +215,7 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code moldau.Code, req
 	res := &p.results[len(p.results)-1]
 	if code != moldau.None {
 		if p.requestCode == moldau.InvalidProducerIDMapping {
-			res.ErrorMessage = "the request has batches of the transactions of several producers"
+			res.ErrorMessage = "the request contains transactional batches from more than one producer"
 		}
 		return
 	}
@@ -235,7 +241,7 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code moldau.Code, req
 		p.throttle = max(p.throttle, space.Delay)
 	}
 	if !p.b.awaitSignal(p.call, p.writable(part), p.deadline) {
-		p.reject(res, topic, moldau.NotLeaderOrFollower, "the partition's files are being made")
+		p.reject(res, topic, moldau.NotLeaderOrFollower, "the partition's files are being created")
 		stats.FailedProduce.Add(1)
 		return
 	}
@@ -256,12 +262,13 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code moldau.Code, req
 	p.appendBatch(len(p.results)-1, topic, part, batch, guard)
 }
 
-// writable is closed once part takes records. With the first of the request's partitions that has to wait for that all of them
-// are asked, so that they wait together.
+// writable returns a channel that is closed once part accepts appends. A partition's files are
+// created on first use. When one partition needs them, creation starts for all partitions of the
+// request, so that the waits overlap.
 func (p *produceOp) writable(part *partition.Partition) <-chan struct{} {
 	if log := part.Log(); log != nil && log.NeedsCreate() && !p.filesRequested {
 		p.filesRequested = true
-		req, _ := wire.ParseProduce(p.version, p.call.Body) // it was parsed before
+		req, _ := wire.ParseProduce(p.version, p.call.Body) // already parsed successfully
 		for t := range req.Topics() {
 			topic, _ := p.resolveTopic(t)
 			for each := range t.Partitions() {
@@ -274,14 +281,14 @@ func (p *produceOp) writable(part *partition.Partition) <-chan struct{} {
 	return part.Writable()
 }
 
-// appendBatch appends the batch whose result has this index.
+// appendBatch appends a validated batch and stores the outcome in p.results[index].
 func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partition.Partition, batch record.Batch, guard partition.VerificationGuard) {
 	res := &p.results[index]
 	stats := part.Stats()
 	var waiter partition.Waiter
 	if p.acks != acksNone {
 		waiter = p
-		p.pending.Add(1) // before the append: its outcome may come before Append returns
+		p.pending.Add(1) // first, because Committed may run before the append returns
 	}
 	appended, code, err := part.AppendWith(partition.AppendOptions{Guard: guard}, batch, p.acks == acksAll, waiter, index)
 	if waiter != nil && !appended.Pending {
@@ -289,7 +296,7 @@ func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partitio
 	}
 	if code != moldau.None {
 		message := ""
-		if err != nil && (code != moldau.KafkaStorageError || errors.Is(err, commitlog.ErrCorrupt)) { // other causes are for the operator
+		if err != nil && (code != moldau.KafkaStorageError || errors.Is(err, commitlog.ErrCorrupt)) { // other storage errors are not exposed to clients
 			message = err.Error()
 		}
 		if errors.Is(err, commitlog.ErrNoSpace) {
@@ -307,7 +314,7 @@ func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partitio
 	}
 }
 
-// Committed implements partition.Waiter: a parked append has its outcome.
+// Committed implements partition.Waiter. It records the outcome of a waiting append.
 func (p *produceOp) Committed(index int, code moldau.Code) {
 	p.mu.Lock()
 	if !p.closed {
@@ -319,11 +326,11 @@ func (p *produceOp) Committed(index int, code moldau.Code) {
 	}
 }
 
-// wait answers once every parked append has its outcome, or the client's time is up.
+// wait responds once every waiting append has an outcome or the request times out.
 func (p *produceOp) wait() server.Pending {
 	p.call = nil
 	p.ready = make(chan struct{})
-	if p.pending.Add(-1) == 0 { // the handler's own share
+	if p.pending.Add(-1) == 0 { // drop the handler's count
 		return server.Now(p.write)
 	}
 	timer := p.b.Env.Clock.AfterFunc(p.deadline.Sub(p.b.Env.Clock.Now()), func() {
@@ -335,8 +342,9 @@ func (p *produceOp) wait() server.Pending {
 	}, func() { timer.Stop() })
 }
 
-// applyOutcomes puts the outcomes of parked appends into the results. What has none by now has timed out: it may be committed
-// later all the same, and the client must treat it as unknown.
+// applyOutcomes copies the outcomes of waiting appends into the results. An append without an
+// outcome gets REQUEST_TIMED_OUT. It may still be committed later, so the client must treat its
+// result as unknown.
 func (p *produceOp) applyOutcomes() {
 	if len(p.waiting) == 0 {
 		return
@@ -358,7 +366,8 @@ func (p *produceOp) applyOutcomes() {
 	}
 }
 
-// write encodes the response. A production that never waited goes back to the pool: nobody else knows it.
+// write encodes the response. It recycles p only if no append waited, because a partition may
+// otherwise still hold a reference.
 func (p *produceOp) write(r *server.Reply) {
 	p.applyOutcomes()
 	w := wire.NewProduceResponse(r.Buf, p.version, len(p.topics))
@@ -378,7 +387,8 @@ func (p *produceOp) write(r *server.Reply) {
 	}
 }
 
-// reject notes that nothing was appended. From v10 on a client that came to the wrong broker is told the right one.
+// reject sets the error of a partition's result. Since v10, NOT_LEADER_OR_FOLLOWER comes with the
+// current leader and its endpoint (KIP-951).
 func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code moldau.Code, message string) {
 	res.Code, res.ErrorMessage = code, message
 	if code != moldau.NotLeaderOrFollower || p.version < 10 {
@@ -401,7 +411,7 @@ func (p *produceOp) rejectBatch(res *wire.ProduceResult, rejection *record.Rejec
 	}
 }
 
-// firstError is the first error of the request, for a client that gets no response.
+// firstError returns the first partition error. It is used for acks=0, which has no response.
 func (p *produceOp) firstError() error {
 	for _, r := range p.results {
 		if r.Code != moldau.None {

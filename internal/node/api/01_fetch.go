@@ -2,12 +2,15 @@ package api
 
 // Fetch (key 1), versions 4–18
 //
-// Behaviour: whole batches from the one that holds the offset, in the order of the partitions asked for, up to the
-// limits; the first that has any may exceed them (KIP-74). With too few bytes it waits for more (W-45). The response
-// names regions of files; their bytes move when they are sent.
-// Version notes: v7 sessions (KIP-227); v11 rack (KIP-392); v12 diverging epochs (KIP-595); v13 topic ids (KIP-516); v16
-// the leader to turn to (KIP-951); v17, v18 fields of followers.
-// Differs from Apache: a fetch waits for a partition whose log is still being recovered after a start.
+// Behaviour: Returns whole batches, starting with the one that contains the fetch offset, in the
+// order of the requested partitions and up to the byte limits. The first batch of the response may
+// exceed the limits (KIP-74). If fewer than min_bytes are available, the request waits (W-45).
+// Record data is transferred from the segment files only when the response is sent.
+// Version notes: v7 adds fetch sessions (KIP-227); v11 the client's rack (KIP-392); v12 diverging
+// epochs (KIP-595); v13 topic IDs (KIP-516); v16 the current leader's endpoint (KIP-951); v17 and
+// v18 add fields for followers.
+// Differs from Apache: A fetch waits for a partition whose log is still being recovered after
+// startup.
 
 import (
 	"fmt"
@@ -27,7 +30,7 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 		return server.CloseConnection(err)
 	}
 	if req.Replica >= 0 && !b.allowedCluster(c, access.ClusterAction) {
-		return server.CloseConnection(fmt.Errorf("a Fetch as replica %d without CLUSTER_ACTION (CVE-2018-1288)", req.Replica))
+		return server.CloseConnection(fmt.Errorf("Fetch as replica %d requires CLUSTER_ACTION permission (CVE-2018-1288)", req.Replica))
 	}
 	f := &fetchOp{
 		b: b, version: c.Version, caller: *c.Peer, clientID: c.ClientID, replica: req.Replica,
@@ -46,7 +49,7 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 	return server.Poll(f.wait, f.write, f.abandon)
 }
 
-// fetchOp is one Fetch request under way.
+// fetchOp is the state of one Fetch request.
 type fetchOp struct {
 	b             *Broker
 	version       int16
@@ -60,32 +63,32 @@ type fetchOp struct {
 	deadline      time.Time
 
 	partitions *fetchPartitions
-	session    *fetchSession // nil: sessionless
-	full       bool          // the response names every partition, not only those with news
+	session    *fetchSession // nil for a sessionless fetch
+	full       bool          // the response includes unchanged partitions too
 
-	code         moldau.Code // of the whole request
+	code         moldau.Code // top-level error
 	results      []partitionResult
 	bytes        int
 	readyWatches []*partition.Watch
-	loading      []*cachedPartition // their logs are still being opened
+	loading      []*cachedPartition // partitions whose logs are still loading
 	unfinished   []unfinishedPartition
 }
 
-// unfinishedPartition is a partition that has more to say after this response: its watch must stay on the list of its session,
-// since nothing may ever happen to it again.
+// unfinishedPartition is a partition that still has data or an error to return after this response.
+// It must go back on the session's ready list, because no further event may occur to put it there.
 type unfinishedPartition struct {
 	entry *cachedPartition
-	bytes int // of records that this response would carry
+	bytes int // record bytes in this response
 }
 
-// partitionResult is what the response says of one partition.
+// partitionResult is the result of reading one partition.
 type partitionResult struct {
 	entry *cachedPartition
 	res   partition.ReadResult
 }
 
-// tryComplete reads what there is for the response. Unless it is the last try, it reports false where the client would
-// rather wait, and then leaves everything as if it had not looked.
+// tryComplete reads the partitions and reports whether the response is ready. If the request should
+// keep waiting, it discards the results. With force it always completes.
 func (f *fetchOp) tryComplete(force bool) bool {
 	f.results, f.bytes, f.loading, f.unfinished = f.results[:0], 0, f.loading[:0], f.unfinished[:0]
 	if f.full {
@@ -97,7 +100,7 @@ func (f *fetchOp) tryComplete(force bool) bool {
 		for i, w := range f.readyWatches {
 			if f.bytes >= f.maxBytes && f.bytes > 0 {
 				for _, rest := range f.readyWatches[i:] {
-					rest.Mark(1) // there may be more, for the next response
+					rest.Mark(1) // keep it on the ready list for the next response
 				}
 				break
 			}
@@ -117,7 +120,8 @@ func (f *fetchOp) tryComplete(force bool) bool {
 	return false
 }
 
-// hasErrorOrDivergence reports whether a partition has something to say that does not wait for bytes (W-45).
+// hasErrorOrDivergence reports whether a result must be returned without waiting for min_bytes
+// (W-45).
 func (f *fetchOp) hasErrorOrDivergence() bool {
 	for i := range f.results {
 		if r := &f.results[i].res; r.Code != moldau.None || r.Diverging {
@@ -127,7 +131,8 @@ func (f *fetchOp) hasErrorOrDivergence() bool {
 	return false
 }
 
-// addResult asks one partition. In a full response every partition appears, otherwise those with news (W-41).
+// addResult reads one partition. A full response includes every partition, and an incremental one
+// only those that changed (W-41).
 func (f *fetchOp) addResult(e *cachedPartition, force bool) {
 	res, loading := f.readPartition(e)
 	if loading && !force {
@@ -140,7 +145,8 @@ func (f *fetchOp) addResult(e *cachedPartition, force bool) {
 		res = partition.ErrorResult(moldau.NotLeaderOrFollower)
 	}
 	f.bytes += res.Region.Len
-	// Records that the client has not asked beyond stay unread, those in this response too: it may not move on.
+	// Records count as unread until the client fetches past them. That includes the records in this
+	// response, because the client may request the same offset again.
 	if end := f.readableEnd(&res); res.Code != moldau.None || res.Diverging || e.Offset < end {
 		f.unfinished = append(f.unfinished, unfinishedPartition{e, res.Region.Len})
 	}
@@ -151,7 +157,7 @@ func (f *fetchOp) addResult(e *cachedPartition, force bool) {
 	}
 }
 
-// readableEnd is how far the client may read.
+// readableEnd returns the last stable offset for read_committed, and otherwise the high watermark.
 func (f *fetchOp) readableEnd(res *partition.ReadResult) moldau.Offset {
 	if f.readCommitted {
 		return res.LastStableOffset
@@ -159,7 +165,7 @@ func (f *fetchOp) readableEnd(res *partition.ReadResult) moldau.Offset {
 	return res.HighWatermark
 }
 
-// readPartition reads from one partition; waits says that its log is still being opened.
+// readPartition reads from one partition, unless its log is still loading.
 func (f *fetchOp) readPartition(e *cachedPartition) (res partition.ReadResult, loading bool) {
 	p, code := f.b.resolveFetchPartition(f, e)
 	if code != moldau.None {
@@ -175,8 +181,8 @@ func (f *fetchOp) readPartition(e *cachedPartition) (res partition.ReadResult, l
 	}), false
 }
 
-// commitResults makes what was read the response: the session remembers what the client will know, and partitions that have more
-// to say stay on the list.
+// commitResults makes the results final. It records the offsets that the client will receive and
+// puts unfinished partitions back on the session's ready list.
 func (f *fetchOp) commitResults() {
 	for i := range f.results {
 		f.results[i].entry.recordSent(&f.results[i].res)
@@ -190,7 +196,8 @@ func (f *fetchOp) commitResults() {
 	}
 }
 
-// discardResults gives back what was read for a response that is not made yet.
+// discardResults releases the file regions of the results. For an incremental fetch it puts
+// unfinished partitions back on the ready list.
 func (f *fetchOp) discardResults() {
 	for i := range f.results {
 		f.results[i].res.Region.Release()
@@ -204,15 +211,15 @@ func (f *fetchOp) discardResults() {
 	}
 }
 
-// wait runs until the response can be made, or the connection is closed.
+// wait blocks until the response is ready or the connection closes.
 func (f *fetchOp) wait(closed <-chan struct{}) {
 	timer := f.b.Env.Clock.NewTimer(f.deadline.Sub(f.b.Env.Clock.Now()))
 	defer timer.Stop()
-	f.partitions.watch() // from here on nothing is missed; a session's are watched already
+	f.partitions.watch() // before reading, so that no append is missed; a no-op for sessions
 	for {
-		want := f.minBytes // what is there already is on the list again
+		want := f.minBytes // the ready list already counts the available bytes
 		if f.full {
-			f.readyWatches = f.partitions.ready.Drain(f.readyWatches) // the order is that of the request, not of the marks
+			f.readyWatches = f.partitions.ready.Drain(f.readyWatches) // only drains the list; a full fetch reads in request order
 		}
 		if f.tryComplete(false) {
 			return
@@ -237,7 +244,7 @@ func (f *fetchOp) wait(closed <-chan struct{}) {
 	}
 }
 
-// abandon forgets a request whose connection has ended.
+// abandon releases the request's resources after its connection has closed.
 func (f *fetchOp) abandon() {
 	f.discardResults()
 	if f.session == nil {

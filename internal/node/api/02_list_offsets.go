@@ -2,17 +2,20 @@ package api
 
 // ListOffsets (key 2), versions 0–11
 //
-// Behaviour: the offset for a timestamp, or for a special one: -1 end (high watermark, last stable offset for
-// read_committed), -2 start, -3 record with the highest timestamp (v7, KIP-734), -4 local start (v8, KIP-405), -5 end of
-// the tiered part (v9, KIP-1005), -6 start of what waits to be tiered (v11, KIP-1023). No match is offset -1 without an
-// error, and so is a record that the reader cannot have yet. Without tiers the local start is the start, and nothing is tiered or waits to be. While a new leader's high watermark is
-// below where its log began, the end is not known yet: OFFSET_NOT_AVAILABLE, before v5 LEADER_NOT_AVAILABLE.
-// High watermarks that the client moldau-backup asks for are one cut, in which transactions are whole (ADR 0021). Where
-// there is none in time __transaction_state is answered with REQUEST_TIMED_OUT.
+// Behaviour: Returns the offset for a timestamp, or for a special value: -1 is the high watermark
+// (the last stable offset for read_committed), -2 the log start offset, -3 the record with the
+// highest timestamp (v7, KIP-734), -4 the local log start offset (v8, KIP-405), -5 the last tiered
+// offset (v9, KIP-1005) and -6 the first offset pending upload (v11, KIP-1023). If no record
+// matches, or the consumer cannot read the matching record yet, the result is offset -1 without an
+// error. There is no tiered storage, so -4 equals -2, and -5 and -6 never match. Until a new
+// leader's high watermark reaches the start of its epoch, lookups that depend on it return
+// OFFSET_NOT_AVAILABLE, or LEADER_NOT_AVAILABLE before v5. The client moldau-backup receives
+// a consistent set of high watermarks that splits no transaction (ADR 0021); if none can be taken
+// in time, __transaction_state returns REQUEST_TIMED_OUT.
 // Version notes: v0 returns up to max_num_offsets segment boundaries before the timestamp, newest
-// first, and judges a segment by its record timestamps (Kafka used the file's modification time);
-// v4 leader epochs; v10 time-out for remote look-ups.
-// Differs from Apache: there the ends are never one cut.
+// first, and uses a segment's record timestamps (Kafka used the file's modification time); v4 adds
+// leader epochs; v10 a timeout for remote lookups.
+// Differs from Apache: Apache Kafka never returns offsets that are consistent across partitions.
 
 import (
 	"math"
@@ -28,7 +31,7 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// The timestamps with a meaning of their own.
+// Special timestamps in a ListOffsets request.
 const (
 	latestTimestamp        = -1
 	earliestTimestamp      = -2
@@ -38,7 +41,7 @@ const (
 	earliestPendingUpload  = -6
 )
 
-// timestampMinVersion is the version that brought each of them.
+// timestampMinVersion maps each special timestamp to the first version that supports it.
 var timestampMinVersion = map[int64]int16{
 	latestTimestamp: 0, earliestTimestamp: 0, maxTimestamp: 7, earliestLocalTimestamp: 8, latestTieredTimestamp: 9,
 	earliestPendingUpload: 11,
@@ -158,7 +161,7 @@ func findOffset(p *partition.Partition, log *commitlog.Log, timestamp int64, rea
 		return at(start, log.EpochAt(start))
 	case maxTimestamp:
 		stamp, found, err := log.MaxTimestamp()
-		return stamp, found && stamp.Offset < end, err // what a reader cannot have yet is not named, and no other in its place
+		return stamp, found && stamp.Offset < end, err // not readable yet means no match; there is no fallback
 	case latestTieredTimestamp, earliestPendingUpload:
 		return commitlog.TimestampAndOffset{}, false, nil
 	default:
@@ -166,9 +169,10 @@ func findOffset(p *partition.Partition, log *commitlog.Log, timestamp int64, rea
 	}
 }
 
-// offsetsBefore answers ListOffsets v0. The candidates are the first offset of each segment and end,
-// the high watermark. A segment qualifies if no record up to its end is newer than the timestamp,
-// so a consumer that starts at a returned offset misses no newer record. end has the time now.
+// offsetsBefore implements ListOffsets v0. The candidates are the first offset of each segment and
+// end, the high watermark, whose timestamp is taken to be now. A segment qualifies if no record up
+// to its end is newer than the timestamp, so a consumer that starts at a returned offset misses no
+// newer record.
 func offsetsBefore(log *commitlog.Log, end moldau.Offset, req kmsg.ListOffsetsRequestTopicPartition, now time.Time) ([]int64, error) {
 	start, limit := log.Start(), max(int(req.MaxNumOffsets), 0)
 	timestamp := moldau.Timestamp(req.Timestamp)

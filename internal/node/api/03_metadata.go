@@ -2,12 +2,14 @@ package api
 
 // Metadata (key 3), versions 0–13
 //
-// Behaviour: brokers, and topics by name or id; null topics means all (v1+), in v0 an empty array does. A topic that is
-// absent is created where the client and the broker allow it.
-// Version notes: v4 allow_auto_topic_creation; v7 leader epoch; v8–10 cluster operations; v10 topic ids (KIP-516),
-// honoured in requests from v12; v13 top-level error (KIP-1102).
-// Differs from Apache: the answer to an auto-created topic waits for the creation and shows the topic, instead of
-// UNKNOWN_TOPIC_OR_PARTITION until the client asks again.
+// Behaviour: Returns the brokers and the topics requested by name or ID. A null topic list (an
+// empty one in v0) requests all topics. A missing topic is created if both the request and the
+// broker config allow it.
+// Version notes: v4 adds allow_auto_topic_creation; v7 leader epochs; v8–10 have cluster authorized
+// operations; v10 adds topic IDs (KIP-516), which requests may use since v12; v13 adds a top-level
+// error code (KIP-1102).
+// Differs from Apache: The response waits for an auto-created topic and includes it. Apache Kafka
+// returns UNKNOWN_TOPIC_OR_PARTITION, and the client retries.
 
 import (
 	"slices"
@@ -22,7 +24,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// operationsOmitted stands where authorized operations were not asked for.
+// operationsOmitted is the value of an authorized operations field that was not requested.
 const operationsOmitted = -1 << 31
 
 func describeMetadata(b *Broker, c *server.Call, req *kmsg.MetadataRequest) server.Pending {
@@ -36,7 +38,7 @@ func describeMetadata(b *Broker, c *server.Call, req *kmsg.MetadataRequest) serv
 	create := kmsg.NewPtrCreateTopicsRequest()
 	create.TimeoutMillis = int32(b.Config.RequestTimeout.Milliseconds())
 	createErrors := make(map[string]moldau.Code)
-	caller := *c // the response may queue behind others, and c is for the next request then
+	caller := *c // c is reused for the next request before the response is built
 	deadline := c.Arrived.Add(maxNewLogWait)
 	return changeMetadataThen(b, c, func(head *metadata.Image) (*lazyMetadataResponse, []schema.Record) {
 		for _, name := range missing {
@@ -52,7 +54,8 @@ func describeMetadata(b *Broker, c *server.Call, req *kmsg.MetadataRequest) serv
 	}, func(_ *lazyMetadataResponse, closed <-chan struct{}) { b.awaitLogsLoaded(missing, deadline, closed) })
 }
 
-// lazyMetadataResponse is a response that is made from the Image only when the topics that it waited for are in it.
+// lazyMetadataResponse is built when it is encoded, so that it includes the topics that the request
+// created.
 type lazyMetadataResponse struct {
 	kmsg.MetadataResponse
 	build func() *kmsg.MetadataResponse
@@ -65,7 +68,8 @@ func (r *lazyMetadataResponse) AppendTo(dst []byte) []byte {
 	return resp.AppendTo(dst)
 }
 
-// hasUnsupportedTopicIDs finds topic ids and null names where the version does not have them yet (v10 and v11).
+// hasUnsupportedTopicIDs reports whether a request uses topic IDs or null names. v10 and v11 can
+// encode them, but only v12 and later support them.
 func hasUnsupportedTopicIDs(req *kmsg.MetadataRequest, version int16) (bad bool) {
 	if version >= 12 {
 		return false
@@ -76,7 +80,7 @@ func hasUnsupportedTopicIDs(req *kmsg.MetadataRequest, version int16) (bad bool)
 }
 
 func invalidMetadataResponse(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
-	resp := kmsg.NewPtrMetadataResponse() // without brokers: the client is to see that the request was bad
+	resp := kmsg.NewPtrMetadataResponse() // no brokers, so that the client notices the error
 	for _, t := range req.Topics {
 		name := t.Topic
 		if name == nil {
@@ -87,7 +91,7 @@ func invalidMetadataResponse(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	return resp
 }
 
-// topicsToAutoCreate are the names in the request that are to be created.
+// topicsToAutoCreate returns the requested topics that do not exist and may be auto-created.
 func (b *Broker) topicsToAutoCreate(c *server.Call, req *kmsg.MetadataRequest) []string {
 	if !b.Config.AutoCreateTopics || c.Version >= 4 && !req.AllowAutoTopicCreation {
 		return nil
@@ -173,7 +177,7 @@ func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, cre
 func (b *Broker) metadataByID(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, id moldau.TopicID) kmsg.MetadataResponseTopic {
 	t := im.TopicByID(id)
 	if t == nil || !b.allowedTopic(c, access.Describe, t.Name) {
-		return metadataError(nil, id, moldau.UnknownTopicID) // the same for both: names do not leak (S-34)
+		return metadataError(nil, id, moldau.UnknownTopicID) // also if unauthorized, so that names do not leak (S-34)
 	}
 	return b.metadataTopic(c, req, im, t)
 }

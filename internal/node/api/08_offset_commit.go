@@ -2,13 +2,12 @@ package api
 
 // OffsetCommit (key 8), versions 0–10
 //
-// Behaviour: a group's positions are written to __consumer_offsets before the answer (G-8, G-9). A client without a group
-// membership may commit for a group that nobody is in.
-// Version notes: v0 names no member, and its offsets are stored with those of later versions (Kafka
-// kept them in ZooKeeper); v1 may bring the commit time from which retention counts, and a time
-// that is in the future or not positive means now;
-// v2 to v4 may bring a retention time of their own; v6 leader epochs; v7 static members; v9 members of groups of
-// consumers (KIP-848, G-27); v10 topic ids.
+// Behaviour: Writes a group's offsets to __consumer_offsets and then responds (G-8, G-9). A client
+// that is not a group member may commit offsets for an empty group.
+// Version notes: v0 has no member ID, and its offsets are stored with those of later versions
+// (Kafka kept them in ZooKeeper). v1 may carry the commit time from which retention counts; a time
+// that is in the future or not positive means now. v2 to v4 may carry a retention time. v6 adds
+// leader epochs; v7 static members; v9 members of consumer groups (KIP-848, G-27); v10 topic IDs.
 
 import (
 	"cmp"
@@ -58,7 +57,7 @@ func (b *Broker) offsetCommit(c *server.Call) server.Pending {
 	}
 }
 
-// commitOf is what a request says beside its offsets.
+// commitOf converts all fields of the request except its offsets.
 func commitOf(req *wire.OffsetCommitRequest) group.Commit {
 	commit := group.Commit{Group: req.Group, Member: req.Member, Instance: req.Instance, Generation: req.Generation, Version: req.Version, Retention: -1}
 	if req.RetentionMs >= 0 {
@@ -67,7 +66,8 @@ func commitOf(req *wire.OffsetCommitRequest) group.Commit {
 	return commit
 }
 
-// resolveCommitTopic finds a topic of the request, or why the caller commits nothing in it.
+// resolveCommitTopic looks up a topic by name or ID and checks that the caller may commit offsets
+// for it.
 func (b *Broker) resolveCommitTopic(c *server.Call, im *metadata.Image, name string, id moldau.TopicID, byID bool) (*metadata.Topic, moldau.Code) {
 	topic := im.Topic(name)
 	if byID {
@@ -85,15 +85,16 @@ func (b *Broker) resolveCommitTopic(c *server.Call, im *metadata.Image, name str
 	return topic, moldau.None
 }
 
-// offsetCommitOp is an OffsetCommit on its way: what the coordinator is asked, and where its answers go.
+// offsetCommitOp is the state of one OffsetCommit request.
 type offsetCommitOp struct {
-	req    wire.OffsetCommitRequest // its partitions without a code are those of commit, in the same order
+	req    wire.OffsetCommitRequest // partitions without an error match commit.Offsets, in order
 	im     *metadata.Image
 	commit group.Commit
-	ready  chan struct{} // closed when the coordinator has answered
+	ready  chan struct{} // closed when the coordinator has responded
 }
 
-// addTopic takes in the positions of one topic. refusal, if there is one, is the answer to all of them.
+// addTopic adds one topic's offsets to the commit. If topicCode is an error, all its partitions get
+// that error instead.
 func (k *offsetCommitOp) addTopic(topic *metadata.Topic, t wire.OffsetCommitTopic, topicCode moldau.Code) {
 	k.commit.Offsets = slices.Grow(k.commit.Offsets, len(t.Partitions))
 	for i, p := range t.Partitions {
@@ -116,7 +117,7 @@ func (k *offsetCommitOp) decide(g *group.Groups, now time.Time, to rsm.Ticket) g
 	return g.CommitOffsets(now, to, &k.commit)
 }
 
-// done takes the answer of the coordinator.
+// done stores the coordinator's result.
 func (k *offsetCommitOp) done(response any, err error) {
 	defer close(k.ready)
 	if err != nil {
@@ -131,10 +132,10 @@ func (k *offsetCommitOp) done(response any, err error) {
 	}
 }
 
-// reject answers with code where there is no answer yet.
+// reject sets code on every partition that has no error yet.
 func (k *offsetCommitOp) reject(code moldau.Code) {
 	if code == moldau.UnknownServerError {
-		code = moldau.InvalidCommitOffsetSize // that is what it means here: more than a batch can hold
+		code = moldau.InvalidCommitOffsetSize // here it means that the offsets exceed the batch size limit
 	}
 	for p := range k.req.Partitions() {
 		p.Code = cmp.Or(p.Code, code)

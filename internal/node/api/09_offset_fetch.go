@@ -2,11 +2,13 @@ package api
 
 // OffsetFetch (key 9), versions 0–10
 //
-// Behaviour: the positions of groups. A group or partition without one has offset -1 and no error.
-// Version notes: v0 reads the same offsets as v1 (Kafka read them from ZooKeeper);
-// v2 null topics mean all; v7 UNSTABLE_OFFSET_COMMIT where an open transaction may replace the position, for who
-// asks for that (KIP-447); v8 several groups; v9 member epochs (KIP-848, G-27), which mean nothing to classic groups; v10 topic ids.
-// Differs from Apache: a group or partition that a request repeats is returned once.
+// Behaviour: Returns the committed offsets of groups. An unknown group, or a partition without a
+// committed offset, yields offset -1 and no error.
+// Version notes: v0 reads the same offsets as v1 (Kafka read them from ZooKeeper). Since v2 a null
+// topic list requests all topics. v7 adds require_stable, which returns UNSTABLE_OFFSET_COMMIT if
+// an open transaction may replace the offset (KIP-447); v8 multiple groups; v9 member epochs
+// (KIP-848, G-27), which classic groups ignore; v10 topic IDs.
+// Differs from Apache: A group or partition that a request repeats is returned once.
 
 import (
 	"slices"
@@ -73,7 +75,7 @@ func distinctOffsets(groups []kmsg.OffsetFetchRequestGroup) []kmsg.OffsetFetchRe
 	})
 }
 
-// offsetFetchResponse is the response in the shape of its version.
+// offsetFetchResponse builds the response. Before v8 it has top-level fields for a single group.
 func offsetFetchResponse(version int16, results []kmsg.OffsetFetchResponseGroup) *kmsg.OffsetFetchResponse {
 	resp := kmsg.NewPtrOffsetFetchResponse()
 	if version >= 8 {
@@ -95,18 +97,18 @@ func offsetFetchResponse(version int16, results []kmsg.OffsetFetchResponseGroup)
 	return resp
 }
 
-// offsetFetchOp is the part of an OffsetFetch that concerns one group.
+// offsetFetchOp is the state of an OffsetFetch request for one group.
 type offsetFetchOp struct {
 	b               *Broker
-	call            *server.Call // only until ask returns
+	call            *server.Call // valid only until start returns
 	im              *metadata.Image
 	req             *kmsg.OffsetFetchRequestGroup
 	out             *kmsg.OffsetFetchResponseGroup
 	version         int16
-	requireStable   bool // no offset that an open transaction may replace (KIP-447)
+	requireStable   bool // KIP-447
 	fetch           group.Fetch
-	visible         func(topic string) bool // may be told of, where all offsets were asked for
-	responseIndexes [][2]int                // of each partition asked for: topic and partition in the answer
+	visible         func(topic string) bool // authorization filter; set if all offsets are requested
+	responseIndexes [][2]int                // topic and partition index in out, per fetch.Partitions entry
 }
 
 func (f *offsetFetchOp) start(done func()) (cancel func()) {
@@ -132,7 +134,8 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	})
 }
 
-// visibleTopics tells which of the topics that are there now the caller may describe.
+// visibleTopics returns a predicate that is false for the topics in im that the caller may not
+// describe. It is true for topics that no longer exist.
 func (b *Broker) visibleTopics(c *server.Call, im *metadata.Image) func(string) bool {
 	allowed := map[string]bool{}
 	for t := range im.Topics() {
@@ -144,7 +147,8 @@ func (b *Broker) visibleTopics(c *server.Call, im *metadata.Image) func(string) 
 	}
 }
 
-// addTopic takes in the partitions of one topic, or refuses them.
+// addTopic adds one topic's partitions to the response and, unless the topic is rejected, to the
+// coordinator query.
 func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic) {
 	out := kmsg.NewOffsetFetchResponseGroupTopic()
 	out.Topic, out.TopicID = t.Topic, t.TopicID
@@ -178,13 +182,13 @@ func emptyOffsetResult(index int32, code moldau.Code) kmsg.OffsetFetchResponseGr
 	return p
 }
 
-// setResult puts the coordinator's answer into the response.
+// setResult copies the coordinator's result into the response.
 func (f *offsetFetchOp) setResult(r group.FetchResult, code moldau.Code) {
 	if code == moldau.None {
 		code = r.Code
 	}
 	if code == moldau.CoordinatorNotAvailable {
-		code = moldau.NotCoordinator // many a Java consumer gives up at the other one, and comes again after this
+		code = moldau.NotCoordinator // many Java consumer versions retry only this code
 	}
 	if code != moldau.None {
 		f.reject(code)
@@ -204,7 +208,8 @@ func fillOffset(p *kmsg.OffsetFetchResponseGroupTopicPartition, o group.Offset, 
 	p.Offset, p.LeaderEpoch, p.Metadata = int64(o.Next), int32(o.Epoch), &o.Metadata
 }
 
-// reject answers with a code: once for the group, and before version 2 at each partition, where there is no other place.
+// reject sets the group's error code. Versions before 2 have no such field, so every partition gets
+// the code.
 func (f *offsetFetchOp) reject(code moldau.Code) {
 	if f.version >= 2 {
 		f.out.ErrorCode, f.out.Topics = int16(code), nil
@@ -217,7 +222,8 @@ func (f *offsetFetchOp) reject(code moldau.Code) {
 	}
 }
 
-// setAllOffsets lists all offsets, by topic; with ids a topic that is not there any more is left out.
+// setAllOffsets adds all of the group's visible offsets, grouped by topic. Since v10 deleted topics
+// are omitted, because they have no ID.
 func (f *offsetFetchOp) setAllOffsets(r group.FetchResult) {
 	for i, at := range r.Partitions {
 		topic := f.im.Topic(at.Topic)

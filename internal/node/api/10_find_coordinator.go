@@ -2,11 +2,14 @@ package api
 
 // FindCoordinator (key 10), versions 0–6
 //
-// Behaviour: names the broker that coordinates a group or a transactional id. The first to ask has __consumer_offsets or
-// __transaction_state made, and is answered when its partitions are open (C-41). Share groups have no coordinator yet:
-// COORDINATOR_NOT_AVAILABLE with a message that says so, and the broker's log names who asked.
-// Version notes: v1 key types; v4 many keys, an answer each (KIP-699); v6 share groups (KIP-932).
-// Differs from Apache: who has the topic made need not ask a second time.
+// Behaviour: Returns the broker that coordinates a group or transactional ID. The first request
+// creates __consumer_offsets or __transaction_state and waits until its partitions are open (C-41).
+// Share groups are not supported yet: the broker returns COORDINATOR_NOT_AVAILABLE with an
+// explanation and logs the client.
+// Version notes: v1 adds key types; v4 multiple keys per request (KIP-699); v6 share groups
+// (KIP-932).
+// Differs from Apache: The request that creates the internal topic succeeds, so the client does not
+// have to retry.
 
 import (
 	"slices"
@@ -28,7 +31,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Types of coordinators.
+// Coordinator key types.
 const (
 	groupCoordinator = 0
 	txnCoordinator   = 1
@@ -47,7 +50,7 @@ func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest
 		b.fillCoordinators(c, req, resp)
 		return respondNow(resp, c.Version)
 	}
-	caller, deadline := *c, c.Arrived.Add(maxNewLogWait) // the handler is over when the topic is there
+	caller, deadline := *c, c.Arrived.Add(maxNewLogWait) // c is reused before the topic is created
 	return changeMetadataThen(b, c, func(head *metadata.Image) (*kmsg.FindCoordinatorResponse, []schema.Record) {
 		return resp, b.createInternalTopic(head, name)
 	}, func(resp *kmsg.FindCoordinatorResponse, closed <-chan struct{}) {
@@ -56,9 +59,10 @@ func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest
 	})
 }
 
-// ensureOffsetsTopic creates __consumer_offsets if it does not exist. Clients of OffsetCommit v0 and
-// OffsetFetch v0 never send the FindCoordinator request that normally creates it. After a failure
-// the topic is still missing, and the caller responds that the coordinator is not available.
+// ensureOffsetsTopic creates __consumer_offsets if it does not exist. Clients of OffsetCommit v0
+// and OffsetFetch v0 never send the FindCoordinator request that normally creates it. After a
+// failure the topic is still missing, and the caller responds that the coordinator is not
+// available.
 func (b *Broker) ensureOffsetsTopic(c *server.Call) {
 	if b.Metadata.Image().Topic(moldau.OffsetsTopic) != nil {
 		return
@@ -70,12 +74,14 @@ func (b *Broker) ensureOffsetsTopic(c *server.Call) {
 	}
 }
 
-// expectMember tells the coordinator of a group, if that is here, that a client may be about to join. It does not wait.
+// expectMember tells the coordinator of a group, if that is here, that a client may be about to
+// join. It does not wait.
 func (b *Broker) expectMember(id string) {
 	submitGroupCommand(b, id, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output { return g.LookedUp(now, to, id) }, func(struct{}, moldau.Code) {})
 }
 
-// coordinatorTopic is the internal topic of the coordinators that are asked for, where the caller may know of one of them.
+// coordinatorTopic returns the internal topic for the request's key type. It returns "" if the type
+// has no topic or the caller may describe none of the keys.
 func (b *Broker) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorRequest) string {
 	if c.Version < 4 {
 		req.CoordinatorKeys = []string{req.CoordinatorKey}
@@ -94,7 +100,8 @@ func (b *Broker) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorReque
 	return name
 }
 
-// createInternalTopic makes a coordinator's topic where it is not there; none where no broker can take it.
+// createInternalTopic returns the records that create a coordinator's topic. It returns none if the
+// topic exists or cannot be created.
 func (b *Broker) createInternalTopic(head *metadata.Image, name string) []schema.Record {
 	if head.Topic(name) != nil {
 		return nil
@@ -104,7 +111,7 @@ func (b *Broker) createInternalTopic(head *metadata.Image, name string) []schema
 	req.Topics = []kmsg.CreateTopicsRequestTopic{controller.AutoTopic(head, name, env)}
 	resp, recs := controller.CreateTopics(head, req, env)
 	if t := resp.Topics[0]; t.ErrorCode != 0 {
-		b.Logger.Error("an internal topic cannot be made", "topic", name, "code", moldau.Code(t.ErrorCode).String(), "reason", *t.ErrorMessage)
+		b.Logger.Error("failed to create internal topic", "topic", name, "code", moldau.Code(t.ErrorCode).String(), "reason", *t.ErrorMessage)
 	}
 	return recs
 }
@@ -113,7 +120,7 @@ func (b *Broker) fillCoordinators(c *server.Call, req *kmsg.FindCoordinatorReque
 	if c.Version < 4 {
 		one := b.findCoordinatorForKey(c, req.CoordinatorType, req.CoordinatorKey)
 		if one.ErrorCode == 0 {
-			one.ErrorMessage = messagef("%s", moldau.None) // as Kafka has it in these versions
+			one.ErrorMessage = messagef("%s", moldau.None) // Kafka sends this message in these versions
 		}
 		resp.ErrorCode, resp.ErrorMessage, resp.NodeID, resp.Host, resp.Port = one.ErrorCode, one.ErrorMessage, one.NodeID, one.Host, one.Port
 		return
@@ -132,11 +139,11 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 	}
 	switch {
 	case kind == groupCoordinator && !b.allowed(c, access.Describe, access.Group, key):
-		return reject(moldau.GroupAuthorizationFailed, "DESCRIBE on the group is needed")
+		return reject(moldau.GroupAuthorizationFailed, "DESCRIBE permission on the group is required")
 	case kind == txnCoordinator && !b.allowed(c, access.Describe, access.TransactionalID, key):
-		return reject(moldau.TransactionalIDAuthorizationFailed, "DESCRIBE on the transactional id is needed")
+		return reject(moldau.TransactionalIDAuthorizationFailed, "DESCRIBE permission on the transactional ID is required")
 	case kind == shareCoordinator && !b.allowedCluster(c, access.ClusterAction):
-		return reject(moldau.ClusterAuthorizationFailed, "CLUSTER_ACTION is needed")
+		return reject(moldau.ClusterAuthorizationFailed, "CLUSTER_ACTION permission is required")
 	case kind < groupCoordinator || kind > shareCoordinator || kind == shareCoordinator && c.Version < 6:
 		return reject(moldau.InvalidRequest, "unknown type of coordinator")
 	case kind == shareCoordinator && !isSharePartitionKey(key):
@@ -157,8 +164,8 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 	return reject(moldau.CoordinatorNotAvailable, shareGroupsUnsupported)
 }
 
-// coordinatorEndpoint finds the broker that leads the partition of an internal topic which holds a key, and where it is on the
-// caller's listener (W-8).
+// coordinatorEndpoint returns the leader of the internal topic partition that owns key, and its
+// endpoint on the caller's listener (W-8).
 func (b *Broker) coordinatorEndpoint(c *server.Call, name, key string) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
 	im := b.Metadata.Image()
 	topic := im.Topic(name)
@@ -168,14 +175,15 @@ func (b *Broker) coordinatorEndpoint(c *server.Call, name, key string) (wire.Cur
 	return leaderOf(im, c.Listener, topic, partitionOf(key, len(topic.Partitions)))
 }
 
-// shareGroupWarnings remembers which keys coordinators were asked for. Clients ask again and again without a word to their users, so
-// that the broker's log is where a person learns why nothing happens.
+// shareGroupWarnings rate-limits the warning about share coordinator lookups. Clients retry these
+// lookups silently, so the broker log is the only place that explains why they make no progress.
 type shareGroupWarnings struct {
 	mu         sync.Mutex
 	lastLogged map[string]time.Time
 }
 
-// A key is told of again after a while; so many are remembered.
+// The warning is logged once per key and interval. The map is reset when it reaches
+// maxShareWarningKeys.
 const (
 	shareWarningInterval = 10 * time.Minute
 	maxShareWarningKeys  = 1000
@@ -191,10 +199,10 @@ func (a *shareGroupWarnings) maybeLog(b *Broker, c *server.Call, key string) {
 		a.lastLogged = make(map[string]time.Time)
 	}
 	a.lastLogged[key] = c.Arrived
-	b.Logger.Warn("a client asks for a coordinator, and will go on asking: "+shareGroupsUnsupported, "client", c.ClientID, "remote", c.Remote, "key", key)
+	b.Logger.Warn("rejected coordinator lookup, which the client will keep retrying: "+shareGroupsUnsupported, "client", c.ClientID, "remote", c.Remote, "key", key)
 }
 
-// isSharePartitionKey: a group, the id of a topic and the number of a partition, with colons between (KIP-932).
+// isSharePartitionKey reports whether key has the form group:topicId:partition (KIP-932).
 func isSharePartitionKey(key string) bool {
 	parts := strings.Split(key, ":")
 	if len(parts) != 3 || strings.TrimSpace(parts[0]) == "" {

@@ -2,13 +2,15 @@ package api
 
 // JoinGroup (key 11), versions 0–9
 //
-// Behaviour: a member joins its classic group, and hears of the generation once all have joined (G-1 to G-4).
-// Version notes: v1 rebalance time-out; v4 a new member is first told its id (KIP-394); v5 static members (KIP-345);
-// v9 a leader that comes back may be told that the assignment stands (KIP-814). Versions 0 and 1 are served for old
-// clients.
-// Differs from Apache: an empty group waits for group.initial.rebalance.delay.ms from the last member that came on, and not for one or two
-// times that from the first; and an assignment is held back, 100 ms at most, for a client that has just asked for the coordinator or was given an id.
-// Members that join again wait a second for one with an id, and not until its session is over.
+// Behaviour: Adds a member to a classic group. The response carries the new generation and is sent
+// once all members have joined (G-1 to G-4).
+// Version notes: v1 adds the rebalance timeout. Since v4 a new member first receives its ID and
+// then joins again (KIP-394). v5 adds static members (KIP-345). Since v9 a returning leader may be
+// told to skip the assignment (KIP-814). Versions 0 and 1 are served for old clients.
+// Differs from Apache: An empty group waits for group.initial.rebalance.delay.ms after the last
+// member joined, not for one or two such periods after the first. An assignment is delayed by up to
+// 100 ms for a client that has just received its member ID. Rejoining members wait one second for
+// such a pending member, not until its session expires.
 
 import (
 	"bytes"
@@ -24,7 +26,7 @@ import (
 
 func joinGroup(b *Broker, c *server.Call, req *kmsg.JoinGroupRequest) server.Pending {
 	for i := range req.Protocols {
-		req.Protocols[i].Metadata = bytes.Clone(req.Protocols[i].Metadata) // the group outlives the frame
+		req.Protocols[i].Metadata = bytes.Clone(req.Protocols[i].Metadata) // the group outlives the request frame
 	}
 	client := clientOf(c)
 	memberIDSuffix := b.NewUUID().String()
@@ -36,5 +38,5 @@ func joinGroup(b *Broker, c *server.Call, req *kmsg.JoinGroupRequest) server.Pen
 	})
 }
 
-// clientOf is who sends a request, as descriptions of groups tell it; Kafka writes addresses with a slash before.
+// clientOf returns the caller as group descriptions show it. Kafka prefixes the host with a slash.
 func clientOf(c *server.Call) group.Client { return group.Client{ID: c.ClientID, Host: "/" + c.Remote} }

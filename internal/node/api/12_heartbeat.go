@@ -2,8 +2,9 @@ package api
 
 // Heartbeat (key 12), versions 0–4
 //
-// Behaviour: a member of a classic group says that it lives, and hears whether the group rebalances.
-// Version notes: v3 static members (KIP-345).
+// Behaviour: Keeps the session of a classic group member alive and reports whether the group is
+// rebalancing.
+// Version notes: v3 adds static members (KIP-345).
 
 import (
 	"time"

@@ -2,8 +2,9 @@ package api
 
 // LeaveGroup (key 13), versions 0–5
 //
-// Behaviour: members leave their classic group (G-7).
-// Version notes: v3 several members, static ones by their instance id (KIP-345); v5 reasons (KIP-800).
+// Behaviour: Removes members from a classic group (G-7).
+// Version notes: v3 adds multiple members per request and identifies static members by instance ID
+// (KIP-345); v5 adds a reason (KIP-800).
 
 import (
 	"time"

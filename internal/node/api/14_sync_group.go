@@ -2,11 +2,13 @@ package api
 
 // SyncGroup (key 14), versions 0–5
 //
-// Behaviour: the leader of a generation brings the assignment, and every member hears its part once that is on the log
-// (G-5).
-// Version notes: v3 static members (KIP-345); v5 names the protocol, which must be the group's (KIP-559).
-// Differs from Apache: where cooperative consumers are to give partitions up, a member that has none and gets none waits for them, 3 seconds
-// at most, and hears REBALANCE_IN_PROGRESS here and not with its next heartbeat.
+// Behaviour: The group leader submits the assignment. Each member receives its part once the
+// assignment is written to the log (G-5).
+// Version notes: v3 adds static members (KIP-345); v5 the protocol type and name, which must match
+// the group's (KIP-559).
+// Differs from Apache: While cooperative consumers are revoking partitions, a member that owns none
+// and is assigned none waits for them for up to 3 seconds. It then receives REBALANCE_IN_PROGRESS
+// in this response instead of in its next heartbeat.
 
 import (
 	"bytes"
@@ -23,7 +25,7 @@ import (
 func syncGroup(b *Broker, c *server.Call, req *kmsg.SyncGroupRequest) server.Pending {
 	for i := range req.GroupAssignment {
 		a := &req.GroupAssignment[i].MemberAssignment
-		*a = bytes.Clone(*a) // the group outlives the frame
+		*a = bytes.Clone(*a) // the group outlives the request frame
 	}
 	reject := func(code moldau.Code) *kmsg.SyncGroupResponse { return &kmsg.SyncGroupResponse{ErrorCode: int16(code)} }
 	if c.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {

@@ -2,10 +2,12 @@ package api
 
 // DescribeGroups (key 15), versions 0–6
 //
-// Behaviour: classic groups with their members; what members said and were assigned only while the group is stable. A
-// group that is not there is Dead without an error, from v6 on with GROUP_ID_NOT_FOUND.
-// Version notes: v3 authorized operations; v4 instance ids (KIP-345); v6 messages (KIP-1043).
-// Differs from Apache: a group that a request repeats is described once.
+// Behaviour: Describes classic groups and their members. Member metadata and assignments are
+// included only while the group is stable. An unknown group is reported as Dead, without an error
+// before v6 and with GROUP_ID_NOT_FOUND since.
+// Version notes: v3 adds authorized operations; v4 instance IDs (KIP-345); v6 error messages
+// (KIP-1043).
+// Differs from Apache: A group that a request repeats is described once.
 
 import (
 	"time"

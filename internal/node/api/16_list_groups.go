@@ -2,8 +2,8 @@ package api
 
 // ListGroups (key 16), versions 0–5
 //
-// Behaviour: the groups that this broker coordinates and the caller may describe.
-// Version notes: v4 filter by state (KIP-518); v5 by type (KIP-848).
+// Behaviour: Lists the groups that this broker coordinates and the caller may describe.
+// Version notes: v4 adds a state filter (KIP-518); v5 a type filter (KIP-848).
 
 import (
 	"cmp"
@@ -25,7 +25,7 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 	lists := make([][]kmsg.ListGroupsResponseGroup, len(led))
 	codes := make([]moldau.Code, len(led))
 	canDescribeAll := b.allowedCluster(c, access.Describe)
-	caller := *c // what is asked of the authorizer after the handler has returned
+	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(led), func(i int, done func()) func() {
 		return b.submitToGroupPartition(led[i], func(g *group.Groups, _ time.Time, to rsm.Ticket) group.Output {
 			return g.List(to, filter)
@@ -45,7 +45,7 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 			}
 			for _, g := range list {
 				if partitionOf(g.Group, partitions) != led[i] {
-					continue // it was written when groups were spread in another way: nobody finds it there, and it expires
+					continue // stored under an older partition mapping; unreachable until it expires
 				}
 				if canDescribeAll || b.allowed(&caller, access.Describe, access.Group, g.Group) {
 					resp.Groups = append(resp.Groups, g)
@@ -57,7 +57,8 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 	})
 }
 
-// ledPartitions are the partitions of a topic that this broker leads, and how many it has; none of a topic that is not there.
+// ledPartitions returns the partitions of a topic that this broker leads and the topic's partition
+// count. Both are empty for an unknown topic.
 func (b *Broker) ledPartitions(name string) (led []int32, total int) {
 	topic := b.Metadata.Image().Topic(name)
 	if topic == nil {

@@ -2,7 +2,8 @@ package api
 
 // SaslHandshake (key 17), versions 0–1
 //
-// Behaviour: on a listener without SASL the client is told ILLEGAL_SASL_STATE (W-24). Version 2 must not exist.
+// Behaviour: Returns ILLEGAL_SASL_STATE on a listener without SASL (W-24). Version 2 must never be
+// advertised.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -2,11 +2,13 @@ package api
 
 // ApiVersions (key 18), versions 0–5
 //
-// Behaviour: what is served and in which versions, derived from the routes; supported and finalized features. A version
-// that is not known is answered in the encoding of v0 with UNSUPPORTED_VERSION and the range of this key (W-30, X-1, X-2).
-// Version notes: v3 client software name and version, checked (W-31, KIP-511); features in tags (KIP-584); v4 lists
-// features whose minimum is 0 (W-32); v5 names the cluster and node that the client expects, and
-// a mismatch returns REBOOTSTRAP_REQUIRED (W-35, KIP-1242).
+// Behaviour: Returns the supported API keys and versions, and the supported and finalized features.
+// A request in an unknown version receives a v0 response with UNSUPPORTED_VERSION and the version
+// range of ApiVersions (W-30, X-1, X-2).
+// Version notes: v3 adds the client software name and version, which are validated (W-31, KIP-511),
+// and features as tagged fields (KIP-584). v4 also lists features whose minimum level is 0 (W-32).
+// v5 names the cluster and node that the client expects; a mismatch returns REBOOTSTRAP_REQUIRED
+// (W-35, KIP-1242).
 
 import (
 	"fmt"
@@ -82,7 +84,8 @@ func (b *Broker) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
 	}
 }
 
-// isSoftwareName: letters and digits, with dots and dashes inside (W-31).
+// isSoftwareName reports whether s consists of letters, digits, dots and dashes, and starts and
+// ends with a letter or digit (W-31).
 func isSoftwareName(s string) bool {
 	for i := range len(s) {
 		c := s[i]

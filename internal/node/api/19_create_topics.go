@@ -2,12 +2,15 @@ package api
 
 // CreateTopics (key 19), versions 0–7
 //
-// Behaviour: each topic by itself, all in one record of the metadata log, so that a crash leaves all of a request or nothing; at most
-// 10,000 topics, partitions and overrides together, as in Apache Kafka: 9,999 partitions of one topic, and CreatePartitions adds more.
-// Answered once the topics can be used here.
-// Version notes: v1 validate_only and error messages;
-// v4 counts of -1 are the broker's defaults; v5 effective configs in the answer (KIP-525); v7 topic ids.
-// Differs from Apache: none known.
+// Behaviour: Validates each topic independently and writes the valid ones to the metadata log
+// atomically, so a crash leaves all of them or none. As in Apache Kafka, one request can create at
+// most 10,000 topics, partitions and config overrides in total. A new topic therefore has at most
+// 9,999 partitions; CreatePartitions can add more. The response is sent once the topics are usable
+// on this broker.
+// Version notes: v1 adds validate_only and error messages. Since v4 a partition count or
+// replication factor of -1 selects the broker default. v5 returns the effective configs (KIP-525);
+// v7 topic IDs.
+// Differs from Apache: None known.
 
 import (
 	"slices"
@@ -31,7 +34,7 @@ func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) serv
 				return false
 			}
 			out := kmsg.NewCreateTopicsResponseTopic()
-			out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(moldau.TopicAuthorizationFailed), messagef("CREATE on the topic is needed")
+			out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(moldau.TopicAuthorizationFailed), messagef("CREATE permission on the topic is required")
 			out.Configs = []kmsg.CreateTopicsResponseTopicConfig{}
 			rejected = append(rejected, out)
 			return true

@@ -2,10 +2,11 @@ package api
 
 // DeleteTopics (key 20), versions 0–6
 //
-// Behaviour: by name, from v6 by name or id. Answered once the metadata is gone; the data goes after file.delete.delay.ms.
-// Version notes: v5 error messages; v6 topic ids (KIP-516).
-// Differs from Apache: results come in the order of the request; topics that the caller may not see are told apart from
-// absent ones by nothing but that order, which the caller knows.
+// Behaviour: Deletes topics by name or, since v6, by ID. The response is sent once the topics are
+// removed from the metadata. Their files are deleted after file.delete.delay.ms.
+// Version notes: v5 adds error messages; v6 topic IDs (KIP-516).
+// Differs from Apache: Results are returned in request order. Apart from their position, a topic
+// that the caller may not describe is indistinguishable from one that does not exist.
 
 import (
 	"slices"

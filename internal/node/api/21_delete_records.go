@@ -2,9 +2,12 @@ package api
 
 // DeleteRecords (key 21), versions 0–2
 //
-// Behaviour: moves the start of each partition up to the offset, -1 being the high watermark, and answers with the low
-// watermark: the start on all replicas (KIP-107). Refused on internal topics, and on compacted ones without the delete policy.
-// Differs from Apache: the new starts are durable when they are answered, not up to a minute later.
+// Behaviour: Advances each partition's log start offset to the given offset, where -1 means the
+// high watermark. Returns the low watermark, the lowest log start offset of all replicas (KIP-107).
+// The request is rejected for internal topics and for compacted topics whose cleanup.policy does
+// not include delete.
+// Differs from Apache: The new log start offsets are durable before the response is sent, not up to
+// a minute later.
 
 import (
 	"errors"
@@ -59,7 +62,7 @@ func (b *Broker) deletePartitionRecords(c *server.Call, topic *metadata.Topic, r
 	if code != moldau.None {
 		return -1, code
 	}
-	if moldau.IsInternalTopic(topic.Name) { // a coordinator would lose groups with its next load
+	if moldau.IsInternalTopic(topic.Name) { // a coordinator would lose state on its next load
 		return -1, moldau.InvalidTopicException
 	}
 	if !b.awaitLoaded(c, p, deadline) {

@@ -2,14 +2,15 @@ package api
 
 // InitProducerId (key 22), versions 0–5
 //
-// Behaviour: without a transactional id a fresh producer id with epoch 0, from a block of 1000 that the metadata log
-// gave to this broker (T-2, T-13). With one, the id that belongs to it at the next epoch: whoever had it is fenced, and its open
-// transaction aborted first, for which the answer waits (T-3).
-// Version notes: v3 producer id and epoch of a producer that goes on (KIP-360); v4 PRODUCER_FENCED, before that
-// INVALID_PRODUCER_EPOCH.
-// Differs from Apache: where a transaction has to end first the answer waits up to 5 s for that; Apache Kafka tells
-// CONCURRENT_TRANSACTIONS at once, and clients ask again. One that was fenced and goes on does not abort the transaction of who
-// has fenced it.
+// Behaviour: Without a transactional ID, returns a new producer ID with epoch 0, taken from a block
+// of 1000 that this broker reserved in the metadata log (T-2, T-13). With a transactional ID,
+// returns its producer ID with the next epoch. This fences the previous producer, and the response
+// waits until that producer's open transaction is aborted (T-3).
+// Version notes: v3 lets an existing producer pass its ID and epoch (KIP-360); v4 returns
+// PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH.
+// Differs from Apache: If a transaction must end first, the response waits for up to 5 s; Apache
+// Kafka returns CONCURRENT_TRANSACTIONS immediately, and the client retries. A fenced producer that
+// initializes again with its old ID and epoch does not abort its successor's transaction.
 
 import (
 	"errors"
@@ -30,7 +31,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// producerIDPool hands out the ids of a block; the block was committed before, so that no id is given twice (T-2).
+// producerIDPool hands out producer IDs from a block. A block is committed to the metadata log
+// before it is used, so no ID is issued twice (T-2).
 type producerIDPool struct {
 	mu   sync.Mutex
 	next moldau.ProducerID
@@ -47,7 +49,8 @@ func (p *producerIDPool) tryAllocate() (moldau.ProducerID, bool) {
 	return p.next - 1, true
 }
 
-// refill takes a new block; where two requests fetched one at the same time, the ids of the first are skipped.
+// refill replaces the current block. If two requests reserve blocks concurrently, the rest of the
+// first block is never used.
 func (p *producerIDPool) refill(first moldau.ProducerID, count int32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -95,12 +98,13 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 	case errors.Is(err, quorum.ErrNoSpace):
 		return reject(moldau.CoordinatorLoadInProgress)
 	case err != nil:
-		return server.CloseConnection(fmt.Errorf("cannot get producer ids: %w", err))
+		return server.CloseConnection(fmt.Errorf("allocate producer ID: %w", err))
 	}
 	return respondNow(write(txn.ProducerReply{Producer: rsm.Producer{ID: id}}), version)
 }
 
-// allocateProducerID returns a producer id that nobody has had; it waits for a new block where there is none left.
+// allocateProducerID returns an unused producer ID. If the block is exhausted, it waits for the
+// controller to reserve a new one.
 func (b *Broker) allocateProducerID(closed <-chan struct{}) (moldau.ProducerID, error) {
 	for {
 		if id, ok := b.producers.tryAllocate(); ok {
@@ -128,7 +132,7 @@ func (b *Broker) refillProducerIDs(closed <-chan struct{}) error {
 		return err
 	}
 	if code != moldau.None {
-		return fmt.Errorf("the controller answered %s", code)
+		return fmt.Errorf("the controller returned %s", code)
 	}
 	b.producers.refill(block.First, block.Count)
 	return nil

@@ -2,10 +2,12 @@ package api
 
 // OffsetForLeaderEpoch (key 23), versions 0–4
 //
-// Behaviour: where a leader epoch ended in this log, for clients that look for a lost tail (KIP-320). The current epoch
-// ends where the log does. An older one is answered with the largest known epoch that is not above it, one before all
-// known with itself and the start of the oldest; a future epoch is -1/-1.
-// Version notes: v1 returns the epoch; v2 checks the current leader epoch of the client.
+// Behaviour: Returns the end offset of a leader epoch, which clients use to detect log truncation
+// (KIP-320). The current epoch ends at the log end offset. For an older epoch, the response has the
+// largest known epoch that does not exceed it. An epoch older than all known ones is returned
+// unchanged, with the start offset of the oldest known epoch. A future epoch yields epoch -1 and
+// offset -1.
+// Version notes: v1 returns the epoch; v2 validates the client's current leader epoch.
 
 import (
 	"time"
@@ -41,7 +43,7 @@ func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEp
 	return resp
 }
 
-// fillEpochEnd fills in where the epoch asked for ended, or returns the code that says why it does not.
+// fillEpochEnd stores the end of the requested epoch in out, or returns an error code.
 func (b *Broker) fillEpochEnd(c *server.Call, topic *metadata.Topic, req kmsg.OffsetForLeaderEpochRequestTopicPartition, out *kmsg.OffsetForLeaderEpochResponseTopicPartition, deadline time.Time) moldau.Code {
 	p, code := b.leaderPartition(topic, req.Partition)
 	if code != moldau.None {

@@ -2,13 +2,16 @@ package api
 
 // AddPartitionsToTxn (key 24), versions 0–5
 //
-// Behaviour: partitions join the transaction of a producer, which begins with the first (T-4). All of them or none: where one is
-// unknown or not allowed, the others are OPERATION_NOT_ATTEMPTED.
-// Version notes: v2 PRODUCER_FENCED, before that INVALID_PRODUCER_EPOCH; v4 several transactions, and whether partitions have
-// joined, for brokers (KIP-890): TRANSACTION_ABORTABLE where not.
-// Differs from Apache: while the markers of the transaction before are being written the answer waits up to 5 s for them; Apache
-// Kafka tells CONCURRENT_TRANSACTIONS at once, and clients ask again after a pause (T-9). Of the internal topics only that of the offsets
-// joins, from v4 on.
+// Behaviour: Adds partitions to a producer's transaction; the first partition starts the
+// transaction (T-4). The operation is atomic: if one partition is unknown or unauthorized, the
+// others return OPERATION_NOT_ATTEMPTED.
+// Version notes: v2 returns PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH. v4 and later are for
+// brokers and add multiple transactions and verify_only (KIP-890); a failed verification returns
+// TRANSACTION_ABORTABLE.
+// Differs from Apache: While the previous transaction's markers are being written, the response
+// waits for up to 5 s; Apache Kafka returns CONCURRENT_TRANSACTIONS immediately, and the client
+// backs off and retries (T-9). The only internal topic that can be added is __consumer_offsets,
+// since v4.
 
 import (
 	"time"
@@ -52,12 +55,12 @@ func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnR
 	})
 }
 
-// addPartitionsOp is partitions that are to join one transaction.
+// addPartitionsOp is the state of an AddPartitionsToTxn request for one transaction.
 type addPartitionsOp struct {
 	req   *kmsg.AddPartitionsToTxnRequestTransaction
 	add   txn.Add
 	codes map[moldau.TopicPartition]moldau.Code
-	code  moldau.Code // of those that have none of their own
+	code  moldau.Code // for partitions without an entry in codes
 }
 
 func (b *Broker) newAddPartitionsOp(c *server.Call, im *metadata.Image, req *kmsg.AddPartitionsToTxnRequestTransaction, txnVersion int16) *addPartitionsOp {
@@ -74,7 +77,7 @@ func (b *Broker) newAddPartitionsOp(c *server.Call, im *metadata.Image, req *kms
 	}
 	for _, t := range req.Topics {
 		topic := im.Topic(t.Topic)
-		allowed := c.Version >= 4 && t.Topic == moldau.OffsetsTopic // no other internal topic takes a marker
+		allowed := c.Version >= 4 && t.Topic == moldau.OffsetsTopic // no other internal topic accepts markers
 		if !moldau.IsInternalTopic(t.Topic) {
 			allowed = c.Version >= 4 || b.allowedTopic(c, access.Write, t.Topic)
 		}
@@ -112,7 +115,7 @@ func (j *addPartitionsOp) start(b *Broker, done func()) (cancel func()) {
 	})
 }
 
-// appendResults writes the answers in the shape of the version.
+// appendResults adds the results to resp. Before v4 they go in the top-level topic list.
 func (j *addPartitionsOp) appendResults(resp *kmsg.AddPartitionsToTxnResponse, version int16) {
 	out := kmsg.AddPartitionsToTxnResponseTransaction{TransactionalID: j.req.TransactionalID}
 	for _, t := range j.req.Topics {

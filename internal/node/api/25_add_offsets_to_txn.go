@@ -2,9 +2,10 @@ package api
 
 // AddOffsetsToTxn (key 25), versions 0–4
 //
-// Behaviour: the offsets of a group join the transaction: the partition of __consumer_offsets that has them does (T-4).
-// Version notes: v2 PRODUCER_FENCED, before that INVALID_PRODUCER_EPOCH; v4 TRANSACTION_ABORTABLE.
-// Differs from Apache: waits for the markers of the transaction before, as AddPartitionsToTxn does.
+// Behaviour: Adds the group's __consumer_offsets partition to the transaction (T-4).
+// Version notes: v2 returns PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH; v4 adds
+// TRANSACTION_ABORTABLE.
+// Differs from Apache: Like AddPartitionsToTxn, it waits for the previous transaction's markers.
 
 import (
 	"time"
@@ -28,7 +29,7 @@ func addOffsetsToTxn(b *Broker, c *server.Call, req *kmsg.AddOffsetsToTxnRequest
 		resp.ErrorCode = int16(code)
 		return respondNow(resp, c.Version)
 	}
-	partitions := int(b.Config.Broker.OffsetsTopic.NumPartitions) // that the topic is going to have: clients look for the group's coordinator later
+	partitions := int(b.Config.Broker.OffsetsTopic.NumPartitions) // a later FindCoordinator may create the topic
 	if offsets := b.Metadata.Image().Topic(moldau.OffsetsTopic); offsets != nil {
 		partitions = len(offsets.Partitions)
 	}

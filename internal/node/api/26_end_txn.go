@@ -2,10 +2,12 @@ package api
 
 // EndTxn (key 26), versions 0–5
 //
-// Behaviour: commits or aborts a transaction. The answer comes once the outcome is on record; markers are written to all
-// partitions after that, for as long as it takes (T-5, T-6, T-9).
-// Version notes: v2 PRODUCER_FENCED, before that INVALID_PRODUCER_EPOCH; v4 TRANSACTION_ABORTABLE; v5 each end raises the epoch,
-// and the answer tells the producer id and epoch to go on with (KIP-890).
+// Behaviour: Commits or aborts a transaction. The response is sent once the decision is in the
+// transaction log. The markers are written afterwards and retried until every partition has one
+// (T-5, T-6, T-9).
+// Version notes: v2 returns PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH; v4 adds
+// TRANSACTION_ABORTABLE. Since v5 every commit or abort bumps the epoch, and the response has the
+// producer ID and epoch for the next transaction (KIP-890).
 
 import (
 	"time"
@@ -36,7 +38,7 @@ func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
 	return b.respondWithProducer(c, req.TransactionalID, func(fresh moldau.ProducerID) txnCommand {
 		q := &txn.End{
 			ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), Commit: req.Commit, Version: txnVersion, NewProducerID: fresh,
-			ReinitsOnAbortError: version < 2, // librdkafka; Java clients have asked in later versions since 2.7
+			ReinitsOnAbortError: version < 2, // librdkafka; Java clients have used v2 or later since 2.7
 		}
 		return func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
 			return s.EndTransaction(now, to, q)

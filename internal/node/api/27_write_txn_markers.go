@@ -2,10 +2,13 @@ package api
 
 // WriteTxnMarkers (key 27), versions 0–2
 //
-// Behaviour: ends transactions in partitions, for coordinators on other brokers and for operators with a transaction that nobody
-// ends (T-14). A coordinator epoch below the newest that the partition has seen is TRANSACTION_COORDINATOR_FENCED (L-27).
-// Version notes: v2 says whether the marker's epoch was raised above that of the transaction (KIP-890).
-// Differs from Apache: a negative producer id or epoch is INVALID_REQUEST; Apache Kafka refuses -1 alone, as UNKNOWN_SERVER_ERROR.
+// Behaviour: Writes commit or abort markers to partitions. It is used by coordinators on other
+// brokers and by operators who abort a hanging transaction (T-14). A coordinator epoch below the
+// latest that the partition has seen returns TRANSACTION_COORDINATOR_FENCED (L-27).
+// Version notes: v2 adds the transaction version, which shows whether the marker's epoch was bumped
+// (KIP-890).
+// Differs from Apache: A negative producer ID or epoch returns INVALID_REQUEST. Apache Kafka
+// rejects only -1, with UNKNOWN_SERVER_ERROR.
 
 import (
 	"slices"
@@ -64,7 +67,8 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 	}).respond(c, func() kmsg.Response { return resp })
 }
 
-// awaitMarkerPartitions waits until the partitions that markers are for can take them: one that was never written has its files made first.
+// awaitMarkerPartitions waits until the request's partitions are writable. A partition that has
+// never been written must create its files first.
 func (b *Broker) awaitMarkerPartitions(c *server.Call, req *kmsg.WriteTxnMarkersRequest) {
 	im, deadline := b.Metadata.Image(), c.Arrived.Add(b.Config.RequestTimeout)
 	for _, m := range req.Markers {

@@ -2,13 +2,14 @@ package api
 
 // TxnOffsetCommit (key 28), versions 0–6
 //
-// Behaviour: positions of a group that count with the commit of a transaction; until then OffsetFetch can be told to wait for
-// them (T-10, T-11).
-// Version notes: v3 members of groups, whose generation has to be the current one (KIP-447); v4 TRANSACTION_ABORTABLE; v5 the
-// offsets join the transaction without an AddOffsetsToTxn before (KIP-890); v6 topic ids, and
-// GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH instead of ILLEGAL_GENERATION (KIP-1319).
-// Differs from Apache: waits for the markers of the transaction before, as AddPartitionsToTxn does. Before v5 a producer that is not known any more is told
-// to abort, by codes after which its client goes on.
+// Behaviour: Writes group offsets that take effect when the transaction commits. Until then,
+// OffsetFetch with require_stable reports them as unstable (T-10, T-11).
+// Version notes: v3 adds the member ID and generation, which must be current (KIP-447); v4
+// TRANSACTION_ABORTABLE. Since v5 no AddOffsetsToTxn is needed first (KIP-890). v6 uses topic IDs,
+// and returns GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH instead of ILLEGAL_GENERATION (KIP-1319).
+// Differs from Apache: Like AddPartitionsToTxn, it waits for the previous transaction's markers.
+// Before v5, a producer that the coordinator no longer knows receives an abortable error instead of
+// a fatal one.
 
 import (
 	"cmp"
@@ -58,7 +59,7 @@ func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest
 	}, nil)
 }
 
-// txnOffsetCommitOp is a TxnOffsetCommit on its way.
+// txnOffsetCommitOp is the state of one TxnOffsetCommit request.
 type txnOffsetCommitOp struct {
 	b               *Broker
 	req             *kmsg.TxnOffsetCommitRequest
@@ -66,10 +67,11 @@ type txnOffsetCommitOp struct {
 	resp            *kmsg.TxnOffsetCommitResponse
 	producer        rsm.Producer
 	commit          group.Commit
-	responseIndexes [][2]int // of each offset: topic and partition in the response
+	responseIndexes [][2]int // topic and partition index in resp, per commit.Offsets entry
 }
 
-// addTopic takes in the positions of one topic. refusal, if there is one, is the answer to all of them.
+// addTopic adds one topic's offsets to the commit. If topicCode is an error, all its partitions get
+// that error instead.
 func (k *txnOffsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.TxnOffsetCommitRequestTopic, topicCode moldau.Code) {
 	out := kmsg.NewTxnOffsetCommitResponseTopic()
 	out.Topic, out.TopicID = t.Topic, t.TopicID
@@ -96,11 +98,12 @@ func (k *txnOffsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.TxnOffsetComm
 	k.resp.Topics = append(k.resp.Topics, out)
 }
 
-// implicitAddOffsetsVersion is the version from which on a group's offsets join the transaction by themselves; clients before that have said
-// so in AddOffsetsToTxn (T-7).
+// implicitAddOffsetsVersion is the first TxnOffsetCommit version that adds the offsets partition to
+// the transaction itself. Older clients send AddOffsetsToTxn first (T-7).
 const implicitAddOffsetsVersion = 5
 
-// run asks both coordinators, that of the transaction first.
+// run verifies the partition with the transaction coordinator if needed, and then commits the
+// offsets through the group coordinator.
 func (k *txnOffsetCommitOp) run(closed <-chan struct{}) {
 	index, code := k.b.coordinatorPartition(moldau.OffsetsTopic, k.commit.Group)
 	if code != moldau.None {
@@ -123,7 +126,8 @@ func (k *txnOffsetCommitOp) run(closed <-chan struct{}) {
 	k.commitOffsets(index, guard, closed)
 }
 
-// addOrVerifyPartition has the group's offsets join the transaction, or sees that they have.
+// addOrVerifyPartition adds the offsets partition to the transaction or, for older clients,
+// verifies that it was added.
 func (k *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, closed <-chan struct{}) moldau.Code {
 	add := &txn.Add{
 		ID: k.req.TransactionalID, Producer: k.producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: k.version < implicitAddOffsetsVersion, Version: transactionV2,
@@ -138,9 +142,10 @@ func (k *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, close
 	case moldau.ProducerFenced:
 		return moldau.InvalidProducerEpoch
 	case moldau.NotCoordinator, moldau.CoordinatorLoadInProgress, moldau.ConcurrentTransactions:
-		return moldau.CoordinatorNotAvailable // of the transaction, and the client would look for that of the group
+		return moldau.CoordinatorNotAvailable // the original codes would seem to refer to the group coordinator
 	case moldau.InvalidProducerIDMapping:
-		// Who has announced the offsets was known then, so a loss of power came between. Clients give up after this code, and go on after these.
+		// The coordinator knew the producer at AddOffsetsToTxn, so a power loss has occurred since.
+		// Clients treat this code as fatal, but recover from the codes below by aborting.
 		switch {
 		case k.version < 4:
 			return moldau.IllegalGeneration
@@ -151,7 +156,7 @@ func (k *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, close
 	return code
 }
 
-// commitOffsets has the group take the offsets.
+// commitOffsets submits the offsets to the group coordinator and waits for the result.
 func (k *txnOffsetCommitOp) commitOffsets(index int32, guard partition.VerificationGuard, closed <-chan struct{}) {
 	type outcome struct {
 		response any
@@ -179,7 +184,7 @@ func (k *txnOffsetCommitOp) commitOffsets(index int32, guard partition.Verificat
 	}
 }
 
-// txnCommitErrorCode is the wire's word for why offsets were not taken.
+// txnCommitErrorCode maps the group coordinator's error to a TxnOffsetCommit error code.
 func txnCommitErrorCode(err error) moldau.Code {
 	var rejection *coordinator.AppendError
 	if !errors.As(err, &rejection) {
@@ -196,7 +201,8 @@ func txnCommitErrorCode(err error) moldau.Code {
 	return rejection.Code
 }
 
-// setResults puts the answers into the response.
+// setResults stores one code per offset in the response. If code is an error, it applies to all
+// offsets.
 func (k *txnOffsetCommitOp) setResults(codes []moldau.Code, code moldau.Code) {
 	for i, at := range k.responseIndexes {
 		partitionCode := code
@@ -204,7 +210,7 @@ func (k *txnOffsetCommitOp) setResults(codes []moldau.Code, code moldau.Code) {
 			partitionCode = codes[i]
 		}
 		if partitionCode == moldau.CoordinatorLoadInProgress && k.version < 2 {
-			partitionCode = moldau.CoordinatorNotAvailable // the producers of that time know no other (W-11, KAFKA-7296)
+			partitionCode = moldau.CoordinatorNotAvailable // older producers retry only this code (W-11, KAFKA-7296)
 		}
 		k.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(abortableCode(partitionCode, k.version, 4))
 	}

@@ -2,7 +2,7 @@ package api
 
 // DescribeAcls (key 29), versions 0–3
 //
-// Behaviour: SECURITY_DISABLED, as no authorizer is configured (S-33).
+// Behaviour: Returns SECURITY_DISABLED, because no authorizer is configured (S-33).
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

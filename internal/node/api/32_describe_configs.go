@@ -2,12 +2,13 @@ package api
 
 // DescribeConfigs (key 32), versions 0–4
 //
-// Behaviour: every key of a topic, broker, group or client-metrics resource with value, source and synonyms (C-30, C-31).
-// Version notes: v0 has no sources or synonyms, and is_default is set where the source would be
-// DEFAULT_CONFIG; v3 types and documentation (KIP-569).
-// Differs from Apache: a resource or key that a request repeats is described once. A request describes
-// at most 10,000 groups and client-metrics resources that have no configuration; further ones get
-// INVALID_REQUEST.
+// Behaviour: Returns the configs of a topic, broker, group or client-metrics resource, each with
+// its value, source and synonyms (C-30, C-31).
+// Version notes: v0 has no sources or synonyms, and sets is_default if the source would be
+// DEFAULT_CONFIG; v3 adds types and documentation (KIP-569).
+// Differs from Apache: A resource or key that a request repeats is described once. A request
+// describes at most 10,000 groups and client-metrics resources that have no config. Further ones
+// get INVALID_REQUEST.
 
 import (
 	"slices"
@@ -29,7 +30,7 @@ func describeConfigs(b *Broker, c *server.Call, req *kmsg.DescribeConfigsRequest
 			return false
 		}
 		out := kmsg.NewDescribeConfigsResponseResource()
-		out.ErrorCode, out.ErrorMessage = int16(code), messagef("DESCRIBE_CONFIGS is needed")
+		out.ErrorCode, out.ErrorMessage = int16(code), messagef("DESCRIBE_CONFIGS permission is required")
 		out.ResourceType, out.ResourceName = r.ResourceType, r.ResourceName
 		rejected = append(rejected, out)
 		return true

@@ -2,10 +2,12 @@ package api
 
 // AlterReplicaLogDirs (key 34), versions 0–2
 //
-// Behaviour: has replicas of this broker moved to other log directories. The answer comes before the moves are done;
-// DescribeLogDirs shows their copies as future replicas. To name the directory where a replica is ends a move that is under way.
-// Version notes: all versions have the same fields.
-// Differs from Apache: one replica is copied at a time. A move that a stop has interrupted begins anew.
+// Behaviour: Starts moving replicas between this broker's log directories. The response does
+// not wait for the moves; DescribeLogDirs shows the copies as future replicas. Naming a replica's
+// current directory cancels its move.
+// Version notes: All versions have the same fields.
+// Differs from Apache: Replicas are copied one at a time. A move that is interrupted by a shutdown
+// restarts from the beginning.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -2,9 +2,10 @@ package api
 
 // DescribeLogDirs (key 35), versions 0–5
 //
-// Behaviour: each log directory with the size of each partition asked for (null: all).
-// Version notes: v3 top-level error; v4 size and free space of the volume (KIP-827); v5 cordoned directories (KIP-1066),
-// of which there are none.
+// Behaviour: Returns each log directory with the sizes of the requested partitions. A null topic
+// list requests all partitions.
+// Version notes: v3 adds a top-level error code; v4 the volume's total and usable bytes (KIP-827);
+// v5 the cordoned flag (KIP-1066), which is always false.
 
 import (
 	"slices"
@@ -19,8 +20,8 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-// logDirsWait is how long the answer may wait for logs that are being opened, so that a topic just made is in it. Logs
-// that need longer, after a crash, are left out.
+// logDirsWait limits how long the response waits for logs to load, so that it includes a topic that
+// was just created. Logs that take longer, such as those in crash recovery, are omitted.
 const logDirsWait = time.Second
 
 func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest) kmsg.Response {
@@ -73,7 +74,8 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 	return resp
 }
 
-// addLogDirPartition adds a partition; those of one topic come one after another.
+// addLogDirPartition adds a partition to dir. Partitions of the same topic must be added
+// consecutively.
 func addLogDirPartition(dir *kmsg.DescribeLogDirsResponseDir, tp moldau.TopicPartition, r FutureReplica, future bool) {
 	if n := len(dir.Topics); n == 0 || dir.Topics[n-1].Topic != tp.Topic {
 		t := kmsg.NewDescribeLogDirsResponseDirTopic()

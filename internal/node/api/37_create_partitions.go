@@ -2,8 +2,10 @@ package api
 
 // CreatePartitions (key 37), versions 0–3
 //
-// Behaviour: the count of each topic can only grow; assignments, where given, are those of the new partitions. At most 10,000 are
-// added by one request, all or none of them; where there are more, Apache Kafka answers UNKNOWN_SERVER_ERROR and we say so.
+// Behaviour: Increases the partition count of topics. Replica assignments, if given, apply to the
+// new partitions. One request adds at most 10,000 partitions, atomically.
+// Differs from Apache: A request above the limit receives an error that explains it; Apache Kafka
+// returns UNKNOWN_SERVER_ERROR.
 
 import (
 	"slices"
@@ -26,7 +28,7 @@ func createPartitions(b *Broker, c *server.Call, req *kmsg.CreatePartitionsReque
 			return false
 		}
 		out := kmsg.NewCreatePartitionsResponseTopic()
-		out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(moldau.TopicAuthorizationFailed), messagef("ALTER on the topic is needed")
+		out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(moldau.TopicAuthorizationFailed), messagef("ALTER permission on the topic is required")
 		rejected = append(rejected, out)
 		return true
 	})

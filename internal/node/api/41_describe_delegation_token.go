@@ -2,8 +2,8 @@ package api
 
 // DescribeDelegationToken (key 41), versions 0–3
 //
-// Behaviour: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, as tokens need a connection that was authenticated by SASL or mutual
-// TLS (S-20), and there is none yet.
+// Behaviour: Returns DELEGATION_TOKEN_REQUEST_NOT_ALLOWED. Tokens require a connection
+// authenticated with SASL or mutual TLS (S-20), and neither is supported yet.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

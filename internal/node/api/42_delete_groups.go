@@ -2,7 +2,7 @@ package api
 
 // DeleteGroups (key 42), versions 0–3
 //
-// Behaviour: ends groups that nobody is in, with their offsets.
+// Behaviour: Deletes empty groups and their offsets.
 // Version notes: v3 adds an error message for each group. It is null, because Kafka sets it only
 // when its topology description plugin fails to delete a streams group.
 

@@ -2,7 +2,8 @@ package api
 
 // IncrementalAlterConfigs (key 44), versions 0–1
 //
-// Behaviour: sets, deletes, appends to and subtracts from single settings (KIP-339), each resource by itself.
+// Behaviour: Applies SET, DELETE, APPEND and SUBTRACT operations to individual configs (KIP-339).
+// Each resource succeeds or fails independently.
 
 import (
 	"slices"

@@ -2,10 +2,11 @@ package api
 
 // AlterPartitionReassignments (key 45), versions 0–1
 //
-// Behaviour: says of each partition whether its replicas can be where they are asked to be. With one broker they are there already,
-// or that broker does not exist. A move between the log directories of the broker, which kafka-reassign-partitions asks for with the
-// same file, is AlterReplicaLogDirs (KIP-455, KIP-113).
-// Version notes: v1 can forbid a change of the replication factor (KIP-860).
+// Behaviour: Validates the target replicas of each partition. In a single-broker cluster a target
+// either equals the current assignment or names an unknown broker. To move replicas between log
+// directories, kafka-reassign-partitions uses AlterReplicaLogDirs with the same input file
+// (KIP-455, KIP-113).
+// Version notes: v1 can forbid changes to the replication factor (KIP-860).
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -19,7 +20,7 @@ import (
 func alterPartitionReassignments(b *Broker, c *server.Call, req *kmsg.AlterPartitionAssignmentsRequest) kmsg.Response {
 	if !b.allowedCluster(c, access.Alter) {
 		resp := kmsg.NewPtrAlterPartitionAssignmentsResponse()
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("ALTER on the cluster is needed")
+		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("ALTER permission on the cluster is required")
 		return resp
 	}
 	return controller.AlterPartitionReassignments(b.Metadata.Image(), req)

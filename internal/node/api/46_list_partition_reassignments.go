@@ -2,7 +2,7 @@ package api
 
 // ListPartitionReassignments (key 46), version 0
 //
-// Behaviour: the reassignments under way; with one broker there are none.
+// Behaviour: Lists the reassignments in progress. A single-broker cluster has none.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -16,7 +16,7 @@ import (
 func listPartitionReassignments(b *Broker, c *server.Call, req *kmsg.ListPartitionReassignmentsRequest) kmsg.Response {
 	if !b.allowedCluster(c, access.Describe) {
 		resp := kmsg.NewPtrListPartitionReassignmentsResponse()
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("DESCRIBE on the cluster is needed")
+		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("DESCRIBE permission on the cluster is required")
 		return resp
 	}
 	return controller.ListPartitionReassignments(b.Metadata.Image(), req)

@@ -2,7 +2,8 @@ package api
 
 // OffsetDelete (key 47), version 0
 //
-// Behaviour: forgets positions of a group, but not those in topics that its members subscribe to (KIP-496).
+// Behaviour: Deletes committed offsets of a group, except for topics that its members subscribe to
+// (KIP-496).
 
 import (
 	"time"

@@ -2,7 +2,8 @@ package api
 
 // DescribeClientQuotas (key 48), versions 0–1
 //
-// Behaviour: no quotas exist: an empty list, where the filter is one that Kafka would take.
+// Behaviour: Validates the filter as Apache Kafka does and returns an empty list, because quotas
+// are not supported.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -19,7 +20,7 @@ func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuo
 		return resp
 	}
 	const (
-		matchExact   = 0 // the entity of that name
+		matchExact   = 0 // the named entity
 		matchDefault = 1 // the default entity
 		matchAny     = 2
 	)
@@ -30,7 +31,7 @@ func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuo
 			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("a filter component has an empty entity type")
 			return resp
 		case seen[f.EntityType]:
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("the entity type %q stands twice in the filter", f.EntityType)
+			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("duplicate entity type %q in the filter", f.EntityType)
 			return resp
 		case f.EntityType != "user" && f.EntityType != "client-id" && f.EntityType != "ip":
 			resp.ErrorCode, resp.ErrorMessage = int16(moldau.UnsupportedVersion), messagef("unknown entity type %.100q", f.EntityType)
@@ -39,7 +40,7 @@ func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuo
 			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("unknown match type %d", f.MatchType)
 			return resp
 		case (f.MatchType == matchExact) != (f.Match != nil):
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("a name is for match type 0 alone, and needed there")
+			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("a match name is required for match type 0 and not allowed for other types")
 			return resp
 		}
 		seen[f.EntityType] = true

@@ -2,7 +2,8 @@ package api
 
 // DescribeUserScramCredentials (key 50), version 0
 //
-// Behaviour: no credentials exist: an empty list for all users, RESOURCE_NOT_FOUND for one that is named.
+// Behaviour: No SCRAM credentials exist. A request for all users returns an empty list, and a named
+// user returns RESOURCE_NOT_FOUND.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -30,7 +31,7 @@ func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeU
 		r.User = u.Name
 		if counts[u.Name] > 1 {
 			r.ErrorCode = int16(moldau.DuplicateResource)
-			r.ErrorMessage = messagef("the user %.100q stands twice in the request", u.Name)
+			r.ErrorMessage = messagef("duplicate user %.100q in the request", u.Name)
 		} else {
 			r.ErrorCode = int16(moldau.ResourceNotFound)
 			r.ErrorMessage = messagef("the user %.100q has no SCRAM credentials", u.Name)

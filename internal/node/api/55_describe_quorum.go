@@ -2,9 +2,10 @@ package api
 
 // DescribeQuorum (key 55), versions 0–2
 //
-// Behaviour: leader, epoch, high watermark and voters of the metadata quorum. Only partition 0 of __cluster_metadata
-// exists (C-13).
-// Version notes: v1 fetch and caught-up times; v2 directory ids and the nodes' endpoints (KIP-853).
+// Behaviour: Returns the leader, epoch, high watermark and voters of the metadata quorum. Only
+// partition 0 of __cluster_metadata can be described (C-13).
+// Version notes: v1 adds the last fetch and last caught-up timestamps; v2 directory IDs and node
+// endpoints (KIP-853).
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -18,7 +19,7 @@ import (
 func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeQuorumResponse()
 	if !b.allowedCluster(c, access.Describe) {
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("DESCRIBE on the cluster is needed")
+		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("DESCRIBE permission on the cluster is required")
 		return resp
 	}
 	valid, status := namesOnlyMetadataPartition(req), b.Metadata.Quorum()
@@ -32,7 +33,7 @@ func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) 
 			}
 			rejection := kmsg.NewDescribeQuorumResponseTopicPartition()
 			rejection.Partition, rejection.ErrorCode = p.Partition, int16(moldau.UnknownTopicOrPartition)
-			rejection.ErrorMessage = messagef("the one quorum is that of %s, partition 0, to be asked for alone", moldau.MetadataTopic)
+			rejection.ErrorMessage = messagef("the request must name only partition 0 of %s", moldau.MetadataTopic)
 			out.Partitions = append(out.Partitions, rejection)
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -43,7 +44,8 @@ func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) 
 	return resp
 }
 
-// namesOnlyMetadataPartition reports whether the request names partition 0 of the metadata log and nothing else.
+// namesOnlyMetadataPartition reports whether the request names partition 0 of the metadata log and
+// nothing else.
 func namesOnlyMetadataPartition(req *kmsg.DescribeQuorumRequest) bool {
 	if len(req.Topics) != 1 || req.Topics[0].Topic != moldau.MetadataTopic {
 		return false
@@ -77,7 +79,7 @@ func (b *Broker) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quorum
 				node.Listeners = append(node.Listeners, kmsg.DescribeQuorumResponseNodeListener{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
 			}
 		}
-		if reg := im.Broker(v.ID); reg != nil && len(node.Listeners) == 0 { // no listener for controllers: the way that there is
+		if reg := im.Broker(v.ID); reg != nil && len(node.Listeners) == 0 { // no controller listener, so use the broker endpoints
 			for _, e := range reg.Endpoints {
 				node.Listeners = append(node.Listeners, kmsg.DescribeQuorumResponseNodeListener{Name: e.Name, Host: e.Host, Port: e.Port})
 			}

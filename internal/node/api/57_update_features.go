@@ -2,7 +2,8 @@ package api
 
 // UpdateFeatures (key 57), versions 0–2
 //
-// Behaviour: raises or lowers finalized feature levels within what this broker supports (C-20, KIP-584).
+// Behaviour: Upgrades or downgrades finalized feature levels within the range that this broker
+// supports (C-20, KIP-584).
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -18,7 +19,7 @@ import (
 func updateFeatures(b *Broker, c *server.Call, req *kmsg.UpdateFeaturesRequest) server.Pending {
 	if !b.allowedCluster(c, access.Alter) {
 		resp := kmsg.NewPtrUpdateFeaturesResponse()
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("ALTER on the cluster is needed")
+		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("ALTER permission on the cluster is required")
 		return respondNow(resp, c.Version)
 	}
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.UpdateFeaturesResponse, []schema.Record) {

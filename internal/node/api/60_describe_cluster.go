@@ -2,9 +2,9 @@ package api
 
 // DescribeCluster (key 60), versions 0–2
 //
-// Behaviour: cluster id, a broker that takes admin requests, and the endpoints for the listener of the call: those of the
-// brokers, or of the controllers on a listener for controllers.
-// Version notes: v1 endpoint type (KIP-919); v2 fenced brokers (KIP-1073).
+// Behaviour: Returns the cluster ID, a broker that accepts admin requests, and the broker endpoints
+// for the caller's listener. On a controller listener it returns the controller endpoints.
+// Version notes: v1 adds the endpoint type (KIP-919); v2 fenced brokers (KIP-1073).
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -59,8 +59,8 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 	return resp
 }
 
-// controllerNodes is the nodes of the metadata quorum as they are reached on a listener for controllers. Of one node that is
-// this one.
+// controllerNodes returns the endpoints of the metadata quorum on the named controller listener.
+// The quorum currently consists of this node only.
 func (b *Broker) controllerNodes(listener string) []kmsg.DescribeClusterResponseBroker {
 	for _, l := range b.Controllers() {
 		if l.Name == listener {

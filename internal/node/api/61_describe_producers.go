@@ -2,8 +2,9 @@ package api
 
 // DescribeProducers (key 61), version 0
 //
-// Behaviour: the idempotent and transactional producers that a partition remembers (KIP-664, T-14).
-// Differs from Apache: a partition that a request repeats is described once.
+// Behaviour: Returns the idempotent and transactional producers in a partition's producer state
+// (KIP-664, T-14).
+// Differs from Apache: A partition that a request repeats is described once.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -2,9 +2,10 @@ package api
 
 // DescribeTransactions (key 65), version 0
 //
-// Behaviour: the state of transactional ids with their producer and partitions; while markers are being written the partitions
-// that lack one. Topics that the caller may not describe are left out (T-14, KIP-664).
-// Differs from Apache: an id that a request repeats is described once.
+// Behaviour: Returns the state, producer and partitions of transactional IDs. While markers are
+// being written, only the partitions that still lack one are listed. Topics that the caller may not
+// describe are omitted (T-14, KIP-664).
+// Differs from Apache: A transactional ID that a request repeats is described once.
 
 import (
 	"slices"
@@ -23,7 +24,7 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 	req.TransactionalIDs = distinct(req.TransactionalIDs)
 	resp := kmsg.NewPtrDescribeTransactionsResponse()
 	resp.TransactionStates = make([]kmsg.DescribeTransactionsResponseTransactionState, len(req.TransactionalIDs))
-	caller := *c // what is asked of the authorizer after the handler has returned
+	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(req.TransactionalIDs), func(i int, done func()) func() {
 		id, out := req.TransactionalIDs[i], &resp.TransactionStates[i]
 		reject := func(code moldau.Code) {

@@ -2,8 +2,10 @@ package api
 
 // ListTransactions (key 66), versions 0–2
 //
-// Behaviour: the transactional ids that this broker coordinates and the caller may describe, by id (T-14, KIP-664).
-// Version notes: v1 filter by how long a transaction is open (KIP-994); v2 by a regular expression in RE2's syntax (KIP-1152).
+// Behaviour: Lists the transactional IDs that this broker coordinates and the caller may describe,
+// sorted by ID (T-14, KIP-664).
+// Version notes: v1 adds a filter on transaction duration (KIP-994); v2 a filter by regular
+// expression in RE2 syntax (KIP-1152).
 
 import (
 	"cmp"
@@ -27,7 +29,7 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 	led, partitions := b.ledPartitions(moldau.TransactionTopic)
 	lists := make([][]kmsg.ListTransactionsResponseTransactionState, len(led))
 	codes := make([]moldau.Code, len(led))
-	caller := *c // what is asked of the authorizer after the handler has returned
+	caller := *c // copied for authorization after the handler returns
 	q := startFanOut(len(led), func(i int, done func()) func() {
 		return b.Transactions.Do(led[i], coordinator.Command[*txn.Transactions, txn.Record]{
 			Execute: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output { return s.List(now, to, filter) },
@@ -51,7 +53,7 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 			}
 			for _, x := range list {
 				if partitionOf(x.TransactionalID, partitions) != led[i] {
-					continue // as in listGroups
+					continue // stored under an older partition mapping; unreachable
 				}
 				if b.allowed(&caller, access.Describe, access.TransactionalID, x.TransactionalID) {
 					resp.TransactionStates = append(resp.TransactionStates, x)
@@ -71,7 +73,7 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 	})
 }
 
-// transactionFilter reads the filters; states that do not exist are told in the response.
+// transactionFilter converts the request's filters and lists unknown states in resp.
 func transactionFilter(req *kmsg.ListTransactionsRequest, resp *kmsg.ListTransactionsResponse) *txn.Filter {
 	f := &txn.Filter{Producers: req.ProducerIDFilters, MinDuration: -1}
 	if req.Version >= 1 && req.DurationFilterMillis >= 0 {

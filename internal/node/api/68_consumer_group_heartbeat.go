@@ -2,14 +2,17 @@ package api
 
 // ConsumerGroupHeartbeat (key 68), versions 0–1
 //
-// Behaviour: a member of a group of consumers joins, says what it has, hears what it is to have, or leaves (KIP-848, G-20 to G-26).
-// What a member leaves out is as it said before. Where group.coordinator.rebalance.protocols has no consumer, the answer is
-// UNSUPPORTED_VERSION. A classic group whose members are consumers becomes a group of consumers (G-29).
-// Version notes: v1 members bring an id of their own (KIP-1082), and may subscribe by a regular expression.
-// Differs from Apache: who waits for partitions, or for others to give them up, is asked to come again soon, not after the
-// heartbeat interval. A new expression is resolved in the same heartbeat, unless matching takes
-// longer than 100 ms; then it is resolved in the background. New topics are found after a second,
-// not after ten. A static member that was fenced may join again as itself.
+// Behaviour: A consumer group member uses this request to join, report the partitions it owns,
+// receive its assignment and leave (KIP-848, G-20 to G-26). Omitted fields keep their previous
+// values. If group.coordinator.rebalance.protocols does not include consumer, the response is
+// UNSUPPORTED_VERSION. A classic group whose members are consumers is converted to a consumer group
+// (G-29).
+// Version notes: Since v1 members generate their own IDs (KIP-1082) and may subscribe with a
+// regular expression.
+// Differs from Apache: A member that is waiting for partitions, or for other members to revoke
+// them, receives a shorter heartbeat interval. A new regular expression is resolved in the same
+// heartbeat, or in the background if matching takes longer than 100 ms. New matching topics are
+// found after one second instead of ten. A fenced static member may rejoin with the same identity.
 
 import (
 	"slices"
@@ -30,7 +33,7 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 		return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: int16(code)}
 	}
 	if !b.Config.Broker.Groups.Consumers.Enabled {
-		resp, message := reject(moldau.UnsupportedVersion), "the consumer protocol is turned off here: group.coordinator.rebalance.protocols does not list it"
+		resp, message := reject(moldau.UnsupportedVersion), "the consumer protocol is disabled: group.coordinator.rebalance.protocols does not list it"
 		resp.ErrorMessage = &message
 		return respondNow(resp, c.Version)
 	}
@@ -47,7 +50,7 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 		resp.ErrorMessage = &message
 		return respondNow(resp, c.Version)
 	}
-	caller := *c // what is asked of the authorizer after the handler has returned
+	caller := *c // copied for authorization after the handler returns
 	beat := &group.Heartbeat{
 		Request: req, Client: clientOf(c), NewMemberID: b.NewUUID().String(),
 		CanDescribe: func(topic string) bool { return b.allowedTopic(&caller, access.Describe, topic) },
@@ -72,7 +75,8 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 	})
 }
 
-// validateConsumerHeartbeat says what is wrong with a request, whatever the state of its group (G-20).
+// validateConsumerHeartbeat performs the checks that do not depend on group state. It returns an
+// error code and a message (G-20).
 func validateConsumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignors []string) (moldau.Code, string) {
 	empty := func(s *string) bool { return s != nil && *s == "" }
 	switch {
@@ -81,21 +85,21 @@ func validateConsumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignor
 	case req.Group == "":
 		return moldau.InvalidRequest, "the group id is empty"
 	case empty(req.InstanceID):
-		return moldau.InvalidRequest, "the instance id is empty; leave it out for a dynamic member"
+		return moldau.InvalidRequest, "the instance id is empty; omit it for a dynamic member"
 	case empty(req.RackID):
-		return moldau.InvalidRequest, "the rack id is empty; leave it out where there is none"
+		return moldau.InvalidRequest, "the rack id is empty; omit it if the member has no rack"
 	case req.MemberEpoch == group.StaticLeaveEpoch && req.InstanceID == nil:
-		return moldau.InvalidRequest, "only a static member leaves for a while: the instance id is missing"
+		return moldau.InvalidRequest, "the instance id is required to leave temporarily as a static member"
 	case req.MemberEpoch < group.StaticLeaveEpoch:
 		return moldau.InvalidRequest, "the member epoch is invalid"
 	case req.MemberEpoch == group.JoinEpoch && req.RebalanceTimeoutMillis == -1:
-		return moldau.InvalidRequest, "a member that joins says its rebalance time-out"
+		return moldau.InvalidRequest, "the rebalance timeout is required when joining"
 	case req.MemberEpoch == group.JoinEpoch && (req.Topics == nil || len(req.Topics) > 0):
-		return moldau.InvalidRequest, "a member that joins has no partitions, and says so"
+		return moldau.InvalidRequest, "the owned partitions must be an empty list when joining"
 	case req.MemberEpoch == group.JoinEpoch && req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil:
-		return moldau.InvalidRequest, "a member that joins says to what it subscribes"
+		return moldau.InvalidRequest, "subscribed topic names or a regular expression are required when joining"
 	case req.ServerAssignor != nil && !slices.Contains(assignors, *req.ServerAssignor):
-		return moldau.UnsupportedAssignor, "there is no such assignor; on offer are " + strings.Join(assignors, ", ")
+		return moldau.UnsupportedAssignor, "unsupported assignor; the supported assignors are " + strings.Join(assignors, ", ")
 	}
 	return moldau.None, ""
 }

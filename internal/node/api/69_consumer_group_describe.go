@@ -2,9 +2,10 @@ package api
 
 // ConsumerGroupDescribe (key 69), versions 0–1
 //
-// Behaviour: groups of consumers with their members: what each has, and what it is to have (G-30). A classic group is not found.
-// Version notes: v1 tells which protocol a member speaks.
-// Differs from Apache: a group that a request repeats is described once.
+// Behaviour: Describes consumer groups with each member's current and target assignment (G-30). A
+// classic group is reported as not found.
+// Version notes: v1 adds the protocol that each member uses.
+// Differs from Apache: A group that a request repeats is described once.
 
 import (
 	"time"
@@ -22,7 +23,7 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 	req.Groups = distinct(req.Groups)
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
 	resp.Groups = make([]kmsg.ConsumerGroupDescribeResponseGroup, len(req.Groups))
-	caller := *c // what is asked of the authorizer after the handler has returned
+	caller := *c // copied for authorization after the handler returns
 	operations := int32(operationsOmitted)
 	if req.IncludeAuthorizedOperations {
 		operations = access.Operations(access.Group)
@@ -59,7 +60,8 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 	}).respond(c, func() kmsg.Response { return resp })
 }
 
-// redactUnauthorizedGroup tells nothing of the members of a group where the caller may not be told of all their topics.
+// redactUnauthorizedGroup replaces the group's members with TOPIC_AUTHORIZATION_FAILED if the
+// caller may not describe one of their assigned topics.
 func (b *Broker) redactUnauthorizedGroup(c *server.Call, g *kmsg.ConsumerGroupDescribeResponseGroup) {
 	for _, m := range g.Members {
 		for _, topics := range [][]kmsg.AssignmentTopicPartition{m.Assignment.TopicPartitions, m.TargetAssignment.TopicPartitions} {

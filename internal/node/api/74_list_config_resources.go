@@ -2,7 +2,8 @@ package api
 
 // ListConfigResources (key 74), versions 0–1
 //
-// Behaviour: the resources that can be configured. Version 0 is Kafka's ListClientMetricsResources (KIP-1142).
+// Behaviour: Lists the resources that have configs. Version 0 is Kafka's ListClientMetricsResources
+// (KIP-1142).
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -2,8 +2,9 @@ package api
 
 // DescribeTopicPartitions (key 75), version 0
 //
-// Behaviour: topics sorted by name, page by page: at most min(limit of the request, max.request.partition.size.limit)
-// partitions, and a cursor where there is more (KIP-966).
+// Behaviour: Describes topics in name order, one page at a time. The number of partitions in a page
+// is limited by both the request and max.request.partition.size.limit. If more remain, the response
+// includes a cursor (KIP-966).
 
 import (
 	"iter"
@@ -42,8 +43,8 @@ func describeTopicPartitions(b *Broker, c *server.Call, req *kmsg.DescribeTopicP
 	return resp
 }
 
-// hasValidCursor reports whether the cursor is one that an answer to this request can have given: on one of its topics, where it
-// names any.
+// hasValidCursor reports whether the cursor has a non-negative partition and, if the request lists
+// topics, names one of them.
 func hasValidCursor(req *kmsg.DescribeTopicPartitionsRequest) bool {
 	return req.Cursor.Partition >= 0 && (len(req.Topics) == 0 ||
 		slices.ContainsFunc(req.Topics, func(t kmsg.DescribeTopicPartitionsRequestTopic) bool { return t.Topic == req.Cursor.Topic }))
@@ -59,7 +60,8 @@ func invalidCursorResponse(req *kmsg.DescribeTopicPartitionsRequest) *kmsg.Descr
 	return resp
 }
 
-// pagedTopics yields the names asked for from a name on, sorted: all that the caller may see where none is given.
+// pagedTopics yields the requested topic names in order, starting at from. If the request lists no
+// topics, it yields all that the caller may describe.
 func (b *Broker) pagedTopics(c *server.Call, im *metadata.Image, req *kmsg.DescribeTopicPartitionsRequest, from string) iter.Seq[string] {
 	if len(req.Topics) == 0 {
 		return func(yield func(string) bool) {
@@ -79,7 +81,7 @@ func (b *Broker) pagedTopics(c *server.Call, im *metadata.Image, req *kmsg.Descr
 	return slices.Values(sortedNames(names))
 }
 
-// topicPage fills one response.
+// topicPage builds one page of a DescribeTopicPartitions response.
 type topicPage struct {
 	b         *Broker
 	c         *server.Call
@@ -88,7 +90,8 @@ type topicPage struct {
 	remaining int
 }
 
-// add adds a topic from one of its partitions on; it reports false once the page is full and the cursor is set.
+// add adds a topic's partitions, beginning at start. If the page is full, it sets the cursor and
+// returns false.
 func (p *topicPage) add(name string, start int32) bool {
 	if p.remaining == 0 {
 		p.setCursor(name, start)
@@ -138,7 +141,7 @@ func (p *topicPage) describe(index int32, state *metadata.Partition) kmsg.Descri
 	}
 }
 
-// sortedNames returns the names once each, sorted.
+// sortedNames returns a sorted copy of names without duplicates.
 func sortedNames(names []string) []string {
 	names = slices.Clone(names)
 	slices.SortFunc(names, strings.Compare)

@@ -10,8 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// requiredPermissions is what each route must ask the authorizer for, from the table in section 7.3 of the contract. A route without a
-// row fails the test.
+// requiredPermissions lists the actions that each route must authorize. A route without an entry
+// fails the test.
 var requiredPermissions = map[wire.Key]struct {
 	request func() kmsg.Request
 	actions []access.Action
@@ -223,8 +223,8 @@ func clusterAction(op access.Operation) []access.Action {
 	return []access.Action{{Operation: op, Resource: access.Cluster, Name: access.ClusterName}}
 }
 
-// TestEveryRouteAuthorizes denies everything and sees that each route asked for what the contract says, in its lowest and
-// its highest version, and that nothing was changed.
+// TestEveryRouteAuthorizes denies everything and checks that each route, in its lowest and highest
+// version, requests the required permissions and changes nothing.
 func TestEveryRouteAuthorizes(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
@@ -233,12 +233,12 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 	for _, r := range Routes() {
 		need, ok := requiredPermissions[r.Key]
 		if !ok {
-			t.Errorf("%s has no row in the table of rights", r.Key)
+			t.Errorf("%s has no entry in requiredPermissions", r.Key)
 			continue
 		}
 		for _, version := range []int16{r.ServedFrom, min(r.Advertised.Max, 12)} {
 			required := need
-			if r.Key == wire.AddPartitionsToTxn && version >= 4 { // these are for brokers
+			if r.Key == wire.AddPartitionsToTxn && version >= 4 { // these versions are for brokers
 				required.actions = clusterAction(access.ClusterAction)
 			}
 			h.auth.drain()
@@ -252,24 +252,24 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 			for _, want := range required.actions {
 				want.Principal, want.Host, want.Listener = "User:ANONYMOUS", "127.0.0.1", "PLAINTEXT"
 				if !slices.Contains(checked, want) {
-					t.Errorf("%s v%d did not ask for %+v, but for %+v", r.Key, version, want, checked)
+					t.Errorf("%s v%d did not authorize %+v; it authorized %+v", r.Key, version, want, checked)
 				}
 			}
 			if len(required.actions) == 0 && len(checked) > 0 {
-				t.Errorf("%s v%d needs no right and asked for %+v", r.Key, version, checked)
+				t.Errorf("%s v%d requires no permission but authorized %+v", r.Key, version, checked)
 			}
 		}
 	}
 	if h.Image().Offset() != before.Offset() {
-		// Commands of refused requests may be committed empty, but must not change anything.
+		// A rejected request may commit an empty command, but must not change the metadata.
 		if h.Image().TopicCount() != 1 || h.Image().NextProducerID() != before.NextProducerID() {
-			t.Error("a refused request changed the metadata")
+			t.Error("a rejected request changed the metadata")
 		}
 	}
 }
 
-// TestRoutesMatchKafka checks that each route advertises the versions of Apache Kafka and,
-// except for Fetch, the older ones that Kafka 4.0 removed.
+// TestRoutesMatchKafka checks that each route advertises the versions of Apache Kafka and, except
+// for Fetch, the older ones that Kafka 4.0 removed.
 func TestRoutesMatchKafka(t *testing.T) {
 	last := wire.Key(-1)
 	for _, r := range Routes() {

@@ -1,7 +1,14 @@
-// Package api holds the request handlers of a broker, a file per key, named by the key's number.
+// Package api implements the broker's Kafka request handlers. Each API key has one file, whose name
+// starts with the key's number. The routing table in routes.go lists the supported keys and
+// versions.
 //
-// A handler decodes its request, authorizes it, resolves names against one Image, asks partitions or the controller,
-// and turns what they answer into the protocol's words. routes.go is the table of contents.
+// A handler decodes its request, authorizes it, resolves topic names against an immutable metadata
+// image, calls the partitions, a coordinator or the controller, and encodes the result. It returns
+// a server.Pending, which is either a complete response or one that the server waits for. The
+// server reuses the server.Call and releases the request frame after the handler returns, so a
+// handler that responds later copies the data that it still needs.
+//
+// The comment at the top of each handler file is the source of docs/ref/protocol.md.
 package api
 
 import (
@@ -29,37 +36,38 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Metadata is the cluster's metadata as a handler meets it.
+// Metadata gives handlers access to the cluster metadata and the controller.
 type Metadata interface {
-	// Image is the newest committed metadata that this broker has applied.
+	// Image returns the latest committed metadata that this broker has applied.
 	Image() *metadata.Image
-	// Change has the controller decide a command against its newest state. done is called once what was decided is
-	// committed and applied here, or with an error; it does not block.
+	// Change runs decide on the controller's latest state and proposes the records that it returns.
+	// It does not block. done is called once the records are committed and applied on this broker,
+	// or with an error.
 	Change(decide func(head *metadata.Image) []schema.Record, done func(error))
-	// Quorum is the state of the metadata quorum.
+	// Quorum returns the status of the metadata quorum.
 	Quorum() quorum.Status
 }
 
 // LogDir is one of the broker's log directories.
 type LogDir struct {
 	Path        string
-	Total, Free int64 // bytes of its volume; -1 where that cannot be told
+	Total, Free int64 // bytes of the volume; -1 if unknown
 	Failure     error
-	Futures     []FutureReplica // in the making here
+	Futures     []FutureReplica // replicas being moved into this directory
 }
 
 // FutureReplica is a copy of a replica that is being moved to a log directory.
 type FutureReplica struct {
 	Partition moldau.TopicPartition
-	Size, Lag int64 // bytes that it has, records that it lacks
+	Size, Lag int64 // bytes copied; records left to copy
 }
 
-// Config is what the handlers know of the broker's settings.
+// Config is the part of the broker config that handlers use.
 type Config struct {
 	ClusterID             string
 	Self                  moldau.BrokerID
-	Broker                *config.Broker    // all of the broker's settings
-	Static                map[string]string // those that were given, under Kafka's names
+	Broker                *config.Broker    // the complete broker config
+	Static                map[string]string // explicitly set properties, by Kafka config name
 	AutoCreateTopics      bool
 	FetchMaxBytes         int
 	FetchSessions         int
@@ -67,7 +75,7 @@ type Config struct {
 	RequestTimeout        time.Duration
 }
 
-// Options are the parts of a Broker.
+// Options holds the dependencies of a Broker.
 type Options struct {
 	Env        env.Env
 	Logger     *slog.Logger
@@ -75,21 +83,22 @@ type Options struct {
 	Metadata   Metadata
 	Partitions *partition.Table
 	Groups     *GroupCoordinator
-	// Transactions does its effects by WriteMarkers.
+	// Transactions is the transaction coordinator, which writes its markers with WriteMarkers.
 	Transactions *TransactionCoordinator
 	Authorizer   access.Authorizer
 	LogDirs      func() []LogDir
-	// Controllers is where this node serves the controller's keys; empty where no listener does.
+	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
-	// MoveReplica has the log of a partition moved to another log directory, and returns before that is done. The directory is looked
-	// at first, also for a partition that there is not (nil).
+	// MoveReplica starts moving a partition's log to another log directory and does not wait for
+	// the move. p is nil for an unknown partition; the directory is validated first even then.
 	MoveReplica func(p *partition.Partition, dir string) moldau.Code
-	// SaveLogStarts makes the starts of logs durable that DeleteRecords has moved, and returns the directories where it cannot.
+	// SaveLogStarts checkpoints the log start offsets that DeleteRecords has advanced. It returns
+	// the error of each log directory in which that failed.
 	SaveLogStarts func() map[*partition.Directory]error
 	NewUUID       func() moldau.UUID
 }
 
-// Broker answers requests. It is a server.Router.
+// Broker handles Kafka requests. It implements server.Router.
 type Broker struct {
 	Options
 	routes         []Route
@@ -105,7 +114,7 @@ type Broker struct {
 	resolutions *regexResolutions
 }
 
-// New returns a Broker.
+// New returns a Broker that serves every route in the routing table.
 func New(opt Options) *Broker {
 	b := &Broker{Options: opt, markers: newMarkerBarrier()}
 	b.regexes, b.resolutions = newRegexLanes(opt.Env.Clock), newRegexResolutions()
@@ -114,7 +123,7 @@ func New(opt Options) *Broker {
 	return b
 }
 
-// allowed asks the authorizer whether the caller may do something (S-32).
+// allowed reports whether the caller is authorized to perform op on the named resource (S-32).
 func (b *Broker) allowed(c *server.Call, op access.Operation, r access.Resource, name string) bool {
 	return b.Authorizer.Allowed(access.Action{
 		Principal: c.Principal, Host: c.Remote, Listener: c.Listener.Name, Operation: op, Resource: r, Name: name,
@@ -129,15 +138,16 @@ func (b *Broker) allowedTopic(c *server.Call, op access.Operation, topic string)
 	return b.allowed(c, op, access.Topic, topic)
 }
 
-// handler is a handler of a route.
+// handler processes one request and returns its pending response.
 type handler func(*Broker, *server.Call) server.Pending
 
-// syncHandler decodes the request for a handler that answers it at once.
+// syncHandler adapts a function that takes a decoded request and returns a complete response.
 func syncHandler[Q kmsg.Request](h func(*Broker, *server.Call, Q) kmsg.Response) handler {
 	return asyncHandler(func(b *Broker, c *server.Call, req Q) server.Pending { return respondNow(h(b, c, req), c.Version) })
 }
 
-// asyncHandler decodes the request for a handler that may answer later.
+// asyncHandler adapts a function that takes a decoded request and may respond later. A malformed
+// request closes the connection.
 func asyncHandler[Q kmsg.Request](h func(*Broker, *server.Call, Q) server.Pending) handler {
 	return func(b *Broker, c *server.Call) server.Pending {
 		req, err := wire.Decode(c.Key, c.Version, c.Body, decodeBudget(len(c.Body)))
@@ -153,20 +163,21 @@ func asyncHandler[Q kmsg.Request](h func(*Broker, *server.Call, Q) server.Pendin
 // a list in any request of up to 100 KiB.
 func decodeBudget(n int) int64 { return 8<<20 + 16*int64(n) }
 
-// respondNow is a response that is complete.
+// respondNow returns resp as a complete response, encoded in the given version.
 func respondNow(resp kmsg.Response, version int16) server.Pending {
 	resp.SetVersion(version)
 	return server.Now(func(r *server.Reply) { encodeResponse(r, resp) })
 }
 
-// encodeResponse writes a response and counts the codes that it tells.
+// encodeResponse appends resp to the reply and records its error codes for metrics.
 func encodeResponse(r *server.Reply, resp kmsg.Response) {
 	r.Buf = resp.AppendTo(r.Buf)
 	forEachErrorCode(resp, r.Outcome)
 }
 
-// markResponseFailed makes every success that a response of a change tells a refusal, since the change has not been made. A response that
-// only looks, and would have made something on the way, stays as it is.
+// markResponseFailed replaces every success code in resp with KAFKA_STORAGE_ERROR, because the
+// metadata change was not written. Metadata and FindCoordinator responses are left unchanged: those
+// requests create topics only as a side effect.
 func markResponseFailed(resp kmsg.Response, cause error) {
 	switch resp.(type) {
 	case *lazyMetadataResponse, *kmsg.FindCoordinatorResponse:
@@ -175,6 +186,7 @@ func markResponseFailed(resp kmsg.Response, cause error) {
 	}
 }
 
+// markStructFailed applies markResponseFailed to one struct and, recursively, to its lists.
 func markStructFailed(v reflect.Value, reason string) {
 	code, message := v.FieldByName("ErrorCode"), v.FieldByName("ErrorMessage")
 	if code.IsValid() && code.Int() == 0 {
@@ -192,13 +204,14 @@ func markStructFailed(v reflect.Value, reason string) {
 	}
 }
 
-// changeMetadata has the controller run a command and answers with its response once that is committed.
+// changeMetadata runs a command on the controller and sends the command's response once its records
+// are committed.
 func changeMetadata[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record)) server.Pending {
 	return changeMetadataThen(b, c, command, nil)
 }
 
-// changeMetadataThen is change with something to wait for after the commit; then gets the response, and a channel that is closed
-// where nobody waits for it any more.
+// changeMetadataThen is like changeMetadata, but calls afterCommit between the commit and the
+// response. afterCommit may block; its channel is closed when the connection closes.
 func changeMetadataThen[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record), afterCommit func(R, <-chan struct{})) server.Pending {
 	var resp R
 	var failure error
@@ -213,12 +226,12 @@ func changeMetadataThen[R kmsg.Response](b *Broker, c *server.Call, command func
 	})
 	write := func(r *server.Reply) {
 		if errors.Is(failure, quorum.ErrNoSpace) && !errors.Is(failure, quorum.ErrUnknownOutcome) {
-			resp, _ = command(b.Metadata.Image()) // what it would have been
+			resp, _ = command(b.Metadata.Image()) // rebuild the response and discard the records
 			markResponseFailed(resp, failure)
 			failure = nil
 		}
 		if failure != nil {
-			r.Fail(fmt.Errorf("the metadata quorum did not take the request: %w", failure))
+			r.Fail(fmt.Errorf("metadata change failed: %w", failure))
 			return
 		}
 		resp.SetVersion(version)
@@ -239,7 +252,8 @@ func changeMetadataThen[R kmsg.Response](b *Broker, c *server.Call, command func
 	}, write, nil)
 }
 
-// changeMetadataSync is change for a caller that needs the outcome before it goes on; it waits for the commit.
+// changeMetadataSync runs a command on the controller and blocks until its records are committed.
+// It returns net.ErrClosed if closed is closed first.
 func (b *Broker) changeMetadataSync(closed <-chan struct{}, command func(head *metadata.Image) []schema.Record) error {
 	done := make(chan error, 1)
 	b.Metadata.Change(command, func(err error) { done <- err })
@@ -251,8 +265,9 @@ func (b *Broker) changeMetadataSync(closed <-chan struct{}, command func(head *m
 	}
 }
 
-// awaitLogsLoaded waits until the logs of topics that were just made are open, so that who is told of a topic can use it. It
-// gives up at the deadline: requests for the partitions wait for themselves then.
+// awaitLogsLoaded waits until the logs of newly created topics are open, so that a client can use a
+// topic as soon as it receives the response. It gives up at the deadline; later requests for those
+// partitions then wait individually.
 func (b *Broker) awaitLogsLoaded(topics []string, deadline time.Time, closed <-chan struct{}) {
 	im := b.Metadata.Image()
 	timer := b.Env.Clock.NewTimer(deadline.Sub(b.Env.Clock.Now()))
@@ -278,10 +293,10 @@ func (b *Broker) awaitLogsLoaded(topics []string, deadline time.Time, closed <-c
 	}
 }
 
-// maxNewLogWait bounds how long the answer to a change waits for the logs that it made necessary.
+// maxNewLogWait limits how long a response waits for the logs of new partitions to open.
 const maxNewLogWait = 10 * time.Second
 
-// controllerEnv is what the controller's functions need to know of this broker.
+// controllerEnv returns the environment for a controller command, with a new random seed.
 func (b *Broker) controllerEnv() controller.Env {
 	var seed [8]byte
 	b.Env.Rand(seed[:])
@@ -291,8 +306,8 @@ func (b *Broker) controllerEnv() controller.Env {
 	}
 }
 
-// leaderPartition finds the partition that a request names in im: the replica on this broker, or why there is none. The topic
-// may be nil.
+// leaderPartition returns the local replica of a partition that this broker leads. Otherwise it
+// returns UNKNOWN_TOPIC_OR_PARTITION or NOT_LEADER_OR_FOLLOWER. topic may be nil.
 func (b *Broker) leaderPartition(topic *metadata.Topic, index int32) (*partition.Partition, moldau.Code) {
 	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
 		return nil, moldau.UnknownTopicOrPartition
@@ -304,12 +319,14 @@ func (b *Broker) leaderPartition(topic *metadata.Topic, index int32) (*partition
 	return p, moldau.None
 }
 
-// awaitLoaded waits until the partition's log was opened, at most until the deadline, and reports whether it was.
+// awaitLoaded waits until the partition has finished loading its log. It returns false if the
+// deadline passes or the connection closes first.
 func (b *Broker) awaitLoaded(c *server.Call, p *partition.Partition, deadline time.Time) bool {
 	return !p.Loading() || b.awaitSignal(c, p.Loaded(), deadline)
 }
 
-// awaitSignal waits until the channel is closed, at most until the deadline, and reports whether it was.
+// awaitSignal waits until signal is closed. It returns false if the deadline passes or the
+// connection closes first.
 func (b *Broker) awaitSignal(c *server.Call, signal <-chan struct{}, deadline time.Time) bool {
 	select {
 	case <-signal:
@@ -328,7 +345,7 @@ func (b *Broker) awaitSignal(c *server.Call, signal <-chan struct{}, deadline ti
 	}
 }
 
-// messagef is a message for a nullable field.
+// messagef formats a message for a nullable string field.
 func messagef(format string, args ...any) *string {
 	s := fmt.Sprintf(format, args...)
 	return &s

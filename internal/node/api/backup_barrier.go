@@ -14,14 +14,18 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-// maxBarrierWait is how long a cut waits for markers that are under way, and so how long it holds others back.
+// maxBarrierWait limits how long a backup waits for in-flight transaction markers, and therefore
+// how long it delays new ones.
 const maxBarrierWait = time.Second
 
-// backupOffsets returns the high watermarks that a backup asks for, such that no transaction is committed below some of them and not below the
-// others (ADR 0021); nil for other requests. whole is false where markers under way did not end in time, so that one may be.
+// backupOffsets returns a consistent set of high watermarks for a backup's ListOffsets request: no
+// transaction is committed below the offsets of some partitions but not of others (ADR 0021). It
+// returns nil for any other request. consistent is false if in-flight markers did not complete in
+// time, in which case the offsets may split a transaction.
 //
-// Appends go on meanwhile, so the order matters: transactions first, then the offsets of groups, then the rest. Whatever a record refers to is
-// then below its own end.
+// Appends continue while the offsets are read, so the order matters: __transaction_state first,
+// then __consumer_offsets, then all other topics. Any data that an included record refers to is
+// then included too.
 func (b *Broker) backupOffsets(c *server.Call, im *metadata.Image, req *kmsg.ListOffsetsRequest, deadline time.Time) (ends map[*partition.Partition]moldau.Offset, consistent bool) {
 	if c.ClientID != moldau.BackupClientID || req.IsolationLevel != 0 || !b.allowedTopic(c, access.Describe, moldau.TransactionTopic) {
 		return nil, true
@@ -31,7 +35,7 @@ func (b *Broker) backupOffsets(c *server.Call, im *metadata.Image, req *kmsg.Lis
 		for _, rp := range t.Partitions {
 			switch p, code := b.leaderPartition(im.Topic(t.Topic), rp.Partition); {
 			case code != moldau.None || rp.Timestamp != latestTimestamp:
-			case !b.awaitLoaded(c, p, deadline): // it is answered with an error
+			case !b.awaitLoaded(c, p, deadline): // ListOffsets returns an error for it
 			case t.Topic == moldau.TransactionTopic:
 				transactions = append(transactions, p)
 			case t.Topic == moldau.OffsetsTopic:
@@ -57,20 +61,22 @@ func (b *Broker) backupOffsets(c *server.Call, im *metadata.Image, req *kmsg.Lis
 	return ends, len(transactions) == 0
 }
 
-// markerBarrier makes moments at which no transaction's markers are under way. Those who write markers never block at it.
+// markerBarrier lets a backup read offsets while no transaction markers are in flight. Marker
+// writers never block: while the barrier is closed, their writes are queued.
 type markerBarrier struct {
-	closer chan struct{} // taken by who shuts the gate: one at a time, so that it opens between two
+	closer chan struct{} // semaphore; queued writes run between two holders
 	mu     struct {
 		sync.Mutex
 		inFlight int
-		drained  chan struct{} // not nil while the gate is shut; closed once nobody is inside
-		queued   []func()      // one for each transactional id at most
+		drained  chan struct{} // non-nil while the barrier is closed; closed when inFlight is 0
+		queued   []func()      // at most one per transactional ID
 	}
 }
 
 func newMarkerBarrier() *markerBarrier { return &markerBarrier{closer: make(chan struct{}, 1)} }
 
-// enter calls write, at once or when the gate opens. Each is followed by a leave.
+// enter calls write immediately, or queues it until the barrier opens. The caller must call leave
+// once the write is complete.
 func (g *markerBarrier) enter(write func()) {
 	g.mu.Lock()
 	if g.mu.drained != nil {
@@ -91,7 +97,8 @@ func (g *markerBarrier) leave() {
 	}
 }
 
-// runExclusive calls read while nobody is inside, and reports whether it came to that before the time-out.
+// runExclusive closes the barrier, waits for in-flight writes, calls read and reopens the barrier.
+// If timeout fires first, it returns false without calling read.
 func (g *markerBarrier) runExclusive(timeout <-chan time.Time, read func()) bool {
 	select {
 	case g.closer <- struct{}{}:
@@ -108,6 +115,7 @@ func (g *markerBarrier) runExclusive(timeout <-chan time.Time, read func()) bool
 	}
 }
 
+// block closes the barrier and returns a channel that is closed once no write is in flight.
 func (g *markerBarrier) block() (drained <-chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -118,6 +126,7 @@ func (g *markerBarrier) block() (drained <-chan struct{}) {
 	return g.mu.drained
 }
 
+// unblock opens the barrier and starts the queued writes.
 func (g *markerBarrier) unblock() {
 	g.mu.Lock()
 	queued := g.mu.queued

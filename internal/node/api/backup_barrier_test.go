@@ -10,17 +10,17 @@ func TestMarkerBarrierDefersWrites(t *testing.T) {
 	write := func() { written++ }
 	ok := g.runExclusive(nil, func() {
 		if g.enter(write); written != 0 {
-			t.Error("a marker was written during the cut")
+			t.Error("a marker was written while the barrier was closed")
 		}
 	})
 	if !ok || written != 1 {
-		t.Fatalf("cut: %t, and %d written after it", ok, written)
+		t.Fatalf("runExclusive returned %t, and %d markers were written afterwards", ok, written)
 	}
 	if g.runExclusive(time.After(time.Millisecond), func() {}) {
-		t.Error("a cut was taken while markers were under way")
+		t.Error("offsets were read while markers were in flight")
 	}
 	if g.enter(write); written != 2 {
-		t.Error("the gate stays shut after a time-out")
+		t.Error("the barrier stayed closed after a timeout")
 	}
 	g.leave()
 	empty := g.block()

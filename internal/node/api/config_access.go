@@ -9,7 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// authorizeConfig is the code with which an operation on a resource's configuration is refused, or None (7.3).
+// authorizeConfig returns the authorization error for op on a resource's config, or None.
 func (b *Broker) authorizeConfig(c *server.Call, op access.Operation, t schema.ResourceType, name string) moldau.Code {
 	switch t {
 	case schema.TopicResource:
@@ -28,17 +28,18 @@ func (b *Broker) authorizeConfig(c *server.Call, op access.Operation, t schema.R
 	return moldau.None
 }
 
-// checkAlterConfig is the answer for a resource that the caller may not alter, and for the levels of loggers, which are not
-// records; nil where the controller is to decide.
+// checkAlterConfig returns an error result if the caller may not alter the resource, or if the
+// resource is a broker logger, whose level is not stored in the metadata log. It returns nil if the
+// controller should process the resource.
 func (b *Broker) checkAlterConfig(c *server.Call, t kmsg.ConfigResourceType, name string) *kmsg.AlterConfigsResponseResource {
 	out := kmsg.NewAlterConfigsResponseResource()
 	out.ResourceType, out.ResourceName = t, name
 	code := b.authorizeConfig(c, access.AlterConfigs, schema.ResourceType(t), name)
 	switch {
 	case code != moldau.None:
-		out.ErrorMessage = messagef("ALTER_CONFIGS is needed")
+		out.ErrorMessage = messagef("ALTER_CONFIGS permission is required")
 	case schema.ResourceType(t) == schema.BrokerLoggerResource:
-		code, out.ErrorMessage = moldau.InvalidRequest, messagef("there are no loggers by name; set moldau.log.level and restart the broker")
+		code, out.ErrorMessage = moldau.InvalidRequest, messagef("named loggers are not supported; set moldau.log.level and restart the broker")
 	default:
 		return nil
 	}

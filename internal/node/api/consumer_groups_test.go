@@ -10,7 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 )
 
-// consumerHeartbeat sends a ConsumerGroupHeartbeat; change says what it has besides group, member and epoch.
+// consumerHeartbeat sends a ConsumerGroupHeartbeat. modify sets any further fields of the request.
 func (h *harness) consumerHeartbeat(id, member string, epoch int32, modify func(*kmsg.ConsumerGroupHeartbeatRequest)) *kmsg.ConsumerGroupHeartbeatResponse {
 	h.t.Helper()
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
@@ -24,7 +24,7 @@ func (h *harness) consumerHeartbeat(id, member string, epoch int32, modify func(
 	return retry(h, req, 1, func(r *kmsg.ConsumerGroupHeartbeatResponse) int16 { return r.ErrorCode })
 }
 
-// TestConsumerGroup goes through the life of a group of consumers as a client sees it (G-20, G-27, G-30).
+// TestConsumerGroup runs the lifecycle of a consumer group as a client sees it (G-20, G-27, G-30).
 func TestConsumerGroup(t *testing.T) {
 	h := newHarness(t)
 	topic := h.createTopic("t", 2)
@@ -54,14 +54,14 @@ func TestConsumerGroup(t *testing.T) {
 		t.Errorf("describe: %+v", g)
 	}
 	if codes := []int16{described.Groups[1].ErrorCode, described.Groups[2].ErrorCode}; !slices.Equal(codes, []int16{int16(moldau.GroupIDNotFound), int16(moldau.InvalidGroupID)}) {
-		t.Errorf("describe what is not there: %v", codes)
+		t.Errorf("describe an unknown group: %v", codes)
 	}
 	if r := h.consumerHeartbeat("g", "m", -1, nil); r.ErrorCode != 0 || r.MemberEpoch != -1 {
 		t.Errorf("leave: %+v", r)
 	}
 }
 
-// TestConsumerHeartbeatValidation sends heartbeats that no group would take (G-20).
+// TestConsumerHeartbeatValidation sends invalid heartbeats and checks their error codes (G-20).
 func TestConsumerHeartbeatValidation(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")
@@ -77,10 +77,10 @@ func TestConsumerHeartbeatValidation(t *testing.T) {
 		{"no group id", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.Group = "" }, moldau.InvalidRequest},
 		{"empty instance", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID = &empty }, moldau.InvalidRequest},
 		{"empty rack", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RackID = &empty }, moldau.InvalidRequest},
-		{"a dynamic member that leaves for a while", "m", -2, nil, moldau.InvalidRequest},
+		{"temporary leave by a dynamic member", "m", -2, nil, moldau.InvalidRequest},
 		{"no epoch", "m", -3, nil, moldau.InvalidRequest},
-		{"no rebalance time-out", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RebalanceTimeoutMillis = -1 }, moldau.InvalidRequest},
-		{"partitions at the start", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
+		{"no rebalance timeout", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RebalanceTimeoutMillis = -1 }, moldau.InvalidRequest},
+		{"owned partitions when joining", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 			r.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{{Partitions: []int32{1}}}
 		}, moldau.InvalidRequest},
 		{"no subscription", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = nil }, moldau.InvalidRequest},
@@ -94,11 +94,12 @@ func TestConsumerHeartbeatValidation(t *testing.T) {
 	}
 	h.auth.deny = func(a access.Action) bool { return a.Name == "t" }
 	if r := h.consumerHeartbeat("g", "m", 0, nil); moldau.Code(r.ErrorCode) != moldau.TopicAuthorizationFailed {
-		t.Errorf("a topic that may not be told of: %v", moldau.Code(r.ErrorCode))
+		t.Errorf("unauthorized topic: %v", moldau.Code(r.ErrorCode))
 	}
 }
 
-// TestConsumerProtocolDisabled: a broker without the consumer protocol says so, in Kafka's word for it.
+// TestConsumerProtocolDisabled checks that a broker without the consumer protocol returns
+// UNSUPPORTED_VERSION.
 func TestConsumerProtocolDisabled(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")

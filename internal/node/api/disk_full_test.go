@@ -9,7 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/node/quorum"
 )
 
-// While the metadata log has no space a change is answered, and none of it is told as done.
+// While the metadata log's disk is full, a change gets a response that reports no part of it as
+// successful.
 func TestMetadataChangeRejectedWhenDiskFull(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
@@ -24,7 +25,7 @@ func TestMetadataChangeRejectedWhenDiskFull(t *testing.T) {
 		t.Errorf("the new topic: %v", got)
 	}
 	if got := moldau.Code(created.Topics[1].ErrorCode); got != moldau.TopicAlreadyExists {
-		t.Errorf("the topic that is there: %v", got)
+		t.Errorf("existing topic: %v", got)
 	}
 	id := kmsg.NewPtrInitProducerIDRequest()
 	id.SetVersion(4)
@@ -42,9 +43,9 @@ func TestMetadataChangeRejectedWhenDiskFull(t *testing.T) {
 	look.AllowAutoTopicCreation = true
 	seen := h.finish(h.start(look), look).(*kmsg.MetadataResponse)
 	if got := moldau.Code(seen.Topics[0].ErrorCode); got != moldau.None {
-		t.Errorf("metadata of a topic that is there: %v", got)
+		t.Errorf("metadata of an existing topic: %v", got)
 	}
 	if got := moldau.Code(seen.Topics[1].ErrorCode); got == moldau.None {
-		t.Errorf("metadata of a topic that could not be made: %v", got)
+		t.Errorf("metadata of a topic that could not be created: %v", got)
 	}
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// errorCodeLayout is where a type of response has error codes: its own, and those of the things that it lists. They are looked for once, since to ask
-// a type for its fields costs more than to write the response.
+// errorCodeLayout locates the ErrorCode fields in a response struct and in its nested lists. It is
+// computed once per type, because inspecting a type's fields costs more than encoding the response.
 type errorCodeLayout struct {
-	codeField int // the field, or -1
+	codeField int // index of the ErrorCode field, or -1
 	lists     []listLayout
 }
 
@@ -21,7 +21,7 @@ type listLayout struct {
 	elem  *errorCodeLayout
 }
 
-// errorCodeLayoutOf looks for the error codes of a struct; nil: it has none.
+// errorCodeLayoutOf returns the layout of struct type t, or nil if t contains no error codes.
 func errorCodeLayoutOf(t reflect.Type) *errorCodeLayout {
 	c := &errorCodeLayout{codeField: -1}
 	for i := range t.NumField() {
@@ -58,7 +58,7 @@ func (c *errorCodeLayout) each(v reflect.Value, fn func(moldau.Code)) {
 	}
 }
 
-// responseLayouts are the codes of all responses, by type.
+// responseLayouts returns the layout of every kmsg response type.
 var responseLayouts = sync.OnceValue(func() map[reflect.Type]*errorCodeLayout {
 	types := map[reflect.Type]*errorCodeLayout{}
 	for key := range int16(kmsg.MaxKey + 1) {
@@ -70,7 +70,7 @@ var responseLayouts = sync.OnceValue(func() map[reflect.Type]*errorCodeLayout {
 	return types
 })
 
-// forEachErrorCode calls fn with each error code that a response tells.
+// forEachErrorCode calls fn with each error code in resp, including None.
 func forEachErrorCode(resp kmsg.Response, fn func(moldau.Code)) {
 	v := reflect.ValueOf(resp).Elem()
 	responseLayouts()[v.Type()].each(v, fn)

@@ -9,14 +9,14 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// TestForEachErrorCode: the codes of a response are found, wherever they stand.
+// TestForEachErrorCode checks that error codes are found at every nesting level.
 func TestForEachErrorCode(t *testing.T) {
 	commit := &kmsg.OffsetCommitResponse{Topics: []kmsg.OffsetCommitResponseTopic{
 		{Partitions: []kmsg.OffsetCommitResponseTopicPartition{{ErrorCode: 22}, {}}},
 		{Partitions: []kmsg.OffsetCommitResponseTopicPartition{{ErrorCode: 3}}},
 	}}
 	metadata := &kmsg.MetadataResponse{
-		Brokers: make([]kmsg.MetadataResponseBroker, 3), // of which each has none
+		Brokers: make([]kmsg.MetadataResponseBroker, 3), // brokers have no error code
 		Topics:  []kmsg.MetadataResponseTopic{{ErrorCode: 5, Partitions: []kmsg.MetadataResponseTopicPartition{{ErrorCode: 6}}}},
 	}
 	for _, c := range []struct {
@@ -25,7 +25,7 @@ func TestForEachErrorCode(t *testing.T) {
 	}{
 		{&kmsg.HeartbeatResponse{ErrorCode: 27}, []moldau.Code{27}},
 		{commit, []moldau.Code{22, 0, 3}},
-		{metadata, []moldau.Code{0, 5, 6}}, // the first is of the whole, in new versions
+		{metadata, []moldau.Code{0, 5, 6}}, // the first is the top-level code
 	} {
 		var got []moldau.Code
 		forEachErrorCode(c.resp, func(code moldau.Code) { got = append(got, code) })

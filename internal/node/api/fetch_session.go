@@ -14,12 +14,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// cachedPartition is one partition of a fetch: what the client asks of it, and what it has been told.
+// cachedPartition is one partition of a fetch: the client's parameters and the offsets last sent to
+// the client.
 type cachedPartition struct {
 	wire.FetchPartition
-	name    []byte // as the client named the topic, empty from v13 on
+	name    []byte // topic name in the request; empty since v13
 	id      moldau.TopicID
-	topicID moldau.TopicID // of the topic that was found, which may have been asked for by name
+	topicID moldau.TopicID // ID of the resolved topic, even if requested by name
 	topic   string
 
 	part  *partition.Partition // nil while unresolved
@@ -28,7 +29,7 @@ type cachedPartition struct {
 	sentHighWatermark, sentLogStart moldau.Offset
 }
 
-// normalizeEpochs makes every negative epoch the one that means none, as Kafka takes them in a Fetch.
+// normalizeEpochs replaces every negative epoch with NoEpoch, as Kafka does in a Fetch.
 func normalizeEpochs(p wire.FetchPartition) wire.FetchPartition {
 	p.LeaderEpoch = max(p.LeaderEpoch, moldau.NoEpoch)
 	p.LastFetchedEpoch = max(p.LastFetchedEpoch, moldau.NoEpoch)
@@ -39,8 +40,8 @@ func (e *cachedPartition) sameTopic(o *cachedPartition) bool {
 	return e.id == o.id && bytes.Equal(e.name, o.name)
 }
 
-// recordSent notes what the client knows after this response. After an error it knows nothing, so that the partition is named
-// again once it is well (W-41).
+// recordSent remembers the offsets in the response. An error resets them, so that the partition is
+// included again once it recovers (W-41).
 func (e *cachedPartition) recordSent(res *partition.ReadResult) {
 	e.sentHighWatermark, e.sentLogStart = res.HighWatermark, res.LogStartOffset
 	if res.Code != moldau.None {
@@ -48,12 +49,13 @@ func (e *cachedPartition) recordSent(res *partition.ReadResult) {
 	}
 }
 
-// fetchPartitions is the partitions of a fetch, and the list of those with news.
+// fetchPartitions is the set of partitions of a fetch or fetch session. Its ready list holds the
+// partitions that may have something new to return.
 type fetchPartitions struct {
 	ready    partition.ReadyList
 	byKey    map[fetchPartitionKey]*cachedPartition // nil for a sessionless fetch
 	order    []*cachedPartition
-	watching bool // watched
+	watching bool // the watches are registered with the partitions
 }
 
 type fetchPartitionKey struct {
@@ -71,7 +73,7 @@ func (s *fetchPartitions) add(t wire.FetchTopic, p wire.FetchPartition) *cachedP
 	return e
 }
 
-// watch registers every partition that was found; what happens from now on marks the list.
+// watch registers with every resolved partition, so that later changes add it to the ready list.
 func (s *fetchPartitions) watch() {
 	if s.watching {
 		return
@@ -96,7 +98,8 @@ func (s *fetchPartitions) unwatch() {
 	}
 }
 
-// resolveFetchPartition finds the partition behind an entry, again where it is gone meanwhile.
+// resolveFetchPartition authorizes an entry and returns its partition. It looks the partition up
+// again if the cached one has been removed.
 func (b *Broker) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partition.Partition, moldau.Code) {
 	if e.part != nil && !e.part.IsGone() {
 		if !b.canRead(f, e.topic) {
@@ -122,7 +125,7 @@ func (b *Broker) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partiti
 		if e.LeaderEpoch < 0 {
 			return nil, moldau.NotLeaderOrFollower
 		}
-		return nil, moldau.UnknownLeaderEpoch // the epoch is right: this broker may not have heard yet of the assignment
+		return nil, moldau.UnknownLeaderEpoch // this broker may not have seen the assignment yet
 	}
 	e.part = p
 	if f.partitions.watching {
@@ -131,7 +134,8 @@ func (b *Broker) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partiti
 	return p, moldau.None
 }
 
-// resolveFetchTopic finds the topic of an entry (W-43).
+// resolveFetchTopic authorizes and looks up an entry's topic, by ID since v13 and by name before
+// (W-43).
 func (b *Broker) resolveFetchTopic(im *metadata.Image, f *fetchOp, e *cachedPartition) (*metadata.Topic, moldau.Code) {
 	if f.version >= 13 {
 		topic := im.TopicByID(e.id)
@@ -149,7 +153,8 @@ func (b *Broker) resolveFetchTopic(im *metadata.Image, f *fetchOp, e *cachedPart
 	return im.Topic(string(e.name)), moldau.None
 }
 
-// missingTopicCode says why the id of an entry does not resolve: it never did, or its topic was deleted, or made anew.
+// missingTopicCode returns the error for a topic ID that does not resolve. It distinguishes an ID
+// that never resolved, a deleted topic and a recreated topic.
 func (e *cachedPartition) missingTopicCode(im *metadata.Image) moldau.Code {
 	switch {
 	case e.topic == "":
@@ -167,29 +172,29 @@ func (b *Broker) canRead(f *fetchOp, topic string) bool {
 	})
 }
 
-// fetchSession is a fetch session (KIP-227): the partitions of a client that asks again and again, kept here so that neither
-// request nor response names what has not changed.
+// fetchSession is an incremental fetch session (KIP-227). It caches a client's partitions so that
+// requests and responses can omit the unchanged ones.
 type fetchSession struct {
 	id           int32
-	usesTopicIDs bool // made with topic ids (v13 on)
+	usesTopicIDs bool // created by Fetch v13 or later
 	partitions   *fetchPartitions
 	cache        *fetchSessionCache
 
-	// Guarded by table.mu.
-	epoch     int32 // that the next request must bear
-	busy      bool  // a request is under way
-	removed   bool  // closed or evicted while one was
+	// Guarded by cache.mu.
+	epoch     int32 // expected in the next request
+	busy      bool  // a request is in progress
+	removed   bool  // closed or evicted
 	usedAt    int64 // Unix nanoseconds
 	createdAt int64
 	replica   bool
 }
 
-// fetchSessionCache is the table of fetch sessions, bounded by max.incremental.fetch.session.cache.slots.
+// fetchSessionCache holds at most max.incremental.fetch.session.cache.slots sessions.
 type fetchSessionCache struct {
 	slots int
 	mu    sync.Mutex
 	byID  map[int32]*fetchSession
-	// Evictions counts sessions that had to make room.
+	// evictions counts the sessions evicted to free a slot.
 	evictions int64
 }
 
@@ -197,14 +202,14 @@ func newFetchSessionCache(slots int) *fetchSessionCache {
 	return &fetchSessionCache{slots: slots, byID: make(map[int32]*fetchSession)}
 }
 
-// evictionAge is how long a session must have been idle, or been there, before another may take its place (W-42), in
-// nanoseconds.
+// evictionAge is the idle time or age, in nanoseconds, after which a session can be evicted (W-42).
 const evictionAge = int64(2 * time.Minute)
 
-// attachSession finds or makes the session that a request belongs to, and applies the request to it (W-40).
+// attachSession finds or creates the request's session and applies the request's partition changes
+// to it. The fetch is sessionless if the client wants no session or the cache is full (W-40).
 func (f *fetchOp) attachSession(req wire.FetchRequest) moldau.Code {
 	cache := f.b.sessions
-	if req.SessionEpoch != 0 && req.SessionEpoch != -1 { // any other is that of a session, negative ones too
+	if req.SessionEpoch != 0 && req.SessionEpoch != -1 { // any other epoch, even a negative one, is incremental
 		return f.resumeSession(cache, req)
 	}
 	if req.SessionID != 0 {
@@ -241,14 +246,15 @@ func (f *fetchOp) attachSession(req wire.FetchRequest) moldau.Code {
 	return moldau.None
 }
 
-// resolveAll finds the partitions, so that they can be watched. Those that are not there answer for themselves when read.
+// resolveAll looks up the partitions so that they can be watched. Errors are reported later, when
+// each partition is read.
 func (f *fetchOp) resolveAll() {
 	for _, e := range f.partitions.order {
 		_, _ = f.b.resolveFetchPartition(f, e)
 	}
 }
 
-// resumeSession continues a session with an incremental request.
+// resumeSession applies an incremental request to its session.
 func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest) moldau.Code {
 	s, code := cache.acquire(req.SessionID, req.SessionEpoch, f.version >= 13, f.arrived.UnixNano())
 	if code != moldau.None {
@@ -282,7 +288,7 @@ func (s *fetchSession) forget(req wire.FetchRequest) {
 	for t := range req.Forgotten() {
 		for index := range t.Partitions() {
 			k := fetchPartitionKey{string(t.Name), t.ID, index}
-			e := s.partitions.byKey[k] // one that is not in the session is no error
+			e := s.partitions.byKey[k] // forgetting an unknown partition is not an error
 			if e == nil {
 				continue
 			}
@@ -296,7 +302,8 @@ func (s *fetchSession) forget(req wire.FetchRequest) {
 	}
 }
 
-// create makes a session, or returns nil where there is no slot and none can be freed.
+// create adds a session and marks it busy. It returns nil if the cache is full and no session can
+// be evicted.
 func (t *fetchSessionCache) create(random func([]byte), set *fetchPartitions, usesTopicIDs, replica bool, now int64) *fetchSession {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -313,7 +320,9 @@ func (t *fetchSessionCache) create(random func([]byte), set *fetchPartitions, us
 	return s
 }
 
-// evictLocked frees a slot: a session idle for long, else an older and smaller one; those of followers last.
+// evictLocked tries to free a slot. It evicts the session that has been idle longest, or else the
+// smallest session with fewer than size partitions; the idle time or age must exceed evictionAge.
+// Only a follower can evict a follower's session.
 func (t *fetchSessionCache) evictLocked(size int, replica bool, now int64) bool {
 	var idle, small *fetchSession
 	for _, s := range t.byID {
@@ -339,7 +348,8 @@ func (t *fetchSessionCache) evictLocked(size int, replica bool, now int64) bool 
 	return true
 }
 
-// acquire begins a request of a session.
+// acquire validates an incremental request against its session, advances the epoch and marks the
+// session busy until release.
 func (t *fetchSessionCache) acquire(id, epoch int32, usesTopicIDs bool, now int64) (*fetchSession, moldau.Code) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -359,7 +369,8 @@ func (t *fetchSessionCache) acquire(id, epoch int32, usesTopicIDs bool, now int6
 	return s, moldau.None
 }
 
-// release ends a request of the session.
+// release ends the session's current request. If the session was removed in the meantime, it
+// unregisters the watches.
 func (s *fetchSession) release() {
 	s.cache.mu.Lock()
 	defer s.cache.mu.Unlock()
@@ -369,7 +380,7 @@ func (s *fetchSession) release() {
 	}
 }
 
-// close ends a session; one that does not exist is none.
+// close removes the session if it exists.
 func (t *fetchSessionCache) close(id int32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -386,7 +397,8 @@ func (t *fetchSessionCache) removeLocked(s *fetchSession) {
 	}
 }
 
-// FetchSessions is the number of fetch sessions, the partitions in them, and how many had to make room.
+// FetchSessions returns the number of fetch sessions, the total number of partitions in them, and
+// the number of evictions since startup.
 func (b *Broker) FetchSessions() (count, partitions int, evictions int64) {
 	t := b.sessions
 	t.mu.Lock()

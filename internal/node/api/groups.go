@@ -17,13 +17,14 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-// GroupCoordinator runs the groups of the partitions of __consumer_offsets that this broker leads.
+// GroupCoordinator manages the groups in the __consumer_offsets partitions that this broker leads.
 type GroupCoordinator = coordinator.Coordinator[*group.Groups, group.Record]
 
-// groupCommand is what a request asks of the machine that has the group.
+// groupCommand is an operation on the state machine that owns a group.
 type groupCommand func(*group.Groups, time.Time, rsm.Ticket) group.Output
 
-// coordinatorPartition is the partition of an internal topic that holds a key, where this broker coordinates it.
+// coordinatorPartition returns the partition of the named internal topic that owns key. It returns
+// an error code if the topic does not exist or this broker does not lead that partition.
 func (b *Broker) coordinatorPartition(name, key string) (int32, moldau.Code) {
 	topic := b.Metadata.Image().Topic(name)
 	if topic == nil {
@@ -36,21 +37,21 @@ func (b *Broker) coordinatorPartition(name, key string) (int32, moldau.Code) {
 	return index, moldau.None
 }
 
-// partitionOf is the partition of an internal topic that holds the state of a key: that of the absolute value of Java's String.hashCode, as
-// tools reckon it themselves, and as it is in directories that Apache Kafka has written. Where producers put a record is another rule, which
-// drops the sign.
+// partitionOf maps a group ID or transactional ID to a partition of an internal topic. It uses the
+// absolute value of Java's String.hashCode, which matches external tools and log directories
+// written by Apache Kafka. The producer's partitioner differs: it masks the sign bit.
 func partitionOf(key string, partitions int) int32 {
 	var h int32
 	for _, unit := range utf16.Encode([]rune(key)) {
 		h = 31*h + int32(unit)
 	}
-	if h == math.MinInt32 { // which has none; Kafka takes 0
+	if h == math.MinInt32 { // has no absolute value; Kafka uses 0
 		return 0
 	}
 	return max(h, -h) % int32(partitions)
 }
 
-// coordinatorCode is the wire's word for why a command of a coordinator had no answer (G-11).
+// coordinatorCode maps the error of a coordinator command to a Kafka error code (G-11).
 func coordinatorCode(err error) moldau.Code {
 	switch {
 	case errors.Is(err, coordinator.ErrLoading):
@@ -60,20 +61,21 @@ func coordinatorCode(err error) moldau.Code {
 	}
 	var rejection *coordinator.AppendError
 	if errors.As(err, &rejection) && rejection.Code == moldau.MessageTooLarge {
-		return moldau.UnknownServerError // nothing that gets better when it is asked again
+		return moldau.UnknownServerError // a retry cannot succeed
 	}
 	return moldau.CoordinatorNotAvailable
 }
 
-// fanOut is questions to coordinators that one response waits for.
+// fanOut tracks the concurrent operations, usually coordinator commands, that one response waits
+// for.
 type fanOut struct {
 	pending atomic.Int32
 	ready   chan struct{}
 	cancels []func()
 }
 
-// startFanOut asks n questions. ask puts the question i, and calls done once when it is answered, on whatever goroutine; it
-// returns what makes the coordinator forget it, or nil.
+// startFanOut starts n operations. start begins operation i and returns a function that cancels it,
+// or nil. Each operation must call done exactly once, from any goroutine.
 func startFanOut(n int, start func(i int, done func()) (cancel func())) *fanOut {
 	q := &fanOut{ready: make(chan struct{})}
 	q.pending.Store(int32(n) + 1)
@@ -91,7 +93,7 @@ func startFanOut(n int, start func(i int, done func()) (cancel func())) *fanOut 
 	return q
 }
 
-// respond answers with what write makes when all is answered.
+// respond sends the response that build returns once all operations are complete.
 func (q *fanOut) respond(c *server.Call, build func() kmsg.Response) server.Pending {
 	version := c.Version
 	return server.Later(q.ready, func(r *server.Reply) {
@@ -101,7 +103,7 @@ func (q *fanOut) respond(c *server.Call, build func() kmsg.Response) server.Pend
 	}, q.cancel)
 }
 
-// wait reports whether all questions were answered before closed was closed.
+// wait reports whether all operations completed before closed was closed. If not, it cancels them.
 func (q *fanOut) wait(closed <-chan struct{}) bool {
 	select {
 	case <-q.ready:
@@ -129,7 +131,8 @@ func respondAfter(c *server.Call, work func(closed <-chan struct{}) kmsg.Respons
 	}, nil)
 }
 
-// submitGroupCommand has the coordinator of a group decide. told gets the response, or the code that says why there is none.
+// submitGroupCommand runs a command on the group's coordinator. done receives either the result or
+// an error code. cancel is nil if the command was not submitted.
 func submitGroupCommand[T any](b *Broker, id string, decide groupCommand, done func(T, moldau.Code)) (cancel func()) {
 	var none T
 	index, code := b.coordinatorPartition(moldau.OffsetsTopic, id)
@@ -146,6 +149,8 @@ func submitGroupCommand[T any](b *Broker, id string, decide groupCommand, done f
 	})
 }
 
+// submitToGroupPartition runs a command on the state machine of one __consumer_offsets partition,
+// after passing it the current metadata image.
 func (b *Broker) submitToGroupPartition(index int32, decide groupCommand, done func(any, error)) (cancel func()) {
 	im := b.Metadata.Image()
 	return b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
@@ -157,7 +162,8 @@ func (b *Broker) submitToGroupPartition(index int32, decide groupCommand, done f
 	})
 }
 
-// handleGroupRequest answers a request that concerns one group: refuse makes a response of a code.
+// handleGroupRequest authorizes a request for one group, validates the group ID and responds with
+// the command's result. reject builds the response for an error code.
 func handleGroupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, reject func(moldau.Code) T, decide groupCommand) server.Pending {
 	code := b.authorizeGroup(c, access.Read, id)
 	if code == moldau.None && id == "" {
@@ -169,13 +175,14 @@ func handleGroupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, r
 	return respondFromGroup(b, c, id, reject, decide)
 }
 
-// respondFromGroup is handleGroupRequest for a request that was looked at.
+// respondFromGroup is like handleGroupRequest for a request that is already authorized and
+// validated.
 func respondFromGroup[T kmsg.Response](b *Broker, c *server.Call, id string, reject func(moldau.Code) T, decide groupCommand) server.Pending {
 	q, response := startGroupCommand(b, id, reject, decide)
 	return q.respond(c, response)
 }
 
-// startGroupCommand sends a command to a group's coordinator. response is valid once q is answered.
+// startGroupCommand sends a command to a group's coordinator. response is valid once q is complete.
 func startGroupCommand[T kmsg.Response](b *Broker, id string, reject func(moldau.Code) T, decide groupCommand) (q *fanOut, response func() kmsg.Response) {
 	var resp T
 	return startFanOut(1, func(_ int, done func()) func() {

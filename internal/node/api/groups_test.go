@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// findGroup makes __consumer_offsets and expects this broker to coordinate the group.
+// findGroup creates __consumer_offsets and checks that this broker coordinates the group.
 func (h *harness) findGroup(id string) {
 	h.t.Helper()
 	req := kmsg.NewPtrFindCoordinatorRequest()
@@ -25,7 +25,7 @@ func (h *harness) findGroup(id string) {
 	}
 }
 
-// retry sends a request again while its coordinator is loading.
+// retry resends a request while its coordinator is loading.
 func retry[R kmsg.Response](h *harness, req kmsg.Request, version int16, code func(R) int16) R {
 	h.t.Helper()
 	for {
@@ -45,7 +45,7 @@ func (h *harness) join(id, member string, version int16) *kmsg.JoinGroupResponse
 	return retry(h, req, version, func(r *kmsg.JoinGroupResponse) int16 { return r.ErrorCode })
 }
 
-// joinAndSync joins a group alone and takes its assignment.
+// joinAndSync joins a group as its only member and completes the rebalance.
 func (h *harness) joinAndSync(id string) (member string, generation int32) {
 	h.t.Helper()
 	first := h.join(id, "", 9)
@@ -84,7 +84,7 @@ func (h *harness) commitOffset(id, member string, generation int32, topic string
 	return moldau.Code(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
-// TestClassicGroupLifecycle goes through the life of a group of one member: G-1, G-5, G-8, G-9.
+// TestClassicGroupLifecycle runs the lifecycle of a group with one member (G-1, G-5, G-8, G-9).
 func TestClassicGroupLifecycle(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 2)
@@ -102,13 +102,13 @@ func TestClassicGroupLifecycle(t *testing.T) {
 		}
 	}
 	if code := h.commitOffset("g", member, generation, "nowhere", 0, 1, 9); code != moldau.UnknownTopicOrPartition {
-		t.Errorf("commit for a topic that is not there: %s", code)
+		t.Errorf("commit for an unknown topic: %s", code)
 	}
 	if code := h.commitOffset("g", member, generation, "nowhere", 0, 1, 10); code != moldau.UnknownTopicID {
-		t.Errorf("commit for an id that is not there: %s", code)
+		t.Errorf("commit for an unknown topic ID: %s", code)
 	}
 	if code := h.commitOffset("g", member, generation, "t", 2, 1, 9); code != moldau.UnknownTopicOrPartition {
-		t.Errorf("commit for a partition that is not there: %s", code)
+		t.Errorf("commit for an unknown partition: %s", code)
 	}
 
 	describe := kmsg.NewPtrDescribeGroupsRequest()
@@ -118,7 +118,7 @@ func TestClassicGroupLifecycle(t *testing.T) {
 		t.Errorf("described as %+v", g)
 	}
 	if g := described.Groups[1]; moldau.Code(g.ErrorCode) != moldau.GroupIDNotFound {
-		t.Errorf("a group that is not there is described as %+v", g)
+		t.Errorf("an unknown group is described as %+v", g)
 	}
 
 	remove := kmsg.NewPtrDeleteGroupsRequest()
@@ -141,7 +141,8 @@ func TestClassicGroupLifecycle(t *testing.T) {
 	}
 }
 
-// TestOffsetFetchAllVersions in every version: one group or several, named partitions or all, by name or by id.
+// TestOffsetFetchAllVersions covers one and several groups, listed and all partitions, and topic
+// names and IDs.
 func TestOffsetFetchAllVersions(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 2)
@@ -176,7 +177,7 @@ func TestOffsetFetchAllVersions(t *testing.T) {
 	}
 }
 
-// offsetsOf are the offsets in a response by partition; codes count below -1.
+// offsetsOf returns a response's offsets by partition. Errors are represented by values below -1.
 func offsetsOf(r *kmsg.OffsetFetchResponse) map[int32]int64 {
 	got := map[int32]int64{}
 	note := func(partition int32, offset int64, code int16) {
@@ -199,27 +200,28 @@ func offsetsOf(r *kmsg.OffsetFetchResponse) map[int32]int64 {
 	return got
 }
 
-// TestUnknownGroups has the answers for groups that nobody made, and before there is a topic for them.
+// TestUnknownGroups checks the responses for unknown groups, before and after __consumer_offsets
+// exists.
 func TestUnknownGroups(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
 	if r := h.join("g", "", 9); moldau.Code(r.ErrorCode) != moldau.CoordinatorNotAvailable {
-		t.Errorf("before there is a topic: %s", moldau.Code(r.ErrorCode))
+		t.Errorf("before the offsets topic exists: %s", moldau.Code(r.ErrorCode))
 	}
 	h.findGroup("g")
 	if r := h.join("", "", 9); moldau.Code(r.ErrorCode) != moldau.InvalidGroupID {
-		t.Errorf("a group without a name: %s", moldau.Code(r.ErrorCode))
+		t.Errorf("empty group ID: %s", moldau.Code(r.ErrorCode))
 	}
 	if r := h.join("g", "stranger", 9); moldau.Code(r.ErrorCode) != moldau.UnknownMemberID {
-		t.Errorf("a member that nobody knows: %s", moldau.Code(r.ErrorCode))
+		t.Errorf("unknown member: %s", moldau.Code(r.ErrorCode))
 	}
 	if code := h.commitOffset("g", "m", 3, "t", 0, 1, 8); code != moldau.IllegalGeneration {
-		t.Errorf("a generation of a group that is not there: %s", code)
+		t.Errorf("commit with a generation for an unknown group: %s", code)
 	}
 	forget := kmsg.NewPtrOffsetDeleteRequest()
 	forget.Group = "g"
 	if r := call[*kmsg.OffsetDeleteResponse](h, forget, 0); moldau.Code(r.ErrorCode) != moldau.GroupIDNotFound {
-		t.Errorf("offsets of a group that is not there: %s", moldau.Code(r.ErrorCode))
+		t.Errorf("offsets of an unknown group: %s", moldau.Code(r.ErrorCode))
 	}
 	sync := kmsg.NewPtrSyncGroupRequest()
 	sync.Group = "g"
@@ -228,7 +230,7 @@ func TestUnknownGroups(t *testing.T) {
 	}
 }
 
-// TestOffsetDelete: OffsetDelete forgets what it names.
+// TestOffsetDelete checks that OffsetDelete removes the offsets of the listed partitions.
 func TestOffsetDelete(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 2)
@@ -252,8 +254,9 @@ func TestOffsetDelete(t *testing.T) {
 	}
 }
 
-// TestPartitionOfGroup is that of the absolute value of Java's String.hashCode. That of my-group is negative, and that of polygenelubricants the
-// one that has no absolute value. What is wanted is where Apache Kafka 4.3.1 writes them.
+// TestPartitionOfGroup compares partitionOf with the partitions that Apache Kafka 4.3.1 uses. The
+// hash of "my-group" is negative, and that of "polygenelubricants" is MinInt32, which has no
+// absolute value.
 func TestPartitionOfGroup(t *testing.T) {
 	for key, want := range map[string]int32{"": 0, "g": 3, "my-group": 12, "größe": 7, "😀": 49, strings.Repeat("z", 40): 30, "polygenelubricants": 0} {
 		if got := partitionOf(key, 50); got != want {
@@ -262,8 +265,8 @@ func TestPartitionOfGroup(t *testing.T) {
 	}
 }
 
-// TestMisplacedGroups: a group in a partition that its name does not lead to, as it was written when names were spread in another way, is not
-// listed, least of all beside the one that is found.
+// TestMisplacedGroups checks that ListGroups omits a group stored under an older partition mapping,
+// even if a group with the same ID exists in the correct partition.
 func TestMisplacedGroups(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
@@ -289,8 +292,8 @@ func TestMisplacedGroups(t *testing.T) {
 	}
 }
 
-// TestRequestStringsFitIntoRecords checks that no string reaches a coordinator that its records cannot hold.
-// A truncated string would prevent the coordinator from loading its partition again.
+// TestRequestStringsFitIntoRecords checks that no string reaches a coordinator that its records
+// cannot hold. A truncated string would prevent the coordinator from loading its partition again.
 func TestRequestStringsFitIntoRecords(t *testing.T) {
 	h := newTransactionalClient(t).harness
 	longest := strings.Repeat("x", group.StringBytesMax)
@@ -320,7 +323,8 @@ func TestRequestStringsFitIntoRecords(t *testing.T) {
 	}
 }
 
-// TestDeleteRecordsRejectsOffsetsTopic: nobody deletes what a coordinator needs to be loaded.
+// TestDeleteRecordsRejectsOffsetsTopic checks that clients cannot delete records that a coordinator
+// needs to load its state.
 func TestDeleteRecordsRejectsOffsetsTopic(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")

@@ -12,34 +12,40 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// AbortHanging aborts the transactions that are open in partitions of this broker, whose producers were not heard of since before, and
-// that no transactional id has: nobody else ends them, and who reads committed records waits before them. It waits for the coordinators,
-// and where one of them does not answer nothing is done.
+// AbortHanging aborts hanging transactions: those that are open in a local partition, unknown to
+// every transaction coordinator, and whose producer has been idle since before. Nothing else would
+// end them, and they block read_committed consumers. It waits for the coordinators and does nothing
+// if any of them fails to respond.
 //
-// A transaction that lives is safe. It has a partition before the first record there, so its coordinator knows it:
+// A live transaction is never aborted, because a partition is added to a transaction before its
+// first record is written, so the coordinator knows about it. A transaction that starts
+// concurrently is safe too:
+//  1. The coordinators report no transaction for the idle producer 7 in the partition.
+//  2. Producer 7 begins a transaction and adds the partition.
+//  3. AbortHanging writes the abort marker, which ends only the old records. The marker has their
+//     epoch, so it does not fence the producer.
+//  4. Producer 7 appends.
 //
-//	A is told that no transactional id has producer 7 in a partition, where it is silent
-//	B, producer 7, begins a transaction, and the partition joins
-//	A writes the marker: what was there before B is aborted. Its epoch is that of those records, which fences nobody
-//	B appends
-//
-// Where B was heard of before the marker, the partition refuses that (partition.AppendOptions).
+// If the partition sees the producer before the marker, it rejects the marker (see
+// partition.AppendOptions).
 func (b *Broker) AbortHanging(before time.Time) {
 	b.abortUnknown(before, func(p *partition.Partition) []commitlog.OpenTransaction { return p.LateTransactions(before) })
 }
 
-// AbortOrphanedTransactions aborts the transactions that were open in partitions of this broker when it began to lead them, and that no transactional id has. It is
-// for a start after a loss of power: their producers were fenced (txn.Transactions.Recover), so there is nothing to wait for. It reports whether
-// there were any, that is whether to come again.
+// AbortOrphanedTransactions aborts the transactions that were already open when this broker became
+// leader of their partitions and that no coordinator knows. It runs at startup after a power loss.
+// Their producers have been fenced (txn.Transactions.Recover), so it does not wait for them to
+// become idle. It reports whether any transaction from before the leadership change was still open,
+// in which case the caller should call it again.
 //
-// A producer that lost nothing is not fenced. If it writes while the coordinators are asked, it is left
-// alone, as in AbortHanging: the marker would end its next transaction.
+// A producer that lost no data is not fenced. If it writes while the coordinators are being
+// queried, it is skipped, as in AbortHanging, because the marker would end its next transaction.
 func (b *Broker) AbortOrphanedTransactions() (found bool) {
 	return b.abortUnknown(b.Env.Clock.Now(), (*partition.Partition).InheritedTransactions)
 }
 
-// abortUnknown aborts those of the transactions that list finds in partitions which no transactional id has, unless their producers were heard of
-// since idleSince. It reports whether list finds any.
+// abortUnknown aborts each transaction returned by list that no coordinator knows, unless its
+// producer has been active since idleSince. It reports whether list returned any transaction.
 func (b *Broker) abortUnknown(idleSince time.Time, list func(*partition.Partition) []commitlog.OpenTransaction) (found bool) {
 	var participants []txn.Participant
 	var open []commitlog.OpenTransaction
@@ -61,11 +67,12 @@ func (b *Broker) abortUnknown(idleSince time.Time, list func(*partition.Partitio
 	return true
 }
 
-// queryCoordinators asks all coordinators which transactions they know. false: there is one that may know more than it says.
+// queryCoordinators reports which of the open transactions are known to a coordinator. ok is false
+// if the result may be incomplete.
 func (b *Broker) queryCoordinators(open []txn.Participant) (known []bool, ok bool) {
 	led, total := b.ledPartitions(moldau.TransactionTopic)
 	if len(led) < total {
-		return nil, false // the others are not asked yet
+		return nil, false // remote coordinators cannot be queried yet
 	}
 	var mu sync.Mutex
 	known, ok = make([]bool, len(open)), true
@@ -89,7 +96,7 @@ func (b *Broker) queryCoordinators(open []txn.Participant) (known []bool, ok boo
 		})
 	})
 	<-queries.ready
-	return known, ok && b.Transactions.Unreadable() == 0 // what cannot be read may have been the commit
+	return known, ok && b.Transactions.Unreadable() == 0 // an unreadable record may be the commit
 }
 
 func (b *Broker) writeAbortMarker(tp moldau.TopicPartition, o commitlog.OpenTransaction, idleSince time.Time) {
@@ -97,14 +104,15 @@ func (b *Broker) writeAbortMarker(tp moldau.TopicPartition, o commitlog.OpenTran
 		Producer: rsm.Producer{ID: o.ID, Epoch: o.Epoch}, CoordinatorEpoch: max(o.CoordinatorEpoch, 0), SilentSince: idleSince,
 	}, []moldau.TopicPartition{tp}, func(codes []moldau.Code) {
 		if codes[0] != moldau.None {
-			return // the next look finds it again, if it still hangs
+			return // the next scan retries if it is still hanging
 		}
 		b.hangingAborted.Add(1)
-		b.Logger.Warn("a transaction was open that no transactional id has, and read_committed stopped before it: it is aborted",
-			"partition", tp.String(), "producer", int64(o.ID), "epoch", int16(o.Epoch), "first offset", int64(o.TxnStart),
-			"silent for", b.Env.Clock.Now().Sub(o.LastActive).Round(time.Second))
+		b.Logger.Warn("aborted hanging transaction; no coordinator knew it and it blocked read_committed consumers",
+			"partition", tp.String(), "producer", int64(o.ID), "epoch", int16(o.Epoch), "first_offset", int64(o.TxnStart),
+			"idle_for", b.Env.Clock.Now().Sub(o.LastActive).Round(time.Second))
 	})
 }
 
-// HangingAborted is how many transactions AbortHanging and AbortOrphanedTransactions have ended since the start.
+// HangingAborted returns the number of transactions that AbortHanging and AbortOrphanedTransactions
+// have aborted since startup.
 func (b *Broker) HangingAborted() int { return int(b.hangingAborted.Load()) }

@@ -14,7 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// newUnverifiedClient is a client of a broker that lets one of version 1 write what no coordinator knows of.
+// newUnverifiedClient returns a client of a broker with partition verification disabled, so that a
+// transaction v1 producer can write without the coordinator's knowledge.
 func newUnverifiedClient(t *testing.T) *transactionalClient {
 	x := &transactionalClient{harness: newHarness(t), Producer: rsm.NoProducer()}
 	x.runFlusher()
@@ -30,35 +31,37 @@ func newUnverifiedClient(t *testing.T) *transactionalClient {
 	return x
 }
 
-// checkAbortHanging lets a second pass in which nobody is heard of, looks for transactions that hang, and wants that many to have been aborted so far.
+// checkAbortHanging idles for one second, runs AbortHanging and checks the total number of aborted
+// transactions.
 func (x *transactionalClient) checkAbortHanging(step string, aborted int) {
 	x.t.Helper()
 	time.Sleep(time.Second)
 	x.AbortHanging(time.Now())
-	synctest.Wait() // the loop of the groups writes markers too
+	synctest.Wait() // the group coordinator's loop writes markers too
 	if n := x.HangingAborted(); n != aborted {
 		x.t.Errorf("%s: %d transactions are aborted, want %d", step, n, aborted)
 	}
 }
 
-// TestHangingTransactionsAreAborted: what is open in partitions and no transactional id has is aborted, records and offsets of groups. What one has
-// is left alone, for however long it is silent, also while its markers are on their way.
+// TestHangingTransactionsAreAborted checks that records and offsets of a transaction unknown to the
+// coordinator are aborted. A known transaction is never aborted, however long it is idle, even
+// while its markers are in flight.
 func TestHangingTransactionsAreAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newUnverifiedClient(t)
-		x.expectCode("a record that hangs", x.send(0, "lost", 11), moldau.None)
-		x.expectCode("offsets that hang", x.commit(7, 3), moldau.None)
+		x.expectCode("produce in a hanging transaction", x.send(0, "lost", 11), moldau.None)
+		x.expectCode("commit offsets in a hanging transaction", x.commit(7, 3), moldau.None)
 		x.expectCode("a record in a transaction", x.send(1, "a", 12), moldau.None)
 		x.AbortHanging(time.Now().Add(-time.Second))
 		if n := x.HangingAborted(); n != 0 {
-			t.Errorf("%d transactions are aborted as soon as they have begun", n)
+			t.Errorf("%d transactions were aborted immediately after they began", n)
 		}
 		x.checkAbortHanging("after a second", 2)
 		if values, stable := x.readCommitted(0); len(values) != 0 || stable != 2 {
-			t.Errorf("committed is %q up to %d, want nothing and all", values, stable)
+			t.Errorf("read_committed returned %q up to %d, want no records and the log end offset", values, stable)
 		}
 		if next, code := x.committedOffset(true); next != -1 || code != moldau.None {
-			t.Errorf("the position is %d, %s", next, code)
+			t.Errorf("committed offset is %d, %s", next, code)
 		}
 
 		var withheld *txn.Markers
@@ -70,9 +73,9 @@ func TestHangingTransactionsAreAborted(t *testing.T) {
 		x.WriteMarkers(index, 0, withheld)
 		synctest.Wait()
 		if values, stable := x.readCommitted(1); !slices.Equal(values, []string{"a"}) || stable != 2 {
-			t.Errorf("committed is %q up to %d", values, stable)
+			t.Errorf("read_committed returned %q up to %d", values, stable)
 		}
-		x.expectCode("the next transaction where one has hung", x.send(0, "b", 12), moldau.None)
+		x.expectCode("next transaction in the partition of the aborted one", x.send(0, "b", 12), moldau.None)
 		x.expectCode("end", x.endTxn(true, 5), moldau.None)
 		synctest.Wait()
 		if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"b"}) {
@@ -81,14 +84,15 @@ func TestHangingTransactionsAreAborted(t *testing.T) {
 	})
 }
 
-// TestAbortHangingNeedsAllCoordinators: one coordinator that does not answer, or has lost what it knew, keeps every transaction open.
+// TestAbortHangingNeedsAllCoordinators checks that nothing is aborted if a coordinator fails to
+// respond or has lost state.
 func TestAbortHangingNeedsAllCoordinators(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newUnverifiedClient(t)
-		x.expectCode("a record that hangs", x.send(0, "lost", 11), moldau.None)
+		x.expectCode("produce in a hanging transaction", x.send(0, "lost", 11), moldau.None)
 		state := x.Partitions.Get(x.Image().Topic(moldau.TransactionTopic).ID, 1)
 		x.Transactions.Resign(1)
-		x.checkAbortHanging("a coordinator is away", 0)
+		x.checkAbortHanging("a coordinator is unavailable", 0)
 		end := state.Log().End()
 		key, _ := rsm.Encode(txn.Record{ID: "y"})
 		b := record.NewBuilder(end)
@@ -102,18 +106,19 @@ func TestAbortHangingNeedsAllCoordinators(t *testing.T) {
 		}
 		x.Transactions.Lead(state)
 		synctest.Wait()
-		x.checkAbortHanging("a record of a coordinator cannot be read", 0)
+		x.checkAbortHanging("a coordinator has an unreadable record", 0)
 	})
 }
 
-// TestAbortOrphanedSparesNextTransaction: a producer of version 1 ends what was open at the start, and begins the next transaction while a
-// coordinator is still being asked. It was not fenced, because it lost nothing.
+// TestAbortOrphanedSparesNextTransaction covers a transaction v1 producer that ends the transaction
+// that was open at startup, and begins the next one while a coordinator query is pending. The
+// producer was not fenced, because it lost no data.
 func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTransactionalClient(t)
 		x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
 		write := func(value string) {
-			x.expectCode("join", x.addPartitions(3, 0)[0], moldau.None)
+			x.expectCode("AddPartitionsToTxn", x.addPartitions(3, 0)[0], moldau.None)
 			x.expectCode(value, x.send(0, value, 11), moldau.None)
 		}
 		write("a")
@@ -135,7 +140,7 @@ func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 			<-ownGoesOn
 			return s.OnMarkersWritten(now, rsm.NoTicket, withheld, withheld.Partitions)
 		})
-		go x.AbortOrphanedTransactions() // ends when both have gone on
+		go x.AbortOrphanedTransactions() // returns once both coordinators are unblocked
 		synctest.Wait()
 		x.WriteMarkers(own, 0, withheld)
 		close(ownGoesOn)
@@ -150,7 +155,7 @@ func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 	})
 }
 
-// runOnCoordinator has the loop of a partition of __transaction_state run fn.
+// runOnCoordinator runs fn on the coordinator loop of a __transaction_state partition.
 func (x *transactionalClient) runOnCoordinator(index int32, fn func(*txn.Transactions, time.Time) txn.Output) {
 	x.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
 		Execute: func(s *txn.Transactions, now time.Time, _ rsm.Ticket) txn.Output { return fn(s, now) },

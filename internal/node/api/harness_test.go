@@ -27,9 +27,10 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// harness is a Broker over real partitions and a metadata log that commits at once, driven without sockets.
+// harness runs a Broker without sockets, using real partitions and a metadata log that commits
+// immediately.
 type harness struct {
-	changeErr error // of every change
+	changeErr error // if set, every metadata change fails with it
 	*Broker
 	t        testing.TB
 	dir      string
@@ -38,9 +39,9 @@ type harness struct {
 	codecs   record.Codecs
 	listener server.Listener
 	settings func(topic string) *partition.Settings
-	// holdOpening keeps logs of new partitions closed, as during recovery.
+	// holdOpening keeps the logs of new partitions from opening, as during recovery.
 	holdOpening bool
-	// withhold keeps markers back for which it is true.
+	// withhold selects the markers that are not written.
 	withhold      func(*txn.Markers) bool
 	deferredOpens []func()
 
@@ -48,7 +49,8 @@ type harness struct {
 	image *metadata.Image
 }
 
-// recordingAuthorizer allows what deny does not name, and remembers what it was asked.
+// recordingAuthorizer records every authorization check and allows all actions that deny does not
+// match.
 type recordingAuthorizer struct {
 	mu      sync.Mutex
 	actions []access.Action
@@ -98,7 +100,7 @@ func newHarness(t testing.TB) *harness {
 		Name: "groups", New: func() *group.Groups { return group.New(settings, pace) }, Decode: group.Decode,
 		InTransaction: group.InTransaction, Marker: group.NewTxnMarker,
 		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) {
-			if stale, ok := effect.(*group.StaleRegex); ok { // the journal is the broker's
+			if stale, ok := effect.(*group.StaleRegex); ok { // other effects are not handled here
 				h.ResolveRegex(stale)
 			}
 		},
@@ -137,13 +139,13 @@ func newHarness(t testing.TB) *harness {
 	h.commit(func(head *metadata.Image) []schema.Record {
 		resp, recs := controller.RegisterBroker(head, registration, controller.RegistrationState{}, h.controllerEnv())
 		if resp.ErrorCode != 0 {
-			t.Fatalf("registration refused: %s", moldau.Code(resp.ErrorCode))
+			t.Fatalf("registration rejected: %s", moldau.Code(resp.ErrorCode))
 		}
 		return recs
 	})
 	t.Cleanup(func() {
 		if groups.Stats().Reloads+transactions.Stats().Reloads > 0 {
-			t.Error("a machine has panicked, or its log has failed")
+			t.Error("a coordinator state machine panicked or its log failed")
 		}
 		transactions.Stop()
 		groups.Stop()
@@ -180,7 +182,7 @@ func (h *harness) commit(decide func(*metadata.Image) []schema.Record) {
 	}
 }
 
-// enableDurableMode gives topics made from now on flush.messages=1.
+// enableDurableMode sets flush.messages=1 for topics created afterwards.
 func (h *harness) enableDurableMode() {
 	usual := h.settings
 	h.settings = func(topic string) *partition.Settings {
@@ -252,7 +254,7 @@ func (h *harness) Quorum() quorum.Status {
 	return quorum.Status{Leader: &self, Epoch: 1, Leading: true, Voters: []quorum.VoterStatus{{Voter: self, End: 5}}}
 }
 
-// start hands a request to its handler.
+// start passes a request to its handler and returns the pending response.
 func (h *harness) start(req kmsg.Request) server.Pending {
 	h.t.Helper()
 	key, version := wire.Key(req.Key()), req.GetVersion()
@@ -266,7 +268,7 @@ func (h *harness) start(req kmsg.Request) server.Pending {
 	})
 }
 
-// finish waits for a response and decodes it into resp's type.
+// finish waits for the response to req and decodes it.
 func (h *harness) finish(p server.Pending, req kmsg.Request) kmsg.Response {
 	h.t.Helper()
 	body, err := p.Await(h.t.Context().Done())
@@ -281,7 +283,7 @@ func (h *harness) finish(p server.Pending, req kmsg.Request) kmsg.Response {
 	return resp
 }
 
-// call sends a request in a version and returns its response.
+// call sends a request in the given version and returns its response.
 func call[R kmsg.Response](h *harness, req kmsg.Request, version int16) R {
 	h.t.Helper()
 	req.SetVersion(version)
@@ -295,7 +297,7 @@ func (h *harness) createTopic(name string, partitions int32) moldau.TopicID {
 	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = name, partitions, 1
 	req.Topics = append(req.Topics, topic)
 	if h.holdOpening {
-		req.TimeoutMillis = 0 // the answer does not wait for the logs
+		req.TimeoutMillis = 0 // do not wait for the logs to open
 	}
 	resp := call[*kmsg.CreateTopicsResponse](h, req, 7)
 	if code := resp.Topics[0].ErrorCode; code != 0 {

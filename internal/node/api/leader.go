@@ -7,7 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// leaderOf tells whom a client should turn to for a partition, and where that broker is on the client's listener (W-8).
+// leaderOf returns a partition's current leader and that broker's endpoint on listener l (W-8). It
+// returns false if there is no such partition, leader or endpoint.
 func leaderOf(im *metadata.Image, l *server.Listener, topic *metadata.Topic, index int32) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
 	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
@@ -28,7 +29,8 @@ func leaderOf(im *metadata.Image, l *server.Listener, topic *metadata.Topic, ind
 	return wire.CurrentLeader{ID: state.Leader, Epoch: state.LeaderEpoch}, endpoint, true
 }
 
-// leaderCode says what is the matter with a partition's leader, seen from the listener of the call (W-8).
+// leaderCode returns the error code for a partition whose leader is unavailable or has no endpoint
+// on the caller's listener, or None (W-8).
 func leaderCode(im *metadata.Image, c *server.Call, p *metadata.Partition) moldau.Code {
 	leader := im.Broker(p.Leader)
 	if leader == nil || leader.Fenced {

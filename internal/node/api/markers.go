@@ -13,8 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// WriteMarkers does the effect txn.Markers of the machine of a partition of __transaction_state that is led at epoch: it writes
-// the markers and tells the machine which of them are committed. It does not block.
+// WriteMarkers writes the transaction markers requested by the coordinator of __transaction_state
+// partition index, whose leader epoch is epoch. It then reports to that coordinator which markers
+// are committed. It does not block.
 func (b *Broker) WriteMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
 	b.markers.enter(func() { b.writeMarkers(index, epoch, m) })
 }
@@ -27,14 +28,15 @@ func (b *Broker) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Mark
 		for i, at := range m.Partitions {
 			switch codes[i] {
 			case moldau.None, moldau.UnknownTopicOrPartition, moldau.InvalidProducerEpoch:
-				// What was deleted needs no marker. Nor does a partition that has a later epoch: while the transaction is open there, none is
-				// taken but at the coordinator's word.
+				// A deleted partition needs no marker. Neither does a partition with a newer
+				// producer epoch: while the transaction is open there, it accepts a newer epoch
+				// only from the coordinator.
 				written = append(written, at)
-			case moldau.NotLeaderOrFollower, moldau.CoordinatorLoadInProgress, moldau.NotCoordinator: // it is on its way
+			case moldau.NotLeaderOrFollower, moldau.CoordinatorLoadInProgress, moldau.NotCoordinator: // transient; the coordinator retries
 			default:
 				if m.Attempt%markerWarnAttempts == 0 {
-					b.Logger.Warn("the marker of a transaction is not written, and its transactional id waits for it; it is tried again and again",
-						"transactional-id", m.ID, "partition", at.String(), "code", codes[i].String())
+					b.Logger.Warn("failed to write transaction marker; retrying, and the transactional ID is blocked until it succeeds",
+						"transactional_id", m.ID, "partition", at.String(), "code", codes[i].String())
 				}
 			}
 		}
@@ -42,13 +44,15 @@ func (b *Broker) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Mark
 	})
 }
 
-// markerWarnAttempts is after how many attempts the log tells of a missing marker again: about a minute.
+// markerWarnAttempts is the number of attempts between warnings about a marker, about one minute.
 const markerWarnAttempts = 60
 
-// markerReportBackoff is how long the outcome of markers waits where the machine cannot be told of it.
+// markerReportBackoff is the delay before reporting again to a coordinator that did not accept the
+// report.
 const markerReportBackoff = time.Second
 
-// reportMarkersWritten tells the machine the outcome. One that is loaded again meanwhile asks for the markers itself.
+// reportMarkersWritten tells the coordinator which partitions have their marker. A coordinator that
+// has been reloaded in the meantime requests the markers again.
 func (b *Broker) reportMarkersWritten(index int32, m *txn.Markers, written []moldau.TopicPartition) {
 	b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
 		Internal: true,
@@ -60,20 +64,21 @@ func (b *Broker) reportMarkersWritten(index int32, m *txn.Markers, written []mol
 				b.Env.Clock.AfterFunc(markerReportBackoff, func() { b.reportMarkersWritten(index, m, written) })
 				return
 			}
-			b.markers.leave() // not sooner: a cut that has the markers has the record that they are written
+			b.markers.leave() // only now, so a backup with the markers also has the completion record
 		},
 	})
 }
 
-// markerWrite is markers on their way to several partitions.
+// markerWrite tracks the appends of one marker to several partitions.
 type markerWrite struct {
 	codes   []moldau.Code
 	pending atomic.Int32
 	done    func([]moldau.Code)
 }
 
-// appendMarkers writes the marker m to partitions and calls done once with the codes of all, on whatever goroutine. It does not block: a
-// partition that is not ready yet is NOT_LEADER_OR_FOLLOWER, and who wants the marker there comes again.
+// appendMarkers appends m to the partitions and calls done once, from any goroutine, with one code
+// per partition. It does not block: a partition that is not writable yet yields
+// NOT_LEADER_OR_FOLLOWER, and the caller retries.
 func (b *Broker) appendMarkers(m coordinator.Marker, partitions []moldau.TopicPartition, done func([]moldau.Code)) {
 	k := &markerWrite{codes: make([]moldau.Code, len(partitions)), done: done}
 	k.pending.Store(int32(len(partitions)) + 1)
@@ -101,7 +106,8 @@ func (b *Broker) routeMarker(k *markerWrite, i int, m coordinator.Marker, tp mol
 	switch {
 	case code != moldau.None:
 	case tp.Topic == moldau.OffsetsTopic:
-		// Only the coordinator of the groups there appends to it, and its machine has to see the marker.
+		// Only the group coordinator appends to this topic, and its state machine must see the
+		// marker.
 		b.Groups.WriteMarker(tp.Partition, m, func(err error) { k.Committed(i, markerErrorCode(err)) })
 		return
 	case moldau.IsInternalTopic(tp.Topic):
@@ -115,7 +121,7 @@ func (b *Broker) routeMarker(k *markerWrite, i int, m coordinator.Marker, tp mol
 	k.Committed(i, code)
 }
 
-// appendMarker appends the marker. None: k is told.
+// appendMarker appends m to p. If it returns None, k receives the outcome through Committed.
 func (b *Broker) appendMarker(k *markerWrite, i int, m coordinator.Marker, p *partition.Partition) moldau.Code {
 	select {
 	case <-p.Writable():
@@ -125,8 +131,8 @@ func (b *Broker) appendMarker(k *markerWrite, i int, m coordinator.Marker, p *pa
 	batch := record.BuildMarker(0, moldau.Timestamp(b.Env.Clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
 		record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch})
 	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true, k, i)
-	if err != nil && code != moldau.KafkaStorageError && m.SilentSince.IsZero() { // else the producer was heard of meanwhile
-		b.Logger.Warn("a marker was refused", "partition", p.Name.String(), "error", err)
+	if err != nil && code != moldau.KafkaStorageError && m.SilentSince.IsZero() { // otherwise the producer has become active again
+		b.Logger.Warn("transaction marker rejected", "partition", p.Name.String(), "error", err)
 	}
 	if code == moldau.None && !appended.Pending {
 		k.Committed(i, moldau.None)
@@ -134,7 +140,8 @@ func (b *Broker) appendMarker(k *markerWrite, i int, m coordinator.Marker, p *pa
 	return code
 }
 
-// markerErrorCode is the wire's word for what became of a marker for groups.
+// markerErrorCode maps the result of writing a marker through the group coordinator to a Kafka
+// error code.
 func markerErrorCode(err error) moldau.Code {
 	var rejection *coordinator.AppendError
 	switch {

@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// commitRequest has a group without members commit in partitions of the topic t.
+// commitRequest returns a commit by a non-member for partitions of topic t.
 func commitRequest(id string, partitions ...int32) *kmsg.OffsetCommitRequest {
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Version, req.Group, req.Topics = 9, id, []kmsg.OffsetCommitRequestTopic{{Topic: "t"}}
@@ -55,7 +55,7 @@ func TestOffsetCommitAllocations(t *testing.T) {
 		if _, err := h.start(req).Await(nil); err != nil {
 			t.Fatal(err)
 		}
-	}); n > 45 { // many are the harness's own; one for each offset would be too many
+	}); n > 45 { // includes the harness; one allocation per offset would exceed it
 		t.Errorf("%v allocations for a commit of ten offsets", n)
 	}
 }

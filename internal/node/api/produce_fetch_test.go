@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// fetchRequest asks for partitions 0.. of a topic, each from the offset given.
+// fetchRequest returns a Fetch for one topic with the given offset per partition.
 func fetchRequest(id moldau.TopicID, session, epoch int32, offsets map[int32]moldau.Offset) *kmsg.FetchRequest {
 	r := kmsg.NewPtrFetchRequest()
 	r.MaxWaitMillis, r.MinBytes, r.MaxBytes, r.SessionID, r.SessionEpoch = 0, 1, 1<<20, session, epoch
@@ -33,7 +33,7 @@ func fetchRequest(id moldau.TopicID, session, epoch int32, offsets map[int32]mol
 	return r
 }
 
-// summarizeFetch lists the partitions of a response with how many bytes of records each has.
+// summarizeFetch returns a short description of each partition's result.
 func summarizeFetch(resp *kmsg.FetchResponse) map[int32]string {
 	m := make(map[int32]string)
 	for _, t := range resp.Topics {
@@ -68,7 +68,7 @@ func TestProduceThenFetch(t *testing.T) {
 	}
 	resp := call[*kmsg.FetchResponse](h, fetchRequest(id, 0, -1, map[int32]moldau.Offset{0: 1}), 13)
 	p := resp.Topics[0].Partitions[0]
-	if got := countRecords(p.RecordBatches); got != 3 { // whole batches, from the one that holds the offset (L-10)
+	if got := countRecords(p.RecordBatches); got != 3 { // whole batches, from the one that contains the offset (L-10)
 		t.Errorf("%d records", got)
 	}
 	if p.HighWatermark != 3 || p.LastStableOffset != 3 || p.LogStartOffset != 0 {
@@ -76,7 +76,7 @@ func TestProduceThenFetch(t *testing.T) {
 	}
 }
 
-// W-40, W-41: an incremental response names only partitions with news.
+// W-40, W-41: an incremental response includes only partitions that changed.
 func TestFetchSession(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 3)
@@ -95,7 +95,7 @@ func TestFetchSession(t *testing.T) {
 		next++
 		return summarizeFetch(resp)
 	}
-	// The client has not moved on: the same records come again.
+	// The client has not advanced its offset, so it receives the same records again.
 	if got := step(nil); got[0] != "NONE 1 records" || len(got) != 1 {
 		t.Errorf("unmoved: %v", got)
 	}
@@ -119,11 +119,11 @@ func TestFetchSession(t *testing.T) {
 	}
 	byName := fetchRequest(id, full.SessionID, next, nil)
 	if resp := call[*kmsg.FetchResponse](h, byName, 12); moldau.Code(resp.ErrorCode) != moldau.FetchSessionTopicIDError {
-		t.Errorf("by name in a session by id: %s", moldau.Code(resp.ErrorCode)) // W-43
+		t.Errorf("topic name in a session that uses topic IDs: %s", moldau.Code(resp.ErrorCode)) // W-43
 	}
 }
 
-// What a response had no room for comes with the next ones, though nothing happens to those partitions any more.
+// Records that exceed the byte limit are returned by later responses, even without further appends.
 func TestFetchSessionResumesAfterByteLimit(t *testing.T) {
 	h := newHarness(t)
 	const partitions = 5
@@ -140,7 +140,7 @@ func TestFetchSessionResumesAfterByteLimit(t *testing.T) {
 		req.MaxBytes = size
 		resp := call[*kmsg.FetchResponse](h, req, 13)
 		session, epoch = resp.SessionID, epoch+1
-		offsets = make(map[int32]moldau.Offset) // the next request names only what has moved
+		offsets = make(map[int32]moldau.Offset) // the next request lists only changed offsets
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
 				if n := countRecords(p.RecordBatches); n > 0 {
@@ -182,7 +182,7 @@ func TestFetchSessionForgets(t *testing.T) {
 	}
 }
 
-// W-43, X-31: what a session says of a topic that it knew and that is gone, or has come again with another id.
+// W-43, X-31: a session reports a topic that was deleted, or recreated with another ID.
 func TestFetchSessionDeletedTopic(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 1)
@@ -198,14 +198,14 @@ func TestFetchSessionDeletedTopic(t *testing.T) {
 	}
 	h.createTopic("t", 1)
 	if got := summarizeFetch(call[*kmsg.FetchResponse](h, fetchRequest(id, full.SessionID, 3, nil), 13)); got[0] != "INCONSISTENT_TOPIC_ID 0 records" {
-		t.Errorf("topic made anew: %v", got)
+		t.Errorf("recreated topic: %v", got)
 	}
 	if got := summarizeFetch(call[*kmsg.FetchResponse](h, fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0}), 13)); got[0] != "UNKNOWN_TOPIC_ID 0 records" {
 		t.Errorf("an id that the session never knew: %v", got)
 	}
 }
 
-// W-45: a long poll ends with the bytes that it waits for, not before.
+// W-45: a long poll completes once min_bytes are available, and not before.
 func TestFetchWaitsForBytes(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 2)
@@ -225,7 +225,7 @@ func TestFetchWaitsForBytes(t *testing.T) {
 			h.produce("t", 0, "0123456789")
 			select {
 			case resp := <-done:
-				t.Fatalf("answered with half of the bytes: %v", summarizeFetch(resp))
+				t.Fatalf("responded with only half of min_bytes: %v", summarizeFetch(resp))
 			case <-time.After(30 * time.Millisecond):
 			}
 			h.produce("t", 1, "0123456789")
@@ -235,7 +235,7 @@ func TestFetchWaitsForBytes(t *testing.T) {
 					t.Errorf("%v", got)
 				}
 			case <-time.After(5 * time.Second):
-				t.Fatal("the bytes are there and nobody woke")
+				t.Fatal("min_bytes are available but the fetch did not complete")
 			}
 		})
 	}
@@ -245,7 +245,7 @@ func (h *harness) endOffset(id moldau.TopicID, index int32) moldau.Offset {
 	return h.Partitions.Get(id, index).HighWatermark()
 }
 
-// A long poll that nothing ends is answered in time, empty.
+// A long poll without data returns an empty response at its deadline.
 func TestFetchTimesOut(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 1)
@@ -261,7 +261,7 @@ func TestFetchTimesOut(t *testing.T) {
 	}
 }
 
-// A connection that ends while its long poll waits leaves no watch behind.
+// Closing the connection during a long poll unregisters its watches.
 func TestFetchAbandoned(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 1)
@@ -280,7 +280,8 @@ func TestFetchAbandoned(t *testing.T) {
 	}
 }
 
-// Until a log is open, data requests wait up to their own time-out and then get a retriable code.
+// While a log is loading, Produce and Fetch wait until their timeout and then return a retriable
+// error.
 func TestRequestsWaitForRecovery(t *testing.T) {
 	h := newHarness(t)
 	h.holdOpening = true
@@ -317,7 +318,8 @@ func TestRequestsWaitForRecovery(t *testing.T) {
 	}
 }
 
-// In durable mode (flush.messages=1) acks=all waits for the sync, and nobody reads before it.
+// With flush.messages=1, acks=all waits for the sync, and consumers cannot read the batch before
+// it.
 func TestDurableProduceWaitsForFlush(t *testing.T) {
 	h := newHarness(t)
 	h.enableDurableMode()
@@ -340,7 +342,7 @@ func TestDurableProduceWaitsForFlush(t *testing.T) {
 	}
 }
 
-// after a restart no end is told that is below one that was told before it.
+// after a restart, ListOffsets never returns a lower end offset than before.
 func TestEndIsUnknownUntilSynced(t *testing.T) {
 	h := newHarness(t)
 	h.enableDurableMode()
@@ -387,7 +389,7 @@ func TestEndIsUnknownUntilSynced(t *testing.T) {
 	}
 }
 
-// Without a flush the answer is a time-out: the outcome is unknown. That of acks=1 waits for it, too.
+// Without a flush the request times out with an unknown outcome. This also applies to acks=1.
 func TestDurableProduceTimesOut(t *testing.T) {
 	h := newHarness(t)
 	h.enableDurableMode()
@@ -414,7 +416,7 @@ func TestProduceWithoutAcks(t *testing.T) {
 	bad := produceRequest("absent", 0, 0, batchOf(t, "a"))
 	bad.SetVersion(9)
 	if _, err := h.start(bad).Await(nil); err == nil {
-		t.Error("the connection goes on after an error nobody can be told")
+		t.Error("the connection stayed open after an acks=0 error")
 	}
 }
 
@@ -453,7 +455,7 @@ func TestProduceRejections(t *testing.T) {
 	}
 }
 
-// X-21, L-20: a retried batch is answered with the offsets that it has already.
+// X-21, L-20: a retried batch returns the offsets of the original.
 func TestProduceIdempotent(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 1)
@@ -493,7 +495,7 @@ func TestProduceAllocations(t *testing.T) {
 		if _, err := h.start(req).Await(nil); err != nil {
 			t.Fatal(err)
 		}
-	}); n > 25 { // most are the harness's own: encoding the request, the Call, the recorder
+	}); n > 25 { // mostly the harness: request encoding, the Call and the authorizer
 		t.Errorf("%v allocations for one Produce", n)
 	}
 }

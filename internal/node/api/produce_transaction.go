@@ -12,26 +12,28 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// implicitAddPartitionsVersion is the version of Produce from which on partitions join a transaction with their first batch; clients before that
-// have said so in AddPartitionsToTxn (T-7).
+// implicitAddPartitionsVersion is the first Produce version in which the first batch adds its
+// partition to the transaction. Older clients send AddPartitionsToTxn first (T-7).
 const implicitAddPartitionsVersion = 12
 
-// unverifiedBatch is a batch that is the first of its transaction on a partition.
+// unverifiedBatch is the first batch of a transaction in a partition. It is appended only after the
+// coordinator confirms that the partition is in the transaction.
 type unverifiedBatch struct {
-	index int // of its result
+	index int // into produceOp.results
 	topic *metadata.Topic
 	part  *partition.Partition
 	batch record.Batch
 	guard partition.VerificationGuard
 }
 
-// verifyAndAppend has the partitions join the transaction whose first batches came, or sees that they have, and appends the
-// batches. It waits for the coordinator: what the connection sends next comes after.
+// verifyAndAppend asks the transaction coordinator to add the partitions of the unverified batches,
+// or for older clients only to verify them, and then appends the batches. It blocks, so that later
+// requests on the connection cannot overtake these batches.
 func (p *produceOp) verifyAndAppend(c *server.Call) {
 	if len(p.unverified) == 0 {
 		return
 	}
-	first := p.unverified[0].batch // all are of one producer
+	first := p.unverified[0].batch // all batches have the same producer
 	add := &txn.Add{
 		ID: string(p.txnID), Producer: rsm.Producer{ID: first.ProducerID(), Epoch: first.ProducerEpoch()},
 		VerifyOnly: p.version < implicitAddPartitionsVersion, Version: transactionV2,
@@ -47,14 +49,15 @@ func (p *produceOp) verifyAndAppend(c *server.Call) {
 			p.finishVerification(j, code)
 		}
 	}
-	clear(p.unverified) // the batches are parts of a frame that is released
+	clear(p.unverified) // the batches alias the request frame, which will be released
 	p.unverified = p.unverified[:0]
 }
 
-// minVerifyWait is how long the coordinator has at least. The time-out of a Produce is meant for replication, and may be zero.
+// minVerifyWait is the minimum time to wait for the coordinator. The Produce timeout is meant for
+// replication and may be zero.
 const minVerifyWait = time.Second
 
-// addPartitions asks the coordinator, and waits as long as the client does.
+// addPartitions sends add to the coordinator and waits until the request's deadline.
 func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) ([]moldau.Code, moldau.Code) {
 	timeout := make(chan struct{})
 	timer := p.b.Env.Clock.AfterFunc(max(p.deadline.Sub(p.b.Env.Clock.Now()), minVerifyWait), func() { close(timeout) })
@@ -64,8 +67,9 @@ func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) ([]moldau.Code, 
 	}, c.PrepareToBlock(), timeout)
 }
 
-// finishVerification appends a batch whose partition has joined, or refuses it. What concerns the coordinator alone is a reason to send the
-// batch again later, and not one to look for another leader (L-24).
+// finishVerification appends or rejects a batch according to the coordinator's code. Coordinator
+// errors become NOT_ENOUGH_REPLICAS, so that the client retries without looking for a new partition
+// leader (L-24).
 func (p *produceOp) finishVerification(j unverifiedBatch, code moldau.Code) {
 	switch code {
 	case moldau.None:
@@ -78,7 +82,7 @@ func (p *produceOp) finishVerification(j unverifiedBatch, code moldau.Code) {
 	case moldau.InvalidProducerIDMapping, moldau.InvalidTxnState, moldau.InvalidRequest:
 	default:
 		j.part.Stats().CountFailed(moldau.NotEnoughReplicas)
-		p.reject(&p.results[j.index], j.topic, moldau.NotEnoughReplicas, "the coordinator of the transaction cannot be asked: "+code.String())
+		p.reject(&p.results[j.index], j.topic, moldau.NotEnoughReplicas, "the transaction coordinator is unavailable: "+code.String())
 		return
 	}
 	j.part.Stats().CountFailed(code)

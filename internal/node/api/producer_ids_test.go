@@ -7,14 +7,15 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// TestKAFKA15552NoDuplicateProducerIDs: requests that need a new block of ids at the same time get ids of their own.
+// TestKAFKA15552NoDuplicateProducerIDs checks that requests that need a new block concurrently
+// receive distinct IDs.
 func TestKAFKA15552NoDuplicateProducerIDs(t *testing.T) {
 	h := newHarness(t)
 	const askers, each = 8, 700
 	taken := make([][]moldau.ProducerID, askers)
 	var wg sync.WaitGroup
 	for i := range taken {
-		wg.Go(func() { // ends with its last id
+		wg.Go(func() {
 			for range each {
 				id, err := h.allocateProducerID(nil)
 				if err != nil {
@@ -30,7 +31,7 @@ func TestKAFKA15552NoDuplicateProducerIDs(t *testing.T) {
 	for i, ids := range taken {
 		for _, id := range ids {
 			if other, twice := by[id]; twice {
-				t.Fatalf("producer id %d is given to %d and to %d", id, other, i)
+				t.Fatalf("producer ID %d was issued to both %d and %d", id, other, i)
 			}
 			by[id] = i
 		}

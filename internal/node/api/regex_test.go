@@ -77,7 +77,8 @@ func TestRegexThatIsSlowToParseAvoidsFastLane(t *testing.T) {
 	}
 }
 
-// expensiveRegex matches names that consist of t. It is too large for the fast lane if a name is long.
+// expensiveRegex matches names that consist of t. It is too large for the fast lane if a name is
+// long.
 var expensiveRegex = strings.Repeat("(?:x?){1000}", 15) + "t+"
 
 // joinByRegex joins group g with a regex subscription and returns the first response.

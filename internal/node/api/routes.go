@@ -13,20 +13,21 @@ const (
 	onBoth       = server.ForBrokers | server.ForControllers
 )
 
-// Route is how one key is served.
+// Route describes how the broker serves one API key.
 type Route struct {
 	Key wire.Key
-	// Advertised is the range of versions that ApiVersions tells. Versions below ServedFrom are refused all the same:
-	// Produce tells 0 for the sake of old librdkafka.
+	// Advertised is the version range that ApiVersions reports. Versions below ServedFrom are
+	// advertised but rejected: Produce advertises v0 for old librdkafka clients.
 	Advertised wire.Range
 	ServedFrom int16
 	On         server.Kind
-	// Overlap: the next request may begin before this one is answered (W-5).
+	// Overlap allows the connection's next request to start before this one has its response (W-5).
 	Overlap bool
 	handle  handler
 }
 
-// routes is the protocol's table of contents: what is served, in which versions, where. ApiVersions is derived from it.
+// routes lists the supported API keys with their versions and listener kinds. The ApiVersions
+// response is derived from it.
 //
 // The versions that Kafka 4.0 removed (KIP-896) are served too, except for those of Produce and
 // Fetch, which carry the message formats v0 and v1.
@@ -83,13 +84,14 @@ var routes = [...]Route{
 	{wire.DescribeTopicPartitions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeTopicPartitions)},
 }
 
-// Routes returns the routes by rising key.
+// Routes returns the routing table, sorted by key. The caller must not modify it.
 func Routes() []Route { return routes[:] }
 
-// keyEnd is above every key that is served.
+// keyEnd is an exclusive upper bound on the supported API keys.
 const keyEnd = 128
 
-// bindRoutes ties the routes to b, by key. Handlers come to the table through b: it refers to them.
+// bindRoutes indexes the routes by key and binds their handlers to b. Handlers read the table
+// through b, because a direct reference would be an initialization cycle.
 func (b *Broker) bindRoutes(routes []Route) {
 	b.routes = routes
 	for i := range routes {
@@ -108,7 +110,7 @@ func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 	if r.On&kind == 0 {
 		return server.Route{}, fmt.Errorf("request %s is not served on this kind of listener", key)
 	}
-	// ApiVersions answers a version that it does not know with those that it does (W-30).
+	// ApiVersions responds to an unknown version with its supported range (W-30).
 	if (version < r.ServedFrom || version > r.Advertised.Max) && key != wire.ApiVersions {
 		return server.Route{}, &server.UnsupportedVersionError{Key: key, Version: version, Served: wire.Range{Min: r.ServedFrom, Max: r.Advertised.Max}}
 	}

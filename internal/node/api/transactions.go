@@ -16,18 +16,19 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-// TransactionCoordinator runs the transactional ids of the partitions of __transaction_state that this broker leads.
+// TransactionCoordinator manages the transactional IDs in the __transaction_state partitions that
+// this broker leads.
 type TransactionCoordinator = coordinator.Coordinator[*txn.Transactions, txn.Record]
 
-// txnCommand is what a request asks of the machine that has the transactional id.
+// txnCommand is an operation on the state machine that owns a transactional ID.
 type txnCommand func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output
 
-// transactionV2 is the transaction version from which on clients have the epoch raised with each end, and partitions join with the
-// first record (KIP-890).
+// transactionV2 is the transaction version in which every commit or abort bumps the producer epoch
+// and the first write adds a partition to the transaction (KIP-890).
 const transactionV2 = 2
 
-// submitTxnCommand has the coordinator of a transactional id decide. told gets the response, or the code that says why there is
-// none.
+// submitTxnCommand runs a command on the coordinator of a transactional ID. done receives either
+// the result or an error code. cancel is nil if the command was not submitted.
 func submitTxnCommand[T any](b *Broker, id string, decide txnCommand, done func(T, moldau.Code)) (cancel func()) {
 	var none T
 	index, code := b.coordinatorPartition(moldau.TransactionTopic, id)
@@ -44,14 +45,14 @@ func submitTxnCommand[T any](b *Broker, id string, decide txnCommand, done func(
 	}})
 }
 
-// commandResult is what a coordinator has answered.
+// commandResult is the result or error code of a coordinator command.
 type commandResult[T any] struct {
 	response T
 	code     moldau.Code
 }
 
-// awaitTxnCommand is submitTxnCommand for a caller that waits, until one of the channels is closed: then the answer is
-// REQUEST_TIMED_OUT.
+// awaitTxnCommand is the blocking form of submitTxnCommand. If either channel is closed first, it
+// cancels the command and returns REQUEST_TIMED_OUT.
 func awaitTxnCommand[T any](b *Broker, id string, decide txnCommand, closed, timeout <-chan struct{}) (response T, code moldau.Code) {
 	replies := make(chan commandResult[T], 1)
 	cancel := submitTxnCommand(b, id, decide, func(r T, code moldau.Code) { replies <- commandResult[T]{r, code} })
@@ -67,7 +68,9 @@ func awaitTxnCommand[T any](b *Broker, id string, decide txnCommand, closed, tim
 	return response, moldau.RequestTimedOut
 }
 
-// respondWithProducer has the coordinator decide something that may need a fresh producer id. decide gets one when it was asked for.
+// respondWithProducer runs a transaction command that may need a new producer ID. The first attempt
+// passes NoProducer to decide. If the coordinator asks for a new ID, the command is repeated with
+// one.
 func (b *Broker) respondWithProducer(c *server.Call, id string, decide func(fresh moldau.ProducerID) txnCommand, write func(txn.ProducerReply) kmsg.Response) server.Pending {
 	var granted txn.ProducerReply
 	var failure error
@@ -92,7 +95,7 @@ func (b *Broker) respondWithProducer(c *server.Call, id string, decide func(fres
 		}
 	}, func(r *server.Reply) {
 		if failure != nil {
-			r.Fail(fmt.Errorf("cannot get producer ids: %w", failure))
+			r.Fail(fmt.Errorf("allocate producer ID: %w", failure))
 			return
 		}
 		resp := write(granted)
@@ -101,7 +104,8 @@ func (b *Broker) respondWithProducer(c *server.Call, id string, decide func(fres
 	}, nil)
 }
 
-// checkTransactionalID says whether the caller may write with a transactional id (T-3).
+// checkTransactionalID checks that the caller has WRITE permission on the transactional ID and that
+// the ID is not empty (T-3).
 func (b *Broker) checkTransactionalID(c *server.Call, id string) moldau.Code {
 	switch {
 	case !b.allowed(c, access.Write, access.TransactionalID, id):
@@ -112,7 +116,7 @@ func (b *Broker) checkTransactionalID(c *server.Call, id string) moldau.Code {
 	return moldau.None
 }
 
-// fencedCode is PRODUCER_FENCED for clients that know the word, from this version of the request on.
+// fencedCode replaces PRODUCER_FENCED with INVALID_PRODUCER_EPOCH in request versions before since.
 func fencedCode(code moldau.Code, version, since int16) moldau.Code {
 	if code == moldau.ProducerFenced && version < since {
 		return moldau.InvalidProducerEpoch
@@ -120,7 +124,8 @@ func fencedCode(code moldau.Code, version, since int16) moldau.Code {
 	return code
 }
 
-// abortableCode is TRANSACTION_ABORTABLE for clients that know the word, from this version of the request on (T-15).
+// abortableCode replaces TRANSACTION_ABORTABLE with INVALID_TXN_STATE in request versions before
+// since (T-15).
 func abortableCode(code moldau.Code, version, since int16) moldau.Code {
 	if code == moldau.TransactionAbortable && version < since {
 		return moldau.InvalidTxnState

@@ -9,7 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// Requests that no usual client sends.
+// These tests send transactional requests that ordinary clients never send.
 
 // T-4
 func TestAddPartitionsRejectsInternalTopic(t *testing.T) {

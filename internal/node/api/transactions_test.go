@@ -15,7 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// transactionalClient is a client with the transactional id x, and the broker that it speaks to.
+// transactionalClient is a producer with the transactional ID x, together with its broker.
 type transactionalClient struct {
 	*harness
 	rsm.Producer
@@ -31,7 +31,8 @@ func newTransactionalClient(t *testing.T) *transactionalClient {
 	return x
 }
 
-// runFlusher runs the flusher until the test ends: some records and markers wait for a sync.
+// runFlusher runs the flusher until the test ends, because some records and markers wait for a
+// sync.
 func (h *harness) runFlusher() {
 	stop := make(chan struct{})
 	var flusher sync.WaitGroup
@@ -39,7 +40,7 @@ func (h *harness) runFlusher() {
 	h.t.Cleanup(func() { close(stop); flusher.Wait() })
 }
 
-// findCoordinators has the coordinators' topics made, and waits until they are loaded.
+// findCoordinators creates the coordinators' topics and waits until they are loaded.
 func (x *transactionalClient) findCoordinators(kinds ...int8) {
 	x.t.Helper()
 	for _, kind := range kinds {
@@ -53,7 +54,8 @@ func (x *transactionalClient) findCoordinators(kinds ...int8) {
 	}
 }
 
-// initProducer begins anew, or goes on as a producer.
+// initProducer sends InitProducerId. expected is the current producer, or NoProducer for a new
+// session.
 func (x *transactionalClient) initProducer(expected rsm.Producer) moldau.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrInitProducerIDRequest()
@@ -98,7 +100,7 @@ func (x *transactionalClient) send(index int32, value string, version int16) mol
 	return moldau.Code(p.ErrorCode)
 }
 
-// addPartitions is AddPartitionsToTxn.
+// addPartitions sends AddPartitionsToTxn.
 func (x *transactionalClient) addPartitions(version int16, partitions ...int32) []moldau.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
@@ -111,7 +113,7 @@ func (x *transactionalClient) addPartitions(version int16, partitions ...int32) 
 	return codes
 }
 
-// endTxn commits or aborts, and goes on as the answer says.
+// endTxn commits or aborts, and adopts the producer ID and epoch from the response.
 func (x *transactionalClient) endTxn(commit bool, version int16) moldau.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrEndTxnRequest()
@@ -123,7 +125,7 @@ func (x *transactionalClient) endTxn(commit bool, version int16) moldau.Code {
 	return moldau.Code(r.ErrorCode)
 }
 
-// addOffsets has the offsets of the group g join, as clients of version 1 do.
+// addOffsets sends AddOffsetsToTxn for group g, as transaction v1 clients do.
 func (x *transactionalClient) addOffsets() moldau.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
@@ -131,7 +133,8 @@ func (x *transactionalClient) addOffsets() moldau.Code {
 	return moldau.Code(call[*kmsg.AddOffsetsToTxnResponse](x.harness, req, 3).ErrorCode)
 }
 
-// commit commits that the group g has read up to next in t-0, as nobody unless change says more.
+// commit sends TxnOffsetCommit with offset next for group g and partition t-0. It commits as a
+// non-member unless modify changes the request.
 func (x *transactionalClient) commit(next int64, version int16, modify ...func(*kmsg.TxnOffsetCommitRequest)) moldau.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
@@ -146,7 +149,7 @@ func (x *transactionalClient) commit(next int64, version int16, modify ...func(*
 	return moldau.Code(code(retry(x.harness, req, version, code)))
 }
 
-// committedOffset is the position of the group g in t-0.
+// committedOffset returns group g's committed offset for t-0.
 func (x *transactionalClient) committedOffset(stable bool) (int64, moldau.Code) {
 	x.t.Helper()
 	req := kmsg.NewPtrOffsetFetchRequest()
@@ -158,7 +161,8 @@ func (x *transactionalClient) committedOffset(stable bool) (int64, moldau.Code) 
 	return p.Offset, moldau.Code(p.ErrorCode)
 }
 
-// readCommitted is what a reader of committed records reads of a partition: values, without those of aborted transactions.
+// readCommitted returns the values that a read_committed consumer sees in a partition, and its last
+// stable offset.
 func (x *transactionalClient) readCommitted(index int32) (values []string, stable int64) {
 	x.t.Helper()
 	req := kmsg.NewPtrFetchRequest()
@@ -168,9 +172,9 @@ func (x *transactionalClient) readCommitted(index int32) (values []string, stabl
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{p}}}
 	r := call[*kmsg.FetchResponse](x.harness, req, 11).Topics[0].Partitions[0]
 	if r.ErrorCode != 0 || r.AbortedTransactions == nil {
-		x.t.Fatalf("the fetch is answered %+v", r)
+		x.t.Fatalf("unexpected fetch response %+v", r)
 	}
-	ended := map[int64]int64{} // first offset of what is aborted
+	ended := map[int64]int64{} // first offsets of aborted transactions
 	for _, a := range r.AbortedTransactions {
 		ended[a.ProducerID] = a.FirstOffset
 	}
@@ -215,8 +219,8 @@ func (x *transactionalClient) expectCode(step string, got, want moldau.Code) {
 	}
 }
 
-// TestTransactionsV2: partitions join with their first record, each end raises the epoch, and the next transaction begins
-// at once (T-6, T-7, T-9).
+// TestTransactionsV2 checks that the first record adds its partition, every commit or abort bumps
+// the epoch, and the next transaction can begin immediately (T-6, T-7, T-9).
 func TestTransactionsV2(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
@@ -232,18 +236,19 @@ func TestTransactionsV2(t *testing.T) {
 		x.expectCode("end", x.endTxn(commit, 5), moldau.None)
 	}
 	if want := (rsm.Producer{ID: begun.ID, Epoch: begun.Epoch + 3}); x.Producer != want {
-		t.Errorf("after three ends the producer is %v, want %v", x.Producer, want)
+		t.Errorf("after three transactions the producer is %v, want %v", x.Producer, want)
 	}
-	x.expectCode("the next transaction", x.send(0, "open", 12), moldau.None) // and so the markers are there
+	x.expectCode("the next transaction", x.send(0, "open", 12), moldau.None) // success implies that the markers are written
 	if values, stable := x.readCommitted(0); !slices.Equal(values, []string{"a", "A", "c", "C"}) || stable != 9 {
-		t.Errorf("committed is %q up to %d", values, stable)
+		t.Errorf("read_committed returned %q up to %d", values, stable)
 	}
 	if values, _ := x.readCommitted(1); !slices.Equal(values, []string{"a", "c"}) {
-		t.Errorf("committed in the other partition is %q", values)
+		t.Errorf("read_committed returned %q for the other partition", values)
 	}
 }
 
-// TestTransactionsV1: partitions are added by name, and a record for another is refused (L-23).
+// TestTransactionsV1 checks that partitions are added explicitly and that a record for any other
+// partition is rejected (L-23).
 func TestTransactionsV1(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
@@ -251,59 +256,61 @@ func TestTransactionsV1(t *testing.T) {
 		t.Errorf("a partition that does not exist: %s", codes)
 	}
 	if codes := x.addPartitions(3, 0); codes[0] != moldau.None {
-		t.Errorf("the partition joins: %s", codes)
+		t.Errorf("AddPartitionsToTxn: %s", codes)
 	}
 	x.expectCode("produce", x.send(0, "a", 11), moldau.None)
-	x.expectCode("to a partition that has not joined", x.send(1, "a", 11), moldau.TransactionAbortable)
-	x.expectCode("the same, of an older client", x.send(1, "a", 9), moldau.InvalidTxnState)
+	x.expectCode("produce to a partition that was not added", x.send(1, "a", 11), moldau.TransactionAbortable)
+	x.expectCode("the same, from an older client", x.send(1, "a", 9), moldau.InvalidTxnState)
 	x.expectCode("commit", x.endTxn(true, 4), moldau.None)
 	if codes := x.addPartitions(3, 1); codes[0] != moldau.None { // waits for the markers
 		t.Errorf("the next transaction begins: %s", codes)
 	}
-	x.expectCode("to the partition of the transaction before", x.send(0, "late", 11), moldau.TransactionAbortable)
+	x.expectCode("produce to the previous transaction's partition", x.send(0, "late", 11), moldau.TransactionAbortable)
 	x.expectCode("abort", x.endTxn(false, 4), moldau.None)
-	x.expectCode("commit what was aborted", x.endTxn(true, 4), moldau.InvalidTxnState)
+	x.expectCode("commit an aborted transaction", x.endTxn(true, 4), moldau.InvalidTxnState)
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
 		t.Errorf("committed is %q", values)
 	}
 }
 
-// TestTxnOffsetCommit (T-10, T-11): they count with the commit, whatever the client speaks.
+// TestTxnOffsetCommit checks that offsets take effect on commit in both transaction versions (T-10,
+// T-11).
 func TestTxnOffsetCommit(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
 	expect := func(next int64, code moldau.Code) {
 		t.Helper()
 		if n, c := x.committedOffset(true); n != next || c != code {
-			t.Errorf("the stable position is %d, %s; want %d, %s", n, c, next, code)
+			t.Errorf("stable offset is %d, %s; want %d, %s", n, c, next, code)
 		}
 	}
 	x.expectCode("offsets", x.commit(5, 5), moldau.None)
 	expect(-1, moldau.UnstableOffsetCommit)
 	if n, c := x.committedOffset(false); n != -1 || c != moldau.None {
-		t.Errorf("the position is %d, %s", n, c)
+		t.Errorf("committed offset is %d, %s", n, c)
 	}
 	x.expectCode("end", x.endTxn(true, 5), moldau.None)
 	x.expectCode("offsets of the next transaction", x.commit(6, 5), moldau.None)
 	if n, _ := x.committedOffset(false); n != 5 {
-		t.Errorf("the position is %d after the commit", n)
+		t.Errorf("committed offset is %d after the commit", n)
 	}
 	x.expectCode("end", x.endTxn(false, 5), moldau.None)
 
 	for strings.HasPrefix(x.describeTxn().State, "Prepare") { // until the markers are written
 	}
-	x.expectCode("offsets that were not announced", x.commit(7, 3), moldau.InvalidTxnState)
-	x.expectCode("announce", x.addOffsets(), moldau.None)
+	x.expectCode("offsets without AddOffsetsToTxn", x.commit(7, 3), moldau.InvalidTxnState)
+	x.expectCode("AddOffsetsToTxn", x.addOffsets(), moldau.None)
 	expect(5, moldau.None)
 	x.expectCode("offsets", x.commit(7, 3), moldau.None)
 	x.expectCode("end", x.endTxn(true, 4), moldau.None)
-	x.expectCode("announce again", x.addOffsets(), moldau.None)
+	x.expectCode("second AddOffsetsToTxn", x.addOffsets(), moldau.None)
 	expect(7, moldau.None)
 	x.expectCode("end", x.endTxn(true, 4), moldau.None)
 }
 
-// TestTxnOffsetCommitWithStaleMemberEpoch: a producer knows ILLEGAL_GENERATION, aborts and goes on. It takes STALE_MEMBER_EPOCH, which consumers are
-// told, for its end (T-11). Producers that send version 6 know both.
+// TestTxnOffsetCommitWithStaleMemberEpoch checks the error code by version. Older producers abort
+// and continue after ILLEGAL_GENERATION, but treat STALE_MEMBER_EPOCH as fatal (T-11). Producers
+// that send v6 handle both.
 func TestTxnOffsetCommitWithStaleMemberEpoch(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
@@ -321,14 +328,15 @@ func TestTxnOffsetCommitWithStaleMemberEpoch(t *testing.T) {
 	x.expectCode("offsets with a stale epoch in version 6", got, moldau.StaleMemberEpoch)
 }
 
-// TestFencing (T-3, T4): who begins anew with the id ends the transaction of who had it.
+// TestFencing checks that a new producer with the same transactional ID aborts its predecessor's
+// transaction (T-3, T4).
 func TestFencing(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
 	x.expectCode("produce", x.send(0, "lost", 12), moldau.None)
 	old := *x
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None) // it waits for the abort
-	old.expectCode("produce of who was fenced", old.send(0, "late", 12), moldau.InvalidProducerEpoch)
+	old.expectCode("produce by the fenced producer", old.send(0, "late", 12), moldau.InvalidProducerEpoch)
 	old.expectCode("to another partition", old.send(1, "late", 12), moldau.InvalidProducerEpoch)
 	old.expectCode("its end", old.endTxn(true, 5), moldau.ProducerFenced)
 	old.expectCode("its end, in the words of old clients", old.endTxn(true, 1), moldau.InvalidProducerEpoch)
@@ -338,14 +346,15 @@ func TestFencing(t *testing.T) {
 	}
 	x.expectCode("produce of the new owner", x.send(0, "a", 12), moldau.None)
 	x.expectCode("end", x.endTxn(true, 5), moldau.None)
-	x.expectCode("the next", x.send(0, "b", 12), moldau.None)
+	x.expectCode("the next transaction", x.send(0, "b", 12), moldau.None)
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
 		t.Errorf("committed is %q", values)
 	}
 }
 
-// TestOperatorAbortsHangingTransaction see a transaction that hangs, and end it in a partition (T-14), whose end is behind the marker then (Redpanda 13364,
-// Redpanda 17966).
+// TestOperatorAbortsHangingTransaction checks that an operator can find a hanging transaction and
+// abort it in a partition (T-14). The partition's end offset must then be after the marker
+// (Redpanda 13364, Redpanda 17966).
 func TestOperatorAbortsHangingTransaction(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.withhold = func(*txn.Markers) bool { return true }
@@ -388,14 +397,14 @@ func TestOperatorAbortsHangingTransaction(t *testing.T) {
 		return moldau.Code(call[*kmsg.WriteTxnMarkersResponse](x.harness, req, 2).Markers[0].Topics[0].Partitions[0].ErrorCode)
 	}
 	x.expectCode("the marker of an operator", mark(5), moldau.None)
-	x.expectCode("a marker of a coordinator before", mark(4), moldau.TransactionCoordinatorFenced)
+	x.expectCode("a marker with a stale coordinator epoch", mark(4), moldau.TransactionCoordinatorFenced)
 	if values, stable := x.readCommitted(0); len(values) != 0 || stable != 2 {
-		t.Errorf("after the abort of the operator %q is committed up to %d", values, stable)
+		t.Errorf("after the operator's abort, read_committed returned %q up to %d", values, stable)
 	}
 }
 
-// TestNextTransactionWaitsForMarkers: a client that begins the next transaction while the markers cannot be written waits, and goes on with
-// them.
+// TestNextTransactionWaitsForMarkers checks that the next transaction blocks while the previous
+// one's markers cannot be written, and proceeds once they are.
 func TestNextTransactionWaitsForMarkers(t *testing.T) {
 	x := newTransactionalClient(t)
 	withheld := make(chan *txn.Markers, 1)
@@ -405,9 +414,9 @@ func TestNextTransactionWaitsForMarkers(t *testing.T) {
 	x.expectCode("end", x.endTxn(true, 5), moldau.None)
 	m := <-withheld
 	next := make(chan moldau.Code)
-	go func() { next <- x.send(0, "b", 12) }() // ends with the answer
+	go func() { next <- x.send(0, "b", 12) }() // ends with the response
 	index, _ := x.coordinatorPartition(moldau.TransactionTopic, "x")
-	for held := 0; held == 0; { // until the request is there
+	for held := 0; held == 0; { // until the coordinator has queued the request
 		x.Transactions.Each(func(_ int32, s *txn.Transactions) { held += s.Count().Deferred })
 	}
 	x.WriteMarkers(index, 0, m)
@@ -417,41 +426,43 @@ func TestNextTransactionWaitsForMarkers(t *testing.T) {
 	}
 }
 
-// TestAddOffsetsBeforeOffsetsTopicExists: a producer of version 1 names the group in its transaction before it looks for that one's coordinator,
-// whose topic nobody may have needed yet.
+// TestAddOffsetsBeforeOffsetsTopicExists covers a transaction v1 producer, which sends
+// AddOffsetsToTxn before the FindCoordinator request that creates __consumer_offsets.
 func TestAddOffsetsBeforeOffsetsTopicExists(t *testing.T) {
 	x := &transactionalClient{harness: newHarness(t), Producer: rsm.NoProducer()}
 	x.runFlusher()
 	x.createTopic("t", 1)
 	x.findCoordinators(txnCoordinator)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
-	x.expectCode("announce", x.addOffsets(), moldau.None)
+	x.expectCode("AddOffsetsToTxn", x.addOffsets(), moldau.None)
 	x.findCoordinators(groupCoordinator)
 	x.expectCode("offsets", x.commit(7, 3), moldau.None)
 	x.expectCode("end", x.endTxn(true, 4), moldau.None)
-	x.expectCode("announce again", x.addOffsets(), moldau.None) // waits for the markers
+	x.expectCode("second AddOffsetsToTxn", x.addOffsets(), moldau.None) // waits for the markers
 	if n, code := x.committedOffset(true); n != 7 || code != moldau.None {
-		t.Errorf("the position is %d, %s", n, code)
+		t.Errorf("committed offset is %d, %s", n, code)
 	}
 }
 
-// TestVerificationDisabled (transaction.partition.verification.enable): what a client of version 1 has not announced begins a
-// transaction all the same, which hangs (AbortHanging). Others ask the coordinator in any case.
+// TestVerificationDisabled turns off transaction.partition.verification.enable. A transaction v1
+// client can then write to a partition that it has not added, which leaves a hanging transaction
+// (see AbortHanging). Writes of v2 clients still reach the coordinator.
 func TestVerificationDisabled(t *testing.T) {
 	x := newUnverifiedClient(t)
 	x.expectCode("produce", x.send(0, "a", 11), moldau.None)
 	x.expectCode("offsets", x.commit(7, 3), moldau.None)
 	if d := x.describeTxn(); d.State != "Empty" {
-		t.Errorf("the coordinator has heard of it: %+v", d)
+		t.Errorf("the coordinator knows the unverified transaction: %+v", d)
 	}
-	x.expectCode("a record that joins", x.send(1, "a", 12), moldau.None)
+	x.expectCode("produce that adds its partition", x.send(1, "a", 12), moldau.None)
 	if d := x.describeTxn(); d.State != "Ongoing" || len(d.Topics) != 1 || !slices.Equal(d.Topics[0].Partitions, []int32{1}) {
-		t.Errorf("the coordinator has heard of %+v", d)
+		t.Errorf("unexpected coordinator state %+v", d)
 	}
 }
 
-// TestMarkersThatCannotBeWritten (T-9, T-10): a topic that was deleted needs none, a partition whose directory has failed keeps the
-// transaction from its end, and neither keeps the markers from the others.
+// TestMarkersThatCannotBeWritten checks that a deleted topic needs no marker, that a failed log
+// directory keeps the transaction from completing, and that neither blocks the markers of other
+// partitions (T-9, T-10).
 func TestMarkersThatCannotBeWritten(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.createTopic("u", 1)
@@ -465,10 +476,10 @@ func TestMarkersThatCannotBeWritten(t *testing.T) {
 	x.deleteTopic("u")
 	x.Partitions.Get(x.Image().Topic("t").ID, 1).Fail(errors.New("the disk has failed"))
 	x.expectCode("end", x.endTxn(true, 5), moldau.None)
-	for len(x.describeTxn().Topics) != 1 || !slices.Equal(x.describeTxn().Topics[0].Partitions, []int32{1}) { // what is left of the three
+	for len(x.describeTxn().Topics) != 1 || !slices.Equal(x.describeTxn().Topics[0].Partitions, []int32{1}) { // until only one of the three partitions lacks its marker
 	}
 	if values, stable := x.readCommitted(0); !slices.Equal(values, []string{"a"}) || stable != 2 {
-		t.Errorf("committed is %q up to %d", values, stable)
+		t.Errorf("read_committed returned %q up to %d", values, stable)
 	}
 	x.deleteTopic("t")
 	for x.describeTxn().State != "CompleteCommit" {
@@ -484,7 +495,8 @@ func (h *harness) deleteTopic(name string) {
 	}
 }
 
-// TestProduceRejectsMixedProducers (L-25): a batch with a later epoch, beside one that may join, would begin a transaction that no marker can end.
+// TestProduceRejectsMixedProducers sends a valid batch together with one that has a later epoch.
+// Accepting the latter would begin a transaction that no marker can end (L-25).
 func TestProduceRejectsMixedProducers(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
@@ -499,8 +511,9 @@ func TestProduceRejectsMixedProducers(t *testing.T) {
 	}
 }
 
-// TestMarkerSkippedAfterLaterEpoch: somebody writes with the producer id of a client, at a later epoch, to a partition that has joined and has no
-// record yet. There is nothing that a marker could end, and the transaction does not wait for one.
+// TestMarkerSkippedAfterLaterEpoch writes with the client's producer ID and a later epoch to a
+// partition that is in the transaction but has no records yet. The marker has nothing to end there,
+// so the transaction completes without it.
 func TestMarkerSkippedAfterLaterEpoch(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
@@ -523,7 +536,8 @@ func TestMarkerSkippedAfterLaterEpoch(t *testing.T) {
 	}
 }
 
-// TestLoadingErrorCodeByVersion (W-11).
+// TestLoadingErrorCodeByVersion checks the code that each version receives while the coordinator is
+// loading (W-11).
 func TestLoadingErrorCodeByVersion(t *testing.T) {
 	for version, want := range []moldau.Code{
 		moldau.CoordinatorNotAvailable, moldau.CoordinatorNotAvailable, moldau.CoordinatorLoadInProgress, moldau.CoordinatorLoadInProgress,
@@ -532,7 +546,7 @@ func TestLoadingErrorCodeByVersion(t *testing.T) {
 		k.resp.Topics = []kmsg.TxnOffsetCommitResponseTopic{{Partitions: make([]kmsg.TxnOffsetCommitResponseTopicPartition, 1)}}
 		k.setResults(nil, moldau.CoordinatorLoadInProgress)
 		if got := moldau.Code(k.resp.Topics[0].Partitions[0].ErrorCode); got != want {
-			t.Errorf("version %d is told %s, want %s", version, got, want)
+			t.Errorf("version %d returned %s, want %s", version, got, want)
 		}
 	}
 }

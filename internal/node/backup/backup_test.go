@@ -28,8 +28,9 @@ func sequence(from, to int) (list []string) {
 	return list
 }
 
-// A backup of a running broker holds what was acknowledged before, and what is written after it began is not in it. What was
-// restored goes on where it ended; the leader epoch is above all that clients can have seen.
+// A backup of a running broker contains the records acknowledged before it started, and no later
+// ones. The restored broker continues from there, with a leader epoch above any that clients have
+// seen.
 func TestBackupAndRestore(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("orders", 2, "segment.bytes", "1048576", "retention.ms", "123456789")
@@ -47,21 +48,21 @@ func TestBackupAndRestore(t *testing.T) {
 		live, err := w.queryBroker(ctx)
 		if !queried {
 			queried = true
-			w.produce("orders", 0, 35, 12) // rolls the segment that was the active one
+			w.produce("orders", 0, 35, 12) // rolls the active segment
 			w.produce("orders", 1, 3, 1)
 		}
 		return live, err
 	}
 	result := w.backup(o)
 	if got := result.Partitions[len(result.Partitions)-2]; got.Start != 5 || got.End != 35 {
-		t.Errorf("orders-0 is in it from %d to %d", got.Start, got.End)
+		t.Errorf("backup of orders-0 has offsets %d to %d", got.Start, got.End)
 	}
 	if problems, err := Verify(t.Context(), w.fs, "/repo", result.Manifest, nil); err != nil || len(problems) > 0 {
 		t.Errorf("%v, %v", problems, err)
 	}
 	topic := w.topic("orders")
 	b := w.restoreAndStart(result.Manifest, "/restored")
-	if info := b.Info(); info.ClusterID != result.ClusterID || !info.Recovered { // its transactions are mended
+	if info := b.Info(); info.ClusterID != result.ClusterID || !info.Recovered { // transactions are handled as after a power loss
 		t.Errorf("restored as %+v", info)
 	}
 	if got := w.readNumbers(b, "orders", 0); !slices.Equal(got, sequence(5, 35)) {
@@ -84,7 +85,8 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 }
 
-// What was open as the backup was taken is told, for the coordinator may know of no such transaction.
+// Restore reports the transactions that were open in the backup, because the coordinator may not
+// know them.
 func TestRestoreReportsOpenTransactions(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("orders", 1)
@@ -107,7 +109,7 @@ func TestRestoreReportsOpenTransactions(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := fmt.Sprintf("orders-0: producer %d, from offset 3", id); !slices.Equal(open, []string{want}) {
-		t.Errorf("told %q, want %q", open, want)
+		t.Errorf("reported %q, want %q", open, want)
 	}
 }
 
@@ -120,7 +122,7 @@ func (w *harness) topic(name string) kadm.TopicDetail {
 	return topics[name]
 }
 
-// The second backup copies what is new, shares the rest, and needs the first one no more.
+// The second backup copies only new data, links the rest, and survives the deletion of the first.
 func TestIncremental(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("orders", 1, "segment.bytes", "1048576")
@@ -146,7 +148,7 @@ func TestIncremental(t *testing.T) {
 	}
 }
 
-// A byte that changed, in any file, is found and named; a restore does not take it either.
+// Verify and Restore both detect a flipped bit in any file and name that file.
 func TestVerifyFindsEveryFlippedByte(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("orders", 1, "segment.bytes", "1048576")
@@ -170,12 +172,13 @@ func TestVerifyFindsEveryFlippedByte(t *testing.T) {
 		w.rewrite(name, flip)
 	}
 	w.rewrite(filepath.Join("/repo", result.ID, manifestName), func(b []byte) []byte { return slices.Replace(b, 40, 41, 'x') })
-	if _, err := ReadManifest(w.fs, "/repo", result.ID); err == nil || !strings.Contains(err.Error(), "is damaged") {
+	if _, err := ReadManifest(w.fs, "/repo", result.ID); err == nil || !strings.Contains(err.Error(), "is corrupt") {
 		t.Errorf("a manifest that changed: %v", err)
 	}
 }
 
-// A crash at any change of a backup leaves those that were complete as they were, and none that looks complete and is not.
+// A crash at any write of a backup leaves earlier backups intact, and never leaves a partial backup
+// that looks complete.
 func TestCrashAnywhere(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("orders", 2, "segment.bytes", "1048576")
@@ -207,7 +210,7 @@ func TestCrashAnywhere(t *testing.T) {
 		w.fs.Hook = nil
 		if err == nil {
 			if at < 30 {
-				t.Fatalf("a backup makes %d changes only: the hook does not see them", n)
+				t.Fatalf("backup made only %d writes: the hook is not intercepting them", n)
 			}
 			return
 		}
@@ -234,7 +237,8 @@ func TestCrashAnywhere(t *testing.T) {
 	}
 }
 
-// A crash at any change of a restore leaves a directory that no broker takes for whole; the same restore then succeeds.
+// A crash at any write of a restore never leaves a partial directory that a broker accepts.
+// Repeating the restore succeeds.
 func TestRestoreCrashAnywhere(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("orders", 2)
@@ -263,7 +267,7 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 		fsys.Hook = nil
 		if err == nil {
 			if at < 50 {
-				t.Fatalf("a restore makes %d changes only: the hook does not see them", n.Load())
+				t.Fatalf("restore made only %d writes: the hook is not intercepting them", n.Load())
 			}
 			return
 		}
@@ -275,11 +279,11 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 				if err := d.Close(); err != nil {
 					t.Fatal(err)
 				}
-				if formatted { // the mark was the last that had to go, and went
+				if formatted { // the last step, removing the unfinished marker, completed
 					w.env.FS = o.Env.FS
 					b := w.start("/restored")
 					if got := w.readNumbers(b, "orders", 0); !slices.Equal(got, sequence(0, 2)) {
-						t.Fatalf("change %d, %v: a broker takes the directory for whole, and has %v", at, keep, got)
+						t.Fatalf("change %d, %v: broker accepted an incomplete directory with records %v", at, keep, got)
 					}
 					if err := b.Stop(); err != nil {
 						t.Fatal(err)
@@ -294,12 +298,13 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 	}
 }
 
-// Compaction replaces a segment, and retention takes the first ones, while they are copied: what is taken is of one time.
+// The backup stays consistent if compaction replaces or retention deletes a segment while the
+// segments are being opened.
 func TestSegmentsChangeDuringBackup(t *testing.T) {
 	const first, second = "/data/orders-0/00000000000000000000.log", "/data/orders-0/00000000000000000010.log"
 	for name, c := range map[string]struct {
 		change func(w *harness)
-		want   moldau.Offset // where the partition begins
+		want   moldau.Offset // highest allowed start offset
 	}{
 		"retention": {func(w *harness) {
 			if err := w.fs.Rename(first, first+".1.deleted"); err != nil {
@@ -324,7 +329,7 @@ func TestSegmentsChangeDuringBackup(t *testing.T) {
 			}
 			result := w.backup(w.options())
 			if p := result.Partitions[0]; opened != 1 || p.Start > c.want || p.End != 25 {
-				t.Errorf("after %d looks it is from %d to %d", opened, p.Start, p.End)
+				t.Errorf("after %d opens, the backup has offsets %d to %d", opened, p.Start, p.End)
 			}
 			size := int64(0)
 			for _, f := range result.Partitions[0].Files {
@@ -340,7 +345,8 @@ func TestSegmentsChangeDuringBackup(t *testing.T) {
 	}
 }
 
-// A compaction drops what newer records supersede, which the backup has not, before the partition has its turn.
+// A compaction that runs before the partition is copied must not remove records whose replacements
+// are past the backup's end offset.
 func TestKeysAreNotLostToALaterCompaction(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("a", 1)
@@ -356,7 +362,7 @@ func TestKeysAreNotLostToALaterCompaction(t *testing.T) {
 	}
 }
 
-// A compaction is putting its segment in place when the log is looked at: for that moment none has the name.
+// The backup retries while a compaction swap leaves a segment without its regular name.
 func TestBackupDuringSegmentSwap(t *testing.T) {
 	const first = "/data/orders-0/00000000000000000000.log"
 	w := newHarness(t)
@@ -374,11 +380,12 @@ func TestBackupDuringSegmentSwap(t *testing.T) {
 		}
 	})
 	if p := w.backup(w.options()).Partitions[0]; p.Start != 0 || p.End != 25 {
-		t.Errorf("it is from %d to %d", p.Start, p.End)
+		t.Errorf("backup has offsets %d to %d", p.Start, p.End)
 	}
 }
 
-// A topic that is deleted and made again while it is copied: nothing of the second is taken for the first's.
+// If a topic is deleted and recreated during the backup, the new topic's records are not attributed
+// to the old one.
 func TestTopicRecreatedDuringBackup(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("orders", 1)
@@ -391,7 +398,7 @@ func TestTopicRecreatedDuringBackup(t *testing.T) {
 			if _, err := kadm.NewClient(w.cl).DeleteTopic(t.Context(), "orders"); err != nil {
 				t.Error(err)
 			}
-			w.cl = w.client(w.node) // the other one knows the topic that is gone
+			w.cl = w.client(w.node) // the old client has cached the deleted topic
 			w.createTopic("orders", 1)
 			w.produce("orders", 0, 100, 3)
 		}
@@ -399,12 +406,12 @@ func TestTopicRecreatedDuringBackup(t *testing.T) {
 	}
 	result := w.backup(w.options())
 	if opened != 1 || len(result.Partitions) != 0 {
-		t.Errorf("after %d changes taken %+v", opened, result.Partitions)
+		t.Errorf("after %d recreations, the backup has %+v", opened, result.Partitions)
 	}
 }
 
-// A topic that is made between the two answers of the broker is asked for again; one that is deleted while it is copied
-// is in the backup neither as data nor as missing.
+// A topic created between the offsets query and the metadata read causes a second query. A topic
+// deleted during the copy is neither in the backup nor reported as missing.
 func TestTopicsCreatedAndDeletedDuringBackup(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("kept", 1)
@@ -437,7 +444,7 @@ func TestTopicsCreatedAndDeletedDuringBackup(t *testing.T) {
 	}
 	result := w.backup(o)
 	if queries != 2 || len(result.Partitions) != 2 || result.Partitions[1].Topic != "late" || result.Partitions[1].End != 2 {
-		t.Errorf("asked %d times, taken %+v", queries, result.Partitions)
+		t.Errorf("queried %d times, backup has %+v", queries, result.Partitions)
 	}
 	b := w.restoreAndStart(result.Manifest, "/restored")
 	if topics, err := kadm.NewClient(w.client(b)).ListTopics(t.Context()); err != nil || len(topics) != 2 {
@@ -445,7 +452,7 @@ func TestTopicsCreatedAndDeletedDuringBackup(t *testing.T) {
 	}
 }
 
-// A partition whose files cannot be read costs the backup that partition, is told, and comes back offline, never empty.
+// An unavailable partition is reported as missing, and is restored as offline instead of empty.
 func TestMissingPartitions(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("orders", 2)
@@ -465,7 +472,7 @@ func TestMissingPartitions(t *testing.T) {
 	}
 	r := RestoreOptions{Env: w.env, Repo: "/repo", To: "/restored", Command: "it"}
 	if err := result.Restore(t.Context(), r); !errors.Is(err, ErrIncomplete) {
-		t.Errorf("restored in silence: %v", err)
+		t.Errorf("incomplete backup was not rejected: %v", err)
 	}
 	r.Incomplete = true
 	if err := result.Restore(t.Context(), r); err != nil {
@@ -487,13 +494,13 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 	w := newHarness(t)
 	o := w.options()
 	o.QueryBroker = func(context.Context) (BrokerOffsets, error) { return BrokerOffsets{ClusterID: "another"}, nil }
-	if _, err := Create(t.Context(), o); err == nil || !strings.Contains(err.Error(), "is of cluster another") {
+	if _, err := Create(t.Context(), o); err == nil || !strings.Contains(err.Error(), "belongs to cluster another") {
 		t.Errorf("a broker of another cluster: %v", err)
 	}
 	for _, repo := range []string{"/data/backups", "/data", "/"} {
 		inside := w.options()
 		inside.Repo = repo
-		if _, err := Create(t.Context(), inside); err == nil || !strings.Contains(err.Error(), "lie in each other") {
+		if _, err := Create(t.Context(), inside); err == nil || !strings.Contains(err.Error(), "overlap") {
 			t.Errorf("into %s: %v", repo, err)
 		}
 	}
@@ -506,7 +513,7 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Create(t.Context(), w.options()); err == nil || !strings.Contains(err.Error(), "another backup") {
-		t.Errorf("beside another one: %v", err)
+		t.Errorf("concurrent backup: %v", err)
 	}
 	if err := lock.Close(); err != nil {
 		t.Fatal(err)
@@ -519,7 +526,7 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := Create(ctx, w.options()); err == nil {
-		t.Error("a backup was taken that was cancelled")
+		t.Error("a cancelled backup succeeded")
 	}
 	if ids, err := List(w.fs, "/repo"); err != nil || len(ids) != 1 {
 		t.Errorf("backups %v, %v", ids, err)
@@ -531,7 +538,7 @@ func TestIDsAscend(t *testing.T) {
 	for range 12 {
 		after := nextID(id)
 		if after <= id {
-			t.Errorf("%s comes behind %s", after, id)
+			t.Errorf("%s does not sort after %s", after, id)
 		}
 		id = after
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// corruptionError ends the try to copy a log batch by batch: the next one takes it as it is.
+// corruptionError aborts the batch-by-batch copy of a log. The next attempt copies the files
+// verbatim.
 type corruptionError struct{ description string }
 
 func (e *corruptionError) Error() string { return e.description }
@@ -21,7 +22,8 @@ func corruptionf(format string, args ...any) error {
 	return &corruptionError{fmt.Sprintf(format, args...)}
 }
 
-// copyVerbatim copies every byte of a damaged log. The end that the broker tells does not bound it: that may be where the damage begins.
+// copyVerbatim copies every byte of a corrupt log. It ignores the end offset that the broker
+// reported, which may be where the corruption starts.
 func (l *logCopy) copyVerbatim(ctx context.Context) error {
 	l.p.End = math.MaxInt64
 	opened, err := l.openSegments()
@@ -39,13 +41,13 @@ func (l *logCopy) copyVerbatim(ctx context.Context) error {
 	}
 	l.p.Start = max(l.t.live.Starts[l.tp], l.t.starts[l.tp])
 	if !l.t.offline && len(opened.segments) > 0 {
-		l.p.Start = max(l.p.Start, opened.segments[0].Base) // retention goes on where the broker knows of no damage
+		l.p.Start = max(l.p.Start, opened.segments[0].Base) // retention still runs if the broker has not detected the corruption
 	}
 	l.p.End = max(l.p.Start, l.t.live.Ends[l.tp], l.t.recoveryPoints[l.tp])
 	return l.checkSameTopic()
 }
 
-// copyBytes copies the first size bytes of a segment, whatever they are.
+// copyBytes copies the first size bytes of a segment without parsing them.
 func (l *logCopy) copyBytes(ctx context.Context, in env.File, size int64, w *segmentWriter) error {
 	buf := make([]byte, min(size, readBuffer))
 	for w.at < size {
@@ -60,8 +62,9 @@ func (l *logCopy) copyBytes(ctx context.Context, in env.File, size int64, w *seg
 	return nil
 }
 
-// checkRecordedCorruption returns the damage that a start has found in the log. Of a broker that has stopped the files speak for themselves: they may
-// have been brought back since.
+// checkRecordedCorruption returns the corruption that the running broker recorded when it opened
+// the log. The record is ignored for a stopped broker, because the files may have been restored
+// since.
 func (l *logCopy) checkRecordedCorruption() error {
 	if l.t.offline || l.from == "" {
 		return nil
@@ -73,18 +76,19 @@ func (l *logCopy) checkRecordedCorruption() error {
 	return err
 }
 
-// checkEnds finds records missing at either end of the log of a broker that has stopped, as its start would.
+// checkEnds detects records missing at either end of a stopped broker's log, as recovery would.
 func (l *logCopy) checkEnds(first commitlog.LogFile) error {
 	if start, known := l.t.starts[l.tp]; known && first.Base > start {
-		return corruptionf("it begins at offset %d, and its start is %d", first.Base, start)
+		return corruptionf("first segment starts at offset %d, but the log start offset is %d", first.Base, start)
 	}
 	if point := l.t.recoveryPoints[l.tp]; l.next < point {
-		return corruptionf("it ends at offset %d, and all before %d was synced", l.next, point)
+		return corruptionf("log ends at offset %d, but the recovery point is %d", l.next, point)
 	}
 	return nil
 }
 
-// checkTail returns nil where what is no batch in the last segment of a broker that has stopped is a torn write (ADR 0006).
+// checkTail returns nil if the invalid bytes in a stopped broker's last segment are a torn write
+// and not corruption (ADR 0006).
 func (l *logCopy) checkTail() error {
 	report, err := commitlog.Verify(commitlog.VerifyOptions{
 		FS: l.t.fsys, Dir: l.from, RecoveryPoint: l.t.recoveryPoints[l.tp],

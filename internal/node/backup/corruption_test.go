@@ -9,7 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Damage is told, whether or not a broker has met it, and every byte around it comes back and outlives a start.
+// A backup reports corruption whether or not the broker has detected it. All bytes are restored and
+// survive a broker start.
 func TestCorruptionIsCopiedAndReported(t *testing.T) {
 	const stem = "/data/orders-0/000000000000000000"
 	remove := func(base string) func(*harness) {
@@ -40,7 +41,7 @@ func TestCorruptionIsCopiedAndReported(t *testing.T) {
 			w := newHarness(t)
 			w.createTopic("orders", 1, "segment.bytes", "1048576")
 			w.produce("orders", 0, 0, 25)
-			w.backup(w.options()) // what is shared with it is not read again
+			w.backup(w.options()) // segments linked from this backup are not read again
 			if err := w.node.Stop(); err != nil {
 				t.Fatal(err)
 			}
@@ -52,7 +53,7 @@ func TestCorruptionIsCopiedAndReported(t *testing.T) {
 			}
 			result, err := Create(t.Context(), w.options())
 			if err != nil || len(result.CorruptPartitions()) != 1 {
-				t.Fatalf("no damage is told: %+v, %v", result.Manifest, err)
+				t.Fatalf("corruption was not reported: %+v, %v", result.Manifest, err)
 			}
 			o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: "/repo", To: "/restored", Command: "it"}
 			if err := result.Restore(t.Context(), o); err != nil {
@@ -60,7 +61,7 @@ func TestCorruptionIsCopiedAndReported(t *testing.T) {
 			}
 			w.node = w.start("/restored")
 			w.cl = w.client(w.node)
-			if name != "head" { // that one is offline
+			if name != "head" { // a log without its first segment is offline
 				if _, err := w.queryBroker(t.Context()); err != nil { // waits until the log is open
 					t.Fatal(err)
 				}
@@ -73,7 +74,7 @@ func TestCorruptionIsCopiedAndReported(t *testing.T) {
 			}
 			again, err := Create(t.Context(), Options{Env: w.env, Repo: "/again", From: []string{"/restored"}})
 			if err != nil || len(again.CorruptPartitions()) != 1 {
-				t.Errorf("the restore has hidden the damage: %+v, %v", again.Manifest, err)
+				t.Errorf("the restore hid the corruption: %+v, %v", again.Manifest, err)
 			}
 		})
 	}
@@ -88,11 +89,11 @@ func TestTornWriteIsNotCorruption(t *testing.T) {
 	}
 	w.rewrite("/data/orders-0/00000000000000000000.log", func(b []byte) []byte { return append(b, 0, 0, 0) })
 	if p := w.backup(w.options()).Partitions[0]; p.End != 3 {
-		t.Errorf("taken %+v", p)
+		t.Errorf("backup has %+v", p)
 	}
 }
 
-// segmentChecksums are the checksums of the segments in dir, by name.
+// segmentChecksums returns the SHA-256 of each segment in dir, by file name.
 func (w *harness) segmentChecksums(dir string) map[string]string {
 	w.Helper()
 	files, err := commitlog.LogFiles(w.fs, dir)

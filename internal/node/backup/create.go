@@ -1,8 +1,13 @@
-// Package backup takes the data of a broker into a repository, checks what is there, and makes a log directory of it again.
+// Package backup copies a broker's data into a repository, verifies backups, and restores them to a
+// new log directory.
 //
-// It reads the directories beside the broker, which does not wait for the copy: sealed segments do not change, and of the active
-// one all below the high watermark stays as it is. How far each partition reaches the broker is asked once, by the
-// protocol that every client speaks; see Live. docs/adr/0008-backup-beside-the-broker.md tells why.
+// A backup reads the log directories directly while the broker keeps running. This is safe because
+// sealed segments are immutable, as is the part of the active segment below the high watermark. The
+// end offset of each partition is obtained once, over the Kafka protocol; see BrokerOffsets.
+//
+// Backups are incremental: a sealed segment that the previous backup already holds is hard-linked
+// instead of copied. The manifest, which lists every file with its SHA-256, is written last. See
+// docs/adr/0008-backup-beside-the-broker.md for the rationale.
 package backup
 
 import (
@@ -23,51 +28,56 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// BrokerOffsets is what a running broker says of itself: first the offsets, then how far its metadata is, so that the metadata of a
-// backup is not older than its partitions.
+// BrokerOffsets is the state reported by a running broker. The partition offsets must be queried
+// before MetadataEnd, so that a backup's metadata is never older than its partitions.
 type BrokerOffsets struct {
 	ClusterID string
 	Starts    map[moldau.TopicPartition]moldau.Offset
 	Ends      map[moldau.TopicPartition]moldau.Offset // high watermarks
-	Failed    map[moldau.TopicPartition]string        // partitions that have no answer, with why
-	// MetadataEnd is behind the last committed entry of the metadata log.
+	Failed    map[moldau.TopicPartition]string        // error text for partitions whose offsets are unavailable
+	// MetadataEnd is the offset after the last committed entry of the metadata log.
 	MetadataEnd moldau.Offset
 }
 
-// Options say what is to be backed up, and where to.
+// Options configures Create.
 type Options struct {
 	Env env.Env
-	// Repo is the repository; it is made where it is absent.
+	// Repo is the repository directory. It is created if it does not exist.
 	Repo string
-	// From are the log directories of the broker, that of the metadata among them.
+	// From lists the broker's log directories, including the metadata log directory.
 	From []string
-	// QueryBroker asks the running broker.
+	// QueryBroker fetches the offsets from the running broker. It is not called if the broker is
+	// stopped.
 	QueryBroker func(context.Context) (BrokerOffsets, error)
-	// BytesPerSecond bounds what is copied; 0: no bound.
+	// BytesPerSecond limits the copy rate. Zero means no limit.
 	BytesPerSecond int64
-	// Progress is told how many partitions of how many are done, and the bytes that were copied.
+	// Progress, if not nil, receives the number of finished and total partitions and the bytes
+	// copied.
 	Progress func(done, total int, bytes int64)
 }
 
-// CreateResult is what Create has done.
+// CreateResult describes a completed backup.
 type CreateResult struct {
 	*Manifest
 	Copied int64 // bytes
-	Shared int64 // bytes that the backup before has too, as names of the same files
+	Shared int64 // bytes hard-linked from the previous backup
 }
 
-// queryAttemptsMax bounds how often the broker is asked: a topic that is made between its two answers asks for another pair.
+// queryAttemptsMax limits how often the broker is queried. The query is repeated if a topic is
+// created between the offsets response and the metadata response.
 const queryAttemptsMax = 10
 
-// Create takes a backup. It is complete once Create returns without an error, which tells of partitions that could not be
-// taken in Missing, and of damaged ones in Damaged; until then, and where it is cut short, it bears a name that says so.
+// Create creates a backup in o.Repo. The backup directory has the suffix ".unfinished" until Create
+// succeeds. Problems with individual partitions are not errors: they are reported by
+// Manifest.Missing and Manifest.CorruptPartitions.
 //
-// Each partition is taken up to the high watermark that the broker told: all that was acknowledged before is in it, and what
-// it holds was there together at that moment. Where From are the directories of a broker that has stopped, all is taken.
+// Each partition is copied up to the high watermark that the broker reported, so the backup
+// contains every record acknowledged before it started and reflects a single point in time. If the
+// broker is stopped, the logs are copied in full.
 func Create(ctx context.Context, o Options) (CreateResult, error) {
 	for _, dir := range o.From {
 		if env.Within(o.Repo, dir) || env.Within(dir, o.Repo) {
-			return CreateResult{}, fmt.Errorf("the repository %s and the log directory %s lie in each other: name a directory elsewhere, best on another disk", o.Repo, dir)
+			return CreateResult{}, fmt.Errorf("repository %s and log directory %s overlap; choose a separate directory, preferably on another disk", o.Repo, dir)
 		}
 	}
 	t := &creator{o: o, fsys: o.Env.FS, reuse: make(map[string]File), preopened: make(map[moldau.TopicPartition]segmentSet)}
@@ -87,31 +97,32 @@ func Create(ctx context.Context, o Options) (CreateResult, error) {
 	return CreateResult{&t.manifest, t.copied, t.shared}, nil
 }
 
-// creator is a backup under way.
+// creator holds the state of a backup in progress.
 type creator struct {
 	o             Options
 	fsys          env.FS
 	locks         []interface{ Close() error }
 	sources       []*commitlog.Directory
-	metadataDir   string // the log directory with the metadata
+	metadataDir   string // the directory that holds the metadata log
 	live          BrokerOffsets
-	offline       bool // no broker runs on the sources; they are locked
+	offline       bool // the broker is stopped, and the backup holds the source locks
 	image         *metadata.Image
 	partitionDirs map[moldau.TopicPartition]commitlog.PartitionDir
-	preopened     map[moldau.TopicPartition]segmentSet // segments that were opened before the turn of their log
+	preopened     map[moldau.TopicPartition]segmentSet // compacted logs opened before they are copied
 	manifest      Manifest
-	dir           string          // of the backup, while it is made
-	previousDir   string          // of the backup before
-	reuse         map[string]File // the files of the backup before that may be shared, by topic id and name
+	dir           string          // the unfinished backup's directory
+	previousDir   string          // the previous backup's directory
+	reuse         map[string]File // the previous backup's sealed segments, by topic ID and name
 
-	starts, recoveryPoints, firstDirty map[moldau.TopicPartition]moldau.Offset // as checkpointed
+	starts, recoveryPoints, firstDirty map[moldau.TopicPartition]moldau.Offset // from the checkpoint files
 
 	started           time.Time
 	copied, shared    int64
-	done, reportedMiB int // partitions, and MiB copied when the progress was told
+	done, reportedMiB int // partitions finished; MiB copied at the last progress report
 }
 
-// release gives the files and locks back. A lock that cannot be given back goes with the process.
+// release closes all open files and locks. Errors are ignored, because process exit releases the
+// locks too.
 func (t *creator) release() {
 	for _, h := range t.preopened {
 		h.release()
@@ -121,14 +132,15 @@ func (t *creator) release() {
 	}
 }
 
-// begin locks the repository, clears away what an earlier try has left, and makes the directory of the new backup.
+// begin locks the repository, deletes unfinished backups and creates the directory of the new
+// backup.
 func (t *creator) begin() error {
 	if err := t.fsys.MkdirAll(t.o.Repo); err != nil {
 		return err
 	}
 	lock, err := t.fsys.Lock(filepath.Join(t.o.Repo, lockName))
 	if errors.Is(err, env.ErrLocked) {
-		return fmt.Errorf("another backup is being taken into %s: %w", t.o.Repo, err)
+		return fmt.Errorf("another backup is in progress in %s: %w", t.o.Repo, err)
 	}
 	if err != nil {
 		return err
@@ -151,7 +163,8 @@ func (t *creator) begin() error {
 	return err
 }
 
-// createBackupDir gives the backup its id, the time, later than that of every other.
+// createBackupDir assigns the backup an ID, which is based on the current time and sorts after all
+// existing IDs, and creates its directory.
 func (t *creator) createBackupDir() error {
 	now := t.o.Env.Clock.Now().UTC()
 	t.started = now
@@ -170,22 +183,23 @@ func (t *creator) createBackupDir() error {
 	return t.fsys.MkdirAll(t.dir)
 }
 
-// nextID is an id that is sorted behind id: 20261127T110000Z, 20261127T110000Z-002, -003.
+// nextID returns an ID that sorts after id: 20261127T110000Z, 20261127T110000Z-002, -003.
 func nextID(id string) string {
 	stem, n, found := strings.Cut(id, "-")
 	count := 2
 	if found {
-		_, _ = fmt.Sscanf(n, "%d", &count) // another form counts from 2 on
+		_, _ = fmt.Sscanf(n, "%d", &count) // an unparsable suffix leaves count at 2
 		count++
 	}
 	return fmt.Sprintf("%s-%03d", stem, count)
 }
 
-// inspectSources opens the sources, asks the broker, and reads the metadata and the backup before.
+// inspectSources opens the log directories, queries the broker, and reads the metadata and the
+// previous backup's manifest.
 func (t *creator) inspectSources(ctx context.Context) error {
 	for _, path := range t.o.From {
 		d, err := commitlog.Inspect(t.fsys, path)
-		if err != nil && broker.HasMetadata(t.fsys, path) { // metadata.log.dir, where it is none of log.dirs
+		if err != nil && broker.HasMetadata(t.fsys, path) { // a metadata.log.dir that is not in log.dirs
 			t.metadataDir = path
 			continue
 		}
@@ -200,7 +214,7 @@ func (t *creator) inspectSources(ctx context.Context) error {
 		case id.Apache:
 			return fmt.Errorf("%s: %w", path, commitlog.ErrApache)
 		case id.ClusterID != t.manifest.ClusterID || int32(id.NodeID) != t.manifest.NodeID:
-			return fmt.Errorf("%s is of node %d of cluster %s, and %s is not: a backup takes the directories of one broker",
+			return fmt.Errorf("%s belongs to node %d of cluster %s, but %s does not; all directories must belong to one broker",
 				t.o.From[0], t.manifest.NodeID, t.manifest.ClusterID, path)
 		}
 		t.sources = append(t.sources, d)
@@ -209,7 +223,7 @@ func (t *creator) inspectSources(ctx context.Context) error {
 		}
 	}
 	if t.metadataDir == "" || len(t.sources) == 0 {
-		return fmt.Errorf("none of %s holds the metadata log: name the directory of metadata.log.dir too", strings.Join(t.o.From, ", "))
+		return fmt.Errorf("none of %s contains the metadata log; also specify the metadata.log.dir directory", strings.Join(t.o.From, ", "))
 	}
 	if err := t.lockSourcesIfStopped(); err != nil {
 		return err
@@ -226,7 +240,8 @@ func (t *creator) inspectSources(ctx context.Context) error {
 	return t.loadPreviousBackup()
 }
 
-// lockSourcesIfStopped locks the sources where no broker does.
+// lockSourcesIfStopped locks the log directories and sets t.offline, unless a running broker holds
+// them.
 func (t *creator) lockSourcesIfStopped() error {
 	for i, d := range t.sources {
 		err := d.AcquireLock()
@@ -242,21 +257,22 @@ func (t *creator) lockSourcesIfStopped() error {
 	return nil
 }
 
-// loadMetadata asks the broker and reads the metadata until the two know the same partitions.
+// loadMetadata reads the metadata image. For a running broker, it repeats the offsets query until
+// the response covers every partition in the image.
 func (t *creator) loadMetadata(ctx context.Context) (err error) {
 	if t.offline {
 		t.image, err = broker.ReadMetadata(t.fsys, t.metadataDir, 0)
 		return err
 	}
 	if t.o.QueryBroker == nil {
-		return fmt.Errorf("a broker runs on %s, and nobody can ask it", t.metadataDir)
+		return fmt.Errorf("a broker is running on %s, but no connection to it is configured", t.metadataDir)
 	}
 	for range queryAttemptsMax {
 		if t.live, err = t.o.QueryBroker(ctx); err != nil {
-			return fmt.Errorf("ask the broker that runs on %s: %w", t.metadataDir, err)
+			return fmt.Errorf("query the broker running on %s: %w", t.metadataDir, err)
 		}
 		if t.live.ClusterID != t.manifest.ClusterID {
-			return fmt.Errorf("the broker that was asked is of cluster %s, and %s is of %s", t.live.ClusterID, t.metadataDir, t.manifest.ClusterID)
+			return fmt.Errorf("the queried broker belongs to cluster %s, but %s belongs to cluster %s", t.live.ClusterID, t.metadataDir, t.manifest.ClusterID)
 		}
 		if t.image, err = broker.ReadMetadata(t.fsys, t.metadataDir, t.live.MetadataEnd); err != nil {
 			return err
@@ -265,10 +281,11 @@ func (t *creator) loadMetadata(ctx context.Context) (err error) {
 			return nil
 		}
 	}
-	return fmt.Errorf("topics were made each time that the broker was asked, %d times", queryAttemptsMax)
+	return fmt.Errorf("topics were created during each of %d attempts to query the broker", queryAttemptsMax)
 }
 
-// hasAllOffsets reports whether the broker told of every partition of the image.
+// hasAllOffsets reports whether the broker returned offsets or an error for every partition in the
+// image.
 func (t *creator) hasAllOffsets() bool {
 	for topic := range t.image.Topics() {
 		for i := range topic.Partitions {
@@ -284,7 +301,7 @@ func (t *creator) hasAllOffsets() bool {
 	return true
 }
 
-// locatePartitions notes where the logs are, and what the checkpoints say of them.
+// locatePartitions finds the directory of each partition and reads the checkpoint files.
 func (t *creator) locatePartitions() error {
 	t.partitionDirs = make(map[moldau.TopicPartition]commitlog.PartitionDir)
 	t.starts, t.recoveryPoints = make(map[moldau.TopicPartition]moldau.Offset), make(map[moldau.TopicPartition]moldau.Offset)
@@ -300,7 +317,7 @@ func (t *creator) locatePartitions() error {
 				t.partitionDirs[p.Partition] = p
 			}
 		}
-		_ = mergeCheckpoint(t.firstDirty, d, commitlog.FirstDirty) // a hint, for whose lack no backup is to fail
+		_ = mergeCheckpoint(t.firstDirty, d, commitlog.FirstDirty) // only a hint, so an error must not fail the backup
 		if err := errors.Join(mergeCheckpoint(t.starts, d, commitlog.LogStarts), mergeCheckpoint(t.recoveryPoints, d, commitlog.RecoveryPoints)); err != nil {
 			return err
 		}
@@ -308,7 +325,7 @@ func (t *creator) locatePartitions() error {
 	return nil
 }
 
-// mergeCheckpoint raises offsets to those of a checkpoint of d.
+// mergeCheckpoint raises each entry of offsets to its value in checkpoint c of d.
 func mergeCheckpoint(offsets map[moldau.TopicPartition]moldau.Offset, d *commitlog.Directory, c commitlog.Checkpoint) error {
 	saved, err := d.ReadCheckpoint(c)
 	for tp, o := range saved {
@@ -317,7 +334,8 @@ func mergeCheckpoint(offsets map[moldau.TopicPartition]moldau.Offset, d *commitl
 	return err
 }
 
-// loadPreviousBackup finds the newest backup of the same broker, whose sealed segments need not be copied again.
+// loadPreviousBackup finds the latest backup of the same broker, whose sealed segments can be
+// reused.
 func (t *creator) loadPreviousBackup() error {
 	ids, err := List(t.fsys, t.o.Repo)
 	if err != nil {
@@ -326,7 +344,7 @@ func (t *creator) loadPreviousBackup() error {
 	for _, id := range slices.Backward(ids) {
 		m, err := ReadManifest(t.fsys, t.o.Repo, id)
 		if err != nil || m.ClusterID != t.manifest.ClusterID || m.NodeID != t.manifest.NodeID {
-			continue // verify tells of a damaged one; here it is only of no use
+			continue // unusable here; Verify reports corrupt backups
 		}
 		t.previousDir = filepath.Join(t.o.Repo, id)
 		for _, p := range m.Partitions {
@@ -341,7 +359,8 @@ func (t *creator) loadPreviousBackup() error {
 	return nil
 }
 
-// copyPartitions takes every partition of the image.
+// copyPartitions copies every partition in the image. A repository error aborts the backup, and any
+// other error marks the partition as missing.
 func (t *creator) copyPartitions(ctx context.Context) error {
 	for topic := range t.image.Topics() {
 		for i := range topic.Partitions {
@@ -372,7 +391,8 @@ func (t *creator) reportProgress() {
 	}
 }
 
-// dropDeletedTopics drops the topics that were deleted while their partitions were copied: they are none that is missing.
+// dropDeletedTopics removes topics that were deleted during the backup, so that they are not
+// reported as missing.
 func (t *creator) dropDeletedTopics() error {
 	if t.offline || len(t.manifest.Missing) == 0 {
 		return nil
@@ -393,7 +413,7 @@ func (t *creator) dropDeletedTopics() error {
 	return nil
 }
 
-// finish writes the metadata and the manifest, and gives the backup its name.
+// finish writes the metadata and the manifest, and renames the backup directory to its final name.
 func (t *creator) finish() error {
 	b := broker.EncodeRecords(t.image.Records())
 	if err := env.WriteFile(t.fsys, t.dir, recordsName, b); err != nil {
@@ -410,7 +430,8 @@ func (t *creator) finish() error {
 	return t.fsys.SyncDir(t.o.Repo)
 }
 
-// offsetRange are the offsets between which a partition is taken. Of a broker that has stopped all is taken that is whole.
+// offsetRange returns the offsets of tp to copy. For a stopped broker the end is unbounded, so all
+// complete batches are copied.
 func (t *creator) offsetRange(tp moldau.TopicPartition) (start, end moldau.Offset, err error) {
 	if t.offline {
 		return t.starts[tp], math.MaxInt64, nil

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// docs/format/backup.md names every file and every name of the manifest.
+// docs/format/backup.md must mention every file name and manifest key.
 func TestFormatIsDocumented(t *testing.T) {
 	b, err := os.ReadFile("../../../docs/format/backup.md")
 	if err != nil {
@@ -16,7 +16,7 @@ func TestFormatIsDocumented(t *testing.T) {
 	text := string(b)
 	words := []string{manifestName, manifestSum, recordsName, lockName, unfinishedName, "`\"" + manifestMagic + "\"`, 1."}
 	if manifestVersion != 1 {
-		t.Error("the version is another one than the drawing's")
+		t.Error("the manifest version differs from the documented one")
 	}
 	for _, v := range []any{Manifest{}, Partition{}, File{}, Source{}, Missing{}} {
 		for f := range reflect.TypeOf(v).Fields() {
@@ -26,7 +26,7 @@ func TestFormatIsDocumented(t *testing.T) {
 	}
 	for _, word := range words {
 		if !strings.Contains(text, word) {
-			t.Errorf("docs/format/backup.md has no word of %s", word)
+			t.Errorf("docs/format/backup.md does not mention %s", word)
 		}
 	}
 }

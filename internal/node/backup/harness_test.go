@@ -21,7 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// harness is a broker in memory, which the tests write to and back up.
+// harness runs a broker on an in-memory file system for the tests to back up.
 type harness struct {
 	*testing.T
 	fs   *memfs.FS
@@ -76,7 +76,7 @@ func (w *harness) createTopic(topic string, partitions int32, set ...string) {
 	}
 }
 
-// produce appends n records of about 100 kB, whose values begin with their number.
+// produce appends n records of about 100 kB. Each value starts with the record's number.
 func (w *harness) produce(topic string, partition int32, from, n int) {
 	w.Helper()
 	for i := from; i < from+n; i++ {
@@ -88,7 +88,7 @@ func (w *harness) produce(topic string, partition int32, from, n int) {
 	}
 }
 
-// queryBroker is what the command line asks a broker.
+// queryBroker implements Options.QueryBroker in the same way as the CLI.
 func (w *harness) queryBroker(ctx context.Context) (BrokerOffsets, error) {
 	live := BrokerOffsets{
 		Starts: map[moldau.TopicPartition]moldau.Offset{}, Ends: map[moldau.TopicPartition]moldau.Offset{},
@@ -120,7 +120,7 @@ func (w *harness) options() Options {
 	return Options{Env: w.env, Repo: "/repo", From: []string{"/data"}, QueryBroker: w.queryBroker}
 }
 
-// backup takes a backup that must be complete.
+// backup creates a backup and requires it to have no missing or corrupt partitions.
 func (w *harness) backup(o Options) CreateResult {
 	w.Helper()
 	result, err := Create(w.Context(), o)
@@ -128,12 +128,12 @@ func (w *harness) backup(o Options) CreateResult {
 		w.Fatal(err)
 	}
 	if len(result.Missing)+len(result.CorruptPartitions()) > 0 {
-		w.Fatalf("missing: %+v, damaged: %q", result.Missing, result.CorruptPartitions())
+		w.Fatalf("missing: %+v, corrupt: %q", result.Missing, result.CorruptPartitions())
 	}
 	return result
 }
 
-// restoreAndStart restores a backup to a directory and starts a broker there.
+// restoreAndStart restores a backup to a directory and starts a broker on it.
 func (w *harness) restoreAndStart(m *Manifest, to string) *broker.Broker {
 	w.Helper()
 	o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: "/repo", To: to, Command: "restore it"}
@@ -143,7 +143,7 @@ func (w *harness) restoreAndStart(m *Manifest, to string) *broker.Broker {
 	return w.start(to)
 }
 
-// readNumbers reads the numbers of the records of a partition, with their offsets.
+// readNumbers consumes a partition and returns "offset:number" for each record.
 func (w *harness) readNumbers(b *broker.Broker, topic string, partition int32) (list []string) {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), 20*time.Second)
@@ -164,7 +164,7 @@ func (w *harness) readNumbers(b *broker.Broker, topic string, partition int32) (
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			n := 0
-			_, _ = fmt.Sscanf(string(r.Value[:10]), "%d", &n) // 0 is wrong enough where there is no number
+			_, _ = fmt.Sscanf(string(r.Value[:10]), "%d", &n) // a parse failure yields 0, which fails the comparison
 			list = append(list, fmt.Sprintf("%d:%d", r.Offset, n))
 			at = r.Offset + 1
 		})

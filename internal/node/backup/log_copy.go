@@ -19,22 +19,25 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// copyAttemptsMax bounds how often a partition is looked at whose segments change in that moment. The pauses between double, to five seconds in all.
+// copyAttemptsMax limits the attempts to copy a log whose segments keep changing. The backoff
+// starts at initialBackoff and doubles, for a total of five seconds.
 const (
 	copyAttemptsMax = 10
 	initialBackoff  = 10 * time.Millisecond
 )
 
-// auxFileBytesMax bounds what is read of a leader-epoch-checkpoint, in bytes.
+// auxFileBytesMax limits the size of a leader epoch checkpoint or other auxiliary file.
 const auxFileBytesMax = 64 << 20
 
 var (
-	// errChanged is the end of a try during which compaction or retention replaced segments.
-	errChanged    = errors.New("its segments changed each time that they were looked at; where no broker runs, a start of one ends that")
-	errReachedEnd = errors.New("enough")
+	// errChanged aborts an attempt during which compaction or retention replaced segments.
+	errChanged = errors.New("segments changed during every attempt to copy them; if the broker is stopped, start it " +
+		"once to finish the pending change")
+	errReachedEnd = errors.New("reached the end offset")
 )
 
-// repoError is a failure of the repository, which ends the backup; one of the source costs a partition.
+// repoError is a failure to write to the repository, which aborts the backup. A failure to read the
+// source only marks one partition as missing.
 type repoError struct{ err error }
 
 func (e *repoError) Error() string { return e.err.Error() }
@@ -47,8 +50,8 @@ func wrapRepoError(err error) error {
 	return &repoError{err}
 }
 
-// copyPartition takes one log. All its segments are opened at one moment, so that it does not matter what compaction and retention make
-// of them while they are copied.
+// copyPartition copies one log. It opens all segments up front, so compaction and retention cannot
+// affect the copy.
 func (t *creator) copyPartition(ctx context.Context, tp moldau.TopicPartition, id moldau.TopicID) (p Partition, err error) {
 	corruption := &corruptionError{}
 	to := filepath.Join(t.dir, tp.String())
@@ -57,7 +60,7 @@ func (t *creator) copyPartition(ctx context.Context, tp moldau.TopicPartition, i
 			if err := env.Sleep(ctx, t.o.Env.Clock, initialBackoff<<(try-1)); err != nil {
 				return p, err
 			}
-			if err := t.locatePartitions(); err != nil { // it may have moved to another directory
+			if err := t.locatePartitions(); err != nil { // the log may have moved to another directory
 				return p, err
 			}
 		}
@@ -76,13 +79,13 @@ func (t *creator) copyPartition(ctx context.Context, tp moldau.TopicPartition, i
 	return p, err
 }
 
-// logCopy is one try to copy a log.
+// logCopy is one attempt to copy a log.
 type logCopy struct {
 	t        *creator
 	tp       moldau.TopicPartition
 	from, to string
 	p        Partition
-	next     moldau.Offset // behind the last batch copied
+	next     moldau.Offset // offset after the last copied batch
 }
 
 func (l *logCopy) copy(ctx context.Context) (err error) {
@@ -105,7 +108,7 @@ func (l *logCopy) copy(ctx context.Context) (err error) {
 	}
 	if len(opened.segments) == 0 {
 		if opened.hasLaterSegments {
-			l.p.Start = l.p.End // retention took all that there was
+			l.p.Start = l.p.End // retention deleted all records below the end offset
 		}
 		return l.checkEmpty()
 	}
@@ -132,14 +135,14 @@ func (l *logCopy) copy(ctx context.Context) (err error) {
 		l.p.End = l.next
 	}
 	if l.next < l.p.End {
-		return fmt.Errorf("%w: it ends at offset %d, below its high watermark %d", errChanged, l.next, l.p.End)
+		return fmt.Errorf("%w: log ends at offset %d, below its high watermark %d", errChanged, l.next, l.p.End)
 	}
 	l.p.Start = min(max(l.p.Start, opened.segments[0].Base), l.p.End)
 	return nil
 }
 
-// checkSameTopic returns an error where the log is not in its place any more: its topic was deleted, and another of the same name may have
-// come, or it has moved to another directory.
+// checkSameTopic returns an error if the log is no longer at its path, because it moved to another
+// directory or its topic was deleted and possibly recreated.
 func (l *logCopy) checkSameTopic() error {
 	_, err := l.t.fsys.Stat(l.from)
 	if err != nil {
@@ -150,23 +153,24 @@ func (l *logCopy) checkSameTopic() error {
 		return errChanged
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // it was never written, or lost
+		return nil // the topic ID file was never written or was lost
 	}
 	return err
 }
 
-// checkEmpty is a log without files: one that was never written.
+// checkEmpty handles a log without files, which is valid only if its offset range is empty.
 func (l *logCopy) checkEmpty() error {
 	if l.t.offline {
 		l.p.End = max(l.p.Start, l.t.recoveryPoints[l.tp])
 	}
 	if l.p.Start != l.p.End {
-		return fmt.Errorf("it has no files, and reaches from offset %d to %d", l.p.Start, l.p.End)
+		return fmt.Errorf("log has no files, but should contain offsets %d to %d", l.p.Start, l.p.End)
 	}
 	return nil
 }
 
-// copySealed takes a whole segment, which is to reach end, the base of the next: shared with the backup before where it can be.
+// copySealed copies a sealed segment, or links it from the previous backup if it is unchanged. The
+// segment must reach end, the base offset of the next segment.
 func (l *logCopy) copySealed(ctx context.Context, f commitlog.LogFile, in env.File, end moldau.Offset) error {
 	source := &Source{f.Info.Size(), f.Info.ModTime().UnixNano(), end}
 	if old, ok := l.t.reuse[l.p.TopicID+" "+l.tp.String()+"/"+f.Name]; ok && *old.Source == *source && l.linkFromPrevious(f, old) {
@@ -179,7 +183,8 @@ func (l *logCopy) copySealed(ctx context.Context, f commitlog.LogFile, in env.Fi
 	return err
 }
 
-// writeSegment makes the file of a segment of what fill writes. One without a source is shared with no later backup.
+// writeSegment creates a segment file in the backup, calls fill to write it, and adds it to the
+// manifest. If source is nil, later backups cannot reuse the file.
 func (l *logCopy) writeSegment(f commitlog.LogFile, source *Source, fill func(*segmentWriter) error) error {
 	out, err := l.t.fsys.Create(filepath.Join(l.to, f.Name))
 	if err != nil {
@@ -193,8 +198,8 @@ func (l *logCopy) writeSegment(f commitlog.LogFile, source *Source, fill func(*s
 	return nil
 }
 
-// linkFromPrevious gives a file of the backup before a second name here. It does not where the file is gone there or has another size, or
-// where the volume has no links: then it is copied again.
+// linkFromPrevious hard-links a file from the previous backup. It returns false if that file is
+// missing or has the wrong size, or if the file system does not support links.
 func (l *logCopy) linkFromPrevious(f commitlog.LogFile, old File) bool {
 	path := filepath.Join(l.t.previousDir, filepath.FromSlash(old.Name))
 	info, err := l.t.fsys.Stat(path)
@@ -207,7 +212,8 @@ func (l *logCopy) linkFromPrevious(f commitlog.LogFile, old File) bool {
 	return true
 }
 
-// copyBatches copies the batches of a segment, each checked: all of a sealed one, those below the end of the last.
+// copyBatches validates and copies the batches of a segment: all of them if whole is true,
+// otherwise those below the backup's end offset.
 func (l *logCopy) copyBatches(ctx context.Context, in env.File, f commitlog.LogFile, whole bool, w *segmentWriter) error {
 	size, err := in.Size()
 	if err != nil {
@@ -219,7 +225,7 @@ func (l *logCopy) copyBatches(ctx context.Context, in env.File, f commitlog.LogF
 	}
 	_, err = commitlog.Walk(in, 0, size, func(_ int64, b record.Batch) error {
 		if b.BaseOffset() < l.next {
-			return corruptionf("segment %s: offset %d stands behind %d", filepath.Join(l.from, f.Name), b.BaseOffset(), l.next)
+			return corruptionf("segment %s: batch at offset %d is out of order, expected at least %d", filepath.Join(l.from, f.Name), b.BaseOffset(), l.next)
 		}
 		if !whole && b.LastOffset() >= l.p.End {
 			return errReachedEnd
@@ -231,7 +237,7 @@ func (l *logCopy) copyBatches(ctx context.Context, in env.File, f commitlog.LogF
 		if err := l.t.throttle(ctx, int64(len(b))); err != nil {
 			return err
 		}
-		if !whole && l.next >= l.p.End { // what follows may be a write under way
+		if !whole && l.next >= l.p.End { // the following bytes may be a write in progress
 			return errReachedEnd
 		}
 		return nil
@@ -248,8 +254,8 @@ func (l *logCopy) copyBatches(ctx context.Context, in env.File, f commitlog.LogF
 	}
 }
 
-// copyAuxFiles copies what is beside the segments: where leader epochs began, and what was known of producers where segments begin.
-// A snapshot that retention has taken meanwhile was of a segment that is gone.
+// copyAuxFiles copies the leader epoch checkpoint, the producer snapshots and the files named in
+// more. Missing files are skipped: retention deletes a snapshot only together with its segment.
 func (l *logCopy) copyAuxFiles(snapshots []commitlog.LogFile, more ...string) error {
 	names := append([]string{commitlog.EpochsName}, more...)
 	for _, f := range snapshots {
@@ -272,7 +278,7 @@ func (l *logCopy) copyAuxFiles(snapshots []commitlog.LogFile, more ...string) er
 	return nil
 }
 
-// writeNew writes a file of a backup that is not finished, durably but for its name.
+// writeNew creates and syncs a file in an unfinished backup. The caller syncs the directory.
 func writeNew(fsys env.FS, path string, b []byte) error {
 	f, err := fsys.Create(path)
 	if err != nil {
@@ -284,7 +290,7 @@ func writeNew(fsys env.FS, path string, b []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// throttle counts n bytes, and waits where they came faster than they may.
+// throttle counts n copied bytes, reports progress, and sleeps to enforce BytesPerSecond.
 func (t *creator) throttle(ctx context.Context, n int64) error {
 	t.copied += n
 	if mib := int(t.copied >> 20); mib > t.reportedMiB {
@@ -301,15 +307,15 @@ func (t *creator) throttle(ctx context.Context, n int64) error {
 	return ctx.Err()
 }
 
-// writeBuffer is how many bytes of batches are written at once.
+// writeBuffer is the number of bytes buffered before a write.
 const writeBuffer = 1 << 20
 
-// segmentWriter writes batches into a file of the backup and sums them up.
+// segmentWriter buffers writes to a backup file and computes its checksum.
 type segmentWriter struct {
 	out env.File
 	sum hash.Hash
 	buf []byte
-	at  int64 // bytes written or in buf
+	at  int64 // total bytes, including those in buf
 }
 
 func (w *segmentWriter) write(b []byte) error {
@@ -328,7 +334,7 @@ func (w *segmentWriter) flush() error {
 	return err
 }
 
-// close writes what is left, makes it durable and closes the file.
+// close flushes, syncs and closes the file.
 func (w *segmentWriter) close() error {
 	err := w.flush()
 	if err == nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// A repository is a directory of backups, each a directory of its own that needs no other: what two have in common are names
-// of one file. Drawn in docs/format/backup.md.
+// A repository has one subdirectory per backup. Each backup is self-contained, because shared files
+// are hard links. See docs/format/backup.md for the layout.
 const (
 	manifestName   = "manifest.json"
 	manifestSum    = "manifest.sha256"
@@ -30,23 +30,24 @@ const (
 	manifestMax     = 1 << 30 // bytes
 )
 
-// Manifest says what a backup holds. It is written last.
+// Manifest lists the contents of a backup. It is written last.
 type Manifest struct {
 	Magic     string `json:"magic"`
 	Version   int    `json:"version"`
-	ID        string `json:"id"` // the name of its directory
+	ID        string `json:"id"` // also the name of the backup's directory
 	CreatedMs int64  `json:"created_ms"`
 	ClusterID string `json:"cluster_id"`
 	NodeID    int32  `json:"node_id"`
-	// Metadata is the state of the cluster after the entry before MetadataEnd, not older than the ends of the partitions.
+	// Metadata holds the cluster metadata up to MetadataEnd (exclusive). It is never older than the
+	// partitions' end offsets.
 	Metadata    File          `json:"metadata"`
 	MetadataEnd moldau.Offset `json:"metadata_end"`
 	Partitions  []Partition   `json:"partitions"`
-	// Missing are partitions that the metadata has and the backup has not.
+	// Missing lists the partitions that are in the metadata but could not be backed up.
 	Missing []Missing `json:"missing"`
 }
 
-// Partition is a log as it was up to End.
+// Partition describes the backup of one log, from offset Start up to End (exclusive).
 type Partition struct {
 	Topic     string        `json:"topic"`
 	Partition int32         `json:"partition"`
@@ -54,28 +55,30 @@ type Partition struct {
 	Start     moldau.Offset `json:"start"`
 	End       moldau.Offset `json:"end"`
 	Files     []File        `json:"files"`
-	// Corruption says what is wrong with a log whose files were copied as they were. End is then how far it should reach at least.
+	// Corruption is set if the log was corrupt and its files were copied verbatim. End is then the
+	// minimum offset that the log should reach.
 	Corruption string `json:"damage,omitempty"`
 }
 
-// File is a file of a backup, by its name from the backup's directory.
+// File is a file in a backup. Name is relative to the backup's directory.
 type File struct {
 	Name   string `json:"name"`
 	Bytes  int64  `json:"bytes"`
 	SHA256 string `json:"sha256"`
-	// Source tells a sealed segment again at the next backup; nil for what may change.
+	// Source lets the next backup recognize a sealed segment. It is nil for files that may change.
 	Source *Source `json:"source,omitempty"`
 }
 
-// Source is the file that was copied, as it was then.
+// Source identifies the version of the segment file that was copied.
 type Source struct {
 	Bytes      int64 `json:"bytes"`
 	ModifiedNs int64 `json:"modified_ns"`
-	// End is where the next segment began. A segment that is shared is not read, so that nothing else shows a gap behind it.
+	// End is the base offset of the next segment. A reused segment is not read, so only this field
+	// can reveal a gap after it.
 	End moldau.Offset `json:"end"`
 }
 
-// Missing is a partition that is not in the backup.
+// Missing describes a partition that could not be backed up.
 type Missing struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -83,12 +86,13 @@ type Missing struct {
 	Reason    string `json:"why"`
 }
 
-// topicPartition is that of the partition's directory.
+// topicPartition returns the partition's name, which is also the name of its directory.
 func (p Partition) topicPartition() moldau.TopicPartition {
 	return moldau.TopicPartition{Topic: p.Topic, Partition: p.Partition}
 }
 
-// CorruptPartitions tells of each partition that was damaged when it was taken, for a person to read.
+// CorruptPartitions returns a human-readable line for each partition that was corrupt when it was
+// backed up.
 func (m *Manifest) CorruptPartitions() []string {
 	lines := []string{}
 	for _, p := range m.Partitions {
@@ -99,7 +103,7 @@ func (m *Manifest) CorruptPartitions() []string {
 	return lines
 }
 
-// Bytes is the size of all files.
+// Bytes returns the total size of the backup's files.
 func (m *Manifest) Bytes() int64 {
 	n := m.Metadata.Bytes
 	for _, p := range m.Partitions {
@@ -115,7 +119,7 @@ func sha256Hex(b []byte) string {
 	return hex.EncodeToString(s[:])
 }
 
-// write makes the manifest durable, with its checksum beside it in the form of sha256sum.
+// write durably writes the manifest and a checksum file in sha256sum format.
 func (m *Manifest) write(fsys env.FS, dir string) error {
 	b, err := json.MarshalIndent(m, "", " ")
 	if err == nil {
@@ -132,7 +136,7 @@ func ReadManifest(fsys env.FS, repo, id string) (*Manifest, error) {
 	dir := filepath.Join(repo, id)
 	b, err := env.ReadFile(fsys, filepath.Join(dir, manifestName), manifestMax)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s is no backup: it has no %s", dir, manifestName)
+		return nil, fmt.Errorf("%s is not a backup: %s is missing", dir, manifestName)
 	}
 	if err != nil {
 		return nil, err
@@ -142,20 +146,21 @@ func ReadManifest(fsys env.FS, repo, id string) (*Manifest, error) {
 		return nil, err
 	}
 	if got := sha256Hex(b); !bytes.HasPrefix(want, []byte(got)) {
-		return nil, fmt.Errorf("%s is damaged: its SHA-256 is %s, and %s says %.64s", filepath.Join(dir, manifestName), got, manifestSum, want)
+		return nil, fmt.Errorf("%s is corrupt: its SHA-256 is %s, but %s contains %.64s", filepath.Join(dir, manifestName), got, manifestSum, want)
 	}
 	var m Manifest
 	if err := json.Unmarshal(b, &m); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, manifestName), err)
 	}
 	if m.Magic != manifestMagic || m.Version != manifestVersion {
-		return nil, fmt.Errorf("%s is of version %d of %q, and this program reads version %d of %q: use the one that wrote it, or a later one",
+		return nil, fmt.Errorf("%s has format version %d of %q, but this program reads version %d of %q; use the release "+
+			"that wrote it or a later one",
 			filepath.Join(dir, manifestName), m.Version, m.Magic, manifestVersion, manifestMagic)
 	}
 	return &m, m.validate()
 }
 
-// validate refuses names that lead out of the backup, and partitions that are none.
+// validate rejects invalid topic names and IDs, and file names that escape the backup's directory.
 func (m *Manifest) validate() error {
 	files := []File{m.Metadata}
 	for _, p := range m.Partitions {
@@ -167,20 +172,20 @@ func (m *Manifest) validate() error {
 		}
 		for _, f := range p.Files {
 			if filepath.Dir(f.Name) != p.topicPartition().String() {
-				return fmt.Errorf("the manifest has the file %q for partition %v", f.Name, p.topicPartition())
+				return fmt.Errorf("manifest lists file %q outside the directory of partition %v", f.Name, p.topicPartition())
 			}
 		}
 		files = append(files, p.Files...)
 	}
 	for _, f := range files {
 		if !filepath.IsLocal(f.Name) {
-			return fmt.Errorf("the manifest has the file %q", f.Name)
+			return fmt.Errorf("manifest lists file %q outside the backup directory", f.Name)
 		}
 	}
 	return nil
 }
 
-// List names the backups of a repository that are complete, oldest first.
+// List returns the IDs of the complete backups in a repository, oldest first.
 func List(fsys env.FS, repo string) ([]string, error) {
 	entries, err := fsys.ReadDir(repo)
 	if err != nil {
@@ -199,7 +204,7 @@ func List(fsys env.FS, repo string) ([]string, error) {
 	return ids, nil
 }
 
-// Newest is the newest backup of a repository, or id where that is given.
+// Newest returns the manifest of backup id, or of the newest complete backup if id is empty.
 func Newest(fsys env.FS, repo, id string) (*Manifest, error) {
 	if id == "" {
 		ids, err := List(fsys, repo)
@@ -207,7 +212,7 @@ func Newest(fsys env.FS, repo, id string) (*Manifest, error) {
 			return nil, err
 		}
 		if len(ids) == 0 {
-			return nil, fmt.Errorf("%s holds no backup that is complete", repo)
+			return nil, fmt.Errorf("%s contains no complete backup", repo)
 		}
 		id = ids[len(ids)-1]
 	}

@@ -15,20 +15,22 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// segmentSet is what a log had at one moment. Its segments are open, and so stay what they are.
+// segmentSet is a point-in-time view of a log. Its segment files are open, so later compaction or
+// retention cannot affect them.
 type segmentSet struct {
 	segments, snapshots []commitlog.LogFile
-	files               []env.File // of the segments
-	hasLaterSegments    bool       // there are segments behind those
+	files               []env.File // parallel to segments
+	hasLaterSegments    bool       // the log has more segments past the backup's end offset
 }
 
 func (h *segmentSet) release() {
 	for _, f := range h.files {
-		_ = f.Close() // it was only read
+		_ = f.Close() // read-only
 	}
 }
 
-// openSegments opens the segments. They are of one moment where the log has the same ones before and after that.
+// openSegments opens the log's segments. It lists them before and after, and returns errChanged if
+// the listings differ. The caller must release the result even on error.
 func (l *logCopy) openSegments() (h segmentSet, err error) {
 	h.segments, h.snapshots, h.hasLaterSegments, err = l.listFiles()
 	for _, f := range h.segments {
@@ -41,7 +43,7 @@ func (l *logCopy) openSegments() (h segmentSet, err error) {
 		}
 	}
 	if env.TooManyFiles(err) {
-		return h, fmt.Errorf("its %d segments cannot be open at the same time; raise the limit of this process (ulimit -n): %w", len(h.segments), err)
+		return h, fmt.Errorf("cannot open all %d segments at once; raise the open file limit (ulimit -n): %w", len(h.segments), err)
 	}
 	if err != nil {
 		return h, err
@@ -53,7 +55,7 @@ func (l *logCopy) openSegments() (h segmentSet, err error) {
 	return h, err
 }
 
-// matches reports whether segments are those of h: none has gone or was replaced, though the active one may have grown.
+// matches reports whether now lists the same segments as h. Only the active segment may have grown.
 func (h *segmentSet) matches(now []commitlog.LogFile) bool {
 	if len(now) != len(h.segments) {
 		return false
@@ -67,8 +69,9 @@ func (h *segmentSet) matches(now []commitlog.LogFile) bool {
 	return true
 }
 
-// listFiles names the segments that begin below the end or at it, and the snapshots of producers at their beginnings. later says
-// that there are segments behind those. While a compacted segment is put in place, neither it nor those before it have their names.
+// listFiles returns the segments and producer snapshots whose base offset is at most the backup's
+// end offset. later reports whether more segments follow. It returns errChanged during a compaction
+// swap, when neither the new segment nor the ones it replaces have their regular names.
 func (l *logCopy) listFiles() (segments, snapshots []commitlog.LogFile, later bool, err error) {
 	swapping, err := commitlog.HasSwapFile(l.t.fsys, l.from)
 	if err == nil && swapping {
@@ -94,31 +97,31 @@ func (l *logCopy) listFiles() (segments, snapshots []commitlog.LogFile, later bo
 	return segments, snapshots, later, nil
 }
 
-// preopenCompactedLogs opens the segments of all compacted logs as soon as their ends are known. In a log that waited for its turn a key could be lost:
-//
-//	A, the backup, is told that the log ends at 100, and copies others for an hour
-//	B writes at 101 the key that it wrote at 7, and a compaction drops 7
-//	A copies what is below 100
+// preopenCompactedLogs opens the segments of all compacted logs as soon as their end offsets are
+// known. Opening a log only when it is copied could lose a key:
+//  1. The backup learns that the log ends at offset 100, and copies other logs for an hour.
+//  2. A producer overwrites the key of offset 7 at offset 101, and compaction removes offset 7.
+//  3. The backup copies the records below offset 100, which no longer contain the key.
 func (t *creator) preopenCompactedLogs(ctx context.Context) error {
 	for topic := range t.image.Topics() {
 		policy := t.image.Config(metadata.Resource{Type: schema.TopicResource, Name: topic.Name})["cleanup.policy"]
 		for i := range topic.Partitions {
 			tp := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}
 			end, live := t.live.Ends[tp]
-			compacted := strings.Contains(policy, "compact") || t.firstDirty[tp] > 0 // the broker's default is not known here
+			compacted := strings.Contains(policy, "compact") || t.firstDirty[tp] > 0 // the broker's default policy is unknown here
 			if !live || !compacted || t.partitionDirs[tp].Dir == "" {
 				continue
 			}
 			l := logCopy{t: t, tp: tp, from: t.partitionDirs[tp].Dir, p: Partition{End: end}}
-			if err := l.preopen(ctx); env.TooManyFiles(err) { // what else is wrong with a log is told in its turn
-				return fmt.Errorf("only %d compacted partitions can be open at the same time; raise the limit of this process (ulimit -n): %w", len(t.preopened), err)
+			if err := l.preopen(ctx); env.TooManyFiles(err) { // other errors are reported when the log is copied
+				return fmt.Errorf("can open only %d compacted partitions at once; raise the open file limit (ulimit -n): %w", len(t.preopened), err)
 			}
 		}
 	}
 	return ctx.Err()
 }
 
-// preopen opens the segments and keeps them until it is the turn of the log.
+// preopen opens the segments, retrying if they change, and keeps them until the log is copied.
 func (l *logCopy) preopen(ctx context.Context) error {
 	for try := range copyAttemptsMax - 1 {
 		h, err := l.openSegments()
@@ -137,7 +140,7 @@ func (l *logCopy) preopen(ctx context.Context) error {
 	return errChanged
 }
 
-// acquireSegments returns the segments that were opened ahead, once, or else opens them.
+// acquireSegments takes over the preopened segments if there are any, and otherwise opens them.
 func (l *logCopy) acquireSegments() (segmentSet, error) {
 	if h, ok := l.t.preopened[l.tp]; ok {
 		delete(l.t.preopened, l.tp)

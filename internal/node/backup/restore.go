@@ -17,34 +17,37 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// What clients have seen of the life that went on after the backup, they must not see again with another meaning: leader
-// epochs go on from further up than any life gets to, one for each start, and so do the ids of producers.
+// Clients may have seen leader epochs and producer IDs that were issued after the backup. A restore
+// skips far ahead so that these are never reused with a different meaning. The leader epoch grows
+// by one per broker start.
 const (
 	leaderEpochsSkipped = 10_000
 	producerIDsSkipped  = 1_000_000_000
 )
 
-// RestoreOptions say what is restored, and where to.
+// RestoreOptions configures Manifest.Restore.
 type RestoreOptions struct {
 	Env    env.Env
 	Logger *slog.Logger
 	Repo   string
-	// To is the log directory to be made; it must be empty or absent.
+	// To is the log directory to create. It must be empty or not exist.
 	To string
-	// Command is what a person typed, told to whoever meets an unfinished target.
+	// Command is the operator's command line. It is shown if a broker is started on an unfinished
+	// restore.
 	Command string
-	// Incomplete allows a backup that lacks partitions: they are offline.
+	// Incomplete allows restoring a backup with missing partitions, which will be offline.
 	Incomplete bool
-	// Progress is told how many bytes of how many are in place, by one caller at a time.
+	// Progress, if not nil, receives the restored and total bytes. Calls are serialized.
 	Progress func(done, total int64)
-	// OnOpenTransaction is told of each transaction that is open in the backup, by one caller at a time; nil does not want to know.
+	// OnOpenTransaction, if not nil, receives a description of each transaction that is open in the
+	// backup. Calls are serialized.
 	OnOpenTransaction func(line string)
 }
 
-// ErrIncomplete is the error of a backup that lacks partitions.
+// ErrIncomplete is returned for a backup with missing partitions.
 var ErrIncomplete = errors.New("the backup is not complete")
 
-// Check returns why Restore would refuse, or nil; it changes nothing.
+// Check returns the error with which Restore would reject o, or nil. It modifies nothing.
 func (m *Manifest) Check(o RestoreOptions) error {
 	if n := len(m.Missing); n > 0 && !o.Incomplete {
 		return fmt.Errorf("%w: it lacks %d partitions, such as %s-%d: %s", ErrIncomplete, n, m.Missing[0].Topic, m.Missing[0].Partition, m.Missing[0].Reason)
@@ -52,9 +55,12 @@ func (m *Manifest) Check(o RestoreOptions) error {
 	return commitlog.CheckCanPopulate(o.Env.FS, o.To)
 }
 
-// Restore makes a log directory of the backup, on which a broker starts as after a loss of power. Every file is compared with its
-// checksum, and every log but the Damaged is recovered from its beginning and must reach the end that it had. A restore that was cut short
-// leaves a directory that no broker takes, and is run again.
+// Restore creates a log directory from the backup. A broker starts on it as it would after a power
+// loss.
+//
+// Every file is verified against its checksum. Every log that is not marked as corrupt is fully
+// recovered and must reach its recorded end offset. An interrupted restore leaves a directory that
+// brokers reject, and can be run again.
 func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
 	if err := m.Check(o); err != nil {
 		return err
@@ -68,7 +74,7 @@ func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
 	return errors.Join(r.restoreAll(ctx), dir.Close())
 }
 
-// restorer is a restore under way.
+// restorer holds the state of a restore in progress.
 type restorer struct {
 	m     *Manifest
 	o     RestoreOptions
@@ -82,8 +88,8 @@ type restorer struct {
 	}
 }
 
-// restoreConcurrency is how many partitions are put in place at a time. Each waits for its syncs, and the file system makes one
-// journal commit of those that wait together.
+// restoreConcurrency is the number of partitions restored in parallel. Concurrent syncs share one
+// commit of the file system journal.
 const restoreConcurrency = 16
 
 func (r *restorer) restoreAll(ctx context.Context) error {
@@ -117,12 +123,14 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 	}
 	return broker.Bootstrap(r.o.Env, r.o.Logger, r.dir, broker.BootstrapState{
 		Records: recs, Logs: r.mu.logs, Lost: lost,
-		// Clients may have done more than the backup has. Their transactions are ended as after a loss of power.
+		// Clients may have progressed past the backup, so their transactions are handled as after a
+		// power loss.
 		Clean: false,
 	})
 }
 
-// metadataRecords are the metadata of the backup, without what the life that it is of had to itself.
+// metadataRecords returns the backup's metadata, rewritten for a new run: broker registrations and
+// replica assignments are reset, and leader epochs and producer IDs skip ahead.
 func (r *restorer) metadataRecords() ([]schema.Record, error) {
 	dir := filepath.Join(r.o.Repo, r.m.ID)
 	var data []byte
@@ -156,7 +164,7 @@ func (r *restorer) metadataRecords() ([]schema.Record, error) {
 	return append(kept, ids), nil
 }
 
-// restorePartition puts one log in place, and recovers it.
+// restorePartition copies one log into place and recovers it.
 func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	fsys, tp := r.o.Env.FS, p.topicPartition()
 	to := r.dir.PartitionDir(tp)
@@ -175,14 +183,14 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	if err != nil {
 		return err
 	}
-	if p.Corruption != "" { // it is for the broker to judge, by the same checkpoints, and for a person to repair
+	if p.Corruption != "" { // the broker detects it from the same checkpoints; an operator repairs it
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.mu.logs[tp] = broker.BootstrapLog{TopicID: id, RecoveryPoint: p.End, HighWatermark: p.End, Start: p.Start}
 		return nil
 	}
-	// There are no indexes, and so every segment is read. What a checkpoint would call synced is: offsets may be missing where
-	// the log was compacted.
+	// The backup has no indexes, so Open reads every segment. The whole log is declared synced,
+	// which allows offset gaps left by compaction.
 	log, err := commitlog.Open(commitlog.Options{
 		FS: fsys, Now: r.o.Env.Clock.Now, Dir: to, Partition: tp, TopicID: id, Config: commitlog.DefaultConfig(),
 		RecoveryPoint: p.End, LogStart: p.Start,
@@ -198,7 +206,7 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	case err != nil:
 		return err
 	case end != p.End || start != p.Start:
-		return fmt.Errorf("its log reaches from offset %d to %d, and the backup has %d to %d", start, end, p.Start, p.End)
+		return fmt.Errorf("restored log has offsets %d to %d, but the manifest lists %d to %d", start, end, p.Start, p.End)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -220,7 +228,7 @@ func (r *restorer) reportProgress(n int64) {
 	}
 }
 
-// restoreFile copies a file of the backup, compared with its checksum on the way.
+// restoreFile copies a file from the backup and verifies its checksum.
 func (r *restorer) restoreFile(ctx context.Context, f File, to string) error {
 	fsys := r.o.Env.FS
 	out, err := fsys.Create(to)

@@ -13,14 +13,15 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// Problem is what is wrong with a file of a backup.
+// Problem describes a backup file that failed verification.
 type Problem struct {
 	File        string `json:"file"`
 	Description string `json:"what"`
 }
 
-// Verify reads every file of the backup that m describes and tells what is not as it was written. progress, where not nil,
-// is told how many bytes of how many were read. An error is that of ctx or of the machinery, not of the backup.
+// Verify reads every file of the backup and returns the files that do not match the manifest m.
+// progress, if not nil, receives the bytes read and the total. Problems in the backup are not
+// errors; Verify returns an error only if ctx is done.
 func Verify(ctx context.Context, fsys env.FS, repo string, m *Manifest, progress func(done, total int64)) ([]Problem, error) {
 	problems := []Problem{}
 	done, total := int64(0), m.Bytes()
@@ -42,7 +43,7 @@ func Verify(ctx context.Context, fsys env.FS, repo string, m *Manifest, progress
 	return problems, nil
 }
 
-// files are all files that the manifest names.
+// files returns all files that the manifest lists.
 func (m *Manifest) files() []File {
 	files := []File{m.Metadata}
 	for _, p := range m.Partitions {
@@ -53,29 +54,30 @@ func (m *Manifest) files() []File {
 
 const readBuffer = 1 << 20
 
-// read passes the content of the file to told, and returns an error where it is not what the manifest says.
+// read passes the file's content to onChunk. It returns an error if the size or checksum differs
+// from the manifest.
 func (f File) read(fsys env.FS, dir string, onChunk func([]byte) error) error {
 	in, err := fsys.OpenRead(filepath.Join(dir, filepath.FromSlash(f.Name)))
 	if errors.Is(err, fs.ErrNotExist) {
-		return errors.New("it is missing")
+		return errors.New("file is missing")
 	}
 	if err != nil {
 		return err
 	}
-	defer in.Close() // it was only read
+	defer in.Close() // read-only
 	size, err := in.Size()
 	if err != nil {
 		return err
 	}
 	if size != f.Bytes {
-		return fmt.Errorf("it has %d bytes, and had %d", size, f.Bytes)
+		return fmt.Errorf("file has %d bytes, expected %d", size, f.Bytes)
 	}
 	sum := sha256.New()
 	buf := make([]byte, min(size, readBuffer))
 	for at := int64(0); at < size; {
 		p := buf[:min(size-at, readBuffer)]
 		if n, err := in.ReadAt(p, at); n < len(p) {
-			return fmt.Errorf("it cannot be read at byte %d: %w", at, errors.Join(err, io.ErrUnexpectedEOF))
+			return fmt.Errorf("read failed at byte %d: %w", at, errors.Join(err, io.ErrUnexpectedEOF))
 		}
 		sum.Write(p) // a hash returns no error
 		if err := onChunk(p); err != nil {
@@ -84,7 +86,7 @@ func (f File) read(fsys env.FS, dir string, onChunk func([]byte) error) error {
 		at += int64(len(p))
 	}
 	if got := hex.EncodeToString(sum.Sum(nil)); got != f.SHA256 {
-		return fmt.Errorf("its content has changed: SHA-256 %s, and it was %s", got, f.SHA256)
+		return fmt.Errorf("checksum mismatch: SHA-256 is %s, expected %s", got, f.SHA256)
 	}
 	return nil
 }

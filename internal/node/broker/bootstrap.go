@@ -17,28 +17,33 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// maxBootstrapEntryRecords is how many records one entry of a founded metadata log has; they stay far below quorum.EntryBytesMax.
+// maxBootstrapEntryRecords is the number of records per entry of a bootstrapped metadata log. It
+// keeps entries far below quorum.EntryBytesMax.
 const maxBootstrapEntryRecords = 1000
 
-// BootstrapState is what a broker is to begin with on a directory that was filled for it.
+// BootstrapState is the initial state of a log directory that a restore or an import has populated.
 type BootstrapState struct {
-	// Records are what has happened to the cluster, behind the records that every cluster begins with.
+	// Records are the metadata records to write after the standard bootstrap records.
 	Records []schema.Record
-	// Logs are the partitions whose files are in place; Lost are those whose files should be and are not.
+	// Logs are the partitions whose files are in place. Lost are the partitions whose files should
+	// exist but are missing.
 	Logs map[moldau.TopicPartition]BootstrapLog
 	Lost map[moldau.TopicPartition]moldau.TopicID
-	// Clean says that every log was closed without an error.
+	// Clean is true if every log was closed without an error.
 	Clean bool
 }
 
-// BootstrapLog is a log in a directory that was filled, and what the checkpoints are to say of it.
+// BootstrapLog holds the topic ID of a log in a populated directory and the offsets to checkpoint
+// for it.
 type BootstrapLog struct {
 	TopicID                             moldau.TopicID
 	RecoveryPoint, HighWatermark, Start moldau.Offset
 }
 
-// OpenTransactions names those in a log that was brought from elsewhere, for a person to read. The broker that starts there ends them, those
-// that the state of transactions that came along does not know of the latest (api.AbortHanging); read_committed stops there until then.
+// OpenTransactions returns one human-readable line for each open transaction in a restored or
+// imported log. The broker that starts on the log ends them; at the latest, api.AbortHanging aborts
+// those that the copied transaction state does not know. Until then, read_committed consumers stop
+// at the first one.
 func OpenTransactions(tp moldau.TopicPartition, producers []commitlog.Producer) (lines []string) {
 	for _, p := range producers {
 		if p.TxnStart >= 0 {
@@ -48,9 +53,12 @@ func OpenTransactions(tp moldau.TopicPartition, producers []commitlog.Producer) 
 	return lines
 }
 
-// Bootstrap makes a directory that was claimed and filled (commitlog.BeginPopulate) one that a broker starts on: checkpoints, the
-// manifest, the metadata, and in the end the mark of being unfinished goes. No broker is registered, so that the first start
-// is one like any other. The metadata is written by way of a quorum of one, as at every start.
+// Bootstrap prepares a directory that was populated through commitlog.BeginPopulate for a broker to
+// start on. It writes the checkpoints, the manifest and the metadata log, and finally removes the
+// marker that flags the directory as incomplete.
+//
+// Bootstrap registers no broker, so the first startup needs no special handling. It writes the
+// metadata through a single-voter quorum, as a running broker does.
 func Bootstrap(e env.Env, logger *slog.Logger, dir *commitlog.Directory, f BootstrapState) error {
 	if err := e.FS.SyncDir(dir.Path()); err != nil {
 		return err
@@ -78,7 +86,7 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *commitlog.Directory, f Boots
 		return err
 	}
 	if err := bootstrapMetadata(e, logger, dir, f.Records); err != nil {
-		return fmt.Errorf("write the first metadata of %s: %w", dir.Path(), err)
+		return fmt.Errorf("write initial metadata of %s: %w", dir.Path(), err)
 	}
 	if f.Clean {
 		if err := dir.WriteCleanMarker(-1); err != nil {
@@ -117,8 +125,9 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *commitlog.Directory,
 	return errors.Join(err, log.Close())
 }
 
-// startSingleVoter runs a quorum whose only voter is this replica, until stop, and returns once it leads. failed is told where it ends by
-// itself after that.
+// startSingleVoter starts a quorum whose only voter is this replica and waits until it is the
+// leader. The quorum runs until stop is called. If it exits with an error before that, the error is
+// passed to onFailure.
 func (c *cluster) startSingleVoter(o quorum.Options, onFailure func(error)) (stop func(), err error) {
 	o.Voters, o.Machine = []quorum.Voter{o.Self}, c
 	if c.quorum, err = quorum.Open(o); err != nil {

@@ -1,5 +1,5 @@
-// Package broker wires the parts of one node together: it starts them bottom up, makes the partitions what the metadata
-// says, and stops everything in reverse.
+// Package broker wires the parts of one node together: it starts them bottom up, makes the
+// partitions what the metadata says, and stops everything in reverse.
 package broker
 
 import (
@@ -34,19 +34,19 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// metadataDir is the directory of the metadata log within metadata.log.dir. It is not a partition's name, and not the one
-// that Apache Kafka uses: its format is ours.
+// metadataDir is the subdirectory of metadata.log.dir that holds the metadata log. The name is not
+// a valid partition directory name, and it differs from Apache Kafka's because the format differs.
 const metadataDir = "moldau-metadata"
 
-// Options say how to run a broker.
+// Options configures a broker.
 type Options struct {
 	Env    env.Env
 	Logger *slog.Logger
-	// Static is the settings that were given, under Kafka's names.
+	// Static is the static broker config, keyed by Kafka's config names.
 	Static map[string]string
-	// Authorizer decides on every request; nil allows everything.
+	// Authorizer authorizes every request. If it is nil, all requests are allowed.
 	Authorizer access.Authorizer
-	Version    string // of the program, for /metrics
+	Version    string // program version, reported by /metrics
 }
 
 // Broker is one running node.
@@ -59,23 +59,25 @@ type Broker struct {
 	identity      commitlog.Identity
 	incarnation   moldau.UUID
 	epoch         moldau.BrokerEpoch
-	cleanShutdown bool // the last stop was clean
-	ranBefore     bool // there was a last stop: the directories are not new
-	logsMayBeOpen bool // the start came so far that logs may be open
+	cleanShutdown bool // the previous shutdown was clean
+	ranBefore     bool // the log directories were used by an earlier run
+	logsMayBeOpen bool // startup has reached the step that opens logs
 
 	storage    *storage
 	cluster    *cluster
 	partitions *partition.Table
-	// flushingTopics are the topics that wait for the disk: while there are some, groups and transactions do too. The quorum's loop has it.
+	// flushingTopics is the set of user topics with flush.messages=1. While it is not empty, the
+	// internal topics also flush every write. Only the quorum's loop accesses it.
 	flushingTopics map[string]bool
-	// syncedTopics, crash and atStart, the metadata as of the start, serve recovery from a machine crash.
+	// syncedTopics, crash and startupImage are used to recover from a machine crash. startupImage
+	// is the metadata as of startup.
 	syncedTopics *syncedTopics
 	crash        *crashRecovery
 	startupImage *metadata.Image
 
 	cleaner        *cleaner
 	groups         *api.GroupCoordinator
-	journal        groupJournal // of the groups' rebalances
+	journal        groupJournal // recent group rebalances
 	transactions   *api.TransactionCoordinator
 	stats          topicStats
 	scrubbers      atomic.Pointer[[]*scrubber]
@@ -83,26 +85,28 @@ type Broker struct {
 	api            *api.Broker
 	server         *server.Server
 	boundListeners map[string]boundListener // by listener name
-	statusListener net.Listener             // of the status pages, nil where they are off
+	statusListener net.Listener             // HTTP listener for metrics and health; nil if disabled
 	version        string
 	stage          atomic.Int32 // a status.Stage
 
 	moves        *moveQueue
-	retentionDue chan struct{} // has retention run before its time
+	retentionDue chan struct{} // triggers retention ahead of schedule
 
 	startedAt   time.Time
-	startupTime time.Duration // from the start to the open port
-	stopFuncs   []func()      // what undoes the start, to be run from the last to the first
-	failed      chan error    // why the broker cannot go on; room for one
+	startupTime time.Duration // time from startup until the ports opened
+	stopFuncs   []func()      // cleanup functions, run in reverse order
+	failed      chan error    // the first fatal error; capacity 1
 }
 
+// boundListener is a configured listener and the port that it was bound to.
 type boundListener struct {
 	listener config.Listener
 	kind     server.Kind
 	port     int
 }
 
-// Run runs a broker until ctx is done or it cannot go on. ready is called once it serves.
+// Run runs a broker until ctx is done or a fatal error occurs. If ready is not nil, Run calls it
+// once the broker is serving.
 func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 	b, err := Start(opt)
 	if err != nil {
@@ -119,8 +123,8 @@ func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 	}
 }
 
-// Start starts a broker. When it returns, the ports are open and the metadata is there; partitions that were not closed
-// cleanly may still be recovering. The caller ends it with Stop.
+// Start starts a broker. When it returns, the ports are open and the metadata is loaded, but
+// partitions that were not closed cleanly may still be recovering. The caller must call Stop.
 func Start(opt Options) (*Broker, error) {
 	b := &Broker{
 		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
@@ -148,7 +152,7 @@ func Start(opt Options) (*Broker, error) {
 	return b, nil
 }
 
-// runStopFuncs runs the stops from the last to the first.
+// runStopFuncs runs the functions registered with onStop in reverse order.
 func (b *Broker) runStopFuncs() {
 	for i := len(b.stopFuncs) - 1; i >= 0; i-- {
 		b.stopFuncs[i]()
@@ -156,11 +160,12 @@ func (b *Broker) runStopFuncs() {
 	b.stopFuncs = nil
 }
 
-// onStop adds what undoes a step of the start.
+// onStop registers fn to run when the broker stops or a later startup step fails.
 func (b *Broker) onStop(fn func()) { b.stopFuncs = append(b.stopFuncs, fn) }
 
-// maxOpenLogFiles is how many files logs may keep open of those that the process may: half, for the other half is for
-// connections, and no more than so many partitions as one broker can have busy.
+// maxOpenLogFiles returns how many files the logs may keep open, given the process's file
+// descriptor limit. Logs get half of the limit, because connections need the other half. The result
+// is capped at the number of partitions that one broker can keep busy.
 func maxOpenLogFiles(processMax int) int {
 	const limit = 64 << 10
 	if processMax <= 0 {
@@ -169,7 +174,8 @@ func maxOpenLogFiles(processMax int) int {
 	return max(min(processMax/2, limit), 16)
 }
 
-// openStorage takes the log directories: locks, identity, clean markers, checkpoints.
+// openStorage locks the log directories, verifies their identity, and reads their clean shutdown
+// markers and checkpoints.
 func (b *Broker) openStorage() error {
 	b.storage = &storage{
 		env: b.env, logger: b.logger, partitions: b.partitions, alarm: make(chan struct{}, 1), files: filecache.New(maxOpenLogFiles(b.env.FilesMax())),
@@ -199,8 +205,10 @@ func (b *Broker) openStorage() error {
 	return b.storage.recoverMoves()
 }
 
-// markDirOffline goes on without a directory that cannot be opened, unless it is the one that holds the metadata, or one that
-// is not this broker's, which is a mistake to be seen at once.
+// markDirOffline records that a log directory cannot be opened, so that the broker starts without
+// it. It returns the error instead if the directory holds the metadata log or is the last
+// one left. It also does so if the directory is locked or belongs to another broker, because the
+// operator must notice that mistake immediately.
 func (b *Broker) markDirOffline(path string, cause error) error {
 	if path == b.metadataLogDirPath() || len(b.storage.unopened) == len(b.config.LogDirs)-1 ||
 		errors.Is(cause, env.ErrLocked) || errors.Is(cause, commitlog.ErrForeign) {
@@ -208,11 +216,12 @@ func (b *Broker) markDirOffline(path string, cause error) error {
 	}
 	b.cleanShutdown = false
 	b.storage.unopened = append(b.storage.unopened, api.LogDir{Path: path, Total: -1, Free: -1, Failure: cause})
-	b.logger.Error("a log directory cannot be opened; its partitions are offline, the others are served", "directory", path, "error", cause)
+	b.logger.Error("cannot open log directory; its partitions are offline", "directory", path, "error", cause)
 	return nil
 }
 
-// resolveIdentity finds the cluster that the directories belong to. In a set of new directories a new cluster begins.
+// resolveIdentity takes the cluster ID from the first formatted log directory. If all directories
+// are new, it uses the configured ID or generates one.
 func (b *Broker) resolveIdentity(opened []*logDir) error {
 	b.identity = commitlog.Identity{NodeID: b.config.NodeID, ClusterID: b.config.ClusterID}
 	for _, d := range opened {
@@ -231,7 +240,8 @@ func (b *Broker) resolveIdentity(opened []*logDir) error {
 	return nil
 }
 
-// loadDir makes a new directory a member of the cluster, or checks that an old one is, and reads what it holds.
+// loadDir formats a new log directory or verifies the identity of an existing one. It then consumes
+// the clean shutdown marker and loads the directory's state.
 func (b *Broker) loadDir(d *logDir) error {
 	want := b.identity
 	want.DirectoryID = moldau.NewUUID(b.env.Rand)
@@ -256,7 +266,7 @@ func (b *Broker) loadDir(d *logDir) error {
 	d.clean = clean
 	b.cleanShutdown = b.cleanShutdown && clean
 	if d.ManifestLost() {
-		b.logger.Warn("a log directory has lost its manifest: a partition whose directory was lost too is missed only where a checkpoint tells of it",
+		b.logger.Warn("log directory manifest is missing; a lost partition directory is detected only if a checkpoint lists it",
 			"directory", d.path)
 	}
 	if d.lastShutdown, err = d.BeginBoot(b.env.BootID(), clean || !d.formatted); err != nil {
@@ -265,18 +275,20 @@ func (b *Broker) loadDir(d *logDir) error {
 	return d.load()
 }
 
-// restoreCleanMarker marks a directory as clean again where the start fails before any log was opened, such as for a port that is
-// taken: what was closed cleanly still is, and the next start need not read it all.
+// restoreCleanMarker rewrites the clean shutdown marker if startup failed before any log was
+// opened, for example because a port was in use. The logs are unchanged, so the next startup need
+// not recover them.
 func (b *Broker) restoreCleanMarker(d *logDir, epoch moldau.BrokerEpoch) {
 	if b.logsMayBeOpen {
-		return // closeLogs decides
+		return // closeLogs writes the marker
 	}
 	if err := d.WriteCleanMarker(epoch); err != nil {
-		b.logger.Error("the mark of a clean stop could not be written", "directory", d.path, "error", err)
+		b.logger.Error("failed to write clean shutdown marker", "directory", d.path, "error", err)
 	}
 }
 
-// bind makes the API and takes the ports, so that their numbers are known. Nothing is accepted yet.
+// bind creates the request handlers and binds the listeners, so that their port numbers are known.
+// The server does not accept connections yet.
 func (b *Broker) bind(authorizer access.Authorizer) error {
 	b.groups, b.transactions = b.newGroupCoordinator(), b.newTxnCoordinator()
 	b.onStop(b.stopCoordinators)
@@ -295,9 +307,9 @@ func (b *Broker) bind(authorizer access.Authorizer) error {
 			RequestTimeout: b.config.RequestTimeout,
 		},
 	})
-	b.onStop(b.api.StopRegexResolutions) // after the coordinators, which serve stops
+	b.onStop(b.api.StopRegexResolutions) // runs after serve's cleanup has stopped the coordinators
 	b.server = server.New(server.Options{Env: b.env, Logger: b.logger, Router: b.api, Limits: b.limits()})
-	b.onStop(b.server.Close) // where the start fails; closing twice is closing once
+	b.onStop(b.server.Close) // in case startup fails; Close is idempotent
 	for _, l := range b.config.Listeners {
 		if err := b.listen(l, server.ForBrokers); err != nil {
 			return err
@@ -357,7 +369,7 @@ func connectionLimits(c *config.Broker) server.ConnectionLimits {
 	return l
 }
 
-// translateLimit turns Kafka's word for no limit into ours.
+// translateLimit maps Kafka's value for "no limit", math.MaxInt32, to the server's, which is 0.
 func translateLimit(n int32) int {
 	if n == math.MaxInt32 {
 		return 0
@@ -365,7 +377,7 @@ func translateLimit(n int32) int {
 	return int(n)
 }
 
-// startQuorum opens the metadata log and waits until this replica leads it.
+// startQuorum opens the metadata log and waits until this replica is its leader.
 func (b *Broker) startQuorum() error {
 	dir := filepath.Join(b.config.MetadataLogDir, metadataDir)
 	home, logEnv, shutdown := b.metadataLogDir()
@@ -375,7 +387,7 @@ func (b *Broker) startQuorum() error {
 	}
 	b.onStop(func() {
 		if err := log.Close(); err != nil {
-			b.logger.Error("the metadata log could not be closed", "error", err)
+			b.logger.Error("failed to close metadata log", "error", err)
 		}
 	})
 	b.storage.logRecoveryResult("the metadata log", dir, log.Recovery())
@@ -388,8 +400,8 @@ func (b *Broker) startQuorum() error {
 	return nil
 }
 
-// metadataLogDirPath is the log directory that holds the metadata log, or stands for it where that lies elsewhere: without it there is no
-// broker.
+// metadataLogDirPath returns the log directory that holds the metadata log, or the first log
+// directory if the metadata log is stored elsewhere. The broker cannot run without this directory.
 func (b *Broker) metadataLogDirPath() string {
 	if slices.Contains(b.config.LogDirs, b.config.MetadataLogDir) {
 		return b.config.MetadataLogDir
@@ -397,7 +409,8 @@ func (b *Broker) metadataLogDirPath() string {
 	return b.config.LogDirs[0]
 }
 
-// metadataLogDir is that directory, the world as its metadata log sees it, and how the last life of that log ended.
+// metadataLogDir returns the directory that metadataLogDirPath names, the environment through which
+// the metadata log does its I/O, and how the log was last shut down.
 func (b *Broker) metadataLogDir() (d *logDir, e env.Env, shutdown commitlog.ShutdownKind) {
 	e = b.env
 	d = b.storage.dirs[slices.IndexFunc(b.storage.dirs, func(d *logDir) bool { return d.path == b.metadataLogDirPath() })]
@@ -408,7 +421,7 @@ func (b *Broker) metadataLogDir() (d *logDir, e env.Env, shutdown commitlog.Shut
 	return d, e, d.lastShutdown
 }
 
-// fail notes why the broker cannot go on; the first reason counts.
+// fail reports a fatal error to Run. Only the first error is kept.
 func (b *Broker) fail(err error) {
 	select {
 	case b.failed <- err:
@@ -416,15 +429,16 @@ func (b *Broker) fail(err error) {
 	}
 }
 
-// register writes what a new cluster begins with, and this broker's registration. The registration is a new incarnation:
-// applying it raises the leader epoch of every partition that this broker leads.
+// register writes the bootstrap records of a new cluster, if needed, and this broker's
+// registration. The registration has a new incarnation ID, so applying it bumps the leader epoch of
+// every partition that this broker leads.
 func (b *Broker) register() error {
-	if b.cluster.Image().Feature(controller.MetadataVersionFeature) == 0 { // the cluster has not begun
+	if b.cluster.Image().Feature(controller.MetadataVersionFeature) == 0 { // a new cluster
 		if err := b.storage.checkUnused(); err != nil {
 			return err
 		}
 		if err := b.cluster.changeAndWait(func(*metadata.Image) []schema.Record { return controller.Bootstrap() }); err != nil {
-			return fmt.Errorf("cannot begin the metadata: %w", err)
+			return fmt.Errorf("cannot bootstrap cluster metadata: %w", err)
 		}
 	}
 	req := b.registration()
@@ -443,7 +457,7 @@ func (b *Broker) register() error {
 		return fmt.Errorf("cannot register broker %d: %s", b.config.NodeID, code)
 	}
 	if err := b.cluster.changeAndWait(controller.Upgrade); err != nil {
-		return fmt.Errorf("cannot finalise the features that are new: %w", err)
+		return fmt.Errorf("cannot finalize new features: %w", err)
 	}
 	return nil
 }
@@ -469,7 +483,8 @@ func (b *Broker) registration() *kmsg.BrokerRegistrationRequest {
 	return req
 }
 
-// serve opens the logs in the background and the ports at once.
+// serve starts loading logs in the background, starts the periodic tasks and begins to accept
+// connections. It does not wait for the logs.
 func (b *Broker) serve() error {
 	b.logsMayBeOpen = true
 	b.startupImage = b.cluster.Image()
@@ -491,12 +506,13 @@ func (b *Broker) serve() error {
 		})
 	}
 	b.onStop(func() { cancel(); tasks.Wait() })
-	b.onStop(b.stopCoordinators) // before the logs, for they write to them
+	b.onStop(b.stopCoordinators) // before the logs close, because coordinators write to them
 	if err := b.cluster.subscribe(b.reconcile); err != nil {
 		return err
 	}
 	if b.ranBefore && !b.cleanShutdown {
-		b.logger.Warn("the last stop was not clean, or this is the first start after a restore: logs are recovered before they serve, see /readyz", "partitions", b.partitions.Len())
+		b.logger.Warn("recovering logs after an unclean shutdown or a restore; partitions are unavailable until "+
+			"recovered, see /readyz", "partitions", b.partitions.Len())
 	}
 	b.runPeriodically(ctx, &tasks, "checkpoint high watermarks", b.config.HWCheckpointInterval, func() {
 		b.storage.checkpoint(highWatermarks)
@@ -531,11 +547,12 @@ func (b *Broker) serve() error {
 		b.runMoveLoop(ctx)
 	})
 	b.server.Serve()
-	b.onStop(b.server.Close) // before the logs: nobody is told of a failure that is only our end
+	b.onStop(b.server.Close) // before the logs close, so that clients see no storage errors
 	return nil
 }
 
-// closeLogs is the end of a clean stop for the logs: closed, checkpointed, and marked as clean where all went well.
+// closeLogs closes all logs and writes the checkpoints. It then writes a clean shutdown marker in
+// each directory whose logs all closed without error.
 func (b *Broker) closeLogs() {
 	b.storage.stop()
 	b.storage.checkpoint(highWatermarks)
@@ -548,8 +565,8 @@ func (b *Broker) closeLogs() {
 		if err == nil {
 			return
 		}
-		if !errors.Is(err, partition.ErrOffline) && !errors.Is(err, commitlog.ErrCorrupt) { // told before, or not opened yet
-			b.logger.Error("a log could not be closed; it will be recovered at the next start", "partition", p.Name.String(), "error", err)
+		if !errors.Is(err, partition.ErrOffline) && !errors.Is(err, commitlog.ErrCorrupt) { // already logged, or never opened
+			b.logger.Error("failed to close log; it will be recovered at the next startup", "partition", p.Name.String(), "error", err)
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -558,17 +575,19 @@ func (b *Broker) closeLogs() {
 	b.storage.checkpoint(recoveryPoints)
 	b.storage.checkpoint(logStarts)
 	for _, d := range b.storage.dirs {
-		// A clean marker would hide a machine crash from the next start while producers are not fenced.
+		// A clean marker would hide a machine crash from the next start while producers are not
+		// fenced.
 		if dirty[d.home] || d.home.Failure() != nil || d.lostPower() && !b.storage.recovered.Load() {
 			continue
 		}
 		if err := d.WriteCleanMarker(b.epoch); err != nil {
-			b.logger.Error("the mark of a clean stop could not be written", "directory", d.path, "error", err)
+			b.logger.Error("failed to write clean shutdown marker", "directory", d.path, "error", err)
 		}
 	}
 }
 
-// Stop ends the broker cleanly: no new connections, those that are open closed, logs closed and marked clean.
+// Stop shuts the broker down cleanly. It closes the listeners and connections, closes the logs and
+// writes the clean shutdown markers.
 func (b *Broker) Stop() error {
 	b.stage.Store(int32(status.Stopping))
 	b.runStopFuncs()

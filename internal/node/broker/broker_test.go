@@ -79,7 +79,7 @@ func produce(t *testing.T, c *kgo.Client, topic string, values ...string) {
 	}
 }
 
-// read returns the values of partition 0 from the start.
+// read returns at least n values of partition 0, starting at the beginning.
 func read(t *testing.T, b *Broker, topic string, n int, opts ...kgo.Opt) []string {
 	t.Helper()
 	c := client(t, b, append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))...)
@@ -130,7 +130,8 @@ func TestRestartKeepsEverything(t *testing.T) {
 	}
 }
 
-// A port that is taken stops a start before it opens any log. What was closed cleanly must not be recovered for that.
+// A port conflict fails startup before any log is opened. The next startup must not treat the
+// directory as unclean.
 func TestFailedStartLeavesACleanDirectoryClean(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -144,11 +145,11 @@ func TestFailedStartLeavesACleanDirectoryClean(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err = Start(Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: settings.Static()}); err == nil {
-			t.Fatal("it starts on a port that is taken")
+			t.Fatal("broker started on a port that is in use")
 		}
 		b, stop := start(t, dir)
 		if b.Info().Recovered {
-			t.Errorf("after a failed start the directory that was %s is recovered", what)
+			t.Errorf("a failed startup made a directory that was %s need recovery", what)
 		}
 		stop()
 	}
@@ -163,7 +164,7 @@ func TestSecondBrokerOnTheSameDirectory(t *testing.T) {
 	}
 	_, err = Start(Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: settings.Static()})
 	if err == nil || !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "in use") {
-		t.Errorf("the second broker says: %v", err)
+		t.Errorf("second broker: got %v, want a directory-in-use error", err)
 	}
 }
 
@@ -192,12 +193,12 @@ func TestSeveralLogDirectories(t *testing.T) {
 	b, _ = start(t, dirs)
 	for _, p := range b.partitions.All() {
 		if p.LogDir().Path != dirOf[p.Name.Partition] {
-			t.Errorf("partition %d was in %s and is looked for in %s", p.Name.Partition, dirOf[p.Name.Partition], p.LogDir().Path)
+			t.Errorf("partition %d was in %s, but is in %s after the restart", p.Name.Partition, dirOf[p.Name.Partition], p.LogDir().Path)
 		}
 	}
 }
 
-// A configured controller listener opens and serves the controller's keys, and no others.
+// A controller listener serves the controller's API keys and no others.
 func TestControllerListener(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
 		"controller.listener.names=CONTROLLER", "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT")
@@ -221,7 +222,7 @@ func TestControllerListener(t *testing.T) {
 		t.Errorf("the controller listener serves %v", has)
 	}
 
-	// An admin client for controllers begins with who they are (KIP-919), and finds them nowhere else.
+	// An admin client that bootstraps from controllers first discovers their endpoints (KIP-919).
 	want := fmt.Sprintf("node 1 at 127.0.0.1:%d", at.port)
 	cluster := kmsg.NewPtrDescribeClusterRequest()
 	cluster.EndpointType = 2
@@ -243,7 +244,7 @@ func TestControllerListener(t *testing.T) {
 	}
 }
 
-// A topic that is deleted and made again is another topic: nothing of the old one is seen.
+// A recreated topic exposes none of the deleted topic's records.
 func TestRecreatedTopic(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
@@ -252,7 +253,7 @@ func TestRecreatedTopic(t *testing.T) {
 		create(t, c, "t", 1)
 		produce(t, client(t, b), "t", fmt.Sprint(i))
 		if got := read(t, b, "t", 1); got[0] != fmt.Sprint(i) {
-			t.Fatalf("life %d reads %q", i, got)
+			t.Fatalf("incarnation %d: read %q", i, got)
 		}
 		if i < 4 {
 			if _, err := kadm.NewClient(c).DeleteTopics(t.Context(), "t"); err != nil {
@@ -267,7 +268,7 @@ func TestRecreatedTopic(t *testing.T) {
 	}
 }
 
-// Limits of a broker that change are obeyed at once, and after a restart.
+// Dynamic connection limits take effect immediately and survive a restart.
 func TestBrokerSettingsTakeEffect(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
@@ -279,7 +280,7 @@ func TestBrokerSettingsTakeEffect(t *testing.T) {
 		return resp[0].Err
 	}
 	if err := alter("listeners", "PLAINTEXT://127.0.0.1:1"); err == nil {
-		t.Error("listeners are changed and not obeyed")
+		t.Error("a dynamic change of listeners was accepted, although it has no effect")
 	}
 	if err := alter("max.connections.per.ip.overrides", "127.0.0.1:0"); err != nil {
 		t.Fatal(err)
@@ -291,7 +292,7 @@ func TestBrokerSettingsTakeEffect(t *testing.T) {
 		}
 		_ = nc.SetReadDeadline(time.Now().Add(10 * time.Second))
 		if _, err := nc.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("%s: an address that may have no connection has one", when)
+			t.Errorf("%s: accepted a connection from an address whose limit is 0", when)
 		}
 		nc.Close()
 		stop()
@@ -299,7 +300,7 @@ func TestBrokerSettingsTakeEffect(t *testing.T) {
 	}
 }
 
-// Settings that change reach the partitions that are open.
+// A topic config change reaches partitions that are already open.
 func TestTopicSettingsTakeEffect(t *testing.T) {
 	b, _ := start(t, t.TempDir())
 	c := client(t, b)

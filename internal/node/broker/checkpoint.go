@@ -13,13 +13,14 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// runPeriodically runs fn each interval until ctx is done. A negative or huge interval is never.
+// runPeriodically starts a goroutine that calls fn once per interval until ctx is done. It does
+// nothing if interval is not positive.
 func (b *Broker) runPeriodically(ctx context.Context, tasks *sync.WaitGroup, name string, interval time.Duration, fn func()) {
 	if interval <= 0 {
 		return
 	}
 	tasks.Add(1)
-	b.env.Go(name, func() { // ends with ctx; the stop waits for tasks
+	b.env.Go(name, func() { // exits when ctx is done; shutdown waits for tasks
 		defer tasks.Done()
 		for env.Sleep(ctx, b.env.Clock, interval) == nil {
 			fn()
@@ -27,7 +28,8 @@ func (b *Broker) runPeriodically(ctx context.Context, tasks *sync.WaitGroup, nam
 	})
 }
 
-// checkpointKind is one of the checkpoints of a directory, and of a partition its row there.
+// checkpointKind identifies one of the checkpoint files of a log directory. Each file has at most
+// one offset per partition.
 type checkpointKind int
 
 const (
@@ -37,7 +39,8 @@ const (
 	firstDirty
 )
 
-// checkpointFiles says where each is and what a partition whose log serves has there; negative: no row.
+// checkpointFiles gives each kind's file and a function that returns the offset to store for an
+// online partition. A negative offset means that the partition has no entry.
 var checkpointFiles = [partition.NumCheckpoints]struct {
 	file  commitlog.Checkpoint
 	value func(*partition.Partition, *commitlog.Log) moldau.Offset
@@ -53,25 +56,27 @@ var checkpointFiles = [partition.NumCheckpoints]struct {
 	}},
 }
 
-// currentOffset is the partition's row of now.
+// currentOffset returns the offset that the checkpoint should hold for p now, or a negative value
+// for no entry.
 func (c checkpointKind) currentOffset(p *partition.Partition) moldau.Offset {
 	switch log := p.Log(); {
 	case log != nil && log.NeedsCreate():
-		return -1 // what was saved was of another of the same name
+		return -1 // any saved entry belongs to a deleted topic of the same name
 	case log != nil && log.Corruption() == nil:
 		return checkpointFiles[c].value(p, log)
 	}
-	return p.Checkpointed[c] // still to be recovered, offline or damaged: what was saved last holds
+	return p.Checkpointed[c] // recovering, offline or corrupt: keep the saved offset
 }
 
-// checkpointErrors is the directories where a checkpoint cannot be written, and why. It concerns their own partitions alone.
+// checkpointErrors maps each directory whose checkpoint could not be written to the cause. A
+// failure affects only the partitions in that directory.
 type checkpointErrors map[*partition.Directory]error
 
-// checkpoint writes one checkpoint of every directory where it has changed. What cannot be written is told once, and tried again
-// the next time.
+// checkpoint writes the checkpoint of kind c in every directory where its content has changed. A
+// failed write is logged once and retried by the next call.
 func (s *storage) checkpoint(c checkpointKind) checkpointErrors {
-	// The lock comes before the look at the partitions: one that is deleted meanwhile, and made again, would otherwise be
-	// written down after its successor has had it forgotten.
+	// Lock before listing the partitions. Otherwise a partition could be deleted and recreated in
+	// between, and its entry would be written after the new partition had purged it.
 	s.checkpointMu.Lock()
 	defer s.checkpointMu.Unlock()
 	all := s.partitions.All()
@@ -92,32 +97,34 @@ func (s *storage) checkpoint(c checkpointKind) checkpointErrors {
 		}
 		if err := d.writeCheckpointLocked(c, all, checkpointKind.currentOffset); err != nil {
 			if !d.checkpointFailed[c] {
-				s.logger.Error("a checkpoint cannot be written; it is tried again", "directory", d.path, "checkpoint", string(checkpointFiles[c].file), "error", err)
+				s.logger.Error("failed to write checkpoint; will retry", "directory", d.path, "checkpoint", string(checkpointFiles[c].file), "error", err)
 			}
 			d.checkpointFailed[c] = true
 			failed[d.home] = fmt.Errorf("checkpoint %s of log directory %s: %w", checkpointFiles[c].file, d.path, err)
 			continue
 		}
 		if d.checkpointFailed[c] {
-			s.logger.Info("a checkpoint is written again", "directory", d.path, "checkpoint", string(checkpointFiles[c].file))
+			s.logger.Info("checkpoint write succeeded after earlier failures", "directory", d.path, "checkpoint", string(checkpointFiles[c].file))
 		}
 		d.checkpointFailed[c] = false
 	}
 	return failed
 }
 
-// saveRecoveryPoints has a start after a kill check, and read, only what is new.
+// saveRecoveryPoints saves the resume points and checkpoints the recovery points, so that recovery
+// after a process crash scans only newer data.
 func (s *storage) saveRecoveryPoints() {
 	for _, p := range s.partitions.All() {
 		if err := p.SaveResumePoint(); err != nil && !commitlog.IsTransient(err) {
-			s.logger.Warn("a start after a kill has to read the last segment of a partition", "partition", p.Name.String(), "error", err)
+			s.logger.Warn("failed to save resume point; recovery after a process crash will scan the active segment", "partition", p.Name.String(), "error", err)
 		}
 	}
 	s.checkpoint(recoveryPoints)
 }
 
-// writeCheckpointLocked writes a checkpoint with what row says of each partition that is in d, of all that there are, and notes it as saved. The
-// caller holds checkpoints.
+// writeCheckpointLocked writes d's checkpoint of kind c and records the written offsets in
+// Partition.Checkpointed. all is every partition of the broker, and offsetOf returns the offset of
+// each one that is in d. The caller must hold storage.checkpointMu.
 func (d *logDir) writeCheckpointLocked(c checkpointKind, all []*partition.Partition, offsetOf func(checkpointKind, *partition.Partition) moldau.Offset) error {
 	offsets := make(map[moldau.TopicPartition]moldau.Offset)
 	for tp, saved := range d.unclaimed {
@@ -155,19 +162,21 @@ func (d *logDir) writeCheckpointLocked(c checkpointKind, all []*partition.Partit
 	return nil
 }
 
-// savedOffsetLocked is a partition's row of a checkpoint as its file has it; negative: none. The caller holds checkpoints.
+// savedOffsetLocked returns p's offset in the checkpoint file, or a negative value if it has no
+// entry. The caller must hold storage.checkpointMu.
 func (c checkpointKind) savedOffsetLocked(p *partition.Partition) moldau.Offset {
 	return p.Checkpointed[c]
 }
 
-// savedOffset is column.saved for those that do not hold checkpoints.
+// savedOffset is like checkpointKind.savedOffsetLocked, but acquires the lock.
 func (s *storage) savedOffset(c checkpointKind, p *partition.Partition) moldau.Offset {
 	s.checkpointMu.Lock()
 	defer s.checkpointMu.Unlock()
 	return c.savedOffsetLocked(p)
 }
 
-// hasStaleEntriesLocked reports whether the file of a checkpoint has a row that nobody stands behind. The caller holds checkpoints.
+// hasStaleEntriesLocked reports whether the checkpoint of kind c may have an entry for a partition
+// that is no longer in d. The caller must hold storage.checkpointMu.
 func (d *logDir) hasStaleEntriesLocked(c checkpointKind) bool {
 	for _, kinds := range d.stale {
 		if kinds&(1<<c) != 0 {
@@ -177,19 +186,20 @@ func (d *logDir) hasStaleEntriesLocked(c checkpointKind) bool {
 	return false
 }
 
-// markStaleLocked notes that the checkpoints of d may have rows of tp that are not those of a partition in it. The caller holds checkpoints.
+// markStaleLocked marks the entries for tp in all of d's checkpoints as stale. The caller must hold
+// storage.checkpointMu.
 func (d *logDir) markStaleLocked(tp moldau.TopicPartition) { d.stale[tp] = 1<<len(checkpointFiles) - 1 }
 
-// loadCheckpoints reads what the checkpoints say of each partition.
+// loadCheckpoints reads all checkpoint files into d.unclaimed.
 func (d *logDir) loadCheckpoints() error {
 	d.unclaimed = make(map[moldau.TopicPartition]partition.CheckpointedOffsets)
 	for c := range checkpointKind(len(checkpointFiles)) {
 		offsets, err := d.ReadCheckpoint(checkpointFiles[c].file)
-		if err != nil && c == firstDirty { // without it all logs are dirty, which costs time and loses nothing
+		if err != nil && c == firstDirty { // harmless: the cleaner treats all logs as dirty
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("%w: bring the file back, or remove it: the next start then reads more of the logs", err)
+			return fmt.Errorf("%w: restore the file, or remove it and the next startup will scan more of the logs", err)
 		}
 		for tp, o := range offsets {
 			saved, ok := d.unclaimed[tp]
@@ -203,7 +213,8 @@ func (d *logDir) loadCheckpoints() error {
 	return nil
 }
 
-// claimCheckpoints hands a partition what the checkpoints of its directory say of it, or, where they can only mean a namesake, notes that.
+// claimCheckpoints transfers the offsets that d's checkpoints hold for p's name to p. If p has no
+// log in d, the entries belong to a deleted topic of the same name and are marked stale instead.
 func (s *storage) claimCheckpoints(d *logDir, p *partition.Partition, hasLog bool) {
 	s.checkpointMu.Lock()
 	defer s.checkpointMu.Unlock()
@@ -219,14 +230,15 @@ func (s *storage) claimCheckpoints(d *logDir, p *partition.Partition, hasLog boo
 	delete(d.unclaimed, p.Name)
 }
 
-// markStale notes that the checkpoints of d may have rows of a partition that is not in it any more.
+// markStale marks d's checkpoint entries for tp as stale after the partition has left d.
 func (s *storage) markStale(d *logDir, tp moldau.TopicPartition) {
 	s.checkpointMu.Lock()
 	defer s.checkpointMu.Unlock()
 	d.markStaleLocked(tp)
 }
 
-// dropUnclaimedCheckpoints is the end of a start: what no partition has claimed by now is nobody's.
+// dropUnclaimedCheckpoints marks the checkpoint entries that no partition claimed during startup as
+// stale.
 func (s *storage) dropUnclaimedCheckpoints(d *logDir) {
 	s.checkpointMu.Lock()
 	defer s.checkpointMu.Unlock()
@@ -236,7 +248,8 @@ func (s *storage) dropUnclaimedCheckpoints(d *logDir) {
 	d.unclaimed = make(map[moldau.TopicPartition]partition.CheckpointedOffsets)
 }
 
-// runRetentionLoop runs retention each interval, and early where space is scarce, until ctx is done.
+// runRetentionLoop applies retention once per interval, and earlier when disk space is low, until
+// ctx is done.
 func (b *Broker) runRetentionLoop(ctx context.Context, interval time.Duration) {
 	timer := b.env.Clock.NewTimer(interval)
 	defer timer.Stop()
@@ -252,7 +265,7 @@ func (b *Broker) runRetentionLoop(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// applyRetention gives up what retention.ms and retention.bytes say.
+// applyRetention deletes the segments that exceed retention.ms or retention.bytes.
 func (b *Broker) applyRetention() {
 	now := b.env.Clock.Now()
 	for _, p := range b.partitions.All() {
@@ -260,31 +273,34 @@ func (b *Broker) applyRetention() {
 		if err != nil {
 			b.logger.Error("retention failed; the partition is offline", "partition", p.Name.String(), "error", err)
 		} else if r.Segments > 0 {
-			b.logger.Debug("segments were deleted by retention", "partition", p.Name.String(), "segments", r.Segments)
+			b.logger.Debug("retention deleted segments", "partition", p.Name.String(), "segments", r.Segments)
 		}
 		if r.FutureTimestamp > 0 {
-			b.logger.Warn("a record from the future keeps the oldest segment of a log, which is older than retention.ms; DeleteRecords removes it",
+			b.logger.Warn("retention is blocked by a future timestamp in the oldest segment, which is older than "+
+				"retention.ms; use DeleteRecords to remove it",
 				"partition", p.Name.String(), "start", int64(r.Start), "time", time.UnixMilli(int64(r.FutureTimestamp)).UTC())
 		}
 	}
-	// A log that begins above its checkpointed start has lost its first segments, so the checkpoint comes before their files go.
-	b.storage.checkpoint(logStarts) // where it fails, the files stay
+	// Recovery treats a log that starts above its checkpointed log start offset as having lost
+	// segments. The checkpoint must therefore be written before the files are deleted.
+	b.storage.checkpoint(logStarts) // on failure, the files are kept
 	for _, p := range b.partitions.All() {
 		due := now
-		if p.LogDir().Space().Level >= partition.SpaceThrottled { // what is deleted is removed at once: readers hold their files open
+		if p.LogDir().Space().Level >= partition.SpaceThrottled { // skip the delay; readers hold their files open
 			due = now.Add(saturate.Millis(p.Settings().Log.FileDeleteDelayMs))
 		}
 		if err := p.DeleteObsoleteFiles(due, b.storage.savedOffset(logStarts, p)); err != nil {
-			b.logger.Error("the files of deleted segments could not be removed", "partition", p.Name.String(), "error", err)
+			b.logger.Error("failed to remove files of deleted segments", "partition", p.Name.String(), "error", err)
 		}
 	}
 }
 
-// expireProducers forgets idempotent producers that have been silent for long (L-26).
+// expireProducers removes the state of idempotent producers that have been idle for longer than
+// producer.id.expiration.ms (L-26).
 func (b *Broker) expireProducers() {
 	now := b.env.Clock.Now()
 	for _, p := range b.partitions.All() {
-		_ = p.WithLog(func(log *commitlog.Log) error { // an offline partition has none
+		_ = p.WithLog(func(log *commitlog.Log) error { // an offline partition has no producers
 			log.ExpireProducers(now)
 			return nil
 		})

@@ -16,19 +16,20 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// cleaner compacts the logs of compacted topics (L-60 to L-66). One goroutine looks for the filthiest and starts a pass over it,
-// as long as fewer than log.cleaner.threads are under way; between two looks in vain it waits for log.cleaner.backoff.ms. While
-// nothing is compacted it holds no memory.
+// cleaner is the log cleaner, which compacts the logs of compacted topics (L-60 to L-66). One
+// goroutine selects the dirtiest log and starts a compaction pass on it, as long as fewer than
+// log.cleaner.threads passes are active. If no log qualifies, it waits for log.cleaner.backoff.ms.
+// The cleaner holds no buffers while it is idle.
 type cleaner struct {
 	b      *Broker
-	secret [16]byte // that keys are hashed with, new in each life
+	secret [16]byte // seed for hashing record keys; random per process
 	pace   pace
-	wake   chan struct{} // a pass has ended, or settings have changed
+	wake   chan struct{} // signaled when a pass ends or the config changes
 
 	mu struct {
 		sync.Mutex
 		active map[*partition.Partition]bool
-		failed map[*partition.Partition]error // uncleanable until the next start
+		failed map[*partition.Partition]error // uncleanable until restart, or for a backoff if retriable
 		// unreadable holds what the last pass over each partition could not decode.
 		unreadable  map[*partition.Partition]*commitlog.UnreadableBatch
 		status      status.Cleaner
@@ -46,7 +47,7 @@ func newCleaner(b *Broker) *cleaner {
 	return c
 }
 
-// wakeUp has the cleaner look at once.
+// wakeUp makes the cleaner check for work immediately. It does not block.
 func (c *cleaner) wakeUp() {
 	select {
 	case c.wake <- struct{}{}:
@@ -54,7 +55,8 @@ func (c *cleaner) wakeUp() {
 	}
 }
 
-// run looks for work until ctx is done, and then waits for the passes under way, which end soon.
+// run schedules compaction passes until ctx is done. It then waits for the active passes, which ctx
+// also cancels.
 func (c *cleaner) run(ctx context.Context) {
 	var passes sync.WaitGroup
 	defer passes.Wait()
@@ -64,7 +66,7 @@ func (c *cleaner) run(ctx context.Context) {
 		p := c.selectDirtiestLog(live.Cleaner)
 		if p != nil {
 			passes.Add(1)
-			c.b.env.Go("compaction", func() { // ends with its pass, which ends with ctx
+			c.b.env.Go("compaction", func() { // exits when the pass ends or ctx is done
 				defer passes.Done()
 				c.runPass(ctx, p, live.Cleaner)
 				c.wakeUp()
@@ -81,7 +83,9 @@ func (c *cleaner) run(ctx context.Context) {
 	}
 }
 
-// selectDirtiestLog takes the log with the highest share of dirty bytes of those that are dirty enough, or have dirty records for too long.
+// selectDirtiestLog returns the partition with the highest dirty ratio among those that exceed
+// min.cleanable.dirty.ratio or max.compaction.lag.ms, and marks it active. It returns nil if there
+// is none or all cleaner threads are busy.
 func (c *cleaner) selectDirtiestLog(o config.Cleaner) *partition.Partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,7 +99,7 @@ func (c *cleaner) selectDirtiestLog(o config.Cleaner) *partition.Partition {
 		}
 		d, ok, err := p.CleanableRange(now, math.MaxInt64)
 		if err != nil {
-			c.b.logger.Debug("the dirty part of a log cannot be told", "partition", p.Name.String(), "error", err)
+			c.b.logger.Debug("cannot determine cleanable range of log", "partition", p.Name.String(), "error", err)
 		}
 		if !ok || d.DirtyBytes == 0 {
 			continue
@@ -118,7 +122,7 @@ func (c *cleaner) selectDirtiestLog(o config.Cleaner) *partition.Partition {
 	return best
 }
 
-// runPass compacts one log.
+// runPass compacts one log, updates the statistics and handles a failure.
 func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, o config.Cleaner) {
 	start := c.b.env.Clock.Now()
 	result, err := c.compact(ctx, p, o)
@@ -140,16 +144,16 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, o config.
 		if result.BytesRead > 0 {
 			s.RecopyLast = float64(result.BytesWritten) / float64(result.BytesRead)
 		}
-		c.b.logger.Debug("a log was compacted", "partition", p.Name.String(), "from", int64(result.From), "to", int64(result.End),
+		c.b.logger.Debug("compacted log", "partition", p.Name.String(), "from", int64(result.From), "to", int64(result.End),
 			"read", result.BytesRead, "written", result.BytesWritten, "dropped", result.RecordsDropped, "took", took)
 		return
 	}
 	switch {
 	case ctx.Err() != nil || p.IsGone() || errors.Is(err, partition.ErrNotCompacted) || errors.Is(err, commitlog.ErrTruncated):
-	case errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrClosed): // or it has moved to another directory
+	case errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrClosed): // or it moved to another directory
 	case isRetriableCompaction(err):
-		c.b.logger.Warn("a log could not be compacted now; it is tried again", "partition", p.Name.String(), "error", err)
-		c.mu.failed[p] = err // for a backoff: it would be chosen again at once
+		c.b.logger.Warn("log compaction failed; will retry", "partition", p.Name.String(), "error", err)
+		c.mu.failed[p] = err // back off, or it would be selected again immediately
 		c.b.env.Clock.AfterFunc(max(o.Backoff, time.Second), func() {
 			c.mu.Lock()
 			delete(c.mu.failed, p)
@@ -157,7 +161,7 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, o config.
 		})
 	default:
 		c.mu.failed[p] = err
-		c.b.logger.Error("a log cannot be compacted, and is left alone until the next start", "partition", p.Name.String(), "error", err)
+		c.b.logger.Error("log compaction failed; the partition is uncleanable until restart", "partition", p.Name.String(), "error", err)
 	}
 }
 
@@ -178,11 +182,12 @@ func (c *cleaner) recordUnreadableLocked(p *partition.Partition, batch *commitlo
 	c.mu.unreadable[p] = batch
 }
 
-// errNotDurable: what a pass relies on could not be synced or checkpointed.
-var errNotDurable = errors.New("what it relies on could not be made durable")
+// errNotDurable means that the log could not be flushed or checkpointed before a pass.
+var errNotDurable = errors.New("log could not be flushed and checkpointed before compaction")
 
-// compact makes durable what the pass relies on, and runs it: only what is synced, and checkpointed so, is compacted, since a start
-// takes a gap behind the checkpointed recovery point for a loss.
+// compact flushes and checkpoints p's log, and then compacts it up to the checkpointed recovery
+// point. Compaction must not go further, because recovery treats an offset gap after the recovery
+// point as data loss.
 func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.Cleaner) (commitlog.CompactionStats, error) {
 	b := c.b
 	if err := p.Flush(); err != nil {
@@ -207,19 +212,19 @@ func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.
 		if err := yielder.maybeSleep(ctx); err != nil {
 			return err
 		}
-		defer yielder.lap() // to wait for the throttle is no work
+		defer yielder.lap() // time spent throttled does not count as work
 		return c.pace.wait(ctx, clock, moved)
 	})
 	if err == nil && result.End <= result.From {
-		return result, errNotDurable // a full volume could not be synced, perhaps: at once it would be chosen for nothing again
+		return result, errNotDurable // the flush may have failed on a full disk; back off
 	}
 	if err == nil {
-		b.storage.checkpoint(firstDirty) // told there, and tried again before the next pass
+		b.storage.checkpoint(firstDirty) // a failure is logged, and retried before the next pass
 	}
 	return result, err
 }
 
-// currentStatus is what the status pages tell of the cleaner.
+// currentStatus returns the cleaner's state for the status pages.
 func (c *cleaner) currentStatus() status.Cleaner {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -20,7 +20,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// createDirtyTopic makes a compacted topic of one partition and writes n records of 300 kB to it, with two keys.
+// createDirtyTopic creates a compacted topic with one partition and writes n records of 300 kB,
+// alternating between two keys.
 func createDirtyTopic(t *testing.T, b *Broker, topic string, n int) *partition.Partition {
 	t.Helper()
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
@@ -42,21 +43,22 @@ func produceDuplicateKeys(t *testing.T, c *kgo.Client, topic string, n int) {
 	}
 }
 
-// changeSettings changes the settings of a partition, as a change of its topic's configuration would.
+// changeSettings modifies a partition's settings, as a topic config change would.
 func changeSettings(p *partition.Partition, change func(*partition.Settings)) {
 	s := *p.Settings()
 	change(&s)
 	p.Reconfigure(&s)
 }
 
-// A log is compacted once a large enough share of it is dirty, or a dirty record has waited for max.compaction.lag.ms; what is younger than
-// min.compaction.lag.ms waits in any case, and the filthiest log comes first (L-60).
+// A log is selected when its dirty ratio is high enough or a dirty record is older than
+// max.compaction.lag.ms. Records younger than min.compaction.lag.ms are never compacted, and the
+// dirtiest log goes first (L-60).
 func TestCleanerSelectsDirtiestLog(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "log.segment.bytes=1048576", "log.cleaner.enable=false")
 	c := b.cleaner
 	c.pace.set(b.config.Cleaner.BytesPerSecond)
 	chosen := func(threads int32) *partition.Partition {
-		for _, p := range b.partitions.All() { // what is not synced is not compacted
+		for _, p := range b.partitions.All() { // only flushed data is compacted
 			if err := p.Flush(); err != nil {
 				t.Fatal(err)
 			}
@@ -70,10 +72,10 @@ func TestCleanerSelectsDirtiestLog(t *testing.T) {
 	}
 	p := createDirtyTopic(t, b, "t", 12)
 	if got := chosen(1); got != p {
-		t.Fatalf("of one log that is all dirty %v is chosen", got)
+		t.Fatalf("selected %v, want the only dirty log", got)
 	}
 	c.runPass(t.Context(), p, b.config.Cleaner)
-	produceDuplicateKeys(t, client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression())), "t", 3) // beside one segment that is clean
+	produceDuplicateKeys(t, client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression())), "t", 3) // one segment stays clean
 	d, _, err := p.CleanableRange(time.Now(), 1<<40)
 	if err != nil || d.Ratio() < 0.1 || d.Ratio() > 0.9 {
 		t.Fatalf("%+v %v", d, err)
@@ -99,16 +101,16 @@ func TestCleanerSelectsDirtiestLog(t *testing.T) {
 		release(p)
 	}
 	if late := c.currentStatus().DelayMax; late != 0 {
-		t.Errorf("a log that is too young to be compacted is late by %v", late)
+		t.Errorf("a log that is too young to compact reports a delay of %v", late)
 	}
 
 	changeSettings(p, func(s *partition.Settings) { s.DirtyRatioMin, s.Log.MinCompactionLagMs = 0, 0 })
 	dirtier := createDirtyTopic(t, b, "u", 8)
 	if got := chosen(1); got != dirtier {
-		t.Errorf("%v comes before a log that is dirtier", got.Name)
+		t.Errorf("selected %v instead of the dirtier log", got.Name)
 	}
 	if got := chosen(1); got != nil {
-		t.Errorf("a pass over %v begins beside another, with one thread", got.Name)
+		t.Errorf("started a second pass, on %v, with one thread", got.Name)
 	}
 	if got := chosen(2); got != p {
 		t.Errorf("the second of two threads gets %v", got)
@@ -116,7 +118,7 @@ func TestCleanerSelectsDirtiestLog(t *testing.T) {
 	release(p, dirtier)
 }
 
-// The threads and the rate of the cleaner change while passes are under way (L-66).
+// The cleaner's thread count and rate limit can change while passes are active (L-66).
 func TestCleanerDynamicConfig(t *testing.T) {
 	const slow = "log.cleaner.io.max.bytes.per.second=1"
 	b, _ := start(t, t.TempDir(), "log.segment.bytes=1048576", "log.cleaner.backoff.ms=5", slow)
@@ -138,13 +140,14 @@ func TestCleanerDynamicConfig(t *testing.T) {
 	alter("log.cleaner.threads", "2")
 	eventually(t, "two threads are at work", active(2))
 	if passes := b.cleaner.currentStatus().Passes; passes != 0 {
-		t.Errorf("%d passes over a megabyte have ended, at a byte a second", passes)
+		t.Errorf("%d passes over a megabyte finished at one byte per second", passes)
 	}
 	alter("log.cleaner.io.max.bytes.per.second", "1e9")
 	eventually(t, "both logs are compacted", func() bool { return active(0)() && b.cleaner.currentStatus().Passes >= 2 })
 }
 
-// All passes together move no more than log.cleaner.io.max.bytes.per.second, and no less; a new rate holds for those that wait already.
+// All passes share log.cleaner.io.max.bytes.per.second and use it fully. A new rate also applies to
+// passes that are already waiting.
 func TestPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r pace
@@ -164,7 +167,7 @@ func TestPace(t *testing.T) {
 		if took := time.Since(begun); took < 20*time.Second || took > 20*time.Second+time.Millisecond {
 			t.Errorf("20,000 bytes take %v at 1,000 a second", took)
 		}
-		time.Sleep(time.Hour) // and what was not used in the meantime is gone
+		time.Sleep(time.Hour) // idle time earns no credit
 		begun = time.Now()
 		time.AfterFunc(2*time.Second, func() { r.set(1e6) })
 		if err := r.wait(t.Context(), clock, 100_000); err != nil {
@@ -184,7 +187,7 @@ func TestPace(t *testing.T) {
 	})
 }
 
-// logBuffer is the lines that a broker logs.
+// logBuffer collects a broker's log output. It is safe for concurrent use.
 type logBuffer struct {
 	sync.Mutex
 	text strings.Builder
@@ -202,7 +205,8 @@ func (j *logBuffer) String() string {
 	return j.text.String()
 }
 
-// A log that cannot be compacted is told in a line and in the metrics and left as it is, and others are compacted (L-65).
+// An uncleanable log is reported once in the log and in the metrics, and is left unchanged. Other
+// logs are still compacted (L-65).
 func TestUncleanableLog(t *testing.T) {
 	var lines logBuffer
 	dir := t.TempDir()
@@ -216,7 +220,7 @@ func TestUncleanableLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = b.Stop() })
-	bad, good := createDirtyTopic(t, b, "bad", 12), createDirtyTopic(t, b, "good", 8) // the worst comes first
+	bad, good := createDirtyTopic(t, b, "bad", 12), createDirtyTopic(t, b, "good", 8) // the corrupt log is dirtier, so it is selected first
 	f, err := os.OpenFile(filepath.Join(dir, "bad-0", "00000000000000000003.log"), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -230,17 +234,17 @@ func TestUncleanableLog(t *testing.T) {
 		changeSettings(p, func(s *partition.Settings) { s.Log.MinCompactionLagMs = 0 })
 	}
 	eventually(t, "the other log is compacted", func() bool { return good.Log().FirstDirty() > 0 })
-	eventually(t, "the metrics tell of the log that is not", func() bool {
+	eventually(t, "the metrics report the uncleanable log", func() bool {
 		text := httpGet(t, "http://"+b.Info().HTTP+"/metrics")
 		return strings.Contains(text, "kafka_log_logcleanermanager_uncleanable_partitions_count{logDirectory=\""+dir+"\"} 1\n") &&
 			strings.Contains(text, fmt.Sprintf("kafka_log_logcleanermanager_uncleanable_bytes{logDirectory=%q} %v\n", dir, float64(size)))
 	})
-	timesLogged := func() int { return strings.Count(lines.String(), "a log cannot be compacted") }
+	timesLogged := func() int { return strings.Count(lines.String(), "the partition is uncleanable until restart") }
 	if timesLogged() != 1 || !strings.Contains(lines.String(), "partition=bad-0") {
-		t.Errorf("it is told %d times: %s", timesLogged(), lines.String())
+		t.Errorf("logged %d times: %s", timesLogged(), lines.String())
 	}
 	if bad.Log().FirstDirty() != 0 || bad.Log().Size() != size || bad.Log().Poisoned() != nil {
 		t.Errorf("of %d bytes %d are left, compacted up to %d, %v", size, bad.Log().Size(), bad.Log().FirstDirty(), bad.Log().Poisoned())
 	}
-	produceDuplicateKeys(t, client(t, b), "bad", 1) // and it is written to as before
+	produceDuplicateKeys(t, client(t, b), "bad", 1) // it still accepts writes
 }

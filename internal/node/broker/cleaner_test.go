@@ -12,14 +12,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// A compacted topic loses what is superseded while it is written to, keeps the last value of each key over a restart, and
-// checkpoints how far it was compacted. What a compaction did shows in the metrics.
+// Compaction removes superseded records while the topic is being written, and the last value of
+// each key survives a restart. The cleaner checkpoints its progress and reports it in the metrics.
 func TestCompactedTopicKeepsTheLastOfEachKey(t *testing.T) {
 	dir := t.TempDir()
 	const backoff = "log.cleaner.backoff.ms=5"
 	b, stop := start(t, dir, "log.segment.bytes=1048576", backoff, "moldau.http.listener=127.0.0.1:0")
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
-	policy, ratio := "compact", "0.01" // whenever a pass is made, another follows with what comes behind it
+	policy, ratio := "compact", "0.01" // a low ratio, so that new segments trigger another pass
 	if _, err := kadm.NewClient(c).CreateTopic(t.Context(), 1, 1, map[string]*string{"cleanup.policy": &policy, "min.cleanable.dirty.ratio": &ratio}, "t"); err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func TestCompactedTopicKeepsTheLastOfEachKey(t *testing.T) {
 	}
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 	eventually(t, "the sealed segments are compacted", func() bool { return p.Log().FirstDirty() >= 12 && p.Log().Size() < 2_500_000 })
-	eventually(t, "the metrics tell of it", func() bool { // a pass is counted behind its last commit
+	eventually(t, "the metrics report a pass", func() bool { // a pass is counted only after its last commit
 		text := httpGet(t, "http://"+b.Info().HTTP+"/metrics")
 		return !strings.Contains(text, "moldau_cleaner_passes_total 0") && strings.Contains(text, "kafka_log_logcleanermanager_uncleanable_partitions_count")
 	})
@@ -44,7 +44,7 @@ func TestCompactedTopicKeepsTheLastOfEachKey(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "cleaner-offset-checkpoint"), []byte("nonsense"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b, _ = start(t, dir, backoff) // all is dirty again, and nothing is lost
+	b, _ = start(t, dir, backoff) // the whole log is dirty again, but nothing is lost
 	last := map[string]string{}
 	c = client(t, b, kgo.ConsumeTopics("t"))
 	for end := false; !end; {
@@ -62,7 +62,8 @@ func TestCompactedTopicKeepsTheLastOfEachKey(t *testing.T) {
 	}
 }
 
-// max.compaction.lag.ms holds also where no record comes any more that would close the segment (KIP-354).
+// max.compaction.lag.ms also applies to an idle topic, where no append rolls the active segment
+// (KIP-354).
 func TestIdleTopicIsCompactedInTime(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "log.cleanup.policy=compact", "log.cleaner.max.compaction.lag.ms=50", "log.cleaner.backoff.ms=10",
 		"log.retention.check.interval.ms=10")

@@ -41,7 +41,7 @@ func TestUnreadableBatchIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	batch[record.HeaderLen] |= 1                // a negative record length
-	batch.SetMaxTimestamp(batch.MaxTimestamp()) // stamps the CRC
+	batch.SetMaxTimestamp(batch.MaxTimestamp()) // updates the CRC
 	f, err := os.OpenFile(file, os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)

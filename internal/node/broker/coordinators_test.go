@@ -21,7 +21,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// newFillableDisk is a disk in memory on which logs have no room whose names begin as full says.
+// newFillableDisk returns an in-memory disk. Writes fail with ENOSPC for paths under /data that
+// start with the string stored in full.
 func newFillableDisk(t *testing.T) (disk *memfs.FS, full *atomic.Value) {
 	t.Helper()
 	disk, full = memfs.New(), new(atomic.Value)
@@ -38,7 +39,7 @@ func newFillableDisk(t *testing.T) (disk *memfs.FS, full *atomic.Value) {
 	return disk, full
 }
 
-// partition0 is the first partition of a topic, once its log is open.
+// partition0 returns partition 0 of a topic once its log is loaded.
 func partition0(t *testing.T, b *Broker, topic string) *partition.Partition {
 	t.Helper()
 	p := b.partitions.Get(b.cluster.Image().Topic(topic).ID, 0)
@@ -46,9 +47,10 @@ func partition0(t *testing.T, b *Broker, topic string) *partition.Partition {
 	return p
 }
 
-// TestCorruptCoordinatorLogs: where the logs of groups and of transactions are damaged, a coordinator that believed what is before the damage
-// would send groups back to where they were long ago, and abort what is half committed. It serves nobody until the log is mended, says so, and
-// then goes on where it was.
+// TestCorruptCoordinatorLogs corrupts the offsets log and the transaction log. A coordinator that
+// loaded only the records before the corruption would rewind groups and abort a half-committed
+// transaction. It must instead stay unavailable, report the corruption, and resume with its full
+// state after a repair.
 func TestCorruptCoordinatorLogs(t *testing.T) {
 	disk, full := newFillableDisk(t)
 	b, stop := startOnDisk(t, disk, "first")
@@ -69,7 +71,7 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	produce(t, txnClient, "transfers", "half committed")
-	full.Store("transfers") // so that the end is decided, and its marker is not there
+	full.Store("transfers") // the commit is decided, but its marker cannot be written
 	if err := txnClient.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +85,7 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 		if _, err := f.WriteAt([]byte{0}, at+16); err != nil { // the magic of a batch
 			t.Fatal(err)
 		}
-		_ = f.Close() // it is in memory
+		_ = f.Close() // in memory, so it cannot fail
 	}
 
 	b, stop = startOnDisk(t, after, "first", "moldau.http.listener=127.0.0.1:0")
@@ -97,12 +99,12 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 	partition0(t, b, "transfers")
 	b.api.AbortHanging(time.Now().Add(time.Hour))
 	if n := b.api.HangingAborted(); n != 0 {
-		t.Errorf("%d transactions are aborted, and the only one is half committed", n)
+		t.Errorf("aborted %d transactions, but the only one is half committed", n)
 	}
 	healthz := httpGet(t, "http://"+b.Info().HTTP+"/healthz")
 	for _, dir := range []string{"__consumer_offsets-0", "__transaction_state-0"} {
-		if !strings.Contains(healthz, "partition "+dir+" is damaged: ") || !strings.Contains(healthz, "moldau log repair /data/"+dir) {
-			t.Errorf("healthz says nothing of %s: %s", dir, healthz)
+		if !strings.Contains(healthz, "partition "+dir+" is corrupt: ") || !strings.Contains(healthz, "moldau log repair /data/"+dir) {
+			t.Errorf("healthz does not mention %s: %s", dir, healthz)
 		}
 	}
 	stop()
@@ -113,11 +115,11 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 		t.Errorf("after the repair the group's offset is %d: %v", at, err)
 	}
 	if got := read(t, b, "transfers", 1, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"half committed"}) {
-		t.Errorf("after the repair committed is %q", got)
+		t.Errorf("committed records after the repair: %q", got)
 	}
 }
 
-// repairSkippingCorrupt is moldau log repair /data --leave-out --apply.
+// repairSkippingCorrupt is the equivalent of moldau log repair /data --skip-corrupt --apply.
 func repairSkippingCorrupt(t *testing.T, disk *memfs.FS) {
 	t.Helper()
 	place, err := offline.Open(disk, "/data", "first")
@@ -137,11 +139,12 @@ func repairSkippingCorrupt(t *testing.T, disk *memfs.FS) {
 	}
 }
 
-// TestCoordinatorsSurviveFullDisk: while there is no room for what they decide, clients are told to come again. Then a member is still one,
-// though nobody could hear of it for longer than its session, and a commit is done, with one marker.
+// While the coordinators' logs are full, clients get retriable errors. Afterwards a group member is
+// still in its group, although its heartbeats failed for longer than the session timeout, and a
+// pending commit completes with exactly one marker.
 func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it waits for seconds until it is tried again")
+		t.Skip("waits several seconds for retries")
 	}
 	disk, full := newFillableDisk(t)
 	b, _ := startOnDisk(t, disk, "first", "group.min.session.timeout.ms=1", "group.initial.rebalance.delay.ms=0", "moldau.http.listener=127.0.0.1:0")
@@ -163,35 +166,35 @@ func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 	offsets.AddOffset("orders", 0, 9, -1)
 	noRetries := client(t, b, kgo.RetryTimeout(time.Millisecond), kgo.RequestRetries(0))
 	if r, err := kadm.NewClient(noRetries).CommitOffsets(t.Context(), "others", offsets); !errors.Is(errors.Join(err, r.Error()), kerr.CoordinatorNotAvailable) {
-		t.Errorf("a commit without room: %v, %v", err, r)
+		t.Errorf("offset commit on a full disk: %v, %v", err, r)
 	}
-	if at, err := committed(t, noRetries); !errors.Is(err, kerr.NotCoordinator) { // at the other code many Java consumers give up
+	if at, err := committed(t, noRetries); !errors.Is(err, kerr.NotCoordinator) { // many Java consumers give up on COORDINATOR_NOT_AVAILABLE
 		t.Errorf("the group's offset is %d: %v", at, err)
 	}
 	if code := heartbeat(); code != moldau.CoordinatorNotAvailable {
-		t.Errorf("the member hears %v", code)
+		t.Errorf("heartbeat returned %v", code)
 	}
 	await(t, "appends are tried again", func() bool { return b.groups.Stats().Rejected > 2 && b.transactions.Stats().Rejected > 2 })
-	if page := httpGet(t, "http://"+b.Info().HTTP+"/metrics"); strings.Contains(page, "moldau_group_appends_refused_total 0") || strings.Contains(page, "moldau_transaction_appends_refused_total 0") {
-		t.Error("metrics tell nothing of it")
+	if page := httpGet(t, "http://"+b.Info().HTTP+"/metrics"); strings.Contains(page, "moldau_group_appends_rejected_total 0") || strings.Contains(page, "moldau_transaction_appends_refused_total 0") {
+		t.Error("the metrics do not count the rejected appends")
 	}
 	full.Store("none")
-	await(t, "the member is heard", func() bool { return heartbeat() != moldau.CoordinatorNotAvailable })
+	await(t, "heartbeats are accepted", func() bool { return heartbeat() != moldau.CoordinatorNotAvailable })
 	if code := heartbeat(); code != moldau.None {
-		t.Errorf("the member hears %v", code)
+		t.Errorf("heartbeat returned %v", code)
 	}
 	if err := <-done; err != nil {
 		t.Errorf("the commit: %v", err)
 	}
 	if got := read(t, b, "transfers", 1, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"a"}) {
-		t.Errorf("committed is %q", got)
+		t.Errorf("committed records: %q", got)
 	}
 	if end := partition0(t, b, "transfers").Log().End(); end != 2 {
 		t.Errorf("a record and its marker end at offset %d", end)
 	}
 }
 
-// joinGroup joins a group alone; beat is its Heartbeat.
+// joinGroup joins a group as its only member and returns a function that sends a heartbeat.
 func joinGroup(t *testing.T, cl *kgo.Client, session time.Duration) (heartbeat func() moldau.Code) {
 	t.Helper()
 	broker := cl.Broker(int(broker0(t, cl)))
@@ -200,7 +203,7 @@ func joinGroup(t *testing.T, cl *kgo.Client, session time.Duration) (heartbeat f
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = int32(session.Milliseconds()), 60_000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 	var joined *kmsg.JoinGroupResponse
-	for range 2 { // the first time it is given its id
+	for range 2 { // the first attempt only assigns a member ID
 		r, err := broker.Request(t.Context(), join)
 		if err != nil {
 			t.Fatal(err)
@@ -225,11 +228,12 @@ func joinGroup(t *testing.T, cl *kgo.Client, session time.Duration) (heartbeat f
 	}
 }
 
-// TestPowerLossIsNotForgottenWhileTransactionsAreOffline: the first start after it does not get at the log of transactions, which has lost that a
-// partition has joined. After the next one the client must not be told that a commit without that partition is done.
+// A power loss removes the record that added a partition to a transaction, and the transaction log
+// is offline during the first restart. After the second restart, the coordinator must still reject
+// the incomplete commit.
 func TestPowerLossIsNotForgottenWhileTransactionsAreOffline(t *testing.T) {
 	const state = "/data/__transaction_state-0"
-	for name, missing := range map[string]string{"its directory is away": state, "its segment is away": state + "/00000000000000000000.log"} {
+	for name, missing := range map[string]string{"directory missing": state, "segment missing": state + "/00000000000000000000.log"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			disk, _ := newFillableDisk(t)
@@ -250,14 +254,14 @@ func TestPowerLossIsNotForgottenWhileTransactionsAreOffline(t *testing.T) {
 				t.Fatal(err)
 			}
 			b, stop = startOnDisk(t, after, "second")
-			await(t, "all logs were looked at", b.storage.dirs[0].loaded.Load)
+			await(t, "all logs have finished loading", b.storage.dirs[0].loaded.Load)
 			stop()
 			if err := after.Rename("/away", missing); err != nil {
 				t.Fatal(err)
 			}
 			startOnDisk(t, after, "second", "listeners=PLAINTEXT://"+address)
 			if c.end(2) {
-				t.Error("the place behind a copy that was lost is committed")
+				t.Error("committed the offset of a record that was lost")
 			}
 		})
 	}

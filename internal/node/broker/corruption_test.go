@@ -21,7 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// flipBit changes a bit of a file.
+// flipBit flips one bit of the byte at position at in a file.
 func flipBit(t *testing.T, name string, at int64) {
 	t.Helper()
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
@@ -39,8 +39,8 @@ func flipBit(t *testing.T, name string, at int64) {
 	}
 }
 
-// Bytes that changed in the midst of a partition's log are neither skipped nor cut off: the partition serves what is before,
-// and tells everybody who asks for more where the damage is and what to do (NATS 7549).
+// Corruption in the middle of a log is neither skipped nor truncated. The partition serves the
+// records before it, and its errors give the location and the remedy (NATS 7549).
 func TestCorruptPartitionServesIntactPrefix(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
@@ -73,12 +73,12 @@ func TestCorruptPartitionServesIntactPrefix(t *testing.T) {
 			}
 		}
 		if err := fetchAt(t, client(t, b), id, 1); !errors.Is(err, kerr.KafkaStorageError) {
-			t.Errorf("a fetch of the damaged offset: %v", err)
+			t.Errorf("fetch at the corrupt offset: %v", err)
 		}
 		if err := fetchAt(t, client(t, b), id, 2); !errors.Is(err, kerr.KafkaStorageError) {
-			t.Errorf("a fetch of what is behind: %v", err)
+			t.Errorf("fetch after the corrupt offset: %v", err)
 		}
-		for page, want := range map[string]string{"healthz": "partition t-0 is damaged: ", "metrics": "moldau_partitions_damaged 1"} {
+		for page, want := range map[string]string{"healthz": "partition t-0 is corrupt: ", "metrics": "moldau_partitions_corrupt 1"} {
 			if got := httpGet(t, "http://"+b.Info().HTTP+"/"+page); !strings.Contains(got, want) {
 				t.Errorf("%s lacks %q: %s", page, want, got)
 			}
@@ -108,7 +108,7 @@ func httpGet(t *testing.T, url string) string {
 	return string(b)
 }
 
-// tryProduce sends one record, once, and returns what the partition answers.
+// tryProduce sends one record without retries and returns the partition's error message and error.
 func tryProduce(t *testing.T, c *kgo.Client, topic moldau.TopicID, value string) (message string, err error) {
 	t.Helper()
 	part := produceOnce(t, c, topic, value).Topics[0].Partitions[0]
@@ -142,7 +142,7 @@ func produceOnce(t *testing.T, c *kgo.Client, topic moldau.TopicID, value string
 	return resp.(*kmsg.ProduceResponse)
 }
 
-// fetchAt asks once for what is at an offset.
+// fetchAt sends one Fetch request for an offset and returns the partition's error.
 func fetchAt(t *testing.T, c *kgo.Client, topic moldau.TopicID, at int64) error {
 	t.Helper()
 	req := kmsg.NewPtrFetchRequest()
@@ -160,7 +160,7 @@ func fetchAt(t *testing.T, c *kgo.Client, topic moldau.TopicID, at int64) error 
 	return kerr.ErrorForCode(resp.(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode)
 }
 
-// broker0 is the id of the one broker there is.
+// broker0 returns the ID of the only broker.
 func broker0(t *testing.T, c *kgo.Client) int32 {
 	t.Helper()
 	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), c)
@@ -170,8 +170,8 @@ func broker0(t *testing.T, c *kgo.Client) int32 {
 	return resp.Brokers[0].NodeID
 }
 
-// The first segment of a log is missed when it is gone, also where the log would start without a word at the next one. What
-// retention has deleted is not missed, whenever the broker was killed.
+// A missing first segment is detected, although the log could silently start at the next one.
+// Segments that retention deleted are not reported as missing, even after an unclean shutdown.
 func TestMissingFirstSegmentIsDetected(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir, "log.segment.bytes=1048576")
@@ -189,7 +189,7 @@ func TestMissingFirstSegmentIsDetected(t *testing.T) {
 		b, stop = start(t, dir)
 		p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 		<-p.Loaded()
-		if p.Online() || !strings.Contains(p.Failure().Error(), "it begins at offset") {
+		if p.Online() || !strings.Contains(p.Failure().Error(), "first segment begins at offset") {
 			t.Fatalf("it is online: %v", p.Failure())
 		}
 		stop()
@@ -217,8 +217,8 @@ func TestMissingFirstSegmentIsDetected(t *testing.T) {
 	}
 }
 
-// A start refuses a metadata log in whose midst an entry is damaged, whatever field it is, and changes nothing: to cut it
-// there would take back what was committed (NATS 7556, NATS 4410).
+// If any field of an entry in the middle of the metadata log is corrupt, startup fails and changes
+// nothing. Truncating there would discard committed entries (NATS 7556, NATS 4410).
 func TestCorruptMetadataIsNotTruncated(t *testing.T) {
 	for name, at := range map[string]int64{"size": 8, "low byte of the size": 11, "magic": 16, "content": 70, "offset": 7} {
 		t.Run(name, func(t *testing.T) {
@@ -232,7 +232,7 @@ func TestCorruptMetadataIsNotTruncated(t *testing.T) {
 				t.Fatal(err)
 			}
 			second := int64(len(content)) / 3
-			for at := int64(0); ; { // the batch that begins behind the first third
+			for at := int64(0); ; { // find the first batch after the first third
 				size := int64(record.Batch(content[at:]).Size())
 				if at >= second {
 					second = at
@@ -248,7 +248,7 @@ func TestCorruptMetadataIsNotTruncated(t *testing.T) {
 			}
 			for _, other := range []string{"", "another boot"} {
 				e := env.Real()
-				if other != "" { // a reboot in between does not make it a torn write
+				if other != "" { // a reboot must not make it count as a torn write
 					e.BootID = func() string { return other }
 				}
 				b, err := Start(Options{Env: e, Logger: slog.New(slog.DiscardHandler), Static: settings.Static()})

@@ -8,25 +8,28 @@ import (
 )
 
 const (
-	// minSleep is the shortest rest: the runtime's timers do no better.
+	// minSleep is the shortest sleep. The runtime's timers are not more precise.
 	minSleep = time.Millisecond
-	// maxDebt bounds a rest, and how much longer than it has worked a task lets others have its processor.
+	// maxDebt bounds cpuYielder.debt from above, and so the length of a sleep. A task that has
+	// yielded for maxDebt longer than it has worked stops yielding.
 	maxDebt = 10 * time.Millisecond
 )
 
-// cpuYielder has a task in the background give way to clients for as long as it works, and no longer: on a machine that is always busy it
-// still gets on (ADR 0013). It belongs to the task's goroutine.
+// cpuYielder makes a background task yield the CPU to request handling, which keeps tail latency
+// low. The task yields for about as long as it works and no longer, so it makes progress even on a
+// saturated machine (ADR 0013). A cpuYielder is not safe for concurrent use.
 type cpuYielder struct {
 	clock          env.Clock
 	yieldProcessor func()
-	requests       func() int64 // how many were served so far
+	requests       func() int64 // total number of requests served
 
-	lastRequests int64         // requests at the last rest
-	since        time.Time     // when the task last went back to work
-	debt         time.Duration // how much longer it has worked than given way
+	lastRequests int64         // request count at the last sleep
+	since        time.Time     // when the task last resumed work
+	debt         time.Duration // time worked minus time yielded
 }
 
-// yield lets whoever waits for the processor have it. Where nobody does it takes less than a microsecond.
+// yield offers the CPU to other runnable threads. If there are none, it takes less than a
+// microsecond.
 func (c *cpuYielder) yield() {
 	if c.debt = min(c.debt+c.lap(), maxDebt); c.debt < -maxDebt {
 		return
@@ -35,7 +38,8 @@ func (c *cpuYielder) yield() {
 	c.debt -= c.lap()
 }
 
-// maybeSleep sleeps for what is owed, if clients were served meanwhile. It returns the error of ctx where that ends the sleep.
+// maybeSleep sleeps off the accumulated debt if requests were served since the last sleep. It
+// returns ctx's error if ctx interrupts the sleep.
 func (c *cpuYielder) maybeSleep(ctx context.Context) error {
 	if c.yield(); c.debt < minSleep || c.requests() == c.lastRequests {
 		return nil
@@ -46,7 +50,7 @@ func (c *cpuYielder) maybeSleep(ctx context.Context) error {
 	return err
 }
 
-// lap returns the time since the last lap, and begins the next.
+// lap returns the time since the previous lap and starts a new one.
 func (c *cpuYielder) lap() time.Duration {
 	before := c.since
 	c.since = c.clock.Now()

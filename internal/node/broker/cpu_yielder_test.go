@@ -8,14 +8,15 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// A second of work takes two beside clients, also where each yield loses the processor for long, and one without them.
+// One second of work takes one second on an idle broker. It takes two while requests are being
+// served, even if each yield loses the CPU for a long time.
 func TestCPUYielderYieldsAsLongAsItWorks(t *testing.T) {
 	for name, tt := range map[string]struct {
 		requests   int64 // during each step
 		lost, want time.Duration
 	}{
 		"alone":             {0, 0, time.Second},
-		"beside clients":    {1, 0, 2 * time.Second},
+		"with clients":      {1, 0, 2 * time.Second},
 		"on a busy machine": {1, 4 * time.Millisecond, 2 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// createLogs makes the files of partitions that are to be written for the first time. What the checkpoints say of others of the
-// same names, whose topics were deleted, is forgotten first: it would be taken for theirs. The syncs of each are waited for
-// side by side.
+// createLogs creates the files of partitions that are about to receive their first write. It first
+// purges the checkpoint entries of deleted topics with the same names, because recovery would apply
+// them to the new logs. The logs are created and synced concurrently.
 func (s *storage) createLogs(d *logDir, partitions []*partition.Partition) {
 	ids := make(map[moldau.TopicPartition]moldau.TopicID, len(partitions))
 	for _, p := range partitions {
@@ -30,21 +30,21 @@ func (s *storage) createLogs(d *logDir, partitions []*partition.Partition) {
 			failed = log.Create(p.ID)
 		}
 		if failed != nil && !p.IsGone() {
-			s.logger.Error("the files of a partition cannot be made", "partition", p.Name.String(), "directory", d.path, "error", failed)
+			s.logger.Error("failed to create partition files", "partition", p.Name.String(), "directory", d.path, "error", failed)
 		}
 		p.FinishCreate(failed)
 	})
 }
 
-// forEachParallel calls fn for the numbers below n on some goroutines and returns once all calls have. Calls that wait for syncs do so
-// together: the file system makes one journal commit of those.
+// forEachParallel calls fn(0) to fn(n-1) concurrently and waits for all calls. The file system can
+// combine concurrent syncs into one journal commit.
 func (s *storage) forEachParallel(n int, fn func(i int)) {
 	slots := make(chan struct{}, maxParallelLogOps)
 	var running sync.WaitGroup
 	for i := range n {
 		slots <- struct{}{}
 		running.Add(1)
-		s.env.Go("log files", func() { // ends with its call; waited for below
+		s.env.Go("log files", func() { // waited for below
 			defer func() { <-slots; running.Done() }()
 			fn(i)
 		})
@@ -52,10 +52,11 @@ func (s *storage) forEachParallel(n int, fn func(i int)) {
 	running.Wait()
 }
 
-// maxParallelLogOps is how many logs are created or closed at a time.
+// maxParallelLogOps is the number of logs that are created or closed concurrently.
 const maxParallelLogOps = 64
 
-// purgeStaleCheckpoints takes what is said of namesakes of partitions out of the checkpoints, durably.
+// purgeStaleCheckpoints durably rewrites each checkpoint of d that has a stale entry under the name
+// of one of the partitions.
 func (s *storage) purgeStaleCheckpoints(d *logDir, partitions map[moldau.TopicPartition]moldau.TopicID) error {
 	s.checkpointMu.Lock()
 	defer s.checkpointMu.Unlock()

@@ -32,8 +32,8 @@ func logsIn(t *testing.T, dir string) []string {
 	return names
 }
 
-// A partition that was never written has no file and is in no list, answers like every empty one, and gets its files with its
-// first record; its neighbours do not.
+// A partition that was never written has no files and no checkpoint or manifest entry, but responds
+// like any empty partition. Its first record creates its files, and only its files.
 func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
@@ -66,7 +66,7 @@ func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 		}
 		dirs, err := admin.DescribeAllLogDirs(t.Context(), nil)
 		if n := len(dirs[int32(b.config.NodeID)][dir].Topics["t"]); err != nil || n != 3 {
-			t.Errorf("DescribeLogDirs tells of %d partitions, %v", n, err)
+			t.Errorf("DescribeLogDirs reports %d partitions, %v", n, err)
 		}
 		want := []string(nil)
 		if wrote {
@@ -104,7 +104,8 @@ func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 	}
 }
 
-// A topic that is written, deleted and made again over and over has the records of its last life only.
+// A topic that is repeatedly written, deleted and recreated holds only the records of its last
+// incarnation.
 func TestRecreatedTopicHasOnlyNewRecords(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
@@ -131,7 +132,7 @@ func TestRecreatedTopicHasOnlyNewRecords(t *testing.T) {
 	}
 }
 
-// First writes that come together share the syncs of the directory and of its manifest.
+// Concurrent first writes share the syncs of the directory and the manifest.
 func TestFirstWritesShareSyncs(t *testing.T) {
 	dir := t.TempDir()
 	disk := healthyDisk()
@@ -170,7 +171,8 @@ func TestFirstWritesShareSyncs(t *testing.T) {
 	}
 }
 
-// A volume without room for the files of a partition refuses its first record, and takes it once there is room.
+// If the disk is too full to create a partition's files, the first record is rejected. It is
+// accepted once there is space.
 func TestFirstWriteOnAFullVolume(t *testing.T) {
 	dir := t.TempDir()
 	disk := healthyDisk()
@@ -186,7 +188,7 @@ func TestFirstWriteOnAFullVolume(t *testing.T) {
 		}
 		disk.fail.Store(&full)
 		if err := produceTo(t.Context(), c, "t", 0, "a"); err == nil || !strings.Contains(err.Error(), "NOT_ENOUGH_REPLICAS") {
-			t.Errorf("without room for %s: %v", file, err)
+			t.Errorf("with no space for %s: %v", file, err)
 		}
 	}
 	disk.fail.Store(nil)

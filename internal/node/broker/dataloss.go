@@ -17,8 +17,8 @@ import (
 //
 //  1. All logs are opened. Until then the transaction coordinators report that they are loading.
 //  2. Each coordinator runs txn.Transactions.Recover as its first command.
-//  3. When the records of all coordinators are synced, the log directories forget the crash. A start
-//     before that repeats all steps.
+//  3. When the records of all coordinators are synced, the log directories forget the crash. A
+//     start before that repeats all steps.
 //  4. Open transactions that no coordinator knows are aborted.
 type crashRecovery struct {
 	assessed chan struct{} // closed when pending is filled
@@ -159,7 +159,7 @@ func (s *storage) forgetCrash() bool {
 	forgotten := true
 	for _, d := range s.dirs {
 		if err := d.ForgetEarlierBoots(s.env.BootID()); err != nil {
-			s.logger.Error("the end of a recovery could not be noted", "directory", d.path, "error", err)
+			s.logger.Error("failed to record completion of crash recovery", "directory", d.path, "error", err)
 			forgotten = forgotten && d.home.Failure() != nil
 		}
 	}

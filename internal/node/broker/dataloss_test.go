@@ -25,7 +25,7 @@ type crashTest struct {
 	t        *testing.T
 	versions *kversion.Versions
 	disk     *memfs.FS
-	full     *atomic.Value // see crowded
+	full     *atomic.Value // see newFillableDisk
 	b        *Broker
 	stop     func()
 	boots    int
@@ -240,8 +240,8 @@ func TestCommitsOfLostRecordsAreRejected(t *testing.T) {
 	}
 }
 
-// TestVersion1AbortMarkersAreSynced: without the marker, the producer's next commit would include the
-// aborted records.
+// TestVersion1AbortMarkersAreSynced: without the marker, the producer's next commit would include
+// the aborted records.
 func TestVersion1AbortMarkersAreSynced(t *testing.T) {
 	c := newCrashTest(t, kversion.V3_8_0())
 	c.begin("orders")
@@ -252,7 +252,8 @@ func TestVersion1AbortMarkersAreSynced(t *testing.T) {
 	}
 }
 
-// TestCrashesDuringRecovery crashes the machine again before each sync of the recovery from a crash.
+// TestCrashesDuringRecovery crashes the machine again before each sync of the recovery from a
+// crash.
 func TestCrashesDuringRecovery(t *testing.T) {
 	const synced = "log.flush.interval.messages=1"
 	for topic, check := range map[string]func(*crashTest){

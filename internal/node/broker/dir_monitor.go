@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// wakeMonitor has the watch look at the directories at once. It does not block.
+// wakeMonitor makes the directory monitor run immediately. It does not block.
 func (s *storage) wakeMonitor() {
 	select {
 	case s.alarm <- struct{}{}:
@@ -22,8 +22,9 @@ func (s *storage) wakeMonitor() {
 	}
 }
 
-// monitorLogDirs looks after the log directories until ctx is done: the sooner again, the less space there is, and at once when one has
-// failed or a write found no space.
+// monitorLogDirs checks the log directories for failures and free space until ctx is done. It polls
+// more often as space gets lower, and runs immediately when a directory fails or a write finds the
+// disk full.
 func (b *Broker) monitorLogDirs(ctx context.Context) {
 	for ctx.Err() == nil {
 		worst := partition.SpaceOK
@@ -44,20 +45,21 @@ func (b *Broker) monitorLogDirs(ctx context.Context) {
 		case <-ctx.Done():
 		case <-timer.C():
 		case <-b.storage.alarm:
-			_ = env.Sleep(ctx, b.env.Clock, 10*time.Millisecond) // a full disk gives an alarm with each write
+			_ = env.Sleep(ctx, b.env.Clock, 10*time.Millisecond) // rate limit: on a full disk every write raises the alarm
 		}
 		timer.Stop()
 	}
 }
 
-// earlyRetentionInterval is how often retention runs at most while space is scarce.
+// earlyRetentionInterval is the minimum time between retention runs triggered by low disk space.
 const earlyRetentionInterval = 5 * time.Second
 
-// checkDiskSpace looks how much space a directory has, and tells when that comes to another level.
+// checkDiskSpace measures the free space of d and returns its level. It logs a change of level, and
+// triggers retention if space is low.
 func (b *Broker) checkDiskSpace(d *logDir) partition.SpaceLevel {
 	total, free, err := d.fs.Space(d.path)
 	if err != nil {
-		return d.home.Space().Level // what is not known has not changed
+		return d.home.Space().Level // keep the last known level
 	}
 	reserve := b.config.DiskReserve
 	if reserve < 0 {
@@ -81,32 +83,33 @@ func (b *Broker) logSpaceChange(d *logDir, before, now partition.Space) {
 	level, message := slog.LevelWarn, ""
 	switch now.Level {
 	case partition.SpaceOK:
-		level, message = slog.LevelInfo, "a log directory has space again"
+		level, message = slog.LevelInfo, "log directory has enough free space again"
 	case partition.SpaceLow:
-		message = "a log directory has little space left"
+		message = "log directory is low on space"
 	case partition.SpaceThrottled:
-		message = "a log directory is nearly full: producers are slowed down"
+		message = "log directory is nearly full; throttling producers"
 	case partition.SpaceFull:
 		level = slog.LevelError
-		message = "a log directory is full: clients' records are refused until topics or records are deleted, retention is shortened, or the volume is enlarged"
+		message = "log directory is full; rejecting produce requests until topics or records are deleted, " +
+			"retention is shortened, or the volume is enlarged"
 	}
 	if before.Level == partition.SpaceFull {
-		message += "; records are taken again"
+		message += "; accepting produce requests again"
 	}
-	b.logger.Log(context.Background(), level, message, "directory", d.path, "free", now.Free, "of", now.Total, "kept back", now.Reserve)
+	b.logger.Log(context.Background(), level, message, "directory", d.path, "free", now.Free, "total", now.Total, "reserved", now.Reserve)
 }
 
-// retryOnNoSpace has a job of a directory's worker tried again, since it found no space.
+// retryOnNoSpace queues a worker job that failed on a full disk for the monitor to resubmit.
 func (s *storage) retryOnNoSpace(d *logDir, tp moldau.TopicPartition, cause error, job func()) {
 	s.noSpaceRetries.Lock()
 	defer s.noSpaceRetries.Unlock()
 	if len(s.noSpaceRetries.jobs) == 0 {
-		s.logger.Error("no space to open or remove a log; it is tried again", "directory", d.path, "partition", tp.String(), "error", cause)
+		s.logger.Error("no disk space to open or remove log; will retry", "directory", d.path, "partition", tp.String(), "error", cause)
 	}
 	s.noSpaceRetries.jobs = append(s.noSpaceRetries.jobs, func() { d.submit(tp, job) })
 }
 
-// resubmitNoSpaceJobs gives the jobs that found no space to their workers again.
+// resubmitNoSpaceJobs returns the jobs that failed on a full disk to their workers.
 func (s *storage) resubmitNoSpaceJobs() {
 	s.noSpaceRetries.Lock()
 	jobs := s.noSpaceRetries.jobs
@@ -117,10 +120,11 @@ func (s *storage) resubmitNoSpaceJobs() {
 	}
 }
 
-// handleLogDirFailure takes the partitions of a directory that has failed offline. Nothing on it has been acknowledged since the failure; now
-// those who wait are told. Without the metadata or any directory the broker cannot go on.
+// handleLogDirFailure takes the partitions of a failed directory offline, which fails their waiting
+// requests. No write to the directory has been acknowledged since the failure. The failure is fatal
+// if the directory holds the metadata log or was the last one online.
 func (b *Broker) handleLogDirFailure(d *logDir, cause error) {
-	b.logger.Error("a log directory has failed: its partitions are offline until the disk is repaired and the broker started again",
+	b.logger.Error("log directory failed; its partitions are offline until the disk is repaired and the broker is restarted",
 		"directory", d.path, "error", cause)
 	for _, p := range b.partitions.All() {
 		if p.LogDir() == d.home {
@@ -135,15 +139,15 @@ func (b *Broker) handleLogDirFailure(d *logDir, cause error) {
 	}
 	switch {
 	case d.path == b.metadataLogDirPath():
-		b.fail(fmt.Errorf("the log directory that holds the metadata is lost, and the broker with it: %w", cause))
+		b.fail(fmt.Errorf("the log directory that holds the metadata log failed: %w", cause))
 	case len(online) == 0:
-		b.fail(fmt.Errorf("no log directory is left: %w", cause))
+		b.fail(fmt.Errorf("all log directories have failed: %w", cause))
 	default:
 		b.cluster.Change(func(head *metadata.Image) []schema.Record {
 			return controller.LogDirsOnline(head, b.config.NodeID, b.epoch, online)
 		}, func(err error) {
 			if err != nil {
-				b.logger.Error("the metadata does not know of the failed log directory: new partitions may be placed on it",
+				b.logger.Error("failed to record log directory failure in the metadata; new partitions may be assigned to it",
 					"directory", d.path, "error", err)
 			}
 		})

@@ -23,11 +23,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// faultyDisk is a disk whose writes and syncs fail where fail says so.
+// faultyDisk is a file system whose writes and syncs return the error that the fail hook returns.
 type faultyDisk struct {
 	env.FS
 	fail *atomic.Pointer[func(kind, name string) error]
-	boot string // the life of the operating system, where it is another
+	boot string // overrides the OS boot ID, if not empty
 }
 
 func (f faultyDisk) injectedError(kind, name string) error {
@@ -66,7 +66,8 @@ func (f faultyFile) Sync() error {
 	return f.File.Sync()
 }
 
-// startOn runs a broker over directories of a disk that may fail. It ends with the test, or when done is read.
+// startOn runs a broker on a faultyDisk until the test ends or the broker fails. done receives the
+// result of Run.
 func startOn(t *testing.T, disk faultyDisk, dirs string) (b *Broker, done chan error) {
 	t.Helper()
 	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dirs, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
@@ -99,18 +100,18 @@ func healthyDisk() faultyDisk {
 	return faultyDisk{FS: env.OS{}, fail: new(atomic.Pointer[func(kind, name string) error])}
 }
 
-// awaitState waits for the partition to be as it should.
+// await polls until ok returns true, and fails the test after 10 seconds.
 func await(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(10 * time.Second); !ok(); {
 		if time.Now().After(deadline) {
-			t.Fatal("still not: " + what)
+			t.Fatal("timed out waiting until: " + what)
 		}
 		<-time.After(time.Millisecond)
 	}
 }
 
-// replicaIn is a partition of the topic whose files are in the directory.
+// replicaIn returns a partition of the topic that is stored in dir.
 func replicaIn(t *testing.T, b *Broker, topic, dir string) *partition.Partition {
 	t.Helper()
 	for _, p := range b.partitions.All() {
@@ -126,9 +127,10 @@ func produceTo(ctx context.Context, c *kgo.Client, topic string, partition int32
 	return c.ProduceSync(ctx, &kgo.Record{Topic: topic, Partition: partition, Value: []byte(value)}).FirstErr()
 }
 
-// One write or sync of one of two directories fails, once, under many writers (INV L4, KAFKA-10778, fsyncgate). From then on
-// nothing in that directory is acknowledged, although its disk would take it; the other goes on. After a start all that was
-// acknowledged is there.
+// A single write or sync fails in one of two directories, under many concurrent producers (INV L4,
+// KAFKA-10778, fsyncgate). No later write to that directory is acknowledged, although the disk
+// would accept it, and the other directory keeps working. All acknowledged records survive a
+// restart.
 func TestOneDirectoryFails(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for a second of load")
@@ -221,7 +223,8 @@ func TestOneDirectoryFails(t *testing.T) {
 	}
 }
 
-// checkOffline expects a directory to be offline to everybody who asks, and new topics to be made beside it.
+// checkOffline checks that dir is reported as offline everywhere, and that new topics are created
+// in the other directory.
 func checkOffline(t *testing.T, b *Broker, dir string) {
 	t.Helper()
 	admin := kadm.NewClient(client(t, b))
@@ -241,7 +244,7 @@ func checkOffline(t *testing.T, b *Broker, dir string) {
 		}
 	}
 	if failedDirs != 1 {
-		t.Errorf("%d directories are told to have failed", failedDirs)
+		t.Errorf("%d directories are reported as failed", failedDirs)
 	}
 	await(t, "the metadata knows of the directory", func() bool { return len(b.cluster.Image().Broker(b.config.NodeID).LogDirs) == 1 })
 	c := client(t, b)
@@ -251,7 +254,7 @@ func checkOffline(t *testing.T, b *Broker, dir string) {
 	}
 }
 
-// Without the metadata there is no broker, nor without any directory.
+// The broker stops if the directory that holds the metadata log fails.
 func TestLossOfTheMetadataStopsTheBroker(t *testing.T) {
 	root := t.TempDir()
 	first, second := filepath.Join(root, "first"), filepath.Join(root, "second")
@@ -275,14 +278,14 @@ func TestLossOfTheMetadataStopsTheBroker(t *testing.T) {
 	}
 }
 
-// A directory that cannot be opened at the start is offline, and the others serve. What it holds is never made anew
-// elsewhere, what is new goes elsewhere, and when it is back so are its records. A volume that is not mounted looks like a
-// directory that is empty.
+// A directory that cannot be opened at startup is offline, and the others keep serving. Its
+// partitions are never recreated elsewhere, new partitions go to other directories, and its records
+// are available again when it returns. An unmounted volume looks like an empty directory.
 func TestDirectoryMissingAtTheStart(t *testing.T) {
 	for name, lose := range map[string]func(dir string) error{
 		"unreadable":  func(dir string) error { return os.WriteFile(dir, nil, 0o600) },
 		"not mounted": func(dir string) error { return os.Mkdir(dir, 0o755) },
-		"damaged meta.properties": func(dir string) error {
+		"corrupt meta.properties": func(dir string) error {
 			if err := os.Mkdir(dir, 0o755); err != nil {
 				return err
 			}
@@ -344,7 +347,7 @@ func TestDirectoryMissingAtTheStart(t *testing.T) {
 	}
 }
 
-// A directory that is another's is a mistake, and no disk that has failed.
+// A directory of another cluster is a configuration error, not a disk failure, so startup fails.
 func TestForeignDirectoryFailsStartup(t *testing.T) {
 	root := t.TempDir()
 	a, foreign := filepath.Join(root, "a"), filepath.Join(root, "b")

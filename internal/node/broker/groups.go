@@ -17,11 +17,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// newGroupCoordinator makes the coordinator of groups; it coordinates nothing before partitions of __consumer_offsets are led.
+// newGroupCoordinator creates the group coordinator. It is idle until this broker leads a partition
+// of __consumer_offsets.
 func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 	return coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
 		Name: "group coordinator", New: func() *group.Groups { return group.New(b.config.Groups, b.groupConfig) }, Decode: group.Decode,
-		Remedy:        "the groups go on from what they had committed before; moldau group describe shows from where, and moldau group seek changes it",
+		Remedy: "affected groups resume from their earlier committed offsets; inspect them with moldau " +
+			"group describe and change them with moldau group seek",
 		InTransaction: group.InTransaction, Marker: group.NewTxnMarker, ResetTimeouts: (*group.Groups).Loaded, Codec: record.Codec(b.config.Groups.OffsetsCodec),
 		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) {
 			switch e := effect.(type) {
@@ -34,7 +36,7 @@ func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})
 }
 
-// groupConfig is how a group of consumers is timed, by what was set for it and for all.
+// groupConfig resolves the config of a consumer group from its overrides and the broker defaults.
 func (b *Broker) groupConfig(im *metadata.Image, id string) config.Group {
 	return config.ResolveGroup(controller.GroupConfig(im, id, controller.Env{Config: &b.config, Static: b.static}))
 }
@@ -58,13 +60,14 @@ func (s statusSource) Groups() status.Groups {
 	return g
 }
 
-// stopCoordinators ends the coordinators; a second call does nothing.
+// stopCoordinators stops both coordinators. It is idempotent.
 func (b *Broker) stopCoordinators() {
 	b.transactions.Stop()
 	b.groups.Stop()
 }
 
-// electCoordinator puts a partition that this broker has begun to lead into the hands of its coordinator, if it has one.
+// electCoordinator hands a partition that this broker now leads to its coordinator, if it belongs
+// to an internal topic.
 func (b *Broker) electCoordinator(p *partition.Partition) {
 	switch p.Name.Topic {
 	case moldau.OffsetsTopic:
@@ -74,7 +77,8 @@ func (b *Broker) electCoordinator(p *partition.Partition) {
 	}
 }
 
-// resignCoordinator ends what a coordinator has to do with a partition that is not here any more.
+// resignCoordinator unloads the coordinator of a partition that this broker no longer hosts, if
+// there is one.
 func (b *Broker) resignCoordinator(topic string, index int32) {
 	switch topic {
 	case moldau.OffsetsTopic:
@@ -84,7 +88,8 @@ func (b *Broker) resignCoordinator(topic string, index int32) {
 	}
 }
 
-// deleteTopicOffsets has all groups forget their offsets in a topic that was deleted: a new one of that name is read from its start.
+// deleteTopicOffsets deletes the committed offsets of all groups for a deleted topic, so that they
+// do not apply to a new topic of the same name.
 func (b *Broker) deleteTopicOffsets(topic string) {
 	offsets := b.cluster.Image().Topic(moldau.OffsetsTopic)
 	if offsets == nil {
@@ -96,10 +101,11 @@ func (b *Broker) deleteTopicOffsets(topic string) {
 	}
 }
 
-// deleteOffsetsBackoff is how long the news of a deleted topic waits where the groups of a partition cannot be told of it.
+// deleteOffsetsBackoff is the delay before retrying an offset deletion that the coordinator could
+// not accept.
 const deleteOffsetsBackoff = time.Second
 
-// deleteTopicOffsetsIn tells the groups of one partition.
+// deleteTopicOffsetsIn deletes the topic's offsets in one partition of __consumer_offsets.
 func (b *Broker) deleteTopicOffsetsIn(index int32, topic string, deleted time.Time) {
 	b.groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
 		Internal: true,

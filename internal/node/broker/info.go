@@ -19,7 +19,8 @@ func portOf(addr net.Addr) (int, error) {
 	return tcp.Port, nil
 }
 
-// advertised is addresses as others are told them, with the ports that were bound.
+// advertised returns the bound listeners among listeners as clients should see them. It replaces
+// port 0 with the bound port and an empty host with the host name.
 func (b *Broker) advertised(listeners []config.Listener) []config.Listener {
 	var all []config.Listener
 	for _, l := range listeners {
@@ -38,7 +39,7 @@ func (b *Broker) advertised(listeners []config.Listener) []config.Listener {
 	return all
 }
 
-// hostname is how others may reach this machine; where it has no name of its own only it can.
+// hostname returns this machine's host name, or "localhost" if it has none.
 func (b *Broker) hostname() string {
 	if name, err := b.env.Hostname(); err == nil && name != "" {
 		return name
@@ -46,19 +47,19 @@ func (b *Broker) hostname() string {
 	return "localhost"
 }
 
-// Info is what a person wants to know of a broker that runs.
+// Info summarizes a running broker for display.
 type Info struct {
 	ClusterID   string
 	NodeID      int32
-	Listeners   []string // NAME://host:port as bound, clients' first
+	Listeners   []string // NAME://host:port as bound, client listeners first
 	Bootstrap   string   // host:port for a client on this machine
-	HTTP        string   // host:port of /metrics, empty where it is off
+	HTTP        string   // host:port of /metrics; empty if disabled
 	LogDirs     []string
-	StartupTime time.Duration // from the start to the open ports
-	Recovered   bool          // the last stop was not clean
+	StartupTime time.Duration // time from startup until the ports opened
+	Recovered   bool          // the previous shutdown was unclean
 }
 
-// Info tells about the broker.
+// Info returns a summary of the broker.
 func (b *Broker) Info() Info {
 	info := Info{
 		ClusterID: b.identity.ClusterID, NodeID: int32(b.config.NodeID), LogDirs: slices.Clone(b.config.LogDirs),

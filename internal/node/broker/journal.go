@@ -9,14 +9,15 @@ import (
 	"github.com/moldau/moldau/internal/node/status"
 )
 
-// What the journal keeps: an entry has some kilobytes at most, so that all of it stays below 10 MB.
+// The journal's entry limits, per group and in total. An entry takes a few kilobytes at most, so
+// the journal stays below 10 MB.
 const (
 	journalGroupMax = 50
 	journalMax      = 2000
 )
 
-// groupJournal is the rebalances of the groups that this broker coordinates, the oldest first, since it started. A machine that is
-// loaded again or given up leaves it as it is.
+// groupJournal holds the recent rebalances of the groups that this broker has coordinated since
+// startup, oldest first. Entries survive the reloading or unloading of a coordinator.
 type groupJournal struct {
 	mu struct {
 		sync.Mutex
@@ -25,7 +26,8 @@ type groupJournal struct {
 	}
 }
 
-// add takes in a rebalance that has begun or ended.
+// add records the start or the end of a rebalance, and evicts the oldest entry if a limit is
+// reached.
 func (j *groupJournal) add(r group.Rebalance) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -37,7 +39,7 @@ func (j *groupJournal) add(r group.Rebalance) {
 		if o.Group != r.Group {
 			continue
 		}
-		if o.Ended.IsZero() && o.Began.Equal(r.Began) { // now it has ended
+		if o.Ended.IsZero() && o.Began.Equal(r.Began) { // r completes this entry
 			*o = r
 			return
 		}
@@ -63,7 +65,7 @@ func (j *groupJournal) addToTotalsLocked(r group.Rebalance) {
 	s.TotalPause += r.TotalPause
 }
 
-// forGroup is the entries of a group.
+// forGroup returns a copy of a group's entries.
 func (j *groupJournal) forGroup(name string) []group.Rebalance {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -8,7 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 )
 
-// TestJournalIsBounded: a group that rebalances without end pushes out its own entries, and many groups the oldest of all.
+// A group that rebalances constantly evicts only its own entries. At the total limit, the oldest
+// entry of any group is evicted.
 func TestJournalIsBounded(t *testing.T) {
 	var j groupJournal
 	now := time.Unix(1000, 0)

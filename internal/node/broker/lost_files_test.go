@@ -16,8 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Files that are lost or damaged while the broker is down take their partition offline. An empty one in its place would
-// lose the records without a word.
+// Files that are lost or corrupted while the broker is down take their partition offline.
+// Recreating it empty would lose records silently.
 func TestLostFilesAreNotAnEmptyPartition(t *testing.T) {
 	for name, lose := range map[string]func(dir string) error{
 		"directory": os.RemoveAll,
@@ -60,7 +60,8 @@ func TestLostFilesAreNotAnEmptyPartition(t *testing.T) {
 	}
 }
 
-// A partition's directory that is lost together with the manifest is missed: the checkpoints tell of it.
+// A partition directory that is lost together with the manifest is still detected, because the
+// checkpoints list it.
 func TestLostWithTheManifest(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
@@ -86,7 +87,8 @@ func TestLostWithTheManifest(t *testing.T) {
 	}
 }
 
-// After a kill in the midst of a deletion, when the directory has gone and the manifest still lists it, the partition is not missed.
+// A crash during deletion can leave a manifest entry without a directory. Startup removes the entry
+// instead of reporting data loss.
 func TestKilledInADeletion(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
@@ -115,7 +117,8 @@ func TestKilledInADeletion(t *testing.T) {
 	}
 }
 
-// A kill at the first write to a partition leaves a directory without files, in the manifest or not yet. It is no loss.
+// A crash during a partition's first write leaves an empty directory, with or without a manifest
+// entry. Neither case is data loss.
 func TestKilledAtTheFirstWrite(t *testing.T) {
 	for _, listed := range []bool{true, false} {
 		dir := t.TempDir()
@@ -148,7 +151,7 @@ func TestKilledAtTheFirstWrite(t *testing.T) {
 	}
 }
 
-// mkdirHookFS is a file system that calls fn before a directory is made.
+// mkdirHookFS is a file system that calls fn before it creates a directory.
 type mkdirHookFS struct {
 	env.FS
 	fn func(dir string)
@@ -159,8 +162,9 @@ func (f mkdirHookFS) MkdirAll(dir string) error {
 	return f.FS.MkdirAll(dir)
 }
 
-// The manifest lists a partition once its directory is there. The other way round, a kill in between looks at the next start
-// like the loss of the directory, and an empty partition that nobody has written to is offline for good.
+// A partition's directory must exist before the manifest lists it. Otherwise a crash in between
+// would look like a lost directory, and a partition that was never written would stay offline
+// permanently.
 func TestDirectoryIsCreatedBeforeManifestEntry(t *testing.T) {
 	dir := t.TempDir()
 	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
@@ -189,12 +193,12 @@ func TestDirectoryIsCreatedBeforeManifestEntry(t *testing.T) {
 	}
 	select {
 	case made := <-early:
-		t.Errorf("%s was in the manifest before it was made", made)
+		t.Errorf("%s was in the manifest before it was created", made)
 	default:
 	}
 }
 
-// Without its metadata a broker does not begin a new cluster on logs that are there.
+// A broker that has lost its metadata must not bootstrap a new cluster over existing logs.
 func TestLostMetadataIsNotANewCluster(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)

@@ -13,14 +13,16 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// What an idle partition may cost, in bytes: all that this broker has of it, its part of the metadata too. One that was written
-// has rows in the checkpoints and in the manifest, and shares the cache of open files.
+// idleBytesMax is the heap budget for one idle partition, including its share of the metadata. A
+// partition that was written also has checkpoint and manifest entries, and shares the cache of open
+// files.
 const idleBytesMax = 2048
 
-// usage is what a broker takes, and what grows with partitions where each has something of its own.
+// usage holds the resources that could grow with the number of partitions.
 type usage struct{ bytes, goroutines int }
 
-// idleGoroutinesMax is for those that come and go meanwhile, however many partitions there are.
+// idleGoroutinesMax allows for short-lived goroutines. It is independent of the number of
+// partitions.
 const idleGoroutinesMax = 50
 
 func TestMemoryOfUnwrittenPartitions(t *testing.T) {
@@ -32,12 +34,13 @@ func TestMemoryOfUnwrittenPartitions(t *testing.T) {
 	currentUsage().minus(before).minus(own).expectIdle(t, n)
 }
 
-// TestMemoryOfIdlePartitions is about partitions that were written to, a while ago, and a little; before a restart and after it.
+// TestMemoryOfIdlePartitions measures partitions that received a few records and then went idle,
+// before and after a restart.
 func TestMemoryOfIdlePartitions(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it makes some thousand files")
+		t.Skip("creates thousands of files")
 	}
-	const n = 3000 // what the broker takes by itself varies by 200 KiB
+	const n = 3000 // the broker's base usage varies by 200 KiB
 	dir, own := t.TempDir(), usage{}
 	run := func(name string, prepare func(t *testing.T, b *Broker)) {
 		t.Run(name, func(t *testing.T) {
@@ -64,8 +67,8 @@ func TestMemoryOfIdlePartitions(t *testing.T) {
 	})
 }
 
-// startWithFewFiles starts a broker that has only some files open at a time: what those cost is bounded, however many partitions
-// there are.
+// startWithFewFiles starts a broker with a low limit on open files, so that their memory does not
+// grow with the number of partitions.
 func startWithFewFiles(t *testing.T, dir string) *Broker {
 	t.Helper()
 	e := env.Real()
@@ -74,10 +77,11 @@ func startWithFewFiles(t *testing.T, dir string) *Broker {
 	return b
 }
 
-// currentUsage is what is in use. Stacks are told by their goroutines: the runtime keeps some MiB of those that have ended.
+// currentUsage returns the live heap size and the goroutine count. Goroutines stand in for stack
+// memory, because the runtime caches several MiB of unused stacks.
 func currentUsage() usage {
 	runtime.GC()
-	runtime.GC() // pools are emptied by the second
+	runtime.GC() // the second cycle empties the pools
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return usage{int(m.HeapAlloc), runtime.NumGoroutine()}
@@ -87,16 +91,16 @@ func (u usage) minus(other usage) usage {
 	return usage{u.bytes - other.bytes, u.goroutines - other.goroutines}
 }
 
-// expectIdle compares what n partitions take with what they may.
+// expectIdle checks that u is within the budget for n idle partitions.
 func (u usage) expectIdle(t *testing.T, n int) {
 	t.Helper()
 	t.Logf("%d bytes for each of %d partitions, and %d goroutines for all", u.bytes/n, n, u.goroutines)
 	if u.bytes/n > idleBytesMax || u.goroutines > idleGoroutinesMax {
-		t.Errorf("%d bytes for each and %d goroutines for all may be", idleBytesMax, idleGoroutinesMax)
+		t.Errorf("exceeded the budget of %d bytes per partition and %d goroutines in total", idleBytesMax, idleGoroutinesMax)
 	}
 }
 
-// createIdle makes a topic of n partitions.
+// createIdle creates a topic with n partitions.
 func createIdle(t *testing.T, b *Broker, n int32) {
 	t.Helper()
 	req := kmsg.NewPtrCreateTopicsRequest()
@@ -121,7 +125,7 @@ func writeIdle(t *testing.T, all []*partition.Partition) {
 		t.Fatal(err)
 	}
 	for _, p := range all {
-		p.Writable() // together, with one sync for many
+		p.Writable() // request all files first, so that they share syncs
 	}
 	for _, p := range all {
 		<-p.Writable()
@@ -133,7 +137,7 @@ func writeIdle(t *testing.T, all []*partition.Partition) {
 	}
 }
 
-// runMaintenance does what the tasks of a broker do now and then.
+// runMaintenance runs the broker's periodic flush, retention and checkpoint tasks.
 func runMaintenance(t *testing.T, b *Broker) {
 	t.Helper()
 	for range 2 {

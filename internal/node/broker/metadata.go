@@ -12,15 +12,19 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// cluster is the metadata log folded into an Image: the quorum's machine, and what handlers see as api.Metadata. Two
-// images exist: head, which the controller decides on and which holds its own uncommitted commands, and the committed one.
+// cluster applies the metadata log to a metadata.Image. It is the quorum's state machine, and it
+// implements api.Metadata for request handlers.
+//
+// It keeps two images. The committed image is visible to readers. The head image also includes the
+// leader's uncommitted changes, and the controller bases its decisions on it.
 type cluster struct {
 	quorum    *quorum.Quorum
 	committed atomic.Pointer[metadata.Image]
-	head      *metadata.Image // touched by the quorum's loop only; nil while not leading
-	// onChange is told of every committed change, on the quorum's loop. Nil before the broker follows.
+	head      *metadata.Image // accessed only by the quorum's loop; nil unless leader
+	// onChange is called on the quorum's loop for every committed change. It is nil until subscribe
+	// is called.
 	onChange atomic.Pointer[func(*metadata.Delta)]
-	leading  chan struct{} // closed when this replica leads for the first time
+	leading  chan struct{} // closed when this replica first becomes leader
 	hasLed   bool
 }
 
@@ -45,7 +49,7 @@ func (c *cluster) Change(decide func(head *metadata.Image) []schema.Record, done
 		Decide: func(o moldau.Offset, e moldau.LeaderEpoch) []byte {
 			at, epoch = o, e
 			if c.head.Offset() < at-1 {
-				c.head, _ = c.head.Apply(at-1, epoch, nil) // entries of the quorum's own lie between
+				c.head, _ = c.head.Apply(at-1, epoch, nil) // skip the quorum's control entries
 			}
 			recs = decide(c.head)
 			return encode(recs)
@@ -58,27 +62,28 @@ func (c *cluster) Change(decide func(head *metadata.Image) []schema.Record, done
 	}
 }
 
-// changeAndWait is Change for a caller that may wait.
+// changeAndWait calls Change and waits for the result.
 func (c *cluster) changeAndWait(decide func(head *metadata.Image) []schema.Record) error {
 	done := make(chan error, 1)
 	c.Change(decide, func(err error) { done <- err })
 	return <-done
 }
 
-// subscribe calls fn with everything that is there and then with every change.
+// subscribe calls fn with a delta that holds the entire current image, and then with every
+// committed change.
 func (c *cluster) subscribe(fn func(*metadata.Delta)) error {
 	return c.changeAndWait(func(*metadata.Image) []schema.Record {
-		// On the loop: no change can come between the two lines.
+		// This runs on the quorum's loop, so no change can commit between the next two statements.
 		fn(metadata.Diff(metadata.Empty(), c.Image()))
 		c.onChange.Store(&fn)
 		return nil
 	})
 }
 
-// EncodeRecords makes the list of records that a snapshot of the metadata is; DecodeRecords reads it.
+// EncodeRecords serializes metadata records in the format of a metadata snapshot.
 func EncodeRecords(recs iter.Seq[schema.Record]) []byte { return encode(slices.Collect(recs)) }
 
-// DecodeRecords reads a list that EncodeRecords made.
+// DecodeRecords parses the output of EncodeRecords.
 func DecodeRecords(data []byte) ([]schema.Record, error) { return decode(data) }
 
 func encode(recs []schema.Record) []byte {
@@ -129,13 +134,14 @@ func (c *cluster) Apply(e quorum.Entry) error {
 }
 
 func (c *cluster) publish(im *metadata.Image, delta *metadata.Delta) {
-	// Partitions first: who sees a topic in the Image finds its partitions.
+	// Update the partitions first, so that a reader that sees a topic in the image also finds its
+	// partitions.
 	if fn := c.onChange.Load(); fn != nil {
 		(*fn)(delta)
 	}
 	c.committed.Store(im)
 	if c.head != nil && c.head.Offset() == im.Offset() {
-		c.head = im // the same, made of the same records: one of the two in memory is enough
+		c.head = im // the images are equal; keep only one in memory
 	}
 }
 

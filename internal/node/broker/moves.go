@@ -22,21 +22,22 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// moveQueue is the replicas that are on their way to another log directory. They are copied one after another, by one task.
+// moveQueue holds the pending moves of replicas between log directories. One goroutine
+// executes them one at a time.
 type moveQueue struct {
 	mu struct {
 		sync.Mutex
-		all map[*partition.Partition]*move // at most one a partition
+		all map[*partition.Partition]*move // at most one move per partition
 	}
 	wake chan struct{}
 }
 
-// move is one of them.
+// move is a request to move one replica to another log directory.
 type move struct {
 	p           *partition.Partition
 	to          *logDir
 	cancelled   atomic.Bool
-	future      atomic.Pointer[commitlog.Log] // the copy, once it is begun
+	future      atomic.Pointer[commitlog.Log] // the future log; nil until copying starts
 	requestedAt time.Time
 }
 
@@ -46,8 +47,8 @@ func newMoveQueue() *moveQueue {
 	return m
 }
 
-// moveReplica has the log of p moved to the directory at path, and answers before that is done. The directory where it is already
-// ends a move that is under way.
+// moveReplica schedules a move of p's log to the directory at path and returns without waiting for
+// it. Naming the replica's current directory cancels a move in progress.
 func (b *Broker) moveReplica(p *partition.Partition, path string) moldau.Code {
 	i := slices.IndexFunc(b.storage.dirs, func(d *logDir) bool { return d.path == path })
 	switch {
@@ -70,8 +71,8 @@ func (b *Broker) moveReplica(p *partition.Partition, path string) moldau.Code {
 	return moldau.None
 }
 
-// enqueue notes where a replica is to be. It may be too late to cancel a move that is under way, so that the wish stands behind it also where
-// the replica is there now.
+// enqueue sets the destination of p and cancels any move of p to a different one. The cancellation
+// may come too late, so the new move is queued even if p is currently in the destination.
 func (m *moveQueue) enqueue(p *partition.Partition, to *logDir, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -89,7 +90,7 @@ func (m *moveQueue) enqueue(p *partition.Partition, to *logDir, now time.Time) {
 	}
 }
 
-// oldest is the move that was asked for first, or nil.
+// oldest returns the move that was requested first, or nil.
 func (m *moveQueue) oldest() (first *move) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -101,7 +102,7 @@ func (m *moveQueue) oldest() (first *move) {
 	return first
 }
 
-// remove takes a move off the list, unless another has taken its place.
+// remove dequeues a finished move, unless a newer move has replaced it.
 func (m *moveQueue) remove(done *move) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -110,7 +111,7 @@ func (m *moveQueue) remove(done *move) {
 	}
 }
 
-// futureReplicas lists the replicas that are on their way into a directory, as DescribeLogDirs shows them.
+// futureReplicas returns the replicas that are being moved into d, for DescribeLogDirs.
 func (m *moveQueue) futureReplicas(d *logDir) (list []api.FutureReplica) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -128,7 +129,7 @@ func (m *moveQueue) futureReplicas(d *logDir) (list []api.FutureReplica) {
 	return list
 }
 
-// runMoveLoop carries out moves until ctx is done.
+// runMoveLoop executes queued moves until ctx is done.
 func (b *Broker) runMoveLoop(ctx context.Context) {
 	b.resumeMoves(ctx)
 	for {
@@ -141,34 +142,34 @@ func (b *Broker) runMoveLoop(ctx context.Context) {
 			}
 			continue
 		}
-		if m.p.LogDir() == m.to.home { // asked for when it was too late to cancel another
+		if m.p.LogDir() == m.to.home { // the move that this one replaced was cancelled in time
 			b.moves.remove(m)
 			continue
 		}
 		err := b.executeMove(ctx, m)
 		if ctx.Err() != nil {
-			return // the next start takes it up again
+			return // the next startup resumes the move
 		}
 		b.moves.remove(m)
 		switch {
 		case errors.Is(err, errCancelled):
-			b.logger.Info("the move of a replica was cancelled", "partition", m.p.Name.String(), "to", m.to.path)
+			b.logger.Info("replica move cancelled", "partition", m.p.Name.String(), "to", m.to.path)
 		case err != nil:
-			b.logger.Error("a replica could not be moved; it stays where it is", "partition", m.p.Name.String(), "to", m.to.path, "error", err)
+			b.logger.Error("replica move failed; the replica stays in its log directory", "partition", m.p.Name.String(), "to", m.to.path, "error", err)
 		default:
-			b.logger.Info("a replica was moved", "partition", m.p.Name.String(), "to", m.to.path)
+			b.logger.Info("moved replica to another log directory", "partition", m.p.Name.String(), "to", m.to.path)
 		}
 	}
 }
 
-// resumeMoves begins those moves anew that the last life has left half done.
+// resumeMoves restarts the moves that the previous run left unfinished.
 func (b *Broker) resumeMoves(ctx context.Context) {
 	for _, d := range b.storage.dirs {
 		for _, f := range d.futures {
 			if p := b.partitions.Get(f.TopicID, f.Partition.Partition); p != nil {
 				select {
 				case <-p.Loaded():
-					b.moveReplica(p, d.path) // one that is offline stays
+					b.moveReplica(p, d.path) // an offline replica is not moved
 				case <-ctx.Done():
 					return
 				}
@@ -180,12 +181,13 @@ func (b *Broker) resumeMoves(ctx context.Context) {
 var errCancelled = errors.New("the move was cancelled")
 
 const (
-	copyBytes     = 1 << 20  // copied at once
-	flushBytes    = 64 << 20 // of a copy are synced at once
-	caughtUpBytes = 64 << 10 // that are left to copy are copied with appends held off
+	copyBytes     = 1 << 20  // bytes copied per step
+	flushBytes    = 64 << 20 // bytes copied between flushes of the future log
+	caughtUpBytes = 64 << 10 // below this lag, the rest is copied with appends blocked
 )
 
-// executeMove copies the log beside appends, and then, with appends held off, what is left, and puts the copy in its place.
+// executeMove copies the log to a future log while appends continue. It then blocks appends, copies
+// the remainder and replaces the log with the future log.
 func (b *Broker) executeMove(ctx context.Context, m *move) (err error) {
 	if err := b.ensureLogFiles(ctx, m); err != nil {
 		return err
@@ -197,7 +199,7 @@ func (b *Broker) executeMove(ctx context.Context, m *move) (err error) {
 	dir := filepath.Join(m.to.path, commitlog.FutureName(m.p.Name, moldau.NewUUID(b.env.Rand)))
 	future, err := b.storage.openFutureLog(m.to, m.p, dir, false)
 	if err != nil {
-		return fmt.Errorf("begin the copy: %w", errors.Join(err, m.to.fs.RemoveAll(dir)))
+		return fmt.Errorf("create future log: %w", errors.Join(err, m.to.fs.RemoveAll(dir)))
 	}
 	m.future.Store(future)
 	if err = b.catchUpFutureLog(ctx, m, future); err == nil {
@@ -212,7 +214,8 @@ func (b *Broker) executeMove(ctx context.Context, m *move) (err error) {
 	return err
 }
 
-// ensureLogFiles has a replica that was never written get its files: what has none is nowhere, and cannot be moved.
+// ensureLogFiles creates the files of a replica that was never written, because a replica without
+// files cannot be moved.
 func (b *Broker) ensureLogFiles(ctx context.Context, m *move) error {
 	for log := m.p.Log(); log != nil && log.NeedsCreate(); log = m.p.Log() {
 		select {
@@ -227,8 +230,9 @@ func (b *Broker) ensureLogFiles(ctx context.Context, m *move) error {
 	return nil
 }
 
-// awaitPreviousMove waits until nothing is left of an earlier move of the replica: its row in a list of moves, since a start could not tell
-// which of two is the newer one, and the files in the directory that it left, where it may be to go back.
+// awaitPreviousMove waits until an earlier move of the replica is fully cleaned up. Its entry in a
+// directory's move list must be gone, because startup could not tell which of two entries is newer.
+// Its old files must be gone too, because this move may return to that directory.
 func (b *Broker) awaitPreviousMove(ctx context.Context, m *move) error {
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
 		if m.cancelled.Load() || m.p.IsGone() {
@@ -241,7 +245,7 @@ func (b *Broker) awaitPreviousMove(ctx context.Context, m *move) error {
 			return err
 		case err != nil && !listed:
 			return nil
-		case listed && pause == time.Second: // the metadata could not be told
+		case listed && pause == time.Second: // retry the metadata update
 			b.assignDirectory(m.p, b.storage.dirOf(m.p.LogDir()))
 		}
 		if err := env.Sleep(ctx, b.env.Clock, pause); err != nil {
@@ -250,7 +254,8 @@ func (b *Broker) awaitPreviousMove(ctx context.Context, m *move) error {
 	}
 }
 
-// catchUpFutureLog has the copy follow the log until it is near its end, at the rate that is allowed.
+// catchUpFutureLog copies the log to future at the throttled rate until future has nearly caught
+// up.
 func (b *Broker) catchUpFutureLog(ctx context.Context, m *move, future *commitlog.Log) error {
 	unsynced := 0
 	for {
@@ -274,7 +279,7 @@ func (b *Broker) catchUpFutureLog(ctx context.Context, m *move, future *commitlo
 		if err == nil && n < caughtUpBytes {
 			return nil
 		}
-		pause := time.Second // for space
+		pause := time.Second // wait for disk space
 		if err == nil {
 			pause = time.Duration(float64(n) / float64(b.moveRate()) * float64(time.Second))
 		}
@@ -284,7 +289,7 @@ func (b *Broker) catchUpFutureLog(ctx context.Context, m *move, future *commitlo
 	}
 }
 
-// moveRate is how many bytes a second moves may copy.
+// moveRate returns the throttle for replica moves in bytes per second.
 func (b *Broker) moveRate() int64 {
 	c, err := config.ResolveBrokerLayers(controller.BrokerConfig(b.cluster.Image(), controller.Env{Config: &b.config, Static: b.static}))
 	if err != nil {
@@ -293,8 +298,10 @@ func (b *Broker) moveRate() int64 {
 	return max(c.MoveBytesPerSecond, 1)
 }
 
-// promoteFutureLog puts the copy in the place of the log. Once its directory has its name, the partition is there, whatever happens; what
-// comes before leaves it where it was (see commitlog.Move). KAFKA-16297: a directory that fails meanwhile ends it on one side.
+// promoteFutureLog replaces the current log with the future log. The commit point is the rename of
+// the future log's directory: after a failure before it the partition is in the source, and after
+// it in the destination (see commitlog.Move). If a log directory fails meanwhile, the partition
+// still ends up in exactly one of the two (KAFKA-16297).
 func (b *Broker) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, dir string) error {
 	s, p := b.storage, m.p
 	entry := commitlog.Move{Partition: p.Name, TopicID: p.ID, To: m.to.id}
@@ -314,7 +321,7 @@ func (b *Broker) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, 
 		if err := future.Close(); err != nil {
 			return err
 		}
-		err := s.addMoveEntry(from, entry) // before the other directory lists it: one that lists what it does not have has lost it
+		err := s.addMoveEntry(from, entry) // first: a manifest entry without files would look like data loss
 		if err == nil {
 			err = s.prepareDestination(m.to, p, old)
 		}
@@ -330,7 +337,8 @@ func (b *Broker) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, 
 		if err != nil {
 			return nil, err
 		}
-		// In line before whatever a namesake may bring to this directory.
+		// Queue the removal now, ahead of any job for a new partition of the same name in this
+		// directory.
 		from.submit(p.Name, func() {
 			old.Discard()
 			s.removeFiles(from, p)
@@ -339,20 +347,21 @@ func (b *Broker) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, 
 	})
 	s.claimCheckpoints(m.to, p, err == nil)
 	if err != nil {
-		return fmt.Errorf("put the copy in place: %w", errors.Join(err, s.rollBackMove(from, entry, m.to)))
+		return fmt.Errorf("promote future log: %w", errors.Join(err, s.rollBackMove(from, entry, m.to)))
 	}
 	s.markStale(from, p.Name)
 	b.assignDirectory(p, m.to)
 	return nil
 }
 
-// assignDirectory tells the metadata where the partition is, and then strikes the rows that said so meanwhile.
+// assignDirectory records p's log directory in the metadata. It then removes the move list entries
+// that recorded the location until now.
 func (b *Broker) assignDirectory(p *partition.Partition, to *logDir) {
 	b.cluster.Change(func(head *metadata.Image) []schema.Record {
 		return controller.AssignDirectory(head, b.config.NodeID, p.ID, p.Name.Partition, to.id)
 	}, func(err error) {
 		if err != nil {
-			b.logger.Error("the metadata does not know where a replica was moved; the next start tells it", "partition", p.Name.String(),
+			b.logger.Error("failed to record replica move in the metadata; the next startup will record it", "partition", p.Name.String(),
 				"to", to.path, "error", err)
 			return
 		}
@@ -362,34 +371,35 @@ func (b *Broker) assignDirectory(p *partition.Partition, to *logDir) {
 			}
 			from.submit(p.Name, func() {
 				if err := b.storage.removeMoveEntry(from, commitlog.Move{Partition: p.Name, TopicID: p.ID, To: to.id}); err != nil {
-					b.logger.Error("a move could not be struck off the list; the next start does it", "directory", from.path, "error", err)
+					b.logger.Error("failed to remove completed move from the move list; the next startup will remove it", "directory", from.path, "error", err)
 				}
 			})
 		}
 	})
 }
 
-// hasMoveEntry reports whether the directory's list says that it was given up to another.
+// hasMoveEntry reports whether d's move list records that p moved to another directory.
 func (d *logDir) hasMoveEntry(p *partition.Partition) bool {
 	d.manifestMu.Lock()
 	defer d.manifestMu.Unlock()
 	return slices.ContainsFunc(d.moves, func(m commitlog.Move) bool { return m.Partition == p.Name && m.TopicID == p.ID })
 }
 
-// maybeAssignDirectory tells the metadata where the files of a partition were found, where it thinks otherwise.
+// maybeAssignDirectory records the directory in which p's files were found, if the metadata names
+// another one or a move list still has an entry for p.
 func (b *Broker) maybeAssignDirectory(p *partition.Partition, in *logDir, assigned moldau.DirectoryID) {
 	if len(b.config.LogDirs) > 1 && (assigned != in.id || slices.ContainsFunc(b.storage.dirs, func(d *logDir) bool { return d.hasMoveEntry(p) })) {
 		b.assignDirectory(p, in)
 	}
 }
 
-// prepareDestination prepares a directory for a partition that is about to be in it: what its checkpoints and its manifest have to say.
+// prepareDestination writes p's checkpoint entries and manifest entry in d before p moves there.
 func (s *storage) prepareDestination(d *logDir, p *partition.Partition, log *commitlog.Log) error {
 	s.checkpointMu.Lock()
 	defer s.checkpointMu.Unlock()
 	offsets := partition.NotCheckpointed
 	offsets[logStarts], offsets[highWatermarks], offsets[recoveryPoints] = log.Start(), p.HighWatermark(), log.End()
-	d.unclaimed[p.Name] = offsets // others that write a checkpoint meanwhile keep them
+	d.unclaimed[p.Name] = offsets // so that concurrent checkpoint writes keep the entries
 	for c, o := range offsets {
 		if o < 0 {
 			continue
@@ -403,7 +413,7 @@ func (s *storage) prepareDestination(d *logDir, p *partition.Partition, log *com
 	return d.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{p.Name: p.ID})
 }
 
-// addMoveEntry notes in the directory from that a partition is about to be in another.
+// addMoveEntry durably records in the source directory that a partition is about to move.
 func (s *storage) addMoveEntry(from *logDir, entry commitlog.Move) error {
 	from.manifestMu.Lock()
 	defer from.manifestMu.Unlock()
@@ -415,7 +425,7 @@ func (s *storage) addMoveEntry(from *logDir, entry commitlog.Move) error {
 	return nil
 }
 
-// removeMoveEntry takes a move off the list of the directory that the partition has left, or stays in after all.
+// removeMoveEntry removes a completed or aborted move from the source directory's move list.
 func (s *storage) removeMoveEntry(from *logDir, entry commitlog.Move) error {
 	from.manifestMu.Lock()
 	defer from.manifestMu.Unlock()
@@ -430,7 +440,8 @@ func (s *storage) removeMoveEntry(from *logDir, entry commitlog.Move) error {
 	return nil
 }
 
-// rollBackMove takes back what was noted of a move that has failed, unless its copy is in place already: a start has to find that out.
+// rollBackMove removes the move list entry and the manifest entry of a failed move. If the future
+// log was already renamed, it leaves both for the next startup to resolve.
 func (s *storage) rollBackMove(from *logDir, entry commitlog.Move, to *logDir) error {
 	if _, err := to.fs.Stat(to.PartitionDir(entry.Partition)); err == nil {
 		return nil
@@ -441,12 +452,13 @@ func (s *storage) rollBackMove(from *logDir, entry commitlog.Move, to *logDir) e
 	return errors.Join(err, to.RemoveFromManifest(entry.Partition))
 }
 
-// recoverMoves finds out where the partitions are that the last life was moving. Whose name is in the directory that it was moved
-// to is there, else it never left. Where that directory is not here, nobody can tell, and the partition is offline.
+// recoverMoves resolves the moves that the previous run had recorded. If the destination has the
+// partition's directory, the move completed; otherwise the partition is still in the source. If the
+// destination is unavailable, the outcome is unknown and the partition stays offline.
 func (s *storage) recoverMoves() error {
 	for _, from := range s.dirs {
 		for _, m := range slices.Clone(from.moves) {
-			if m.To == from.id { // what is given up to where it is has not moved
+			if m.To == from.id { // a move to the same directory is a no-op
 				if err := s.removeMoveEntry(from, m); err != nil {
 					return err
 				}
@@ -462,7 +474,7 @@ func (s *storage) recoverMoves() error {
 			source, inSource := from.found[m.Partition]
 			var err error
 			switch {
-			case inDestination && found.TopicID == m.TopicID: // the row stays until the metadata knows
+			case inDestination && found.TopicID == m.TopicID: // keep the entry until the metadata is updated
 				err = s.deleteMovedLog(from, m)
 			case inSource && source.TopicID == m.TopicID:
 				if to.listed[m.Partition] == m.TopicID {
@@ -481,7 +493,7 @@ func (s *storage) recoverMoves() error {
 	return nil
 }
 
-// deleteMovedLog removes the files of a partition that has moved away.
+// deleteMovedLog removes the source files of a partition that has moved to another directory.
 func (s *storage) deleteMovedLog(from *logDir, m commitlog.Move) error {
 	found, exists := from.found[m.Partition]
 	if from.listed[m.Partition] != m.TopicID && (!exists || found.TopicID != m.TopicID) {

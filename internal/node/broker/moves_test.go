@@ -19,7 +19,8 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// requestMove asks for partition 0 of a topic to be moved, and returns the code.
+// requestMove sends AlterReplicaLogDirs for partition 0 of a topic and returns the partition's
+// error.
 func requestMove(t *testing.T, b *Broker, topic, dir string) error {
 	t.Helper()
 	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
@@ -43,7 +44,8 @@ func onlyPartition(t *testing.T, b *Broker, topic string) *partition.Partition {
 	return p
 }
 
-// awaitMove waits until the metadata says that the partition is in the directory, and its list of moves is empty.
+// awaitMove waits until the metadata assigns p to the directory at path and no move list has an
+// entry for p.
 func awaitMove(t *testing.T, b *Broker, p *partition.Partition, path string) {
 	t.Helper()
 	await(t, "the move has ended", func() bool {
@@ -60,8 +62,8 @@ func awaitMove(t *testing.T, b *Broker, p *partition.Partition, path string) {
 	})
 }
 
-// A replica moves to and fro while idempotent producers write and a consumer reads: nothing is lost, doubled or refused, and a
-// start finds it where it went (R-45, AutoMQ 437).
+// A replica moves back and forth while idempotent producers write to it. No record is lost,
+// duplicated or rejected, and a restart finds the replica in its last directory (R-45, AutoMQ 437).
 func TestReplicaMovesUnderLoad(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for a second of load")
@@ -102,7 +104,7 @@ func TestReplicaMovesUnderLoad(t *testing.T) {
 			t.Fatal(err)
 		}
 		awaitMove(t, b, p, to)
-		await(t, "records behind the move", func() bool { return sent.Load() > before+50 })
+		await(t, "records are produced after the move", func() bool { return sent.Load() > before+50 })
 	}
 	cancel()
 	writers.Wait()
@@ -122,7 +124,7 @@ func TestReplicaMovesUnderLoad(t *testing.T) {
 	}
 }
 
-// checkOrder expects each writer's records once and in their order.
+// checkOrder checks that each producer's records appear exactly once and in order.
 func checkOrder(t *testing.T, b *Broker, n int) {
 	t.Helper()
 	next := map[string]int{}
@@ -143,8 +145,9 @@ func checkOrder(t *testing.T, b *Broker, n int) {
 	}
 }
 
-// The broker is killed, or loses its power, at each change of the disk that a move makes. A start finds the partition with all its
-// records, in one directory or the other; and where one of them is gone, it has all or is offline, and never begins anew.
+// The broker crashes or loses power at each disk write of a move. After a restart, the partition
+// has all its records in one of the two directories. If a directory is lost as well, the partition
+// is either complete or offline, but never empty.
 func TestCrashAtEveryStepOfAMove(t *testing.T) {
 	disk := memfs.New()
 	b, _ := startOn(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
@@ -153,7 +156,7 @@ func TestCrashAtEveryStepOfAMove(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := onlyPartition(t, b, "t")
-	if p.LogDir().Path != "/a" { // what is lost later is /b: the metadata is in /a
+	if p.LogDir().Path != "/a" { // /b is the directory to lose later, because /a holds the metadata
 		if err := requestMove(t, b, "t", "/a"); err != nil {
 			t.Fatal(err)
 		}
@@ -228,8 +231,8 @@ func checkImage(t *testing.T, disk faultyDisk, at string, lost bool, records mol
 	}
 }
 
-// A replica is asked back, and then again to where it goes, while its copy is put in place: it is too late to cancel that. The last
-// wish holds, and a start finds all records.
+// New move requests arrive while the future log is being promoted, when it is too late to cancel.
+// The last request wins, and all records survive a restart.
 func TestMoveRequestedDuringPromotion(t *testing.T) {
 	for _, last := range []string{"/a", "/b"} {
 		disk := memfs.New()
@@ -274,7 +277,8 @@ func TestMoveRequestedDuringPromotion(t *testing.T) {
 	}
 }
 
-// What cannot be done is refused with Kafka's codes, and naming the place where a replica is changes nothing.
+// Invalid moves are rejected with Kafka's error codes, and a move to the current directory does
+// nothing.
 func TestInvalidMovesAreRejected(t *testing.T) {
 	root := t.TempDir()
 	a, other := filepath.Join(root, "a"), filepath.Join(root, "b")
@@ -298,8 +302,8 @@ func TestInvalidMovesAreRejected(t *testing.T) {
 	}
 }
 
-// The checkpoints of a directory that a replica has left have nothing more to say of it, those of the other have it at once, and no
-// other checkpoint that is written there takes it out again.
+// After a move, the source's checkpoints drop the partition. The destination's checkpoints list it
+// immediately, and later checkpoint writes keep it.
 func TestCheckpointsFollowAMove(t *testing.T) {
 	root := t.TempDir()
 	b, _ := start(t, filepath.Join(root, "a")+","+filepath.Join(root, "b"))
@@ -325,17 +329,17 @@ func TestCheckpointsFollowAMove(t *testing.T) {
 	}
 	awaitMove(t, b, p, to.path)
 	for _, when := range []string{"at once", "after the next checkpoints"} {
-		for c := range firstDirty { // of what was never compacted there is none
+		for c := range firstDirty { // every kind before firstDirty, which only compacted logs have
 			rows, err := to.ReadCheckpoint(checkpointFiles[c].file)
 			if o, ok := rows[p.Name]; err != nil || !ok || o != c.currentOffset(p) {
-				t.Errorf("%s: %s says %d %v %v, and it is %d", when, checkpointFiles[c].file, o, ok, err, c.currentOffset(p))
+				t.Errorf("%s: %s has %d %v %v, want %d", when, checkpointFiles[c].file, o, ok, err, c.currentOffset(p))
 			}
 		}
 		save()
 	}
 	for _, kind := range checkpointFiles {
 		if rows, err := from.ReadCheckpoint(kind.file); err != nil || len(rows) > 0 {
-			t.Errorf("%s of the directory that it has left: %v %v", kind.file, rows, err)
+			t.Errorf("%s of the source directory: %v %v", kind.file, rows, err)
 		}
 	}
 }

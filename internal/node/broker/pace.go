@@ -22,8 +22,8 @@ type pace struct {
 
 func (r *pace) set(rate float64) { r.rate.Store(math.Float64bits(rate)) }
 
-// wait waits until n more bytes may have been moved. A new rate holds for waits under way too, within a second. It returns the error
-// of ctx once that is done.
+// wait waits until n more bytes may have been moved. A new rate holds for waits under way too,
+// within a second. It returns the error of ctx once that is done.
 func (r *pace) wait(ctx context.Context, clock env.Clock, n int64) error {
 	r.mu.Lock()
 	r.pay(clock.Now())
@@ -44,7 +44,8 @@ func (r *pace) wait(ctx context.Context, clock env.Clock, n int64) error {
 	}
 }
 
-// pay has the bytes have the time since the last call, at the rate of now, which it returns. The caller holds the lock.
+// pay has the bytes have the time since the last call, at the rate of now, which it returns. The
+// caller holds the lock.
 func (r *pace) pay(now time.Time) float64 {
 	rate := max(math.Float64frombits(r.rate.Load()), 1)
 	r.paid = min(r.moved, r.paid+rate*now.Sub(r.since).Seconds())

@@ -21,7 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// startOnDisk starts a broker on a disk in memory, in a life of the machine of its own.
+// startOnDisk starts a broker on an in-memory disk with the given OS boot ID.
 func startOnDisk(t *testing.T, fs *memfs.FS, boot string, set ...string) (b *Broker, stop func()) {
 	t.Helper()
 	flags := append([]string{"log.dirs=/data", "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=", "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"}, set...)
@@ -40,35 +40,35 @@ func startOnDisk(t *testing.T, fs *memfs.FS, boot string, set ...string) (b *Bro
 	return b, stop
 }
 
-// TestDurabilityGuarantees is README's table, row by row: what clients were told is compared with what is there after
-// the process or the machine has died, at once after the last answer. Its disk is slow. What is not
-// promised is told there, too (NATS 7564).
+// TestDurabilityGuarantees checks each documented durability guarantee. It crashes the process or
+// the machine right after the last response, on a slow disk, and compares the acknowledged writes
+// with those that survive (NATS 7564).
 func TestDurabilityGuarantees(t *testing.T) {
 	const n = 20
 	for _, c := range []struct {
 		name   string
 		keep   memfs.Keep
 		set    []string
-		orders bool // whether all is kept of a topic without flush.messages=1; beside one that has it, it is of all else
+		orders bool // the topic without flush.messages=1 must also survive
 	}{
-		{"the process dies", memfs.All, nil, true},
-		{"the machine dies", memfs.None, nil, false},
-		{"the machine dies, and some of its cache was written back", memfs.Some, nil, false},
-		{"the machine dies, and files have become longer by zeros", memfs.Zeros, nil, false},
-		{"the machine dies, every topic durable", memfs.None, []string{"log.flush.interval.messages=1"}, true},
+		{"process crash", memfs.All, nil, true},
+		{"machine crash", memfs.None, nil, false},
+		{"machine crash with partial writeback", memfs.Some, nil, false},
+		{"machine crash with zero-extended files", memfs.Zeros, nil, false},
+		{"machine crash with all topics flushed", memfs.None, []string{"log.flush.interval.messages=1"}, true},
 	} {
-		for _, last := range []string{"ledger", "orders", "offsets", "transaction"} { // is answered last, and the death comes at once
+		for _, last := range []string{"ledger", "orders", "offsets", "transaction"} { // the write acknowledged right before the crash
 			t.Run(c.name+", last "+last, func(t *testing.T) {
 				t.Parallel()
 				disk := memfs.New()
 				if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
 					t.Fatal(err)
 				}
-				disk.SyncTime = 5 * time.Millisecond // an answer that does not wait for the disk comes long before it
+				disk.SyncTime = 5 * time.Millisecond // a response that skips the sync arrives well before it
 				b, stop := startOnDisk(t, disk, "first", c.set...)
 				cl := client(t, b)
 				create(t, cl, "orders", 1)
-				if last == "offsets" { // their topic may be there before the first one that waits for the disk
+				if last == "offsets" { // the offsets topic may predate the first flush.messages=1 topic
 					commit(t, cl, 3)
 				}
 				one := "1"
@@ -114,16 +114,16 @@ func TestDurabilityGuarantees(t *testing.T) {
 				}
 				begun := time.Now()
 				if now := commitOneRecord(t, b, "second"); now.ID == granted.ID && now.Epoch <= granted.Epoch+1 {
-					t.Errorf("after a client was granted %v another one began before %v", granted, now)
+					t.Errorf("a client was granted %v before the crash, and the next one got %v", granted, now)
 				}
 				if time.Since(begun) >= maxMarkerWait {
-					t.Error("the markers of the transaction before were not written at once after the start")
+					t.Error("the previous transaction's markers were not written promptly after the restart")
 				}
 				if got := read(t, b, "transfers", 2, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"first", "second"}) {
 					t.Errorf("committed are %v", got)
 				}
 				cl = client(t, b)
-				create(t, cl, "another", 1) // and goes on
+				create(t, cl, "another", 1) // the broker still accepts writes
 				produce(t, cl, "orders", "more")
 				if at, err := committed(t, cl); err != nil || at != 7 {
 					t.Errorf("the group's offset is %d: %v", at, err)
@@ -133,7 +133,8 @@ func TestDurabilityGuarantees(t *testing.T) {
 	}
 }
 
-// commitOneRecord commits a transaction of one record, and returns the producer that its client was granted for the next one.
+// commitOneRecord commits a transaction with one record, and returns the client's producer ID and
+// epoch for the next transaction.
 func commitOneRecord(t *testing.T, b *Broker, value string) rsm.Producer {
 	t.Helper()
 	cl := client(t, b, kgo.TransactionalID("teller"))
@@ -151,8 +152,8 @@ func commitOneRecord(t *testing.T, b *Broker, value string) rsm.Producer {
 	return rsm.Producer{ID: moldau.ProducerID(id), Epoch: moldau.ProducerEpoch(epoch)}
 }
 
-// TestProducersRecoverAfterPowerLoss: the disk has more of what a producer has written than of its transactions, and does not refuse it for
-// its own later epochs.
+// After a power loss, a data partition can hold higher producer epochs than the transaction log.
+// The producer must not be fenced by its own earlier writes.
 func TestProducersRecoverAfterPowerLoss(t *testing.T) {
 	disk := memfs.New()
 	if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
@@ -182,18 +183,20 @@ func TestProducersRecoverAfterPowerLoss(t *testing.T) {
 	}
 }
 
-// copier is a client that copies records with their places in one transaction each, and stays while the broker goes and comes.
+// copier is a transactional client that writes each record together with its input offset. It
+// outlives broker restarts.
 type copier struct {
 	*kgo.Client
 	t *testing.T
 }
 
-// copy writes a value and the place behind it in a transaction, as often as it takes until that is committed.
+// copy writes a value and the next input offset in one transaction, and retries until the
+// transaction commits.
 func (c copier) copy(value string, offset int64) {
 	c.t.Helper()
 	for range 4 {
 		if err := c.BeginTransaction(); err != nil {
-			c.t.Fatalf("%s: the client cannot go on: %v", value, err)
+			c.t.Fatalf("%s: cannot begin a transaction: %v", value, err)
 		}
 		err := c.ProduceSync(c.t.Context(), &kgo.Record{Topic: "copies", Value: []byte(value)}).FirstErr()
 		if err == nil && c.end(offset) {
@@ -206,11 +209,11 @@ func (c copier) copy(value string, offset int64) {
 	c.t.Fatalf("%s is not copied after 4 transactions", value)
 }
 
-// end commits the transaction with the place, or aborts it where it is told that it has to.
+// end adds the offset to the transaction and commits it. If either step fails, it aborts.
 func (c copier) end(offset int64) (committed bool) {
 	c.t.Helper()
 	if err := c.sendOffset(offset); err != nil {
-		c.t.Log("place:", err)
+		c.t.Log("send offset:", err)
 	} else if err := c.EndTransaction(c.t.Context(), kgo.TryCommit); err != nil {
 		c.t.Log("commit:", err)
 	} else {
@@ -227,7 +230,7 @@ func (c copier) abort() {
 	}
 }
 
-// sendOffset has the offset of group readers join the transaction.
+// sendOffset adds an offset commit for the group "readers" to the transaction.
 func (c copier) sendOffset(at int64) error {
 	id, epoch, err := c.ProducerID(c.t.Context())
 	if err != nil {
@@ -256,14 +259,15 @@ func (c copier) sendOffset(at int64) error {
 	return kerr.ErrorForCode(r.Topics[0].Partitions[0].ErrorCode)
 }
 
-// usesTransactionV1 reports whether the client speaks transactions of version 1.
+// usesTransactionV1 reports whether the client is limited to transaction version 1.
 func (c copier) usesTransactionV1() bool {
 	limit, _ := c.OptValue(kgo.MaxVersions).(*kversion.Versions).LookupMaxKeyVersion(int16(kmsg.EndTxn))
 	return limit < 5
 }
 
-// TestTransactionsAreAtomicAfterPowerLoss: the disk has what a client has written in a transaction, and not that a transaction has it. The client
-// stays, ends that one and goes on. What it is told to be committed is, with all that belongs to it, and nothing else.
+// A power loss keeps a transaction's records but removes its coordinator state. The same client
+// then ends the transaction and continues. Exactly the acknowledged transactions must be committed,
+// each in full.
 func TestTransactionsAreAtomicAfterPowerLoss(t *testing.T) {
 	for name, versions := range map[string]*kversion.Versions{"version 1": kversion.V3_8_0(), "version 2": kversion.Stable()} {
 		for _, commits := range []bool{true, false} {
@@ -311,14 +315,14 @@ func TestTransactionsAreAtomicAfterPowerLoss(t *testing.T) {
 					t.Errorf("committed are %v, want %v", got, want)
 				}
 				if at, err := committed(t, client(t, b)); err != nil || at != 3 {
-					t.Errorf("the place is %d: %v", at, err)
+					t.Errorf("the committed offset is %d: %v", at, err)
 				}
 			})
 		}
 	}
 }
 
-// commit has the group readers commit an offset.
+// commit commits an offset for the group "readers".
 func commit(t *testing.T, cl *kgo.Client, at int64) {
 	t.Helper()
 	var offsets kadm.Offsets
@@ -328,7 +332,8 @@ func commit(t *testing.T, cl *kgo.Client, at int64) {
 	}
 }
 
-// TestInternalTopicsFlushWhileAnyTopicDoes: a topic that was tried out with flush.messages=1 does not slow all groups and transactions down for ever.
+// The internal topics flush every write only while some user topic has flush.messages=1, so trying
+// that setting does not slow down groups and transactions permanently.
 func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 	disk := memfs.New()
 	if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
@@ -341,7 +346,7 @@ func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 	commit(t, cl, 3)
 	offsets := b.partitions.Get(b.cluster.Image().Topic(moldau.OffsetsTopic).ID, 0)
 	durable := func(topic string) {
-		one := "01" // as good as 1
+		one := "01" // must be parsed as 1
 		if r, err := admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &one}, topic); err != nil || r.Err != nil {
 			t.Fatal(err, r.Err)
 		}
@@ -356,11 +361,11 @@ func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 		do    func()
 		waits bool
 	}{
-		{"no topic waits", func() {}, false},
-		{"one does", func() { durable("ledger") }, true},
-		{"two do", func() { durable("transfers") }, true},
+		{"no topic flushes", func() {}, false},
+		{"one topic flushes", func() { durable("ledger") }, true},
+		{"two topics flush", func() { durable("transfers") }, true},
 		{"one of them was deleted", func() { drop("ledger") }, true},
-		{"the other one does not any more", func() {
+		{"the other one no longer flushes", func() {
 			if _, err := admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: "flush.messages"}}, "transfers"); err != nil {
 				t.Fatal(err)
 			}
@@ -373,7 +378,7 @@ func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 	}
 }
 
-// committed is the offset of group readers, -1 where there is none.
+// committed returns the committed offset of the group "readers", or -1 if there is none.
 func committed(t *testing.T, cl *kgo.Client) (int64, error) {
 	t.Helper()
 	r, err := kadm.NewClient(cl).FetchOffsets(t.Context(), "readers")

@@ -16,11 +16,12 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// maxReadAttempts bounds how often Peek begins anew: the broker beside it may drop a checkpoint and a segment while they are read.
+// maxReadAttempts bounds the attempts of ReadMetadata. A running broker may delete a checkpoint or
+// a segment while it is being read.
 const maxReadAttempts = 20
 
-// errFilesChanged is what a look at the metadata ends with that found a file gone.
-var errFilesChanged = errors.New("files of the metadata came and went")
+// errFilesChanged means that a read found an offset gap, because a file was deleted concurrently.
+var errFilesChanged = errors.New("metadata log files changed during the read")
 
 // HasMetadata reports whether a log directory holds the metadata log.
 func HasMetadata(fsys env.FS, dir string) bool {
@@ -28,8 +29,9 @@ func HasMetadata(fsys env.FS, dir string) bool {
 	return err == nil
 }
 
-// ReadMetadata reads the metadata in a log directory on which a broker may be at work, and changes nothing: all that is committed
-// below upTo at least, which the broker has told. It is the image after the last entry that is there.
+// ReadMetadata returns the metadata image after the last entry of the metadata log in dir. It
+// modifies nothing, so a broker may be running on dir. upTo is a committed end offset that the
+// broker has reported; it is an error if the log ends before it.
 func ReadMetadata(fsys env.FS, dir string, upTo moldau.Offset) (im *metadata.Image, err error) {
 	path := filepath.Join(dir, metadataDir)
 	for range maxReadAttempts {
@@ -38,7 +40,7 @@ func ReadMetadata(fsys env.FS, dir string, upTo moldau.Offset) (im *metadata.Ima
 		}
 	}
 	if err == nil && im.Offset()+1 < upTo {
-		err = fmt.Errorf("it ends at offset %d, and the broker has %d", im.Offset()+1, upTo)
+		err = fmt.Errorf("log ends at offset %d, but the broker reported %d", im.Offset()+1, upTo)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the metadata log %s: %w", path, err)
@@ -55,7 +57,7 @@ func readMetadataOnce(fsys env.FS, path string) (*metadata.Image, error) {
 	newest := ""
 	for _, e := range entries {
 		if quorum.IsCheckpointFile(e.Name()) {
-			newest = e.Name() // they are sorted, and begin with their end in 20 digits
+			newest = e.Name() // sorted by name, which starts with the 20-digit end offset
 		}
 	}
 	if newest != "" {
@@ -85,13 +87,14 @@ func readMetadataOnce(fsys env.FS, path string) (*metadata.Image, error) {
 	return im, nil
 }
 
-// applySegment applies the entries of a segment behind im. The active one may end in a write that is under way.
+// applySegment applies the entries of a segment that follow im. The active segment may end in a
+// partial write.
 func applySegment(fsys env.FS, path string, im *metadata.Image, active bool) (*metadata.Image, error) {
 	f, err := fsys.OpenRead(path)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close() // it was only read
+	defer f.Close() // read-only
 	size, err := f.Size()
 	if err != nil {
 		return nil, err

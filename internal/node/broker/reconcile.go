@@ -16,8 +16,9 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// reconcile makes the partitions of this broker what the metadata says. It runs on the quorum's loop: logs are opened and
-// removed in the background, and only a directory that another topic of the same name has left behind is renamed here.
+// reconcile applies a metadata delta to this broker's partitions. It runs on the quorum's loop, so
+// logs are opened and removed in the background. Only the leftover directory of a deleted topic
+// with the same name is renamed synchronously.
 func (b *Broker) reconcile(delta *metadata.Delta) {
 	c := reconciler{b: b, im: delta.New, settings: make(map[string]*partition.Settings), toLoad: make(map[*logDir]*loadBatch)}
 	b.syncedTopics.mu.Lock()
@@ -28,7 +29,7 @@ func (b *Broker) reconcile(delta *metadata.Delta) {
 		case metadata.BecomeLeader:
 			c.becomeLeader(s)
 		case metadata.BecomeFollower:
-			// A single broker never follows; the step comes with replication.
+			// A single broker is never a follower. Replication will implement this step.
 		case metadata.Delete:
 			b.resignCoordinator(s.Topic, s.Partition)
 			if p := b.partitions.Remove(s.TopicID, s.Partition); p != nil {
@@ -51,7 +52,7 @@ func (b *Broker) reconcile(delta *metadata.Delta) {
 	for dir, a := range c.toLoad {
 		b.storage.loadLogs(dir, a)
 	}
-	b.storage.initialReconcile.Do(func() { // the first change is all that the metadata has
+	b.storage.initialReconcile.Do(func() { // the first delta holds the entire metadata
 		b.storage.warnUnknownPartitions()
 		for _, d := range b.storage.dirs {
 			b.storage.dropUnclaimedCheckpoints(d)
@@ -62,17 +63,18 @@ func (b *Broker) reconcile(delta *metadata.Delta) {
 	})
 }
 
-// reconciler is one delta on its way into the partitions.
+// reconciler holds the state needed while one metadata delta is applied.
 type reconciler struct {
 	b        *Broker
 	im       *metadata.Image
-	live     *config.Broker                 // what broker returns; nil before somebody asked
+	live     *config.Broker                 // cached result of brokerConfig
 	settings map[string]*partition.Settings // by topic
 	toLoad   map[*logDir]*loadBatch
 }
 
-// brokerConfig is the settings of this broker with those that were changed while it runs. Where these do not fit together any more,
-// since the file is another one than when they were made, those of the file stand.
+// brokerConfig returns the static broker config with the dynamic overrides applied. The combination
+// can be invalid if the static config was edited after the overrides were set. In that case it
+// returns the static config.
 func (c *reconciler) brokerConfig() *config.Broker {
 	if c.live != nil {
 		return c.live
@@ -84,18 +86,20 @@ func (c *reconciler) brokerConfig() *config.Broker {
 		Broker: overrides(strconv.Itoa(int(c.b.config.NodeID))), Default: overrides(""), Static: c.b.static,
 	})
 	if err != nil {
-		c.b.logger.Error("the settings that were changed at run time do not fit those of the start, which stand in", "error", err)
+		c.b.logger.Error("dynamic broker config is invalid; using static config", "error", err)
 		live = c.b.config
 	}
 	c.live = &live
 	return c.live
 }
 
-// liveConfig is the settings of this broker with those that were changed while it runs.
+// liveConfig returns the static broker config with the current dynamic overrides applied.
 func (b *Broker) liveConfig() *config.Broker {
 	return (&reconciler{b: b, im: b.cluster.Image()}).brokerConfig()
 }
 
+// topicSettings returns the partition settings of a topic, and tracks the topics that have
+// flush.messages=1.
 func (c *reconciler) topicSettings(topic string) *partition.Settings {
 	if s := c.settings[topic]; s != nil {
 		return s
@@ -118,8 +122,9 @@ func (c *reconciler) topicSettings(topic string) *partition.Settings {
 	return s
 }
 
-// reconfigureInternal has groups and transactions wait for the disk as long as some topic does: a transaction on that topic is worth what is
-// left of its outcome, and of the offsets that it committed.
+// reconfigureInternal recomputes the settings of the internal topics, which flush every write as
+// long as any user topic does. A transaction on such a topic is only as durable as its outcome and
+// its committed offsets.
 func (c *reconciler) reconfigureInternal() {
 	clear(c.settings)
 	for _, p := range c.b.partitions.All() {
@@ -139,18 +144,18 @@ func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
 		Self: b.config.NodeID, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch, Replicas: s.Replicas, InSync: s.ISR,
 	})
 	if err != nil {
-		b.logger.Error("a partition cannot be led; it is offline", "partition", p.Name.String(), "error", err)
+		b.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
 		return
 	}
 	b.electCoordinator(p)
 }
 
-// addPartition enters a partition that this broker has not had since it started, and has its log opened. One that was never written
-// has nothing to be opened: it is online at once.
+// addPartition registers a partition that is new to this process and schedules the loading of its
+// log. A partition that was never written has no files and is online immediately.
 func (c *reconciler) addPartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID) *partition.Partition {
 	b := c.b
 	dir, hasLog, err := b.storage.locatePartition(tp, id, assigned)
-	home, flusher := partition.NewDirectory(""), b.storage.dirs[0].flusher // of one that has no place, and flushes nothing
+	home, flusher := partition.NewDirectory(""), b.storage.dirs[0].flusher // placeholders for a partition without a directory
 	if dir != nil {
 		home, flusher = dir.home, dir.flusher
 	}
@@ -160,13 +165,13 @@ func (c *reconciler) addPartition(tp moldau.TopicPartition, id moldau.TopicID, a
 	}
 	b.partitions.Add(p)
 	if err != nil {
-		b.logger.Error("a partition is offline", "partition", tp.String(), "error", err)
+		b.logger.Error("partition is offline", "partition", tp.String(), "error", err)
 		p.Fail(err)
 		return p
 	}
 	if !hasLog {
 		if err := p.FinishLoading(commitlog.New(b.storage.logOptions(dir, p)), 0); err != nil {
-			must.True(false, "partition %v was just made: %v", tp, err)
+			must.True(false, "cannot attach an empty log to new partition %v: %v", tp, err)
 		}
 		return p
 	}
@@ -180,7 +185,7 @@ func (c *reconciler) addPartition(tp moldau.TopicPartition, id moldau.TopicID, a
 	return p
 }
 
-// reconfigure hands new settings to the partitions that they concern.
+// reconfigure applies the changed config of a topic or broker to the affected partitions.
 func (c *reconciler) reconfigure(r metadata.Resource) {
 	if r.Type != schema.TopicResource && r.Type != schema.BrokerResource {
 		return
@@ -196,11 +201,11 @@ func (c *reconciler) reconfigure(r metadata.Resource) {
 	}
 }
 
-// resolveSettings are a topic's settings as its partitions need them.
+// resolveSettings converts a topic's config into partition settings.
 func (b *Broker) resolveSettings(im *metadata.Image, topic string, live *config.Broker) *partition.Settings {
 	t, err := config.ResolveTopic(controller.TopicConfig(im, topic, controller.Env{Config: &b.config, Static: b.static}))
 	if err != nil {
-		b.logger.Error("a topic has settings that cannot be read; their defaults stand in", "topic", topic, "error", err)
+		b.logger.Error("topic config is invalid; using defaults for the invalid values", "topic", topic, "error", err)
 	}
 	s := &partition.Settings{
 		Log: commitlog.Config{
@@ -230,7 +235,7 @@ func (b *Broker) resolveSettings(im *metadata.Image, topic string, live *config.
 	return s
 }
 
-// compression is how batches of a topic are recompressed (L-7).
+// compression returns the codec and level with which the topic's batches are recompressed (L-7).
 func compression(t config.Topic) *record.Compression {
 	name := t.CompressionType
 	if name == "uncompressed" {
@@ -238,13 +243,14 @@ func compression(t config.Topic) *record.Compression {
 	}
 	codec, err := record.ParseCodec(name)
 	if err != nil {
-		return nil // ResolveTopic takes no other value
+		return nil // unreachable: ResolveTopic validates the name
 	}
 	level := map[record.Codec]int{record.Gzip: t.CompressionGzipLevel, record.LZ4: t.CompressionLZ4Level, record.Zstd: t.CompressionZstdLevel}[codec]
 	return &record.Compression{Codec: codec, Level: level}
 }
 
-// topicStats are the counters of the topics by name. Those of deleted topics are kept as one, so that totals only rise.
+// topicStats holds the counters of each topic. The counters of deleted topics are merged into one
+// set, so that totals never decrease.
 type topicStats struct {
 	mu      sync.Mutex
 	byName  map[string]*partition.TopicStats
@@ -263,7 +269,7 @@ func (s *topicStats) forTopic(topic string) *partition.TopicStats {
 	return s.byName[topic]
 }
 
-// retire ends the counters of a topic that is deleted; one without is none.
+// retire merges the counters of a deleted topic, if it has any, into s.deleted.
 func (s *topicStats) retire(topic string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// TestTopicCompressionSettings: a topic's partitions have its codec, with the level of that codec's own key.
+// A topic's partitions use its compression.type, with the level from that codec's config key.
 func TestTopicCompressionSettings(t *testing.T) {
 	b, _ := start(t, t.TempDir())
 	admin := kadm.NewClient(client(t, b))

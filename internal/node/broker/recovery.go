@@ -9,9 +9,9 @@ import (
 	"github.com/moldau/moldau/internal/node/status"
 )
 
-// recoveryTracker is how far the opening of logs has come, for those who wait for it.
+// recoveryTracker tracks the progress of log loading for the status pages.
 type recoveryTracker struct {
-	read atomic.Int64 // bytes of logs that are open by now
+	read atomic.Int64 // bytes scanned in logs that have finished loading
 
 	mu struct {
 		sync.Mutex
@@ -19,14 +19,14 @@ type recoveryTracker struct {
 	}
 }
 
-// logProgress is a log whose batches are being checked.
+// logProgress is the recovery progress of one log.
 type logProgress struct {
 	directory             string
 	done, total, segments atomic.Int64
 }
 
-// begin notes that a log is being opened. The log tells progress how many bytes of how many it has read, and how many
-// segments are left; ended ends it.
+// begin starts tracking a log. The log calls progress with the bytes scanned, the total bytes and
+// the number of segments left. The caller must call finish when loading ends.
 func (r *recoveryTracker) begin(directory string, tp moldau.TopicPartition) (progress func(done, total int64, segments int), finish func()) {
 	entry := &logProgress{directory: directory}
 	r.mu.Lock()
@@ -48,7 +48,7 @@ func (r *recoveryTracker) begin(directory string, tp moldau.TopicPartition) (pro
 	}
 }
 
-// state tells what was read so far and what is being read.
+// state returns the bytes scanned in loaded logs and the logs still being recovered, largest first.
 func (r *recoveryTracker) state() status.Recovery {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -64,5 +64,5 @@ func (r *recoveryTracker) state() status.Recovery {
 	return state
 }
 
-// Recovery tells how far the opening of logs has come.
+// Recovery implements status.Source.
 func (s statusSource) Recovery() status.Recovery { return s.b.storage.recovery.state() }

@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// A topic that is made again begins at offset 0, whatever the checkpoints of its namesake said: the log start that
-// DeleteRecords had moved, and that the start of the broker read, is not its own.
+// A recreated topic starts at offset 0. It must not inherit the checkpointed log start offset that
+// DeleteRecords set for the deleted topic.
 func TestRecreatedTopicBeginsAtZero(t *testing.T) {
 	for _, restart := range []string{"before the deletion", "after the deletion", "between"} {
 		t.Run("restart "+restart, func(t *testing.T) {
@@ -45,7 +45,7 @@ func TestRecreatedTopicBeginsAtZero(t *testing.T) {
 				t.Errorf("the new topic begins at offset %d, %v", o.Offset, o.Err)
 			}
 			produce(t, c, "t", "new")
-			killed := t.TempDir() // what a kill would leave now
+			killed := t.TempDir() // a copy of the directory as a crash would leave it
 			if err := os.CopyFS(killed, os.DirFS(dir)); err != nil {
 				t.Fatal(err)
 			}

@@ -22,25 +22,28 @@ import (
 )
 
 const (
-	// minScrubInterval is how long a round over all sealed segments takes at least: what fits into less is not read again all the time.
+	// minScrubInterval is the minimum time between the starts of two rounds, so that a small
+	// directory is not reread continuously.
 	minScrubInterval = 24 * time.Hour
-	// scrubChunkBytes is how many bytes are read before the scrub waits.
+	// scrubChunkBytes is the number of bytes read between throttling sleeps.
 	scrubChunkBytes = 256 << 10
-	// scrubSaveInterval is how often at most the place is written down.
+	// scrubSaveInterval is the minimum time between periodic saves of the scrub position.
 	scrubSaveInterval = time.Minute
-	// scrubFileName is the file of a log directory that says where its scrub is.
+	// scrubFileName is the file in a log directory that stores the scrub position.
 	scrubFileName = "moldau.scrub"
 	scrubVersion  = "version: 0"
-	// maxScrubFindings bounds the damage that is kept in mind for each directory; more is counted, and found again by a later round.
+	// maxScrubFindings bounds the findings kept per directory. Further corruption is logged, and a
+	// later round finds it again.
 	maxScrubFindings = 1000
 )
 
-// scrubber reads the sealed segments of one log directory again and again, slowly, and checks every batch: a disk that loses bytes
-// in silence is noticed while there may still be a copy. What it finds takes no partition offline.
+// scrubber repeatedly reads the sealed segments of one log directory at a low rate and verifies
+// every batch. It detects silent disk corruption while a good copy may still exist. A finding does
+// not take the partition offline.
 type scrubber struct {
 	b         *Broker
 	dir       *logDir
-	rate      int64 // bytes a second
+	rate      int64 // bytes per second
 	bytesRead atomic.Int64
 
 	mu struct {
@@ -48,18 +51,19 @@ type scrubber struct {
 		findings []scrubFinding
 	}
 
-	pending  int64 // bytes read since the last wait
+	pending  int64 // bytes read since the last sleep
 	lastSave time.Time
 }
 
-// scrubFinding is damage that the scrub has met.
+// scrubFinding is corruption that the scrubber has found.
 type scrubFinding struct {
 	partition  *partition.Partition
-	base       moldau.Offset // of the segment
+	base       moldau.Offset // base offset of the segment
 	corruption commitlog.Corruption
 }
 
-// scrubPosition is where a scrub is: the next segment to look at has this base or a higher one.
+// scrubPosition identifies the next segment to scrub: the partition's first segment with a base
+// offset of at least base.
 type scrubPosition struct {
 	partition moldau.TopicPartition
 	base      moldau.Offset
@@ -69,13 +73,14 @@ func (p scrubPosition) compare(q scrubPosition) int {
 	return cmp.Or(cmp.Compare(p.partition.Topic, q.partition.Topic), cmp.Compare(p.partition.Partition, q.partition.Partition), cmp.Compare(p.base, q.base))
 }
 
-// run scrubs until ctx is done: first the segments in which an earlier life has found something, then round after round.
+// run first rechecks the segments that an earlier run found corrupt, and then scrubs in rounds
+// until ctx is done.
 func (s *scrubber) run(ctx context.Context) {
 	at, bad := s.load()
 	for _, p := range bad {
 		for _, part := range s.partitionsFrom(scrubPosition{partition: p.partition}) {
 			if part.Name == p.partition {
-				s.scrubSegment(ctx, part, p.base, s.countRead) // at full speed: until then consumers get what is damaged
+				s.scrubSegment(ctx, part, p.base, s.countRead) // unthrottled: consumers get corrupt data until it is found
 			}
 		}
 	}
@@ -85,12 +90,12 @@ func (s *scrubber) run(ctx context.Context) {
 		at = scrubPosition{}
 		if ctx.Err() == nil {
 			s.save(at)
-			_ = env.Sleep(ctx, s.b.env.Clock, minScrubInterval-s.b.env.Clock.Now().Sub(start)) // its error is that of ctx
+			_ = env.Sleep(ctx, s.b.env.Clock, minScrubInterval-s.b.env.Clock.Now().Sub(start)) // fails only if ctx is done
 		}
 	}
 }
 
-// partitionsFrom are those of the directory that are behind a place, in order.
+// partitionsFrom returns the directory's partitions at or after from, in order.
 func (s *scrubber) partitionsFrom(from scrubPosition) []*partition.Partition {
 	all := slices.DeleteFunc(s.b.partitions.All(), func(p *partition.Partition) bool {
 		return p.LogDir() != s.dir.home || scrubPosition{p.Name, from.base}.compare(from) < 0
@@ -99,7 +104,7 @@ func (s *scrubber) partitionsFrom(from scrubPosition) []*partition.Partition {
 	return all
 }
 
-// runRound looks at every sealed segment from a place on.
+// runRound scrubs every sealed segment at or after from.
 func (s *scrubber) runRound(ctx context.Context, from scrubPosition) {
 	for _, p := range s.partitionsFrom(from) {
 		base := moldau.Offset(0)
@@ -120,7 +125,9 @@ func (s *scrubber) runRound(ctx context.Context, from scrubPosition) {
 	}
 }
 
-// scrubSegment looks at the first sealed segment of p from base on, and returns the place behind it. read is told of bytes that were read.
+// scrubSegment verifies p's first sealed segment at or after base and returns the base to continue
+// from. ok is false if there is no such segment or the scrub was interrupted. onRead is called with
+// the size of each read.
 func (s *scrubber) scrubSegment(ctx context.Context, p *partition.Partition, base moldau.Offset, onRead func(context.Context, int64) error) (next moldau.Offset, ok bool) {
 	select {
 	case <-p.Loaded():
@@ -136,20 +143,20 @@ func (s *scrubber) scrubSegment(ctx context.Context, p *partition.Partition, bas
 		return 0, false
 	case err != nil && (p.IsGone() || p.Log() != log): // deleted, or moved to another directory
 		return 0, false
-	case err != nil: // the device refuses to read: as bad as wrong bytes
+	case err != nil: // treat a read error as corruption
 		res.Corruptions = append(res.Corruptions, commitlog.Corruption{Offset: res.Base, File: log.Dir(), Reason: err.Error()})
 	}
 	s.recordFindings(p, res)
 	return res.Base + 1, true
 }
 
-// countRead is told of bytes that were read.
+// countRead counts n bytes as read, without throttling.
 func (s *scrubber) countRead(ctx context.Context, n int64) error {
 	s.bytesRead.Add(n)
 	return ctx.Err()
 }
 
-// throttleRead is count, and takes as long as they may take.
+// throttleRead counts n bytes as read and sleeps as needed to keep to the configured rate.
 func (s *scrubber) throttleRead(ctx context.Context, n int64) error {
 	s.bytesRead.Add(n)
 	if s.pending += n; s.pending < scrubChunkBytes {
@@ -160,7 +167,7 @@ func (s *scrubber) throttleRead(ctx context.Context, n int64) error {
 	return env.Sleep(ctx, s.b.env.Clock, d)
 }
 
-// recordFindings replaces what is known of a segment, and tells of what is new.
+// recordFindings replaces the findings for a segment and logs those that are new.
 func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubResult) {
 	s.mu.Lock()
 	var before []scrubFinding
@@ -179,8 +186,8 @@ func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubRes
 	s.mu.Unlock()
 	for _, d := range res.Corruptions {
 		if !slices.ContainsFunc(before, func(f scrubFinding) bool { return f.corruption == d }) {
-			s.b.logger.Error("a sealed segment is damaged: consumers are served up to the damage", "partition", p.Name.String(), "offset", int64(d.Offset),
-				"file", d.File, "byte", d.Byte, "reason", d.Reason, "next", "stop the broker, and bring the file back from a copy or run: moldau log repair "+logDirOf(p, d))
+			s.b.logger.Error("found corruption in a sealed segment; consumers can read only up to it", "partition", p.Name.String(), "offset", int64(d.Offset),
+				"file", d.File, "byte", d.Byte, "reason", d.Reason, "remedy", "stop the broker, then restore the file from a backup or run: moldau log repair "+logDirOf(p, d))
 		}
 	}
 	if len(before) != len(res.Corruptions) {
@@ -188,7 +195,7 @@ func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubRes
 	}
 }
 
-// logDirOf is the directory of p's log, for a message.
+// logDirOf returns the directory of p's log, for use in a message.
 func logDirOf(p *partition.Partition, d commitlog.Corruption) string {
 	if strings.HasSuffix(d.File, ".log") {
 		return filepath.Dir(d.File)
@@ -196,7 +203,7 @@ func logDirOf(p *partition.Partition, d commitlog.Corruption) string {
 	return filepath.Join(p.LogDir().Path, p.Name.String())
 }
 
-// currentFindings is the damage in segments that are still there.
+// currentFindings drops the findings for deleted segments and returns the rest.
 func (s *scrubber) currentFindings() []scrubFinding {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -207,7 +214,8 @@ func (s *scrubber) currentFindings() []scrubFinding {
 	return slices.Clone(s.mu.findings)
 }
 
-// save writes down where the scrub is and which segments are damaged, so that a start goes on there and looks at those first.
+// save persists the scrub position and the list of corrupt segments. After a restart the scrubber
+// rechecks those segments and then resumes at the position.
 func (s *scrubber) save(at scrubPosition) {
 	var bad []scrubPosition
 	for _, f := range s.currentFindings() {
@@ -216,11 +224,11 @@ func (s *scrubber) save(at scrubPosition) {
 		}
 	}
 	if err := env.WriteFile(s.dir.fs, s.dir.path, scrubFileName, []byte(encodeScrubFile(at, bad))); err != nil {
-		s.b.logger.Error("the place of the scrub could not be written", "directory", s.dir.path, "error", err)
+		s.b.logger.Error("failed to save scrub position", "directory", s.dir.path, "error", err)
 	}
 }
 
-// encodeScrubFile is the content of moldau.scrub (docs/format/directory.md).
+// encodeScrubFile returns the content of moldau.scrub (docs/format/directory.md).
 func encodeScrubFile(at scrubPosition, corrupt []scrubPosition) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\nat: %s\n", scrubVersion, at)
@@ -232,11 +240,12 @@ func encodeScrubFile(at scrubPosition, corrupt []scrubPosition) string {
 
 func (p scrubPosition) String() string { return fmt.Sprintf("%s %d", p.partition, p.base) }
 
-// load reads what save wrote; without it the scrub begins at the beginning.
+// load reads the state that save wrote. If the file is missing or unreadable, scrubbing starts from
+// the beginning.
 func (s *scrubber) load() (at scrubPosition, bad []scrubPosition) {
 	b, err := env.ReadFile(s.dir.fs, filepath.Join(s.dir.path, scrubFileName), 1<<20)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.b.logger.Warn("the place of the scrub cannot be read; it begins anew", "directory", s.dir.path, "error", err)
+		s.b.logger.Warn("failed to read scrub position; starting from the beginning", "directory", s.dir.path, "error", err)
 	}
 	version, rest, _ := strings.Cut(string(b), "\n")
 	if version != scrubVersion {
@@ -263,7 +272,7 @@ func parseScrubPosition(text string) (scrubPosition, bool) {
 	return scrubPosition{tp, moldau.Offset(n)}, err == nil && nerr == nil
 }
 
-// startScrubbers begins the scrub of every directory.
+// startScrubbers starts one scrubber per log directory, unless scrubbing is disabled.
 func (b *Broker) startScrubbers(ctx context.Context, tasks *sync.WaitGroup) {
 	if b.config.ScrubBytesPerSecond == 0 {
 		return
@@ -274,14 +283,14 @@ func (b *Broker) startScrubbers(ctx context.Context, tasks *sync.WaitGroup) {
 		s := &scrubber{b: b, dir: d, rate: b.config.ScrubBytesPerSecond}
 		all = append(all, s)
 		tasks.Add(1)
-		b.env.Go("scrub", func() { // ends with ctx; the stop waits for tasks
+		b.env.Go("scrub", func() { // exits when ctx is done; shutdown waits for tasks
 			defer tasks.Done()
 			s.run(ctx)
 		})
 	}
 }
 
-// Scrubs tells what the scrubs have read and found.
+// Scrubs implements status.Source.
 func (s statusSource) Scrubs() status.Scrubs {
 	var all status.Scrubs
 	scrubs := s.b.scrubbers.Load()

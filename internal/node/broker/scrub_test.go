@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// eventually waits until ok holds.
+// eventually polls until ok returns true, and fails the test after 10 seconds.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -24,13 +24,14 @@ func eventually(t *testing.T, what string, ok func() bool) {
 		select {
 		case <-tick.C:
 		case <-late:
-			t.Fatal("it did not happen: " + what)
+			t.Fatal("timed out waiting until: " + what)
 		}
 	}
 }
 
-// The scrub finds a batch that has changed in a sealed segment. The partition stays online, /healthz and /metrics tell, a start
-// looks there first, and the complaint ends with the damage.
+// The scrubber finds a corrupt batch in a sealed segment. The partition stays online, /healthz and
+// /metrics report the corruption, and a restart rechecks that segment first. The report clears once
+// the segment is restored.
 func TestScrubFindsCorruption(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir, "log.segment.bytes=1048576")
@@ -52,9 +53,9 @@ func TestScrubFindsCorruption(t *testing.T) {
 	const set = "moldau.scrub.bytes.per.second=1000000000"
 	b, stop = start(t, dir, set, "moldau.http.listener=127.0.0.1:0")
 	sealed := func() bool { return statusSource{b}.Scrubs().Bytes >= 500_000 }
-	eventually(t, "the segment behind the place that was written down is read", sealed)
+	eventually(t, "the segment at the saved position is read", sealed)
 	if all := (statusSource{b}).Scrubs(); len(all.Corruptions) > 0 || all.Bytes > 1_100_000 {
-		t.Errorf("it did not go on where it was: %+v", all)
+		t.Errorf("the scrubber did not resume at the saved position: %+v", all)
 	}
 	stop()
 	if text, err := os.ReadFile(filepath.Join(dir, scrubFileName)); err != nil || !strings.HasPrefix(string(text), "version: 0\n") {
@@ -63,7 +64,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, scrubFileName)); err != nil {
 		t.Fatal(err)
 	}
-	for i := range 2 { // the second start is led there by what the first one has noted
+	for i := range 2 { // the second run finds it through the saved list of corrupt segments
 		if i == 1 {
 			at := "version: 0\nat: t-0 4\ndamaged: t-0 2\n"
 			if err := os.WriteFile(filepath.Join(dir, scrubFileName), []byte(at), 0o600); err != nil {
@@ -71,17 +72,17 @@ func TestScrubFindsCorruption(t *testing.T) {
 			}
 		}
 		b, stop = start(t, dir, set, "moldau.http.listener=127.0.0.1:0")
-		eventually(t, "the damage is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
+		eventually(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
 		if p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0); !p.Online() {
 			t.Error("the partition is offline")
 		}
 		produce(t, client(t, b), "t", "y")
-		for page, want := range map[string]string{"healthz": "partition t-0 has damaged records: offset 2, " + segment, "metrics": "moldau_scrub_damaged 1"} {
+		for page, want := range map[string]string{"healthz": "partition t-0 has corrupt records: offset 2, " + segment, "metrics": "moldau_scrub_corrupt_ranges 1"} {
 			if got := httpGet(t, "http://"+b.Info().HTTP+"/"+page); !strings.Contains(got, want) {
 				t.Errorf("%s lacks %q: %s", page, want, got)
 			}
 		}
-		eventually(t, "the damage is noted for the next start", func() bool {
+		eventually(t, "the corruption is saved for the next startup", func() bool {
 			text, _ := os.ReadFile(filepath.Join(dir, scrubFileName))
 			return strings.Contains(string(text), "damaged: t-0 2\n")
 		})
@@ -91,13 +92,13 @@ func TestScrubFindsCorruption(t *testing.T) {
 		t.Fatal(err)
 	}
 	b, _ = start(t, dir, set)
-	eventually(t, "the mended segment is read", func() bool { return statusSource{b}.Scrubs().Bytes >= 1_000_000 })
+	eventually(t, "the restored segment is read", func() bool { return statusSource{b}.Scrubs().Bytes >= 1_000_000 })
 	if d := (statusSource{b}).Scrubs().Corruptions; len(d) > 0 {
-		t.Errorf("after it was mended: %v", d)
+		t.Errorf("findings after the restore: %v", d)
 	}
 }
 
-// What the scrub has found damaged is sent to nobody, and all around it is.
+// A batch that the scrubber found corrupt is not served, but the batches before and after it are.
 func TestKnownCorruptionIsNotServed(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir, "log.segment.bytes=1048576")
@@ -109,7 +110,7 @@ func TestKnownCorruptionIsNotServed(t *testing.T) {
 	stop()
 	flipBit(t, filepath.Join(dir, "t-0", "00000000000000000000.log"), 400_000)
 	b, _ = start(t, dir, "moldau.scrub.bytes.per.second=1000000000")
-	eventually(t, "the damage is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
+	eventually(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 	for at, want := range []moldau.Code{moldau.None, moldau.KafkaStorageError, moldau.None} {
 		r := p.Read(partition.ReadRequest{Offset: moldau.Offset(at), MaxBytes: 1 << 20, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch})
@@ -120,7 +121,7 @@ func TestKnownCorruptionIsNotServed(t *testing.T) {
 	}
 }
 
-// The scrub reads no faster than it may.
+// The scrubber keeps to its rate limit.
 func TestScrubIsThrottled(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "moldau.scrub.bytes.per.second=1048576")
 	s := &scrubber{b: b, rate: 1 << 20}
@@ -130,7 +131,7 @@ func TestScrubIsThrottled(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := s.throttleRead(t.Context(), 128<<10); err != nil { // 256 KiB are full: a quarter of a second
+	if err := s.throttleRead(t.Context(), 128<<10); err != nil { // completes 256 KiB, which takes a quarter of a second
 		t.Fatal(err)
 	}
 	if took := time.Since(begun); took < 200*time.Millisecond {
@@ -141,7 +142,7 @@ func TestScrubIsThrottled(t *testing.T) {
 func TestScrubPosition(t *testing.T) {
 	places := []scrubPosition{{}, {moldau.TopicPartition{Topic: "a", Partition: 2}, 70}, {moldau.TopicPartition{Topic: "a", Partition: 10}, 0}, {moldau.TopicPartition{Topic: "b-c"}, 1}}
 	if !slices.IsSortedFunc(places, scrubPosition.compare) {
-		t.Error("the order of partitions is not that of topics and numbers")
+		t.Error("positions are not ordered by topic and partition number")
 	}
 	for _, p := range places[1:] {
 		if got, ok := parseScrubPosition(p.String()); !ok || got != p {
@@ -160,11 +161,11 @@ func TestScrubPosition(t *testing.T) {
 		example += "    | " + line
 	}
 	if !strings.Contains(string(page), example) {
-		t.Errorf("docs/format/directory.md does not draw what is written:\n%s", example)
+		t.Errorf("docs/format/directory.md does not show the file as written:\n%s", example)
 	}
 	for _, text := range []string{"", "a-1", "a 1", "a-1 x", places[0].String()} {
 		if p, ok := parseScrubPosition(text); ok {
-			t.Errorf("%q was taken for %v", text, p)
+			t.Errorf("%q was parsed as %v", text, p)
 		}
 	}
 }

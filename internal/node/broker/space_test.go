@@ -21,7 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// fakeSpaceFS is a disk that says that it has as much space as it is told.
+// fakeSpaceFS is a file system that reports a configurable amount of free space.
 type fakeSpaceFS struct {
 	env.FS
 	free *atomic.Int64
@@ -29,8 +29,8 @@ type fakeSpaceFS struct {
 
 func (v fakeSpaceFS) Space(string) (total, free int64, err error) { return 1 << 30, v.free.Load(), nil }
 
-// A volume fills and is emptied again: the log and the partition's answers go through the levels and back, and nothing has to be
-// started again.
+// As a disk fills and is freed again, Produce responses go through each space level and back,
+// without a restart.
 func TestFullDiskAndBack(t *testing.T) {
 	disk := fakeSpaceFS{env.OS{}, new(atomic.Int64)}
 	disk.free.Store(1 << 30)
@@ -53,7 +53,7 @@ func TestFullDiskAndBack(t *testing.T) {
 	}
 	probe := func() (int32, int16, string) {
 		t.Helper()
-		resp := produceOnce(t, client(t, b), b.cluster.Image().Topic("t").ID, "x") // a connection of its own: others are muted
+		resp := produceOnce(t, client(t, b), b.cluster.Image().Topic("t").ID, "x") // a new connection, because throttled ones are muted
 		p := resp.Topics[0].Partitions[0]
 		message := ""
 		if p.ErrorMessage != nil {
@@ -71,13 +71,13 @@ func TestFullDiskAndBack(t *testing.T) {
 	}
 	at(10<<20, partition.SpaceFull)
 	ms, code, message := probe()
-	if ms != 1000 || code != kerr.NotEnoughReplicas.Code || !strings.Contains(message, home.Path) || !strings.Contains(message, "10485760 bytes") {
+	if ms != 1000 || code != kerr.NotEnoughReplicas.Code || !strings.Contains(message, home.Path) || !strings.Contains(message, "10485760 of") {
 		t.Errorf("full: throttled for %d ms, code %d, %s", ms, code, message)
 	}
 	if got := read(t, b, "t", 1); got[0] != "a" {
 		t.Errorf("full: it reads %q", got)
 	}
-	create(t, client(t, b), "orders", 1) // metadata goes on, and so do offsets and transactions that were begun
+	create(t, client(t, b), "orders", 1) // metadata, offset commits and open transactions still work
 	commit(t, client(t, b), 7)
 	if offset, err := committed(t, client(t, b)); err != nil || offset != 7 {
 		t.Errorf("full: the group's offset is %d: %v", offset, err)
@@ -86,7 +86,7 @@ func TestFullDiskAndBack(t *testing.T) {
 		t.Errorf("full: a transaction ends with %v", err)
 	}
 	if got := read(t, b, "transfers", 1, kgo.FetchIsolationLevel(kgo.ReadCommitted())); got[0] != "begun before" {
-		t.Errorf("full: committed is %q", got)
+		t.Errorf("full: committed records are %q", got)
 	}
 	if level := home.Space().Level; level != partition.SpaceFull {
 		t.Errorf("the disk was not full all the time: level %d", level)
@@ -95,11 +95,12 @@ func TestFullDiskAndBack(t *testing.T) {
 	produce(t, client(t, b), "t", "b")
 }
 
-// Records go to a disk of a few megabytes until it is full. They are read and metadata goes on; records are deleted, retention
-// runs before its time, and the producer, which has only waited, goes on too. A start on the full disk serves what is there.
+// A producer fills a small disk. Reads and metadata changes keep working. After DeleteRecords,
+// early retention frees space and the waiting producer continues. A restart on the full disk serves
+// the existing records.
 func TestProducerSurvivesFullDisk(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it waits for producers that are slowed down")
+		t.Skip("waits for throttled producers")
 	}
 	disk := memfs.New()
 	disk.Capacity = 16 << 20
@@ -110,7 +111,8 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 	}
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
 	home := b.storage.dirs[0].home
-	// fill sends records until one has to wait, and returns what it waits for.
+	// fill produces until a record blocks, and returns the channel that receives that record's
+	// result.
 	fill := func(topic string) (sent int, waiting chan error) {
 		for {
 			outcome := make(chan error, 1)
@@ -122,7 +124,7 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 						t.Fatal(err)
 					}
 					sent, done = sent+1, true
-				case <-time.After(1500 * time.Millisecond): // longer than a producer is slowed down
+				case <-time.After(1500 * time.Millisecond): // longer than the maximum throttle time
 					if home.Space().Level == partition.SpaceFull {
 						return sent, outcome
 					}
@@ -134,7 +136,7 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 	if got := read(t, b, "old", sent); len(got) != sent {
 		t.Errorf("%d records are read of %d", len(got), sent)
 	}
-	create(t, client(t, b), "new", 1) // metadata goes on
+	create(t, client(t, b), "new", 1) // metadata changes still work
 	if _, err := kadm.NewClient(client(t, b)).DeleteRecords(t.Context(), kadm.Offsets{"old": {0: {Topic: "old", At: int64(sent)}}}); err != nil {
 		t.Fatal(err)
 	}
@@ -162,8 +164,8 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 	}
 }
 
-// A directory where no checkpoint can be written keeps what its own logs have deleted, compacts nothing and refuses DeleteRecords. The
-// logs of the other go on.
+// A directory that cannot write checkpoints keeps the files of deleted segments, does not compact,
+// and rejects DeleteRecords. The other directory is unaffected.
 func TestFullDirectoryAffectsOnlyItsOwnLogs(t *testing.T) {
 	root := t.TempDir()
 	good, bad := filepath.Join(root, "good"), filepath.Join(root, "bad")

@@ -18,10 +18,10 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// statusKey is the setting for the address of the status pages.
+// statusKey is the config key for the address of the status pages.
 const statusKey = "moldau.http.listener"
 
-// bindStatus takes the port of the status pages, where one is configured.
+// bindStatus binds the HTTP listener of the status pages, if one is configured.
 func (b *Broker) bindStatus() (err error) {
 	if b.config.HTTPListener == "" {
 		return nil
@@ -29,7 +29,7 @@ func (b *Broker) bindStatus() (err error) {
 	if b.statusListener, err = b.listenStatus(); err != nil {
 		return fmt.Errorf("%s: cannot listen on %s: %w", statusKey, b.config.HTTPListener, err)
 	}
-	b.onStop(func() { _ = b.statusListener.Close() }) // where the start fails; the server has closed it otherwise
+	b.onStop(func() { _ = b.statusListener.Close() }) // in case startup fails before the HTTP server owns it
 	return nil
 }
 
@@ -40,8 +40,8 @@ func (b *Broker) statusAddress() string {
 	return b.statusListener.Addr().String()
 }
 
-// reportedStaticConfig is the settings as clients are told them: the address of the status pages is where they are, so that a tool
-// which speaks to this broker finds them.
+// reportedStaticConfig returns the static config as reported to clients. The address of the status
+// pages is replaced with the bound address, so that tools can find them.
 func (b *Broker) reportedStaticConfig() map[string]string {
 	if b.statusListener == nil || b.statusAddress() == b.config.HTTPListener {
 		return b.static
@@ -52,8 +52,8 @@ func (b *Broker) reportedStaticConfig() map[string]string {
 	return reported
 }
 
-// openStatus serves the pages for metrics and health. It answers before the ports of clients do: a broker that still starts
-// says so.
+// openStatus starts serving the metrics and health pages. It runs before the client listeners
+// accept connections, so that the pages can report that the broker is starting.
 func (b *Broker) openStatus() error {
 	if b.statusListener == nil {
 		return nil
@@ -69,14 +69,14 @@ func (b *Broker) openStatus() error {
 		}
 	})
 	b.onStop(func() {
-		_ = srv.Close() // ends requests under way; nobody waits for the error
+		_ = srv.Close() // aborts active requests; the error is of no use
 		<-ended
 	})
 	return nil
 }
 
-// listenStatus binds the configured address. Where nobody configured one and another broker of this machine has the
-// usual port, a free one serves as well.
+// listenStatus binds the configured address. If that is the default address and it is in use, for
+// example by another broker on this machine, it falls back to a free port.
 func (b *Broker) listenStatus() (net.Listener, error) {
 	ln, err := b.env.Net.Listen(context.Background(), b.config.HTTPListener)
 	if _, explicit := b.static[statusKey]; err == nil || explicit || !errors.Is(err, syscall.EADDRINUSE) {
@@ -84,13 +84,13 @@ func (b *Broker) listenStatus() (net.Listener, error) {
 	}
 	ln, err = b.env.Net.Listen(context.Background(), "127.0.0.1:0")
 	if err == nil {
-		b.logger.Warn("the usual address for metrics and health is taken; a free port serves them. Set "+statusKey+" to choose one",
-			"usual", b.config.HTTPListener, "now", ln.Addr().String())
+		b.logger.Warn("default address for metrics and health is in use; using a free port. Set "+statusKey+" to choose one",
+			"default_address", b.config.HTTPListener, "address", ln.Addr().String())
 	}
 	return ln, err
 }
 
-// statusSource is the broker as the status pages see it.
+// statusSource adapts a Broker to status.Source.
 type statusSource struct{ b *Broker }
 
 func (s statusSource) Stage() status.Stage                  { return status.Stage(s.b.stage.Load()) }
@@ -112,7 +112,7 @@ func (s statusSource) LogDirs() []status.LogDir {
 	var dirs []status.LogDir
 	for i, d := range s.b.describeDirs() {
 		dir := status.LogDir{Path: d.Path, Total: d.Total, Free: d.Free, Failure: d.Failure, Futures: len(d.Futures)}
-		if i < len(s.b.storage.dirs) { // behind them come those that could not be opened
+		if i < len(s.b.storage.dirs) { // the remaining entries are directories that failed to open
 			dir.Space, dir.Flusher = s.b.storage.dirs[i].home.Space(), s.b.storage.dirs[i].flusher
 		}
 		dirs = append(dirs, dir)

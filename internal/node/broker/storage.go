@@ -19,30 +19,30 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// storage is the log directories and the goroutines that open, close and remove logs in them.
+// storage manages the log directories and the goroutines that open, close and remove logs in them.
 type storage struct {
 	env    env.Env
 	logger *slog.Logger
-	// partitions is all of the broker.
+	// partitions holds all partitions of the broker.
 	partitions *partition.Table
-	dirs       []*logDir // those that could be opened
-	// unopened are the others, with the reasons.
+	dirs       []*logDir // the directories that were opened
+	// unopened lists the directories that failed to open, with the errors.
 	unopened []api.LogDir
 
-	files *filecache.Cache // of all logs
-	pools commitlog.Pools  // likewise
-	// alarm has the watch over the directories look at them at once: one has failed, or found no space.
+	files *filecache.Cache // shared by all logs
+	pools commitlog.Pools  // shared by all logs
+	// alarm wakes the directory monitor when a directory fails or a write finds the disk full.
 	alarm chan struct{}
-	// noSpaceRetries is the jobs that found no space.
+	// noSpaceRetries holds the jobs that failed because the disk was full.
 	noSpaceRetries struct {
 		sync.Mutex
 		jobs []func()
 	}
 
-	// checkpointMu guards the checkpoints of all directories, in memory and in the files.
+	// checkpointMu guards the checkpoints of all directories, both in memory and on disk.
 	checkpointMu sync.Mutex
 
-	initialReconcile sync.Once // at the metadata
+	initialReconcile sync.Once // runs after the first metadata delta
 	recovery         recoveryTracker
 	recovered        atomic.Bool // the directories no longer need to remember a machine crash
 
@@ -50,65 +50,70 @@ type storage struct {
 	running  sync.WaitGroup
 }
 
-// logDir is one log directory and its workers. What concerns one partition goes to one worker, so that the log of a
-// topic that is made again is opened after that of its namesake was removed.
+// logDir is one log directory and its workers. All jobs for one topic name and partition go to the
+// same worker, so the log of a recreated topic is opened only after the old log was removed.
 type logDir struct {
 	*commitlog.Directory
 	path  string
-	home  *partition.Directory // as its partitions see it
-	fs    env.FS               // through which all goes: its failures take home offline
+	home  *partition.Directory // the state shared with the directory's partitions
+	fs    env.FS               // used for all I/O; an I/O failure takes the directory offline
 	id    moldau.DirectoryID
 	clean bool
-	// formatted says that there was a life before.
+	// formatted is true if an earlier run has used the directory.
 	formatted bool
-	// lastShutdown is how the last life ended where that was not clean; unsettled counts the logs that are still to be recovered from it,
-	// and the look at the metadata that says which there are; settled, that there are none.
+	// lastShutdown is how the previous run ended, if it was unclean. pendingLoads counts the logs
+	// that are still loading, plus one until the first metadata delta has determined which logs
+	// exist. loaded is set when the count reaches zero.
 	lastShutdown commitlog.ShutdownKind
 	pendingLoads atomic.Int64
 	loaded       atomic.Bool
-	opened       chan struct{} // closed when settled is set
-	// syncedAtStart is the list of synced topics that the start found; nil if there was none.
+	opened       chan struct{} // closed when loaded is set
+	// syncedAtStart is the list of synced topics found at startup, or nil if there was none.
 	syncedAtStart map[moldau.TopicID]bool
-	// What the checkpoint files hold stands in the partitions (Partition.Checkpointed), and of those that have not come yet in
-	// unclaimed; stale has a bit for each file that may tell of somebody else, such as a partition that was deleted. All guarded
-	// by storage.checkpoints.
+	// The content of the checkpoint files is mirrored in Partition.Checkpointed, or in unclaimed
+	// for partitions that are not registered yet. stale has one bit per checkpointKind whose file
+	// may have an obsolete entry for the name, such as that of a deleted partition. These fields
+	// are guarded by storage.checkpointMu.
 	unclaimed        map[moldau.TopicPartition]partition.CheckpointedOffsets
 	stale            map[moldau.TopicPartition]uint8
-	checkpointFailed [partition.NumCheckpoints]bool // told
-	// found is the partitions on disk at start that no partition of the metadata has claimed yet; listed is what the
-	// manifest says should be there.
+	checkpointFailed [partition.NumCheckpoints]bool // the last write failed, and that was logged
+	// found holds the partition directories found at startup that no partition in the metadata has
+	// claimed yet. listed holds the partitions that the manifest lists.
 	found  map[moldau.TopicPartition]commitlog.PartitionDir
 	listed map[moldau.TopicPartition]moldau.TopicID
-	// moves are the partitions that the directory has given up to another; guarded by manifest. undecided are those of them of which
-	// this start cannot tell where they are; futures, the copies that the last life was making here.
+	// moves lists the partitions that moved from this directory to another, and is guarded by
+	// manifestMu. undecided holds the moves whose outcome startup could not determine. futures
+	// holds the unfinished future logs that the previous run left here.
 	moves          []commitlog.Move
 	undecided      map[moldau.TopicPartition]commitlog.Move
 	futures        []commitlog.PartitionDir
-	partitionCount int // partitions assigned, to spread new ones
-	// manifestMu guards changes of the manifest, which workers make.
+	partitionCount int // number of assigned partitions, for balancing new ones
+	// manifestMu serializes the workers' changes to the manifest.
 	manifestMu sync.Mutex
 
-	volume  env.Volume // nil: the system cannot sync one
+	volume  env.Volume // nil if the OS cannot sync a whole file system
 	flusher *partition.Flusher
 	workers []*worker
-	// The watch's own: whether its partitions were told of its failure, and when retention was asked for early.
+	// Only the directory monitor accesses these fields.
 	failureHandled     bool
 	lastEarlyRetention time.Time
 }
 
-// lostPower reports whether the last life ended with the operating system, or may have.
+// lostPower reports whether the previous run may have ended in a power loss or an operating system
+// crash.
 func (d *logDir) lostPower() bool {
 	return d.formatted && !d.clean && d.lastShutdown != commitlog.ShutdownKilled
 }
 
-// openDir takes a directory for this broker. What it holds is read only after its clean marker was taken away: a crash
-// while loading must not look like a clean stop (KAFKA-10471).
+// openDir opens and locks a log directory. Its content is loaded later, after the clean shutdown
+// marker has been removed, so that a crash during loading does not look like a clean shutdown
+// (KAFKA-10471).
 func (s *storage) openDir(path string) (*logDir, error) {
 	d := &logDir{path: path, home: partition.NewDirectory(path), stale: make(map[moldau.TopicPartition]uint8)}
 	d.opened = make(chan struct{})
 	d.undecided = make(map[moldau.TopicPartition]commitlog.Move)
 	d.home.Create = func(p *partition.Partition) { d.workerOf(p.Name).add(task{create: p}) }
-	d.fs = s.files.Wrap(env.Watch(s.env.FS, func(err error) { // one for all its logs
+	d.fs = s.files.Wrap(env.Watch(s.env.FS, func(err error) { // shared by all logs in the directory
 		d.home.Fail(err)
 		s.wakeMonitor()
 	}, func(error) { s.wakeMonitor() }))
@@ -117,7 +122,7 @@ func (s *storage) openDir(path string) (*logDir, error) {
 		return nil, err
 	}
 	_, d.formatted = d.Identity()
-	d.pendingLoads.Store(1) // until the metadata was looked at
+	d.pendingLoads.Store(1) // released after the first metadata delta
 	d.volume, err = d.fs.OpenVolume(path)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		d.release()
@@ -127,7 +132,8 @@ func (s *storage) openDir(path string) (*logDir, error) {
 	return d, nil
 }
 
-// release gives the directory back. Its lock would go with the end of the process too.
+// release closes the directory and releases its lock. Errors are ignored, because process exit
+// releases the lock too.
 func (d *logDir) release() {
 	if d.volume != nil {
 		_ = d.volume.Close() // nothing was written through it
@@ -135,7 +141,7 @@ func (d *logDir) release() {
 	_ = d.Close()
 }
 
-// load reads the checkpoints and what partitions there are.
+// load reads the checkpoints, the move list, the synced topics and the partition directories.
 func (d *logDir) load() (err error) {
 	if err := d.loadCheckpoints(); err != nil {
 		return err
@@ -164,8 +170,8 @@ func (d *logDir) load() (err error) {
 	return nil
 }
 
-// checkUnused returns an error where a directory holds logs. It is for a start without metadata: a cluster that begins has
-// none, so the metadata log was lost.
+// checkUnused returns an error if any directory holds logs. It is called when the metadata log is
+// empty. A new cluster has no logs, so finding one means that the metadata log was lost.
 func (s *storage) checkUnused() error {
 	for _, d := range s.dirs {
 		logs := maps.Clone(d.listed)
@@ -180,7 +186,7 @@ func (s *storage) checkUnused() error {
 	return nil
 }
 
-// start runs the workers of every directory until stop.
+// start starts the workers of every directory. They run until stop is called.
 func (s *storage) start(threads int) {
 	for _, d := range s.dirs {
 		for range max(threads, 1) {
@@ -195,7 +201,7 @@ func (s *storage) start(threads int) {
 	}
 }
 
-// stop lets the jobs that are queued finish; logs that are not open by now stay closed.
+// stop waits for the queued jobs to finish. Logs that have not been opened yet are skipped.
 func (s *storage) stop() {
 	s.stopping.Store(true)
 	for _, d := range s.dirs {
@@ -206,18 +212,22 @@ func (s *storage) stop() {
 	s.running.Wait()
 }
 
-// locatePartition finds the directory of a partition: where its log is, which held tells, else the one that the metadata has assigned,
-// and where that leaves it open, the one with the fewest. A log that the manifest lists and that is not there, whose identity is
-// damaged, or that is or may be in a directory that is not online, is an error: it is offline, never empty. Such an error comes
-// with the directory, whose checkpoints go on telling of the log, if that is known.
+// locatePartition returns the directory of a partition, and whether the partition has a log there.
+// It prefers the directory that holds the log, then the one that the metadata assigns, and then the
+// one with the fewest partitions.
+//
+// It returns an error if the manifest lists a log that is missing, if the log's identity is
+// corrupt, or if the log may be in an offline directory. Such a partition must go offline rather
+// than restart empty. If the directory is known, it is returned with the error, so that its
+// checkpoints keep the partition's entries.
 func (s *storage) locatePartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID) (d *logDir, hasLog bool, err error) {
 	var least *logDir
 	for _, d := range s.dirs {
 		found, ok := d.found[tp]
 		delete(d.found, tp)
 		if m, moving := d.undecided[tp]; moving && m.TopicID == id {
-			return d, true, fmt.Errorf("the partition was being moved from log directory %s to the one with directory.id=%v, which is not here: "+
-				"without it nobody can tell where its newest records are; bring it back", d.path, m.To)
+			return d, true, fmt.Errorf("the partition was being moved from log directory %s to the one with directory.id=%v, "+
+				"which is missing: the location of its newest records is unknown; restore that directory", d.path, m.To)
 		}
 		if listed := d.listed[tp] == id; listed || ok && (found.Err != nil || found.TopicID == id) {
 			d.partitionCount++
@@ -243,7 +253,8 @@ func (s *storage) locatePartition(tp moldau.TopicPartition, id moldau.TopicID, a
 	return s.locateAssigned(assigned)
 }
 
-// locateAssigned finds the directory of a partition that has no files in any that is online.
+// locateAssigned returns the assigned directory of a partition that has no files in any online
+// directory.
 func (s *storage) locateAssigned(assigned moldau.DirectoryID) (d *logDir, hasLog bool, err error) {
 	for _, d := range s.dirs {
 		if d.id == assigned {
@@ -253,17 +264,18 @@ func (s *storage) locateAssigned(assigned moldau.DirectoryID) (d *logDir, hasLog
 	}
 	switch {
 	case len(s.unopened) > 0:
-		return nil, false, fmt.Errorf("the partition's files are in log directory %s, as far as can be told, and that is offline: %w",
+		return nil, false, fmt.Errorf("the partition's files may be in log directory %s, which is offline: %w",
 			s.unopened[0].Path, s.unopened[0].Failure)
 	case assigned.IsZero():
 		return nil, false, errors.New("no log directory is online")
 	}
-	return nil, false, fmt.Errorf("the partition's files are in the log directory with directory.id=%v, and log.dirs has none with that id: "+
-		"bring it back (its volume may not be mounted), or delete the topic", assigned)
+	return nil, false, fmt.Errorf("the partition's files are in the log directory with directory.id=%v, and log.dirs has "+
+		"none with that id: restore the directory (its volume may not be mounted), or delete the topic", assigned)
 }
 
-// hasCheckpointedRecords reports whether a checkpoint tells of records of tp. Rows of a deleted namesake may too; they go before its name is used
-// again, so that they count only where the manifest is lost.
+// hasCheckpointedRecords reports whether a checkpoint of d has a positive offset for tp. The entry
+// may belong to a deleted topic of the same name, since those are purged only before the name is
+// written again. It therefore counts as evidence only if the manifest is lost.
 func (s *storage) hasCheckpointedRecords(d *logDir, tp moldau.TopicPartition) bool {
 	s.checkpointMu.Lock()
 	defer s.checkpointMu.Unlock()
@@ -275,65 +287,71 @@ func (s *storage) hasCheckpointedRecords(d *logDir, tp moldau.TopicPartition) bo
 	return false
 }
 
-// recordLostPartition lists a partition that was lost together with the manifest, so that the next start misses it too, and returns why it
-// is offline.
+// recordLostPartition adds a partition that was lost together with the manifest to the new
+// manifest, so that the next startup also detects the loss. It returns the error that takes the
+// partition offline.
 func (d *logDir) recordLostPartition(tp moldau.TopicPartition, id moldau.TopicID) error {
 	d.manifestMu.Lock()
 	defer d.manifestMu.Unlock()
-	err := fmt.Errorf("the checkpoints of log directory %s tell of records of the partition, and its files are gone, as is the manifest; "+
-		"bring them back, or delete the topic", d.path)
+	err := fmt.Errorf("the checkpoints of log directory %s show that the partition had records, but its files "+
+		"and the manifest are missing; restore the files, or delete the topic", d.path)
 	return errors.Join(err, d.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{tp: id}))
 }
 
-// checkFound compares what is on disk of a partition, if anything is, with the topic id that the metadata has. A directory
-// without partition.metadata is believed: a crash came before the file, or the file was lost, and the manifest lists it.
+// checkFound verifies that a partition's directory exists and has the topic ID that the metadata
+// expects. It accepts a directory without partition.metadata, because the manifest lists it: the
+// file was lost, or a crash preceded its creation.
 func (d *logDir) checkFound(found commitlog.PartitionDir, ok bool, id moldau.TopicID) error {
 	switch {
 	case !ok:
-		return fmt.Errorf("log directory %s had the partition's files and they are gone; bring them back, or delete the topic", d.path)
+		return fmt.Errorf("the partition's files are missing from log directory %s; restore them, or delete the topic", d.path)
 	case found.Err != nil:
 		return found.Err
 	case found.TopicID != id && !found.TopicID.IsZero():
-		return fmt.Errorf("partition.metadata in %s names topic id %v, but the manifest of %s lists the files with topic id %v: "+
-			"restore the file that is damaged, or delete the topic", found.Dir, found.TopicID, d.path, id)
+		return fmt.Errorf("partition.metadata in %s names topic id %v, but the manifest of %s lists the files with "+
+			"topic id %v: restore the corrupt file, or delete the topic", found.Dir, found.TopicID, d.path, id)
 	}
 	return nil
 }
 
-// removeUnused removes a directory that a crash has left without files before it was listed.
+// removeUnused removes an empty partition directory that a crash left before it was added to the
+// manifest, and reports whether it did.
 func (d *logDir) removeUnused(found commitlog.PartitionDir) bool {
-	return found.Err == nil && found.TopicID.IsZero() && d.fs.Remove(found.Dir) == nil // which fails where there are files
+	return found.Err == nil && found.TopicID.IsZero() && d.fs.Remove(found.Dir) == nil // Remove fails unless it is empty
 }
 
-// renameStray renames the log of a namesake that the metadata does not know any more. It is not ours to delete.
+// renameStray renames the log of a topic that has the same name as a current topic but is unknown
+// to the metadata. The broker never deletes such a log.
 func (s *storage) renameStray(d *logDir, found commitlog.PartitionDir) error {
 	strayDir := fmt.Sprintf("%s.%s-stray", found.Dir, moldau.NewUUID(s.env.Rand))
-	s.logger.Warn("a directory holds the log of another topic of the same name; it is set aside",
-		"directory", found.Dir, "topic id", found.TopicID.String(), "now", strayDir)
+	s.logger.Warn("renaming stray log of another topic with the same name",
+		"directory", found.Dir, "topic_id", found.TopicID.String(), "renamed_to", strayDir)
 	if err := d.fs.Rename(found.Dir, strayDir); err != nil {
 		return err
 	}
 	return d.fs.SyncDir(d.path)
 }
 
-// warnUnknownPartitions logs what is on disk at the start and unknown to the metadata. It is left alone: of a topic whose deletion a
-// crash has cut short it is rubbish, but where metadata was lost it is all that is left.
+// warnUnknownPartitions logs the partition directories found at startup that the metadata does not
+// know. They are not deleted. They may be left over from an interrupted topic deletion, but if
+// metadata was lost they are the only copy of the data.
 func (s *storage) warnUnknownPartitions() {
 	for _, d := range s.dirs {
 		for tp := range d.found {
-			s.logger.Warn("a log directory holds partitions that the metadata does not know; they are left alone, to be removed by hand",
-				"directory", d.path, "partitions", len(d.found), "such as", tp.String())
+			s.logger.Warn("found partitions that are not in the metadata; they are ignored and must be removed manually",
+				"directory", d.path, "partitions", len(d.found), "example", tp.String())
 			break
 		}
 	}
 }
 
-// pruneManifest takes those partitions off the list of d that neither the metadata nor the disk has: a crash came between the two
-// halves of their deletion, and they would be missed for ever.
+// pruneManifest removes the manifest entries of partitions that are neither in the metadata nor on
+// disk. A crash between the two steps of a deletion leaves such entries, and they would otherwise
+// be reported as missing forever.
 func (s *storage) pruneManifest(d *logDir) {
 	d.manifestMu.Lock()
 	defer d.manifestMu.Unlock()
-	listed := d.ManifestPartitions() // a namesake may have been enlisted meanwhile
+	listed := d.ManifestPartitions() // a new topic of the same name may have been added since startup
 	var deleted []moldau.TopicPartition
 	for tp, id := range d.listed {
 		if _, exists := d.found[tp]; !exists && listed[tp] == id && s.partitions.Get(id, tp.Partition) == nil {
@@ -342,15 +360,16 @@ func (s *storage) pruneManifest(d *logDir) {
 		}
 	}
 	if err := d.RemoveFromManifest(deleted...); err != nil {
-		s.logger.Error("deleted partitions could not be taken off the manifest", "directory", d.path, "partitions", len(deleted), "error", err)
+		s.logger.Error("failed to remove deleted partitions from the manifest", "directory", d.path, "partitions", len(deleted), "error", err)
 	}
 }
 
-// shrinkStartupMaps gives back the memory of what the start found of partitions that are here by now.
+// shrinkStartupMaps frees the memory that d.found and d.listed use for partitions that are now
+// registered.
 func (s *storage) shrinkStartupMaps(d *logDir) {
 	found, listed := d.found, d.listed
 	d.found, d.listed = make(map[moldau.TopicPartition]commitlog.PartitionDir), make(map[moldau.TopicPartition]moldau.TopicID)
-	maps.Copy(d.found, found) // the others were taken out one by one, and a map does not shrink
+	maps.Copy(d.found, found) // copy, because deleting keys does not shrink a map
 	for tp, id := range listed {
 		if s.partitions.Get(id, tp.Partition) == nil {
 			d.listed[tp] = id
@@ -358,14 +377,15 @@ func (s *storage) shrinkStartupMaps(d *logDir) {
 	}
 }
 
-// loadBatch is the partitions with files that one change brings to one directory. Those that it does not list yet are enlisted
-// together before the first of them is opened.
+// loadBatch holds the partitions with existing files that one metadata delta adds to one directory.
+// Those that the manifest does not list yet are added to it in one write, before the first log is
+// opened.
 type loadBatch struct {
 	partitions      []*partition.Partition
 	unlisted        map[moldau.TopicPartition]moldau.TopicID
 	mu              sync.Mutex
 	manifestWritten bool
-	err             error // once it is enlisted
+	err             error // result of the manifest write
 }
 
 func (a *loadBatch) add(d *logDir, p *partition.Partition) {
@@ -375,8 +395,8 @@ func (a *loadBatch) add(d *logDir, p *partition.Partition) {
 	}
 }
 
-// ensureInManifest notes those that came with files and are not listed: one that loses its files must not look like one that never
-// had any.
+// ensureInManifest adds the batch's unlisted partitions to the manifest, once. Otherwise a
+// partition that later loses its files would look like one that never had any.
 func (d *logDir) ensureInManifest(a *loadBatch) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -386,19 +406,19 @@ func (d *logDir) ensureInManifest(a *loadBatch) error {
 	d.manifestMu.Lock()
 	defer d.manifestMu.Unlock()
 	for _, p := range a.partitions {
-		if p.IsGone() { // deleted meanwhile; its removal may have come
+		if p.IsGone() { // deleted meanwhile; its files may already be removed
 			delete(a.unlisted, p.Name)
 		}
 	}
 	err := d.AddToManifest(a.unlisted)
 	if env.NoSpace(err) {
-		return err // it is tried again
+		return err // the caller retries
 	}
 	a.manifestWritten, a.err = true, err
 	return a.err
 }
 
-// loadLogs opens logs in the background.
+// loadLogs opens the batch's logs in the background.
 func (s *storage) loadLogs(d *logDir, a *loadBatch) {
 	d.pendingLoads.Add(int64(len(a.partitions)))
 	for _, p := range a.partitions {
@@ -406,7 +426,8 @@ func (s *storage) loadLogs(d *logDir, a *loadBatch) {
 	}
 }
 
-// loadLog opens the log of p, and tries again later where there is no space for what that needs.
+// loadLog opens p's log. If the disk is full, it schedules a retry. Any other error takes p
+// offline.
 func (s *storage) loadLog(d *logDir, a *loadBatch, p *partition.Partition, clean bool) {
 	if p.IsGone() || s.stopping.Load() {
 		s.finishLoad(d)
@@ -421,21 +442,21 @@ func (s *storage) loadLog(d *logDir, a *loadBatch, p *partition.Partition, clean
 		return
 	}
 	if err != nil && !errors.Is(err, partition.ErrGone) {
-		s.logger.Error("a partition's log cannot be opened; the partition is offline", "partition", p.Name.String(),
+		s.logger.Error("failed to open log; the partition is offline", "partition", p.Name.String(),
 			"directory", d.path, "error", err)
 		p.Fail(err)
 	}
 	s.finishLoad(d)
 }
 
-// finishLoad counts a log that was opened, and closes d.opened after the last one.
+// finishLoad decrements d.pendingLoads and closes d.opened when it reaches zero.
 func (s *storage) finishLoad(d *logDir) {
 	if d.pendingLoads.Add(-1) == 0 && !s.stopping.Load() && !d.loaded.Swap(true) {
 		close(d.opened)
 	}
 }
 
-// logOptions say which log is that of p, which is placed in d.
+// logOptions returns the options for p's log in d.
 func (s *storage) logOptions(d *logDir, p *partition.Partition) commitlog.Options {
 	return commitlog.Options{
 		FS: d.fs, Files: s.files, Pools: &s.pools, Now: s.env.Clock.Now, Dir: d.PartitionDir(p.Name), Partition: p.Name, TopicID: p.ID,
@@ -470,7 +491,8 @@ func (s *storage) openLog(d *logDir, p *partition.Partition, clean bool) error {
 	return nil
 }
 
-// openFutureLog opens a log of p in a directory of d that is not its own yet, or has just become so: a copy.
+// openFutureLog opens a future log of p at dir, within d. clean is false for a new future log, and
+// true to reopen one that was just promoted.
 func (s *storage) openFutureLog(d *logDir, p *partition.Partition, dir string, clean bool) (*commitlog.Log, error) {
 	o := s.logOptions(d, p)
 	o.Dir, o.Clean = dir, clean
@@ -483,46 +505,46 @@ func (s *storage) openFutureLog(d *logDir, p *partition.Partition, dir string, c
 	return commitlog.Open(o)
 }
 
-// logRecoveryResult tells what a recovery had to build anew or to cut.
+// logRecoveryResult logs the files that recovery rebuilt and any truncation.
 func (s *storage) logRecoveryResult(partition, directory string, r commitlog.Recovery) {
 	for _, note := range r.Notes {
-		s.logger.Info("a file of a log was built anew", "partition", partition, "directory", directory, "note", note)
+		s.logger.Info("rebuilt log file during recovery", "partition", partition, "directory", directory, "note", note)
 	}
 	if r.Reason == "" {
 		return
 	}
-	message := "a log was cut where a write was torn"
+	message := "truncated log at a torn write"
 	if r.DiscardedValidBatches {
-		message = "a log was cut where a power loss took a write that was not synced; those behind it, as little promised, went with it"
+		message = "truncated log after power loss; later unflushed batches were also discarded"
 	}
 	s.logger.Warn(message, "partition", partition, "directory", directory,
 		"end", int64(r.TruncatedAt), "bytes", r.TruncatedBytes, "segments", r.SegmentsRemoved, "reason", r.Reason)
 }
 
-// logCorruption tells what a recovery must not cut.
+// logCorruption logs corruption that recovery must not repair by truncating.
 func (s *storage) logCorruption(partition string, d *commitlog.Corruption) {
-	s.logger.Error("a log is damaged: what is before the damage is served, and appends are refused", "partition", partition,
-		"offset", int64(d.Offset), "file", d.File, "byte", d.Byte, "reason", d.Reason, "batches behind", d.HasLaterBatches,
-		"next", "stop the broker and run: moldau log repair "+filepath.Dir(d.File))
+	s.logger.Error("log is corrupt; records before the corruption are served and appends are rejected", "partition", partition,
+		"offset", int64(d.Offset), "file", d.File, "byte", d.Byte, "reason", d.Reason, "batches_after", d.HasLaterBatches,
+		"remedy", "stop the broker and run: moldau log repair "+filepath.Dir(d.File))
 }
 
 func (s *storage) closeLog(tp moldau.TopicPartition, log *commitlog.Log) {
 	if err := log.Close(); err != nil {
-		s.logger.Error("a log could not be closed", "partition", tp.String(), "error", err)
+		s.logger.Error("failed to close log", "partition", tp.String(), "error", err)
 	}
 }
 
-// deleteLog takes a partition's log away in the background: renamed at once, deleted after a delay, so that readers under
-// way finish (L-52).
+// deleteLog deletes a partition's log in the background. The directory is renamed immediately and
+// removed after a delay, so that active readers can finish (L-52).
 func (s *storage) deleteLog(p *partition.Partition) {
 	log := p.MarkGone()
 	d := s.dirOf(p.LogDir())
 	if d == nil {
-		return // it never had a place
+		return // the partition never had a directory
 	}
 	d.partitionCount--
 	if d.home.Failure() != nil {
-		return // its files are not touched any more; they are unknown to the metadata at the next start
+		return // leave a failed disk alone; the next startup reports the files as unknown
 	}
 	d.submit(p.Name, func() {
 		if log != nil {
@@ -533,8 +555,9 @@ func (s *storage) deleteLog(p *partition.Partition) {
 	})
 }
 
-// removeFiles renames the directory of a partition that is gone, and removes it after file.delete.delay.ms, or at once where its
-// space is needed: readers under way hold its files open.
+// removeFiles renames the directory of a deleted partition and removes it after
+// file.delete.delay.ms. If disk space is low it skips the delay, which is safe because active
+// readers hold their files open.
 func (s *storage) removeFiles(d *logDir, p *partition.Partition) {
 	d.manifestMu.Lock()
 	renamed, err := d.DeletePartition(p.Name, moldau.NewUUID(s.env.Rand))
@@ -544,10 +567,10 @@ func (s *storage) removeFiles(d *logDir, p *partition.Partition) {
 		if d.home.Space().Level >= partition.SpaceThrottled {
 			delay = 0
 		}
-		s.env.Clock.AfterFunc(delay, func() { // what a stop leaves behind goes at the next start
-			d.submit(p.Name, func() { // on the worker: thousands at once would take a thread each
+		s.env.Clock.AfterFunc(delay, func() { // after a shutdown, the next startup removes it
+			d.submit(p.Name, func() { // on the worker, or thousands of removals would each block a thread
 				if err := d.fs.RemoveAll(renamed); err != nil {
-					s.logger.Error("a deleted partition's directory could not be removed", "directory", renamed, "error", err)
+					s.logger.Error("failed to remove directory of deleted partition", "directory", renamed, "error", err)
 				}
 			})
 		})
@@ -556,11 +579,11 @@ func (s *storage) removeFiles(d *logDir, p *partition.Partition) {
 	case env.NoSpace(err) && !s.stopping.Load():
 		s.retryOnNoSpace(d, p.Name, err, func() { s.removeFiles(d, p) })
 	case err != nil:
-		s.logger.Error("a deleted partition's directory could not be renamed", "partition", p.Name.String(), "error", err)
+		s.logger.Error("failed to rename directory of deleted partition", "partition", p.Name.String(), "error", err)
 	}
 }
 
-// dirOf finds the directory that partitions know as home, nil for one that is not here.
+// dirOf returns the logDir that corresponds to home, or nil if there is none.
 func (s *storage) dirOf(home *partition.Directory) *logDir {
 	for _, d := range s.dirs {
 		if d.home == home {
@@ -570,7 +593,7 @@ func (s *storage) dirOf(home *partition.Directory) *logDir {
 	return nil
 }
 
-// describeDirs is what DescribeLogDirs tells.
+// describeDirs returns the state of all log directories for DescribeLogDirs.
 func (b *Broker) describeDirs() []api.LogDir {
 	all := make([]api.LogDir, len(b.storage.dirs))
 	for i, d := range b.storage.dirs {

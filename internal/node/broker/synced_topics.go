@@ -13,10 +13,10 @@ import (
 
 // syncedTopics maintains the list of synced topics in each log directory (moldau.synced).
 //
-// The invariant is that every acknowledged record of a listed topic is on disk. A topic is therefore
-// added only after flush.messages=1 has taken effect and its logs were flushed, and it is removed
-// before any other value takes effect. The configuration alone cannot tell this after a crash,
-// because it may have changed just before the crash, or between the crash and the start.
+// The invariant is that every acknowledged record of a listed topic is on disk. A topic is
+// therefore added only after flush.messages=1 has taken effect and its logs were flushed, and it is
+// removed before any other value takes effect. The configuration alone cannot tell this after a
+// crash, because it may have changed just before the crash, or between the crash and the start.
 type syncedTopics struct {
 	logger     *slog.Logger
 	dirs       []*logDir
@@ -31,8 +31,8 @@ type syncedTopics struct {
 		// postponed holds the settings of listed topics that are to stop syncing. They take effect
 		// when the topic has been removed from the lists.
 		postponed map[moldau.TopicID]*partition.Settings
-		// recovering is the metadata as of the start, until recovery has finished. Its topics are not
-		// added before then: a second crash would hide that they lost records in the first.
+		// recovering is the metadata as of the start, until recovery has finished. Its topics are
+		// not added before then: a second crash would hide that they lost records in the first.
 		recovering *metadata.Image
 	}
 }
@@ -111,8 +111,8 @@ func (t *syncedTopics) saveLocked() {
 	t.applyPostponedLocked()
 }
 
-// flushUnlistedLocked flushes the wanted topics that are missing from listed, and returns the wanted
-// topics that satisfy the invariant.
+// flushUnlistedLocked flushes the wanted topics that are missing from listed, and returns the
+// wanted topics that satisfy the invariant.
 func (t *syncedTopics) flushUnlistedLocked(listed map[moldau.TopicID]bool) map[moldau.TopicID]bool {
 	next, missing := maps.Clone(t.mu.wanted), false
 	for id := range next {

@@ -10,20 +10,23 @@ import (
 	"github.com/moldau/moldau/internal/node/status"
 )
 
-// maxMarkerWait is how long a request waits at most for the markers of the transaction before it (T-9). Clients give up after
-// 30 seconds; those that are answered sooner that they are too early come again.
+// maxMarkerWait is how long a request may wait for the markers of the previous transaction (T-9).
+// It is well below the clients' 30-second request timeout. After it, the client gets a retriable
+// error.
 const maxMarkerWait = 5 * time.Second
 
-// lateTxnMargin is how long after the longest time-out a transaction is taken for one that nobody is going to end (L-30).
+// lateTxnMargin is how long a transaction must outlive transaction.max.timeout.ms to count as
+// hanging (L-30).
 const lateTxnMargin = 5 * time.Minute
 
-// newTxnCoordinator makes the coordinator of transactions; it coordinates nothing before partitions of __transaction_state are
-// led.
+// newTxnCoordinator creates the transaction coordinator. It is idle until this broker leads a
+// partition of __transaction_state.
 func (b *Broker) newTxnCoordinator() *api.TransactionCoordinator {
 	settings := txn.Config{TimeoutMax: b.config.Transactions.TimeoutMax, Expiration: b.config.Transactions.Expiration, MaxMarkerWait: maxMarkerWait}
 	return coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transaction coordinator", New: func() *txn.Transactions { return txn.New(settings) }, Decode: txn.Decode,
-		Remedy:  "their transactional ids begin anew; moldau txn find-hanging shows where a transaction of theirs is open, and how to end it",
+		Remedy: "the state of the affected transactional IDs is reset; run moldau txn find-hanging to find " +
+			"their open transactions and how to abort them",
 		Prepare: b.prepareTransactions,
 		Effect: func(partition int32, epoch moldau.LeaderEpoch, effect any) {
 			switch e := effect.(type) {
@@ -36,12 +39,14 @@ func (b *Broker) newTxnCoordinator() *api.TransactionCoordinator {
 	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})
 }
 
-// hangingTxnMargin is how much longer than the longest time-out a producer is silent before its transaction may be aborted.
+// hangingTxnMargin returns how much longer than transaction.max.timeout.ms a producer must be idle
+// before its transaction may be aborted as hanging.
 func (b *Broker) hangingTxnMargin() time.Duration {
 	return min(lateTxnMargin, b.config.Transactions.TimeoutMax)
 }
 
-// abortHanging ends the transactions that are open for longer than any may be, and that nobody else ends.
+// abortHanging aborts the transactions that have outlived the maximum timeout and that no
+// coordinator will end.
 func (b *Broker) abortHanging() {
 	b.api.AbortHanging(b.env.Clock.Now().Add(-b.config.Transactions.TimeoutMax - b.hangingTxnMargin()))
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// TestKAFKA15653WaitingBatchesStayIntact: the first batch of a transaction waits for the coordinator, and is still itself behind it, whatever
-// other connections read into the memory of frames meanwhile.
+// The first batch of a transaction waits for the coordinator. Its bytes must stay intact while
+// other connections reuse request buffers (KAFKA-15653).
 func TestKAFKA15653WaitingBatchesStayIntact(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "transaction.state.log.num.partitions=4")
 	create(t, client(t, b), "t", 1)
@@ -19,7 +19,7 @@ func TestKAFKA15653WaitingBatchesStayIntact(t *testing.T) {
 	var writing sync.WaitGroup
 	for w := range writers {
 		c := client(t, b, kgo.TransactionalID(fmt.Sprint("x-", w)), kgo.ProducerBatchCompression(kgo.Lz4Compression()), kgo.DefaultProduceTopic("t"))
-		writing.Go(func() { // ends with its transactions
+		writing.Go(func() { // exits after its transactions
 			for n := range transactions {
 				if err := c.BeginTransaction(); err != nil {
 					t.Error(err)
@@ -46,7 +46,7 @@ func TestKAFKA15653WaitingBatchesStayIntact(t *testing.T) {
 	reader := client(t, b, kgo.ConsumeTopics("t"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	for left := writers * transactions * records; left > 0 && !t.Failed(); {
 		fetches := reader.PollFetches(t.Context())
-		if err := fetches.Err(); err != nil { // among them a checksum that is wrong
+		if err := fetches.Err(); err != nil { // includes CRC mismatches
 			t.Fatal(err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
@@ -57,11 +57,11 @@ func TestKAFKA15653WaitingBatchesStayIntact(t *testing.T) {
 	}
 }
 
-// randomValue is some KiB that compress badly, another for each key.
+// randomValue returns 4,000 incompressible bytes, determined by key.
 func randomValue(key string) []byte {
 	var seed [32]byte
 	copy(seed[:], key)
 	value := make([]byte, 4000)
-	rand.NewChaCha8(seed).Read(value) // which never fails
+	rand.NewChaCha8(seed).Read(value) // never fails
 	return value
 }

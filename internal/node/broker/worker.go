@@ -8,7 +8,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// submit runs a job for a partition after those that were given for it before.
+// submit queues a job for a partition. Jobs for the same partition run in order.
 func (d *logDir) submit(tp moldau.TopicPartition, job func()) { d.workerOf(tp).add(task{run: job}) }
 
 func (d *logDir) workerOf(tp moldau.TopicPartition) *worker {
@@ -17,7 +17,8 @@ func (d *logDir) workerOf(tp moldau.TopicPartition) *worker {
 	return d.workers[int(h.Sum32()%uint32(len(d.workers)))]
 }
 
-// worker runs tasks one after another. Its queue is as long as there are partitions to open; who adds never waits.
+// worker runs tasks sequentially. Adding a task never blocks; the queue length is bounded in
+// practice by the number of partitions.
 type worker struct {
 	create func([]*partition.Partition)
 	mu     sync.Mutex
@@ -25,7 +26,8 @@ type worker struct {
 	wake   chan struct{}
 }
 
-// task is something to run, or a partition to make the files of; neither ends the worker.
+// task is either a function to run or a partition whose files must be created. The zero task stops
+// the worker.
 type task struct {
 	run    func()
 	create *partition.Partition
@@ -48,7 +50,7 @@ func (w *worker) run() {
 		w.tasks = nil
 		w.mu.Unlock()
 		for len(tasks) > 0 {
-			var fresh []*partition.Partition // those that wait in a row share their syncs
+			var fresh []*partition.Partition // consecutive creations share their syncs
 			for len(fresh) < len(tasks) && tasks[len(fresh)].create != nil {
 				fresh = append(fresh, tasks[len(fresh)].create)
 			}

@@ -1,9 +1,43 @@
-// Package coordinator runs replicated machines (core/rsm) over the partitions of an internal topic that this broker
-// leads: it loads them, hands them commands, appends what they decide, and releases their replies once that is committed.
+// Package coordinator is the runtime shared by the group and transaction coordinators. It runs one
+// state machine (rsm.Machine) for each partition of an internal topic that this broker leads, with
+// that partition as the machine's log.
 //
-// A machine belongs to a loop, which is the only one to touch it, and the only one to append to its partition.
-// What waits in a loop's inbox becomes one batch. There is no way back: where an append fails, the machine is dropped and
-// loaded again from what the log has. A full disk is no failure: what was decided waits until there is room.
+// # Loops and shards
+//
+// A shard is a partition together with its state machine. Shards are spread by partition index over
+// a fixed number of event loops. Only the owning loop accesses a shard's machine or appends to its
+// partition, so machines need no locks and the loop knows each record's offset before it is
+// appended. Other goroutines reach a loop through its inbox.
+//
+// # The write path
+//
+// A loop works in rounds. A round drains the inbox, and each [Command] goes through these steps:
+//  1. The machine executes the command and returns records, replies and effects.
+//  2. The records are added to the shard's open batch and replayed immediately, so the next command
+//     sees them.
+//  3. At the end of the round, or when it is full, the batch is appended to the log. Concurrent
+//     commands thus share one append.
+//  4. The replies and effects are released once the high watermark has passed the records they
+//     depend on.
+//
+// The in-memory state therefore runs ahead of the log, but a client never observes uncommitted
+// state. Transactional records and markers need a batch of their own, and are replayed only after
+// the append has succeeded (txn_append.go).
+//
+// # Failures
+//
+// There is no rollback. If an append or a commit fails, or a command panics, the machine may differ
+// from its log. The loop discards the machine, fails the waiting commands and reloads the shard. A
+// retriable rejection, such as a full disk, stalls the shard instead: it keeps the machine and the
+// batch, rejects commands, and retries the append every second.
+//
+// # Loading and timers
+//
+// [Coordinator.Lead] replays the partition's log on a background goroutine. Commands that arrive
+// meanwhile wait for up to a second and then fail with [ErrLoading]. An undecodable record is
+// skipped and reported, but a log that is known to be corrupt fails the load. Each loop has one
+// timer, set no later than the earliest deadline of its shards, which drives the machines' Tick
+// methods.
 package coordinator
 
 import (
@@ -21,71 +55,77 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Errors that say why a command was not run, or that its outcome is not known.
+// Errors that mean that a command was not executed, or that its outcome is unknown.
 var (
-	// ErrNotCoordinator: the partition is not led here, or not any more.
+	// ErrNotCoordinator means that this broker does not lead the partition, or no longer does.
 	ErrNotCoordinator = errors.New("this broker is not the coordinator")
-	// ErrLoading: the machine is being loaded, and that takes longer than a command waits for it.
+	// ErrLoading means that the partition did not finish loading while the command waited.
 	ErrLoading = errors.New("the coordinator is loading")
-	// ErrNotLoaded: the machine could not be loaded, and it takes a person to change that.
+	// ErrNotLoaded means that loading the partition failed and an operator must intervene.
 	ErrNotLoaded = errors.New("the coordinator could not be loaded")
-	// ErrBusy: more commands wait than may.
-	ErrBusy = errors.New("the coordinator has too much to do")
-	// ErrAppendFailed: the partition did not take what the command decided, or takes it later, or may have lost it.
-	ErrAppendFailed = errors.New("the coordinator's log did not take the record")
+	// ErrBusy means that too many commands are queued or waiting for a commit.
+	ErrBusy = errors.New("the coordinator is overloaded")
+	// ErrAppendFailed means that the log is not accepting records or that a write failed. The
+	// outcome is unknown: the command's records may be lost, or may be appended later.
+	ErrAppendFailed = errors.New("could not append to the coordinator's log")
 )
 
-// Kind is the type of machine that a coordinator runs, and how its records are written.
+// Kind describes a type of state machine and the encoding of its records.
 type Kind[M rsm.Machine[R], R rsm.Record] struct {
-	// Name is for logs and names of goroutines.
+	// Name appears in logs and goroutine names.
 	Name string
-	// New returns a machine before anything was replayed.
+	// New returns an empty state machine.
 	New func() M
-	// Decode reads a record; false where it is of a kind that is not known here, which is no error. One that cannot be read keeps no other
-	// from being served: with an error r takes its place where known is true, and else it is passed over.
+	// Decode decodes a record, which is replayed if known is true. An unknown record type is not an
+	// error. An error is reported but does not fail the load; Decode may return a substitute record
+	// with it by setting known.
 	Decode func(key, value []byte) (r R, known bool, err error)
-	// Remedy says to people what becomes of those whose records cannot be read, and what to do.
+	// Remedy tells operators the consequences of unreadable records and what to do about them.
 	Remedy string
-	// InTransaction makes r a record within a transaction, and Marker is the end of one; nil where the log has none of them.
+	// InTransaction marks r as part of a producer's transaction, and Marker returns the record that
+	// ends one. Both are nil if the log has no transactional records.
 	InTransaction func(r R, producer rsm.Producer) R
 	Marker        func(producer rsm.Producer, commit bool) R
-	// Effect does an effect of the machine of a partition that is led at epoch; nil where there are none. It does not block.
+	// Effect carries out an effect from the machine of a partition that is led at epoch. It must
+	// not block. It may be nil if the machine emits no effects.
 	Effect func(partition int32, epoch moldau.LeaderEpoch, effect any)
-	// Prepare, if set, is called after the log of p was read, and may block until stopping is closed.
-	// The command that it returns, if any, runs before any other. It cannot be rejected.
+	// Prepare, if set, is called after the log of p was read, and may block until stopping is
+	// closed. The command that it returns, if any, runs before any other. It cannot be rejected.
 	Prepare func(p *partition.Partition, stopping <-chan struct{}) func(m M, now time.Time) rsm.Output[R]
-	// ResetTimeouts tells a machine that nobody could reach it for a while, so that it gives up none for being silent; nil where it would not.
+	// ResetTimeouts, if not nil, is called when a stall ends. Clients could not reach the machine
+	// during the stall, so it must not expire them for their silence.
 	ResetTimeouts func(m M, now time.Time)
-	// Codec is how batches are compressed.
+	// Codec is the compression codec for appended batches.
 	Codec record.Codec
 }
 
-// Options are the parts of a Coordinator.
+// Options configures a Coordinator.
 type Options struct {
 	Env    env.Env
 	Logger *slog.Logger
-	Loops  int // goroutines that the machines are spread over, at least 1
+	Loops  int // number of event loops; at least 1 is started
 }
 
-// Coordinator runs the machines of the partitions that this broker leads. All methods are safe for concurrent use.
+// Coordinator runs the machines of the partitions that this broker leads. All methods are safe for
+// concurrent use.
 type Coordinator[M rsm.Machine[R], R rsm.Record] struct {
 	kind       Kind[M, R]
 	opt        Options
 	loops      []*loop[M, R]
 	goroutines sync.WaitGroup // loops and loads
 	stop       sync.Once
-	// stopping is closed when loads are to be given up.
+	// stopping is closed by Stop to cancel loads that have not started reading.
 	stopping chan struct{}
-	// loadSlots bounds how many logs are read at a time.
+	// loadSlots is a semaphore that limits concurrent loads.
 	loadSlots chan struct{}
-	// unreadable is how many records loads could not read since the start.
+	// unreadable counts the records that loads have failed to decode since startup.
 	unreadable atomic.Int64
 }
 
-// concurrentLoadsMax is how many logs a coordinator reads at a time.
+// concurrentLoadsMax is the number of logs that a coordinator reads at a time.
 const concurrentLoadsMax = 2
 
-// New starts a coordinator without partitions. Its owner ends it with Stop.
+// New starts a coordinator that leads no partitions. The caller must call Stop.
 func New[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], opt Options) *Coordinator[M, R] {
 	c := &Coordinator[M, R]{kind: kind, opt: opt, loadSlots: make(chan struct{}, concurrentLoadsMax), stopping: make(chan struct{})}
 	for range max(opt.Loops, 1) {
@@ -100,7 +140,8 @@ func New[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], opt Options) *Coordina
 	return c
 }
 
-// Stop ends the loops. Who still waits is told ErrNotCoordinator. A second call does nothing.
+// Stop fails all waiting commands with ErrNotCoordinator and waits for the loops and loads to exit.
+// It is idempotent.
 func (c *Coordinator[M, R]) Stop() {
 	c.stop.Do(func() { close(c.stopping) })
 	for _, l := range c.loops {
@@ -113,36 +154,39 @@ func (c *Coordinator[M, R]) loopOf(partition int32) *loop[M, R] {
 	return c.loops[int(uint32(partition))%len(c.loops)]
 }
 
-// Lead makes this broker the coordinator of a partition that it leads, or that it leads at a new epoch: the machine is
-// loaded in the background.
+// Lead makes this broker the coordinator for p and loads the state machine in the background. The
+// caller calls it on becoming leader and whenever the leader epoch changes.
 func (c *Coordinator[M, R]) Lead(p *partition.Partition) {
 	c.loopOf(p.Name.Partition).inbox.putInternal(func(l *loop[M, R]) { l.startLoad(p) })
 }
 
-// Resign ends the coordination of a partition. Who waits is told ErrNotCoordinator.
+// Resign unloads a partition and fails its waiting commands with ErrNotCoordinator.
 func (c *Coordinator[M, R]) Resign(partition int32) {
 	c.loopOf(partition).inbox.putInternal(func(l *loop[M, R]) { l.resign(partition) })
 }
 
-// Command is something that a machine is to decide.
+// Command is an operation on the state machine of one partition.
 type Command[M rsm.Machine[R], R rsm.Record] struct {
-	// Execute runs in a round of the machine's loop. A ticket that is in none of the replies that ever come is answered when the
-	// machine goes.
+	// Execute runs on the machine's loop. The machine may reply to the ticket in this output or a
+	// later one. A ticket that never gets a reply fails when the machine is unloaded.
 	Execute func(m M, now time.Time, to rsm.Ticket) rsm.Output[R]
-	// Done is called once, on whatever goroutine, with the response or why there is none. It does not block.
+	// Done is called once, on any goroutine, with the response or an error. It must not block.
 	Done func(response any, err error)
-	// TxnProducer is whose transaction the records belong to, and Guard the leave to begin it there; nil: they belong to none. What the
-	// partition does not take ends in a *Refusal.
+	// TxnProducer, if not nil, is the producer whose transaction contains the records. Guard is the
+	// verification guard that allows the transaction to start in this partition (KIP-890). If the
+	// partition rejects the records, Done receives an *AppendError.
 	TxnProducer *rsm.Producer
 	Guard       partition.VerificationGuard
-	// Own: the command is not a client's, and there is always room for it.
+	// Internal marks a command from the broker itself, which is exempt from the limits that cause
+	// ErrBusy.
 	Internal bool
-	// Inline: where the loop is idle, Do itself decides and appends, and wakes no other goroutine (ADR 0022). It is for a caller that holds no
-	// lock, and would do nothing but wait.
+	// Inline: where the loop is idle, Do itself decides and appends, and wakes no other goroutine
+	// (ADR 0022). It is for a caller that holds no lock, and would do nothing but wait.
 	Inline bool
 }
 
-// AppendError is why a partition did not take records. Of a transaction's, and of a marker, it touched no machine.
+// AppendError reports why records were rejected. A rejected transactional batch or marker is not
+// replayed.
 type AppendError struct {
 	Code moldau.Code
 	Err  error
@@ -152,8 +196,8 @@ func (r *AppendError) Error() string { return fmt.Sprintf("%v: %v", r.Code, r.Er
 
 func (r *AppendError) Unwrap() error { return r.Err }
 
-// Do hands a command to the machine of a partition. Once cancel was called, Done is not called any more; the command may
-// take effect all the same.
+// Do submits a command to the machine of a partition. Calling cancel suppresses a Done call that
+// has not started; the command may still take effect.
 func (c *Coordinator[M, R]) Do(partition int32, cmd Command[M, R]) (cancel func()) {
 	l, w := c.loopOf(partition), &waiter{done: cmd.Done}
 	if cmd.Inline && l.runHere(partition, w, &cmd) {
@@ -172,7 +216,7 @@ func (c *Coordinator[M, R]) Do(partition int32, cmd Command[M, R]) (cancel func(
 	return w.cancel
 }
 
-// Marker ends a transaction in the log of a machine (L-27).
+// Marker describes a transaction marker to write to a coordinator's log (L-27).
 type Marker struct {
 	Producer         rsm.Producer
 	Commit           bool
@@ -181,14 +225,15 @@ type Marker struct {
 	SilentSince      time.Time // see partition.AppendOptions
 }
 
-// AppendOptions is what a partition is to know of the marker.
+// AppendOptions returns the options with which the marker is appended to a partition.
 func (m Marker) AppendOptions() partition.AppendOptions {
 	// If a crash removed an abort marker that keeps the epoch, the marker of the producer's next
 	// commit could make the aborted records visible.
 	return partition.AppendOptions{FromCoordinator: true, EpochBumped: m.Bumped, Sync: !m.Commit && !m.Bumped, IdleSince: m.SilentSince}
 }
 
-// WriteMarker writes a marker to a partition. done is called once, as the Done of a command, with nil once it is committed.
+// WriteMarker appends a transaction marker to a partition and replays it. done is called once, on
+// any goroutine, with nil after the marker is committed or with an error. It must not block.
 func (c *Coordinator[M, R]) WriteMarker(partition int32, m Marker, done func(error)) {
 	w := &waiter{done: func(_ any, err error) { done(err) }}
 	if !c.loopOf(partition).inbox.putInternal(func(l *loop[M, R]) { l.writeMarker(partition, w, m) }) {

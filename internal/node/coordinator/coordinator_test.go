@@ -19,7 +19,7 @@ import (
 func TestCommandsGetResponses(t *testing.T) {
 	h := newHarness(t)
 	if o := h.do(get("a")); !errors.Is(o.err, coordinator.ErrNotCoordinator) {
-		t.Errorf("nothing is led, and the outcome is %v", o)
+		t.Errorf("command for a partition that is not led: got %v", o)
 	}
 	h.lead(false)
 	h.expect(set("a", "1"), "set")
@@ -27,11 +27,11 @@ func TestCommandsGetResponses(t *testing.T) {
 	waiting, _ := h.start(wait)
 	h.expect(set("b", "2"), "set")
 	if o := <-waiting; o.response != "2" {
-		t.Errorf("who waited was told %v", o)
+		t.Errorf("waiting command: got %v", o)
 	}
 }
 
-// TestLoad finds the machine as it was (O4), and goes on behind it.
+// TestLoad checks that a load recovers the machine's state (O4) and that appends continue after it.
 func TestLoad(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
@@ -48,7 +48,7 @@ func TestLoad(t *testing.T) {
 	h.expect(get("k7"), "new")
 }
 
-// TestCompressed: batches are compressed where that is asked for, and a load reads them.
+// TestCompressed checks that batches use the configured codec and can be loaded.
 func TestCompressed(t *testing.T) {
 	h := newHarnessWith(t, record.Zstd)
 	h.lead(false)
@@ -63,7 +63,8 @@ func TestCompressed(t *testing.T) {
 	h.expect(get("a"), long)
 }
 
-// TestCommandsWaitForALoad, for a while, and are then run in their order; else clients that come a little too early would have to come again.
+// TestCommandsWaitForALoad checks that commands that arrive during a load are deferred and then run
+// in order, so that clients need not retry.
 func TestCommandsWaitForALoad(t *testing.T) {
 	h := newHarness(t)
 	h.loadGate = make(chan struct{})
@@ -72,19 +73,20 @@ func TestCommandsWaitForALoad(t *testing.T) {
 	read, _ := h.start(get("a"))
 	_, cancel := h.start(set("a", "by nobody"))
 	cancel()
-	for h.Stats().AwaitingLoad != 3 { // until the loop has put them off
+	for h.Stats().AwaitingLoad != 3 { // until the loop has deferred them
 	}
 	close(h.loadGate)
 	if o := <-written; o.err != nil {
-		t.Errorf("a command that came too early: %v", o.err)
+		t.Errorf("first deferred command: %v", o.err)
 	}
 	if o := <-read; o.response != "1" {
-		t.Errorf("the one behind it: %v", o)
+		t.Errorf("second deferred command: %v", o)
 	}
 	h.expect(get("a"), "1")
 }
 
-// TestLongLoad: who waits for too long is told to come again.
+// TestLongLoad checks that a deferred command fails if the load takes too long or the partition is
+// resigned.
 func TestLongLoad(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for a second")
@@ -95,16 +97,16 @@ func TestLongLoad(t *testing.T) {
 	h.lead(false)
 	result, _ := h.start(get("a"))
 	if o := <-result; !errors.Is(o.err, coordinator.ErrLoading) {
-		t.Errorf("told %v", o)
+		t.Errorf("got %v", o)
 	}
 	left, _ := h.start(get("a"))
 	h.Resign(index)
 	if o := <-left; !errors.Is(o.err, coordinator.ErrNotCoordinator) {
-		t.Errorf("told %v once it is not led any more", o)
+		t.Errorf("got %v after resigning", o)
 	}
 }
 
-// TestRecordsShareABatch: what waits in the inbox is one append.
+// TestRecordsShareABatch checks that the commands of one round are written in one append.
 func TestRecordsShareABatch(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
@@ -142,8 +144,8 @@ func TestRecordsShareABatch(t *testing.T) {
 	}
 }
 
-// TestRepliesWaitForTheCommit: nobody hears of a record that a power loss could take back, and neither does a reader of what
-// it says (W-5, X-57).
+// TestRepliesWaitForTheCommit checks that neither the writer nor a reader observes a record that a
+// power loss could still remove (W-5, X-57).
 func TestRepliesWaitForTheCommit(t *testing.T) {
 	h := newHarness(t)
 	h.lead(true)
@@ -158,7 +160,7 @@ func TestRepliesWaitForTheCommit(t *testing.T) {
 	}
 	select {
 	case o := <-written:
-		t.Errorf("told before the sync: %v", o)
+		t.Errorf("write acknowledged before the sync: %v", o)
 	case o := <-read:
 		t.Errorf("read before the sync: %v", o)
 	default:
@@ -174,7 +176,8 @@ func TestRepliesWaitForTheCommit(t *testing.T) {
 	}
 }
 
-// TestFailedAppend: the machine is dropped with what it thought to have decided, and nobody is told of it (SeaweedFS MQ).
+// TestFailedAppend checks that a failed append discards the machine, and that no client observes
+// the unwritten state (SeaweedFS MQ).
 func TestFailedAppend(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
@@ -185,7 +188,7 @@ func TestFailedAppend(t *testing.T) {
 		t.Errorf("the outcome of a command that could not be written is %v", o)
 	}
 	if o := <-waiting; !errors.Is(o.err, coordinator.ErrAppendFailed) {
-		t.Errorf("who waited for the lost machine was told %v", o)
+		t.Errorf("command waiting on the discarded machine: got %v", o)
 	}
 	if o := h.do(get("a")); !errors.Is(o.err, coordinator.ErrNotLoaded) {
 		t.Errorf("after a load from a partition that is offline: %v", o)
@@ -216,7 +219,8 @@ func TestUncommittedRepliesAreBounded(t *testing.T) {
 	})
 }
 
-// TestCommandNotExecutedWhenLogRejectsAppends: where the partition takes nothing, the machine is not asked.
+// TestCommandNotExecutedWhenLogRejectsAppends checks that the machine is not called while its
+// partition accepts no records.
 func TestCommandNotExecutedWhenLogRejectsAppends(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
@@ -228,23 +232,23 @@ func TestCommandNotExecutedWhenLogRejectsAppends(t *testing.T) {
 		return rsm.Output[pair]{}
 	})
 	if asked || !errors.Is(o.err, coordinator.ErrAppendFailed) {
-		t.Errorf("asked %v, told %v", asked, o)
+		t.Errorf("executed %v, outcome %v", asked, o)
 	}
 }
 
-// TestTooLarge: what does not fit into a batch is refused, and what does not fit into one together becomes several; no machine is
-// lost over it.
+// TestTooLarge checks that an output larger than a batch is rejected, that outputs that do not fit
+// together use several batches, and that neither causes a reload.
 func TestTooLarge(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
 	h.expect(get("a"), "")
 	told, _ := h.start(wait)
 	if o := h.do(set("a", strings.Repeat("x", 2<<20))); o.err == nil {
-		t.Error("a record larger than a batch was taken")
+		t.Error("a record larger than a batch was accepted")
 	} else {
 		wantAppendError(t, o.err, moldau.MessageTooLarge)
 	}
-	wantAppendError(t, (<-told).err, moldau.MessageTooLarge) // and who was to hear of it
+	wantAppendError(t, (<-told).err, moldau.MessageTooLarge) // the other recipient of the output fails too
 	hold := make(chan struct{})
 	blocked, _ := h.start(func(r *register, now time.Time, to rsm.Ticket) rsm.Output[pair] {
 		<-hold
@@ -262,13 +266,14 @@ func TestTooLarge(t *testing.T) {
 			t.Errorf("record %d: %v", i, o.err)
 		}
 	}
-	h.expect(get("k0"), strings.Repeat("x", 200<<10)) // of the machine that was there before, else it is loading
+	h.expect(get("k0"), strings.Repeat("x", 200<<10)) // served by the same machine, without a reload
 	if o, _ := h.start(get("k1")); (<-o).err != nil {
 		t.Error("the machine was loaded again")
 	}
 }
 
-// TestNonAtomicOutput: what need not be written together may be more than a batch holds, and is answered with the last of it.
+// TestNonAtomicOutput checks that a non-atomic output may span several batches, and is acknowledged
+// with the last.
 func TestNonAtomicOutput(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
@@ -294,7 +299,8 @@ func TestNonAtomicOutput(t *testing.T) {
 	}
 }
 
-// TestUnreadableRecords: what cannot be read costs what it said, and nothing else in the partition.
+// TestUnreadableRecords checks that a load skips undecodable records and keeps the rest of the
+// partition.
 func TestUnreadableRecords(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
@@ -334,37 +340,38 @@ func TestResignAndStop(t *testing.T) {
 	waiting, _ := h.start(wait)
 	h.Resign(index)
 	if o := <-waiting; !errors.Is(o.err, coordinator.ErrNotCoordinator) {
-		t.Errorf("who waited was told %v", o)
+		t.Errorf("waiting command after Resign: got %v", o)
 	}
 	h.Lead(h.p)
 	h.expect(get("a"), "")
 	waiting, _ = h.start(wait)
 	h.Stop()
 	if o := <-waiting; !errors.Is(o.err, coordinator.ErrNotCoordinator) {
-		t.Errorf("who waited at the end was told %v", o)
+		t.Errorf("waiting command after Stop: got %v", o)
 	}
 	if o := h.do(get("a")); !errors.Is(o.err, coordinator.ErrNotCoordinator) {
-		t.Errorf("told %v after the end", o)
+		t.Errorf("new command after Stop: got %v", o)
 	}
 }
 
-// TestCancel forgets who waits; the machine may answer the ticket all the same.
+// TestCancel checks that Done is not called for a canceled command, even if the machine replies to
+// its ticket.
 func TestCancel(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
 	h.expect(get("a"), "")
 	waiting, cancel := h.start(wait)
-	h.expect(get("a"), "") // so that the machine has the ticket
+	h.expect(get("a"), "") // ensures that the machine has received the ticket
 	cancel()
 	h.expect(set("a", "1"), "set")
 	select {
 	case o := <-waiting:
-		t.Errorf("told %v", o)
+		t.Errorf("canceled command completed with %v", o)
 	default:
 	}
 }
 
-// TestManyClients reads its own writes from many goroutines, beside reloads.
+// TestManyClients checks that concurrent clients read their own writes during reloads.
 func TestManyClients(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
@@ -384,7 +391,7 @@ func TestManyClients(t *testing.T) {
 					t.Error(o.err)
 					return
 				default:
-					last = "" // written or not
+					last = "" // the outcome of the write is unknown
 				}
 				if o := h.do(get(name)); o.err == nil && last != "" && o.response != last {
 					t.Errorf("%s wrote %s and reads %v", name, last, o.response)
@@ -404,7 +411,8 @@ func TestManyClients(t *testing.T) {
 	}
 }
 
-// TestKAFKA9065LoadWithTrailingGap: the log's end is higher than its last record, as after a compaction or where all was deleted.
+// TestKAFKA9065LoadWithTrailingGap loads a log whose end offset is beyond its last record, as after
+// compaction or deletion of all records.
 func TestKAFKA9065LoadWithTrailingGap(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
@@ -420,7 +428,8 @@ func TestKAFKA9065LoadWithTrailingGap(t *testing.T) {
 	h.expect(get("a"), "2")
 }
 
-// TestKAFKA19862LoadDuringACompaction: a pass over the log begins and ends when the load has read the first of many segments.
+// TestKAFKA19862LoadDuringACompaction runs a complete compaction after the load has read the first
+// of many segments.
 func TestKAFKA19862LoadDuringACompaction(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
@@ -440,7 +449,7 @@ func TestKAFKA19862LoadDuringACompaction(t *testing.T) {
 		done, err := h.p.Compact(commitlog.CompactionOptions{Limit: h.p.Log().RecoveryPoint(), Now: time.Now(), MapBytes: 1 << 20, MapLoad: 0.9},
 			func(int64) error { return nil })
 		if err != nil || done.RecordsDropped == 0 {
-			t.Errorf("the pass: %+v, %v", done, err)
+			t.Errorf("compaction: %+v, %v", done, err)
 		}
 	})
 	h.leaderEpoch++
@@ -451,8 +460,9 @@ func TestKAFKA19862LoadDuringACompaction(t *testing.T) {
 	}
 }
 
-// TestTickOutputIgnoresMaxMessageBytes: what a machine does by itself is written though it is larger than a client's batch may be, as where max.message.bytes
-// was lowered. Nobody could be refused, and the machine would want it again and again.
+// TestTickOutputIgnoresMaxMessageBytes checks that the records of a Tick are written even if they
+// exceed max.message.bytes, for example after it was lowered. There is no client to reject, and the
+// machine would produce them again forever.
 func TestTickOutputIgnoresMaxMessageBytes(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)

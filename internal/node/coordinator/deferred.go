@@ -6,22 +6,24 @@ import (
 	"time"
 )
 
-// deferredCommand is a command that came while its machine was loading.
+// deferredCommand is a command that arrived while its partition was loading.
 type deferredCommand struct {
 	partition int32
-	deadline  time.Time // then it is told ErrLoading
+	deadline  time.Time // when it fails with ErrLoading
 	*waiter
-	retry func() // gives it to the loop once more
+	retry func() // executes the command again
 }
 
 const (
-	// deferTimeout is how long a command waits for its machine. Most are loaded in some milliseconds, and clients that are told to come again
-	// do so late, or tell their users of an error (kafkajs). It is short, since a connection waits with it.
+	// deferTimeout is how long a command waits for a load. Most loads take milliseconds, whereas a
+	// client that gets a loading error backs off for much longer or reports it to the application
+	// (kafkajs). The timeout is short because the command blocks its connection.
 	deferTimeout = time.Second
-	deferredMax  = 10_000 // of them in a loop
+	deferredMax  = 10_000 // per loop
 )
 
-// deferOrFail has a command wait where its machine is loading, and else tells why it cannot be.
+// deferOrFail defers a command if cause is ErrLoading and there is room. Otherwise it fails the
+// command with cause.
 func (l *loop[M, R]) deferOrFail(partition int32, w *waiter, cause error, retry func()) {
 	if !errors.Is(cause, ErrLoading) || len(l.deferred) >= deferredMax {
 		w.complete(nil, cause)
@@ -31,7 +33,8 @@ func (l *loop[M, R]) deferOrFail(partition int32, w *waiter, cause error, retry 
 	l.alarm.fireBy(l.deferred[0].deadline)
 }
 
-// retryDeferred gives the machine of a partition what has waited for it, or where there is none tells that.
+// retryDeferred executes a partition's deferred commands. They fail if the load failed or the
+// partition was resigned.
 func (l *loop[M, R]) retryDeferred(partition int32) {
 	var commands []deferredCommand
 	l.deferred = slices.DeleteFunc(l.deferred, func(e deferredCommand) bool {
@@ -41,13 +44,13 @@ func (l *loop[M, R]) retryDeferred(partition int32) {
 		return e.partition == partition
 	})
 	for _, e := range commands {
-		if !e.completed.Load() { // who gave it is still there
+		if !e.completed.Load() { // skip canceled commands
 			e.retry()
 		}
 	}
 }
 
-// expireDeferred tells those who have waited for too long.
+// expireDeferred fails the deferred commands whose deadline has passed.
 func (l *loop[M, R]) expireDeferred(now time.Time) {
 	for len(l.deferred) > 0 && !now.Before(l.deferred[0].deadline) {
 		l.deferred[0].complete(nil, ErrLoading)

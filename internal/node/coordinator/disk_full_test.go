@@ -14,8 +14,9 @@ import (
 	"github.com/moldau/moldau/internal/node/coordinator"
 )
 
-// TestFullDisk: what a machine has decided waits until the disk has room for it, and is done then, once. Meanwhile nobody is told that it is, the
-// machine is not loaded anew, which would lose what no record says, and the log is not written to in a busy loop.
+// TestFullDisk checks that a stalled batch is appended exactly once when space becomes available.
+// During the stall no command is acknowledged, the machine is not reloaded (which would lose its
+// unpersisted state), and the append is not retried in a busy loop.
 func TestFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -30,30 +31,30 @@ func TestFullDisk(t *testing.T) {
 			asked++
 			out := set("a", "2")(r, now, to)
 			out.Effects = []any{"done"}
-			r.alarm = now // overdue as long as there is no room
+			r.alarm = now // stays overdue while the disk is full
 			return out
 		}
 		for range 3 {
 			if o := h.do(write); !errors.Is(o.err, coordinator.ErrAppendFailed) {
-				t.Errorf("the outcome of a command that finds no room is %v", o)
+				t.Errorf("command on a full disk: got %v", o)
 			}
 		}
 		if o := <-waiting; !errors.Is(o.err, coordinator.ErrAppendFailed) {
-			t.Errorf("who waited was told %v", o)
+			t.Errorf("waiting command: got %v", o)
 		}
 		time.Sleep(time.Minute)
-		synctest.Wait() // an append is due at this very moment
+		synctest.Wait() // a retry is due at this instant
 		if n := h.failures(); asked != 1 || n < 50 || n > 100 || h.Stats().Rejected != n {
-			t.Errorf("in a minute the machine was asked %d times, and %d appends were tried, of which %d are told", asked, n, h.Stats().Rejected)
+			t.Errorf("in one minute: %d machine calls, %d append attempts, %d of them counted in Stats", asked, n, h.Stats().Rejected)
 		}
 		if len(h.effects) > 0 {
-			t.Errorf("%s, and there is no record of it", <-h.effects)
+			t.Errorf("effect %s ran before its record was written", <-h.effects)
 		}
 		h.failWith("", nil)
 		time.Sleep(2 * time.Second)
 		h.Each(func(_ int32, m *register) {
 			if m != machine {
-				t.Error("the machine was loaded anew")
+				t.Error("the machine was reloaded")
 			}
 		})
 		if e := <-h.effects; e != "5 1 done" || len(h.effects) > 0 {
@@ -69,7 +70,8 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// TestFullDiskInATransaction: a batch that stands alone, and the marker, are refused before the machine sees them.
+// TestFullDiskInATransaction checks that a transactional batch and a marker are rejected without
+// being replayed.
 func TestFullDiskInATransaction(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
@@ -92,7 +94,8 @@ func TestFullDiskInATransaction(t *testing.T) {
 	h.expect(get("ended"), "{7 1} true")
 }
 
-// TestFullDiskStopsSplitOutput: of records that go into several batches, those behind the one that finds no room are not taken.
+// TestFullDiskStopsSplitOutput checks that when one batch of a non-atomic output stalls, the later
+// records are not accepted.
 func TestFullDiskStopsSplitOutput(t *testing.T) {
 	whenIdle(t, false, func(t *testing.T, h *harness) {
 		h.failWith("write", syscall.ENOSPC)

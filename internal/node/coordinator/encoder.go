@@ -8,18 +8,20 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// recordOverhead is what a record without headers takes at most beside key and value.
+// recordOverhead is the maximum size in bytes of a record without headers, excluding its key and
+// value.
 const recordOverhead = 40
 
-// encoder makes the records and batches of a log from the records of a machine, in memory that it uses again.
+// encoder converts a machine's records to log records and batches, reusing its buffers.
 type encoder[R rsm.Record] struct {
 	records []record.Record
-	bytes   []byte // their keys and values
+	bytes   []byte // backs the keys and values of records
 	batch   record.Batch
 }
 
-// encode returns the records of a step, which are borrowed until the next call, and how many bytes they take in a batch at most.
-// It stops once that is more than room: each key has the name of its group, so a small request can be gigabytes of them.
+// encode returns the encoded records, which are valid until the next call, and an upper bound of
+// their size in a batch. It stops early once the size exceeds room, because every key repeats the
+// group ID and a small request can expand to gigabytes.
 func (e *encoder[R]) encode(input []R, now time.Time, room int) (records []record.Record, size int) {
 	records, bytes := e.records[:0], e.bytes[:0]
 	for _, r := range input {
@@ -38,12 +40,12 @@ func (e *encoder[R]) encode(input []R, now time.Time, room int) (records []recor
 	}
 	e.records, e.bytes = records, bytes
 	if size > batchFlushBytes {
-		*e = encoder[R]{} // so large a step is rare
+		*e = encoder[R]{} // do not retain unusually large buffers
 	}
 	return records, size
 }
 
-// build returns the batch that b has gathered, which is borrowed until the next call.
+// build returns the batch accumulated in b, which is valid until the next call.
 func (e *encoder[R]) build(b *record.Builder, codecs *record.Codecs) (record.Batch, error) {
 	batch, err := b.BuildIn(e.batch, codecs)
 	if len(batch) <= batchFlushBytes {

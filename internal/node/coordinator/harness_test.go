@@ -24,8 +24,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// register is a machine that remembers a value by name, and tells it. One that is told to wait keeps the ticket until the
-// next value comes.
+// register is a key/value state machine for tests. The wait command leaves its ticket unanswered
+// until the next set or Tick.
 type register struct {
 	values     map[string]string
 	lastOffset moldau.Offset
@@ -52,7 +52,7 @@ func (r *register) Tick(time.Time) rsm.Output[pair] {
 	return rsm.Output[pair]{After: r.lastOffset, Records: []pair{{"alarm", "rang"}}, Replies: r.wakeWaiters("rang")}
 }
 
-// wakeWaiters answers those who wait.
+// wakeWaiters returns a reply for every waiting ticket and clears the list.
 func (r *register) wakeWaiters(response string) (replies []rsm.Reply) {
 	for _, to := range r.waiting {
 		replies = append(replies, rsm.Reply{To: to, Response: response})
@@ -90,7 +90,7 @@ func setAlarm(after time.Duration) func(*register, time.Time, rsm.Ticket) rsm.Ou
 
 var errDisk = errors.New("the disk has failed")
 
-// harness is a coordinator of registers over one partition in memory.
+// harness runs a coordinator of registers over one in-memory partition.
 type harness struct {
 	*coordinator.Coordinator[*register, pair]
 	t           *testing.T
@@ -99,18 +99,18 @@ type harness struct {
 	p           *partition.Partition
 	leaderEpoch int
 	effects     chan string
-	loadGate    chan struct{} // where it is not nil, a load waits until it is closed
-	onDecode    func()        // where it is not nil, a load calls it for each record
+	loadGate    chan struct{} // if not nil, loads block until it is closed
+	onDecode    func()        // if not nil, called for each loaded record
 
 	mu      sync.Mutex
-	failOp  string // kind of calls that fail
-	failure error  // with which they do
-	failed  int    // how many have
+	failOp  string // kind of file system operation that fails
+	failure error  // the error that it returns
+	failed  int    // number of failed operations
 }
 
 func newHarness(t *testing.T) *harness { return newHarnessWith(t, record.Uncompressed) }
 
-// newHarnessWith has a codec for its batches.
+// newHarnessWith is like newHarness with a compression codec.
 func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 	h := &harness{t: t, fs: memfs.New(), effects: make(chan string, 10), flusher: partition.NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil)}
 	h.fs.Hook = func(op memfs.Op) error {
@@ -164,7 +164,7 @@ func (h *harness) failWith(kind string, err error) {
 	h.failOp, h.failure, h.failed = kind, err, 0
 }
 
-// failures is how many calls have failed since failWith.
+// failures returns the number of operations that have failed since failWith.
 func (h *harness) failures() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -173,17 +173,18 @@ func (h *harness) failures() int {
 
 const index = 5
 
-// corruptLength has the record with a value, which is the last of its batch, claim to be longer than it is.
+// corruptLength corrupts the record with the given value, which must be last in its batch, so that
+// its value length is too large.
 func (h *harness) corruptLength(value string) { h.overwrite(value, -1, 127) }
 
-// overwrite changes a byte of the log, by its distance to the beginning of a value.
+// overwrite replaces the byte of the log at offset at, relative to the start of value.
 func (h *harness) overwrite(value string, at int, with byte) {
 	h.t.Helper()
 	f, err := h.fs.Open("/data/__registers-5/00000000000000000000.log")
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	defer func() { _ = f.Close() }() // it is in memory
+	defer func() { _ = f.Close() }() // closing an in-memory file cannot fail
 	size, err := f.Size()
 	if err != nil {
 		h.t.Fatal(err)
@@ -197,7 +198,8 @@ func (h *harness) overwrite(value string, at int, with byte) {
 	}
 }
 
-// lead opens the log and begins to coordinate; durable makes commits wait for a sync, which is flush's.
+// lead opens the log and starts coordinating it. If durable is true, records are committed only
+// when the test flushes the partition.
 func (h *harness) lead(durable bool) {
 	h.t.Helper()
 	h.leaderEpoch++
@@ -217,11 +219,11 @@ func (h *harness) lead(durable bool) {
 	if err := h.p.FinishLoading(log, log.End()); err != nil {
 		h.t.Fatal(err)
 	}
-	h.t.Cleanup(func() { _ = log.Close() }) // of one that was closed or has failed
+	h.t.Cleanup(func() { _ = log.Close() }) // it may already be closed or have failed
 	h.Lead(h.p)
 }
 
-// becomeLeader leads the partition at the next epoch.
+// becomeLeader makes the partition the leader at h.leaderEpoch.
 func (h *harness) becomeLeader() {
 	h.t.Helper()
 	err := h.p.BecomeLeader(partition.Leadership{Self: 1, Epoch: moldau.LeaderEpoch(h.leaderEpoch), Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}})
@@ -230,13 +232,13 @@ func (h *harness) becomeLeader() {
 	}
 }
 
-// outcome is what a command came to.
+// outcome is the result of a command.
 type outcome struct {
 	response any
 	err      error
 }
 
-// start gives a command.
+// start submits a command without waiting for it.
 func (h *harness) start(execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) (result <-chan outcome, cancel func()) {
 	done := make(chan outcome, 1)
 	cancel = h.Do(index, coordinator.Command[*register, pair]{Execute: execute, Done: func(response any, err error) {
@@ -245,7 +247,7 @@ func (h *harness) start(execute func(*register, time.Time, rsm.Ticket) rsm.Outpu
 	return done, cancel
 }
 
-// do gives a command and waits for its outcome, again and again while the machine is loading.
+// do runs a command and returns its outcome, retrying while the machine is loading.
 func (h *harness) do(execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) outcome {
 	for {
 		result, _ := h.start(execute)

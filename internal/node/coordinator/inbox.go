@@ -7,17 +7,18 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// inboxMax is how many commands may wait for one loop.
+// inboxMax is the queue length at which a loop rejects client commands.
 const inboxMax = 10_000
 
-// inbox is what a loop has not yet looked at. It sees to it that there is one round at a time: each begins with take or enter, and ends with leave.
+// inbox is the job queue of a loop. It allows one round at a time: beginRound starts a round and
+// endRound ends it.
 type inbox[M rsm.Machine[R], R rsm.Record] struct {
 	wake chan struct{} // one slot
 
 	mu struct {
 		sync.Mutex
 		jobs   []func(*loop[M, R])
-		busy   bool // a round is under way
+		busy   bool // a round is in progress
 		closed bool
 	}
 }
@@ -26,7 +27,8 @@ func newInbox[M rsm.Machine[R], R rsm.Record]() *inbox[M, R] {
 	return &inbox[M, R]{wake: make(chan struct{}, 1)}
 }
 
-// put adds a job of a client.
+// put queues a client's job. It returns ErrBusy if the queue is full and ErrNotCoordinator if it is
+// closed.
 func (in *inbox[M, R]) put(job func(*loop[M, R])) error {
 	in.mu.Lock()
 	defer in.unlockAndWake()
@@ -34,13 +36,13 @@ func (in *inbox[M, R]) put(job func(*loop[M, R])) error {
 	case in.mu.closed:
 		return ErrNotCoordinator
 	case len(in.mu.jobs) >= inboxMax:
-		return fmt.Errorf("%w: %d commands wait", ErrBusy, inboxMax)
+		return fmt.Errorf("%w: %d commands are queued", ErrBusy, inboxMax)
 	}
 	in.mu.jobs = append(in.mu.jobs, job)
 	return nil
 }
 
-// putInternal adds a job of our own, for which there is always room; false after the close.
+// putInternal queues a job regardless of inboxMax. It returns false if the inbox is closed.
 func (in *inbox[M, R]) putInternal(job func(*loop[M, R])) bool {
 	in.mu.Lock()
 	defer in.unlockAndWake()
@@ -50,8 +52,8 @@ func (in *inbox[M, R]) putInternal(job func(*loop[M, R])) bool {
 	return !in.mu.closed
 }
 
-// beginRound waits until the loop's goroutine has something to do, and begins a round with it. It tells whether the inbox was closed.
-// done is what it returned before, whose memory is used again.
+// beginRound blocks until there are jobs or the inbox is closed, and returns all queued jobs.
+// previous is the slice from the last call, whose memory is reused.
 func (in *inbox[M, R]) beginRound(previous []func(*loop[M, R])) (jobs []func(*loop[M, R]), closed bool) {
 	clear(previous)
 	in.mu.Lock()
@@ -65,7 +67,8 @@ func (in *inbox[M, R]) beginRound(previous []func(*loop[M, R])) (jobs []func(*lo
 	return jobs, in.mu.closed
 }
 
-// enter begins a round on another goroutine than the loop's; false where that would have to wait, or would overtake something.
+// enter begins a round on another goroutine than the loop's; false where that would have to wait,
+// or would overtake something.
 func (in *inbox[M, R]) enter() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -76,7 +79,6 @@ func (in *inbox[M, R]) enter() bool {
 	return true
 }
 
-// endRound ends a round.
 func (in *inbox[M, R]) endRound() {
 	in.mu.Lock()
 	defer in.unlockAndWake()
@@ -95,12 +97,12 @@ func (in *inbox[M, R]) queueLength() int {
 	return len(in.mu.jobs)
 }
 
-// hasWorkLocked reports whether the loop's goroutine is to begin a round.
+// hasWorkLocked reports whether the loop's goroutine should begin a round.
 func (in *inbox[M, R]) hasWorkLocked() bool {
 	return !in.mu.busy && (len(in.mu.jobs) > 0 || in.mu.closed)
 }
 
-// unlockAndWake ends a change, and wakes the loop's goroutine if it is due.
+// unlockAndWake releases mu and wakes the loop's goroutine if it has work.
 func (in *inbox[M, R]) unlockAndWake() {
 	hasWork := in.hasWorkLocked()
 	in.mu.Unlock()

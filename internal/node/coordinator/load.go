@@ -11,21 +11,24 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// loader reads a log into a machine.
+// loader replays a log into a new state machine.
 type loader[M rsm.Machine[R], R rsm.Record] struct {
 	kind   Kind[M, R]
 	codecs record.Codecs
 	// first is the command that Kind.Prepare returned.
 	first func(M, time.Time) rsm.Output[R]
-	// Records that it could not read, and why the first of them.
+	// unreadable counts the records and batches that could not be decoded. causes holds the first
+	// causesMax errors.
 	unreadable int
 	causes     []error
 }
 
-// load reads the log of p into a new machine and returns it with the offset at which the log ends.
+// load replays the log of p into a new machine and returns it with the log end offset. slots is a
+// semaphore that limits concurrent loads.
 //
-// places bounds how many are read at a time. Errors: ErrNotCoordinator once stopping is closed; the damage of a log that has some. What was
-// said last may stand behind that: how far a group has read, or that a transaction is committed.
+// load returns ErrNotCoordinator if stopping is closed before it starts reading. It fails if the
+// log is corrupt, because the latest state, such as a committed offset or the outcome of a
+// transaction, may lie after the corruption.
 func (ld *loader[M, R]) load(p *partition.Partition, slots chan struct{}, stopping <-chan struct{}) (m M, end moldau.Offset, err error) {
 	select {
 	case <-p.Loaded():
@@ -33,7 +36,7 @@ func (ld *loader[M, R]) load(p *partition.Partition, slots chan struct{}, stoppi
 		return m, 0, ErrNotCoordinator
 	}
 	select {
-	case <-p.Writable(): // the loop that is going to append does not wait
+	case <-p.Writable(): // wait here so that the loop never blocks on an append
 	case <-stopping:
 		return m, 0, ErrNotCoordinator
 	}
@@ -51,8 +54,9 @@ func (ld *loader[M, R]) load(p *partition.Partition, slots chan struct{}, stoppi
 		return m, 0, err
 	}
 	if p.HighWatermark() < end {
-		// What the machine does first builds upon these records, and nobody would tell the loop that they are committed. Where this fails,
-		// the partition is offline, or its flusher tries again.
+		// The machine's first replies depend on these records, and no waiter would notify the loop
+		// of their commit, so flush them now. If that fails, the partition is offline or its
+		// flusher retries.
 		_ = p.Flush()
 	}
 	return m, end, nil
@@ -71,7 +75,7 @@ func (ld *loader[M, R]) prepare(p *partition.Partition, stopping <-chan struct{}
 	}
 }
 
-// read reads the log into a new machine.
+// read replays log into a new machine and returns it with the log end offset.
 func (ld *loader[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err error) {
 	if corruption := log.Corruption(); corruption != nil {
 		return m, 0, corruption
@@ -85,7 +89,7 @@ func (ld *loader[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err er
 			return m, 0, err
 		}
 		if region.Len == 0 {
-			break // compaction has emptied the end
+			break // compaction removed the remaining batches
 		}
 		buf, err = region.Append(buf[:0])
 		at = region.Next
@@ -100,21 +104,21 @@ func (ld *loader[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err er
 	return m, end, nil
 }
 
-// loadChunkBytes is how much of a log is read at a time.
+// loadChunkBytes is the size of one read during a load.
 const loadChunkBytes = 1 << 20
 
-// causesMax is how many unreadable records of a load are told one by one.
+// causesMax is the number of decoding errors per load that are logged individually.
 const causesMax = 5
 
-// recordUnreadable notes what cannot be read.
 func (ld *loader[M, R]) recordUnreadable(cause error) {
 	if ld.unreadable++; ld.unreadable <= causesMax {
 		ld.causes = append(ld.causes, cause)
 	}
 }
 
-// replay takes in the records of whole batches. What cannot be read costs what it said, and not all that is in the partition: Apache Kafka
-// serves no group of it then, and of transactional ids those that stand before it.
+// replay applies the records of whole batches to m, skipping those that cannot be decoded. Apache
+// Kafka is stricter: after such a record it serves none of the partition's groups, and only the
+// transactional IDs that precede it.
 func (ld *loader[M, R]) replay(m M, batches []byte) error {
 	for len(batches) > 0 {
 		b, rest, err := record.Split(batches)
@@ -122,13 +126,13 @@ func (ld *loader[M, R]) replay(m M, batches []byte) error {
 			return err
 		}
 		batches = rest
-		if !b.CRCValid() { // a start does not look at what was synced before
-			ld.recordUnreadable(fmt.Errorf("batch at offset %d: its checksum is wrong", b.BaseOffset()))
+		if !b.CRCValid() { // log recovery does not check batches that were already synced
+			ld.recordUnreadable(fmt.Errorf("batch at offset %d: checksum mismatch", b.BaseOffset()))
 			continue
 		}
 		producer := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
 		if b.IsControl() {
-			if marker, err := b.Marker(); err == nil && ld.kind.Marker != nil { // other control records end no transaction
+			if marker, err := b.Marker(); err == nil && ld.kind.Marker != nil { // ignore other control records
 				m.Replay(b.LastOffset(), ld.kind.Marker(producer, marker.Commit))
 			}
 			continue

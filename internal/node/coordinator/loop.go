@@ -16,8 +16,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// loop runs several machines in rounds: commands, and then one append for each machine that has decided something. All but the inbox
-// is touched within a round only.
+// loop is an event loop that owns several shards. Each round runs the queued jobs and then appends
+// one batch for each shard that produced records. All fields except inbox are accessed only during
+// a round.
 type loop[M rsm.Machine[R], R rsm.Record] struct {
 	c        *Coordinator[M, R]
 	inbox    *inbox[M, R]
@@ -25,8 +26,8 @@ type loop[M rsm.Machine[R], R rsm.Record] struct {
 	encoder  encoder[R]
 	alarm    wakeupTimer
 	shards   map[int32]*shard[M, R]
-	dirty    []*shard[M, R]    // in this round
-	deferred []deferredCommand // ascending by until
+	dirty    []*shard[M, R]    // shards to flush at the end of this round
+	deferred []deferredCommand // commands that wait for a load, ordered by deadline
 
 	// For rsm.Stats.
 	reloads, rejectedAppends int
@@ -43,7 +44,7 @@ func newLoop[M rsm.Machine[R], R rsm.Record](c *Coordinator[M, R]) *loop[M, R] {
 
 func (l *loop[M, R]) now() time.Time { return l.c.opt.Env.Clock.Now() }
 
-// run does what waits, round after round, until the inbox is closed.
+// run executes rounds until the inbox is closed, and then fails all remaining commands.
 func (l *loop[M, R]) run() {
 	jobs, closed := l.inbox.beginRound(nil)
 	for ; !closed; jobs, closed = l.inbox.beginRound(jobs) {
@@ -59,12 +60,13 @@ func (l *loop[M, R]) run() {
 		e.retry()
 	}
 	for _, job := range jobs {
-		job(l) // there is no shard any more: who asks is told so
+		job(l) // with no shards left, a command fails with ErrNotCoordinator
 	}
 	l.alarm.stop()
 }
 
-// runHere is a round of one command on the goroutine of who gives it; false where the loop has other things to do.
+// runHere is a round of one command on the goroutine of who gives it; false where the loop has
+// other things to do.
 func (l *loop[M, R]) runHere(partition int32, w *waiter, cmd *Command[M, R]) bool {
 	if !l.inbox.enter() {
 		return false
@@ -75,12 +77,13 @@ func (l *loop[M, R]) runHere(partition int32, w *waiter, cmd *Command[M, R]) boo
 	return true
 }
 
-// sortedShards lists the shards by partition.
+// sortedShards returns the shards ordered by partition index.
 func (l *loop[M, R]) sortedShards() []*shard[M, R] {
 	return slices.SortedFunc(maps.Values(l.shards), func(a, b *shard[M, R]) int { return cmp.Compare(a.p.Name.Partition, b.p.Name.Partition) })
 }
 
-// execute runs a command.
+// execute runs cmd on a partition's machine. It defers or fails the command if the shard is not
+// ready.
 func (l *loop[M, R]) execute(partition int32, w *waiter, cmd *Command[M, R]) {
 	s, err := l.readyShard(partition)
 	if err != nil {
@@ -88,7 +91,7 @@ func (l *loop[M, R]) execute(partition int32, w *waiter, cmd *Command[M, R]) {
 		return
 	}
 	if len(s.uncommitted) >= uncommittedMax && !cmd.Internal {
-		w.complete(nil, fmt.Errorf("%w: %d replies wait for the commit of their records", ErrBusy, len(s.uncommitted)))
+		w.complete(nil, fmt.Errorf("%w: %d responses are waiting for their records to commit", ErrBusy, len(s.uncommitted)))
 		return
 	}
 	l.markDirty(s)
@@ -102,7 +105,8 @@ func (l *loop[M, R]) execute(partition int32, w *waiter, cmd *Command[M, R]) {
 	l.appendTxnBatch(s, to, func() (txnBatch[R], error) { return s.buildTxnBatch(*cmd.TxnProducer, cmd.Guard, out, l.now()) })
 }
 
-// readyShard returns the shard of a partition whose machine can decide, or why there is none.
+// readyShard returns the partition's shard if it can execute commands, or an error that says why
+// not.
 func (l *loop[M, R]) readyShard(partition int32) (*shard[M, R], error) {
 	s := l.shards[partition]
 	switch {
@@ -113,13 +117,13 @@ func (l *loop[M, R]) readyShard(partition int32) (*shard[M, R], error) {
 	case !s.active:
 		return nil, ErrLoading
 	case !s.canAppend():
-		// A refusal that touches no machine: what it would decide could not be written down.
+		// Reject the command before it modifies the machine, because its records could not be
+		// written.
 		return nil, ErrAppendFailed
 	}
 	return s, nil
 }
 
-// writeMarker writes a marker.
 func (l *loop[M, R]) writeMarker(partition int32, w *waiter, m Marker) {
 	s, err := l.readyShard(partition)
 	if err != nil {
@@ -131,10 +135,11 @@ func (l *loop[M, R]) writeMarker(partition int32, w *waiter, m Marker) {
 	l.appendTxnBatch(s, to, func() (txnBatch[R], error) { return s.buildMarkerBatch(m, to, l.now()), nil })
 }
 
-// appendTxnBatch appends a batch of its own behind what was gathered, unless the partition refuses it.
+// appendTxnBatch appends the shard's open batch and then the transactional batch that build
+// returns. If the partition rejects the latter, the command fails and its records are not replayed.
 func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], to rsm.Ticket, build func() (txnBatch[R], error)) {
 	if l.flushShard(s); !s.active || !s.retryAt.IsZero() {
-		return // and who waits was told
+		return // the reload or stall has already failed the ticket
 	}
 	o, err := build()
 	if err != nil {
@@ -142,7 +147,7 @@ func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], to rsm.Ticket, build func() 
 		return
 	}
 	if limit := s.batchBytesMax(); len(o.batch) > limit {
-		l.failOutput(to, o.output.replies, &AppendError{moldau.MessageTooLarge, fmt.Errorf("a batch of %d bytes, and max.message.bytes is %d", len(o.batch), limit)})
+		l.failOutput(to, o.output.replies, &AppendError{moldau.MessageTooLarge, fmt.Errorf("batch of %d bytes exceeds max.message.bytes (%d)", len(o.batch), limit)})
 		return
 	}
 	if code, err := s.p.CheckAppend(o.opts, o.batch); code != moldau.None {
@@ -160,28 +165,30 @@ func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], to rsm.Ticket, build func() 
 	}
 }
 
-// applyOutput replays what a machine has decided and gathers it for the next append. to is who asked for it, if anybody did.
+// applyOutput replays a machine's output and adds it to the open batch. to is the command's ticket,
+// or rsm.NoTicket for a Tick. A command's output that exceeds max.message.bytes is split if it is
+// non-atomic, and rejected otherwise.
 func (l *loop[M, R]) applyOutput(s *shard[M, R], to rsm.Ticket, out rsm.Output[R]) {
-	limit, room := s.batchBytesMax(), math.MaxInt // what a machine does by itself cannot be refused
+	limit, room := s.batchBytesMax(), math.MaxInt // the output of a Tick cannot be rejected
 	if to != rsm.NoTicket {
 		room = limit - record.HeaderLen
 	}
 	encoded, size := l.encoder.encode(out.Records, l.now(), room)
 	if half := len(out.Records) / 2; size > room && out.NonAtomic && half > 0 {
 		l.applyOutput(s, to, rsm.Output[R]{Records: out.Records[:half], NonAtomic: true, Sync: out.Sync, After: out.After})
-		if s.active && s.retryAt.IsZero() { // else who waits was told
+		if s.active && s.retryAt.IsZero() { // otherwise the ticket has already failed
 			out.Records = out.Records[half:]
 			l.applyOutput(s, to, out)
 		}
 		return
 	}
 	if size > room {
-		l.failOutput(to, out.Replies, &AppendError{moldau.MessageTooLarge, fmt.Errorf("records of %d bytes or more, and max.message.bytes is %d", size, limit)})
+		l.failOutput(to, out.Replies, &AppendError{moldau.MessageTooLarge, fmt.Errorf("records of at least %d bytes exceed max.message.bytes (%d)", size, limit)})
 		return
 	}
 	if s.batch.Count() > 0 && s.batch.Size()+size > limit {
 		if l.flushShard(s); !s.active {
-			return // and who waits was told
+			return // the reload has already failed the ticket
 		}
 	}
 	s.addToBatch(out, encoded)
@@ -190,7 +197,7 @@ func (l *loop[M, R]) applyOutput(s *shard[M, R], to rsm.Ticket, out rsm.Output[R
 	}
 }
 
-// failOutput tells who asked why it does not happen, and those who were to hear of it too.
+// failOutput fails a command's ticket, and every ticket that its output would have replied to.
 func (l *loop[M, R]) failOutput(to rsm.Ticket, replies []rsm.Reply, cause error) {
 	l.tickets.resolve(to, nil, cause)
 	for _, r := range replies {
@@ -198,14 +205,15 @@ func (l *loop[M, R]) failOutput(to rsm.Ticket, replies []rsm.Reply, cause error)
 	}
 }
 
-// markDirty notes that a machine takes a step in this round.
+// markDirty schedules s to be flushed at the end of the round.
 func (l *loop[M, R]) markDirty(s *shard[M, R]) {
 	if !slices.Contains(l.dirty, s) {
 		l.dirty = append(l.dirty, s)
 	}
 }
 
-// flush appends what was gathered in this round, releases what is committed, and sets the alarm for deadlines that have come nearer.
+// flush ends a round. For each dirty shard it appends the open batch, releases committed outputs
+// and updates the timer.
 func (l *loop[M, R]) flush() {
 	for _, s := range l.dirty {
 		l.flushShard(s)
@@ -215,10 +223,11 @@ func (l *loop[M, R]) flush() {
 	l.dirty = l.dirty[:0]
 }
 
-// flushShard writes the gathered records of a shard as one batch.
+// flushShard appends the open batch of s. It stalls the shard after a retriable error and reloads
+// it after any other.
 func (l *loop[M, R]) flushShard(s *shard[M, R]) {
 	if !s.active {
-		return // given up in this round
+		return // discarded earlier in this round
 	}
 	defer l.recoverPanic(s)
 	switch err := s.appendBatch(l); {
@@ -232,24 +241,27 @@ func (l *loop[M, R]) flushShard(s *shard[M, R]) {
 	}
 }
 
-// isRetriable reports whether an append was refused for a reason that passes by itself, such as a full disk. The log has nothing of it.
+// isRetriable reports whether an append was rejected for a transient reason, such as a full disk.
+// The log is then unchanged.
 func isRetriable(err error) bool {
 	var appendErr *AppendError
 	return errors.As(err, &appendErr) && appendErr.Code == moldau.NotEnoughReplicas
 }
 
-// stall keeps what a machine has decided and its log does not take yet, and has it tried again. Loaded anew, the machine would lose what only
-// those who live know, and want the same again at once. Who waits is told to come again, and so is who comes meanwhile.
+// stall keeps the machine and its open batch and schedules another append. Reloading would not
+// help: the machine would lose its unpersisted state and immediately produce the same records
+// again. Waiting commands, and those that arrive during the stall, fail with ErrAppendFailed so
+// that clients retry.
 func (l *loop[M, R]) stall(s *shard[M, R], cause error) {
 	if s.retryAt.IsZero() {
-		l.c.opt.Logger.Warn("a coordinator stands still: its log does not take records; it goes on by itself", "partition", s.p.Name.String(), "error", cause)
+		l.c.opt.Logger.Warn("coordinator stalled: its log is rejecting appends; retrying automatically", "partition", s.p.Name.String(), "error", cause)
 	}
 	l.rejectedAppends++
 	s.retryAt = l.now().Add(appendRetryBackoff)
 	l.tickets.failPartition(s.p.Name.Partition, ErrAppendFailed)
 }
 
-// endStall ends a stall, if there is one.
+// endStall resumes a stalled shard after a successful append. It does nothing if s is not stalled.
 func (l *loop[M, R]) endStall(s *shard[M, R]) {
 	if s.retryAt.IsZero() {
 		return
@@ -258,10 +270,10 @@ func (l *loop[M, R]) endStall(s *shard[M, R]) {
 	if l.c.kind.ResetTimeouts != nil {
 		l.c.kind.ResetTimeouts(s.machine, l.now())
 	}
-	l.c.opt.Logger.Info("a coordinator goes on: its log takes records again", "partition", s.p.Name.String())
+	l.c.opt.Logger.Info("coordinator resumed: its log is accepting appends again", "partition", s.p.Name.String())
 }
 
-// releaseCommitted tells replies, and does effects, whose records are committed.
+// releaseCommitted sends the replies and runs the effects whose records are committed.
 func (l *loop[M, R]) releaseCommitted(s *shard[M, R]) {
 	s.releaseCommitted(func(h pendingOutput) {
 		for _, r := range h.replies {
@@ -273,34 +285,35 @@ func (l *loop[M, R]) releaseCommitted(s *shard[M, R]) {
 	})
 }
 
-// recoverPanic is deferred where a client can lead a machine to a bug of ours. A panic then costs neither the broker nor other machines, and leaves
-// no half of a step.
+// recoverPanic is deferred around code in which a client request could trigger a bug. It confines a
+// panic to one shard, and reloads that shard so that no partly applied command remains.
 func (l *loop[M, R]) recoverPanic(s *shard[M, R]) {
 	if recovered := recover(); recovered != nil {
-		l.c.opt.Logger.Error("a coordinator panicked; please report it", "partition", s.p.Name.String(), "panic", fmt.Sprint(recovered), "stack", string(debug.Stack()))
+		l.c.opt.Logger.Error("coordinator panicked; please report this bug", "partition", s.p.Name.String(), "panic", fmt.Sprint(recovered), "stack", string(debug.Stack()))
 		l.reload(s, fmt.Errorf("panic: %v", recovered))
 	}
 }
 
-// reload gives up a machine that may differ from its log, and loads it anew.
+// reload discards a machine that may differ from its log, fails its waiting commands and loads it
+// again.
 func (l *loop[M, R]) reload(s *shard[M, R], cause error) {
 	if l.shards[s.p.Name.Partition] != s {
 		return
 	}
 	s.active = false
 	delete(l.shards, s.p.Name.Partition)
-	l.c.opt.Logger.Warn("a coordinator is loaded again: its log may lack what it has decided", "partition", s.p.Name.String(), "error", cause)
+	l.c.opt.Logger.Warn("reloading coordinator: its in-memory state may be ahead of its log", "partition", s.p.Name.String(), "error", cause)
 	l.tickets.failPartition(s.p.Name.Partition, ErrAppendFailed)
 	l.reloads++
 	l.startLoad(s.p)
 }
 
-// startLoad begins to load the machine of a partition.
+// startLoad creates a shard for p, replacing any previous one, and loads it in the background.
 func (l *loop[M, R]) startLoad(p *partition.Partition) {
 	index := p.Name.Partition
 	if old := l.shards[index]; old != nil {
 		if old.p == p && old.epoch == p.Epoch() && !old.failed {
-			return // news of the partition that do not concern its machine
+			return // already loading or loaded at this epoch
 		}
 		old.active = false
 		l.tickets.failPartition(index, ErrNotCoordinator)
@@ -308,7 +321,7 @@ func (l *loop[M, R]) startLoad(p *partition.Partition) {
 	s := newShard[M, R](l.c.kind, p)
 	l.shards[index] = s
 	l.c.goroutines.Add(1)
-	l.c.opt.Env.Go("load "+l.c.kind.Name, func() { // ends when the log was read, or with Stop
+	l.c.opt.Env.Go("load "+l.c.kind.Name, func() { // exits when the log has been read, or on Stop
 		defer l.c.goroutines.Done()
 		ld, start := &loader[M, R]{kind: l.c.kind}, l.now()
 		m, end, err := ld.load(p, l.c.loadSlots, l.c.stopping)
@@ -323,14 +336,15 @@ func (l *loop[M, R]) startLoad(p *partition.Partition) {
 	})
 }
 
-// finishLoad puts a machine to work.
+// finishLoad activates the shard or marks it as failed, and then retries the commands that waited
+// for the load.
 func (l *loop[M, R]) finishLoad(s *shard[M, R], ld *loader[M, R], m M, end moldau.Offset, err error) {
 	index := s.p.Name.Partition
 	if l.shards[index] != s {
-		return // led anew meanwhile, or not any more
+		return // the shard was replaced or resigned during the load
 	}
 	if err != nil {
-		l.c.opt.Logger.Error("a coordinator could not be loaded; nobody whose state is in this partition is served", "partition", s.p.Name.String(), "error", err)
+		l.c.opt.Logger.Error("failed to load coordinator; requests for this partition will be rejected", "partition", s.p.Name.String(), "error", err)
 		s.failed = true
 		l.retryDeferred(index)
 		return
@@ -358,13 +372,13 @@ func (l *loop[M, R]) runFirst(s *shard[M, R], command func(M, time.Time) rsm.Out
 	}
 }
 
-// reportUnreadable tells of records that a load could not read.
+// reportUnreadable logs and counts the records that a load could not decode.
 func (l *loop[M, R]) reportUnreadable(s *shard[M, R], ld *loader[M, R]) {
 	if ld.unreadable == 0 {
 		return
 	}
 	l.c.unreadable.Add(int64(ld.unreadable))
-	l.c.opt.Logger.Error("records cannot be read, and what they said is lost: "+l.c.kind.Remedy, "partition", s.p.Name.String(),
+	l.c.opt.Logger.Error("found unreadable records while loading; their contents are lost: "+l.c.kind.Remedy, "partition", s.p.Name.String(),
 		"records", ld.unreadable, "first", errors.Join(ld.causes...))
 }
 

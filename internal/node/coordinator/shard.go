@@ -12,33 +12,37 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// batchFlushBytes is the size from which a batch is appended before the round ends.
+// batchFlushBytes is the size at which a batch is appended without waiting for the end of the
+// round.
 const batchFlushBytes = 256 << 10
 
-// uncommittedMax is how many steps of a machine may wait for their commit before clients are refused: those who give up on a disk that hangs come again.
+// uncommittedMax is the number of outputs per shard that may wait for a commit before client
+// commands are rejected. Without it, clients that time out and retry on a hung disk would grow the
+// queue without bound.
 const uncommittedMax = 10_000
 
-// shard is a partition of the internal topic with its machine.
+// shard is a partition of the internal topic and its state machine.
 type shard[M rsm.Machine[R], R rsm.Record] struct {
 	kind    Kind[M, R]
 	p       *partition.Partition
-	epoch   moldau.LeaderEpoch // at which the partition is led
+	epoch   moldau.LeaderEpoch // leader epoch at which the shard was created
 	machine M
-	active  bool // loaded, and not given up
-	failed  bool // it could not be loaded
+	active  bool // loaded and not yet discarded
+	failed  bool // the load failed
 
-	// Records that are replayed and not appended yet; the first gets offset next.
+	// batch holds records that have been replayed but not appended. The first of them will get
+	// offset next.
 	batch       *record.Builder
 	sync        bool // a step in the batch has Output.Sync
 	next        moldau.Offset
-	unappended  []pendingOutput // replies of these records
-	uncommitted []pendingOutput // replies whose records are appended and not yet known to be committed
+	unappended  []pendingOutput // outputs gathered with batch
+	uncommitted []pendingOutput // outputs that wait for the high watermark
 	codecs      record.Codecs
-	// retryAt is when an append that was refused for a while is tried again; zero: none was.
+	// retryAt is when a stalled shard retries its append. It is zero if the shard is not stalled.
 	retryAt time.Time
 }
 
-// pendingOutput is replies and effects that wait until all below end is committed.
+// pendingOutput holds replies and effects until the high watermark reaches end.
 type pendingOutput struct {
 	end     moldau.Offset
 	replies []rsm.Reply
@@ -49,7 +53,7 @@ func newShard[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], p *partition.Part
 	return &shard[M, R]{kind: kind, p: p, epoch: p.Epoch()}
 }
 
-// activate puts the loaded machine to work on a log that ends at end.
+// activate installs a loaded machine. end is the log end offset.
 func (s *shard[M, R]) activate(m M, end moldau.Offset, now time.Time) {
 	s.machine, s.active, s.next = m, true, end
 	s.batch = s.newBuilder(end)
@@ -62,16 +66,19 @@ func (s *shard[M, R]) newBuilder(base moldau.Offset) *record.Builder {
 	return b
 }
 
-// batchBytesMax is the size that a batch may have, but for one with what the machine does by itself.
+// batchBytesMax returns the topic's max.message.bytes. The output of a Tick is not checked against
+// it.
 func (s *shard[M, R]) batchBytesMax() int { return s.p.Settings().Checks.MessageBytesMax }
 
-// canAppend reports whether what the machine would decide could be written down.
+// canAppend reports whether the shard is not stalled and its partition accepts records.
 func (s *shard[M, R]) canAppend() bool { return s.retryAt.IsZero() && s.p.CanAppend() }
 
-// appendRetryBackoff is how long what is due, or was refused for a while, waits where the partition takes nothing, before it is tried again.
+// appendRetryBackoff is the delay before retrying a stalled append, or a Tick that was skipped
+// because the partition accepts no records.
 const appendRetryBackoff = time.Second
 
-// deadline is when the machine wants to do something by itself, or to append again what was refused; false: never, as things stand.
+// deadline returns the time of the next append retry or, if the shard is not stalled, of the
+// machine's next Tick. It returns false if there is none.
 func (s *shard[M, R]) deadline() (time.Time, bool) {
 	switch {
 	case !s.active:
@@ -82,13 +89,14 @@ func (s *shard[M, R]) deadline() (time.Time, bool) {
 	return s.machine.Deadline()
 }
 
-// isDue reports whether the deadline has come.
+// isDue reports whether the shard's deadline has passed.
 func (s *shard[M, R]) isDue(now time.Time) bool {
 	at, ok := s.deadline()
 	return ok && !now.Before(at)
 }
 
-// addToBatch adds the encoded records of a step to the batch, and replays them at the offsets that they are going to have.
+// addToBatch adds an output's encoded records to the open batch, replays them at the offsets they
+// will get, and queues the replies and effects.
 func (s *shard[M, R]) addToBatch(out rsm.Output[R], encoded []record.Record) {
 	end := out.After + 1
 	for i, r := range out.Records {
@@ -102,7 +110,8 @@ func (s *shard[M, R]) addToBatch(out rsm.Output[R], encoded []record.Record) {
 	}
 }
 
-// appendBatch writes what was gathered.
+// appendBatch appends the open batch, if it has records. After an error the batch is unchanged and
+// can be retried.
 func (s *shard[M, R]) appendBatch(l *loop[M, R]) error {
 	s.uncommitted = append(s.uncommitted, s.unappended...)
 	clear(s.unappended)
@@ -118,21 +127,22 @@ func (s *shard[M, R]) appendBatch(l *loop[M, R]) error {
 	return s.write(l, b, partition.AppendOptions{Sync: s.sync})
 }
 
-// write appends a batch at the end of the log. What it waits for is told to the loop. Errors: a *Refusal.
+// write appends b to the partition and arranges for the loop to be notified of its commit. An error
+// wraps an *AppendError.
 func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, opts partition.AppendOptions) error {
 	at, code, err := s.p.AppendWith(opts, b, true, commitWaiter[M, R]{l, s}, 0)
 	if code != moldau.None {
 		return fmt.Errorf("append to %v: %w", s.p.Name, &AppendError{code, err})
 	}
-	if at.Base != s.next { // boxing the arguments costs an allocation each
-		must.True(false, "the coordinator of %v wrote at offset %d, and had reckoned with %d", s.p.Name, at.Base, s.next)
+	if at.Base != s.next { // checked first, because boxing the arguments allocates
+		must.True(false, "coordinator of %v appended at offset %d, expected %d", s.p.Name, at.Base, s.next)
 	}
 	s.next, s.sync = at.Last+1, false
 	s.batch.Reset(s.next)
 	return nil
 }
 
-// commitWaiter is a partition.Waiter that has the loop look again.
+// commitWaiter is a partition.Waiter that forwards the outcome of an append to the shard's loop.
 type commitWaiter[M rsm.Machine[R], R rsm.Record] struct {
 	l *loop[M, R]
 	s *shard[M, R]
@@ -152,7 +162,8 @@ func (c commitWaiter[M, R]) Committed(_ int, code moldau.Code) {
 	})
 }
 
-// releaseCommitted takes out the replies that may be told, and the effects that may be done, and gives them to tell.
+// releaseCommitted removes the outputs whose records are below the high watermark and passes them
+// to deliver.
 func (s *shard[M, R]) releaseCommitted(deliver func(pendingOutput)) {
 	hw := s.p.HighWatermark()
 	kept := s.uncommitted[:0]

@@ -4,7 +4,8 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// Each shows every machine that is active to look, one at a time, and returns when all were seen. look changes nothing in them.
+// Each calls visit for every active machine, one at a time on the machine's loop, and returns when
+// all have been visited. visit must not modify the machine.
 func (c *Coordinator[M, R]) Each(visit func(partition int32, m M)) {
 	c.eachLoop(func(l *loop[M, R]) {
 		for _, s := range l.sortedShards() {
@@ -15,7 +16,7 @@ func (c *Coordinator[M, R]) Each(visit func(partition int32, m M)) {
 	})
 }
 
-// Stats tells how the machines are. It waits for a round of each loop.
+// Stats returns a snapshot of the coordinator's metrics. It waits for one round of each loop.
 func (c *Coordinator[M, R]) Stats() rsm.Stats {
 	loops := len(c.loops)
 	sum := rsm.Stats{Loops: loops, WaitingMax: loops * inboxMax, AwaitingLoadMax: loops * deferredMax, UncommittedMax: uncommittedMax, Unreadable: c.Unreadable()}
@@ -26,7 +27,7 @@ func (c *Coordinator[M, R]) Stats() rsm.Stats {
 	return sum
 }
 
-// Unreadable is Stats.Unreadable without a wait.
+// Unreadable returns Stats.Unreadable without waiting for the loops.
 func (c *Coordinator[M, R]) Unreadable() int { return int(c.unreadable.Load()) }
 
 func (l *loop[M, R]) addTo(sum *rsm.Stats) {
@@ -47,7 +48,7 @@ func (l *loop[M, R]) addTo(sum *rsm.Stats) {
 	}
 }
 
-// eachLoop runs job in a round of each loop that has not ended, one at a time, and waits for that.
+// eachLoop runs job on every loop that has not stopped, one at a time, and waits for it to finish.
 func (c *Coordinator[M, R]) eachLoop(job func(*loop[M, R])) {
 	for _, l := range c.loops {
 		done := make(chan struct{})

@@ -9,7 +9,7 @@ import (
 // waiter is a caller that waits for the response to its command.
 type waiter struct {
 	done      func(any, error)
-	completed atomic.Bool // or does not want to be
+	completed atomic.Bool // or canceled
 }
 
 func (w *waiter) complete(response any, err error) {
@@ -20,7 +20,8 @@ func (w *waiter) complete(response any, err error) {
 
 func (w *waiter) cancel() { w.completed.Store(true) }
 
-// tickets is who waits for replies of a loop's machines.
+// tickets maps the tickets that a loop has given to its machines to the callers that wait for a
+// reply.
 type tickets struct {
 	last    rsm.Ticket
 	holders map[rsm.Ticket]holder
@@ -39,7 +40,7 @@ func (t *tickets) issue(partition int32, w *waiter) rsm.Ticket {
 
 func (t *tickets) respond(to rsm.Ticket, response any) { t.resolve(to, response, nil) }
 
-// resolve tells who holds a ticket how it has ended.
+// resolve removes a ticket and completes its waiter. It ignores a ticket that is already resolved.
 func (t *tickets) resolve(to rsm.Ticket, response any, err error) {
 	if h, ok := t.holders[to]; ok {
 		delete(t.holders, to)
@@ -47,7 +48,7 @@ func (t *tickets) resolve(to rsm.Ticket, response any, err error) {
 	}
 }
 
-// failPartition answers all who wait for the machine of a partition.
+// failPartition fails all tickets of one partition.
 func (t *tickets) failPartition(partition int32, err error) {
 	for to, h := range t.holders {
 		if h.partition == partition {
@@ -57,7 +58,6 @@ func (t *tickets) failPartition(partition int32, err error) {
 	}
 }
 
-// failAll answers all.
 func (t *tickets) failAll(err error) {
 	for _, h := range t.holders {
 		h.complete(nil, err)

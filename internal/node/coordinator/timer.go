@@ -7,16 +7,17 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// wakeupTimer wakes a loop when something is due, or before. As in rsm.DeadlineQueue a deadline that moves away moves nothing, so that a command costs
-// neither a timer nor a look at other machines than its own.
+// wakeupTimer wakes a loop at or before its earliest deadline. It is only ever moved earlier, and a
+// postponed deadline causes a harmless early wakeup. A typical command therefore neither resets a
+// timer nor inspects other shards.
 type wakeupTimer struct {
 	clock env.Clock
 	fire  func()
-	timer env.Timer // nil: it is not set
+	timer env.Timer // nil if not set
 	at    time.Time
 }
 
-// fireBy has the alarm ring at that time at the latest.
+// fireBy ensures that the timer fires no later than at.
 func (a *wakeupTimer) fireBy(at time.Time) {
 	if a.timer != nil && !at.Before(a.at) {
 		return
@@ -26,7 +27,7 @@ func (a *wakeupTimer) fireBy(at time.Time) {
 	a.timer = a.clock.AfterFunc(min(at.Sub(a.clock.Now()), sleepMax), a.fire)
 }
 
-// sleepMax bounds how late a deadline is seen that was read from a log, where the time of day is set forward.
+// sleepMax limits how late a deadline read from a log is noticed if the wall clock jumps forward.
 const sleepMax = time.Minute
 
 func (a *wakeupTimer) stop() {
@@ -36,17 +37,19 @@ func (a *wakeupTimer) stop() {
 	}
 }
 
-// scheduleWakeup sets the alarm for the deadline of a shard.
+// scheduleWakeup ensures that the loop wakes up by the shard's deadline.
 func (l *loop[M, R]) scheduleWakeup(s *shard[M, R]) {
 	if at, ok := s.deadline(); ok {
 		l.alarm.fireBy(at)
 	}
 }
 
-// ticksMax is how much that is due one machine does before others have their turn.
+// ticksMax limits the Tick calls per machine and round, so that one machine cannot starve the
+// others.
 const ticksMax = 1000
 
-// tick has the machines do what is due, when the alarm has rung, and sets it anew.
+// tick runs when the timer fires. It processes the deadlines that have passed and sets the timer
+// again.
 func (l *loop[M, R]) tick() {
 	l.alarm.stop()
 	now := l.now()
@@ -56,7 +59,7 @@ func (l *loop[M, R]) tick() {
 		case !s.isDue(now):
 			l.scheduleWakeup(s)
 		case !s.retryAt.IsZero():
-			l.markDirty(s) // and the end of the round appends again
+			l.markDirty(s) // the flush at the end of the round retries the append
 		case !s.canAppend():
 			l.alarm.fireBy(now.Add(appendRetryBackoff))
 		default:

@@ -10,19 +10,20 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// txnBatch is a batch that stands alone, since it belongs to a producer: records of a transaction, or its marker.
+// txnBatch holds transactional records or a transaction marker. It carries a producer ID, so it
+// cannot be merged into the shard's open batch.
 type txnBatch[R rsm.Record] struct {
 	batch   record.Batch
 	opts    partition.AppendOptions
-	records []R // as they are replayed from the batch's first offset on
+	records []R // replayed from the batch's base offset
 	output  pendingOutput
 }
 
-// buildTxnBatch makes the batch of records in the transaction of by.
+// buildTxnBatch builds a batch with the records of out in the producer's transaction.
 func (s *shard[M, R]) buildTxnBatch(producer rsm.Producer, guard partition.VerificationGuard, out rsm.Output[R], now time.Time) (txnBatch[R], error) {
 	o := txnBatch[R]{opts: partition.AppendOptions{FromCoordinator: true, Guard: guard}}
 	b := s.newBuilder(s.next)
-	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = producer.ID, producer.Epoch, 0, true // the sequence is as Kafka has it: it says nothing
+	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = producer.ID, producer.Epoch, 0, true // sequence 0, as in Kafka; it is not checked
 	for _, r := range out.Records {
 		key, value := rsm.Encode(r)
 		b.Add(record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: key, Value: value})
@@ -34,7 +35,6 @@ func (s *shard[M, R]) buildTxnBatch(producer rsm.Producer, guard partition.Verif
 	return o, err
 }
 
-// buildMarkerBatch makes the batch of a marker.
 func (s *shard[M, R]) buildMarkerBatch(m Marker, to rsm.Ticket, now time.Time) txnBatch[R] {
 	return txnBatch[R]{
 		batch: record.BuildMarker(s.next, moldau.Timestamp(now.UnixMilli()), m.Producer.ID, m.Producer.Epoch,
@@ -45,9 +45,10 @@ func (s *shard[M, R]) buildMarkerBatch(m Marker, to rsm.Ticket, now time.Time) t
 	}
 }
 
-// appendAndReplay appends a batch of its own, where nothing is gathered, and replays it. One that is refused touches no machine.
+// appendAndReplay appends a txnBatch and replays it if the append succeeds. The shard's open batch
+// must be empty.
 func (s *shard[M, R]) appendAndReplay(l *loop[M, R], o txnBatch[R]) error {
-	must.True(s.batch.Count() == 0, "%d records of %v wait in front of a batch that stands alone", s.batch.Count(), s.p.Name)
+	must.True(s.batch.Count() == 0, "%d records of %v are still unappended before a transactional batch", s.batch.Count(), s.p.Name)
 	at := s.next
 	if err := s.write(l, o.batch, o.opts); err != nil {
 		return err

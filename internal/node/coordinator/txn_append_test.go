@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// doInTransaction gives a command whose records belong to a transaction of by.
+// doInTransaction runs a command whose records belong to the producer's transaction.
 func (h *harness) doInTransaction(producer rsm.Producer, guard partition.VerificationGuard, execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) outcome {
 	done := make(chan outcome, 1)
 	h.Do(index, coordinator.Command[*register, pair]{Execute: execute, TxnProducer: &producer, Guard: guard, Done: func(response any, err error) {
@@ -21,7 +21,6 @@ func (h *harness) doInTransaction(producer rsm.Producer, guard partition.Verific
 	return <-done
 }
 
-// writeMarker writes a marker.
 func (h *harness) writeMarker(producer rsm.Producer, coordinatorEpoch int32) error {
 	done := make(chan error, 1)
 	h.WriteMarker(index, coordinator.Marker{Producer: producer, Commit: true, CoordinatorEpoch: coordinatorEpoch, Bumped: true}, func(err error) { done <- err })
@@ -32,12 +31,12 @@ func wantAppendError(t *testing.T, err error, want moldau.Code) {
 	t.Helper()
 	var refusal *coordinator.AppendError
 	if !errors.As(err, &refusal) || refusal.Code != want {
-		t.Errorf("refused with %v, want %v", err, want)
+		t.Errorf("rejected with %v, want %v", err, want)
 	}
 }
 
-// TestTransactions: records within a transaction and its marker reach the machine in the order of the log, live and after a load;
-// what the partition refuses does not.
+// TestTransactions checks that transactional records and markers are replayed in log order, both
+// live and during a load, and that rejected ones are not replayed.
 func TestTransactions(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
@@ -53,7 +52,7 @@ func TestTransactions(t *testing.T) {
 		}
 	}
 	h.expect(get("a"), "3 of {7 0}")
-	h.expect(set("b", "1"), "set") // beside the transaction
+	h.expect(set("b", "1"), "set") // outside the transaction
 	if err := h.writeMarker(rsm.Producer{ID: 7, Epoch: 1}, 4); err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +68,7 @@ func TestTransactions(t *testing.T) {
 	}
 }
 
-// TestEffectsWaitForTheCommit: nothing is done that a power loss could take the reason for.
+// TestEffectsWaitForTheCommit checks that an effect runs only after its records are durable.
 func TestEffectsWaitForTheCommit(t *testing.T) {
 	h := newHarness(t)
 	h.lead(true)
@@ -77,7 +76,7 @@ func TestEffectsWaitForTheCommit(t *testing.T) {
 	done, _ := h.start(func(r *register, _ time.Time, to rsm.Ticket) rsm.Output[pair] {
 		return rsm.Output[pair]{After: r.lastOffset, Records: []pair{{"a", "1"}}, Effects: []any{"ring"}, Replies: []rsm.Reply{{To: to}}}
 	})
-	unwritten, _ := h.start(func(*register, time.Time, rsm.Ticket) rsm.Output[pair] { // the loop has written the one before
+	unwritten, _ := h.start(func(*register, time.Time, rsm.Ticket) rsm.Output[pair] { // by now the loop has appended the previous command
 		return rsm.Output[pair]{After: -1, Effects: []any{"at once"}}
 	})
 	if e := <-h.effects; e != "5 1 at once" {
@@ -92,10 +91,11 @@ func TestEffectsWaitForTheCommit(t *testing.T) {
 	if e := <-h.effects; e != "5 1 ring" {
 		t.Errorf("the effect after the sync is %s", e)
 	}
-	_ = unwritten // it has no answer
+	_ = unwritten // this command never gets a reply
 }
 
-// TestMarkerRequiresCoordinator: who marks where nothing is led, or too late, is told so.
+// TestMarkerRequiresCoordinator checks that WriteMarker fails if the partition is not led or the
+// coordinator has stopped.
 func TestMarkerRequiresCoordinator(t *testing.T) {
 	h := newHarness(t)
 	if err := h.writeMarker(rsm.Producer{ID: 7}, 0); !errors.Is(err, coordinator.ErrNotCoordinator) {

@@ -17,30 +17,30 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Names in a log directory of Apache Kafka's.
+// File and directory names in an Apache Kafka log directory.
 const (
 	apacheMetadata   = moldau.MetadataTopic + "-0"
 	checkpointSuffix = ".checkpoint"
 	quorumState      = "quorum-state"
 )
 
-// cluster is what the metadata log of Apache Kafka's controllers amounts to.
+// cluster is the state obtained by replaying Apache Kafka's KRaft metadata log.
 type cluster struct {
 	codecs record.Codecs
 
 	image   *metadata.Image
 	brokers map[moldau.BrokerID]bool // registered
-	end     moldau.Offset            // behind the last record
-	batch   []schema.Record          // read and not yet in the image
-	voters  int                      // of the controllers' quorum; 0: unknown
-	torn    bool                     // the log ended in a write that was not finished
+	end     moldau.Offset            // offset after the last record
+	batch   []schema.Record          // read but not yet applied to image
+	voters  int                      // size of the controller quorum; 0 if unknown
+	torn    bool                     // the log ended in a torn write
 
-	// What an Image has no place for, each by what identifies it.
+	// These maps hold the metadata that metadata.Image does not support.
 	acls    map[moldau.UUID]*schema.AccessControl
 	scram   map[schema.RemoveScramCredential]bool
 	tokens  map[string]*schema.DelegationToken
 	quotas  map[string]bool
-	pending []schema.Record // of a transaction that has begun; nil: none has
+	pending []schema.Record // records of the open metadata transaction; nil if there is none
 }
 
 func newCluster() *cluster {
@@ -51,8 +51,9 @@ func newCluster() *cluster {
 	}
 }
 
-// readCluster reads the metadata in dir, a directory named __cluster_metadata-0: the newest snapshot and the log behind it.
-// A torn end of the log is passed over where the stop was not clean; anything else that cannot be read is an error.
+// readCluster replays the latest snapshot and the log after it in dir, a __cluster_metadata-0
+// directory. A torn tail is ignored after an unclean shutdown. Any other unreadable data is an
+// error.
 func readCluster(fsys env.FS, dir string, clean bool) (*cluster, error) {
 	c := newCluster()
 	if err := c.readVoters(fsys, dir); err != nil {
@@ -71,7 +72,8 @@ func readCluster(fsys env.FS, dir string, clean bool) (*cluster, error) {
 	return c, c.readLog(fsys, dir, clean)
 }
 
-// newestSnapshot finds the snapshot with the highest end: <end, 20 digits>-<epoch, 10 digits>.checkpoint.
+// newestSnapshot finds the snapshot with the highest end: <end, 20 digits>-<epoch, 10
+// digits>.checkpoint.
 func newestSnapshot(fsys env.FS, dir string) (name string, end moldau.Offset, err error) {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -109,10 +111,10 @@ func (c *cluster) readLog(fsys env.FS, dir string, clean bool) error {
 	for i, f := range segments {
 		last := i == len(segments)-1
 		if !last && segments[i+1].Base <= c.end {
-			continue // the snapshot has it all
+			continue // covered by the snapshot
 		}
 		if f.Base > c.end {
-			return fmt.Errorf("%s begins at offset %d, and what comes before ends at %d: a snapshot or a segment is missing", f.Name, f.Base, c.end)
+			return fmt.Errorf("%s starts at offset %d, but the preceding metadata ends at %d: a snapshot or segment is missing", f.Name, f.Base, c.end)
 		}
 		err := c.readFile(fsys, filepath.Join(dir, f.Name), c.end)
 		if errors.Is(err, commitlog.ErrInvalidBatch) && last && !clean {
@@ -126,7 +128,7 @@ func (c *cluster) readLog(fsys env.FS, dir string, clean bool) error {
 	return nil
 }
 
-// readFile applies the records of a file of batches from an offset on.
+// readFile applies the records of a segment or snapshot, starting at offset from.
 func (c *cluster) readFile(fsys env.FS, path string, from moldau.Offset) error {
 	f, err := fsys.OpenRead(path)
 	if err != nil {
@@ -160,7 +162,7 @@ func (c *cluster) readBatch(b record.Batch, from moldau.Offset) error {
 		}
 		rec, err := schema.DecodeApache(r.Value)
 		if err != nil {
-			return fmt.Errorf("record at offset %d: %w; this directory may be of a newer Apache Kafka than 4.4", r.Offset, err)
+			return fmt.Errorf("record at offset %d: %w; the directory may have been written by an Apache Kafka release newer than 4.4", r.Offset, err)
 		}
 		c.replay(rec)
 	}
@@ -173,17 +175,18 @@ func (c *cluster) readBatch(b record.Batch, from moldau.Offset) error {
 // votersRecord is the type of the control record that lists the voters (KIP-853).
 const votersRecord = 6
 
-// readControl takes the number of voters; the other control records tell nothing of the cluster.
+// readControl extracts the number of voters from a voters record and ignores other control records.
 func (c *cluster) readControl(r record.Record) {
 	if len(r.Key) < 4 || r.Key[3] != votersRecord || len(r.Value) < 3 {
 		return
 	}
-	if n := int(r.Value[2]); n > 0 && n < 0x80 { // behind the version (2), a compact array
+	if n := int(r.Value[2]); n > 0 && n < 0x80 { // compact array length, after the 2-byte version
 		c.voters = n - 1
 	}
 }
 
-// readVoters takes the number of voters from quorum-state, which has them where they are configured and not in the log.
+// readVoters reads the number of voters from quorum-state. A static quorum lists them there and not
+// in the log.
 func (c *cluster) readVoters(fsys env.FS, dir string) error {
 	b, err := env.ReadFile(fsys, filepath.Join(dir, quorumState), 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -200,7 +203,7 @@ func (c *cluster) readVoters(fsys env.FS, dir string) error {
 	return nil
 }
 
-// replay applies a record, or keeps it until its transaction ends.
+// replay applies a record, or buffers it until its metadata transaction ends (KIP-868).
 func (c *cluster) replay(rec schema.Record) {
 	switch boundary, _ := rec.(schema.Boundary); schema.Type(boundary) {
 	case schema.BeginTransactionType:
@@ -222,8 +225,8 @@ func (c *cluster) replay(rec schema.Record) {
 	}
 }
 
-// apply folds one record. Registrations of brokers stay outside of the Image: ours raise leader epochs, and Apache's
-// controllers write each rise down.
+// apply applies one committed record. Broker registrations are kept out of the image: in Moldau
+// they bump leader epochs implicitly, whereas Apache Kafka logs each bump as a separate record.
 func (c *cluster) apply(rec schema.Record) {
 	switch r := rec.(type) {
 	case *schema.RegisterBroker:

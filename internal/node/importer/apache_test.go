@@ -32,7 +32,7 @@ func replayBatch(t *testing.T, recs ...schema.Record) *cluster {
 	return c
 }
 
-// What Apache's controllers aborted, or had not ended, has not happened (KIP-868).
+// Aborted and unfinished metadata transactions have no effect (KIP-868).
 func TestMetadataTransactions(t *testing.T) {
 	c := newCluster()
 	topic := func(name string, id byte) schema.Record { return &schema.Topic{Name: name, ID: moldau.TopicID{id}} }
@@ -54,7 +54,7 @@ func TestMetadataTransactions(t *testing.T) {
 	}
 }
 
-// Apache's controllers write each rise of a leader epoch down: a registration by itself raises none.
+// Apache Kafka logs each leader epoch bump explicitly, so a broker registration must not cause one.
 func TestRegistrationDoesNotBumpLeaderEpoch(t *testing.T) {
 	broker := &schema.RegisterBroker{Broker: 1, Incarnation: moldau.UUID{7}}
 	again := &schema.RegisterBroker{Broker: 1, Incarnation: moldau.UUID{8}}
@@ -66,14 +66,15 @@ func TestRegistrationDoesNotBumpLeaderEpoch(t *testing.T) {
 	}
 }
 
-// A topic of which this node lacks a replica, or has one that fell behind, is not half taken.
+// A topic is skipped entirely if this node has no replica, or an out-of-sync replica, of one of its
+// partitions.
 func TestTopicWithoutInSyncReplicaIsSkipped(t *testing.T) {
 	for want, p := range map[string]schema.Partition{
-		"is on the brokers [2 3] and not on 1":                      {Replicas: []moldau.BrokerID{2, 3}, ISR: []moldau.BrokerID{2}},
-		"on broker 1 was not in sync (those in sync: [2])":          {Replicas: []moldau.BrokerID{1, 2}, ISR: []moldau.BrokerID{2}},
-		"has no directory here; name all of log.dirs":               {Replicas: []moldau.BrokerID{1, 2}, ISR: []moldau.BrokerID{1, 2}},
-		"partition 0 has no directory here; name all of log.dirs":   {Replicas: []moldau.BrokerID{1, 2}, ELR: []moldau.BrokerID{1}},
-		"partition 0 has no directory here; name all of log.dirs, ": {Replicas: []moldau.BrokerID{1}, LastKnownELR: []moldau.BrokerID{1}},
+		"is on the brokers [2 3] and not on 1":                         {Replicas: []moldau.BrokerID{2, 3}, ISR: []moldau.BrokerID{2}},
+		"on broker 1 was not in sync (ISR: [2])":                       {Replicas: []moldau.BrokerID{1, 2}, ISR: []moldau.BrokerID{2}},
+		"has no directory here; specify all of log.dirs":               {Replicas: []moldau.BrokerID{1, 2}, ISR: []moldau.BrokerID{1, 2}},
+		"partition 0 has no directory here; specify all of log.dirs":   {Replicas: []moldau.BrokerID{1, 2}, ELR: []moldau.BrokerID{1}},
+		"partition 0 has no directory here; specify all of log.dirs, ": {Replicas: []moldau.BrokerID{1}, LastKnownELR: []moldau.BrokerID{1}},
 	} {
 		p.TopicID, p.Leader = topicID, moldau.NoBroker
 		c := replayBatch(t, &schema.RegisterBroker{Broker: 1}, &schema.RegisterBroker{Broker: 2}, &schema.Topic{Name: "t", ID: topicID}, &p)
@@ -83,12 +84,12 @@ func TestTopicWithoutInSyncReplicaIsSkipped(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := plan.Topics[0].SkipReason; !strings.Contains(got+", ", want) {
-			t.Errorf("left out since %q, want %q", got, want)
+			t.Errorf("skip reason %q, want %q", got, want)
 		}
 		all := strings.Join(plan.Warnings, "\n")
 		for _, want := range []string{"a quorum of 3 voters", "the cluster had 2 brokers"} {
 			if !strings.Contains(all, want) {
-				t.Errorf("no word of %q in\n%s", want, all)
+				t.Errorf("%q not found in\n%s", want, all)
 			}
 		}
 		if err := plan.Check(Options{}); err == nil || !strings.Contains(err.Error(), "1 of 1, such as t") {
@@ -97,8 +98,9 @@ func TestTopicWithoutInSyncReplicaIsSkipped(t *testing.T) {
 	}
 }
 
-// TestNoFalseWarnings: what works after an import is not warned of. The effective min.insync.replicas is at most the number of
-// replicas (L-12), and there is a coordinator of transactions.
+// The plan does not warn about features that work after an import. The effective
+// min.insync.replicas is capped at the replica count (L-12), and Moldau has a transaction
+// coordinator.
 func TestNoFalseWarnings(t *testing.T) {
 	plan := &Plan{Clean: true, Topics: []Topic{
 		{Name: "orders", Configs: map[string]string{"min.insync.replicas": "2"}},
@@ -120,6 +122,6 @@ func TestUnsupportedConfigsAreSkipped(t *testing.T) {
 		set("remote.storage.enable", "true"))
 	supported, skipped := c.splitConfigs(metadata.Resource{Type: schema.TopicResource, Name: "t"})
 	if len(supported) != 1 || supported["retention.ms"] != "5" || len(skipped) != 3 {
-		t.Errorf("taken %v, left out %v", supported, skipped)
+		t.Errorf("supported %v, skipped %v", supported, skipped)
 	}
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Segments that Apache Kafka has compacted away leave a gap. Once it is filled, a start that misses nothing takes the log for whole.
+// Apache Kafka's compaction can leave offset gaps between segments. After fillGaps, the log passes
+// the strict check for lost segments.
 func TestGapsAreFilled(t *testing.T) {
 	o := commitlog.Options{FS: env.OS{}, Now: time.Now, Dir: filepath.Join(t.TempDir(), "t-0"), Partition: moldau.TopicPartition{Topic: "t"}, Config: commitlog.DefaultConfig()}
 	o.Config.SegmentBytes = 1000
@@ -52,7 +53,7 @@ func TestGapsAreFilled(t *testing.T) {
 	o.Clean, o.RequireComplete, o.RecoveryPoint = true, true, 10
 	l = open()
 	if l.Corruption() != nil || l.Start() != 0 || l.End() != 10 {
-		t.Errorf("it is from %d to %d: %v", l.Start(), l.End(), l.Corruption())
+		t.Errorf("log has offsets %d to %d: %v", l.Start(), l.End(), l.Corruption())
 	}
 	if err := l.Close(); err != nil {
 		t.Error(err)

@@ -1,8 +1,12 @@
-// Package importer makes a log directory of ours from those of Apache Kafka (4.3 or 4.4, KRaft), whose node has stopped.
+// Package importer creates a Moldau log directory from the log directories of a stopped Apache
+// Kafka node (4.3 or 4.4, KRaft).
 //
-// Apache's directories are read and never changed: partitions are copied, or sealed segments are given a second name.
-// The target is marked as unfinished until all is there and every log has been opened once; an import that was cut short is
-// run again.
+// NewPlan replays the KRaft metadata log and determines which topics and configs can be imported.
+// Plan.Run then copies the partitions, or hard-links their sealed segments. The source directories
+// are never modified.
+//
+// The target is marked as unfinished until every log has been copied and opened once. An
+// interrupted import can be run again.
 package importer
 
 import (
@@ -24,44 +28,47 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Options say where an import goes, and how.
+// Options configures Plan.Run.
 type Options struct {
 	Env    env.Env
 	Logger *slog.Logger
-	// To is the log directory to be made.
+	// To is the log directory to create.
 	To string
-	// Command is what a person typed, told to whoever meets an unfinished target.
+	// Command is the operator's command line. It is shown if a broker is started on an unfinished
+	// import.
 	Command string
-	// Link gives sealed segments a second name in place of a copy. The target has to be on the same volume.
+	// Link hard-links sealed segments instead of copying them. The target must be on the same
+	// volume.
 	Link bool
-	// Recover allows a source that was not stopped cleanly.
+	// Recover allows importing after an unclean shutdown.
 	Recover bool
-	// Partial allows topics to be left out that are not whole in the sources.
+	// Partial allows skipping topics that cannot be imported completely.
 	Partial bool
-	// Progress is told how many bytes of how many are in place, by one caller at a time.
+	// Progress, if not nil, receives the imported and total bytes. Calls are serialized.
 	Progress func(done, total int64)
 }
 
-// Errors that a person answers with an option.
+// Errors that Options.Recover and Options.Partial override.
 var (
 	ErrUnclean = errors.New("the source was not stopped cleanly")
-	ErrPartial = errors.New("topics would be left out")
+	ErrPartial = errors.New("topics would be skipped")
 )
 
-// Report is what an import has done.
+// Report is the result of an import.
 type Report struct {
 	To         string `json:"to"`
 	Partitions int    `json:"partitions"`
 	Bytes      int64  `json:"bytes"`
-	// Recovered are the logs that had to be cut or repaired, with what was done.
+	// Recovered describes each truncation or repair made by log recovery.
 	Recovered []string `json:"recovered"`
-	// Corrupt are the logs that are served up to a place that cannot be read, and take nothing more, here as in the source.
+	// Corrupt lists the corrupt logs. They are readable up to the corruption and reject appends.
 	Corrupt []string `json:"damaged"`
-	// Open are the partitions with an open transaction: read_committed stops at it until its coordinator ends it.
+	// Open lists the open transactions, which block read_committed consumers until the coordinator
+	// ends them.
 	Open []string `json:"open_transactions"`
 }
 
-// Run does what the plan says.
+// Run executes the plan.
 func (p *Plan) Run(ctx context.Context, o Options) (Report, error) {
 	if err := p.Check(o); err != nil {
 		return Report{}, err
@@ -77,13 +84,13 @@ func (p *Plan) Run(ctx context.Context, o Options) (Report, error) {
 	return r.mu.report, errors.Join(err, dir.Close())
 }
 
-// Check returns why Run would refuse, or nil; it changes nothing.
+// Check returns the error with which Run would reject o, or nil. It modifies nothing.
 func (p *Plan) Check(o Options) error {
 	switch {
 	case !p.Clean && !o.Recover:
 		return ErrUnclean
 	case !p.Clean && o.Link:
-		return fmt.Errorf("%w: a recovery may cut segments, so they have to be copied and not linked", ErrUnclean)
+		return fmt.Errorf("%w: recovery may truncate segments, so they must be copied instead of linked", ErrUnclean)
 	}
 	var missing []string
 	for _, t := range p.Topics {
@@ -96,7 +103,7 @@ func (p *Plan) Check(o Options) error {
 	}
 	for _, s := range p.Sources {
 		if env.Within(o.To, s.Path) {
-			return fmt.Errorf("%s lies in the source %s, which is not to be changed: name a directory elsewhere", o.To, s.Path)
+			return fmt.Errorf("%s is inside the source %s, which must not be modified; choose another directory", o.To, s.Path)
 		}
 	}
 	if err := commitlog.CheckCanPopulate(o.Env.FS, o.To); err != nil {
@@ -109,7 +116,7 @@ func (p *Plan) Check(o Options) error {
 	return nil
 }
 
-// nearestExistingDir is the directory at path, or the nearest one above it that is there.
+// nearestExistingDir returns path, or its nearest ancestor that exists.
 func nearestExistingDir(fsys env.FS, path string) string {
 	for {
 		if _, err := fsys.Stat(path); err == nil || filepath.Dir(path) == path {
@@ -119,7 +126,7 @@ func nearestExistingDir(fsys env.FS, path string) string {
 	}
 }
 
-// importRun is an import under way.
+// importRun holds the state of an import in progress.
 type importRun struct {
 	plan *Plan
 	o    Options
@@ -132,8 +139,8 @@ type importRun struct {
 	}
 }
 
-// importConcurrency is how many partitions are put in place at a time. Each waits for its syncs, and the file system makes one
-// journal commit of those that wait together.
+// importConcurrency is the number of partitions imported in parallel. Concurrent syncs share one
+// commit of the file system journal.
 const importConcurrency = 16
 
 func (r *importRun) importAll(ctx context.Context) error {
@@ -173,18 +180,18 @@ func (r *importRun) importAll(ctx context.Context) error {
 	}
 	r.mu.report.sort()
 	return broker.Bootstrap(e, r.o.Logger, r.dir, broker.BootstrapState{
-		Records: r.plan.records(), Logs: r.mu.logs, Clean: len(r.mu.report.Corrupt) == 0, // each start has to look at damage again
+		Records: r.plan.records(), Logs: r.mu.logs, Clean: len(r.mu.report.Corrupt) == 0, // an unclean start detects the corruption again
 	})
 }
 
-// sort puts the lines in an order that does not depend on which partition was ready first.
+// sort makes the report independent of the order in which partitions finished.
 func (r *Report) sort() {
 	for _, lines := range [][]string{r.Recovered, r.Corrupt, r.Open} {
 		slices.Sort(lines)
 	}
 }
 
-// copyPartition puts the files of a partition in place, durably.
+// copyPartition copies or links a partition's files into the target and syncs them.
 func (r *importRun) copyPartition(ctx context.Context, tp moldau.TopicPartition, part Partition) error {
 	fsys, to := r.o.Env.FS, r.dir.PartitionDir(tp)
 	if err := fsys.MkdirAll(to); err != nil {
@@ -205,7 +212,7 @@ func (r *importRun) copyPartition(ctx context.Context, tp moldau.TopicPartition,
 		}
 		if r.o.Link && part.linkable[name] {
 			if err := fsys.Link(from, filepath.Join(to, name)); err != nil {
-				return fmt.Errorf("%w; without --link it is copied", err)
+				return fmt.Errorf("%w; omit --link to copy the file instead", err)
 			}
 			r.reportProgress(info.Size())
 			continue
@@ -226,9 +233,10 @@ func (r *importRun) reportProgress(n int64) {
 	}
 }
 
-// recoverPartition opens the log that was put in place once, with what a start would demand of it, and notes where it begins and ends.
+// recoverPartition opens the copied log with the same checks as a broker start, and records its
+// offsets.
 func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Partition) error {
-	compacted := part.compacted || strings.Contains(t.Configs["cleanup.policy"], "compact") // offsets are missing by right
+	compacted := part.compacted || strings.Contains(t.Configs["cleanup.policy"], "compact") // offset gaps are legitimate
 	log, err := commitlog.Open(commitlog.Options{
 		FS: r.o.Env.FS, Now: r.o.Env.Clock.Now, Dir: r.dir.PartitionDir(tp), Partition: tp, TopicID: t.id,
 		Config: commitlog.DefaultConfig(), Clean: r.plan.Clean, RecoveryPoint: moldau.Offset(part.RecoveryPoint),
@@ -257,19 +265,20 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: %s", tp, note))
 	}
 	if recovery.Reason != "" {
-		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: it was cut at offset %d, %d bytes: %s", tp, recovery.TruncatedAt, recovery.TruncatedBytes, recovery.Reason))
+		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: truncated at offset %d, %d bytes: %s", tp, recovery.TruncatedAt, recovery.TruncatedBytes, recovery.Reason))
 	}
 	if corruption != nil {
 		report.Corrupt = append(report.Corrupt, fmt.Sprintf("%v: %v", tp, corruption))
-		found.RecoveryPoint = moldau.Offset(part.RecoveryPoint) // what it ends with is not all that was synced
+		found.RecoveryPoint = moldau.Offset(part.RecoveryPoint) // the readable log ends before the synced data does
 	}
 	report.Open = append(report.Open, broker.OpenTransactions(tp, producers)...)
 	r.mu.logs[tp] = found
 	return nil
 }
 
-// fillGaps has the segments of a log that Apache Kafka has compacted meet, by an empty batch at the end of each that does not reach the next
-// one. Where we compact, the last batch of a segment stays, so that a start can tell a segment that was lost.
+// fillGaps appends an empty batch to each segment that does not reach the next segment's base
+// offset. Apache Kafka's compaction leaves such gaps. Moldau's keeps the last batch of each
+// segment, so that recovery can treat a gap as a lost segment.
 func fillGaps(fsys env.FS, dir string, end moldau.Offset) error {
 	report, err := commitlog.Verify(commitlog.VerifyOptions{FS: fsys, Dir: dir, RecoveryPoint: end, Clean: true})
 	if err != nil {
@@ -280,13 +289,13 @@ func fillGaps(fsys env.FS, dir string, end moldau.Offset) error {
 		return nil
 	}
 	if err := commitlog.PlanRepair(fsys, report, commitlog.RepairSkipCorrupt).Apply(); err != nil {
-		return fmt.Errorf("fill the gaps that a compaction has left: %w", err)
+		return fmt.Errorf("fill offset gaps left by compaction: %w", err)
 	}
 	return nil
 }
 
-// records are the metadata of the target: its topics, each partition with this node as its only replica, and what is
-// configured. Leader epochs go on from where they were.
+// records returns the target's metadata: topics, configs, and partitions with this node as the only
+// replica. Leader epochs are preserved.
 func (p *Plan) records() (recs []schema.Record) {
 	node := []moldau.BrokerID{moldau.BrokerID(p.NodeID)}
 	for _, t := range p.Topics {

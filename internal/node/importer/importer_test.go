@@ -27,10 +27,10 @@ import (
 
 // testdata/apache was written by Apache Kafka 4.3.1. In the folder test:
 //
-//	go test ./takeover -run TestRecord -record ../../internal/node/importer/testdata/apache
+//	go test ./migration -run TestRecord -record ../../internal/node/importer/testdata/apache
 const apache = "testdata/apache"
 
-// loadFixture puts the directory of Apache Kafka into memory, as /kafka.
+// loadFixture copies the Apache Kafka directory to /kafka on an in-memory file system.
 func loadFixture(t *testing.T) (*memfs.FS, env.Env) {
 	t.Helper()
 	fsys := memfs.New()
@@ -59,7 +59,7 @@ func loadFixture(t *testing.T) (*memfs.FS, env.Env) {
 	return fsys, e
 }
 
-// replaceFile replaces a file.
+// replaceFile durably replaces a file.
 func replaceFile(fsys *memfs.FS, name string, content []byte) error {
 	if err := fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -95,7 +95,7 @@ func mustPlan(t *testing.T, fsys env.FS, paths ...string) *Plan {
 	return p
 }
 
-// dumpTree writes a directory down: every name with its content.
+// dumpTree returns the name and content of every file under dir.
 func dumpTree(t *testing.T, fsys env.FS, dir string) (all []string) {
 	t.Helper()
 	entries, err := fsys.ReadDir(dir)
@@ -137,14 +137,15 @@ func TestPlan(t *testing.T) {
 	}
 	want := []string{"acl: User:alice from * may Read topic orders", "quota: user alice: producer_byte_rate", "scram: user alice, SCRAM-SHA-256"}
 	if !slices.Equal(skipped, want) {
-		t.Errorf("left out %q, want %q", skipped, want)
+		t.Errorf("skipped %q, want %q", skipped, want)
 	}
 	if i := slices.IndexFunc(p.Configs, func(r Resource) bool { return r.Name == "all brokers" }); i < 0 || p.Configs[i].Set["log.cleaner.threads"] != "2" {
 		t.Errorf("configs %+v", p.Configs)
 	}
 }
 
-// Records in the formats of before Apache Kafka 0.11 are no damage: their topic is left out, with the reason, before anything is copied.
+// Message formats older than Apache Kafka 0.11 are not corruption. The plan skips the topic and
+// gives the reason.
 func TestOldFormatsAreSkipped(t *testing.T) {
 	for magic, old := range [][]byte{
 		{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 15, 1, 2, 3, 4, 0, 0, 255, 255, 255, 255, 0, 0, 0, 1, 'a'},
@@ -157,7 +158,7 @@ func TestOldFormatsAreSkipped(t *testing.T) {
 		p := mustPlan(t, fsys, "/kafka")
 		want := fmt.Sprintf("partition 1 has records in message format v%d", magic)
 		if !slices.ContainsFunc(p.Skipped, func(l Skipped) bool { return l.Name == "orders" && strings.HasPrefix(l.Reason, want) }) {
-			t.Errorf("format v%d: left out %+v", magic, p.Skipped)
+			t.Errorf("format v%d: skipped %+v", magic, p.Skipped)
 		}
 		o := options(e, "/moldau")
 		if _, err := p.Run(t.Context(), o); !errors.Is(err, ErrPartial) {
@@ -170,7 +171,8 @@ func TestOldFormatsAreSkipped(t *testing.T) {
 	}
 }
 
-// The directory that was made serves what Apache wrote, goes on from there, and the source is what it was.
+// A broker on the imported directory serves the existing records and accepts new ones. The source
+// is unchanged.
 func TestImportIsServed(t *testing.T) {
 	to := filepath.Join(t.TempDir(), "moldau")
 	before := dumpTree(t, env.OS{}, apache)
@@ -231,8 +233,8 @@ func TestImportIsServed(t *testing.T) {
 	}
 }
 
-// A crash at any change of the import leaves the source as it was and a target that no broker takes for whole; the same
-// import then succeeds.
+// A crash at any write of an import leaves the source unchanged, and never leaves a partial target
+// that a broker accepts. Repeating the import succeeds.
 func TestCrashAnywhere(t *testing.T) {
 	step := 1
 	if testing.Short() {
@@ -254,7 +256,7 @@ func TestCrashAnywhere(t *testing.T) {
 		fsys.Hook = nil
 		if err == nil {
 			if at < 100 {
-				t.Fatalf("the import makes %d changes only: the hook does not see them", n.Load())
+				t.Fatalf("import made only %d writes: the hook is not intercepting them", n.Load())
 			}
 			return
 		}
@@ -265,7 +267,7 @@ func TestCrashAnywhere(t *testing.T) {
 			after := fsys.Crash(keep, uint64(at))
 			if d, err := commitlog.OpenDirectory(after, "/data/moldau"); err == nil {
 				_, formatted := d.Identity()
-				if formatted { // the mark is gone, and only that the crash came before it was known to be
+				if formatted { // the crash came after the unfinished marker was removed
 					checkComplete(t, d)
 				}
 				if err := d.Close(); err != nil {
@@ -299,7 +301,7 @@ func checkComplete(t *testing.T, d *commitlog.Directory) {
 	clean, err := d.HasCleanMarker()
 	parts, err2 := d.Partitions()
 	if !clean || err != nil || err2 != nil || len(parts) != 5 || len(d.ManifestPartitions()) != 5 {
-		t.Fatalf("a broker takes the target for whole: clean %t, %d partitions, %d listed, %v, %v", clean, len(parts), len(d.ManifestPartitions()), err, err2)
+		t.Fatalf("broker accepted an incomplete target: clean %t, %d partitions, %d listed, %v, %v", clean, len(parts), len(d.ManifestPartitions()), err, err2)
 	}
 }
 
@@ -331,14 +333,14 @@ func TestUncleanSourceRequiresRecover(t *testing.T) {
 	if err := replaceFile(fsys, points, []byte("0\n0\n")); err != nil {
 		t.Fatal(err)
 	}
-	if err := replaceFile(fsys, "/kafka/replication-offset-checkpoint", nil); err != nil { // as it is until the first checkpoint
+	if err := replaceFile(fsys, "/kafka/replication-offset-checkpoint", nil); err != nil { // empty until Kafka's first checkpoint
 		t.Fatal(err)
 	}
 	before := dumpTree(t, fsys, "/kafka")
 	p := mustPlan(t, fsys, "/kafka")
 	o := options(e, "/moldau")
 	if _, err := p.Run(t.Context(), o); !errors.Is(err, ErrUnclean) {
-		t.Errorf("without a word: %v", err)
+		t.Errorf("without Recover: %v", err)
 	}
 	o.Recover, o.Link = true, true
 	if _, err := p.Run(t.Context(), o); !errors.Is(err, ErrUnclean) {
@@ -349,7 +351,7 @@ func TestUncleanSourceRequiresRecover(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.ContainsFunc(report.Recovered, func(s string) bool { return strings.HasPrefix(s, "orders-1: it was cut at offset 9") }) {
+	if !slices.ContainsFunc(report.Recovered, func(s string) bool { return strings.HasPrefix(s, "orders-1: truncated at offset 9") }) {
 		t.Errorf("recovered %q", report.Recovered)
 	}
 	if !slices.Equal(before, dumpTree(t, fsys, "/kafka")) {
@@ -357,7 +359,7 @@ func TestUncleanSourceRequiresRecover(t *testing.T) {
 	}
 }
 
-// A batch that has changed in the source is told, serves what is before it, and does not stop the import of the rest.
+// A corrupt batch in the source is reported and does not stop the import.
 func TestCorruptionIsReported(t *testing.T) {
 	fsys, e := loadFixture(t)
 	segment := "/kafka/orders-1/00000000000000000000.log"
@@ -366,7 +368,7 @@ func TestCorruptionIsReported(t *testing.T) {
 	if err := replaceFile(fsys, segment, b); err != nil {
 		t.Fatal(err)
 	}
-	if err := fsys.Remove("/kafka/.kafka_cleanshutdown"); err != nil { // or else nobody reads it
+	if err := fsys.Remove("/kafka/.kafka_cleanshutdown"); err != nil { // forces recovery to read the batch
 		t.Fatal(err)
 	}
 	points := "/kafka/recovery-point-offset-checkpoint"
@@ -376,7 +378,7 @@ func TestCorruptionIsReported(t *testing.T) {
 	o := options(e, "/moldau")
 	o.Recover = true
 	report, err := mustPlan(t, fsys, "/kafka").Run(t.Context(), o)
-	if err != nil || len(report.Corrupt) != 1 || !strings.HasPrefix(report.Corrupt[0], "orders-1: damaged from offset ") {
+	if err != nil || len(report.Corrupt) != 1 || !strings.HasPrefix(report.Corrupt[0], "orders-1: corrupt from offset ") {
 		t.Fatalf("%+v, %v", report, err)
 	}
 	d, err := commitlog.OpenDirectory(fsys, "/moldau")
@@ -400,7 +402,7 @@ func TestInvalidSourcesAndTargetsAreRejected(t *testing.T) {
 			if _, err := fsys.Lock("/kafka/.lock"); err != nil {
 				t.Fatal(err)
 			}
-		}, "Apache Kafka runs on /kafka"},
+		}, "Apache Kafka is running on /kafka"},
 		"no metadata": {func(t *testing.T, fsys *memfs.FS) {
 			if err := fsys.RemoveAll("/kafka/__cluster_metadata-0"); err != nil {
 				t.Fatal(err)
@@ -410,21 +412,21 @@ func TestInvalidSourcesAndTargetsAreRejected(t *testing.T) {
 			if err := fsys.Remove("/kafka/meta.properties"); err != nil {
 				t.Fatal(err)
 			}
-		}, "is no log directory"},
+		}, "is not a log directory"},
 		"ours": {func(t *testing.T, fsys *memfs.FS) {
 			text := "version=1\nmoldau.version=1\ncluster.id=x\nnode.id=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAA\n"
 			if err := replaceFile(fsys, "/kafka/meta.properties", []byte(text)); err != nil {
 				t.Fatal(err)
 			}
-		}, "a directory of Moldau's own"},
-		"damaged metadata": {func(t *testing.T, fsys *memfs.FS) {
+		}, "already a Moldau log directory"},
+		"corrupt metadata": {func(t *testing.T, fsys *memfs.FS) {
 			name := "/kafka/__cluster_metadata-0/00000000000000000000.log"
 			b := readFile(t, fsys, name)
 			b[len(b)-3] ^= 1
 			if err := replaceFile(fsys, name, b); err != nil {
 				t.Fatal(err)
 			}
-		}, "no whole batch"},
+		}, "incomplete or invalid batch"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fsys, _ := loadFixture(t)
@@ -440,12 +442,12 @@ func TestInvalidSourcesAndTargetsAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := p.Run(t.Context(), options(e, "/used")); !errors.Is(err, commitlog.ErrNotEmpty) {
-		t.Errorf("a target that holds something: %v", err)
+		t.Errorf("non-empty target: %v", err)
 	}
-	if _, err := p.Run(t.Context(), options(e, "/kafka/moldau")); err == nil || !strings.Contains(err.Error(), "lies in the source") {
+	if _, err := p.Run(t.Context(), options(e, "/kafka/moldau")); err == nil || !strings.Contains(err.Error(), "is inside the source") {
 		t.Errorf("a target in the source: %v", err)
 	}
-	if again, err := NewPlan(fsys, []string{"/kafka", "/kafka/"}); err == nil || !strings.Contains(err.Error(), "named twice") {
+	if again, err := NewPlan(fsys, []string{"/kafka", "/kafka/"}); err == nil || !strings.Contains(err.Error(), "specified twice") {
 		t.Errorf("a source that is named twice: %+v, %v", again, err)
 	}
 	if got := dumpTree(t, fsys, "/used"); len(got) != 1 {
@@ -453,7 +455,8 @@ func TestInvalidSourcesAndTargetsAreRejected(t *testing.T) {
 	}
 }
 
-// Several log directories become one; what the directory that a partition has left still tells of it does not count.
+// Several log directories are merged into one. Stale checkpoint entries in a partition's former
+// directory are ignored.
 func TestSeveralDirectories(t *testing.T) {
 	fsys, e := loadFixture(t)
 	if err := fsys.MkdirAll("/second"); err != nil {
@@ -489,8 +492,8 @@ func TestSeveralDirectories(t *testing.T) {
 	}
 }
 
-// Apache Kafka notes how far a log was compacted, and goes on to do so when its topic is not compacted any more: offsets are missing by
-// right, and no segment was lost.
+// Apache Kafka keeps a log's cleaner checkpoint entry after compaction is disabled. Offset gaps in
+// such a log are legitimate, not lost segments.
 func TestFormerlyCompactedLog(t *testing.T) {
 	for _, compacted := range []bool{true, false} {
 		fsys, e := loadFixture(t)
@@ -507,12 +510,13 @@ func TestFormerlyCompactedLog(t *testing.T) {
 		}
 		report, err := mustPlan(t, fsys, "/kafka").Run(t.Context(), options(e, "/moldau"))
 		if err != nil || compacted != (len(report.Corrupt) == 0) {
-			t.Errorf("compacted %t: damage %q, %v", compacted, report.Corrupt, err)
+			t.Errorf("compacted %t: corrupt %q, %v", compacted, report.Corrupt, err)
 		}
 	}
 }
 
-// A linked segment has the bytes of the source's and no copy; the active one, which is appended to, is always copied.
+// With Link, sealed segments are hard-linked. The active segment is always copied, because it will
+// be appended to.
 func TestLinks(t *testing.T) {
 	fsys, e := loadFixture(t)
 	batch := readFile(t, fsys, "/kafka/orders-1/00000000000000000000.log")

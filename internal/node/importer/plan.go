@@ -17,15 +17,15 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Plan is what an import is going to do, for a person and for Run.
+// Plan describes an import. It is shown to the operator and executed by Run.
 type Plan struct {
 	Sources   []Source `json:"sources"`
 	ClusterID string   `json:"cluster_id"`
 	NodeID    int32    `json:"node_id"`
-	// Clean says that Apache Kafka stopped cleanly on every source.
+	// Clean is true if Apache Kafka shut down cleanly in every source directory.
 	Clean  bool    `json:"clean"`
 	Topics []Topic `json:"topics"`
-	// Configs is what is set on brokers and other resources that are no topics.
+	// Configs holds the dynamic configs of brokers and other non-topic resources.
 	Configs        []Resource `json:"configs"`
 	NextProducerID int64      `json:"next_producer_id"`
 	Skipped        []Skipped  `json:"left_out"`
@@ -36,18 +36,18 @@ type Plan struct {
 	lockedDirs []*commitlog.Directory
 }
 
-// Source is one log directory of Apache Kafka's.
+// Source is one Apache Kafka log directory.
 type Source struct {
 	Path  string `json:"path"`
 	Clean bool   `json:"clean"`
 }
 
-// Topic is a topic and whether it comes along.
+// Topic is a topic in the source.
 type Topic struct {
 	Name     string `json:"name"`
 	ID       string `json:"id"`
-	Internal bool   `json:"internal"` // only coordinators write it
-	// SkipReason is why the topic does not come along; empty where it does.
+	Internal bool   `json:"internal"` // written only by coordinators
+	// SkipReason explains why the topic is not imported. It is empty for an imported topic.
 	SkipReason string            `json:"left_out,omitempty"`
 	Configs    map[string]string `json:"configs"`
 	Partitions []Partition       `json:"partitions"`
@@ -66,11 +66,11 @@ type Partition struct {
 	LogStart       int64  `json:"log_start"`
 	partitionEpoch int32
 	files          []string
-	linkable       map[string]bool // those that are sealed, and never change again
-	compacted      bool            // once, whatever the topic's cleanup.policy is now
+	linkable       map[string]bool // sealed segments, which may be hard-linked
+	compacted      bool            // was ever compacted, regardless of the current cleanup.policy
 }
 
-// Resource is what is set on something that is no topic.
+// Resource holds the configs of a non-topic resource.
 type Resource struct {
 	Name string            `json:"name"`
 	Set  map[string]string `json:"set"`
@@ -78,9 +78,11 @@ type Resource struct {
 	resource metadata.Resource
 }
 
-// NewPlan reads the log directories of a node of Apache Kafka's and makes the plan; it changes nothing. The directories are
-// locked until Close, so that Kafka does not start on them meanwhile. Errors: Kafka runs on one of them (env.ErrLocked), they
-// are not all of one node, or not Apache's, or the metadata is not among them or cannot be read.
+// NewPlan reads the log directories of one Apache Kafka node and plans their import without
+// modifying them. The directories stay locked until Close, so that Kafka cannot start on them.
+//
+// It returns env.ErrLocked if Kafka is running. It also fails if the directories belong to
+// different nodes or are not Apache Kafka's, or if the metadata log is missing or unreadable.
 func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
 	p = &Plan{Clean: true, Topics: []Topic{}, Configs: []Resource{}, Skipped: []Skipped{}, Warnings: []string{}}
 	defer func() {
@@ -91,7 +93,7 @@ func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
 	metadataDir := ""
 	for i, path := range paths {
 		if slices.ContainsFunc(paths[:i], func(other string) bool { return filepath.Clean(other) == filepath.Clean(path) }) {
-			return p, fmt.Errorf("%s is named twice", path)
+			return p, fmt.Errorf("%s is specified twice", path)
 		}
 		d, err := p.lockSource(fsys, path)
 		if err != nil {
@@ -102,7 +104,7 @@ func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
 		}
 	}
 	if metadataDir == "" {
-		return p, fmt.Errorf("none of %s has the directory %s: name the directory of metadata.log.dir too", strings.Join(paths, ", "), apacheMetadata)
+		return p, fmt.Errorf("none of %s contains %s; also specify the metadata.log.dir directory", strings.Join(paths, ", "), apacheMetadata)
 	}
 	c, err := readCluster(fsys, metadataDir, p.Clean)
 	if err != nil {
@@ -115,7 +117,7 @@ func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
 	return p, p.build(fsys, c, logs)
 }
 
-// lockSource inspects and locks one source.
+// lockSource validates and locks one source directory.
 func (p *Plan) lockSource(fsys env.FS, path string) (*commitlog.Directory, error) {
 	d, err := commitlog.Inspect(fsys, path)
 	if err != nil {
@@ -123,17 +125,18 @@ func (p *Plan) lockSource(fsys env.FS, path string) (*commitlog.Directory, error
 	}
 	id, _ := d.Identity()
 	if !id.Apache {
-		return nil, fmt.Errorf("%s is a directory of Moldau's own: start it with 'moldau serve --set log.dirs=%s'", path, path)
+		return nil, fmt.Errorf("%s is already a Moldau log directory; start it with 'moldau serve --set log.dirs=%s'", path, path)
 	}
 	if len(p.lockedDirs) == 0 {
 		p.ClusterID, p.NodeID = id.ClusterID, int32(id.NodeID)
 	}
 	if id.ClusterID != p.ClusterID || int32(id.NodeID) != p.NodeID {
-		return nil, fmt.Errorf("%s is of node %d of cluster %s, and %s of node %d of cluster %s: an import takes the directories of one node",
+		return nil, fmt.Errorf("%s belongs to node %d of cluster %s, but %s belongs to node %d of cluster %s; all "+
+			"directories must belong to one node",
 			p.lockedDirs[0].Path(), p.NodeID, p.ClusterID, path, id.NodeID, id.ClusterID)
 	}
 	if err := d.AcquireLock(); errors.Is(err, env.ErrLocked) {
-		return nil, fmt.Errorf("a broker of Apache Kafka runs on %s: stop it first: %w", path, err)
+		return nil, fmt.Errorf("Apache Kafka is running on %s; stop it first: %w", path, err)
 	} else if err != nil {
 		return nil, err
 	}
@@ -144,7 +147,7 @@ func (p *Plan) lockSource(fsys env.FS, path string) (*commitlog.Directory, error
 	return d, err
 }
 
-// Close gives the locks of the sources back.
+// Close unlocks the source directories.
 func (p *Plan) Close() error {
 	var err error
 	for _, d := range p.lockedDirs {
@@ -154,7 +157,7 @@ func (p *Plan) Close() error {
 	return err
 }
 
-// sourceLogs is what stands in the sources.
+// sourceLogs holds the partition directories and checkpointed offsets found in the sources.
 type sourceLogs struct {
 	found       map[moldau.TopicPartition]commitlog.PartitionDir
 	checkpoints map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset
@@ -165,7 +168,7 @@ func readSourceLogs(fsys env.FS, dirs []*commitlog.Directory) (sourceLogs, error
 		found:       make(map[moldau.TopicPartition]commitlog.PartitionDir),
 		checkpoints: make(map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset),
 	}
-	for _, d := range dirs { // all before their checkpoints
+	for _, d := range dirs { // locate all partitions before reading any checkpoint
 		parts, err := d.Partitions()
 		if err != nil {
 			return s, err
@@ -189,7 +192,7 @@ func readSourceLogs(fsys env.FS, dirs []*commitlog.Directory) (sourceLogs, error
 			if s.checkpoints[kind] == nil {
 				s.checkpoints[kind] = make(map[moldau.TopicPartition]moldau.Offset)
 			}
-			for tp, o := range offsets { // of a partition that was moved to another directory the one that it left may tell too
+			for tp, o := range offsets { // skip stale entries of partitions that moved to another directory
 				if found, ok := s.found[tp]; ok && filepath.Dir(found.Dir) == filepath.Clean(d.Path()) {
 					s.checkpoints[kind][tp] = o
 				}
@@ -199,8 +202,9 @@ func readSourceLogs(fsys env.FS, dirs []*commitlog.Directory) (sourceLogs, error
 	return s, nil
 }
 
-// readCheckpoint takes a file of no bytes for a checkpoint of nothing: Apache Kafka makes its checkpoints so when it first starts, and
-// a kill may leave one at that. In a directory of ours it would be damage.
+// readCheckpoint treats an empty file as a checkpoint without entries. Apache Kafka creates empty
+// checkpoints on its first start, and a crash can leave them so. In a Moldau directory, an empty
+// checkpoint is corrupt.
 func readCheckpoint(fsys env.FS, d *commitlog.Directory, c commitlog.Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
 	if info, err := fsys.Stat(filepath.Join(d.Path(), string(c))); err == nil && info.Size() == 0 {
 		return nil, nil
@@ -208,7 +212,7 @@ func readCheckpoint(fsys env.FS, d *commitlog.Directory, c commitlog.Checkpoint)
 	return d.ReadCheckpoint(c)
 }
 
-// build makes the plan out of what was read.
+// build fills in the plan from the metadata and the logs.
 func (p *Plan) build(fsys env.FS, c *cluster, s sourceLogs) error {
 	p.NextProducerID = int64(c.image.NextProducerID())
 	for t := range c.image.Topics() {
@@ -241,7 +245,7 @@ func (p *Plan) build(fsys env.FS, c *cluster, s sourceLogs) error {
 	return nil
 }
 
-// strays lists the partitions on the shelf that the metadata does not know.
+// strays lists the partition directories that do not match the metadata.
 func (s sourceLogs) strays(c *cluster) (list []Skipped) {
 	for tp, found := range s.found {
 		t := c.image.Topic(tp.Topic)
@@ -254,26 +258,27 @@ func (s sourceLogs) strays(c *cluster) (list []Skipped) {
 	return list
 }
 
-// addWarnings tells what a person has to know before the import, beside what is left out.
+// addWarnings records what the operator must know before importing, apart from the skipped items.
 func (p *Plan) addWarnings(c *cluster) {
 	warnf := func(format string, args ...any) { p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...)) }
-	warnf("the file server.properties of Apache Kafka is not in its log directories: start with --config and a copy of it. " +
-		"Topics without a retention of their own follow the broker's, which is 7 days where nothing is set")
+	warnf("Apache Kafka's server.properties is not stored in its log directories; start Moldau with " +
+		"--config and a copy of it. Topics without their own retention use the broker's, which " +
+		"defaults to 7 days")
 	if !p.Clean {
 		warnf("Apache Kafka was not stopped cleanly: logs are recovered, as after a crash of the broker")
 	}
 	if c.torn {
-		warnf("the metadata log ended in a write that was not finished; it was not acknowledged")
+		warnf("the metadata log ended in a torn write, which was never acknowledged")
 	}
 	if c.voters != 1 {
-		warnf("the metadata is of a quorum of %s: the last changes before the stop may not have been committed", describeVoters(c.voters))
+		warnf("the metadata comes from a quorum of %s: the last changes before the shutdown may not have been committed", describeVoters(c.voters))
 	}
 	if len(c.brokers) > 1 {
-		warnf("the cluster had %d brokers and the target is one: each partition has one replica there", len(c.brokers))
+		warnf("the cluster had %d brokers, but the target is a single broker: each partition will have one replica", len(c.brokers))
 	}
 	for _, t := range p.Topics {
 		if t.Name == moldau.ShareTopic && t.SkipReason == "" {
-			warnf("the internal topic %s comes along as it is; this version has no coordinator that reads it", t.Name)
+			warnf("the internal topic %s is imported unchanged, but this version has no coordinator that reads it", t.Name)
 		}
 	}
 }
@@ -285,7 +290,8 @@ func describeVoters(n int) string {
 	return fmt.Sprintf("%d voters", n)
 }
 
-// planTopic looks at one topic: it comes along if all of its partitions can.
+// planTopic plans the import of one topic. The topic is skipped unless all its partitions can be
+// imported.
 func (p *Plan) planTopic(fsys env.FS, c *cluster, t *metadata.Topic, s sourceLogs) (Topic, error) {
 	topic := Topic{Name: t.Name, ID: t.ID.String(), Internal: moldau.IsInternalTopic(t.Name), Partitions: []Partition{}, id: t.ID}
 	var skipped []Skipped
@@ -300,11 +306,11 @@ func (p *Plan) planTopic(fsys env.FS, c *cluster, t *metadata.Topic, s sourceLog
 		}
 		part, err := s.planPartition(fsys, tp, p.Clean)
 		if err != nil {
-			return topic, fmt.Errorf("look at %s: %w", s.found[tp].Dir, err)
+			return topic, fmt.Errorf("inspect %s: %w", s.found[tp].Dir, err)
 		}
 		magic, err := part.magic(fsys)
 		if err != nil {
-			return topic, fmt.Errorf("look at %s: %w", s.found[tp].Dir, err)
+			return topic, fmt.Errorf("inspect %s: %w", s.found[tp].Dir, err)
 		}
 		if magic < 2 {
 			topic.SkipReason = fmt.Sprintf("partition %d has records in message format v%d, from before Apache Kafka 0.11: "+
@@ -317,32 +323,34 @@ func (p *Plan) planTopic(fsys env.FS, c *cluster, t *metadata.Topic, s sourceLog
 	return topic, nil
 }
 
-// partitionSkipReason is why a partition cannot be taken from here, or "".
+// partitionSkipReason explains why a partition cannot be imported from this node, or returns "".
 func partitionSkipReason(reg *metadata.Partition, node moldau.BrokerID, tp moldau.TopicPartition, id moldau.TopicID, s sourceLogs) string {
 	found, ok := s.found[tp]
 	switch {
 	case !reg.HasReplica(node):
 		return fmt.Sprintf("partition %d is on the brokers %v and not on %d", tp.Partition, reg.Replicas, node)
 	case !hasAllCommitted(reg, node):
-		return fmt.Sprintf("the replica of partition %d on broker %d was not in sync (those in sync: %v)", tp.Partition, node, reg.ISR)
+		return fmt.Sprintf("the replica of partition %d on broker %d was not in sync (ISR: %v)", tp.Partition, node, reg.ISR)
 	case !ok:
-		return fmt.Sprintf("partition %d has no directory here; name all of log.dirs", tp.Partition)
+		return fmt.Sprintf("partition %d has no directory here; specify all of log.dirs", tp.Partition)
 	case found.Err != nil:
 		return fmt.Sprintf("partition %d: %v", tp.Partition, found.Err)
 	case found.TopicID != id && !found.TopicID.IsZero():
-		return fmt.Sprintf("%s is of topic id %v", found.Dir, found.TopicID)
+		return fmt.Sprintf("%s has a different topic id, %v", found.Dir, found.TopicID)
 	}
 	return ""
 }
 
-// hasAllCommitted reports whether the replica on node has all that was committed: it is in sync, or left the set when it stopped
-// (KIP-966 keeps it as an eligible leader then), or there is no other that could have more.
+// hasAllCommitted reports whether the replica on node has all committed records. That holds if it
+// is in the ISR, is an eligible leader replica because it left the ISR at shutdown (KIP-966), or is
+// the only replica.
 func hasAllCommitted(reg *metadata.Partition, node moldau.BrokerID) bool {
 	return slices.Contains(reg.ISR, node) || slices.Contains(reg.ReassignmentAndELR().ELR, node) || len(reg.Replicas) == 1
 }
 
-// planPartition lists the files of a log that an import takes. Those of a replacement that was under way come along where the
-// stop was not clean: opening the log finishes it, as Apache's start would.
+// planPartition lists the files to import for one log. After an unclean shutdown it includes the
+// files of an interrupted segment swap, which opening the log completes, as Apache Kafka's recovery
+// would.
 func (s sourceLogs) planPartition(fsys env.FS, tp moldau.TopicPartition, clean bool) (Partition, error) {
 	dir := s.found[tp].Dir
 	p := Partition{
@@ -380,7 +388,8 @@ func (s sourceLogs) planPartition(fsys env.FS, tp moldau.TopicPartition, clean b
 	return p, err
 }
 
-// magic is the message format that a log begins with, 2 where that cannot be told. Formats only went up, so that no older one follows.
+// magic returns the message format version of the log's first batch, or 2 if it is unknown. The
+// format was only ever upgraded, so no later batch is older.
 func (p *Partition) magic(fsys env.FS) (int8, error) {
 	for _, name := range p.files {
 		if filepath.Ext(name) != commitlog.SegmentExt {
@@ -391,12 +400,12 @@ func (p *Partition) magic(fsys env.FS) (int8, error) {
 			return 0, err
 		}
 		head := make(record.Batch, record.HeaderLen)
-		n, err := f.ReadAt(head, 0) // the magic is at the same place in all of them
+		n, err := f.ReadAt(head, 0) // the magic byte has the same position in all formats
 		if err = errors.Join(err, f.Close()); err != nil && !errors.Is(err, io.EOF) {
 			return 0, err
 		}
 		if n > 0 {
-			if magic := head.Magic(); (magic == 0 || magic == 1) && head.Size() > record.Overhead { // and no zeros that a crash has left
+			if magic := head.Magic(); (magic == 0 || magic == 1) && head.Size() > record.Overhead { // the size check rules out zeros left by a crash
 				return magic, nil
 			}
 			break
@@ -405,8 +414,8 @@ func (p *Partition) magic(fsys env.FS) (int8, error) {
 	return 2, nil
 }
 
-// activeAndEmpty finds the active segment, which is appended to, and those before it that are empty: Apache's cleaner leaves
-// such behind, and they tell nothing.
+// activeAndEmpty returns the base offsets of the active segment and of the empty sealed segments.
+// Apache Kafka's log cleaner can leave empty segments, which need not be imported.
 func activeAndEmpty(files []commitlog.LogFile) (active moldau.Offset, empty map[moldau.Offset]bool) {
 	empty = make(map[moldau.Offset]bool)
 	for _, f := range files {
@@ -419,8 +428,8 @@ func activeAndEmpty(files []commitlog.LogFile) (active moldau.Offset, empty map[
 	return active, empty
 }
 
-// unfinishedSwaps lists the .swap files of a log. Beside a file that is still being written (.cleaned) they are one half of
-// a segment that was split in two, and the segment is still there.
+// unfinishedSwaps lists a log's .swap files. It returns none if a .cleaned file exists: the .swap
+// files are then part of an incomplete segment split, and the original segment still exists.
 func unfinishedSwaps(fsys env.FS, dir string) (names []string, err error) {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {

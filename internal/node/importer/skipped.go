@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Skipped is something of the source that the target does not get.
+// Skipped describes an item in the source that is not imported.
 type Skipped struct {
 	Kind   string `json:"kind"` // topic, directory, acl, scram, quota, token, config, feature
 	Name   string `json:"name"`
@@ -22,11 +22,12 @@ type Skipped struct {
 }
 
 const (
-	noSecurity = "this version has no authentication and no authorization: everybody who reaches the port may do everything"
+	noSecurity = "this version has no authentication or authorization: any client that can connect has full access"
 	noQuotas   = "this version has no quotas"
 )
 
-// unsupportedMetadata lists what the metadata has and an Image has no place for.
+// unsupportedMetadata lists the ACLs, credentials, quotas and features that Moldau does not
+// support.
 func (c *cluster) unsupportedMetadata() []Skipped {
 	var list []Skipped
 	for _, a := range c.acls {
@@ -43,7 +44,7 @@ func (c *cluster) unsupportedMetadata() []Skipped {
 	}
 	for name, level := range c.image.Features() {
 		if !slices.ContainsFunc(controller.SupportedFeatures(), func(f schema.Feature) bool { return f.Name == name }) {
-			list = append(list, Skipped{"feature", fmt.Sprintf("%s=%d", name, level), "clients would rely on what this version does not have"})
+			list = append(list, Skipped{"feature", fmt.Sprintf("%s=%d", name, level), "this version does not support the feature, and clients would rely on it"})
 		}
 	}
 	slices.SortFunc(list, func(a, b Skipped) int { return strings.Compare(a.Kind+" "+a.Name, b.Kind+" "+b.Name) })
@@ -64,7 +65,7 @@ func enumName(names []string, n int8) string {
 	return fmt.Sprintf("number %d", n)
 }
 
-// describeACL tells an access control in words: "User:alice from * may Read topic orders".
+// describeACL formats an ACL, for example "User:alice from * may Read topic orders".
 func describeACL(a *schema.AccessControl) string {
 	const denies, prefixed = 2, 4
 	may, resource := "may", a.Resource
@@ -77,7 +78,8 @@ func describeACL(a *schema.AccessControl) string {
 	return fmt.Sprintf("%s from %s %s %s %s %s", a.Principal, a.Host, may, enumName(operations, a.Operation), enumName(resourceTypes, a.ResourceType), resource)
 }
 
-// describeQuota tells whom and what a quota is for: "user alice, client-id <default>: producer_byte_rate".
+// describeQuota formats a quota's entity and key, for example "user alice, client-id <default>:
+// producer_byte_rate".
 func describeQuota(q *schema.ClientQuota) string {
 	var parts []string
 	for _, e := range q.Entity {
@@ -91,7 +93,8 @@ func describeQuota(q *schema.ClientQuota) string {
 	return strings.Join(parts, ", ") + ": " + q.Key
 }
 
-// splitConfigs splits what is set on r into what this version takes and what it does not.
+// splitConfigs splits the configs of r into those that this version supports and those that it
+// skips.
 func (c *cluster) splitConfigs(r metadata.Resource) (supported map[string]string, skipped []Skipped) {
 	supported = make(map[string]string)
 	set := c.image.Config(r)
@@ -119,7 +122,7 @@ func configSkipReason(scope config.Scope, name, value string) string {
 	case !ok:
 		return "this version does not know the key"
 	case name == "remote.storage.enable" && value == "true":
-		return "this version has no tiered storage; records that are only there are left behind"
+		return "this version has no tiered storage; records that exist only in remote storage are not imported"
 	}
 	if err := k.Check(value); err != nil {
 		return err.Error()
@@ -136,7 +139,7 @@ func resourceName(r metadata.Resource) string {
 	}
 }
 
-// strayReason is why a partition's directory that the metadata does not know is left out.
+// strayReason explains why a partition directory does not match the metadata.
 func strayReason(found commitlog.PartitionDir, t *metadata.Topic) string {
 	switch {
 	case found.Err != nil:
@@ -144,7 +147,7 @@ func strayReason(found commitlog.PartitionDir, t *metadata.Topic) string {
 	case t == nil:
 		return "the metadata has no such topic"
 	case found.TopicID != t.ID && found.TopicID != moldau.TopicID{}:
-		return fmt.Sprintf("it is of topic id %v, and the topic of that name has id %v", found.TopicID, t.ID)
+		return fmt.Sprintf("the directory has topic id %v, but the topic of that name has id %v", found.TopicID, t.ID)
 	}
 	return "the topic has no such partition"
 }

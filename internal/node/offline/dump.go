@@ -16,23 +16,23 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// DumpOptions say how much is shown.
+// DumpOptions selects the level of detail of a dump.
 type DumpOptions struct {
-	Records bool // each record of a batch, decompressed
-	Keys    bool // with their keys; implies Records, without values where Records is not set
+	Records bool // show each record, decompressed, with its key, value and headers
+	Keys    bool // show each record with its key only, unless Records is set
 }
 
-// Item is one thing that a dump shows.
+// Item is one element of a dump's output.
 type Item interface{ item() }
 
-// FileItem begins what is shown of a file.
+// FileItem precedes the items of a file.
 type FileItem struct {
 	File  string `json:"file"`
 	Kind  string `json:"kind"`
 	Bytes int64  `json:"bytes"`
 }
 
-// BatchItem is a batch of a segment. Sound says that its CRC is right and that it can stand where it stands.
+// BatchItem is the header of a valid batch. Byte is its position in the segment and Bytes its size.
 type BatchItem struct {
 	Byte             int64            `json:"byte"`
 	Bytes            int              `json:"bytes"`
@@ -53,7 +53,8 @@ type BatchItem struct {
 	HasDeleteHorizon bool             `json:"deleteHorizon,omitempty"`
 }
 
-// RecordItem is a record of the batch before it. Key and Value are nil for null; what was not asked for is absent.
+// RecordItem is a record of the preceding batch. Key and Value are nil if they are null or were not
+// requested.
 type RecordItem struct {
 	Offset    moldau.Offset    `json:"offset"`
 	Timestamp moldau.Timestamp `json:"timestamp"`
@@ -70,7 +71,7 @@ type HeaderItem struct {
 	Value Content `json:"value"`
 }
 
-// CorruptItem is bytes that are no batch.
+// CorruptItem is a range of bytes that cannot be decoded. Unknown positions and offsets are -1.
 type CorruptItem struct {
 	Byte   int64         `json:"byte"`
 	End    int64         `json:"end"`
@@ -79,7 +80,7 @@ type CorruptItem struct {
 	Reason string        `json:"damage"`
 }
 
-// RowItem is a row of an index, a snapshot, a checkpoint or a manifest, as names and values.
+// RowItem is one entry of an index, snapshot, checkpoint or manifest, as a list of named values.
 type RowItem struct {
 	Fields []Field
 }
@@ -90,7 +91,7 @@ type Field struct {
 	Value any
 }
 
-// MetadataItem is a record of the metadata: of the entry before it, or of a checkpoint.
+// MetadataItem is a metadata record from the preceding log entry or from a metadata checkpoint.
 type MetadataItem struct {
 	Type   string        `json:"type"`
 	Record schema.Record `json:"record"`
@@ -111,10 +112,11 @@ func row(pairs ...any) RowItem {
 	return r
 }
 
-// Content is bytes of a record.
+// Content is a record's key, value or header bytes.
 type Content []byte
 
-// Dump shows what is at the place: a file, the files of a log, or all of a log directory.
+// Dump calls emit for each item in the target, which may be a file, a partition or a whole log
+// directory.
 func (p *Target) Dump(o DumpOptions, emit func(Item) error) error {
 	d := &dumper{Target: p, o: o, emit: emit}
 	if p.File {
@@ -131,7 +133,7 @@ type dumper struct {
 	codecs record.Codecs
 }
 
-// dumpDir shows the known files of a directory, and of the directories of logs in it.
+// dumpDir dumps the recognized files in dir and, for a log directory, in its logs.
 func (d *dumper) dumpDir(dir string) error {
 	entries, err := d.fsys.ReadDir(dir)
 	if err != nil {
@@ -158,12 +160,13 @@ func (d *dumper) dumpDir(dir string) error {
 	return nil
 }
 
-// dumpFile shows one file. One of no known kind is an error where it was named, and else left out.
+// dumpFile dumps one file. An unrecognized file is an error if the user named it explicitly, and is
+// skipped otherwise.
 func (d *dumper) dumpFile(path string, explicit bool) error {
 	kind, show := d.kindOf(path)
 	if show == nil {
 		if explicit {
-			return fmt.Errorf("%s is of no kind that is known here", path)
+			return fmt.Errorf("%s is not a recognized file type", path)
 		}
 		return nil
 	}
@@ -178,16 +181,16 @@ func (d *dumper) dumpFile(path string, explicit bool) error {
 	if err == nil || errors.As(err, &stop) || explicit {
 		return err
 	}
-	return d.emit(CorruptItem{-1, -1, -1, -1, err.Error()}) // one file that cannot be read does not hide the others
+	return d.emit(CorruptItem{-1, -1, -1, -1, err.Error()}) // report the unreadable file and continue with the others
 }
 
-// StopError is an error of the receiver of a dump, which ends it.
+// StopError wraps an error from the emit callback to abort the dump.
 type StopError struct{ Err error }
 
 func (e *StopError) Error() string { return e.Err.Error() }
 func (e *StopError) Unwrap() error { return e.Err }
 
-// kindOf tells what a file is by its name, and how it is shown.
+// kindOf identifies a file by its name and returns its description and dump function.
 func (d *dumper) kindOf(path string) (string, func(string) error) {
 	name := filepath.Base(path)
 	if _, ext, ok := commitlog.BaseOf(path); ok {
@@ -269,7 +272,7 @@ func batchItem(pos int64, b record.Batch) BatchItem {
 func (d *dumper) dumpRecords(b record.Batch) error {
 	for r, err := range b.Records(&d.codecs) {
 		if err != nil {
-			return d.emit(CorruptItem{-1, -1, b.BaseOffset(), b.LastOffset() + 1, "its records cannot be read: " + err.Error()})
+			return d.emit(CorruptItem{-1, -1, b.BaseOffset(), b.LastOffset() + 1, "cannot decode records: " + err.Error()})
 		}
 		it := RecordItem{Offset: r.Offset, Timestamp: r.Timestamp, KeyBytes: length(r.Key), Bytes: length(r.Value)}
 		if d.o.Keys || d.o.Records {
@@ -302,7 +305,7 @@ func content(b []byte) *Content {
 	return (*Content)(&b)
 }
 
-// dumpMetadataEntry shows the metadata records of an entry.
+// dumpMetadataEntry dumps one entry of the metadata log.
 func (d *dumper) dumpMetadataEntry(b record.Batch) error {
 	e, err := quorum.ViewEntry(b)
 	if err != nil {
@@ -421,7 +424,7 @@ func (d *dumper) dumpProperties(path string) error {
 	return err
 }
 
-// dumpText shows a small file of text.
+// dumpText dumps a small text file.
 func (d *dumper) dumpText(path string) error {
 	b, err := env.ReadFile(d.fsys, path, 1<<16)
 	if errors.Is(err, fs.ErrNotExist) {

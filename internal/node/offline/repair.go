@@ -11,12 +11,13 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Repair is a plan to mend what a report found.
+// Repair is a plan to fix the findings of a Report.
 type Repair struct {
 	Logs []LogRepair `json:"logs"`
-	// Lost is how many offsets are given up.
+	// Lost is the number of offsets that the repair discards.
 	Lost int64 `json:"lostOffsets"`
-	// Undecided are findings for which a choice has to be made, Left those that the tools cannot mend.
+	// Undecided findings need the operator to choose a repair mode. Unrepairable findings cannot be
+	// fixed by this package.
 	Undecided    []commitlog.Finding `json:"undecided"`
 	Unrepairable []commitlog.Finding `json:"left"`
 
@@ -31,8 +32,8 @@ type LogRepair struct {
 	plan *commitlog.RepairPlan
 }
 
-// PlanRepair says what would be done about the findings of a report. choice may be empty: then what loses no records is planned.
-// Nothing is changed.
+// PlanRepair plans the repair of a report's findings without modifying anything. If mode is empty,
+// it plans only the steps that lose no records.
 func (p *Target) PlanRepair(report *Report, mode commitlog.RepairMode) (*Repair, error) {
 	if report.Apache {
 		return nil, fmt.Errorf("log directory %s was formatted by Apache Kafka, and Moldau does not change it", p.Root)
@@ -47,7 +48,8 @@ func (p *Target) PlanRepair(report *Report, mode commitlog.RepairMode) (*Repair,
 		if filepath.Base(l.Dir) == metadataDir && mode == commitlog.RepairSkipCorrupt {
 			for _, f := range l.Findings {
 				if f.Kind.IsDataLoss() {
-					return nil, fmt.Errorf("the metadata log %s cannot do without an entry in its midst: bring the file back, or give up all behind the damage with --cut", l.Dir)
+					return nil, fmt.Errorf("cannot skip entries in the metadata log %s; restore the file from a copy, or use "+
+						"--truncate to discard everything after the corruption", l.Dir)
 				}
 			}
 		}
@@ -73,7 +75,7 @@ func (p *Target) PlanRepair(report *Report, mode commitlog.RepairMode) (*Repair,
 	return r, nil
 }
 
-// planTopicID plans to write partition.metadata anew from the manifest.
+// planTopicID adds a step that rewrites partition.metadata from the manifest.
 func (p *Target) planTopicID(plan *commitlog.RepairPlan, f commitlog.Finding, r *Repair) {
 	tp, _ := partitionOf(filepath.Dir(f.File))
 	listed, _, err := commitlog.ReadManifest(p.fsys, p.Root)
@@ -82,15 +84,15 @@ func (p *Target) planTopicID(plan *commitlog.RepairPlan, f commitlog.Finding, r 
 		r.Unrepairable = append(r.Unrepairable, f)
 		return
 	}
-	plan.Add(fmt.Sprintf("write partition.metadata anew: topic id %v, as %s has it", id, manifestName), func() error {
+	plan.Add(fmt.Sprintf("rewrite partition.metadata with topic id %v from %s", id, manifestName), func() error {
 		return commitlog.WriteTopicID(p.fsys, filepath.Dir(f.File), id)
 	})
 }
 
-// Apply carries the plan out: each log, and what the checkpoints have to say of it then. A crash in between leaves what can be
-// verified and planned anew.
+// Apply repairs each log and updates its checkpoint entries. If it is interrupted, the directory
+// can be verified and repaired again.
 func (r *Repair) Apply() error {
-	if len(r.Logs) > 0 && r.place.Root != "" { // what was mended is to be looked at, not believed
+	if len(r.Logs) > 0 && r.place.Root != "" { // force recovery to validate the repaired logs on the next start
 		if err := r.removeFromRoot(cleanName); err != nil {
 			return err
 		}
@@ -120,7 +122,7 @@ func (r *Repair) Apply() error {
 	return nil
 }
 
-// setOffset changes one row of a checkpoint.
+// setOffset updates one entry of a checkpoint file. A recovery point is only ever lowered.
 func setOffset(fsys env.FS, root string, c commitlog.Checkpoint, tp moldau.TopicPartition, to moldau.Offset) error {
 	m, err := commitlog.ReadOffsets(fsys, root, c)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

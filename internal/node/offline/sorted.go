@@ -8,7 +8,7 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// sortedPartitions returns the partitions of m by topic and number.
+// sortedPartitions returns the keys of m, ordered by topic and partition.
 func sortedPartitions[V any](m map[moldau.TopicPartition]V) []moldau.TopicPartition {
 	return slices.SortedFunc(maps.Keys(m), func(a, b moldau.TopicPartition) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))

@@ -1,7 +1,9 @@
-// Package offline looks at log directories that no broker holds, and mends them: what the commands below moldau log do.
+// Package offline implements the "moldau log" commands, which dump, verify and repair log
+// directories.
 //
-// It reads with the functions with which a broker reads, so that what it says is what a start would find. A dump alone may be
-// made beside a broker.
+// It uses the same decoding and validation code as the broker, so it reports what recovery would
+// find. Verification and repair lock the log directory and therefore require a stopped broker. Only
+// a dump can run while the broker is running.
 package offline
 
 import (
@@ -16,7 +18,7 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Names in a log directory that the tools know beside those of the commit log.
+// File and directory names in a log directory.
 const (
 	metadataDir  = "moldau-metadata"
 	metaName     = "meta.properties"
@@ -26,13 +28,13 @@ const (
 	bootName     = "moldau.boot"
 )
 
-// Target is what a path names.
+// Target is the file, partition directory or log directory that a command operates on.
 type Target struct {
 	Path string
-	// Root is the log directory that holds the path, the path itself or one above; empty where there is none, as for a copy of a
-	// partition's directory.
+	// Root is the log directory that is or contains Path. It is empty if there is none, as for a
+	// copy of a partition directory.
 	Root string
-	// File says that the path is a file, Partition that it is the directory of one log.
+	// File is true if Path is a file, and Partition if it is the directory of one log.
 	File, Partition bool
 
 	fsys   env.FS
@@ -40,9 +42,9 @@ type Target struct {
 	lock   io.Closer
 }
 
-// Open looks what stands at a path, and locks the log directory around it, so that no broker changes it meanwhile.
-// boot is the life of the operating system (env.Env.BootID), by which a kill is told from a loss of power.
-// Errors: env.ErrLocked while a broker holds it.
+// Open identifies the target at path and locks its log directory, so that no broker can modify it.
+// bootID is the operating system's boot ID (env.Env.BootID), which distinguishes a process crash
+// from a power loss. Open returns env.ErrLocked if a broker holds the lock.
 func Open(fsys env.FS, path, bootID string) (*Target, error) {
 	p, err := OpenUnlocked(fsys, path)
 	if err != nil {
@@ -56,13 +58,14 @@ func Open(fsys env.FS, path, bootID string) (*Target, error) {
 	switch {
 	case errors.Is(err, env.ErrLocked):
 		return nil, fmt.Errorf("log directory %s is in use: %w", p.Root, err)
-	case err != nil && !errors.Is(err, fs.ErrNotExist): // a directory that no broker has opened has no lock
+	case err != nil && !errors.Is(err, fs.ErrNotExist): // a directory that no broker has opened has no lock file
 		return nil, fmt.Errorf("lock log directory %s: %w", p.Root, err)
 	}
 	return p, nil
 }
 
-// OpenUnlocked is Find without the lock. The place is good for Dump alone, which shows each file by itself and compares none with another.
+// OpenUnlocked is like Open but takes no lock. The target may only be used for Dump, which reads
+// each file independently.
 func OpenUnlocked(fsys env.FS, path string) (*Target, error) {
 	path = filepath.Clean(path)
 	info, err := fsys.Stat(path)
@@ -83,12 +86,12 @@ func OpenUnlocked(fsys env.FS, path string) (*Target, error) {
 	_, named := partitionOf(path)
 	expected := p.Root != "" && (named || filepath.Base(path) == metadataDir) // a log even if it has lost all its files
 	if p.Partition && !expected && !isLog(fsys, path) {
-		return nil, fmt.Errorf("%s is neither a log directory (it has no %s) nor a partition's (it has no segments)", path, metaName)
+		return nil, fmt.Errorf("%s is neither a log directory (it has no %s) nor a partition directory (it has no segments)", path, metaName)
 	}
 	return p, nil
 }
 
-// Close gives the lock back.
+// Close unlocks the log directory.
 func (p *Target) Close() error {
 	if p.lock == nil {
 		return nil
@@ -106,7 +109,7 @@ func isRoot(fsys env.FS, dir string) bool {
 	return false
 }
 
-// isLog reports whether dir holds segments, or what is left of a log without any.
+// isLog reports whether dir contains segments or other files of a partition.
 func isLog(fsys env.FS, dir string) bool {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -120,7 +123,8 @@ func isLog(fsys env.FS, dir string) bool {
 	return false
 }
 
-// partitionOf is the partition whose directory dir is by its name; false for the metadata log and for copies under other names.
+// partitionOf parses the partition from the name of dir. It returns false for the metadata log and
+// for renamed copies.
 func partitionOf(dir string) (moldau.TopicPartition, bool) {
 	tp, err := moldau.ParseTopicPartition(filepath.Base(dir))
 	return tp, err == nil && filepath.Base(dir) != metadataDir

@@ -14,26 +14,27 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// The kinds of findings about a log directory, beside those about one log.
+// Kinds of findings that concern the log directory. Package commitlog defines those for a single
+// log.
 const (
 	BadIdentity   commitlog.Kind = "identity"       // meta.properties
 	BadManifest   commitlog.Kind = "manifest"       // moldau.manifest
-	BadCheckpoint commitlog.Kind = "checkpoint"     // of offsets
-	LostPartition commitlog.Kind = "lost partition" // listed, and not there
+	BadCheckpoint commitlog.Kind = "checkpoint"     // an offset checkpoint file
+	LostPartition commitlog.Kind = "lost partition" // in the manifest, but its directory is missing
 	BadMetadata   commitlog.Kind = "metadata"       // a file or an entry of the metadata log
 )
 
-// Severity says how bad a finding is.
+// Severity classifies a finding.
 type Severity string
 
-// The grades, from the worst.
+// Severities, from worst to least.
 const (
-	Lost       Severity = "lost"    // records, or what nothing else tells, cannot be read
-	Repairable Severity = "mend"    // a file that can be built anew from others
-	Harmless   Severity = "passing" // the next start deals with it
+	Lost       Severity = "lost"   // records or other irreplaceable data are unreadable
+	Repairable Severity = "repair" // the file can be rebuilt from other files
+	Harmless   Severity = "benign" // the next broker start fixes it
 )
 
-// SeverityOf is how bad findings of a kind are.
+// SeverityOf returns the severity of findings of kind k.
 func SeverityOf(k commitlog.Kind) Severity {
 	switch {
 	case k.IsDataLoss(), k == LostPartition, k == BadMetadata, k == BadIdentity, k == BadManifest:
@@ -44,14 +45,15 @@ func SeverityOf(k commitlog.Kind) Severity {
 	return Repairable
 }
 
-// Report is what there is, and what is wrong with it.
+// Report is the result of Verify.
 type Report struct {
 	Path string `json:"path"`
-	// Apache says that Apache Kafka formatted the directory; Clean that the broker which had it last stopped cleanly.
+	// Apache is true if Apache Kafka formatted the directory. Clean is true if the last shutdown
+	// was clean.
 	Apache   bool                  `json:"apache,omitempty"`
 	Clean    bool                  `json:"clean"`
 	Logs     []commitlog.LogReport `json:"logs"`
-	Findings []commitlog.Finding   `json:"findings"` // about the directory; each log has its own
+	Findings []commitlog.Finding   `json:"findings"` // for the directory itself; each log has its own
 }
 
 // All lists the findings about the directory and about its logs.
@@ -63,7 +65,7 @@ func (r *Report) All() []commitlog.Finding {
 	return all
 }
 
-// Worst is the worst grade of all findings, Harmless where there are none.
+// Worst returns the highest severity of all findings, or Harmless if there are none.
 func (r *Report) Worst() Severity {
 	worst := Harmless
 	for _, f := range r.All() {
@@ -77,10 +79,11 @@ func (r *Report) Worst() Severity {
 	return worst
 }
 
-// Progress is told how much of how much was read.
+// Progress receives the number of bytes read and the total.
 type Progress func(done, total int64) error
 
-// Verify reads everything at the place and compares what belongs together. progress may be nil; its error ends the look.
+// Verify reads all files of the target and checks that they are valid and consistent with each
+// other. progress may be nil; an error from it aborts the verification.
 func (p *Target) Verify(progress Progress) (*Report, error) {
 	v := &verifier{Target: p, report: &Report{Path: p.Path}, offsets: make(map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset)}
 	if p.File {
@@ -106,7 +109,7 @@ type verifier struct {
 	*Target
 	report  *Report
 	offsets map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset
-	listed  map[moldau.TopicPartition]moldau.TopicID // by the manifest
+	listed  map[moldau.TopicPartition]moldau.TopicID // partitions in the manifest
 	onRead  func(n int64) error
 }
 
@@ -116,7 +119,7 @@ func (v *verifier) addFinding(kind commitlog.Kind, file, format string, args ...
 	})
 }
 
-// listLogs are the logs that are to be looked at, the metadata log first.
+// listLogs returns the directories of the logs to verify, starting with the metadata log.
 func (v *verifier) listLogs() ([]string, error) {
 	if v.Partition {
 		return []string{v.Path}, nil
@@ -132,7 +135,7 @@ func (v *verifier) listLogs() ([]string, error) {
 	return dirs, err
 }
 
-// trackProgress makes read count the bytes of the segments in dirs.
+// trackProgress sets v.onRead to report progress against the total size of the segments in dirs.
 func (v *verifier) trackProgress(dirs []string, progress Progress) {
 	if progress == nil {
 		return
@@ -141,7 +144,7 @@ func (v *verifier) trackProgress(dirs []string, progress Progress) {
 	for _, dir := range dirs {
 		segments, _, err := commitlog.SegmentFiles(v.fsys, dir)
 		if err != nil {
-			continue // it is told when the directory's turn comes
+			continue // reported when the log is verified
 		}
 		for _, s := range segments {
 			total += s.Size
@@ -153,7 +156,7 @@ func (v *verifier) trackProgress(dirs []string, progress Progress) {
 	}
 }
 
-// checkRoot looks at the files of the log directory.
+// checkRoot verifies the top-level files of the log directory.
 func (v *verifier) checkRoot(dirs []string) {
 	props, err := commitlog.ReadProperties(v.fsys, v.Root)
 	switch {
@@ -193,10 +196,10 @@ func (v *verifier) checkRoot(dirs []string) {
 	}
 	entries, err := v.fsys.ReadDir(v.Root)
 	if err != nil {
-		return // told for the directories
+		return // listLogs has reported this error
 	}
 	for tp, id := range listed {
-		deleted := func(e fs.DirEntry) bool { // and a crash came before the manifest had it
+		deleted := func(e fs.DirEntry) bool { // deleted, but a crash preceded the manifest update
 			if !commitlog.IsDeletedDirOf(e.Name(), tp) {
 				return false
 			}
@@ -204,12 +207,13 @@ func (v *verifier) checkRoot(dirs []string) {
 			return err == nil && found == id
 		}
 		if !present[tp.String()] && !slices.ContainsFunc(entries, deleted) {
-			v.addFinding(LostPartition, filepath.Join(v.Root, tp.String()), "the manifest lists it (topic id %v), and its directory is gone", id)
+			v.addFinding(LostPartition, filepath.Join(v.Root, tp.String()), "listed in the manifest (topic id %v), but its directory is missing", id)
 		}
 	}
 }
 
-// readOffsets reads a checkpoint. Apache Kafka begins one as an empty file; we never write such.
+// readOffsets reads a checkpoint file. An empty file is valid only in an Apache Kafka directory,
+// because Kafka creates its checkpoints empty and Moldau never does.
 func (p *Target) readOffsets(dir string, c commitlog.Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
 	if info, err := p.fsys.Stat(filepath.Join(dir, string(c))); err == nil && info.Size() == 0 {
 		if props, err := commitlog.ReadProperties(p.fsys, dir); err == nil && props["moldau.version"] == "" {
@@ -219,7 +223,7 @@ func (p *Target) readOffsets(dir string, c commitlog.Checkpoint) (map[moldau.Top
 	return commitlog.ReadOffsets(p.fsys, dir, c)
 }
 
-// verifyLog looks at one log.
+// verifyLog verifies one log and adds it to the report.
 func (v *verifier) verifyLog(dir string) error {
 	o := commitlog.VerifyOptions{FS: v.fsys, Dir: dir, Clean: v.report.Clean, Records: true, Read: v.onRead}
 	if v.Root != "" {
@@ -242,7 +246,7 @@ func (v *verifier) verifyLog(dir string) error {
 		if found, err := commitlog.ReadTopicID(v.fsys, dir); err == nil && found != id {
 			report.Findings = append(report.Findings, commitlog.Finding{
 				Kind: commitlog.BadTopicID, File: filepath.Join(dir, "partition.metadata"), From: -1, To: -1, Offset: -1, Next: -1,
-				What: fmt.Sprintf("it names topic id %v, and %s lists the partition with topic id %v", found, manifestName, id),
+				What: fmt.Sprintf("contains topic id %v, but %s lists the partition with topic id %v", found, manifestName, id),
 			})
 		}
 	}
@@ -255,7 +259,8 @@ func (v *verifier) verifyLog(dir string) error {
 	return nil
 }
 
-// verifyMetadataLog looks at what only the metadata log has: its entries and the files beside it.
+// verifyMetadataLog runs the checks specific to the metadata log: its entries, quorum state and
+// checkpoints.
 func (v *verifier) verifyMetadataLog(dir string) error {
 	segments, others, err := commitlog.SegmentFiles(v.fsys, dir)
 	if err != nil {
@@ -281,7 +286,7 @@ func (v *verifier) verifyMetadataLog(dir string) error {
 				v.addFinding(BadMetadata, s.Path, "byte %d: %v", pos, err)
 			}
 			return nil
-		}, func(commitlog.CorruptRange) error { return nil }) // told as the log's
+		}, func(commitlog.CorruptRange) error { return nil }) // commitlog.Verify has reported corrupt ranges
 		if err != nil {
 			return err
 		}
@@ -289,27 +294,27 @@ func (v *verifier) verifyMetadataLog(dir string) error {
 	return nil
 }
 
-// Advice is what to do about findings of a kind.
+// Advice returns the recommended remedy for findings of kind k in the log dir.
 func Advice(k commitlog.Kind, dir string) string {
 	switch {
 	case strings.HasSuffix(dir, metadataDir) && k.IsDataLoss(), k == BadMetadata:
-		return "bring the file back from a copy; moldau log repair --cut gives up what is behind"
+		return "restore the file from a copy, or run moldau log repair --truncate to discard everything after the corruption"
 	case k.IsDataLoss():
-		return "bring the file back from a copy, or choose: moldau log repair --cut or --leave-out"
+		return "restore the file from a copy, or run moldau log repair with --truncate or --skip-corrupt"
 	case k == LostPartition:
-		return "bring the directory back, or delete the topic"
+		return "restore the directory, or delete the topic"
 	case k == BadIdentity:
-		return "bring the file back from a copy; the log of the broker's starts names the cluster and the node"
+		return "restore the file from a copy; the broker's startup log messages show the cluster and node IDs"
 	case k == BadManifest:
-		return "bring the file back from a copy"
+		return "restore the file from a copy"
 	case k == commitlog.BadTopicID:
-		return "moldau log repair writes it anew from the manifest"
+		return "moldau log repair rewrites it from the manifest"
 	case k == commitlog.BadMaxTimestamp:
 		return "moldau log repair corrects the batch headers"
 	case k == BadCheckpoint:
-		return "remove the file: the next start then reads more of the logs"
+		return "remove the file; the next start then recovers more of each log"
 	case k.IsHarmless():
-		return "nothing: the next start deals with it"
+		return "no action needed: the next start fixes it"
 	}
-	return "moldau log repair builds it anew"
+	return "moldau log repair rebuilds it"
 }

@@ -10,50 +10,57 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// AppendResult is where a batch went.
+// AppendResult describes where a batch was appended. Base and Last are inclusive.
 type AppendResult struct {
 	Base     moldau.Offset
 	Last     moldau.Offset
 	LogStart moldau.Offset
-	// Timestamp is the broker's where the topic has LogAppendTime, else NoTimestamp.
+	// Timestamp is the broker's time if the topic uses LogAppendTime, and NoTimestamp otherwise.
 	Timestamp moldau.Timestamp
-	// Pending is set where the answer must wait: the Waiter that was given to Append is told the outcome.
+	// Pending is true if the response must be delayed. The Waiter passed to Append receives the
+	// outcome.
 	Pending bool
 }
 
-// Waiter is told the outcome of an append that was parked: None once the high watermark has passed it, else why it never
-// will. index is what the waiter gave to tell its appends apart. The call is made outside of any lock, and is not to block.
+// Waiter receives the outcome of a pending append: None once the high watermark has passed the
+// batch, or an error code if it never will. index is the value that the caller passed to Append.
+// Committed is called without any lock held and must not block.
 type Waiter interface {
 	Committed(index int, code moldau.Code)
 }
 
-// Append takes one batch that was checked against the topic's settings, stamps it in place and appends it. With all set
-// (acks=all) it refuses while too few replicas are in sync (L-12). Where the high watermark does not pass the batch at once, and all is
-// set or the topic is durable, it parks w, which is told the outcome with index; a nil w does not want to know. An I/O error takes the
-// partition offline, a full volume does not; a damaged log refuses every append with an error that is for the client too
-// (commitlog.ErrCorrupt).
+// Append assigns offsets to b in place and appends it to the log. b must be one batch that has been
+// validated against the topic config.
 //
-// A batch of a transaction that is not open here yet needs leave to begin it, see AppendWith.
+// With acksAll, Append rejects the batch while the ISR is smaller than min.insync.replicas (L-12).
+// If acksAll is set or the topic is durable, and the high watermark has not yet passed the batch,
+// the append is pending: w is later called with index and the outcome. w may be nil.
+//
+// An I/O error takes the partition offline; a full disk does not. A corrupt log rejects every
+// append with commitlog.ErrCorrupt, whose message may be sent to the client.
+//
+// The first batch of a transaction needs a verification guard; see AppendWith.
 func (p *Partition) Append(b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, moldau.Code, error) {
 	return p.AppendWith(AppendOptions{}, b, acksAll, w, index)
 }
 
-// AppendWith is Append with leave for what not everybody may do.
+// AppendWith is like Append, with options for transactional batches and coordinator writes.
 func (p *Partition) AppendWith(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, moldau.Code, error) {
 	res, n, code, err := p.appendAndAddWaiter(opts, b, acksAll, w, index)
-	if err != nil && code == moldau.KafkaStorageError && n.readable != 0 { // this very append has taken it offline
-		p.flusher.logger.Error("append failed: the partition is offline", "partition", p.Name.String(), "error", err)
+	if err != nil && code == moldau.KafkaStorageError && n.readable != 0 { // this append took the partition offline
+		p.flusher.logger.Error("append failed; partition is offline", "partition", p.Name.String(), "error", err)
 	}
 	p.notify(n)
 	return res, code, err
 }
 
-// appendAndAddWaiter is the part of an append that holds the mutex. A connection survives a panic in it, so the partition is left offline, and not locked.
+// appendAndAddWaiter is the part of an append that holds the mutex. The server recovers from panics
+// in request handlers, so a panic here must leave the partition offline and unlocked.
 func (p *Partition) appendAndAddWaiter(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, notifications, moldau.Code, error) {
 	p.mu.Lock()
 	defer func() {
 		if panicValue := recover(); panicValue != nil {
-			n := p.failLocked(fmt.Errorf("an append has panicked: %v", panicValue))
+			n := p.failLocked(fmt.Errorf("panic during append: %v", panicValue))
 			p.mu.Unlock()
 			p.notify(n)
 			panic(panicValue)
@@ -67,7 +74,8 @@ func (p *Partition) appendAndAddWaiter(opts AppendOptions, b record.Batch, acksA
 	return res, n, code, err
 }
 
-// CanAppend reports whether an append with acks=all would be taken now, as far as the partition itself is concerned.
+// CanAppend reports whether the partition is online, is the leader and has enough in-sync replicas
+// for an append with acks=all.
 func (p *Partition) CanAppend() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -109,14 +117,15 @@ func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll boo
 		}
 		p.requestFlushLocked(b, s)
 	}
-	if !p.Online() { // its directory has failed meanwhile, in another log: what was written here is not acknowledged either
+	if !p.Online() { // another log failed the directory during the write; do not acknowledge
 		return AppendResult{}, n, moldau.KafkaStorageError, p.failureLocked()
 	}
 	res.Pending = (acksAll || leader.Durable()) && p.HighWatermark() <= res.Last
 	return res, n, moldau.None, nil
 }
 
-// writeLocked appends b unless it is a retry of a batch that is in the log already (L-20); fresh tells which.
+// writeLocked appends b unless it duplicates a batch that is already in the log (L-20). For a
+// duplicate, it returns the original offsets and written is false.
 func (p *Partition) writeLocked(opts AppendOptions, b record.Batch, s *Settings) (res AppendResult, written bool, err error) {
 	res.Timestamp = moldau.NoTimestamp
 	dup, err := p.checkAppendLocked(opts, b)
@@ -147,7 +156,8 @@ func (p *Partition) writeLocked(opts AppendOptions, b record.Batch, s *Settings)
 	return res, true, nil
 }
 
-// requestFlushLocked counts b, which was appended, and has the flusher sync it when the topic says so. Nobody waits for it but in durable mode.
+// requestFlushLocked accounts for the appended batch b and schedules a flush according to
+// flush.messages and flush.ms. Only appends to durable topics wait for that flush.
 func (p *Partition) requestFlushLocked(b record.Batch, s *Settings) {
 	p.logDir.Load().written.Add(int64(len(b)))
 	if p.flusher.unsynced.Add(int64(len(b))) > p.flusher.unsyncedMax {
@@ -168,14 +178,15 @@ func (p *Partition) requestFlushLocked(b record.Batch, s *Settings) {
 	}
 }
 
-// scheduleFlushLocked has the log synced after d.
+// scheduleFlushLocked schedules a background flush of the log after d.
 func (p *Partition) scheduleFlushLocked(d time.Duration) {
 	p.mu.flushScheduled = true
 	p.flusher.schedule(p, p.flusher.env.Clock.Now().Add(d))
 }
 
-// Flush syncs the log and lets the high watermark follow where it waits for that. Appends go on meanwhile. An error takes the
-// partition offline, unless it is commitlog.IsTransient: then a later Flush does what this one could not.
+// Flush syncs the log and, for a durable topic, advances the high watermark. Appends continue
+// during the sync. An error takes the partition offline unless commitlog.IsTransient reports it as
+// temporary, in which case the flush is scheduled again.
 func (p *Partition) Flush() error {
 	log := p.Log()
 	if log == nil {
@@ -185,8 +196,8 @@ func (p *Partition) Flush() error {
 	return p.finishFlush(log, err)
 }
 
-// FlushIfDirty is Flush, unless everything is synced already. It returns ErrOffline if the log is not
-// open, so that nil means that all earlier appends are on disk.
+// FlushIfDirty is Flush, unless everything is synced already. It returns ErrOffline if the log is
+// not open, so that nil means that all earlier appends are on disk.
 func (p *Partition) FlushIfDirty() error {
 	switch log := p.Log(); {
 	case log == nil:
@@ -197,19 +208,20 @@ func (p *Partition) FlushIfDirty() error {
 	return p.Flush()
 }
 
-// finishFlush tells the partition how a flush of its log has ended.
+// finishFlush applies the result err of flushing log: it advances the high watermark, updates the
+// flusher's byte counts and schedules the next flush if one is needed.
 func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 	switch {
 	case err == nil || commitlog.IsTransient(err):
 	case p.IsGone() || p.log.Load() != log:
-		return nil // and its log closed meanwhile
+		return nil // the log was closed during the flush
 	default:
 		p.Fail(err)
 		return err
 	}
 	p.mu.Lock()
 	var n notifications
-	if p.Online() && p.log.Load() == log { // else it has moved meanwhile, and its copy is durable
+	if p.Online() && p.log.Load() == log { // a log that has moved needs nothing: its copy is already synced
 
 		if p.mu.leader != nil {
 			p.mu.leader.Flushed(min(log.RecoveryPoint(), log.End()))
@@ -235,14 +247,15 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 	return err
 }
 
-// setUnsyncedLocked corrects what the flusher counts for this log.
+// setUnsyncedLocked sets this log's unsynced byte count to n and adjusts the flusher's total.
 func (p *Partition) setUnsyncedLocked(n int64) {
 	p.flusher.unsynced.Add(n - p.mu.unsyncedBytes)
 	p.mu.unsyncedBytes = n
 }
 
-// errorCodeFor is the wire's word for an error of the log. A full volume has no word of its own; that there are not enough replicas
-// is what every client takes for a reason to send the batch again later, and to do nothing else.
+// errorCodeFor maps a log error to a protocol error code. The protocol has no code for a full disk.
+// NotEnoughReplicas is used for it because every client reacts by retrying the batch later, with no
+// other side effects.
 func errorCodeFor(err error) moldau.Code {
 	switch {
 	case commitlog.IsTransient(err), errors.Is(err, commitlog.ErrNotCreated):

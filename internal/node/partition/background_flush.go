@@ -7,21 +7,26 @@ import (
 	"time"
 )
 
-// unsyncedMax is how many unsynced bytes of a directory have the flusher begin with the largest log, until they are half as
-// many; and how many bytes are synced until the recovery points are saved. After a kill at most twice so much is checked, and up to
-// resumePointIntervalBytes more of each log read. It is no limit for producers: where the disk is slower than they are, the system holds them back when its own memory
-// for it is used up.
+// unsyncedMax has two uses. When a directory has more unsynced bytes than this, the flusher syncs
+// the largest logs until half as many remain. Each time this many bytes have been synced, it
+// checkpoints the recovery points. Recovery after a crash therefore validates at most twice this
+// amount, and reads up to resumePointIntervalBytes more per log.
+//
+// It does not throttle producers. If the disk is too slow, the kernel blocks them at its dirty page
+// limit.
 const unsyncedMax = 256 << 20
 
-// defaultFlushInterval is how long a record may stay unsynced where its topic does not say. It bounds what an idle broker has to lose;
-// a busy one pays a sync of the volume now and then.
+// defaultFlushInterval is the longest that a record stays unsynced if flush.ms is not lower. It
+// bounds what an idle broker can lose in a power loss, and costs a busy broker an occasional sync
+// of the volume.
 const defaultFlushInterval = 10 * time.Second
 
-// resumePointIntervalBytes is how many bytes of a log a start after a kill may have to read before another resume point of it is saved.
+// resumePointIntervalBytes is the minimum number of bytes appended between two resume points.
 const resumePointIntervalBytes = 1 << 20
 
-// SaveResumePoint spares a start after a kill to read what the log has by now. It costs a write for each MiB that was appended, of 2 % of that
-// at most. Where it cannot be written, nothing is lost.
+// SaveResumePoint saves the log's current state so that recovery after a process crash need not
+// reread the existing batches. It costs at most one write per MiB appended, and at most 2% of the
+// appended bytes. A failure to save loses no data.
 func (p *Partition) SaveResumePoint() error {
 	log := p.Log()
 	if log == nil || log.BytesSinceResumePoint() < resumePointIntervalBytes {
@@ -36,7 +41,7 @@ func (p *Partition) SaveResumePoint() error {
 	return log.SaveResumePoint(point)
 }
 
-// flushSchedule is the logs that are synced behind, as a heap: the one that is due first on top.
+// flushSchedule is a min-heap of the partitions awaiting a background flush, ordered by due time.
 type flushSchedule []*Partition
 
 func (s flushSchedule) Len() int           { return len(s) }
@@ -46,7 +51,7 @@ func (s flushSchedule) Swap(i, j int) {
 	s[i].flushState.slot, s[j].flushState.slot = i+1, j+1
 }
 
-// Push and Pop are for package heap.
+// Push and Pop implement heap.Interface.
 func (s *flushSchedule) Push(x any) {
 	p := x.(*Partition)
 	*s = append(*s, p)
@@ -62,7 +67,7 @@ func (s *flushSchedule) Pop() any {
 	return p
 }
 
-// schedule has p synced at due, in place of what was expected before.
+// schedule sets the time of p's next background flush, replacing any previous time.
 func (f *Flusher) schedule(p *Partition, due time.Time) {
 	f.mu.Lock()
 	p.flushState.due = due.Sub(f.startTime)
@@ -78,7 +83,7 @@ func (f *Flusher) schedule(p *Partition, due time.Time) {
 	}
 }
 
-// scheduleIfEarlier has p synced at due, unless it is expected sooner.
+// scheduleIfEarlier schedules a flush of p at due unless an earlier one is scheduled.
 func (f *Flusher) scheduleIfEarlier(p *Partition, due time.Time) {
 	f.mu.Lock()
 	sooner := p.flushState.slot == 0 || due.Sub(f.startTime) < p.flushState.due
@@ -88,7 +93,7 @@ func (f *Flusher) scheduleIfEarlier(p *Partition, due time.Time) {
 	}
 }
 
-// unschedule takes p out of the schedule.
+// unschedule cancels p's background flush.
 func (f *Flusher) unschedule(p *Partition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -97,7 +102,7 @@ func (f *Flusher) unschedule(p *Partition) {
 	}
 }
 
-// wakeBackground wakes what syncs behind.
+// wakeBackground wakes the background flush loop without blocking.
 func (f *Flusher) wakeBackground() {
 	select {
 	case f.wake <- struct{}{}:
@@ -105,7 +110,8 @@ func (f *Flusher) wakeBackground() {
 	}
 }
 
-// runBackground syncs logs that are due, and has the recovery points saved, until stop is closed.
+// runBackground flushes logs as they become due, and calls checkpoint after every unsyncedMax
+// synced bytes, until stop is closed.
 func (f *Flusher) runBackground(stop <-chan struct{}, checkpoint func()) {
 	timer := f.env.Clock.NewTimer(defaultFlushInterval)
 	defer timer.Stop()
@@ -126,7 +132,8 @@ func (f *Flusher) runBackground(stop <-chan struct{}, checkpoint func()) {
 	}
 }
 
-// popDue takes the logs off the schedule that are due, or too large, and tells how long to wait for the next.
+// popDue removes and returns the partitions that are due, plus the largest ones if the directory
+// has too many unsynced bytes. wait is the time until the next partition is due.
 func (f *Flusher) popDue(now time.Time) (due []*Partition, wait time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -142,7 +149,8 @@ func (f *Flusher) popDue(now time.Time) (due []*Partition, wait time.Duration) {
 	return due, defaultFlushInterval
 }
 
-// popLargestLocked takes the logs off the schedule that have the most to sync, until they have n bytes together.
+// popLargestLocked removes partitions from the schedule in descending order of unsynced bytes until
+// their total reaches n, and returns them.
 func (f *Flusher) popLargestLocked(n int64) (ps []*Partition) {
 	type candidate struct {
 		p     *Partition
@@ -166,7 +174,8 @@ func (f *Flusher) popLargestLocked(n int64) (ps []*Partition) {
 	return ps
 }
 
-// flushInBackground syncs logs for whom nobody waits: in a round, or one after another where there can be none.
+// flushInBackground syncs logs that no append is waiting for. It uses one round if it can start
+// one, and otherwise syncs the logs one at a time.
 func (f *Flusher) flushInBackground(ps []*Partition) {
 	if len(ps) > 1 {
 		f.mu.Lock()
@@ -175,7 +184,7 @@ func (f *Flusher) flushInBackground(ps []*Partition) {
 		if round {
 			f.syncRound(ps)
 			f.mu.Lock()
-			f.wakeWorkersLocked(len(f.mu.queue)) // whoever was marked meanwhile has woken nobody
+			f.wakeWorkersLocked(len(f.mu.queue)) // enqueue does not wake workers during a round
 			f.mu.Unlock()
 			return
 		}

@@ -8,11 +8,12 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// ErrNotCompacted ends a compaction of a topic whose cleanup.policy is not compact any more.
-var ErrNotCompacted = errors.New("the topic is not to be compacted")
+// ErrNotCompacted ends a compaction if cleanup.policy no longer includes compact.
+var ErrNotCompacted = errors.New("topic's cleanup.policy does not include compact")
 
-// CleanableRange tells what a compaction would find below limit, or below the last stable offset where that is less; false where the topic
-// is not compacted, or its log is not open or damaged.
+// CleanableRange returns the range that a compaction would clean below limit or the last stable
+// offset, whichever is lower. It returns false if the topic is not compacted or the log is offline
+// or corrupt.
 func (p *Partition) CleanableRange(now time.Time, limit moldau.Offset) (commitlog.CleanableRange, bool, error) {
 	log := p.Log()
 	if log == nil || log.Corruption() != nil || !p.Settings().Log.CompactEnabled {
@@ -22,11 +23,15 @@ func (p *Partition) CleanableRange(now time.Time, limit moldau.Offset) (commitlo
 	return d, err == nil, err
 }
 
-// Compact runs one pass over the log (L-60 to L-64). The mutex is held for the beginning of it and for each change of the log's
-// view, and never while bytes are read or written.
-// o.Limit: an offset below which everything is durable and was checkpointed so; the last stable offset bounds it further.
-// moved is called after each step with the bytes that it has read and written; it may wait, and its error ends the pass.
-// Errors: that of moved; ErrOffline, ErrNotCompacted; those of commitlog.Compaction. A failed write takes the partition offline.
+// Compact runs one compaction pass over the log (L-60 to L-64). It holds the mutex to begin the
+// pass and to swap segments, but never while reading or writing records.
+//
+// All records below o.Limit must be synced and covered by the checkpointed recovery point. Compact
+// lowers the limit to the last stable offset. After each step it calls throttle with the number of
+// bytes read and written; throttle may block, and an error from it ends the pass.
+//
+// Compact returns ErrOffline, ErrNotCompacted, or an error from throttle or commitlog.Compaction. A
+// failed write takes the partition offline.
 func (p *Partition) Compact(o commitlog.CompactionOptions, throttle func(bytes int64) error) (commitlog.CompactionStats, error) {
 	var c *commitlog.Compaction
 	err := p.WithLog(func(log *commitlog.Log) (err error) {

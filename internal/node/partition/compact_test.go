@@ -10,7 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// newCompactedLeader is a partition of a compacted topic with superseded records in sealed segments, all of them synced.
+// newCompactedLeader returns a partition of a compacted topic whose sealed, synced segments contain
+// superseded records.
 func newCompactedLeader(t *testing.T) *harness {
 	t.Helper()
 	s := settings()
@@ -36,8 +37,8 @@ func (h *harness) compact(throttle func(int64) error) (commitlog.CompactionStats
 	return h.Compact(commitlog.CompactionOptions{Limit: h.Log().RecoveryPoint(), Now: time.Now(), MapBytes: 1 << 20, MapLoad: 0.9}, throttle)
 }
 
-// A pass ends when its topic is not to be compacted any more (KAFKA-12840), and leaves a log that is read, that retention deletes from, and
-// that is compacted when it is to be so again.
+// A pass ends when compact is removed from cleanup.policy (KAFKA-12840). Afterwards reads and
+// retention still work, and compaction resumes if the policy is restored.
 func TestKAFKA12840PolicyChangeDuringCompaction(t *testing.T) {
 	for after := range 8 {
 		h := newCompactedLeader(t)
@@ -50,7 +51,7 @@ func TestKAFKA12840PolicyChangeDuringCompaction(t *testing.T) {
 			}
 			return nil
 		})
-		if step <= after { // it had no more steps
+		if step <= after { // the pass ended before the policy changed
 			if after < 3 || err != nil {
 				t.Errorf("a pass of %d steps: %v", step, err)
 			}
@@ -60,7 +61,7 @@ func TestKAFKA12840PolicyChangeDuringCompaction(t *testing.T) {
 			t.Fatalf("after step %d: %v, want ErrNotCompacted", after, err)
 		}
 		if _, ok, err := h.CleanableRange(time.Now(), h.Log().End()); ok || err != nil {
-			t.Errorf("a topic that is not compacted has dirt: %v", err)
+			t.Errorf("non-compacted topic has a cleanable range: %v", err)
 		}
 		if _, err := h.ApplyRetention(time.Now()); err != nil {
 			t.Fatal(err)
@@ -80,7 +81,7 @@ func TestKAFKA12840PolicyChangeDuringCompaction(t *testing.T) {
 	}
 }
 
-// A pass ends with the error of whoever paces it, at the next step, and the log is whole.
+// An error from the throttle callback ends the pass and leaves the log intact.
 func TestThrottleErrorStopsCompaction(t *testing.T) {
 	h := newCompactedLeader(t)
 	stop := errors.New("the broker stops")

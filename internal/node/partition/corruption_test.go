@@ -9,10 +9,11 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// A read that meets bytes which are no batch fails alone: the partition stays online, says so, and serves what is around them.
+// Only the read that hits corrupt bytes fails. The partition stays online, reports the corruption
+// and serves the other batches.
 func TestReadCorruptBatch(t *testing.T) {
 	h := newLeader(t, Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: 1 << 60})
-	for range 100 { // more than the tail of the log remembers
+	for range 100 { // more batches than the log's in-memory tail holds
 		h.append(h.batch(1, 5000), false, nil, 0)
 	}
 	const file = "/data/pageviews-3/00000000000000000000.log"
@@ -25,7 +26,7 @@ func TestReadCorruptBatch(t *testing.T) {
 	if _, err := f.ReadAt(header, 0); err != nil {
 		t.Fatal(err)
 	}
-	at := int64(10 * header.Size()) // of the batch at offset 10
+	at := int64(10 * header.Size()) // position of the batch at offset 10
 	if _, err := f.WriteAt([]byte{0}, at+16); err != nil {
 		t.Fatal(err)
 	}
@@ -35,15 +36,15 @@ func TestReadCorruptBatch(t *testing.T) {
 		return res.Code
 	}
 	if code := read(3); code != moldau.None || h.Corruption() != nil {
-		t.Errorf("before the damage: %v, %v", code, h.Corruption())
+		t.Errorf("read before the corrupt batch: %v, %v", code, h.Corruption())
 	}
 	for range 2 {
 		if code := read(10); code != moldau.KafkaStorageError || !h.Online() || !errors.Is(h.Corruption(), commitlog.ErrCorrupt) {
-			t.Errorf("the damage: %v, online %v, %v", code, h.Online(), h.Corruption())
+			t.Errorf("read of the corrupt batch: %v, online %v, %v", code, h.Online(), h.Corruption())
 		}
 	}
 	if code := read(90); code != moldau.None {
-		t.Errorf("behind the damage: %v", code)
+		t.Errorf("read after the corrupt batch: %v", code)
 	}
 	if _, code, err := h.Append(h.batch(1, 10), false, nil, 0); code != moldau.None {
 		t.Errorf("an append: %v %v", code, err)

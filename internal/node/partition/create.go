@@ -4,9 +4,10 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Writable returns a channel that is closed once records can be appended, or why not is known. A partition that was never
-// written has its files made for that; who wants several such partitions asks each before it waits for one, so that they
-// share the syncs.
+// Writable returns a channel that is closed once the partition can accept appends or has failed.
+// Partition files are created lazily, and Writable starts their creation if needed. A caller that
+// needs several partitions should call Writable on all of them before waiting, so that they share
+// syncs.
 func (p *Partition) Writable() <-chan struct{} {
 	if log := p.Log(); log == nil || !log.NeedsCreate() {
 		return p.Loaded()
@@ -25,8 +26,9 @@ func (p *Partition) Writable() <-chan struct{} {
 	return creating
 }
 
-// FinishCreate ends what Writable has begun. An error takes the partition offline, unless it is commitlog.IsTransient: then the next
-// append tries again.
+// FinishCreate completes the file creation that Writable started. An error takes the partition
+// offline unless commitlog.IsTransient reports it as temporary, in which case the next append
+// retries.
 func (p *Partition) FinishCreate(err error) {
 	p.mu.Lock()
 	close(p.mu.creating)

@@ -5,28 +5,31 @@ import (
 	"sync/atomic"
 )
 
-// Directory is a log directory as the partitions in it see it.
+// Directory is the state of a log directory that its partitions share.
 type Directory struct {
 	Path string
-	// Create has the files of a partition made that was never written; then it calls Partition.FinishCreate. It does not block.
+	// Create starts creating the files of a partition that has never been written. It must not
+	// block, and calls Partition.FinishCreate when it is done.
 	Create  func(*Partition)
 	failure atomic.Pointer[error]
-	space   atomic.Pointer[Space] // as measured last
-	written atomic.Int64          // bytes of records since then
+	space   atomic.Pointer[Space] // latest measurement
+	written atomic.Int64          // record bytes appended since that measurement
 }
 
 // NewDirectory returns a directory that is online.
 func NewDirectory(path string) *Directory { return &Directory{Path: path} }
 
-// Fail takes the directory offline, and reports whether it was online. From its return on nothing in the directory is
-// acknowledged or read: every partition looks before it answers. Partitions are told by Partition.Fail; this call takes no
-// lock, since it comes from within a write (KAFKA-10778).
+// Fail takes the directory offline and reports whether it was online. Once it returns, no partition
+// in the directory acknowledges an append or serves a read, because each checks the directory
+// before it responds. Fail takes no lock, since it is called from inside a failing write
+// (KAFKA-10778). The caller must later call Partition.Fail on each partition to complete its
+// waiters.
 func (d *Directory) Fail(cause error) bool {
-	cause = fmt.Errorf("log directory %s has failed: %w", d.Path, cause)
+	cause = fmt.Errorf("log directory %s failed: %w", d.Path, cause)
 	return d.failure.CompareAndSwap(nil, &cause)
 }
 
-// Failure is why the directory is offline, or nil.
+// Failure returns the error that took the directory offline, or nil.
 func (d *Directory) Failure() error {
 	if why := d.failure.Load(); why != nil {
 		return *why

@@ -7,14 +7,14 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// The failure of a directory fences all its partitions from that moment on, those too that it does not come from and that nobody
-// has told yet (KAFKA-10778): no append is taken, no sync acknowledges what came before, nothing is read.
+// A directory failure immediately fences all its partitions, even before Partition.Fail is called
+// on them (KAFKA-10778). Appends and reads fail, and a sync does not acknowledge earlier appends.
 func TestDirectoryFailureFencesPartitions(t *testing.T) {
 	h := newLeader(t, durable())
 	var w outcomes
 	h.append(h.batch(1, 10), true, &w, 0)
 	if !h.LogDir().Fail(errDisk) || h.LogDir().Fail(errors.New("another")) {
-		t.Error("not the first failure counts")
+		t.Error("Fail must return true for the first failure only")
 	}
 	if err := h.Flush(); err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func TestDirectoryFailureFencesPartitions(t *testing.T) {
 	w.expectNone(t, 1)
 }
 
-// The failure comes in the midst of an append: what it has written is not acknowledged, nor what waited for it.
+// An append is not acknowledged if the directory fails during its write.
 func TestDirectoryFailureDuringAppend(t *testing.T) {
 	h := newLeader(t, settings())
 	h.onOp("write", func() { h.LogDir().Fail(errDisk) })
@@ -49,7 +49,7 @@ func TestDirectoryFailureDuringAppend(t *testing.T) {
 	w.expectNone(t, 0)
 }
 
-// The failure comes while the log is opened, or between that and the end of the opening.
+// The directory fails after the log is opened but before FinishLoading.
 func TestDirectoryFailureDuringLoading(t *testing.T) {
 	h := newHarness(t, settings())
 	h.lead(1, 1)

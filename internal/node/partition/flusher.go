@@ -11,70 +11,77 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// How a flusher syncs; docs/adr/0007-group-commit.md has the figures.
+// Group commit parameters. See docs/adr/0007-group-commit.md for the measurements.
 const (
-	// syncWorkers is how many logs of one directory are synced at a time, each by its own files.
+	// syncWorkers is the number of logs in one directory that can be synced individually at once.
 	syncWorkers = 8
-	// roundUnsyncedMax is how many unsynced bytes a directory may have for its logs to be synced together. The sync of a volume waits for those of
-	// everybody, also of topics that do not ask for it.
+	// roundUnsyncedMax is the most unsynced bytes that a directory may have when a round starts for
+	// waiting appends. A volume sync waits for all dirty data, including that of non-durable
+	// topics.
 	roundUnsyncedMax = 16 << 20
-	// roundDurationMax is how long it may take, for others write to the volume too; roundBackoff is how long the flusher
-	// goes without it after one that took longer.
+	// A round that takes longer than roundDurationMax, for example because other processes write to
+	// the volume, disables rounds for roundBackoff.
 	roundDurationMax = 50 * time.Millisecond
 	roundBackoff     = time.Second
-	// flushRetryInterval is when a log is synced again for which there was no space, or no descriptor.
+	// flushRetryInterval is the delay before retrying a flush that ran out of disk space or file
+	// descriptors.
 	flushRetryInterval = time.Second
 )
 
-// Flusher syncs the logs of one directory. Those whose appends wait for it are synced at once: one sync answers every append
-// that came before it, since appends gather while the one before is under way; and where several logs wait, one sync of
-// the volume answers those of all. The others are synced when their time has come (see background_flush.go).
+// Flusher syncs the logs of one log directory.
+//
+// A log with waiting appends is synced immediately, using group commit: appends accumulate while a
+// sync is in progress, and the next sync covers them all. If several logs are waiting, a single
+// sync of the whole volume covers all of them; this is called a round. Other logs are synced in the
+// background on a schedule (see background_flush.go).
 type Flusher struct {
 	env       env.Env
 	logger    *slog.Logger
-	volume    env.Volume // nil: there is no call for it
+	volume    env.Volume // nil if the OS cannot sync a whole volume
 	startTime time.Time
 
 	mu struct {
 		sync.Mutex
-		queue         []*Partition  // whose appends wait, first come first served
-		due           flushSchedule // of logs that are synced behind
-		workAvailable sync.Cond     // those that have nothing to do
-		idle          int           // how many
-		inRound       bool          // all that waited are being synced, and who comes now is for the next one
-		noRoundsUntil time.Time     // until then each log is synced by its own files
+		queue         []*Partition  // partitions with waiting appends, in FIFO order
+		due           flushSchedule // partitions awaiting a background flush
+		workAvailable sync.Cond     // idle workers wait here
+		idle          int           // number of idle workers
+		inRound       bool          // new arrivals wait for the next round
+		noRoundsUntil time.Time     // logs are synced individually until this time
 		stopped       bool
 	}
-	wake                  chan struct{} // for what is synced behind
+	wake                  chan struct{} // wakes runBackground
 	unsyncedMax           int64
-	unsynced              atomic.Int64 // bytes of all logs
-	syncedSinceCheckpoint atomic.Int64 // bytes that were synced since the recovery points were saved
+	unsynced              atomic.Int64 // total bytes over all logs
+	syncedSinceCheckpoint atomic.Int64 // bytes synced since the last recovery point checkpoint
 
-	// SyncDuration is the duration of each sync: of a log, or of the volume for many.
+	// SyncDuration records the duration of each sync of a log or of the volume.
 	SyncDuration metric.Histogram
 }
 
-// NewFlusher returns a flusher of the logs on volume; its owner runs Run, and takes the whole directory offline when the volume
-// could not be synced: the failure may be that of any file. A nil volume means that the system cannot sync one as a whole.
+// NewFlusher returns a flusher for the logs on volume, which is nil if the OS cannot sync a whole
+// volume. The caller must call Run. If a volume sync fails, the caller must take the whole
+// directory offline, because the failure may concern any file.
 func NewFlusher(e env.Env, logger *slog.Logger, volume env.Volume) *Flusher {
 	f := &Flusher{env: e, logger: logger, volume: volume, startTime: e.Clock.Now(), unsyncedMax: unsyncedMax, wake: make(chan struct{}, 1)}
 	f.mu.workAvailable.L = &f.mu
 	return f
 }
 
-// Unsynced is how many bytes the directory's logs have that are not synced.
+// Unsynced returns the number of unsynced bytes in the directory's logs.
 func (f *Flusher) Unsynced() int64 { return f.unsynced.Load() }
 
-// flushState is what a flusher knows of one partition; it is guarded by the flusher's mutex.
+// flushState is the flusher's state for one partition. It is guarded by the flusher's mutex.
 type flushState struct {
 	queued  bool
-	syncing bool          // a syncer is at it
-	requeue bool          // marked meanwhile
-	due     time.Duration // since the flusher began: a time by a clock that is never set
-	slot    int           // in the schedule, from 1 on; 0: not there
+	syncing bool          // a worker is syncing the log
+	requeue bool          // enqueued again during that sync
+	due     time.Duration // monotonic time since Flusher.startTime
+	slot    int           // 1-based index in the flushSchedule; 0 if not scheduled
 }
 
-// enqueue has p synced at once. Marks that come while it waits, or during its sync, are one.
+// enqueue requests an immediate sync of p. Requests that arrive while p is queued, or while it is
+// being synced, are coalesced.
 func (f *Flusher) enqueue(p *Partition) {
 	f.mu.Lock()
 	f.enqueueLocked(p)
@@ -94,18 +101,19 @@ func (f *Flusher) enqueueLocked(p *Partition) {
 	}
 }
 
-// Run syncs until stop is closed. Logs that are marked by then stay unsynced: closing them syncs them. save writes the recovery
-// points down; it is called when they have moved by so many bytes that a recovery would take long without.
+// Run syncs logs until stop is closed. Logs that are still queued then are synced when they are
+// closed. Run calls checkpoint to save the recovery points whenever they have advanced far enough
+// to shorten recovery significantly.
 func (f *Flusher) Run(stop <-chan struct{}, checkpoint func()) {
 	var running sync.WaitGroup
 	running.Add(syncWorkers + 1)
 	for range syncWorkers {
-		f.env.Go("syncer", func() { // ends with stop
+		f.env.Go("flush worker", func() { // ends with stop
 			defer running.Done()
 			f.runWorker()
 		})
 	}
-	f.env.Go("flush behind", func() { // ends with stop
+	f.env.Go("background flush", func() { // ends with stop
 		defer running.Done()
 		f.runBackground(stop, checkpoint)
 	})
@@ -117,7 +125,7 @@ func (f *Flusher) Run(stop <-chan struct{}, checkpoint func()) {
 	running.Wait()
 }
 
-// runWorker is the life of one syncer.
+// runWorker syncs queued logs until the flusher stops.
 func (f *Flusher) runWorker() {
 	var ps []*Partition
 	for {
@@ -135,9 +143,11 @@ func (f *Flusher) runWorker() {
 	}
 }
 
-// dequeue waits until logs wait and takes all of them for a round, or the first where there can be none now. What comes meanwhile is
-// for the next round: syncs of single files beside it commit the same journal, and take logs out of a round that costs no more with
-// them. ok is false when the flusher stops.
+// dequeue waits for queued partitions and stores them in ps: all of them if it can start a round,
+// otherwise only the first. ok is false if the flusher has stopped.
+//
+// Workers stay idle during a round. Syncing single files concurrently would commit the same file
+// system journal, whereas adding those logs to the next round costs nothing.
 func (f *Flusher) dequeue(ps *[]*Partition) (round, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -166,7 +176,8 @@ func (f *Flusher) dequeue(ps *[]*Partition) (round, ok bool) {
 	return round, true
 }
 
-// finishSync gives back what take took, and queues what was marked meanwhile.
+// finishSync marks the dequeued partitions as idle and requeues those that were enqueued during the
+// sync.
 func (f *Flusher) finishSync(ps []*Partition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -177,17 +188,17 @@ func (f *Flusher) finishSync(ps []*Partition) {
 			f.enqueueLocked(p)
 		}
 	}
-	f.wakeWorkersLocked(len(f.mu.queue) - 1) // who calls us looks at the queue next
+	f.wakeWorkersLocked(len(f.mu.queue) - 1) // the calling worker takes one itself
 }
 
-// wakeWorkersLocked has up to n syncers look at the queue.
+// wakeWorkersLocked wakes up to n idle workers.
 func (f *Flusher) wakeWorkersLocked(n int) {
 	for range min(n, f.mu.idle) {
 		f.mu.workAvailable.Signal()
 	}
 }
 
-// flush syncs one log by its files.
+// flush syncs the files of one log.
 func (f *Flusher) flush(p *Partition) {
 	start := f.env.Clock.Now()
 	err := p.Flush()
@@ -195,17 +206,17 @@ func (f *Flusher) flush(p *Partition) {
 	f.logSyncError(p, err)
 }
 
-// logSyncError logs why a log could not be synced.
+// logSyncError logs err unless it is nil or temporary.
 func (f *Flusher) logSyncError(p *Partition, err error) {
-	if err == nil || commitlog.IsTransient(err) { // who waits for it goes on waiting, and is told of the full volume elsewhere
+	if err == nil || commitlog.IsTransient(err) { // waiters keep waiting; a full disk is reported elsewhere
 		return
 	}
-	f.logger.Error("sync failed: the partition is offline, what was not acknowledged may be lost",
+	f.logger.Error("sync failed; partition is offline and unacknowledged records may be lost",
 		"partition", p.Name.String(), "error", err)
 }
 
-// tryBeginRoundLocked reports whether there may be a round now, and notes that it is. Not two at a time: the logs of each are held in
-// any order.
+// tryBeginRoundLocked starts a round if one is allowed and reports whether it did. Only one round
+// runs at a time, because a round locks its logs in arbitrary order.
 func (f *Flusher) tryBeginRoundLocked() bool {
 	if f.volume == nil || f.mu.inRound || !f.mu.noRoundsUntil.IsZero() && f.env.Clock.Now().Before(f.mu.noRoundsUntil) {
 		return false
@@ -214,14 +225,15 @@ func (f *Flusher) tryBeginRoundLocked() bool {
 	return true
 }
 
-// syncRound syncs logs by a sync of the volume, or one by its files, which takes less time. tryBeginRoundLocked has allowed it. Those that
-// have moved to another directory are synced by theirs.
+// syncRound runs the round that tryBeginRoundLocked started. It syncs several logs with one volume
+// sync, and a single log through its own files, which is faster. Logs that have moved to another
+// directory are synced individually.
 func (f *Flusher) syncRound(ps []*Partition) {
 	online, logs := make([]*Partition, 0, len(ps)), make([]*commitlog.Log, 0, len(ps))
 	for _, p := range ps {
 		switch log := p.Log(); {
 		case log == nil:
-		case p.LogDir() != p.flusherDir: // looked at behind the log, and set before it
+		case p.LogDir() != p.flusherDir: // load the directory after the log: Move stores it first
 			f.flush(p)
 		default:
 			online, logs = append(online, p), append(logs, log)
@@ -239,7 +251,7 @@ func (f *Flusher) syncRound(ps []*Partition) {
 	elapsed := f.env.Clock.Now().Sub(start)
 
 	f.mu.Lock()
-	f.mu.inRound = false // the next one may begin while we tell of this one
+	f.mu.inRound = false // the next round may start while this one notifies its waiters
 	if len(logs) > 1 && elapsed > roundDurationMax {
 		f.mu.noRoundsUntil = start.Add(elapsed + roundBackoff)
 	}

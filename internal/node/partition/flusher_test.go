@@ -16,7 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// testDir is partitions that share a flusher and a volume.
+// testDir is a set of partitions that share a flusher and a volume.
 type testDir struct {
 	t       *testing.T
 	fs      *memfs.FS
@@ -25,14 +25,14 @@ type testDir struct {
 	flusher *Flusher
 	all     []*harness
 
-	checkpoints int // how often the recovery points were to be saved
+	checkpoints int // number of recovery point checkpoints requested
 
 	mu    sync.Mutex
-	calls map[string]int // of the file system, by kind
+	calls map[string]int // file system calls by kind
 	fail  map[string]error
 }
 
-// newTestDir makes n partitions of these settings that lead.
+// newTestDir creates n leader partitions with settings s.
 func newTestDir(t *testing.T, n int, s Settings) *testDir {
 	t.Helper()
 	d := &testDir{t: t, fs: memfs.New(), logDir: NewDirectory("/data"), calls: map[string]int{}, fail: map[string]error{}}
@@ -73,19 +73,19 @@ func (d *testDir) add(i int, s Settings) *harness {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	d.t.Cleanup(func() { _ = log.Close() }) // of one that has failed
+	d.t.Cleanup(func() { _ = log.Close() }) // Close fails if the log has failed
 	d.all = append(d.all, h)
 	return h
 }
 
-// failOn makes every call of this kind fail; nil ends that.
+// failOn makes every file system call of this kind return err. A nil err clears the fault.
 func (d *testDir) failOn(kind string, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.fail[kind] = err
 }
 
-// resetCalls is how often a kind of call was made since the last time it was asked.
+// resetCalls returns the number of calls of this kind and resets the counter.
 func (d *testDir) resetCalls(kind string) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -101,7 +101,7 @@ func (d *testDir) run() (stop func()) {
 	return func() { close(stopped); <-ended }
 }
 
-// blockVolumeSync has syncs of the volume wait until the returned function is called.
+// blockVolumeSync blocks volume syncs until the returned function is called.
 func (d *testDir) blockVolumeSync() (release func()) {
 	count, released := d.fs.Hook, make(chan struct{})
 	d.fs.Hook = func(op memfs.Op) error {
@@ -114,8 +114,7 @@ func (d *testDir) blockVolumeSync() (release func()) {
 	return func() { close(released) }
 }
 
-// TestManyLogsShareOneSync: logs that wait together are made durable by one sync of their volume, and each append is answered
-// once.
+// One volume sync covers all waiting logs, and each append completes exactly once.
 func TestManyLogsShareOneSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDir(t, 50, durable())
@@ -130,7 +129,7 @@ func TestManyLogsShareOneSync(t *testing.T) {
 		for i := range 2 * len(d.all) {
 			w.expect(t, i, moldau.None)
 		}
-		if volumes, files := d.resetCalls("syncvolume"), d.resetCalls("sync"); volumes != 1 || files != len(d.all) { // the files are those of the epochs
+		if volumes, files := d.resetCalls("syncvolume"), d.resetCalls("sync"); volumes != 1 || files != len(d.all) { // the file syncs are for the leader epoch checkpoints
 			t.Errorf("%d syncs of the volume, %d of files", volumes, files)
 		}
 		if n := d.flusher.Unsynced(); n != 0 {
@@ -140,12 +139,12 @@ func TestManyLogsShareOneSync(t *testing.T) {
 	})
 }
 
-// TestLogsWaitForTheNextRound: what comes while the volume is synced is not synced by its files beside that, and the next round takes
-// all of it.
+// Appends that arrive during a volume sync are all covered by the next round, not by concurrent
+// file syncs.
 func TestLogsWaitForTheNextRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDir(t, 16, durable())
-		var before outcomes // the first flush of a log writes its epochs
+		var before outcomes // a log's first flush also writes its leader epoch checkpoint
 		for i, h := range d.all {
 			h.append(h.batch(1, 10), true, &before, i)
 		}
@@ -167,7 +166,7 @@ func TestLogsWaitForTheNextRound(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := d.resetCalls("sync"); n != 0 {
-			t.Errorf("%d files were synced beside the volume", n)
+			t.Errorf("%d files were synced during the volume sync", n)
 		}
 		release()
 		synctest.Wait()
@@ -181,7 +180,7 @@ func TestLogsWaitForTheNextRound(t *testing.T) {
 	})
 }
 
-// TestAppendDuringBackgroundRound: an append that comes while others are synced for whom nobody waits is synced after that.
+// A durable append that arrives during a background round is synced after that round.
 func TestAppendDuringBackgroundRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDir(t, 2, settings())
@@ -203,7 +202,7 @@ func TestAppendDuringBackgroundRound(t *testing.T) {
 	})
 }
 
-// TestVolumeSyncIsAvoided: for a single log, and beside many unsynced bytes of others.
+// The flusher does not sync the volume for a single log, or if other logs have many unsynced bytes.
 func TestVolumeSyncIsAvoided(t *testing.T) {
 	for name, n := range map[string]int{"one": 1, "beside a busy topic": 50} {
 		t.Run(name, func(t *testing.T) {
@@ -237,8 +236,8 @@ func TestVolumeSyncIsAvoided(t *testing.T) {
 	}
 }
 
-// TestFailedVolumeSync: the failure may be that of any file, and is told once. Nothing of the directory is acknowledged or
-// read after it.
+// A failed volume sync may concern any file and is reported only once, so it takes the whole
+// directory offline.
 func TestFailedVolumeSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDir(t, 20, durable())
@@ -259,7 +258,7 @@ func TestFailedVolumeSync(t *testing.T) {
 			}
 		}
 		if !errors.Is(lazy.Failure(), errDisk) {
-			t.Error("what nobody waited for is online, and may be lost:", lazy.Failure())
+			t.Error("non-durable partition is still online after a failed volume sync:", lazy.Failure())
 		}
 		time.Sleep(time.Hour)
 		if lazy.Log() != nil || d.resetCalls("sync") > 20 {
@@ -269,7 +268,7 @@ func TestFailedVolumeSync(t *testing.T) {
 	})
 }
 
-// TestBackgroundFlushTiming: when a log is synced for which nobody waits.
+// Checks when a log without waiters is synced.
 func TestBackgroundFlushTiming(t *testing.T) {
 	at := func(change func(*Settings)) Settings {
 		s := settings()
@@ -282,12 +281,12 @@ func TestBackgroundFlushTiming(t *testing.T) {
 		appends  int
 		want     time.Duration
 	}{
-		"an idle log":      {settings(), 1, defaultFlushInterval},
-		"flush.ms":         {at(func(s *Settings) { s.FlushMs = 300 }), 1, 300 * time.Millisecond},
-		"flush.ms=0":       {at(func(s *Settings) { s.FlushMs = 0 }), 1, 0},
-		"flush.messages=3": {at(func(s *Settings) { s.FlushMessages = 3 }), 2, 0}, // batches of two
-		"too few of them":  {at(func(s *Settings) { s.FlushMessages = 5 }), 2, defaultFlushInterval},
-		"a sealed segment": {at(func(s *Settings) { s.Log.SegmentBytes = 100 }), 2, 0},
+		"an idle log":          {settings(), 1, defaultFlushInterval},
+		"flush.ms":             {at(func(s *Settings) { s.FlushMs = 300 }), 1, 300 * time.Millisecond},
+		"flush.ms=0":           {at(func(s *Settings) { s.FlushMs = 0 }), 1, 0},
+		"flush.messages=3":     {at(func(s *Settings) { s.FlushMessages = 3 }), 2, 0}, // batches of two
+		"below flush.messages": {at(func(s *Settings) { s.FlushMessages = 5 }), 2, defaultFlushInterval},
+		"a sealed segment":     {at(func(s *Settings) { s.Log.SegmentBytes = 100 }), 2, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -320,8 +319,9 @@ func TestBackgroundFlushTiming(t *testing.T) {
 	}
 }
 
-// TestRecoveredRecordsAreSyncedImmediately: what a recovery has found on a durable topic is synced, and so readable, without a wait for the time that
-// other topics have. A syncer may come before the log is there to be synced; with so many logs that happens in most runs.
+// Recovered records of a durable topic are synced, and so become readable, without waiting for the
+// background flush. A worker may dequeue a partition before it is online; with this many logs, that
+// happens in most runs.
 func TestRecoveredRecordsAreSyncedImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 1000
@@ -332,7 +332,7 @@ func TestRecoveredRecordsAreSyncedImmediately(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		d.all, d.flusher.volume = nil, nil // each is synced alone, by many
+		d.all, d.flusher.volume = nil, nil // no rounds: the workers sync the logs individually
 		stop := d.run()
 		for i := range n {
 			d.add(i, durable())
@@ -340,14 +340,14 @@ func TestRecoveredRecordsAreSyncedImmediately(t *testing.T) {
 		synctest.Wait()
 		for i, h := range d.all {
 			if h.HighWatermark() != 1 {
-				t.Errorf("partition %d is read up to %d", i, h.HighWatermark())
+				t.Errorf("partition %d has high watermark %d, want 1", i, h.HighWatermark())
 			}
 		}
 		stop()
 	})
 }
 
-// TestFlushMsChange: also for what was appended before.
+// A change of flush.ms also applies to records that were appended earlier.
 func TestFlushMsChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDir(t, 1, settings())
@@ -360,7 +360,7 @@ func TestFlushMsChange(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 		synctest.Wait()
 		if h.Log().RecoveryPoint() != 1 {
-			t.Error("it was not synced in the new time")
+			t.Error("log was not synced within the new flush.ms")
 		}
 		h.append(h.batch(1, 10), false, nil, 0)
 		s.FlushMs = 60_000
@@ -368,13 +368,13 @@ func TestFlushMsChange(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 		synctest.Wait()
 		if h.Log().RecoveryPoint() != 2 {
-			t.Error("a later time put off what was expected")
+			t.Error("raising flush.ms postponed a scheduled flush")
 		}
 		stop()
 	})
 }
 
-// TestBackgroundFlushSharesOneSync: a whole directory of logs that are due costs one sync.
+// One volume sync covers all logs that are due.
 func TestBackgroundFlushSharesOneSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDir(t, 100, settings())
@@ -396,14 +396,14 @@ func TestBackgroundFlushSharesOneSync(t *testing.T) {
 	})
 }
 
-// TestUnsyncedBytesAreBounded: what a kill leaves to be read is at most so much, whoever wrote it, and little of it is synced
-// twice: the largest logs go first.
+// The unsynced bytes of a directory, which recovery must read after a crash, stay within the limit.
+// The largest logs are synced first.
 func TestUnsyncedBytesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDir(t, 20, settings())
 		d.flusher.unsyncedMax = 10_000
 		stop := d.run()
-		for i := range 100 { // one log takes most, the others a little each
+		for i := range 100 { // most bytes go to one log
 			d.all[0].append(d.all[0].batch(1, 1000), false, nil, 0)
 			d.all[1+i%19].append(d.all[1+i%19].batch(1, 10), false, nil, 0)
 			synctest.Wait()
@@ -418,13 +418,13 @@ func TestUnsyncedBytesAreBounded(t *testing.T) {
 			t.Errorf("a small log was synced up to %d", point)
 		}
 		if d.checkpoints < 8 || d.checkpoints > 11 {
-			t.Errorf("%d times were the recovery points saved, for some 110 kB", d.checkpoints)
+			t.Errorf("recovery points were checkpointed %d times for about 110 kB", d.checkpoints)
 		}
 		stop()
 	})
 }
 
-// TestRecoveryPointsOfDurableTopics are saved too: what is synced at once would be read again after a kill all the same.
+// Durable topics also trigger checkpoints. Otherwise recovery would reread their synced data.
 func TestRecoveryPointsOfDurableTopics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDir(t, 2, durable())
@@ -435,18 +435,19 @@ func TestRecoveryPointsOfDurableTopics(t *testing.T) {
 			synctest.Wait()
 		}
 		if d.checkpoints != 2 {
-			t.Errorf("%d times were the recovery points saved, for some 27 kB", d.checkpoints)
+			t.Errorf("recovery points were checkpointed %d times for about 27 kB", d.checkpoints)
 		}
 		stop()
 	})
 }
 
-// TestFlushRetriesAfterNoSpace: an acknowledgement that waits for room comes once there is some, without another append.
+// A flush that fails on a full disk is retried without another append, and then completes the
+// waiter.
 func TestFlushRetriesAfterNoSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDir(t, 1, durable())
 		h := d.all[0]
-		d.failOn("create", syscall.ENOSPC) // of the epochs' checkpoint
+		d.failOn("create", syscall.ENOSPC) // fails the leader epoch checkpoint
 		stop := d.run()
 		var w outcomes
 		h.append(h.batch(1, 10), true, &w, 0)
@@ -460,7 +461,7 @@ func TestFlushRetriesAfterNoSpace(t *testing.T) {
 	})
 }
 
-// TestUnsyncedAccounting: what leaves a directory by failing or by deletion is not counted any more.
+// Failing, removing or flushing a partition subtracts its bytes from the unsynced total.
 func TestUnsyncedAccounting(t *testing.T) {
 	d := newTestDir(t, 3, settings())
 	var want int64
@@ -484,7 +485,7 @@ func TestUnsyncedAccounting(t *testing.T) {
 	}
 }
 
-// TestFlusherUnderLoad: appends from many sides on many logs; each is answered once, when it is durable.
+// With concurrent appends to many logs, each append completes only after it is synced.
 func TestFlusherUnderLoad(t *testing.T) {
 	d := newTestDir(t, 40, durable())
 	stop := d.run()
@@ -500,7 +501,7 @@ func TestFlusherUnderLoad(t *testing.T) {
 					panic(fmt.Sprint(code, err, at))
 				}
 				if code := <-result; code != moldau.None || h.Log().RecoveryPoint() <= at.Last {
-					panic(fmt.Sprintf("told %v, and %d is durable of %+v", code, h.Log().RecoveryPoint(), at))
+					panic(fmt.Sprintf("got %v with recovery point %d for append %+v", code, h.Log().RecoveryPoint(), at))
 				}
 			}
 		})

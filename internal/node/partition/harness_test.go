@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var pageviews = moldau.TopicPartition{Topic: "pageviews", Partition: 3}
 
-// harness is a partition over a real log in memory.
+// harness is a partition with a real log on an in-memory file system.
 type harness struct {
 	*Partition
 	t       testing.TB
@@ -34,7 +34,7 @@ type harness struct {
 
 var errDisk = errors.New("the disk has failed")
 
-// newHarness makes a partition that is still loading.
+// newHarness creates a partition in the loading state.
 func newHarness(t testing.TB, s Settings) *harness {
 	t.Helper()
 	h := &harness{t: t, fs: memfs.New(), flusher: NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil)}
@@ -56,7 +56,7 @@ func newHarness(t testing.TB, s Settings) *harness {
 	return h
 }
 
-// failOn makes every call of this kind fail from now on; "" ends that.
+// failOn makes every later file system call of this kind fail. An empty kind clears the fault.
 func (h *harness) failOn(kind string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -88,11 +88,11 @@ func (h *harness) openLog() *commitlog.Log {
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	h.t.Cleanup(func() { _ = log.Close() }) // of one that has failed
+	h.t.Cleanup(func() { _ = log.Close() }) // Close fails if the log has failed
 	return log
 }
 
-// newLeader is a partition that leads epoch 1, alone.
+// newLeader returns an online partition that is the only replica and the leader in epoch 1.
 func newLeader(t testing.TB, s Settings) *harness {
 	t.Helper()
 	h := newHarness(t, s)
@@ -115,7 +115,7 @@ func (h *harness) lead(epoch moldau.LeaderEpoch, inSync ...moldau.BrokerID) {
 	}
 }
 
-// batch is one of n records with a value of size bytes each.
+// batch returns a batch of n records whose values have size bytes each.
 func (h *harness) batch(n, size int) record.Batch {
 	b := record.NewBuilder(0)
 	return h.fill(b, n, size)
@@ -139,7 +139,7 @@ func (h *harness) fill(b *record.Builder, n, size int) record.Batch {
 	return out
 }
 
-// append expects the append to be taken.
+// append appends b and fails the test on error.
 func (h *harness) append(b record.Batch, acksAll bool, w Waiter, index int) AppendResult {
 	h.t.Helper()
 	at, code, err := h.Append(b, acksAll, w, index)
@@ -149,7 +149,7 @@ func (h *harness) append(b record.Batch, acksAll bool, w Waiter, index int) Appe
 	return at
 }
 
-// outcomes is a Waiter that remembers.
+// outcomes is a Waiter that records the codes it receives.
 type outcomes struct {
 	mu    sync.Mutex
 	codes map[int][]moldau.Code
@@ -164,7 +164,8 @@ func (o *outcomes) Committed(index int, code moldau.Code) {
 	o.codes[index] = append(o.codes[index], code)
 }
 
-// get is the outcome of one append, and whether there is one. Two are one too many.
+// get returns the outcome of an append, if it has completed. It fails the test if the append
+// completed twice.
 func (o *outcomes) get(t testing.TB, index int) (moldau.Code, bool) {
 	t.Helper()
 	o.mu.Lock()
@@ -175,7 +176,7 @@ func (o *outcomes) get(t testing.TB, index int) (moldau.Code, bool) {
 	case 1:
 		return codes[0], true
 	default:
-		t.Fatalf("append %d was told %v", index, codes)
+		t.Fatalf("append %d completed more than once: %v", index, codes)
 		return 0, false
 	}
 }
@@ -183,14 +184,14 @@ func (o *outcomes) get(t testing.TB, index int) (moldau.Code, bool) {
 func (o *outcomes) expect(t testing.TB, index int, want moldau.Code) {
 	t.Helper()
 	if code, completed := o.get(t, index); !completed || code != want {
-		t.Errorf("append %d was told %v (%v), want %v", index, code, completed, want)
+		t.Errorf("append %d got %v (completed: %v), want %v", index, code, completed, want)
 	}
 }
 
 func (o *outcomes) expectNone(t testing.TB, index int) {
 	t.Helper()
 	if code, completed := o.get(t, index); completed {
-		t.Errorf("append %d was told %v before its time", index, code)
+		t.Errorf("append %d completed early with %v", index, code)
 	}
 }
 
@@ -202,5 +203,5 @@ func durable() Settings {
 	return s
 }
 
-// woken reports whether a watch of the partition was marked since the last look.
+// woken reports whether a watch was marked since the last call.
 func woken(r *ReadyList) bool { return len(r.Drain(nil)) > 0 }

@@ -8,16 +8,17 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// ErrAboveHighWatermark: DeleteRecords would delete what is not committed.
+// ErrAboveHighWatermark is returned if DeleteRecords would delete uncommitted records.
 var ErrAboveHighWatermark = errors.New("the offset is above the high watermark")
 
-// DeleteRecords moves the log's start to before, or to the high watermark for -1, and returns the new start (L-54).
+// DeleteRecords advances the log start offset to before, or to the high watermark if before is -1,
+// and returns the new log start offset (L-54).
 func (p *Partition) DeleteRecords(before moldau.Offset) (moldau.Offset, error) {
 	p.mu.Lock()
 	start, err := p.deleteLocked(before)
 	p.mu.Unlock()
 	if err == nil {
-		p.notify(notifications{readable: -1}) // fetches below the new start are told so (W-45)
+		p.notify(notifications{readable: -1}) // wake fetches that are now out of range (W-45)
 	}
 	return start, err
 }
@@ -39,12 +40,12 @@ func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
 	return p.log.Load().Start(), nil
 }
 
-// ApplyRetention deletes segments that retention.ms and retention.bytes give up; their files go with the next Sweep. An I/O error takes the
-// partition offline.
+// ApplyRetention removes the segments that exceed retention.ms or retention.bytes from the log. The
+// next DeleteObsoleteFiles deletes their files. An I/O error takes the partition offline.
 func (p *Partition) ApplyRetention(now time.Time) (commitlog.RetentionResult, error) {
 	p.mu.Lock()
 	log := p.Log()
-	if log == nil || log.Corruption() != nil { // what is left of a damaged log stays until somebody has decided about it
+	if log == nil || log.Corruption() != nil { // keep a corrupt log intact until an operator repairs it
 		p.mu.Unlock()
 		return commitlog.RetentionResult{}, nil
 	}
@@ -55,7 +56,7 @@ func (p *Partition) ApplyRetention(now time.Time) (commitlog.RetentionResult, er
 	var n notifications
 	switch {
 	case commitlog.IsTransient(err):
-		err = nil // the next one goes on
+		err = nil // the next retention check retries
 	case err != nil:
 		n = p.failLocked(err)
 	case res.Segments > 0:
@@ -66,24 +67,25 @@ func (p *Partition) ApplyRetention(now time.Time) (commitlog.RetentionResult, er
 	return res, err
 }
 
-// DeleteObsoleteFiles clears away the files of segments that Retain has deleted below start, which is the log's as it is checkpointed: what is gone
-// there is no loss. An I/O error may take the partition offline.
+// DeleteObsoleteFiles deletes the files of removed segments below start. start must be the
+// checkpointed log start offset, so that recovery does not mistake the missing files for data loss.
+// An I/O error may take the partition offline.
 func (p *Partition) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 	log := p.Log()
 	if log == nil {
 		return nil
 	}
-	err := log.DeleteObsoleteFiles(now, start) // beside appends: it renames and removes files
+	err := log.DeleteObsoleteFiles(now, start) // only renames and removes files, so appends may continue
 	switch {
 	case commitlog.IsTransient(err) || p.log.Load() != log:
-		err = nil // the next one goes on, or the log has moved and this one goes as a whole
+		err = nil // retried next time, or the log has moved and is deleted as a whole
 	case err != nil && log.Poisoned() != nil:
 		p.Fail(err)
 	}
 	return err
 }
 
-// Reconfigure takes new settings of the topic.
+// Reconfigure applies a new topic config.
 func (p *Partition) Reconfigure(s *Settings) {
 	p.mu.Lock()
 	p.settings.Store(s)
@@ -101,9 +103,15 @@ func (p *Partition) Reconfigure(s *Settings) {
 	p.notify(n)
 }
 
-// Move puts another log in the place of the partition's, with appends held off: its copy in the directory to. prepare gets the
-// log, and with its error nothing has changed. finish returns the copy, opened where it stays; its error takes the partition
-// offline, since the copy may be in place already. Until the next start the partition keeps its flusher. Reads under way may still use the old log, which is the caller's.
+// Move replaces the partition's log with its copy in the directory to. Appends are blocked while it
+// runs.
+//
+// Move first calls prepare with the current log; if that fails, nothing changes. It then calls
+// finish, which returns the copy, opened at its final path. If finish fails, the partition goes
+// offline, because the copy may already be in place.
+//
+// The partition keeps its flusher until the broker restarts. The caller owns the old log, which
+// in-flight reads may still be using.
 func (p *Partition) Move(to *Directory, prepare func(*commitlog.Log) error, finish func(old *commitlog.Log) (*commitlog.Log, error)) error {
 	p.mu.Lock()
 	n, err := p.moveLocked(to, prepare, finish)
@@ -124,7 +132,7 @@ func (p *Partition) moveLocked(to *Directory, prepare func(*commitlog.Log) error
 	if err != nil {
 		return p.failLocked(err), err
 	}
-	p.cancelFlushLocked() // the copy is durable
+	p.cancelFlushLocked() // the copy is already synced
 	p.logDir.Store(to)
 	p.log.Store(log)
 	if p.mu.leader != nil {
@@ -134,7 +142,8 @@ func (p *Partition) moveLocked(to *Directory, prepare func(*commitlog.Log) error
 	return notifications{}, nil
 }
 
-// WithLog runs fn on the log with appends held off.
+// WithLog calls fn with the log while appends are blocked. It returns ErrOffline if the partition
+// is not online.
 func (p *Partition) WithLog(fn func(*commitlog.Log) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -144,7 +153,7 @@ func (p *Partition) WithLog(fn func(*commitlog.Log) error) error {
 	return fn(p.log.Load())
 }
 
-// ProducerCount is the number of producers that the partition remembers, 0 while its log is not open.
+// ProducerCount returns the number of producers in the producer state, or 0 if the log is not open.
 func (p *Partition) ProducerCount() (n int) {
 	_ = p.WithLog(func(log *commitlog.Log) error { // an offline partition has none
 		n = log.ProducerCount()

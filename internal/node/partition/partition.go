@@ -1,5 +1,19 @@
-// Package partition is one replica on this broker: its log, the arithmetic of its replication and those who wait for
-// it, under one mutex. Readers do not take the mutex, which is held across the write of an append.
+// Package partition implements a partition replica hosted on this broker.
+//
+// A Partition combines a commitlog.Log, the leader's replication state and the appends that are
+// waiting for the high watermark. One mutex guards them and is held across the write of an append.
+// Reads do not take it: they use offsets that are published atomically. Code that holds the mutex
+// collects notifications, which are delivered after the mutex is released.
+//
+// A partition is loading until its log is opened, and then online. An I/O error takes it offline.
+// It becomes gone when it is removed from the broker.
+//
+// Each log directory has one Flusher. For a durable topic (flush.messages=1), the high watermark
+// advances only after a sync, so records are neither acknowledged nor readable before they are on
+// disk. Other topics are flushed in the background.
+//
+// A long-polling fetch registers a Watch on each of its partitions and is woken when data becomes
+// readable.
 package partition
 
 import (
@@ -14,11 +28,11 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Errors that say why a partition does not serve.
+// Errors returned by a partition that is not online.
 var (
-	// ErrGone: the topic was deleted, or the replica moved away.
-	ErrGone = errors.New("the partition is not on this broker any more")
-	// ErrOffline: its log cannot be used. It could not be opened, or has failed, or is not open yet, or no longer.
+	// ErrGone means that the topic was deleted or the replica was reassigned.
+	ErrGone = errors.New("partition is no longer hosted on this broker")
+	// ErrOffline means that the log is not open yet, could not be opened, has failed or is closed.
 	ErrOffline = errors.New("the partition's log is offline")
 )
 
@@ -31,59 +45,60 @@ const (
 	gone
 )
 
-// NumCheckpoints is how many checkpoints a directory has.
+// NumCheckpoints is the number of offset checkpoint files in a log directory.
 const NumCheckpoints = 4
 
-// CheckpointedOffsets is what each checkpoint of its directory says of a partition, -1 where it has no row.
+// CheckpointedOffsets holds a partition's offset in each checkpoint file of its log directory, or
+// -1 if the file has no entry for it.
 type CheckpointedOffsets [NumCheckpoints]moldau.Offset
 
-// NotCheckpointed is that of a partition without rows.
+// NotCheckpointed is the value for a partition that appears in no checkpoint file.
 var NotCheckpointed = CheckpointedOffsets{-1, -1, -1, -1}
 
-// Partition is one replica. All methods are safe for concurrent use.
+// Partition is a replica hosted on this broker. All methods are safe for concurrent use.
 type Partition struct {
 	Name moldau.TopicPartition
 	ID   moldau.TopicID
 
 	logDir     atomic.Pointer[Directory]
-	flusherDir *Directory // home as of New: the directory of the flusher
+	flusherDir *Directory // the directory passed to New, which the flusher belongs to
 	stats      *TopicStats
 
-	// Checkpointed is for whoever writes the checkpoints, and guarded by him.
+	// Checkpointed is owned and synchronized by the code that writes the checkpoint files.
 	Checkpointed CheckpointedOffsets
 
-	// Read without the mutex. The log is set before state becomes online. The high watermark and the stable offset are
-	// stored after the bytes below them can be read.
+	// These fields are read without the mutex. log is set before state becomes online. The high
+	// watermark and last stable offset are stored only after the records below them are readable.
 	state            atomic.Int32
 	epoch            atomic.Int32
 	log              atomic.Pointer[commitlog.Log]
 	highWatermark    atomic.Int64
-	lastStableOffset atomic.Int64 // last stable offset: below it no transaction is open (L-28)
-	epochStartOffset atomic.Int64 // end of the log when the leadership began
+	lastStableOffset atomic.Int64 // no transaction is open below this offset (L-28)
+	epochStartOffset atomic.Int64 // log end offset when the current leader epoch began
 
 	mu struct {
 		env.Mutex
-		pendingLeadership *Leadership     // noted while loading; nil before and after
-		leader            *replica.Leader // nil while not leading or loading
+		pendingLeadership *Leadership     // received while loading; otherwise nil
+		leader            *replica.Leader // nil while loading or not the leader
 		waiting           waitlist
-		unflushedRecords  int64                                // messages since the last flush was asked for
-		unsyncedBytes     int64                                // bytes that the flusher counts for this log
-		rolled            bool                                 // a sealed segment is to be synced
-		flushScheduled    bool                                 // the flusher has the log on its schedule
+		unflushedRecords  int64                                // records appended since the last flush request
+		unsyncedBytes     int64                                // this log's share of Flusher.unsynced
+		rolled            bool                                 // a segment was rolled and needs a sync
+		flushScheduled    bool                                 // a background flush is scheduled
 		failure           error                                // why the partition is offline
-		creating          chan struct{}                        // closed when its files were made; nil while nobody makes them
-		verifications     map[moldau.ProducerID][]verification // into transactions, see Enter
-		lastGuard         VerificationGuard                    // the newest that was given out
-		loaded            chan struct{}                        // closed when loading has ended; nil while nobody waits for that
+		creating          chan struct{}                        // non-nil while the files are being created; closed when done
+		verifications     map[moldau.ProducerID][]verification // see StartVerification
+		lastGuard         VerificationGuard                    // most recently issued guard
+		loaded            chan struct{}                        // closed when loading ends; created by the first waiter
 	}
 	watchers       watchers
 	flusher        *Flusher
 	flushState     flushState // guarded by flusher.mu
 	settings       atomic.Pointer[Settings]
-	readCorruption atomic.Pointer[error] // damaged bytes that a read has met last
+	readCorruption atomic.Pointer[error] // corruption that a read found most recently
 }
 
-// Leadership is what the metadata says of this partition.
+// Leadership is the partition's leader and ISR state from the cluster metadata.
 type Leadership struct {
 	Self           moldau.BrokerID
 	Epoch          moldau.LeaderEpoch
@@ -92,7 +107,8 @@ type Leadership struct {
 	InSync         []moldau.BrokerID
 }
 
-// New returns a partition whose log is still to be opened, in the directory home.
+// New returns a partition in logDir in the loading state. The caller opens the log and passes it to
+// FinishLoading.
 func New(name moldau.TopicPartition, id moldau.TopicID, logDir *Directory, flusher *Flusher, stats *TopicStats, s *Settings) *Partition {
 	p := &Partition{
 		Name: name, ID: id, flusherDir: logDir, flusher: flusher, stats: stats, Checkpointed: NotCheckpointed,
@@ -102,17 +118,17 @@ func New(name moldau.TopicPartition, id moldau.TopicID, logDir *Directory, flush
 	return p
 }
 
-// Settings are the topic's settings that an append and a read obey.
+// Settings returns the current topic config. The caller must not modify it.
 func (p *Partition) Settings() *Settings { return p.settings.Load() }
 
-// LogDir is the log directory that holds the partition.
+// LogDir returns the log directory that holds the partition.
 func (p *Partition) LogDir() *Directory { return p.logDir.Load() }
 
-// Stats are the counters of the partition's topic.
+// Stats returns the counters of the partition's topic.
 func (p *Partition) Stats() *TopicStats { return p.stats }
 
-// BecomeLeader makes this replica the leader at a new epoch, or takes new metadata for the epoch that it leads already. While
-// the log is being opened it only notes the leadership.
+// BecomeLeader makes this replica the leader in a new epoch, or updates the replicas and ISR of the
+// current epoch. While the partition is loading, l is saved and FinishLoading applies it.
 func (p *Partition) BecomeLeader(l Leadership) error {
 	p.mu.Lock()
 	var n notifications
@@ -129,7 +145,8 @@ func (p *Partition) BecomeLeader(l Leadership) error {
 	return err
 }
 
-// becomeLeaderLocked puts a leadership into effect. The epoch is in the log's cache before anything is served.
+// becomeLeaderLocked applies l. A new epoch enters the leader epoch cache before any request is
+// served in it.
 func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	cfg := replica.Config{Self: l.Self, Epoch: l.Epoch, Began: p.flusher.env.Clock.Now(), Replicas: l.Replicas, InSync: l.InSync}
 	if p.mu.leader != nil && p.mu.leader.Epoch() == l.Epoch {
@@ -142,31 +159,32 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	p.epoch.Store(int32(l.Epoch))
 	end := p.log.Load().End()
 	p.epochStartOffset.Store(int64(end))
-	p.mu.verifications = nil // who had leave to begin a transaction asks again
+	p.mu.verifications = nil // a new epoch invalidates all verification guards
 	p.mu.leader = replica.NewLeader(cfg, end, min(p.log.Load().RecoveryPoint(), end), min(p.HighWatermark(), end))
 	n := p.publishHighWatermarkLocked()
-	n.readable = -1 // a fetch with the epoch before is told so (W-45)
+	n.readable = -1 // wake fetches in the old epoch so that they are fenced (W-45)
 	return n, nil
 }
 
-// reconfigureLocked goes on with the leadership that cfg describes, as the settings of now say.
+// reconfigureLocked updates the current leader state from cfg and the topic config.
 func (p *Partition) reconfigureLocked(cfg replica.Config) notifications {
 	p.applyConfigLocked(&cfg)
 	p.mu.leader.Reconfigured(cfg)
 	return p.publishHighWatermarkLocked()
 }
 
-// applyConfigLocked puts into cfg what the settings say of a leadership.
+// applyConfigLocked copies min.insync.replicas and the durability mode from the topic config to
+// cfg.
 func (p *Partition) applyConfigLocked(cfg *replica.Config) {
 	s := p.settings.Load()
 	cfg.MinInSync, cfg.Durable = s.MinInSync, s.durable() && !plant.Has(plant.AckBeforeSync)
 	if cfg.Durable {
-		p.flusher.enqueue(p) // what was appended before is not synced, perhaps
+		p.flusher.enqueue(p) // earlier appends may be unsynced
 	}
 }
 
-// FinishLoading hands the partition its log and ends loading. known is the high watermark that was checkpointed. After an error
-// the log stays the caller's.
+// FinishLoading gives the opened log to the partition and brings it online. hw is the checkpointed
+// high watermark. On error, the caller keeps ownership of the log.
 func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 	p.mu.Lock()
 	switch state(p.state.Load()) {
@@ -194,16 +212,16 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		n, err = p.becomeLeaderLocked(*l)
 	}
 	if err == nil && state(p.state.Load()) != loading {
-		err = ErrOffline // the directory has failed meanwhile
+		err = ErrOffline // the directory failed in the meantime
 	}
 	if err != nil {
-		p.log.Store(nil) // nobody has seen it
+		p.log.Store(nil) // never online, so no reader has the log
 	} else {
 		p.state.Store(int32(online))
-		if s := p.settings.Load(); log.RecoveryPoint() < log.End() { // what a recovery has found
+		if s := p.settings.Load(); log.RecoveryPoint() < log.End() { // recovery found unsynced records
 			p.scheduleFlushLocked(s.flushInterval())
 			if s.durable() {
-				p.flusher.enqueue(p) // once more: who took the mark of applyConfigLocked before this moment has found no log
+				p.flusher.enqueue(p) // again: a worker may have dequeued p before it was online
 			}
 		}
 		p.signalLoadedLocked()
@@ -214,7 +232,8 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 	return err
 }
 
-// Fail takes the partition offline: its log could not be opened, or its directory failed.
+// Fail takes the partition offline, for example because its log could not be opened or its
+// directory failed.
 func (p *Partition) Fail(cause error) {
 	p.mu.Lock()
 	n := p.failLocked(cause)
@@ -222,8 +241,9 @@ func (p *Partition) Fail(cause error) {
 	p.notify(n)
 }
 
-// failLocked takes the partition offline. Nothing is acknowledged any more, also what was written before the failure:
-// what a failed write or sync has left is known only after a recovery (KAFKA-10778).
+// failLocked takes the partition offline and fails all waiters, including those whose batches were
+// written before the failure. After a failed write or sync, only recovery can determine what is on
+// disk (KAFKA-10778).
 func (p *Partition) failLocked(cause error) notifications {
 	switch state(p.state.Load()) {
 	case gone, offline:
@@ -237,8 +257,9 @@ func (p *Partition) failLocked(cause error) notifications {
 	return notifications{done: p.mu.waiting.popAll(), code: moldau.KafkaStorageError, readable: -1}
 }
 
-// MarkGone ends the partition's service. It returns the log, if one was opened, for the caller to close and remove; nobody
-// appends to it any more, and reads under way hold their files. A second call returns nil.
+// MarkGone permanently stops the partition and fails its waiters. It returns the log, if one was
+// opened, for the caller to close and delete. No further appends reach the log, and in-flight reads
+// keep their files open. A second call returns nil.
 func (p *Partition) MarkGone() *commitlog.Log {
 	p.mu.Lock()
 	before := state(p.state.Swap(int32(gone)))
@@ -257,21 +278,21 @@ func (p *Partition) MarkGone() *commitlog.Log {
 	return log
 }
 
-// cancelFlushLocked ends what the flusher does for this log.
+// cancelFlushLocked removes this log from the flusher's schedule and byte count.
 func (p *Partition) cancelFlushLocked() {
 	p.setUnsyncedLocked(0)
 	p.mu.flushScheduled = false
 	p.flusher.unschedule(p)
 }
 
-// closedChan is closed, for those who need not wait.
+// closedChan is returned to callers that need not wait.
 var closedChan = func() chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
 }()
 
-// Loaded is closed once the log was opened or that failed.
+// Loaded returns a channel that is closed when loading ends, successfully or not.
 func (p *Partition) Loaded() <-chan struct{} {
 	if !p.Loading() {
 		return closedChan
@@ -287,7 +308,8 @@ func (p *Partition) Loaded() <-chan struct{} {
 	return p.mu.loaded
 }
 
-// signalLoadedLocked ends loading for those who wait for that. The next state is set under the same hold of the mutex.
+// signalLoadedLocked wakes the callers of Loaded. The caller must also change the state before it
+// releases the mutex.
 func (p *Partition) signalLoadedLocked() {
 	if p.mu.loaded != nil {
 		close(p.mu.loaded)
@@ -298,15 +320,16 @@ func (p *Partition) signalLoadedLocked() {
 // Loading reports whether the log is still being opened.
 func (p *Partition) Loading() bool { return state(p.state.Load()) == loading }
 
-// Online reports whether the partition serves. One whose directory has failed does not, from that moment on.
+// Online reports whether the partition serves requests. It is false as soon as the log directory
+// fails.
 func (p *Partition) Online() bool {
 	return state(p.state.Load()) == online && p.logDir.Load().Failure() == nil
 }
 
-// IsGone reports whether the partition was taken off this broker.
+// IsGone reports whether the partition was removed from this broker.
 func (p *Partition) IsGone() bool { return state(p.state.Load()) == gone }
 
-// Failure is why the partition is offline, or nil.
+// Failure returns the error that took the partition offline, or nil.
 func (p *Partition) Failure() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -320,8 +343,8 @@ func (p *Partition) failureLocked() error {
 	return p.mu.failure
 }
 
-// Corruption is why not all of the log can be read, or nil: it was found damaged when it was opened (commitlog.Corruption), or a read has
-// met damaged bytes since. The partition is online all the same.
+// Corruption returns an error if part of the log is unreadable, whether that was detected when the
+// log was opened (commitlog.Corruption) or by a later read. A corrupt partition stays online.
 func (p *Partition) Corruption() error {
 	if log := p.Log(); log != nil && log.Corruption() != nil {
 		return log.Corruption()
@@ -332,18 +355,18 @@ func (p *Partition) Corruption() error {
 	return nil
 }
 
-// Epoch is the leader epoch that this replica serves.
+// Epoch returns the current leader epoch.
 func (p *Partition) Epoch() moldau.LeaderEpoch { return moldau.LeaderEpoch(p.epoch.Load()) }
 
-// HighWatermark is the offset below which all is committed.
+// HighWatermark returns the offset below which all records are committed.
 func (p *Partition) HighWatermark() moldau.Offset { return moldau.Offset(p.highWatermark.Load()) }
 
-// LastStableOffset is the last stable offset: what read_committed reads up to (L-28).
+// LastStableOffset returns the exclusive upper bound for read_committed fetches (L-28).
 func (p *Partition) LastStableOffset() moldau.Offset {
 	return min(moldau.Offset(p.lastStableOffset.Load()), p.HighWatermark())
 }
 
-// Log is the partition's log while it is online, else nil.
+// Log returns the partition's log, or nil if the partition is not online.
 func (p *Partition) Log() *commitlog.Log {
 	if !p.Online() {
 		return nil
@@ -351,13 +374,13 @@ func (p *Partition) Log() *commitlog.Log {
 	return p.log.Load()
 }
 
-// Watch registers w to be marked when there is something new; Unwatch ends that.
+// Watch registers w to be marked when data becomes readable or the partition's state changes.
 func (p *Partition) Watch(w *Watch) { p.watchers.add(w) }
 
-// Unwatch ends a registration; one that does not exist is none.
+// Unwatch unregisters w. It does nothing if w is not registered.
 func (p *Partition) Unwatch(w *Watch) { p.watchers.remove(w) }
 
-// unavailableCode is the code of a partition that does not serve, or None.
+// unavailableCode returns the error code for a partition that is not online, or None.
 func (p *Partition) unavailableCode() moldau.Code {
 	switch state(p.state.Load()) {
 	case online:
@@ -372,13 +395,15 @@ func (p *Partition) unavailableCode() moldau.Code {
 	}
 }
 
-// HighWatermarkCaughtUp reports whether the high watermark has come to where the log ended when this leadership began. Before that, what was
-// acknowledged by the leader before, or by ourselves before a restart, may lie above it: it is not the latest offset.
+// HighWatermarkCaughtUp reports whether the high watermark has reached the start offset of the
+// current leader epoch. Until then, records acknowledged by the previous leader, or by this broker
+// before a restart, may be above it, so it must not be reported as the latest offset.
 func (p *Partition) HighWatermarkCaughtUp() bool {
 	return p.highWatermark.Load() >= p.epochStartOffset.Load()
 }
 
-// CheckEpoch compares the leader epoch that a client knows with the partition's (W-46). NoEpoch passes.
+// CheckEpoch validates a client's current leader epoch against the partition's (W-46). NoEpoch is
+// always valid.
 func (p *Partition) CheckEpoch(clientEpoch moldau.LeaderEpoch) moldau.Code {
 	switch current := p.Epoch(); {
 	case clientEpoch == moldau.NoEpoch || clientEpoch == current:
@@ -390,14 +415,14 @@ func (p *Partition) CheckEpoch(clientEpoch moldau.LeaderEpoch) moldau.Code {
 	}
 }
 
-// notifications is what a change under the mutex has to tell outside of it.
+// notifications are collected while the mutex is held and delivered by notify after it is released.
 type notifications struct {
-	done     []waiter // who need not wait any more
+	done     []waiter // waiters to complete with code
 	code     moldau.Code
-	readable int // how many bytes became readable; negative wakes every fetcher
+	readable int // newly readable bytes; negative wakes fetches regardless of their minimum
 }
 
-// notify answers waiters and wakes fetchers. It is called without the mutex.
+// notify completes waiters and wakes fetches. The caller must not hold the mutex.
 func (p *Partition) notify(n notifications) {
 	for _, w := range n.done {
 		w.Committed(w.index, n.code)
@@ -407,8 +432,9 @@ func (p *Partition) notify(n notifications) {
 	}
 }
 
-// publishHighWatermarkLocked publishes the leader's high watermark and takes off those who waited for it. In a directory that has failed
-// it takes the partition offline instead: a sync that went well before may have covered what is lost now.
+// publishHighWatermarkLocked publishes the high watermark and last stable offset, and returns the
+// waiters that are now committed. If the directory has failed, it takes the partition offline
+// instead, because even data from an earlier successful sync may be lost.
 func (p *Partition) publishHighWatermarkLocked() notifications {
 	if cause := p.logDir.Load().Failure(); cause != nil {
 		return p.failLocked(cause)

@@ -43,7 +43,7 @@ func TestAppendAndRead(t *testing.T) {
 	}
 }
 
-// W-46, KIP-595.
+// Reads validate the client's leader epoch (W-46) and detect divergence (KIP-595).
 func TestReadChecksEpochs(t *testing.T) {
 	h := newLeader(t, settings())
 	h.append(h.batch(3, 10), false, nil, 0)
@@ -54,15 +54,15 @@ func TestReadChecksEpochs(t *testing.T) {
 		epoch, lastRead moldau.LeaderEpoch
 		at              moldau.Offset
 		code            moldau.Code
-		diverges        moldau.Offset // -1: not
+		diverges        moldau.Offset // -1 if the logs do not diverge
 	}{
 		{"current", 4, -1, 6, moldau.None, -1},
-		{"an older leadership", 1, -1, 6, moldau.FencedLeaderEpoch, -1},
-		{"a leadership to come", 5, -1, 6, moldau.UnknownLeaderEpoch, -1},
+		{"older leader epoch", 1, -1, 6, moldau.FencedLeaderEpoch, -1},
+		{"newer leader epoch", 5, -1, 6, moldau.UnknownLeaderEpoch, -1},
 		{"the same history", 4, 1, 3, moldau.None, -1},
 		{"a tail of epoch 1 that was lost", 4, 1, 5, moldau.None, 3},
 		{"an epoch between", 4, 2, 5, moldau.None, 3},
-		{"an epoch never heard of", 4, 9, 5, moldau.OffsetOutOfRange, -1},
+		{"unknown last fetched epoch", 4, 9, 5, moldau.OffsetOutOfRange, -1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			res := h.Read(ReadRequest{Offset: c.at, Epoch: c.epoch, LastFetchedEpoch: c.lastRead, MaxBytes: 1 << 20, MinOneBatch: true})
@@ -74,7 +74,8 @@ func TestReadChecksEpochs(t *testing.T) {
 	}
 }
 
-// TestDurableAcknowledgement: with flush.messages=1 neither a producer nor a reader is told of what is not synced (etcd 14370).
+// With flush.messages=1, unsynced records are neither acknowledged nor readable (see etcd issue
+// 14370).
 func TestDurableAcknowledgement(t *testing.T) {
 	h := newLeader(t, durable())
 	var w outcomes
@@ -98,8 +99,8 @@ func TestDurableAcknowledgement(t *testing.T) {
 	}
 }
 
-// TestRestartOfADurablePartition: what was readable before a restart may lie above the high watermark after it, until a sync has
-// come by. To a reader who has been there that is not out of range, and no latest offset is known.
+// After a restart, previously readable records may be above the high watermark until the first
+// sync. Their offsets are not out of range, and the latest offset is unknown until then.
 func TestRestartOfADurablePartition(t *testing.T) {
 	h := newLeader(t, durable())
 	for range 3 {
@@ -113,7 +114,7 @@ func TestRestartOfADurablePartition(t *testing.T) {
 	h.lead(2, 1)
 	h.open()
 	if h.HighWatermark() != 0 || h.HighWatermarkCaughtUp() {
-		t.Fatalf("high watermark %d, caught up %t: nothing is left to try", h.HighWatermark(), h.HighWatermarkCaughtUp())
+		t.Fatalf("high watermark %d, caught up %t; want 0 and false before the first sync", h.HighWatermark(), h.HighWatermarkCaughtUp())
 	}
 	for at := range moldau.Offset(4) {
 		if res := h.read(at); res.Code != moldau.None || res.Region.Len != 0 {
@@ -131,11 +132,11 @@ func TestRestartOfADurablePartition(t *testing.T) {
 	}
 	h.append(h.batch(1, 10), false, nil, 0)
 	if !h.HighWatermarkCaughtUp() {
-		t.Error("an append after the start puts the leadership back to its beginning")
+		t.Error("HighWatermarkCaughtUp became false after an append")
 	}
 }
 
-// TestFlusher: the flusher's own goroutine answers, and every append is answered once.
+// A running flusher completes every durable append.
 func TestFlusher(t *testing.T) {
 	h := newLeader(t, durable())
 	stop, ended := make(chan struct{}), make(chan struct{})
@@ -150,7 +151,7 @@ func TestFlusher(t *testing.T) {
 				t.Fatal(code)
 			}
 		case <-time.After(5 * time.Second):
-			t.Fatalf("append %d was never answered", i)
+			t.Fatalf("append %d never completed", i)
 		}
 	}
 }
@@ -159,7 +160,7 @@ type chanWaiter chan moldau.Code
 
 func (s chanWaiter) Committed(_ int, code moldau.Code) { s <- code }
 
-// L-12.
+// An append with acks=all requires min.insync.replicas (L-12).
 func TestTooFewInSync(t *testing.T) {
 	s := settings()
 	s.MinInSync = 2
@@ -183,7 +184,7 @@ func TestTooFewInSync(t *testing.T) {
 	w.expectNone(t, 0)
 }
 
-// TestDuplicateReturnsOriginalOffsets: L-20, in the middle of a sync too.
+// A duplicate batch gets the original offsets, even while the original is unsynced (L-20).
 func TestDuplicateReturnsOriginalOffsets(t *testing.T) {
 	h := newLeader(t, durable())
 	var w outcomes
@@ -200,7 +201,7 @@ func TestDuplicateReturnsOriginalOffsets(t *testing.T) {
 		w.expect(t, i, moldau.None)
 	}
 	if again := h.append(h.sequenced(7, 0, 0, 5), true, &w, 3); again.Pending || again.Base != first.Base {
-		t.Errorf("a retry of what is committed: %+v", again)
+		t.Errorf("retry of a committed batch: %+v", again)
 	}
 	if end := h.Log().End(); end != 6 {
 		t.Errorf("the log ends at %d, want 6", end)
@@ -211,14 +212,14 @@ func TestDuplicateReturnsOriginalOffsets(t *testing.T) {
 		want  moldau.Code
 	}{
 		{"a gap", h.sequenced(7, 0, 9, 1), moldau.OutOfOrderSequenceNumber},
-		{"an epoch before", func() record.Batch { h.append(h.sequenced(8, 3, 0, 1), false, nil, 0); return h.sequenced(8, 2, 0, 1) }(), moldau.InvalidProducerEpoch},
+		{"stale epoch", func() record.Batch { h.append(h.sequenced(8, 3, 0, 1), false, nil, 0); return h.sequenced(8, 2, 0, 1) }(), moldau.InvalidProducerEpoch},
 	} {
 		if _, code, err := h.Append(c.batch, true, &w, 4); code != c.want || err == nil {
 			t.Errorf("%s: %v, %v, want %v", c.name, code, err, c.want)
 		}
 	}
 	if !h.Online() {
-		t.Error("a refused batch took the partition offline")
+		t.Error("a rejected batch took the partition offline")
 	}
 }
 
@@ -232,11 +233,11 @@ func TestLogAppendTime(t *testing.T) {
 		t.Errorf("timestamp %d, want the broker's", at.Timestamp)
 	}
 	if retry := h.append(h.sequenced(7, 0, 0, 1), true, nil, 0); retry.Timestamp != at.Timestamp {
-		t.Errorf("the retry was told time %d, the append %d", retry.Timestamp, at.Timestamp)
+		t.Errorf("retry got timestamp %d, original got %d", retry.Timestamp, at.Timestamp)
 	}
 }
 
-// TestFailedSyncAcknowledgesNothing: KAFKA-10778. Nor does anything after it, and the sync is not tried again.
+// After a failed sync, no append is acknowledged and the sync is not retried (KAFKA-10778).
 func TestFailedSyncAcknowledgesNothing(t *testing.T) {
 	h := newLeader(t, durable())
 	var w outcomes
@@ -299,7 +300,7 @@ func TestFailedRetentionFailsAllWaiters(t *testing.T) {
 		t.Fatalf("retain: %+v, %v", r, err)
 	}
 	if err := h.DeleteObsoleteFiles(time.Now(), h.Log().Start()); !errors.Is(err, errDisk) {
-		t.Fatalf("sweep: %v", err)
+		t.Fatalf("DeleteObsoleteFiles: %v", err)
 	}
 	w.expect(t, 0, moldau.KafkaStorageError)
 	if h.Online() {
@@ -307,8 +308,8 @@ func TestFailedRetentionFailsAllWaiters(t *testing.T) {
 	}
 }
 
-// TestKAFKA5634RetentionStopsAtTheHighWatermark: what is old enough to go and not committed stays, so that the log's start does
-// not pass the high watermark (R8).
+// Retention keeps expired but uncommitted records, so the log start offset never passes the high
+// watermark (R8).
 func TestKAFKA5634RetentionStopsAtTheHighWatermark(t *testing.T) {
 	s := durable()
 	s.Log = commitlog.DefaultConfig()
@@ -327,7 +328,7 @@ func TestKAFKA5634RetentionStopsAtTheHighWatermark(t *testing.T) {
 	}
 }
 
-// TestRetentionIndexErrorFailsWaiters: retention meets a broken index while somebody waits.
+// A waiter fails if retention cannot open the index of an old segment.
 func TestRetentionIndexErrorFailsWaiters(t *testing.T) {
 	s := durable()
 	s.Log = commitlog.DefaultConfig()
@@ -361,7 +362,7 @@ func TestRetentionIndexErrorFailsWaiters(t *testing.T) {
 	w.expect(t, 0, moldau.KafkaStorageError)
 }
 
-// TestFailedBecomeLeaderFailsWaiters: who waits must not be told that all is well when the next epoch cannot begin.
+// Waiters must fail, not succeed, if the next leader epoch cannot start.
 func TestFailedBecomeLeaderFailsWaiters(t *testing.T) {
 	h := newLeader(t, durable())
 	var w outcomes
@@ -385,10 +386,10 @@ func TestMarkGone(t *testing.T) {
 	log := h.MarkGone()
 	w.expect(t, 0, moldau.NotLeaderOrFollower)
 	if log == nil || !woken(&ready) || h.Log() != nil {
-		t.Errorf("log %v after Gone", log)
+		t.Errorf("log %v after MarkGone", log)
 	}
 	if h.MarkGone() != nil {
-		t.Error("the log was given away twice")
+		t.Error("MarkGone returned the log twice")
 	}
 	if err := log.Close(); err != nil {
 		t.Fatal(err)
@@ -404,11 +405,11 @@ func TestMarkGone(t *testing.T) {
 	}
 	h.Fail(errDisk)
 	if !h.IsGone() {
-		t.Error("a failure brought it back")
+		t.Error("Fail changed the state of a removed partition")
 	}
 }
 
-// TestMarkGoneDuringFlush: the log of a deleted topic is closed while it is synced; that is no failure.
+// A sync error is ignored if the topic is deleted during the sync.
 func TestMarkGoneDuringFlush(t *testing.T) {
 	h := newLeader(t, durable())
 	h.append(h.batch(1, 10), false, nil, 0)
@@ -426,8 +427,8 @@ func TestMarkGoneDuringFlush(t *testing.T) {
 	}
 }
 
-// TestFailureDuringSync: A syncs, B meets a failed write, A's sync succeeds. What it would commit was answered with an
-// error by then.
+// The partition fails during a sync that then succeeds. The waiter has already failed, so the high
+// watermark must not advance.
 func TestFailureDuringSync(t *testing.T) {
 	h := newLeader(t, durable())
 	var w outcomes
@@ -450,7 +451,7 @@ func TestFailureDuringSync(t *testing.T) {
 }
 
 func TestFinishLoading(t *testing.T) {
-	t.Run("after Gone", func(t *testing.T) {
+	t.Run("after MarkGone", func(t *testing.T) {
 		h := newHarness(t, settings())
 		h.lead(1, 1)
 		if h.MarkGone() != nil {
@@ -470,10 +471,10 @@ func TestFinishLoading(t *testing.T) {
 			t.Errorf("opened: %v, failure %v", err, h.Failure())
 		}
 		if h.MarkGone() != nil {
-			t.Error("gave a log away that it does not have")
+			t.Error("MarkGone returned a log that the partition does not own")
 		}
 	})
-	t.Run("with an epoch that its log is beyond", func(t *testing.T) {
+	t.Run("with a leader epoch older than the log's", func(t *testing.T) {
 		h := newHarness(t, settings())
 		log := h.openLog()
 		if err := log.AssignEpoch(9); err != nil {
@@ -485,7 +486,7 @@ func TestFinishLoading(t *testing.T) {
 		}
 		<-h.Loaded()
 	})
-	t.Run("before Lead", func(t *testing.T) {
+	t.Run("before BecomeLeader", func(t *testing.T) {
 		h := newHarness(t, settings())
 		h.open()
 		if _, code, _ := h.Append(h.batch(1, 10), false, nil, 0); code != moldau.NotLeaderOrFollower {
@@ -504,13 +505,13 @@ func TestFinishLoading(t *testing.T) {
 			t.Errorf("opened: %v, high watermark %d", err, h.HighWatermark())
 		}
 	})
-	t.Run("wakes those who wait for it", func(t *testing.T) {
+	t.Run("wakes watchers", func(t *testing.T) {
 		h := newHarness(t, settings())
 		var ready ReadyList
 		h.Watch(NewWatch(&ready, nil))
 		h.open()
 		if !woken(&ready) {
-			t.Error("nobody was woken")
+			t.Error("the watcher was not woken")
 		}
 	})
 }
@@ -527,7 +528,7 @@ func TestReconfigure(t *testing.T) {
 	h.Reconfigure(&s)
 	w.expect(t, 0, moldau.None)
 	if h.HighWatermark() != 2 || !woken(&ready) {
-		t.Errorf("high watermark %d, and nobody was told", h.HighWatermark())
+		t.Errorf("high watermark %d, want 2 and a woken watcher", h.HighWatermark())
 	}
 	back := durable()
 	back.Log = s.Log
@@ -557,7 +558,7 @@ func TestDeleteRecords(t *testing.T) {
 			t.Errorf("delete before %d: %d, %v; want %d, %v", c.before, start, err, c.start, c.err)
 		}
 		if err == nil && !woken(&ready) {
-			t.Errorf("delete before %d told nobody", c.before)
+			t.Errorf("delete before %d did not wake the watcher", c.before)
 		}
 	}
 	if res := h.read(3); res.Code != moldau.OffsetOutOfRange {
@@ -577,9 +578,9 @@ func TestTable(t *testing.T) {
 		t.Error("the partition is not in the table")
 	}
 	other := New(moldau.TopicPartition{Topic: "t", Partition: 4}, h.ID, h.LogDir(), h.flusher, h.Stats(), h.Settings())
-	table.Add(other) // with a list that is there already
+	table.Add(other) // appends to the cached list
 	all := table.All()
-	all[0] = nil // it is the caller's
+	all[0] = nil // All returns a copy
 	if all = table.All(); !slices.Equal(all, []*Partition{h.Partition, other}) {
 		t.Errorf("after another was added: %v", all)
 	}
@@ -591,7 +592,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestHotPathAllocations bounds what an append and a read cost beside the log's own work.
+// Appends and reads must not allocate.
 func TestHotPathAllocations(t *testing.T) {
 	h := newHarness(t, settings())
 	h.lead(1, 1)

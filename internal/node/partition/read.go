@@ -8,36 +8,38 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// ReadRequest is what a fetch asks of one partition.
+// ReadRequest is the part of a fetch request that concerns one partition.
 type ReadRequest struct {
 	Offset           moldau.Offset
-	Epoch            moldau.LeaderEpoch // the leader epoch that the client knows, or NoEpoch
-	LastFetchedEpoch moldau.LeaderEpoch // the epoch of the last record that it has, or NoEpoch (KIP-595)
+	Epoch            moldau.LeaderEpoch // the client's current leader epoch, or NoEpoch
+	LastFetchedEpoch moldau.LeaderEpoch // epoch of the client's last record, or NoEpoch (KIP-595)
 	MaxBytes         int
-	// MinOneBatch asks for the first batch even where it alone exceeds MaxBytes (KIP-74).
+	// MinOneBatch returns the first batch even if it exceeds MaxBytes (KIP-74).
 	MinOneBatch bool
 	// Committed reads up to the last stable offset (read_committed).
 	Committed bool
 }
 
-// ReadResult is what a fetch is told of one partition. Offsets are -1 where Code says that it does not serve.
+// ReadResult is the fetch result for one partition. The offsets are -1 if Code is an error.
 type ReadResult struct {
 	Code                                            moldau.Code
 	HighWatermark, LastStableOffset, LogStartOffset moldau.Offset
-	Region                                          commitlog.Region // empty: Len 0, nothing to release
+	Region                                          commitlog.Region // the caller releases it unless Len is 0
 	Aborted                                         []commitlog.AbortedTxn
-	// Diverging is set where the client's last record is not in this log: its epoch ended at DivergingEnd here.
+	// Diverging is true if the client's last record is not in this log. DivergeEpoch ends at
+	// DivergeEnd in this log.
 	Diverging    bool
 	DivergeEpoch moldau.LeaderEpoch
 	DivergeEnd   moldau.Offset
 }
 
-// ErrorResult is the result for a partition of which nothing can be told but a code.
+// ErrorResult returns a ReadResult that carries only an error code.
 func ErrorResult(code moldau.Code) ReadResult {
 	return ReadResult{Code: code, HighWatermark: -1, LastStableOffset: -1, LogStartOffset: -1}
 }
 
-// Read finds the records that r asks for and moves none of their bytes. It takes no lock that is held across a write.
+// Read locates the records for r without copying them. It takes no lock that is held across a
+// write.
 func (p *Partition) Read(r ReadRequest) ReadResult {
 	for {
 		if code := p.unavailableCode(); code != moldau.None {
@@ -51,7 +53,7 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 		case p.log.Load() == log:
 			return p.handleReadError(err)
 		}
-		// The log has moved to another directory meanwhile, and this one was removed.
+		// The log moved to another directory and the old copy was deleted. Retry on the new log.
 	}
 }
 
@@ -60,16 +62,17 @@ func (p *Partition) readFrom(log *commitlog.Log, r ReadRequest) (ReadResult, err
 		return ErrorResult(code), nil
 	}
 	if r.Offset >= log.End() && log.Corruption() != nil {
-		// Neither the end nor out of range: a client that was told so would wait for good, or skip what can be mended.
+		// The true end of a corrupt log is unknown. An empty response would make the client wait
+		// forever, and OffsetOutOfRange would make it skip records that a repair can restore.
 		return ErrorResult(moldau.KafkaStorageError), nil
 	}
-	// The order matters: what is below these offsets was published in the log before them.
+	// Load these offsets before reading the log: the records below them were published first.
 	stable := moldau.Offset(p.lastStableOffset.Load())
 	hw := p.HighWatermark()
 	res := ReadResult{HighWatermark: hw, LastStableOffset: min(stable, hw), LogStartOffset: log.Start()}
 	if r.LastFetchedEpoch != moldau.NoEpoch {
 		switch epoch, end := log.EpochEnd(r.LastFetchedEpoch); {
-		case end < 0: // an epoch that this log has not heard of: it cannot tell what the two have in common
+		case end < 0: // unknown epoch: the divergence point cannot be determined
 			return ErrorResult(moldau.OffsetOutOfRange), nil
 		case epoch < r.LastFetchedEpoch || end < r.Offset:
 			res.Diverging, res.DivergeEpoch, res.DivergeEnd = true, epoch, end
@@ -86,8 +89,9 @@ func (p *Partition) readFrom(log *commitlog.Log, r ReadRequest) (ReadResult, err
 	if r.Offset < res.LogStartOffset || r.Offset > log.End() {
 		return ErrorResult(moldau.OffsetOutOfRange), nil
 	}
-	// Above the high watermark is not out of range: a consumer that has read up to there before a change of the leader would
-	// begin anew somewhere else. It waits until the high watermark is there again.
+	// An offset between the high watermark and the log end offset is not out of range. A consumer
+	// may have reached it before a leader change, and must wait for the high watermark instead of
+	// resetting its position.
 	if r.Offset >= upTo {
 		return res, nil
 	}
@@ -97,7 +101,7 @@ func (p *Partition) readFrom(log *commitlog.Log, r ReadRequest) (ReadResult, err
 	}
 	switch {
 	case errors.Is(err, commitlog.ErrOutOfRange):
-		return ErrorResult(moldau.OffsetOutOfRange), nil // the start moved past it meanwhile
+		return ErrorResult(moldau.OffsetOutOfRange), nil // the log start offset advanced concurrently
 	case err != nil:
 		return ReadResult{}, err
 	}
@@ -111,22 +115,23 @@ func (p *Partition) readFrom(log *commitlog.Log, r ReadRequest) (ReadResult, err
 	return res, nil
 }
 
-// handleReadError takes the partition offline, unless it has ended its service meanwhile and its log is closed. Bytes that are
-// damaged are no reason: what is before and behind them can be read. Nor is the process's limit of open files.
+// handleReadError converts a read error to a result and takes the partition offline if it is still
+// online. Two kinds of error leave it online: corruption, since the batches before and after it are
+// readable, and temporary errors such as the open file limit.
 func (p *Partition) handleReadError(err error) ReadResult {
 	switch {
 	case errors.Is(err, commitlog.ErrCorrupt):
-		if before := p.readCorruption.Swap(&err); before == nil || (*before).Error() != err.Error() { // a client asks again and again
-			p.flusher.logger.Error("a read met damaged bytes", "partition", p.Name.String(), "error", err)
+		if before := p.readCorruption.Swap(&err); before == nil || (*before).Error() != err.Error() { // log once, although clients retry
+			p.flusher.logger.Error("read found corrupt data", "partition", p.Name.String(), "error", err)
 		}
 		return ErrorResult(moldau.KafkaStorageError)
 	case commitlog.IsTransient(err):
-		p.flusher.logger.Warn("a read could not open its file", "partition", p.Name.String(), "error", err)
+		p.flusher.logger.Warn("read failed to open segment file", "partition", p.Name.String(), "error", err)
 		return ErrorResult(moldau.KafkaStorageError)
 	}
 	if p.Online() {
 		p.Fail(err)
-		p.flusher.logger.Error("read failed: the partition is offline", "partition", p.Name.String(), "error", err)
+		p.flusher.logger.Error("read failed; partition is offline", "partition", p.Name.String(), "error", err)
 	}
 	return ErrorResult(p.unavailableCode())
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Settings are those of a topic's settings that its partitions obey. A value never changes; Reconfigure replaces it.
+// Settings is the part of the topic config that a partition uses. It is immutable; Reconfigure
+// replaces the whole value.
 type Settings struct {
 	Log           commitlog.Config
 	DirtyRatioMin float64 // min.cleanable.dirty.ratio
@@ -15,17 +16,18 @@ type Settings struct {
 	LogAppendTime bool
 	FlushMessages int64
 	FlushMs       int64
-	DeleteAllowed bool // DeleteRecords may move the start: cleanup.policy is not compact alone
-	// Unverified: a client that adds partitions to its transactions by name begins one here without a word of the coordinator.
+	DeleteAllowed bool // DeleteRecords is allowed: cleanup.policy is not just compact
+	// SkipTxnVerification lets a client that sends AddPartitionsToTxn itself start a transaction on
+	// this partition without verification by the coordinator.
 	SkipTxnVerification bool
-	// Checks are what a batch of a producer is checked against.
+	// Checks is the validation policy for produced batches.
 	Checks record.Policy
 }
 
-// durable reports whether each append is to be synced before it is acknowledged or read.
+// durable reports whether each append must be synced before it is acknowledged or readable.
 func (s *Settings) durable() bool { return s.FlushMessages <= 1 }
 
-// flushInterval is how long a record may stay unsynced.
+// flushInterval returns the longest time that a record may stay unsynced.
 func (s *Settings) flushInterval() time.Duration {
 	return time.Duration(min(s.FlushMs, defaultFlushInterval.Milliseconds())) * time.Millisecond
 }

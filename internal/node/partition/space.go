@@ -7,23 +7,23 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// SpaceLevel is how near a volume is to being full, and what is done about it.
+// SpaceLevel describes how close a volume is to being full.
 type SpaceLevel int32
 
-// The levels. Each includes what the ones before it do.
+// Each level includes the effects of the previous levels.
 const (
 	SpaceOK        SpaceLevel = iota
-	SpaceLow                  // said in the log, on /healthz and in the metrics; retention runs early
-	SpaceThrottled            // responses to producers tell them to wait, the longer the less is left
-	SpaceFull                 // clients' records are refused; reads, deletions and metadata go on with what is kept back
+	SpaceLow                  // reported in the log, /healthz and metrics; retention runs early
+	SpaceThrottled            // producers are throttled, more as free space shrinks
+	SpaceFull                 // produce is rejected; reads, deletions and metadata continue on the reserve
 )
 
-// Space is a measure of the volume of a log directory.
+// Space is a measurement of the disk space of a log directory.
 type Space struct {
 	Total, Free int64 // bytes
-	Reserve     int64 // bytes that records of clients do not get
+	Reserve     int64 // bytes that client records may not use
 	Level       SpaceLevel
-	Delay       time.Duration // for which a producer is to wait
+	Delay       time.Duration // throttle time for producers
 }
 
 const (
@@ -32,15 +32,16 @@ const (
 	delayMax               = time.Second
 )
 
-// DefaultReserve is what is kept back of a volume where nobody has said how much: a hundredth, within bounds that hold for a disk
-// of 10 TB as for a file system of some megabytes. Metadata, offsets, transaction markers, checkpoints and the indexes of the
-// segments that are open live on it, and what is written between two measures.
+// DefaultReserve returns the default reserve for a volume of total bytes: 1%, clamped so that it
+// suits both a 10 TB disk and a file system of a few megabytes. The reserve is for metadata,
+// offsets, transaction markers, checkpoints, the indexes of open segments, and records written
+// between two measurements.
 func DefaultReserve(total int64) int64 {
 	return min(min(max(total/100, reserveMin), reserveMax), total/8)
 }
 
-// next is the space after another measure. A level is entered below its bound and left a quarter above it, so that it does not
-// flutter where retention and producers are in balance.
+// next returns the state after a new measurement. A level is entered below its threshold and left
+// only 25% above it. This hysteresis prevents flapping when retention and producers are in balance.
 func (s Space) next(total, free, reserve int64) Space {
 	bounds := [...]int64{SpaceLow: max(saturate.Mul(reserve, int64(4)), min(total/10, lowThresholdMax)), SpaceThrottled: saturate.Mul(reserve, int64(2)), SpaceFull: reserve}
 	n := Space{Total: total, Free: free, Reserve: reserve}
@@ -61,7 +62,8 @@ func (s Space) next(total, free, reserve int64) Space {
 	return n
 }
 
-// UpdateSpace takes a measure of the directory's volume, and returns the measure before and this one. It is called from one goroutine.
+// UpdateSpace records a measurement in bytes and returns the previous and the new state. It must
+// not be called concurrently.
 func (d *Directory) UpdateSpace(total, free, reserve int64) (before, now Space) {
 	if last := d.space.Load(); last != nil {
 		before = *last
@@ -72,8 +74,9 @@ func (d *Directory) UpdateSpace(total, free, reserve int64) (before, now Space) 
 	return before, now
 }
 
-// Space is what was measured last, less what was written since: a small volume can fill between two measures. Before the first one
-// all is ample.
+// Space returns the latest measurement minus the bytes appended since, because a small volume can
+// fill up between measurements. Before the first measurement, the level is SpaceOK and the sizes
+// are -1.
 func (d *Directory) Space() Space {
 	s := d.space.Load()
 	if s == nil {
@@ -85,9 +88,9 @@ func (d *Directory) Space() Space {
 	return *s
 }
 
-// FullMessage is what a client is told whose records the directory has no room for.
+// FullMessage returns the error message for a produce request that is rejected for lack of space.
 func (d *Directory) FullMessage() string {
 	s := d.Space()
-	return fmt.Sprintf("log directory %s has no room for records: %d bytes of %d are free and %d are kept back; "+
-		"delete topics or records, shorten retention, or enlarge the volume, and it goes on by itself", d.Path, max(s.Free, 0), s.Total, s.Reserve)
+	return fmt.Sprintf("log directory %s is full: %d of %d bytes are free and %d are reserved; delete topics or "+
+		"records, shorten retention, or enlarge the volume, and writes will resume automatically", d.Path, max(s.Free, 0), s.Total, s.Reserve)
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// A full volume refuses what comes with a code that clients retry, and takes nothing offline: those who wait go on
-// waiting, records are read, and the batch that was refused is taken when it comes again (KAFKA-6683).
+// A full disk rejects appends with a retriable code and leaves the partition online. Waiters keep
+// waiting, and the rejected batch succeeds on retry (KAFKA-6683).
 func TestFullDiskIsRetriable(t *testing.T) {
 	h := newLeader(t, durable())
 	var w outcomes
@@ -27,7 +27,7 @@ func TestFullDiskIsRetriable(t *testing.T) {
 	if _, code, err := h.Append(h.sequenced(7, 0, 1, 1), true, &w, 1); code != moldau.NotEnoughReplicas || !errors.Is(err, commitlog.ErrNoSpace) {
 		t.Fatalf("append: %v, %v", code, err)
 	}
-	if err := h.Flush(); !errors.Is(err, commitlog.ErrNoSpace) { // the epoch's checkpoint is a new file
+	if err := h.Flush(); !errors.Is(err, commitlog.ErrNoSpace) { // the leader epoch checkpoint needs a new file
 		t.Fatalf("flush: %v", err)
 	}
 	if !h.Online() {
@@ -48,13 +48,13 @@ func TestFullDiskIsRetriable(t *testing.T) {
 	}
 }
 
-// Levels over volumes of all sizes: they come in their order, each holds until a quarter more than its bound is free, and what
-// is kept back is never more than an eighth.
+// For any volume size, the levels are entered in order, each is left only 25% above its threshold,
+// and the reserve is at most one eighth of the volume.
 func TestSpaceLevels(t *testing.T) {
 	for _, total := range []int64{1 << 20, 64 << 20, 1 << 30, 100 << 30, 10 << 40} {
 		reserve := DefaultReserve(total)
 		if reserve <= 0 || reserve > total/8 || reserve > 512<<20 {
-			t.Errorf("%d of %d bytes are kept back", reserve, total)
+			t.Errorf("%d of %d bytes are reserved", reserve, total)
 		}
 		s, step := Space{}, max(total/10_000, 1)
 		if step > reserve/10 {
@@ -72,7 +72,7 @@ func TestSpaceLevels(t *testing.T) {
 				want = SpaceLow
 			}
 			if n.Level != want || n.Level < s.Level || n.Delay < s.Delay {
-				t.Fatalf("%d of %d bytes are free: %+v behind %+v", free, total, n, s)
+				t.Fatalf("%d of %d bytes are free: got %+v after %+v", free, total, n, s)
 			}
 			s = n
 		}
@@ -81,7 +81,7 @@ func TestSpaceLevels(t *testing.T) {
 		}
 		for _, free := range []int64{reserve, reserve + reserve/5} {
 			if s = s.next(total, free, reserve); s.Level != SpaceFull {
-				t.Errorf("with %d bytes free again, of which %d are kept back, the level is %d", free, reserve, s.Level)
+				t.Errorf("with %d bytes free again and %d reserved, the level is %d", free, reserve, s.Level)
 			}
 		}
 		if s = s.next(total, reserve+reserve/4, reserve); s.Level != SpaceThrottled {
@@ -92,11 +92,12 @@ func TestSpaceLevels(t *testing.T) {
 		}
 	}
 	if s := (Space{}).next(1000, 0, 0); s.Level == SpaceFull || s.Delay != 0 {
-		t.Errorf("nothing is kept back, and on a full volume: %+v", s)
+		t.Errorf("full volume without a reserve: %+v", s)
 	}
 }
 
-// Between two measures what is written counts: a small volume fills faster than it is looked at.
+// Appends reduce the free space between measurements, because a small volume can fill up in that
+// time.
 func TestSpaceAccountsForAppends(t *testing.T) {
 	h := newLeader(t, settings())
 	d := h.LogDir()
@@ -108,6 +109,6 @@ func TestSpaceAccountsForAppends(t *testing.T) {
 		h.append(h.batch(1, 800), false, nil, 0)
 	}
 	if before, now := d.UpdateSpace(100_000, 80_000, 10_000); before.Level != SpaceOK || now.Level != SpaceOK || d.Space() != now {
-		t.Errorf("the next measure: %+v behind %+v", now, before)
+		t.Errorf("next measurement: got %+v after %+v", now, before)
 	}
 }

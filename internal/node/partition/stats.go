@@ -7,7 +7,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// TopicStats count what goes in and out of one topic (O-20).
+// TopicStats holds the traffic and error counters of one topic (O-20).
 type TopicStats struct {
 	MessagesIn, BytesIn, BytesOut, BytesRejected atomic.Int64
 	ProduceRequests, FetchRequests               atomic.Int64
@@ -15,7 +15,7 @@ type TopicStats struct {
 	InvalidCRC, InvalidRecord, InvalidSequence   atomic.Int64
 }
 
-// CountRejected counts a batch that was refused before its append; n is its size in bytes.
+// CountRejected counts a batch of n bytes that failed validation.
 func (s *TopicStats) CountRejected(reason *record.Rejection, n int) {
 	s.FailedProduce.Add(1)
 	switch reason.Code {
@@ -28,7 +28,7 @@ func (s *TopicStats) CountRejected(reason *record.Rejection, n int) {
 	}
 }
 
-// CountFailed counts an append that the partition refused.
+// CountFailed counts an append that failed with code.
 func (s *TopicStats) CountFailed(code moldau.Code) {
 	s.FailedProduce.Add(1)
 	if code == moldau.OutOfOrderSequenceNumber || code == moldau.InvalidProducerEpoch {
@@ -36,7 +36,7 @@ func (s *TopicStats) CountFailed(code moldau.Code) {
 	}
 }
 
-// Add takes over the counts of another topic.
+// Add adds the counters of o to s.
 func (s *TopicStats) Add(o *TopicStats) {
 	for _, c := range [...]struct{ to, from *atomic.Int64 }{
 		{&s.MessagesIn, &o.MessagesIn}, {&s.BytesIn, &o.BytesIn}, {&s.BytesOut, &o.BytesOut},

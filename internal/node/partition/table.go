@@ -10,11 +10,11 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Table is the partitions of this broker.
+// Table holds the partitions hosted on this broker. It is safe for concurrent use.
 type Table struct {
 	mu   sync.RWMutex
 	byID map[key]*Partition
-	all  []*Partition // the same as a list; nil: it is to be made anew
+	all  []*Partition // cached values of byID; nil if it must be rebuilt
 }
 
 type key struct {
@@ -25,14 +25,14 @@ type key struct {
 // NewTable returns an empty table.
 func NewTable() *Table { return &Table{byID: make(map[key]*Partition)} }
 
-// Get returns a partition by its topic's id, or nil where it is not on this broker.
+// Get returns a partition by topic ID and index, or nil if this broker does not host it.
 func (t *Table) Get(id moldau.TopicID, partition int32) *Partition {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.byID[key{id, partition}]
 }
 
-// Add enters a partition.
+// Add adds p to the table.
 func (t *Table) Add(p *Partition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -42,7 +42,7 @@ func (t *Table) Add(p *Partition) {
 	}
 }
 
-// Remove takes a partition out and returns it, or nil.
+// Remove removes a partition and returns it, or nil if it is not in the table.
 func (t *Table) Remove(id moldau.TopicID, partition int32) *Partition {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -55,8 +55,9 @@ func (t *Table) Remove(id moldau.TopicID, partition int32) *Partition {
 	return p
 }
 
-// All returns the partitions in no order that could be relied on. It is that in which they were made, mostly: tasks walk over all of
-// them every few seconds, and in the order of a map, which jumps about in memory, that takes five times as long.
+// All returns a new slice of all partitions in unspecified order. In practice this is mostly
+// creation order: background tasks scan all partitions every few seconds, and map order is five
+// times slower because of its poor memory locality.
 func (t *Table) All() []*Partition {
 	t.mu.RLock()
 	all := slices.Clone(t.all)
@@ -74,7 +75,7 @@ func (t *Table) All() []*Partition {
 	return slices.Clone(t.all)
 }
 
-// Len is the number of partitions.
+// Len returns the number of partitions.
 func (t *Table) Len() int {
 	t.mu.RLock()
 	defer t.mu.RUnlock()

@@ -11,52 +11,56 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// VerificationGuard is leave to begin the transaction of one producer on one partition: it was asked for before the transaction's
-// coordinator was, and a marker takes it away. So nothing is appended to a transaction whose end was decided meanwhile: that
-// would never have a marker, and the last stable offset would stand for ever (KAFKA-14402).
+// VerificationGuard permits one producer to start a transaction on one partition (KIP-890, L-23).
+// The broker obtains it before verifying the transaction with the coordinator, and a marker
+// invalidates it. This closes the following race:
+//  1. A produce request obtains a guard, and the coordinator confirms that the partition is in the
+//     transaction.
+//  2. The transaction ends, and the coordinator writes its marker to the partition.
+//  3. The produce request appends. Its guard is now invalid, so the append is rejected.
 //
-//	A asks the partition for a guard, and the coordinator whether the transaction has the partition: it has
-//	B ends the transaction; the coordinator writes its marker to the partition
-//	A appends with its guard, which is not valid any more
-//
-// KIP-890, L-23.
+// Otherwise step 3 would open a transaction that never gets a marker, and the last stable offset
+// would never advance again (KAFKA-14402).
 type VerificationGuard uint64
 
-// NoGuard is no leave.
+// NoGuard is the absence of a guard.
 const NoGuard VerificationGuard = 0
 
-// AppendOptions is for what not everybody may append.
+// AppendOptions holds the origin of an append and its transaction verification guard (KIP-890).
 type AppendOptions struct {
-	// Guard begins a transaction.
+	// Guard is required for the first batch of a transaction.
 	Guard VerificationGuard
-	// Coordinated: a coordinator is the sender. It may write markers, and has no sequences.
+	// FromCoordinator marks a write by a coordinator, which may be a marker and has no sequence
+	// numbers.
 	FromCoordinator bool
-	// Bumped: a marker is of a transaction whose end has raised the epoch (KIP-890).
+	// EpochBumped marks a marker whose transaction ended with a producer epoch bump (KIP-890).
 	EpochBumped bool
 	// Sync: the batch is committed only once it is on disk, whatever flush.messages says.
 	Sync bool
-	// SilentSince, where it is not zero: a marker ends a transaction that is open at its epoch and whose producer was not heard of since
-	// then, and no other.
+	// IdleSince, if not zero, makes a marker conditional. It is accepted only if a transaction is
+	// open in the marker's epoch and its producer has been idle since that time.
 	IdleSince time.Time
 }
 
-// verification is somebody who has asked for leave to begin a transaction.
+// verification is the state of a pending transaction verification for one producer epoch.
 type verification struct {
 	guard          VerificationGuard
 	epoch          moldau.ProducerEpoch
-	lowestSequence moldau.Sequence // of those who have asked: the others come after it
-	transactionV2  bool            // the client's sequences begin with 0 in each transaction (transaction version 2)
+	lowestSequence moldau.Sequence // lowest base sequence awaiting verification; it must be appended first
+	transactionV2  bool            // sequences restart at 0 in each transaction
 	updatedAt      time.Time
 }
 
-// verifyingProducersMax bounds the producers that have asked and not appended, and epochsMax their epochs.
+// verifyingProducersMax limits the number of producers with a pending verification, and
+// verifyingEpochsMax the number of epochs per producer.
 const (
 	verifyingProducersMax = 10_000
 	verifyingEpochsMax    = 4
 )
 
-// StartVerification asks for leave to append b, a batch of a transaction. needed is false where none is needed, since the transaction is
-// open here or Append is going to answer without: then the coordinator need not be asked. bumps: the client speaks transaction
+// StartVerification returns a guard for appending the transactional batch b. needed is false if the
+// coordinator need not be consulted: the transaction is already open on this partition, or Append
+// will reject b or treat it as a duplicate. transactionV2 is true if the client uses transaction
 // version 2.
 func (p *Partition) StartVerification(b record.Batch, transactionV2 bool) (g VerificationGuard, needed bool) {
 	p.mu.Lock()
@@ -74,7 +78,8 @@ func (p *Partition) StartVerification(b record.Batch, transactionV2 bool) (g Ver
 	return p.startVerificationLocked(b.ProducerID(), b.ProducerEpoch(), b.BaseSequence(), transactionV2), true
 }
 
-// StartCoordinatorVerification is Enter for a coordinator, which has no batch yet.
+// StartCoordinatorVerification is like StartVerification for a coordinator, which has not built its
+// batch yet.
 func (p *Partition) StartCoordinatorVerification(id moldau.ProducerID, epoch moldau.ProducerEpoch) (g VerificationGuard, needed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -87,8 +92,9 @@ func (p *Partition) StartCoordinatorVerification(id moldau.ProducerID, epoch mol
 	return p.startVerificationLocked(id, epoch, 0, false), true
 }
 
-// touchOpenTxnLocked reports whether the transaction is open for who is about to append to it. He has no guard, so nobody may take it for one that
-// hangs before he has.
+// touchOpenTxnLocked reports whether the producer has an open transaction, and if so marks the
+// producer as active. The caller is about to append without a guard, so the transaction must not be
+// aborted as hanging in the meantime.
 func (p *Partition) touchOpenTxnLocked(id moldau.ProducerID, epoch moldau.ProducerEpoch) bool {
 	open, _ := p.log.Load().InTransaction(id, epoch)
 	if open {
@@ -115,7 +121,8 @@ func (p *Partition) startVerificationLocked(id moldau.ProducerID, epoch moldau.P
 	return e.guard
 }
 
-// findVerificationLocked is the entry of a producer at an epoch. One that claims a later epoch takes nothing from it.
+// findVerificationLocked returns the pending verification for a producer epoch. Epochs are tracked
+// separately, so a request that claims a later epoch does not invalidate it.
 func (p *Partition) findVerificationLocked(id moldau.ProducerID, epoch moldau.ProducerEpoch) (verification, bool) {
 	list := p.mu.verifications[id]
 	i := slices.IndexFunc(list, func(e verification) bool { return e.epoch == epoch })
@@ -125,8 +132,9 @@ func (p *Partition) findVerificationLocked(id moldau.ProducerID, epoch moldau.Pr
 	return list[i], true
 }
 
-// clearVerificationsLocked ends leave that b, which was appended, has used or takes away. A marker whose epoch was raised bears that of
-// the next transaction, which may wait to begin already; leave for that one stays.
+// clearVerificationsLocked removes the verifications that the appended batch b used or invalidated.
+// A marker with a bumped epoch carries the epoch of the next transaction, which may already be
+// awaiting verification, so that entry is kept.
 func (p *Partition) clearVerificationsLocked(opts AppendOptions, b record.Batch) {
 	id, epoch := b.ProducerID(), b.ProducerEpoch()
 	if !b.IsTransactional() || p.mu.verifications[id] == nil || plant.Has(plant.LeaveOutlivesMarker) {
@@ -140,7 +148,8 @@ func (p *Partition) clearVerificationsLocked(opts AppendOptions, b record.Batch)
 	}
 }
 
-// evictVerificationLocked makes room for an entry of a producer in the place of the oldest, whose guard is not valid any more.
+// evictVerificationLocked makes room for a new verification of producer id. At a limit it evicts
+// the oldest entry, which invalidates that entry's guard.
 func (p *Partition) evictVerificationLocked(id moldau.ProducerID) {
 	if list := p.mu.verifications[id]; len(list) >= verifyingEpochsMax {
 		p.mu.verifications[id] = slices.Delete(list, 0, 1)
@@ -158,8 +167,9 @@ func (p *Partition) evictVerificationLocked(id moldau.ProducerID) {
 	delete(p.mu.verifications, oldest)
 }
 
-// CheckAppend says whether AppendWith would take b, as far as its producer is concerned: nil, or an error as of AppendWith with its
-// code. It is for a coordinator that is the only one to append.
+// CheckAppend runs the producer state checks of AppendWith without appending, and returns the same
+// code and error. The result stays valid only for a coordinator that is the partition's sole
+// writer.
 func (p *Partition) CheckAppend(opts AppendOptions, b record.Batch) (moldau.Code, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -172,13 +182,14 @@ func (p *Partition) CheckAppend(opts AppendOptions, b record.Batch) (moldau.Code
 	return moldau.None, nil
 }
 
-// checkAppendLocked compares b with what its producer sent before, and with the leave that it needs. dup is as of CheckProducer.
+// checkAppendLocked validates b against the producer state and the verification guard. dup is the
+// original append if b is a duplicate.
 func (p *Partition) checkAppendLocked(opts AppendOptions, b record.Batch) (dup *commitlog.AppendInfo, err error) {
 	log := p.log.Load()
 	if !opts.IdleSince.IsZero() && !slices.ContainsFunc(log.OpenTransactions(), func(o commitlog.OpenTransaction) bool {
 		return o.ID == b.ProducerID() && o.Epoch == b.ProducerEpoch() && o.IsIdleSince(opts.IdleSince)
 	}) {
-		return nil, fmt.Errorf("producer %d in %v: %w: none is open that is silent", b.ProducerID(), p.Name, commitlog.ErrInvalidTxnState)
+		return nil, fmt.Errorf("producer %d in %v: %w: no idle transaction is open", b.ProducerID(), p.Name, commitlog.ErrInvalidTxnState)
 	}
 	if opts.FromCoordinator {
 		err = log.CheckCoordinatorBatch(b, opts.EpochBumped)
@@ -195,30 +206,32 @@ func (p *Partition) checkAppendLocked(opts AppendOptions, b record.Batch) (dup *
 	e, ok := p.findVerificationLocked(b.ProducerID(), b.ProducerEpoch())
 	switch {
 	case !ok || e.guard != opts.Guard:
-		return nil, fmt.Errorf("producer %d in %v: %w: it is not part of an open one", b.ProducerID(), p.Name, commitlog.ErrInvalidTxnState)
+		return nil, fmt.Errorf("producer %d in %v: %w: batch is not part of an ongoing transaction", b.ProducerID(), p.Name, commitlog.ErrInvalidTxnState)
 	case opts.FromCoordinator:
 	case b.BaseSequence() > e.lowestSequence:
-		return nil, fmt.Errorf("producer %d in %v: %w: %d, and %d waits to be verified", b.ProducerID(), p.Name, commitlog.ErrOutOfOrderSequence,
+		return nil, fmt.Errorf("producer %d in %v: %w: got sequence %d while sequence %d is awaiting verification", b.ProducerID(), p.Name, commitlog.ErrOutOfOrderSequence,
 			b.BaseSequence(), e.lowestSequence)
 	case e.transactionV2 && !known && b.BaseSequence() != 0:
-		return nil, fmt.Errorf("producer %d in %v: %w: %d is the first of a transaction", b.ProducerID(), p.Name, commitlog.ErrOutOfOrderSequence,
+		return nil, fmt.Errorf("producer %d in %v: %w: transaction starts at sequence %d instead of 0", b.ProducerID(), p.Name, commitlog.ErrOutOfOrderSequence,
 			b.BaseSequence())
 	}
 	return nil, nil
 }
 
-// LateTransactions lists the transactions that are open here and whose producers were not heard of since before (L-30).
+// LateTransactions returns the open transactions whose producers have been idle since before
+// (L-30).
 func (p *Partition) LateTransactions(before time.Time) []commitlog.OpenTransaction {
 	return p.openTransactions(func(o commitlog.OpenTransaction) bool { return o.IsIdleSince(before) })
 }
 
-// InheritedTransactions lists the transactions that were open when this leadership began, and are.
+// InheritedTransactions returns the open transactions that started before the current leader epoch.
 func (p *Partition) InheritedTransactions() []commitlog.OpenTransaction {
 	epochStart := moldau.Offset(p.epochStartOffset.Load())
 	return p.openTransactions(func(o commitlog.OpenTransaction) bool { return o.TxnStart < epochStart })
 }
 
-// openTransactions lists the open transactions that count. Where none is open it costs next to nothing.
+// openTransactions returns the open transactions that satisfy match. It avoids the mutex if no
+// transaction is open.
 func (p *Partition) openTransactions(match func(commitlog.OpenTransaction) bool) (open []commitlog.OpenTransaction) {
 	if log := p.Log(); log == nil || p.LastStableOffset() == log.End() {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// txnBatch is a batch of one record in the transaction of producer 7.
+// txnBatch returns a transactional batch of one record from producer 7.
 func txnBatch(t *testing.T, epoch moldau.ProducerEpoch, sequence moldau.Sequence) record.Batch {
 	t.Helper()
 	b := record.NewBuilder(0)
@@ -26,10 +26,10 @@ func marker(epoch moldau.ProducerEpoch) record.Batch {
 	return record.BuildMarker(0, 1, 7, epoch, record.Marker{Commit: true})
 }
 
-// txnHarness is a partition that leads, and what may be done to it in a transaction of producer 7.
+// txnHarness is a leader partition with helpers for the transactions of producer 7.
 type txnHarness struct{ *harness }
 
-// append appends with a guard and wants a code.
+// append appends b with guard g and checks the resulting code.
 func (h txnHarness) append(g VerificationGuard, b record.Batch, want moldau.Code) {
 	h.t.Helper()
 	if _, code, err := h.AppendWith(AppendOptions{Guard: g}, b, true, nil, 0); code != want {
@@ -44,18 +44,18 @@ func (h txnHarness) writeMarker(epoch moldau.ProducerEpoch) {
 	}
 }
 
-// startVerification wants a guard, or that none is needed.
+// startVerification returns the guard for b and checks whether verification is needed.
 func (h txnHarness) startVerification(b record.Batch, want bool) VerificationGuard {
 	h.t.Helper()
 	g, needed := h.StartVerification(b, true)
 	if needed != want {
-		h.t.Errorf("sequence %d of epoch %d needs leave: %t, want %t", b.BaseSequence(), b.ProducerEpoch(), needed, want)
+		h.t.Errorf("sequence %d of epoch %d needs verification: %t, want %t", b.BaseSequence(), b.ProducerEpoch(), needed, want)
 	}
 	return g
 }
 
-// TestTransactionsNeedVerification (L-23, KAFKA-14402, KAFKA-12671, KAFKA-14884): the first batch of a transaction needs leave that was asked for before its end was
-// decided.
+// The first batch of a transaction needs a guard that no marker has invalidated (L-23, KAFKA-14402,
+// KAFKA-12671, KAFKA-14884).
 func TestTransactionsNeedVerification(t *testing.T) {
 	h := txnHarness{newLeader(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
 	h.append(NoGuard, txnBatch(t, 0, 0), moldau.InvalidTxnState)
@@ -64,7 +64,7 @@ func TestTransactionsNeedVerification(t *testing.T) {
 	h.append(g, txnBatch(t, 0, 0), moldau.None)
 	h.startVerification(txnBatch(t, 0, 1), false)
 	h.append(NoGuard, txnBatch(t, 0, 1), moldau.None)
-	h.startVerification(txnBatch(t, 0, 0), false) // it comes again, and is not appended twice
+	h.startVerification(txnBatch(t, 0, 0), false) // a duplicate is not appended again
 	h.append(NoGuard, txnBatch(t, 0, 0), moldau.None)
 	if soon := time.Now().Add(time.Hour); len(h.LateTransactions(soon)) != 1 || len(h.LateTransactions(soon.Add(-2*time.Hour))) != 0 {
 		t.Error("the open transaction is not late in an hour, or was an hour ago")
@@ -78,20 +78,22 @@ func TestTransactionsNeedVerification(t *testing.T) {
 	h.writeMarker(2)
 	h.append(late, txnBatch(t, 1, 0), moldau.InvalidProducerEpoch)
 
-	// The next transaction waits to begin when the marker of the one before comes, whose epoch is the same.
+	// The previous transaction's marker arrives, with the same epoch, while the next transaction is
+	// being verified.
 	g = h.startVerification(txnBatch(t, 2, 0), true)
 	h.writeMarker(2)
 	h.append(g, txnBatch(t, 2, 0), moldau.None)
 	h.writeMarker(3)
 
-	// Without a bump the epoch does not tell, and the guard does.
+	// Without an epoch bump, only the guard detects the late batch.
 	late = h.startVerification(txnBatch(t, 3, 0), true)
 	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true}, marker(3), true, nil, 0); code != moldau.None {
 		t.Error(code, err)
 	}
 	h.append(late, txnBatch(t, 3, 0), moldau.InvalidTxnState)
 
-	// Who claims a later epoch has nothing of it, and takes nothing away.
+	// Claiming a later epoch neither makes this guard usable in that epoch nor blocks the current
+	// epoch.
 	g = h.startVerification(txnBatch(t, 3, 0), true)
 	for epoch := range moldau.ProducerEpoch(verifyingEpochsMax - 1) {
 		h.startVerification(txnBatch(t, 10+epoch, 0), true)
@@ -105,11 +107,12 @@ func TestTransactionsNeedVerification(t *testing.T) {
 	h.append(g, txnBatch(t, 4, 0), moldau.InvalidTxnState)
 }
 
-// TestOnlyIdleTransactionsAreAbortedAsHanging: a marker for a transaction that hangs ends none of which anything is heard, and takes no leave from the next.
+// A marker for a hanging transaction is rejected if the producer was active, and does not
+// invalidate the next transaction's guard.
 func TestOnlyIdleTransactionsAreAbortedAsHanging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := txnHarness{newLeader(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
-		before := time.Now() // of the last word of a producer that hangs
+		before := time.Now() // a producer idle since this time counts as hanging
 		mark := func(epoch moldau.ProducerEpoch, want moldau.Code) {
 			t.Helper()
 			if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, IdleSince: before}, marker(epoch), true, nil, 0); code != want {
@@ -130,14 +133,15 @@ func TestOnlyIdleTransactionsAreAbortedAsHanging(t *testing.T) {
 		next := h.startVerification(txnBatch(t, 1, 0), true)
 		mark(0, moldau.None)
 		if len(h.LateTransactions(time.Now())) != 0 || h.LastStableOffset() != h.HighWatermark() {
-			t.Error("it is still open")
+			t.Error("the transaction is still open")
 		}
 		mark(0, moldau.InvalidTxnState)
 		h.append(next, txnBatch(t, 1, 0), moldau.None)
 	})
 }
 
-// TestCommitMarkerDoesNotEndEarlierTransaction: a loss of power has taken the marker of an aborted transaction, and the records of the next one, which is committed.
+// A power loss dropped an abort marker and the records of the next transaction. That transaction's
+// commit marker must not commit the aborted one.
 func TestCommitMarkerDoesNotEndEarlierTransaction(t *testing.T) {
 	h := txnHarness{newLeader(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
 	h.append(h.startVerification(txnBatch(t, 0, 0), true), txnBatch(t, 0, 0), moldau.None)
@@ -147,7 +151,8 @@ func TestCommitMarkerDoesNotEndEarlierTransaction(t *testing.T) {
 	h.writeMarker(1)
 }
 
-// TestTransactionsBeginInOrder (L-21, L-23, KAFKA-14904, KAFKA-14920): where several batches wait to be verified, the first is first.
+// If several batches await verification, the lowest sequence must be appended first (L-21, L-23,
+// KAFKA-14904, KAFKA-14920).
 func TestTransactionsBeginInOrder(t *testing.T) {
 	h := txnHarness{newLeader(t, Settings{MinInSync: 1})}
 	h.startVerification(txnBatch(t, 0, 0), true)
@@ -156,13 +161,13 @@ func TestTransactionsBeginInOrder(t *testing.T) {
 	h.append(g, txnBatch(t, 0, 0), moldau.None)
 	h.append(g, txnBatch(t, 0, 1), moldau.None)
 
-	// Nothing is known of the producer, whose sequences begin anew in each transaction.
+	// Under transaction version 2, an unknown producer must start at sequence 0.
 	h = txnHarness{newLeader(t, Settings{MinInSync: 1})}
 	g = h.startVerification(txnBatch(t, 0, 5), true)
 	h.append(g, txnBatch(t, 0, 5), moldau.OutOfOrderSequenceNumber)
 }
 
-// TestCoordinatorsAppend: what a coordinator writes in somebody's transaction has no sequences, and needs leave too.
+// A coordinator's transactional writes have no sequence numbers but still need a guard.
 func TestCoordinatorsAppend(t *testing.T) {
 	h := txnHarness{newLeader(t, Settings{MinInSync: 1})}
 	appendAsCoordinator := func(g VerificationGuard, epoch moldau.ProducerEpoch, want moldau.Code) {
@@ -178,35 +183,35 @@ func TestCoordinatorsAppend(t *testing.T) {
 			t.Errorf("epoch %d: %v %v, want %v", epoch, code, err, want)
 		}
 		if want == moldau.None && h.Log().End() != end+1 {
-			t.Error("it is taken for a batch that came again")
+			t.Error("the batch was treated as a duplicate")
 		}
 	}
 	appendAsCoordinator(NoGuard, 0, moldau.InvalidTxnState)
 	g, needed := h.StartCoordinatorVerification(7, 0)
 	if !needed {
-		t.Error("nothing is open, and no leave is needed")
+		t.Error("verification skipped although no transaction is open")
 	}
 	appendAsCoordinator(g, 0, moldau.None)
 	appendAsCoordinator(NoGuard, 0, moldau.None)
 	if _, needed := h.StartCoordinatorVerification(7, 0); needed {
-		t.Error("the transaction is open, and leave is needed")
+		t.Error("verification required although the transaction is open")
 	}
 	h.writeMarker(1)
 	appendAsCoordinator(NoGuard, 0, moldau.InvalidProducerEpoch)
 }
 
-// TestVerificationsAreBounded: who asks and never appends has his leave taken by who comes after him.
+// Verifications that are never followed by an append are evicted at the limit.
 func TestVerificationsAreBounded(t *testing.T) {
 	h := newLeader(t, Settings{MinInSync: 1})
 	for id := range moldau.ProducerID(verifyingProducersMax + 5) {
 		h.StartCoordinatorVerification(id, 0)
 	}
 	if n := len(h.Partition.mu.verifications); n != verifyingProducersMax {
-		t.Errorf("%d producers have leave, the limit is %d", n, verifyingProducersMax)
+		t.Errorf("%d producers have a pending verification, the limit is %d", n, verifyingProducersMax)
 	}
 }
 
-// A transaction is open before it is synced, too: who looks once, after a loss of power, is not to miss it.
+// An unsynced transaction counts as open. The one-time scan after a power loss must not miss it.
 func TestOpenTransactionAboveTheHighWatermark(t *testing.T) {
 	h := txnHarness{newLeader(t, durable())}
 	b := txnBatch(t, 0, 0)
@@ -215,6 +220,6 @@ func TestOpenTransactionAboveTheHighWatermark(t *testing.T) {
 	}
 	h.lead(h.Epoch() + 1)
 	if open := h.InheritedTransactions(); len(open) != 1 || h.HighWatermark() != 0 {
-		t.Errorf("open are %v, with the high watermark at %d", open, h.HighWatermark())
+		t.Errorf("open transactions %v, high watermark %d", open, h.HighWatermark())
 	}
 }

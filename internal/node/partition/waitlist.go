@@ -4,15 +4,15 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// waiter is an append that is answered once the high watermark has passed it.
+// waiter is a pending append, which completes when the high watermark passes it.
 type waiter struct {
-	end moldau.Offset // the high watermark that it waits for
+	end moldau.Offset // required high watermark
 	Waiter
 	index int
 }
 
-// waitlist holds the waiters of one partition by rising end. The order is that of the appends but for retries, which
-// wait for an earlier offset and are sorted in.
+// waitlist holds a partition's waiters in ascending order of end. Waiters arrive in this order,
+// except for duplicate batches, which wait for an earlier offset.
 type waitlist struct{ queue []waiter }
 
 func (l *waitlist) add(w waiter) {
@@ -22,7 +22,7 @@ func (l *waitlist) add(w waiter) {
 	}
 }
 
-// popCommitted takes the waiters off that a high watermark satisfies.
+// popCommitted removes and returns the waiters whose end is at most highWatermark.
 func (l *waitlist) popCommitted(highWatermark moldau.Offset) []waiter {
 	n := 0
 	for n < len(l.queue) && l.queue[n].end <= highWatermark {
@@ -38,7 +38,7 @@ func (l *waitlist) popCommitted(highWatermark moldau.Offset) []waiter {
 	return done
 }
 
-// popAll empties the list.
+// popAll removes and returns all waiters.
 func (l *waitlist) popAll() []waiter {
 	all := l.queue
 	l.queue = nil

@@ -5,35 +5,36 @@ import (
 	"sync"
 )
 
-// Watch is one fetcher's standing interest in one partition: when there may be something new to say of it, the
-// partition marks the watch, and it joins the fetcher's ready list. A long poll thus costs nothing for partitions in
-// which nothing happens.
+// Watch subscribes one fetcher to one partition. When the partition may have new data or a new
+// state, it marks the watch, which adds it to the fetcher's ReadyList. Idle partitions therefore
+// cost a long poll nothing.
 type Watch struct {
 	ready      *ReadyList
-	slot       int  // in the watchers of its partition; guarded by them
-	registered bool // registered; guarded by the same
-	// marked is set while the watch is on the list; guarded by ready.mu.
+	slot       int  // index in watchers.all; guarded by watchers.mu
+	registered bool // guarded by watchers.mu
+	// marked is true while the watch is on the ready list. It is guarded by ready.mu.
 	marked bool
-	// Entry is for the owner: what the watch is about.
+	// Entry is an opaque value with which the owner identifies the partition.
 	Entry any
 }
 
 // NewWatch returns a watch that joins ready when it is marked.
 func NewWatch(ready *ReadyList, entry any) *Watch { return &Watch{ready: ready, Entry: entry} }
 
-// Mark puts the watch on its list, as the partition does when something happened. n is the number of bytes that became
-// readable; a negative n wakes the fetcher in any case.
+// Mark adds the watch to its ready list. n is the number of bytes that became readable. A negative
+// n wakes the fetcher regardless of how many bytes it is waiting for.
 func (w *Watch) Mark(n int) { w.ready.mark(w, n) }
 
-// ReadyList is the list of a fetcher's watches that have something to say, and the means to wait for it.
+// ReadyList collects a fetcher's marked watches and lets the fetcher wait for them. The zero value
+// is ready to use.
 type ReadyList struct {
 	mu    sync.Mutex
 	list  []*Watch
 	bytes int64
 	want  int64
-	// urgent is set where a watch was marked that does not wait for bytes.
+	// urgent is true if a watch was marked with a negative byte count.
 	urgent bool
-	wake   chan struct{} // closed when bytes reach want; nil while nobody waits
+	wake   chan struct{} // closed when bytes reaches want; nil if there is no waiter
 }
 
 func (r *ReadyList) mark(w *Watch, n int) {
@@ -54,8 +55,9 @@ func (r *ReadyList) mark(w *Watch, n int) {
 	r.mu.Unlock()
 }
 
-// Drain returns the watches on the list, in the order in which they were first marked, and empties it. The owner puts
-// back with Mark what still has something to say.
+// Drain empties the list and returns its watches in the order in which they were first marked,
+// reusing the memory of into. The owner must call Mark again for partitions that still have unread
+// data.
 func (r *ReadyList) Drain(into []*Watch) []*Watch {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -68,11 +70,13 @@ func (r *ReadyList) Drain(into []*Watch) []*Watch {
 	return into
 }
 
-// Wait returns a channel that is closed once watches with want more bytes have been marked since the last Take, or one
-// in any case. It is nil where that is so already. One wait at a time; a new one replaces the one before.
+// Wait returns a channel that is closed once want bytes, or a negative count, have been marked
+// since the last Drain. It returns nil if that has already happened. Each call replaces the
+// previous wait.
 //
-// The order is Take, read, Wait for what the read lacked: a mark that comes between them counts, so at worst the fetcher
-// looks once too often. With the read before the Take, a mark between the two would be lost.
+// Call Drain, then read, then Wait for the missing bytes. A mark between these steps still counts,
+// so at worst the fetcher wakes once too often. Reading before Drain would lose a mark that arrives
+// between the two.
 func (r *ReadyList) Wait(want int) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -85,7 +89,7 @@ func (r *ReadyList) Wait(want int) <-chan struct{} {
 	return r.wake
 }
 
-// Remove takes a watch off the list.
+// Remove removes w from the list if it is present.
 func (r *ReadyList) Remove(w *Watch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -95,7 +99,7 @@ func (r *ReadyList) Remove(w *Watch) {
 	}
 }
 
-// watchers are the watches of one partition.
+// watchers is the set of watches registered on one partition.
 type watchers struct {
 	mu  sync.Mutex
 	all []*Watch

@@ -11,7 +11,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// TestNoWakeUpIsLost: one appends, many wait for at least so many bytes without a time-out. Each reads all.
+// Several fetchers long-poll with different minimum sizes while one producer appends. Each must
+// read all records without relying on a timeout.
 func TestNoWakeUpIsLost(t *testing.T) {
 	for _, s := range []Settings{settings(), durable()} {
 		h := newLeader(t, s)
@@ -33,7 +34,7 @@ func TestNoWakeUpIsLost(t *testing.T) {
 	}
 }
 
-// fetchAll is a consumer that long-polls as a handler does: watch, read what there is, wait for more.
+// fetchAll long-polls like the fetch handler: it registers a watch, reads, and waits for more.
 func fetchAll(t *testing.T, h *harness, total moldau.Offset, minBytes int) {
 	var ready ReadyList
 	watch := NewWatch(&ready, nil)
@@ -45,7 +46,7 @@ func fetchAll(t *testing.T, h *harness, total moldau.Offset, minBytes int) {
 		ready.Drain(nil)
 		res := h.Read(ReadRequest{Offset: at, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 1 << 20})
 		res.Region.Release()
-		want := min(minBytes, int(total-at)*size) // no more than will ever come
+		want := min(minBytes, int(total-at)*size) // never wait for more than will be produced
 		if res.Region.Len >= want {
 			at = res.Region.Next
 			continue
@@ -54,7 +55,7 @@ func fetchAll(t *testing.T, h *harness, total moldau.Offset, minBytes int) {
 			select {
 			case <-wake:
 			case <-giveUp:
-				t.Errorf("nobody woke the fetcher at offset %d of %d, with %d of %d bytes", at, total, res.Region.Len, want)
+				t.Errorf("fetcher was not woken at offset %d of %d, with %d of %d bytes", at, total, res.Region.Len, want)
 				return
 			}
 		}
@@ -76,7 +77,7 @@ func TestReadyList(t *testing.T) {
 	a.Mark(10)
 	<-wake
 	if r.Wait(100) != nil {
-		t.Error("waits for what is there")
+		t.Error("Wait blocks although enough bytes are ready")
 	}
 	if got := r.Drain(nil); !slices.Equal(got, []*Watch{b, a}) {
 		t.Errorf("took %v", got)
@@ -86,7 +87,7 @@ func TestReadyList(t *testing.T) {
 	<-wake
 	r.Drain(nil)
 	if wake = r.Wait(0); wake == nil {
-		t.Error("no byte is less than one")
+		t.Error("Wait(0) must wait for at least one byte")
 	}
 	a.Mark(0)
 	r.Remove(a)
@@ -124,7 +125,7 @@ func TestWatchers(t *testing.T) {
 	}
 }
 
-// TestWaitlist compares with a naive list: who waits for at most the high watermark is done, by rising offset.
+// TestWaitlist compares waitlist with a sorted slice.
 func TestWaitlist(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var list waitlist
@@ -147,7 +148,7 @@ func TestWaitlist(t *testing.T) {
 				got = append(got, w.end)
 			}
 			if !slices.Equal(got, naive[:n]) {
-				t.Fatalf("passed(%d) = %v, want %v", hw, got, naive[:n])
+				t.Fatalf("popCommitted(%d) = %v, want %v", hw, got, naive[:n])
 			}
 			naive = naive[n:]
 		}
@@ -157,7 +158,7 @@ func TestWaitlist(t *testing.T) {
 	})
 }
 
-// TestSameOffsetTwice: two requests wait for the same offset.
+// Two waiters for the same offset both complete.
 func TestSameOffsetTwice(t *testing.T) {
 	var list waitlist
 	var w outcomes

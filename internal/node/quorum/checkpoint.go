@@ -24,20 +24,20 @@ const (
 	checkpointBytesMax = 2 << 30
 )
 
-// entryID names an entry by Raft's index and term; the zero position stands before the first entry.
+// entryID identifies a Raft entry by index and term. The zero value precedes the first entry.
 type entryID struct{ index, term uint64 }
 
-// end is the offset behind the entry: its own is one less than its index.
+// end returns the log offset after the entry. An entry's offset is its index minus one.
 func (p entryID) end() moldau.Offset { return moldau.Offset(p.index) }
 
-// checkpoint is a snapshot as a file: the state after the entry at its position, and the voters of that time.
+// checkpoint is the content of a snapshot file: the state and the voters as of one entry.
 type checkpoint struct {
 	entryID
 	voters []Voter
 	data   []byte
 }
 
-// name is that of Kafka's snapshots: <offset>-<epoch>.checkpoint, the offset being that behind the last entry (C-4).
+// name returns the checkpoint's file name in Kafka's format, <end offset>-<epoch>.checkpoint (C-4).
 func (p entryID) name() string {
 	return fmt.Sprintf("%020d-%010d%s", p.index, p.term, checkpointSuffix)
 }
@@ -60,25 +60,26 @@ func encodeCheckpoint(c checkpoint) []byte {
 	return fillFileHeader(append(b, c.data...), checkpointMagic)
 }
 
-// decodeCheckpoint reads a checkpoint; its data is a part of b.
+// decodeCheckpoint parses a checkpoint file. The returned data aliases b.
 func decodeCheckpoint(b []byte) (c checkpoint, err error) {
 	b, err = parseFile(b, checkpointMagic)
 	if err != nil {
 		return c, err
 	}
 	if len(b) < 12 {
-		return c, fmt.Errorf("%w: its body has %d bytes", errCorrupt, len(b))
+		return c, fmt.Errorf("%w: body is only %d bytes", errCorrupt, len(b))
 	}
 	c.index = binary.BigEndian.Uint64(b)
 	c.term = uint64(binary.BigEndian.Uint32(b[8:]))
 	if c.index == 0 || c.index > math.MaxInt64 || c.term > math.MaxInt32 {
-		return c, fmt.Errorf("%w: it claims the offset %d and the epoch %d", errCorrupt, c.index, c.term)
+		return c, fmt.Errorf("%w: invalid offset %d or epoch %d", errCorrupt, c.index, c.term)
 	}
 	c.voters, c.data, err = readVoters(b[12:])
 	return c, err
 }
 
-// newestCheckpoint finds the newest checkpoint of dir by its name; the zero position where there is none.
+// newestCheckpoint returns the newest checkpoint in dir, judging by file names, or the zero entryID
+// if there is none.
 func newestCheckpoint(fsys env.FS, dir string) (newest entryID, err error) {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -92,8 +93,8 @@ func newestCheckpoint(fsys env.FS, dir string) (newest entryID, err error) {
 	return newest, nil
 }
 
-// openCheckpoint reads the newest checkpoint of dir, the zero one where there is none, and clears away what a crash left of
-// files that were being written or removed.
+// openCheckpoint deletes temporary files left by a crash and reads the newest checkpoint in dir. It
+// returns the zero checkpoint if there is none.
 func openCheckpoint(fsys env.FS, dir string) (checkpoint, error) {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -113,8 +114,8 @@ func openCheckpoint(fsys env.FS, dir string) (checkpoint, error) {
 	return readCheckpoint(fsys, dir, newest)
 }
 
-// readCheckpoint reads the checkpoint at a position. An unreadable one is an error and never taken for absent: the log
-// before it is gone.
+// readCheckpoint reads the given checkpoint. An unreadable checkpoint is an error and is never
+// treated as absent, because the log it covers has been deleted.
 func readCheckpoint(fsys env.FS, dir string, at entryID) (checkpoint, error) {
 	path := filepath.Join(dir, at.name())
 	b, err := env.ReadFile(fsys, path, checkpointBytesMax)
@@ -123,22 +124,22 @@ func readCheckpoint(fsys env.FS, dir string, at entryID) (checkpoint, error) {
 	}
 	c, err := decodeCheckpoint(b)
 	if err == nil && c.entryID != at {
-		err = fmt.Errorf("%w: its content is that of %s", errCorrupt, c.name())
+		err = fmt.Errorf("%w: content belongs to checkpoint %s", errCorrupt, c.name())
 	}
 	if err != nil {
-		return checkpoint{}, fmt.Errorf("%s: %w; the metadata before it is nowhere else in this directory: restore the file from a copy", path, err)
+		return checkpoint{}, fmt.Errorf("%s: %w; this file holds the only local copy of the earlier metadata: restore it from a backup", path, err)
 	}
 	return c, nil
 }
 
-// snapshotResult is the end of writing a checkpoint.
+// snapshotResult is the result of writing a checkpoint in the background.
 type snapshotResult struct {
 	entryID
 	bytes int
 	err   error
 }
 
-// writeCheckpoint makes the checkpoint durable under its name.
+// writeCheckpoint writes c durably and returns the file size.
 func writeCheckpoint(o Options, c checkpoint) (bytes int, err error) {
 	b := encodeCheckpoint(c)
 	if len(b) > checkpointBytesMax {
@@ -150,7 +151,8 @@ func writeCheckpoint(o Options, c checkpoint) (bytes int, err error) {
 	return len(b), nil
 }
 
-// removeCheckpoints removes the checkpoints before keep. One that a crash brings back is removed the next time.
+// removeCheckpoints removes the checkpoints older than keep. The removal is not synced: a file that
+// reappears after a crash is removed by the next call.
 func removeCheckpoints(o Options, keep entryID) error {
 	entries, err := o.Env.FS.ReadDir(o.Dir)
 	if err != nil {
@@ -160,7 +162,7 @@ func removeCheckpoints(o Options, keep entryID) error {
 		if at, ok := parseCheckpointName(e.Name()); ok && at.index < keep.index {
 			path := filepath.Join(o.Dir, e.Name())
 			if err := o.Env.FS.Rename(path, path+deletedSuffix); env.NoSpace(err) {
-				continue // it goes with the next
+				continue // the next call retries
 			} else if err != nil {
 				return err
 			}
@@ -172,7 +174,7 @@ func removeCheckpoints(o Options, keep entryID) error {
 	return nil
 }
 
-// restore hands a checkpoint to the machine.
+// restore loads a checkpoint into the state machine.
 func (q *Quorum) restore(c checkpoint) error {
 	err := q.o.Machine.Restore(Snapshot{End: c.end(), Epoch: moldau.LeaderEpoch(c.term), Data: c.data})
 	if err != nil {
@@ -182,10 +184,11 @@ func (q *Quorum) restore(c checkpoint) error {
 	return nil
 }
 
-// snapshotRetryBackoff is how long a snapshot that found no space waits.
+// snapshotRetryBackoff is the delay before retrying a snapshot that failed on a full disk.
 const snapshotRetryBackoff = time.Minute
 
-// maybeSnapshot starts to write a snapshot where one is due. Idle time alone makes none: the one there is says it all.
+// maybeSnapshot starts writing a snapshot if one is due. It does nothing if no entry has been
+// applied since the last snapshot.
 func (q *Quorum) maybeSnapshot() {
 	due := q.appliedBytes >= q.o.SnapshotBytes || q.snapshotWanted ||
 		q.o.Env.Clock.Now().Sub(q.snapshotAt) >= q.o.SnapshotInterval
@@ -196,7 +199,7 @@ func (q *Quorum) maybeSnapshot() {
 	c := checkpoint{entryID: q.applied, voters: q.state.voters}
 	q.snapshotting, q.snapshotWanted = true, false
 	q.appliedBytes, q.snapshotAt = 0, q.o.Env.Clock.Now()
-	// It ends with the write; Run waits for snapshotDone before it returns.
+	// Run waits for snapshotDone before it returns, so this goroutine does not outlive it.
 	q.o.Env.Go("quorum-snapshot", func() {
 		c.data = encode()
 		n, err := writeCheckpoint(q.o, c)
@@ -204,25 +207,25 @@ func (q *Quorum) maybeSnapshot() {
 	})
 }
 
-// finishSnapshot drops what the new checkpoint has made superfluous.
+// finishSnapshot handles the result of a background snapshot and compacts the log on success.
 func (q *Quorum) finishSnapshot(w snapshotResult) error {
 	q.snapshotting = false
-	if env.NoSpace(w.err) { // the log before it stays, and says the same
-		q.o.Logger.Warn("no space for a snapshot of the metadata; it is tried again", "error", w.err)
+	if env.NoSpace(w.err) { // not fatal: the log still has the entries
+		q.o.Logger.Warn("no disk space for metadata snapshot; will retry", "error", w.err)
 		q.snapshotWanted, q.snapshotNotBefore = true, q.o.Env.Clock.Now().Add(snapshotRetryBackoff)
 		return nil
 	}
 	if w.err != nil {
 		return w.err
 	}
-	if w.index > q.storage.snap.index { // or else the leader has sent a newer one meanwhile
+	if w.index > q.storage.snap.index { // the leader may have sent a newer one
 		q.storage.snap = w.entryID
 		q.o.Logger.Debug("metadata snapshot taken", "end", w.end(), "epoch", w.term, "bytes", w.bytes)
 	}
 	return q.compact()
 }
 
-// compact removes what the newest checkpoint stands for: the log's prefix and the older checkpoints.
+// compact removes the log prefix and the older checkpoints that the newest checkpoint covers.
 func (q *Quorum) compact() error {
 	to := q.storage.snap
 	if err := q.o.Log.DropPrefix(to.end()); err != nil {
@@ -231,8 +234,9 @@ func (q *Quorum) compact() error {
 	return removeCheckpoints(q.o, to)
 }
 
-// loadSnapshot is what Raft sends to a replica that is behind the start of the log: the newest checkpoint, unless it is of
-// other voters; Raft refuses one that does not name the receiver.
+// loadSnapshot returns the newest checkpoint, for Raft to send to a follower that needs compacted
+// entries. Raft rejects a snapshot that does not list the receiver, so if the voters have changed,
+// loadSnapshot requests a new snapshot and returns errSnapshotUnavailable.
 func (q *Quorum) loadSnapshot() (*pb.Snapshot, error) {
 	c, err := readCheckpoint(q.o.Env.FS, q.o.Dir, q.storage.snap)
 	if err != nil {
@@ -248,18 +252,19 @@ func (q *Quorum) loadSnapshot() (*pb.Snapshot, error) {
 	}, nil
 }
 
-// applySnapshot replaces everything by a snapshot from the leader. A crash after the checkpoint is written finds a log that
-// does not reach it or disagrees with it, and empties the log then.
+// applySnapshot replaces the log and the state machine's state with a snapshot from the leader. If
+// the process crashes after the checkpoint is written, openStorage finds that the log ends before
+// the checkpoint or conflicts with it, and resets the log.
 func (q *Quorum) applySnapshot(snap *pb.Snapshot) error {
 	at := entryID{snap.GetMetadata().GetIndex(), snap.GetMetadata().GetTerm()}
 	c, err := decodeCheckpoint(snap.GetData())
 	if err == nil && c.entryID != at {
-		err = errors.New("its content is that of another")
+		err = errors.New("content does not match the snapshot metadata")
 	}
 	if err != nil {
-		return fmt.Errorf("the snapshot %s that the leader sent: %w", at.name(), err)
+		return fmt.Errorf("invalid snapshot %s from the leader: %w", at.name(), err)
 	}
-	if q.snapshotting { // of an older state; two writers would meet in one directory
+	if q.snapshotting { // only one writer may use the directory at a time
 		if err := q.finishSnapshot(<-q.snapshotDone); err != nil {
 			return err
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// network carries messages between replicas of one test; it can cut replicas off.
+// network connects the replicas of one test and can isolate them.
 type network struct {
 	mu struct {
 		sync.Mutex
@@ -29,7 +29,8 @@ type network struct {
 	}
 }
 
-// testTransport is the Transport of one replica. It checks that what a message promises is durable where it leaves.
+// testTransport is the Transport of one replica. It checks that the term, vote and entries that a
+// message vouches for are durable before it is sent.
 type testTransport struct {
 	t    *testing.T
 	n    *network
@@ -55,23 +56,23 @@ func (p testTransport) checkDurable(message []byte) {
 		return
 	}
 	switch m.GetType() {
-	case pb.MsgPreVote, pb.MsgPreVoteResp: // promise nothing
+	case pb.MsgPreVote, pb.MsgPreVoteResp: // need no durable state
 		return
 	case pb.MsgVoteResp:
 		if !m.GetReject() && st.vote != m.GetTo() {
-			p.t.Errorf("%v leaves, and quorum-state has a vote for %x", &m, st.vote)
+			p.t.Errorf("sent %v, but quorum-state has a vote for %x", &m, st.vote)
 		}
 	case pb.MsgAppResp:
 		if !m.GetReject() && m.GetIndex() > uint64(p.log.durable) {
-			p.t.Errorf("%v leaves, and the log is durable to %d", &m, p.log.durable)
+			p.t.Errorf("sent %v, but the log is durable only to %d", &m, p.log.durable)
 		}
 	}
 	if m.GetTerm() > st.term {
-		p.t.Errorf("%v leaves, and quorum-state has term %d", &m, st.term)
+		p.t.Errorf("sent %v, but quorum-state has term %d", &m, st.term)
 	}
 }
 
-var errUnreachable = errors.New("the test cut the line")
+var errUnreachable = errors.New("replica is unreachable")
 
 func (p testTransport) Send(to moldau.DirectoryID, message []byte, sent func(error)) {
 	p.checkDurable(message)
@@ -82,7 +83,7 @@ func (p testTransport) Send(to moldau.DirectoryID, message []byte, sent func(err
 	}
 	p.n.mu.sent++
 	p.n.mu.Unlock()
-	go func() { // ends at once; messages overtake each other
+	go func() { // asynchronous, so messages can be reordered
 		if r == nil {
 			sent(errUnreachable)
 			return
@@ -108,13 +109,13 @@ func newCluster(t *testing.T) *cluster {
 	return c
 }
 
-// start starts replica n; voters are those of a new directory.
+// start starts replica n. voters is the initial voter set for a new directory.
 func (c *cluster) start(n byte, voters ...byte) *replica {
 	c.t.Helper()
 	if c.logs[n] == nil {
 		c.logs[n], c.dirs[n] = &memLog{}, c.t.TempDir()
 	}
-	c.logs[n].durable = c.logs[n].start // what the last life left may be in the page cache only
+	c.logs[n].durable = c.logs[n].start // after a restart, entries may be only in the page cache
 	o := options(c.dirs[n], c.logs[n])
 	o.Self, o.Voters, o.Transport = voter(n), nil, testTransport{c.t, c.n, voter(n).Directory, c.logs[n], c.dirs[n]}
 	for _, v := range voters {
@@ -155,7 +156,7 @@ func (c *cluster) setIsolated(n byte, isolated bool) {
 	c.n.mu.isolated[voter(n).Directory] = isolated
 }
 
-// waitForLeader waits until one of the replicas leads and returns it.
+// waitForLeader waits until one of the given replicas leads and returns it.
 func (c *cluster) waitForLeader(among ...byte) (byte, *replica) {
 	c.t.Helper()
 	for range 1000 {
@@ -171,10 +172,10 @@ func (c *cluster) waitForLeader(among ...byte) (byte, *replica) {
 	return 0, nil
 }
 
-// waitForState waits until the replicas have the state.
+// waitForState lets the cluster converge and checks that the given replicas have applied want.
 func (c *cluster) waitForState(want []string, among ...byte) {
 	c.t.Helper()
-	time.Sleep(3 * time.Second) // of the test's clock
+	time.Sleep(3 * time.Second) // virtual time
 	synctest.Wait()
 	for _, n := range among {
 		if got := c.running[n].machine.list(); !slices.Equal(got, want) {
@@ -200,7 +201,7 @@ func TestThreeReplicas(t *testing.T) {
 		c.waitForState([]string{"a", "b"}, 1, 2, 3)
 		for _, n := range others(first) {
 			if _, err := c.running[n].Propose(context.Background(), []byte("x")); !errors.Is(err, ErrNotLeader) {
-				t.Errorf("a follower answered %v", err)
+				t.Errorf("Propose on a follower returned %v", err)
 			}
 			if st := c.running[n].Status(); st.Leading || st.Leader == nil || *st.Leader != voter(first) || st.Voters[0].End != -1 {
 				t.Errorf("status of a follower: %+v", st)
@@ -208,17 +209,17 @@ func TestThreeReplicas(t *testing.T) {
 		}
 		for _, v := range r.Status().Voters {
 			if v.End != 3 || v.LastFetch <= 0 || v.LastCaughtUp <= 0 {
-				t.Errorf("the leader says of a voter: %+v", v)
+				t.Errorf("voter status on the leader: %+v", v)
 			}
 		}
 
-		// A leader that reaches nobody steps down, and does not say that what it had begun has failed.
+		// An isolated leader steps down and reports an unknown outcome for its pending proposal.
 		c.setIsolated(first, true)
 		if _, err := r.Propose(context.Background(), []byte("lost")); !errors.Is(err, ErrUnknownOutcome) {
-			t.Errorf("the leader that was cut off answered %v", err)
+			t.Errorf("Propose on the isolated leader returned %v", err)
 		}
 		if r.machine.mu.leading {
-			t.Error("the head of the leader that was cut off is still there")
+			t.Error("the isolated leader kept its uncommitted state")
 		}
 		second, r2 := c.waitForLeader(others(first)...)
 		r2.propose("c")
@@ -231,7 +232,7 @@ func TestThreeReplicas(t *testing.T) {
 			t.Errorf("the log of the former leader ends at %d and not at %d", got, want)
 		}
 
-		// Restart of all.
+		// Restart all replicas.
 		c.stopAll()
 		for n := byte(1); n <= 3; n++ {
 			c.start(n)
@@ -242,7 +243,7 @@ func TestThreeReplicas(t *testing.T) {
 	})
 }
 
-// A replica that the log has left behind is sent the newest checkpoint.
+// A follower that needs compacted entries receives the newest checkpoint.
 func TestLaggingFollowerReceivesSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -274,7 +275,7 @@ func TestLaggingFollowerReceivesSnapshot(t *testing.T) {
 	})
 }
 
-// A sole voter grows to three and is removed; the second way to a cluster is the first one.
+// A single-voter quorum grows to three voters, and then its leader is removed.
 func TestVotersAreAddedAndRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -304,10 +305,11 @@ func TestVotersAreAddedAndRemoved(t *testing.T) {
 		}
 		c.waitForState(want, 1, 2, 3)
 		if err := r.RemoveVoter(ctx, voter(4).Directory); !errors.Is(err, ErrVoterNotFound) {
-			t.Errorf("removed without being there: %v", err)
+			t.Errorf("removing an unknown voter: %v", err)
 		}
 
-		// A former sole voter must not elect itself: its log may say that it is alone, quorum-state knows better.
+		// A former sole voter must not elect itself: quorum-state takes precedence over the older
+		// voter set in its log.
 		c.stop(1)
 		_, r2 := c.waitForLeader(2, 3)
 		want = append(want, "without 1")
@@ -317,7 +319,7 @@ func TestVotersAreAddedAndRemoved(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
 		if st := r.Status(); st.Leading || len(st.Voters) != 3 {
-			t.Errorf("a replica that reaches nobody: %+v", st)
+			t.Errorf("status of an isolated replica: %+v", st)
 		}
 		c.setIsolated(1, false)
 		c.waitForState(want, 1, 2, 3)
@@ -335,7 +337,7 @@ func TestVotersAreAddedAndRemoved(t *testing.T) {
 	})
 }
 
-// What quorum-state says of the voters is later than what the log says.
+// Log replay must not override the newer voter set in quorum-state.
 func TestReplayDoesNotBringBackARemovedVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -377,7 +379,7 @@ func TestOneVoterChangeAtATime(t *testing.T) {
 		c.waitForLeader(1)
 		gate, errs := make(chan struct{}), make(chan error, 2)
 		submit(t, r, Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { <-gate; return nil }})
-		synctest.Wait() // the loop stands in it
+		synctest.Wait() // the Run loop is blocked in Decide
 		for n := byte(2); n <= 3; n++ {
 			go func() { errs <- r.AddVoter(context.Background(), voter(n)) }() // ends when the gate opens
 		}
@@ -393,7 +395,8 @@ func TestOneVoterChangeAtATime(t *testing.T) {
 	})
 }
 
-// What a follower finds in its log when it starts may be in the page cache only; it must not acknowledge that as it is.
+// Entries that a follower finds at startup may be only in the page cache, so it must sync before
+// acknowledging them.
 func TestFollowerSyncsRecoveredEntriesBeforeAck(t *testing.T) {
 	log := &memLog{}
 	o := options(t.TempDir(), log)
@@ -421,14 +424,14 @@ func TestFollowerSyncsRecoveredEntriesBeforeAck(t *testing.T) {
 	}
 	var m pb.Message
 	if err := proto.Unmarshal(<-responses, &m); err != nil || m.GetType() != pb.MsgAppResp || m.GetReject() || m.GetIndex() != last {
-		t.Fatalf("answer %v, %v", &m, err)
+		t.Fatalf("response %v, %v", &m, err)
 	}
 	if log.durable != 3 {
 		t.Errorf("three entries were acknowledged and %d are durable", log.durable)
 	}
 }
 
-// recordingTransport is a Transport that keeps the messages.
+// recordingTransport is a Transport that captures the messages sent.
 type recordingTransport chan []byte
 
 func (w recordingTransport) Send(_ moldau.DirectoryID, message []byte, _ func(error)) { w <- message }
@@ -438,10 +441,10 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 	defer r.stop()
 	<-r.machine.elected
 	if err := r.Receive(voter(2).Directory, []byte("garbage")); err == nil {
-		t.Error("garbage was taken")
+		t.Error("a malformed message was accepted")
 	}
 	if err := r.Receive(voter(2).Directory, nil); err == nil {
-		t.Error("an empty message was taken")
+		t.Error("an empty message was accepted")
 	}
 	if _, err := os.Stat(filepath.Join(r.o.Dir, stateFile)); err != nil {
 		t.Error(err)

@@ -11,30 +11,35 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Command is one decision of the leader. The loop takes commands one after another: each is decided against a head that
-// contains all the earlier ones, committed or not. All three functions run on the loop and must not block.
+// Command is an operation that the leader turns into at most one entry. The Run loop processes
+// commands serially, each against the uncommitted state (see [StateMachine]), which includes all
+// earlier commands. All three callbacks run on the Run goroutine and must not block.
 type Command struct {
-	// Decide returns the data of the entry to append at an offset, at most EntryBytesMax. It runs only while this replica
-	// leads and changes nothing: what it returns may still be refused.
-	// Empty data means that there is nothing to append, for a read or a refusal; Done is held back all the same until
-	// everything that the head contained is committed, since a head that is lost must not have been seen.
+	// Decide returns the data of the entry to append at the given offset, at most EntryBytesMax
+	// bytes. It is called only on the leader and must have no side effects, because the proposal
+	// may still be rejected.
+	//
+	// Empty data means that there is nothing to append, as for a read or a rejected request. Done
+	// is still delayed until all earlier entries commit, so that a client never observes state that
+	// may be rolled back.
 	Decide func(at moldau.Offset, epoch moldau.LeaderEpoch) (data []byte)
-	// Adopt replays into the head what Decide returned; the entry has been accepted. It may be nil, and is not called
-	// for empty data.
+	// Adopt applies the data from Decide to the uncommitted state once Raft has accepted the
+	// proposal. It may be nil and is not called for empty data.
 	Adopt func()
-	// Done is called exactly once: without an error when the entry at an offset has been committed and applied, with the last
-	// offset of the head for empty data, or else with ErrNotLeader, ErrTooLarge, ErrNoSpace, ErrStopped (it is not in the log) or
-	// ErrUnknownOutcome. It may be nil.
+	// Done, if not nil, is called exactly once. On success the entry at the given offset has been
+	// committed and applied; for empty data it is the last entry that Decide could observe.
+	// ErrNotLeader, ErrTooLarge, ErrNoSpace and ErrStopped mean that the entry is not in the log.
+	// With ErrUnknownOutcome it may still commit.
 	Done func(at moldau.Offset, err error)
 }
 
-// proposal is a command, or a change of the voters in place of one.
+// proposal is either a command or a voter change.
 type proposal struct {
 	Command
 	change *voterChange
 }
 
-// voterChange adds a voter or removes the one with its directory.
+// voterChange adds a voter, or removes the voter that has the same directory ID.
 type voterChange struct {
 	changeType pb.ConfChangeType
 	voter      Voter
@@ -46,20 +51,20 @@ func (p proposal) done(at moldau.Offset, err error) {
 	}
 }
 
-// pendingProposal is a proposal that waits for the entry with an index to be applied.
+// pendingProposal is a proposal that waits for the entry at index to be applied.
 type pendingProposal struct {
 	proposal
 	index uint64
 	bytes int
 }
 
-// inboundMessage is a message for Raft and the replica that it is from; a report of ours on a replica is from none.
+// inboundMessage is a Raft message and its sender. from is zero for a local delivery report.
 type inboundMessage struct {
 	from moldau.DirectoryID
 	m    *pb.Message
 }
 
-// inbox is what the loop has not yet looked at.
+// inbox queues proposals and messages for the Run loop.
 type inbox struct {
 	wake chan struct{} // one slot
 	mu   struct {
@@ -93,7 +98,7 @@ func (in *inbox) putProposal(p proposal) error {
 	return nil
 }
 
-// putMessage loses the message where there are too many.
+// putMessage queues a message, or drops it if the inbox is full or closed.
 func (in *inbox) putMessage(l inboundMessage) {
 	in.mu.Lock()
 	if !in.mu.closed && len(in.mu.messages) < messagesMax {
@@ -119,7 +124,7 @@ func (in *inbox) takeProposals() []proposal {
 	return taken
 }
 
-// requeue puts proposals before those that came meanwhile.
+// requeue puts unprocessed proposals back at the front of the queue.
 func (in *inbox) requeue(rest []proposal) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -132,7 +137,7 @@ func (in *inbox) numProposals() int {
 	return len(in.mu.proposals)
 }
 
-// close refuses all that comes from now on and returns what was waiting.
+// close rejects further input and returns the queued proposals.
 func (in *inbox) close() []proposal {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -142,37 +147,38 @@ func (in *inbox) close() []proposal {
 	return taken
 }
 
-// Submit hands a command to the loop and does not wait. The commands of one goroutine are decided in its order.
-// Errors: ErrBusy, ErrStopped; none of the command's functions is called then.
+// Submit queues a command without waiting. Commands from one goroutine are processed in order. If
+// Submit returns an error (ErrBusy or ErrStopped), none of the callbacks is called.
 func (q *Quorum) Submit(c Command) error { return q.inbox.putProposal(proposal{Command: c}) }
 
-// Do submits a command and waits for its outcome: the errors are those of Command.Done and of Submit, and where ctx ends
-// first, ErrUnknownOutcome with the error of ctx.
+// Do submits a command and waits for its result. It returns the errors of Submit and Command.Done.
+// If ctx ends while the command is in flight, the error wraps ErrUnknownOutcome and ctx.Err().
 func (q *Quorum) Do(ctx context.Context, decide func(moldau.Offset, moldau.LeaderEpoch) []byte, adopt func()) (moldau.Offset, error) {
 	return q.submitAndWait(ctx, proposal{Command: Command{Decide: decide, Adopt: adopt}})
 }
 
-// Propose appends one entry and waits until it is committed and applied; it returns the entry's offset. Errors: as of Do.
-// data is retained and must not be modified.
+// Propose appends one entry, waits until it is committed and applied, and returns its offset. It
+// retains data, which must not be modified afterwards. Errors are as for Do.
 func (q *Quorum) Propose(ctx context.Context, data []byte) (moldau.Offset, error) {
 	return q.Do(ctx, func(moldau.Offset, moldau.LeaderEpoch) []byte { return data }, nil)
 }
 
-// AddVoter makes the replica a voter and waits until it is one. It should have started with an empty directory and no voters.
-// Errors: ErrDuplicateVoter, ErrVoterChange, and those of Do. KIP-853.
+// AddVoter adds a voter and waits for the change to be applied (KIP-853). The new replica should
+// have started with an empty directory and no voters. AddVoter returns ErrDuplicateVoter,
+// ErrVoterChange or an error of Do.
 func (q *Quorum) AddVoter(ctx context.Context, v Voter) error {
 	if err := checkIDs(q.o.Self, []Voter{v}); err != nil {
 		return err
 	}
 	if q.o.Transport == nil {
-		return fmt.Errorf("quorum: there is no way to reach the voter %d", v.ID)
+		return fmt.Errorf("quorum: cannot add voter %d: no transport is configured", v.ID)
 	}
 	return q.changeVoters(ctx, pb.ConfChangeAddNode, v)
 }
 
-// RemoveVoter takes the vote from the replica with a directory and waits until that is so. A leader that removes itself
-// gets ErrUnknownOutcome if its leadership ends first.
-// Errors: ErrVoterNotFound (or it is the last voter), ErrVoterChange, and those of Do. KIP-853.
+// RemoveVoter removes the voter with the given directory ID and waits for the change to be applied
+// (KIP-853). A leader that removes itself gets ErrUnknownOutcome if it steps down first.
+// RemoveVoter returns ErrVoterNotFound (also for the last voter), ErrVoterChange or an error of Do.
 func (q *Quorum) RemoveVoter(ctx context.Context, directory moldau.DirectoryID) error {
 	return q.changeVoters(ctx, pb.ConfChangeRemoveNode, Voter{Directory: directory})
 }
@@ -182,7 +188,6 @@ func (q *Quorum) changeVoters(ctx context.Context, changeType pb.ConfChangeType,
 	return err
 }
 
-// submitAndWait submits p and waits for its outcome.
 func (q *Quorum) submitAndWait(ctx context.Context, p proposal) (moldau.Offset, error) {
 	type outcome struct {
 		at  moldau.Offset
@@ -204,12 +209,12 @@ func (q *Quorum) submitAndWait(ctx context.Context, p proposal) (moldau.Offset, 
 	}
 }
 
-// atPendingLimit reports whether as much is uncommitted as may be; commands wait then.
+// atPendingLimit reports whether the uncommitted proposals have reached their byte or count limit.
 func (q *Quorum) atPendingLimit() bool {
 	return q.pendingBytes >= pendingBytesMax || len(q.pending) >= commandsMax
 }
 
-// processProposals takes the waiting commands, as many as may be uncommitted at a time.
+// processProposals processes queued proposals until the pending limit is reached.
 func (q *Quorum) processProposals() {
 	if q.atPendingLimit() {
 		return
@@ -255,15 +260,15 @@ func (q *Quorum) proposeCommand(p proposal) {
 	}
 }
 
-// addPending parks a proposal whose entry has been accepted.
+// addPending tracks a proposal that Raft has accepted until its entry is applied.
 func (q *Quorum) addPending(p proposal, bytes int) {
 	q.pending = append(q.pending, pendingProposal{p, q.nextIndex, bytes + entryOverhead})
 	q.pendingBytes += bytes + entryOverhead
 	q.nextIndex++
 }
 
-// proposeVoterChange proposes a change. The entry tells all the voters that there are to be, so that a replica that begins with
-// the log alone does not have to know those at its beginning.
+// proposeVoterChange proposes a configuration change. The entry carries the complete new voter set,
+// so a replica that replays the log does not need to know the initial voters.
 func (q *Quorum) proposeVoterChange(p proposal) {
 	v, id := p.change.voter, raftID(p.change.voter.Directory)
 	voters := slices.DeleteFunc(slices.Clone(q.state.voters), func(w Voter) bool { return raftID(w.Directory) == id })
@@ -281,7 +286,7 @@ func (q *Quorum) proposeVoterChange(p proposal) {
 	case !adding && !known:
 		err = fmt.Errorf("%w: %s", ErrVoterNotFound, v.Directory)
 	case len(voters) == 0:
-		err = fmt.Errorf("%w that could be removed: %s is the last", ErrVoterNotFound, v.Directory)
+		err = fmt.Errorf("%w that can be removed: %s is the last voter", ErrVoterNotFound, v.Directory)
 	default:
 		err = q.node.ProposeConfChange(&pb.ConfChange{Type: &p.change.changeType, NodeId: &id, Context: appendVoters(nil, voters)})
 		if err != nil {
@@ -296,12 +301,12 @@ func (q *Quorum) proposeVoterChange(p proposal) {
 	q.addPending(p, voterLen)
 }
 
-// completeApplied answers the proposals that waited for what has been applied.
+// completeApplied completes the pending proposals whose entries have been applied.
 func (q *Quorum) completeApplied() {
 	if len(q.pending) == 0 || q.pending[0].index > q.applied.index {
 		return
 	}
-	q.publishStatus() // whoever is answered finds its entry in the status
+	q.publishStatus() // a completed caller must see its entry in Status
 	for len(q.pending) > 0 && q.pending[0].index <= q.applied.index {
 		p := q.pending[0]
 		q.pending[0] = pendingProposal{}

@@ -14,9 +14,10 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-var errPowerLoss = errors.New("the power is gone")
+var errPowerLoss = errors.New("simulated power loss")
 
-// injectPowerLoss makes the power fail at the given change; a write is torn then. It counts the changes.
+// injectPowerLoss fails the failAt-th modification of f and all later ones. If that modification is
+// a write, it is torn. The result counts the modifications.
 func injectPowerLoss(f *memfs.FS, failAt int) (changes *atomic.Int64) {
 	changes = new(atomic.Int64)
 	f.Hook = func(op memfs.Op) error {
@@ -36,7 +37,7 @@ func injectPowerLoss(f *memfs.FS, failAt int) (changes *atomic.Int64) {
 	return changes
 }
 
-// crashStates are the file systems that a machine might find when it starts again.
+// crashStates returns possible states of f after a power loss, keyed by a description.
 func crashStates(f *memfs.FS, seed int) map[string]*memfs.FS {
 	f.Hook = nil
 	after := map[string]*memfs.FS{}
@@ -56,11 +57,12 @@ func newDisk() *memfs.FS {
 	return f
 }
 
-// runResult is one life of a sole voter on a disk that may fail: what was proposed and what was acknowledged before the power failed.
+// runResult records what a sole voter proposed and acknowledged between one start and its shutdown
+// or crash.
 type runResult struct {
-	recovered []string // the state at the beginning
-	acked     []string // what was acknowledged, in order
-	sent      []string // and what was proposed, the last of it perhaps not acknowledged
+	recovered []string // state at startup
+	acked     []string // acknowledged proposals, in order
+	sent      []string // all proposals; the last may be unacknowledged
 	epoch     moldau.LeaderEpoch
 	err       error
 }
@@ -70,7 +72,7 @@ func runVoter(t *testing.T, f *memfs.FS, name string, n int) (l runResult) {
 	t.Helper()
 	e := env.Real()
 	e.FS = f
-	e.Go = func(_ string, fn func()) { fn() } // the same changes in the same order in each run
+	e.Go = func(_ string, fn func()) { fn() } // keeps the order of disk operations deterministic
 	log, err := OpenLog(e, "/data/meta", commitlog.ShutdownRebooted)
 	if err != nil {
 		return runResult{err: err}
@@ -106,8 +108,8 @@ func runVoter(t *testing.T, f *memfs.FS, name string, n int) (l runResult) {
 	return l
 }
 
-// Whatever the change at which the power fails and whatever is left of the unsynced: what was acknowledged is there, in
-// order, nothing is invented, and no epoch comes twice.
+// After a power loss at any disk modification, and whichever unsynced data survives, all
+// acknowledged entries are present in order, no other entries appear, and no epoch is reused.
 func TestCrashAtEveryChange(t *testing.T) {
 	prepared := newDisk()
 	first := runVoter(t, prepared, "first", 12)
@@ -155,7 +157,7 @@ func checkAfterCrash(t *testing.T, f *memfs.FS, first, second runResult, when st
 	}
 }
 
-// The first start of all may be interrupted too.
+// A power loss may also interrupt the very first start.
 func TestCrashAtEveryChangeOfTheFirstStart(t *testing.T) {
 	for failAt := 1; ; failAt++ {
 		f := newDisk()

@@ -13,24 +13,27 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// An entry of Raft is a batch of exactly one record, so that offset = index - 1 without any table; the batch's leader epoch
-// is the term. The record's key is one byte, the kind of the entry; its value is the entry's data.
+// Each Raft entry is stored as a batch with exactly one record, so offset = index - 1. The batch's
+// leader epoch is the term. The record's key is one byte with the entry kind, and its value is the
+// entry data.
 const (
-	kindRecords = 0 // a list of records; null for the entry with which a leadership begins
-	kindVoters  = 1 // a change of the voters
+	kindRecords = 0 // a record list; null for a new leader's empty entry
+	kindVoters  = 1 // a configuration change
 )
 
-// entryOffset is where the entry with an index stands in the log.
+// entryOffset converts a Raft index to a log offset.
 func entryOffset(index uint64) moldau.Offset { return moldau.Offset(index) - 1 }
 
-// entryIndex is the index of the entry at an offset.
+// entryIndex converts a log offset to a Raft index.
 func entryIndex(at moldau.Offset) uint64 { return uint64(at) + 1 }
 
-// durableHeader is the header of a record whose value (8 bytes) is the offset up to which the log was synced when the entry was
-// written. Where an entry is damaged, those behind it tell by this whether it can be a write that a power loss has torn.
+// durableHeader names the record header whose 8-byte value is the offset up to which the log was
+// synced when the entry was written. Recovery reads it from the entries after a corrupt one to
+// determine whether the corruption can be a torn write from a power loss.
 const durableHeader = "durable"
 
-// DurableAt is what a batch says of the log before it, 0 where it says nothing.
+// DurableAt returns the offset up to which the log was synced when b was written, or 0 if b does
+// not record it.
 func DurableAt(b record.Batch) moldau.Offset {
 	if b.Codec() != record.Uncompressed {
 		return 0
@@ -48,7 +51,7 @@ func DurableAt(b record.Batch) moldau.Offset {
 	return 0
 }
 
-// encodeEntry makes the batch of an entry, in memory of its own. All before durable was synced.
+// encodeEntry encodes e as a newly allocated batch. All offsets below durable have been synced.
 func encodeEntry(e *pb.Entry, now moldau.Timestamp, durable moldau.Offset) (record.Batch, error) {
 	kind := byte(kindRecords)
 	switch e.GetType() {
@@ -56,10 +59,10 @@ func encodeEntry(e *pb.Entry, now moldau.Timestamp, durable moldau.Offset) (reco
 	case pb.EntryConfChange:
 		kind = kindVoters
 	default:
-		return nil, fmt.Errorf("the entry at offset %d is of type %v, which this program does not know", entryOffset(e.GetIndex()), e.GetType())
+		return nil, fmt.Errorf("entry at offset %d has unsupported type %v", entryOffset(e.GetIndex()), e.GetType())
 	}
 	if e.GetTerm() > math.MaxInt32 {
-		return nil, fmt.Errorf("the entry at offset %d has the term %d, beyond the last leader epoch", entryOffset(e.GetIndex()), e.GetTerm())
+		return nil, fmt.Errorf("entry at offset %d has term %d, which exceeds the maximum leader epoch", entryOffset(e.GetIndex()), e.GetTerm())
 	}
 	b := record.NewBuilder(entryOffset(e.GetIndex()))
 	b.LeaderEpoch = moldau.LeaderEpoch(e.GetTerm())
@@ -73,22 +76,22 @@ func encodeEntry(e *pb.Entry, now moldau.Timestamp, durable moldau.Offset) (reco
 	return b.Build(nil)
 }
 
-// decodeEntry reads the batch at an offset; the entry's data is a part of b.
+// decodeEntry decodes the batch expected at the given offset. The entry's data aliases b.
 func decodeEntry(b record.Batch, at moldau.Offset) (*pb.Entry, error) {
 	switch {
 	case b.BaseOffset() != at:
-		return nil, fmt.Errorf("a batch at offset %d stands where %d should be", b.BaseOffset(), at)
+		return nil, fmt.Errorf("batch has base offset %d, expected %d", b.BaseOffset(), at)
 	case !b.CRCValid():
 		return nil, fmt.Errorf("the batch at offset %d has a wrong checksum", at)
 	case b.Count() != 1 || b.Codec() != record.Uncompressed || b.LeaderEpoch() < 0:
-		return nil, fmt.Errorf("the batch at offset %d is none of Raft's: %d records, codec %v, epoch %d", at, b.Count(), b.Codec(), b.LeaderEpoch())
+		return nil, fmt.Errorf("batch at offset %d is not a Raft entry: %d records, codec %v, epoch %d", at, b.Count(), b.Codec(), b.LeaderEpoch())
 	}
 	for r, err := range b.Records(nil) {
 		if err != nil {
 			return nil, err
 		}
 		if len(r.Key) != 1 || r.Key[0] > kindVoters {
-			return nil, fmt.Errorf("the batch at offset %d has a key %x that this program does not know", at, r.Key)
+			return nil, fmt.Errorf("batch at offset %d has unknown key %x", at, r.Key)
 		}
 		kind := pb.EntryNormal
 		if r.Key[0] == kindVoters {
@@ -100,15 +103,16 @@ func decodeEntry(b record.Batch, at moldau.Offset) (*pb.Entry, error) {
 	return nil, fmt.Errorf("the batch at offset %d has no record", at)
 }
 
-// AppendRecord appends a record to the list that an entry's data or a snapshot's data is: its length as an unsigned varint,
-// then its bytes.
+// AppendRecord appends a record, prefixed with its length as an unsigned varint, to a record list.
+// Entry data and snapshot data are both record lists.
 func AppendRecord(dst, record []byte) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(record))), record...)
 }
 
-var errRecordList = errors.New("the list of records is cut off")
+var errRecordList = errors.New("record list is truncated")
 
-// Records iterates over a list that AppendRecord made; a record is a part of data. An error ends it.
+// Records iterates over a list built by AppendRecord. The records alias data. Iteration stops after
+// an error.
 func Records(data []byte) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		for len(data) > 0 {
@@ -125,14 +129,14 @@ func Records(data []byte) iter.Seq2[[]byte, error] {
 	}
 }
 
-// EntryView is an entry of the log as the tools show it.
+// EntryView is a decoded log entry, for inspection tools.
 type EntryView struct {
-	Durable moldau.Offset // the log was synced up to here when the entry was written; 0 where it does not tell
+	Durable moldau.Offset // synced offset when the entry was written; 0 if unknown
 	Voters  bool          // the entry changes the voters, and has no records
 	Data    []byte        // a list of records; Records reads it
 }
 
-// ViewEntry reads the batch of an entry at any offset.
+// ViewEntry decodes the entry stored in b.
 func ViewEntry(b record.Batch) (EntryView, error) {
 	e, err := decodeEntry(b, b.BaseOffset())
 	if err != nil {

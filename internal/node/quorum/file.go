@@ -9,9 +9,9 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Every file of this package is a header and a body:
+// The quorum-state file and the checkpoints share this layout (sizes in bytes):
 //
-//	magic (8) | version (4) | length of the body (8) | CRC-32C of all but itself (4) | body
+//	magic (8) | version (4) | body length (8) | CRC-32C of all other bytes (4) | body
 const (
 	fileHeaderLen = 24
 	fileVersion   = 1
@@ -20,10 +20,11 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// errCorrupt is what a file is whose bytes are not those that were written.
-var errCorrupt = errors.New("the file is damaged")
+// errCorrupt indicates that a file failed validation.
+var errCorrupt = errors.New("file is corrupt")
 
-// fillFileHeader puts the header before the body. The body is appended to a buffer whose first fileHeaderLen bytes are free.
+// fillFileHeader writes the header into the first fileHeaderLen bytes of b. The rest of b is the
+// body.
 func fillFileHeader(b []byte, magic string) []byte {
 	copy(b, magic)
 	binary.BigEndian.PutUint32(b[8:], fileVersion)
@@ -32,21 +33,21 @@ func fillFileHeader(b []byte, magic string) []byte {
 	return b
 }
 
-// parseFile returns the body of a file, a part of b.
+// parseFile validates the header and checksum and returns the body, which aliases b.
 func parseFile(b []byte, magic string) ([]byte, error) {
 	switch {
 	case len(b) < fileHeaderLen:
-		return nil, fmt.Errorf("%w: it has %d bytes, fewer than its header", errCorrupt, len(b))
+		return nil, fmt.Errorf("%w: %d bytes is shorter than the header", errCorrupt, len(b))
 	case string(b[:8]) != magic:
-		return nil, fmt.Errorf("%w: it begins with %q and not with %q", errCorrupt, b[:8], magic)
+		return nil, fmt.Errorf("%w: magic is %q, expected %q", errCorrupt, b[:8], magic)
 	case binary.BigEndian.Uint32(b[8:]) != fileVersion:
 		return nil, fmt.Errorf("the file has version %d and this program reads version %d: use the program that wrote it or a later one",
 			binary.BigEndian.Uint32(b[8:]), fileVersion)
 	case binary.BigEndian.Uint64(b[12:]) != uint64(len(b)-fileHeaderLen):
-		return nil, fmt.Errorf("%w: it has %d bytes behind the header and not %d", errCorrupt,
+		return nil, fmt.Errorf("%w: body is %d bytes, expected %d", errCorrupt,
 			len(b)-fileHeaderLen, binary.BigEndian.Uint64(b[12:]))
 	case binary.BigEndian.Uint32(b[fileCRCOffset:]) != fileCRC(b):
-		return nil, fmt.Errorf("%w: its checksum is wrong", errCorrupt)
+		return nil, fmt.Errorf("%w: checksum mismatch", errCorrupt)
 	}
 	return b[fileHeaderLen:], nil
 }
@@ -67,15 +68,15 @@ func appendVoters(b []byte, voters []Voter) []byte {
 	return b
 }
 
-// readVoters reads what appendVoters wrote and returns the bytes behind it.
+// readVoters decodes the output of appendVoters and returns the remaining bytes.
 func readVoters(b []byte) (voters []Voter, rest []byte, err error) {
 	if len(b) < 4 {
-		return nil, nil, fmt.Errorf("%w: it ends before the number of voters", errCorrupt)
+		return nil, nil, fmt.Errorf("%w: voter count is missing", errCorrupt)
 	}
 	n := uint64(binary.BigEndian.Uint32(b))
 	b = b[4:]
 	if n*voterLen > uint64(len(b)) {
-		return nil, nil, fmt.Errorf("%w: it claims %d voters in %d bytes", errCorrupt, n, len(b))
+		return nil, nil, fmt.Errorf("%w: %d voters do not fit in %d bytes", errCorrupt, n, len(b))
 	}
 	for range n {
 		voters = append(voters, Voter{moldau.BrokerID(binary.BigEndian.Uint32(b)), moldau.DirectoryID(b[4:voterLen])})

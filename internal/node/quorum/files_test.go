@@ -25,7 +25,7 @@ func someCheckpoint() checkpoint {
 	return checkpoint{entryID{12, 7}, []Voter{voter(1)}, AppendRecord(AppendRecord(nil, []byte("a")), nil)}
 }
 
-// Each byte of a file matters.
+// Changing any byte, or the length, of a file is detected.
 func TestCorruptFilesAreRejected(t *testing.T) {
 	files := map[string]struct {
 		bytes  []byte
@@ -42,14 +42,14 @@ func TestCorruptFilesAreRejected(t *testing.T) {
 			b := slices.Clone(f.bytes)
 			b[i] ^= 0x10
 			if f.decode(b) == nil {
-				t.Errorf("%s: nobody noticed that byte %d was changed", name, i)
+				t.Errorf("%s: corruption of byte %d was not detected", name, i)
 			}
 			if f.decode(f.bytes[:i]) == nil {
-				t.Errorf("%s: nobody noticed that it ends at byte %d", name, i)
+				t.Errorf("%s: truncation at byte %d was not detected", name, i)
 			}
 		}
 		if f.decode(append(slices.Clone(f.bytes), 0)) == nil {
-			t.Errorf("%s: nobody noticed a byte too many", name)
+			t.Errorf("%s: a trailing byte was not detected", name)
 		}
 		newer := slices.Clone(f.bytes)
 		newer[11] = 2
@@ -76,12 +76,12 @@ func TestFilesRoundTrip(t *testing.T) {
 	for _, name := range []string{"", ".checkpoint", "leader-epoch-checkpoint", "00000000000000000012-0000000007.checkpoint.tmp",
 		"00000000000000000000-0000000000.checkpoint", "0000000000000000012-00000000007.checkpoint", "-0000000000000000012-0000000007.checkpoint"} {
 		if _, ok := parseCheckpointName(name); ok {
-			t.Errorf("%q was taken for a checkpoint", name)
+			t.Errorf("%q was parsed as a checkpoint name", name)
 		}
 	}
 }
 
-// newDirWithCheckpoint makes a directory with a log of three entries, a checkpoint and a log behind it.
+// newDirWithCheckpoint creates a replica directory with three entries and a checkpoint.
 func newDirWithCheckpoint(t *testing.T) (Options, *memLog) {
 	t.Helper()
 	log := &memLog{}
@@ -110,18 +110,18 @@ func newestCheckpointPath(t *testing.T, dir string) string {
 	return filepath.Join(dir, at.name())
 }
 
-// What is unreadable or missing is never taken for absent, and the error names the file.
+// A corrupt or missing file makes Open fail with an error that names it.
 func TestOpenFailsOnCorruptOrMissingFile(t *testing.T) {
 	cases := map[string]struct {
 		corrupt func(t *testing.T, o *Options) error
 		want    string
 	}{
-		"checkpoint damaged": {func(t *testing.T, o *Options) error { return flipBit(newestCheckpointPath(t, o.Dir), 30) }, ".checkpoint: the file is damaged"},
+		"checkpoint corrupt": {func(t *testing.T, o *Options) error { return flipBit(newestCheckpointPath(t, o.Dir), 30) }, ".checkpoint: file is corrupt"},
 		"checkpoint gone":    {func(t *testing.T, o *Options) error { return os.Remove(newestCheckpointPath(t, o.Dir)) }, ".checkpoint is missing"},
 		"checkpoint renamed": {func(t *testing.T, o *Options) error {
 			return os.Rename(newestCheckpointPath(t, o.Dir), filepath.Join(o.Dir, entryID{3, 9}.name()))
-		}, "its content is that of"},
-		"state damaged":     {func(t *testing.T, o *Options) error { return flipBit(filepath.Join(o.Dir, stateFile), 30) }, "quorum-state: the file is damaged"},
+		}, "content belongs to checkpoint"},
+		"state corrupt":     {func(t *testing.T, o *Options) error { return flipBit(filepath.Join(o.Dir, stateFile), 30) }, "quorum-state: file is corrupt"},
 		"state gone":        {func(t *testing.T, o *Options) error { return os.Remove(filepath.Join(o.Dir, stateFile)) }, "quorum-state is missing"},
 		"another directory": {func(t *testing.T, o *Options) error { o.Self = voter(2); return nil }, "quorum-state belongs to the directory"},
 	}
@@ -147,7 +147,8 @@ func flipBit(path string, at int) error {
 	return os.WriteFile(path, b, 0o600)
 }
 
-// A crash while a snapshot from the leader is installed leaves the checkpoint, with the log and the state of before.
+// A crash while applying a snapshot from the leader leaves the new checkpoint with the old log and
+// quorum-state.
 func TestCheckpointThatIsAheadOfTheLog(t *testing.T) {
 	for name, batches := range map[string]int{"the log is shorter": 2, "the log disagrees": 9} {
 		t.Run(name, func(t *testing.T) {
@@ -162,7 +163,7 @@ func TestCheckpointThatIsAheadOfTheLog(t *testing.T) {
 			if _, err := writeCheckpoint(o, sent); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := tryStart(t, o); err == nil || !strings.Contains(err.Error(), "no way to reach it") {
+			if _, err := tryStart(t, o); err == nil || !strings.Contains(err.Error(), "no transport is configured") {
 				t.Errorf("opened although the checkpoint names two voters: %v", err)
 			}
 			o.Transport = discardTransport{}
@@ -177,7 +178,7 @@ func TestCheckpointThatIsAheadOfTheLog(t *testing.T) {
 	}
 }
 
-// discardTransport is a Transport to nowhere.
+// discardTransport is a Transport that drops all messages.
 type discardTransport struct{}
 
 func (discardTransport) Send(moldau.DirectoryID, []byte, func(error)) {}
@@ -193,7 +194,7 @@ func TestOpenRejectsInvalidOptions(t *testing.T) {
 	noTransport := options(t.TempDir(), log)
 	noTransport.Voters = append(noTransport.Voters, voter(2))
 	noLog := options(t.TempDir(), nil)
-	for want, o := range map[string]Options{"reserved": reserved, "begin alike": collidingIDs, "no way to reach": noTransport, "are needed": noLog} {
+	for want, o := range map[string]Options{"reserved": reserved, "share their first 8 bytes": collidingIDs, "no transport": noTransport, "are required": noLog} {
 		o.Machine = m
 		if _, err := Open(o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
@@ -217,7 +218,7 @@ func TestEntryRoundTrip(t *testing.T) {
 				t.Errorf("entry %v, %v", e, err)
 			}
 			if _, err := decodeEntry(b, 8); err == nil {
-				t.Error("a batch at the wrong offset was taken")
+				t.Error("a batch at the wrong offset was accepted")
 			}
 		}
 	}
@@ -241,7 +242,7 @@ func TestEntryRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := decodeEntry(b, 7); err == nil {
-			t.Errorf("taken for an entry: %v", b)
+			t.Errorf("invalid batch was decoded as an entry: %v", b)
 		}
 	}
 }
@@ -250,16 +251,16 @@ func FuzzFiles(f *testing.F) {
 	f.Add(encodeState(someState()))
 	f.Add(encodeCheckpoint(someCheckpoint()))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		// A right checksum lets the fuzzer come past it.
+		// Fix up the checksum, so that the fuzzer reaches the body.
 		if len(b) >= fileHeaderLen {
 			magic := string(b[:8])
 			b = fillFileHeader(slices.Clone(b), magic)
 		}
 		if s, err := decodeState(b); err == nil && !bytes.Equal(encodeState(s), b) {
-			t.Errorf("%x is read as %+v, which is written otherwise", b, s)
+			t.Errorf("%x decodes to %+v, which encodes differently", b, s)
 		}
 		if c, err := decodeCheckpoint(b); err == nil && !bytes.Equal(encodeCheckpoint(c), b) {
-			t.Errorf("%x is read as %+v, which is written otherwise", b, c)
+			t.Errorf("%x decodes to %+v, which encodes differently", b, c)
 		}
 	})
 }

@@ -20,13 +20,14 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// docField is a field as docs/format/quorum.md draws it: "byte length name".
+// docField is a field in a layout table of docs/format/quorum.md, written as "offset length name".
 type docField struct {
 	name    string
 	at, len int
 }
 
-// documentedLayouts reads the fields below each title; those of the header that all files have are under "".
+// documentedLayouts returns the documented fields of each file type. The common header is under the
+// key "".
 func documentedLayouts(t *testing.T) map[string][]docField {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", "quorum.md"))
@@ -50,7 +51,7 @@ func documentedLayouts(t *testing.T) map[string][]docField {
 	return all
 }
 
-// fieldValue is the field whose name begins so, as a number.
+// fieldValue decodes from b the integer field whose name starts with name.
 func fieldValue(t *testing.T, fields []docField, b []byte, name string) (n uint64) {
 	t.Helper()
 	for _, f := range fields {
@@ -61,18 +62,18 @@ func fieldValue(t *testing.T, fields []docField, b []byte, name string) (n uint6
 			return n
 		}
 	}
-	t.Errorf("%q is not drawn", name)
+	t.Errorf("%q is not documented", name)
 	return 0
 }
 
-// The files are what docs/format/quorum.md draws: its fields join without a hole, and read what the code writes.
+// The file layouts in docs/format/quorum.md have no gaps and match what the code writes.
 func TestFormatOfFiles(t *testing.T) {
 	d := documentedLayouts(t)
 	state := encodeState(state{self: moldau.DirectoryID{1, 2}, term: 7, vote: 9, index: 11, voters: []Voter{{3, moldau.DirectoryID{4}}}})
 	check := encodeCheckpoint(checkpoint{entryID: entryID{4711, 3}, voters: []Voter{{3, moldau.DirectoryID{4}}}, data: []byte("x")})
 	for _, file := range []struct {
 		title string
-		body  int // fixed bytes of it
+		body  int // size of the fixed part
 		b     []byte
 		want  map[string]uint64
 	}{
@@ -83,34 +84,34 @@ func TestFormatOfFiles(t *testing.T) {
 			end := 0
 			for _, f := range d[title] {
 				if f.at != end {
-					t.Errorf("%q: %q begins at byte %d, what is before ends at %d", title, f.name, f.at, end)
+					t.Errorf("%q: %q begins at byte %d, but the previous field ends at %d", title, f.name, f.at, end)
 				}
 				end = f.at + f.len
 			}
 			if end != size {
-				t.Errorf("%q is drawn with %d bytes, it has %d", title, end, size)
+				t.Errorf("%q is documented with %d bytes, but has %d", title, end, size)
 			}
 		}
 		head := d[""]
 		if string(file.b[:8]) != map[string]string{"quorum-state": stateMagic, "checkpoint": checkpointMagic}[file.title] ||
 			fieldValue(t, head, file.b, "version") != fileVersion || fieldValue(t, head, file.b, "length") != uint64(len(file.b)-fileHeaderLen) ||
 			fieldValue(t, head, file.b, "CRC") != uint64(binary.BigEndian.Uint32(file.b[fileCRCOffset:])) {
-			t.Errorf("the header of %s is not what is drawn: %x", file.title, file.b[:fileHeaderLen])
+			t.Errorf("the header of %s does not match the documentation: %x", file.title, file.b[:fileHeaderLen])
 		}
 		for name, want := range file.want {
 			if got := fieldValue(t, d[file.title], file.b[fileHeaderLen:], name); got != want && name != "directory id" {
-				t.Errorf("%s, field %q: by the drawing %d, the code wrote %d", file.title, name, got, want)
+				t.Errorf("%s, field %q: decoded %d using the documented layout, want %d", file.title, name, got, want)
 			}
 		}
 	}
 	id := fieldValue(t, d["quorum-state"][:1], state[fileHeaderLen:], "directory id")
 	if fields := d["quorum-state"]; fields[0].len != 16 || id != 0 { // the last 8 of its 16 bytes
-		t.Errorf("the directory id is drawn as %+v", fields[0])
+		t.Errorf("the directory id is documented as %+v", fields[0])
 	}
 	checkVotersLayout(t, state[fileHeaderLen+40:], Voter{3, moldau.DirectoryID{4}})
 }
 
-// documentedValue is what docs/format/quorum.md has behind a label, in the same line.
+// documentedValue returns the text that follows label on its line in docs/format/quorum.md.
 func documentedValue(t *testing.T, label string) string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", "quorum.md"))
@@ -119,12 +120,13 @@ func documentedValue(t *testing.T, label string) string {
 	}
 	m := regexp.MustCompile(`(?m)^ {4,}` + label + ` {2,}(\S.*)$`).FindSubmatch(b)
 	if m == nil {
-		t.Fatalf("%q is not drawn", label)
+		t.Fatalf("%q is not documented", label)
 	}
 	return string(m[1])
 }
 
-// checkVotersLayout reads a list of voters by the widths that are drawn.
+// checkVotersLayout decodes a voter list using the documented field widths and compares it with
+// want.
 func checkVotersLayout(t *testing.T, b []byte, want ...Voter) {
 	t.Helper()
 	widths := map[string]int{}
@@ -145,12 +147,12 @@ func checkVotersLayout(t *testing.T, b []byte, want ...Voter) {
 		got[i] = Voter{moldau.BrokerID(binary.BigEndian.Uint32(readField("node id"))), moldau.DirectoryID(readField("directory id"))}
 	}
 	if !slices.Equal(got, want) || len(b) > 0 {
-		t.Errorf("by the drawing the voters are %v and %d bytes, want %v", got, len(b), want)
+		t.Errorf("the documented layout yields voters %v and %d trailing bytes, want %v", got, len(b), want)
 	}
 }
 
-// The entries of a log are what docs/format/quorum.md draws: that with which a leadership begins, one with records, and one that changes
-// the voters.
+// A leader's initial entry, a record entry and a voter change are all encoded as
+// docs/format/quorum.md describes.
 func TestFormatOfEntries(t *testing.T) {
 	kinds := map[string]byte{}
 	for _, m := range regexp.MustCompile(` (\d) (\w+)`).FindAllStringSubmatch(documentedValue(t, "record key"), -1) {
@@ -158,7 +160,7 @@ func TestFormatOfEntries(t *testing.T) {
 	}
 	header := regexp.MustCompile(`^"(\w+)": (\d+) bytes`).FindStringSubmatch(documentedValue(t, "record header"))
 	if len(kinds) != 2 || header == nil {
-		t.Fatalf("drawn are the kinds %v and the header %q", kinds, header)
+		t.Fatalf("documented entry kinds %v, header %q", kinds, header)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -183,7 +185,7 @@ func TestFormatOfEntries(t *testing.T) {
 				switch i {
 				case 0:
 					if entry.Value != nil {
-						t.Errorf("a leadership begins with %q", entry.Value)
+						t.Errorf("the leader's initial entry has value %q", entry.Value)
 					}
 				case 1:
 					if string(entry.Value) != "command" {
@@ -200,7 +202,7 @@ func TestFormatOfEntries(t *testing.T) {
 		}
 	})
 	if documented := documentedValue(t, "list of records"); !strings.HasPrefix(documented, "{ length (unsigned varint) | record }… ") {
-		t.Errorf("a list of records is drawn as %q", documented)
+		t.Errorf("a record list is documented as %q", documented)
 	}
 	long := strings.Repeat("x", 300)
 	if got, want := AppendRecord(AppendRecord(nil, []byte("a")), []byte(long)), "\x01a\xac\x02"+long; string(got) != want {
@@ -208,13 +210,14 @@ func TestFormatOfEntries(t *testing.T) {
 	}
 }
 
-// After a power loss a damaged entry with whole ones behind it is cut off only where none of those says that it was durable: then
-// nobody was told of it. Else it was committed, and the log is not opened (NATS 7556).
+// After a power loss, a corrupt entry followed by valid ones is truncated only if none of them
+// records it as synced, since it was then never acknowledged. Otherwise it may be committed, and
+// OpenLog fails (NATS 7556).
 func TestCorruptEntryAfterPowerLoss(t *testing.T) {
 	for _, c := range []struct {
-		durable []moldau.Offset // that each of six entries tells
+		durable []moldau.Offset // the durable header of each of six entries
 		outage  commitlog.ShutdownKind
-		end     moldau.Offset // -1: it is not opened
+		end     moldau.Offset // -1 if OpenLog must fail
 	}{
 		{[]moldau.Offset{0, 1, 2, 3, 4, 5}, commitlog.ShutdownRebooted, -1},
 		{[]moldau.Offset{0, 1, 2, 2, 2, 2}, commitlog.ShutdownRebooted, 2}, // entries 2 to 5 waited for one sync

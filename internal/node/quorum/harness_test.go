@@ -82,17 +82,17 @@ func (l *memLog) Flush() error {
 	return nil
 }
 
-// listMachine is a Machine: the list of all data, and a head beside it.
+// listMachine is a StateMachine that appends each entry's data to a list.
 type listMachine struct {
 	mu struct {
 		sync.Mutex
-		end         moldau.Offset // behind the last entry applied
+		end         moldau.Offset // offset after the last applied entry
 		list        []string
 		uncommitted []string
 		leading     bool
-		applied     int // entries applied, those of a snapshot not included
+		applied     int // entries applied, excluding restored ones
 	}
-	elected chan moldau.LeaderEpoch // sent to by Lead
+	elected chan moldau.LeaderEpoch // receives the epoch of each BecomeLeader
 }
 
 func newListMachine() *listMachine { return &listMachine{elected: make(chan moldau.LeaderEpoch, 16)} }
@@ -155,7 +155,7 @@ func (m *listMachine) list() []string {
 	return slices.Clone(m.mu.list)
 }
 
-// replica is a Quorum that runs.
+// replica is a running Quorum.
 type replica struct {
 	*Quorum
 	t       testing.TB
@@ -168,7 +168,7 @@ func voter(n byte) Voter {
 	return Voter{ID: moldau.BrokerID(n), Directory: moldau.UUID{n, n, n, n, n, n, 0x40, n, 0x80, n}}
 }
 
-// options are those of a sole voter.
+// options returns the Options for a sole voter.
 func options(dir string, log Log) Options {
 	self := voter(1)
 	return Options{Env: env.Real(), Dir: dir, Self: self, Voters: []Voter{self}, Log: log}

@@ -12,19 +12,21 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// segmentBytes is small beside metadata.log.segment.bytes of Kafka (1 GiB), since only whole segments can be dropped once a
-// checkpoint has made them superfluous, and a start reads what no checkpoint covers.
+// segmentBytes is much smaller than Kafka's metadata.log.segment.bytes (1 GiB), because only whole
+// segments can be deleted after a checkpoint, and startup reads the segments that no checkpoint
+// covers.
 const segmentBytes = 8 << 20
 
-// CommitLog is a commit log as a Log.
+// CommitLog implements Log with a commitlog.Log.
 type CommitLog struct {
 	log   *commitlog.Log
 	clock env.Clock
 }
 
-// OpenLog opens the commit log of the metadata in dir, the directory that Open is given too, and makes it where it is
-// absent. What the newest checkpoint does not cover is read and checked. An end that the last outage has torn is cut off, which
-// nobody was told of; anything else that is no entry is an error, for it may have been committed.
+// OpenLog opens or creates the metadata log in dir, which must equal Options.Dir. It validates
+// everything after the newest checkpoint. A tail torn by the last unclean shutdown was never
+// acknowledged and is truncated. Any other corruption is an error, because the affected entries may
+// have been committed.
 func OpenLog(e env.Env, dir string, outage commitlog.ShutdownKind) (*CommitLog, error) {
 	newest, err := newestCheckpoint(e.FS, dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -34,7 +36,7 @@ func OpenLog(e env.Env, dir string, outage commitlog.ShutdownKind) (*CommitLog, 
 		FS: e.FS, Now: e.Clock.Now, Dir: dir,
 		Partition: moldau.TopicPartition{Topic: moldau.MetadataTopic},
 		Config:    logConfig(),
-		// What a checkpoint covers was committed, and so synced.
+		// Entries covered by a checkpoint were committed and therefore synced.
 		RecoveryPoint: newest.end(),
 		ShutdownKind:  outage, DurableAt: DurableAt,
 	})
@@ -42,24 +44,24 @@ func OpenLog(e env.Env, dir string, outage commitlog.ShutdownKind) (*CommitLog, 
 		return nil, fmt.Errorf("open the metadata log: %w", err)
 	}
 	if d := l.Corruption(); d != nil {
-		_ = l.Close() // it says the same
-		return nil, fmt.Errorf("open the metadata log: %w: %s at byte %d, offset %d: %s. What stands there may be committed, and without it "+
-			"topics and configurations would be lost. Bring the file back from a copy, or give up what stands there and behind it: "+
-			"moldau log repair %s --cut --apply", commitlog.ErrCorrupt, d.File, d.Byte, d.Offset, d.Reason, dir)
+		_ = l.Close() // would report the same corruption
+		return nil, fmt.Errorf("open the metadata log: %w: %s at byte %d, offset %d: %s. The corrupt entries may be "+
+			"committed, and dropping them can lose topics and configs. Restore the file from a backup, "+
+			"or discard them and all later entries with: moldau log repair %s --truncate --apply", commitlog.ErrCorrupt, d.File, d.Byte, d.Offset, d.Reason, dir)
 	}
 	return &CommitLog{l, e.Clock}, nil
 }
 
-// logConfig keeps everything: only a checkpoint makes a part of the log superfluous.
+// logConfig disables retention: the log is only deleted up to a checkpoint.
 func logConfig() commitlog.Config {
 	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.SegmentMs = segmentBytes, math.MaxInt64
 	c.RetentionMs, c.RetentionBytes, c.DeleteEnabled = -1, -1, true
-	c.FileDeleteDelayMs = 0 // nobody else reads them
+	c.FileDeleteDelayMs = 0 // there are no concurrent readers
 	return c
 }
 
-// Recovery tells what opening the log had to repair.
+// Recovery reports the repairs made when the log was opened.
 func (l *CommitLog) Recovery() commitlog.Recovery { return l.log.Recovery() }
 
 // Start implements Log.
@@ -84,7 +86,8 @@ func (l *CommitLog) Read(at moldau.Offset, bytesMax int) ([]byte, error) {
 	return r.Append(nil)
 }
 
-// Truncate implements Log. What it removes was never committed, and so lies behind every checkpoint, by which a start goes.
+// Truncate implements Log. Only uncommitted entries are truncated, so the recovery point, which is
+// the end of the newest checkpoint, never has to be lowered.
 func (l *CommitLog) Truncate(to moldau.Offset) error {
 	end, err := l.log.TruncateTo(to, nil)
 	if err == nil && end != to {
@@ -93,7 +96,7 @@ func (l *CommitLog) Truncate(to moldau.Offset) error {
 	return err
 }
 
-// DropPrefix implements Log. Only whole segments go.
+// DropPrefix implements Log. It deletes whole segments only.
 func (l *CommitLog) DropPrefix(to moldau.Offset) error {
 	if err := l.log.AdvanceStart(to); err != nil {
 		return err
@@ -102,7 +105,7 @@ func (l *CommitLog) DropPrefix(to moldau.Offset) error {
 	if _, err := l.log.ApplyRetention(now, to); err != nil {
 		return err
 	}
-	if err := l.log.DeleteObsoleteFiles(now, l.log.Start()); !commitlog.IsTransient(err) { // else the next one goes on
+	if err := l.log.DeleteObsoleteFiles(now, l.log.Start()); !commitlog.IsTransient(err) { // the next call retries after a transient error
 		return err
 	}
 	return nil

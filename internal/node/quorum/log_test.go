@@ -49,7 +49,7 @@ func TestOnDisk(t *testing.T) {
 	}
 }
 
-// The log's prefix goes segment by segment.
+// Segments covered by a checkpoint are deleted.
 func TestOnDiskPrefixIsDropped(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 40 MiB")

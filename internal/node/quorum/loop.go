@@ -16,12 +16,13 @@ import (
 	"github.com/moldau/moldau/internal/kit/must"
 )
 
-// Run drives the replica until ctx ends, which is no error, or until its directory fails, which is one: the log must not
-// be used any more then. A lack of space is no failure: see patient. It is called once. When it returns, all commands have been answered.
+// Run drives the replica until ctx ends, when it returns nil, or until storage fails, after which
+// the log must not be used. A full disk is not a failure; see retryOnNoSpace. Run must be called
+// only once, and completes all commands before it returns.
 //
-// One round: step what others sent, decide the waiting commands, and after each of the two what Raft asks for: write, sync,
-// send, apply. All commands that are decided in a round share its sync. With one voter no clock ticks: nothing happens
-// until a command comes.
+// Each iteration steps the inbound messages and then proposes the queued commands, processing
+// Raft's Ready (write, sync, send, apply) after each phase. Commands proposed in one iteration
+// share one sync. A sole voter does not tick once it leads.
 func (q *Quorum) Run(ctx context.Context) (err error) {
 	q.stopping = ctx.Done()
 	defer q.stop()
@@ -30,7 +31,7 @@ func (q *Quorum) Run(ctx context.Context) (err error) {
 			err = nil
 		}
 	}()
-	if q.isSoleVoter() { // there is nobody to wait for
+	if q.isSoleVoter() { // no need to wait for an election timeout
 		if err := q.campaign(); err != nil {
 			return fmt.Errorf("quorum: %w", err)
 		}
@@ -77,7 +78,7 @@ func (q *Quorum) Run(ctx context.Context) (err error) {
 	}
 }
 
-// stop answers what is still waiting and waits for the snapshot that is being written.
+// stop fails all outstanding proposals and waits for a snapshot in progress.
 func (q *Quorum) stop() {
 	q.stepDown()
 	if q.snapshotting {
@@ -102,7 +103,7 @@ func (q *Quorum) tickNode() (err error) {
 	return nil
 }
 
-// canPropose reports whether another round has something to do at once.
+// canPropose reports whether there are queued proposals and room to propose them.
 func (q *Quorum) canPropose() bool {
 	return !q.atPendingLimit() && q.inbox.numProposals() > 0
 }
@@ -125,7 +126,7 @@ func (q *Quorum) runOnce() (err error) {
 	return nil
 }
 
-// processReady does what Raft asks for until it asks for nothing more.
+// processReady handles Ready batches until Raft has none left.
 func (q *Quorum) processReady() error {
 	for q.node.HasReady() {
 		rd := q.node.Ready()
@@ -138,7 +139,8 @@ func (q *Quorum) processReady() error {
 	return nil
 }
 
-// handleReady does what Raft asks for, in the order that makes it safe: on disk before anybody hears of it or acts upon it.
+// handleReady persists a Ready before sending its messages or applying its entries, as Raft's
+// safety requires.
 func (q *Quorum) handleReady(rd raft.Ready) error {
 	if err := q.persist(rd); err != nil {
 		return err
@@ -154,11 +156,11 @@ func (q *Quorum) handleReady(rd raft.Ready) error {
 	return nil
 }
 
-// persist writes the snapshot, the state and the entries, and syncs.
+// persist writes and syncs the snapshot, hard state and entries of rd.
 //
-// A sole voter skips its state: that it has voted for itself in a term can be told from the first entry of the term, which
-// is synced before the leadership has any effect. If a crash takes both, nobody has seen the term. This saves an election
-// two of its three syncs. It holds while nobody else votes and nothing is sent.
+// A sole voter that sends no messages skips the hard state, which saves two of the three syncs of
+// an election. Its term and vote can be recovered from the term's first entry, which is synced
+// before the leader acts. If a crash loses that entry, the term was never observed.
 func (q *Quorum) persist(rd raft.Ready) error {
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		if err := q.applySnapshot(rd.Snapshot); err != nil {
@@ -193,7 +195,7 @@ func (q *Quorum) saveState() error {
 	return nil
 }
 
-// apply folds one committed entry.
+// apply applies one committed entry to the state machine.
 func (q *Quorum) apply(e *pb.Entry) error {
 	at := entryOffset(e.GetIndex())
 	must.True(e.GetIndex() == q.applied.index+1, "entry %d applied after %d", e.GetIndex(), q.applied.index)
@@ -217,50 +219,53 @@ func (q *Quorum) apply(e *pb.Entry) error {
 	return nil
 }
 
-// maybeBecomeLeader begins the leadership if the entry that was applied is the one with which the present term began here.
+// maybeBecomeLeader starts accepting commands if this replica is the Raft leader in term. It is
+// called after applying a leader's initial empty entry, when all entries of earlier terms have been
+// applied.
 func (q *Quorum) maybeBecomeLeader(term uint64) {
 	st := q.node.BasicStatus()
 	if st.RaftState != raft.StateLeader || st.GetTerm() != term {
 		return
 	}
 	q.leading, q.epoch, q.nextIndex = true, term, q.storage.last()+1
-	q.o.Logger.Debug("this replica leads the metadata quorum", "epoch", term, "end", q.storage.last())
+	q.o.Logger.Debug("became leader of the metadata quorum", "epoch", term, "end", q.storage.last())
 	q.publishStatus()
 	q.o.Machine.BecomeLeader(moldau.LeaderEpoch(term))
 }
 
-// maybeStepDown ends a leadership that Raft has ended.
+// maybeStepDown steps down if Raft has left the term in which this replica was leader.
 func (q *Quorum) maybeStepDown() {
 	if !q.leading {
 		return
 	}
 	if st := q.node.BasicStatus(); st.RaftState != raft.StateLeader || st.GetTerm() != q.epoch {
-		q.o.Logger.Info("this replica no longer leads the metadata quorum", "epoch", q.epoch)
+		q.o.Logger.Info("lost leadership of the metadata quorum", "epoch", q.epoch)
 		q.stepDown()
 	}
 }
 
-// stepDown drops the leadership. What was appended and is not known to be committed may still be, by the next leader.
+// stepDown gives up leadership. Pending proposals fail with ErrUnknownOutcome, because the next
+// leader may still commit them.
 func (q *Quorum) stepDown() {
 	if !q.leading {
 		return
 	}
 	q.leading = false
 	q.o.Machine.BecomeFollower()
-	q.failPending(fmt.Errorf("%w: the leadership of epoch %d ended before it was committed", ErrUnknownOutcome, q.epoch))
+	q.failPending(fmt.Errorf("%w: leadership in epoch %d was lost before the entry committed", ErrUnknownOutcome, q.epoch))
 }
 
-// applyConfChange makes the voters of a committed change effective and durable. A change that quorum-state already contains
-// comes again when the log is replayed.
+// applyConfChange persists and applies a committed voter change. During log replay it skips changes
+// that quorum-state already reflects.
 func (q *Quorum) applyConfChange(e *pb.Entry) error {
 	at := entryOffset(e.GetIndex())
 	var change pb.ConfChange
 	if err := proto.Unmarshal(e.GetData(), &change); err != nil {
-		return fmt.Errorf("read the change of voters at offset %d: %w", at, err)
+		return fmt.Errorf("decode voter change at offset %d: %w", at, err)
 	}
 	voters, rest, err := readVoters(change.GetContext())
 	if err != nil || len(rest) > 0 || len(voters) == 0 {
-		return errors.Join(fmt.Errorf("the change at offset %d does not tell the voters", at), err)
+		return errors.Join(fmt.Errorf("voter change at offset %d has no valid voter set", at), err)
 	}
 	if e.GetIndex() <= q.state.index {
 		return nil
@@ -270,15 +275,15 @@ func (q *Quorum) applyConfChange(e *pb.Entry) error {
 	if err := q.saveState(); err != nil {
 		return err
 	}
-	// For a replica that knows all the voters so far it is one step. A new one knows none and takes several; additions come
-	// first, since Raft cannot be without voters.
+	// On an existing replica the sets differ by one voter. A new replica starts with none and
+	// applies several changes. Additions come first because Raft rejects an empty configuration.
 	q.applyVoterDiff(pb.ConfChangeAddNode, voters, before)
 	q.applyVoterDiff(pb.ConfChangeRemoveNode, before, voters)
-	q.o.Logger.Info("the voters of the metadata quorum changed", "offset", at, "voters", len(voters), "before", len(before))
+	q.o.Logger.Info("metadata quorum voters changed", "offset", at, "voters", len(voters), "before", len(before))
 	return nil
 }
 
-// applyVoterDiff tells Raft of each voter that is among these and not among those.
+// applyVoterDiff applies a ConfChange for each voter that is in voters but not in except.
 func (q *Quorum) applyVoterDiff(changeType pb.ConfChangeType, voters, except []Voter) {
 	for _, v := range voters {
 		if !slices.ContainsFunc(except, func(w Voter) bool { return w.Directory == v.Directory }) {

@@ -9,29 +9,30 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// ErrNoSpace is the outcome of a command that was not decided since the volume of the metadata log is full.
-var ErrNoSpace = errors.New("the metadata log has no space: make room on its volume, and it goes on by itself")
+// ErrNoSpace indicates that a command was rejected because the metadata log's volume is full.
+var ErrNoSpace = errors.New("no disk space for the metadata log; writes resume automatically once space is freed")
 
-// errStopping: Run is to end while it waits for space.
-var errStopping = errors.New("the metadata quorum ends")
+// errStopping indicates that Run's context ended while it was waiting for disk space.
+var errStopping = errors.New("the metadata quorum is stopping")
 
-// noSpaceBackoff is how long the loop waits before it tries again what found no space.
+// noSpaceBackoff is the delay before retrying a write that failed on a full disk.
 const noSpaceBackoff = 100 * time.Millisecond
 
-// retryOnNoSpace runs a change of the disk until it does not fail for a lack of space. What Raft has asked for cannot be taken back, so
-// the loop stands still meanwhile, and commands are refused. Any other error is returned: it ends the replica.
+// retryOnNoSpace retries write while it fails on a full disk or with another transient log error. A
+// Ready cannot be abandoned, so the Run loop blocks and rejects commands in the meantime. Any other
+// error is returned and stops the replica.
 func (q *Quorum) retryOnNoSpace(write func() error) error {
 	stalled := false
 	for {
 		err := write()
 		if !commitlog.IsTransient(err) && (!env.NoSpace(err) || errors.Is(err, commitlog.ErrPoisoned)) {
 			if stalled && err == nil {
-				q.o.Logger.Info("the metadata log has space again: the cluster can be changed")
+				q.o.Logger.Info("disk space is available for the metadata log; accepting metadata changes again")
 			}
 			return err
 		}
 		if !stalled {
-			q.o.Logger.Error("no space for the metadata log: changes of the cluster are refused until there is room", "directory", q.o.Dir, "error", err)
+			q.o.Logger.Error("no disk space for the metadata log; rejecting metadata changes until space is freed", "directory", q.o.Dir, "error", err)
 			stalled = true
 		}
 		if !q.awaitSpace(err) {
@@ -40,9 +41,9 @@ func (q *Quorum) retryOnNoSpace(write func() error) error {
 	}
 }
 
-// awaitSpace refuses commands for a while. It returns false where Run is to end.
+// awaitSpace rejects commands for one backoff period. It returns false if Run must stop.
 func (q *Quorum) awaitSpace(cause error) bool {
-	// The entries of those that were decided are appended once there is room, and then they are committed.
+	// Entries already proposed may still be appended and committed, so their outcome is unknown.
 	q.failPending(fmt.Errorf("%w: %w: %w", ErrUnknownOutcome, ErrNoSpace, cause))
 	timer := q.o.Env.Clock.NewTimer(noSpaceBackoff)
 	defer timer.Stop()
@@ -60,7 +61,7 @@ func (q *Quorum) awaitSpace(cause error) bool {
 	}
 }
 
-// failPending answers those that wait for an entry to be committed.
+// failPending completes all pending proposals with an error.
 func (q *Quorum) failPending(cause error) {
 	for _, p := range q.pending {
 		p.done(entryOffset(p.index), fmt.Errorf("offset %d: %w", entryOffset(p.index), cause))

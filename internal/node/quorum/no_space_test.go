@@ -13,15 +13,16 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 )
 
-// A full volume ends nothing: what was decided is of unknown outcome and committed once there is room, what comes meanwhile is
-// refused, and after that all goes on as before; a kill in the midst of it loses nothing that was acknowledged.
+// A full disk does not stop the replica. The proposal in flight has an unknown outcome and commits
+// once space is freed, and new commands are rejected until then. A crash in the meantime loses no
+// acknowledged entry.
 func TestFullDiskRejectsCommands(t *testing.T) {
 	fs := memfs.New()
 	if err := fs.MkdirAll("/data"); err != nil {
 		t.Fatal(err)
 	}
 	var full atomic.Bool
-	var left atomic.Int64 // writes that a full volume still takes
+	var left atomic.Int64 // writes that still succeed on the full disk
 	fs.Hook = func(op memfs.Op) error {
 		if full.Load() && (op.Kind == "write" || op.Kind == "create") && left.Add(-1) < 0 {
 			return memfs.ShortWrite{N: op.Len / 2, Err: syscall.ENOSPC}
@@ -40,10 +41,10 @@ func TestFullDiskRejectsCommands(t *testing.T) {
 	r.propose("a")
 	full.Store(true)
 	if _, err := r.Propose(context.Background(), []byte("b")); !errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, ErrNoSpace) {
-		t.Fatalf("the command that met it: %v", err)
+		t.Fatalf("command that hit the full disk: %v", err)
 	}
 	if _, err := r.Propose(context.Background(), []byte("c")); !errors.Is(err, ErrNoSpace) || errors.Is(err, ErrUnknownOutcome) {
-		t.Fatalf("the command behind it: %v", err)
+		t.Fatalf("subsequent command: %v", err)
 	}
 	killed := fs.Crash(memfs.All, 0)
 	full.Store(false)
@@ -58,7 +59,7 @@ func TestFullDiskRejectsCommands(t *testing.T) {
 	}
 	r.wantList("a", "b", "d")
 
-	full.Store(true) // and it can be stopped while it waits
+	full.Store(true) // Run can be stopped while it waits for space
 	if _, err := r.Propose(context.Background(), []byte("e")); !errors.Is(err, ErrNoSpace) {
 		t.Fatal(err)
 	}
@@ -93,7 +94,7 @@ func TestFullDiskRejectsCommands(t *testing.T) {
 	}
 }
 
-// A snapshot that finds no space is taken later; nothing else waits for it.
+// A snapshot that fails on a full disk does not block commands.
 func TestSnapshotWithoutSpace(t *testing.T) {
 	fs := memfs.New()
 	if err := fs.MkdirAll("/data"); err != nil {

@@ -1,9 +1,12 @@
-// Package quorum replicates the cluster's metadata log: Raft decides the order of its entries, a commit log keeps them,
-// and a Machine folds them into state.
+// Package quorum replicates the cluster metadata log. etcd/raft orders the entries, a commit log
+// stores them, and a StateMachine applies them.
 //
-// One goroutine, Run, owns Raft, the log and the calls to the Machine. A quorum of one takes the same way as a larger one:
-// it elects itself, appends, syncs and commits; it only has nobody to send to. The files and the rule from Raft's index to the
-// log's offset are drawn in docs/format/quorum.md.
+// A single goroutine, Run, owns the Raft node and the log and makes all calls to the state machine.
+// Other goroutines reach it through a bounded inbox. A single-voter quorum uses the same code path
+// as a larger one: it elects itself, appends, syncs and commits.
+//
+// Snapshots are written in the background as checkpoint files, after which the log is compacted.
+// docs/format/quorum.md describes the files and the mapping from Raft indexes to log offsets.
 package quorum
 
 import (
@@ -23,27 +26,31 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// Voter is a replica of the metadata log that takes part in its elections. Raft knows it by the first 8 bytes of its
-// directory's id, so that a replaced disk is a new voter, which has not yet voted for anybody.
+// Voter is a replica of the metadata log that takes part in elections. Its Raft ID is the first 8
+// bytes of its directory ID, so a node with a replaced disk is a new voter with no earlier votes.
 type Voter struct {
 	ID        moldau.BrokerID
 	Directory moldau.DirectoryID
 }
 
-// StateMachine is what the log is folded into. The loop makes one call at a time; Open makes the first Restore.
+// StateMachine is the replicated state machine. Its methods are never called concurrently. Open
+// makes the first call to Restore, and Run makes all other calls.
+//
+// On the leader, the state machine also maintains the uncommitted state: the committed state plus
+// all proposed entries. Commands are evaluated against it.
 type StateMachine interface {
-	// Restore replaces all state by s, whose data is borrowed until return.
+	// Restore replaces all state with s. s.Data is only valid during the call.
 	Restore(s Snapshot) error
-	// Apply folds a committed and durable entry, each offset once and in order. The data is borrowed until return and
-	// empty for Raft's own entries. An error stops the loop.
+	// Apply applies a committed, durable entry, once per offset and in order. e.Data is only valid
+	// during the call and is empty for Raft's internal entries. An error stops Run.
 	Apply(e Entry) error
-	// Snapshot captures the state as of the last Apply. The function that it returns encodes what was captured, on
-	// another goroutine and while Apply goes on.
+	// Snapshot captures the state as of the last Apply. The returned function encodes that state on
+	// another goroutine, concurrently with later calls to Apply.
 	Snapshot() (encode func() []byte)
-	// BecomeLeader says that this replica leads in epoch and has applied every entry of the leaders before: the head starts as
-	// a copy of the committed state.
+	// BecomeLeader signals that this replica leads in epoch and has applied all entries of earlier
+	// epochs. The uncommitted state starts as a copy of the committed state.
 	BecomeLeader(epoch moldau.LeaderEpoch)
-	// BecomeFollower says that the leadership is over: the head, with what may never be committed, is to be dropped.
+	// BecomeFollower signals loss of leadership. The uncommitted state must be discarded.
 	BecomeFollower()
 }
 
@@ -54,24 +61,24 @@ type Entry struct {
 	Data   []byte // a list of records, see Records
 }
 
-// Snapshot is the state that the entries below End led to.
+// Snapshot is the state after applying all entries below End.
 type Snapshot struct {
 	End   moldau.Offset
 	Epoch moldau.LeaderEpoch // of the last of those entries
 	Data  []byte
 }
 
-// Options is all that a Quorum needs. The durations and sizes have Kafka's defaults where they are 0 (C-4, C-10).
+// Options configures a Quorum. Zero durations and sizes select Kafka's defaults (C-4, C-10).
 type Options struct {
 	Env  env.Env
-	Dir  string // of quorum-state and the checkpoints; made where it is absent
+	Dir  string // holds quorum-state and checkpoints; created if absent
 	Self Voter
-	// Voters are those with which a new directory begins; a directory in use knows its own. A replica that waits to be
-	// added to a quorum begins without any.
+	// Voters is the initial voter set, used only if the directory is new. It is empty for a replica
+	// that will join an existing quorum.
 	Voters    []Voter
-	Log       Log // open, and closed by whoever opened it, after Run
+	Log       Log // already open; the caller closes it after Run returns
 	Machine   StateMachine
-	Transport Transport // nil: there is nobody to send to
+	Transport Transport // may be nil for a single-voter quorum
 	Logger    *slog.Logger
 
 	ElectionTimeout  time.Duration // controller.quorum.election.timeout.ms, 1 s
@@ -79,29 +86,31 @@ type Options struct {
 	SnapshotInterval time.Duration // metadata.log.max.snapshot.interval.ms, 1 h
 }
 
-// Errors of commands. ErrUnknownOutcome is no failure: the entry may have been committed or may yet be.
+// Errors returned for commands. ErrUnknownOutcome does not imply failure: the entry may have been
+// committed or may commit later.
 var (
 	ErrNotLeader      = errors.New("this replica does not lead the metadata quorum")
 	ErrUnknownOutcome = errors.New("the outcome is unknown: it may or may not be committed")
 	ErrBusy           = errors.New("the metadata quorum has too many commands waiting")
 	ErrStopped        = errors.New("the metadata quorum has stopped")
 	ErrTooLarge       = errors.New("the metadata entry is too large")
-	ErrVoterChange    = errors.New("another change of the voters is in flight")
+	ErrVoterChange    = errors.New("another voter change is in progress")
 	ErrDuplicateVoter = errors.New("the directory already belongs to a voter")
 	ErrVoterNotFound  = errors.New("no voter has that directory")
 )
 
-// EntryBytesMax bounds the data of one entry. 10,000 records, the most that one command may make (C-3), fit well.
+// EntryBytesMax limits the data of one entry. It is ample for the 10,000 records that one command
+// may produce (C-3).
 const EntryBytesMax = 8 << 20
 
 const (
 	electionTicks           = 10
-	messageBytesMax         = 1 << 20  // of entries in one message to a replica, unless one entry is larger
-	applyBytesMax           = 4 << 20  // of entries that one round applies
-	inflightMax             = 256      // messages under way to one replica
-	pendingBytesMax         = 16 << 20 // of entries appended and not yet committed; more commands wait
-	commandsMax             = 4096     // commands waiting; more are refused
-	messagesMax             = 4096     // messages waiting; more are lost, as a network may lose them
+	messageBytesMax         = 1 << 20  // entry bytes per message, unless a single entry is larger
+	applyBytesMax           = 4 << 20  // committed entry bytes per Ready
+	inflightMax             = 256      // in-flight messages per follower
+	pendingBytesMax         = 16 << 20 // uncommitted entry bytes; further commands stay queued
+	commandsMax             = 4096     // queued commands; further ones get ErrBusy
+	messagesMax             = 4096     // queued messages; further ones are dropped
 	defaultElectionTimeout  = time.Second
 	defaultSnapshotBytes    = 20 << 20
 	defaultSnapshotInterval = time.Hour
@@ -117,16 +126,16 @@ type Quorum struct {
 	inbox   inbox
 	status  atomic.Pointer[Status]
 
-	// The rest belongs to the loop.
-	stopping <-chan struct{} // closed when Run is to end
-	state    state           // what quorum-state holds, or is to hold
-	saved    state           // what it holds
+	// The remaining fields are owned by the Run goroutine.
+	stopping <-chan struct{} // closed when Run's context ends
+	state    state           // current state, possibly not yet persisted
+	saved    state           // last state written to quorum-state
 	applied  entryID
 
 	leading          bool
 	epoch            uint64 // the term in which this replica leads
 	nextIndex        uint64 // the index of the leader's next entry
-	pendingConfIndex uint64 // of the leader's latest change of the voters
+	pendingConfIndex uint64 // index of the last proposed voter change
 	pending          []pendingProposal
 	pendingBytes     int
 
@@ -134,14 +143,15 @@ type Quorum struct {
 
 	snapshotting      bool
 	snapshotDone      chan snapshotResult
-	snapshotWanted    bool      // by a replica, and the newest does not do for it
+	snapshotWanted    bool      // take a snapshot even if none is due
 	snapshotAt        time.Time // of the latest snapshot, or of Open
 	appliedBytes      int64     // since the latest snapshot
-	snapshotNotBefore time.Time // the next one is not tried before: one found no space
+	snapshotNotBefore time.Time // backoff after a full disk
 }
 
-// Open reads what the directory holds: the newest checkpoint is handed to Machine.Restore, the entries behind it are applied
-// by Run once it is known that they are committed. A file that is damaged or missing is an error that names it.
+// Open loads the replica from its directory and passes the newest checkpoint to
+// StateMachine.Restore. Run applies later entries once they are known to be committed. If a file is
+// corrupt or missing, the error names it.
 func Open(o Options) (q *Quorum, err error) {
 	if err := o.validate(); err != nil {
 		return nil, err
@@ -164,7 +174,7 @@ func Open(o Options) (q *Quorum, err error) {
 	}
 	for _, v := range st.voters {
 		if v.Directory != o.Self.Directory && o.Transport == nil {
-			return nil, fmt.Errorf("quorum: %s names the voter %d (directory %s) beside this one, and there is no way to reach it",
+			return nil, fmt.Errorf("quorum: %s lists another voter %d (directory %s), but no transport is configured",
 				o.Dir, v.ID, v.Directory)
 		}
 	}
@@ -194,7 +204,8 @@ func Open(o Options) (q *Quorum, err error) {
 	return q, nil
 }
 
-// ensureDir makes the directory durably where it is absent: its loss must not look like a new one.
+// ensureDir creates dir if it is absent and syncs its parent. Otherwise a power loss could remove
+// the directory, and the replica would look new.
 func ensureDir(fsys env.FS, dir string) error {
 	if _, err := fsys.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -205,7 +216,7 @@ func ensureDir(fsys env.FS, dir string) error {
 	return fsys.SyncDir(filepath.Dir(dir))
 }
 
-// validate fills in the defaults.
+// validate fills in defaults and checks the required options.
 func (o *Options) validate() error {
 	if o.ElectionTimeout <= 0 {
 		o.ElectionTimeout = defaultElectionTimeout
@@ -220,43 +231,43 @@ func (o *Options) validate() error {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	if o.Log == nil || o.Machine == nil {
-		return errors.New("quorum: a log and a machine are needed")
+		return errors.New("quorum: Options.Log and Options.Machine are required")
 	}
 	return nil
 }
 
-// checkIDs refuses directory ids that Raft cannot tell apart from its reserved ids or from each other.
+// checkIDs rejects directory IDs whose Raft IDs are reserved or collide.
 func checkIDs(self Voter, voters []Voter) error {
 	seen := make(map[uint64]moldau.DirectoryID)
 	for _, v := range append(slices.Clone(voters), self) {
 		id := raftID(v.Directory)
 		if id == raft.None || raft.IsLocalMsgTarget(id) {
-			return fmt.Errorf("quorum: the directory id %s of node %d is a reserved one", v.Directory, v.ID)
+			return fmt.Errorf("quorum: directory ID %s of node %d is reserved", v.Directory, v.ID)
 		}
 		if other, ok := seen[id]; ok && other != v.Directory {
-			return fmt.Errorf("quorum: the directory ids %s and %s begin alike; replace one of them", other, v.Directory)
+			return fmt.Errorf("quorum: directory IDs %s and %s share their first 8 bytes; replace one of them", other, v.Directory)
 		}
 		seen[id] = v.Directory
 	}
 	return nil
 }
 
-// startNode makes Raft's state machine from the storage and the state.
+// startNode creates the raft.RawNode from the persisted log and state.
 func (q *Quorum) startNode() (err error) {
 	defer q.storage.recoverError(&err)
 	last, err := q.storage.Term(q.storage.last())
 	if err != nil {
 		return err
 	}
-	// A sole voter does not write down its vote for itself (see persist): the first entry of a leadership tells its term.
-	// Of several voters each has written its vote down before any entry of the term.
+	// A sole voter does not persist its vote for itself (see persist), so recover the term from the
+	// last entry. With several voters, any vote is persisted before the entries of its term.
 	if last > q.state.term {
 		q.state.term, q.state.vote = last, 0
 		if q.isSoleVoter() {
 			q.state.vote = q.id
 		}
 	}
-	commit := q.storage.snap.index // what is committed beyond is found out by the first election
+	commit := q.storage.snap.index // the first election establishes the actual commit index
 	term, vote := q.state.term, q.state.vote
 	q.storage.hard = &pb.HardState{Term: &term, Vote: &vote, Commit: &commit}
 	q.storage.conf = confState(q.state.voters)
@@ -272,7 +283,7 @@ func (q *Quorum) startNode() (err error) {
 		MaxInflightBytes:         pendingBytesMax,
 		CheckQuorum:              true,
 		PreVote:                  true,
-		// The leader computes what it proposes from its own head; nobody can do that for it.
+		// Proposals depend on the leader's uncommitted state, so followers cannot create them.
 		DisableProposalForwarding: true,
 		StepDownOnRemoval:         true,
 		Logger:                    raftLogger{q.o.Logger},
@@ -281,7 +292,7 @@ func (q *Quorum) startNode() (err error) {
 	return err
 }
 
-// isSoleVoter reports whether this replica is the only voter: nobody else votes, and nobody else is sent to.
+// isSoleVoter reports whether this replica is the only voter.
 func (q *Quorum) isSoleVoter() bool {
 	return len(q.state.voters) == 1 && q.state.voters[0].Directory == q.o.Self.Directory
 }

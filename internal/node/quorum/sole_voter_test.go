@@ -18,7 +18,7 @@ func TestSoleVoterCommitsAndReplays(t *testing.T) {
 	log := &memLog{}
 	o := options(t.TempDir(), log)
 	r := start(t, o)
-	if at := r.propose("a"); at != 1 { // the leadership began at 0
+	if at := r.propose("a"); at != 1 { // offset 0 is the leader's empty entry
 		t.Errorf("the first command is at offset %d, want 1", at)
 	}
 	if at := r.propose("b"); at != 2 {
@@ -50,7 +50,8 @@ func TestSoleVoterCommitsAndReplays(t *testing.T) {
 	}
 }
 
-// Start-up is bought with few syncs: a restart needs the one of its first entry.
+// Starting a sole voter syncs the log once, for its first entry, and a restart does not write
+// quorum-state.
 func TestSoleVoterStartsWithOneSync(t *testing.T) {
 	log := &memLog{}
 	o := options(t.TempDir(), log)
@@ -90,7 +91,7 @@ func TestIdleSoleVoterDoesNothing(t *testing.T) {
 		<-r.machine.elected
 		synctest.Wait()
 		before := r.status.Load()
-		time.Sleep(24 * time.Hour) // of the test's clock
+		time.Sleep(24 * time.Hour) // virtual time
 		synctest.Wait()
 		if r.status.Load() != before {
 			t.Error("the loop of a sole voter ran while there was nothing to do")
@@ -99,14 +100,14 @@ func TestIdleSoleVoterDoesNothing(t *testing.T) {
 	})
 }
 
-// Commands see the head that contains all the commands before them, and what waits together is synced together.
+// Each command observes all earlier commands, and commands that are queued together share a sync.
 func TestCommandsAreDecidedInOrderAndShareASync(t *testing.T) {
 	log := &memLog{}
 	r := start(t, options(t.TempDir(), log))
 	<-r.machine.elected
 	const n = 500
 	gate, done := make(chan struct{}), make(chan error, n+1)
-	// The loop stands still in this one until all others wait.
+	// Block the Run loop until all other commands are queued.
 	submit(t, r, Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { <-gate; return nil },
 		Done: func(_ moldau.Offset, err error) { done <- err }})
 	for i := range n {
@@ -114,7 +115,7 @@ func TestCommandsAreDecidedInOrderAndShareASync(t *testing.T) {
 		submit(t, r, Command{
 			Decide: func(reserved moldau.Offset, epoch moldau.LeaderEpoch) []byte {
 				if len(r.machine.mu.uncommitted) != i || epoch != 1 {
-					t.Errorf("command %d was decided on a head of %d in epoch %d", i, len(r.machine.mu.uncommitted), epoch)
+					t.Errorf("command %d observed %d earlier commands in epoch %d", i, len(r.machine.mu.uncommitted), epoch)
 				}
 				at = reserved
 				return []byte(fmt.Sprint(i))
@@ -125,7 +126,7 @@ func TestCommandsAreDecidedInOrderAndShareASync(t *testing.T) {
 					err = fmt.Errorf("reserved %d, committed %d", at, committed)
 				}
 				if got := len(r.machine.list()); err == nil && got <= i {
-					err = fmt.Errorf("command %d was answered with %d applied", i, got)
+					err = fmt.Errorf("command %d completed with only %d applied", i, got)
 				}
 				done <- err
 			},
@@ -151,7 +152,8 @@ func submit(t *testing.T, r *replica, c Command) {
 	}
 }
 
-// A read or a refusal that has seen uncommitted state is not answered before that is committed.
+// A command without data that has observed uncommitted state does not complete until that state is
+// committed.
 func TestReadWaitsForObservedStateToCommit(t *testing.T) {
 	r := start(t, options(t.TempDir(), &memLog{}))
 	<-r.machine.elected
@@ -193,7 +195,7 @@ func TestRejectedCommands(t *testing.T) {
 		t.Errorf("too large: %v, adopted %v", err, adopted)
 	}
 	if _, err := r.Propose(context.Background(), make([]byte, EntryBytesMax)); err != nil {
-		t.Errorf("as large as can be: %v", err)
+		t.Errorf("entry of maximum size: %v", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -220,7 +222,7 @@ func TestRejectedCommands(t *testing.T) {
 	}
 }
 
-// Every command is answered, also where the disk fails under it: then nobody can say whether it is there.
+// A command in flight during a disk failure completes with ErrUnknownOutcome.
 func TestDiskFailureStopsTheLoop(t *testing.T) {
 	log := &memLog{}
 	r := start(t, options(t.TempDir(), log))
@@ -257,7 +259,7 @@ func TestSnapshotDropsTheLogAndRestarts(t *testing.T) {
 	log := &memLog{}
 	o := options(t.TempDir(), log)
 	o.SnapshotBytes = 400
-	o.Env.Go = func(_ string, fn func()) { fn() } // the loop waits for the snapshot: the same in every run
+	o.Env.Go = func(_ string, fn func()) { fn() } // write snapshots synchronously, for determinism
 	r := start(t, o)
 	<-r.machine.elected
 	var want []string
@@ -279,7 +281,7 @@ func TestSnapshotDropsTheLogAndRestarts(t *testing.T) {
 	<-r.machine.elected
 	r.wantList(want...)
 	if r.machine.mu.applied > 20 {
-		t.Errorf("%d entries were applied anew", r.machine.mu.applied)
+		t.Errorf("%d entries were replayed", r.machine.mu.applied)
 	}
 	if st := r.Status(); st.Start < 80 || st.HighWatermark != 102 {
 		t.Errorf("status %+v", st)
@@ -304,7 +306,7 @@ func TestSnapshotByInterval(t *testing.T) {
 	})
 }
 
-// Only so much may be uncommitted at a time; the rest waits, in its order.
+// Commands beyond the limit on uncommitted bytes stay queued, in order.
 func TestUncommittedBytesAreBounded(t *testing.T) {
 	r := start(t, options(t.TempDir(), &memLog{}))
 	defer r.stop()

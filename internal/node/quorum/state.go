@@ -20,15 +20,16 @@ const (
 	stateBytesMax = 1 << 20
 )
 
-// state is what a replica must not forget: whose directory this is, the latest term that it knows, whom it voted for in that
-// term, and the voters with the index of the entry that made them the voters.
+// state is the content of the quorum-state file: the replica's directory ID, its term and vote, and
+// the voter set with the index of the entry that established it.
 //
-// The voters are kept here and not only in the log since a replica learns of commits late: with the voters of an old
-// checkpoint, a former sole voter would elect itself again beside those who were added since.
+// The voters are stored here as well as in the log because a restarted replica does not know the
+// commit index. With the voters of an old checkpoint, a former sole voter would elect itself and
+// ignore the voters added since.
 type state struct {
 	self   moldau.DirectoryID
 	term   uint64
-	vote   uint64 // Raft's id of a replica, or 0
+	vote   uint64 // Raft ID, or 0 for no vote
 	index  uint64
 	voters []Voter // replaced, never modified
 }
@@ -52,7 +53,7 @@ func decodeState(b []byte) (s state, err error) {
 		return s, err
 	}
 	if len(b) < 40 {
-		return s, fmt.Errorf("%w: its body has %d bytes", errCorrupt, len(b))
+		return s, fmt.Errorf("%w: body is only %d bytes", errCorrupt, len(b))
 	}
 	s.self = moldau.DirectoryID(b[:16])
 	s.term = binary.BigEndian.Uint64(b[16:])
@@ -60,19 +61,19 @@ func decodeState(b []byte) (s state, err error) {
 	s.index = binary.BigEndian.Uint64(b[32:])
 	s.voters, b, err = readVoters(b[40:])
 	if err == nil && len(b) > 0 {
-		err = fmt.Errorf("%w: %d bytes stand behind the voters", errCorrupt, len(b))
+		err = fmt.Errorf("%w: %d trailing bytes after the voters", errCorrupt, len(b))
 	}
 	return s, err
 }
 
-// openState reads quorum-state, or writes the first one where the directory is new.
+// openState reads quorum-state, or creates it if the directory is new.
 func openState(o Options, snap checkpoint) (state, error) {
 	path := filepath.Join(o.Dir, stateFile)
 	b, err := env.ReadFile(o.Env.FS, path, stateBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		if snap.index > 0 || o.Log.End() > 0 {
-			return state{}, fmt.Errorf("%s is missing, and the directory is not new: without it this replica could vote twice; "+
-				"restore the file, or add the replica anew with an empty directory and another directory.id", path)
+			return state{}, fmt.Errorf("%s is missing from a non-empty directory, so this replica could vote twice; restore the "+
+				"file, or re-add the replica with an empty directory and a new directory.id", path)
 		}
 		s := state{self: o.Self.Directory, voters: slices.Clone(o.Voters)}
 		return s, writeState(o, s)
@@ -88,7 +89,7 @@ func openState(o Options, snap checkpoint) (state, error) {
 		return state{}, fmt.Errorf("%s belongs to the directory %s and not to %s: files of two replicas were mixed, or directory.id was changed",
 			path, s.self, o.Self.Directory)
 	}
-	// A checkpoint from the leader is written before the state that goes with it.
+	// A snapshot from the leader is written before quorum-state, so it may have newer voters.
 	if snap.index > s.index {
 		s.index, s.voters = snap.index, snap.voters
 	}
@@ -102,7 +103,7 @@ func writeState(o Options, s state) error {
 	return nil
 }
 
-// raftID is the id by which Raft knows the replica in a directory.
+// raftID derives a replica's Raft ID from its directory ID.
 func raftID(d moldau.DirectoryID) uint64 { return binary.BigEndian.Uint64(d[:]) }
 
 func confState(voters []Voter) *pb.ConfState {

@@ -10,39 +10,40 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Status is what DescribeQuorum tells (C-13).
+// Status holds the data for a DescribeQuorum response (C-13).
 type Status struct {
-	Leader  *Voter // nil where none is known
+	Leader  *Voter // nil if unknown
 	Epoch   moldau.LeaderEpoch
-	Leading bool // this replica leads and has applied everything of the leaders before
+	Leading bool // this replica leads and has applied all earlier epochs
 
-	Start, End    moldau.Offset // of this replica's log; what is before Start is in a checkpoint
-	HighWatermark moldau.Offset // behind the last committed entry that this replica knows of
+	Start, End    moldau.Offset // local log range; a checkpoint covers offsets below Start
+	HighWatermark moldau.Offset // offset after the last entry known to be committed
 
 	Voters []VoterStatus // sorted by node and directory
 
 	CommandsWaiting, CommandsMax int
 }
 
-// VoterStatus is how far a voter is. Only the leader knows; on others, and for a voter not heard of, End and times are -1.
+// VoterStatus is the replication progress of a voter. End and the timestamps are -1 unless this
+// replica is the leader and has received a message from the voter.
 type VoterStatus struct {
 	Voter
 	End          moldau.Offset
-	LastFetch    moldau.Timestamp // when it was last heard of
-	LastCaughtUp moldau.Timestamp // when it was last heard of and had everything
+	LastFetch    moldau.Timestamp // time of the voter's last message
+	LastCaughtUp moldau.Timestamp // time of its last message while fully caught up
 }
 
-// peerTimes is what the leader remembers of a replica.
+// peerTimes holds the directory ID and activity timestamps of another replica.
 type peerTimes struct {
 	directory               moldau.DirectoryID
 	lastFetch, lastCaughtUp moldau.Timestamp
 }
 
-// Status tells the state as of the loop's latest round. It may be called from any goroutine.
+// Status returns the state as of the Run loop's last iteration. It is safe for concurrent use.
 func (q *Quorum) Status() Status {
 	s := *q.status.Load()
 	s.Voters = slices.Clone(s.Voters)
-	if s.Leading { // a leader is up to date with itself at any time
+	if s.Leading { // the leader is always caught up
 		now := moldau.Timestamp(q.o.Env.Clock.Now().UnixMilli())
 		for i := range s.Voters {
 			if s.Voters[i].Directory == q.o.Self.Directory {
@@ -54,7 +55,7 @@ func (q *Quorum) Status() Status {
 	return s
 }
 
-// publishStatus makes the state visible to Status.
+// publishStatus makes the current state visible to Status.
 func (q *Quorum) publishStatus() {
 	st := q.node.BasicStatus()
 	s := &Status{
@@ -98,7 +99,7 @@ func (q *Quorum) describeVoters(s *Status) {
 	})
 }
 
-// recordContact notes that a replica has sent a message.
+// recordContact records that a message was received from a replica.
 func (q *Quorum) recordContact(from moldau.DirectoryID) {
 	id := raftID(from)
 	peer := q.peers[id]

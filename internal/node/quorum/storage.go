@@ -13,40 +13,41 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Log is what the quorum needs of a commit log. The batches that it is given bear their offset and leader epoch.
+// Log stores the Raft entries. Appended batches already carry their offset and leader epoch.
 type Log interface {
-	// Start is the offset of the first batch that is there, End the one behind the last.
+	// Start returns the log start offset, and End the log end offset.
 	Start() moldau.Offset
 	End() moldau.Offset
-	// Append writes b behind the last batch.
+	// Append writes b at the end of the log.
 	Append(b record.Batch) error
-	// Read returns whole batches from the one at an offset below End: at least one, beyond it at most bytesMax.
-	// The bytes belong to the caller.
+	// Read returns whole batches starting at offset at, which must be below End. It returns at
+	// least one batch and otherwise at most bytesMax bytes. The caller owns the result.
 	Read(at moldau.Offset, bytesMax int) ([]byte, error)
-	// Truncate drops the batches from an offset on.
+	// Truncate removes the batches at and after offset to.
 	Truncate(to moldau.Offset) error
-	// DropPrefix says that nothing below an offset is needed any more.
+	// DropPrefix allows the log to delete everything below offset to.
 	DropPrefix(to moldau.Offset) error
-	// Reset empties the log; the next batch is at an offset.
+	// Reset empties the log and restarts it at offset to.
 	Reset(to moldau.Offset) error
-	// Flush makes durable all that is there, including what was found by opening the log.
+	// Flush syncs the whole log, including batches written before it was opened.
 	Flush() error
 }
 
-// errSnapshotUnavailable: Raft is to ask again.
+// errSnapshotUnavailable makes Raft request the snapshot again later.
 var errSnapshotUnavailable = raft.ErrSnapshotTemporarilyUnavailable
 
 const (
-	tailBytesMax   = 1 << 20 // of entries kept in memory beside the log
-	readBytesMax   = 1 << 20 // read from the log at once
-	entryOverhead  = 24      // counted for an entry beside its data
+	tailBytesMax   = 1 << 20 // limit of the in-memory entry cache
+	readBytesMax   = 1 << 20 // limit of one log read
+	entryOverhead  = 24      // bytes accounted per entry in addition to its data
 	firstReadBytes = 512     // enough for the header of a batch
 )
 
-// storage shows the log to Raft: the newest snapshot's position, and behind it the entries. It belongs to the loop.
+// storage implements raft.Storage with the newest snapshot and the log entries after it. It is
+// owned by the Run goroutine.
 //
-// Raft cannot return an error of the disk; it panics with it. The first one is kept in err, and rescue turns the panic
-// back into it.
+// Raft panics on storage errors. storage records the first one in err, and recoverError converts
+// the panic back into that error.
 type storage struct {
 	log            Log
 	clock          env.Clock
@@ -54,16 +55,17 @@ type storage struct {
 	conf           *pb.ConfState // as of Open
 	snap           entryID
 	snapshot       func() (*pb.Snapshot, error)
-	retryOnNoSpace func(write func() error) error // runs a change of the disk that may have to wait for space
+	retryOnNoSpace func(write func() error) error // see Quorum.retryOnNoSpace
 
-	tail      []*pb.Entry // the last entries of the log, without a gap
+	tail      []*pb.Entry // cache of the last entries, contiguous
 	tailBytes int
 	unsynced  bool
-	durable   moldau.Offset // all before was synced
+	durable   moldau.Offset // all lower offsets are synced
 	err       error
 }
 
-// openStorage checks that the log and the newest snapshot leave no gap. A log that the snapshot overtook is emptied.
+// openStorage checks that there is no gap between the newest snapshot and the log. It resets a log
+// that ends before the snapshot or conflicts with it.
 func openStorage(log Log, clock env.Clock, snap entryID) (*storage, error) {
 	s := &storage{log: log, clock: clock, snap: snap}
 	start, end := log.Start(), log.End()
@@ -88,12 +90,13 @@ func openStorage(log Log, clock env.Clock, snap entryID) (*storage, error) {
 			return nil, err
 		}
 		s.addToCache(e)
-		s.unsynced = true // what opening the log found may be in the page cache only
+		s.unsynced = true // recovered entries may be only in the page cache
 	}
 	return s, nil
 }
 
-// recoverError is deferred around calls into Raft.
+// recoverError turns a Raft panic caused by a storage error into that error. It must be deferred
+// around calls into Raft.
 func (s *storage) recoverError(err *error) {
 	if s.err == nil {
 		return
@@ -111,16 +114,16 @@ func (s *storage) fail(err error) error {
 
 func (s *storage) last() uint64 { return uint64(s.log.End()) }
 
-// InitialState is for raft.Storage.
+// InitialState implements raft.Storage.
 func (s *storage) InitialState() (*pb.HardState, *pb.ConfState, error) { return s.hard, s.conf, nil }
 
-// FirstIndex is for raft.Storage.
+// FirstIndex implements raft.Storage.
 func (s *storage) FirstIndex() (uint64, error) { return s.snap.index + 1, nil }
 
-// LastIndex is for raft.Storage.
+// LastIndex implements raft.Storage.
 func (s *storage) LastIndex() (uint64, error) { return s.last(), nil }
 
-// Snapshot is for raft.Storage.
+// Snapshot implements raft.Storage.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	snap, err := s.snapshot()
 	if err != nil && !errors.Is(err, errSnapshotUnavailable) {
@@ -129,7 +132,7 @@ func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	return snap, err
 }
 
-// Term is for raft.Storage.
+// Term implements raft.Storage.
 func (s *storage) Term(index uint64) (uint64, error) {
 	switch {
 	case index == s.snap.index:
@@ -149,7 +152,7 @@ func (s *storage) Term(index uint64) (uint64, error) {
 	return e.GetTerm(), nil
 }
 
-// cached returns the entry with an index where it is in memory.
+// cached returns the entry at index from the cache, or nil.
 func (s *storage) cached(index uint64) *pb.Entry {
 	if len(s.tail) == 0 || index < s.tail[0].GetIndex() || index-s.tail[0].GetIndex() >= uint64(len(s.tail)) {
 		return nil
@@ -157,7 +160,7 @@ func (s *storage) cached(index uint64) *pb.Entry {
 	return s.tail[index-s.tail[0].GetIndex()]
 }
 
-// read returns the one entry with an index from the log.
+// read reads the entry at index from the log.
 func (s *storage) read(index uint64) (*pb.Entry, error) {
 	entries, err := s.readFrom(index, firstReadBytes)
 	if err != nil {
@@ -166,7 +169,7 @@ func (s *storage) read(index uint64) (*pb.Entry, error) {
 	return entries[0], nil
 }
 
-// readFrom returns entries from the log: at least the one with the index, beyond it as bytesMax bytes hold.
+// readFrom reads the entry at index and as many following entries as fit in bytesMax.
 func (s *storage) readFrom(index uint64, bytesMax int) ([]*pb.Entry, error) {
 	at := entryOffset(index)
 	b, err := s.log.Read(at, bytesMax)
@@ -187,12 +190,12 @@ func (s *storage) readFrom(index uint64, bytesMax int) ([]*pb.Entry, error) {
 		at++
 	}
 	if len(entries) == 0 {
-		return nil, fmt.Errorf("read the metadata log at offset %d: nothing is there, and the log ends at %d", at, s.log.End())
+		return nil, fmt.Errorf("read the metadata log at offset %d: no data, log end offset is %d", at, s.log.End())
 	}
 	return entries, nil
 }
 
-// Entries is for raft.Storage.
+// Entries implements raft.Storage.
 func (s *storage) Entries(lo, hi, bytesMax uint64) ([]*pb.Entry, error) {
 	if lo <= s.snap.index {
 		return nil, raft.ErrCompacted
@@ -232,7 +235,7 @@ func (s *storage) Entries(lo, hi, bytesMax uint64) ([]*pb.Entry, error) {
 	return out, nil
 }
 
-// append writes entries, first dropping those that they replace.
+// append writes entries, first truncating any existing entries that they overwrite.
 func (s *storage) append(entries []*pb.Entry) error {
 	if len(entries) == 0 {
 		return nil
@@ -265,13 +268,13 @@ func (s *storage) append(entries []*pb.Entry) error {
 	return nil
 }
 
-// addToCache adds the last entry of the log to those in memory.
+// addToCache caches the entry at the end of the log.
 func (s *storage) addToCache(e *pb.Entry) {
 	s.tail = append(s.tail, e)
 	s.tailBytes += len(e.GetData()) + entryOverhead
 }
 
-// trimCache keeps the newer half of a tail that has become too large.
+// trimCache evicts the oldest entries, down to half the limit, once the cache exceeds it.
 func (s *storage) trimCache() {
 	if s.tailBytes <= tailBytesMax {
 		return
@@ -296,7 +299,7 @@ func (s *storage) flush() error {
 	return nil
 }
 
-// reset empties the log behind a snapshot that is durable and takes its place.
+// reset empties the log and restarts it after a snapshot, which must already be durable.
 func (s *storage) reset(to entryID) error {
 	if err := s.log.Reset(to.end()); err != nil {
 		return fmt.Errorf("restart the metadata log at offset %d: %w", to.end(), err)

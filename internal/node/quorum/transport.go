@@ -12,48 +12,48 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Transport carries messages to the other replicas. They may be lost, doubled and overtake each other.
+// Transport delivers messages to other replicas. Messages may be lost, duplicated or reordered.
 type Transport interface {
-	// Send passes a message on to the replica in a directory, whose Receive is to get it. It does not block. message is
-	// not modified afterwards by either side.
-	// sent is told once, from any goroutine but not from within Send, whether the replica took it; it is never nil.
+	// Send delivers message to Quorum.Receive on the replica with the given directory ID, without
+	// blocking. Neither side may modify message afterwards. sent is never nil and must be called
+	// once with the delivery result, from any goroutine but not from within Send.
 	Send(to moldau.DirectoryID, message []byte, sent func(error))
 }
 
-// Receive takes a message that the Transport of the replica in the directory from has sent; the caller vouches for the
-// sender. It does not wait. message is not retained.
+// Receive queues a message from another replica. The caller must have verified the sender. Receive
+// does not block or retain message.
 func (q *Quorum) Receive(from moldau.DirectoryID, message []byte) error {
 	m := new(pb.Message)
 	if err := proto.Unmarshal(message, m); err != nil {
-		return fmt.Errorf("quorum: a message of %d bytes from the replica in %s cannot be read: %w", len(message), from, err)
+		return fmt.Errorf("quorum: cannot decode %d-byte message from replica %s: %w", len(message), from, err)
 	}
 	if m.GetTo() != q.id || m.GetFrom() != raftID(from) || from == q.o.Self.Directory ||
 		raft.IsLocalMsg(m.GetType()) || m.GetType() == pb.MsgProp {
-		return fmt.Errorf("quorum: the replica in %s sent a message %v from %016x to %016x, which %s does not take",
+		return fmt.Errorf("quorum: replica %s sent message %v from %016x to %016x, which is not valid for replica %s",
 			from, m.GetType(), m.GetFrom(), m.GetTo(), q.o.Self.Directory)
 	}
 	q.inbox.putMessage(inboundMessage{from, m})
 	return nil
 }
 
-// send passes Raft's messages on. What cannot be sent is lost: Raft sends again.
+// send passes messages to the transport. It drops those it cannot send, since Raft retransmits.
 func (q *Quorum) send(messages []*pb.Message) {
 	for _, m := range messages {
 		directory, ok := q.directory(m.GetTo())
 		if !ok || q.o.Transport == nil {
-			continue // it was a voter a moment ago
+			continue // the voter was just removed
 		}
 		b, err := proto.Marshal(m)
 		if err != nil {
-			q.o.Logger.Error("a message to another replica of the metadata log cannot be encoded", "type", m.GetType().String(), "error", err)
+			q.o.Logger.Error("cannot encode Raft message", "type", m.GetType().String(), "error", err)
 			continue
 		}
 		q.o.Transport.Send(directory, b, q.deliveryCallback(m))
 	}
 }
 
-// deliveryCallback makes the function that tells Raft what became of a message. Raft sends nothing else to a replica that gets a
-// snapshot until it hears of its end.
+// deliveryCallback returns the callback that reports the delivery result of m to Raft. The result
+// of a snapshot is always reported, because Raft pauses replication to the follower until then.
 func (q *Quorum) deliveryCallback(m *pb.Message) func(error) {
 	to, snapshot := m.GetTo(), m.GetType() == pb.MsgSnap
 	return func(err error) {
@@ -69,7 +69,7 @@ func (q *Quorum) deliveryCallback(m *pb.Message) func(error) {
 	}
 }
 
-// step hands a message or a report to Raft.
+// step passes a message or a delivery report to Raft.
 func (q *Quorum) step(msg inboundMessage) {
 	switch m := msg.m; m.GetType() {
 	case pb.MsgUnreachable:
@@ -83,14 +83,14 @@ func (q *Quorum) step(msg inboundMessage) {
 	default:
 		q.recordContact(msg.from)
 		if err := q.node.Step(m); err != nil {
-			q.o.Logger.Debug("a message from another replica of the metadata log was refused",
+			q.o.Logger.Debug("rejected Raft message",
 				"type", m.GetType().String(), "from", msg.from, "error", err)
 		}
 	}
 }
 
-// directory finds the replica that Raft knows by an id: a voter, or one that has sent something, as the leader has to a
-// replica that is new and knows no voters yet.
+// directory maps a Raft ID to a directory ID. Besides the voters it checks replicas that have sent
+// a message, because a new replica must respond to the leader before it knows any voters.
 func (q *Quorum) directory(id uint64) (moldau.DirectoryID, bool) {
 	for _, v := range q.state.voters {
 		if raftID(v.Directory) == id {
@@ -103,7 +103,7 @@ func (q *Quorum) directory(id uint64) (moldau.DirectoryID, bool) {
 	return moldau.DirectoryID{}, false
 }
 
-// raftLogger passes Raft's log on. What Raft does in the normal course of things is of interest to few.
+// raftLogger adapts slog to raft.Logger. It demotes Raft's routine info messages to debug.
 type raftLogger struct{ log *slog.Logger }
 
 func (l raftLogger) print(level slog.Level, v []any) {

@@ -8,12 +8,12 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// StateView is quorum-state as the tools show it.
+// StateView is the decoded quorum-state file, for inspection tools.
 type StateView struct {
 	Directory moldau.DirectoryID
 	Term      uint64
-	Vote      uint64 // Raft's id of a replica, or 0
-	VotersAt  uint64 // index of the entry from which the voters are
+	Vote      uint64 // Raft ID, or 0 for no vote
+	VotersAt  uint64 // index of the entry that established Voters
 	Voters    []Voter
 }
 
@@ -27,7 +27,7 @@ func ViewState(fsys env.FS, path string) (StateView, error) {
 	return StateView{s.self, s.term, s.vote, s.index, s.voters}, err
 }
 
-// CheckpointView is a checkpoint of the metadata as the tools show it.
+// CheckpointView is a decoded metadata checkpoint, for inspection tools.
 type CheckpointView struct {
 	End    moldau.Offset
 	Epoch  moldau.LeaderEpoch
@@ -45,10 +45,10 @@ func ViewCheckpoint(fsys env.FS, path string) (CheckpointView, error) {
 	return CheckpointView{c.end(), moldau.LeaderEpoch(c.term), c.voters, c.data}, err
 }
 
-// IsStateFile reports whether a file bears the name of quorum-state.
+// IsStateFile reports whether path names a quorum-state file.
 func IsStateFile(path string) bool { return filepath.Base(path) == stateFile }
 
-// IsCheckpointFile reports whether a file bears the name of a checkpoint.
+// IsCheckpointFile reports whether path names a checkpoint file.
 func IsCheckpointFile(path string) bool {
 	_, ok := parseCheckpointName(filepath.Base(path))
 	return ok && strings.HasSuffix(path, checkpointSuffix)

@@ -6,8 +6,8 @@ import "sync/atomic"
 type Budget struct {
 	limit int64
 	used  atomic.Int64
-	// freed wakes one of those who wait. What is put there stays until somebody takes it, so no news is lost between a
-	// take that fails and the wait.
+	// freed wakes one waiter. It buffers one signal, so a release between a failed tryAcquire and
+	// the wait is not missed.
 	freed chan struct{}
 }
 
@@ -16,17 +16,17 @@ func NewBudget(limit int64) *Budget {
 	return &Budget{limit: limit, freed: make(chan struct{}, 1)}
 }
 
-// Used is the number of bytes taken at the moment.
+// Used returns the number of bytes currently acquired.
 func (b *Budget) Used() int64 { return b.used.Load() }
 
-// Limit is the number of bytes that may be taken.
+// Limit returns the size of the budget in bytes.
 func (b *Budget) Limit() int64 { return b.limit }
 
-// tryAcquire charges n bytes. It reports false when the budget is spent; the charge that reaches the limit may exceed it, so
-// that a request larger than what is left is not refused for ever.
+// tryAcquire acquires n bytes unless the budget is exhausted. The last acquisition may overshoot
+// the limit, so that a large request is not starved.
 //
-// A charge is never put on and taken back: another take would meanwhile be refused for bytes that nobody holds, and the
-// give that would have woken it could not see that the limit was left.
+// It uses compare-and-swap instead of adding and rolling back. A transient overcount could make
+// another tryAcquire fail and hide the crossing of the limit from release, losing a wakeup.
 func (b *Budget) tryAcquire(n int) bool {
 	for {
 		used := b.used.Load()
@@ -39,14 +39,14 @@ func (b *Budget) tryAcquire(n int) bool {
 	}
 }
 
-// release returns n bytes, and wakes one of those who wait where that brings the budget below its limit.
+// release returns n bytes and wakes one waiter if usage drops below the limit.
 func (b *Budget) release(n int) {
 	if left := b.used.Add(-int64(n)); left < b.limit && left+int64(n) >= b.limit {
 		b.wake()
 	}
 }
 
-// wakeNext passes the news of free bytes on to the next who waits, if there are any left.
+// wakeNext wakes another waiter if the budget still has room.
 func (b *Budget) wakeNext() {
 	if b.used.Load() < b.limit {
 		b.wake()

@@ -19,29 +19,29 @@ type Call struct {
 	conn *conn
 }
 
-// Peer is what is known of the client at the other end of a connection.
+// Peer describes the client of a connection.
 type Peer struct {
 	Listener  *Listener
 	Remote    string // address without port
 	Principal string // "User:ANONYMOUS" on listeners without authentication (S-14)
-	// Client software as ApiVersions told it (W-31); empty before.
+	// The client software reported in ApiVersions (W-31); empty until then.
 	Software, SoftwareVersion string
 }
 
-// PrepareToBlock is for a handler that has to wait for something before it returns: what the client was answered so far goes out,
-// and the channel returned is closed when the connection is, so that nobody waits for a client that is gone.
+// PrepareToBlock must be called by a handler before it blocks. It flushes the buffered responses
+// and returns a channel that is closed when the connection closes.
 func (c *Call) PrepareToBlock() (closed <-chan struct{}) {
 	if c.conn == nil {
 		return nil
 	}
-	_ = c.conn.flush() // the connection ends with the next write at the latest
+	_ = c.conn.flush() // a write error recurs on the next write
 	return c.conn.closed
 }
 
-// softwareMax is how much of a client software's name and of its version is kept for metrics.
+// softwareMax limits the length of the client software name and version in metrics.
 const softwareMax = 64
 
-// SetClientSoftware notes which software the client says it is.
+// SetClientSoftware records the software name and version that the client reported.
 func (c *Call) SetClientSoftware(name, version string) {
 	c.Peer.Software, c.Peer.SoftwareVersion = name, version
 	if c.conn != nil {

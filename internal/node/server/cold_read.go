@@ -11,21 +11,24 @@ import (
 )
 
 const (
-	// coldReadMinBytes is the size from which a region may go past the page cache; the reader of smaller ones needs the kernel to read ahead.
+	// coldReadMinBytes is the smallest region that may bypass the page cache. Smaller reads depend
+	// on kernel readahead.
 	coldReadMinBytes = 128 << 10
-	// readAheadMax is more than the kernel reads ahead of a reader.
+	// readAheadMax is an upper bound on the kernel's readahead window.
 	readAheadMax = 64 << 20
-	// coldWriteChunkBytes is how much is copied to a socket at once: some tens of microseconds.
+	// coldWriteChunkBytes is the size of one socket write, which takes tens of microseconds.
 	coldWriteChunkBytes = 64 << 10
-	// coldPause is how long a connection rests after each coldBurstBytes bytes, if records were produced meanwhile.
+	// A connection pauses for coldPause after every coldBurstBytes if producers were active.
 	coldPause      = time.Millisecond
 	coldBurstBytes = 768 << 10
-	// ColdBuffersMax is how many regions go past the page cache at a time. Others do not wait for that, and go through it.
+	// ColdBuffersMax limits concurrent cold reads. Further reads go through the page cache instead
+	// of waiting.
 	ColdBuffersMax = 16
 )
 
-// isColdRead reports whether the reader of g catches up over old data, alone: what lies further on in the file is not in the page cache, and nobody else
-// has asked for it lately. He would fill the memory with what he does not read again, and push out what others do (ADR 0014).
+// isColdRead reports whether g belongs to a lone consumer catching up on old data: the file beyond
+// the readahead window is not cached, and no other consumer has read the region recently. Caching
+// such data would evict pages that other consumers need (ADR 0014).
 func (c *conn) isColdRead(g Region) bool {
 	if g.Reads == nil || g.Len < coldReadMinBytes {
 		return false
@@ -37,8 +40,8 @@ func (c *conn) isColdRead(g Region) bool {
 	return g.Reads.RecordRead(g.Pos, g.Len, c.srv.opt.Env.Clock.Now())
 }
 
-// sendCold sends g past the page cache as far as that can be done, and returns what is left to be sent in the usual way. Errors are those of
-// the connection: one of the file shows again then.
+// sendCold sends as much of g as it can while bypassing the page cache, and returns the remainder.
+// It returns only connection errors; a file error recurs when the caller sends the remainder.
 func (c *conn) sendCold(g Region) (left Region, err error) {
 	buffer := c.srv.coldBuffers.get()
 	if buffer == nil {
@@ -63,24 +66,25 @@ func (c *conn) sendCold(g Region) (left Region, err error) {
 	return g, nil
 }
 
-// coldBurst is what a connection has sent of old data since it last could have rested.
+// coldBurst tracks the cold bytes that a connection has sent since it last considered pausing.
 type coldBurst struct {
 	bytes    int
-	produced int64 // requests to produce that the server had answered then
+	produced int64 // Produce request count at the start of the burst
 }
 
-// throttleColdRead leaves disk and processor to producers, and to those who wait for their records. Where there are none it does nothing.
+// throttleColdRead pauses after each burst to leave disk and CPU to producers and tailing
+// consumers. It does not pause if no Produce request completed during the burst.
 func (c *conn) throttleColdRead(bytes int) {
 	if c.coldBurst.bytes += bytes; c.coldBurst.bytes < coldBurstBytes {
 		return
 	}
 	before := c.coldBurst.produced
 	if c.coldBurst = (coldBurst{produced: c.srv.metrics.Request(wire.Produce).TotalTime.Count()}); c.coldBurst.produced != before {
-		_ = env.Sleep(c.srv.ctx, c.srv.opt.Env.Clock, coldPause) // cut short where the server closes, which the next write tells
+		_ = env.Sleep(c.srv.ctx, c.srv.opt.Env.Clock, coldPause) // on shutdown, the next write fails
 	}
 }
 
-// coldBuffers are made when they are first needed, and kept.
+// coldBuffers is a pool of up to ColdBuffersMax lazily allocated buffers.
 type coldBuffers struct {
 	used *atomic.Int64
 	mu   struct {
@@ -89,7 +93,7 @@ type coldBuffers struct {
 	}
 }
 
-// get returns nil where all are in use.
+// get returns a buffer, or nil if all are in use.
 func (p *coldBuffers) get() *env.DirectBuffer {
 	p.mu.Lock()
 	defer p.mu.Unlock()

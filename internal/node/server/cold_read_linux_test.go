@@ -14,9 +14,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// A reader of old data brings nothing into the page cache; one that comes soon after it does, since others may want that too.
+// The first reader of old data bypasses the page cache. A reader that follows soon after populates
+// it.
 func TestColdReadBypassesPageCache(t *testing.T) {
-	const step, steps = 3_000_001, 3 // more than a buffer takes, and aligned to nothing
+	const step, steps = 3_000_001, 3 // larger than one buffer, and unaligned
 	content := make([]byte, step*steps)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
 	f, err := env.OS{}.Create(filepath.Join(t.TempDir(), "segment"))
@@ -25,7 +26,7 @@ func TestColdReadBypassesPageCache(t *testing.T) {
 	}
 	defer f.Close()
 	_, err = f.WriteAt(content, 0)
-	if err = errors.Join(err, f.Sync(), os.Remove(f.Name())); err != nil { // as retention may while it is read
+	if err = errors.Join(err, f.Sync(), os.Remove(f.Name())); err != nil { // retention may delete a segment during a read
 		t.Fatal(err)
 	}
 	regions := make(chan Region, 1)
@@ -49,19 +50,19 @@ func TestColdReadBypassesPageCache(t *testing.T) {
 	evict := func() {
 		t.Helper()
 		if err := unix.Fadvise(int(f.(env.OSFile).Fd()), 0, 0, unix.FADV_DONTNEED); err != nil || env.Resident(f, 0, len(content)) {
-			t.Skip("the file system of the temporary directory keeps what it has", err)
+			t.Skip("the temporary directory's file system does not evict pages", err)
 		}
 	}
 	evict()
 	tracker := new(env.ReadTracker)
 	read("the first reader", tracker, false)
-	read("one soon after", tracker, true)
-	read("one much later", new(env.ReadTracker), true)
+	read("a reader soon after", tracker, true)
+	read("a much later reader", new(env.ReadTracker), true)
 	if n := h.Metrics().ColdBytesOut.Load(); n != int64(len(content)) {
 		t.Errorf("%d bytes went past the page cache, and the first reader had %d", n, len(content))
 	}
 	evict()
-	for h.coldBuffers.get() != nil { // as clients that take nothing would
+	for h.coldBuffers.get() != nil { // exhaust the buffers, as stalled clients would
 	}
-	read("one who finds no buffer", new(env.ReadTracker), true)
+	read("a reader without a free buffer", new(env.ReadTracker), true)
 }

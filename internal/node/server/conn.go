@@ -19,37 +19,37 @@ import (
 type conn struct {
 	srv      *Server
 	nc       net.Conn
-	raw      syscall.RawConn // nil where the connection is not a socket of the system
+	raw      syscall.RawConn // nil if nc is not an OS socket
 	listener Listener
 	ip       string
 	peer     Peer
-	software atomic.Pointer[[2]string] // name and version as Peer has them, for those who look from outside
+	software atomic.Pointer[[2]string] // copy of Peer's software name and version, for metrics
 
 	// Read side, touched by the reader only.
 	in             []byte // bytes read ahead: in[r:w]
 	r, w           int
-	largestRequest int           // the largest request so far, up to framePreallocMax
-	memoryWait     time.Duration // how long the request that is being read waited for memory
+	largestRequest int           // capped at framePreallocMax
+	memoryWait     time.Duration // time the current request waited for the budget
 	call           Call
 	clientID       []byte
 	out            Reply // finished responses that are not written yet; empty while the writer has any
 
-	// The queue to the writer, which is started with the first response that has to wait.
+	// The writer goroutine and its queue are created for the first delayed response.
 	queue   chan pendingResponse
-	waiting atomic.Int32 // responses in the queue or in the writer's hands
+	waiting atomic.Int32 // responses queued or being written
 	writing sync.WaitGroup
 
-	coldBurst coldBurst // touched by whoever sends
+	coldBurst coldBurst // owned by the goroutine that is sending
 
 	usedAt        atomic.Int64 // Unix nanoseconds of the last request or response
 	mutedUntil    atomic.Int64 // Unix nanoseconds before which no further request is served; 0 for none
-	readDeadline  ioDeadline   // with the rest of a request
-	writeDeadline ioDeadline   // with the response that is being sent
+	readDeadline  ioDeadline   // for receiving the rest of a request
+	writeDeadline ioDeadline   // for sending the current response
 	busy          atomic.Bool  // a request is being served
 
 	closed   chan struct{}
 	closing  sync.Once
-	closeErr error // why; set before closed is closed
+	closeErr error // set before closed is closed
 }
 
 func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
@@ -71,7 +71,8 @@ func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
 	return c
 }
 
-// closeWithError closes the connection once; why is logged where it is not nil.
+// closeWithError closes the connection. Only the first call has an effect. A non-nil cause is
+// logged by serve.
 func (c *conn) closeWithError(cause error) {
 	c.closing.Do(func() {
 		c.closeErr = cause
@@ -86,11 +87,12 @@ func (c *conn) serve() {
 	err := c.readLoop()
 	switch {
 	case isDisconnect(err):
-		err = nil // that is no event
+		err = nil // a normal disconnect is not logged
 	case errors.Is(err, io.ErrUnexpectedEOF):
 	default:
-		// We end it. The client still gets what it was promised before, as if its requests were served one by one (W-5): a
-		// producer would otherwise send again what has been appended.
+		// The server is closing the connection. First send the responses to earlier requests, as if
+		// they had been served one at a time (W-5). Otherwise a producer would resend batches that
+		// were already appended.
 		_ = c.flush()
 		c.stopWriter()
 	}
@@ -110,13 +112,13 @@ func (c *conn) serve() {
 	}
 }
 
-// isDisconnect reports whether err says that the connection does not exist any more.
+// isDisconnect reports whether err means that the connection was closed or reset.
 func isDisconnect(err error) bool {
 	return err == io.EOF || errors.Is(err, net.ErrClosed) || errors.Is(err, io.ErrClosedPipe) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// stopWriter waits until the writer has dealt with all that it was given.
+// stopWriter closes the response queue and waits for the writer goroutine to drain it.
 func (c *conn) stopWriter() {
 	if c.queue != nil {
 		close(c.queue)
@@ -141,7 +143,7 @@ func (c *conn) readLoop() error {
 	}
 }
 
-// handle serves one frame: route, run the handler, and answer now or queue the answer.
+// handle routes one request, runs its handler, and writes or queues the response.
 func (c *conn) handle(f *Frame) error {
 	now := c.srv.opt.Env.Clock.Now()
 	c.usedAt.Store(now.UnixNano())
@@ -182,8 +184,8 @@ func (c *conn) handle(f *Frame) error {
 	return c.park(p)
 }
 
-// runWithRecover runs a part of serving p. A panic in it is a bug of ours that must not take other connections down: it becomes
-// the error with which this one ends.
+// runWithRecover runs fn on behalf of p. It converts a panic into an error, so that a handler bug
+// closes only this connection.
 func (c *conn) runWithRecover(p *pendingResponse, fn func()) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -197,7 +199,7 @@ func (c *conn) runWithRecover(p *pendingResponse, fn func()) (err error) {
 	return nil
 }
 
-// osFile returns the file of the operating system behind f, if there is one.
+// osFile unwraps f to its underlying *os.File, if it has one.
 func osFile(f env.File) (*os.File, bool) {
 	for {
 		switch x := f.(type) {

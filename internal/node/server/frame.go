@@ -8,19 +8,21 @@ import (
 	"github.com/moldau/moldau/internal/kit/must"
 )
 
-// Frame is the memory of one request. It is pooled and reference counted: the connection holds one reference while the
-// handler runs; who keeps bytes of it longer calls Retain and, in the end, Release.
+// Frame holds the bytes of one request. It is pooled and reference counted. The connection holds
+// one reference while the handler runs; a handler that needs the bytes longer must call Retain and
+// later Release.
 type Frame struct {
 	bytes   []byte
 	budget  *Budget
-	charged int // bytes taken of budget
+	charged int // bytes acquired from budget
 	refs    atomic.Int32
 }
 
-// Retain keeps the frame's bytes until one more Release.
+// Retain adds a reference.
 func (f *Frame) Retain() { f.refs.Add(1) }
 
-// Release gives a reference back. The last one returns the memory to the pool and its bytes to the listener's budget.
+// Release drops a reference. The last one returns the memory to the pool and to the listener's
+// budget.
 func (f *Frame) Release() {
 	left := f.refs.Add(-1)
 	must.True(left >= 0, "a request's frame was released more often than it was retained")
@@ -32,14 +34,14 @@ func (f *Frame) Release() {
 	f.recycle()
 }
 
-// recycle puts the frame into the pool of its size, with its bytes: one allocation less for each request.
+// recycle pools the frame together with its buffer, which saves an allocation per request.
 func (f *Frame) recycle() {
 	if class, ok := classOf(cap(f.bytes)); ok {
 		frames[class].Put(f)
 	}
 }
 
-// newFrame returns a frame of n bytes, for which capacity(n) of the budget have been taken.
+// newFrame returns a frame of n bytes. The caller must have acquired capacity(n) bytes from budget.
 func newFrame(n int, budget *Budget) *Frame {
 	f := pooledFrame(n)
 	f.budget, f.charged = budget, capacity(n)
@@ -57,16 +59,18 @@ func pooledFrame(n int) *Frame {
 	return &Frame{bytes: make([]byte, n, capacity(n))}
 }
 
-// grow gives the frame n bytes, for which the difference in capacity has been taken of the budget.
+// grow extends the frame to n bytes. The caller must have acquired the additional capacity from the
+// budget.
 func (f *Frame) grow(n int) {
 	bigger := pooledFrame(n)
 	copy(bigger.bytes, f.bytes)
-	f.bytes, bigger.bytes = bigger.bytes, f.bytes // what comes out of a pool goes back into the same
+	f.bytes, bigger.bytes = bigger.bytes, f.bytes // swap, so that the old buffer is recycled
 	f.charged = capacity(n)
 	bigger.recycle()
 }
 
-// Memory is pooled in powers of two from 512 bytes to 2 MiB; larger pieces are left to the garbage collector.
+// Memory is pooled in powers of two from 512 bytes to 2 MiB; larger pieces are left to the garbage
+// collector.
 const (
 	minBufferBits = 9
 	maxBufferBits = 21
@@ -79,7 +83,7 @@ var (
 	buffers bufferPool // of *[]byte
 )
 
-// capacity is how many bytes of memory a piece of n bytes takes.
+// capacity returns the size of the allocation that backs a buffer of n bytes.
 func capacity(n int) int {
 	if class := classFor(n); class < len(frames) {
 		return 1 << (class + minBufferBits)
@@ -87,12 +91,12 @@ func capacity(n int) int {
 	return n
 }
 
-// classFor is the pool that serves n bytes; beyond the last pool nothing is pooled.
+// classFor returns the size class for n bytes. Classes beyond the last pool are not pooled.
 func classFor(n int) int {
 	return max(bits.Len(uint(max(n, 1)-1)), minBufferBits) - minBufferBits
 }
 
-// classOf is the pool that memory of capacity c belongs to.
+// classOf returns the size class of a buffer with capacity c, if it can be pooled.
 func classOf(c int) (class int, ok bool) {
 	class = bits.Len(uint(c)) - 1 - minBufferBits
 	return class, c&(c-1) == 0 && class >= 0 && class <= maxBufferBits-minBufferBits

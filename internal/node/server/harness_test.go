@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// routes is a Router by key, whatever the version.
+// routes is a Router that dispatches by API key and ignores the version.
 type routes map[wire.Key]Route
 
 func (r routes) Route(key wire.Key, _ int16, _ Kind) (Route, error) {
@@ -31,7 +31,7 @@ func (r routes) Route(key wire.Key, _ int16, _ Kind) (Route, error) {
 	return Route{}, errors.New("not served")
 }
 
-// echo answers with the body of the request.
+// echo responds with the request body.
 func echo(c *Call) Pending {
 	body := bytes.Clone(c.Body)
 	return Now(func(r *Reply) { r.Buf = append(r.Buf, body...) })
@@ -49,7 +49,7 @@ func limits() Limits {
 	return Limits{FrameMax: 100 << 20, RequestMemory: 1 << 30, RequestArrival: 30 * time.Second}
 }
 
-// overTCP serves on loopback. change, where not nil, adapts the options.
+// overTCP starts a server on loopback. change, if not nil, modifies the options.
 func overTCP(t testing.TB, r Router, change func(*Options)) *harness {
 	t.Helper()
 	h := start(t, env.Real().Net, r, change)
@@ -65,7 +65,7 @@ func overTCP(t testing.TB, r Router, change func(*Options)) *harness {
 	return h
 }
 
-// overPipes serves in memory, for tests in a bubble of synctest. Nothing is buffered between client and server.
+// overPipes starts a server on unbuffered in-memory pipes, for use with synctest.
 func overPipes(t testing.TB, r Router, change func(*Options)) *harness {
 	t.Helper()
 	pipes := &pipeNet{accepts: make(chan net.Conn), closed: make(chan struct{})}
@@ -120,7 +120,7 @@ func (n *pipeNet) connect(ip string) net.Conn {
 	return client
 }
 
-// remoteAddrConn is a connection from an address.
+// remoteAddrConn is a net.Conn with a fixed remote address.
 type remoteAddrConn struct {
 	net.Conn
 	addr net.Addr
@@ -128,7 +128,7 @@ type remoteAddrConn struct {
 
 func (f remoteAddrConn) RemoteAddr() net.Addr { return f.addr }
 
-// request is the frame of a request with the header version 1.
+// request returns a request frame with a version 1 header.
 func request(key wire.Key, correlation int32, body []byte) []byte {
 	b := binary.BigEndian.AppendUint32(nil, uint32(2+2+4+2+4+len(body)))
 	b = binary.BigEndian.AppendUint16(b, uint16(key))
@@ -186,7 +186,7 @@ func expectClosed(t testing.TB, nc net.Conn) {
 	}
 }
 
-// countingConn is a connection that counts its writes; it is no socket, so that regions take the portable path.
+// countingConn counts writes. It hides the socket, so regions are sent without sendfile.
 type countingConn struct {
 	net.Conn
 	writes *atomic.Int64
@@ -197,7 +197,7 @@ func (c countingConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// wrappedNet is a network whose accepted connections are wrapped.
+// wrappedNet applies wrap to each accepted connection.
 type wrappedNet struct {
 	env.Net
 	wrap func(net.Conn) net.Conn

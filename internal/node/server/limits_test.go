@@ -16,7 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// TestHugeLengthTakesNoMemory: a size beyond the limit closes; one within it costs what has arrived, not what is announced.
+// A frame size above the limit closes the connection. Below it, memory use depends on the bytes
+// received and not on the announced size.
 func TestHugeLengthTakesNoMemory(t *testing.T) {
 	h := overTCP(t, routes{wire.Metadata: {Handle: echo}}, nil)
 	rejected := h.dial()
@@ -47,7 +48,7 @@ func TestHugeLengthTakesNoMemory(t *testing.T) {
 	}
 }
 
-// TestFrameSizes: frames on both sides of every boundary arrive whole, in pieces of any size.
+// Frames with sizes around each buffer boundary are received intact.
 func TestFrameSizes(t *testing.T) {
 	h := overTCP(t, routes{wire.Metadata: {Handle: echo}}, nil)
 	nc := h.dial()
@@ -80,7 +81,8 @@ func TestFrameSizes(t *testing.T) {
 	}
 }
 
-// TestSlowClientsAreDisconnected: after RequestArrival and one sweep or two, whichever way they are slow.
+// A client that stalls while sending or receiving is disconnected within two reaper passes of the
+// RequestArrival timeout.
 func TestSlowClientsAreDisconnected(t *testing.T) {
 	frame := request(wire.Metadata, 1, make([]byte, 100))
 	later := func(c *Call) Pending {
@@ -104,9 +106,9 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 				}
 			}
 		}},
-		{"takes no response", 33 * time.Second, func(nc net.Conn) { _, _ = nc.Write(frame) }},
-		{"takes no response of the writer", 33 * time.Second, func(nc net.Conn) { _, _ = nc.Write(request(wire.Produce, 1, nil)) }},
-		{"takes no response and goes on to send", 33 * time.Second, func(nc net.Conn) {
+		{"does not read an inline response", 33 * time.Second, func(nc net.Conn) { _, _ = nc.Write(frame) }},
+		{"does not read a parked response", 33 * time.Second, func(nc net.Conn) { _, _ = nc.Write(request(wire.Produce, 1, nil)) }},
+		{"keeps sending without reading", 33 * time.Second, func(nc net.Conn) {
 			for {
 				if _, err := nc.Write(request(wire.Produce, 1, make([]byte, 5000))); err != nil {
 					return
@@ -125,7 +127,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 					time.Sleep(time.Second)
 				}
 				if took := time.Since(begun); took < 29*time.Second || took > c.most {
-					t.Errorf("given up after %v", took)
+					t.Errorf("disconnected after %v", took)
 				}
 				nc.Close()
 				client.Wait()
@@ -135,7 +137,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	}
 }
 
-// TestIdle: W-9. One that waits for its answer is not idle.
+// Idle connections are closed (W-9). A connection with a pending response is not idle.
 func TestIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
@@ -164,7 +166,8 @@ func TestIdle(t *testing.T) {
 	})
 }
 
-// TestBudget: a frame that does not fit waits for others to be released, and is given up when none is.
+// A request waits while the budget is exhausted, and its connection is closed if no memory is
+// released in time.
 func TestBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var held []*Frame
@@ -190,7 +193,7 @@ func TestBudget(t *testing.T) {
 		expect(t, waiter, 2)
 		synctest.Wait()
 		if m := h.Metrics().Request(wire.Metadata); m.MemoryWaitTime.Sum() != 20*time.Second || m.TotalTime.Sum() != 0 {
-			t.Errorf("the request waited for memory for %v and took %v, say the metrics; want 20s and 0", m.MemoryWaitTime.Sum(), m.TotalTime.Sum())
+			t.Errorf("MemoryWaitTime is %v and TotalTime is %v, want 20s and 0", m.MemoryWaitTime.Sum(), m.TotalTime.Sum())
 		}
 
 		send(t, holder, request(wire.Produce, 3, make([]byte, 900)))
@@ -199,7 +202,7 @@ func TestBudget(t *testing.T) {
 		begun := time.Now()
 		expectClosed(t, loser)
 		if took := time.Since(begun); took != 30*time.Second {
-			t.Errorf("given up after %v", took)
+			t.Errorf("disconnected after %v", took)
 		}
 		held[1].Release()
 		if used := h.Metrics().Budgets()["PLAINTEXT"].Used(); used != 0 {
@@ -213,7 +216,7 @@ func TestBudget(t *testing.T) {
 	})
 }
 
-// TestBudgetLosesNoWakeUp: A takes while B gives and C waits; nobody may wait while there is room.
+// Under concurrent acquires and releases, no waiter stays blocked while the budget has room.
 func TestBudgetLosesNoWakeUp(t *testing.T) {
 	budget := NewBudget(100)
 	giveUp := time.After(20 * time.Second)
@@ -244,7 +247,7 @@ func TestBudgetLosesNoWakeUp(t *testing.T) {
 	}
 }
 
-// TestConnectionsMax: over max.connections the one that was not used for longest makes room, each time another (W-10).
+// At max.connections, each new connection evicts the least recently used one (W-10).
 func TestConnectionsMax(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := overPipes(t, routes{wire.Metadata: {Handle: echo}}, func(o *Options) { o.Limits.Connections = 3 })
@@ -332,7 +335,8 @@ func TestListenerConnectionRate(t *testing.T) {
 	})
 }
 
-// TestEvictionDuringConnectionBurst: of a burst, while those who were told to go are still there.
+// In a burst of connections, each evicts a different one, even while the evicted goroutines are
+// still running.
 func TestEvictionDuringConnectionBurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
@@ -342,7 +346,7 @@ func TestEvictionDuringConnectionBurst(t *testing.T) {
 		for range 20 {
 			nc := h.dial()
 			conns = append(conns, nc)
-			_, _ = nc.Write(request(wire.Metadata, 1, nil)) // its handler holds the goroutine; it may be evicted by now
+			_, _ = nc.Write(request(wire.Metadata, 1, nil)) // blocks its handler; fails if already evicted
 			synctest.Wait()
 		}
 		h.mu.Lock()
@@ -376,7 +380,7 @@ func TestConnectionsPerIP(t *testing.T) {
 		a, b, c := pipes.connect("192.0.2.1"), pipes.connect("192.0.2.1"), pipes.connect("192.0.2.1")
 		other := pipes.connect("192.0.2.2")
 		if !isServed(a) || !isServed(b) || isServed(c) || !isServed(other) {
-			t.Error("the third of one address should be refused, and nobody else")
+			t.Error("want only the third connection from one address to be rejected")
 		}
 		if n := h.Metrics().ConnectionsRefused.Load(); n != 1 {
 			t.Errorf("%d refused, want 1", n)
@@ -385,7 +389,7 @@ func TestConnectionsPerIP(t *testing.T) {
 		synctest.Wait()
 		d := pipes.connect("192.0.2.1")
 		if !isServed(d) {
-			t.Error("the place that became free was not given")
+			t.Error("a connection was rejected after a slot became free")
 		}
 		for _, nc := range []net.Conn{b, c, d, other} {
 			nc.Close()
@@ -397,7 +401,8 @@ func TestConnectionsPerIP(t *testing.T) {
 	})
 }
 
-// Limits on connections follow a change, an address of its own before that for all.
+// Connection limits can be changed at run time, and a per-address override takes precedence over
+// the default.
 func TestConnectionLimitsChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pipes := &pipeNet{accepts: make(chan net.Conn), closed: make(chan struct{})}
@@ -414,7 +419,7 @@ func TestConnectionLimitsChange(t *testing.T) {
 			return true
 		}
 		if !served("192.0.2.1") || served("192.0.2.1") || !served("192.0.2.2") || !served("192.0.2.2") || served("192.0.2.2") || served("192.0.2.3") {
-			t.Error("an address has its own limit where it is named, else that for all")
+			t.Error("per-address overrides or the default limit were not enforced")
 		}
 		h.SetConnectionLimits(ConnectionLimits{ConnectionsPerIP: 2})
 		if !served("192.0.2.1") || served("192.0.2.1") || !served("192.0.2.3") {
@@ -422,7 +427,7 @@ func TestConnectionLimitsChange(t *testing.T) {
 		}
 		h.SetConnectionLimits(ConnectionLimits{Connections: 2})
 		if !served("192.0.2.4") {
-			t.Error("nobody made room")
+			t.Error("no connection was evicted for the new one")
 		}
 		synctest.Wait()
 		if n := h.Metrics().Connections.Load(); n != 2 {
@@ -431,7 +436,7 @@ func TestConnectionLimitsChange(t *testing.T) {
 	})
 }
 
-// TestConnectionRate: after an allowance of one second's worth the acceptor waits (W-10).
+// After a burst of one second's worth of connections, accepting is rate limited (W-10).
 func TestConnectionRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := overPipes(t, routes{}, func(o *Options) { o.Limits.ConnectionRate = 10 })
@@ -447,7 +452,7 @@ func TestConnectionRate(t *testing.T) {
 	})
 }
 
-// TestAcceptRetriesAfterError: running out of file descriptors is not the end of a listener.
+// A listener keeps accepting after it runs out of file descriptors.
 func TestAcceptRetriesAfterError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		failing := &failingListener{pipeNet: &pipeNet{accepts: make(chan net.Conn), closed: make(chan struct{})}}
@@ -477,7 +482,7 @@ func (f *failingListener) Accept() (net.Conn, error) {
 	return f.pipeNet.Accept()
 }
 
-// TestRetainedFrameIsNotReused: who retains a frame owns its bytes until the release.
+// The bytes of a retained frame stay valid until it is released.
 func TestRetainedFrameIsNotReused(t *testing.T) {
 	var held []*Frame
 	var bodies [][]byte
@@ -515,7 +520,7 @@ func TestReleaseTooOften(t *testing.T) {
 	f.Release()
 }
 
-// TestDisconnectDuringRequest: a client that goes in the middle of a request is worth a line, one between two is not.
+// A disconnect in the middle of a request counts as a failure. One between requests does not.
 func TestDisconnectDuringRequest(t *testing.T) {
 	h := overTCP(t, routes{wire.Metadata: {Handle: echo}}, nil)
 	between := h.dial()

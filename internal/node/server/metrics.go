@@ -12,7 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Keys and versions at or above these are not counted apart; the protocol is far from both.
+// API keys, versions and error codes beyond these limits share the last counter. The protocol is
+// well below all of them.
 const (
 	keysMax     = 128
 	versionsMax = 32
@@ -26,11 +27,11 @@ type Metrics struct {
 	ConnectionsRefused  atomic.Int64 // over a limit
 	ConnectionsFailed   atomic.Int64 // closed for a reason that was logged
 	BudgetWaits         atomic.Int64 // frames that waited for memory
-	Parked              atomic.Int64 // responses that wait now; at most ParkedMax for each connection
+	Parked              atomic.Int64 // delayed responses now; bounded per connection by parkedMax
 	Panics              atomic.Int64
 	BytesOut            atomic.Int64
-	ColdBytesOut        atomic.Int64 // of them, what went past the page cache
-	ColdBuffers         atomic.Int64 // in use for that now; at most ColdBuffersMax
+	ColdBytesOut        atomic.Int64 // the part of BytesOut that bypassed the page cache
+	ColdBuffers         atomic.Int64 // cold read buffers in use; at most ColdBuffersMax
 
 	requests [keysMax]RequestMetrics
 	clients  func() []Clients
@@ -46,28 +47,29 @@ type RequestMetrics struct {
 	ByVersion [versionsMax]atomic.Int64
 	Bytes     atomic.Int64     // of the requests
 	TotalTime metric.Histogram // from the arrival of the frame to the end of its response
-	// WaitTime is the part of it in which a response waited for its condition, such as replicas or the end of a long poll, and
-	// for those before it, where one did; WorkTime is the rest. A long poll makes TotalTime alone say little.
+	// WaitTime is the part of TotalTime that a delayed response waited for its condition (such as
+	// replication or a long poll) and for earlier responses. WorkTime is the remainder, which stays
+	// meaningful for long polls.
 	WaitTime, WorkTime metric.Histogram
-	// MemoryWaitTime is how long a request waited for memory before it was read, MutedTime how long the connection was not read after
-	// its response; where it was so.
+	// MemoryWaitTime is how long a request waited for the memory budget. MutedTime is how long the
+	// connection was throttled after the response. Both record only nonzero durations.
 	MemoryWaitTime, MutedTime metric.Histogram
-	Parked                    atomic.Int64 // responses that wait now, part of Metrics.Parked
+	Parked                    atomic.Int64 // delayed responses now; included in Metrics.Parked
 
 	byCode [codesMax]atomic.Int64
 }
 
-// Outcomes is how often a code was told in responses, once for each topic or partition that it was told of.
+// Outcomes returns how often responses contained code, counted once per topic or partition.
 func (r *RequestMetrics) Outcomes(code moldau.Code) int64 { return r.outcome(code).Load() }
 
 func (r *RequestMetrics) outcome(code moldau.Code) *atomic.Int64 {
 	return &r.byCode[min(max(int(code), -1)+1, codesMax-1)]
 }
 
-// observe counts the request of p, whose response is sent now.
+// observe records the metrics of a request that completed at now.
 func (m *Metrics) observe(p *pendingResponse, now time.Time) {
 	r := m.Request(p.key)
-	r.ByVersion[min(int(uint16(p.version)), versionsMax-1)].Add(1) // ApiVersions is answered below 0, too
+	r.ByVersion[min(int(uint16(p.version)), versionsMax-1)].Add(1) // ApiVersions accepts negative versions
 	r.Bytes.Add(int64(p.size))
 	took := now.Sub(p.arrived)
 	r.TotalTime.Observe(took)
@@ -83,7 +85,7 @@ func (m *Metrics) observe(p *pendingResponse, now time.Time) {
 	}
 }
 
-// Transfers is how often records were written or asked for.
+// Transfers returns the number of completed Produce and Fetch requests.
 func (m *Metrics) Transfers() int64 {
 	return m.Request(wire.Produce).TotalTime.Count() + m.Request(wire.Fetch).TotalTime.Count()
 }
@@ -111,17 +113,18 @@ func (m *Metrics) Budgets() map[string]*Budget {
 	return all
 }
 
-// Clients are connections that are open, of one listener and one client software. Name and version are empty for those that
-// have not told (before ApiVersions 3).
+// Clients is the number of open connections for one listener and client software. Software and
+// Version are empty for clients that did not report them (before ApiVersions v3).
 type Clients struct {
 	Listener, Software, Version string
 	Count                       int
 }
 
-// Clients counts the connections that are open, sorted by listener, software and version. It walks over all of them.
+// Clients counts the connections that are open, sorted by listener, software and version. It walks
+// over all of them.
 func (m *Metrics) Clients() []Clients { return m.clients() }
 
-// countClients is what Metrics.Clients tells.
+// countClients implements Metrics.Clients.
 func (s *Server) countClients() []Clients {
 	counts := make(map[Clients]int)
 	s.mu.Lock()

@@ -10,7 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Connections are counted by what clients say they are, and responses that wait by their request (O-21, O-22).
+// Connections are counted by client software, and parked responses by API key (O-21, O-22).
 func TestClientsAndWaitingResponsesAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate, long := make(chan struct{}), strings.Repeat("x", 1000)
@@ -39,7 +39,7 @@ func TestClientsAndWaitingResponsesAreCounted(t *testing.T) {
 		expect(t, other, 2)
 		synctest.Wait()
 		if n := m.Request(wire.Fetch).Parked.Load(); n != 0 {
-			t.Errorf("%d fetches wait after the answer", n)
+			t.Errorf("%d fetches are parked after the response", n)
 		}
 		identified.Close()
 		other.Close()
@@ -50,7 +50,8 @@ func TestClientsAndWaitingResponsesAreCounted(t *testing.T) {
 	})
 }
 
-// Work and waiting are told apart, where the reader waits and where the writer does: a long poll is no slow request (O-22).
+// A long poll counts as WaitTime and not as WorkTime, on both the reader and the writer goroutine
+// (O-22).
 func TestWaitingIsNotWork(t *testing.T) {
 	for _, overlap := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

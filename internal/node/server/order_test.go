@@ -11,7 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// TestResponsesInRequestOrder: whatever completes first, and however a response is made (X-10, W-5).
+// Responses are sent in request order, regardless of their kind and completion order (X-10, W-5).
 func TestResponsesInRequestOrder(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 5 {
@@ -69,7 +69,7 @@ func TestResponsesInRequestOrder(t *testing.T) {
 	}
 }
 
-// TestSerialRouteHoldsTheNextRequest: a Heartbeat must not overtake its JoinGroup.
+// Without Overlap, the next request waits: a Heartbeat must not overtake a JoinGroup.
 func TestSerialRouteHoldsTheNextRequest(t *testing.T) {
 	for _, kind := range []string{"later", "poll"} {
 		t.Run(kind, func(t *testing.T) {
@@ -101,7 +101,7 @@ func TestSerialRouteHoldsTheNextRequest(t *testing.T) {
 	}
 }
 
-// TestNoResponse: acks=0 (W-7).
+// A request may have no response, as with acks=0 (W-7).
 func TestNoResponse(t *testing.T) {
 	h := overTCP(t, routes{
 		wire.Produce:  {Handle: func(*Call) Pending { return NoResponse() }, Overlap: true},
@@ -115,18 +115,18 @@ func TestNoResponse(t *testing.T) {
 	expect(t, nc, 1000)
 }
 
-// TestEarlierResponsesAreSentBeforeClose: the requests before one that ends the connection are answered, as if they had
-// been served one by one; a producer would send again what has been appended.
+// When a request causes the connection to close, earlier requests still get their responses.
+// Otherwise a producer would resend batches that were already appended.
 func TestEarlierResponsesAreSentBeforeClose(t *testing.T) {
 	endings := map[string][]byte{
-		"a handler hangs up":  request(wire.Fetch, 9, nil),
-		"a handler panics":    request(wire.ListOffsets, 9, nil),
-		"an encoder panics":   request(wire.OffsetFetch, 9, nil),
-		"a poll panics":       request(wire.SyncGroup, 9, nil),
-		"an encoder fails":    request(wire.LeaveGroup, 9, nil),
-		"a key is not served": request(wire.Heartbeat, 9, nil),
-		"a header is cut":     {0, 0, 0, 3, 0, 0, 0},
-		"a size is negative":  {255, 255, 255, 255},
+		"a handler closes the connection": request(wire.Fetch, 9, nil),
+		"a handler panics":                request(wire.ListOffsets, 9, nil),
+		"an encoder panics":               request(wire.OffsetFetch, 9, nil),
+		"a poll panics":                   request(wire.SyncGroup, 9, nil),
+		"an encoder fails":                request(wire.LeaveGroup, 9, nil),
+		"a key is not served":             request(wire.Heartbeat, 9, nil),
+		"a header is truncated":           {0, 0, 0, 3, 0, 0, 0},
+		"a size is negative":              {255, 255, 255, 255},
 	}
 	for name, ending := range endings {
 		t.Run(name, func(t *testing.T) {
@@ -179,7 +179,7 @@ func concat(parts ...[]byte) (all []byte) {
 	return all
 }
 
-// TestCloseWhileResponsesWait: each response that will not be sent lets go of what it holds, and no goroutine stays.
+// Closing a connection releases the resources of its unsent responses and leaks no goroutine.
 func TestCloseWhileResponsesWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var cancelled, released atomic.Int64
@@ -210,7 +210,7 @@ func TestCloseWhileResponsesWait(t *testing.T) {
 		ends[1](second)
 		synctest.Wait()
 		if c, r := cancelled.Load(), released.Load(); c != 2 || r != 1 {
-			t.Errorf("the client went: %d cancelled, %d released; want 2 and 1", c, r)
+			t.Errorf("after client disconnect: %d cancelled, %d released; want 2 and 1", c, r)
 		}
 		ends[0](first)
 		if c, r := cancelled.Load(), released.Load(); c != 4 || r != 2 {
@@ -220,7 +220,7 @@ func TestCloseWhileResponsesWait(t *testing.T) {
 	})
 }
 
-// TestParkedResponsesAreBounded: at the limit the reader stops, and goes on when the first is written.
+// The reader pauses at parkedMax and resumes when responses are written.
 func TestParkedResponsesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
@@ -238,7 +238,7 @@ func TestParkedResponsesAreBounded(t *testing.T) {
 		}()
 		synctest.Wait()
 		if n := handled.Load(); n > parkedMax+2 {
-			t.Errorf("%d requests were taken while none was answered", n)
+			t.Errorf("%d requests were handled before any response was sent", n)
 		}
 		close(gate)
 		for i := range int32(requests) {
@@ -249,7 +249,8 @@ func TestParkedResponsesAreBounded(t *testing.T) {
 	})
 }
 
-// TestMute: the response goes out first, then the connection rests (W-6), also where the writer sent it.
+// A throttled response is sent immediately and delays the next request (W-6), whether or not it was
+// parked.
 func TestMute(t *testing.T) {
 	for _, parked := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -278,7 +279,7 @@ func TestMute(t *testing.T) {
 				t.Errorf("parked %v: the next request was served after %v", parked, took)
 			}
 			if m := h.Metrics().Request(wire.Produce); m.MutedTime.Sum() != 3*time.Second {
-				t.Errorf("parked %v: the connection rested for %v, say the metrics", parked, m.MutedTime.Sum())
+				t.Errorf("parked %v: MutedTime is %v", parked, m.MutedTime.Sum())
 			}
 			nc.Close()
 			h.Close()
@@ -286,7 +287,7 @@ func TestMute(t *testing.T) {
 	}
 }
 
-// TestPrepareToBlock: what was answered before goes out, and the handler learns that the client went.
+// PrepareToBlock flushes earlier responses and wakes the handler when the connection closes.
 func TestPrepareToBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := make(chan struct{})

@@ -8,11 +8,11 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// reapInterval is how often connections are looked over for idleness and stalls. One pass over all of them costs less
-// than a timer for each.
+// reapInterval is how often connections are checked for idleness and stalls. One pass over all
+// connections is cheaper than a timer for each.
 const reapInterval = time.Second
 
-var errStalled = errors.New("the client neither sent the rest of its request nor took its response in time")
+var errStalled = errors.New("timed out waiting for the client to send its request or read its response")
 
 func (s *Server) reapConnections() {
 	for env.Sleep(s.ctx, s.opt.Env.Clock, reapInterval) == nil {
@@ -29,7 +29,7 @@ func (s *Server) reapConnections() {
 		}
 		s.mu.Unlock()
 		for _, c := range idle {
-			c.closeWithError(nil) // W-9: the client expects it
+			c.closeWithError(nil) // clients expect idle closes (W-9)
 		}
 		for _, c := range stalled {
 			c.closeWithError(errStalled)
@@ -42,22 +42,22 @@ func (c *conn) inFlight() bool {
 	return c.busy.Load() || c.waiting.Load() > 0 || c.readDeadline.isArmed() || c.writeDeadline.isArmed()
 }
 
-// isStalled reports whether the peer has kept the connection waiting for too long.
+// isStalled reports whether the connection's read or write deadline has expired.
 func (c *conn) isStalled(now int64) bool {
 	limit := c.srv.opt.Limits.RequestArrival
 	return limit > 0 && (c.readDeadline.expired(now, limit) || c.writeDeadline.expired(now, limit))
 }
 
-// ioDeadline is how long the peer may keep one direction of its connection waiting. To begin and to end it reads no clock:
-// the sweep notes the time when it first sees it. The zero patience waits for nothing.
+// ioDeadline is the deadline for one direction of a connection. Arming and clearing it do not read
+// the clock: the timeout starts when the reaper first sees it armed. The zero value is unarmed.
 type ioDeadline struct {
-	// 0: nothing is waited for; positive: when patience ends, Unix nanoseconds; negative: not seen by the sweep yet, and
-	// one more than the nanoseconds that it has beyond the usual.
+	// until is 0 if unarmed, and the deadline in Unix nanoseconds if positive. A negative value has
+	// not been seen by the reaper yet and equals -1 minus the extra nanoseconds allowed.
 	until atomic.Int64
 }
 
-// arm has patience for n bytes to pass, at 1 MB/s at least beyond the usual time. Where it had begun it begins anew:
-// the peer has made progress.
+// arm sets or resets the deadline for transferring n bytes. It allows the base timeout plus the
+// transfer time at 1 MB/s.
 func (p *ioDeadline) arm(n int) { p.until.Store(-1 - int64(n)*int64(time.Microsecond)) }
 
 func (p *ioDeadline) disarm() { p.until.Store(0) }

@@ -11,18 +11,18 @@ import (
 )
 
 const (
-	// readAhead is the size of a connection's own buffer: small requests are read several at a time, and of a large one
-	// only the beginning is copied.
+	// readAhead is the size of a connection's own buffer: small requests are read several at a
+	// time, and of a large one only the beginning is copied.
 	readAhead = 2 << 10
-	// frameInitialBytes is what a frame gets before its bytes have arrived, until the connection has delivered a larger one;
-	// beyond that it doubles as they come.
+	// frameInitialBytes is the most that is allocated for a frame before its bytes arrive, unless
+	// the connection has already sent a larger request. The buffer then doubles as data arrives.
 	frameInitialBytes = 128 << 10
-	// framePreallocMax bounds what a connection gets in advance, however large its requests have been.
+	// framePreallocMax caps that initial allocation regardless of earlier requests.
 	framePreallocMax = 2 << 20
 )
 
-// readFrame returns the next frame. Its size is checked before memory is taken, memory is charged before it is taken, and
-// taken as bytes arrive.
+// readFrame reads the next request. It validates the size first, acquires budget before each
+// allocation, and grows the buffer only as bytes arrive.
 func (c *conn) readFrame() (*Frame, error) {
 	if err := c.fill(4); err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func (c *conn) readRest(f *Frame, got, size int) error {
 	return nil
 }
 
-// truncatedRequestError is the error of a read that ended within a request.
+// truncatedRequestError converts an EOF in the middle of a request into a descriptive error.
 func truncatedRequestError(err error, got, size int) error {
 	if err == io.EOF {
 		return fmt.Errorf("the client closed the connection after %d of %d bytes of a request: %w", got, size, io.ErrUnexpectedEOF)
@@ -81,8 +81,8 @@ func truncatedRequestError(err error, got, size int) error {
 	return err
 }
 
-// acquireMemory takes n bytes of the listener's budget and waits for them if need be. It gives up, and the connection with
-// it, before requests that are half read can hold each other for ever.
+// acquireMemory acquires n bytes of the listener's budget, waiting if necessary. It times out,
+// which closes the connection, so that partially read requests cannot deadlock each other.
 func (c *conn) acquireMemory(n int) error {
 	budget := c.listener.Budget
 	if budget.tryAcquire(n) {
@@ -92,7 +92,7 @@ func (c *conn) acquireMemory(n int) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
-	if c.readDeadline.isArmed() { // it is we who are late
+	if c.readDeadline.isArmed() { // this wait is not the client's fault
 		c.readDeadline.disarm()
 		defer c.readDeadline.arm(n)
 	}
@@ -110,7 +110,8 @@ func (c *conn) acquireMemory(n int) error {
 				return nil
 			}
 		case <-timer.C():
-			return fmt.Errorf("requests in memory reached %d bytes (moldau.request.memory.bytes) and none was finished for %s",
+			return fmt.Errorf("request memory limit of %d bytes (moldau.request.memory.bytes) reached and no memory "+
+				"became available within %s",
 				budget.limit, c.srv.opt.Limits.RequestArrival)
 		case <-c.closed:
 			return net.ErrClosed
@@ -118,7 +119,8 @@ func (c *conn) acquireMemory(n int) error {
 	}
 }
 
-// fill reads until at least n bytes (n ≤ readAhead) are ahead. What was answered goes out before it waits.
+// fill reads until at least n bytes (n ≤ readAhead) are buffered. It flushes finished responses
+// before it blocks.
 func (c *conn) fill(n int) error {
 	for c.w-c.r < n {
 		if err := c.flush(); err != nil {
@@ -144,13 +146,13 @@ func (c *conn) fill(n int) error {
 	return nil
 }
 
-// hasBufferedRequest reports whether the next request is whole in the read-ahead buffer.
+// hasBufferedRequest reports whether the read buffer holds a complete request.
 func (c *conn) hasBufferedRequest() bool {
 	have := c.w - c.r
 	return have >= 4 && uint32(have-4) >= binary.BigEndian.Uint32(c.in[c.r:])
 }
 
-// waitUntilUnmuted waits until the connection may be served again (W-6).
+// waitUntilUnmuted blocks until the connection's throttle time has elapsed (W-6).
 func (c *conn) waitUntilUnmuted() error {
 	until := c.mutedUntil.Swap(0)
 	if until == 0 {

@@ -10,40 +10,42 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Region is a part of a file that goes out as it is. Release is called once it was sent or is not wanted any more.
+// Region is a byte range of a file that is sent verbatim. Release is called once it has been sent
+// or discarded.
 type Region struct {
 	File    env.File
 	Pos     int64
 	Len     int
-	Reads   *env.ReadTracker // of reads of old data, one for each file; nil: it stays in the page cache
+	Reads   *env.ReadTracker // the file's recent cold reads; nil never bypasses the page cache
 	Release func()
 }
 
-// Reply is one response in the making: bytes, and regions of files between them.
+// Reply is a response being built: encoded bytes interleaved with file regions.
 type Reply struct {
-	// Buf takes the encoded bytes; it begins with the frame's length and the response header. Append to it.
+	// Buf holds the encoded bytes, starting with the frame length and the response header. Encoders
+	// append to it.
 	Buf []byte
 
 	splices     []splice
-	regionBytes int // bytes of all regions
+	regionBytes int
 	failed      error
 	mute        time.Duration
-	counts      *RequestMetrics // of the response's key; nil where nobody counts
+	counts      *RequestMetrics // for the response's API key; may be nil
 
 	batch writeBatch
 }
 
-// Fail says that there is no response to give after all: the connection is closed for this reason.
+// Fail abandons the response and closes the connection with the given cause.
 func (r *Reply) Fail(cause error) { r.failed = cause }
 
-// Outcome counts a code that the response tells of one thing (O-22).
+// Outcome counts the error code returned for one topic, partition or other resource (O-22).
 func (r *Reply) Outcome(code moldau.Code) {
 	if r.counts != nil {
 		r.counts.outcome(code).Add(1)
 	}
 }
 
-// Mute keeps the connection from being served for d once the response is sent, as its throttle time says (W-6).
+// Mute throttles the connection: no request is served for d after the response is sent (W-6).
 func (r *Reply) Mute(d time.Duration) { r.mute = max(r.mute, d) }
 
 type splice struct {
@@ -51,7 +53,7 @@ type splice struct {
 	region Region
 }
 
-// SpliceAt puts a region before Buf[at]; calls go by rising at.
+// SpliceAt inserts a region before Buf[at]. Calls must be in ascending order of at.
 func (r *Reply) SpliceAt(at int, region Region) {
 	r.splices = append(r.splices, splice{at, region})
 	r.regionBytes += region.Len
@@ -65,12 +67,11 @@ func (r *Reply) begin(key wire.Key, version int16, correlation int32) {
 	r.Buf = wire.AppendResponseHeader(r.Buf, key, version, correlation)
 }
 
-// writeLength writes the length of the frame that begins at Buf[start].
+// writeLength fills in the length of the frame that starts at Buf[start].
 func (r *Reply) writeLength(start int) {
 	binary.BigEndian.PutUint32(r.Buf[start:], uint32(len(r.Buf)-start-4+r.regionBytes))
 }
 
-// releaseRegions releases the regions.
 func (r *Reply) releaseRegions() {
 	for i := range r.splices {
 		r.splices[i].region.Release()
@@ -79,7 +80,8 @@ func (r *Reply) releaseRegions() {
 	r.splices, r.regionBytes = r.splices[:0], 0
 }
 
-// Pending is the promise of a response. The zero Pending answers nothing, as acks=0 asks (W-7).
+// Pending is a response that may not be ready yet. The zero value sends no response, as for acks=0
+// (W-7).
 type Pending struct {
 	ready    <-chan struct{}
 	poll     func(closed <-chan struct{})
@@ -88,30 +90,31 @@ type Pending struct {
 	closeErr error
 }
 
-// Now is a response that write can encode at once. write is called also where the connection ends before, so that the
-// regions it has are released.
+// Now returns a response that is ready to encode. write is called even if the connection closes
+// first, so that its regions are released.
 func Now(write func(*Reply)) Pending { return Pending{write: write} }
 
-// Later is a response that write can encode once ready is closed. Where the connection ends before, cancel is called
-// instead of write, so that who waits for it can be forgotten; it may be nil.
+// Later returns a response that write encodes once ready is closed. If the connection closes first,
+// cancel is called instead of write so that the waiter can be unregistered. cancel may be nil.
 func Later(ready <-chan struct{}, write func(*Reply), cancel func()) Pending {
 	return Pending{ready: ready, write: write, cancel: cancel}
 }
 
-// Poll is a response for which the connection's writer waits by calling poll, which returns when write can encode it, or
-// when closed is. Where the connection ends before, cancel is called instead of write.
+// Poll returns a response for which the connection waits by calling poll. poll must return when the
+// response is ready or closed is closed. If the connection closes first, cancel is called instead
+// of write.
 func Poll(poll func(closed <-chan struct{}), write func(*Reply), cancel func()) Pending {
 	return Pending{poll: poll, write: write, cancel: cancel}
 }
 
-// NoResponse is the absence of a response.
+// NoResponse returns a Pending that sends nothing.
 func NoResponse() Pending { return Pending{} }
 
-// CloseConnection closes the connection for a reason, without a response.
+// CloseConnection returns a Pending that closes the connection without a response.
 func CloseConnection(cause error) Pending { return Pending{closeErr: cause} }
 
-// Await waits for the response as a connection's writer does, and returns its body with the regions read in. It is for
-// tests and tools that drive handlers without a connection. A Pending without a response gives nil.
+// Await waits for the response and returns its body, including the contents of its regions, or nil
+// if there is no response. It lets tests and tools call handlers without a connection.
 func (p Pending) Await(closed <-chan struct{}) ([]byte, error) {
 	if p.closeErr != nil || p.write == nil {
 		return nil, p.closeErr

@@ -8,13 +8,15 @@ import (
 )
 
 const (
-	// parkedMax bounds the responses of one connection that wait; at the limit no more requests are read.
+	// parkedMax limits the delayed responses queued per connection. At the limit, the connection
+	// stops reading requests.
 	parkedMax = 64
-	// flushThreshold is how many bytes of finished responses gather while further requests are already in the buffer.
+	// flushThreshold is how many response bytes are buffered while further requests are ready to
+	// serve.
 	flushThreshold = 32 << 10
 )
 
-// pendingResponse is a promised response and whose it is.
+// pendingResponse is a Pending with the header fields and timings of its request.
 type pendingResponse struct {
 	Pending
 	key         wire.Key
@@ -22,16 +24,17 @@ type pendingResponse struct {
 	correlation int32
 	size        int // of the request, in bytes
 	arrived     time.Time
-	memoryWait  time.Duration // for memory, before it was read
+	memoryWait  time.Duration // wait for the memory budget
 	parkedAt    time.Time     // when it was given to the writer
-	waited      time.Duration // for what it is about, and for the responses before it
-	muted       time.Duration // the connection, after it
+	waited      time.Duration // wait for its condition and for earlier responses
+	muted       time.Duration // throttle time after the response
 }
 
-// isReady reports whether the response can be encoded without waiting for anything.
+// isReady reports whether the response can be encoded without waiting.
 func (p *pendingResponse) isReady() bool { return p.ready == nil && p.poll == nil }
 
-// awaitInline has the reader itself wait for a response, so that the next request begins after it.
+// awaitInline waits for a response on the reader goroutine, so that the next request does not start
+// before it.
 func (c *conn) awaitInline(p *pendingResponse) error {
 	begun := c.srv.opt.Env.Clock.Now()
 	err := c.flush()
@@ -47,7 +50,8 @@ func (c *conn) awaitInline(p *pendingResponse) error {
 	return nil
 }
 
-// await waits until p can be encoded. Errors: net.ErrClosed where the connection ends before; a panic of p.
+// await waits until p can be encoded. It returns an error if the connection closes first or p.poll
+// panics.
 func (c *conn) await(p *pendingResponse) error {
 	if p.poll != nil {
 		if err := c.runWithRecover(p, func() { p.poll(c.closed) }); err != nil {
@@ -70,7 +74,8 @@ func (c *conn) await(p *pendingResponse) error {
 	}
 }
 
-// respondInline encodes a response that is done; it goes out with those before it as soon as no further request is at hand.
+// respondInline encodes a ready response on the reader goroutine. Small responses are buffered
+// while further requests are ready to serve.
 func (c *conn) respondInline(p pendingResponse) error {
 	if c.out.Buf == nil {
 		c.out.Buf = buffers.get(4 << 10)[:0]
@@ -90,7 +95,8 @@ func (c *conn) respondInline(p pendingResponse) error {
 	return nil
 }
 
-// encode appends a response to r. Where that fails r is as it was before, and the error ends the connection.
+// encode appends a response to r. On failure it discards the partial response, and the caller must
+// close the connection.
 func (c *conn) encode(p *pendingResponse, r *Reply) error {
 	before := r.Buf
 	err := c.runWithRecover(p, func() {
@@ -110,7 +116,7 @@ func (c *conn) encode(p *pendingResponse, r *Reply) error {
 	return nil
 }
 
-// recordSent counts a response that was sent.
+// recordSent updates the idle time and metrics for a completed response.
 func (c *conn) recordSent(p *pendingResponse, size int) {
 	now := c.srv.opt.Env.Clock.Now()
 	c.usedAt.Store(now.UnixNano())
@@ -118,7 +124,7 @@ func (c *conn) recordSent(p *pendingResponse, size int) {
 	c.srv.metrics.BytesOut.Add(int64(size))
 }
 
-// flush writes the responses that gathered.
+// flush writes the buffered responses.
 func (c *conn) flush() error {
 	if len(c.out.Buf) == 0 {
 		return nil
@@ -128,7 +134,7 @@ func (c *conn) flush() error {
 	return err
 }
 
-// recycle empties a reply; a buffer that grew beyond the usual goes back to the pool.
+// recycle resets r for reuse, returning an oversized buffer to the pool.
 func (c *conn) recycle(r *Reply) {
 	r.releaseRegions()
 	r.mute = 0
@@ -140,7 +146,7 @@ func (c *conn) recycle(r *Reply) {
 	r.Buf = r.Buf[:0]
 }
 
-// park hands a response to the writer.
+// park queues a delayed response for the writer goroutine, which it starts if necessary.
 func (c *conn) park(p pendingResponse) error {
 	if err := c.flush(); err != nil {
 		c.discard(&p)
@@ -150,7 +156,7 @@ func (c *conn) park(p pendingResponse) error {
 		c.queue = make(chan pendingResponse, parkedMax)
 		c.writing.Add(1)
 		queue := c.queue
-		c.srv.opt.Env.Go("server responses", func() { c.writeLoop(queue) }) // ends when stopWriter closes the queue
+		c.srv.opt.Env.Go("server responses", func() { c.writeLoop(queue) }) // exits when stopWriter closes the queue
 	}
 	c.countParked(p.key, 1)
 	p.parkedAt = c.srv.opt.Env.Clock.Now()
@@ -164,7 +170,7 @@ func (c *conn) park(p pendingResponse) error {
 	}
 }
 
-// countParked notes that a response is given to the writer, or that the writer is done with it.
+// countParked adjusts the counts of responses owned by the writer goroutine.
 func (c *conn) countParked(key wire.Key, by int32) {
 	c.waiting.Add(by)
 	c.srv.metrics.Parked.Add(int64(by))
@@ -205,14 +211,14 @@ func (c *conn) writeParked(reply *Reply, p *pendingResponse) error {
 	return err
 }
 
-// discard lets go of a response whose connection has ended.
+// discard releases the resources of a response whose connection has closed.
 func (c *conn) discard(p *pendingResponse) {
 	switch {
 	case p.cancel != nil:
 		p.cancel()
 	case p.isReady():
 		var r Reply
-		_ = c.encode(p, &r) // only the encoder knows what the response holds; the bytes are not wanted
+		_ = c.encode(p, &r) // encoding is the only way to obtain the regions to release
 		r.releaseRegions()
 	}
 }

@@ -8,14 +8,15 @@ import (
 )
 
 const (
-	// sendfileMin is the size from which a region goes by sendfile; a smaller one costs less when it is read into the
-	// buffer that carries the bytes around it.
+	// sendfileMin is the size from which a region goes by sendfile; a smaller one costs less when
+	// it is read into the buffer that carries the bytes around it.
 	sendfileMin = 32 << 10
-	// gatherMax is how many bytes of regions are in memory at a time, however large the response is.
+	// gatherMax is how many bytes of regions are in memory at a time, however large the response
+	// is.
 	gatherMax = 256 << 10
 )
 
-// writeBatch is what the next write takes: runs of a reply's bytes, and copies of small regions.
+// writeBatch collects the buffers of one writev: slices of a Reply and copies of small regions.
 type writeBatch struct {
 	pieces net.Buffers
 	copies [][]byte // the pieces that go back to the pool
@@ -31,10 +32,10 @@ func (g *writeBatch) recycle() {
 	g.pieces, g.copies, g.size = g.pieces[:0], g.copies[:0], 0
 }
 
-// send writes a reply: runs of bytes and small regions gathered, large regions straight from their files. A short send
-// leaves the stream in an unknown place, so any error ends the connection.
+// send writes a reply, using writev for bytes and small regions and sendfile for large regions. A
+// partial write breaks the framing, so any error must close the connection.
 func (c *conn) send(r *Reply) error {
-	if r.mute > 0 { // before the client has the response, and can answer with its next request
+	if r.mute > 0 { // mute first: the client may send as soon as it has the response
 		c.mutedUntil.Store(c.srv.opt.Env.Clock.Now().Add(r.mute).UnixNano())
 	}
 	if len(r.splices) == 0 {
@@ -58,7 +59,8 @@ func (c *conn) send(r *Reply) error {
 	return c.writev(g, false)
 }
 
-// sendRegion sends a region from its file behind what was gathered, or gathers it.
+// sendRegion either flushes g and sends the region directly from its file, or copies the region
+// into g.
 func (c *conn) sendRegion(g *writeBatch, region Region) error {
 	if region.Len >= sendfileMin && c.canSendfile(region) {
 		if err := c.writev(g, true); err != nil {
@@ -96,7 +98,8 @@ func (c *conn) sendRegion(g *writeBatch, region Region) error {
 	return nil
 }
 
-// writev sends what was gathered and empties it. With more set, a part of the same response follows at once.
+// writev writes and resets g. more indicates that further bytes of the same response follow
+// immediately.
 func (c *conn) writev(g *writeBatch, more bool) error {
 	if len(g.pieces) == 0 {
 		return nil
@@ -115,7 +118,7 @@ func (c *conn) writev(g *writeBatch, more bool) error {
 	return err
 }
 
-// write sends plain bytes. A peer that takes nothing for long is given up by the sweep.
+// write sends b. The connection reaper closes the connection if the client stops reading.
 func (c *conn) write(b []byte) error {
 	c.writeDeadline.arm(len(b))
 	defer c.writeDeadline.disarm()

@@ -16,8 +16,8 @@ func (c *conn) canSendfile(g Region) bool {
 	return ok && c.raw != nil
 }
 
-// sendfile sends a region without moving its bytes through the process. The offset is explicit: the position that the
-// file descriptor has is shared by all readers of the segment.
+// sendfile sends a region without moving its bytes through the process. The offset is explicit: the
+// position that the file descriptor has is shared by all readers of the segment.
 // Errors: errors.ErrUnsupported where the file system cannot do it, and nothing was sent.
 func (c *conn) sendfile(g Region) error {
 	file, _ := osFile(g.File)
@@ -63,7 +63,8 @@ func (c *conn) sendfile(g Region) error {
 	return sendErr
 }
 
-// writeMore sends bytes and tells the kernel that more of the same response follows, so that they share a packet.
+// writeMore sends bytes and tells the kernel that more of the same response follows, so that they
+// share a packet.
 func (c *conn) writeMore(b []byte) error {
 	if c.raw == nil {
 		return c.write(b)

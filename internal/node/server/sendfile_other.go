@@ -4,7 +4,7 @@ package server
 
 import "errors"
 
-// Elsewhere regions are read and written.
+// On other platforms, regions are copied through user space.
 func (c *conn) canSendfile(Region) bool  { return false }
 func (c *conn) sendfile(Region) error    { return errors.ErrUnsupported }
 func (c *conn) writeMore(b []byte) error { return c.write(b) }

@@ -1,8 +1,12 @@
-// Package server is the inbound side of a broker: it accepts connections, bounds and frames what arrives, hands each
-// request to its handler and writes the responses in the order of the requests.
+// Package server is the broker's network layer. It accepts connections, reads request frames,
+// dispatches them to handlers and writes the responses in request order.
 //
-// A connection has a goroutine that reads and, as soon as one of its responses has to wait, a second one that writes.
-// A response that is ready while none waits before it is written by the reader itself: no hand-off, one write.
+// Each connection has a reader goroutine, which runs the handlers and writes ready responses
+// itself. A response that is not ready, such as a long poll, is parked: it is queued for a writer
+// goroutine that starts on first use. While any response is parked, later ones are queued after it.
+//
+// A per-listener Budget bounds request memory, and one reaper goroutine closes idle and stalled
+// connections.
 package server
 
 import (
@@ -21,7 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Kind says whom a listener serves; the keys that are answered depend on it.
+// Kind is the role of a listener. It determines which APIs the listener serves.
 type Kind uint8
 
 // The kinds of listeners.
@@ -30,23 +34,25 @@ const (
 	ForControllers                  // the quorum and tools with --bootstrap-controller
 )
 
-// Listener is one address that is served. Requests see its name: addresses in responses are those advertised for it
-// (W-8).
+// Listener is a named endpoint. Responses contain the addresses advertised for the listener that
+// received the request (W-8).
 type Listener struct {
 	Name    string
 	Kind    Kind
 	Address string // host:port to bind; an empty host is all interfaces
-	// Budget bounds the bytes of requests in memory on this listener; nil takes Limits.RequestMemory.
+	// Budget limits the request bytes in memory on this listener. If nil, Limits.RequestMemory is
+	// used.
 	Budget *Budget
 }
 
-// Limits bounds what clients can take. Zero means no limit, except for FrameMax and RequestMemory, which must be given.
+// Limits bounds the resources that clients can use. Zero means no limit, except that FrameMax and
+// RequestMemory are required.
 type Limits struct {
 	ConnectionLimits
 	FrameMax           int32         // socket.request.max.bytes
 	RequestMemory      int64         // bytes of requests in memory, each listener
 	Idle               time.Duration // connections.max.idle.ms
-	RequestArrival     time.Duration // for a frame to arrive whole, and for a client to take a response further
+	RequestArrival     time.Duration // timeout for receiving a request or making progress on a response
 	SocketSendBytes    int           // socket.send.buffer.bytes, -1 for the system's
 	SocketReceiveBytes int           // socket.receive.buffer.bytes, -1 for the system's
 }
@@ -55,8 +61,8 @@ type Limits struct {
 type ConnectionLimits struct {
 	Connections      int            // max.connections
 	ConnectionsPerIP int            // max.connections.per.ip; negative rejects every address that is not in ConnectionsOf
-	ConnectionsOf    map[string]int // by address, before the one for all: max.connections.per.ip.overrides; 0 refuses it
-	ConnectionRate   int            // max.connection.creation.rate, a second
+	ConnectionsOf    map[string]int // max.connections.per.ip.overrides; 0 rejects the address
+	ConnectionRate   int            // max.connection.creation.rate, per second
 
 	// ListenerConnections limits the connections of single listeners, by name; 0 allows none.
 	ListenerConnections map[string]int
@@ -64,7 +70,7 @@ type ConnectionLimits struct {
 	ListenerConnectionRate map[string]int
 }
 
-// limitFor returns how many connections an address may have, and whether there is a limit.
+// limitFor returns the connection limit for ip, if there is one.
 func (l *ConnectionLimits) limitFor(ip string) (limit int, limited bool) {
 	if n, ok := l.ConnectionsOf[ip]; ok {
 		return n, true
@@ -74,24 +80,25 @@ func (l *ConnectionLimits) limitFor(ip string) (limit int, limited bool) {
 
 // Router finds the handler of a request.
 type Router interface {
-	// Route returns how to serve a key and version on a listener of this kind, or an error that closes the connection
-	// (W-4).
+	// Route returns how to serve a key and version on a listener of this kind, or an error that
+	// closes the connection (W-4).
 	Route(key wire.Key, version int16, kind Kind) (Route, error)
 }
 
 // Route is how one request is served.
 type Route struct {
 	Handle Handler
-	// Overlap lets the next request of the connection begin before this one's response is ready. Its order was fixed when
-	// the handler returned; only its completion comes later.
+	// Overlap allows the connection's next request to start before this response is ready. The
+	// order of effects is already fixed when the handler returns.
 	Overlap bool
 }
 
-// Handler serves one request. When it returns, the order of its effects against those of later requests is fixed; the
-// response may be completed later. The Call and the frame behind it are the handler's until it returns.
+// Handler serves one request. By the time it returns, its effects must be ordered before those of
+// later requests, although the response may complete later. The Call and its frame are valid only
+// until it returns.
 type Handler func(*Call) Pending
 
-// Options are the parts of a Server.
+// Options configures a Server.
 type Options struct {
 	Env    env.Env
 	Logger *slog.Logger
@@ -141,8 +148,8 @@ func New(opt Options) *Server {
 	return s
 }
 
-// SetConnectionLimits changes what bounds connections. Those that are open stay; over a smaller max.connections the next that comes takes
-// the place of as many as it needs.
+// SetConnectionLimits replaces the connection limits. Open connections are unaffected until the
+// next one is accepted, which evicts as many as needed to satisfy max.connections.
 func (s *Server) SetConnectionLimits(l ConnectionLimits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,8 +172,8 @@ type boundListener struct {
 	serving bool
 }
 
-// Listen binds the listener's address; Serve begins to accept. It returns the address bound, whose port is the one that
-// the system chose where the configured one was 0.
+// Listen binds the listener's address and returns it, with the assigned port if the configured port
+// was 0. Connections are not accepted until Serve is called.
 func (s *Server) Listen(l Listener) (net.Addr, error) {
 	ln, err := s.opt.Env.Net.Listen(s.ctx, l.Address)
 	if err != nil {
@@ -185,7 +192,7 @@ func (s *Server) Listen(l Listener) (net.Addr, error) {
 	return ln.Addr(), nil
 }
 
-// Serve begins to accept on the addresses that are bound.
+// Serve starts accepting connections on all bound listeners.
 func (s *Server) Serve() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -203,8 +210,9 @@ func (s *Server) Serve() {
 // Metrics returns the counters of the server.
 func (s *Server) Metrics() *Metrics { return &s.metrics }
 
-// Close stops to accept, closes all connections and waits for their goroutines. A client whose response was not sent
-// does not know the outcome of its request, as after any loss of a connection. Handlers that wait are told by Call.PrepareToBlock.
+// Close closes all listeners and connections and waits for their goroutines. Requests without a
+// response have an unknown outcome, as after any disconnect. Blocked handlers are woken through
+// Call.PrepareToBlock.
 func (s *Server) Close() {
 	s.CloseListeners()
 	s.cancel()
@@ -219,7 +227,7 @@ func (s *Server) Close() {
 	s.tasks.Wait()
 }
 
-// CloseListeners stops to accept; connections go on.
+// CloseListeners stops accepting connections. Existing connections stay open.
 func (s *Server) CloseListeners() {
 	s.mu.Lock()
 	listeners := s.mu.listeners
@@ -280,8 +288,9 @@ func (s *Server) waitForSlot(l Listener) {
 	}
 }
 
-// admit starts a connection, or closes it where a limit is reached (W-10). Over max.connections the least recently used
-// connection of a client listener makes room, so that clients cannot starve the cluster's own traffic.
+// admit starts serving a connection, or closes it if a limit is reached (W-10). At max.connections
+// it evicts the least recently used connection of a broker listener, so that clients cannot starve
+// controller traffic.
 func (s *Server) admit(nc net.Conn, l Listener) {
 	ip := hostOf(nc.RemoteAddr())
 	c := newConn(s, nc, l, ip)
@@ -294,7 +303,7 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 		_ = nc.Close()
 		if refused {
 			s.metrics.ConnectionsRefused.Add(1)
-			s.opt.Logger.Warn("connection refused: too many from one address", "listener", l.Name, "remote", ip,
+			s.opt.Logger.Warn("connection rejected: per-IP connection limit reached", "listener", l.Name, "remote", ip,
 				"max.connections.per.ip", perIP)
 		}
 		return
@@ -303,10 +312,10 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 	for limit.Connections > 0 && len(s.mu.conns) >= limit.Connections {
 		victim := s.leastRecentlyUsedLocked()
 		if victim == nil {
-			break // all are the cluster's own
+			break // only controller connections remain
 		}
 		victims = append(victims, victim)
-		delete(s.mu.conns, victim) // it does not count any more, so that the next who comes finds another
+		delete(s.mu.conns, victim) // so that it is not counted or evicted again
 	}
 	s.mu.conns[c] = struct{}{}
 	s.mu.perIP[ip]++
@@ -314,7 +323,7 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 	s.tasks.Add(1)
 	s.mu.Unlock()
 	for _, victim := range victims {
-		victim.closeWithError(fmt.Errorf("max.connections=%d reached: the connection unused for longest makes room", limit.Connections))
+		victim.closeWithError(fmt.Errorf("max.connections=%d reached: evicting the least recently used connection", limit.Connections))
 	}
 	s.metrics.ConnectionsAccepted.Add(1)
 	s.metrics.Connections.Add(1)

@@ -19,7 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// segment is a file of n bytes, each four of which say where they are.
+// segment creates a file of n bytes in which each 4-byte word is derived from its position.
 func segment(t testing.TB, fsys env.FS, name string, n int) env.File {
 	t.Helper()
 	f, err := fsys.Create(name)
@@ -33,7 +33,7 @@ func segment(t testing.TB, fsys env.FS, name string, n int) env.File {
 	return f
 }
 
-// pattern is what a segment holds from at to at+n.
+// pattern returns the n bytes of a segment at position at.
 func pattern(at, n int) []byte { return patterned()[at : at+n] }
 
 var patterned = sync.OnceValue(func() []byte {
@@ -44,8 +44,8 @@ var patterned = sync.OnceValue(func() []byte {
 	return b
 })
 
-// regions handles requests whose body names regions of f (position and length, four bytes each). It answers with their
-// bytes, each between two marks.
+// regions returns a handler whose request body lists regions of f as 4-byte position and length
+// pairs. It responds with each region enclosed in '<' and '>'.
 func regions(f env.File, open *atomic.Int64) Handler {
 	return func(c *Call) Pending {
 		body := bytes.Clone(c.Body)
@@ -84,8 +84,8 @@ func spanResponse(spans []span) []byte {
 	return want
 }
 
-// TestRegionsUnderConcurrentReaders: a hundred readers of one file, regions small and large, and every byte is right. The
-// position that a file descriptor has is shared; whoever relies on it mixes the readers up.
+// Concurrent readers of one file all get the correct bytes. This fails if sending relies on the
+// shared file position.
 func TestRegionsUnderConcurrentReaders(t *testing.T) {
 	const size = 2 << 20
 	onDisk := segment(t, env.OS{}, filepath.Join(t.TempDir(), "segment"), size)
@@ -163,7 +163,8 @@ func readSpans(nc net.Conn, correlation int32, spans []span) error {
 	return nil
 }
 
-// TestSlowReader: a client with a small window that reads a little at a time gets every byte of a large response.
+// TestSlowReader: a client with a small window that reads a little at a time gets every byte of a
+// large response.
 func TestSlowReader(t *testing.T) {
 	const size = 3 << 20
 	for name, f := range map[string]env.File{
@@ -190,7 +191,8 @@ type slowReadConn struct{ net.Conn }
 
 func (d slowReadConn) Read(b []byte) (int, error) { return d.Conn.Read(b[:min(len(b), 5000)]) }
 
-// TestRegionBeyondItsFile: a response that cannot be completed ends its connection, and gives its regions back.
+// A region that extends past the end of its file closes the connection, and all regions are
+// released.
 func TestRegionBeyondItsFile(t *testing.T) {
 	f := segment(t, env.OS{}, filepath.Join(t.TempDir(), "segment"), 100<<10)
 	var open atomic.Int64
@@ -208,7 +210,7 @@ func TestRegionBeyondItsFile(t *testing.T) {
 	}
 }
 
-// TestDisconnectReleasesRegions: regions of a response that is cut off are released, whoever sends it.
+// Regions are released if the client disconnects during an inline or a parked response.
 func TestDisconnectReleasesRegions(t *testing.T) {
 	const size = 4 << 20
 	f := segment(t, env.OS{}, filepath.Join(t.TempDir(), "segment"), size)
@@ -237,7 +239,7 @@ func TestDisconnectReleasesRegions(t *testing.T) {
 	}
 }
 
-// TestPipelinedResponsesShareAWrite: small responses gather while further requests are at hand.
+// Small responses to pipelined requests are coalesced into few writes.
 func TestPipelinedResponsesShareAWrite(t *testing.T) {
 	var writes atomic.Int64
 	h := overTCP(t, routes{wire.Metadata: {Handle: echo}}, func(o *Options) {
@@ -258,7 +260,7 @@ func TestPipelinedResponsesShareAWrite(t *testing.T) {
 	}
 }
 
-// TestRegionAfterBufferedResponses: the frame's length counts its own regions only.
+// A response with regions gets the correct frame length when it follows buffered responses.
 func TestRegionAfterBufferedResponses(t *testing.T) {
 	f := segment(t, env.OS{}, filepath.Join(t.TempDir(), "segment"), 200<<10)
 	var open atomic.Int64
@@ -273,7 +275,7 @@ func TestRegionAfterBufferedResponses(t *testing.T) {
 	expect(t, nc, 3)
 }
 
-// TestInlineAllocations bounds what a small request costs beside its handler.
+// TestInlineAllocations bounds the server's allocations for a small request.
 func TestInlineAllocations(t *testing.T) {
 	write := func(r *Reply) { r.Buf = append(r.Buf, "response"...) }
 	closed := make(chan struct{})
@@ -324,13 +326,13 @@ func BenchmarkRoundTrip(b *testing.B) {
 	}
 }
 
-// TestOSFile: what decides between sendfile and a copy.
+// osFile, which selects between sendfile and copying, recognizes only OS files.
 func TestOSFile(t *testing.T) {
 	if f, ok := osFile(segment(t, memfs.New(), "segment", 10)); ok || f != nil {
-		t.Error("a file in memory passes for one of the system")
+		t.Error("an in-memory file was recognized as an OS file")
 	}
 	f := segment(t, env.OS{}, filepath.Join(t.TempDir(), "segment"), 10)
 	if of, ok := osFile(f); !ok || of == (*os.File)(nil) {
-		t.Error("a file of the system does not pass for one")
+		t.Error("an OS file was not recognized")
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-// writeClients writes the connections of each listener, and by the software that the clients say they are (O-22).
+// writeClients writes the connection counts by listener and by client software name and version
+// (O-22).
 func (s *scrape) writeClients(all []server.Clients) {
 	count := make(map[string]int)
 	for l := range s.src.Server().Budgets() {
@@ -22,7 +23,7 @@ func (s *scrape) writeClients(all []server.Clients) {
 		s.gauge(prefix+"connection_count", "Connections of clients", count[l], "listener", l)
 	}
 	for _, c := range all {
-		s.gauge(prefix+"connections_software", "Connections of clients by what they say they are", c.Count,
+		s.gauge(prefix+"connections_software", "Client connections by reported software name and version", c.Count,
 			"clientSoftwareName", cmp.Or(c.Software, "unknown"), "clientSoftwareVersion", cmp.Or(c.Version, "unknown"), "listener", c.Listener)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 )
 
-// writeGroups writes the group coordinator's figures (O-24).
+// writeGroups writes the group coordinator's metrics (O-24).
 func (s *scrape) writeGroups() {
 	g := s.src.Groups()
 	total := 0
@@ -20,7 +20,7 @@ func (s *scrape) writeGroups() {
 	}
 	const prefix = "kafka_coordinator_group_groupmetadatamanager_"
 	s.gauge(prefix+"numgroups", "Groups that this broker coordinates", total)
-	s.gauge(prefix+"numoffsets", "Offsets that they have committed", g.Offsets)
+	s.gauge(prefix+"numoffsets", "Committed offsets stored for those groups", g.Offsets)
 	s.gauge("moldau_group_regex_resolutions_pending", "Regex subscriptions that are being resolved in the background, running or waiting", g.PendingRegexes)
 	for _, state := range [...]struct {
 		group.State

@@ -8,15 +8,15 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 )
 
-// Rebalances is sums over the rebalances of the groups that this broker has coordinated since its start.
+// Rebalances holds totals over the rebalances that this broker has coordinated since startup.
 type Rebalances struct {
 	ByCause    map[group.Cause]int64
 	Duration   time.Duration
-	Moved      int64         // partitions that got another owner
-	TotalPause time.Duration // for each partition, the time that nobody read it
+	Moved      int64         // partitions whose owner changed
+	TotalPause time.Duration // time not consumed, summed over partitions
 }
 
-// causes are all there are, so that a metric is there before the first of its kind has happened.
+// causes lists every cause, so that each series is exported before its first rebalance.
 var causes = [...]group.Cause{
 	group.CauseJoin, group.CauseLeave, group.CauseRemoval, group.CauseSessionTimeout, group.CauseRebalanceTimeout, group.CauseSubscription,
 	group.CauseAssignor, group.CauseRelease, group.CauseTopics, group.CauseProtocol, group.CauseRequest,
@@ -24,35 +24,35 @@ var causes = [...]group.Cause{
 
 func (s *scrape) writeRebalances(r Rebalances) {
 	for _, c := range causes {
-		s.Counter("moldau_group_rebalances_total", "Rebalances of groups that have ended, by what caused them", r.ByCause[c], "cause", string(c))
+		s.Counter("moldau_group_rebalances_total", "Completed group rebalances, by cause", r.ByCause[c], "cause", string(c))
 	}
 	s.Seconds("moldau_group_rebalance_seconds_total", "Time that groups were neither stable nor empty", r.Duration)
-	s.Counter("moldau_group_partitions_moved_total", "Partitions that got another owner in a rebalance", r.Moved)
-	s.Seconds("moldau_group_partitions_stopped_seconds_total", "Time that nobody read a partition because of a rebalance, added up over partitions", r.TotalPause)
+	s.Counter("moldau_group_partitions_moved_total", "Partitions whose owner changed in a rebalance", r.Moved)
+	s.Seconds("moldau_group_partitions_stopped_seconds_total", "Time that partitions were not consumed because of a rebalance, summed over partitions", r.TotalPause)
 }
 
-// journalPage is the journal of a group, as JSON.
+// journalPage is the JSON response for a group's rebalance journal.
 type journalPage struct {
 	Cluster    string         `json:"clusterId"`
 	Broker     int32          `json:"brokerId"`
-	Since      time.Time      `json:"since"` // the broker's start, with which the journal begins
+	Since      time.Time      `json:"since"` // broker start time; earlier rebalances are not recorded
 	Group      string         `json:"group"`
 	Rebalances []journalEntry `json:"rebalances"`
 }
 
 type journalEntry struct {
 	Began      time.Time  `json:"began"`
-	Ended      *time.Time `json:"ended"` // null: under way, or its end was not seen
+	Ended      *time.Time `json:"ended"` // null if in progress or if the end was not observed
 	Seconds    *float64   `json:"seconds"`
 	Generation int32      `json:"generation"`
 	Members    int        `json:"members"`
-	// Triggers begin with what caused the rebalance.
+	// The first trigger is the one that started the rebalance.
 	Triggers   []journalTrigger `json:"triggers"`
 	LastToJoin *journalJoin     `json:"lastToJoin"`
-	Partitions *int             `json:"partitions"` // null where the members' assignments cannot be read
+	Partitions *int             `json:"partitions"` // null if the assignments cannot be decoded
 	Moved      *int             `json:"moved"`
-	Moves      []journalMove    `json:"moves"` // the first of them
-	Stops      []journalStop    `json:"stops"` // the longest
+	Moves      []journalMove    `json:"moves"` // may be truncated
+	Stops      []journalStop    `json:"stops"` // the longest pauses in consumption
 }
 
 type journalMember struct {
@@ -77,7 +77,7 @@ type journalJoin struct {
 type journalMove struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	From      string `json:"from"` // a member id or instance id; empty: nobody
+	From      string `json:"from"` // member ID or instance ID; empty if unassigned
 	To        string `json:"to"`
 }
 
@@ -87,7 +87,7 @@ type journalStop struct {
 	Seconds    float64       `json:"seconds"`
 }
 
-// journal tells the rebalances of one group, the oldest first.
+// journal serves the rebalances of one group, oldest first.
 func (p endpoints) journal(w http.ResponseWriter, r *http.Request) {
 	page := journalPage{
 		Cluster: p.Source.ClusterID(), Broker: int32(p.Source.Self()), Since: p.StartedAt.UTC(), Group: r.PathValue("group"), Rebalances: []journalEntry{},

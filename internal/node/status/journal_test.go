@@ -36,6 +36,6 @@ func TestJournal(t *testing.T) {
 		}
 	}
 	if code, body := get(t, src, "/groups/nobody/journal"); code != http.StatusOK || !strings.Contains(body, `"rebalances":[]`) {
-		t.Errorf("a group that is not known: %d %s", code, body)
+		t.Errorf("unknown group: %d %s", code, body)
 	}
 }

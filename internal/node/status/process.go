@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Process is what the operating system tells of this process. A figure that it does not tell is negative.
+// Process holds the operating system's statistics for this process. An unavailable value is
+// negative.
 type Process struct {
 	CPU           time.Duration // user and system
 	ResidentBytes int64
@@ -16,12 +17,12 @@ type Process struct {
 	OpenFilesMax  int64
 }
 
-// unknownProcess is a Process of which nothing is known.
+// unknownProcess returns a Process with every value unavailable.
 func unknownProcess() Process { return Process{-1, -1, -1, -1, -1} }
 
-// idleRatio is the part of the processors' time that this process has not used of late, from 0 to 1. Apache Kafka tells the
-// idle shares of its two thread pools, and dashboards and alerts look at them for how near a broker is to its limit.
-// Here a request has no pool to wait for: the processors are what it can run out of.
+// idleRatio measures the fraction of available CPU time that the process did not use recently, from
+// 0 to 1. Dashboards judge a broker's saturation by the idle ratios of Kafka's network and request
+// handler thread pools. Moldau has no such pools, so it reports idle CPU instead.
 type idleRatio struct {
 	mu    sync.Mutex
 	at    time.Time
@@ -29,10 +30,10 @@ type idleRatio struct {
 	ratio float64
 }
 
-// idleWindow is the least time that a share is measured over; a scrape that comes sooner is told the last one.
+// idleWindow is the minimum measurement period. An earlier scrape gets the previous value.
 const idleWindow = time.Second
 
-// measure returns the share since the last measurement, or since the start of the process.
+// measure returns the idle ratio since the last measurement, or since the process started.
 func (i *idleRatio) measure(now, started time.Time, cpu time.Duration, processors int) float64 {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -46,19 +47,19 @@ func (i *idleRatio) measure(now, started time.Time, cpu time.Duration, processor
 	return i.ratio
 }
 
-// writeIdleRatio writes the share under the names of both of Kafka's pools (O-22).
+// writeIdleRatio writes the idle ratio under the names of both of Kafka's thread pools (O-22).
 func (s *scrape) writeIdleRatio(opt Options, i *idleRatio) {
 	cpu := opt.Process().CPU
 	if cpu < 0 || opt.Now == nil || opt.StartedAt.IsZero() {
 		return
 	}
 	ratio := i.measure(opt.Now(), opt.StartedAt, cpu, runtime.GOMAXPROCS(0))
-	const help = "The part of the processors' time that the broker has not used since the last scrape"
+	const help = "Fraction of available CPU time that the broker did not use since the last scrape"
 	s.Gauge("kafka_network_socketserver_networkprocessoravgidle_percent", help, ratio)
 	s.Gauge("kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent", help, ratio)
 }
 
-// goMetrics are figures of the Go runtime that are read without stopping it.
+// goMetrics lists Go runtime metrics that can be read without stopping the world.
 var goMetrics = [...]struct {
 	name, help, runtime string
 	counter             bool
@@ -72,7 +73,8 @@ var goMetrics = [...]struct {
 	{"go_gc_cycles_total", "Collections completed", "/gc/cycles/total:gc-cycles", true},
 }
 
-// writeProcess writes the figures of the process and of the Go runtime under the names that Prometheus' own clients use.
+// writeProcess writes process and Go runtime metrics under the names that Prometheus client
+// libraries use.
 func (s *scrape) writeProcess(opt Options) {
 	p := opt.Process()
 	for _, f := range [...]struct {
@@ -81,8 +83,8 @@ func (s *scrape) writeProcess(opt Options) {
 	}{
 		{"process_resident_memory_bytes", "Memory of the process in RAM", float64(p.ResidentBytes)},
 		{"process_virtual_memory_bytes", "Memory that the process has mapped", float64(p.VirtualBytes)},
-		{"process_open_fds", "Files and sockets that are open", float64(p.OpenFiles)},
-		{"process_max_fds", "Files and sockets that may be open", float64(p.OpenFilesMax)},
+		{"process_open_fds", "Open file descriptors", float64(p.OpenFiles)},
+		{"process_max_fds", "Maximum number of open file descriptors", float64(p.OpenFilesMax)},
 	} {
 		if f.value >= 0 {
 			s.Gauge(f.name, f.help, f.value)
@@ -104,7 +106,7 @@ func (s *scrape) writeProcess(opt Options) {
 	metrics.Read(samples)
 	for i, m := range goMetrics {
 		if samples[i].Value.Kind() != metrics.KindUint64 {
-			continue // this version of Go has it no more
+			continue // not supported by this Go version
 		}
 		if v := samples[i].Value.Uint64(); m.counter {
 			s.Counter(m.name, m.help, int64(v))

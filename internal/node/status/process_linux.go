@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// ReadProcess asks the kernel.
+// ReadProcess reads the process's statistics from system calls and /proc.
 func ReadProcess() Process {
 	p := unknownProcess()
 	var usage syscall.Rusage
@@ -20,9 +20,9 @@ func ReadProcess() Process {
 		p.OpenFilesMax = int64(min(files.Cur, 1<<62))
 	}
 	if open, err := os.ReadDir("/proc/self/fd"); err == nil {
-		p.OpenFiles = int64(len(open)) - 1 // less the directory itself
+		p.OpenFiles = int64(len(open)) - 1 // excluding the descriptor of the directory itself
 	}
-	// proc(5): pages of memory, first all that is mapped, then those in RAM.
+	// The first two fields are the virtual and the resident size in pages; see proc(5).
 	if text, err := os.ReadFile("/proc/self/statm"); err == nil {
 		fields := bytes.Fields(text)
 		if len(fields) >= 2 {
@@ -32,7 +32,7 @@ func ReadProcess() Process {
 	return p
 }
 
-// pagesToBytes turns a number of pages into bytes, -1 where it is none.
+// pagesToBytes parses a page count and returns it in bytes, or -1 if it is malformed.
 func pagesToBytes(text []byte) int64 {
 	n, err := strconv.ParseInt(string(text), 10, 64)
 	if err != nil {

@@ -2,5 +2,5 @@
 
 package status
 
-// ReadProcess knows of no way that needs no more than the system's calls.
+// ReadProcess reports every value as unavailable on this platform.
 func ReadProcess() Process { return unknownProcess() }

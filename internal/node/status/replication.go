@@ -1,7 +1,7 @@
 package status
 
-// writePartitionReplicas writes what dashboards and alerts ask of each partition's replicas (Kafka's Partition beans), as far as this broker
-// leads it. One that was never written, and whose replicas are all in sync, has nothing to tell.
+// writePartitionReplicas writes Kafka's Partition metrics for the partitions that this broker
+// leads. It omits partitions that were never written and whose replicas are all in sync.
 func (s *scrape) writePartitionReplicas() {
 	for _, g := range [...]struct {
 		name, help string
@@ -9,9 +9,9 @@ func (s *scrape) writePartitionReplicas() {
 	}{
 		{"replicascount", "Replicas of a partition led here", func(replicas, _, _ int) int { return replicas }},
 		{"insyncreplicascount", "Replicas in sync of a partition led here", func(_, inSync, _ int) int { return inSync }},
-		{"underreplicated", "1 where a replica of a partition led here is out of sync", func(replicas, inSync, _ int) int { return boolToInt(inSync < replicas) }},
-		{"underminisr", "1 where fewer replicas are in sync than min.insync.replicas", func(_, inSync, least int) int { return boolToInt(inSync < least) }},
-		{"atminisr", "1 where just min.insync.replicas are in sync", func(_, inSync, least int) int { return boolToInt(inSync == least) }},
+		{"underreplicated", "1 if the partition is led here and has an out-of-sync replica", func(replicas, inSync, _ int) int { return boolToInt(inSync < replicas) }},
+		{"underminisr", "1 if the ISR is smaller than min.insync.replicas", func(_, inSync, least int) int { return boolToInt(inSync < least) }},
+		{"atminisr", "1 if the ISR size equals min.insync.replicas", func(_, inSync, least int) int { return boolToInt(inSync == least) }},
 	} {
 		for _, r := range s.partitions {
 			if reg := s.partitionMetadata(r.Partition); reg != nil && reg.Leader == s.src.Self() && !(r.unwritten && len(reg.ISR) == len(reg.Replicas)) {
@@ -22,8 +22,9 @@ func (s *scrape) writePartitionReplicas() {
 	}
 }
 
-// writeReplication writes what happens between brokers. There is one, so that each is a true zero, which a panel or an alert can tell from
-// a broker that does not answer. With replication they get counters.
+// writeReplication writes the inter-broker replication metrics. They are always zero, because there
+// is only one broker. Exporting them lets dashboards and alerts distinguish zero from an
+// unreachable broker.
 func (s *scrape) writeReplication() {
 	for _, c := range [...]struct{ name, help string }{
 		{"kafka_server_brokertopicmetrics_replicationbytesin_total", "Bytes replicated from other brokers"},
@@ -32,8 +33,8 @@ func (s *scrape) writeReplication() {
 		{"kafka_server_brokertopicmetrics_reassignmentbytesout_total", "Bytes replicated to other brokers by reassignments"},
 		{"kafka_server_replicamanager_isrshrinks_total", "Replicas that fell out of sync"},
 		{"kafka_server_replicamanager_isrexpands_total", "Replicas that came back in sync"},
-		{"kafka_server_replicamanager_failedisrupdates_total", "Changes of the replicas in sync that the controller refused"},
-		{"kafka_controller_controllerstats_uncleanleaderelections_total", "Leaders elected out of sync"},
+		{"kafka_server_replicamanager_failedisrupdates_total", "ISR updates that the controller rejected"},
+		{"kafka_controller_controllerstats_uncleanleaderelections_total", "Unclean leader elections"},
 		{"kafka_controller_kafkacontroller_timedoutbrokerheartbeatcount", "Brokers whose heartbeats were missed"},
 	} {
 		s.Counter(c.name, c.help, 0)

@@ -16,9 +16,10 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// scrape writes the metrics of one request. The names are those that the usual rules of the JMX exporter make of Apache
-// Kafka's beans, so that dashboards and alerts made for it work here (O-20 to O-25): lower case, PerSec becomes _total,
-// a percentile becomes the label quantile. What has no counterpart here is absent rather than invented.
+// scrape writes the response to one /metrics request. Metric names are those that the JMX
+// exporter's usual rules derive from Apache Kafka's MBeans, so existing dashboards and alerts work
+// (O-20 to O-25): names are lower case, PerSec becomes _total, and a percentile becomes a quantile
+// label. Kafka metrics without an equivalent here are omitted.
 type scrape struct {
 	*metric.Writer
 	src        Source
@@ -28,11 +29,11 @@ type scrape struct {
 	recovery   bool // logs are still being opened
 }
 
-// partitionInfo is a partition with its labels.
+// partitionInfo is a partition and its log, as captured at the start of a request.
 type partitionInfo struct {
 	*partition.Partition
-	log       *commitlog.Log // nil where it is not open; it stays good for figures when the partition goes meanwhile
-	unwritten bool           // a log that was never written, and has no figures worth a line
+	log       *commitlog.Log // nil if not open; stays readable if the partition is removed
+	unwritten bool           // the log was never written; its metrics are omitted
 }
 
 func (r partitionInfo) labels() []string {
@@ -45,7 +46,7 @@ func newScrape(w *metric.Writer, src Source) *scrape {
 	return s
 }
 
-// sortedPartitionInfos sorts partitions by topic and number.
+// sortedPartitionInfos captures the partitions, ordered by topic and index.
 func sortedPartitionInfos(all []*partition.Partition) []partitionInfo {
 	rows := make([]partitionInfo, len(all))
 	for i, p := range all {
@@ -58,7 +59,7 @@ func sortedPartitionInfos(all []*partition.Partition) []partitionInfo {
 	return rows
 }
 
-// topicCounter is a counter of a topic under the name that it bears.
+// topicCounter describes one per-topic counter.
 type topicCounter struct {
 	name, help string
 	value      func(*partition.TopicStats) int64
@@ -68,17 +69,18 @@ var topicCounters = [...]topicCounter{
 	{"messagesin", "Records appended", func(s *partition.TopicStats) int64 { return s.MessagesIn.Load() }},
 	{"bytesin", "Bytes of batches appended", func(s *partition.TopicStats) int64 { return s.BytesIn.Load() }},
 	{"bytesout", "Bytes of batches sent to clients", func(s *partition.TopicStats) int64 { return s.BytesOut.Load() }},
-	{"bytesrejected", "Bytes of batches refused for their size", func(s *partition.TopicStats) int64 { return s.BytesRejected.Load() }},
+	{"bytesrejected", "Bytes of batches rejected as too large", func(s *partition.TopicStats) int64 { return s.BytesRejected.Load() }},
 	{"totalproducerequests", "Produce requests, counted for each partition", func(s *partition.TopicStats) int64 { return s.ProduceRequests.Load() }},
 	{"totalfetchrequests", "Fetch requests, counted for each partition", func(s *partition.TopicStats) int64 { return s.FetchRequests.Load() }},
 	{"failedproducerequests", "Produce requests that failed, counted for each partition", func(s *partition.TopicStats) int64 { return s.FailedProduce.Load() }},
 	{"failedfetchrequests", "Fetch requests that failed, counted for each partition", func(s *partition.TopicStats) int64 { return s.FailedFetch.Load() }},
-	{"invalidmessagecrcrecords", "Batches refused for their checksum", func(s *partition.TopicStats) int64 { return s.InvalidCRC.Load() }},
-	{"invalidmagicnumberrecords", "Batches refused for what they hold", func(s *partition.TopicStats) int64 { return s.InvalidRecord.Load() }},
-	{"invalidoffsetorsequencerecords", "Batches refused for their sequence or producer epoch", func(s *partition.TopicStats) int64 { return s.InvalidSequence.Load() }},
+	{"invalidmessagecrcrecords", "Batches rejected for an invalid checksum", func(s *partition.TopicStats) int64 { return s.InvalidCRC.Load() }},
+	{"invalidmagicnumberrecords", "Batches rejected for invalid contents", func(s *partition.TopicStats) int64 { return s.InvalidRecord.Load() }},
+	{"invalidoffsetorsequencerecords", "Batches rejected for an invalid sequence number or producer epoch", func(s *partition.TopicStats) int64 { return s.InvalidSequence.Load() }},
 }
 
-// writeTopics writes BrokerTopicMetrics: the total without a label, then each topic that exists (O-20).
+// writeTopics writes BrokerTopicMetrics: an unlabeled total, then one series per existing topic
+// (O-20).
 func (s *scrape) writeTopics() {
 	counted := s.src.Topics()
 	names := slices.Sorted(maps.Keys(counted))
@@ -97,7 +99,7 @@ func (s *scrape) writeTopics() {
 	}
 }
 
-// writeReplicaManager writes ReplicaManager: the partitions on this broker (O-21).
+// writeReplicaManager writes the ReplicaManager metrics for the partitions on this broker (O-21).
 func (s *scrape) writeReplicaManager() {
 	var led, offline, corrupt, underReplicated, underMin, atMin, producers int
 	for _, r := range s.partitions {
@@ -129,11 +131,11 @@ func (s *scrape) writeReplicaManager() {
 	s.gauge("kafka_server_replicamanager_partitioncount", "Partitions on this broker", len(s.partitions))
 	s.gauge("kafka_server_replicamanager_leadercount", "Partitions that this broker leads", led)
 	s.gauge("kafka_server_replicamanager_offlinereplicacount", "Partitions whose log cannot be used", offline)
-	s.gauge("moldau_partitions_damaged", "Partitions of which not all can be read: they serve what is before damaged bytes, or a read has met some", corrupt)
+	s.gauge("moldau_partitions_corrupt", "Partitions with corrupt data: they serve only the records before it, or a read has encountered it", corrupt)
 	s.gauge("kafka_server_replicamanager_underreplicatedpartitions", "Partitions led here with replicas out of sync", underReplicated)
 	s.gauge("kafka_server_replicamanager_underminisrpartitioncount", "Partitions led here with fewer replicas in sync than min.insync.replicas", underMin)
-	s.gauge("kafka_server_replicamanager_atminisrpartitioncount", "Partitions led here with just min.insync.replicas in sync", atMin)
-	s.gauge("kafka_server_replicamanager_produceridcount", "Producers that the partitions on this broker remember", producers)
+	s.gauge("kafka_server_replicamanager_atminisrpartitioncount", "Partitions led here whose ISR size equals min.insync.replicas", atMin)
+	s.gauge("kafka_server_replicamanager_produceridcount", "Producer IDs tracked by the partitions on this broker", producers)
 	state := map[Stage]int{Starting: 1, Serving: 3, Stopping: 7}[s.src.Stage()]
 	if state == 3 && s.recovery {
 		state = 2
@@ -142,10 +144,10 @@ func (s *scrape) writeReplicaManager() {
 	count, partitions, evictions := s.src.FetchSessions()
 	s.gauge("kafka_server_fetchsessioncache_numincrementalfetchsessions", "Fetch sessions", count)
 	s.gauge("kafka_server_fetchsessioncache_numincrementalfetchpartitionscached", "Partitions in fetch sessions", partitions)
-	s.Counter("kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total", "Fetch sessions that had to make room", evictions)
+	s.Counter("kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total", "Fetch sessions evicted from the cache", evictions)
 }
 
-// partitionMetadata is what the metadata says of a partition, or nil.
+// partitionMetadata returns the cluster metadata of p, or nil.
 func (s *scrape) partitionMetadata(p *partition.Partition) *metadata.Partition {
 	t := s.image.TopicByID(p.ID)
 	if t == nil || int(p.Name.Partition) >= len(t.Partitions) {
@@ -154,8 +156,9 @@ func (s *scrape) partitionMetadata(p *partition.Partition) *metadata.Partition {
 	return t.Partitions[p.Name.Partition]
 }
 
-// writeLogs writes the figures of each log that is open and was ever written, and of the directories (O-25). Those of the others are
-// zeros: with copies', 65 MB of 100,000 partitions, and a million series in whatever reads them.
+// writeLogs writes the metrics of the log directories and of each open log (O-25). It omits logs
+// that were never written: for 100,000 partitions their zeros, with those of
+// writePartitionReplicas, would be 65 MB and a million series.
 func (s *scrape) writeLogs() {
 	for _, g := range [...]struct {
 		name, help string
@@ -165,7 +168,7 @@ func (s *scrape) writeLogs() {
 		{"kafka_log_log_numlogsegments", "Segments of a partition's log", func(r partitionInfo) int64 { return int64(len(r.log.Segments())) }},
 		{"kafka_log_log_logstartoffset", "First offset that can be read", func(r partitionInfo) int64 { return int64(r.log.Start()) }},
 		{"kafka_log_log_logendoffset", "Offset of the next record", func(r partitionInfo) int64 { return int64(r.log.End()) }},
-		{"kafka_cluster_partition_laststableoffsetlag", "Records that a reader of committed transactions cannot have yet", func(r partitionInfo) int64 {
+		{"kafka_cluster_partition_laststableoffsetlag", "Offsets between the last stable offset and the high watermark", func(r partitionInfo) int64 {
 			return int64(r.HighWatermark() - r.LastStableOffset())
 		}},
 	} {
@@ -176,8 +179,8 @@ func (s *scrape) writeLogs() {
 		}
 	}
 	scrubs := s.src.Scrubs()
-	s.Counter("moldau_scrub_bytes_total", "Bytes of sealed segments that were read again and checked", scrubs.Bytes)
-	s.gauge("moldau_scrub_damaged", "Places in sealed segments that cannot be read", len(scrubs.Corruptions))
+	s.Counter("moldau_scrub_bytes_total", "Bytes of sealed segments verified by the background scrubber", scrubs.Bytes)
+	s.gauge("moldau_scrub_corrupt_ranges", "Corrupt ranges found in sealed segments", len(scrubs.Corruptions))
 	dirs := s.src.LogDirs()
 	offline := 0
 	for _, d := range dirs {
@@ -187,7 +190,7 @@ func (s *scrape) writeLogs() {
 	}
 	s.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Log directories that failed", offline)
 	for _, d := range dirs {
-		s.gauge("kafka_log_logmanager_logdirectoryoffline", "1 where the log directory failed", boolToInt(d.Failure != nil), "logDirectory", d.Path)
+		s.gauge("kafka_log_logmanager_logdirectoryoffline", "1 if the log directory is offline", boolToInt(d.Failure != nil), "logDirectory", d.Path)
 	}
 	for _, d := range dirs {
 		recovering := 0
@@ -206,11 +209,11 @@ func (s *scrape) writeLogs() {
 				segments += recovery.Segments
 			}
 		}
-		s.gauge("kafka_log_logmanager_remainingsegmentstorecover", "Segments still to be checked of logs that are being opened", segments, "dir", d.Path)
+		s.gauge("kafka_log_logmanager_remainingsegmentstorecover", "Segments remaining in the logs that are being recovered", segments, "dir", d.Path)
 	}
 	for _, d := range dirs {
 		if d.Flusher != nil {
-			s.Summary("kafka_log_logflushstats_logflushrateandtimems", "Milliseconds of a sync of logs, of one or of many together", &d.Flusher.SyncDuration, "directory", d.Path)
+			s.Summary("kafka_log_logflushstats_logflushrateandtimems", "Milliseconds per log flush, which may cover several logs", &d.Flusher.SyncDuration, "directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
@@ -232,21 +235,22 @@ func (s *scrape) writeLogs() {
 		s.gauge("moldau_log_directory_futures", "Replicas that are being moved into a log directory", d.Futures, "directory", d.Path)
 	}
 	for _, d := range dirs {
-		s.Gauge("moldau_log_directory_reserve_bytes", "Bytes of the volume that clients' records do not get", float64(d.Space.Reserve), "directory", d.Path)
+		s.Gauge("moldau_log_directory_reserve_bytes", "Reserved bytes on the volume that produce requests cannot use", float64(d.Space.Reserve), "directory", d.Path)
 	}
 	for _, d := range dirs {
-		s.gauge("moldau_log_directory_space_level", "0 ample, 1 scarce, 2 producers are slowed down, 3 clients' records are refused", int(d.Space.Level), "directory", d.Path)
+		s.gauge("moldau_log_directory_space_level", "Disk space level: 0 ample, 1 low, 2 producers are throttled, 3 produce requests are rejected", int(d.Space.Level), "directory", d.Path)
 	}
 }
 
-// keysMax is above every key of the protocol; between them are some that it has no more.
+// keysMax exceeds every API key of the protocol. Some keys below it are unused.
 const keysMax = 127
 
-// codesMax is above every error code of the protocol.
+// codesMax exceeds every error code of the protocol.
 const codesMax moldau.Code = 150
 
-// writeRequests writes RequestMetrics for every key that was asked for (O-22). Kafka tells the fetches of consumers from those
-// of followers; on a broker without followers all are consumers'.
+// writeRequests writes RequestMetrics for every API that has been called (O-22). Kafka separates
+// consumer fetches from follower fetches; there are no followers here, so every Fetch is also
+// reported as FetchConsumer.
 func (s *scrape) writeRequests() {
 	const (
 		requests = "kafka_network_requestmetrics_requests_total"
@@ -270,14 +274,14 @@ func (s *scrape) writeRequests() {
 		byVersion := &s.src.Server().Request(r.key).ByVersion
 		for version := range byVersion {
 			if n := byVersion[version].Load(); n > 0 {
-				s.Counter(requests, "Requests answered", n, "request", r.name, "version", strconv.Itoa(version))
+				s.Counter(requests, "Requests completed", n, "request", r.name, "version", strconv.Itoa(version))
 			}
 		}
 	}
 	for _, r := range called {
 		for code := moldau.UnknownServerError; code < codesMax; code++ {
 			if n := s.src.Server().Request(r.key).Outcomes(code); n > 0 {
-				s.Counter(errors, "Codes told in responses, NONE included, one for each topic or partition", n, "request", r.name, "error", code.String())
+				s.Counter(errors, "Error codes in responses, including NONE, counted per topic or partition", n, "request", r.name, "error", code.String())
 			}
 		}
 	}
@@ -287,11 +291,11 @@ func (s *scrape) writeRequests() {
 	}{
 		{"totaltimems", "Milliseconds from the arrival of a request to the end of its response", func(m *server.RequestMetrics) *metric.Histogram { return &m.TotalTime }},
 		{"requestqueuetimems", "Milliseconds in which a request waited for memory before it was read; there is no other queue", func(m *server.RequestMetrics) *metric.Histogram { return &m.MemoryWaitTime }},
-		{"localtimems", "Milliseconds of work on a request and its response, and of sending that", func(m *server.RequestMetrics) *metric.Histogram { return &m.WorkTime }},
-		{"remotetimems", "Milliseconds in which a response waited for its condition and for those before it", func(m *server.RequestMetrics) *metric.Histogram { return &m.WaitTime }},
-		{"responsequeuetimems", "Always 0: a response that waits for those before it counts as remote time", func(*server.RequestMetrics) *metric.Histogram { return new(metric.Histogram) }},
-		{"responsesendtimems", "Always 0: sending is counted with the work", func(*server.RequestMetrics) *metric.Histogram { return new(metric.Histogram) }},
-		{"throttletimems", "Milliseconds in which a connection was not read, after the response that told the client so", func(m *server.RequestMetrics) *metric.Histogram { return &m.MutedTime }},
+		{"localtimems", "Milliseconds spent processing a request and sending its response", func(m *server.RequestMetrics) *metric.Histogram { return &m.WorkTime }},
+		{"remotetimems", "Milliseconds that a response waited for its completion condition and for earlier responses on the connection", func(m *server.RequestMetrics) *metric.Histogram { return &m.WaitTime }},
+		{"responsequeuetimems", "Always 0: waiting for earlier responses counts as remote time", func(*server.RequestMetrics) *metric.Histogram { return new(metric.Histogram) }},
+		{"responsesendtimems", "Always 0: sending counts as local time", func(*server.RequestMetrics) *metric.Histogram { return new(metric.Histogram) }},
+		{"throttletimems", "Milliseconds that a connection was muted after a throttled response", func(m *server.RequestMetrics) *metric.Histogram { return &m.MutedTime }},
 	} {
 		for _, r := range called {
 			m := s.src.Server().Request(r.key)
@@ -303,7 +307,7 @@ func (s *scrape) writeRequests() {
 	}
 }
 
-// writeController writes KafkaController: the cluster as the metadata has it (O-23).
+// writeController writes the KafkaController metrics from the metadata image (O-23).
 func (s *scrape) writeController() {
 	active, fenced := 0, 0
 	for b := range s.image.Brokers() {
@@ -325,19 +329,19 @@ func (s *scrape) writeController() {
 		}
 	}
 	const controller = "kafka_controller_kafkacontroller_"
-	s.gauge(controller+"activecontrollercount", "1 where this node leads the metadata quorum", boolToInt(s.status.Leading))
+	s.gauge(controller+"activecontrollercount", "1 if this node leads the metadata quorum", boolToInt(s.status.Leading))
 	s.gauge(controller+"activebrokercount", "Brokers that are not fenced", active)
 	s.gauge(controller+"fencedbrokercount", "Brokers that are registered and fenced", fenced)
 	s.gauge(controller+"globaltopiccount", "Topics", s.image.TopicCount())
 	s.gauge(controller+"globalpartitioncount", "Partitions", s.image.PartitionCount())
 	s.gauge(controller+"offlinepartitionscount", "Partitions without a leader", offline)
-	s.gauge(controller+"preferredreplicaimbalancecount", "Partitions led by another than their first replica", imbalanced)
+	s.gauge(controller+"preferredreplicaimbalancecount", "Partitions whose leader is not the preferred replica", imbalanced)
 	s.gauge(controller+"lastappliedrecordoffset", "Offset of the last metadata record applied here", int(s.image.Offset()))
 	s.gauge(controller+"lastcommittedrecordoffset", "Offset of the last metadata record committed", int(s.status.HighWatermark)-1)
 }
 
-// writeQuorum writes the figures of the metadata quorum, under both names in use: that of the JMX exporter's defaults and that
-// of the rules that come with Strimzi.
+// writeQuorum writes the metadata quorum's metrics under two sets of names: those from the JMX
+// exporter's default rules and those from Strimzi's rules.
 func (s *scrape) writeQuorum() {
 	leader := -1
 	state := "unattached"
@@ -347,7 +351,7 @@ func (s *scrape) writeQuorum() {
 	if s.status.Leading {
 		state = "leader"
 	}
-	vote := -1 // who leads has voted for itself; the votes of others are not told
+	vote := -1 // only a leader's vote is known: it voted for itself
 	if s.status.Leading {
 		vote = leader
 	}
@@ -368,23 +372,24 @@ func (s *scrape) writeQuorum() {
 	}
 }
 
-// writeResourceUsage writes how near the broker is to what it allows.
+// writeResourceUsage writes the usage and limits of connections, request memory, open files and
+// queues.
 func (s *scrape) writeResourceUsage() {
 	m := s.src.Server()
 	s.writeClients(m.Clients())
 	for _, key := range [...]wire.Key{wire.Produce, wire.Fetch} {
-		s.gauge("kafka_server_delayedoperationpurgatory_purgatorysize", "Requests that wait for a condition or their time-out",
+		s.gauge("kafka_server_delayedoperationpurgatory_purgatorysize", "Delayed requests waiting for completion or timeout",
 			int(m.Request(key).Parked.Load()), "delayedOperation", key.String())
 	}
 	s.gauge("moldau_connections", "Connections of clients", int(m.Connections.Load()))
-	s.gauge("moldau_responses_parked", "Responses that wait for something, long polls among them", int(m.Parked.Load()))
+	s.gauge("moldau_responses_parked", "Delayed responses, including long-polling fetches", int(m.Parked.Load()))
 	s.Counter("moldau_connections_accepted_total", "Connections accepted", m.ConnectionsAccepted.Load())
-	s.Counter("moldau_connections_refused_total", "Connections refused for a limit on them", m.ConnectionsRefused.Load())
+	s.Counter("moldau_connections_rejected_total", "Connections rejected by a connection limit", m.ConnectionsRefused.Load())
 	s.Counter("moldau_connections_failed_total", "Connections closed for a reason that was logged", m.ConnectionsFailed.Load())
 	s.Counter("moldau_request_memory_waits_total", "Frames that waited for memory", m.BudgetWaits.Load())
 	s.Counter("moldau_bytes_out_total", "Bytes of responses", m.BytesOut.Load())
-	s.Counter("moldau_cold_bytes_out_total", "Bytes of responses of old data, which went past the page cache", m.ColdBytesOut.Load())
-	s.Gauge("moldau_cold_buffers_used_ratio", "Share of the buffers for old data that are in use; at 1 more goes through the page cache", float64(m.ColdBuffers.Load())/server.ColdBuffersMax)
+	s.Counter("moldau_cold_bytes_out_total", "Response bytes of old log data that bypassed the page cache", m.ColdBytesOut.Load())
+	s.Gauge("moldau_cold_buffers_used_ratio", "Fraction of the buffers for old log data in use; at 1, further reads use the page cache", float64(m.ColdBuffers.Load())/server.ColdBuffersMax)
 	s.Counter("moldau_panics_total", "Handlers that panicked; each is a bug", m.Panics.Load())
 	budgets := m.Budgets()
 	listeners := slices.Sorted(maps.Keys(budgets))
@@ -395,15 +400,15 @@ func (s *scrape) writeResourceUsage() {
 		s.Gauge("moldau_request_memory_limit_bytes", "Bytes of requests that may be in memory (moldau.request.memory.bytes)", float64(budgets[l].Limit()), "listener", l)
 	}
 	files := s.src.Files()
-	s.gauge("moldau_open_files", "Files of logs that are open", files.Open)
-	s.gauge("moldau_open_files_limit", "Files of logs that are kept open, from the process's own limit", files.Limit)
+	s.gauge("moldau_open_files", "Open log files", files.Open)
+	s.gauge("moldau_open_files_limit", "Maximum number of open log files, derived from the process's file descriptor limit", files.Limit)
 	s.Counter("moldau_open_files_opened_total", "Files of logs opened", files.Opens)
-	s.Counter("moldau_open_files_evicted_total", "Files of logs closed to make room for others", files.Evictions)
+	s.Counter("moldau_open_files_evicted_total", "Log files closed by cache eviction", files.Evictions)
 	s.gauge("moldau_metadata_commands_waiting", "Commands that wait for the metadata quorum", s.status.CommandsWaiting)
 	s.gauge("moldau_metadata_commands_limit", "Commands that may wait for the metadata quorum", s.status.CommandsMax)
 }
 
-// gauge is Gauge for a count.
+// gauge is Gauge for an int value.
 func (s *scrape) gauge(name, help string, value int, labels ...string) {
 	s.Gauge(name, help, float64(value), labels...)
 }

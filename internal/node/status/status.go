@@ -1,14 +1,14 @@
-// Package status serves what a person or a monitor asks a broker about itself, over HTTP: /metrics, /healthz and /readyz,
-// and the journal of each group's rebalances.
+// Package status serves a broker's HTTP status endpoints: /metrics, /healthz, /readyz and the
+// rebalance journal of each group.
 //
-// Everything is read at the time of the request from where it arises, so a partition or a topic costs nothing until
-// somebody scrapes. The pages change nothing and need no authorization of their own: the listener is on the loopback
-// address unless it was configured otherwise.
+// There is no metric registry. Each request reads the current values from a [Source], so partitions
+// and topics cost nothing between scrapes. The endpoints are read-only and have no authorization;
+// the listener binds to the loopback address unless configured otherwise.
 package status
 
 import (
 	"bufio"
-	"compress/gzip" // net/http has it anyway
+	"compress/gzip" // already linked in by net/http
 	"fmt"
 	"io"
 	"log/slog"
@@ -29,7 +29,7 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// Stage is how far the life of a broker has come.
+// Stage is the lifecycle stage of a broker.
 type Stage int
 
 // The stages.
@@ -42,44 +42,44 @@ const (
 // LogDir is one of the broker's log directories.
 type LogDir struct {
 	Path        string
-	Total, Free int64 // bytes of its volume; -1 where that cannot be told
+	Total, Free int64 // bytes on its volume; -1 if unknown
 	Failure     error // why it is offline, or nil
 	Space       partition.Space
 	Futures     int // replicas that are being moved here
-	// Flusher syncs its logs; nil where the directory could not be opened.
+	// Flusher syncs the directory's logs. It is nil if the directory could not be opened.
 	Flusher *partition.Flusher
 }
 
-// Scrubs is what the background reads of sealed segments have done since the start.
+// Scrubs holds the results of the background verification of sealed segments since startup.
 type Scrubs struct {
 	Bytes       int64 // read
 	Corruptions []Corruption
 }
 
-// Corruption is a place in a sealed segment that cannot be read.
+// Corruption is an unreadable range in a sealed segment.
 type Corruption struct {
 	Partition moldau.TopicPartition
-	Reason    string // with the place
+	Reason    string // includes the position
 }
 
-// Recovery is how far the opening of logs has come.
+// Recovery is the progress of log recovery.
 type Recovery struct {
-	Read   int64         // bytes of batches that were checked in logs that are open
-	Active []LogRecovery // the largest first
+	Read   int64         // bytes verified in logs whose recovery has finished
+	Active []LogRecovery // largest first
 }
 
-// LogRecovery is a log whose batches are being checked.
+// LogRecovery is the progress of one log that is being recovered.
 type LogRecovery struct {
 	Partition   moldau.TopicPartition
-	Directory   string // of the broker
+	Directory   string // path of the log directory
 	Done, Total int64  // bytes
-	Segments    int    // still to be checked, with the one under way
+	Segments    int    // remaining, including the current one
 }
 
-// Groups is the groups that a broker coordinates, and how near their coordinator is to its limits.
+// Groups holds the metrics of the group coordinator.
 type Groups struct {
 	ByState     map[group.State]int // classic groups
-	Consumers   map[group.State]int // groups whose members speak the consumer protocol
+	Consumers   map[group.State]int // consumer groups (KIP-848)
 	Offsets     int                 // committed
 	Coordinator rsm.Stats
 	Rebalances  Rebalances
@@ -87,17 +87,17 @@ type Groups struct {
 	PendingRegexes int // regex subscriptions that are being resolved in the background
 }
 
-// Transactions is the transactional ids that a broker coordinates, and how near their coordinator is to its limits.
+// Transactions holds the metrics of the transaction coordinator.
 type Transactions struct {
 	ByState     map[txn.State]int
-	Held        int // requests that wait for the markers of the transaction before theirs
-	Late        int // partitions with a transaction that is open for longer than any may be
-	Aborted     int // transactions that no transactional id had
+	Held        int // requests waiting for the previous transaction's markers
+	Late        int // partitions with a transaction open beyond the maximum timeout
+	Aborted     int // hanging transactions that the broker aborted
 	Coordinator rsm.Stats
 }
 
-// Source is what the pages tell of. Its methods are called from any goroutine, at any time, also while the broker starts
-// and stops.
+// Source provides the broker state that the endpoints report. Its methods may be called from any
+// goroutine at any time, including during startup and shutdown.
 type Source interface {
 	Stage() Stage
 	Self() moldau.BrokerID
@@ -105,36 +105,36 @@ type Source interface {
 	// Image is the newest committed metadata that this broker has applied.
 	Image() *metadata.Image
 	Quorum() quorum.Status
-	// Partitions are the replicas on this broker, in any order.
+	// Partitions returns the replicas on this broker, in any order.
 	Partitions() []*partition.Partition
-	// Topics are the counters of every topic since the start, deleted ones too: totals only rise.
+	// Topics returns the counters of every topic since startup. It includes deleted topics, so that
+	// totals never decrease.
 	Topics() map[string]*partition.TopicStats
 	LogDirs() []LogDir
 	Scrubs() Scrubs
 	Cleaner() Cleaner
 	Recovery() Recovery
 	Server() *server.Metrics
-	// Groups is what this broker coordinates.
 	Groups() Groups
-	// Journal is the rebalances of a group that the broker knows of, the oldest first.
+	// Journal returns the recorded rebalances of a group, oldest first.
 	Journal(group string) []group.Rebalance
 	Transactions() Transactions
-	// FetchSessions is the number of fetch sessions, the partitions in them, and how many had to make room.
+	// FetchSessions returns the number of fetch sessions, of partitions in them, and of evictions.
 	FetchSessions() (count, partitions int, evictions int64)
-	// Files is the files of logs that are open.
+	// Files returns the statistics of the cache of open log files.
 	Files() filecache.Stats
 }
 
-// Options are the parts of a handler.
+// Options configures the handler.
 type Options struct {
 	Source    Source
-	Version   string           // of the program; empty where it is unknown
+	Version   string           // program version; empty if unknown
 	StartedAt time.Time        // of the process
-	Process   func() Process   // the figures of the process; nil takes ReadProcess
+	Process   func() Process   // defaults to ReadProcess
 	Now       func() time.Time // the broker's clock
 }
 
-// New returns the handler of the pages.
+// New returns the handler for the status endpoints.
 func New(opt Options) http.Handler {
 	if opt.Process == nil {
 		opt.Process = ReadProcess
@@ -149,8 +149,8 @@ func New(opt Options) http.Handler {
 	return mux
 }
 
-// NewServer returns an HTTP server for handler that bounds what its clients can take. The caller gives it a listener and
-// closes it.
+// NewServer returns an HTTP server for handler with timeouts and a header size limit. The caller
+// provides the listener and closes the server.
 func NewServer(handler http.Handler, logger *slog.Logger) *http.Server {
 	return &http.Server{
 		Handler: handler, ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
@@ -173,17 +173,17 @@ func (p endpoints) metrics(w http.ResponseWriter, r *http.Request) {
 	var to io.Writer = w
 	if acceptsGzip(r.Header.Values("Accept-Encoding")) {
 		w.Header().Set("Content-Encoding", "gzip")
-		z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // a level that exists
-		defer z.Close()                                // the client went; there is nobody to tell
+		z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // fails only for an invalid level
+		defer z.Close()                                // fails only if the client has disconnected
 		to = z
 	}
 	writeHeader(w, http.StatusOK, "text/plain; version=0.0.4; charset=utf-8")
-	out := bufio.NewWriterSize(to, 64<<10) // not all of it at once: 100,000 partitions make 65 MB
+	out := bufio.NewWriterSize(to, 64<<10) // stream the response: 100,000 partitions produce 65 MB
 	p.writeMetrics(out)
-	_ = out.Flush() // likewise
+	_ = out.Flush() // fails only if the client has disconnected
 }
 
-// acceptsGzip reports whether a client that sent these lines of Accept-Encoding can read gzip. RFC 9110, 12.5.3.
+// acceptsGzip reports whether the Accept-Encoding header values allow gzip (RFC 9110, 12.5.3).
 func acceptsGzip(lines []string) bool {
 	for coding := range strings.SplitSeq(strings.Join(lines, ","), ",") {
 		name, weight, _ := strings.Cut(coding, ";")
@@ -198,7 +198,7 @@ func acceptsGzip(lines []string) bool {
 	return false
 }
 
-// writeMetrics writes every metric to w, whose error ends it.
+// writeMetrics writes all metrics to w. Output stops at the first write error.
 func (p endpoints) writeMetrics(w io.Writer) {
 	s := newScrape(metric.NewWriter(w), p.Source)
 	s.writeTopics()
@@ -218,7 +218,8 @@ func (p endpoints) writeMetrics(w io.Writer) {
 }
 
 func (p endpoints) health(w http.ResponseWriter, _ *http.Request) {
-	// What is worth a look and no reason to act upon the process goes with the good word.
+	// Warnings are appended to the 200 response, because they do not justify restarting the
+	// process.
 	writeCheckResult(w, strings.Join(append([]string{"healthy"}, warnings(p.Source)...), "\n"), healthProblems(p.Source))
 }
 
@@ -226,7 +227,8 @@ func (p endpoints) ready(w http.ResponseWriter, _ *http.Request) {
 	writeCheckResult(w, "ready", notReadyReasons(p.Source))
 }
 
-// writeCheckResult answers 200 where nothing is to be said against it, else 503 with the reasons, a line each.
+// writeCheckResult responds with 200 and okText if reasons is empty, and otherwise with 503 and one
+// reason per line.
 func writeCheckResult(w http.ResponseWriter, okText string, reasons []string) {
 	if len(reasons) == 0 {
 		writeResponse(w, http.StatusOK, "text/plain; charset=utf-8", []byte(okText+"\n"))
@@ -237,7 +239,7 @@ func writeCheckResult(w http.ResponseWriter, okText string, reasons []string) {
 
 func writeResponse(w http.ResponseWriter, code int, contentType string, body []byte) {
 	writeHeader(w, code, contentType)
-	_, _ = w.Write(body) // the client went; there is nobody to tell
+	_, _ = w.Write(body) // fails only if the client has disconnected
 }
 
 func writeHeader(w http.ResponseWriter, code int, contentType string) {
@@ -246,17 +248,17 @@ func writeHeader(w http.ResponseWriter, code int, contentType string) {
 	w.WriteHeader(code)
 }
 
-// listedProblemsMax is how many offline partitions a complaint names.
+// listedProblemsMax is the number of partitions that /healthz lists for each kind of problem.
 const listedProblemsMax = 10
 
-// healthProblems are what keeps the broker from being healthy.
+// healthProblems returns the reasons why the broker is unhealthy.
 func healthProblems(src Source) (all []string) {
 	for _, d := range src.LogDirs() {
 		if d.Failure != nil {
 			all = append(all, fmt.Sprintf("log directory %s is offline: %v", d.Path, d.Failure))
 		}
 		if d.Space.Level == partition.SpaceFull {
-			all = append(all, fmt.Sprintf("log directory %s is full, clients' records are refused: %d bytes of %d are free, %d are kept back",
+			all = append(all, fmt.Sprintf("log directory %s is full, produce requests are rejected: %d bytes of %d are free, %d are reserved",
 				d.Path, d.Space.Free, d.Space.Total, d.Space.Reserve))
 		}
 	}
@@ -267,34 +269,35 @@ func healthProblems(src Source) (all []string) {
 		}
 		return nil
 	})...)
-	all = append(all, partitionProblems(rows, "damaged", (*partition.Partition).Corruption)...)
+	all = append(all, partitionProblems(rows, "corrupt", (*partition.Partition).Corruption)...)
 	incomplete := src.Cleaner().Incomplete
 	all = append(all, partitionProblems(rows, "not fully compacted", func(p *partition.Partition) error { return incomplete[p] })...)
 	for i, d := range src.Scrubs().Corruptions {
 		if i == listedProblemsMax {
-			all = append(all, fmt.Sprintf("and %d more places in sealed segments are damaged", len(src.Scrubs().Corruptions)-i))
+			all = append(all, fmt.Sprintf("and %d more ranges in sealed segments are corrupt", len(src.Scrubs().Corruptions)-i))
 			break
 		}
-		all = append(all, fmt.Sprintf("partition %s has damaged records: %s", d.Partition, d.Reason))
+		all = append(all, fmt.Sprintf("partition %s has corrupt records: %s", d.Partition, d.Reason))
 	}
 	if q := src.Quorum(); src.Stage() == Serving && q.Leader == nil {
-		all = append(all, "the metadata quorum has no leader: topics cannot be made or changed")
+		all = append(all, "the metadata quorum has no leader: topics cannot be created or changed")
 	}
 	return all
 }
 
-// warnings are what may keep the broker from being healthy soon.
+// warnings returns the conditions that may soon make the broker unhealthy.
 func warnings(src Source) (all []string) {
 	for _, d := range src.LogDirs() {
 		if d.Space.Level > partition.SpaceOK {
-			all = append(all, fmt.Sprintf("warning: log directory %s has little space left: %d bytes of %d are free, below %d clients' records are refused",
+			all = append(all, fmt.Sprintf("warning: log directory %s is low on space: %d bytes of %d are free, produce requests are rejected below %d",
 				d.Path, d.Space.Free, d.Space.Total, d.Space.Reserve))
 		}
 	}
 	return all
 }
 
-// partitionProblems complains about the partitions for which why has an error, the first of them by name.
+// partitionProblems returns a line for each of the first listedProblemsMax partitions for which
+// check fails, and a count of the rest.
 func partitionProblems(rows []partitionInfo, condition string, check func(*partition.Partition) error) (all []string) {
 	n := 0
 	for _, row := range rows {
@@ -312,7 +315,7 @@ func partitionProblems(rows []partitionInfo, condition string, check func(*parti
 	return all
 }
 
-// notReadyReasons is what keeps the broker from being ready, in words.
+// notReadyReasons returns the reasons why the broker is not ready.
 func notReadyReasons(src Source) []string {
 	switch src.Stage() {
 	case Starting:
@@ -333,7 +336,7 @@ func notReadyReasons(src Source) []string {
 	return nil
 }
 
-// formatRecovery is how much a recovery has read, in words; nothing where it had nothing to read.
+// formatRecovery describes the progress of log recovery. It returns "" if no bytes have been read.
 func formatRecovery(r Recovery) string {
 	done := r.Read
 	for _, u := range r.Active {
@@ -356,10 +359,10 @@ func formatRecovery(r Recovery) string {
 	return text
 }
 
-// listedRecoveriesMax is how many logs that are being read are named.
+// listedRecoveriesMax is the number of recovering logs that /readyz lists.
 const listedRecoveriesMax = 3
 
 func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
 
-// isOffline reports whether a partition is here and cannot be served.
+// isOffline reports whether a partition is hosted here, has finished loading, and cannot be served.
 func isOffline(p *partition.Partition) bool { return !p.Online() && !p.Loading() && !p.IsGone() }

@@ -35,7 +35,7 @@ import (
 
 const self moldau.BrokerID = 7
 
-// fakeSource is a broker that says what the test wants.
+// fakeSource is a Source whose values the test sets.
 type fakeSource struct {
 	stage      Stage
 	image      *metadata.Image
@@ -81,7 +81,8 @@ func (s *fakeSource) FetchSessions() (count, partitions int, evictions int64) {
 	return 3, 40, 5
 }
 
-// newSource is a broker that serves one topic of two partitions, of which the second has a replica out of sync.
+// newSource returns a broker with one topic of two partitions. The second partition has an
+// out-of-sync replica.
 func newSource(t *testing.T) *fakeSource {
 	t.Helper()
 	id := moldau.TopicID{1}
@@ -169,7 +170,7 @@ func TestMetrics(t *testing.T) {
 	produce.TotalTime.Observe(2 * time.Millisecond)
 	src.server.Request(wire.Fetch).ByVersion[12].Add(6)
 	src.server.Request(wire.Fetch).TotalTime.Observe(time.Millisecond)
-	src.server.Request(wire.ApiVersions).ByVersion[4].Add(1) // behind the keys that the protocol has no more
+	src.server.Request(wire.ApiVersions).ByVersion[4].Add(1) // an API key above the removed ones
 	src.server.Request(wire.ApiVersions).TotalTime.Observe(time.Microsecond)
 	src.server.Connections.Add(2)
 	code, body := get(t, src, "/metrics")
@@ -228,19 +229,19 @@ func TestMetrics(t *testing.T) {
 		`kafka_coordinator_group_groupmetadatamanager_numoffsets`:                          "12",
 		`kafka_server_group_coordinator_metrics_num_partitions{state="loading"}`:           "1",
 		`moldau_transactional_ids{state="Ongoing"}`:                                        "2",
-		`moldau_transaction_requests_held`:                                                 "1",
+		`moldau_transaction_requests_awaiting_markers`:                                     "1",
 		`kafka_server_replicamanager_partitionswithlatetransactionscount`:                  "2",
 		`moldau_hanging_transactions_aborted_total`:                                        "3",
-		`moldau_transaction_commands_waiting`:                                              "3",
+		`moldau_transaction_requests_queued`:                                               "3",
 		`moldau_group_records_unreadable`:                                                  "5",
 		`moldau_transaction_records_unreadable`:                                            "4",
-		`moldau_group_appends_refused_total`:                                               "9",
-		`moldau_transaction_appends_refused_total`:                                         "8",
-		`moldau_group_commands_waiting`:                                                    "2",
-		`moldau_group_commands_early`:                                                      "6",
-		`moldau_group_commands_early_limit`:                                                "12",
-		`moldau_transaction_commands_early`:                                                "7",
-		`moldau_transaction_commands_early_limit`:                                          "11",
+		`moldau_group_appends_rejected_total`:                                              "9",
+		`moldau_transaction_appends_rejected_total`:                                        "8",
+		`moldau_group_requests_queued`:                                                     "2",
+		`moldau_group_requests_awaiting_load`:                                              "6",
+		`moldau_group_requests_awaiting_load_limit`:                                        "12",
+		`moldau_transaction_requests_awaiting_load`:                                        "7",
+		`moldau_transaction_requests_awaiting_load_limit`:                                  "11",
 		`moldau_metadata_commands_waiting`:                                                 "1",
 		`moldau_log_directory_free_bytes{directory="/data/a"}`:                             "400",
 		`process_cpu_seconds_total`:                                                        "1.5",
@@ -288,8 +289,8 @@ func TestMetrics(t *testing.T) {
 
 var sample = regexp.MustCompile(`^([a-z_]+)(\{(?:[A-Za-z_]+="(?:[^"\\]|\\.)*",?)*\})? (\S+)$`)
 
-// parseMetrics reads the text format and checks that the samples of one family stand together below its type, as the format
-// demands, and that no series comes twice.
+// parseMetrics parses the Prometheus text format. It checks that each family's samples directly
+// follow its TYPE line, as the format requires, and that no series is repeated.
 func parseMetrics(t *testing.T, text string) map[string]string {
 	t.Helper()
 	series := make(map[string]string)
@@ -299,7 +300,7 @@ func parseMetrics(t *testing.T, text string) map[string]string {
 		if name, ok := strings.CutPrefix(line, "# TYPE "); ok {
 			family, _, _ = strings.Cut(name, " ")
 			if families[family] {
-				t.Errorf("family %s comes twice", family)
+				t.Errorf("family %s appears twice", family)
 			}
 			families[family] = true
 			continue
@@ -313,13 +314,13 @@ func parseMetrics(t *testing.T, text string) map[string]string {
 			continue
 		}
 		if m[1] != family && m[1] != family+"_sum" && m[1] != family+"_count" {
-			t.Errorf("%s stands below the type of %s", m[1], family)
+			t.Errorf("%s follows the TYPE line of %s", m[1], family)
 		}
 		if _, ok := series[m[1]+m[2]]; ok {
-			t.Errorf("%s comes twice", m[1]+m[2])
+			t.Errorf("%s appears twice", m[1]+m[2])
 		}
 		if _, err := strconv.ParseFloat(m[3], 64); err != nil {
-			t.Errorf("%s is no number in %q", m[3], line)
+			t.Errorf("%s is not a number in %q", m[3], line)
 		}
 		series[m[1]+m[2]] = m[3]
 	}
@@ -342,8 +343,8 @@ func TestHealth(t *testing.T) {
 	code, body := get(t, src, "/healthz")
 	want := "log directory /data/a is offline: input/output error\n" +
 		"partition views-1 is offline: no space left on device\n" +
-		"partition views-0 has damaged records: offset 5, /data/a/views-0/0.log at byte 70: the CRC is wrong\n" +
-		"the metadata quorum has no leader: topics cannot be made or changed\n"
+		"partition views-0 has corrupt records: offset 5, /data/a/views-0/0.log at byte 70: the " +
+		"CRC is wrong\nthe metadata quorum has no leader: topics cannot be created or changed\n"
 	if code != http.StatusServiceUnavailable || body != want {
 		t.Errorf("%d %q, want %q", code, body, want)
 	}
@@ -353,15 +354,16 @@ func TestHealth(t *testing.T) {
 		src.partitions = append(src.partitions, p)
 	}
 	if _, body := get(t, src, "/healthz"); !strings.Contains(body, "\nand 3 more partitions are offline\n") || strings.Count(body, "is offline") != 11 {
-		t.Errorf("a long list is not cut: %q", body)
+		t.Errorf("a long list is not truncated: %q", body)
 	}
 	if have := parseMetrics(t, bodyOf(get(t, src, "/metrics"))); have["kafka_server_replicamanager_offlinereplicacount"] != "13" ||
-		have["kafka_log_logmanager_offlinelogdirectorycount"] != "1" || have["moldau_scrub_damaged"] != "1" || have["moldau_scrub_bytes_total"] != "7" {
-		t.Error("what is offline or damaged is not counted")
+		have["kafka_log_logmanager_offlinelogdirectorycount"] != "1" || have["moldau_scrub_corrupt_ranges"] != "1" || have["moldau_scrub_bytes_total"] != "7" {
+		t.Error("the metrics do not count the offline directory or the corruption")
 	}
 }
 
-// A recovery that reads says how much it has read, in bytes too: of one large log the number of partitions tells nothing.
+// /readyz reports recovery progress in bytes as well, because a partition count shows no progress
+// within one large log.
 func TestReadyReportsRecoveryProgress(t *testing.T) {
 	t.Parallel()
 	src := newSource(t)
@@ -377,7 +379,7 @@ func TestReadyReportsRecoveryProgress(t *testing.T) {
 		t.Errorf("%d %q, want %q", code, body, want)
 	}
 	if have := parseMetrics(t, bodyOf(get(t, src, "/metrics"))); have[`kafka_log_logmanager_remainingsegmentstorecover{dir="/data/a"}`] != "5" {
-		t.Error("the metrics do not tell of 5 segments to recover")
+		t.Error("the metrics do not report 5 segments to recover")
 	}
 }
 
@@ -412,7 +414,7 @@ func TestReady(t *testing.T) {
 	}
 }
 
-// TestRouting: what is not a page is no page, and nothing can be changed.
+// TestRouting checks that unknown paths and methods that would modify state are rejected.
 func TestRouting(t *testing.T) {
 	t.Parallel()
 	src := newSource(t)
@@ -424,12 +426,12 @@ func TestRouting(t *testing.T) {
 		rec := httptest.NewRecorder()
 		h.ServeHTTP(rec, httptest.NewRequest(method, path, nil))
 		if rec.Code != want {
-			t.Errorf("%s is answered %d, want %d", request, rec.Code, want)
+			t.Errorf("%s returned %d, want %d", request, rec.Code, want)
 		}
 	}
 }
 
-// A partition that was never written has no series of its own, and counts all the same.
+// A partition that was never written has no series of its own, but is included in the totals.
 func TestUnwrittenPartitionsHaveNoSeries(t *testing.T) {
 	t.Parallel()
 	src := newSource(t)
@@ -454,7 +456,7 @@ func TestUnwrittenPartitionsHaveNoSeries(t *testing.T) {
 		`kafka_log_log_size{topic="views",partition="1"}`:                      "",
 		`kafka_log_log_logendoffset{topic="views",partition="1"}`:              "",
 		`kafka_cluster_partition_replicascount{topic="views",partition="0"}`:   "",
-		`kafka_cluster_partition_underreplicated{topic="views",partition="1"}`: "1", // something is the matter with it
+		`kafka_cluster_partition_underreplicated{topic="views",partition="1"}`: "1", // reported because it is under-replicated
 		`kafka_cluster_partition_replicascount{topic="views",partition="2"}`:   "1",
 		`kafka_server_replicamanager_partitioncount`:                           "3",
 		`kafka_server_replicamanager_underreplicatedpartitions`:                "1",
@@ -493,7 +495,7 @@ func TestMetricsHonorAcceptEncoding(t *testing.T) {
 		}
 		text, err := io.ReadAll(body)
 		if err != nil || parseMetrics(t, string(text))["kafka_server_replicamanager_partitioncount"] != "2" {
-			t.Errorf("%q: %v, %d bytes that do not tell of two partitions", accept, err, len(text))
+			t.Errorf("%q: %v; the %d bytes do not report two partitions", accept, err, len(text))
 		}
 	}
 }
@@ -502,7 +504,7 @@ func TestReadProcess(t *testing.T) {
 	t.Parallel()
 	p := ReadProcess()
 	if p == unknownProcess() {
-		t.Skip("nothing is known of processes on this system")
+		t.Skip("process statistics are unavailable on this platform")
 	}
 	if p.CPU <= 0 || p.ResidentBytes < 1<<20 || p.VirtualBytes < p.ResidentBytes || p.OpenFiles < 3 || p.OpenFilesMax < p.OpenFiles {
 		t.Errorf("%+v", p)
@@ -521,7 +523,7 @@ func BenchmarkMetrics(b *testing.B) {
 	}
 }
 
-// TestIdleRatio measures between scrapes, not since the start, and not over moments.
+// TestIdleRatio checks that the ratio is measured between scrapes, and over at least idleWindow.
 func TestIdleRatio(t *testing.T) {
 	t.Parallel()
 	started := time.Unix(1000, 0)
@@ -532,9 +534,9 @@ func TestIdleRatio(t *testing.T) {
 		cpu  time.Duration
 		want float64
 	}{
-		{0.2, 100 * time.Millisecond, 1}, // too soon to tell
+		{0.2, 100 * time.Millisecond, 1}, // within idleWindow of the start
 		{10, 5 * time.Second, 0.75},
-		{10.5, 6 * time.Second, 0.75}, // too soon after
+		{10.5, 6 * time.Second, 0.75}, // within idleWindow of the last measurement
 		{20, 25 * time.Second, 0},
 		{30, 25 * time.Second, 1},
 	} {

@@ -5,16 +5,18 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 )
 
-// writeTransactions writes the transaction coordinator's figures.
+// writeTransactions writes the transaction coordinator's metrics.
 func (s *scrape) writeTransactions() {
 	t := s.src.Transactions()
 	for _, state := range [...]txn.State{txn.Empty, txn.Ongoing, txn.PrepareCommit, txn.PrepareAbort, txn.CompleteCommit, txn.CompleteAbort} {
 		s.gauge("moldau_transactional_ids", "Transactional ids that this broker coordinates, by state", t.ByState[state], "state", state.String())
 	}
-	s.gauge("moldau_transaction_requests_held", "Requests that wait for the markers of the transaction before theirs", t.Held)
+	s.gauge("moldau_transaction_requests_awaiting_markers", "Requests waiting for the previous transaction's markers to be written", t.Held)
 	s.gauge("kafka_server_replicamanager_partitionswithlatetransactionscount",
-		"Partitions with a transaction that is open for longer than any may be: one that no coordinator knows of is aborted soon, see moldau txn find-hanging", t.Late)
+		"Partitions with a transaction open beyond the maximum timeout; hanging transactions are "+
+			"aborted automatically, see moldau txn find-hanging", t.Late)
 	s.Counter("moldau_hanging_transactions_aborted_total",
-		"Transactions that were open in a partition and that no transactional id had, and that the broker has aborted: the log names each", int64(t.Aborted))
+		"Hanging transactions (open in a partition but unknown to the coordinator) that the broker "+
+			"aborted; each is logged", int64(t.Aborted))
 	s.writeCoordinator("transaction", "moldau_transaction_coordinator_partitions", moldau.TransactionTopic, t.Coordinator)
 }

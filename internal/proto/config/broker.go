@@ -10,7 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// Broker is the configuration of one node, typed and checked as a whole. Sizes are bytes.
+// Broker is the typed, validated configuration of one node. Sizes are in bytes.
 type Broker struct {
 	NodeID moldau.BrokerID
 	Roles  []string // broker and controller, in the order given
@@ -19,9 +19,9 @@ type Broker struct {
 	ClusterID string // empty: the id in the log directories, or a random one for a new cluster
 
 	Listeners               []Listener // for clients and brokers, at least one
-	ControllerListeners     []Listener // for the controller's keys; may be empty on a single node
-	AdvertisedListeners     []Listener // what clients may be told. Host "": the machine's name; Port 0: the bound port
-	AdvertisedControllers   []Listener // the same of the controller listeners, for those who ask on one
+	ControllerListeners     []Listener // for controller APIs; may be empty on a single node
+	AdvertisedListeners     []Listener // Host "": the machine's host name; Port 0: the bound port
+	AdvertisedControllers   []Listener // advertised to clients of the controller listeners
 	ControllerListenerNames []string   // in upper case
 	InterBrokerListener     string     // a name among Listeners
 	HTTPListener            string     // host:port; empty: off
@@ -30,10 +30,10 @@ type Broker struct {
 	MetadataLogDir string
 	// MoveBytesPerSecond bounds moves of replicas between log directories.
 	MoveBytesPerSecond int64
-	DiskReserve        int64 // bytes kept back on each volume; negative: the broker's choice
+	DiskReserve        int64 // bytes reserved on each volume; negative: automatic
 
-	NumPartitions            int32 // of a new topic
-	DefaultReplicationFactor int16 // of a new topic
+	NumPartitions            int32 // default for new topics
+	DefaultReplicationFactor int16 // default for new topics
 	AutoCreateTopics         bool
 	DeleteTopicEnable        bool
 	OffsetsTopic             InternalTopic
@@ -43,20 +43,20 @@ type Broker struct {
 	Groups       Groups
 	Transactions Transactions
 
-	SocketRequestMaxBytes        int32 // of one request
-	RequestMemoryBytes           int64 // of the requests that one listener holds, at least SocketRequestMaxBytes
-	MessageMaxBytes              int32 // of one batch where the topic does not say
-	ScrubBytesPerSecond          int64 // of each log directory; 0: none
-	FetchMaxBytes                int32 // of one answer
+	SocketRequestMaxBytes        int32 // maximum request size
+	RequestMemoryBytes           int64 // request memory per listener, at least SocketRequestMaxBytes
+	MessageMaxBytes              int32 // default maximum batch size of a topic
+	ScrubBytesPerSecond          int64 // per log directory; 0 disables scrubbing
+	FetchMaxBytes                int32 // maximum size of a fetch response
 	FetchSessionSlots            int32
 	MaxRequestPartitionSizeLimit int32         // partitions in one DescribeTopicPartitions
-	RequestTimeout               time.Duration // within which another node must answer
+	RequestTimeout               time.Duration // timeout for requests to other nodes
 
 	ConnectionsMaxIdle        time.Duration // negative: no limit
 	MaxConnections            int32
 	MaxConnectionsPerIP       int32
 	MaxConnectionsPerIPByHost map[string]int32 // exceptions from MaxConnectionsPerIP, by address or host name
-	MaxConnectionCreationRate int32            // a second
+	MaxConnectionCreationRate int32            // per second
 	SocketSendBufferBytes     int32            // -1: the operating system's choice
 	SocketReceiveBufferBytes  int32            // -1: the operating system's choice
 
@@ -67,54 +67,57 @@ type Broker struct {
 	Cleaner Cleaner
 
 	RetentionCheckInterval        time.Duration
-	FlushCheckpointInterval       time.Duration // of recovery points
-	StartOffsetCheckpointInterval time.Duration // of log start offsets
-	ProducerExpiryCheckInterval   time.Duration // between two looks for silent producers
-	HWCheckpointInterval          time.Duration // of high watermarks
+	FlushCheckpointInterval       time.Duration // for recovery points
+	StartOffsetCheckpointInterval time.Duration // for log start offsets
+	ProducerExpiryCheckInterval   time.Duration // for expiring idle producers
+	HWCheckpointInterval          time.Duration // for high watermarks
 	RecoveryThreadsPerDir         int32
-	ProducerIDExpiration          time.Duration // the state of an idempotent producer is forgotten after this silence
+	ProducerIDExpiration          time.Duration // idle time after which producer state expires
 
 	LogFormat string // text or json
 	LogLevel  string // debug, info, warn or error
 }
 
-// Groups is how the group coordinator treats groups: classic ones, the offsets of all, and in Consumers those of KIP-848.
+// Groups configures the group coordinator: classic groups, committed offsets and, in Consumers,
+// groups that use the consumer protocol (KIP-848).
 type Groups struct {
 	Loops                  int32 // group.coordinator.threads
 	SessionTimeoutMin      time.Duration
 	SessionTimeoutMax      time.Duration
 	InitialDelay           time.Duration // before the first rebalance of an empty group
 	MembersMax             int
-	OffsetMetadataBytesMax int // of what a client may say about an offset
+	OffsetMetadataBytesMax int // maximum metadata size of a committed offset
 	OffsetRetention        time.Duration
 	OffsetRetentionCheck   time.Duration
-	OffsetsCodec           int32 // that compresses batches of __consumer_offsets, by number
+	OffsetsCodec           int32 // compression codec ID for __consumer_offsets
 	Consumers              Consumers
 }
 
-// Transactions is how the transaction coordinator treats transactional ids.
+// Transactions configures the transaction coordinator.
 type Transactions struct {
 	TimeoutMax time.Duration
-	Expiration time.Duration // of a transactional id that is not used
-	// Verified: what clients of version 1 write is compared with what they have told the coordinator.
+	Expiration time.Duration // idle time after which a transactional ID expires
+	// VerifyPartitions makes the leader verify with the coordinator that a partition is in the
+	// transaction before it accepts writes from transaction version 1 clients.
 	VerifyPartitions bool
 }
 
-// InternalTopic is how a coordinator's topic is made.
+// InternalTopic holds the settings with which a coordinator's internal topic is created.
 type InternalTopic struct {
 	NumPartitions     int32
-	ReplicationFactor int16 // 0: nobody set it, so min(3, brokers) at creation
-	MinInSyncReplicas int32 // 0: nobody set it, or the topic has no key for it
+	ReplicationFactor int16 // 0: unset, so min(3, brokers) at creation
+	MinInSyncReplicas int32 // 0: unset, or the topic has no such key
 	SegmentBytes      int32
 }
 
-// Cleaner is how compacted topics are compacted. What it may take is for all passes that are under way at the same time.
+// Cleaner configures the log cleaner. The memory and I/O limits are totals for all concurrent
+// compaction passes.
 type Cleaner struct {
 	Enabled        bool
 	Threads        int32
-	MapBytes       int64   // of the maps of keys
-	MapLoad        float64 // share of a map that may be filled
-	BufferBytes    int32   // to read and to write with
+	MapBytes       int64   // memory for the offset maps
+	MapLoad        float64 // load factor of an offset map
+	BufferBytes    int32   // memory for the read and write buffers
 	BytesPerSecond float64
 	Backoff        time.Duration
 }
@@ -128,13 +131,15 @@ const (
 	fetchBytesMax = 1 << 30
 )
 
-// ResolveBroker reads the configuration of a broker out of the static values (Settings.Static). The error names everything
-// that is wrong by itself or in combination; the Broker is of no use then. Names that are no key are not looked at.
+// ResolveBroker builds the broker configuration from the static values (Settings.Static). The error
+// lists every invalid value or combination of values; the Broker must not be used if it is non-nil.
+// Unknown keys are ignored.
 func ResolveBroker(static map[string]string) (Broker, error) {
 	return ResolveBrokerLayers(Layers{Static: static})
 }
 
-// ResolveBrokerLayers is ResolveBroker with the dynamic values of the cluster on top.
+// ResolveBrokerLayers is like ResolveBroker, but the cluster's dynamic configs override the static
+// values.
 func ResolveBrokerLayers(l Layers) (Broker, error) {
 	l.Resource = nil
 	r := reader{layers: l, scope: ScopeBroker}
@@ -164,7 +169,7 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	return b, nil
 }
 
-// checkEach checks every value by itself. After it, get cannot fail.
+// checkEach validates each value in isolation. If it records no error, get cannot fail.
 func (r *reader) checkEach() {
 	for _, layer := range r.layers.brokerLayers() {
 		for _, name := range slices.Sorted(maps.Keys(layer.values)) {
@@ -177,7 +182,7 @@ func (r *reader) checkEach() {
 	}
 }
 
-// readIdentity settles node.id against broker.id and what the node is.
+// readIdentity reads the node ID, roles, rack and cluster ID. broker.id is an alias of node.id.
 func (r *reader) readIdentity(b *Broker) {
 	b.NodeID, b.Roles, b.Rack = moldau.BrokerID(r.i32("node.id")), r.list("process.roles"), r.get("broker.rack")
 	b.ClusterID = r.get(clusterIDKey)
@@ -199,7 +204,7 @@ func (r *reader) readIdentity(b *Broker) {
 	}
 }
 
-// readDirectories settles log.dirs, its older form log.dir, and where metadata goes.
+// readDirectories reads log.dirs (or the older log.dir) and the metadata log directory.
 func (r *reader) readDirectories(b *Broker) {
 	key := "log.dirs"
 	if !r.isSet(key) && r.isSet("log.dir") {
@@ -246,11 +251,12 @@ func (r *reader) readCoordinators(b *Broker) {
 		VerifyPartitions: r.boolean("transaction.partition.verification.enable"),
 	}
 	if g := b.Groups; g.SessionTimeoutMin > g.SessionTimeoutMax {
-		r.fail("group.min.session.timeout.ms is more than group.max.session.timeout.ms: no member could join a group")
+		r.fail("group.min.session.timeout.ms is greater than group.max.session.timeout.ms: no member could join a group")
 	}
 }
 
-// internalTopic reads the keys behind prefix. minISR names the key for the in-sync replicas, or is empty.
+// internalTopic reads the keys that start with prefix. minISR is the name of the topic's minimum
+// ISR key, or empty if it has none.
 func (r *reader) internalTopic(prefix, minISR string) InternalTopic {
 	t := InternalTopic{NumPartitions: r.i32(prefix + "num.partitions"), SegmentBytes: max(r.i32(prefix+"segment.bytes"), segmentBytesMin)}
 	if r.isSet(prefix + "replication.factor") {
@@ -262,7 +268,7 @@ func (r *reader) internalTopic(prefix, minISR string) InternalTopic {
 	return t
 }
 
-// replicationFactor reads a count of replicas, for which the wire has 16 bits.
+// replicationFactor reads a replication factor, which must fit the protocol's int16.
 func (r *reader) replicationFactor(name string) int16 {
 	n := r.i32(name)
 	if n > math.MaxInt16 {
@@ -289,7 +295,7 @@ func (r *reader) readRequestLimits(b *Broker) {
 		return
 	}
 	if queued := r.i64("queued.max.request.bytes"); queued > 0 {
-		b.RequestMemoryBytes = queued // Kafka lets the largest request through all the same
+		b.RequestMemoryBytes = queued // like Kafka, always admit one maximum-size request
 	}
 	b.RequestMemoryBytes = max(b.RequestMemoryBytes, largest)
 }
@@ -323,7 +329,8 @@ func (r *reader) readCleaner(b *Broker) {
 	}
 	c.Backoff = r.ms("log.cleaner.backoff.ms")
 	if c.MapBytes/int64(max(c.Threads, 1)) <= 1<<20 {
-		r.fail("log.cleaner.dedupe.buffer.size=%d is not more than 1 MiB for each of log.cleaner.threads=%d: next to no keys fit", c.MapBytes, c.Threads)
+		r.fail("log.cleaner.dedupe.buffer.size=%d is not more than 1 MiB for each of "+
+			"log.cleaner.threads=%d: the offset map would be too small", c.MapBytes, c.Threads)
 	}
 }
 

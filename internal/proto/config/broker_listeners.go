@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// readListeners settles what the broker listens on and for whom.
+// readListeners reads the listeners and splits them into broker and controller listeners.
 func (r *reader) readListeners(b *Broker) {
 	for _, name := range r.list("controller.listener.names") {
 		b.ControllerListenerNames = append(b.ControllerListenerNames, strings.ToUpper(name))
@@ -16,7 +16,8 @@ func (r *reader) readListeners(b *Broker) {
 		case slices.Contains(b.ControllerListenerNames, l.Name):
 			b.ControllerListeners = append(b.ControllerListeners, l)
 		case l.Name == "CONTROLLER":
-			r.fail("listeners: controller.listener.names does not name %s, so clients would be led to it; set controller.listener.names=CONTROLLER", l)
+			r.fail("listeners: controller.listener.names does not include %s, so it would be advertised to "+
+				"clients; set controller.listener.names=CONTROLLER", l)
 		default:
 			b.Listeners = append(b.Listeners, l)
 		}
@@ -31,7 +32,7 @@ func (r *reader) readListeners(b *Broker) {
 	}
 }
 
-// endpoints reads a list of addresses, each with a name of its own.
+// endpoints reads a list of listeners and checks that their names are unique.
 func (r *reader) endpoints(key string) []Listener {
 	all, err := parseEndpoints(r.get(key))
 	if err != nil {
@@ -39,13 +40,14 @@ func (r *reader) endpoints(key string) []Listener {
 	}
 	for i, l := range all {
 		if hasListener(all[:i], l.Name) {
-			r.fail("%s: the name %s stands twice; each listener needs its own", key, l.Name)
+			r.fail("%s: duplicate listener name %s; listener names must be unique", key, l.Name)
 		}
 	}
 	return all
 }
 
-// withProtocols checks ports and fills in the protocol of each listener. A controller listener that no map names is PLAINTEXT.
+// withProtocols fills in the security protocol of each listener and checks for port conflicts. If
+// listener.security.protocol.map is unset, controller listeners default to PLAINTEXT.
 func (r *reader) withProtocols(listeners []Listener, controllers []string) []Listener {
 	const mapKey = "listener.security.protocol.map"
 	byName, err := parseProtocolMap(r.get(mapKey))
@@ -74,14 +76,15 @@ func (r *reader) withProtocols(listeners []Listener, controllers []string) []Lis
 	return listeners
 }
 
-// readInterBrokerListener settles the listener between brokers. On one node it hardly matters, so an unset one follows what there is.
+// readInterBrokerListener selects the inter-broker listener. The choice hardly matters on a single
+// node, so it defaults to the listener named PLAINTEXT, or else the first listener.
 func (r *reader) readInterBrokerListener(b *Broker) {
 	name := strings.ToUpper(r.get("inter.broker.listener.name"))
 	if name != "" && r.isSet("security.inter.broker.protocol") {
 		r.fail("inter.broker.listener.name and security.inter.broker.protocol are both set; keep the first")
 	}
 	switch {
-	case len(b.Listeners) == 0: // told already
+	case len(b.Listeners) == 0: // readListeners has reported this
 	case name == "" && hasListener(b.Listeners, PLAINTEXT):
 		name = PLAINTEXT
 	case name == "":
@@ -92,7 +95,8 @@ func (r *reader) readInterBrokerListener(b *Broker) {
 	b.InterBrokerListener = name
 }
 
-// readAdvertisedListeners settles the addresses that clients are told. What advertised.listeners leaves out, they are not told.
+// readAdvertisedListeners reads the addresses advertised to clients. If advertised.listeners is
+// set, broker listeners that it omits are not advertised.
 func (r *reader) readAdvertisedListeners(b *Broker) {
 	const key = "advertised.listeners"
 	for _, l := range b.ControllerListeners {
@@ -104,7 +108,7 @@ func (r *reader) readAdvertisedListeners(b *Broker) {
 	if !r.isSet(key) {
 		for _, l := range b.Listeners {
 			if l.isWildcard() {
-				r.fail("listeners: %s listens on every interface, so clients must be told an address; set %s=%s://HOST:%d", l, key, l.Name, l.Port)
+				r.fail("listeners: %s listens on every interface, so it needs an advertised address; set %s=%s://HOST:%d", l, key, l.Name, l.Port)
 			}
 		}
 		b.AdvertisedListeners = slices.Clone(b.Listeners)
@@ -116,7 +120,7 @@ func (r *reader) readAdvertisedListeners(b *Broker) {
 		at, inControllers := slices.IndexFunc(b.Listeners, sameName), slices.IndexFunc(b.ControllerListeners, sameName)
 		switch {
 		case l.isWildcard():
-			r.fail("%s: nobody can connect to %s; name a host that clients reach", key, l)
+			r.fail("%s: %s is not routable; use a host that clients can reach", key, l)
 		case l.Port == 0:
 			r.fail("%s: %s needs a port from 1 to 65535", key, l)
 		case at >= 0:
@@ -130,11 +134,11 @@ func (r *reader) readAdvertisedListeners(b *Broker) {
 		}
 	}
 	if b.InterBrokerListener != "" && !hasListener(listed, b.InterBrokerListener) {
-		r.fail("%s does not have %s, the listener between brokers; add it", key, b.InterBrokerListener)
+		r.fail("%s does not include the inter-broker listener %s; add it", key, b.InterBrokerListener)
 	}
 }
 
-// checkQuorum accepts a metadata quorum of this node alone.
+// checkQuorum checks that the metadata quorum consists of this node only.
 func (r *reader) checkQuorum(b *Broker) {
 	const votersKey, serversKey = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
 	all, err := parseVoters(r.get(votersKey))
@@ -144,7 +148,8 @@ func (r *reader) checkQuorum(b *Broker) {
 	for i, v := range all {
 		switch {
 		case v.id != b.NodeID:
-			r.fail("%s names node %d, and this is node %d: a quorum of several nodes is not supported yet; without the key the broker is one by itself", votersKey, v.id, b.NodeID)
+			r.fail("%s names node %d, and this is node %d: a quorum of several nodes is not supported yet; "+
+				"remove the key to run a single node", votersKey, v.id, b.NodeID)
 		case slices.ContainsFunc(all[:i], func(o voter) bool { return o.id == v.id }):
 			r.fail("%s names node %d twice", votersKey, v.id)
 		}
@@ -157,7 +162,8 @@ func (r *reader) checkQuorum(b *Broker) {
 		case len(b.ControllerListeners) == 0:
 			r.fail("%s=%s: this node has no controller listener; leave the key out, or add CONTROLLER to listeners and controller.listener.names", serversKey, server)
 		case !slices.ContainsFunc(b.ControllerListeners, func(l Listener) bool { return l.Port == port }):
-			r.fail("%s names %s, and this node is %s: a quorum of several nodes is not supported yet; without the key the broker is one by itself", serversKey, server, formatListeners(b.ControllerListeners))
+			r.fail("%s names %s, and this node is %s: a quorum of several nodes is not supported yet; remove "+
+				"the key to run a single node", serversKey, server, formatListeners(b.ControllerListeners))
 		}
 	}
 }
@@ -166,7 +172,7 @@ func hasListener(listeners []Listener, name string) bool {
 	return slices.ContainsFunc(listeners, func(l Listener) bool { return l.Name == name })
 }
 
-// formatListeners joins listeners for a message.
+// formatListeners formats listeners for an error message.
 func formatListeners(listeners []Listener) string {
 	if len(listeners) == 0 {
 		return "none"

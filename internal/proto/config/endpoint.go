@@ -17,7 +17,7 @@ const PLAINTEXT = "PLAINTEXT"
 // protocols are Kafka's security protocols.
 var protocols = []string{PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL"}
 
-// A Listener is one address under a listener name.
+// A Listener is a named network endpoint of the broker.
 type Listener struct {
 	Name     string // in upper case, unique in the broker
 	Protocol string // PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
@@ -28,16 +28,16 @@ type Listener struct {
 // Addr is the address in the form host:port.
 func (l Listener) Addr() string { return net.JoinHostPort(l.Host, strconv.Itoa(int(l.Port))) }
 
-// String is the listener as the configuration writes it.
+// String returns the listener in configuration syntax, NAME://host:port.
 func (l Listener) String() string { return l.Name + "://" + l.Addr() }
 
-// isWildcard reports whether the host is an address that means "every interface".
+// isWildcard reports whether the host is an unspecified address such as 0.0.0.0.
 func (l Listener) isWildcard() bool {
 	ip, err := netip.ParseAddr(l.Host)
 	return err == nil && ip.IsUnspecified()
 }
 
-// parseEndpoints reads NAME://host:port, …; protocols are left open.
+// parseEndpoints parses a comma-separated list of NAME://host:port. It leaves Protocol empty.
 func parseEndpoints(value string) ([]Listener, error) {
 	var listeners []Listener
 	for _, e := range splitList(value) {
@@ -66,7 +66,8 @@ func isListenerName(name string) bool {
 	return true
 }
 
-// parseProtocolMap reads NAME:PROTOCOL, … into protocols by listener name, both in upper case.
+// parseProtocolMap parses a comma-separated list of NAME:PROTOCOL into a map from listener name to
+// protocol, both in upper case.
 func parseProtocolMap(value string) (map[string]string, error) {
 	byName := make(map[string]string)
 	for _, pair := range splitList(value) {
@@ -93,7 +94,7 @@ type voter struct {
 	port int32
 }
 
-// parseVoters reads id@host:port, ….
+// parseVoters parses a comma-separated list of id@host:port.
 func parseVoters(value string) ([]voter, error) {
 	var all []voter
 	for _, v := range splitList(value) {
@@ -111,7 +112,8 @@ func parseVoters(value string) ([]voter, error) {
 	return all, nil
 }
 
-// differentFamilies reports whether a and b are an IPv4 and an IPv6 address, which can share a port.
+// differentFamilies reports whether a and b are an IPv4 and an IPv6 address, which can share a
+// port.
 func differentFamilies(a, b string) bool {
 	ipA, errA := netip.ParseAddr(a)
 	ipB, errB := netip.ParseAddr(b)

@@ -6,16 +6,17 @@ import (
 	"time"
 )
 
-// Consumers is how the group coordinator treats groups whose members speak the consumer protocol (KIP-848).
+// Consumers configures groups that use the consumer protocol (KIP-848).
 type Consumers struct {
-	Enabled              bool     // else there are classic groups alone
-	Assignors            []string // on offer, the default first: uniform and range
+	Enabled              bool     // if false, only classic groups are supported
+	Assignors            []string // uniform or range; the first is the default
 	MembersMax           int
-	Upgrade, Downgrade   bool          // whether a group may change from the classic protocol, and to it, while it is in use
-	RegexRefreshInterval time.Duration // after which it is looked again which topics a regular expression matches
+	Upgrade, Downgrade   bool          // allow online migration from and to the classic protocol
+	RegexRefreshInterval time.Duration // how often regex subscriptions are re-evaluated
 }
 
-// assignorClasses are the names that Kafka takes for the assignors besides.
+// assignorClasses maps the assignor names that Kafka accepts, including Java class names, to short
+// names.
 var assignorClasses = map[string]string{
 	"uniform": "uniform", "org.apache.kafka.coordinator.group.assignor.UniformAssignor": "uniform",
 	"range": "range", "org.apache.kafka.coordinator.group.assignor.RangeAssignor": "range",
@@ -25,18 +26,18 @@ func (r *reader) consumers() Consumers {
 	c := Consumers{MembersMax: int(r.i32("group.consumer.max.size")), RegexRefreshInterval: r.ms("group.consumer.regex.refresh.interval.ms")}
 	enabled := r.list("group.coordinator.rebalance.protocols")
 	if !slices.Contains(enabled, "classic") {
-		r.fail("group.coordinator.rebalance.protocols leaves out classic, which is always served; add it")
+		r.fail("group.coordinator.rebalance.protocols omits classic, which cannot be disabled; add it")
 	}
 	c.Enabled = slices.Contains(enabled, "consumer")
 	for _, name := range r.list("group.consumer.assignors") {
 		if assignorClasses[name] == "" {
-			r.fail("group.consumer.assignors: there is no assignor %q here, only uniform and range", abbreviate(name))
+			r.fail("group.consumer.assignors: unknown assignor %q; use uniform or range", abbreviate(name))
 			continue
 		}
 		c.Assignors = append(c.Assignors, assignorClasses[name])
 	}
 	if len(c.Assignors) == 0 {
-		r.fail("group.consumer.assignors is empty: no group of consumers could assign anything")
+		r.fail("group.consumer.assignors is empty; list at least one of uniform and range")
 	}
 	switch strings.ToLower(r.get("group.consumer.migration.policy")) {
 	case "bidirectional":
@@ -49,15 +50,16 @@ func (r *reader) consumers() Consumers {
 	return c
 }
 
-// Group is the configuration of one group as far as it has an effect.
+// Group holds the per-group configs that this broker implements.
 type Group struct {
-	SessionTimeout     time.Duration // of a consumer
-	HeartbeatInterval  time.Duration // that it is asked for
-	AssignmentInterval time.Duration // the shortest between two assignments
+	SessionTimeout     time.Duration
+	HeartbeatInterval  time.Duration // sent to members in heartbeat responses
+	AssignmentInterval time.Duration // minimum time between assignments
 }
 
-// ResolveGroup reads the configuration of a group of consumers out of what is set for it (l.Resource) and the broker's layers. What is
-// set for it stays within the bounds that the broker has for all groups, also where these were set later (C-35).
+// ResolveGroup builds the configuration of a consumer group from its overrides (l.Resource) and the
+// broker's layers. Overrides are clamped to the broker's minimum and maximum, which may have
+// changed since the override was set (C-35).
 func ResolveGroup(l Layers) Group {
 	r, bounds := reader{layers: l, scope: ScopeGroup}, reader{layers: l, scope: ScopeBroker}
 	bounded := func(key string) time.Duration {

@@ -1,8 +1,14 @@
-// Package config knows every configuration key once: Kafka's name and type, the default, the range, where and when it may
-// be set, which other keys stand in for it, one line of documentation, and whether it has an effect here.
+// Package config defines, loads and validates the configuration of brokers, topics, groups and
+// client metrics subscriptions.
 //
-// Files, environment and flags become Settings (Load); Settings and the dynamic values of the cluster become Layers; Layers
-// answer DescribeConfigs (Effective) and resolve into the typed Broker and Topic that the rest of the program reads.
+// Each key is declared once, in the tables in keys_*.go, with its Kafka name and type, default,
+// valid values, update mode, one line of documentation, and whether this broker implements it.
+// table.go adds the synonyms of each key.
+//
+// Load combines a properties file, the environment and flags into Settings. Layers stacks these
+// static values with the cluster's dynamic configs. Layers.Effective provides the entries of a
+// DescribeConfigs response, and ResolveBroker, ResolveTopic and ResolveGroup produce the typed
+// structs that the rest of the program reads.
 package config
 
 import (
@@ -12,7 +18,8 @@ import (
 	"strings"
 )
 
-// Scope is the kind of resource that a key belongs to. The values are those of the wire (C-30).
+// Scope is the type of resource that a key belongs to. The values are the protocol's config
+// resource types (C-30).
 type Scope int8
 
 // The scopes.
@@ -40,7 +47,8 @@ func (s Scope) String() string {
 // Type is the type of a key's value. The values are those of DescribeConfigs.
 type Type int8
 
-// The types. TypeUnknown is that of a key which a broker stores without knowing it (C-33).
+// The value types. TypeUnknown is the type of an unrecognized key that a broker stores anyway
+// (C-33).
 const (
 	TypeUnknown Type = iota
 	TypeBoolean
@@ -63,11 +71,12 @@ func (t Type) String() string {
 	return typeNames[t]
 }
 
-// Update says when a key may change.
+// Update is the update mode of a key: whether and how it can be changed dynamically.
 type Update int8
 
-// The update modes. UpdateStatic: only at start. UpdatePerBroker: for one broker while it runs. UpdateClusterWide: for one
-// broker or for all, while they run; topics, groups and subscriptions only have this one.
+// The update modes. An UpdateStatic key requires a restart. An UpdatePerBroker key can be changed
+// dynamically for one broker, and an UpdateClusterWide key also as the default for all brokers.
+// Keys of topics, groups and subscriptions are always UpdateClusterWide.
 const (
 	UpdateStatic Update = iota
 	UpdatePerBroker
@@ -84,13 +93,13 @@ func (u Update) String() string {
 	return "static"
 }
 
-// Synonym names a broker key that stands in for a key where that is not set.
+// A Synonym is a broker key that supplies the value of another key when that key is unset.
 type Synonym struct {
 	Name  string
-	Scale int64 // the key's value is this many times that of the synonym: 3600000 for hours in place of milliseconds
+	Scale int64 // unit conversion factor, such as 3600000 for hours to milliseconds
 }
 
-// A Key is one configuration key. Keys are made once and never change.
+// A Key is the immutable definition of one configuration key.
 type Key struct {
 	Name      string
 	Type      Type
@@ -98,32 +107,35 @@ type Key struct {
 	NoDefault bool   // the default is null
 	Scope     Scope
 	Update    Update
-	Effect    bool // false: understood, accepted, and without consequence here
+	Effect    bool // false: the key is accepted but ignored
 	Doc       string
-	// Synonyms are the broker keys that decide where the key itself is not set, in order of precedence (C-32). For a broker
-	// key they are the whole family and include itself; other scopes have none or broker keys only.
+	// Synonyms are the broker keys that supply the value when this key is unset, in order of
+	// precedence (C-32). For a broker key, they are the variants of the setting in all units,
+	// including the key itself.
 	Synonyms []Synonym
 
 	rule validator
 }
 
-// Sensitive reports whether the value must not be shown: it is a password or nobody knows what it is (C-38).
+// Sensitive reports whether the value must be hidden because it is a password or the key is unknown
+// (C-38).
 func (k *Key) Sensitive() bool { return k.Type == TypePassword || k.Type == TypeUnknown }
 
 // ReadOnly reports whether the value cannot be changed while the broker runs.
 func (k *Key) ReadOnly() bool { return k.Update == UpdateStatic }
 
-// Valid describes the values that the key takes beyond its type, or is empty.
+// Valid describes the key's valid values. It is empty if every value of the key's type is valid.
 func (k *Key) Valid() string { return k.rule.text }
 
-// Check says what is wrong with value, or nil. The error names the key and, where it is no secret, the value.
+// Check validates value. The error includes the key and, unless the key is sensitive, the value.
 func (k *Key) Check(value string) error {
 	_, err := k.Canonical(value)
 	return err
 }
 
-// Canonical returns value as DescribeConfigs shows it: without space around it, "1.0" for a double written as 1, list
-// elements once each and joined by bare commas. The error is that of Check.
+// Canonical validates value like Check and returns it as DescribeConfigs shows it: trimmed, with
+// doubles in Java's format ("1.0" for 1), and with list elements deduplicated and joined by commas
+// without spaces.
 func (k *Key) Canonical(value string) (string, error) {
 	canonical, err := k.Type.canonical(value)
 	if err == nil && k.rule.check != nil {
@@ -138,8 +150,8 @@ func (k *Key) Canonical(value string) (string, error) {
 	return canonical, nil
 }
 
-// CheckAlter says why the broker key cannot be altered at run time, or nil. perBroker: the change is for one broker, not
-// for the default of all. C-33, C-34.
+// CheckAlter returns an error if the broker key cannot be changed dynamically. perBroker is true if
+// the change targets one broker and false if it targets the cluster-wide default (C-33, C-34).
 func (k *Key) CheckAlter(perBroker bool) error {
 	switch {
 	case k.Update == UpdateStatic:
@@ -156,7 +168,8 @@ func Lookup(scope Scope, name string) (*Key, bool) {
 	return k, ok
 }
 
-// Keys returns the keys of scope that DescribeConfigs lists, sorted by name. The slice is the caller's.
+// Keys returns the keys of scope that DescribeConfigs lists, sorted by name. The caller owns the
+// slice.
 func Keys(scope Scope) []*Key {
 	return slices.Clone(tables[scope].listed)
 }
@@ -166,13 +179,15 @@ func AllKeys(scope Scope) []*Key {
 	return slices.SortedFunc(maps.Values(tables[scope].byName), func(a, b *Key) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// Unknown returns a key for a name that scope does not know but a broker stores (C-33): sensitive and read-only.
+// Unknown returns a sensitive, read-only Key for an unrecognized name that a broker stores anyway
+// (C-33).
 func Unknown(scope Scope, name string) *Key {
 	return &Key{Name: name, Type: TypeUnknown, NoDefault: true, Scope: scope}
 }
 
-// Nearest returns the known key of scope that is most like name, or "" when none is. A topic's key among those of a broker
-// leads to the broker key that holds its default, and cluster.id leads to moldau.cluster.id.
+// Nearest returns the known key of scope that is most like name, or "" when none is. A topic's key
+// among those of a broker leads to the broker key that holds its default, and cluster.id leads to
+// moldau.cluster.id.
 func Nearest(scope Scope, name string) string {
 	if scope == ScopeBroker {
 		if k, ok := Lookup(ScopeTopic, name); ok && len(k.Synonyms) > 0 {
@@ -192,8 +207,8 @@ func Nearest(scope Scope, name string) string {
 	return best
 }
 
-// editDistance is the number of insertions, deletions, replacements and swaps of neighbours that turn a into b, or limit when
-// it is not less.
+// editDistance returns the number of insertions, deletions, substitutions and adjacent
+// transpositions that turn a into b, capped at limit.
 func editDistance(a, b string, limit int) int {
 	if diff := len(a) - len(b); diff >= limit || -diff >= limit {
 		return limit
@@ -224,7 +239,7 @@ func editDistance(a, b string, limit int) int {
 	return min(prev[len(b)], limit)
 }
 
-// abbreviate shortens a value for a message: values come from clients and may be long.
+// abbreviate truncates a value for an error message, because clients can send very long values.
 func abbreviate(value string) string {
 	const maxBytes = 200
 	if len(value) <= maxBytes {

@@ -31,27 +31,28 @@ func TestEveryKeyHasDocAndValidDefault(t *testing.T) {
 func TestKeysAreSortedAndUnique(t *testing.T) {
 	rows := len(logKeys) + len(networkKeys) + len(securityKeys) + len(clusterKeys) + len(groupCoordinatorKeys) + len(tierKeys)
 	if keys := Keys(ScopeBroker); len(keys) != rows || len(tables[ScopeBroker].byName) != rows+len(hiddenKeys) {
-		t.Errorf("%d rows became %d listed keys and %d names: a name stands twice", rows, len(keys), len(tables[ScopeBroker].byName))
+		t.Errorf("%d definitions produced %d listed keys and %d names: a name is duplicated", rows, len(keys), len(tables[ScopeBroker].byName))
 	}
 	for _, scope := range scopes {
 		keys := Keys(scope)
 		for i := 1; i < len(keys); i++ {
 			if keys[i-1].Name >= keys[i].Name {
-				t.Errorf("%s stands before %s", keys[i-1].Name, keys[i].Name)
+				t.Errorf("%s is out of order before %s", keys[i-1].Name, keys[i].Name)
 			}
 		}
 	}
 }
 
-// intentionalDifferences are the keys that differ from Kafka's on purpose.
+// intentionalDifferences gives the reason for each default that differs from Kafka's.
 var intentionalDifferences = map[string]string{
 	"log.dirs": "no data under /tmp", "log.dir": "no data under /tmp", "listeners": "not open to the network by default",
 	"process.roles": "required by Kafka", "node.id": "required by Kafka", "controller.listener.names": "required by Kafka",
 	"streams.assignor.name":       "Kafka defines no default, but describes the first of group.streams.assignors",
-	"socket.receive.buffer.bytes": "the system's own tuning took an eighth off the CPU per GB produced; a fixed send buffer helps as in Kafka",
+	"socket.receive.buffer.bytes": "OS buffer autotuning cut the CPU per GB produced by an eighth; a fixed send buffer helps, as in Kafka",
 }
 
-// TestTablesAgreeWithKafka compares the tables with what a running Apache Kafka 4.4.0 has (contract section 9).
+// TestTablesAgreeWithKafka compares the tables with what a running Apache Kafka 4.4.0 has (contract
+// section 9).
 func TestTablesAgreeWithKafka(t *testing.T) {
 	file, err := os.Open("testdata/kafka-4.4.0.tsv")
 	if err != nil {
@@ -98,7 +99,7 @@ func TestTablesAgreeWithKafka(t *testing.T) {
 
 var bounds = regexp.MustCompile(`^\[(-?\d+),\.\.\.(?:,(-?\d+))?\]$`)
 
-// checkBounds tries the numbers at and next to Kafka's bounds.
+// checkBounds checks that k accepts Kafka's bounds and rejects the values just outside them.
 func checkBounds(t *testing.T, k *Key, valid string) {
 	t.Helper()
 	m := bounds.FindStringSubmatch(valid)
@@ -107,14 +108,14 @@ func checkBounds(t *testing.T, k *Key, valid string) {
 	}
 	least, _ := strconv.ParseInt(m[1], 10, 64)
 	if k.Check(m[1]) != nil || k.Check(strconv.FormatInt(least-1, 10)) == nil {
-		t.Errorf("%s: does not begin at %d", k.Name, least)
+		t.Errorf("%s: minimum is not %d", k.Name, least)
 	}
 	if m[2] == "" {
 		return
 	}
 	most, _ := strconv.ParseInt(m[2], 10, 64)
 	if k.Check(m[2]) != nil || k.Check(strconv.FormatInt(most+1, 10)) == nil {
-		t.Errorf("%s: does not end at %d", k.Name, most)
+		t.Errorf("%s: maximum is not %d", k.Name, most)
 	}
 }
 
@@ -226,7 +227,7 @@ func TestDistance(t *testing.T) {
 func TestWriteMarkdown(t *testing.T) {
 	var first, second bytes.Buffer
 	if WriteMarkdown(&first) != nil || WriteMarkdown(&second) != nil || first.String() != second.String() {
-		t.Fatal("the output is not the same twice")
+		t.Fatal("the output is not deterministic")
 	}
 	for _, scope := range scopes {
 		for _, k := range Keys(scope) {

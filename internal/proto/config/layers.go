@@ -32,9 +32,10 @@ func (s Source) String() string {
 	return sourceNames[s]
 }
 
-// Layers are the values that somebody set, by key, the highest precedence first. A nil map is an empty layer.
+// Layers holds the explicitly set values by key, in descending order of precedence. A nil map is an
+// empty layer.
 type Layers struct {
-	Resource map[string]string // overrides of one topic, group or subscription; not looked at for broker keys
+	Resource map[string]string // overrides of one topic, group or subscription; ignored for broker keys
 	Broker   map[string]string // dynamic, for this broker
 	Default  map[string]string // dynamic, for all brokers
 	Static   map[string]string // file, environment and flags: Settings.Static
@@ -48,7 +49,7 @@ type Entry struct {
 	Synonyms []Contribution
 }
 
-// A Contribution is one value that was considered for an entry.
+// A Contribution is one candidate value of an Entry, which DescribeConfigs lists as a synonym.
 type Contribution struct {
 	Name   string
 	Value  string
@@ -56,12 +57,13 @@ type Contribution struct {
 	Source Source
 }
 
-// Effective returns the value of k with all that was considered for it, as DescribeConfigs shows it: the highest precedence
-// first, with sensitive values hidden.
+// Effective returns the value of k and its synonyms as DescribeConfigs shows them: highest
+// precedence first, with sensitive values hidden (C-31, C-32, C-38).
 //
-// Kafka lists broker synonyms from the first one of the main name on, so retention.ms shows neither the source nor the
-// synonyms of a log.retention.hours in the file. Here a value that somebody set always shows; only defaults under another
-// name are left out where they stand alone. C-31, C-32, C-38.
+// Kafka starts the list of broker synonyms at the first entry with the primary name, so its
+// retention.ms shows neither source nor synonyms for a log.retention.hours in the file. Effective
+// always shows explicitly set values. It omits the synonyms only if they are all defaults and the
+// primary name has no default.
 func (l Layers) Effective(k *Key) Entry {
 	var e Entry
 	e.Value, e.Null, e.Source = l.value(k)
@@ -88,8 +90,9 @@ func (l Layers) brokerLayers() [3]layer {
 	return [3]layer{{l.Broker, SourceDynamicBroker}, {l.Default, SourceDynamicDefaultBroker}, {l.Static, SourceStaticBroker}}
 }
 
-// value finds the value of k, sensitive or not. A layer counts before the order of synonyms: a dynamic synonym of lower rank
-// displaces a static one of higher rank. A broker key is only what its own name says; its family decides for topics.
+// value returns the value of k without hiding sensitive values. Layer precedence outranks synonym
+// order: a dynamic lower-priority synonym overrides a static higher-priority one. A broker key is
+// looked up by its own name only; synonyms apply to the keys of other scopes.
 func (l Layers) value(k *Key) (value string, isNull bool, source Source) {
 	if k.Scope == ScopeBroker {
 		for _, layer := range l.brokerLayers() {
@@ -112,7 +115,8 @@ func (l Layers) value(k *Key) (value string, isNull bool, source Source) {
 	return k.Default, k.NoDefault, SourceDefault
 }
 
-// contributions lists what the broker's layers and defaults say about k.
+// contributions returns the values of k's synonyms in the broker's layers, followed by their
+// defaults.
 func (l Layers) contributions(k *Key) []Contribution {
 	var set, defaults []Contribution
 	for _, layer := range l.brokerLayers() {
@@ -147,7 +151,8 @@ func (l Layers) contributions(k *Key) []Contribution {
 	return all
 }
 
-// unknownKeyContributions lists the layers that hold a name which is no key (C-33).
+// unknownKeyContributions returns the value of an unrecognized key in each layer that sets it
+// (C-33).
 func (l Layers) unknownKeyContributions(name string) []Contribution {
 	var all []Contribution
 	for _, layer := range l.brokerLayers() {
@@ -171,7 +176,7 @@ func (k *Key) resourceSource() Source {
 	return SourceUnknown
 }
 
-// displayValue is the canonical form of v, or v itself where a layer holds what k does not take.
+// displayValue returns the canonical form of v, or v unchanged if it is invalid for k.
 func displayValue(k *Key, v string) string {
 	if canonical, err := k.Canonical(v); err == nil {
 		return canonical
@@ -186,8 +191,9 @@ func brokerDisplayValue(name, v string) string {
 	return v
 }
 
-// convert turns a value of the synonym into one of the key: 24 hours into 86400000 milliseconds. Negative values mean
-// "no limit" and become -1; what would not fit becomes the largest number.
+// convert scales a value of the synonym to the key's unit, for example 24 hours to 86400000
+// milliseconds. When scaling, a negative value means "no limit" and becomes -1, and overflow
+// saturates.
 func (s Synonym) convert(v string) string {
 	if s.Scale == 1 {
 		return v

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestEffective has what a running Apache Kafka 4.3.1 shows for the same values, but for the rows that say otherwise.
+// TestEffective expects the entries that Apache Kafka 4.3.1 returns for the same configs, except
+// where the case name says otherwise.
 func TestEffective(t *testing.T) {
 	type m = map[string]string
 	const day = "86400000"
@@ -88,10 +89,10 @@ func TestSynonymsAreKeys(t *testing.T) {
 		for _, k := range Keys(scope) {
 			for _, s := range k.Synonyms {
 				if _, ok := Lookup(ScopeBroker, s.Name); !ok {
-					t.Errorf("%s: the synonym %s is no broker key", k.Name, s.Name)
+					t.Errorf("%s: the synonym %s is not a broker key", k.Name, s.Name)
 				}
 			}
-			// The default of a topic key is the one that its broker keys lead to.
+			// The default of a topic key must equal the converted default of its broker synonyms.
 			for _, s := range k.Synonyms {
 				if b, _ := Lookup(ScopeBroker, s.Name); scope != ScopeBroker && !b.NoDefault && s.convert(b.Default) != k.Default {
 					t.Errorf("%s has the default %s, its synonym %s has %s", k.Name, k.Default, s.Name, s.convert(b.Default))

@@ -28,7 +28,7 @@ func Load(src Sources) (*Settings, error) {
 	slices.SortStableFunc(all, func(a, b Setting) int { return cmp.Compare(a.From, b.From) })
 	for _, s := range all {
 		if before, ok := l.byKey[s.Key]; ok && before.From == s.From && before.Value != s.Value {
-			l.warn("%s: %s was set before (%s); this one counts", s.Where(), s.Key, before.Where())
+			l.warn("%s: %s was set before (%s); using this value", s.Where(), s.Key, before.Where())
 		}
 		l.byKey[s.Key] = s
 	}
@@ -116,7 +116,8 @@ func (l *loader) add(s Setting, providers providers) {
 	}
 }
 
-// removedKeys are keys of older Kafka versions. A trailing dot stands for all keys with that prefix.
+// removedKeys are keys of older Kafka versions. A trailing dot stands for all keys with that
+// prefix.
 var removedKeys = []string{"message.format.version", "message.downconversion.enable", "log.message.format.version",
 	"log.message.downconversion.enable", "log.message.timestamp.difference.max.ms", "offsets.commit.required.acks",
 	"delegation.token.master.key", "zookeeper.", "inter.broker.protocol.version", "leader.imbalance.per.broker.percentage",
@@ -124,7 +125,8 @@ var removedKeys = []string{"message.format.version", "message.downconversion.ena
 	"controlled.shutdown.max.retries", "controlled.shutdown.retry.backoff.ms", "auto.include.jmx.reporter",
 	"quota.producer.default", "quota.consumer.default", "port", "host.name", "advertised.port", "advertised.host.name"}
 
-// pluginPrefixes start the keys of Java plug-ins and of Kafka distributions, which cannot be listed.
+// pluginPrefixes start the keys of Java plug-ins and of Kafka distributions, which cannot be
+// listed.
 var pluginPrefixes = []string{"log4j", "jmx.", "metrics.", "kafka.metrics.", "rsm.config.", "rlmm.config.",
 	"client.quota.callback.", "confluent.", "cruise.control.", "super.users", "allow.everyone.if.no.acl.found"}
 
@@ -172,9 +174,9 @@ func suggestion(key string) string {
 // warnOfReplicationFactors warns about replication factors that a single broker cannot satisfy.
 func (l *loader) warnOfReplicationFactors() {
 	for _, f := range [...]struct{ key, consequence string }{
-		{"default.replication.factor", "topics are made only with a replication factor of their own"},
-		{"offsets.topic.replication.factor", "groups do not work unless __consumer_offsets is there already"},
-		{"transaction.state.log.replication.factor", "transactions do not work unless __transaction_state is there already"},
+		{"default.replication.factor", "topics can be created only with an explicit replication factor"},
+		{"offsets.topic.replication.factor", "groups do not work unless __consumer_offsets already exists"},
+		{"transaction.state.log.replication.factor", "transactions do not work unless __transaction_state already exists"},
 	} {
 		if s, ok := l.byKey[f.key]; ok && strings.TrimSpace(s.Value) != "1" {
 			l.report(s, false, "%s=%s needs as many brokers, and there is one: %s; set it to 1", s.Key, s.Shown(), f.consequence)

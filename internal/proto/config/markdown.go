@@ -7,17 +7,20 @@ import (
 	"strings"
 )
 
-// WriteMarkdown writes every key as tables in Markdown, by scope and name. The output depends on nothing but the tables.
+// WriteMarkdown writes the reference documentation of all listed keys as Markdown tables, one per
+// scope, sorted by name. The output is deterministic.
 func WriteMarkdown(w io.Writer) error {
 	b := bufio.NewWriter(w)
-	fmt.Fprint(b, "# Configuration keys\n\n"+
-		"Update says when a key may change: *static* at start only, *per-broker* for one running broker, *cluster-wide* for one or\n"+
-		"for all. A key without effect is accepted, shown and ignored.\n")
+	fmt.Fprint(b, "# Configuration keys\n\nThe Update column shows how a key can be changed: *static* requires "+
+		"a restart, *per-broker* can be set dynamically for one\n"+
+		"broker, and *cluster-wide* for one broker or for all. A key without effect is accepted "+
+		"and displayed, but ignored.\n")
 	for _, part := range []struct {
 		scope Scope
 		title string
 	}{{ScopeBroker, "Broker"}, {ScopeTopic, "Topic"}, {ScopeGroup, "Group"}, {ScopeClientMetrics, "Client metrics"}} {
-		fmt.Fprintf(b, "\n## %s\n\n| Key | Type | Default | Valid values | Update | Effect | What it is |\n|---|---|---|---|---|---|---|\n", part.title)
+		fmt.Fprintf(b, "\n## %s\n\n| Key | Type | Default | Valid values | Update | Effect | Description |\n"+
+			"|---|---|---|---|---|---|---|\n", part.title)
 		for _, k := range Keys(part.scope) {
 			writeRow(b, k)
 		}

@@ -8,13 +8,15 @@ import (
 	"unicode/utf16"
 )
 
-// propertiesBytesMax bounds a configuration file before it is read.
+// propertiesBytesMax is the maximum size of a configuration file.
 const propertiesBytesMax = 4 << 20
 
-// ParseProperties reads r in the syntax of Java properties, as UTF-8: a key and a value a line, separated by '=', ':' or
-// space; comments start with # or !; a backslash escapes a separator, \t \n \r \f, a code unit as \uXXXX, or the end of the
-// line. name stands for the file in settings and errors. The settings are in file order and may repeat a key; their names
-// and values are not checked.
+// ParseProperties parses r as a UTF-8 Java properties file. Each line holds a key and a value,
+// separated by '=', ':' or whitespace. Comments start with # or !. A backslash escapes a separator
+// or a line break, or starts \t, \n, \r, \f or \uXXXX.
+//
+// name identifies the file in settings and errors. The settings are in file order and may repeat a
+// key. Keys and values are not validated.
 func ParseProperties(name string, r io.Reader) ([]Setting, error) {
 	content, err := io.ReadAll(io.LimitReader(r, propertiesBytesMax+1))
 	if err != nil {
@@ -36,7 +38,7 @@ func ParseProperties(name string, r io.Reader) ([]Setting, error) {
 			line = line[:len(line)-1] + strings.TrimLeft(lines[i], blanks)
 		}
 		if hasContinuation(line) {
-			line = line[:len(line)-1] // at the end of the file there is nothing to go on with
+			line = line[:len(line)-1] // drop a continuation at the end of the file
 		}
 		if line == "" {
 			continue
@@ -51,7 +53,7 @@ func ParseProperties(name string, r io.Reader) ([]Setting, error) {
 	return settings, nil
 }
 
-// blanks are the characters that separate and that may stand in front of keys and values.
+// blanks are the whitespace characters of the properties syntax.
 const blanks = " \t\f"
 
 // hasContinuation reports whether line ends in an odd number of backslashes.

@@ -53,13 +53,14 @@ func TestParsePropertiesErrors(t *testing.T) {
 	}
 }
 
-// FuzzParseProperties reads what was written with every special character escaped, and whatever else comes.
+// FuzzParseProperties checks that an escaped key and value round-trip, and that errors for
+// arbitrary input include the file name.
 func FuzzParseProperties(f *testing.F) {
 	f.Add("a.b", "c d", "x=1\\\n 2")
 	f.Add("ä=:", "  \\u0041\n", "# c\r\n! d")
 	f.Fuzz(func(t *testing.T, key, value, arbitrary string) {
 		if _, err := ParseProperties("f", strings.NewReader(arbitrary)); err != nil && !strings.HasPrefix(err.Error(), "f:") {
-			t.Fatalf("an error without its place: %v", err)
+			t.Fatalf("error has no location: %v", err)
 		}
 		if key == "" || !utf8.ValidString(key) || !utf8.ValidString(value) {
 			return
@@ -71,7 +72,7 @@ func FuzzParseProperties(f *testing.F) {
 	})
 }
 
-// escape writes s so that no character of it has a meaning.
+// escape encodes s so that none of its characters is special in the properties syntax.
 func escape(s string) string {
 	var b strings.Builder
 	for _, c := range s {

@@ -10,14 +10,15 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// A reader takes typed values of one scope out of layers and remembers what was wrong with them.
+// A reader reads typed values of one scope from Layers and accumulates validation errors.
 type reader struct {
 	layers Layers
 	scope  Scope
 	errs   []error
 }
 
-// get returns the checked value of a key, or its default after remembering an error. A null reads as "".
+// get returns the validated value of a key, or "" if it is null. If the value is invalid, get
+// records an error and returns the default.
 func (r *reader) get(name string) string {
 	k, ok := Lookup(r.scope, name)
 	must.True(ok, "there is no %s key %s", r.scope, name)
@@ -38,7 +39,7 @@ func (r *reader) fail(format string, args ...any) {
 
 func (r *reader) err() error { return errors.Join(r.errs...) }
 
-// isSet reports whether a broker key has a value that is not its default.
+// isSet reports whether any layer sets the broker key explicitly.
 func (r *reader) isSet(name string) bool {
 	for _, layer := range r.layers.brokerLayers() {
 		if _, ok := layer.values[name]; ok {
@@ -50,7 +51,7 @@ func (r *reader) isSet(name string) bool {
 
 func (r *reader) boolean(name string) bool { return r.get(name) == "true" }
 
-// i64 reads a number; the key's type has checked that it is one.
+// i64 reads an integer. get has already validated the syntax.
 func (r *reader) i64(name string) int64 {
 	n, _ := strconv.ParseInt(r.get(name), 10, 64)
 	return n
@@ -65,7 +66,7 @@ func (r *reader) float(name string) float64 {
 
 func (r *reader) list(name string) []string { return splitList(r.get(name)) }
 
-// ms reads milliseconds. What a Duration cannot hold becomes the longest one, negative values stay negative.
+// ms reads a duration in milliseconds, saturating on overflow. Negative values stay negative.
 func (r *reader) ms(name string) time.Duration { return saturate.Millis(r.i64(name)) }
 
 // threadsMax limits the keys that count threads. Each thread is a goroutine that starts with the

@@ -120,14 +120,14 @@ func TestResolveBrokerCombinations(t *testing.T) {
 		{"listeners=PLAINTEXT://127.0.0.1:0", ""},
 		{"listeners=PLAINTEXT://0.0.0.0:9092", "set advertised.listeners=PLAINTEXT://HOST:9092"},
 		{"listeners=PLAINTEXT://0.0.0.0:9092 advertised.listeners=PLAINTEXT://h:9092", ""},
-		{"listeners=PLAINTEXT://h:9092 advertised.listeners=PLAINTEXT://0.0.0.0:9092", "nobody can connect"},
+		{"listeners=PLAINTEXT://h:9092 advertised.listeners=PLAINTEXT://0.0.0.0:9092", "is not routable"},
 		{"advertised.listeners=PLAINTEXT://h:0", "needs a port"},
 		{"advertised.listeners=OTHER://h:1", "OTHER is not among listeners"},
-		{"listeners=A://h:1,B://h:2 listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT advertised.listeners=B://h:2", "listener between brokers"},
+		{"listeners=A://h:1,B://h:2 listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT advertised.listeners=B://h:2", "inter-broker listener"},
 		{"listeners=SSL://h:1", "SSL://h:1 uses SSL, which is not supported yet (TLS and SASL come later)"},
 		{"listeners=EXTERNAL://h:1", "add EXTERNAL:PLAINTEXT to listener.security.protocol.map"},
 		{"listeners=external://h:1 listener.security.protocol.map=EXTERNAL:plaintext", ""},
-		{"listeners=PLAINTEXT://a:1,PLAINTEXT://b:2", "stands twice"},
+		{"listeners=PLAINTEXT://a:1,PLAINTEXT://b:2", "duplicate listener name"},
 		{"listeners=A://h:1,B://h:1 listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT", "share port 1"},
 		{"listeners=A://127.0.0.1:1,B://[::1]:1 listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT", ""},
 		{"inter.broker.listener.name=X", "X is not among the listeners"},
@@ -182,7 +182,7 @@ func TestResolveBrokerValues(t *testing.T) {
 	}
 }
 
-// TestResolveGroup: what is set for a group stays within the bounds for all, also where these came later (C-35).
+// TestResolveGroup checks that group overrides are clamped to the broker's current bounds (C-35).
 func TestResolveGroup(t *testing.T) {
 	defaults := Group{SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second, AssignmentInterval: time.Second}
 	if got := ResolveGroup(Layers{}); got != defaults {
@@ -204,16 +204,16 @@ func TestResolveGroupCoordinatorConfig(t *testing.T) {
 		t.Errorf("%+v, %v", c, err)
 	}
 	if _, err := ResolveBroker(map[string]string{"group.consumer.assignors": "clever"}); err == nil || !strings.Contains(err.Error(), "clever") {
-		t.Errorf("an assignor that there is not: %v", err)
+		t.Errorf("unknown assignor: got error %v", err)
 	}
 	if _, err := ResolveBroker(map[string]string{"offsets.topic.compression.codec": "5"}); err == nil || !strings.Contains(err.Error(), "4 (zstd)") {
-		t.Errorf("a codec that there is not: %v", err)
+		t.Errorf("unknown codec: got error %v", err)
 	}
 	b, err = ResolveBroker(map[string]string{"group.coordinator.rebalance.protocols": "classic"})
 	if err != nil || b.Groups.Consumers.Enabled {
-		t.Errorf("served although they are not listed, or %v", err)
+		t.Errorf("consumer protocol is enabled although not listed, or unexpected error: %v", err)
 	}
-	if _, err = ResolveBroker(map[string]string{"group.coordinator.rebalance.protocols": "consumer"}); err == nil || !strings.Contains(err.Error(), "leaves out classic") {
-		t.Errorf("no classic groups: %v", err)
+	if _, err = ResolveBroker(map[string]string{"group.coordinator.rebalance.protocols": "consumer"}); err == nil || !strings.Contains(err.Error(), "omits classic") {
+		t.Errorf("classic protocol omitted: got error %v", err)
 	}
 }

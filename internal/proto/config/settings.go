@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Origin is the kind of place that a setting comes from. A later one has precedence over an earlier one.
+// Origin is the kind of source that a setting comes from. Higher values take precedence.
 type Origin int8
 
 // The origins.
@@ -19,14 +19,14 @@ const (
 	FromFlag
 )
 
-// A Setting is one key that somebody set.
+// A Setting is an explicitly set key with its value and source.
 type Setting struct {
 	Key      string
 	Value    string
 	From     Origin
-	File     string // of FromFile
-	Line     int    // of FromFile, counted from 1
-	Variable string // of FromKafkaEnvironment and FromEnvironment
+	File     string // set for FromFile
+	Line     int    // set for FromFile; 1-based
+	Variable string // set for FromKafkaEnvironment and FromEnvironment
 	Template string // the value before its placeholders were resolved; empty if it had none
 }
 
@@ -42,7 +42,7 @@ func (s Setting) Shown() string {
 	return s.Value
 }
 
-// Where says in words where the setting stands.
+// Where describes the source of the setting for messages, such as "server.properties:4".
 func (s Setting) Where() string {
 	switch s.From {
 	case FromFile:
@@ -55,20 +55,21 @@ func (s Setting) Where() string {
 	return "default"
 }
 
-// Settings are the broker keys that file, environment and flags set, checked one by one.
+// Settings holds the individually validated broker settings from the file, the environment and
+// flags.
 type Settings struct {
 	byKey    map[string]Setting
 	warnings []string
 	unknown  []string
 }
 
-// Explicit returns the setting that decides for a key, and whether anybody set it.
+// Explicit returns the effective setting of key and reports whether any source sets it.
 func (s *Settings) Explicit(key string) (Setting, bool) {
 	set, ok := s.byKey[key]
 	return set, ok
 }
 
-// All returns the settings that decide, sorted by key.
+// All returns the effective settings, sorted by key.
 func (s *Settings) All() []Setting {
 	all := make([]Setting, 0, len(s.byKey))
 	for _, key := range slices.Sorted(maps.Keys(s.byKey)) {
@@ -77,8 +78,8 @@ func (s *Settings) All() []Setting {
 	return all
 }
 
-// Static returns the values by key, for Layers.Static and ResolveBroker. The map is the caller's. As in Kafka, a node.id
-// also shows as broker.id.
+// Static returns the values by key, for Layers.Static and ResolveBroker. The caller owns the map.
+// As in Kafka, node.id and broker.id default to each other.
 func (s *Settings) Static() map[string]string {
 	values := make(map[string]string, len(s.byKey)+1)
 	for key, set := range s.byKey {
@@ -98,7 +99,7 @@ func copyIfUnset(values map[string]string, from, to string) {
 	}
 }
 
-// Warnings returns what a person should know about settings that have no effect, one line each.
+// Warnings returns one line per non-fatal problem, such as a setting that has no effect.
 func (s *Settings) Warnings() []string { return slices.Clone(s.warnings) }
 
 // UnknownKeys describes the keys of the file and the environment that were dropped because they

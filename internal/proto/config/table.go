@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// A keyDef is one line of the tables in keys_*.go.
+// A keyDef declares one key in the tables in keys_*.go.
 type keyDef struct {
 	name   string
 	typ    Type
@@ -32,7 +32,7 @@ type table struct {
 	byName map[string]*Key
 }
 
-// tables are all keys. They are built once and never change.
+// tables holds the keys of every scope. It is immutable after initialization.
 var tables = map[Scope]table{
 	ScopeBroker: newTable(ScopeBroker,
 		slices.Concat(logKeys, networkKeys, securityKeys, clusterKeys, groupCoordinatorKeys, tierKeys), hiddenKeys),
@@ -68,7 +68,8 @@ const (
 	perHour   = 60 * perMinute
 )
 
-// synonymGroups are broker keys that mean the same in different units, the first to be obeyed in front.
+// synonymGroups are sets of broker keys that express the same setting, usually in different units.
+// Each set is in order of precedence.
 var synonymGroups = [][]Synonym{
 	{{"log.retention.ms", 1}, {"log.retention.minutes", perMinute}, {"log.retention.hours", perHour}},
 	{{"log.roll.ms", 1}, {"log.roll.hours", perHour}},
@@ -76,7 +77,8 @@ var synonymGroups = [][]Synonym{
 	{{"log.flush.interval.ms", 1}, {"log.flush.scheduler.interval.ms", 1}},
 }
 
-// topicSynonyms name the broker key behind each topic key that has one; its family stands behind it too.
+// topicSynonyms maps a topic key to the broker key that supplies its default. The other keys in
+// that broker key's synonym group apply too.
 var topicSynonyms = map[string]string{
 	"cleanup.policy":                  "log.cleanup.policy",
 	"compression.gzip.level":          "compression.gzip.level",
@@ -111,11 +113,12 @@ var topicSynonyms = map[string]string{
 	"unclean.leader.election.enable":  "unclean.leader.election.enable",
 }
 
-// groupOnlyKeys are the group keys without a broker key behind them.
+// groupOnlyKeys are the group keys that have no broker synonym.
 var groupOnlyKeys = []string{"share.auto.offset.reset", "share.isolation.level", "share.renew.acknowledge.enable",
 	"errors.deadletterqueue.copy.record.enable", "errors.deadletterqueue.topic.name"}
 
-// synonyms returns the broker keys that decide for a key, in order of precedence. A broker key's own family includes it.
+// synonyms returns the broker keys that supply the value of a key, in order of precedence. A broker
+// key is among its own synonyms.
 func synonyms(scope Scope, name string) []Synonym {
 	switch scope {
 	case ScopeTopic:

@@ -7,19 +7,19 @@ import (
 	"slices"
 )
 
-// Cleanup is a set of ways to make room in a log.
+// Cleanup is the set of cleanup policies of a topic (cleanup.policy).
 type Cleanup uint8
 
-// The ways. The empty set keeps everything.
+// The cleanup policies. A topic with no policy retains all records.
 const (
 	CleanupDelete  Cleanup = 1 << iota // old segments are deleted
-	CleanupCompact                     // records with a newer one of the same key are dropped
+	CleanupCompact                     // only the latest record of each key is retained
 )
 
-// Has reports whether c includes all of way.
+// Has reports whether c includes every policy in policy.
 func (c Cleanup) Has(policy Cleanup) bool { return c&policy == policy }
 
-// TimestampType says whose timestamp a record bears.
+// TimestampType selects whether records carry the producer's timestamp or the broker's append time.
 type TimestampType int8
 
 // The timestamp types, with the values of a batch's attribute.
@@ -28,8 +28,8 @@ const (
 	LogAppendTime TimestampType = 1
 )
 
-// Topic is the configuration of one topic as far as it has an effect. Times are milliseconds and sizes bytes, as Kafka's
-// keys have them; math.MaxInt64 stands for "never" where that is the default.
+// Topic holds the topic configs that this broker implements. As in Kafka, times are in milliseconds
+// and sizes in bytes. A default of math.MaxInt64 means "never".
 type Topic struct {
 	CleanupPolicy          Cleanup
 	CompressionType        string // producer, uncompressed, gzip, snappy, lz4 or zstd
@@ -38,11 +38,11 @@ type Topic struct {
 	CompressionZstdLevel   int
 	DeleteRetentionMs      int64
 	FileDeleteDelayMs      int64
-	FlushMessages          int64 // 1: acknowledge nothing that is not on disk
+	FlushMessages          int64 // 1: sync every write before acknowledging it
 	FlushMs                int64
 	IndexIntervalBytes     int32
-	MaxDecompressedBytes   int32 // of a record in a compressed batch
-	MaxMessageBytes        int32 // of a batch, after compression
+	MaxDecompressedBytes   int32 // per record in a compressed batch
+	MaxMessageBytes        int32 // per batch, after compression
 	MaxCompactionLagMs     int64
 	MinCompactionLagMs     int64
 	MinCleanableDirtyRatio float64
@@ -51,7 +51,7 @@ type Topic struct {
 	TimestampBeforeMaxMs   int64
 	TimestampAfterMaxMs    int64
 	RetentionMs            int64 // -1: no limit
-	RetentionBytes         int64 // of a partition; negative: no limit
+	RetentionBytes         int64 // per partition; negative: no limit
 	SegmentBytes           int32
 	SegmentMs              int64
 	SegmentJitterMs        int64
@@ -59,9 +59,9 @@ type Topic struct {
 	UncleanLeaderElection  bool
 }
 
-// ResolveTopic reads the configuration of a topic out of its overrides (l.Resource) and the broker's layers. The error names
-// every value that its key does not take; the Topic then has the default in its place, so that a log that exists can be
-// opened all the same.
+// ResolveTopic builds the configuration of a topic from its overrides (l.Resource) and the broker's
+// layers. The error lists every invalid value. The Topic then holds the defaults for those keys, so
+// that an existing log can still be opened.
 func ResolveTopic(l Layers) (Topic, error) {
 	r := reader{layers: l, scope: ScopeTopic}
 	t := Topic{
@@ -104,9 +104,9 @@ func ResolveTopic(l Layers) (Topic, error) {
 	return t, r.err()
 }
 
-// CheckTopic says what is wrong with the overrides of a topic, or nil: names that are no topic key, values that their keys do
-// not take, and values that contradict each other or the layers below. The first error in the order of names is returned,
-// for the wire has room for one. C-37.
+// CheckTopic validates the overrides of a topic. It rejects unknown keys, invalid values, and
+// values that conflict with each other or with the broker's layers. It returns the first error in
+// key order, because the response holds only one (C-37).
 func CheckTopic(l Layers) error {
 	if err := CheckResource(ScopeTopic, l.Resource); err != nil {
 		return err
@@ -126,7 +126,8 @@ func CheckTopic(l Layers) error {
 	return nil
 }
 
-// CheckResource says what is wrong with the overrides of a topic, group or metrics subscription, each taken by itself, or nil.
+// CheckResource validates each override of a topic, group or client metrics subscription in
+// isolation.
 func CheckResource(scope Scope, overrides map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(overrides)) {
 		k, ok := Lookup(scope, name)

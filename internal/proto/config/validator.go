@@ -12,13 +12,14 @@ import (
 	"strings"
 )
 
-// A validator is what a key asks of its value beyond the type. check gets the canonical form.
+// A validator restricts the values of a key beyond its type. text describes the valid values, and
+// check receives the canonical form.
 type validator struct {
 	text  string
 	check func(t Type, value string) error
 }
 
-// anyValue is the rule of a key whose type says it all.
+// anyValue accepts every value of the key's type.
 var anyValue = validator{}
 
 // canonical checks value against the type and returns its canonical form.
@@ -61,7 +62,8 @@ func canonicalInteger(value string, bits int) (string, error) {
 	return strconv.FormatInt(n, 10), nil
 }
 
-// formatDouble writes f the way Java does, which clients compare: always a decimal point, E for exponents.
+// formatDouble formats f like Java, because clients compare the text: always with a decimal point,
+// and with E for exponents.
 func formatDouble(f float64) string {
 	if abs := math.Abs(f); f == 0 || abs >= 1e-3 && abs < 1e7 {
 		s := strconv.FormatFloat(f, 'f', -1, 64)
@@ -91,7 +93,7 @@ func splitList(value string) []string {
 	return elements
 }
 
-// unique drops elements that stood before, in place.
+// unique removes duplicates in place, keeping the first occurrence.
 func unique(elements []string) []string {
 	kept := elements[:0]
 	for _, e := range elements {
@@ -117,7 +119,7 @@ func between(lo, hi int64) validator {
 	}}
 }
 
-// unlimitedOr takes -1 for no limit, and what is not less than least.
+// unlimitedOr accepts -1, meaning no limit, and values of at least lo.
 func unlimitedOr(lo int64) validator {
 	text := fmt.Sprintf("-1 or at least %d", lo)
 	return validator{text, func(_ Type, value string) error {
@@ -138,7 +140,7 @@ func fraction(lo, hi float64) validator {
 	}}
 }
 
-// oneOf lists the allowed values, or those of each element of a list.
+// oneOf accepts only the allowed values. For a list, it checks each element.
 func oneOf(allowed ...string) validator {
 	return enumeration(allowed, func(a, b string) bool { return a == b })
 }
@@ -161,7 +163,7 @@ func enumeration(allowed []string, equal func(a, b string) bool) validator {
 	}}
 }
 
-// notEmpty, and further rules of single keys.
+// Validators for individual keys.
 var (
 	notEmpty = validator{"not empty", func(_ Type, value string) error {
 		if value == "" {
@@ -238,7 +240,8 @@ func splitHostPort(address string) (host string, port int32, err error) {
 	return host, int32(n), nil
 }
 
-// parseIPOverrides reads address:count pairs; the count stands behind the last colon, so IPv6 addresses need no brackets.
+// parseIPOverrides parses address:count pairs. The count follows the last colon, so IPv6 addresses
+// need no brackets.
 func parseIPOverrides(value string) (map[string]int32, error) {
 	counts := make(map[string]int32)
 	for _, pair := range splitList(value) {
@@ -248,7 +251,7 @@ func parseIPOverrides(value string) (map[string]int32, error) {
 		}
 		n, err := strconv.ParseUint(strings.TrimSpace(pair[i+1:]), 10, 31)
 		if err != nil {
-			return nil, fmt.Errorf("%q has no count from 0 on", abbreviate(pair))
+			return nil, fmt.Errorf("%q does not end in a non-negative count", abbreviate(pair))
 		}
 		address, err := netip.ParseAddr(strings.Trim(strings.TrimSpace(pair[:i]), "[]"))
 		if err != nil {
@@ -289,7 +292,7 @@ func checkOffsetReset(_ Type, value string) error {
 	return errors.New("must be latest, earliest, or by_duration: and an ISO 8601 period such as PT1H30M")
 }
 
-// clientProperties are what a subscription to client metrics can select by (C-36).
+// clientProperties are the properties that a client metrics subscription can match on (C-36).
 var clientProperties = []string{"client_instance_id", "client_id", "client_software_name", "client_software_version",
 	"client_source_address", "client_source_port"}
 

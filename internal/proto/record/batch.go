@@ -1,4 +1,16 @@
-// Package record reads, builds, checks and compresses record batches of format version 2 (KIP-98).
+// Package record reads, builds, validates and compresses record batches of format version 2
+// (KIP-98).
+//
+// A [Batch] is a view of encoded bytes. The broker stores and serves batches in their wire format,
+// so header fields are read and set in place, and records are decoded only when needed. [Split]
+// finds batch boundaries, [Builder] encodes new batches, and [Batch.Records] and [Cursor] decode
+// records.
+//
+// [Validate] checks a produced batch against a topic's [Policy], in the same order and with the
+// same error codes as Apache Kafka. [RecordFilter] removes records from batches for the log
+// cleaner. Both decompress a batch as a stream, so their memory use depends on the codec's block or
+// window size and not on the decompressed size. [Codecs] pools compressors and decompressors, and
+// limits how many batches are decompressed for clients at a time.
 package record
 
 import (
@@ -13,11 +25,13 @@ import (
 // HeaderLen is the number of bytes of a batch before its records.
 const HeaderLen = 61
 
-// Overhead is the part of a batch that its length field does not count: base offset and the field itself.
+// Overhead is the number of bytes that a batch's length field does not count: the base offset and
+// the length field itself.
 const Overhead = 12
 
-// Where the fields of the header lie. The CRC covers everything from attributes on; base offset and leader epoch lie
-// before it, so that a leader can stamp them without touching the rest (L-8).
+// Byte positions of the header fields. The CRC covers everything from the attributes on. The base
+// offset and the leader epoch precede it, so that the leader can set them without recomputing the
+// CRC (L-8).
 const (
 	baseOffsetAt      = 0
 	lengthAt          = 8
@@ -48,29 +62,30 @@ const magic = 2
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Batch is a view of one whole batch: bytes with methods, borrowed from whoever owns them. Its methods presume that at
-// least HeaderLen bytes are there; Split and Validate see to that.
+// Batch is a view of one complete encoded batch. It does not own its bytes. Its methods require at
+// least HeaderLen bytes, which Split and Validate guarantee.
 type Batch []byte
 
 func (b Batch) i64(at int) int64 { return int64(binary.BigEndian.Uint64(b[at:])) }
 func (b Batch) i32(at int) int32 { return int32(binary.BigEndian.Uint32(b[at:])) }
 func (b Batch) i16(at int) int16 { return int16(binary.BigEndian.Uint16(b[at:])) }
 
-// BaseOffset is the offset of the batch's first record, or where that stood before compaction.
+// BaseOffset returns the offset of the first record. It does not change when compaction removes
+// that record.
 func (b Batch) BaseOffset() moldau.Offset { return moldau.Offset(b.i64(baseOffsetAt)) }
 
-// SetBaseOffset stamps the base offset; the CRC does not cover it.
+// SetBaseOffset sets the base offset, which the CRC does not cover.
 func (b Batch) SetBaseOffset(o moldau.Offset) {
 	binary.BigEndian.PutUint64(b[baseOffsetAt:], uint64(o))
 }
 
-// Size is the number of bytes of the whole batch as its length field tells, which may be more than are there.
+// Size returns the size of the batch in bytes according to its length field. It may exceed len(b).
 func (b Batch) Size() int { return int(b.i32(lengthAt)) + Overhead }
 
 // LeaderEpoch is the epoch of the leader that appended the batch.
 func (b Batch) LeaderEpoch() moldau.LeaderEpoch { return moldau.LeaderEpoch(b.i32(leaderEpochAt)) }
 
-// SetLeaderEpoch stamps the leader epoch; the CRC does not cover it.
+// SetLeaderEpoch sets the leader epoch, which the CRC does not cover.
 func (b Batch) SetLeaderEpoch(e moldau.LeaderEpoch) {
 	binary.BigEndian.PutUint32(b[leaderEpochAt:], uint32(e))
 }
@@ -78,10 +93,11 @@ func (b Batch) SetLeaderEpoch(e moldau.LeaderEpoch) {
 // Magic is the format version: 2 for all that this package reads.
 func (b Batch) Magic() int8 { return int8(b[magicAt]) }
 
-// CRC is the checksum that the batch bears; CRCValid compares it with the bytes.
+// CRC returns the checksum stored in the header.
 func (b Batch) CRC() uint32 { return binary.BigEndian.Uint32(b[crcAt:]) }
 
-// CRCValid reports whether the checksum (CRC-32C of everything from the attributes on) is that of the bytes.
+// CRCValid reports whether the stored checksum matches the CRC-32C of the bytes from the attributes
+// on.
 func (b Batch) CRCValid() bool { return b.CRC() == crc32.Checksum(b[attributesAt:], castagnoli) }
 
 func (b Batch) attributes() int16 { return b.i16(attributesAt) }
@@ -98,38 +114,42 @@ func (b Batch) IsTransactional() bool { return b.attributes()&transactionalBit !
 // IsControl reports whether the batch holds a transaction marker or another control record.
 func (b Batch) IsControl() bool { return b.attributes()&controlBit != 0 }
 
-// HasDeleteHorizon reports whether the base timestamp is the time at which tombstones may go (KIP-534).
+// HasDeleteHorizon reports whether the base timestamp is the time after which compaction may remove
+// the batch's tombstones (KIP-534).
 func (b Batch) HasDeleteHorizon() bool { return b.attributes()&deleteHorizonBit != 0 }
 
-// LastOffset is the offset of the last record; it stays when compaction removes that record.
+// LastOffset returns the offset of the last record. It does not change when compaction removes that
+// record.
 func (b Batch) LastOffset() moldau.Offset {
 	return b.BaseOffset() + moldau.Offset(b.i32(lastOffsetDeltaAt))
 }
 
-// LastOffsetDelta is LastOffset less BaseOffset.
+// LastOffsetDelta returns LastOffset minus BaseOffset.
 func (b Batch) LastOffsetDelta() int32 { return b.i32(lastOffsetDeltaAt) }
 
-// BaseTimestamp is what the records' timestamp deltas count from.
+// BaseTimestamp returns the timestamp to which the records' timestamp deltas are relative.
 func (b Batch) BaseTimestamp() moldau.Timestamp { return moldau.Timestamp(b.i64(baseTimestampAt)) }
 
 // MaxTimestamp is the highest timestamp of a record in the batch.
 func (b Batch) MaxTimestamp() moldau.Timestamp { return moldau.Timestamp(b.i64(maxTimestampAt)) }
 
-// HasProducer reports whether the batch is one of an idempotent producer: any negative producer id says that it is not.
+// HasProducer reports whether an idempotent producer wrote the batch. Any negative producer ID
+// means no producer.
 func (b Batch) HasProducer() bool { return b.ProducerID() > moldau.NoProducer }
 
 // ProducerID is the id of the idempotent producer, or NoProducer.
 func (b Batch) ProducerID() moldau.ProducerID { return moldau.ProducerID(b.i64(producerIDAt)) }
 
-// ProducerEpoch is the incarnation of the producer id.
+// ProducerEpoch returns the epoch of the producer that wrote the batch.
 func (b Batch) ProducerEpoch() moldau.ProducerEpoch {
 	return moldau.ProducerEpoch(b.i16(producerEpochAt))
 }
 
-// BaseSequence is the sequence of the first record, -1 where there is no producer id.
+// BaseSequence returns the sequence number of the first record, or -1 if the batch has no producer
+// ID.
 func (b Batch) BaseSequence() moldau.Sequence { return moldau.Sequence(b.i32(baseSequenceAt)) }
 
-// SetBaseSequence stamps the sequence of the first record, and a new CRC.
+// SetBaseSequence sets the sequence number of the first record and updates the CRC.
 func (b Batch) SetBaseSequence(s moldau.Sequence) {
 	binary.BigEndian.PutUint32(b[baseSequenceAt:], uint32(s))
 	b.updateCRC()
@@ -143,43 +163,45 @@ func (b Batch) LastSequence() moldau.Sequence {
 	return moldau.Sequence((int64(b.BaseSequence()) + int64(b.LastOffsetDelta())) & 0x7fffffff)
 }
 
-// Count is the number of records that the header claims.
+// Count returns the number of records according to the header.
 func (b Batch) Count() int32 { return b.i32(countAt) }
 
-// SetLogAppendTime makes at the timestamp of every record without rewriting them, and stamps a new CRC (L-6).
+// SetLogAppendTime sets the timestamp of every record to at, by changing only the header, and
+// updates the CRC (L-6).
 func (b Batch) SetLogAppendTime(at moldau.Timestamp) {
 	binary.BigEndian.PutUint16(b[attributesAt:], uint16(b.attributes()|logAppendTimeBit))
 	b.setMaxTimestamp(at)
 	b.updateCRC()
 }
 
-// SetMaxTimestamp corrects the max timestamp in the header, and stamps a new CRC.
+// SetMaxTimestamp sets the max timestamp in the header and updates the CRC.
 func (b Batch) SetMaxTimestamp(at moldau.Timestamp) {
 	b.setMaxTimestamp(at)
 	b.updateCRC()
 }
 
-// setCodec stamps the codec of the records; the CRC has to follow.
+// setCodec sets the codec. The caller must update the CRC.
 func (b Batch) setCodec(c Codec) {
 	binary.BigEndian.PutUint16(b[attributesAt:], uint16(b.attributes()&^codecMask|int16(c)))
 }
 
-// setMaxTimestamp stamps the highest timestamp; the CRC has to follow.
+// setMaxTimestamp sets the max timestamp. The caller must update the CRC.
 func (b Batch) setMaxTimestamp(at moldau.Timestamp) {
 	binary.BigEndian.PutUint64(b[maxTimestampAt:], uint64(at))
 }
 
-// payload is what follows the header: the records as they are stored, compressed or not.
+// payload returns the bytes after the header: the encoded and possibly compressed records.
 func (b Batch) payload() []byte { return b[HeaderLen:] }
 
 func (b Batch) updateCRC() {
 	binary.BigEndian.PutUint32(b[crcAt:], crc32.Checksum(b[attributesAt:], castagnoli))
 }
 
-// String is the header in one line, for logs and error messages. It is safe on bytes that are no batch.
+// String formats the header on one line, for logs and error messages. It is safe to call on
+// arbitrary bytes.
 func (b Batch) String() string {
 	if len(b) < HeaderLen {
-		return fmt.Sprintf("batch cut off after %d bytes", len(b))
+		return fmt.Sprintf("batch truncated after %d bytes", len(b))
 	}
 	var s strings.Builder
 	fmt.Fprintf(&s, "batch %d..%d epoch %d, %d records, %d bytes %v, timestamps %d..%d", b.BaseOffset(), b.LastOffset(),

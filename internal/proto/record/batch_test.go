@@ -16,12 +16,12 @@ import (
 // testNow is the time of the tests: 2023-11-14.
 const testNow moldau.Timestamp = 1_700_000_000_000
 
-// testLimit is what tests let a batch take when decompressed.
+// testLimit is the tests' size limit for a batch, in bytes.
 const testLimit = 8 << 20
 
 var allCodecs = []Codec{Uncompressed, Gzip, Snappy, LZ4, Zstd}
 
-// sample makes n records that compress like real ones; the key of record i is "key-i".
+// sample returns n records that compress like real ones. The key of record i is "key-i".
 func sample(n int) []Record {
 	records := make([]Record, n)
 	for i := range records {
@@ -38,7 +38,7 @@ func sample(n int) []Record {
 	return records
 }
 
-// build makes a batch of the records, as a producer without idempotence would.
+// build returns a batch of the records, as a non-idempotent producer would send it.
 func build(t testing.TB, compression Compression, records ...Record) Batch {
 	t.Helper()
 	b := NewBuilder(0)
@@ -53,7 +53,7 @@ func build(t testing.TB, compression Compression, records ...Record) Batch {
 	return batch
 }
 
-// collect reads all records of b into memory of their own.
+// collect returns deep copies of all records of b.
 func collect(b Batch, c *Codecs) ([]Record, error) {
 	var records []Record
 	for r, err := range b.Records(c) {
@@ -69,7 +69,7 @@ func collect(b Batch, c *Codecs) ([]Record, error) {
 	return records, nil
 }
 
-// sameRecords compares what is read with what was written; null and empty are different.
+// sameRecords returns an error if a and b differ. It distinguishes null from empty.
 func sameRecords(a, b []Record) error {
 	if len(a) != len(b) {
 		return fmt.Errorf("%d records, want %d", len(a), len(b))
@@ -89,7 +89,7 @@ func sameRecords(a, b []Record) error {
 	return nil
 }
 
-// kmsgRecords encodes records by kmsg, an encoder that is not ours. Offsets are taken as deltas.
+// kmsgRecords encodes records with kmsg, as an independent reference. Offsets are used as deltas.
 func kmsgRecords(records []Record) []byte {
 	var out []byte
 	for _, r := range records {
@@ -106,7 +106,7 @@ func kmsgRecords(records []Record) []byte {
 	return out
 }
 
-// kmsgBatch makes a batch by kmsg around encoded, perhaps compressed, records.
+// kmsgBatch uses kmsg to wrap encoded, possibly compressed, records in a batch.
 func kmsgBatch(codec Codec, count int, base, last moldau.Timestamp, payload []byte) Batch {
 	k := kmsg.NewRecordBatch()
 	k.Length = int32(HeaderLen - Overhead + len(payload))
@@ -123,7 +123,7 @@ func kmsgBatch(codec Codec, count int, base, last moldau.Timestamp, payload []by
 	return b
 }
 
-// edit returns a copy of b, changed and with the CRC of the change.
+// edit returns a modified copy of b with an updated CRC.
 func edit(b Batch, change func(Batch)) Batch {
 	b = slices.Clone(b)
 	change(b)
@@ -189,12 +189,13 @@ func TestBatchHeader(t *testing.T) {
 	if got := batch.String(); got != want {
 		t.Errorf("String:\n%s, want\n%s", got, want)
 	}
-	if got := batch[:40].String(); got != "batch cut off after 40 bytes" {
+	if got := batch[:40].String(); got != "batch truncated after 40 bytes" {
 		t.Errorf("String of a piece: %s", got)
 	}
 }
 
-// Base offset and leader epoch lie before the CRC (L-8); log append time does not (L-6).
+// The CRC does not cover the base offset and the leader epoch (L-8), but it covers the log append
+// time (L-6).
 func TestHeaderSetters(t *testing.T) {
 	for _, codec := range allCodecs {
 		b := build(t, Compression{Codec: codec}, sample(10)...)
@@ -220,7 +221,7 @@ func TestHeaderSetters(t *testing.T) {
 	}
 }
 
-// franzRecords reads a batch as the Go client does.
+// franzRecords decodes a batch with franz-go.
 func franzRecords(b Batch) ([]Record, error) {
 	part := kmsg.NewFetchResponseTopicPartition()
 	part.RecordBatches = b

@@ -7,7 +7,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// benchBatch makes a batch of about 64 KiB, uncompressed, from records of the given size that compress to about a half.
+// benchBatch returns a batch of about 64 KiB before compression. Its values have the given size and
+// compress to about half.
 func benchBatch(b *testing.B, codec Codec, valueBytes int) Batch {
 	random := rand.New(rand.NewPCG(1, 2))
 	value := make([]byte, valueBytes)
@@ -52,7 +53,7 @@ func BenchmarkValidate(b *testing.B) {
 	}
 }
 
-// BenchmarkCRC is the part of BenchmarkValidate that cannot be saved.
+// BenchmarkCRC measures the checksum, which is the lower bound for BenchmarkValidate.
 func BenchmarkCRC(b *testing.B) {
 	batch := benchBatch(b, Uncompressed, 1024)
 	b.SetBytes(int64(len(batch)))
@@ -63,7 +64,7 @@ func BenchmarkCRC(b *testing.B) {
 	}
 }
 
-// BenchmarkValidateRecords is the rest of it.
+// BenchmarkValidateRecords measures the per-record part of BenchmarkValidate.
 func BenchmarkValidateRecords(b *testing.B) {
 	for _, s := range shapes[:2] {
 		b.Run(s.name, func(b *testing.B) {

@@ -8,8 +8,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Builder makes a batch of records. NewBuilder makes one for a batch without a producer id; set the fields as needed
-// before Build. It is used by one goroutine at a time.
+// Builder encodes records into a batch. Create one with NewBuilder, and set the exported fields as
+// needed before calling Build. A Builder is not safe for concurrent use.
 type Builder struct {
 	BaseOffset    moldau.Offset
 	LeaderEpoch   moldau.LeaderEpoch
@@ -26,7 +26,8 @@ type Builder struct {
 	maxTimestamp  moldau.Timestamp
 }
 
-// NewBuilder makes a builder for an uncompressed batch at base: no producer id, no leader epoch.
+// NewBuilder returns a builder for an uncompressed batch at offset base, with no producer ID and no
+// leader epoch.
 func NewBuilder(base moldau.Offset) *Builder {
 	return &Builder{
 		BaseOffset:    base,
@@ -39,8 +40,8 @@ func NewBuilder(base moldau.Offset) *Builder {
 	}
 }
 
-// Add encodes r as the next record, so that r may be reused at once. Its offset is ignored: the records of a batch are
-// numbered from BaseOffset on.
+// Add appends r to the batch and does not retain it. r.Offset is ignored, because records are
+// numbered consecutively from BaseOffset.
 func (b *Builder) Add(r Record) {
 	if b.count == 0 {
 		b.baseTimestamp, b.maxTimestamp = r.Timestamp, r.Timestamp
@@ -62,7 +63,7 @@ func (b *Builder) Add(r Record) {
 	b.count++
 }
 
-// bodyLen is the length of r behind its length field.
+// bodyLen returns the encoded size of r without its length field.
 func bodyLen(r Record, timestampDelta int64, offsetDelta int32) int {
 	n := 1 + varintLen(timestampDelta) + varintLen(int64(offsetDelta)) + nullableLen(r.Key) + nullableLen(r.Value) +
 		varintLen(int64(len(r.Headers)))
@@ -89,10 +90,10 @@ func nullableLen(v []byte) int {
 // Count is the number of records so far.
 func (b *Builder) Count() int { return int(b.count) }
 
-// Size is how many bytes the batch takes so far, uncompressed and with its header.
+// Size returns the current uncompressed size of the batch in bytes, including the header.
 func (b *Builder) Size() int { return HeaderLen + len(b.records) }
 
-// SizeWith is what Size would be with r added.
+// SizeWith returns the Size that the batch would have after adding r.
 func (b *Builder) SizeWith(r Record) int {
 	base := b.baseTimestamp
 	if b.count == 0 {
@@ -102,11 +103,13 @@ func (b *Builder) SizeWith(r Record) int {
 	return b.Size() + varintLen(int64(n)) + n
 }
 
-// Build makes the batch in memory of its own, so that the builder may be Reset and used again.
-// c compresses; it may be nil for an uncompressed batch. Errors: no records, more than a batch can hold, as of Compress.
+// Build returns the batch in newly allocated memory, so the builder may be Reset and reused. c may
+// be nil for an uncompressed batch. Build fails if there are no records, if they exceed the maximum
+// batch size, or if Compress fails.
 func (b *Builder) Build(c *Codecs) (Batch, error) { return b.BuildIn(nil, c) }
 
-// BuildIn is Build that overwrites mem, such as the batch before, where its capacity is enough.
+// BuildIn is like Build, but overwrites mem, such as a previous batch, if its capacity is
+// sufficient.
 func (b *Builder) BuildIn(mem []byte, c *Codecs) (Batch, error) {
 	if b.count == 0 {
 		return nil, fmt.Errorf("a batch needs at least one record")
@@ -145,7 +148,7 @@ func (b *Builder) BuildIn(mem []byte, c *Codecs) (Batch, error) {
 	return out, nil
 }
 
-// Reset forgets the records and sets the base offset; the other fields and the memory stay.
+// Reset discards the records and sets the base offset. It keeps the other fields and the buffer.
 func (b *Builder) Reset(base moldau.Offset) {
 	b.BaseOffset = base
 	b.records = b.records[:0]

@@ -116,14 +116,14 @@ func TestMarkers(t *testing.T) {
 	}
 	commit, epoch := []byte{0, 0, 0, 1}, []byte{0, 0, 0, 0, 0, 9}
 	for want, b := range map[string]Batch{
-		"no plain control batch":      build(t, Compression{}, sample(1)...),
-		"a single record":             control(2, commit, epoch),
-		"control key has 3 of 4":      control(1, commit[:3], epoch),
-		"control key has 0 of 4":      control(1, nil, epoch),
-		"control record of type 2":    control(1, []byte{0, 0, 0, 2}, epoch),
-		"value has 5 of 6":            control(1, commit, epoch[:5]),
-		"passes the end of the batch": control(1, commit, epoch)[:HeaderLen+5],
-		"plain control batch":         edit(control(1, commit, epoch), func(b Batch) { b.setCodec(LZ4) }),
+		"not an uncompressed control batch": build(t, Compression{}, sample(1)...),
+		"exactly one record":                control(2, commit, epoch),
+		"control key has 3 of 4":            control(1, commit[:3], epoch),
+		"control key has 0 of 4":            control(1, nil, epoch),
+		"control record of type 2":          control(1, []byte{0, 0, 0, 2}, epoch),
+		"value has 5 of 6":                  control(1, commit, epoch[:5]),
+		"past the end of the batch":         control(1, commit, epoch)[:HeaderLen+5],
+		"uncompressed control batch":        edit(control(1, commit, epoch), func(b Batch) { b.setCodec(LZ4) }),
 	} {
 		if _, err := b.Marker(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q: %v", want, err)

@@ -17,7 +17,8 @@ import (
 // Codec is the compression of a batch's records.
 type Codec int8
 
-// The codecs of the wire format. Three bits hold them, so that 5 to 7 may arrive and mean nothing.
+// The codecs of the wire format. The field has three bits, so a batch can also carry the invalid
+// values 5 to 7.
 const (
 	Uncompressed Codec = iota
 	Gzip
@@ -39,7 +40,8 @@ func (c Codec) String() string {
 	return fmt.Sprintf("codec %d", int8(c))
 }
 
-// ParseCodec reads the name of a codec as producers (none) and topics (uncompressed) write it.
+// ParseCodec parses a codec name. It accepts both the producer config's "none" and the topic
+// config's "uncompressed".
 func ParseCodec(name string) (Codec, error) {
 	for c, n := range codecNames {
 		if n == name {
@@ -49,13 +51,13 @@ func ParseCodec(name string) (Codec, error) {
 	if name == "uncompressed" {
 		return Uncompressed, nil
 	}
-	return 0, fmt.Errorf("%q is no compression codec: choose none, gzip, snappy, lz4 or zstd", name)
+	return 0, fmt.Errorf("unknown compression codec %q: choose none, gzip, snappy, lz4 or zstd", name)
 }
 
 // ErrTooLarge reports that a batch would exceed a size limit when decompressed or rewritten.
 var ErrTooLarge = errors.New("the records exceed the size limit")
 
-// ErrCodec: the batch bears a codec that does not exist.
+// ErrCodec reports that a batch has an unknown codec.
 var ErrCodec = errors.New("unknown compression codec")
 
 // MaxDecompressedBytes is the most that the records of a produced batch may take together once they
@@ -67,14 +69,15 @@ const MaxDecompressedBytes = math.MaxInt32 - 8
 // the windows of zstd up to level 19.
 const pooledBytesMax = 8<<20 + zstdSlack
 
-// xerialMagic opens the framing that Java's snappy streams bear (snappy-java): magic, version, oldest compatible version,
-// then blocks with their length in front. Other clients send one bare snappy block; both are accepted.
+// xerialMagic starts the framing of snappy-java: the magic, a version, the oldest compatible
+// version, and then length-prefixed blocks. Other clients send one raw snappy block. Both forms are
+// accepted.
 var xerialMagic = []byte{0x82, 'S', 'N', 'A', 'P', 'P', 'Y', 0}
 
 const xerialHeaderLen = 16
 
-// Codecs keeps compressors, decompressors and buffers for reuse. The zero value is ready; it may be used by many
-// goroutines at once, and must not be copied.
+// Codecs pools compressors, decompressors and buffers. The zero value is ready to use. It is safe
+// for concurrent use and must not be copied.
 type Codecs struct {
 	decompressors   sync.Pool // *decompressor
 	bufferedWriters sync.Pool // *bufio.Writer

@@ -38,7 +38,7 @@ func TestCodecNames(t *testing.T) {
 	}
 }
 
-// inputs are contents that compressors treat differently.
+// inputs returns data with different compression characteristics.
 func inputs() map[string][]byte {
 	noise := make([]byte, 300_000)
 	r := rand.NewChaCha8([32]byte{1})
@@ -83,7 +83,7 @@ func TestCompressAtEveryLevel(t *testing.T) {
 	}
 }
 
-// TestHigherLevelsCompressBetter: a level is obeyed, and not only taken.
+// The compression level takes effect: each higher level produces smaller output.
 func TestHigherLevelsCompressBetter(t *testing.T) {
 	c, in := new(Codecs), text(300_000)
 	for codec, levels := range map[Codec][]int{Gzip: {1, 6, 9}, LZ4: {9, 1, 17}, Zstd: {1, 3, 7, 22}} { // 9 is the fast mode of lz4
@@ -98,7 +98,7 @@ func TestHigherLevelsCompressBetter(t *testing.T) {
 	}
 }
 
-// text is n bytes or a few more of words, some of them frequent and most rare, as in a language.
+// text returns at least n bytes of words with a Zipf distribution, as in natural language.
 func text(n int) []byte {
 	r := rand.New(rand.NewPCG(1, 2))
 	words := make([]string, 5000)
@@ -122,7 +122,7 @@ func writeAndClose(w io.WriteCloser, src []byte) error {
 	return w.Close()
 }
 
-// Frames as other clients write them.
+// Frames as other clients write them can be decompressed.
 func TestForeignFrames(t *testing.T) {
 	in := kmsgRecords(sample(3000))
 	lz4Frame := func(options ...lz4.Option) []byte {
@@ -170,7 +170,7 @@ func TestForeignFrames(t *testing.T) {
 		{"64 KiB blocks", LZ4, lz4Frame(lz4.BlockSizeOption(lz4.Block64Kb))},
 		{"stdlib", Gzip, gzipOf(in)},
 		{"nine members", Gzip, members},
-		{"a stream that does not tell its size", Zstd, stream()},
+		{"a stream without a content size", Zstd, stream()},
 		{"a stream with a window of 64 MiB", Zstd, stream(zstd.WithWindowSize(64 << 20))},
 		{"a stream without checksum", Zstd, stream(zstd.WithEncoderCRC(false))},
 	} {
@@ -181,10 +181,10 @@ func TestForeignFrames(t *testing.T) {
 	}
 	skippable := append([]byte{0x5a, 0x2a, 0x4d, 0x18, 3, 0, 0, 0, 'a', 'b', 'c'}, stream()...)
 	if out, err := new(Codecs).Decompress(nil, Zstd, skippable, int64(len(in))); err != nil || !bytes.Equal(out, in) {
-		t.Errorf("behind a skippable frame of zstd: %d of %d bytes, %v", len(out), len(in), err)
+		t.Errorf("after a skippable zstd frame: %d of %d bytes, %v", len(out), len(in), err)
 	}
 	if _, err := new(Codecs).Decompress(nil, Zstd, skippable[:9], int64(len(in))); err == nil {
-		t.Error("a skippable frame that is cut off is accepted")
+		t.Error("a truncated skippable frame is accepted")
 	}
 	two := append(stream(), stream()...)
 	if out, err := new(Codecs).Decompress(nil, Zstd, two, int64(2*len(in))); err != nil || len(out) != 2*len(in) {
@@ -192,7 +192,7 @@ func TestForeignFrames(t *testing.T) {
 	}
 }
 
-// bombs are small inputs that claim or hold far more than a limit of 1 MiB.
+// bombs returns decompression bombs: small inputs that declare or expand to far more than 1 MiB.
 func bombs(t testing.TB) map[string]struct {
 	codec Codec
 	bytes []byte
@@ -215,7 +215,7 @@ func bombs(t testing.TB) map[string]struct {
 	all["xerial block past its end"] = bomb{Snappy, append(appendXerial(nil, nil), 0x7f, 0xff, 0xff, 0xff, 0)}
 	all["zstd that claims 2 GiB of content"] = bomb{Zstd, []byte{0x28, 0xb5, 0x2f, 0xfd, 0b1010_0000, 0, 0, 0, 0x80, 1, 0, 0}}
 	all["zstd with a window of 2 GiB"] = bomb{Zstd, []byte{0x28, 0xb5, 0x2f, 0xfd, 0, 21 << 3, 1, 0, 0}}
-	// 2,000 blocks, each of which says in four bytes: 128 KiB of zeroes.
+	// 2,000 RLE blocks, each of which encodes 128 KiB of zeros in four bytes.
 	rle := []byte{0x28, 0xb5, 0x2f, 0xfd, 0, 7 << 3}
 	for i := range uint32(2000) {
 		header := (128<<10)<<3 | 1<<1
@@ -228,7 +228,7 @@ func bombs(t testing.TB) map[string]struct {
 	return all
 }
 
-// A bomb is refused, and costs about as much memory as the limit (4g.7).
+// A decompression bomb is rejected, and allocates about as much memory as the limit.
 func TestBombs(t *testing.T) {
 	c := new(Codecs)
 	const limit = 1 << 20
@@ -301,7 +301,8 @@ func TestCodecsConcurrently(t *testing.T) {
 	wait.Wait()
 }
 
-// Xerial is what snappy-java reads: its header, and blocks with a big-endian length.
+// The xerial framing is what snappy-java reads: its header, followed by blocks with a big-endian
+// length.
 func TestXerialFraming(t *testing.T) {
 	in := bytes.Repeat([]byte{1, 2, 3}, 30_000)
 	out := appendXerial(nil, in)

@@ -15,24 +15,27 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// Compression is a codec with its level in the codec's own counting, as in compression.gzip.level, compression.lz4.level
-// and compression.zstd.level (L-7). Level 0 is the codec's default, also for gzip, whose own 0 Kafka does not allow.
+// Compression is a codec and a level on that codec's scale, as in compression.gzip.level,
+// compression.lz4.level and compression.zstd.level (L-7). Level 0 selects the codec's default. That
+// includes gzip, whose own level 0 Kafka does not allow.
 type Compression struct {
 	Codec Codec
 	Level int
 }
 
-// lz4DefaultLevel is Kafka's name for lz4's fast mode; every other level is the slow mode with that depth.
+// lz4DefaultLevel is the level that selects LZ4's fast mode in Kafka. Every other level selects the
+// high-compression mode with that search depth.
 const lz4DefaultLevel = 9
 
-// snappyBlockLen is how much snappy-java puts into one block.
+// snappyBlockLen is the uncompressed block size of snappy-java.
 const snappyBlockLen = 32 << 10
 
-// zstdEncodeWindowMax keeps what we compress within reach of decoders that obey the least that RFC 8878 demands.
+// zstdEncodeWindowMax limits the encoder's window to the size that RFC 8878 asks every decoder to
+// support.
 const zstdEncodeWindowMax = 8 << 20
 
-// Compress appends the compressed form of src to dst, which must not overlap src.
-// Errors: ErrCodec, or a level that the codec does not have.
+// Compress appends the compressed form of src to dst, which must not overlap src. It returns
+// ErrCodec for an unknown codec, and an error for an invalid level.
 func (c *Codecs) Compress(dst []byte, compression Compression, src []byte) ([]byte, error) {
 	switch compression.Codec {
 	case Uncompressed:
@@ -122,13 +125,13 @@ func (c *Codecs) lz4Writer(level int) (*lz4.Writer, *sync.Pool, error) {
 	}
 	depth := lz4.Fast
 	if level != 0 && level != lz4DefaultLevel {
-		depth = 1 << (8 + min(level, 9)) // pierrec's levels are bits: Level1 is 1<<9, and nine is its last
+		depth = 1 << (8 + min(level, 9)) // the library's levels are bit flags from 1<<9 (level 1) to level 9
 	}
 	w, ok := c.lz4Writers.Get().(*lz4.Writer)
 	if !ok {
 		w = lz4.NewWriter(nil)
 	}
-	// As Kafka's own clients write it: blocks of 64 KiB that stand alone, no checksums (the batch has a better one).
+	// Match Kafka's clients: independent 64 KiB blocks and no checksums, since the batch has a CRC.
 	err := w.Apply(lz4.BlockSizeOption(lz4.Block64Kb), lz4.ChecksumOption(false), lz4.CompressionLevelOption(depth))
 	return w, &c.lz4Writers, err
 }
@@ -192,7 +195,8 @@ func appendXerialBlocks(dst, src []byte) []byte {
 	return dst
 }
 
-// withPayload is a new batch with the header of b and the given encoded records, compressed; in mem, if it fits there.
+// withPayload returns a new batch with b's header and the encoded records in plain, compressed. It
+// reuses mem if the result fits.
 func (b Batch) withPayload(mem []byte, c *Codecs, compression Compression, plain []byte) (Batch, error) {
 	sizeHint := len(plain)
 	if compression.Codec != Uncompressed {

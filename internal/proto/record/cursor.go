@@ -6,18 +6,19 @@ import "fmt"
 // produce accepts, even after compaction has lengthened the timestamp delta of each record.
 const cursorBytesMax = 3 * MaxDecompressedBytes
 
-// Cursor walks the records of one batch at the pace of its caller, who may hold several at once to merge batches. The zero
-// value stands at the end of an empty batch. It is reused from batch to batch.
+// Cursor is a pull-style iterator over the records of one batch, so a caller can hold several to
+// merge batches. The zero value is positioned at the end of an empty batch. A Cursor can be reused
+// for many batches.
 type Cursor struct {
 	batch Batch
 	scan  scanner
 	it    rawRecord
-	at    int32  // number of the record that comes next
+	at    int32  // index of the next record
 	plain []byte // decompressed
 }
 
-// Open puts the cursor before the first record of b, which is borrowed until the next Open, and decompresses it if need be.
-// The CRC is not checked here.
+// Open positions the cursor before the first record of b, and decompresses b if necessary. b is
+// borrowed until the next Open. Open does not check the CRC.
 func (c *Cursor) Open(codecs *Codecs, b Batch) error {
 	payload := b.payload()
 	if b.Codec() != Uncompressed {
@@ -33,8 +34,9 @@ func (c *Cursor) Open(codecs *Codecs, b Batch) error {
 	return nil
 }
 
-// Next reads the next record into r and reports whether there was one. What r points to is valid until Open, its headers
-// until Next. An error ends the batch: what is left of it cannot be read.
+// Next decodes the next record into r and reports whether there was one. The key and value are
+// valid until the next Open, and the headers until the next Next. After an error, the rest of the
+// batch cannot be read.
 func (c *Cursor) Next(r *Record) (bool, error) {
 	if c.batch == nil || c.at == c.batch.Count() {
 		return false, nil
@@ -49,8 +51,9 @@ func (c *Cursor) Next(r *Record) (bool, error) {
 	return true, nil
 }
 
-// Keys appends the keys of all records that are left to dst, nil where there is none, and moves nothing. They are valid until Open. Where a
-// record cannot be read it stops: Next tells.
+// Keys appends the keys of the remaining records to dst without advancing the cursor. A null key is
+// appended as nil. The keys are valid until the next Open. Keys stops at an unreadable record, for
+// which Next returns the error.
 func (c *Cursor) Keys(dst [][]byte) [][]byte {
 	if c.batch == nil {
 		return dst

@@ -8,7 +8,7 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// TestCursor walks batches of every codec with one cursor, and finds what Records does.
+// One cursor, reused for batches of every codec, returns the same records as Batch.Records.
 func TestCursor(t *testing.T) {
 	t.Parallel()
 	var codecs Codecs
@@ -53,7 +53,7 @@ func TestCursor(t *testing.T) {
 	}
 }
 
-// TestCursorTruncatedBatch: a batch that ends too early is an error, and then over.
+// A truncated batch yields one error, after which the cursor is at its end.
 func TestCursorTruncatedBatch(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder(0)
@@ -72,7 +72,7 @@ func TestCursorTruncatedBatch(t *testing.T) {
 		t.Fatal(more, err)
 	}
 	if more, err := c.Next(&r); more || err == nil {
-		t.Errorf("the cut record was read: %+v", r)
+		t.Errorf("the truncated record was read: %+v", r)
 	}
 	if more, err := c.Next(&r); more || err != nil {
 		t.Errorf("after an error there is more: %v %v", more, err)

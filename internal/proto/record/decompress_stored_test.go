@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// Apache Kafka stores these frames and the Java client reads them, so an imported log can have them.
+// Apache Kafka stores these frames and the Java client reads them, so an imported log can have
+// them.
 func TestStoredFramesThatOnlyJavaReads(t *testing.T) {
 	var codecs Codecs
 	compress := func(codec Codec, p []byte) []byte {

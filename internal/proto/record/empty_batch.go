@@ -6,8 +6,9 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// BuildEmptyBatch makes a batch without records that takes the offsets from base to last: readers pass over them, and the log has no
-// gap there. Compaction leaves such batches too, so clients know them (L-64).
+// BuildEmptyBatch returns a batch without records that covers the offsets from base to last,
+// inclusive. It fills an offset gap in a log. Clients skip such batches, because compaction
+// produces them too (L-64).
 func BuildEmptyBatch(base, last moldau.Offset, epoch moldau.LeaderEpoch) Batch {
 	b := make(Batch, HeaderLen)
 	binary.BigEndian.PutUint64(b[baseOffsetAt:], uint64(base))

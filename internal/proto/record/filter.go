@@ -7,34 +7,36 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// RecordFilter takes records out of batches, as compaction does. It is made once and used for batch after batch by one goroutine, so
-// that nothing is allocated for a record. KIP-534.
+// RecordFilter removes records from batches for log compaction, and sets delete horizons (KIP-534).
+// It reuses its buffers across batches to avoid allocating per record. It is not safe for
+// concurrent use.
 type RecordFilter struct {
 	codecs *Codecs
 	kept   []uint64 // a bit for each record of the current batch
-	out    []byte   // the batch that was made last
+	out    []byte   // buffer of the last batch returned
 }
 
-// NewRecordFilter makes a sieve that compresses and decompresses with c.
+// NewRecordFilter returns a filter that compresses and decompresses with c.
 func NewRecordFilter(c *Codecs) *RecordFilter { return &RecordFilter{codecs: c} }
 
-// KeyInfo is a record as a Sieve shows it. The key is borrowed until the next one; nil is null.
-// A very long key is shortened in a way that preserves equality between keys.
+// KeyInfo is the part of a record that a RecordFilter passes to its callback. Key is valid only
+// during the call, and is nil for a null key. A very long key is shortened in a way that preserves
+// equality between keys.
 type KeyInfo struct {
 	Offset    moldau.Offset
 	Key       []byte
 	Tombstone bool // the value is null
 }
 
-// FilterResult is what is left of a batch.
+// FilterResult is the result of filtering one batch.
 type FilterResult struct {
-	// Batch is the batch itself where all records stay as they are, else a new one in the sieve's memory, valid until it is used
-	// again; nil where no record stays.
+	// Batch is the input batch if nothing changed, and nil if no record was kept. Otherwise it is a
+	// new batch that is valid until the filter's next use.
 	Batch Batch
 	Kept  int
 }
 
-// Each shows every record of b to fn, until fn returns false. It returns ErrUnreadable, without
+// Each calls fn for every record of b until fn returns false. It returns ErrUnreadable, without
 // having called fn, if any part of b is unreadable: such a batch must not supersede other records.
 func (s *RecordFilter) Each(b Batch, fn func(KeyInfo) bool) error {
 	if _, err := b.CheckRecords(s.codecs); err != nil {
@@ -45,7 +47,7 @@ func (s *RecordFilter) Each(b Batch, fn func(KeyInfo) bool) error {
 	})
 }
 
-// FilterOptions control Sift.
+// FilterOptions configures Filter.
 type FilterOptions struct {
 	// Horizon is the delete horizon for a batch that has none and keeps a tombstone. It becomes the
 	// base timestamp (L-62). NoTimestamp sets no horizon.
@@ -56,11 +58,13 @@ type FilterOptions struct {
 	MaxBytes int
 }
 
-// Filter keeps the records of b that keep asks for. It preserves their offsets and timestamps, and
-// the offset range, producer, leader epoch and codec of the batch. It corrects a wrong max
-// timestamp. The batch is read as a stream, once to select the records and once to copy them.
+// Filter retains the records of b for which keep returns true. It preserves their offsets and
+// timestamps, and the offset range, producer, leader epoch and codec of the batch. It corrects a
+// wrong max timestamp. The batch is read as a stream, once to select the records and once to copy
+// them.
 //
-// Sift returns ErrUnreadable if b is unreadable, and ErrTooLarge if the result exceeds o.MaxBytes.
+// Filter returns ErrUnreadable if b is unreadable, and ErrTooLarge if the result exceeds
+// o.MaxBytes.
 func (s *RecordFilter) Filter(b Batch, o FilterOptions, keep func(KeyInfo) bool) (FilterResult, error) {
 	var result FilterResult
 	s.kept = s.kept[:0]
@@ -94,7 +98,7 @@ func (s *RecordFilter) Filter(b Batch, o FilterOptions, keep func(KeyInfo) bool)
 	return result, nil
 }
 
-// rebuild makes a batch like b of the kept records, whose highest timestamp is known.
+// rebuild returns a copy of b with only the kept records. highest is their max timestamp.
 func (s *RecordFilter) rebuild(b Batch, o FilterOptions, highest moldau.Timestamp, setHorizon bool) (Batch, error) {
 	batch, err := b.rewrite(s.out, s.codecs, Compression{Codec: b.Codec()}, o.MaxBytes, func(i int32, h *recordHead) bool {
 		if setHorizon {
@@ -115,8 +119,8 @@ func (s *RecordFilter) rebuild(b Batch, o FilterOptions, highest moldau.Timestam
 	return batch, nil
 }
 
-// Empty makes the batch that is left of b without its records: it keeps what its producer's state and the end of the log are
-// known by (L-64). It is valid until the sieve is used again.
+// Empty returns a copy of b without its records. The header remains, because it preserves the
+// producer's state and the log end offset (L-64). The result is valid until the filter's next use.
 func (s *RecordFilter) Empty(b Batch) Batch {
 	s.out = append(s.out[:0], b[:HeaderLen]...)
 	out := Batch(s.out)

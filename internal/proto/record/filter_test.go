@@ -8,7 +8,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// What a sieve keeps reads as before, in every codec; a tombstone gives the batch a delete horizon once, and no timestamp moves.
+// Retained records are unchanged, in every codec. A tombstone sets the batch's delete horizon
+// exactly once, without changing record timestamps.
 func TestRecordFilter(t *testing.T) {
 	c := new(Codecs)
 	s := NewRecordFilter(c)

@@ -10,8 +10,8 @@ import (
 
 // Marker is the control record that ends a transaction in one partition (L-27).
 type Marker struct {
-	Commit           bool  // or abort
-	CoordinatorEpoch int32 // of the transaction coordinator that wrote it; a lower one than seen is fenced
+	Commit           bool  // false means abort
+	CoordinatorEpoch int32 // epoch of the coordinator that wrote it; stale epochs are fenced
 }
 
 // The types of control record that end a transaction. Others exist in Kafka's metadata log only.
@@ -20,8 +20,8 @@ const (
 	commitType = 1
 )
 
-// BuildMarker makes the control batch that ends the transaction of the producer id: transactional, one record, never
-// compressed, without a sequence.
+// BuildMarker returns the control batch that ends the producer's transaction. The batch is
+// transactional and uncompressed, and has one record and no sequence number.
 func BuildMarker(base moldau.Offset, at moldau.Timestamp, id moldau.ProducerID, epoch moldau.ProducerEpoch, m Marker) Batch {
 	key := make([]byte, 4) // version 0, type
 	if m.Commit {
@@ -39,11 +39,11 @@ func BuildMarker(base moldau.Offset, at moldau.Timestamp, id moldau.ProducerID, 
 	return batch
 }
 
-// Marker reads the marker that b holds. Errors: b is no control batch of one record, or its record is of another type or
-// cut off.
+// Marker decodes the transaction marker in b. It fails if b is not a control batch with exactly one
+// record, or if that record is truncated or of another type.
 func (b Batch) Marker() (Marker, error) {
 	if !b.IsControl() || b.Codec() != Uncompressed {
-		return Marker{}, fmt.Errorf("%v holds no marker: it is no plain control batch", b)
+		return Marker{}, fmt.Errorf("%v holds no marker: it is not an uncompressed control batch", b)
 	}
 	scan := scanner{bytes: b.payload()}
 	var it rawRecord
@@ -51,7 +51,7 @@ func (b Batch) Marker() (Marker, error) {
 		return Marker{}, fmt.Errorf("read the marker of %v: %w", b, err)
 	}
 	if b.Count() != 1 || scan.more() {
-		return Marker{}, fmt.Errorf("%v holds no marker: that is a single record", b)
+		return Marker{}, fmt.Errorf("%v holds no marker: it must have exactly one record", b)
 	}
 	if len(it.key) < 4 {
 		return Marker{}, fmt.Errorf("%v holds no marker: the control key has %d of 4 bytes", b, len(it.key))

@@ -14,7 +14,8 @@ import (
 // batches, but a log that an earlier version wrote may contain them.
 var ErrUnreadable = errors.New("unreadable batch")
 
-// Record is one record of a batch. Its bytes are borrowed from the batch or from the buffer it was decompressed into.
+// Record is one record of a batch. Its bytes are borrowed from the batch or from the buffer it was
+// decompressed into.
 type Record struct {
 	Offset    moldau.Offset
 	Timestamp moldau.Timestamp
@@ -23,7 +24,7 @@ type Record struct {
 	Headers   []moldau.Header
 }
 
-// Clone is the record with bytes of its own.
+// Clone returns a deep copy of the record.
 func (r Record) Clone() Record {
 	r.Key, r.Value, r.Headers = slices.Clone(r.Key), slices.Clone(r.Value), slices.Clone(r.Headers)
 	for i, h := range r.Headers {
@@ -32,11 +33,12 @@ func (r Record) Clone() Record {
 	return r
 }
 
-// Records iterates over the records of b, decompressing it if need be. A record and what it points to are valid until the
-// next one is asked for: clone what you keep.
-// The batch is decompressed as a stream, and only the current record is held in memory.
-// An error comes with an empty record and ends the iteration: the codec, a record's encoding or the
-// count of records is wrong. The CRC is not checked here. A marker is iterated like any other batch.
+// Records iterates over the records of b, including control records. A record's bytes are valid
+// only until the next iteration; use Clone to retain them. The batch is decompressed as a stream,
+// and only the current record is held in memory.
+//
+// If the codec, a record's encoding or the record count is invalid, Records yields an empty record
+// with the error and stops. It does not check the CRC.
 func (b Batch) Records(c *Codecs) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		err := b.forEach(c, true, func(it rawRecord) bool { return yield(b.record(&it), nil) })
@@ -117,7 +119,7 @@ func (b Batch) forEach(c *Codecs, whole bool, fn func(rawRecord) bool) error {
 	return nil
 }
 
-// record is what it stands for in b: deltas made absolute.
+// record converts it to a Record by resolving its deltas against b's header.
 func (b Batch) record(it *rawRecord) Record {
 	r := Record{
 		Offset:    b.BaseOffset() + moldau.Offset(it.offsetDelta),

@@ -15,7 +15,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// A batch that kmsg encodes and franz-go compresses reads back as it was written, by every codec and framing.
+// A batch that kmsg encodes and franz-go compresses reads back as it was written, by every codec
+// and framing.
 func TestReadFranz(t *testing.T) {
 	records := sample(200)
 	plain := kmsgRecords(records)
@@ -45,8 +46,8 @@ func TestReadFranz(t *testing.T) {
 	}
 }
 
-// The batches that Java wrote (testdata/Judge.java) read back, and what we make of the same records is the same, byte
-// for byte where nothing is compressed.
+// Batches written by the Java client (testdata/Judge.java) decode correctly. Without compression,
+// Builder produces the same bytes for the same records.
 func TestReadJava(t *testing.T) {
 	want := []Record{
 		{Offset: 0, Timestamp: testNow, Key: []byte("key"), Value: []byte("value"),
@@ -96,14 +97,14 @@ func TestRecordErrors(t *testing.T) {
 		count   int
 		want    string
 	}{
-		{"none", nil, 1, "more records than"},
-		{"one too few", plain, 2, "record 1: the header counts more records"},
-		{"one too many", slices.Concat(plain, plain), 1, "bytes follow the last record"},
-		{"cut off", plain[:len(plain)-1], 1, "passes the end of the batch"},
-		{"length -1", []byte{1}, 1, "length is negative"},
-		{"length 0", []byte{0}, 1, "length is negative"},
+		{"none", nil, 1, "fewer records than"},
+		{"one too few", plain, 2, "record 1: batch has fewer records"},
+		{"one too many", slices.Concat(plain, plain), 1, "extra bytes after its last record"},
+		{"truncated", plain[:len(plain)-1], 1, "past the end of the batch"},
+		{"length -1", []byte{1}, 1, "record length is invalid"},
+		{"length 0", []byte{0}, 1, "record length is invalid"},
 		{"length overlong", []byte{0x80, 0x80, 0x80, 0x80, 0x80, 0}, 1, "varint"},
-		{"length cut off", []byte{0x80}, 1, "varint"},
+		{"length truncated", []byte{0x80}, 1, "varint"},
 		{"timestamp overlong", record(0, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0, 0, 1, 1, 0), 1, "varint"},
 		{"offset missing", record(0, 0), 1, "varint"},
 		{"key past the end", record(0, 0, 0, 20, 1, 0), 1, "key or value"},
@@ -113,7 +114,7 @@ func TestRecordErrors(t *testing.T) {
 		{"more headers than bytes", record(0, 0, 0, 1, 1, 0xfe, 0xff, 0xff, 0xff, 0x0f), 1, "headers"},
 		{"header without key", record(0, 0, 0, 1, 1, 2, 1, 1), 1, "headers"},
 		{"header value past the end", record(0, 0, 0, 1, 1, 2, 0, 40), 1, "headers"},
-		{"bytes left over", record(0, 0, 0, 1, 1, 0, 0), 1, "fields end before"},
+		{"bytes left over", record(0, 0, 0, 1, 1, 0, 0), 1, "extra bytes after its last field"},
 	} {
 		b := kmsgBatch(Uncompressed, c.count, testNow, testNow, c.payload)
 		if _, err := collect(b, new(Codecs)); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -126,7 +127,7 @@ func TestRecordErrors(t *testing.T) {
 	}
 }
 
-// Reading allocates nothing per record: what it takes for a batch is the scratch of the headers, and now and then a
+// Reading does not allocate per record. A batch needs only the header slice and, occasionally, a
 // decompressor.
 func TestRecordsAllocations(t *testing.T) {
 	c := new(Codecs)
@@ -174,7 +175,7 @@ func arbitraryRecords(t *rapid.T) []Record {
 	return records
 }
 
-// What the builder writes, our reader and franz-go's both read back, and so they do after recompression.
+// Both this package and franz-go read back the builder's output, before and after recompression.
 func TestRoundTrip(t *testing.T) {
 	c := new(Codecs)
 	rapid.Check(t, func(t *rapid.T) {
@@ -220,8 +221,8 @@ func TestRoundTrip(t *testing.T) {
 	})
 }
 
-// FuzzRecords reads a payload of hostile bytes under each codec, beside franz-go. What we read without an error, it reads
-// as well, and the same.
+// FuzzRecords decodes arbitrary payloads with each codec. If this package decodes a payload,
+// franz-go must decode the same records.
 func FuzzRecords(f *testing.F) {
 	c := new(Codecs)
 	for _, codec := range allCodecs {
@@ -243,10 +244,10 @@ func FuzzRecords(f *testing.F) {
 		}
 		theirs, err := franzRecords(b)
 		if err != nil {
-			t.Fatalf("franz-go does not read what we read: %v", err)
+			t.Fatalf("franz-go cannot decode a batch that this package accepts: %v", err)
 		}
 		next := moldau.Offset(math.MinInt64)
-		ours = slices.DeleteFunc(ours, func(r Record) bool { // as a consumer does that has seen such an offset
+		ours = slices.DeleteFunc(ours, func(r Record) bool { // consumers skip offsets that they have already seen
 			seen := r.Offset < next
 			next = max(next, r.Offset+1)
 			return seen

@@ -6,20 +6,20 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Rejection is the answer to a batch that is not accepted, in the terms of a Produce response.
+// Rejection describes why a batch was rejected, in the terms of a Produce response.
 type Rejection struct {
 	Code    moldau.Code
-	Message string        // for a person
-	Records []RecordError // those that were wrong, by ascending index; none if the batch as a whole is
+	Message string        // human-readable
+	Records []RecordError // invalid records by ascending index; empty for a batch-level error
 }
 
-// RecordError tells what is wrong with one record (KIP-467).
+// RecordError describes why one record is invalid (KIP-467).
 type RecordError struct {
 	Index   int32 // in the batch, from 0
 	Message string
 }
 
-// String is code and message in one line.
+// String formats the code and the message on one line.
 func (r *Rejection) String() string { return fmt.Sprintf("%v: %s", r.Code, r.Message) }
 
 func reject(code moldau.Code, format string, args ...any) *Rejection {

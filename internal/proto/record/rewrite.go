@@ -8,9 +8,9 @@ import (
 )
 
 // rewrite returns a batch with the header of b and the records for which edit returns true,
-// compressed as how says. edit may change the head of record i. The records are streamed from the
+// compressed as specified. edit may change the head of record i. The records are streamed from the
 // decompressor to the compressor, so only the result is held in memory; it overwrites mem if it
-// fits there. The caller must stamp the CRC.
+// fits there. The caller must update the CRC.
 //
 // rewrite returns ErrTooLarge as soon as the result exceeds maxBytes.
 func (b Batch) rewrite(mem []byte, c *Codecs, compression Compression, maxBytes int, edit func(i int32, h *recordHead) bool) (Batch, error) {

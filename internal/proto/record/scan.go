@@ -6,25 +6,27 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// What can be wrong with the encoding of a record. Sentinels: the walk over a batch allocates nothing.
+// Errors in the encoding of a record. They are sentinels so that scanning a batch does not
+// allocate.
 var (
-	errVarint       = errors.New("a varint is cut off or longer than its type")
-	errRecordLength = errors.New("its length is negative or passes the end of the batch")
-	errField        = errors.New("the length of its key or value passes its end")
-	errHeader       = errors.New("its headers pass its end or have a negative count or no key")
-	errLeftOver     = errors.New("its fields end before its length does")
-	errTrailing     = errors.New("bytes follow the last record that the header counts")
-	errNoRecords    = errors.New("the header counts more records than there are bytes for")
+	errVarint       = errors.New("varint is truncated or too long")
+	errRecordLength = errors.New("record length is invalid or extends past the end of the batch")
+	errField        = errors.New("key or value extends past the end of the record")
+	errHeader       = errors.New("record headers are truncated, have a negative count or have a null key")
+	errLeftOver     = errors.New("record has extra bytes after its last field")
+	errTrailing     = errors.New("batch has extra bytes after its last record")
+	errNoRecords    = errors.New("batch has fewer records than its header declares")
 )
 
-// scanner walks encoded records (not compressed) without copying or allocating.
+// scanner decodes uncompressed records without copying or allocating.
 type scanner struct {
 	bytes   []byte
 	at      int  // where the next record begins
-	headers bool // collect headers into item.headers
+	headers bool // collect headers into rawRecord.headers
 }
 
-// rawRecord is one record as it is encoded: deltas, and views of the scanned bytes. A null key or value is nil, an empty one is
+// rawRecord is a record as it is encoded: it has deltas instead of an absolute offset and
+// timestamp, and its slices alias the scanned bytes. A null key or value is nil; an empty one is
 // not.
 type rawRecord struct {
 	timestampDelta int64
@@ -36,7 +38,8 @@ type rawRecord struct {
 // more reports whether bytes are left.
 func (s *scanner) more() bool { return s.at < len(s.bytes) }
 
-// next decodes the record at s.at into it and moves behind it. After an error the scanner is of no further use.
+// next decodes the record at s.at into it and advances past it. The scanner must not be used after
+// an error.
 func (s *scanner) next(it *rawRecord) error {
 	if !s.more() {
 		return errNoRecords
@@ -87,8 +90,8 @@ func (s *scanner) next(it *rawRecord) error {
 	return nil
 }
 
-// nullable decodes bytes with their length in front; any negative length is null. It returns where the next field
-// begins, or -1.
+// nullable decodes a length-prefixed byte string; any negative length means null. It also returns
+// the position of the next field, or -1 on error.
 func nullable(b []byte, at int) ([]byte, int) {
 	length, at := varint(b, at)
 	switch {
@@ -103,8 +106,8 @@ func nullable(b []byte, at int) ([]byte, int) {
 	return b[at:end:end], end
 }
 
-// varint decodes a zigzag varint of 32 bits at b[at:] and returns where it ends, or -1. As in Apache Kafka five bytes
-// are the most, and what they hold above 32 bits is dropped.
+// varint decodes a 32-bit zigzag varint at b[at:] and returns it with the position after it, or -1
+// on error. As in Apache Kafka, it reads at most five bytes and discards bits above the 32nd.
 func varint(b []byte, at int) (int32, int) {
 	if uint(at) < uint(len(b)) {
 		c := b[at]
@@ -132,7 +135,7 @@ func longVarint(b []byte, at int) (int32, int) {
 	return 0, -1
 }
 
-// varlong is varint for 64 bits and ten bytes.
+// varlong is like varint, for 64 bits and at most ten bytes.
 func varlong(b []byte, at int) (int64, int) {
 	var u uint64
 	for shift := 0; shift <= 63 && at < len(b); shift += 7 {
@@ -156,7 +159,7 @@ func appendVarint(b []byte, v int64) []byte {
 	return append(b, byte(u))
 }
 
-// varintLen is how many bytes appendVarint takes.
+// varintLen returns the number of bytes that appendVarint writes for v.
 func varintLen(v int64) int {
 	u := uint64(v<<1) ^ uint64(v>>63)
 	n := 1

@@ -5,19 +5,20 @@ import (
 	"errors"
 )
 
-// What can be wrong with the bytes at which a batch should begin. They are sentinels without numbers, so that reading
-// hostile bytes allocates nothing; callers know the position and add it.
+// Errors for bytes that do not start with a complete batch. They are sentinels, so that parsing
+// hostile input does not allocate. Callers add the position.
 var (
-	// ErrShort: the batch is not there to its end. SizeOf tells how many bytes it takes, once its first 17 are there.
-	ErrShort = errors.New("the record batch is cut off")
-	// ErrLength: the length field is negative or less than a header.
-	ErrLength = errors.New("the length field of the record batch is nonsense")
-	// ErrMagic: not format version 2. Versions 0 and 1 were last written by producers before Kafka 0.11.
+	// ErrShort reports an incomplete batch. SizeOf returns its full size, given its first 17 bytes.
+	ErrShort = errors.New("record batch is truncated")
+	// ErrLength reports a length field that is negative or too small for a header.
+	ErrLength = errors.New("record batch has an invalid length field")
+	// ErrMagic reports a format version other than 2. Only producers older than Kafka 0.11 write
+	// versions 0 and 1.
 	ErrMagic = errors.New("the record batch is not of format version 2")
 )
 
-// SizeOf tells how many bytes the first batch of b takes as a whole, b holding at least its first 17.
-// Errors: ErrShort with fewer than that, ErrLength, ErrMagic. It does not allocate.
+// SizeOf returns the total size in bytes of the first batch in b. It returns ErrShort if b has
+// fewer than 17 bytes, and ErrLength or ErrMagic for an invalid header. It does not allocate.
 func SizeOf(b []byte) (int, error) {
 	if len(b) < magicAt+1 {
 		return 0, ErrShort
@@ -32,10 +33,11 @@ func SizeOf(b []byte) (int, error) {
 	return int(length) + Overhead, nil
 }
 
-// Split takes the first whole batch off b and returns the bytes behind it as rest. It checks the length and the format
-// version, nothing else: the CRC may be wrong and the records garbage. Both results are views of b, and a batch cannot
-// be appended to without being copied. With an error, batch is nil and rest is b.
-// Errors: ErrShort, ErrLength, ErrMagic. It does not allocate.
+// Split returns the first batch in b and the bytes after it. It checks only the length and the
+// format version, not the CRC or the records. Both results alias b. The batch's capacity is
+// clipped, so appending to it cannot overwrite rest.
+//
+// On ErrShort, ErrLength or ErrMagic, batch is nil and rest is b. Split does not allocate.
 func Split(b []byte) (batch Batch, rest []byte, err error) {
 	size, err := SizeOf(b)
 	if err != nil {

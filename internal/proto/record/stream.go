@@ -212,7 +212,7 @@ func (s *stream) readKey(n int) []byte {
 	return key
 }
 
-// consume consumes and returns between 1 and n bytes of the current record.
+// consume returns the next 1 to n bytes of the current record and advances past them.
 func (s *stream) consume(n int) []byte {
 	if !s.fill() {
 		s.fail(errRecordLength)

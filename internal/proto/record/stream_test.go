@@ -253,7 +253,8 @@ func TestLongKeysKeepTheirIdentity(t *testing.T) {
 	}
 }
 
-// max.decompressed.message.bytes limits each record of a compressed batch, without its length field.
+// max.decompressed.message.bytes limits each record of a compressed batch, without its length
+// field.
 func TestRecordSizeLimit(t *testing.T) {
 	for _, codec := range allCodecs {
 		for _, size := range []int{100, 100_000} {

@@ -10,43 +10,49 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Policy is what a topic demands of the batches that producers send. It does not change while it is used and may be
-// shared.
+// Policy holds a topic's requirements for produced batches. It must not change while in use, and
+// may be shared between goroutines.
 type Policy struct {
-	// MessageBytesMax is max.message.bytes: the largest batch with its header, as sent and as recompressed. 0: no limit.
+	// MessageBytesMax is max.message.bytes: the largest batch with its header, as sent and as
+	// recompressed. 0: no limit.
 	MessageBytesMax int
 	// SegmentBytesMax is segment.bytes: a larger batch would fit no segment. 0: no limit.
 	SegmentBytesMax int
-	// LogAppendTime is message.timestamp.type=LogAppendTime: the caller stamps the time, what the producer sent is not
-	// looked at.
+	// LogAppendTime is message.timestamp.type=LogAppendTime: the producer's timestamps are not
+	// checked, and the caller overrides them.
 	LogAppendTime bool
-	// TimestampBeforeMaxMs and TimestampAfterMaxMs are how far a record's time may lie in the past and in the future:
-	// message.timestamp.before.max.ms and message.timestamp.after.max.ms. math.MaxInt64 is no bound.
+	// TimestampBeforeMaxMs and TimestampAfterMaxMs are how far a record's time may lie in the past
+	// and in the future: message.timestamp.before.max.ms and message.timestamp.after.max.ms.
+	// math.MaxInt64 is no bound.
 	TimestampBeforeMaxMs, TimestampAfterMaxMs int64
 	// Compacted is cleanup.policy=compact: every record needs a key.
 	Compacted bool
-	// Compression is compression.type where that is not "producer": batches of another codec are recompressed to it.
+	// Compression is compression.type, or nil for "producer". Batches with another codec are
+	// recompressed.
 	Compression *Compression
 	// RecordBytesMax is max.decompressed.message.bytes: the largest record of a compressed batch,
-	// not counting its length field. It applies only to produce, never to stored batches. 0: no limit.
+	// not counting its length field. It applies only to produce, never to stored batches. 0: no
+	// limit.
 	RecordBytesMax int32
 	// Codecs decompress and compress; never nil.
 	Codecs *Codecs
 }
 
-// minZstdProduceVersion is the version of Produce that may carry zstd (KIP-110).
+// minZstdProduceVersion is the first Produce version that may carry zstd batches (KIP-110).
 const minZstdProduceVersion = 7
 
-// Validate checks what a producer sent to one partition, and makes it ready to be appended but for base offset, leader
-// epoch and, where the policy says so, log append time, which the caller stamps.
+// Validate checks the records that a producer sent to one partition and returns the batch to
+// append. The caller must still set the base offset, the leader epoch and, if the policy requires
+// it, the log append time.
 //
-// records: the records field of the request, owned by the caller and modified in place: a max timestamp that is not that
-// of the records is set right. The batch that is returned is a view of it, or new memory if the batch had to be
-// recompressed or its records renumbered. now is the time that the timestamp bounds count from, produceVersion the
-// version of the request. The order of the checks is Apache Kafka's, since it decides which code is answered when more
-// than one thing is wrong: L-1 to L-8, KIP-467 for the failing records.
+// records is the records field of the request. The caller owns it, and Validate corrects a wrong
+// max timestamp in place. The returned batch aliases records, unless it had to be recompressed or
+// its offset deltas renumbered. The timestamp bounds are relative to now. produceVersion is the
+// version of the request.
 //
-// As in Apache Kafka a piece of a second batch behind the first whole one is ignored, and a whole one is refused.
+// The checks run in Apache Kafka's order, because the order determines the error code of a batch
+// with several faults (L-1 to L-8). Invalid records are listed individually (KIP-467). As in Apache
+// Kafka, a partial second batch is ignored and a complete one is rejected.
 func Validate(records []byte, now moldau.Timestamp, produceVersion int16, p *Policy) (Batch, *Rejection) {
 	batch, rejection := singleBatch(records, produceVersion)
 	if rejection != nil {
@@ -66,8 +72,8 @@ func Validate(records []byte, now moldau.Timestamp, produceVersion int16, p *Pol
 	return batch, nil
 }
 
-// singleBatch finds the one batch of records. What counts as absent and what as corrupt is as in Apache Kafka, whose reader
-// takes a batch that is cut off for the end.
+// singleBatch returns the only batch in records. It distinguishes a missing batch from a corrupt
+// one as Apache Kafka does, whose reader treats a truncated batch as the end of the input.
 func singleBatch(records []byte, produceVersion int16) (Batch, *Rejection) {
 	size, rejection := firstBatchSize(records)
 	if rejection != nil {
@@ -97,17 +103,19 @@ func singleBatch(records []byte, produceVersion int16) (Batch, *Rejection) {
 	return batch, nil
 }
 
-// recordSizeMin is the least that a length field of any format version may say: the overhead of a message of version 0.
+// recordSizeMin is the smallest valid length field in any format version: the overhead of a version
+// 0 message.
 const recordSizeMin = 14
 
-// firstBatchSize is the size of the first batch of b, of whatever format version; 0 if it is not there as a whole.
+// firstBatchSize returns the size of the first batch in b, in any format version, or 0 if the batch
+// is incomplete.
 func firstBatchSize(b []byte) (int, *Rejection) {
 	if len(b) < Overhead {
 		return 0, nil
 	}
 	length := int32(binary.BigEndian.Uint32(b[lengthAt:]))
 	if length < recordSizeMin {
-		return 0, reject(moldau.CorruptMessage, "the length field of the record batch says %d", length)
+		return 0, reject(moldau.CorruptMessage, "the record batch has invalid length %d", length)
 	}
 	if len(b) <= magicAt {
 		return 0, nil
@@ -121,7 +129,7 @@ func firstBatchSize(b []byte) (int, *Rejection) {
 	return int(length) + Overhead, nil
 }
 
-// checkHeader checks everything that needs no look at the records.
+// checkHeader runs the checks that do not require decoding the records.
 func (p *Policy) checkHeader(b Batch) *Rejection {
 	if b.BaseOffset() != 0 {
 		return reject(moldau.InvalidRecord, "the record batch has base offset %d: a producer has to send 0", b.BaseOffset())
@@ -130,12 +138,12 @@ func (p *Policy) checkHeader(b Batch) *Rejection {
 		return rejection
 	}
 	if !b.CRCValid() {
-		return reject(moldau.CorruptMessage, "the record batch of %d bytes bears CRC %08x, which is not that of its content: it was damaged on the way",
+		return reject(moldau.CorruptMessage, "the record batch of %d bytes is corrupt: its CRC %08x does not match its content",
 			len(b), b.CRC())
 	}
 	switch count := int64(b.LastOffsetDelta()) + 1; {
 	case !b.Codec().Known():
-		return reject(moldau.InvalidRecord, "the record batch bears %v, which does not exist", b.Codec())
+		return reject(moldau.InvalidRecord, "the record batch has unknown compression %v", b.Codec())
 	case count <= 0:
 		return reject(moldau.InvalidRecord, "the record batch has last offset delta %d", b.LastOffsetDelta())
 	case b.Count() <= 0:
@@ -143,16 +151,17 @@ func (p *Policy) checkHeader(b Batch) *Rejection {
 	case int64(b.Count()) != count:
 		return reject(moldau.InvalidRecord, "the record batch counts %d records and has last offset delta %d", b.Count(), b.LastOffsetDelta())
 	case b.IsControl():
-		return reject(moldau.InvalidRecord, "the record batch is a control batch: those are written by brokers alone")
+		return reject(moldau.InvalidRecord, "the record batch is a control batch, which only brokers may write")
 	case b.HasProducer() && b.BaseSequence() < 0:
 		return reject(moldau.InvalidRecord, "the record batch of producer %d has sequence %d", b.ProducerID(), b.BaseSequence())
 	case b.IsLogAppendTime():
-		return rejectAll(b, moldau.InvalidTimestamp, "the record batch claims log append time: that is for the broker to set")
+		return rejectAll(b, moldau.InvalidTimestamp, "the record batch has timestamp type LogAppendTime, which only the broker may set")
 	}
 	return nil
 }
 
-// rejectAll refuses every record of b by its index for the same reason.
+// rejectAll returns a rejection that lists each record of b, up to maxRecordErrors, with the same
+// message.
 func rejectAll(b Batch, code moldau.Code, message string) *Rejection {
 	r := &Rejection{Code: code, Message: message}
 	for i := range min(b.Count(), maxRecordErrors) {
@@ -200,8 +209,8 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Rejection)
 	return p.reencode(b, target)
 }
 
-// validateRecords runs w over the records of b, and reports whether the frame has to be encoded again
-// so that every consumer can read it.
+// validateRecords runs w over the records of b, and reports whether the frame has to be encoded
+// again so that every consumer can read it.
 func (p *Policy) validateRecords(b Batch, w *recordValidator) (reencode bool, err error) {
 	var s stream
 	s.open(p.Codecs, b, true)
@@ -232,7 +241,7 @@ func (p *Policy) reencode(b Batch, target Compression) (Batch, *Rejection) {
 	return out, nil
 }
 
-// timestampBounds are the times that a record may bear, both inclusive.
+// timestampBounds is the inclusive range of valid record timestamps.
 type timestampBounds struct{ first, last moldau.Timestamp }
 
 func (p *Policy) bounds(now moldau.Timestamp) timestampBounds {
@@ -240,18 +249,18 @@ func (p *Policy) bounds(now moldau.Timestamp) timestampBounds {
 		return timestampBounds{math.MinInt64, math.MaxInt64}
 	}
 	in := timestampBounds{first: now - moldau.Timestamp(p.TimestampBeforeMaxMs), last: math.MaxInt64}
-	if after := moldau.Timestamp(p.TimestampAfterMaxMs); after < in.last-now { // or the sum is past the end of time
+	if after := moldau.Timestamp(p.TimestampAfterMaxMs); after < in.last-now { // otherwise the sum would overflow
 		in.last = now + after
 	}
 	return in
 }
 
-// contains reports whether a record may bear the time. No timestamp is always allowed.
+// contains reports whether at is a valid timestamp. NoTimestamp is always valid.
 func (in timestampBounds) contains(at moldau.Timestamp) bool {
 	return at >= in.first && at <= in.last || at == moldau.NoTimestamp
 }
 
-// recordValidator is one pass over the records of a batch.
+// recordValidator holds the state of one validation pass over the records of a batch.
 type recordValidator struct {
 	bounds     timestampBounds
 	base       moldau.Timestamp
@@ -260,16 +269,16 @@ type recordValidator struct {
 	count        int32 // records seen; after an error the index of the bad one
 	inOrder      bool  // offset deltas are 0, 1, 2, ...
 	max          moldau.Timestamp
-	failed       int // records that break a rule of the topic
+	failed       int // number of records that violate the policy
 	badTimestamp bool
-	failures     []RecordError // the first maxRecordErrors of them
+	failures     []RecordError // the first maxRecordErrors violations
 }
 
-// maxRecordErrors bounds the list of failing records in an answer; further ones fail without being named.
+// maxRecordErrors bounds the number of invalid records that a response lists.
 const maxRecordErrors = 1000
 
-// checkAll walks count records, after which no byte may be left. An error is about the encoding; records that break a rule of
-// the topic are gathered in failures. It allocates nothing unless there are such records.
+// checkAll validates count records, which must use up the stream. It returns encoding errors, and
+// collects policy violations in w.failures. It allocates only for violations.
 func (w *recordValidator) checkAll(s *stream, count int32) error {
 	w.inOrder = true
 	w.max = moldau.NoTimestamp
@@ -289,7 +298,8 @@ func (w *recordValidator) checkAll(s *stream, count int32) error {
 	return s.end()
 }
 
-// addFailure notes that record i breaks a rule; a missing key comes before a wrong time.
+// addFailure records that record i violates the policy. A missing key takes precedence over an
+// invalid timestamp.
 func (w *recordValidator) addFailure(i int32, at moldau.Timestamp, key []byte) {
 	w.failed++
 	keyless := w.requireKey && key == nil
@@ -304,9 +314,10 @@ func (w *recordValidator) addFailure(i int32, at moldau.Timestamp, key []byte) {
 	w.failures = append(w.failures, RecordError{Index: i, Message: message})
 }
 
-// rejection answers for the failing records: one wrong time makes the whole an INVALID_TIMESTAMP (L-5).
+// rejection returns the result for a batch with invalid records. One invalid timestamp makes the
+// code INVALID_TIMESTAMP (L-5).
 func (w *recordValidator) rejection() *Rejection {
-	r := reject(moldau.InvalidRecord, "%d of the batch's records were refused, so none was stored", w.failed)
+	r := reject(moldau.InvalidRecord, "%d of the batch's records were rejected, so none was stored", w.failed)
 	if w.badTimestamp {
 		r.Code = moldau.InvalidTimestamp
 	}

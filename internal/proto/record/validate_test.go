@@ -23,7 +23,7 @@ func raceEnabled() bool {
 	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
-// A good batch is accepted where it lies, and nothing is allocated, however many records it has.
+// A valid batch is accepted in place and without allocations, regardless of its record count.
 func TestValidateInPlace(t *testing.T) {
 	for _, codec := range allCodecs {
 		b := build(t, Compression{Codec: codec}, sample(100)...)
@@ -42,7 +42,7 @@ func TestValidateInPlace(t *testing.T) {
 	}
 }
 
-// What is set right in place lies outside what the producer's records say: the max timestamp and the CRC.
+// Validate corrects a wrong max timestamp, and the CRC, in place. It does not with LogAppendTime.
 func TestValidateCorrectsMaxTimestamp(t *testing.T) {
 	b := edit(build(t, Compression{}, sample(10)...), put64(maxTimestampAt, 12))
 	got, rejection := Validate(b, testNow, 9, lenient())
@@ -62,7 +62,7 @@ func TestValidateFalseCount(t *testing.T) {
 	b := build(t, Compression{Codec: Zstd}, sample(10)...)
 	b = edit(edit(b, put32(countAt, math.MaxInt32)), put32(lastOffsetDeltaAt, math.MaxInt32-1))
 	_, rejection := Validate(b, testNow, 9, lenient())
-	if rejection == nil || rejection.Code != moldau.InvalidRecord || !strings.Contains(rejection.Message, "more records than") {
+	if rejection == nil || rejection.Code != moldau.InvalidRecord || !strings.Contains(rejection.Message, "fewer records than") {
 		t.Errorf("%v", rejection)
 	}
 }
@@ -92,7 +92,7 @@ func TestValidateFailingRecords(t *testing.T) {
 	}
 }
 
-// A level that the codec does not have is our configuration's fault, not the producer's.
+// An invalid compression level is a server error, not the producer's.
 func TestValidateBadLevel(t *testing.T) {
 	p := lenient()
 	p.Compression = &Compression{Codec: Gzip, Level: 77}
@@ -102,7 +102,8 @@ func TestValidateBadLevel(t *testing.T) {
 	}
 }
 
-// Whatever the policy, what is accepted holds the records that were sent, numbered from 0, and is accepted again unchanged.
+// Under any policy, an accepted batch holds the records that were sent, numbered from 0, and passes
+// validation again unchanged.
 func TestValidateKeepsRecords(t *testing.T) {
 	c := new(Codecs)
 	rapid.Check(t, func(t *rapid.T) {
@@ -157,7 +158,8 @@ func TestValidateKeepsRecords(t *testing.T) {
 	})
 }
 
-// FuzzValidate feeds hostile requests: no panic, and what is accepted is a batch that stands on its own.
+// FuzzValidate checks that Validate never panics on arbitrary input, and that every accepted batch
+// is well formed.
 func FuzzValidate(f *testing.F) {
 	for _, c := range verdictCases(f) {
 		p := policyOf(f, c.config)
@@ -171,7 +173,7 @@ func FuzzValidate(f *testing.F) {
 	c := new(Codecs)
 	f.Fuzz(func(t *testing.T, in []byte, version int16, compacted, appendTime bool, target int8, fixCRC bool) {
 		in = slices.Clone(in)
-		if fixCRC && len(in) >= HeaderLen { // past the CRC, where the mutations are worth more
+		if fixCRC && len(in) >= HeaderLen { // let mutations get past the length and CRC checks
 			b := Batch(in)
 			put32(lengthAt, int32(len(in)-Overhead))(b)
 			b.updateCRC()
@@ -183,7 +185,7 @@ func FuzzValidate(f *testing.F) {
 		}
 		b, rejection := Validate(in, testNow, version, p)
 		if (b == nil) == (rejection == nil) {
-			t.Fatalf("batch %v, refusal %v", b, rejection)
+			t.Fatalf("batch %v, rejection %v", b, rejection)
 		}
 		if rejection != nil {
 			if rejection.Message == "" || len(rejection.Records) > maxRecordErrors {

@@ -17,12 +17,14 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// judge asks Apache Kafka anew: `go test ./internal/proto/record -run TestVerdicts -judge "$(peers classpath)"`, where the
-// class path is that of Apache Kafka's storage and clients jars with all they need. It rewrites testdata/verdicts.txt and
-// the batches that Java writes.
-var judge = flag.String("judge", "", "class path of Apache Kafka: ask it for its verdicts and record them")
+// judge is the flag that records Apache Kafka's results again: `go test ./internal/proto/record
+// -run TestVerdicts -judge "$(peers classpath)"`. The class path must hold Apache Kafka's storage
+// and clients jars and their dependencies. The run rewrites testdata/verdicts.txt and the batches
+// written by Java.
+var judge = flag.String("judge", "", "class path of Apache Kafka; if set, record its validation results in testdata")
 
-// differences are the verdicts that are not Apache Kafka's on purpose.
+// differences lists the cases in which the result intentionally differs from Apache Kafka's, with
+// the reason.
 var differences = map[string]string{
 	"greatest length":                   "87 as for any batch that is cut off, where Apache's size overflows: UNKNOWN_SERVER_ERROR",
 	"unknown codec 5":                   "87, where Apache fails with UNKNOWN_SERVER_ERROR",
@@ -42,11 +44,11 @@ var differences = map[string]string{
 type verdictCase struct {
 	name    string
 	version int16
-	config  string // topic configuration, key=value with commas
+	config  string // topic config as comma-separated key=value pairs
 	records []byte
 }
 
-// verdictCases are requests, good and bad in each way that Apache Kafka looks at.
+// verdictCases returns valid and invalid requests that cover each of Apache Kafka's checks.
 func verdictCases(t testing.TB) []verdictCase {
 	records := sample(3)
 	good := build(t, Compression{}, records...)
@@ -195,7 +197,7 @@ func verdictCases(t testing.TB) []verdictCase {
 	}
 }
 
-// policyOf is the policy of a topic with Kafka's defaults and the configuration of a case.
+// policyOf returns the policy of a topic with Kafka's defaults and the given overrides.
 func policyOf(t testing.TB, config string) *Policy {
 	p := &Policy{MessageBytesMax: 1048588, SegmentBytesMax: 1 << 30, TimestampBeforeMaxMs: math.MaxInt64,
 		TimestampAfterMaxMs: 3_600_000, Codecs: new(Codecs)}
@@ -229,8 +231,8 @@ func policyOf(t testing.TB, config string) *Policy {
 	return p
 }
 
-// verdict is the outcome in the words of testdata/verdicts.txt: the code and the failing records, or what is stored at
-// offset 0 by a leader of epoch 0.
+// verdict returns the result of validation in the format of testdata/verdicts.txt: either the error
+// code and the invalid records, or the batch as a leader with epoch 0 would store it at offset 0.
 func verdict(t testing.TB, c verdictCase) string {
 	p := policyOf(t, c.config)
 	b, rejection := Validate(slices.Clone(c.records), testNow, c.version, p)
@@ -249,7 +251,7 @@ func verdict(t testing.TB, c verdictCase) string {
 	return describeStored(t, b)
 }
 
-// describeStored describes a stored batch: its header but for length and CRC, and its records.
+// describeStored formats a stored batch: its header without the length and CRC, and its records.
 func describeStored(t testing.TB, b Batch) string {
 	if !b.CRCValid() {
 		t.Errorf("stored %v with a wrong CRC", b)
@@ -262,8 +264,8 @@ func describeStored(t testing.TB, b Batch) string {
 		b.BaseTimestamp(), b.MaxTimestamp(), b.ProducerID(), b.ProducerEpoch(), b.BaseSequence(), b.attributes(), plain.payload())
 }
 
-// Each case is answered as Apache Kafka answers it, but for the listed differences: the code, the failing records, and
-// what is stored (L-1 to L-8).
+// Validate matches Apache Kafka in the error code, the invalid records and the stored batch, except
+// for the listed differences (L-1 to L-8).
 func TestVerdicts(t *testing.T) {
 	cases := verdictCases(t)
 	path := filepath.Join("testdata", "verdicts.txt")
@@ -300,9 +302,9 @@ func TestVerdicts(t *testing.T) {
 		why, differs := differences[c.name]
 		switch {
 		case ours != theirs && !differs:
-			t.Errorf("%s:\n     we answer %s\nApache answers %s", c.name, ours, theirs)
+			t.Errorf("%s:\n   got %s\nApache %s", c.name, ours, theirs)
 		case ours == theirs && differs:
-			t.Errorf("%s: is no difference any more (%s): both answer %s", c.name, why, ours)
+			t.Errorf("%s: listed as a difference (%s), but both return %s", c.name, why, ours)
 		}
 	}
 	if len(recorded) != len(cases) {
@@ -328,14 +330,15 @@ func recordApacheVerdicts(t *testing.T, cases []verdictCase, path string) {
 	}
 }
 
-// The verdict cases without Apache: whatever is asked, a refusal has a message and nothing panics, where every batch is opened too.
+// Every rejection has an error code and a well-formed message. The policy is compacted, so that
+// keys are checked too.
 func TestRejectionsHaveMessages(t *testing.T) {
 	for _, c := range verdictCases(t) {
 		p := policyOf(t, c.config)
 		p.Compacted = true
 		b, rejection := Validate(slices.Clone(c.records), testNow, c.version, p)
 		if (b == nil) == (rejection == nil) {
-			t.Errorf("%s: batch %v, refusal %v", c.name, b, rejection)
+			t.Errorf("%s: batch %v, rejection %v", c.name, b, rejection)
 		}
 		if rejection != nil && (rejection.Message == "" || rejection.Code == moldau.None || strings.Contains(rejection.String(), "%!")) {
 			t.Errorf("%s: %v", c.name, rejection)

@@ -25,28 +25,29 @@ const (
 	unregisterControllerType  Type = 29
 )
 
-// apacheOnlyTypes are the types beside kinds that DecodeApache knows. Decode refuses them: a metadata log of ours never has one, and
-// a program that cannot hold an access control must not pass over it in silence.
+// apacheOnlyTypes holds the types that DecodeApache accepts in addition to recordTypes. Decode
+// rejects them: Moldau never writes them, and silently skipping a record such as an ACL would be
+// unsafe.
 var apacheOnlyTypes = map[Type]func() Record{
 	DelegationTokenType:       func() Record { return new(DelegationToken) },
 	ScramCredentialType:       func() Record { return new(ScramCredential) },
 	ClientQuotaType:           func() Record { return new(ClientQuota) },
 	AccessControlType:         func() Record { return new(AccessControl) },
 	RemoveAccessControlType:   func() Record { return new(RemoveAccessControl) },
-	zkMigrationStateType:      func() Record { return new(NoOp) }, // of migrations that ended with Kafka 3.9
+	zkMigrationStateType:      func() Record { return new(NoOp) }, // ZooKeeper migration ended with Kafka 3.9
 	RemoveScramCredentialType: func() Record { return new(RemoveScramCredential) },
 	BeginTransactionType:      func() Record { return Boundary(BeginTransactionType) },
 	EndTransactionType:        func() Record { return Boundary(EndTransactionType) },
 	AbortTransactionType:      func() Record { return Boundary(AbortTransactionType) },
 	RemoveDelegationTokenType: func() Record { return new(RemoveDelegationToken) },
-	registerControllerType:    func() Record { return new(NoOp) }, // where a controller listens: told anew by each start
-	clearELRType:              func() Record { return new(NoOp) }, // a single replica has no other to be eligible
+	registerControllerType:    func() Record { return new(NoOp) }, // controllers register again on every start
+	clearELRType:              func() Record { return new(NoOp) }, // a single replica has no eligible leader replicas
 	unregisterControllerType:  func() Record { return new(NoOp) }, // registrations of controllers are not imported
 }
 
-// DecodeApache is Decode for a record that Apache Kafka wrote: it knows those too that are never written here. Of these only
-// the first fields are read, as far as they have a field in the struct.
-// Errors: as of Decode.
+// DecodeApache is like Decode, but also accepts the record types that only Apache Kafka writes. For
+// those it decodes only the leading fields, as far as the struct needs them. It returns the same
+// errors as Decode.
 func DecodeApache(value []byte) (Record, error) {
 	r, err := Decode(value)
 	if !errors.Is(err, ErrVersion) {
@@ -54,7 +55,7 @@ func DecodeApache(value []byte) (Record, error) {
 	}
 	c := codec{buf: value}
 	frame, typ := c.uvarint(), Type(c.uvarint())
-	c.uvarint() // the version; later ones only append
+	c.uvarint() // skip the version; later versions only append fields
 	newRecord, ok := apacheOnlyTypes[typ]
 	if c.failed || frame != frameVersion || !ok {
 		return nil, err
@@ -64,20 +65,20 @@ func DecodeApache(value []byte) (Record, error) {
 		r.fields(&c)
 	}
 	if c.failed {
-		return nil, fmt.Errorf("%w: type %d of %d bytes ends early or has a bad length", ErrCorrupt, typ, len(value))
+		return nil, fmt.Errorf("%w: type %d (%d bytes) is truncated or has an invalid length", ErrCorrupt, typ, len(value))
 	}
 	return r, nil
 }
 
-// Boundary begins, ends or aborts a transaction of the controller: the records between count all or not at all (KIP-868).
+// Boundary begins, ends or aborts a metadata transaction, whose records apply atomically (KIP-868).
 type Boundary Type
 
-// Type says which boundary it is.
+// Type returns the type of the boundary record.
 func (b Boundary) Type() Type { return Type(b) }
 
 func (Boundary) fields(*codec) {}
 
-// AccessControl allows or denies an operation. The numbers are those of the wire.
+// AccessControl is an ACL entry. The numeric fields use the values of the wire protocol.
 type AccessControl struct {
 	ID           moldau.UUID
 	ResourceType int8
@@ -103,7 +104,7 @@ func (r *AccessControl) fields(c *codec) {
 	c.int8(&r.Permission)
 }
 
-// RemoveAccessControl takes an AccessControl back.
+// RemoveAccessControl deletes an ACL entry.
 type RemoveAccessControl struct{ ID moldau.UUID }
 
 // Type is RemoveAccessControlType.
@@ -111,7 +112,7 @@ func (*RemoveAccessControl) Type() Type { return RemoveAccessControlType }
 
 func (r *RemoveAccessControl) fields(c *codec) { c.uuid(&r.ID) }
 
-// ScramCredential is a user's password, salted and hashed, without the hash.
+// ScramCredential identifies a user's SCRAM credential. The salt and keys are not decoded.
 type ScramCredential struct {
 	User      string
 	Mechanism int8 // 1 SCRAM-SHA-256, 2 SCRAM-SHA-512
@@ -125,7 +126,7 @@ func (r *ScramCredential) fields(c *codec) {
 	c.int8(&r.Mechanism)
 }
 
-// RemoveScramCredential takes a ScramCredential back.
+// RemoveScramCredential deletes a SCRAM credential.
 type RemoveScramCredential struct {
 	User      string
 	Mechanism int8
@@ -139,13 +140,14 @@ func (r *RemoveScramCredential) fields(c *codec) {
 	c.int8(&r.Mechanism)
 }
 
-// QuotaEntity is one part of whom a quota is for; a nil name is the default of its type.
+// QuotaEntity is one component of the entity that a quota applies to. A nil Name is the default
+// entity of its type.
 type QuotaEntity struct {
 	Type string
 	Name *string
 }
 
-// ClientQuota sets a quota, without its value, or removes it.
+// ClientQuota sets or removes a quota. The value is not retained.
 type ClientQuota struct {
 	Entity []QuotaEntity
 	Key    string
@@ -182,14 +184,14 @@ func (r *DelegationToken) fields(c *codec) {
 	c.string(&requester)
 	var renewers []string
 	array(c, &renewers, 1, c.string)
-	var times [3]int64 // issued, the latest that it can expire, expires
+	var times [3]int64 // issue, maximum and expiry timestamps
 	for i := range times {
 		int64Field(c, &times[i])
 	}
 	c.string(&r.ID)
 }
 
-// RemoveDelegationToken takes a DelegationToken back.
+// RemoveDelegationToken deletes a delegation token.
 type RemoveDelegationToken struct{ ID string }
 
 // Type is RemoveDelegationTokenType.

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// C-1: records that only Apache's controllers write are read as far as an import tells of them, and a metadata log of ours
-// never takes one.
+// C-1: DecodeApache decodes the fields that an import reports from records that only Apache Kafka
+// writes, and Decode rejects those records.
 func TestApacheRecords(t *testing.T) {
 	want := map[string]Record{
 		"token":        &DelegationToken{"User:alice", "t-1"},
@@ -47,17 +47,17 @@ func TestApacheRecords(t *testing.T) {
 		}
 		delete(want, name)
 		if _, err := Decode(value); !errors.Is(err, ErrVersion) {
-			t.Errorf("%s: Decode says %v, and is to refuse it", name, err)
+			t.Errorf("%s: Decode returned %v, want a rejection", name, err)
 		}
 	}
 	for name := range want {
 		t.Errorf("no line of testdata/apache.txt has %s", name)
 	}
 	if _, err := DecodeApache([]byte{1, 99, 0}); !errors.Is(err, ErrVersion) {
-		t.Errorf("a type that nobody knows: %v", err)
+		t.Errorf("unknown record type: %v", err)
 	}
 	if _, err := DecodeApache([]byte{1, 11, 0, 200}); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("a name that is cut off: %v", err)
+		t.Errorf("truncated name: %v", err)
 	}
 }
 

@@ -6,8 +6,9 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// codec reads or writes a flexible message, so that each record lists its fields once. Writing appends to buf; reading
-// consumes buf from its front and, after the first thing that does not fit, only sets failed.
+// codec reads or writes a flexible message; its field methods do either, depending on writing.
+// Writing appends to buf. Reading consumes buf from the front, and the first malformed field sets
+// failed, which the caller checks at the end.
 type codec struct {
 	buf     []byte
 	version int16
@@ -15,7 +16,7 @@ type codec struct {
 	failed  bool
 }
 
-// consume consumes the next n bytes, or nil where there are fewer.
+// consume returns the next n bytes. If fewer remain, it sets failed and returns nil.
 func (c *codec) consume(n int) []byte {
 	if c.failed || n > len(c.buf) {
 		c.failed, c.buf = true, nil
@@ -36,8 +37,9 @@ func (c *codec) uvarint() uint64 {
 	return v
 }
 
-// length carries the compact length of a string or array: n+1, and 0 for null (n = -1). size is the least an element
-// takes; a length that the rest of the buffer cannot hold fails before anything is allocated for it.
+// length reads or writes the compact length of a string or array, which is n+1, or 0 for null (n =
+// -1). size is the minimum size of an element in bytes. A length that exceeds the remaining input
+// fails before anything is allocated.
 func (c *codec) length(n, size int) int {
 	if c.writing {
 		c.buf = binary.AppendUvarint(c.buf, uint64(n+1))
@@ -51,7 +53,7 @@ func (c *codec) length(n, size int) int {
 	return n
 }
 
-// nonNullLength is length for what cannot be null.
+// nonNullLength is like length but fails on null.
 func (c *codec) nonNullLength(n, size int) int {
 	n = c.length(n, size)
 	if n < 0 {
@@ -91,7 +93,8 @@ func (c *codec) uint16(v *uint16) {
 	}
 }
 
-// int32Field carries any named 32-bit integer; a free function since methods have no type parameters.
+// int32Field reads or writes any 32-bit integer type. It is a function because methods cannot have
+// type parameters.
 func int32Field[T ~int32](c *codec, v *T) {
 	if c.writing {
 		c.buf = binary.BigEndian.AppendUint32(c.buf, uint32(*v))
@@ -125,7 +128,7 @@ func (c *codec) string(v *string) {
 	}
 }
 
-// bytes carries bytes that cannot be null; what is read is a copy.
+// bytes reads or writes a non-nullable byte array. Reading makes a copy.
 func (c *codec) bytes(v *[]byte) {
 	n := c.nonNullLength(len(*v), 1)
 	if c.writing {
@@ -135,7 +138,7 @@ func (c *codec) bytes(v *[]byte) {
 	}
 }
 
-// nullableString carries a string or, as nil, null.
+// nullableString reads or writes a string, with nil for null.
 func (c *codec) nullableString(v **string) {
 	switch {
 	case c.writing && *v == nil:
@@ -150,7 +153,8 @@ func (c *codec) nullableString(v **string) {
 	}
 }
 
-// array carries an array that cannot be null; an empty one is read as nil.
+// array reads or writes a non-nullable array whose elements take at least size bytes. An empty
+// array is read as nil.
 func array[T any](c *codec, v *[]T, size int, element func(*T)) {
 	n := c.nonNullLength(len(*v), size)
 	if !c.writing && n > 0 {
@@ -161,7 +165,7 @@ func array[T any](c *codec, v *[]T, size int, element func(*T)) {
 	}
 }
 
-// nullableArray carries an array that may be null: nil and an empty slice are two values.
+// nullableArray is like array, but distinguishes null (nil) from empty.
 func nullableArray[T any](c *codec, v *[]T, size int, element func(*T)) {
 	n := len(*v)
 	if *v == nil {
@@ -188,14 +192,16 @@ func (c *codec) uuids(v *[]moldau.UUID) { array(c, v, 16, c.uuid) }
 
 func (c *codec) nullableUUIDs(v *[]moldau.UUID) { nullableArray(c, v, 16, c.uuid) }
 
-// tag is a tagged field: present says, when writing, that its value is not the default.
+// tag is a tagged field. It is written only if present, which means that its value is not the
+// default.
 type tag struct {
 	id      uint64
 	present bool
 	field   func(c *codec)
 }
 
-// tags carries the tagged fields, given in ascending order of their ids. Unknown ones are skipped when reading (W-3).
+// tags reads or writes the tagged fields, which must be given in ascending ID order. Reading skips
+// unknown tags (W-3).
 func (c *codec) tags(known ...tag) {
 	if c.writing {
 		c.writeTags(known)

@@ -7,38 +7,40 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// GroupKind is the kind of a record of __consumer_offsets: the version of its key, Kafka's number.
+// GroupKind is the type of a __consumer_offsets record, which Kafka encodes as the version of its
+// key.
 type GroupKind int16
 
-// The kinds that consumer groups write (KIP-848). Classic groups and offsets have others.
+// The record types of consumer groups (KIP-848). Classic groups and offsets use other types.
 const (
 	ConsumerGroupKind     GroupKind = 3  // the group's epoch
-	SubscribedTopicsKind  GroupKind = 4  // written before Kafka 4.1, forgotten since
-	ConsumerMemberKind    GroupKind = 5  // what a member says of itself
-	TargetEpochKind       GroupKind = 6  // which epoch the target assignment is of
-	TargetAssignmentKind  GroupKind = 7  // what a member is to have
-	CurrentAssignmentKind GroupKind = 8  // what a member has
-	RegularExpressionKind GroupKind = 16 // the topics that an expression matches
+	SubscribedTopicsKind  GroupKind = 4  // written before Kafka 4.1; now only tombstoned
+	ConsumerMemberKind    GroupKind = 5  // a member's metadata and subscription
+	TargetEpochKind       GroupKind = 6  // the epoch of the target assignment
+	TargetAssignmentKind  GroupKind = 7  // a member's target assignment
+	CurrentAssignmentKind GroupKind = 8  // a member's current assignment
+	RegularExpressionKind GroupKind = 16 // the topics that a regex matches
 )
 
 const (
 	groupValueVersion = 0
-	partitionsSizeMin = 18 // of the partitions of one topic: an id, a length, the tags
+	partitionsSizeMin = 18 // per topic: ID, array length and tag count
 )
 
-// hasName reports whether the keys of the kind name something within the group: a member, or an expression.
+// hasName reports whether keys of this kind contain a member ID or a regular expression after the
+// group ID.
 func (k GroupKind) hasName() bool {
 	return k == ConsumerMemberKind || k == TargetAssignmentKind || k == CurrentAssignmentKind || k == RegularExpressionKind
 }
 
-// GroupValue is the value of such a record: a pointer to one of the structs below.
+// GroupValue is the value of a consumer group record: a pointer to one of the structs below.
 type GroupValue interface {
-	// Kind says which record this is.
+	// Kind returns the record's type.
 	Kind() GroupKind
 	fields(c *codec)
 }
 
-// newGroupValue makes an empty value; nil for a kind that is not known here.
+// newGroupValue returns an empty value, or nil for an unknown kind.
 func newGroupValue(kind GroupKind) GroupValue {
 	switch kind {
 	case ConsumerGroupKind:
@@ -59,7 +61,8 @@ func newGroupValue(kind GroupKind) GroupValue {
 	return nil
 }
 
-// AppendGroupKey appends the key of a record. name is the member or expression, where the kind has one.
+// AppendGroupKey appends a record key to dst. name is the member ID or regular expression, and is
+// ignored for kinds that have none.
 func AppendGroupKey(dst []byte, kind GroupKind, group, name string) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, uint16(kind))
 	dst = appendString16(dst, group)
@@ -69,12 +72,13 @@ func AppendGroupKey(dst []byte, kind GroupKind, group, name string) []byte {
 	return dst
 }
 
-// appendString16 appends a string of the messages that are not flexible.
+// appendString16 appends a string with an int16 length, as in non-flexible messages.
 func appendString16(dst []byte, s string) []byte {
 	return append(binary.BigEndian.AppendUint16(dst, uint16(len(s))), s...)
 }
 
-// DecodeGroupKey reads the key of a record. known is false for kinds that are not of consumer groups, which is no error.
+// DecodeGroupKey decodes a record key. known is false, without an error, if it is not the key of a
+// consumer group record.
 func DecodeGroupKey(key []byte) (kind GroupKind, group, name string, known bool, err error) {
 	c := codec{buf: key}
 	c.int16((*int16)(&kind))
@@ -86,12 +90,12 @@ func DecodeGroupKey(key []byte) (kind GroupKind, group, name string, known bool,
 		name = c.readString16()
 	}
 	if c.failed || len(c.buf) > 0 {
-		return kind, "", "", false, fmt.Errorf("%w: a key of kind %d that ends early or late, of %d bytes", ErrCorrupt, kind, len(key))
+		return kind, "", "", false, fmt.Errorf("%w: key of kind %d (%d bytes) is truncated or has trailing bytes", ErrCorrupt, kind, len(key))
 	}
 	return kind, group, name, true, nil
 }
 
-// readString16 reads what appendString16 writes.
+// readString16 reads a string with an int16 length.
 func (c *codec) readString16() string {
 	var n int16
 	c.int16(&n)
@@ -105,8 +109,8 @@ func AppendGroupValue(dst []byte, v GroupValue) []byte {
 	return c.buf
 }
 
-// DecodeGroupValue reads the value of a record of a known kind. Nothing of value is retained.
-// Errors: ErrVersion for what a newer program wrote, ErrCorrupt for what is no such value.
+// DecodeGroupValue decodes a record value. kind must be known. It does not retain value. The error
+// wraps ErrVersion or ErrCorrupt.
 func DecodeGroupValue(kind GroupKind, value []byte) (GroupValue, error) {
 	c := codec{buf: value}
 	c.int16(&c.version)
@@ -116,15 +120,17 @@ func DecodeGroupValue(kind GroupKind, value []byte) (GroupValue, error) {
 	v := newGroupValue(kind)
 	v.fields(&c)
 	if c.failed || len(c.buf) > 0 {
-		return nil, fmt.Errorf("%w: kind %d of %d bytes ends early or late, or has a bad length", ErrCorrupt, kind, len(value))
+		return nil, fmt.Errorf("%w: value of kind %d (%d bytes) is truncated, has trailing bytes or has an invalid length", ErrCorrupt, kind, len(value))
 	}
 	return v, nil
 }
 
-// ConsumerGroup is the epoch of a consumer group, which rises with each change that makes a new assignment necessary.
+// ConsumerGroup holds the group epoch, which is bumped by every change that requires a new
+// assignment.
 type ConsumerGroup struct {
 	Epoch int32
-	// TopicsHash stands for the topics that members subscribe to, with their partitions (KIP-1101); 0: there are none.
+	// TopicsHash is a hash of the subscribed topics and their partitions (KIP-1101), or 0 if there
+	// are none.
 	TopicsHash int64
 }
 
@@ -136,7 +142,8 @@ func (g *ConsumerGroup) fields(c *codec) {
 	c.tags(tag{0, g.TopicsHash != 0, func(c *codec) { int64Field(c, &g.TopicsHash) }})
 }
 
-// SubscribedTopics is what stood in the place of TopicsHash before Kafka 4.1. Nobody needs what it says.
+// SubscribedTopics is the record that TopicsHash replaced in Kafka 4.1. Its contents are not needed
+// and stay undecoded.
 type SubscribedTopics struct{ Raw []byte }
 
 // Kind implements GroupValue.
@@ -150,24 +157,25 @@ func (s *SubscribedTopics) fields(c *codec) {
 	}
 }
 
-// ConsumerMember is what a member of a consumer group says of itself.
+// ConsumerMember holds the metadata and subscription of a consumer group member.
 type ConsumerMember struct {
 	Instance, Rack       *string
 	ClientID, ClientHost string
-	Topics               []string // that it subscribes to by name, sorted
-	Expression           *string  // by which it subscribes to others
+	Topics               []string // subscribed topic names, sorted
+	Expression           *string  // subscribed regular expression
 	RebalanceTimeoutMs   int32
-	Assignor             *string        // that it would like
-	Classic              *ClassicMember // of a member that speaks the classic protocol; else nil
+	Assignor             *string        // preferred server-side assignor
+	Classic              *ClassicMember // nil unless the member uses the classic protocol
 }
 
-// ClassicMember is what a member of a consumer group has said in JoinGroup.
+// ClassicMember holds the JoinGroup fields of a consumer group member that uses the classic
+// protocol.
 type ClassicMember struct {
 	SessionTimeoutMs int32
 	Protocols        []ClassicProtocol
 }
 
-// ClassicProtocol is a way to assign that such a member offers.
+// ClassicProtocol is an assignment strategy that a classic member supports, with its metadata.
 type ClassicProtocol struct {
 	Name     string
 	Metadata []byte
@@ -185,7 +193,7 @@ func (m *ConsumerMember) fields(c *codec) {
 	c.nullableString(&m.Expression)
 	int32Field(c, &m.RebalanceTimeoutMs)
 	c.nullableString(&m.Assignor)
-	c.tags(tag{0, true, m.classicFields}) // Kafka takes a member for a classic one where this is left out
+	c.tags(tag{0, true, m.classicFields}) // always written: without it, Kafka assumes a classic member
 }
 
 func (m *ConsumerMember) classicFields(c *codec) {
@@ -205,10 +213,10 @@ func (m *ConsumerMember) classicFields(c *codec) {
 	c.tags()
 }
 
-// TargetEpoch says of which epoch of the group the target assignment is, and when it was made.
+// TargetEpoch holds the group epoch for which the target assignment was computed, and when.
 type TargetEpoch struct {
 	Epoch      int32
-	ComputedAt moldau.Timestamp // 0: not known
+	ComputedAt moldau.Timestamp // 0 if unknown
 }
 
 // Kind implements GroupValue.
@@ -219,7 +227,7 @@ func (e *TargetEpoch) fields(c *codec) {
 	c.tags(tag{0, e.ComputedAt != 0, func(c *codec) { int64Field(c, &e.ComputedAt) }})
 }
 
-// TargetAssignment is what a member is to have in the end.
+// TargetAssignment holds the partitions that a member should eventually own.
 type TargetAssignment struct{ Topics []TopicPartitions }
 
 // TopicPartitions are partitions of a topic.
@@ -242,21 +250,22 @@ func (a *TargetAssignment) fields(c *codec) {
 
 // The states of a CurrentAssignment.
 const (
-	MemberStable   int8 = 0 // it has all that it is to have in its epoch
-	MemberRevoking int8 = 1 // it has to give up partitions first
-	MemberAwaiting int8 = 2 // others have to give up partitions for it
+	MemberStable   int8 = 0 // has reached the target of its epoch
+	MemberRevoking int8 = 1 // must revoke partitions before it advances
+	MemberAwaiting int8 = 2 // waits for other members to release partitions
 )
 
-// CurrentAssignment is what a member has, and in which epoch.
+// CurrentAssignment holds a member's epoch, reconciliation state and owned partitions.
 type CurrentAssignment struct {
 	Epoch, Previous int32
 	State           int8
 	Assigned        []OwnedPartitions
-	Revoking        []OwnedPartitions // that it has to give up
+	Revoking        []OwnedPartitions // pending revocation
 }
 
-// OwnedPartitions are partitions of a topic, each with the epoch in which the member got it (KIP-1251). Older records have no
-// epochs.
+// OwnedPartitions lists a member's partitions of one topic. AssignmentEpochs is parallel to
+// Partitions and holds the epoch in which each was assigned (KIP-1251). It is empty in older
+// records.
 type OwnedPartitions struct {
 	Topic            moldau.TopicID
 	Partitions       []int32
@@ -280,11 +289,11 @@ func (a *CurrentAssignment) fields(c *codec) {
 	c.tags()
 }
 
-// RegularExpression is the topics that an expression of members matches.
+// RegularExpression holds the topics that match a subscribed regular expression.
 type RegularExpression struct {
 	Topics []string         // sorted
-	AsOf   moldau.Offset    // the metadata that was looked at
-	At     moldau.Timestamp // when
+	AsOf   moldau.Offset    // offset of the metadata image that was matched
+	At     moldau.Timestamp // time of the match
 }
 
 // Kind implements GroupValue.

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// groupSamples are the records behind testdata/groups.txt, by name.
+// groupSamples returns the records that testdata/groups.txt encodes, by name.
 func groupSamples() map[string]GroupValue {
 	member := ConsumerMember{ClientID: "c", ClientHost: "/127.0.0.1", Topics: []string{"a", "b"}, RebalanceTimeoutMs: 300000}
 	all := member
@@ -29,7 +29,8 @@ func groupSamples() map[string]GroupValue {
 	}
 }
 
-// C-2: what consumer groups leave in __consumer_offsets is in Kafka's bytes, and Kafka's bytes are read as what they mean.
+// C-2: consumer group records encode to the same bytes as in Kafka, and Kafka's bytes decode to the
+// same values.
 func TestKafkaGroupBytes(t *testing.T) {
 	text, err := os.ReadFile("testdata/groups.txt")
 	if err != nil {

@@ -2,7 +2,7 @@ package schema
 
 import "github.com/moldau/moldau"
 
-// Endpoint is where a broker listens: the listener's name, the advertised host and port, and Kafka's number of the
+// Endpoint is a broker listener: its name, the advertised host and port, and Kafka's ID of the
 // security protocol (0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL).
 type Endpoint struct {
 	Name             string
@@ -11,14 +11,14 @@ type Endpoint struct {
 	SecurityProtocol int16
 }
 
-// Feature is a feature with the levels of it that a broker can run.
+// Feature is the range of levels of a feature that a broker supports.
 type Feature struct {
 	Name string
 	Min  int16
 	Max  int16
 }
 
-// RegisterBroker makes a broker known, or known anew after a restart; it replaces all that was known of it. Versions 0–4.
+// RegisterBroker registers a broker, replacing any previous registration. Versions 0–4.
 type RegisterBroker struct {
 	Broker          moldau.BrokerID
 	Incarnation     moldau.UUID
@@ -29,7 +29,7 @@ type RegisterBroker struct {
 	Fenced          bool
 	ShuttingDown    bool // in controlled shutdown; version 1
 	LogDirs         []moldau.DirectoryID
-	CordonedLogDirs []moldau.DirectoryID // take no new replicas; nil: never said; version 4
+	CordonedLogDirs []moldau.DirectoryID // accept no new replicas; nil if not reported; version 4
 }
 
 // Type is RegisterBrokerType.
@@ -38,7 +38,7 @@ func (*RegisterBroker) Type() Type { return RegisterBrokerType }
 func (r *RegisterBroker) fields(c *codec) {
 	int32Field(c, &r.Broker)
 	if c.version >= 2 {
-		var migratingFromZooKeeper bool // of migrations that ended with Kafka 3.9
+		var migratingFromZooKeeper bool // unused: ZooKeeper migration ended with Kafka 3.9
 		c.bool(&migratingFromZooKeeper)
 	}
 	c.uuid(&r.Incarnation)
@@ -71,7 +71,7 @@ func (r *RegisterBroker) fields(c *codec) {
 	c.tags(tagged...)
 }
 
-// UnregisterBroker forgets a broker.
+// UnregisterBroker removes a broker's registration.
 type UnregisterBroker struct {
 	Broker moldau.BrokerID
 	Epoch  moldau.BrokerEpoch
@@ -143,7 +143,8 @@ func (r *Partition) fields(c *codec) {
 	c.tags(tagged...)
 }
 
-// ResourceType says what a configuration belongs to; the numbers are those of the wire (C-30).
+// ResourceType is the type of resource that a config belongs to. The numbers are those of the wire
+// protocol (C-30).
 type ResourceType int8
 
 // The kinds of resources that have a configuration.
@@ -180,13 +181,13 @@ const NoLeaderChange moldau.BrokerID = -2
 // NoRecoveryChange in PartitionChange.Recovering leaves the leader recovery state as it is.
 const NoRecoveryChange int8 = -1
 
-// PartitionChange changes what it names of a partition; nil slices change nothing. Make one with NewPartitionChange.
-// Versions 0–2.
+// PartitionChange updates some fields of a partition; a nil slice leaves its field unchanged.
+// Create one with NewPartitionChange. Versions 0–2.
 type PartitionChange struct {
 	Partition    int32
 	TopicID      moldau.TopicID
 	ISR          []moldau.BrokerID
-	Leader       moldau.BrokerID // NoLeaderChange: as it is; any other value starts a new leader epoch
+	Leader       moldau.BrokerID // any value but NoLeaderChange bumps the leader epoch
 	Replicas     []moldau.BrokerID
 	Removing     []moldau.BrokerID
 	Adding       []moldau.BrokerID
@@ -196,7 +197,7 @@ type PartitionChange struct {
 	Directories  []moldau.DirectoryID // version 1
 }
 
-// NewPartitionChange is a change of nothing.
+// NewPartitionChange returns a PartitionChange that changes nothing.
 func NewPartitionChange() *PartitionChange {
 	return &PartitionChange{Leader: NoLeaderChange, Recovering: NoRecoveryChange}
 }
@@ -284,11 +285,12 @@ func (r *FeatureLevel) fields(c *codec) {
 	c.tags()
 }
 
-// ProducerIDs gives a block of producer ids to a broker: those from the last record's Next up to this one's.
+// ProducerIDs allocates a block of producer IDs to a broker, from the previous record's Next up to
+// but excluding this record's.
 type ProducerIDs struct {
 	Broker moldau.BrokerID
 	Epoch  moldau.BrokerEpoch
-	Next   moldau.ProducerID // the first id that nobody has
+	Next   moldau.ProducerID // the first unallocated ID
 }
 
 // Type is ProducerIDsType.
@@ -301,14 +303,14 @@ func (r *ProducerIDs) fields(c *codec) {
 	c.tags()
 }
 
-// BrokerRegistrationChange changes what it names of a broker's registration. Versions 0–3.
+// BrokerRegistrationChange updates some fields of a broker's registration. Versions 0–3.
 type BrokerRegistrationChange struct {
 	Broker          moldau.BrokerID
 	Epoch           moldau.BrokerEpoch
 	Fenced          int8                 // 1 fences, -1 unfences, 0 leaves it
 	ShuttingDown    int8                 // 1 starts the controlled shutdown, 0 leaves it; version 1
-	LogDirs         []moldau.DirectoryID // empty: as they are; version 2
-	CordonedLogDirs []moldau.DirectoryID // nil: as they are; version 3
+	LogDirs         []moldau.DirectoryID // unchanged if empty; version 2
+	CordonedLogDirs []moldau.DirectoryID // unchanged if nil; version 3
 }
 
 // Type is BrokerRegistrationChangeType.
@@ -330,7 +332,7 @@ func (r *BrokerRegistrationChange) fields(c *codec) {
 	c.tags(tagged...)
 }
 
-// NoOp changes nothing; it moves the log's end on.
+// NoOp changes no state; it only advances the log end offset.
 type NoOp struct{}
 
 // Type is NoOpType.

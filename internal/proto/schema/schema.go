@@ -1,7 +1,13 @@
-// Package schema holds the record schemas of Apache Kafka's internal topics, byte for byte as Kafka writes them (C-1).
+// Package schema encodes and decodes the records of Apache Kafka's internal topics, byte for byte
+// as Kafka does (C-1). It covers the metadata log (records.go), the consumer group records of
+// __consumer_offsets (group.go), and metadata records that are only read from Apache Kafka's logs
+// (apache.go).
 //
-// A metadata record's value is a frame: frame version 1, record type and record version as unsigned varints, then the
-// flexible message of that type with its tagged fields.
+// The value of a metadata record starts with three unsigned varints: the frame version (1), the
+// record type and the record version. A flexible message with tagged fields follows.
+//
+// Each record type lists its fields once, in a fields method. That method runs against a codec that
+// either reads or writes, so the encoder and the decoder cannot diverge.
 package schema
 
 import (
@@ -10,10 +16,10 @@ import (
 	"fmt"
 )
 
-// Type names the kind of a metadata record. Its numbers are Kafka's and are never used again for something else.
+// Type identifies the type of a metadata record. The numbers are Kafka's and are never reused.
 type Type uint16
 
-// The types of metadata records that are read and written here.
+// The metadata record types that Moldau reads and writes.
 const (
 	RegisterBrokerType           Type = 0
 	UnregisterBrokerType         Type = 1
@@ -32,22 +38,23 @@ const (
 
 // Record is one metadata record: a pointer to one of the structs of this package.
 type Record interface {
-	// Type says which record this is.
+	// Type returns the record's type.
 	Type() Type
-	// fields walks the fields in the order of the message, reading or writing each.
+	// fields reads or writes each field in wire order.
 	fields(c *codec)
 }
 
 var (
-	// ErrVersion is the error of a record that a newer program wrote: its frame, type or version is not known here.
+	// ErrVersion means that the frame version, type or version of a record is unknown, usually
+	// because newer software wrote it.
 	ErrVersion = errors.New("unsupported metadata record")
-	// ErrCorrupt is the error of bytes that are no record.
+	// ErrCorrupt means that a record is malformed.
 	ErrCorrupt = errors.New("corrupt metadata record")
 )
 
 const frameVersion = 1
 
-// recordTypes says of each type its newest version, which is the one that is written, and how to make an empty record.
+// recordTypes holds each type's newest version, which is the one written, and its constructor.
 var recordTypes = map[Type]struct {
 	newest    int16
 	newRecord func() Record
@@ -67,13 +74,13 @@ var recordTypes = map[Type]struct {
 	NoOpType:                     {0, func() Record { return new(NoOp) }},
 }
 
-// Append appends r to dst as the value of a metadata record, in the newest version of its type, and returns the longer
-// slice.
+// Append appends the encoding of r, in the newest version of its type, to dst and returns the
+// extended slice.
 func Append(dst []byte, r Record) []byte {
 	return appendVersion(dst, r, recordTypes[r.Type()].newest)
 }
 
-// appendVersion is Append in an older version; fields that the version lacks are left out.
+// appendVersion is like Append for a given version. It omits the fields that the version lacks.
 func appendVersion(dst []byte, r Record, version int16) []byte {
 	dst = binary.AppendUvarint(dst, frameVersion)
 	dst = binary.AppendUvarint(dst, uint64(r.Type()))
@@ -83,8 +90,8 @@ func appendVersion(dst []byte, r Record, version int16) []byte {
 	return c.buf
 }
 
-// Decode reads the value of a metadata record. Nothing of value is retained.
-// Errors: ErrVersion for what a newer program wrote, ErrCorrupt for what is no record. KIP-746.
+// Decode decodes the value of a metadata record (KIP-746). It does not retain value. The error
+// wraps ErrVersion or ErrCorrupt.
 func Decode(value []byte) (Record, error) {
 	c := codec{buf: value}
 	frame, typ, version := c.uvarint(), c.uvarint(), c.uvarint()
@@ -105,7 +112,7 @@ func Decode(value []byte) (Record, error) {
 	c.version = int16(version)
 	r.fields(&c)
 	if c.failed {
-		return nil, fmt.Errorf("%w: type %d version %d of %d bytes ends early or has a bad length", ErrCorrupt, typ, version, len(value))
+		return nil, fmt.Errorf("%w: type %d version %d (%d bytes) is truncated or has an invalid length", ErrCorrupt, typ, version, len(value))
 	}
 	if len(c.buf) > 0 {
 		return nil, fmt.Errorf("%w: type %d version %d is followed by %d stray bytes", ErrCorrupt, typ, version, len(c.buf))

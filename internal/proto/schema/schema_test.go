@@ -18,7 +18,7 @@ var (
 	idB = moldau.UUID{17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32}
 )
 
-// samples are the records behind testdata/golden.txt, by name.
+// samples returns the records that testdata/golden.txt encodes, by name.
 func samples() map[string]Record {
 	type brokers = []moldau.BrokerID
 	dirs := []moldau.UUID{idA, idB}
@@ -72,7 +72,8 @@ func samples() map[string]Record {
 
 func ptr[T any](v T) *T { return &v }
 
-// forEachGolden calls do for each line of testdata/golden.txt: what Kafka's MetadataRecordSerde wrote of a sample.
+// forEachGolden calls do for each line of testdata/golden.txt, which holds the samples as Kafka's
+// MetadataRecordSerde encoded them.
 func forEachGolden(t testing.TB, do func(name string, version int16, value []byte)) {
 	f, err := os.Open("testdata/golden.txt")
 	if err != nil {
@@ -96,7 +97,8 @@ func forEachGolden(t testing.TB, do func(name string, version int16, value []byt
 	}
 }
 
-// C-1: our bytes are Kafka's bytes, and Kafka's bytes are read as what they mean.
+// C-1: metadata records encode to the same bytes as in Kafka, and Kafka's bytes decode to the same
+// values.
 func TestKafkaBytes(t *testing.T) {
 	seen := map[string]bool{}
 	all := samples()
@@ -132,13 +134,13 @@ func TestRoundTripNewest(t *testing.T) {
 	}
 }
 
-// Every proper prefix of a record, and a record with a byte too many, is refused.
+// Decode rejects every proper prefix of a record, and a record with a trailing byte.
 func TestTruncatedAndTrailingBytes(t *testing.T) {
 	for name, r := range samples() {
 		value := Append(nil, r)
 		for n := range value {
 			if _, err := Decode(value[:n]); !errors.Is(err, ErrCorrupt) {
-				t.Errorf("%s cut to %d of %d bytes: %v", name, n, len(value), err)
+				t.Errorf("%s truncated to %d of %d bytes: %v", name, n, len(value), err)
 			}
 		}
 		if _, err := Decode(append(value, 0)); !errors.Is(err, ErrCorrupt) {
@@ -155,7 +157,7 @@ func TestNewerVersionIsNotReportedAsCorrupt(t *testing.T) {
 	}
 }
 
-// W-3: a tag from the future is skipped.
+// W-3: an unknown tag is skipped.
 func TestUnknownTag(t *testing.T) {
 	value := Append(nil, &RemoveTopic{idA})
 	value = append(value[:len(value)-1], 1, 99, 3, 7, 7, 7)
@@ -165,7 +167,7 @@ func TestUnknownTag(t *testing.T) {
 	}
 }
 
-// A false count must not be believed before the bytes are there.
+// An array length is checked against the remaining input before anything is allocated.
 func TestOversizedArrayLengthAllocatesNothing(t *testing.T) {
 	value := append([]byte{1, 3, 0, 0, 0, 0, 3}, idA[:]...)
 	value = append(value, 0xff, 0xff, 0xff, 0xff, 0x07) // 2³¹-2 replicas
@@ -191,7 +193,7 @@ func FuzzRecord(f *testing.F) {
 		}
 		again, err := Decode(Append(nil, r))
 		if err != nil {
-			t.Fatalf("%+v does not survive: %v", r, err)
+			t.Fatalf("%+v does not round-trip: %v", r, err)
 		}
 		if !reflect.DeepEqual(r, again) {
 			t.Fatalf("%+v became %+v", r, again)

@@ -7,7 +7,7 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// appender writes values to the end of buf in the form of one version.
+// appender appends Kafka protocol primitives to buf in the encoding of one API version.
 type appender struct {
 	buf      []byte
 	version  int16
@@ -28,7 +28,7 @@ func (a *appender) uvarint(v uint32) {
 	a.buf = append(a.buf, byte(v))
 }
 
-// count writes the count of an array or the length of bytes; -1 is null.
+// count writes an array count or a byte length; -1 means null.
 func (a *appender) count(n int) {
 	if a.flexible {
 		a.uvarint(uint32(n + 1))
@@ -46,8 +46,8 @@ func (a *appender) stringLen(n int) {
 	a.int16(int16(n))
 }
 
-// string writes s. A classic string ends after 32767 bytes, all that its length can say; only a message to a person is
-// ever that long.
+// string writes s. In a non-flexible version it truncates s to 32767 bytes, the maximum of the
+// int16 length. Only error messages can be that long.
 func (a *appender) string(s string) {
 	if !a.flexible {
 		s = s[:min(len(s), math.MaxInt16)]
@@ -65,21 +65,21 @@ func (a *appender) nullableString(s string) {
 	a.string(s)
 }
 
-// tagCount begins the tagged fields that end a struct in a flexible version. The fields themselves follow in ascending
-// order of their tags, each as tag and size and value.
+// tagCount writes the number of tagged fields that end a struct; it writes nothing in a
+// non-flexible version. The fields must follow in ascending tag order, each as tag, size and value.
 func (a *appender) tagCount(n int) {
 	if a.flexible {
 		a.uvarint(uint32(n))
 	}
 }
 
-// tag begins a tagged field of size bytes.
+// tag writes the header of a tagged field of size bytes.
 func (a *appender) tag(tag uint32, size int) {
 	a.uvarint(tag)
 	a.uvarint(uint32(size))
 }
 
-// uvarintLen is the number of bytes that uvarint writes for v.
+// uvarintLen returns the encoded size of v.
 func uvarintLen(v uint32) int {
 	n := 1
 	for ; v >= 0x80; v >>= 7 {
@@ -88,5 +88,5 @@ func uvarintLen(v uint32) int {
 	return n
 }
 
-// compactLen is the number of bytes of a string in a flexible version.
+// compactLen returns the encoded size of s as a compact string.
 func compactLen(s string) int { return uvarintLen(uint32(len(s)+1)) + len(s) }

@@ -8,31 +8,34 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// What kmsg takes for the tagged fields that it does not know: a map in each struct that has one, and its entries.
+// The memory, in bytes, that kmsg uses for unknown tagged fields: one map per struct that has any,
+// plus one entry per field.
 const (
 	unknownTagsSize = 512
 	unknownTagSize  = 192
 )
 
-// stringSize is what a string of n bytes takes at most beyond its header: the allocator rounds up.
+// stringSize estimates the heap bytes of a string of length n, including the allocator's rounding.
 func stringSize(n int) int64 { return int64(n+15) &^ 15 }
 
-// Decode reads the body of a request into kmsg's struct for it, with its version set.
+// Decode decodes a request body into the kmsg struct for key, with its version set.
 //
-// budget is the bytes of memory that the result may take; a false count in one array of kmsg's could take 79 times the
-// bytes of the frame. So the body is walked first, without allocating: whatever is claimed must be there, null stands
-// only where the protocol allows it, and arrays, strings and unknown tags are counted at their size in memory. Bytes
-// after the message are ignored (W-3).
+// budget limits the memory of the result, in bytes. kmsg trusts array counts, so a forged count
+// could make it allocate 79 times the frame size. Decode therefore validates the body first,
+// without allocating: every length must fit in the body, null may appear only in nullable fields,
+// and arrays, strings and unknown tags are charged at their size in memory. Trailing bytes are
+// ignored (W-3).
 //
-// Strings in the result are its own; byte slices are sub-slices of body, and must be copied to outlive it.
-// Errors: ErrUnknownKey, ErrUnknownVersion, ErrMalformed, ErrBudget; the connection ends with each of them (W-4).
+// Strings in the result are copies. Byte slices alias body and must be copied to outlive it. Decode
+// returns ErrUnknownKey, ErrUnknownVersion, ErrMalformed or ErrBudget; the caller must then close
+// the connection (W-4).
 func Decode(key Key, version int16, body []byte, budget int64) (kmsg.Request, error) {
 	s := schemaOf(key)
 	switch {
 	case s == nil:
 		return nil, fmt.Errorf("%w %d, version %d", ErrUnknownKey, int16(key), version)
 	case version < 0 || version > s.maxVersion:
-		return nil, fmt.Errorf("%w: %s v%d, known are 0 to %d", ErrUnknownVersion, key, version, s.maxVersion)
+		return nil, fmt.Errorf("%w: %s v%d, known versions are 0 to %d", ErrUnknownVersion, key, version, s.maxVersion)
 	}
 	w := validator{
 		reader:  reader{src: body, flexible: key.Flexible(version)},
@@ -52,16 +55,16 @@ func Decode(key Key, version int16, body []byte, budget int64) (kmsg.Request, er
 	return request, nil
 }
 
-// validator follows a schema through the body of one request.
+// validator checks a request body against its schema and charges its decoded size to a budget.
 type validator struct {
 	reader
 	version    int16
-	budget     int64 // what is left of it
-	overBudget bool  // the walk failed because the budget is used up
+	budget     int64 // bytes remaining
+	overBudget bool  // validation failed because the budget ran out
 	path       []string
 }
 
-// err tells why and where the walk failed.
+// err returns the validation failure with its field path and byte position.
 func (w *validator) err(key Key) error {
 	kind := ErrMalformed
 	if w.overBudget {
@@ -72,11 +75,11 @@ func (w *validator) err(key Key) error {
 	return fmt.Errorf("%w: %s v%d: %s %d of the body: %s", kind, key, w.version, where, w.pos, w.failure)
 }
 
-// charge takes size bytes from the budget.
+// charge subtracts size bytes from the budget and fails if it is exceeded.
 func (w *validator) charge(size int64) {
 	if w.budget -= size; w.budget < 0 && w.ok() {
 		w.overBudget = true
-		w.fail("%d bytes of memory more than the budget", -w.budget)
+		w.fail("memory budget exceeded by %d bytes", -w.budget)
 	}
 }
 
@@ -149,7 +152,7 @@ func (w *validator) checkValue(f *field) {
 	}
 }
 
-// checkElements walks over the n elements of an array.
+// checkElements validates the n elements of an array.
 func (w *validator) checkElements(f *field, n int) {
 	if f.kind == kindFixedArray {
 		w.readSized(n*f.width, false)

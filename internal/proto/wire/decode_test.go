@@ -13,7 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fill sets v, a struct of kmsg, to random values: also empty and nil ones, and unknown tags if tags.
+// fill sets the kmsg value v to random contents, including empty and nil values. If tags is set, it
+// adds unknown tagged fields.
 func fill(rng *rand.Rand, v reflect.Value, tags bool) {
 	switch v.Kind() {
 	case reflect.Bool:
@@ -59,7 +60,7 @@ func fill(rng *rand.Rand, v reflect.Value, tags bool) {
 	}
 }
 
-// randomRequest makes a request of the version with random content.
+// randomRequest returns a request of the given version with random contents.
 func randomRequest(rng *rand.Rand, key Key, version int16) kmsg.Request {
 	request := kmsg.RequestForKey(int16(key))
 	fill(rng, reflect.ValueOf(request).Elem(), rng.IntN(2) == 0)
@@ -67,7 +68,7 @@ func randomRequest(rng *rand.Rand, key Key, version int16) kmsg.Request {
 	return request
 }
 
-// heapSize is what a decoded value takes beside its own struct, counted as Decode counts it.
+// heapSize returns the memory that v references, excluding v itself, by the same rules as Decode.
 func heapSize(v reflect.Value) (n int64) {
 	switch v.Kind() {
 	case reflect.String:
@@ -98,7 +99,7 @@ func heapSize(v reflect.Value) (n int64) {
 	return n
 }
 
-// validateBody walks over body without decoding it.
+// validateBody runs the validator over body without decoding it.
 func validateBody(key Key, version int16, body []byte, budget int64) *validator {
 	w := &validator{reader: reader{src: body, flexible: key.Flexible(version)}, version: version, budget: budget}
 	w.checkStruct(schemaOf(key).root)
@@ -125,7 +126,7 @@ func TestValidatorConsumesExactlyKmsgEncoding(t *testing.T) {
 			if !w.ok() || w.pos != len(body) {
 				t.Fatalf("v%d: walked %d of %d bytes: %v", version, w.pos, len(body), w.err(key))
 			}
-			request, err := Decode(key, version, append(body, "rest"...), math.MaxInt64) // W-3: a rest is tolerated
+			request, err := Decode(key, version, append(body, "rest"...), math.MaxInt64) // W-3: trailing bytes are ignored
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -140,7 +141,7 @@ func TestValidatorConsumesExactlyKmsgEncoding(t *testing.T) {
 	})
 }
 
-// Every strict prefix of a message is malformed, as its last byte belongs to it.
+// Every strict prefix of a valid message is malformed.
 func TestDecodeRejectsEveryPrefix(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	eachVersion(t, func(t *testing.T, key Key, version int16) {
@@ -153,7 +154,7 @@ func TestDecodeRejectsEveryPrefix(t *testing.T) {
 	})
 }
 
-// What the walk lets through, kmsg reads, whatever the bytes; and the budget holds what kmsg takes.
+// kmsg must decode every body that the validator accepts, within the budget.
 func TestMutatedRequests(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	eachVersion(t, func(t *testing.T, key Key, version int16) {
@@ -169,14 +170,14 @@ func TestMutatedRequests(t *testing.T) {
 	})
 }
 
-// checkDecode fails unless Decode keeps its promises for the body.
+// checkDecode checks that Decode agrees with kmsg on body and stays within the budget.
 func checkDecode(t *testing.T, key Key, version int16, body []byte, budget int64) {
 	t.Helper()
 	request, err := Decode(key, version, body, budget)
 	if err != nil {
 		s := schemaOf(key)
 		if s != nil && version >= 0 && version <= s.maxVersion && validateBody(key, version, body, budget-s.size).ok() {
-			t.Fatalf("the walk lets %s v%d %x through, kmsg does not: %v", key, version, body, err)
+			t.Fatalf("the validator accepts %s v%d %x, but kmsg rejects it: %v", key, version, body, err)
 		}
 		return
 	}
@@ -188,8 +189,9 @@ func checkDecode(t *testing.T, key Key, version int16, body []byte, budget int64
 	}
 }
 
-// allocated returns the bytes that f allocates, the same each time. The counter is that of the whole process, to which the
-// runtime adds now and then: what f takes shows in every run, and so in the least of them.
+// allocated returns the bytes that f allocates, which must be the same in every run. The counter is
+// process-wide and includes occasional runtime allocations, so allocated takes the minimum of
+// several runs.
 func allocated(f func()) int64 {
 	least := int64(math.MaxInt64)
 	for range 3 {
@@ -225,7 +227,7 @@ func TestBudgetBoundsAllocation(t *testing.T) {
 	})
 }
 
-// The unknown tags of one struct, as many as fit: what kmsg's maps take stays within what is charged.
+// The memory of kmsg's unknown-tag map must not exceed the amount charged for it.
 func TestBudgetOfUnknownTags(t *testing.T) {
 	for _, n := range []int{1, 8, 9, 100, 1000, 30000} {
 		request := kmsg.NewPtrHeartbeatRequest()
@@ -242,21 +244,22 @@ func TestBudgetOfUnknownTags(t *testing.T) {
 	}
 }
 
-// A count of 2³¹-1 in one array and a frame of a hundred megabytes: neither memory nor time is spent on it.
+// A forged count of 2³¹-1 and a 100 MB frame must be rejected without spending memory or time on
+// them.
 func TestForgedCounts(t *testing.T) {
 	lie := []byte{0xff, 0xff, 0xff, 0xff, 0x07, 1, 1, 1}
 	if _, err := Decode(Metadata, 12, lie, 1<<20); !errors.Is(err, ErrMalformed) {
 		t.Error(err)
 	}
 	body := make([]byte, 100<<20)
-	copy(body, []byte{3, 0, 0, 0}) // 50 million topics with empty names, and the bytes are there
+	copy(body, []byte{3, 0, 0, 0}) // 50 million topics with empty names, all present in the body
 	got := allocated(func() {
 		if _, err := Decode(Metadata, 1, body, 64<<20); !errors.Is(err, ErrBudget) {
 			t.Error(err)
 		}
 	})
 	if got > 4096 {
-		t.Errorf("%d bytes allocated to refuse a request", got)
+		t.Errorf("%d bytes allocated to reject a request", got)
 	}
 }
 

@@ -8,33 +8,33 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// FetchVersions is what ParseFetch and FetchResponse know.
+// FetchVersions is the version range that ParseFetch and FetchResponse support.
 var FetchVersions = Range{4, 18}
 
-// FetchRequest is a view of the body of a Fetch request (key 1): nothing is copied, and its byte slices are sub-slices
-// of the frame. ParseFetch has checked all of it, so that iterating cannot fail. A field that the version lacks has the
-// value that Kafka gives it.
+// FetchRequest is a zero-copy view of a Fetch request body (key 1); its byte slices alias the
+// frame. ParseFetch validates the whole body, so iteration cannot fail. Fields that the version
+// lacks have Kafka's defaults.
 type FetchRequest struct {
-	// ClusterID is nil where the sender does not name its cluster: from version 12 on, in a fetch of the quorum.
+	// ClusterID is set by metadata quorum fetches since v12, and is nil otherwise.
 	ClusterID []byte
-	// Replica is NoBroker for a consumer, else the follower (or -2, a debugging consumer).
+	// Replica is the follower's ID, NoBroker for a consumer, or -2 for a debugging consumer.
 	Replica      moldau.BrokerID
-	ReplicaEpoch moldau.BrokerEpoch // from version 15 on; -1: unknown. KIP-903.
+	ReplicaEpoch moldau.BrokerEpoch // v15+; -1 if unknown (KIP-903)
 	MaxWaitMs    int32
 	MinBytes     int32
 	MaxBytes     int32
 	Isolation    int8  // 0 read_uncommitted, 1 read_committed
 	SessionID    int32 // W-40
 	SessionEpoch int32
-	// TopicCount and ForgottenCount are the numbers of topics, PartitionCount that of the partitions to read.
+	// TopicCount and ForgottenCount count topics. PartitionCount counts the partitions to fetch.
 	TopicCount, ForgottenCount, PartitionCount int
-	Rack                                       []byte // empty: none. KIP-392.
+	Rack                                       []byte // empty if unset (KIP-392)
 
 	version           int16
 	topics, forgotten []byte
 }
 
-// FetchTopic is one topic of a FetchRequest. Up to version 12 it has a Name, from 13 on an ID (KIP-516).
+// FetchTopic is one topic of a FetchRequest. Name is set up to v12, and ID since v13 (KIP-516).
 type FetchTopic struct {
 	Name           []byte
 	ID             moldau.TopicID
@@ -44,19 +44,19 @@ type FetchTopic struct {
 	partitions []byte
 }
 
-// FetchPartition says from where one partition is read.
+// FetchPartition holds the fetch position and byte limit for one partition.
 type FetchPartition struct {
 	Index            int32
-	LeaderEpoch      moldau.LeaderEpoch // what the sender takes for the current one, or NoEpoch
+	LeaderEpoch      moldau.LeaderEpoch // the sender's current leader epoch, or NoEpoch
 	Offset           moldau.Offset
-	LastFetchedEpoch moldau.LeaderEpoch // of the record before Offset, or NoEpoch. KIP-595.
+	LastFetchedEpoch moldau.LeaderEpoch // of the record before Offset, or NoEpoch (KIP-595)
 	LogStart         moldau.Offset      // of a follower; -1 from a consumer
 	MaxBytes         int32
-	DirectoryID      moldau.DirectoryID // of a follower, from version 17 on; else zero. KIP-853.
-	HighWatermark    moldau.Offset      // of a follower, from version 18 on; else 2⁶³-1: not told. KIP-1166.
+	DirectoryID      moldau.DirectoryID // of a follower, v17+; otherwise zero (KIP-853)
+	HighWatermark    moldau.Offset      // of a follower, v18+; MaxInt64 if unset (KIP-1166)
 }
 
-// ForgottenTopic names the partitions of a topic that leave the fetch session.
+// ForgottenTopic lists partitions of a topic to remove from the fetch session.
 type ForgottenTopic struct {
 	Name           []byte
 	ID             moldau.TopicID
@@ -65,11 +65,12 @@ type ForgottenTopic struct {
 	partitions []byte
 }
 
-// ParseFetch reads the body of a Fetch request of one of FetchVersions, without allocating.
-// Errors: ErrUnknownVersion, ErrMalformed.
+// ParseFetch validates a Fetch request body and returns a view of it, without allocating. It
+// returns ErrUnknownVersion for a version outside FetchVersions and ErrMalformed for an invalid
+// body.
 func ParseFetch(version int16, body []byte) (FetchRequest, error) {
 	if !FetchVersions.Contains(version) {
-		return FetchRequest{}, fmt.Errorf("%w: %s v%d, served are %d to %d", ErrUnknownVersion, Fetch, version,
+		return FetchRequest{}, fmt.Errorf("%w: %s v%d, supported versions are %d to %d", ErrUnknownVersion, Fetch, version,
 			FetchVersions.Min, FetchVersions.Max)
 	}
 	r := reader{src: body, flexible: Fetch.Flexible(version)}
@@ -195,23 +196,24 @@ func readForgottenTopic(r *reader, version int16) ForgottenTopic {
 	return t
 }
 
-// Topics yields the topics in the order of the request, in which their bytes are counted. A topic may come twice.
+// Topics yields the topics in request order, which is the order in which the byte limit applies. A
+// topic may be repeated.
 func (q *FetchRequest) Topics() iter.Seq[FetchTopic] {
 	return decodeEach(q.topics, Fetch, q.version, readFetchTopic)
 }
 
-// Partitions yields the partitions of a topic in the order of the request. A partition may come twice.
+// Partitions yields the topic's partitions in request order. A partition may be repeated.
 func (t FetchTopic) Partitions() iter.Seq[FetchPartition] {
 	return decodeEach(t.partitions, Fetch, t.version, readFetchPartition)
 }
 
-// Forgotten yields the topics with partitions that leave the session. The id may be zero: that is a topic which is not
-// in the session.
+// Forgotten yields the topics with partitions to remove from the session. A topic ID may be zero,
+// which matches no topic in the session.
 func (q *FetchRequest) Forgotten() iter.Seq[ForgottenTopic] {
 	return decodeEach(q.forgotten, Fetch, q.version, readForgottenTopic)
 }
 
-// Partitions yields the indexes of the partitions that leave.
+// Partitions yields the indexes of the partitions to remove.
 func (t ForgottenTopic) Partitions() iter.Seq[int32] {
 	return func(yield func(int32) bool) {
 		r := reader{src: t.partitions}

@@ -5,63 +5,69 @@ import (
 	"github.com/moldau/moldau/internal/kit/must"
 )
 
-// Splice is a hole in the buffer of a FetchResponse: Len bytes of records, more than 0, go out before the byte at At.
+// Splice marks record data that is omitted from a FetchResponse buffer: Len bytes (Len > 0) must be
+// sent before the byte at position At.
 type Splice struct{ At, Len int }
 
-// AbortedTransaction is a transaction that readers of committed records must skip, from its first offset to its marker.
+// AbortedTransaction identifies records that read_committed consumers skip: those of the producer
+// from FirstOffset to its abort marker.
 type AbortedTransaction struct {
 	ProducerID  moldau.ProducerID
 	FirstOffset moldau.Offset
 }
 
-// EpochEndOffset is where the log of a leader epoch ends.
+// EpochEndOffset is a leader epoch and the offset at which it ends.
 type EpochEndOffset struct {
 	Epoch     moldau.LeaderEpoch
 	EndOffset moldau.Offset
 }
 
-// FetchResult is the answer for one partition without its records. What its version cannot say is left out.
+// FetchResult is the response for one partition, without its records. Fields that the version lacks
+// are not encoded.
 type FetchResult struct {
 	Index         int32
 	Code          moldau.Code
 	HighWatermark moldau.Offset
-	// LastStable is always filled (L-29); LogStart from version 5 on. Both are -1 with an error.
+	// LastStable is set for both isolation levels (L-29). LogStart is encoded since v5. Both are -1
+	// on error.
 	LastStable moldau.Offset
 	LogStart   moldau.Offset
-	// Aborted is nil for a reader of uncommitted records, and not nil for the others (L-29).
+	// Aborted is nil for read_uncommitted and non-nil for read_committed (L-29).
 	Aborted []AbortedTransaction
-	// PreferredReplica is NoBroker, or from version 11 on the broker to read from, with no records. KIP-392.
+	// PreferredReplica is NoBroker, or the replica to fetch from instead; the result then has no
+	// records (v11+, KIP-392).
 	PreferredReplica moldau.BrokerID
 
-	// What follows exists from version 12 on, and is nil otherwise and mostly.
-	Diverging *EpochEndOffset // where the reader's log leaves the leader's. KIP-595.
-	Leader    *CurrentLeader  // whom to turn to
-	Snapshot  *EpochEndOffset // of the metadata log, to be fetched instead
+	// The remaining fields are optional tagged fields of v12 and later.
+	Diverging *EpochEndOffset // where the fetcher's log diverges from the leader's (KIP-595)
+	Leader    *CurrentLeader  // the leader to retry with
+	Snapshot  *EpochEndOffset // the metadata snapshot to fetch instead
 }
 
-// FetchResponse appends the body of a response to a Fetch request to Buf, piece by piece, and leaves the records out:
-// Cuts tells where they belong, in ascending order, so that a server can send them straight from their files.
+// FetchResponse encodes a Fetch response body incrementally and omits the record data. Splices
+// lists the positions of that data in ascending order, so that the server can send it directly from
+// the segment files.
 //
 //	w.Begin(dst, version, throttle, code, session, topics)
 //	for each topic: w.Topic(name, id, partitions), then w.Partition for each partition
 //	w.End(endpoints)
 //
-// The counts that were announced must be kept; FetchResponse checks that. A FetchResponse can be used again and keeps
-// its Cuts' memory.
+// The caller must write exactly as many topics and partitions as it declared; a mismatch fails an
+// assertion. A FetchResponse can be reused and keeps the capacity of Splices.
 type FetchResponse struct {
 	Splices []Splice
-	// Omitted is the number of bytes that all cuts stand for.
+	// Omitted is the total length of Splices, in bytes.
 	Omitted int
 
 	appender
 	nesting
 }
 
-// Begin begins a response with topics topics at the end of dst. version is one of FetchVersions; code and session are
-// told from version 7 on.
+// Begin starts a response with the given number of topics at the end of dst. version must be in
+// FetchVersions. code and session are encoded since v7.
 func (w *FetchResponse) Begin(dst []byte, version int16, throttleMs int32, code moldau.Code, session int32,
 	topics int) {
-	must.True(FetchVersions.Contains(version), "a Fetch response of version %d", version)
+	must.True(FetchVersions.Contains(version), "unsupported Fetch response version %d", version)
 	w.appender = appender{buf: dst, version: version, flexible: Fetch.Flexible(version)}
 	w.nesting = nesting{topics: topics}
 	w.Splices, w.Omitted = w.Splices[:0], 0
@@ -73,12 +79,14 @@ func (w *FetchResponse) Begin(dst []byte, version int16, throttleMs int32, code 
 	w.count(topics)
 }
 
-// Topic begins the next topic, which has this many partitions. Up to version 12 the name counts, from 13 on the id.
+// Topic starts the next topic and declares its number of partitions. It encodes name up to v12 and
+// id since v13.
 func (w *FetchResponse) Topic(name []byte, id moldau.TopicID, partitions int) {
 	w.beginTopic(&w.appender, w.version >= 13, name, id, partitions)
 }
 
-// Partition appends the answer for the next partition of the topic, with a cut for records bytes of records.
+// Partition appends the next partition's result, with a splice for recordBytes bytes of record
+// data.
 func (w *FetchResponse) Partition(p FetchResult, recordBytes int) {
 	w.int32(p.Index)
 	w.int16(int16(p.Code))
@@ -140,8 +148,8 @@ func (w *FetchResponse) partitionTags(p *FetchResult) {
 	}
 }
 
-// End appends what follows the topics and returns the buffer, which with the cuts is the whole response. The endpoints
-// are those of the leaders that partitions named; they exist from version 16 on.
+// End finishes the response and returns the buffer, which excludes the spliced data. nodes are the
+// endpoints of the leaders named in the results, and are encoded since v16.
 func (w *FetchResponse) End(nodes []NodeEndpoint) []byte {
 	must.True(w.topics == 0 && w.partitions == 0, "a Fetch response lacks %d topics and %d partitions", w.topics,
 		w.partitions)

@@ -10,7 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// toKmsg reads a view into the struct that kmsg would make of the same bytes, unknown tags aside.
+// toKmsg converts the view to the struct that kmsg decodes from the same bytes, without unknown
+// tags.
 func (q *FetchRequest) toKmsg(version int16) *kmsg.FetchRequest {
 	out := kmsg.NewPtrFetchRequest()
 	out.Version, out.ClusterID, out.Rack = version, stringPtr(q.ClusterID), string(q.Rack)
@@ -41,12 +42,12 @@ func (q *FetchRequest) toKmsg(version int16) *kmsg.FetchRequest {
 	return out
 }
 
-// checkFetch compares what ParseFetch and kmsg make of the same bytes.
+// checkFetch checks that ParseFetch and kmsg decode body to the same request.
 func checkFetch(t *testing.T, version int16, body []byte) {
 	t.Helper()
 	view, err := ParseFetch(version, body)
 	if walked := validateBody(Fetch, version, body, 1<<40).ok(); walked != (err == nil) {
-		t.Fatalf("v%d %x: the walk says %v, ParseFetch %v", version, body, walked, err)
+		t.Fatalf("v%d %x: the validator returned %v, ParseFetch %v", version, body, walked, err)
 	}
 	if err != nil {
 		return
@@ -58,7 +59,7 @@ func checkFetch(t *testing.T, version int16, body []byte) {
 	}
 	got := view.toKmsg(version)
 	if version < 15 && want.ReplicaState.ID != -1 {
-		want.ReplicaID = want.ReplicaState.ID // a tag from a later version counts
+		want.ReplicaID = want.ReplicaState.ID // the tag applies even before its version
 		got.ReplicaState.ID = want.ReplicaState.ID
 	}
 	if g, w := got.AppendTo(nil), withoutTags(want).AppendTo(nil); !bytes.Equal(g, w) {
@@ -121,7 +122,7 @@ func TestFetchDefaults(t *testing.T) {
 	}
 }
 
-// spliceRecords puts the records where the cuts of the response are, as a server does from its files.
+// spliceRecords inserts record data at the splices of a response, as the server does from files.
 func spliceRecords(buf []byte, splices []Splice, records func() []byte) []byte {
 	var out []byte
 	at := 0
@@ -133,7 +134,7 @@ func spliceRecords(buf []byte, splices []Splice, records func() []byte) []byte {
 	return append(out, buf[at:]...)
 }
 
-// kmsg writes the same bytes for the same answer as FetchResponse once the cuts are filled.
+// With its records spliced in, a FetchResponse is identical to kmsg's encoding.
 func TestFetchResponseAgreesWithKmsg(t *testing.T) {
 	rng := rand.New(rand.NewPCG(15, 16))
 	var w FetchResponse
@@ -175,14 +176,15 @@ func TestFetchResponseAgreesWithKmsg(t *testing.T) {
 				t.Fatalf("v%d: %+v\ngot  %x\nkmsg %x", version, want, got, expect)
 			}
 			if len(w.Splices) != len(records) || len(got) != len(buf)+w.Omitted {
-				t.Fatalf("v%d: %d cuts for %d records, %d bytes and %d omitted are %d", version, len(w.Splices), len(records),
+				t.Fatalf("v%d: %d splices for %d record sets; %d bytes and %d omitted, want %d in total", version, len(w.Splices), len(records),
 					len(buf), w.Omitted, len(got))
 			}
 		}
 	}
 }
 
-// fetchResult makes the two forms of one result agree: tags only stand where the version has them.
+// fetchResult converts p to a FetchResult. It adjusts p so that tagged fields appear only in
+// versions that have them.
 func fetchResult(rng *rand.Rand, version int16, p *kmsg.FetchResponseTopicPartition) FetchResult {
 	d, l, snap := p.DivergingEpoch, p.CurrentLeader, p.SnapshotID
 	r := FetchResult{
@@ -200,7 +202,7 @@ func fetchResult(rng *rand.Rand, version int16, p *kmsg.FetchResponseTopicPartit
 		r.Aborted = append(r.Aborted, AbortedTransaction{moldau.ProducerID(a.ProducerID), moldau.Offset(a.FirstOffset)})
 	}
 	if version < 12 {
-		return r // kmsg too leaves all tags out
+		return r // kmsg also omits all tags
 	}
 	if rng.IntN(2) == 0 {
 		r.Diverging, p.DivergingEpoch = nil, kmsg.NewFetchResponseTopicPartitionDivergingEpoch()
@@ -214,7 +216,7 @@ func fetchResult(rng *rand.Rand, version int16, p *kmsg.FetchResponseTopicPartit
 	return r
 }
 
-// fetchBody is a Fetch request for partitions of one topic.
+// fetchBody encodes a Fetch request for partitions of one topic.
 func fetchBody(version int16, partitions int) []byte {
 	request := kmsg.NewPtrFetchRequest()
 	request.Version, request.MaxWaitMillis, request.MinBytes, request.MaxBytes = version, 500, 1, 50<<20
@@ -230,7 +232,7 @@ func fetchBody(version int16, partitions int) []byte {
 	return request.AppendTo(nil)
 }
 
-// respondToFetch reads a request and appends a response with records for every partition.
+// respondToFetch parses a request and appends a response with records for every partition.
 func respondToFetch(w *FetchResponse, dst []byte, version int16, body []byte) ([]byte, error) {
 	q, err := ParseFetch(version, body)
 	if err != nil {
@@ -259,7 +261,7 @@ func TestFetchAllocatesNothing(t *testing.T) {
 				t.Error(err)
 			}
 		}); n != 0 {
-			t.Errorf("v%d: %v allocations to read and answer a Fetch request", version, n)
+			t.Errorf("v%d: %v allocations to parse and respond to a Fetch request", version, n)
 		}
 	}
 }

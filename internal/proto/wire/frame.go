@@ -1,9 +1,13 @@
-// Package wire turns the bytes of Kafka's protocol into values and back: frames, headers, the table of keys and
-// versions, checked decoding of every request, and views of Produce and Fetch that copy nothing.
+// Package wire encodes and decodes the Kafka protocol: frames, headers, the table of API keys and
+// versions, and request bodies.
 //
-// OffsetCommit has a decoder of its own too; the structs of all other messages are franz-go's kmsg. kmsg trusts its input as a
-// client may; Decode is the way to it for bytes from strangers. Whatever is read here may be hostile: every length is checked before
-// it is used, no more memory is taken than the caller allows, and a message that makes no sense is an error that names the byte.
+// Produce and Fetch, the hot paths, have zero-copy request views and incremental response encoders.
+// Other messages use the structs of franz-go's kmsg package. kmsg is written for clients and trusts
+// its input, so request bodies must reach it through Decode, which first validates them against a
+// schema.
+//
+// All input is treated as hostile. Every length is checked before it is used, decoding allocates no
+// more than the caller's budget, and the error for a malformed message names the byte position.
 package wire
 
 import (
@@ -15,21 +19,22 @@ import (
 	"github.com/moldau/moldau/internal/kit/must"
 )
 
-// Errors of FrameSize. Each says that the connection cannot go on (W-1).
+// Errors returned by FrameSize. The connection must be closed after any of them (W-1).
 var (
-	// ErrTLS: the peer speaks TLS to a listener that does not.
+	// ErrTLS means that the peer started a TLS handshake on a listener without TLS.
 	ErrTLS = errors.New("a TLS client on a listener without TLS: set security.protocol of the client to PLAINTEXT or " +
 		"SASL_PLAINTEXT, or connect to an SSL listener")
-	// ErrHTTP: the peer is a browser, a health check or a scraper.
+	// ErrHTTP means that the peer sent an HTTP request.
 	ErrHTTP = errors.New("an HTTP request on a Kafka listener: point browsers, health checks and scrapers at the HTTP " +
 		"listener")
-	// ErrFrameSize: the size is negative or above the limit.
+	// ErrFrameSize means that the frame size is negative or exceeds the limit.
 	ErrFrameSize = errors.New("frame size out of bounds")
 )
 
-// FrameSize reads the four bytes in front of a frame and returns how many bytes follow, at most limit (W-1:
-// socket.request.max.bytes, before authentication sasl.server.max.receive.size). A size out of bounds is looked at
-// again as text, since most of those come from clients of another protocol. Errors: ErrTLS, ErrHTTP, ErrFrameSize.
+// FrameSize decodes a frame's four-byte size prefix and checks it against limit, which is
+// socket.request.max.bytes or, before authentication, sasl.server.max.receive.size (W-1). Most
+// invalid sizes come from clients of another protocol, so FrameSize tries to identify that
+// protocol. It returns ErrTLS, ErrHTTP or ErrFrameSize.
 func FrameSize(prefix [4]byte, limit int32) (int, error) {
 	size := int32(binary.BigEndian.Uint32(prefix[:]))
 	switch {
@@ -38,7 +43,7 @@ func FrameSize(prefix [4]byte, limit int32) (int, error) {
 	case (prefix[0] == 0x15 || prefix[0] == 0x16) && prefix[1] == 3:
 		return 0, ErrTLS
 	case size < 0:
-		return 0, fmt.Errorf("%w: %d is negative, so the peer does not speak Kafka's protocol, or lost its place in it",
+		return 0, fmt.Errorf("%w: %d is negative; the peer does not use the Kafka protocol or has lost the frame boundary",
 			ErrFrameSize, size)
 	}
 	switch text := string(prefix[:]); text {
@@ -51,20 +56,20 @@ func FrameSize(prefix [4]byte, limit int32) (int, error) {
 		"max.request.size of the client", ErrFrameSize, size, limit)
 }
 
-// frameSizeLen is the number of bytes in front of a frame that hold its size.
+// frameSizeLen is the length of a frame's size prefix, in bytes.
 const frameSizeLen = 4
 
-// BeginFrame appends room for a frame's size and the header of the response to a request with h. The body follows;
-// EndFrame fills in the size.
+// BeginFrame appends a placeholder for the frame size, followed by the response header for request
+// h. The caller appends the body and then calls EndFrame.
 func BeginFrame(dst []byte, h Header) []byte {
 	return AppendResponseHeader(append(dst, 0, 0, 0, 0), h.Key, h.Version, h.CorrelationID)
 }
 
-// EndFrame writes the size of a frame that BeginFrame began at the front of frame. omitted is the number of bytes that
-// belong to it but are not in it: the file regions that will be sent at the cuts of a FetchResponse.
+// EndFrame fills in the size prefix that BeginFrame reserved at the start of frame. omitted is the
+// number of bytes that belong to the frame but are sent from files (see FetchResponse).
 func EndFrame(frame []byte, omitted int) {
 	size := len(frame) - frameSizeLen + omitted
 	must.True(len(frame) >= frameSizeLen && omitted >= 0 && size <= math.MaxInt32,
-		"a frame of %d bytes in memory and %d elsewhere", len(frame), omitted)
+		"invalid frame size: %d bytes in memory and %d omitted", len(frame), omitted)
 	binary.BigEndian.PutUint32(frame, uint32(size))
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// frameLimit and requestBudget are what the corpus is read with.
+// The limits with which the corpus is decoded.
 const (
 	frameLimit    = 100 << 20
 	requestBudget = 4 << 20
 )
 
-// readFrame does with the bytes of a connection what a server does with the first frame of it.
+// readFrame decodes the first frame of a connection's bytes, as the server does.
 func readFrame(conn []byte) error {
 	if len(conn) < frameSizeLen {
 		return io.ErrUnexpectedEOF
@@ -45,8 +45,8 @@ func readFrame(conn []byte) error {
 	return err
 }
 
-// framed puts the size in front of a header with key, version and client id "c", and of a body: numbers of one, two, four
-// and eight bytes by their Go types, strings and byte slices as they are.
+// framed builds a request frame with client ID "c". Integers in body are encoded with the width of
+// their Go type; strings and byte slices are copied without a length.
 func framed(key Key, version int16, body ...any) []byte {
 	parts := []any{int16(key), version, int32(7), int16(1), "c"}
 	if key.Flexible(version) {
@@ -55,7 +55,7 @@ func framed(key Key, version int16, body ...any) []byte {
 	return raw(append(parts, body...)...)
 }
 
-// raw is framed without a header.
+// raw is like framed but omits the header.
 func raw(parts ...any) []byte {
 	frame := make([]byte, frameSizeLen)
 	for _, p := range parts {
@@ -72,17 +72,17 @@ func raw(parts ...any) []byte {
 	return frame
 }
 
-// uv is a uvarint.
+// uv encodes n as a uvarint.
 func uv(n uint64) []byte { return binary.AppendUvarint(nil, n) }
 
-// badFrames is a corpus of frames that real and malicious clients send. Where err is nil the frame is well formed and its
-// content for the handler to judge.
+// badFrames is a corpus of frames from real and malicious clients. A nil err means that the frame
+// is well formed and the handler must validate its contents.
 var badFrames = []struct {
 	name  string
 	bytes []byte
 	err   error
 }{
-	// The size.
+	// Size prefix.
 	{"nothing", nil, io.ErrUnexpectedEOF},
 	{"half a size", []byte{0, 0}, io.ErrUnexpectedEOF},
 	{"size 0", []byte{0, 0, 0, 0}, ErrMalformed},
@@ -90,8 +90,8 @@ var badFrames = []struct {
 	{"size -2147483648", []byte{0x80, 0, 0, 0}, ErrFrameSize},
 	{"size 2147483647", []byte{0x7f, 0xff, 0xff, 0xff}, ErrFrameSize},
 	{"one byte over the limit", []byte{0x06, 0x40, 0, 1}, ErrFrameSize},
-	{"the limit and silence", []byte{0x06, 0x40, 0, 0}, io.ErrUnexpectedEOF},
-	{"a size and silence", []byte{0, 0, 0, 20}, io.ErrUnexpectedEOF},
+	{"maximum size, then EOF", []byte{0x06, 0x40, 0, 0}, io.ErrUnexpectedEOF},
+	{"size prefix, then EOF", []byte{0, 0, 0, 20}, io.ErrUnexpectedEOF},
 	{"half a frame", framed(Metadata, 1, int32(-1))[:12], io.ErrUnexpectedEOF},
 
 	// Other protocols.
@@ -131,9 +131,9 @@ var badFrames = []struct {
 	{"Produce version 2", framed(Produce, 2, int16(-1), int32(1), int32(0)), ErrUnknownVersion},
 	{"Produce version 14", framed(Produce, 14, "\x00"), ErrUnknownVersion},
 	{"Fetch version 3", framed(Fetch, 3, int32(-1)), ErrUnknownVersion},
-	{"ApiVersions of the future", framed(ApiVersions, 99, "\x01\x01\x00"), ErrUnknownVersion}, // W-30: answered all the same
+	{"future ApiVersions version", framed(ApiVersions, 99, "\x01\x01\x00"), ErrUnknownVersion}, // W-30: it still gets a response
 
-	// Numbers of variable length.
+	// Varints.
 	{"compact length 2³²-1", framed(Metadata, 9, "\xff\xff\xff\xff\x0f"), ErrMalformed},
 	{"compact length 2³¹", framed(Metadata, 9, "\x80\x80\x80\x80\x08"), ErrMalformed},
 	{"compact length 2³¹-1", framed(Metadata, 9, "\xff\xff\xff\xff\x07"), ErrMalformed},
@@ -141,9 +141,9 @@ var badFrames = []struct {
 	{"number of 5 bytes and 33 bits", framed(ApiVersions, 3, "\x82\x80\x80\x80\x10", "a", "\x02", "b", "\x00"), ErrMalformed},
 	{"number of 33 bits in Produce", framed(Produce, 9, "\x80\x80\x80\x80\x10", int16(1), int32(1), "\x01\x00"), ErrMalformed},
 	{"overlong number of 10 bytes", framed(Metadata, 9, "\x81\x80\x80\x80\x80\x80\x80\x80\x80\x00"), ErrMalformed},
-	{"number without an end", framed(Metadata, 9, "\xff\xff"), ErrMalformed},
+	{"unterminated varint", framed(Metadata, 9, "\xff\xff"), ErrMalformed},
 
-	// Null, negative and false counts.
+	// Null, negative and forged counts.
 	{"null client software", framed(ApiVersions, 3, "\x00\x02b\x00"), ErrMalformed},
 	{"null group", framed(Heartbeat, 0, int16(-1), int32(0), int16(0)), ErrMalformed},
 	{"null topic name in Metadata v9", framed(Metadata, 9, "\x02\x00\x00\x01\x00\x00\x00"), ErrMalformed},
@@ -181,7 +181,7 @@ var badFrames = []struct {
 	{"duplicate known tags", framed(Fetch, 12, make([]byte, 25), "\x01\x01\x01\x02\x00\x02\x02x\x00\x02\x02y"), nil},
 	{"200,000 unknown tags", framed(ListGroups, 3, uv(200_000), strings.Repeat("\x05\x00", 200_000)), ErrBudget},
 
-	// Strings that no topic or group is called.
+	// Invalid topic and group names.
 	{"topic name that is not UTF-8", framed(Metadata, 1, int32(1), int16(2), "\xc3\x28"), nil},
 	{"topic name of 32767 bytes", framed(Metadata, 1, int32(1), int16(32767), strings.Repeat("t", 32767)), nil},
 	{"compact string of 32767 bytes", framed(Metadata, 9, "\x02", uv(32768), strings.Repeat("t", 32767), "\x00\x01\x00\x00\x00"), nil},
@@ -192,7 +192,7 @@ var badFrames = []struct {
 	{"topic name with NUL", framed(Metadata, 1, int32(1), int16(3), "a\x00b"), nil},
 	{"topic called ..", framed(Metadata, 1, int32(1), int16(2), ".."), nil},
 
-	// Much of everything.
+	// Very large requests.
 	{"a million topics in Metadata", framed(Metadata, 1, int32(1_000_000), strings.Repeat("\x00\x01t", 1_000_000)), ErrBudget},
 	{"100,000 groups in DescribeGroups", framed(DescribeGroups, 0, int32(100_000), strings.Repeat("\x00\x01g", 100_000)), nil},
 	{"a million groups in DescribeGroups", framed(DescribeGroups, 0, int32(1_000_000), strings.Repeat("\x00\x01g", 1_000_000)), ErrBudget},
@@ -200,7 +200,7 @@ var badFrames = []struct {
 	{"a million partitions in DeleteRecords", framed(DeleteRecords, 0, int32(1), int16(1), "t", int32(1_000_000), make([]byte, 12_000_000), int32(0)), ErrBudget},
 	{"a million partitions in Fetch", framed(Fetch, 4, int32(-1), int32(0), int32(0), int32(0), byte(0), int32(1), int16(1), "t", int32(1_000_000), make([]byte, 16_000_000)), nil},
 	{"forgotten topics that never end", framed(Fetch, 7, make([]byte, 29), int32(100_000), strings.Repeat("\x00\x01t\x00\x00\x00\x00", 100_000)), nil},
-	{"a rest after the message", framed(Metadata, 1, int32(0), "GET / HTTP/1.1"), nil}, // W-3
+	{"trailing bytes after the message", framed(Metadata, 1, int32(0), "GET / HTTP/1.1"), nil}, // W-3
 	{"Envelope inside Envelope", framed(Envelope, 0, uv(14), raw(int16(58), int16(0), int32(1), "\x00")[:13], "\x00\x01\x00"), nil},
 }
 
@@ -217,7 +217,7 @@ func TestBadFrames(t *testing.T) {
 	}
 }
 
-// The messages say what was found and what to do.
+// The error messages name the problem and the remedy.
 func TestFrameSizeMessages(t *testing.T) {
 	for _, c := range []struct{ prefix, want string }{
 		{"\x16\x03\x01\x02", "TLS client"},
@@ -249,7 +249,7 @@ func TestFrameOfFetchResponse(t *testing.T) {
 	}
 }
 
-// FuzzFrame reads whole connections: nothing panics, and nothing well formed takes more than its budget.
+// FuzzFrame decodes arbitrary connection bytes. Decoding must not panic or exceed its budget.
 func FuzzFrame(f *testing.F) {
 	for _, b := range badFrames {
 		if len(b.bytes) < 1<<12 {
@@ -270,12 +270,12 @@ func FuzzFrame(f *testing.F) {
 				return
 			}
 		}
-		t.Errorf("%v is no error that a server knows", err)
+		t.Errorf("unexpected error type: %v", err)
 	})
 }
 
-// FuzzRequest reads one body as any key and version. It compares what the parsers of this package make of it with what
-// kmsg does, and what the result takes with the budget.
+// FuzzRequest decodes a body as any key and version. It compares this package's parsers with kmsg,
+// and the size of the result with the budget.
 func FuzzRequest(f *testing.F) {
 	for _, b := range badFrames {
 		if len(b.bytes) < 1<<12 && b.err == nil {

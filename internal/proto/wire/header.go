@@ -8,37 +8,38 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Errors of reading a request. The connection is closed on each of them; Kafka's protocol has no answer (W-4).
+// Errors from decoding a request. The protocol has no response for them, so the connection is
+// closed (W-4).
 var (
-	// ErrMalformed: the bytes are no message of this key and version.
+	// ErrMalformed means that the bytes are not a valid message of this key and version.
 	ErrMalformed = errors.New("malformed request")
-	// ErrUnknownKey: no such request exists, so its header cannot be read to the end.
+	// ErrUnknownKey means that the API key is unknown, so the rest of the header cannot be parsed.
 	ErrUnknownKey = errors.New("unknown request key")
-	// ErrUnknownVersion: the key exists, this version of it does not.
+	// ErrUnknownVersion means that the API key is known but the version is not.
 	ErrUnknownVersion = errors.New("unknown request version")
-	// ErrBudget: the message is well formed, but would take more memory than allowed.
+	// ErrBudget means that decoding the message would exceed the memory budget.
 	ErrBudget = errors.New("request needs more memory than its budget")
 )
 
-// Header is what every request begins with. CorrelationID returns to the client in the response.
+// Header is a request header. The response echoes its CorrelationID.
 type Header struct {
 	Key           Key
 	Version       int16
 	CorrelationID int32
-	// ClientID is the name that the client gives itself, or nil: a sub-slice of the frame.
+	// ClientID is the client.id, or nil. It aliases the frame.
 	ClientID []byte
 }
 
-// ParseHeader reads the header of a request and returns the rest of the frame as body; both borrow frame. The version
-// is not judged, as the header of an ApiVersions request of any version must be read to answer it (W-30).
-// Errors: ErrMalformed; ErrUnknownKey, with Key, Version and CorrelationID filled in.
+// ParseHeader parses a request header and returns the rest of the frame as body; both alias frame.
+// It does not validate the version, because ApiVersions requests of any version get a response
+// (W-30). It returns ErrMalformed, or ErrUnknownKey with Key, Version and CorrelationID set.
 func ParseHeader(frame []byte) (h Header, body []byte, err error) {
 	r := reader{src: frame}
 	h.Key, h.Version, h.CorrelationID = Key(r.int16()), r.int16(), r.int32()
 	if r.ok() && !h.Key.Known() {
 		return h, nil, fmt.Errorf("%w %d, version %d", ErrUnknownKey, int16(h.Key), h.Version)
 	}
-	h.ClientID = r.nullableString() // 16 bits of length in every version (W-2)
+	h.ClientID = r.nullableString() // an int16 length even in flexible versions (W-2)
 	r.flexible = h.Key.Flexible(h.Version)
 	r.skipTags()
 	if !r.ok() {
@@ -47,8 +48,9 @@ func ParseHeader(frame []byte) (h Header, body []byte, err error) {
 	return h, frame[r.pos:], nil
 }
 
-// AppendResponseHeader appends the header of the response to a request of this key and version. The answer to
-// ApiVersions always has the classic header, so that a client can read it before it knows anything (W-2).
+// AppendResponseHeader appends the response header for the given key and version. ApiVersions
+// responses always use the non-flexible header, so that a client can parse them before it knows the
+// broker's versions (W-2).
 func AppendResponseHeader(dst []byte, key Key, version int16, correlation int32) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(correlation))
 	if key.Flexible(version) && key != ApiVersions {
@@ -57,8 +59,8 @@ func AppendResponseHeader(dst []byte, key Key, version int16, correlation int32)
 	return dst
 }
 
-// AppendResponse appends a whole frame with the response to a request that had this correlation id. The response has
-// its version set, which for an ApiVersions request of an unknown version is 0 (W-30).
+// AppendResponse appends a complete response frame. The response must have its version set, which
+// is 0 for an ApiVersions request of an unknown version (W-30).
 func AppendResponse(dst []byte, response kmsg.Response, correlation int32) []byte {
 	at := len(dst)
 	dst = BeginFrame(dst, Header{Key: Key(response.Key()), Version: response.GetVersion(), CorrelationID: correlation})

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// W-2: for every key and version the header ends where kmsg's request formatter ends it.
+// W-2: for every key and version, the parsed header ends where kmsg's request formatter ends it.
 func TestParseHeaderOfEveryVersion(t *testing.T) {
 	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID("zähler"))
 	anonymous := kmsg.NewRequestFormatter()
@@ -37,7 +37,7 @@ func TestParseHeaderSkipsTags(t *testing.T) {
 	}
 }
 
-// W-30: the header of a version from the future can be read.
+// W-30: the header of a future version can be parsed.
 func TestParseHeaderOfFutureApiVersions(t *testing.T) {
 	h, _, err := ParseHeader([]byte{0, 18, 0x7f, 0xff, 0, 0, 0, 1, 0xff, 0xff, 0})
 	if err != nil || h.Key != ApiVersions || h.Version != 32767 {
@@ -64,7 +64,7 @@ func TestParseHeaderAllocatesNothing(t *testing.T) {
 	}
 }
 
-// W-2, W-30: the body begins where a client of the version expects it.
+// W-2, W-30: the response body starts where a client of that version expects it.
 func TestAppendResponse(t *testing.T) {
 	eachVersion(t, func(t *testing.T, key Key, version int16) {
 		response := kmsg.ResponseForKey(int16(key))

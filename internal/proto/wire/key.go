@@ -2,12 +2,12 @@ package wire
 
 import "strconv"
 
-// Key names a request of the protocol, as the first two bytes of its header do. Its constants are all keys of Apache
-// Kafka 4.4. Keys 4 to 7 belonged to the controller of ZooKeeper's days: they are no
-// longer served by anybody and are unknown here too.
+// Key is a Kafka API key, the first field of a request header. The constants cover all keys of
+// Apache Kafka 4.4. Keys 4 to 7 belonged to the ZooKeeper-based controller and are treated as
+// unknown.
 type Key int16
 
-// The keys, named as Kafka names them.
+// The API keys, with Kafka's names.
 const (
 	Produce                               Key = 0
 	Fetch                                 Key = 1
@@ -105,28 +105,28 @@ const (
 // keyEnd is one more than the highest key.
 const keyEnd = UnregisterController + 1
 
-// neverFlexible is above every version: such a request has classic headers and strings for ever (W-2).
+// neverFlexible is the first flexible version of a request that has no flexible versions (W-2).
 const neverFlexible = 1<<15 - 1
 
-// Range is a range of versions, both ends included. It is empty where Max is below Min.
+// Range is an inclusive range of versions. It is empty if Max is less than Min.
 type Range struct{ Min, Max int16 }
 
 // Contains reports whether version lies in the range.
 func (r Range) Contains(version int16) bool { return r.Min <= version && version <= r.Max }
 
-// Listeners is the kinds of listener on which Apache Kafka serves a key.
+// Listeners is a bit set of the listener types on which Apache Kafka serves a key.
 type Listeners uint8
 
-// The kinds of listener.
+// The listener types.
 const (
 	OnBroker Listeners = 1 << iota
 	OnController
 )
 
-// keyInfo tells what is fixed about each key: its name, the first version with compact strings and tagged fields
-// (KIP-482), the versions that Apache Kafka 4.4.0 advertises and where. Produce is advertised from 0 though served from
-// 3, since librdkafka before 2.8 otherwise forgets compression and idempotence (X-3, KAFKA-18659). Version 6 of
-// InitProducerId is in 4.4.0's source, but unstable.
+// keyInfo holds each key's name, its first flexible version (KIP-482), and the versions and
+// listener types that Apache Kafka 4.4.0 advertises. Produce is advertised from v0 but served from
+// v3, because librdkafka before 2.8 otherwise disables compression and idempotence (X-3,
+// KAFKA-18659). InitProducerId v6 exists in 4.4.0 but is unstable.
 var keyInfo = [...]struct {
 	name          string
 	flexibleSince int16
@@ -237,10 +237,11 @@ func Keys() []Key {
 	return keys
 }
 
-// Known reports whether the key is one of the constants; every other method is only meaningful if it is.
+// Known reports whether k is one of the Key constants. The other methods are meaningful only for
+// known keys.
 func (k Key) Known() bool { return k >= 0 && k < keyEnd && keyInfo[k].name != "" }
 
-// String is Kafka's name of the key, as its metrics and logs have it, such as InitProducerId.
+// String returns the name that Kafka uses in metrics and logs, such as InitProducerId.
 func (k Key) String() string {
 	if !k.Known() {
 		return "key " + strconv.Itoa(int(k))
@@ -248,14 +249,14 @@ func (k Key) String() string {
 	return keyInfo[k].name
 }
 
-// Flexible reports whether the version of the request has compact strings and tagged fields (KIP-482). It does so for
-// versions beyond the known ones too: a header must be read before its version can be refused.
+// Flexible reports whether the version uses compact strings and tagged fields (KIP-482). It also
+// handles future versions, because a header must be parsed before its version can be rejected.
 func (k Key) Flexible(version int16) bool {
 	return k.Known() && version >= keyInfo[k].flexibleSince
 }
 
-// Apache is the range of versions that Apache Kafka 4.4.0 advertises for the key; it is empty for an unknown key. What a
-// listener of ours serves is the router's decision.
+// Apache returns the versions that Apache Kafka 4.4.0 advertises for the key, or an empty range for
+// an unknown key. The router decides which versions this broker serves.
 func (k Key) Apache() Range {
 	if !k.Known() {
 		return Range{0, -1}
@@ -263,8 +264,8 @@ func (k Key) Apache() Range {
 	return keyInfo[k].apache
 }
 
-// Listeners is where Apache Kafka 4.4.0 serves the key. Two broker keys, GetTelemetrySubscriptions and PushTelemetry,
-// are advertised only where a receiver of telemetry is configured.
+// Listeners returns the listener types on which Apache Kafka 4.4.0 serves the key. Kafka advertises
+// GetTelemetrySubscriptions and PushTelemetry only if a telemetry receiver is configured.
 func (k Key) Listeners() Listeners {
 	if !k.Known() {
 		return 0

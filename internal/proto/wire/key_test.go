@@ -9,7 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// testdata/api-versions-4.4.0.txt is what kafka-broker-api-versions prints of a running 4.4.0: key, name, range.
+// testdata/api-versions-4.4.0.txt has the key, name and version range that
+// kafka-broker-api-versions reports for Apache Kafka 4.4.0.
 func TestAdvertisedVersionsMatchApache(t *testing.T) {
 	f, err := os.Open("testdata/api-versions-4.4.0.txt")
 	if err != nil {

@@ -13,8 +13,9 @@ import (
 // OffsetCommitVersions is what DecodeOffsetCommit knows.
 var OffsetCommitVersions = Range{0, 10}
 
-// OffsetCommitRequest is an OffsetCommit (key 8) with room for its answers. Every consumer sends it all the time, and so it is
-// read in one pass, where Decode takes two. It keeps nothing of the frame.
+// OffsetCommitRequest is an OffsetCommit (key 8) with room for its answers. Every consumer sends it
+// all the time, and so it is read in one pass, where Decode takes two. It keeps nothing of the
+// frame.
 type OffsetCommitRequest struct {
 	Version     int16
 	Generation  int32 // or the epoch of a member of the consumer protocol; -1: no member asks
@@ -25,7 +26,8 @@ type OffsetCommitRequest struct {
 	Topics      []OffsetCommitTopic
 }
 
-// OffsetCommitTopic is one topic of an OffsetCommitRequest. Up to version 9 it has a Name, from 10 on an ID.
+// OffsetCommitTopic is one topic of an OffsetCommitRequest. Up to version 9 it has a Name, from 10
+// on an ID.
 type OffsetCommitTopic struct {
 	Name       string
 	ID         moldau.TopicID
@@ -42,8 +44,9 @@ type OffsetCommitPartition struct {
 	Code      moldau.Code        // what the response tells of it
 }
 
-// DecodeOffsetCommit reads the body of a request of one of OffsetCommitVersions. budget is how many bytes its lists may take; its strings take
-// no more than the body. Errors: ErrUnknownVersion, ErrMalformed, ErrBudget.
+// DecodeOffsetCommit reads the body of a request of one of OffsetCommitVersions. budget is how many
+// bytes its lists may take; its strings take no more than the body. Errors: ErrUnknownVersion,
+// ErrMalformed, ErrBudget.
 func DecodeOffsetCommit(version int16, body []byte, budget int64) (OffsetCommitRequest, error) {
 	if !OffsetCommitVersions.Contains(version) {
 		return OffsetCommitRequest{}, fmt.Errorf("%w: %s v%d, served are %d to %d", ErrUnknownVersion, OffsetCommit, version,

@@ -12,7 +12,8 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// checkOffsetCommit compares what DecodeOffsetCommit and Decode make of the same bytes, and its response with that of kmsg.
+// checkOffsetCommit compares what DecodeOffsetCommit and Decode make of the same bytes, and its
+// response with that of kmsg.
 func checkOffsetCommit(t *testing.T, version int16, body []byte) {
 	t.Helper()
 	got, err := DecodeOffsetCommit(version, body, 1<<40)

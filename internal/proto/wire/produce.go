@@ -7,24 +7,25 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// ProduceVersions is what ParseProduce and ProduceResponse know: batches of format version 2 begin with 3.
+// ProduceVersions is the version range that ParseProduce and ProduceResponse support. Version 3 is
+// the first with v2 record batches.
 var ProduceVersions = Range{3, 13}
 
-// ProduceRequest is a view of the body of a Produce request (key 0): nothing is copied, and its byte slices are
-// sub-slices of the frame. ParseProduce has checked all of it, so that iterating cannot fail.
+// ProduceRequest is a zero-copy view of a Produce request body (key 0); its byte slices alias the
+// frame. ParseProduce validates the whole body, so iteration cannot fail.
 type ProduceRequest struct {
-	// TransactionalID is nil for a producer without transactions.
+	// TransactionalID is nil for a non-transactional producer.
 	TransactionalID []byte
-	Acks            int16 // -1, 0 and 1 have a meaning; any value may stand here
+	Acks            int16 // not validated; -1, 0 and 1 are legal
 	TimeoutMs       int32
 	TopicCount      int
-	PartitionCount  int // of all topics together
+	PartitionCount  int // total over all topics
 
 	version int16
 	topics  []byte
 }
 
-// ProduceTopic is one topic of a ProduceRequest. Up to version 12 it has a Name, from 13 on an ID (KIP-516).
+// ProduceTopic is one topic of a ProduceRequest. Name is set up to v12, and ID since v13 (KIP-516).
 type ProduceTopic struct {
 	Name           []byte
 	ID             moldau.TopicID
@@ -34,17 +35,19 @@ type ProduceTopic struct {
 	partitions []byte
 }
 
-// ProducePartition is the records for one partition: nil where the client sent null. Nothing about them was checked.
+// ProducePartition holds the unvalidated record data for one partition. Records is nil if the
+// client sent null.
 type ProducePartition struct {
 	Index   int32
 	Records []byte
 }
 
-// ParseProduce reads the body of a Produce request of one of ProduceVersions, without allocating.
-// Errors: ErrUnknownVersion, ErrMalformed.
+// ParseProduce validates a Produce request body and returns a view of it, without allocating. It
+// returns ErrUnknownVersion for a version outside ProduceVersions and ErrMalformed for an invalid
+// body.
 func ParseProduce(version int16, body []byte) (ProduceRequest, error) {
 	if !ProduceVersions.Contains(version) {
-		return ProduceRequest{}, fmt.Errorf("%w: %s v%d, served are %d to %d", ErrUnknownVersion, Produce, version,
+		return ProduceRequest{}, fmt.Errorf("%w: %s v%d, supported versions are %d to %d", ErrUnknownVersion, Produce, version,
 			ProduceVersions.Min, ProduceVersions.Max)
 	}
 	r := reader{src: body, flexible: Produce.Flexible(version)}
@@ -95,12 +98,12 @@ func readProducePartition(r *reader, _ int16) ProducePartition {
 	return p
 }
 
-// Topics yields the topics in the order of the request. A topic may come twice.
+// Topics yields the topics in request order. A topic may be repeated.
 func (q *ProduceRequest) Topics() iter.Seq[ProduceTopic] {
 	return decodeEach(q.topics, Produce, q.version, readProduceTopic)
 }
 
-// Partitions yields the partitions of a topic in the order of the request. A partition may come twice.
+// Partitions yields the topic's partitions in request order. A partition may be repeated.
 func (t ProduceTopic) Partitions() iter.Seq[ProducePartition] {
 	return decodeEach(t.partitions, Produce, t.version, readProducePartition)
 }

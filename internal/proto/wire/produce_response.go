@@ -5,8 +5,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/must"
 )
 
-// NodeEndpoint tells a client where a leader is that it does not know yet: the advertised address on the listener of
-// the request (W-8, KIP-951). An empty Rack is none.
+// NodeEndpoint is a leader's advertised address on the request's listener, which lets a client
+// retry without refreshing its metadata (W-8, KIP-951). An empty Rack is encoded as null.
 type NodeEndpoint struct {
 	ID   moldau.BrokerID
 	Host string
@@ -14,59 +14,63 @@ type NodeEndpoint struct {
 	Rack string
 }
 
-// CurrentLeader is the leader that a client should turn to, in an answer of NotLeaderOrFollower or FencedLeaderEpoch.
+// CurrentLeader is the leader hint in a NOT_LEADER_OR_FOLLOWER or FENCED_LEADER_EPOCH result.
 type CurrentLeader struct {
 	ID    moldau.BrokerID
 	Epoch moldau.LeaderEpoch
 }
 
-// RecordError names one record for which a batch was refused, counted from 0 within the batch. KIP-467.
+// RecordError identifies a record that caused its batch to be rejected. BatchIndex is zero-based
+// (KIP-467).
 type RecordError struct {
 	BatchIndex int32
-	Message    string // empty: none
+	Message    string // empty is encoded as null
 }
 
-// ProduceResult is the outcome for one partition. What its version cannot say is left out.
+// ProduceResult is the response for one partition. Fields that the version lacks are not encoded.
 type ProduceResult struct {
 	Index      int32
 	Code       moldau.Code
-	BaseOffset moldau.Offset // -1 with an error
-	// LogAppendTime is NoTimestamp unless the topic stamps records itself.
+	BaseOffset moldau.Offset // -1 on error
+	// LogAppendTime is NoTimestamp unless the topic has message.timestamp.type=LogAppendTime.
 	LogAppendTime moldau.Timestamp
-	LogStart      moldau.Offset // from version 5 on; -1 with an error
-	RecordErrors  []RecordError // from version 8 on
-	ErrorMessage  string        // from version 8 on; empty: none
-	// Leader is the leader to turn to, or nil. From version 10 on, and only with NotLeaderOrFollower.
+	LogStart      moldau.Offset // v5+; -1 on error
+	RecordErrors  []RecordError // v8+
+	ErrorMessage  string        // v8+; empty is encoded as null
+	// Leader is the leader to retry with, or nil. It is set only with NOT_LEADER_OR_FOLLOWER
+	// (v10+).
 	Leader *CurrentLeader
 }
 
-// ProduceResponse appends the body of a response to a Produce request piece by piece:
+// ProduceResponse encodes a Produce response body incrementally:
 //
 //	w := NewProduceResponse(dst, version, topics)
 //	for each topic: w.Topic(name, id, partitions), then w.Partition for each partition
 //	dst = w.End(throttle, endpoints)
 //
-// The counts that were announced must be kept; ProduceResponse checks that.
+// The caller must write exactly as many topics and partitions as it declared; a mismatch fails an
+// assertion.
 type ProduceResponse struct {
 	appender
 	nesting
 }
 
-// nesting counts what a response has announced and not yet delivered.
+// nesting counts the topics and partitions that a response has declared but not yet written.
 type nesting struct{ topics, partitions int }
 
-// NewProduceResponse begins a response with topics topics at the end of dst. version is one of ProduceVersions.
+// NewProduceResponse starts a response with the given number of topics at the end of dst. version
+// must be in ProduceVersions.
 func NewProduceResponse(dst []byte, version int16, topics int) ProduceResponse {
-	must.True(ProduceVersions.Contains(version), "a Produce response of version %d", version)
+	must.True(ProduceVersions.Contains(version), "unsupported Produce response version %d", version)
 	w := ProduceResponse{appender: appender{buf: dst, version: version, flexible: Produce.Flexible(version)}}
 	w.count(topics)
 	w.nesting.topics = topics
 	return w
 }
 
-// beginTopic begins a topic in the appender, by id if byID, else by name.
+// beginTopic writes a topic's ID or name, and its partition count.
 func (n *nesting) beginTopic(a *appender, byID bool, name []byte, id moldau.TopicID, partitions int) {
-	must.True(n.topics > 0 && n.partitions == 0, "a topic too many, or %d partitions missing before it", n.partitions)
+	must.True(n.topics > 0 && n.partitions == 0, "more topics than declared, or the previous topic lacks %d partitions", n.partitions)
 	n.topics--
 	n.partitions = partitions
 	if byID {
@@ -81,20 +85,21 @@ func (n *nesting) beginTopic(a *appender, byID bool, name []byte, id moldau.Topi
 	}
 }
 
-// endPartition counts a partition that has been written, and ends its topic after the last.
+// endPartition counts a written partition, and ends the topic after its last one.
 func (n *nesting) endPartition(a *appender) {
-	must.True(n.partitions > 0, "a partition too many in a response")
+	must.True(n.partitions > 0, "response has more partitions than declared")
 	if n.partitions--; n.partitions == 0 {
 		a.tagCount(0)
 	}
 }
 
-// Topic begins the next topic, which has this many partitions. Up to version 12 the name counts, from 13 on the id.
+// Topic starts the next topic and declares its number of partitions. It encodes name up to v12 and
+// id since v13.
 func (w *ProduceResponse) Topic(name []byte, id moldau.TopicID, partitions int) {
 	w.beginTopic(&w.appender, w.version >= 13, name, id, partitions)
 }
 
-// Partition appends the outcome for the next partition of the topic.
+// Partition appends the next partition's result.
 func (w *ProduceResponse) Partition(p ProduceResult) {
 	w.int32(p.Index)
 	w.int16(int16(p.Code))
@@ -129,8 +134,8 @@ func (a *appender) leader(tag uint32, l CurrentLeader) {
 	a.tagCount(0)
 }
 
-// endpoints appends the tagged fields that end a Produce or Fetch response: the endpoints under tag 0, if there are
-// any.
+// endpoints appends the final tagged fields of a Produce or Fetch response. The endpoints use tag 0
+// and are omitted if the version does not support them.
 func (a *appender) endpoints(supported bool, nodes []NodeEndpoint) {
 	if !supported || len(nodes) == 0 {
 		a.tagCount(0)
@@ -152,8 +157,8 @@ func (a *appender) endpoints(supported bool, nodes []NodeEndpoint) {
 	}
 }
 
-// End appends what follows the topics and returns the whole buffer. The endpoints are those of the leaders that
-// partitions named; they exist from version 10 on.
+// End finishes the response and returns the buffer. nodes are the endpoints of the leaders named in
+// the results, and are encoded since v10.
 func (w *ProduceResponse) End(throttleMs int32, nodes []NodeEndpoint) []byte {
 	must.True(w.topics == 0 && w.partitions == 0, "a Produce response lacks %d topics and %d partitions", w.topics,
 		w.partitions)

@@ -10,7 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// toKmsg reads a view into the struct that kmsg would make of the same bytes, unknown tags aside.
+// toKmsg converts the view to the struct that kmsg decodes from the same bytes, without unknown
+// tags.
 func (q *ProduceRequest) toKmsg(version int16) *kmsg.ProduceRequest {
 	out := kmsg.NewPtrProduceRequest()
 	out.Version, out.Acks, out.TimeoutMillis = version, q.Acks, q.TimeoutMs
@@ -33,12 +34,12 @@ func stringPtr(b []byte) *string {
 	return &s
 }
 
-// checkProduce compares what ParseProduce and kmsg make of the same bytes.
+// checkProduce checks that ParseProduce and kmsg decode body to the same request.
 func checkProduce(t *testing.T, version int16, body []byte) {
 	t.Helper()
 	view, err := ParseProduce(version, body)
 	if walked := validateBody(Produce, version, body, 1<<40).ok(); walked != (err == nil) {
-		t.Fatalf("v%d %x: the walk says %v, ParseProduce %v", version, body, walked, err)
+		t.Fatalf("v%d %x: the validator returned %v, ParseProduce %v", version, body, walked, err)
 	}
 	if err != nil {
 		return
@@ -62,7 +63,7 @@ func checkProduce(t *testing.T, version int16, body []byte) {
 	}
 }
 
-// withoutTags removes all unknown tags from a message of kmsg.
+// withoutTags removes all unknown tags from a kmsg message.
 func withoutTags[T any](message T) T {
 	var clear func(reflect.Value)
 	clear = func(v reflect.Value) {
@@ -108,7 +109,7 @@ func TestProduceAgreesWithKmsg(t *testing.T) {
 	}
 }
 
-// Nobody who appends to the records of one partition may write into the next.
+// Appending to one partition's Records must not overwrite the next partition's data.
 func TestProduceRecordsHaveNoSpareCapacity(t *testing.T) {
 	view, err := ParseProduce(9, produceBody(9, 2, 10))
 	if err != nil {
@@ -123,7 +124,7 @@ func TestProduceRecordsHaveNoSpareCapacity(t *testing.T) {
 	}
 }
 
-// produceBody is a Produce request for partitions of one topic with size bytes of records each.
+// produceBody encodes a Produce request for one topic, with size bytes of records per partition.
 func produceBody(version int16, partitions, size int) []byte {
 	request := kmsg.NewPtrProduceRequest()
 	request.Version, request.Acks, request.TimeoutMillis = version, -1, 30000
@@ -137,7 +138,7 @@ func produceBody(version int16, partitions, size int) []byte {
 	return request.AppendTo(nil)
 }
 
-// respondToProduce reads a request and appends a response that accepts all of it.
+// respondToProduce parses a request and appends a response in which every partition succeeds.
 func respondToProduce(dst []byte, version int16, body []byte) ([]byte, error) {
 	q, err := ParseProduce(version, body)
 	if err != nil {
@@ -163,12 +164,12 @@ func TestProduceAllocatesNothing(t *testing.T) {
 				t.Error(err)
 			}
 		}); n != 0 {
-			t.Errorf("v%d: %v allocations to read and answer a Produce request", version, n)
+			t.Errorf("v%d: %v allocations to parse and respond to a Produce request", version, n)
 		}
 	}
 }
 
-// kmsg and ProduceResponse write the same bytes for the same answer.
+// ProduceResponse produces the same bytes as kmsg.
 func TestProduceResponseAgreesWithKmsg(t *testing.T) {
 	rng := rand.New(rand.NewPCG(11, 12))
 	for version := ProduceVersions.Min; version <= ProduceVersions.Max; version++ {
@@ -201,8 +202,8 @@ func TestProduceResponseAgreesWithKmsg(t *testing.T) {
 	}
 }
 
-// produceResult makes the two forms of one result agree: an empty message is null, and tags only stand where the
-// version has them.
+// produceResult converts p to a ProduceResult. It adjusts p so that empty messages are null and
+// tagged fields appear only in versions that have them.
 func produceResult(rng *rand.Rand, version int16, p *kmsg.ProduceResponseTopicPartition) ProduceResult {
 	p.ErrorMessage = nilIfEmpty(p.ErrorMessage)
 	r := ProduceResult{
@@ -274,7 +275,7 @@ func BenchmarkProduce(b *testing.B) {
 	}
 }
 
-// The same request and answer by kmsg, for comparison.
+// BenchmarkProduceByKmsg processes the same request and response with kmsg, for comparison.
 func BenchmarkProduceByKmsg(b *testing.B) {
 	body, dst := produceBody(12, 1, 64<<10), make([]byte, 0, 1024)
 	b.ReportAllocs()

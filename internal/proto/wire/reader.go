@@ -9,17 +9,18 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// reader takes values off the front of src, which it borrows. The first value that is not there or makes no sense
-// marks it as failed: why and at tell the reason and the place, and every later read returns zero. It never reads past
-// end, and checks each length before it is used.
+// reader decodes Kafka protocol primitives from a borrowed buffer and checks every length before
+// using it. Errors are sticky: after the first one, failure and pos hold its reason and position,
+// and every later read returns zero.
 type reader struct {
-	src      []byte // ends where the readable part ends
+	src      []byte // shortened inside a tagged field and after a failure
 	pos      int
-	flexible bool // lengths are uvarints of length+1, arrays' too (KIP-482)
+	flexible bool // lengths and counts are encoded as uvarint(n+1) (KIP-482)
 	failure  string
 }
 
-// decodeEach yields the elements of an array that was read through before: src is their bytes, in a request of that version.
+// decodeEach yields the elements of an array that has already been validated. src holds the encoded
+// elements, without the count.
 func decodeEach[T any](src []byte, key Key, version int16, read func(*reader, int16) T) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		r := reader{src: src, flexible: key.Flexible(version)}
@@ -32,7 +33,7 @@ func (r *reader) ok() bool { return r.failure == "" }
 
 func (r *reader) remaining() int { return len(r.src) - r.pos }
 
-// fail notes the first failure and makes the rest unreadable.
+// fail records the first failure and makes the remaining bytes unreadable.
 func (r *reader) fail(format string, args ...any) {
 	if r.failure == "" {
 		r.failure = fmt.Sprintf(format, args...)
@@ -40,7 +41,7 @@ func (r *reader) fail(format string, args ...any) {
 	}
 }
 
-// readBytes takes n bytes, which stay those of src.
+// readBytes consumes n bytes. The result aliases src.
 func (r *reader) readBytes(n int) []byte {
 	if n < 0 || n > r.remaining() {
 		r.failShort(n)
@@ -83,7 +84,7 @@ func (r *reader) int64() int64 {
 	return int64(binary.BigEndian.Uint64(r.src[at:]))
 }
 
-// advance passes over n bytes and returns where they begin, or -1 if they are not there.
+// advance consumes n bytes and returns their position, or -1 if fewer remain.
 func (r *reader) advance(n int) int {
 	at := r.pos
 	if len(r.src)-at < n {
@@ -101,8 +102,8 @@ func (r *reader) uuid() (id moldau.UUID) {
 	return id
 }
 
-// uvarint takes an unsigned number of seven bits a byte, least significant first. More than 32 bits are a failure;
-// zeros above the number are not.
+// uvarint reads an unsigned varint. It rejects values above 32 bits but accepts non-minimal
+// encodings of up to five bytes.
 func (r *reader) uvarint() uint32 {
 	if r.pos < len(r.src) && r.src[r.pos] < 0x80 {
 		r.pos++
@@ -111,7 +112,7 @@ func (r *reader) uvarint() uint32 {
 	var x uint32
 	for i := range 5 {
 		if i >= r.remaining() {
-			r.fail("a number of variable length has no end")
+			r.fail("unterminated varint")
 			return 0
 		}
 		c := r.src[r.pos+i]
@@ -124,26 +125,27 @@ func (r *reader) uvarint() uint32 {
 			return x
 		}
 	}
-	r.fail("a number of variable length has more than 32 bits")
+	r.fail("varint exceeds 32 bits")
 	return 0
 }
 
-// count takes a length or count that is an int32, or a uvarint of one more where flexible; -1 is null.
+// count reads an array count or byte length, which is an int32 or, in a flexible version,
+// uvarint(n+1). -1 means null.
 func (r *reader) count() int {
 	if !r.flexible {
 		return int(r.int32())
 	}
 	n := r.uvarint()
 	if n > math.MaxInt32 {
-		r.fail("length %d is beyond 31 bits", n-1)
+		r.fail("length %d exceeds 31 bits", n-1)
 		return 0
 	}
 	return int(n) - 1
 }
 
-// stringLen takes the length of a string; -1 is null. Classic versions keep it in 16 bits. Compact
-// strings have the same limit, as in Apache Kafka, so every string of a request fits into a record
-// of an internal topic and into a response of any version.
+// stringLen reads the length of a string; -1 means null. Non-flexible versions encode it in 16
+// bits. Compact strings have the same limit, as in Apache Kafka, so every string of a request fits
+// into a record of an internal topic and into a response of any version.
 func (r *reader) stringLen() int {
 	if !r.flexible {
 		return int(r.int16())
@@ -156,7 +158,8 @@ func (r *reader) stringLen() int {
 	return n
 }
 
-// readSized takes n bytes; n of -1 is null, which is nil and an error unless nullable. Of length 0 it is never nil.
+// readSized consumes a value of length n. A length of -1 means null: the result is nil, and the
+// read fails unless nullable is set. A length of 0 yields a non-nil slice.
 func (r *reader) readSized(n int, nullable bool) []byte {
 	switch {
 	case n == -1 && nullable, !r.ok():
@@ -178,8 +181,8 @@ func (r *reader) string() []byte         { return r.readSized(r.stringLen(), fal
 func (r *reader) nullableString() []byte { return r.readSized(r.stringLen(), true) }
 func (r *reader) nullableBytes() []byte  { return r.readSized(r.count(), true) }
 
-// arrayLen takes the count of an array's elements; -1 is null. Since no element is smaller than a byte, a count above the
-// number of bytes left is a failure.
+// arrayLen reads an array's element count; -1 means null. Every element takes at least one byte, so
+// a count above the number of remaining bytes is rejected.
 func (r *reader) arrayLen(nullable bool) int {
 	n := r.count()
 	switch {
@@ -199,7 +202,8 @@ func (r *reader) arrayLen(nullable bool) int {
 	return 0
 }
 
-// tagCount takes the number of tagged fields that end a struct of a flexible version; a classic one has none.
+// tagCount reads the number of tagged fields that end a struct. It returns 0 in a non-flexible
+// version.
 func (r *reader) tagCount() uint32 {
 	if !r.flexible {
 		return 0
@@ -207,7 +211,8 @@ func (r *reader) tagCount() uint32 {
 	return r.uvarint()
 }
 
-// openTag takes a tagged field's tag and size and narrows the reader to its bytes until closeTag gets outer.
+// openTag reads a tagged field's header and restricts the reader to the field's bytes. The caller
+// must pass outer to closeTag.
 func (r *reader) openTag() (tag uint32, outer int) {
 	tag = r.uvarint()
 	size := r.uvarint()
@@ -221,8 +226,8 @@ func (r *reader) openTag() (tag uint32, outer int) {
 	return tag, outer
 }
 
-// closeTag widens the reader again. Of a field that was known every byte must have been taken; of another all are
-// skipped (W-3).
+// closeTag lifts the restriction of openTag. A known field must have been read completely; an
+// unknown one is skipped (W-3).
 func (r *reader) closeTag(outer int, known bool) {
 	if known && r.remaining() > 0 {
 		r.fail("tagged field has %d bytes too many", r.remaining())
@@ -233,7 +238,7 @@ func (r *reader) closeTag(outer int, known bool) {
 	}
 }
 
-// skipTags passes over all tagged fields that end a struct.
+// skipTags skips the tagged fields that end a struct.
 func (r *reader) skipTags() {
 	for n := r.tagCount(); n > 0 && r.ok(); n-- {
 		_, outer := r.openTag()

@@ -11,49 +11,49 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fieldKind is how a value lies on the wire.
+// fieldKind is the wire encoding of a field.
 type fieldKind uint8
 
 const (
 	kindFixed fieldKind = iota
 	kindString
 	kindBytes
-	kindFixedArray  // of values of a fixed size
-	kindStringArray // of strings
-	kindStructArray // of structs
-	kindStruct      // in place; if nullable, behind a byte that is -1 for null
+	kindFixedArray
+	kindStringArray
+	kindStructArray
+	kindStruct // inline; if nullable, preceded by a byte that is -1 for null
 )
 
-// never is above every version.
+// never is a version greater than any real one.
 const never = math.MaxInt16
 
 // field is one field of a struct in a schema.
 type field struct {
 	name     string
 	kind     fieldKind
-	min, max int16         // the versions that have it
+	min, max int16         // inclusive range of versions that have the field
 	nullable int16         // the first version that allows null, or never
-	tag      uint32        // where it is in shape.tags
-	width    int           // bytes on the wire of a fixed value or of an array's element
-	size     int64         // bytes in memory of an array's element or of a nullable struct or string
-	layout   *structLayout // of a table's element or a struct
+	tag      uint32        // set only for tagged fields
+	width    int           // encoded bytes of a fixed-size value or array element
+	size     int64         // in-memory bytes of an array element, nullable struct or nullable string
+	layout   *structLayout // for kindStruct and kindStructArray
 }
 
-// structLayout is the fields of a struct.
+// structLayout lists the regular and tagged fields of a struct.
 type structLayout struct {
-	fields []field // in the order of the wire
+	fields []field // in wire order
 	tags   []field
 }
 
-// schema is what Decode knows about a request.
+// schema is the compiled layout of a request, which Decode validates against.
 type schema struct {
 	once       sync.Once
 	root       *structLayout
 	size       int64 // bytes of the request's struct in memory
-	maxVersion int16 // the highest version
+	maxVersion int16
 }
 
-// schemas holds the compiled schemaText of each key, compiled when first asked for.
+// schemas holds the schema of each key, compiled from schemaText on first use.
 var schemas [keyEnd]schema
 
 // schemaOf returns the schema of a key, or nil if the key is unknown.
@@ -73,14 +73,15 @@ func schemaOf(key Key) *schema {
 	return s
 }
 
-// padPunctuation puts blanks around the punctuation of a schema, so that its words can be told apart by blanks alone.
+// padPunctuation inserts spaces around a schema's punctuation so that strings.Fields can tokenize
+// it.
 func padPunctuation(text string) string {
 	r := strings.NewReplacer("[]", " []", "?", " ?", "[", " [ ", "]", " ] ", "{", " { ", "}", " } ", ",", " , ")
 	return r.Replace(text)
 }
 
-// schemaParser reads the words of a schemaText and joins each struct with kmsg's type for it. A mistake in the table is
-// a broken invariant, which the test over all keys would meet.
+// schemaParser parses a schemaText entry and matches each struct with its kmsg type. An error in
+// the table fails an assertion; the tests compile every entry.
 type schemaParser struct {
 	tokens []string
 	key    Key
@@ -100,7 +101,7 @@ func (p *schemaParser) next() string {
 	return w
 }
 
-// parseStruct reads fields up to the word that closes them.
+// parseStruct parses the fields of struct type t up to the closing token.
 func (p *schemaParser) parseStruct(closing string, t reflect.Type) *structLayout {
 	s := new(structLayout)
 	for {
@@ -121,7 +122,7 @@ func (p *schemaParser) parseStruct(closing string, t reflect.Type) *structLayout
 	return s
 }
 
-// parseField reads one field of the struct type t.
+// parseField parses one field of the struct type t.
 func (p *schemaParser) parseField(t reflect.Type) (f field, tagged bool) {
 	f = field{name: p.next(), max: never, nullable: never}
 	member, ok := t.FieldByName(f.name)
@@ -145,7 +146,7 @@ func (p *schemaParser) parseField(t reflect.Type) (f field, tagged bool) {
 	}
 }
 
-// parseVersions reads 3+, 0-12, 1 or nothing, which is all.
+// parseVersions parses a range such as 3+, 0-12 or 1. An empty string means all versions.
 func (p *schemaParser) parseVersions(word string) (low, high int16) {
 	if word == "" {
 		return 0, never
@@ -165,7 +166,7 @@ func (p *schemaParser) parseVersions(word string) (low, high int16) {
 	return int16(from), int16(to)
 }
 
-// fixedTypes is how many bytes each type of fixed size takes on the wire, and its kind in Go.
+// fixedTypes maps each fixed-size type to its encoded width and its Go kind.
 var fixedTypes = map[string]struct {
 	width int
 	kind  reflect.Kind
@@ -174,7 +175,7 @@ var fixedTypes = map[string]struct {
 	"int32": {4, reflect.Int32}, "int64": {8, reflect.Int64}, "float64": {8, reflect.Float64}, "uuid": {16, reflect.Array},
 }
 
-// parseType reads the type of a field, whose type in kmsg is t.
+// parseType parses the type of field f and checks it against the kmsg type t.
 func (p *schemaParser) parseType(f *field, t reflect.Type) {
 	word := p.next()
 	want := reflect.Slice

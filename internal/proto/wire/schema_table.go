@@ -1,14 +1,16 @@
 package wire
 
-// schemaText tells, for each request that is decoded, the order and types of its fields on the wire. It is what a walk
-// over a body goes by before kmsg reads it. The names are those of kmsg's structs (which give each element's size in
-// memory), the rest is Kafka's protocol.
+// schemaText describes the wire layout of each request. Decode validates a body against it before
+// kmsg reads the body. Field names are those of the kmsg structs, which provide the in-memory
+// sizes; everything else follows the Kafka protocol.
 //
-// A field is its name, its type, the versions that have it (3+, 0-12 or 1; none: all) and, for a tagged field, # and
-// its tag. [a, b] is an array of structs, []int32 one of numbers, {a, b} a struct inside. A question mark says that null
-// is allowed, and from which version on if not from the field's first.
+// A field consists of its name, its type, the versions that have it (3+, 0-12 or 1; all if omitted)
+// and, for a tagged field, # and the tag. [a, b] is an array of structs, []int32 an array of
+// numbers, and {a, b} a nested struct. A question mark makes the field nullable, optionally
+// followed by the versions in which it is.
 //
-// A tag is known in every flexible version, also in those that came before its field: that is how kmsg reads it.
+// A tag is recognized in every flexible version, even before the version that introduced it,
+// because kmsg does the same.
 var schemaText = [...]string{
 	Produce: `
 		TransactionID string? 3+, Acks int16, TimeoutMillis int32,

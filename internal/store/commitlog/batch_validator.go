@@ -8,35 +8,37 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// batchValidator is what a batch has to follow: the segment that it stands in, and the batch before.
+// batchValidator checks that each batch is consistent with its segment and with the preceding
+// batch.
 type batchValidator struct {
 	base  moldau.Offset // of the segment
-	next  moldau.Offset // the lowest base offset
+	next  moldau.Offset // minimum base offset of the next batch
 	epoch moldau.LeaderEpoch
 }
 
-// checkOrder returns a torn where a batch with the header h cannot stand behind what was there before. Offsets may be missing,
-// as compaction leaves them; they never repeat.
+// checkOrder returns an invalidBatchError if the batch with header h cannot follow the preceding
+// batch. Offsets may have gaps, which compaction leaves, but never repeat.
 func (c batchValidator) checkOrder(h record.Batch) error {
 	switch {
 	case h.BaseOffset() < c.next:
-		return invalidBatchError{fmt.Sprintf("offset %d, where at least %d has to be", h.BaseOffset(), c.next)}
+		return invalidBatchError{fmt.Sprintf("offset %d is below the expected minimum %d", h.BaseOffset(), c.next)}
 	case h.LastOffset()-c.base > maxRelativeOffset:
-		return invalidBatchError{fmt.Sprintf("offset %d is too far from the segment's base", h.LastOffset())}
+		return invalidBatchError{fmt.Sprintf("offset %d is too far from the segment's base offset", h.LastOffset())}
 	case h.LeaderEpoch() >= 0 && h.LeaderEpoch() < c.epoch:
-		return invalidBatchError{fmt.Sprintf("leader epoch %d behind %d", h.LeaderEpoch(), c.epoch)}
+		return invalidBatchError{fmt.Sprintf("leader epoch %d follows higher epoch %d", h.LeaderEpoch(), c.epoch)}
 	}
 	return nil
 }
 
-// isImplausible is a quick look at what is most probably no header, for those who try every byte: it says so of nothing that could follow.
+// isImplausible is a cheap filter for byte-by-byte searches. It never rejects a valid header.
 func (c batchValidator) isImplausible(h record.Batch) bool {
 	return h.BaseOffset() < c.next || h.BaseOffset()-c.base > maxRelativeOffset || h.Size() < record.HeaderLen
 }
 
-// check returns the batch at the scanner, which is valid until the scanner is used again: with its records, and its CRC compared,
-// where it reaches crcFrom, else its header alone. It returns io.EOF at the end, and a torn where no batch stands that can
-// follow. It is the one check that a start, a scrub and the tools make.
+// check validates and returns the batch at the scanner's position. If the batch reaches offset
+// crcFrom, check reads it completely and verifies its CRC; otherwise it returns only the header.
+// The result is valid until the scanner is used again. check returns io.EOF at the end and an
+// invalidBatchError for invalid data. Recovery, Scrub and the log tools all use this check.
 func (c batchValidator) check(sc *scanner, crcFrom moldau.Offset) (record.Batch, error) {
 	sc.needRecords = c.next >= crcFrom
 	h, err := sc.header()
@@ -48,12 +50,12 @@ func (c batchValidator) check(sc *scanner, crcFrom moldau.Offset) (record.Batch,
 	}
 	b, err := sc.readBatch(h)
 	if err == nil && !b.CRCValid() && !plant.Has(plant.CRCUnchecked) {
-		err = invalidBatchError{fmt.Sprintf("the CRC of the batch at offset %d is wrong", b.BaseOffset())}
+		err = invalidBatchError{fmt.Sprintf("CRC mismatch in the batch at offset %d", b.BaseOffset())}
 	}
 	return b, err
 }
 
-// advance moves the chain behind b.
+// advance makes b the preceding batch.
 func (c *batchValidator) advance(b record.Batch) {
 	c.next, c.epoch = b.LastOffset()+1, max(c.epoch, b.LeaderEpoch())
 }

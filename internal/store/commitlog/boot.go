@@ -11,8 +11,9 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// bootName is the file of a log directory that lists the lives of the operating system whose writes may not all be synced. It is
-// there while a broker runs, and stays after it: a start that finds another life than its own knows that the page cache was lost.
+// bootName is the file in a log directory that lists the operating system boot IDs under which
+// unsynced data may have been written. It outlives the broker process. If it lists a boot ID other
+// than the current one, the page cache was lost.
 const (
 	bootName    = "moldau.boot"
 	bootVersion = "version: 0"
@@ -20,9 +21,10 @@ const (
 	unknownBoot = "unknown"
 )
 
-// BeginBoot notes that a broker begins to write in the life boot of the operating system, and returns how the last one ended. It
-// comes before anything is written. trusted says that nothing unsynced is there: the directory is new, or the last stop was
-// clean. The lives before stay on the list until ForgetEarlierBoots, so that a crash in the midst of a recovery leaves them known.
+// BeginBoot records the current boot ID and returns the kind of the last shutdown. Call it before
+// writing to any log. trusted means that the directory has no unsynced data: it is new, or the last
+// shutdown was clean. Otherwise earlier boot IDs stay listed until ForgetEarlierBoots, so that they
+// survive a crash during recovery.
 func (d *Directory) BeginBoot(boot string, trusted bool) (ShutdownKind, error) {
 	if boot == "" {
 		boot = unknownBoot
@@ -48,7 +50,8 @@ func (d *Directory) BeginBoot(boot string, trusted bool) (ShutdownKind, error) {
 	return kind, d.writeBoots(after)
 }
 
-// ForgetEarlierBoots notes that every log which an earlier life has written has been recovered.
+// ForgetEarlierBoots removes all boot IDs but the current one. Call it after every log in the
+// directory has been recovered.
 func (d *Directory) ForgetEarlierBoots(boot string) error {
 	if boot == "" {
 		boot = unknownBoot
@@ -59,7 +62,7 @@ func (d *Directory) ForgetEarlierBoots(boot string) error {
 	return d.writeBoots([]string{boot})
 }
 
-// classifyShutdown tells what lies between the lives in which something was written and the present one.
+// classifyShutdown compares the boot IDs under which data was written with the current one.
 func classifyShutdown(boots []string, current string) ShutdownKind {
 	switch {
 	case slices.Contains(boots, unknownBoot) || current == unknownBoot:
@@ -70,7 +73,8 @@ func classifyShutdown(boots []string, current string) ShutdownKind {
 	return ShutdownKilled
 }
 
-// readBoots reads the list; an absent file is empty, and what it cannot read is a life that is not known.
+// readBoots reads the list of boot IDs. A missing file is an empty list, and an unparsable entry
+// becomes unknownBoot.
 func (d *Directory) readBoots() ([]string, error) { return readBoots(d.fsys, d.path) }
 
 func readBoots(fsys env.FS, dir string) ([]string, error) {
@@ -84,8 +88,8 @@ func readBoots(fsys env.FS, dir string) ([]string, error) {
 	return parseBoots(string(b)), nil
 }
 
-// LastShutdownKind tells how the last life of the log directory dir ended, where that was not clean, as a start in the life boot of the
-// operating system would see it.
+// LastShutdownKind returns the kind of unclean shutdown that a broker starting under the given boot
+// ID would assume for the log directory dir.
 func LastShutdownKind(fsys env.FS, dir, boot string) ShutdownKind {
 	boots, err := readBoots(fsys, dir)
 	if err != nil || len(boots) == 0 || boot == "" {

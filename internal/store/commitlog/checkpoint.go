@@ -12,13 +12,14 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// checkpointBytesMax bounds what is read of a checkpoint file.
+// checkpointBytesMax is the maximum size of a checkpoint file.
 const checkpointBytesMax = 256 << 20
 
-// Kafka's checkpoint files are text: a version, the number of rows, and a row a line with its fields between spaces.
+// Kafka's checkpoint files are text: a version line, a line with the row count, and one line of
+// space-separated fields per row.
 const checkpointVersion = "0"
 
-// writeCheckpoint replaces the checkpoint file name in dir by rows; after a crash the old or the new one is there whole.
+// writeCheckpoint atomically replaces the checkpoint file name in dir. row appends row i to dst.
 func writeCheckpoint(fsys env.FS, dir, name string, rows int, row func(dst []byte, i int) []byte) error {
 	b := append([]byte(checkpointVersion), '\n')
 	b = strconv.AppendInt(b, int64(rows), 10)
@@ -32,8 +33,8 @@ func writeCheckpoint(fsys env.FS, dir, name string, rows int, row func(dst []byt
 	return nil
 }
 
-// readCheckpoint calls row with the fields of each row of the file name in dir. An absent file satisfies
-// errors.Is(err, fs.ErrNotExist); anything else that is not a whole checkpoint is another error with the file's name.
+// readCheckpoint calls row with the fields of each row of the file name in dir. A missing file
+// yields fs.ErrNotExist. A malformed file yields an error that names the file.
 func readCheckpoint(fsys env.FS, dir, name string, fields int, row func(fields []string) error) error {
 	path := filepath.Join(dir, name)
 	b, err := env.ReadFile(fsys, path, checkpointBytesMax)
@@ -57,12 +58,12 @@ func parseCheckpoint(b []byte, fields int, row func(fields []string) error) erro
 	line, rest, terminated = bytes.Cut(rest, []byte{'\n'})
 	count, err := strconv.ParseUint(string(line), 10, 31)
 	if err != nil || !terminated {
-		return fmt.Errorf("the number of rows is %.20q", line)
+		return fmt.Errorf("invalid row count %.20q", line)
 	}
 	for i := range count {
 		line, rest, terminated = bytes.Cut(rest, []byte{'\n'})
 		if !terminated {
-			return fmt.Errorf("%d rows are announced, %d are there", count, i)
+			return fmt.Errorf("expected %d rows, found %d", count, i)
 		}
 		f := strings.Split(string(line), " ")
 		if len(f) != fields {
@@ -73,7 +74,7 @@ func parseCheckpoint(b []byte, fields int, row func(fields []string) error) erro
 		}
 	}
 	if len(rest) > 0 {
-		return fmt.Errorf("%d bytes stand behind the %d rows announced", len(rest), count)
+		return fmt.Errorf("%d trailing bytes after %d rows", len(rest), count)
 	}
 	return nil
 }

@@ -10,18 +10,20 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// CleanableRange is what a compaction of a log would find: its dirty part, which no pass has seen, as far as it may be cleaned.
+// CleanableRange is the part of a log that has not been compacted yet and is eligible for
+// compaction.
 type CleanableRange struct {
-	// From is the first dirty offset, To the end of what may be cleaned: the base of a segment. They are equal where there is
-	// nothing to do.
+	// From is the first dirty offset. To is the exclusive end of the range, a segment's base
+	// offset. They are equal if there is nothing to clean.
 	From, To moldau.Offset
-	// CleanBytes is the size of the segments before From, DirtyBytes of those from there to To.
+	// CleanBytes is the size of the segments before From. DirtyBytes is the size of the segments
+	// between From and To.
 	CleanBytes, DirtyBytes int64
-	// Oldest is the timestamp of the first batch of the dirty segments, the active one aside; NoTimestamp where there is none.
+	// Oldest is the earliest first-batch timestamp of the sealed dirty segments, or NoTimestamp.
 	Oldest moldau.Timestamp
 }
 
-// Ratio is the dirty share of what may be cleaned.
+// Ratio returns the dirty ratio, for comparison with min.cleanable.dirty.ratio.
 func (d CleanableRange) Ratio() float64 {
 	if d.DirtyBytes == 0 {
 		return 0
@@ -34,19 +36,21 @@ func (d CleanableRange) Overdue(now time.Time, maxLagMs int64) bool {
 	return d.Oldest > 0 && now.UnixMilli()-int64(d.Oldest) > maxLagMs
 }
 
-// isActiveSegmentOverdue reports whether the active segment, which no pass reaches, begins with a record older than max.compaction.lag.ms. An append would
-// seal it (L-41), but the last one may have been the tombstone that is to erase something in time (KIP-354).
+// isActiveSegmentOverdue reports whether the active segment, which is never compacted, begins with
+// a record older than max.compaction.lag.ms. The next append would roll it (L-41), but there may be
+// none, and a tombstone must take effect in time (KIP-354).
 func (l *Log) isActiveSegmentOverdue(now time.Time) bool {
 	cfg, v := l.cfg.Load(), l.view.Load()
 	return cfg.CompactEnabled && v.tail.end().pos > 0 && CleanableRange{Oldest: v.active().firstTimestamp}.Overdue(now, cfg.MaxCompactionLagMs)
 }
 
-// FirstDirty is the offset from which on no pass has compacted the log, for the caller to checkpoint. It may be called from any
-// goroutine.
+// FirstDirty returns the first offset that has not been compacted, for the caller to checkpoint. It
+// may be called from any goroutine.
 func (l *Log) FirstDirty() moldau.Offset { return moldau.Offset(l.firstDirty.Load()) }
 
-// publishFirstOpenTxn publishes where the earliest open transaction begins. A flush that has read it, and then the log's end, makes the markers
-// of all transactions durable that began before: firstOpenTxn falls before a first batch is seen, and rises after a marker is.
+// publishFirstOpenTxn updates firstOpenTxn. Appends call it before a transaction's first batch
+// becomes visible and after its marker does. A flush that reads firstOpenTxn and then the log end
+// therefore covers the markers of all transactions that began earlier.
 func (l *Log) publishFirstOpenTxn() {
 	first := moldau.Offset(math.MaxInt64)
 	if open := l.producers.open; len(open) > 0 {
@@ -55,11 +59,13 @@ func (l *Log) publishFirstOpenTxn() {
 	l.firstOpenTxn.Store(int64(first))
 }
 
-// CleanableRange tells what may be cleaned below limit: whole sealed segments without a record younger than min.compaction.lag.ms (L-60), and
-// where each transaction has its marker durably, also when that lies above limit: or else a power loss could undo a transaction whose
-// records have replaced others. A first dirty offset that the log cannot have is repaired: the whole log is dirty then. It may be
-// called from any goroutine.
-// limit: the last stable offset, or the checkpointed recovery point where that is less.
+// CleanableRange returns the range that may be compacted. limit is the minimum of the last stable
+// offset and the checkpointed recovery point. It may be called from any goroutine.
+//
+// The range consists of sealed segments below limit that have no record younger than
+// min.compaction.lag.ms (L-60). Every transaction in it must have a durable marker, even one above
+// limit. Otherwise a power loss could abort a transaction whose records have already superseded
+// others. If the first dirty offset is out of range, the whole log counts as dirty.
 func (l *Log) CleanableRange(now time.Time, limit moldau.Offset) (CleanableRange, error) {
 	for {
 		v := l.view.Load()
@@ -68,7 +74,7 @@ func (l *Log) CleanableRange(now time.Time, limit moldau.Offset) (CleanableRange
 			return d, nil
 		}
 		if v == l.view.Load() {
-			return CleanableRange{}, fmt.Errorf("look at the dirty part of log %v: %w", l.partition, err)
+			return CleanableRange{}, fmt.Errorf("compute the cleanable range of log %v: %w", l.partition, err)
 		}
 	}
 }
@@ -111,8 +117,8 @@ func (l *Log) cleanableRangeOf(v *view, now time.Time, limit moldau.Offset) (Cle
 	return d, nil
 }
 
-// dirtyFrom is the first dirty offset within the log: below the start nothing is left to be cleaned, and one that lies behind the
-// end was never reached by a pass.
+// dirtyFrom returns the first dirty offset, or the log start offset if the former lies outside the
+// log.
 func (l *Log) dirtyFrom(v *view) moldau.Offset {
 	first := l.FirstDirty()
 	if first < v.start || first > v.tail.end().next {
@@ -121,7 +127,8 @@ func (l *Log) dirtyFrom(v *view) moldau.Offset {
 	return first
 }
 
-// firstTimestamp is the highest timestamp of the first batch of sealed segment i, NoTimestamp where there is none.
+// firstTimestamp returns the maximum timestamp of the first batch of sealed segment i, or
+// NoTimestamp.
 func (v *view) firstTimestamp(i int) (moldau.Timestamp, error) {
 	s := v.segs[i]
 	if ts := s.firstBatchTimestamp.Load(); ts != timestampNotLoaded {

@@ -12,26 +12,28 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// cleanedSegment is a segment that a compaction makes out of some that follow one another. Its files end in .cleaned until it is in the
-// view. A file is made only when it turns out to differ from the one segment that it would replace.
+// cleanedSegment is the segment that compaction builds from a group of consecutive segments. Its
+// files have the suffix .cleaned until swapFiles renames them. The log file is created only once
+// the output differs from the input, so an unchanged segment is not copied.
 type cleanedSegment struct {
 	l           *Log
 	old         []*segment
 	seg         *segment
-	created     bool  // the file is there
-	size        int64 // bytes of batches so far
-	written     int64 // of these, in the file
+	created     bool  // the log file exists
+	size        int64 // bytes of batches added so far
+	written     int64 // bytes written to the file
 	synced      int64
 	buf         []byte
-	bufferBytes int // how many bytes are gathered before they are written
+	bufferBytes int // buf is written once it reaches this size
 	yield       func()
 	aborted     []AbortedTxn
 
 	pinned   bool
-	swapStep int // how far the names are: see settle
+	swapStep int // completed steps of swapFiles
 }
 
-// cleanedSyncBytes is after how many bytes the file is synced: what a sync has to write back keeps those of the partitions waiting.
+// cleanedSyncBytes is the number of bytes between syncs of a cleaned segment. One large sync would
+// delay the flushes of other partitions.
 const cleanedSyncBytes = 16 << 20
 
 func newCleanedSegment(l *Log, old []*segment, buffer int, yield func()) *cleanedSegment {
@@ -44,12 +46,12 @@ func newCleanedSegment(l *Log, old []*segment, buffer int, yield func()) *cleane
 	return w
 }
 
-// isUnchanged reports whether nothing has changed, so that there is nothing to be replaced.
+// isUnchanged reports whether the output is identical to its single input segment.
 func (w *cleanedSegment) isUnchanged() bool {
 	return !w.created && w.size == w.old[0].size && len(w.old) == 1
 }
 
-// add writes kept, which may be nil: what stays of was.
+// add appends kept, the retained part of original. kept may be nil.
 func (w *cleanedSegment) add(kept, original record.Batch) error {
 	if !w.created && !(len(w.old) == 1 && len(kept) == len(original) && &kept[0] == &original[0]) {
 		if err := w.create(); err != nil {
@@ -69,12 +71,12 @@ func (w *cleanedSegment) add(kept, original record.Batch) error {
 		return nil
 	}
 	if aligned := len(w.buf) - int(w.size%yieldBytes); aligned > 0 {
-		return w.flush(aligned) // pieces that are aligned cost the page cache less
+		return w.flush(aligned) // aligned writes are cheaper for the page cache
 	}
 	return w.flush(len(w.buf))
 }
 
-// create makes the file, with the batches before that have stayed what they were.
+// create creates the log file and copies the unchanged batches added so far.
 func (w *cleanedSegment) create() error {
 	name := w.seg.path + logExt + cleanedExt
 	if err := w.l.fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -103,7 +105,7 @@ func (w *cleanedSegment) create() error {
 	return nil
 }
 
-// flush writes the first n bytes of what is buffered.
+// flush writes the first n buffered bytes to the file.
 func (w *cleanedSegment) flush(n int) error {
 	for piece := range slices.Chunk(w.buf[:n], yieldBytes) {
 		w.yield()
@@ -115,16 +117,16 @@ func (w *cleanedSegment) flush(n int) error {
 	w.buf = append(w.buf[:0], w.buf[n:]...)
 	w.yield()
 	if w.written-w.synced < cleanedSyncBytes {
-		w.seg.writeBack() // or the sync would keep the processor for all of it at once
+		w.seg.writeBack() // spreads the CPU cost that the sync would incur at once
 		return nil
 	}
 	w.synced = w.written
 	return w.seg.file.Sync()
 }
 
-// finish makes the content of all files durable. The segment is then as one that was sealed long ago.
+// finish writes and syncs all files, and seals the segment.
 func (w *cleanedSegment) finish() error {
-	if !w.created { // several segments, none of which has a batch left, or had one
+	if !w.created { // the input segments contained no batches
 		if err := w.create(); err != nil {
 			return err
 		}
@@ -157,8 +159,8 @@ func (w *cleanedSegment) finish() error {
 	return w.pin()
 }
 
-// saveAs writes the entries in memory to a new file and syncs it. It is for an index whose own name is that of one that is still in
-// use.
+// saveAs writes the in-memory entries to the named file and syncs it. It is used while the index's
+// regular name still belongs to the segment being replaced.
 func (x *index[E]) saveAs(fsys *filecache.FS, name string) error {
 	if err := fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -180,7 +182,7 @@ func (x *index[E]) saveAs(fsys *filecache.FS, name string) error {
 	return nil
 }
 
-// writeAborted makes a transaction index of its own name, and syncs it.
+// writeAborted writes a transaction index to the named file and syncs it.
 func writeAborted(fsys env.FS, name string, list []AbortedTxn) error {
 	if err := fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -199,12 +201,12 @@ func writeAborted(fsys env.FS, name string, list []AbortedTxn) error {
 	return errors.Join(err, f.Close())
 }
 
-// files are those of the new segment that readers open by their names.
+// files returns the files of the new segment that the file cache reopens by name.
 func (w *cleanedSegment) files() [3]*filecache.File {
 	return [...]*filecache.File{w.seg.file, w.seg.offsets.file.Load().File, w.seg.times.file.Load().File}
 }
 
-// pin keeps the files open for as long as their names are not those that the segment has in the view.
+// pin keeps the files open until swapFiles has given them their final names.
 func (w *cleanedSegment) pin() error {
 	files := w.files()
 	for i, f := range files {
@@ -231,7 +233,7 @@ func (w *cleanedSegment) unpin() {
 	}
 }
 
-// discard gives up a segment that is in no view. Files that cannot be removed go with the next start.
+// discard deletes a segment that was never committed. The next Open removes any files that remain.
 func (w *cleanedSegment) discard() {
 	w.unpin()
 	w.seg.drop()
@@ -243,8 +245,8 @@ func (w *cleanedSegment) discard() {
 	}
 }
 
-// replaceSegments puts the segment of w into the view, in the place of those it was made of; false where one of these is not there any more.
-// Their names are left to the next sweep.
+// replaceSegments replaces the input segments of w with its output in the view, and queues the file
+// renames. It returns false if an input segment has left the view.
 func (l *Log) replaceSegments(w *cleanedSegment) bool {
 	v := l.view.Load()
 	i := slices.Index(v.segs, w.old[0])
@@ -258,14 +260,14 @@ func (l *Log) replaceSegments(w *cleanedSegment) bool {
 	return true
 }
 
-// swapFiles gives the files of w their names, durably, and takes away those of the segments that it replaces. It may be called again
-// where it has failed. At any moment a start finds either those segments whole, or a .log.swap that says what to do, or the new one:
+// swapFiles durably gives the files of w their final names and deletes the segments it replaces:
 //
-//  1. .log.cleaned becomes .log.swap. From here on it is the new segment that counts.
-//  2. The old files get names that nobody looks for, and the new indexes theirs.
-//  3. .log.swap becomes .log.
+//  1. Rename .log.cleaned to .log.swap. From here on, recovery uses the new segment.
+//  2. Rename the old files to *.deleted, and the new indexes to their final names.
+//  3. Rename .log.swap to .log.
 //
-// The caller holds flushing.
+// After a crash, recovery finds the old segments, the .log.swap file or the new segment. swapFiles
+// may be retried after an error. The caller must hold flushMu.
 func (w *cleanedSegment) swapFiles() error {
 	fsys, path := w.l.fsys, w.seg.path
 	if w.swapStep == 0 {

@@ -8,29 +8,31 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// txnTracker follows the transactions of a log from batch to batch, over all segments of a pass (KAFKA-8351): which data was
-// aborted, and which markers have no data left (L-63).
+// txnTracker tracks transactions across all segments of a compaction pass (KAFKA-8351). It
+// determines which batches were aborted and which markers have no data left (L-63). Kafka's
+// counterpart is CleanedTransactionMetadata.
 type txnTracker struct {
-	upcoming       []AbortedTxn // that no batch has reached yet, ascending by first offset
+	upcoming       []AbortedTxn // aborted transactions not reached yet, by first offset
 	aborted        map[moldau.ProducerID]*ongoingAbortedTxn
-	committed      map[moldau.ProducerID]struct{} // with data, and their marker to come
-	skippedBatches bool                           // batches were passed over: any transaction may have had data among them
-	index          []AbortedTxn                   // with data so far, and a marker: the transaction index of the segment that is written
+	committed      map[moldau.ProducerID]struct{} // producers with unaborted data that awaits its marker
+	skippedBatches bool                           // any transaction may have data in skipped batches
+	index          []AbortedTxn                   // transaction index of the segment being written
 }
 
-// ongoingAbortedTxn is an aborted transaction between its first batch and its marker.
+// ongoingAbortedTxn is an aborted transaction whose marker has not been reached yet.
 type ongoingAbortedTxn struct {
 	AbortedTxn
-	seen bool // a batch of it was there
+	seen bool // one of its batches was read
 }
 
-// newTxnTracker begins before the first batch. all is the aborted transactions that lie ahead.
+// newTxnTracker returns a tracker for a range whose aborted transactions are all. It sorts all in
+// place.
 func newTxnTracker(all []AbortedTxn) txnTracker {
 	slices.SortFunc(all, func(a, b AbortedTxn) int { return cmp.Compare(a.First, b.First) })
 	return txnTracker{upcoming: all, aborted: make(map[moldau.ProducerID]*ongoingAbortedTxn), committed: make(map[moldau.ProducerID]struct{})}
 }
 
-// advanceTo notes the aborted transactions that have begun at last or before.
+// advanceTo activates the aborted transactions that begin at or before offset last.
 func (t *txnTracker) advanceTo(last moldau.Offset) {
 	for len(t.upcoming) > 0 && t.upcoming[0].First <= last {
 		a := t.upcoming[0]
@@ -41,7 +43,7 @@ func (t *txnTracker) advanceTo(last moldau.Offset) {
 	}
 }
 
-// onDataBatch takes a batch that is no marker, and reports whether its records were aborted.
+// onDataBatch tracks a data batch and reports whether it was aborted.
 func (t *txnTracker) onDataBatch(b record.Batch) bool {
 	t.advanceTo(b.LastOffset())
 	if !b.IsTransactional() {
@@ -53,14 +55,14 @@ func (t *txnTracker) onDataBatch(b record.Batch) bool {
 			a.seen = true
 			return true
 		}
-		delete(t.aborted, id) // its marker is not there any more
+		delete(t.aborted, id) // its marker has already been removed
 	}
 	t.committed[id] = struct{}{}
 	return false
 }
 
-// onControlBatch takes a control batch, and reports whether its transaction has no data left, so that it may go. An aborted one that has some
-// is entered into the index.
+// onControlBatch tracks a control batch and reports whether its transaction has no data left, which
+// makes the marker removable. An aborted transaction that still has data is added to index.
 func (t *txnTracker) onControlBatch(b record.Batch) (noDataLeft bool) {
 	t.advanceTo(b.LastOffset())
 	if b.Count() == 0 {
@@ -69,7 +71,7 @@ func (t *txnTracker) onControlBatch(b record.Batch) (noDataLeft bool) {
 	id := b.ProducerID()
 	m, err := b.Marker()
 	if err != nil {
-		return false // a control record that ends no transaction stays
+		return false // keep control records that are not transaction markers
 	}
 	if m.Commit {
 		_, seen := t.committed[id]

@@ -13,35 +13,37 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// ErrTruncated ends a compaction of a log that was truncated meanwhile: a batch that was superseded may be the last again.
+// ErrTruncated aborts the compaction of a log that was truncated during the pass. The truncation
+// may have removed the records that superseded older ones.
 var ErrTruncated = errors.New("the log was truncated")
 
-// CompactionOptions say how to compact.
+// CompactionOptions configures a compaction pass.
 type CompactionOptions struct {
-	// Limit is as for Dirt.
+	// Limit is the offset below which the log may be compacted; see Log.CleanableRange.
 	Limit moldau.Offset
 	Now   time.Time
-	// MapBytes and MapLoad bound the map of keys: its size, and the share of it that is filled. A dirty part with more keys is
-	// cleaned as far as they reach; the rest is for another pass.
+	// MapBytes is the maximum size of the offset map, and MapLoad its maximum load factor. If the
+	// map fills up, the pass ends there and a later pass cleans the rest.
 	MapBytes int64
 	MapLoad  float64
-	// BufferBytes is how much is read and written at once, at least 16 KiB; a larger batch takes what it needs.
+	// BufferBytes is the I/O buffer size, at least 16 KiB. The buffer grows for a larger batch.
 	BufferBytes int
-	// Secret keys the hashes of keys. Whoever does not know it cannot make two keys that are taken for one.
+	// Secret is mixed into the key hashes, so that a producer cannot construct colliding keys.
 	Secret [keySecretLen]byte
-	// Yield, unless nil, is called within a step after each tenth of a millisecond of work or so: a large batch takes ten times that.
+	// Yield, if not nil, is called after roughly every 0.1 ms of work, because one large batch can
+	// make a step take ten times as long.
 	Yield func()
 }
 
-// CompactionStats tells what a pass has done.
+// CompactionStats describes the work of a compaction pass.
 type CompactionStats struct {
-	From, End                     moldau.Offset // the dirty part that was cleaned
+	From, End                     moldau.Offset // the dirty range that was cleaned
 	BytesRead, BytesWritten       int64
 	RecordsRead, RecordsDropped   int64
-	SegmentsBefore, SegmentsAfter int // of those that were read
-	SegmentsSkipped               int // segments that are as they were, since retention has taken away others beside them
+	SegmentsBefore, SegmentsAfter int // input and output segment counts
+	SegmentsSkipped               int // left unchanged because retention deleted part of their group
 	KeysRead                      int64
-	MapFill                       float64 // how full the map was, of what it may be
+	MapFill                       float64 // entries in the offset map, as a fraction of its capacity
 	// Unreadable is the first batch whose records could not be decoded, or nil. Such a batch is
 	// copied unchanged, and no later tombstone is removed.
 	Unreadable *UnreadableBatch
@@ -53,31 +55,63 @@ type UnreadableBatch struct {
 	Err        error
 }
 
-// Stage says what a Compaction wants next.
+// Stage tells the caller of Compaction.Step what to do next.
 type Stage int
 
 // The stages.
 const (
-	Working       Stage = iota // another Step
-	ReadyToCommit              // Commit, and then another Step
-	Done                       // nothing: the pass is over
+	Working       Stage = iota // call Step again
+	ReadyToCommit              // call Commit, then Step
+	Done                       // the pass is complete
 )
 
-// Compaction is a pass over one log: of the records with the same key, those before the last are dropped. It first notes the last
-// offset of each key of the dirty part, then copies all segments up to there without what is superseded, several small ones into
-// one. Offsets never change (L-60 to L-64).
+// Compaction is one pass of the log cleaner over a log. It keeps only the latest record of each key
+// (L-60 to L-64).
 //
-// The pass is made of steps that take no lock and do a bounded amount of work each; they run beside appends, reads, retention and
-// truncations. Commit alone wants to be serialized with other changes of the log, and touches no segment's bytes. A pass may be
-// left at any time, by Abandon or by a crash: what is in place stays in place, and the rest is as it was.
+// The caller drives the pass with Step. Each step does a bounded amount of work and runs
+// concurrently with appends, reads, retention and truncation. Only Commit must be serialized with
+// other changes to the log, and it writes no segment data.
+//
+// # Invariants
+//
+//   - Records keep their offsets and their order.
+//   - Only sealed segments whose records and transaction markers are durable are cleaned. Otherwise
+//     a power loss could remove a record after it had superseded another.
+//   - A tombstone, or a marker whose transaction has no data left, is kept until its delete
+//     horizon, which the first pass over it sets (L-62, L-63).
+//   - The last batch of each live producer, of each output segment and of the pass is kept, as an
+//     empty batch if necessary (L-64).
+//
+// # Steps
+//
+//  1. Scan the dirty range and record the latest offset of each key in the offset map, ignoring
+//     aborted records. If the map fills up, the pass ends at that offset.
+//  2. Divide the segments from the start of the log to the end of the pass into groups that each
+//     fit into one segment. Steps 3 to 5 run once per group.
+//  3. Copy the retained records of the group to .cleaned files and sync them.
+//  4. Commit: replace the group with the new segment in the view.
+//  5. Rename .log.cleaned to .log.swap, rename the old files to *.deleted, and rename .log.swap to
+//     .log. The directory is synced after each of the three.
+//  6. Advance the first dirty offset.
+//
+// # Crashes and concurrent changes
+//
+//   - A crash before the .log.swap file is durable leaves the old segments intact. Open removes the
+//     .cleaned files.
+//   - After a later crash, Open deletes the old segments that the .log.swap file covers and
+//     completes the rename.
+//   - After a crash or Abandon between groups, the finished groups stay compacted. The first dirty
+//     offset has not moved, so the next pass covers the range again.
+//   - If retention deletes a segment of the current group, that group is skipped.
+//   - If the log is truncated, the pass fails with ErrTruncated.
 type Compaction struct {
 	l            *Log
 	o            CompactionOptions
 	cfg          Config
 	cleanable    CleanableRange
-	truncations  int64 // truncations of the log before the pass
+	truncations  int64 // Log.truncations when the pass began
 	segs         []*segment
-	reading      *segment // kept open
+	reading      *segment // the acquired segment that sc reads
 	lastBatches  map[moldau.ProducerID]lastBatch
 	keys         *offsetMap
 	recordFilter *record.RecordFilter
@@ -85,46 +119,51 @@ type Compaction struct {
 	txns         txnTracker
 
 	stage        func() (Stage, error)
-	group        []*segment // that is being copied
-	at           int        // index of the segment being read: of segs at first, of group later
-	remaining    []*segment // behind group
+	group        []*segment // the segments being copied
+	at           int        // index of the current segment: in segs, later in group
+	remaining    []*segment // the segments after group
 	out          *cleanedSegment
 	unread       int64 // bytes of the group from the current batch on
-	skippedDirty bool  // a group was given up
-	stepIOBytes  int64 // bytes since the step began
-	recordsSeen  int   // records so far, of both parts
+	skippedDirty bool  // a group in the dirty range was skipped
+	stepIOBytes  int64 // bytes read and written in the current step
+	recordsSeen  int   // in both phases
 	end          moldau.Offset
 	// keepTombstones is set once the pass has left records in place without looking at them. Any
 	// later tombstone may delete one of them, and removing it would resurrect the key.
 	keepTombstones bool
-	// prevFirstDirty is the first dirty offset before the pass. A start takes it that a transaction which began below it has ended, so
-	// that markers below may go: the state of producers may come from a snapshot that was taken before they did.
+	// prevFirstDirty is the first dirty offset when the pass began. Only markers below it may be
+	// dropped. Recovery assumes that transactions that began below the first dirty offset have
+	// ended, because it may load a snapshot that predates a dropped marker.
 	prevFirstDirty moldau.Offset
 	stats          CompactionStats
 }
 
-// lastBatch is what has to stay of a producer: the batch that ends at data, or where it has sent none in its epoch, markers of that.
+// lastBatch identifies the batch that must be kept to preserve a producer's state: the data batch
+// that ends at offset data or, if the producer has sent none in its current epoch, the markers of
+// that epoch.
 type lastBatch struct {
-	data  moldau.Offset // noOffset: none
+	data  moldau.Offset // noOffset if there is none
 	epoch moldau.ProducerEpoch
 }
 
-// bufferMin is the least that is read and written at once, in bytes.
+// bufferMin is the minimum I/O buffer size in bytes.
 const bufferMin = 16 << 10
 
-// stepBytes is about how much a step reads and writes: some tenths of a millisecond of work, so that whoever paces a pass can do it
-// finely. A batch is never divided.
+// stepBytes is the approximate I/O per step. A step then takes less than a millisecond, so the
+// caller can throttle finely. A batch is never split across steps.
 const stepBytes = 32 << 10
 
-// CompactionOptions.Yield is called after so many records were looked at, or bytes moved.
+// CompactionOptions.Yield is called after this many records or bytes.
 const (
 	yieldRecords = 128
 	yieldBytes   = 64 << 10
 )
 
-// BeginCompaction begins a pass over what Dirt finds; nil where that is nothing. It is to be serialized with other changes of the
-// log. The caller calls Step, and Commit where that says so, until it is done, or Abandon.
-// Errors: ErrClosed, ErrPoisoned, ErrCorrupt; files that cannot be read.
+// BeginCompaction starts a pass over the log's cleanable range, or returns nil if that range is
+// empty. It must be serialized with other changes to the log. The caller then calls Step, and
+// Commit when requested, and finally Abandon.
+//
+// BeginCompaction returns ErrClosed, ErrPoisoned, ErrCorrupt or a read error.
 func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 	if err := l.checkWritable(); err != nil {
 		return nil, err
@@ -158,17 +197,19 @@ func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 	return c, nil
 }
 
-// Stats tells what the pass has done so far.
+// Stats returns the work done so far.
 func (c *Compaction) Stats() CompactionStats { return c.stats }
 
-// Step goes on with the pass and returns how many bytes it has read and written, for the caller to throttle.
-// Errors: ErrTruncated; ErrCorrupt where a batch is not what it should be; ErrNoSpace; a failed write or sync poisons the log. After an error
-// the pass is to be abandoned.
+// Step advances the pass and returns the number of bytes read and written, so that the caller can
+// throttle.
+//
+// Step returns ErrTruncated, ErrCorrupt for an invalid batch, or ErrNoSpace. Any other write or
+// sync failure poisons the log. After an error the caller must call Abandon.
 func (c *Compaction) Step() (ioBytes int64, next Stage, err error) {
 	c.stepIOBytes = 0
 	next, err = c.stage()
 	if c.l.truncations.Load() != c.truncations {
-		err = ErrTruncated // whatever else it is that went wrong
+		err = ErrTruncated // takes precedence: the truncation may have caused err
 	}
 	if err != nil {
 		err = fmt.Errorf("compact log %v: %w", c.l.partition, err)
@@ -176,7 +217,7 @@ func (c *Compaction) Step() (ioBytes int64, next Stage, err error) {
 	return c.stepIOBytes, next, err
 }
 
-// Abandon ends a pass, finished or not, and gives back what it holds. Groups of segments that were committed stay so.
+// Abandon releases the resources of a finished or unfinished pass. Committed groups stay compacted.
 func (c *Compaction) Abandon() {
 	if c.out != nil {
 		c.out.discard()
@@ -189,7 +230,7 @@ func (c *Compaction) Abandon() {
 	c.segs, c.keys = nil, nil
 }
 
-// beginKeys makes the map.
+// beginKeys allocates the offset map and starts the first phase.
 func (c *Compaction) beginKeys() (Stage, error) {
 	aborted, err := c.l.AbortedIn(c.cleanable.From, c.cleanable.To)
 	if err != nil {
@@ -203,7 +244,8 @@ func (c *Compaction) beginKeys() (Stage, error) {
 	return Working, nil
 }
 
-// open begins to read s, and keeps it open until close. errDropped: retention has taken it away.
+// open acquires s and points the scanner at it, until close. It returns errDropped if retention has
+// deleted s.
 func (c *Compaction) open(s *segment) error {
 	if err := s.acquire(); err != nil {
 		return err
@@ -221,13 +263,14 @@ func (c *Compaction) close() {
 	}
 }
 
-// openDirty begins to read the next segment of the dirty part at its first dirty batch; io.EOF behind the last.
+// openDirty opens the next dirty segment at or shortly before its first dirty batch. It returns
+// io.EOF after the last one.
 func (c *Compaction) openDirty() error {
 	for ; c.at < len(c.segs); c.at++ {
 		s := c.segs[c.at]
 		err := c.open(s)
 		if errors.Is(err, errDropped) {
-			continue // what is not there supersedes nothing
+			continue // deleted records supersede nothing
 		}
 		if err == nil && s.base < c.cleanable.From {
 			c.sc.pos, err = c.l.floorPosition(s, c.cleanable.From)
@@ -237,7 +280,8 @@ func (c *Compaction) openDirty() error {
 	return io.EOF
 }
 
-// collectKeys notes the keys of some batches of the dirty part.
+// collectKeys is one step of the first phase: it adds the keys of the next dirty batches to the
+// offset map.
 func (c *Compaction) collectKeys() (Stage, error) {
 	for c.stepIOBytes < stepBytes {
 		b, err := c.nextBatch(c.openDirty)
@@ -259,8 +303,9 @@ func (c *Compaction) collectKeys() (Stage, error) {
 	return Working, nil
 }
 
-// nextBatch returns the batch at the scanner, which it moves to the next segment at the end of one: open begins to read that, and its
-// error, io.EOF where there is none, is returned. The batch is valid until the next call.
+// nextBatch returns the batch at the scanner's position. At the end of a segment it calls open for
+// the next one and returns any error from it, including io.EOF. The batch is valid until the next
+// call.
 func (c *Compaction) nextBatch(open func() error) (record.Batch, error) {
 	for {
 		if c.reading == nil {
@@ -277,7 +322,8 @@ func (c *Compaction) nextBatch(open func() error) (record.Batch, error) {
 	}
 }
 
-// readBatch returns the whole batch at the scanner, checked; io.EOF at the end of the segment s.
+// readBatch reads the batch at the scanner's position and verifies its CRC. It returns io.EOF at
+// the end of s.
 func (c *Compaction) readBatch(s *segment) (record.Batch, error) {
 	c.sc.needRecords = true
 	b, err := c.sc.header()
@@ -286,7 +332,7 @@ func (c *Compaction) readBatch(s *segment) (record.Batch, error) {
 	}
 	c.yieldIfLarge(b)
 	if err == nil && !b.CRCValid() {
-		err = invalidBatchError{fmt.Sprintf("the CRC of the batch at offset %d is wrong", b.BaseOffset())}
+		err = invalidBatchError{fmt.Sprintf("CRC mismatch in the batch at offset %d", b.BaseOffset())}
 	}
 	switch {
 	case errors.Is(err, io.EOF):
@@ -305,7 +351,8 @@ func wrapSegmentError(s *segment, pos int64, err error) error {
 	return fmt.Errorf("segment %d at byte %d: %w", s.base, pos, err)
 }
 
-// addKeys enters the keys of b. Where the map is full, the pass ends before the first record that found no room.
+// addKeys adds the keys of b to the offset map. If the map is full, the pass ends before the first
+// record that did not fit.
 func (c *Compaction) addKeys(b record.Batch) (full bool, err error) {
 	if b.LastOffset() < c.cleanable.From {
 		return false, nil
@@ -334,26 +381,26 @@ func (c *Compaction) addKeys(b record.Batch) (full bool, err error) {
 	return full, err
 }
 
-// countRecord counts a record that is looked at.
+// countRecord counts a processed record and yields periodically.
 func (c *Compaction) countRecord() {
 	if c.recordsSeen++; c.recordsSeen%yieldRecords == 0 {
 		c.o.Yield()
 	}
 }
 
-// yieldIfLarge is told of a batch that was read or built.
+// yieldIfLarge yields after a large batch was read or built.
 func (c *Compaction) yieldIfLarge(b record.Batch) {
 	if len(b) >= yieldBytes {
 		c.o.Yield()
 	}
 }
 
-// beginCopy goes over to the second part, which begins at the start of the log.
+// beginCopy starts the second phase, which copies segments from the start of the log.
 func (c *Compaction) beginCopy() error {
 	c.close()
 	c.stats.End = c.end
 	c.stats.MapFill = float64(c.keys.n) / float64(c.keys.limit)
-	for n := len(c.segs); n > 0 && c.segs[n-1].base >= c.end; n-- { // the map did not reach it
+	for n := len(c.segs); n > 0 && c.segs[n-1].base >= c.end; n-- { // not covered by the offset map
 		c.segs = c.segs[:n-1]
 	}
 	aborted, err := c.l.AbortedIn(c.segs[0].base, c.segs[len(c.segs)-1].next)
@@ -366,7 +413,7 @@ func (c *Compaction) beginCopy() error {
 	return c.beginGroup()
 }
 
-// beginGroup takes as many of the segments that are left as go into one.
+// beginGroup starts copying the next group, or schedules finish if no segments remain.
 func (c *Compaction) beginGroup() error {
 	if len(c.remaining) == 0 {
 		c.stage = c.finish
@@ -387,13 +434,14 @@ func (c *Compaction) beginGroup() error {
 	return nil
 }
 
-// groupLen is how many of the segments that are left go into one: by segment.bytes, segment.index.bytes and the range of 32 bits.
+// groupLen returns how many of the remaining segments fit into one, given segment.bytes,
+// segment.index.bytes and the range of relative offsets.
 func (c *Compaction) groupLen() (int, error) {
 	first := c.remaining[0]
 	var size, offsets, times int64
 	for n, s := range c.remaining {
 		o, t, err := s.indexSizes()
-		if errors.Is(err, errDropped) { // it is found out when it is read
+		if errors.Is(err, errDropped) { // copyBatches will skip the group
 			return max(n, 1), nil
 		}
 		if err != nil {
@@ -407,7 +455,7 @@ func (c *Compaction) groupLen() (int, error) {
 	return len(c.remaining), nil
 }
 
-// indexSizes is how many bytes the files of the indexes of a sealed segment have.
+// indexSizes returns the sizes in bytes of a sealed segment's index files.
 func (s *segment) indexSizes() (offsets, times int64, err error) {
 	if err := s.acquire(); err != nil {
 		return 0, 0, err
@@ -424,7 +472,8 @@ func (s *segment) indexSizes() (offsets, times int64, err error) {
 	return o.size, t.size, nil
 }
 
-// openNextInGroup begins to read the next segment of the group; io.EOF behind the last, errDropped as of open.
+// openNextInGroup opens the next segment of the group. It returns io.EOF after the last one, or
+// errDropped.
 func (c *Compaction) openNextInGroup() error {
 	if c.at == len(c.group) {
 		return io.EOF
@@ -432,7 +481,7 @@ func (c *Compaction) openNextInGroup() error {
 	return c.open(c.group[c.at])
 }
 
-// copyBatches copies what stays of some batches.
+// copyBatches is one step of the second phase: it copies the retained records of the next batches.
 func (c *Compaction) copyBatches() (Stage, error) {
 	for c.stepIOBytes < stepBytes {
 		b, err := c.nextBatch(c.openNextInGroup)
@@ -460,8 +509,8 @@ func (c *Compaction) copyBatches() (Stage, error) {
 	return Working, nil
 }
 
-// skipGroup leaves a group unchanged because retention has deleted a part of it during the pass. The
-// dirty part stays dirty, so that the next pass removes the superseded records of the group.
+// skipGroup leaves a group unchanged because retention has deleted a part of it during the pass.
+// The dirty part stays dirty, so that the next pass removes the superseded records of the group.
 func (c *Compaction) skipGroup() error {
 	c.out.discard()
 	c.out = nil
@@ -475,7 +524,8 @@ func (c *Compaction) recordSkippedGroup() {
 	c.skippedDirty, c.keepTombstones = true, true
 }
 
-// filterBatch returns what stays of b: b itself where nothing changes, nil where nothing stays.
+// filterBatch returns the retained part of b: b itself if nothing changes, or nil if nothing is
+// retained.
 func (c *Compaction) filterBatch(b record.Batch) (record.Batch, error) {
 	discard, emptyTxnMarker := c.classifyBatch(b)
 	c.stats.RecordsRead += int64(b.Count())
@@ -530,8 +580,9 @@ func (c *Compaction) filter(b record.Batch, marker bool) (record.FilterResult, e
 	return sifted, err
 }
 
-// classifyBatch tells whether all records of b go, since they were aborted, or since they are a marker of a transaction that has no data
-// left whose horizon has passed. marker says that b is such a marker whose horizon has not passed, or is not set yet (L-63).
+// classifyBatch reports in discard whether all records of b can be dropped: they were aborted, or b
+// is an expired marker of a transaction with no data left. emptyTxnMarker reports that b is such a
+// marker but cannot be dropped yet (L-63).
 func (c *Compaction) classifyBatch(b record.Batch) (discard, emptyTxnMarker bool) {
 	if !b.IsControl() {
 		return c.txns.onDataBatch(b), false
@@ -543,13 +594,13 @@ func (c *Compaction) classifyBatch(b record.Batch) (discard, emptyTxnMarker bool
 	return discard, !discard
 }
 
-// shouldRetainRecord reports whether a record stays (L-61, L-62).
+// shouldRetainRecord reports whether a data record survives compaction (L-61, L-62).
 func (c *Compaction) shouldRetainRecord(b record.Batch, it record.KeyInfo) bool {
 	switch {
 	case it.Offset >= c.end:
 		return true
 	case it.Key == nil:
-		return false // L-65
+		return false // records without a key are dropped (L-65)
 	case it.Offset < c.keys.latestOffset(it.Key):
 		return false
 	case it.Tombstone && b.HasDeleteHorizon():
@@ -558,18 +609,21 @@ func (c *Compaction) shouldRetainRecord(b record.Batch, it record.KeyInfo) bool 
 	return true
 }
 
-// horizonPassed reports whether the delete horizon of b has passed.
+// horizonPassed reports whether the delete horizon of b, which is stored in its base timestamp, has
+// passed.
 func (c *Compaction) horizonPassed(b record.Batch) bool {
 	return int64(b.BaseTimestamp()) <= c.o.Now.UnixMilli() || plant.Has(plant.TombstoneEarly)
 }
 
-// deleteHorizon is the delete horizon of tombstones that this pass sees for the first time.
+// deleteHorizon returns the delete horizon for tombstones and markers that have none yet.
 func (c *Compaction) deleteHorizon() moldau.Timestamp {
 	return moldau.Timestamp(saturate.Add(c.o.Now.UnixMilli(), c.cfg.DeleteRetentionMs))
 }
 
-// mustRetainBatch reports whether a batch has to stay, without records if need be (L-64): the last of a producer, for its state; the last of
-// the pass, for the end offset; the last of a segment, so that segments meet and one that is missing shows.
+// mustRetainBatch reports whether b must be kept even if it has no records left (L-64). The last
+// batch of a producer preserves its state. The last batch of the pass preserves the end offset. The
+// last batch of an output segment keeps segments contiguous, so that recovery can detect a missing
+// one.
 func (c *Compaction) mustRetainBatch(b record.Batch) bool {
 	if b.LastOffset()+1 == c.end || c.at == len(c.group)-1 && c.sc.pos+int64(b.Size()) == c.sc.end {
 		return true
@@ -584,7 +638,7 @@ func (c *Compaction) mustRetainBatch(b record.Batch) bool {
 	return b.IsControl() && b.ProducerEpoch() == last.epoch
 }
 
-// endGroup makes the new segment durable. Where it would be the old one, that stays.
+// endGroup syncs the new segment, or discards it if it is identical to the old one.
 func (c *Compaction) endGroup() (Stage, error) {
 	c.stats.SegmentsAfter++
 	if c.out.isUnchanged() {
@@ -601,10 +655,11 @@ func (c *Compaction) endGroup() (Stage, error) {
 	return ReadyToCommit, nil
 }
 
-// Commit puts the segment that was made in the place of those that it was made of. It is to be serialized with other changes of the
-// log, and writes nothing: the names follow with the next Step. Where retention has taken one of those segments out of the log
-// meanwhile, the new one is given up.
-// Errors: ErrClosed, ErrPoisoned; ErrTruncated, after which the pass is to be abandoned.
+// Commit replaces the current group with the new segment in the view. It must be serialized with
+// other changes to the log. It writes no data; the next Step renames the files. If retention has
+// deleted a segment of the group, Commit discards the new segment.
+//
+// Commit returns ErrClosed, ErrPoisoned or ErrTruncated. The caller must then call Abandon.
 func (c *Compaction) Commit() error {
 	if err := c.l.checkWritable(); err != nil {
 		return fmt.Errorf("compact: %w", err)
@@ -620,7 +675,7 @@ func (c *Compaction) Commit() error {
 	return nil
 }
 
-// swapFiles makes the names of a committed segment durable.
+// swapFiles renames the files of the committed segment and starts the next group.
 func (c *Compaction) swapFiles() (Stage, error) {
 	if err := c.l.renameObsolete(); err != nil {
 		return Working, err
@@ -628,7 +683,7 @@ func (c *Compaction) swapFiles() (Stage, error) {
 	return Working, c.beginGroup()
 }
 
-// renameObsolete makes the names of everything that the view has changed durable.
+// renameObsolete durably applies all pending segment replacements and deletions to the directory.
 func (l *Log) renameObsolete() error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
@@ -641,8 +696,8 @@ func (l *Log) renameObsolete() error {
 	return nil
 }
 
-// finish moves the first dirty offset, unless a part was not cleaned, or the log was truncated meanwhile: what was appended after
-// that nobody has looked at.
+// finish advances the first dirty offset, unless a dirty group was skipped or the log was
+// truncated. After a truncation the range may hold new records that the pass has not seen.
 func (c *Compaction) finish() (Stage, error) {
 	l := c.l
 	l.flushMu.Lock()

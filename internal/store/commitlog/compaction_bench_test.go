@@ -12,8 +12,9 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// BenchmarkCompaction is a pass over 256 MiB of records of 1 KiB in batches of 64 KiB, every key of which occurs twice, on a real file
-// system. Bytes are those of the log; each is read twice, and half of them are written.
+// BenchmarkCompaction compacts 256 MiB of 1 KiB records in 64 KiB batches on a real file system.
+// Each key occurs twice on average. Throughput refers to the log size: the pass reads the log twice
+// and writes half of it.
 func BenchmarkCompaction(b *testing.B) {
 	const records, batch = 256 << 10, 60
 	for b.Loop() {

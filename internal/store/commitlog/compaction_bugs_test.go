@@ -13,13 +13,15 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// appendKeyed appends a batch with one record; an empty value is a tombstone.
+// appendKeyed appends a batch with one record at offset base or the log end, whichever is higher.
+// Size 0 appends a tombstone.
 func (w *harness) appendKeyed(t *testing.T, base moldau.Offset, key string, size int) {
 	t.Helper()
 	w.appendKeyedFrom(t, -1, base, key, size)
 }
 
-// appendKeyedFrom is keyed by producer id (none: -1).
+// appendKeyedFrom is like appendKeyed for producer id, or -1 for none. IDs from 100 are
+// transactional.
 func (w *harness) appendKeyedFrom(t *testing.T, id moldau.ProducerID, base moldau.Offset, key string, size int) {
 	t.Helper()
 	b := record.NewBuilder(0)
@@ -59,7 +61,7 @@ func newCompactionHarness(t *testing.T, segmentBytes int64) *harness {
 	return w
 }
 
-// compactAll makes everything durable, compacts it and compares.
+// compactAll flushes and compacts the log, and compares it with the model.
 func (w *harness) compactAll(t *testing.T) {
 	t.Helper()
 	err := w.flushAndCompact(seeded(1))
@@ -82,7 +84,8 @@ func (w *harness) countRecords(key string) (n int) {
 	return n
 }
 
-// A tombstone stays for delete.retention.ms after the first pass that has seen it, and goes with the next pass (C3).
+// A tombstone is kept for delete.retention.ms after the first pass that sees it, and the next pass
+// removes it (C3).
 func TestKAFKA4529TombstoneKeptUntilDeleteHorizon(t *testing.T) {
 	w := newCompactionHarness(t, 300)
 	w.appendKeyed(t, 0, "gone", 20)
@@ -108,7 +111,8 @@ func TestKAFKA4529TombstoneKeptUntilDeleteHorizon(t *testing.T) {
 	}
 }
 
-// A round that leaves nothing but an empty batch keeps the end of what it has cleaned (KAFKA-7385, KAFKA-17076).
+// A pass that leaves only an empty batch preserves the end offset of the cleaned range (KAFKA-7385,
+// KAFKA-17076).
 func TestKAFKA7385OnlyEmptyBatchesAreLeft(t *testing.T) {
 	w := newCompactionHarness(t, 300)
 	id := moldau.ProducerID(100)
@@ -135,7 +139,8 @@ func TestKAFKA7385OnlyEmptyBatchesAreLeft(t *testing.T) {
 	}
 }
 
-// Offsets that jump by more than 2³¹ never share a segment (KAFKA-5413, KAFKA-12889, AutoMQ 3339).
+// Batches whose offsets differ by more than 2³¹ never share a segment (KAFKA-5413, KAFKA-12889,
+// AutoMQ 3339).
 func TestKAFKA5413OffsetsJump(t *testing.T) {
 	w := newCompactionHarness(t, 1<<20)
 	for i := range moldau.Offset(5) {
@@ -148,7 +153,7 @@ func TestKAFKA5413OffsetsJump(t *testing.T) {
 	}
 }
 
-// A batch that is larger than every buffer, and than a max.message.bytes that was lowered later, is copied like others
+// Compaction copies a batch that exceeds its buffers or a max.message.bytes that was lowered later
 // (KAFKA-6834).
 func TestKAFKA6834LargeBatch(t *testing.T) {
 	w := newCompactionHarness(t, 1<<20)
@@ -162,7 +167,8 @@ func TestKAFKA6834LargeBatch(t *testing.T) {
 	}
 }
 
-// A record is not superseded by that of a transaction whose marker a power loss can take away: the transaction may end otherwise then.
+// A transactional record supersedes nothing until its marker is durable, because after a power loss
+// the transaction may abort instead.
 func TestCompactionWaitsForDurableMarkers(t *testing.T) {
 	w := newCompactionHarness(t, 300)
 	const id = 100
@@ -209,12 +215,12 @@ func TestCompactionWaitsForDurableMarkers(t *testing.T) {
 	}
 }
 
-// TestTimeIndexIgnoresEmptiedBatch: the time index of a compacted segment leads to records, not to a batch that was kept without any. One of
-// Apache Kafka's counts the time of such a batch, which is no damage.
+// The time index of a compacted segment ignores emptied batches. Apache Kafka's includes them,
+// which Verify must accept.
 func TestTimeIndexIgnoresEmptiedBatch(t *testing.T) {
 	w := newCompactionHarness(t, 250)
 	kept := moldau.Timestamp(w.now.UnixMilli())
-	for _, key := range []string{"kept", "again"} { // the second, the last of its segment, is superseded in the next one
+	for _, key := range []string{"kept", "again"} { // the second record ends its segment and is superseded in the next
 		w.appendKeyed(t, 0, key, 50)
 		w.now = w.now.Add(time.Second)
 	}
@@ -245,8 +251,9 @@ func TestTimeIndexIgnoresEmptiedBatch(t *testing.T) {
 	}
 }
 
-// TestDeletedSegmentsWaitForTheCheckpoint: whatever else renames files of the log, what retention has deleted stays until the log's new
-// start is checkpointed. After a kill before that, a start would miss it, and take the partition offline.
+// Segments deleted by retention keep their files until the new log start offset is checkpointed,
+// even if another operation renames files. Otherwise recovery after a kill would report them as
+// lost and take the partition offline.
 func TestDeletedSegmentsWaitForTheCheckpoint(t *testing.T) {
 	for name, operation := range map[string]func(w *harness) error{
 		"a compaction": func(w *harness) error {
@@ -260,7 +267,7 @@ func TestDeletedSegmentsWaitForTheCheckpoint(t *testing.T) {
 			_, err := w.log.TruncateTo(w.end()-1, w.checkpoint)
 			return err
 		},
-		"a stop": func(w *harness) error { return w.log.Close() },
+		"a shutdown": func(w *harness) error { return w.log.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newCompactionHarness(t, 300)

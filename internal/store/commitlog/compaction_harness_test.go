@@ -12,13 +12,13 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// offsetMapBytes is the size of a map with places for n keys: some slots stand behind the places.
+// offsetMapBytes returns the size of an offset map with n home slots plus the overflow slots.
 func offsetMapBytes(n int64) int64 { return (512 + n) * 24 }
 
-// compact runs a pass, with other changes between its steps.
+// compact runs a pass with random operations between its steps.
 func (w *harness) compact(pick chooser) error {
 	w.now = w.now.Add(time.Duration(pick("wait", 200)) * time.Millisecond)
-	for _, id := range producers[4:] { // or else little is below the last stable offset
+	for _, id := range producers[4:] { // otherwise the last stable offset would stay low
 		if w.open[id] && pick("end", 3) > 0 {
 			if err := w.endTransaction(id, pick("commit", 2) == 0); err != nil {
 				return err
@@ -56,7 +56,8 @@ func (w *harness) compact(pick chooser) error {
 	})
 }
 
-// runPass runs a whole pass up to limit with a map for places keys, and meanwhile before each step.
+// runPass runs a complete pass up to limit with an offset map of the given number of slots. It
+// calls betweenSteps before each step and commit.
 func (w *harness) runPass(limit moldau.Offset, slots int64, betweenSteps func() error) error {
 	c, err := w.log.BeginCompaction(CompactionOptions{Limit: limit, Now: w.now, MapBytes: offsetMapBytes(slots), MapLoad: 0.9, Secret: [16]byte{7}})
 	if err != nil || c == nil {
@@ -108,15 +109,15 @@ func (w *harness) stepAll(c *Compaction, limit moldau.Offset, betweenSteps func(
 			w.stats.SegmentsAfter += done.SegmentsAfter
 			w.firstDirty = w.log.FirstDirty()
 			if w.firstDirty <= first || done.SegmentsSkipped > 0 {
-				return nil // retention has taken a part away, or the log was truncated
+				return nil // retention deleted part of the range, or the log was truncated
 			}
 			return w.checkClean(w.firstDirty)
 		}
 	}
 }
 
-// adoptCompacted compares the batches on disk with those that the model has, which they may have been made of below limit, and takes them
-// over. C1, C2 and C3 hold between the two.
+// adoptCompacted checks that the batches on disk are a valid compaction of the model below limit
+// (invariants C1, C2 and C3), and then copies them into the model.
 func (w *harness) adoptCompacted(limit moldau.Offset) error {
 	batches, err := w.log.Batches()
 	if err != nil {
@@ -150,7 +151,7 @@ func (w *harness) adoptCompacted(limit moldau.Offset) error {
 	return nil
 }
 
-// checkDerivedFrom reports whether compaction may have made got of was.
+// checkDerivedFrom returns an error unless compaction may turn original into got.
 func (w *harness) checkDerivedFrom(original, got modelBatch, limit moldau.Offset) error {
 	a, b := original.raw, got.raw
 	if bytes.Equal(a, b) {
@@ -184,7 +185,7 @@ func (w *harness) checkDerivedFrom(original, got modelBatch, limit moldau.Offset
 	return nil
 }
 
-// txnOutcome is what became of a transaction.
+// txnOutcome is the outcome of a batch's transaction.
 type txnOutcome int
 
 const (
@@ -193,7 +194,8 @@ const (
 	txnAborted
 )
 
-// txnOutcomes tells of each batch of data what became of its transaction; a batch outside of one is committed.
+// txnOutcomes returns the outcome for each data batch. Non-transactional batches count as
+// committed.
 func txnOutcomes(list []modelBatch) []txnOutcome {
 	ends := make([]txnOutcome, len(list))
 	open := map[moldau.ProducerID][]int{}
@@ -218,7 +220,8 @@ func txnOutcomes(list []modelBatch) []txnOutcome {
 	return ends
 }
 
-// latestByKey is the last committed record of each key from the log's start on, and its batch.
+// latestByKey returns the last committed record of each key at or above the log start offset, and
+// its batch.
 func (w *harness) latestByKey(list []modelBatch) (map[string]modelRecord, map[string]modelBatch) {
 	records, batches := map[string]modelRecord{}, map[string]modelBatch{}
 	ends := txnOutcomes(list)
@@ -236,7 +239,8 @@ func (w *harness) latestByKey(list []modelBatch) (map[string]modelRecord, map[st
 	return records, batches
 }
 
-// checkLatestValues is C1: each key has the same last value. A tombstone may be gone once its horizon has passed (C3).
+// checkLatestValues checks C1: every key keeps its latest value. A tombstone may be dropped after
+// its delete horizon (C3).
 func (w *harness) checkLatestValues(before, after []modelBatch) error {
 	want, batches := w.latestByKey(before)
 	got, _ := w.latestByKey(after)
@@ -254,13 +258,14 @@ func (w *harness) checkLatestValues(before, after []modelBatch) error {
 	}
 	for key := range got {
 		if _, ok := want[key]; !ok {
-			return fmt.Errorf("C1: key %q has come to be", key)
+			return fmt.Errorf("C1: key %q appeared", key)
 		}
 	}
 	return nil
 }
 
-// checkRetainedBatches is C2: what nobody may remove is there. Of a transaction all data that is left has its marker.
+// checkRetainedBatches checks C2: all batches that must be retained are present, and all remaining
+// transactional data has its marker.
 func (w *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.Offset) error {
 	if len(before) == 0 {
 		return nil
@@ -278,7 +283,7 @@ func (w *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.
 			last[e.raw.ProducerID()] = e
 		}
 		if e.last() >= limit && !has[e.base()] {
-			return fmt.Errorf("C2: %v is gone, and only what is below %d may go", e.raw, limit)
+			return fmt.Errorf("C2: %v was dropped, but only batches below %d may be", e.raw, limit)
 		}
 	}
 	for id, e := range last {
@@ -302,7 +307,7 @@ func (w *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.
 	return nil
 }
 
-// checkClean is that a pass which has ended at end has left nothing that it should have removed.
+// checkClean checks that a pass up to end left no record that it should have removed.
 func (w *harness) checkClean(end moldau.Offset) error {
 	newest := map[string]moldau.Offset{}
 	ends := txnOutcomes(w.entries)
@@ -328,7 +333,8 @@ func (w *harness) checkClean(end moldau.Offset) error {
 	return nil
 }
 
-// checkAbortedData is what has to hold of the aborted transactions of a compacted log: of each whose data is left the list tells.
+// checkAbortedData checks that got covers all remaining aborted data of a compacted log, and no
+// committed data.
 func (w *harness) checkAbortedData(got []AbortedTxn) error {
 	first := w.log.Segments()[0].Base
 	for i, end := range txnOutcomes(w.entries) {
@@ -339,7 +345,7 @@ func (w *harness) checkAbortedData(got []AbortedTxn) error {
 		if !slices.ContainsFunc(got, func(a AbortedTxn) bool {
 			return a.Producer == e.raw.ProducerID() && a.First <= e.base() && a.Last > e.last()
 		}) {
-			return fmt.Errorf("%v was aborted, and none of %+v tells of it", e.raw, got)
+			return fmt.Errorf("%v was aborted, but is not covered by %+v", e.raw, got)
 		}
 	}
 	for _, a := range got {

@@ -17,8 +17,8 @@ func (w *harness) fill(t *testing.T) {
 	w.store(t, record.Uncompressed, nil, record.Record{Timestamp: 500, Key: []byte("filler"), Value: make([]byte, 900_000)})
 }
 
-// runPass compacts the log an hour later than before, and calls after with the result of each step.
-func (w *harness) runPass(t *testing.T, after func(*Compaction, Stage)) (CompactionStats, error) {
+// runPassWithHook compacts the log an hour later than before, and calls after with the result of each step.
+func (w *harness) runPassWithHook(t *testing.T, after func(*Compaction, Stage)) (CompactionStats, error) {
 	t.Helper()
 	must(t, w.sync(false))
 	w.now = w.now.Add(time.Hour)
@@ -54,7 +54,7 @@ func TestAbandonedGroupKeepsLaterTombstones(t *testing.T) {
 
 			for range 2 {
 				start := w.log.Start() + 1
-				done, err := w.runPass(t, func(_ *Compaction, stage Stage) {
+				done, err := w.runPassWithHook(t, func(_ *Compaction, stage Stage) {
 					if stage == trigger && w.log.Start() < start {
 						must(t, w.log.AdvanceStart(start))
 						_, err := w.log.ApplyRetention(w.now, w.log.End())
@@ -68,7 +68,7 @@ func TestAbandonedGroupKeepsLaterTombstones(t *testing.T) {
 			if got := w.offsetsOf(t, "deleted"); !slices.Equal(got, []int{2, 3}) {
 				t.Fatalf("offsets %v remain, want the value and its tombstone", got)
 			}
-			_, err := w.runPass(t, func(*Compaction, Stage) {})
+			_, err := w.runPassWithHook(t, func(*Compaction, Stage) {})
 			if got := w.offsetsOf(t, "deleted"); err != nil || len(got) > 0 {
 				t.Errorf("offsets %v remain after a complete pass: %v", got, err)
 			}
@@ -87,7 +87,7 @@ func TestRewrittenBatchThatDoesNotFit(t *testing.T) {
 			w.fill(t)
 			w.fill(t)
 			for range 2 {
-				_, err := w.runPass(t, func(c *Compaction, _ Stage) { c.SetUnreadBytes(math.MaxInt32 + 30) })
+				_, err := w.runPassWithHook(t, func(c *Compaction, _ Stage) { c.SetUnreadBytes(math.MaxInt32 + 30) })
 				if got := w.offsetsOf(t, "deleted"); !errors.Is(err, record.ErrTooLarge) || !slices.Equal(got, []int{0, 2}) {
 					t.Fatalf("offsets %v remain, and the pass returned %v", got, err)
 				}

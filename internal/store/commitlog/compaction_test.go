@@ -10,7 +10,8 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// TestCompactionModel runs many compactions, most of them with something going on meanwhile, and compares after each.
+// TestCompactionModel runs many passes, mostly interleaved with other operations, and compares the
+// log with the model after each.
 func TestCompactionModel(t *testing.T) {
 	seeds := uint64(400)
 	if testing.Short() {
@@ -56,18 +57,19 @@ func runCompactionWorkload(seed uint64) (CompactionStats, error) {
 			return w.stats, err
 		}
 		if err := w.check(pick); err != nil {
-			return w.stats, fmt.Errorf("after it: %w", err)
+			return w.stats, fmt.Errorf("after the operation: %w", err)
 		}
 	}
 	return w.stats, w.closeAndVerify()
 }
 
-// TestCrashInCompaction loses the power at each change that a pass makes to the disk, with each of several outcomes, and again in
-// the recovery: what is there then is either old or new, and nothing is lost or comes back.
+// TestCrashInCompaction injects a power loss at every write of a pass, with several crash outcomes,
+// and again during recovery. Each segment must be in its old or new state, and no record may be
+// lost or reappear.
 func TestCrashInCompaction(t *testing.T) {
 	seeds, stride, crashes, minCrashes := uint64(6), 1, doubleCrash{stride: 31}, 5000
 	if testing.Short() {
-		seeds, stride, crashes.stride, minCrashes = 1, 10, 211, 150 // a swap takes 11 changes
+		seeds, stride, crashes.stride, minCrashes = 1, 10, 211, 150 // a swap takes 11 writes
 	}
 	for seed := range seeds {
 		for n := int(seed); ; n += stride {
@@ -91,7 +93,8 @@ func TestCrashInCompaction(t *testing.T) {
 	}
 }
 
-// powerLossInPass is a world in which the power has failed at change n of a pass; more says that there was such a change.
+// powerLossInPass returns a harness that lost power at write n of a pass. more is false if the pass
+// made fewer writes.
 func powerLossInPass(seed uint64, n int) (w *harness, more bool, err error) {
 	pick := seeded(seed)
 	c := pickConfig(pick)
@@ -119,7 +122,7 @@ func powerLossInPass(seed uint64, n int) (w *harness, more bool, err error) {
 	}
 	hook, count := powerLoss(n)
 	w.fs.Hook = func(op memfs.Op) error {
-		if w.limit == w.log.RecoveryPoint() || *count > 0 { // the flush before is not what this is about
+		if w.limit == w.log.RecoveryPoint() || *count > 0 { // do not inject into the flush before the pass
 			return hook(op)
 		}
 		return nil
@@ -130,7 +133,7 @@ func powerLossInPass(seed uint64, n int) (w *harness, more bool, err error) {
 	return w, *count > n, nil
 }
 
-// checkAndCompact checks a log that has been recovered, and compacts it.
+// checkAndCompact checks a recovered log, compacts it and checks it again.
 func (w *harness) checkAndCompact(s crashOutcome) error {
 	pick := seeded(s.seed)
 	if err := w.check(pick); err != nil {
@@ -142,7 +145,8 @@ func (w *harness) checkAndCompact(s crashOutcome) error {
 	return w.check(pick)
 }
 
-// flushAndCompact ends all transactions, makes everything durable and compacts it.
+// flushAndCompact ends all transactions, flushes the log and runs a pass without concurrent
+// operations.
 func (w *harness) flushAndCompact(pick chooser) error {
 	for _, id := range producers[4:] {
 		if w.open[id] {

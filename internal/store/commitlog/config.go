@@ -11,7 +11,8 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// Config is what an operator may set of one log. Times are in milliseconds, sizes in bytes, as Kafka's keys have them.
+// Config is the configuration of one log. As in Kafka, times are in milliseconds and sizes in
+// bytes.
 type Config struct {
 	SegmentBytes         int64 // segment.bytes; a segment holds at most 2³¹-1
 	SegmentMs            int64 // segment.ms
@@ -29,7 +30,7 @@ type Config struct {
 	ProducerExpirationMs int64 // producer.id.expiration.ms
 }
 
-// DefaultConfig is what Kafka's defaults say.
+// DefaultConfig returns Kafka's defaults.
 func DefaultConfig() Config {
 	return Config{
 		SegmentBytes:         1 << 30,
@@ -46,7 +47,7 @@ func DefaultConfig() Config {
 	}
 }
 
-// clamped puts the limits that the file formats impose on c.
+// clamped returns c restricted to the limits of the file formats.
 func (c Config) clamped() Config {
 	c.SegmentBytes = min(c.SegmentBytes, math.MaxInt32)
 	c.IndexBytesMax = max(c.IndexBytesMax, timeEntryLen)
@@ -61,8 +62,9 @@ func (c Config) rollMs() int64 {
 	return c.SegmentMs
 }
 
-// jitter is how much earlier than segment.ms the segment rolls, so that partitions that were created together do not
-// roll together. It is a function of the segment's name: the same after a restart, and in every run of a test.
+// jitter returns how many milliseconds before segment.ms the segment rolls, so that partitions
+// created together do not roll together. It hashes the partition and base offset, so it is stable
+// across restarts and test runs.
 func (c Config) jitter(tp moldau.TopicPartition, base moldau.Offset) int64 {
 	limit := min(c.SegmentJitterMs, c.rollMs())
 	if limit <= 0 {
@@ -74,42 +76,47 @@ func (c Config) jitter(tp moldau.TopicPartition, base moldau.Offset) int64 {
 	return int64(h.Sum64()>>1) % limit
 }
 
-// Options says which log to open and what is known of it.
+// Options identifies the log to open and carries its checkpointed state.
 type Options struct {
 	FS env.FS
-	// Files is the files that are open, of all logs together; nil: this log keeps its own open.
+	// Files is the cache of open files that all logs share. If nil, the log keeps its files open.
 	Files *filecache.Cache
-	// Pools are shared by all logs; nil: this log has its own.
+	// Pools is shared by all logs. If nil, the log allocates its own.
 	Pools *Pools
 	Now   func() time.Time
-	// Dir is the partition's own directory; it is created where it is absent.
+	// Dir is the partition directory. It is created if it does not exist.
 	Dir       string
 	Partition moldau.TopicPartition
-	// TopicID is written to partition.metadata, or compared with what stands there. Zero: neither.
+	// TopicID is checked against partition.metadata, or written there if the file is missing. The
+	// zero ID skips both.
 	TopicID moldau.TopicID
 	Config  Config
-	// Clean says that the last stop was clean, so that the files are as Close left them.
+	// Clean reports that the last shutdown was clean, so the files are as Close left them.
 	Clean bool
-	// RecoveryPoint is the offset before which everything was synced, as checkpointed; 0 where unknown.
+	// RecoveryPoint is the checkpointed offset below which all records were synced, or 0 if
+	// unknown.
 	RecoveryPoint moldau.Offset
-	// FirstDirty is the offset from which on no pass has compacted the log, as checkpointed; 0 where unknown.
+	// FirstDirty is the checkpointed first offset that has not been compacted, or 0 if unknown.
 	FirstDirty moldau.Offset
-	// RequireComplete says that nothing below RecoveryPoint was truncated (TruncateTo moves it back before), so that a log that lacks a batch
-	// there has lost it, unless compaction dropped it: that leaves the last batch of each segment. Open cuts nothing then.
+	// RequireComplete promises that the log was never truncated below RecoveryPoint (TruncateTo
+	// lowers the checkpoint first). Open then treats batches missing below it as corruption instead
+	// of truncating. Compaction does not trigger this, because it keeps the last batch of each
+	// segment.
 	RequireComplete bool
-	// Compacted says that the log was compacted by a system which does so behind the recovery point too, as Apache Kafka does: offsets
-	// may be missing between any two segments. Where we compact, they are missing below it only.
+	// Compacted allows offset gaps between any two segments. Set it for a log compacted by Apache
+	// Kafka, which also compacts above the recovery point. This package compacts only below it.
 	Compacted bool
-	// ShutdownKind says how the last life of the log ended, where it was not clean.
+	// ShutdownKind classifies the last shutdown if it was unclean.
 	ShutdownKind ShutdownKind
-	// DurableAt, where not nil, tells up to which offset the log was synced when the batch was written, as the batch itself
-	// says. Damage before that is none of an outage.
+	// DurableAt, if not nil, extracts from a batch the offset up to which the log was synced when
+	// the batch was written. Invalid data below that offset is corruption, not a torn write.
 	DurableAt func(record.Batch) moldau.Offset
-	// LogStart is the checkpointed log start; 0 where unknown. LogStartKnown says that a checkpoint has it, written before
-	// any segment that holds it was deleted: a whole log that begins above it has lost records.
+	// LogStart is the checkpointed log start offset, or 0 if unknown. LogStartKnown reports that it
+	// comes from a checkpoint, which is written before segments are deleted. With RequireComplete,
+	// a log that begins above a known LogStart has lost records.
 	LogStart      moldau.Offset
 	LogStartKnown bool
-	// Progress, where not nil, is told during a recovery how many bytes of how many have been scanned, and how many segments are not
-	// through.
+	// Progress, if not nil, is called during recovery with the bytes scanned, the total bytes to
+	// scan and the number of segments remaining.
 	Progress func(done, total int64, segments int)
 }

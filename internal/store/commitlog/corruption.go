@@ -13,62 +13,64 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// ErrCorrupt is what a log answers to every change while bytes in its midst are damaged or missing, and what a read of such
-// bytes ends with. Errors that wrap it are a *Damage or name the place themselves.
-var ErrCorrupt = errors.New("the log is damaged")
+// ErrCorrupt is returned by reads of corrupt data, and by every change to a log that contains
+// corrupt or missing data. An error that wraps it is a *Corruption or names the location itself.
+var ErrCorrupt = errors.New("the log is corrupt")
 
-// ShutdownKind says how the last life of a log ended, which decides whether bytes that are no batch were torn by it or have changed
-// since.
+// ShutdownKind classifies an unclean shutdown. Recovery uses it to distinguish a torn write from
+// corruption.
 type ShutdownKind int
 
-// The outages.
+// The kinds of unclean shutdown.
 const (
-	// ShutdownUnknown may be any of the others.
+	// ShutdownUnknown may be either of the other kinds.
 	ShutdownUnknown ShutdownKind = iota
-	// ShutdownKilled is the end of the process alone. The page cache survived, and with it every write that returned; the last one may
-	// be there in part, from its beginning on.
+	// ShutdownKilled means that only the process died. The page cache preserved every completed
+	// write, and possibly a prefix of the last one.
 	ShutdownKilled
-	// ShutdownRebooted is the end of the operating system: power or kernel. Of what was not synced each page may be lost alone.
+	// ShutdownRebooted means a power loss or kernel crash. Any unsynced page may be lost,
+	// independently of the others.
 	ShutdownRebooted
 )
 
-// Corruption is a place behind which a log cannot be believed. What is before it is served; what is behind it stays on the disk.
+// Corruption describes the first corrupt position in a log. The records before it are served, and
+// the data after it stays on disk.
 type Corruption struct {
-	// Offset is the first that cannot be served.
+	// Offset is the first offset that cannot be served.
 	Offset moldau.Offset
-	// File is the segment's file, and Byte where the damage begins in it.
+	// File is the path of the segment file, and Byte is the position where the corruption begins.
 	File string
 	Byte int64
-	// Reason says what is wrong there.
+	// Reason describes the corruption.
 	Reason string
-	// HasLaterBatches says that whole batches stand behind the damage.
+	// HasLaterBatches reports that valid batches follow the corruption.
 	HasLaterBatches bool
 }
 
-// Error tells where the damage is and what to do about it.
+// Error describes the corruption and how to repair it.
 func (d *Corruption) Error() string {
-	return fmt.Sprintf("damaged from offset %d on, %s at byte %d: %s; what is before is served, nothing is appended and nothing was deleted. "+
-		"Stop the broker and run: moldau log repair %s", d.Offset, d.File, d.Byte, d.Reason, filepath.Dir(d.File))
+	return fmt.Sprintf("corrupt from offset %d, %s at byte %d: %s; earlier records are served, appends are "+
+		"rejected and nothing was deleted. Stop the broker and run: moldau log repair %s", d.Offset, d.File, d.Byte, d.Reason, filepath.Dir(d.File))
 }
 
-// Unwrap makes every damage an ErrCorrupt.
+// Unwrap returns ErrCorrupt.
 func (d *Corruption) Unwrap() error { return ErrCorrupt }
 
-// Corruption is where the log is damaged, or nil. A log that is damaged serves what is before, and refuses every change. It may
-// be called from any goroutine.
+// Corruption returns the corruption that Open found, or nil. A corrupt log serves the records
+// before the corruption and rejects all changes. It may be called from any goroutine.
 func (l *Log) Corruption() *Corruption { return l.corruption }
 
-// corruptionMarkerName is the file beside the segments that says that a log was found damaged. While it stands, what is no batch counts
-// as damage whatever happened since: a reboot after the damage was found does not make it a torn write.
+// corruptionMarkerName is the file that marks a log as corrupt. While it exists, recovery does not
+// reclassify the corruption as a torn write after a reboot.
 const corruptionMarkerName = "moldau.damaged"
 
-// handleInvalidBatch decides what becomes of a log whose scan ended in segment i, before a batch that is not what it should be: a write
-// that an outage has torn is cut off; anything else is damage, and destroys nothing.
+// handleInvalidBatch handles a scan that stopped in segment i. It truncates a torn write. Otherwise
+// it marks the log corrupt and deletes nothing.
 func (r *recoverer) handleInvalidBatch(i int) error {
 	s, at := r.segs[i], min(r.scanner.pos, r.segs[i].size)
 	following, err := r.findFollowingBatches(i, at)
 	if err != nil {
-		return fmt.Errorf("look behind the damage of segment %d: %w", s.base, err)
+		return fmt.Errorf("search for batches after invalid data in segment %d: %w", s.base, err)
 	}
 	torn, err := r.isTorn(s, at, following)
 	if err != nil {
@@ -81,7 +83,8 @@ func (r *recoverer) handleInvalidBatch(i int) error {
 	return r.markCorrupt(i, at, following.found)
 }
 
-// isTorn reports whether what stands in s from byte at on can be a write that the last outage has cut short.
+// isTorn reports whether the data in s from byte at onward can be a write torn by the last
+// shutdown.
 func (r *recoverer) isTorn(s *segment, at int64, following followingBatches) (bool, error) {
 	if !mayBeTorn(r.shutdownKind, r.clean || r.requireComplete && s.next < r.recoveryPoint, following.found) || following.durable {
 		return false, nil
@@ -92,21 +95,22 @@ func (r *recoverer) isTorn(s *segment, at int64, following followingBatches) (bo
 	return isBatchPrefixOrZeros(&r.scanner, s.file, at, s.size, batchValidator{base: s.base, next: s.next})
 }
 
-// mayBeTorn reports whether bytes that are no batch can be a write that an outage has cut short; after a kill they have to be the
-// beginning of a batch besides.
+// mayBeTorn reports whether invalid data can be a torn write. After ShutdownKilled the caller must
+// also check isBatchPrefixOrZeros.
 //
-// What lies before the recovery point was synced, and so was everything before a clean stop: there nothing can be torn. Behind
-// it the outage decides. A dead process leaves at most the beginning of its last write, so whole batches behind show that the
-// bytes were whole once. After a reboot a lost page may stand before one that was kept, and none of it was promised. Where the
-// outage is not known, only what has nothing of worth behind it is given up.
+// Synced data cannot be torn. For unsynced data the kind of shutdown decides. A killed process
+// leaves at most a prefix of its last write, so a valid batch after the data proves corruption. A
+// reboot may lose one page and keep a later one, and neither was durable. If the kind is unknown,
+// the data counts as torn only if no valid batch follows.
 func mayBeTorn(o ShutdownKind, synced, hasLaterBatches bool) bool {
 	return !synced && (!hasLaterBatches || o == ShutdownRebooted)
 }
 
-// isBatchPrefixOrZeros reports whether a file of size bytes has behind byte at the beginning of a batch that chain accepts, or zeros.
+// isBatchPrefixOrZeros reports whether f, from byte at to size, holds only zeros or the prefix of a
+// batch that the validator accepts.
 func isBatchPrefixOrZeros(sc *scanner, f io.ReaderAt, at, size int64, validator batchValidator) (bool, error) {
 	if size-at < record.HeaderLen {
-		return true, nil // too little to tell; there is no batch in it
+		return true, nil // too short to contain a batch
 	}
 	if _, ok, err := partialBatchHeader(sc, f, at, size, validator); ok || err != nil {
 		return ok, err
@@ -115,7 +119,7 @@ func isBatchPrefixOrZeros(sc *scanner, f io.ReaderAt, at, size int64, validator 
 	return onlyZeros(sc)
 }
 
-// onlyZeros reports whether nothing but zeros stands between the scanner and its end.
+// onlyZeros reports whether the rest of the scanner's range consists of zeros.
 func onlyZeros(sc *scanner) (bool, error) {
 	for sc.pos < sc.end {
 		n := int(min(sc.end-sc.pos, scanBuffer))
@@ -131,14 +135,14 @@ func onlyZeros(sc *scanner) (bool, error) {
 	return true, nil
 }
 
-// followingBatches is what stands behind a damaged place.
+// followingBatches summarizes the valid batches found after invalid data.
 type followingBatches struct {
-	found   bool // a whole batch
-	later   bool // one whose offset is above the place
-	durable bool // one that tells that the damaged place was synced once
+	found   bool // there is at least one
+	later   bool // one starts above the first lost offset
+	durable bool // one proves that the invalid data had been synced
 }
 
-// findFollowingBatches looks for whole batches behind byte at of segment i.
+// findFollowingBatches searches for valid batches from byte at of segment i to the end of the log.
 func (r *recoverer) findFollowingBatches(i int, at int64) (b followingBatches, err error) {
 	lost := r.segs[i].next
 	fn := func(batch record.Batch) bool {
@@ -160,23 +164,23 @@ func (r *recoverer) findFollowingBatches(i int, at int64) (b followingBatches, e
 	return b, nil
 }
 
-// forEachBatchAfter calls fn with each whole batch of a file of size bytes behind byte at, where one was due that c accepts, until fn
-// returns false. A bad offset or epoch before the place must not hide what is behind it, so any whole batch counts, one at the
-// place itself too, which may be whole and in the wrong place.
+// forEachBatchAfter calls fn with each valid batch of f from byte at to size, until fn returns
+// false. c is the validator state at that position. Its offset and epoch may themselves be corrupt,
+// so any valid batch counts, including an out-of-order batch that starts exactly at the position.
 func forEachBatchAfter(sc *scanner, f io.ReaderAt, at, size int64, c batchValidator, fn func(record.Batch) bool) error {
 	lenient := batchValidator{base: c.base, next: c.base, epoch: moldau.NoEpoch}
 	h, ok, err := partialBatchHeader(sc, f, at, size, c)
 	if err != nil {
 		return err
 	}
-	if ok { // the batch that is due, with too few bytes behind it: those may be records that are batches themselves
+	if ok { // a partial batch: ignore batches embedded in its record values
 		lenient.next = h.LastOffset() + 1
 	}
 	return forEachValidBatch(sc, f, at, size, lenient, fn)
 }
 
-// partialBatchHeader returns the header at byte at of a file of size bytes where it is that of a batch which chain accepts and which claims more
-// bytes than are left.
+// partialBatchHeader returns the header at byte at if the validator accepts it and the batch
+// extends past the end of the file.
 func partialBatchHeader(sc *scanner, f io.ReaderAt, at, size int64, validator batchValidator) (h record.Batch, ok bool, err error) {
 	if size-at < record.HeaderLen {
 		return nil, false, nil
@@ -191,8 +195,8 @@ func partialBatchHeader(sc *scanner, f io.ReaderAt, at, size int64, validator ba
 	return h, plausible && int64(h.Size()) > size-at, nil
 }
 
-// forEachValidBatch calls fn with each whole batch of file between from and end that chain accepts, wherever it begins, until fn
-// returns false.
+// forEachValidBatch calls fn with each valid batch between from and end, skipping invalid data,
+// until fn returns false.
 func forEachValidBatch(sc *scanner, file io.ReaderAt, from, end int64, validator batchValidator, fn func(record.Batch) bool) error {
 	for from < end {
 		b, pos, err := findBatch(sc, file, from, end, validator)
@@ -209,9 +213,9 @@ func forEachValidBatch(sc *scanner, file io.ReaderAt, from, end int64, validator
 	return nil
 }
 
-// findBatch returns the first whole batch of file that begins at from or behind and ends before end, with its place; nil where
-// there is none. Its header has to be one that chain accepts and its CRC has to be right, so that bytes which only look like a
-// header are passed over. The batch is valid until the scanner is used again.
+// findBatch searches byte by byte for the first valid batch between from and end, and returns it
+// with its position, or nil. It checks the header with the validator and verifies the CRC, to skip
+// bytes that merely resemble a header. The batch is valid until the scanner is used again.
 func findBatch(sc *scanner, file io.ReaderAt, from, end int64, validator batchValidator) (record.Batch, int64, error) {
 	const magicAt, magic = 16, 2
 	for sc.reset(file, from, end); sc.end-sc.pos >= record.HeaderLen; sc.pos++ {
@@ -249,8 +253,9 @@ func findBatch(sc *scanner, file io.ReaderAt, from, end int64, validator batchVa
 	return nil, 0, nil
 }
 
-// markCorrupt makes the log end before byte at of segment i for all who read it, and leaves the files as they are. What may be in
-// the page cache alone is made durable, and the damage is noted: from here on nothing may take it for a torn write.
+// markCorrupt ends the readable log at byte at of segment i without modifying the segment files. It
+// syncs them and writes the corruption marker file, so that no later recovery mistakes the
+// corruption for a torn write.
 func (r *recoverer) markCorrupt(i int, at int64, hasLaterBatches bool) error {
 	l, s := r.l, r.segs[i]
 	d := &Corruption{Offset: s.next, File: s.path + logExt, Byte: at, Reason: r.reason, HasLaterBatches: hasLaterBatches}
@@ -263,10 +268,10 @@ func (r *recoverer) markCorrupt(i int, at int64, hasLaterBatches bool) error {
 		}
 	}
 	if err := env.WriteFile(l.fsys, l.dir, corruptionMarkerName, []byte(d.Error()+"\n")); err != nil {
-		return fmt.Errorf("note the damage: %w", err)
+		return fmt.Errorf("write corruption marker: %w", err)
 	}
 	if s.next <= r.logStart {
-		return fmt.Errorf("%w: no record before it is left to be served", d) // as good as lost: offline, and never empty
+		return fmt.Errorf("%w: no readable records precede the corruption", d) // the partition must go offline, not appear empty
 	}
 	for _, later := range r.segs[i+1:] {
 		later.drop()
@@ -277,11 +282,12 @@ func (r *recoverer) markCorrupt(i int, at int64, hasLaterBatches bool) error {
 	return nil
 }
 
-// maybeClearCorruptionMarker removes the note of an earlier damage: the files were brought back.
+// maybeClearCorruptionMarker removes the corruption marker file if the log is valid again, for
+// example after its files were restored.
 func (r *recoverer) maybeClearCorruptionMarker() error {
 	if !r.markedCorrupt || r.l.corruption != nil {
 		return nil
 	}
-	r.addNote("the damage that an earlier start had found is gone")
+	r.addNote("the previously detected corruption is no longer present")
 	return errors.Join(r.l.fsys.Remove(filepath.Join(r.l.dir, corruptionMarkerName)), r.l.fsys.SyncDir(r.l.dir))
 }

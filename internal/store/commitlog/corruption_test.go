@@ -15,7 +15,7 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// sizeOf is the number of bytes of the first n batches.
+// sizeOf returns the size in bytes of the first n batches.
 func (w *harness) sizeOf(n int) (size int) {
 	for _, e := range w.entries[:n] {
 		size += len(e.raw)
@@ -23,7 +23,7 @@ func (w *harness) sizeOf(n int) (size int) {
 	return size
 }
 
-// logFiles is the content of every .log file.
+// logFiles returns the content of every .log file, by name.
 func (w *harness) logFiles() map[string]string {
 	all := map[string]string{}
 	entries, _ := w.fs.ReadDir(dir)
@@ -48,12 +48,12 @@ func sameFiles(a, b map[string]string) bool {
 	return true
 }
 
-// corruptionCase is a way to damage the bytes of a log of four batches; w knows where they are.
+// corruptionCase is a way to corrupt a segment of four batches.
 type corruptionCase struct {
 	name string
 	do   func(w *harness, b []byte) []byte
-	left int  // batches before it
-	crc  bool // only the CRC shows it
+	left int  // valid batches before the corruption
+	crc  bool // only the CRC detects it
 }
 
 var corruptionCases = []corruptionCase{
@@ -65,23 +65,23 @@ var corruptionCases = []corruptionCase{
 	{"offset flipped (KAFKA-3955)", func(w *harness, b []byte) []byte { b[w.sizeOf(2)+7] = 3; return b }, 2, false},
 	{"512 bytes of zeros midway", func(w *harness, b []byte) []byte { clear(b[w.sizeOf(1) : w.sizeOf(1)+512]); return b }, 1, false},
 	{"stale block of an older file", func(w *harness, b []byte) []byte { copy(b[w.sizeOf(1):w.sizeOf(2)-17], b[100:]); return b }, 1, false},
-	{"bytes taken out", func(w *harness, b []byte) []byte { return slices.Delete(b, w.sizeOf(1)+10, w.sizeOf(1)+90) }, 1, false},
+	{"bytes removed", func(w *harness, b []byte) []byte { return slices.Delete(b, w.sizeOf(1)+10, w.sizeOf(1)+90) }, 1, false},
 }
 
-// Bytes that changed in the midst of a log are not skipped and not cut off, and nothing behind them is either: the log serves
-// what is before and takes nothing more (NATS 7549, KAFKA-3955). Only after a power loss can what was not synced have lost a batch before
-// whole ones.
+// Recovery neither skips nor truncates corruption in the middle of a log. The log serves the
+// earlier records and rejects appends (NATS 7549, KAFKA-3955). Only after a power loss may unsynced
+// valid batches be truncated along with an invalid one.
 func TestCorruptionIsNotTruncated(t *testing.T) {
 	for _, c := range corruptionCases {
 		for _, shutdown := range []ShutdownKind{ShutdownUnknown, ShutdownKilled, ShutdownRebooted} {
 			for _, synced := range []bool{false, true} {
-				t.Run(fmt.Sprintf("%s/outage %d/synced %v", c.name, shutdown, synced), func(t *testing.T) {
+				t.Run(fmt.Sprintf("%s/shutdown kind %d/synced %v", c.name, shutdown, synced), func(t *testing.T) {
 					w := newClosedLog(t, DefaultConfig())
 					w.opt.RequireComplete, w.opt.ShutdownKind = true, shutdown
 					if synced {
 						w.checkpointedRecoveryPoint = 40
 						if c.crc {
-							return // a start does not read again what was synced; the scrub does
+							return // only Scrub checks the CRCs of synced data
 						}
 					}
 					editFile(t, w.fs, firstLog, func(b []byte) []byte { return c.do(w, b) })
@@ -91,13 +91,13 @@ func TestCorruptionIsNotTruncated(t *testing.T) {
 					}
 					if shutdown == ShutdownRebooted && !synced {
 						if r := w.log.Recovery(); w.log.Corruption() != nil || !r.DiscardedValidBatches || w.log.End() != w.entries[c.left].base() {
-							t.Fatalf("recovery %+v, damage %v, end %d", r, w.log.Corruption(), w.log.End())
+							t.Fatalf("recovery %+v, corruption %v, end %d", r, w.log.Corruption(), w.log.End())
 						}
 						return
 					}
 					w.checkCorrupt(t, c.left)
 					if err := w.log.Close(); !errors.Is(err, ErrCorrupt) {
-						t.Errorf("Close tells %v", err)
+						t.Errorf("Close returned %v", err)
 					}
 					if !sameFiles(before, w.logFiles()) {
 						t.Error("the files have changed")
@@ -111,8 +111,8 @@ func TestCorruptionIsNotTruncated(t *testing.T) {
 	}
 }
 
-// An offset or an epoch that has grown (neither is covered by the CRC) makes those that follow look like a stale block. They are
-// kept all the same.
+// The CRC does not cover the offset and epoch. If corruption increases one, the following batches
+// look stale, but must not be truncated.
 func TestCorruptOffsetOrEpochIsNotTruncated(t *testing.T) {
 	for name, at := range map[string]int{"offset": 4, "epoch": 13} {
 		for _, shutdown := range []ShutdownKind{ShutdownUnknown, ShutdownKilled} {
@@ -125,7 +125,7 @@ func TestCorruptOffsetOrEpochIsNotTruncated(t *testing.T) {
 					t.Fatal(err)
 				}
 				if w.log.Corruption() == nil || w.log.AssignEpoch(5) != nil {
-					t.Errorf("%s, outage %d, synced to %d: the log ends at %d", name, shutdown, point, w.log.End())
+					t.Errorf("%s, shutdown kind %d, synced to %d: the log ends at %d", name, shutdown, point, w.log.End())
 				}
 				_ = w.log.Close()
 				if !sameFiles(before, w.logFiles()) {
@@ -136,17 +136,17 @@ func TestCorruptOffsetOrEpochIsNotTruncated(t *testing.T) {
 	}
 }
 
-// checkCorrupt looks at a log that is damaged behind the first n batches.
+// checkCorrupt checks the behavior of a log that is corrupt after its first n batches.
 func (w *harness) checkCorrupt(t *testing.T, n int) {
 	t.Helper()
 	l, end := w.log, w.entries[n-1].last()+1
 	d := l.Corruption()
 	if d == nil || d.Offset != end || l.End() != end || !strings.HasSuffix(d.File, ".log") {
-		t.Fatalf("damage %+v, the log ends at %d; want %d", d, l.End(), end)
+		t.Fatalf("corruption %+v, the log ends at %d; want %d", d, l.End(), end)
 	}
 	for _, part := range []string{fmt.Sprint("offset ", end), d.File, fmt.Sprint("byte ", d.Byte), "moldau log repair /data/pageviews-0"} {
 		if !strings.Contains(d.Error(), part) {
-			t.Errorf("it tells %q, which lacks %q", d, part)
+			t.Errorf("message %q lacks %q", d, part)
 		}
 	}
 	_, err := l.Append(batch(t, 1, 1000, 10), 9)
@@ -157,7 +157,7 @@ func (w *harness) checkCorrupt(t *testing.T, n int) {
 		t.Errorf("retention: %v", err)
 	}
 	if err := l.AssignEpoch(9); err != nil {
-		t.Errorf("a leader of what is left: %v", err)
+		t.Errorf("AssignEpoch: %v", err)
 	}
 	if _, err := l.Flush(); err != nil || l.RecoveryPoint() != w.checkpointedRecoveryPoint {
 		t.Errorf("flush: %v, recovery point %d, want %d", err, l.RecoveryPoint(), w.checkpointedRecoveryPoint)
@@ -183,7 +183,7 @@ func (w *harness) checkCorrupt(t *testing.T, n int) {
 	}
 }
 
-// The damage stays what it is whatever happens to the machine afterwards, and is gone with the damage itself.
+// A log stays marked corrupt across any kind of shutdown, until its files are restored.
 func TestCorruptionMarkerPersists(t *testing.T) {
 	w := newClosedLog(t, DefaultConfig())
 	w.opt.RequireComplete, w.opt.ShutdownKind = true, ShutdownKilled
@@ -198,7 +198,7 @@ func TestCorruptionMarkerPersists(t *testing.T) {
 		_ = w.log.Close()
 		w.fs = w.fs.Crash(memfs.None, 0)
 	}
-	editFile(t, w.fs, firstLog, func([]byte) []byte { return original }) // from a copy
+	editFile(t, w.fs, firstLog, func([]byte) []byte { return original }) // restore from a backup
 	if err := w.openLog(false); err != nil || w.log.Corruption() != nil {
 		t.Fatal(err, w.log.Corruption())
 	}
@@ -207,7 +207,8 @@ func TestCorruptionMarkerPersists(t *testing.T) {
 	}
 }
 
-// What a kill leaves of the last write is its beginning. A last batch that is all there and wrong has changed since.
+// A kill leaves a prefix of the last write. A last batch that has its full length but is invalid is
+// therefore corrupt.
 func TestLastBatchAfterAKill(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
@@ -215,14 +216,14 @@ func TestLastBatchAfterAKill(t *testing.T) {
 		change   func(w *harness, b []byte) []byte
 		corrupt  bool
 	}{
-		{"cut short", ShutdownKilled, func(_ *harness, b []byte) []byte { return b[:len(b)-100] }, false},
-		{"cut in its header", ShutdownKilled, func(w *harness, b []byte) []byte { return b[:w.sizeOf(3)+20] }, false},
+		{"partial batch", ShutdownKilled, func(_ *harness, b []byte) []byte { return b[:len(b)-100] }, false},
+		{"partial header", ShutdownKilled, func(w *harness, b []byte) []byte { return b[:w.sizeOf(3)+20] }, false},
 		{"zeros", ShutdownKilled, func(w *harness, b []byte) []byte { clear(b[w.sizeOf(3):]); return b }, false},
 		{"flipped", ShutdownKilled, func(w *harness, b []byte) []byte { b[w.sizeOf(3)+200] ^= 1; return b }, true},
 		{"flipped, power loss", ShutdownRebooted, func(w *harness, b []byte) []byte { b[w.sizeOf(3)+200] ^= 1; return b }, false},
 		{"flipped, unknown", ShutdownUnknown, func(w *harness, b []byte) []byte { b[w.sizeOf(3)+200] ^= 1; return b }, false},
-		{"lost its half", ShutdownKilled, func(w *harness, b []byte) []byte { clear(b[w.sizeOf(3)+100:]); return b }, true},
-		{"lost its half, power loss", ShutdownRebooted, func(w *harness, b []byte) []byte { clear(b[w.sizeOf(3)+100:]); return b }, false},
+		{"partly zeroed", ShutdownKilled, func(w *harness, b []byte) []byte { clear(b[w.sizeOf(3)+100:]); return b }, true},
+		{"partly zeroed, power loss", ShutdownRebooted, func(w *harness, b []byte) []byte { clear(b[w.sizeOf(3)+100:]); return b }, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newClosedLog(t, DefaultConfig())
@@ -236,14 +237,15 @@ func TestLastBatchAfterAKill(t *testing.T) {
 				return
 			}
 			if w.log.Corruption() != nil || w.log.End() != 30 {
-				t.Errorf("damage %v, end %d", w.log.Corruption(), w.log.End())
+				t.Errorf("corruption %v, end %d", w.log.Corruption(), w.log.End())
 			}
 		})
 	}
 }
 
-// Blocks of a batch that a power loss has kept from the disk (512 bytes, 4 KiB, the end of the file in zeros, a block of an older
-// file: LazyFS and real disks leave all of these) are never served: cut off where they were not promised, told where they were.
+// A batch with blocks lost in a power loss is never served. LazyFS and real disks leave zeroed
+// blocks of 512 bytes or 4 KiB, zeroed tails and stale blocks. Such a batch is truncated if it was
+// unsynced, and reported as corrupt otherwise.
 func TestTornBlocks(t *testing.T) {
 	bd := record.NewBuilder(0)
 	bd.Add(record.Record{Timestamp: 1000, Value: bytes.Repeat([]byte("moldau"), 3000)})
@@ -272,7 +274,7 @@ func TestTornBlocks(t *testing.T) {
 		w.fs = w.fs.Crash(memfs.All, 0)
 		editFile(t, w.fs, firstLog, func(b []byte) []byte { tear(b[len(big):]); return b })
 		if err := w.openLog(false); err != nil || w.log.End() != 1 || w.log.Corruption() != nil {
-			t.Errorf("%s in what was not synced: %v, the log ends at %d, damage %v", name, err, w.log.End(), w.log.Corruption())
+			t.Errorf("%s in unsynced data: %v, the log ends at %d, corruption %v", name, err, w.log.End(), w.log.Corruption())
 		}
 		_ = w.log.Close()
 		editFile(t, w.fs, firstLog, func(b []byte) []byte { return append(b[:len(big):len(big)], tornCopy(big, tear)...) })
@@ -281,18 +283,18 @@ func TestTornBlocks(t *testing.T) {
 			t.Fatal(err)
 		}
 		if d := w.log.Corruption(); d == nil && w.log.End() == 2 {
-			found := w.verify(t, false).Findings // a start does not read again what was synced
+			found := w.verify(t, false).Findings // recovery does not check the CRCs of synced data
 			if len(found) != 1 || found[0].Kind != BadBytes || found[0].Offset != 1 {
-				t.Errorf("%s in what was synced: %+v", name, found)
+				t.Errorf("%s in synced data: %+v", name, found)
 			}
 		} else if d == nil || d.Offset != 1 {
-			t.Errorf("%s in what was synced: damage %v, the log ends at %d", name, d, w.log.End())
+			t.Errorf("%s in synced data: corruption %v, the log ends at %d", name, d, w.log.End())
 		}
 		_ = w.log.Close()
 	}
 }
 
-// tornCopy is a copy of b, torn.
+// tornCopy returns a copy of b at offset 1, modified by tear.
 func tornCopy(b []byte, tear func([]byte)) []byte {
 	b = slices.Clone(b)
 	record.Batch(b).SetBaseOffset(1)
@@ -301,8 +303,8 @@ func tornCopy(b []byte, tear func([]byte)) []byte {
 	return b
 }
 
-// Logs that lack records which were durable: what is before is served, nothing is appended, and no file changes. Where nothing
-// is left that could be served, the log is not opened.
+// If durable records are missing, the log serves the earlier ones, rejects appends and modifies no
+// segment. If no record can be served, Open fails.
 func TestMissingDurableRecords(t *testing.T) {
 	const last, third = "00000000000000000030.log", "00000000000000000020.log"
 	empty := func([]byte) []byte { return nil }
@@ -340,9 +342,9 @@ func TestMissingDurableRecords(t *testing.T) {
 			w.opt.RequireComplete, w.opt.LogStartKnown, w.checkpointedRecoveryPoint = true, true, 40
 			tt.lose(t, w)
 			before := w.logFiles()
-			for i, clean := range []bool{tt.clean, false} { // the second start is after a stop with the log damaged
+			for i, clean := range []bool{tt.clean, false} { // the second Open follows the shutdown of a corrupt log
 				if i > 0 && w.start > 40 {
-					break // a power loss has taken what was deleted: it begins anew
+					break // after an unclean shutdown the log just restarts at its start offset
 				}
 				err := w.openLog(clean)
 				switch {
@@ -362,13 +364,14 @@ func TestMissingDurableRecords(t *testing.T) {
 	}
 }
 
-// A batch whose records are batches, as a mirror may store them, is one batch: those inside are not found behind it.
+// Record values may themselves be batches, as a mirroring tool may store them. Recovery must not
+// mistake them for valid batches after a torn write.
 func TestBatchesWithinABatch(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
 	}
-	inner := batch(t, 2, 1000, 50) // of offset 0: stale wherever it is found
+	inner := batch(t, 2, 1000, 50) // offset 0, so it is out of order wherever it is found
 	bd := record.NewBuilder(0)
 	bd.Add(record.Record{Value: slices.Concat(inner, inner)})
 	outer, err := bd.Build(nil)
@@ -384,11 +387,11 @@ func TestBatchesWithinABatch(t *testing.T) {
 	w.fs = w.fs.Crash(memfs.All, 0)
 	editFile(t, w.fs, firstLog, func(b []byte) []byte { return b[:len(b)-5] })
 	if err := w.openLog(false); err != nil || w.log.Corruption() != nil || w.log.End() != 2 {
-		t.Errorf("%v, damage %v, end %d", err, w.log.Corruption(), w.log.End())
+		t.Errorf("%v, corruption %v, end %d", err, w.log.Corruption(), w.log.End())
 	}
 }
 
-// The lives of the operating system tell a kill from a power loss, also where a recovery was interrupted.
+// Boot IDs distinguish a kill from a power loss, even if a recovery was interrupted.
 func TestBoots(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	_ = w.fs.MkdirAll("/data")
@@ -402,13 +405,13 @@ func TestBoots(t *testing.T) {
 		want      ShutdownKind
 		recovered bool
 	}{
-		{"a", false, ShutdownUnknown, false}, // a directory of a version that noted nothing
+		{"a", false, ShutdownUnknown, false}, // written by a version that recorded no boot IDs
 		{"a", false, ShutdownUnknown, true},
 		{"a", false, ShutdownKilled, false},
 		{"b", false, ShutdownRebooted, false},
-		{"b", false, ShutdownRebooted, true}, // killed while it recovered from the power loss
+		{"b", false, ShutdownRebooted, true}, // killed while recovering from the power loss
 		{"b", false, ShutdownKilled, true},
-		{"c", true, ShutdownKilled, false}, // after a clean stop nothing is at risk
+		{"c", true, ShutdownKilled, false}, // a clean shutdown leaves no unsynced data
 		{"c", false, ShutdownKilled, true},
 		{"", false, ShutdownUnknown, true},
 		{"d", false, ShutdownUnknown, true},

@@ -13,7 +13,7 @@ import (
 
 var errPower = errors.New("power lost")
 
-// powerLoss makes all calls that change something fail from number n on.
+// powerLoss returns a hook that lets n modifying calls succeed and fails all later ones.
 func powerLoss(n int) (hook func(memfs.Op) error, count *int) {
 	count = new(int)
 	return func(op memfs.Op) error {
@@ -27,7 +27,7 @@ func powerLoss(n int) (hook func(memfs.Op) error, count *int) {
 	}, count
 }
 
-// crashOutcome is a state that a crash may leave.
+// crashOutcome selects which unsynced data survives a crash.
 type crashOutcome struct {
 	keep memfs.Keep
 	seed uint64
@@ -35,7 +35,8 @@ type crashOutcome struct {
 
 func (s crashOutcome) String() string { return fmt.Sprintf("%v %d", s.keep, s.seed) }
 
-// crashOutcomes are those that are tried at each point: all kinds, and of that which has the most outcomes several.
+// crashOutcomes returns the outcomes tried at each crash point: every kind, with extra seeds for
+// the most variable ones.
 func crashOutcomes() (list []crashOutcome) {
 	for _, keep := range memfs.Keeps {
 		list = append(list, crashOutcome{keep, 1})
@@ -43,20 +44,20 @@ func crashOutcomes() (list []crashOutcome) {
 	return append(list, crashOutcome{memfs.Some, 2}, crashOutcome{memfs.Some, 3}, crashOutcome{memfs.Some, 4}, crashOutcome{memfs.Ordered, 2})
 }
 
-// runUntilPowerLoss runs ops on a new log until the power is lost at its n-th change, and returns the world as it was then, and how
-// many changes there were.
+// runUntilPowerLoss runs random operations on a new log until power is lost at write n. It returns
+// the harness and the number of writes.
 func runUntilPowerLoss(seed uint64, steps, n int) (w *harness, changes int, err error) {
 	pick := seeded(seed)
 	c := pickConfig(pick)
 	if seed%3 > 0 {
-		c.SegmentBytes = 600 // the most interesting things happen between segments
+		c.SegmentBytes = 600 // roll often, because most bugs are at segment boundaries
 	}
 	w = newHarness(c)
 	hook, count := powerLoss(n)
 	w.fs.Hook = hook
 	err = w.openLog(false)
 	for i := 0; i < steps && err == nil; i++ {
-		if i%7 == 3 && w.log.End() > 0 { // what is appended later is at risk, what was before is not
+		if i%7 == 3 && w.log.End() > 0 { // make a prefix durable
 			if err = w.sync(i%2 == 0); err == nil {
 				w.durable = w.log.End()
 			}
@@ -73,10 +74,9 @@ func runUntilPowerLoss(seed uint64, steps, n int) (w *harness, changes int, err 
 	return w, *count, err
 }
 
-// TestCrashAtEveryChange enumerates: the power goes at each change that a run makes to the disk, with each of several
-// outcomes for what was not synced; and again at changes that the recovery makes, each of them in the long run.
-//
-// The checkpoint of leader epochs is among what has to be whole (KAFKA-16541).
+// TestCrashAtEveryChange injects a power loss at every write of a run, with several crash outcomes,
+// and again at a rotating sample of the writes of recovery. The leader epoch checkpoint must also
+// stay intact (KAFKA-16541).
 func TestCrashAtEveryChange(t *testing.T) {
 	seeds, steps, crashes := uint64(12), 50, doubleCrash{stride: 5}
 	if testing.Short() {
@@ -102,7 +102,7 @@ func TestCrashAtEveryChange(t *testing.T) {
 	t.Logf("%d crashes, %d of them in a recovery", crashes.crashes+crashes.inRecovery, crashes.inRecovery)
 }
 
-// checkAndContinue checks a log that has been recovered, and uses it.
+// checkAndContinue checks a recovered log, runs more operations and checks it again.
 func (w *harness) checkAndContinue(s crashOutcome) error {
 	pick := seeded(s.seed + 100)
 	if err := w.check(pick); err != nil {
@@ -116,14 +116,15 @@ func (w *harness) checkAndContinue(s crashOutcome) error {
 	return w.check(pick)
 }
 
-// doubleCrash loses the power a second time, in the recovery from the first.
+// doubleCrash injects a second power loss during the recovery from the first.
 type doubleCrash struct {
-	stride              int // between the changes of recoveries at which it does
+	stride              int // distance between the recovery writes that get a crash
 	crashes, inRecovery int
 }
 
-// crash loses the power of w, which stays as it is, and again at changes of the recovery, with an outcome that is another each time.
-// A recovery that was cut short ends like one that was not (L3). then says what else is to hold after the last one.
+// crash recovers a crashed copy of w and calls then on it. It also repeats the recovery with a
+// second crash at several of its writes, and checks that the result is the same (L3). w is not
+// modified.
 func (c *doubleCrash) crash(w *harness, s crashOutcome, then func(*harness, crashOutcome) error) error {
 	once := w.crashedCopy(s)
 	var changes *int
@@ -164,7 +165,8 @@ func crashInRecovery(w *harness, first crashOutcome, m int, second crashOutcome,
 	return w.check(seeded(second.seed))
 }
 
-// recoveredState is what a recovery finds out. Where all records are lost and the log begins anew, what is left of its producers is by luck.
+// recoveredState describes the result of recovery. It omits the producers of a log that lost all
+// its records, because their survival is arbitrary.
 func (w *harness) recoveredState() string {
 	l := w.log
 	aborted, err := l.AbortedIn(l.Start(), l.End())
@@ -175,9 +177,10 @@ func (w *harness) recoveredState() string {
 	return state
 }
 
-// TestCrashInTruncation loses the power at each change of a truncation below the recovery point, which was checkpointed. What is left of
-// a file that was being cut may have its old length and zeros behind the cut, or the end of what was there: none of it is served, and
-// none is taken for damage, although later batches tell that it was durable once.
+// TestCrashInTruncation injects a power loss at every write of a truncation below the checkpointed
+// recovery point. The file may keep its old length, with zeros or old data after the truncation
+// point. None of that may be served or classified as corruption, even if later batches show that it
+// was once durable.
 func TestCrashInTruncation(t *testing.T) {
 	stride, minCrashes := 6, 300
 	if testing.Short() {
@@ -218,8 +221,9 @@ func TestCrashInTruncation(t *testing.T) {
 	}
 }
 
-// powerLossInTruncation makes a log, all of it durable, and loses the power at the n-th change of cutting it some records from its end; done says
-// that it was through before. Where no checkpoint has a recovery point, the next start is told one that lies below the cut.
+// powerLossInTruncation creates a durable log and loses power at write n of truncating its last
+// back batches. done reports that the truncation completed first. If checkpointed is false, the
+// next Open gets a recovery point below the truncation point.
 func powerLossInTruncation(t *testing.T, back, n int, checkpointed bool) (w *harness, done bool) {
 	t.Helper()
 	c := DefaultConfig()
@@ -253,8 +257,8 @@ func powerLossInTruncation(t *testing.T, back, n int, checkpointed bool) (w *har
 	return w, err == nil
 }
 
-// TestCrashInSegmentDeletion loses the power while several segments are deleted: what is left has no gap, which a recovery would
-// take for a loss and cut the log there.
+// TestCrashInSegmentDeletion injects a power loss while several segments are deleted. The remaining
+// segments must have no gap, which recovery would treat as data loss.
 func TestCrashInSegmentDeletion(t *testing.T) {
 	for n := range 30 {
 		for seed := range uint64(8) {
@@ -269,7 +273,7 @@ func TestCrashInSegmentDeletion(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := w.flush(nil); err != nil { // and the recovery point is not checkpointed
+			if err := w.flush(nil); err != nil { // without checkpointing the recovery point
 				t.Fatal(err)
 			}
 			if err := w.log.AdvanceStart(w.log.End() - 2); err != nil {
@@ -292,8 +296,8 @@ func TestCrashInSegmentDeletion(t *testing.T) {
 	}
 }
 
-// A segment is believed once its indexes are there, so what was aborted in it has to be known durably before: the readers of a
-// log that was recovered twice would be given it (L-29).
+// Recovery trusts a segment once its indexes exist, so its transaction index must be durable first.
+// Otherwise consumers would see aborted records after a second recovery (L-29).
 func TestCrashWhileIndexesAreRebuilt(t *testing.T) {
 	c := DefaultConfig()
 	c.SegmentBytes = 300

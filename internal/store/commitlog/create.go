@@ -7,12 +7,12 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// ErrNotCreated is returned by appends to a log that has no files yet: Create comes first.
+// ErrNotCreated is returned by an append to a log that has no files yet. Call Create first.
 var ErrNotCreated = errors.New("the log has no files yet")
 
-// New returns a log that was never written and touches no file: it is empty, begins at offset 0, and is in every respect like
-// one that Open has found empty, but for appends, which Create has to come before. It costs no file, however long it lives.
-// o.Clean and what follows it there are of no account.
+// New returns an empty log that starts at offset 0 and has no files, so an unused partition costs
+// no disk I/O. It behaves like an empty log returned by Open, except that Create must be called
+// before the first append. New ignores o.Clean and the fields after it.
 func New(o Options) *Log {
 	l := newLog(o)
 	s := newSegment(l.fsys, l.dir, 0)
@@ -30,9 +30,11 @@ func New(o Options) *Log {
 // NeedsCreate reports whether the log has no files yet. It may be called from any goroutine.
 func (l *Log) NeedsCreate() bool { return l.needsCreate.Load() }
 
-// Create makes the files of a log that New has made: from now on it takes records. Where it has them already there is
-// nothing to do. It may be called from any goroutine.
-// Errors: ErrClosed, ErrPoisoned; as of Open, after which the log is poisoned, but for those that are Transient.
+// Create creates the files of a log returned by New, and does nothing if they exist. It may be
+// called from any goroutine.
+//
+// Create returns ErrClosed, ErrPoisoned or an error as for Open. The latter poisons the log unless
+// it is transient.
 func (l *Log) Create(id moldau.TopicID) error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
@@ -46,8 +48,8 @@ func (l *Log) Create(id moldau.TopicID) error {
 	return nil
 }
 
-// createFiles makes what is not there yet. Whatever a failure or a crash leaves of it, it can be called again, and Open takes
-// it for an empty log.
+// createFiles creates the directory and the first segment. After a failure or crash it can be
+// called again, and Open treats the partial result as an empty log.
 func (l *Log) createFiles(id moldau.TopicID) error {
 	if err := l.ensureDir(); err != nil {
 		return err

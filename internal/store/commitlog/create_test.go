@@ -10,8 +10,7 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// TestLogWithoutFiles: what can be asked of a log and done to it, one that was never written answers as one that Open has found
-// empty, and no file comes of it.
+// A log returned by New behaves like an empty log returned by Open, and creates no files.
 func TestLogWithoutFiles(t *testing.T) {
 	t.Parallel()
 	now := time.UnixMilli(1_700_000_000_000)
@@ -28,14 +27,14 @@ func TestLogWithoutFiles(t *testing.T) {
 		{"last timestamp", func(l *Log) (any, error) { return l.LastTimestamp() }},
 		{"aborted transactions", func(l *Log) (any, error) { return l.AbortedIn(0, 10) }},
 		{"a read at the end", func(l *Log) (any, error) { r, err := l.Read(0, 100, l.End(), true); return r.Len, err }},
-		{"a read above it", func(l *Log) (any, error) { r, err := l.Read(1, 100, l.End(), true); return r.Len, err }},
+		{"a read above the end", func(l *Log) (any, error) { r, err := l.Read(1, 100, l.End(), true); return r.Len, err }},
 		{"epoch end", func(l *Log) (any, error) { e, at := l.EpochEnd(3); return []any{e, at}, nil }},
 		{"producers", func(l *Log) (any, error) { return l.Producers(), nil }},
-		{"dirt", func(l *Log) (any, error) { return l.CleanableRange(now, l.End()) }},
+		{"cleanable range", func(l *Log) (any, error) { return l.CleanableRange(now, l.End()) }},
 		{"retention", func(l *Log) (any, error) { return l.ApplyRetention(now, l.End()) }},
 		{"start advanced to 0", func(l *Log) (any, error) { return nil, l.AdvanceStart(0) }},
-		{"cut at 0", func(l *Log) (any, error) { return l.TruncateTo(0, nil) }},
-		{"sweep", func(l *Log) (any, error) { return nil, l.DeleteObsoleteFiles(now, l.Start()) }},
+		{"truncate to 0", func(l *Log) (any, error) { return l.TruncateTo(0, nil) }},
+		{"delete obsolete files", func(l *Log) (any, error) { return nil, l.DeleteObsoleteFiles(now, l.Start()) }},
 		{"flush", func(l *Log) (any, error) { return l.Flush() }},
 		{"close", func(l *Log) (any, error) { return nil, l.Close() }},
 	} {
@@ -53,7 +52,7 @@ func TestLogWithoutFiles(t *testing.T) {
 				t.Errorf("%v, %v; an empty log with files: %v, %v", got, gotErr, want, wantErr)
 			}
 			if _, err := o.FS.Stat("/t-0"); err == nil {
-				t.Error("a directory came of it")
+				t.Error("a directory was created")
 			}
 		})
 	}

@@ -12,28 +12,33 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// deletionQueue is what is on its way out of a log: segments that the view has lost and whose files have their names yet,
-// and files that have been renamed and wait for file.delete.delay.ms.
+// deletionQueue tracks segments that have left the view but whose files still exist. Deletion has
+// up to three stages:
+//
+//  1. A segment deleted by retention is retired until the new log start offset is checkpointed.
+//     Otherwise recovery would report its records as lost.
+//  2. An obsolete segment waits for its files to be renamed to *.deleted.
+//  3. A renamed file is removed after file.delete.delay.ms.
 type deletionQueue struct {
 	mu struct {
 		sync.Mutex
-		// retired are the segments that retention has deleted, oldest first, while the checkpoint has an older start of the log: the
-		// next start would miss them.
+		// retired holds the segments in stage 1, oldest first.
 		retired  []*segment
-		obsolete []obsoleteSegment // in the order in which the view has lost them
+		obsolete []obsoleteSegment // stage 2, in order of removal from the view
 	}
-	// The rest is guarded by Log.flushing.
+	// The remaining fields are guarded by Log.flushMu.
 	files       []obsoleteFile
-	renameCount int // number of files renamed since Open, which makes their names unique
+	renameCount int // makes the names of renamed files unique
 }
 
-// obsoleteSegment is a segment that the view has lost, or some that a compaction has replaced.
+// obsoleteSegment is either a segment that has left the view, or a compaction output together with
+// the segments it replaced. Exactly one field is set.
 type obsoleteSegment struct {
 	seg        *segment
 	replacedBy *cleanedSegment
 }
 
-// drop takes what is doomed from the log, which is closed.
+// drop releases the log's references to the segments when the log is closed.
 func (d obsoleteSegment) drop() {
 	if d.replacedBy == nil {
 		d.seg.drop()
@@ -45,27 +50,27 @@ func (d obsoleteSegment) drop() {
 	}
 }
 
-// obsoleteFile is a renamed file.
+// obsoleteFile is a renamed file that is to be removed at the time due.
 type obsoleteFile struct {
 	path string
 	due  time.Time
 }
 
-// retire leaves the files of the log's first segments, which no view has any more, to a Sweep that knows of the new start.
+// retire queues segments that retention deleted until the new log start offset is checkpointed.
 func (g *deletionQueue) retire(segs []*segment) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.retired = append(g.mu.retired, segs...)
 }
 
-// markObsolete leaves d to whoever buries next.
+// markObsolete queues d for the next renameObsoleteLocked.
 func (g *deletionQueue) markObsolete(d obsoleteSegment) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.obsolete = append(g.mu.obsolete, d)
 }
 
-// markRetiredObsolete condemns the retired segments that end at start or below.
+// markRetiredObsolete marks the retired segments that end at or below start as obsolete.
 func (g *deletionQueue) markRetiredObsolete(start moldau.Offset) {
 	if g == nil {
 		return
@@ -81,7 +86,7 @@ func (g *deletionQueue) markRetiredObsolete(start moldau.Offset) {
 	}
 }
 
-// deletionQueue is that of the log, which has one once something is deleted.
+// deletionQueue returns the log's deletion queue, allocating it on first use.
 func (l *Log) deletionQueue() *deletionQueue {
 	if l.deletions.Load() == nil {
 		l.deletions.CompareAndSwap(nil, new(deletionQueue))
@@ -100,19 +105,19 @@ func (g *deletionQueue) takeObsolete() []obsoleteSegment {
 	return segs
 }
 
-// requeue puts segments before those that were condemned meanwhile.
+// requeue puts segs back at the front of the obsolete list.
 func (g *deletionQueue) requeue(segs []obsoleteSegment) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.obsolete = append(segs, g.mu.obsolete...)
 }
 
-// DeleteObsoleteFiles clears away the files of deleted segments: first they get names that nobody looks for, and once
-// file.delete.delay.ms have passed they are removed (L-52). It is called after Retain, and now and then. It may be called
-// from any goroutine, also during an Append.
+// DeleteObsoleteFiles renames the files of deleted segments to *.deleted, and removes those renamed
+// at least file.delete.delay.ms ago (L-52). Call it after ApplyRetention and periodically. It may
+// be called from any goroutine, also during an Append.
 //
-// start is the log's start as it is checkpointed. Segments that retention has deleted above it keep their names: a start that
-// misses them takes them for lost.
+// start is the checkpointed log start offset. Segments that end above it keep their files, because
+// recovery would report them as lost.
 func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
@@ -141,7 +146,8 @@ func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 	return errors.Join(errs...)
 }
 
-// renameObsoleteLocked buries what is condemned, oldest first. What a full volume has no room to rename stays so. The caller holds flushing.
+// renameObsoleteLocked renames the files of all obsolete segments in queue order. After a transient
+// error the remaining segments stay queued. The caller must hold flushMu.
 func (l *Log) renameObsoleteLocked() error {
 	segs := l.deletions.Load().takeObsolete()
 	for i, d := range segs {
@@ -159,13 +165,13 @@ func (l *Log) renameObsoleteLocked() error {
 	return nil
 }
 
-// renameForDeletion takes the files of s, which no view has any more, out of the log, durably, and drops s. After an error that is
-// Transient it may be tried again.
+// renameForDeletion durably renames the files of s, which has left the view, and drops s. It may be
+// retried after a transient error. The caller must hold flushMu.
 //
-// The new names are not used twice, so that a late removal never hits a file of the same base (KAFKA-12964). What
-// readers that hold s may still need of its files is opened first. Segments at the end of a log are buried from the last
-// on, those at its beginning from the first on: each step is durable before the next, so that after a crash those that
-// are there have no gap between them. The caller holds flushing.
+// The new names are unique, so a delayed removal never hits a newer segment with the same base
+// offset (KAFKA-12964). Files that readers may still need are opened first. Callers delete from
+// either end of the log inward, and each deletion is durable before the next begins, so a crash
+// leaves no gap between segments.
 func (l *Log) renameForDeletion(s *segment) error {
 	err := l.renameFiles(s)
 	if err == nil {
@@ -180,7 +186,7 @@ func (l *Log) renameForDeletion(s *segment) error {
 	return err
 }
 
-// renameFiles gives the files of s names that nobody looks for, for the caller to sync the directory.
+// renameFiles renames the files of s to unique *.deleted names. The caller must sync the directory.
 func (l *Log) renameFiles(s *segment) error {
 	if err := s.keepOpen(); err != nil {
 		return wrapNoFiles(err)

@@ -15,11 +15,11 @@ import (
 	"github.com/moldau/moldau/internal/kit/plant"
 )
 
-// Names in a log directory, Kafka's.
+// File names in a log directory, as in Kafka.
 const (
 	lockName      = ".lock"
 	cleanName     = ".kafka_cleanshutdown"
-	deletedSuffix = "-delete" // of a partition's directory that is on its way out
+	deletedSuffix = "-delete" // marks a partition directory that awaits removal
 )
 
 // Checkpoint names a checkpoint file of a log directory.
@@ -30,26 +30,28 @@ const (
 	RecoveryPoints Checkpoint = "recovery-point-offset-checkpoint"
 	HighWatermarks Checkpoint = "replication-offset-checkpoint"
 	LogStarts      Checkpoint = "log-start-offset-checkpoint"
-	// FirstDirty is where compaction stands in the logs that have been compacted.
+	// FirstDirty holds the first dirty offset of each compacted log.
 	FirstDirty Checkpoint = "cleaner-offset-checkpoint"
 )
 
-// Directory is one of log.dirs: the home of partitions' logs, locked by this process. Its methods are to be serialized
-// by the caller.
+// Directory is one of the directories in log.dirs, locked by this process. The caller must
+// serialize method calls.
 type Directory struct {
 	fsys      env.FS
 	path      string
 	lock      io.Closer
 	identity  Identity
 	formatted bool
-	manifest  *manifest // nil until the directory has been claimed
-	// manifestLost says that the directory had been formatted, and had no manifest when it was claimed.
+	manifest  *manifest // nil until Claim
+	// manifestLost reports that Claim found the directory formatted but without a manifest.
 	manifestLost bool
 }
 
-// OpenDirectory locks the log directory at path, creating it where it is absent, and reads whose it is.
-// Errors: another process has it (env.ErrLocked), Apache Kafka formatted it (ErrApache), an import or a restore has not
-// finished it, meta.properties is damaged; the message says what to do. A directory that is Apache's is not even locked.
+// OpenDirectory locks the log directory at path, creating it if necessary, and reads its identity.
+//
+// It fails if another process holds the lock (env.ErrLocked), Apache Kafka formatted the directory
+// (ErrApache), an import or restore did not finish, or meta.properties is corrupt. It does not
+// create a lock file in a directory of Apache Kafka.
 func OpenDirectory(fsys env.FS, path string) (*Directory, error) {
 	d, err := lockDirectory(fsys, path)
 	if err != nil {
@@ -62,9 +64,9 @@ func OpenDirectory(fsys env.FS, path string) (*Directory, error) {
 }
 
 func lockDirectory(fsys env.FS, path string) (*Directory, error) {
-	if id, _, _ := readIdentity(fsys, path); id.Apache { // what else is wrong with it is not ours to tell
-		return nil, fmt.Errorf("log directory %s: %w: set log.dirs to a directory of Moldau's own, which "+
-			"'moldau import %s --to DIR' makes of this one", path, ErrApache, path)
+	if id, _, _ := readIdentity(fsys, path); id.Apache { // other errors do not matter in a Kafka directory
+		return nil, fmt.Errorf("log directory %s: %w: set log.dirs to a Moldau directory; 'moldau import %s --to DIR' "+
+			"creates one from this directory", path, ErrApache, path)
 	}
 	if _, err := fsys.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		if err := fsys.MkdirAll(path); err != nil {
@@ -89,9 +91,9 @@ func lockDirectory(fsys env.FS, path string) (*Directory, error) {
 	return d, nil
 }
 
-// Inspect looks at the log directory at path, Moldau's or Apache Kafka's, whoever may be at work on it, and changes nothing.
-// What it returns is for reading: Path, Identity, Stopped, ReadCheckpoint, Partitions, PartitionDir.
-// Errors: there is no directory, or it is not formatted.
+// Inspect opens a log directory of Moldau or Apache Kafka without locking or modifying it, even if
+// a broker is using it. The result supports only Path, Identity, HasCleanMarker, ReadCheckpoint,
+// Partitions and PartitionDir. Inspect fails if the directory is missing or not formatted.
 func Inspect(fsys env.FS, path string) (*Directory, error) {
 	d := &Directory{fsys: fsys, path: path}
 	var err error
@@ -99,13 +101,13 @@ func Inspect(fsys env.FS, path string) (*Directory, error) {
 		return nil, fmt.Errorf("log directory %s: %w", path, err)
 	}
 	if !d.formatted {
-		return nil, fmt.Errorf("%s is no log directory: it has no %s", path, metaName)
+		return nil, fmt.Errorf("%s is not a log directory: it has no %s", path, metaName)
 	}
 	return d, nil
 }
 
-// AcquireLock locks a directory that Inspect returned against whoever would work on it, until Close. One without a lock file has
-// never been worked on, and stays without. Errors: env.ErrLocked.
+// AcquireLock locks a directory returned by Inspect until Close, or returns env.ErrLocked. A
+// directory without a lock file was never used by a broker, and none is created.
 func (d *Directory) AcquireLock() (err error) {
 	name := filepath.Join(d.path, lockName)
 	if _, err := d.fsys.Stat(name); errors.Is(err, fs.ErrNotExist) {
@@ -117,11 +119,11 @@ func (d *Directory) AcquireLock() (err error) {
 	return nil
 }
 
-// ManifestLost reports whether the directory has been in use and had no manifest any more when it was claimed: what it says of
-// partitions that are not there is worth nothing.
+// ManifestLost reports whether Claim found the directory formatted but without a manifest. The
+// manifest then cannot be used to detect lost partitions.
 func (d *Directory) ManifestLost() bool { return d.manifestLost }
 
-// Close gives the lock back. The files stay as they are: see WriteCleanMarker.
+// Close releases the lock. It does not mark the shutdown as clean; see WriteCleanMarker.
 func (d *Directory) Close() error {
 	var err error
 	if d.manifest != nil {
@@ -133,15 +135,15 @@ func (d *Directory) Close() error {
 	return err
 }
 
-// Path is where the directory lies.
+// Path returns the path of the directory.
 func (d *Directory) Path() string { return d.path }
 
-// Identity tells whose directory this is; false where it has not been formatted.
+// Identity returns the content of meta.properties, or false if the directory is not formatted.
 func (d *Directory) Identity() (Identity, bool) { return d.identity, d.formatted }
 
-// Claim makes the directory that of want, or checks that it is: cluster and node have to agree (L-43). A directory that
-// has been formatted keeps its id, and want.DirectoryID is of no account. It comes before everything that concerns
-// partitions.
+// Claim formats the directory with the identity want or, if it is already formatted, checks that
+// the cluster and node IDs match (L-43). A formatted directory keeps its directory ID. Claim also
+// opens the manifest, so it must precede all operations on partitions.
 func (d *Directory) Claim(want Identity) error {
 	formatted := d.formatted
 	if err := d.formatOrCheckIdentity(want); err != nil {
@@ -180,16 +182,16 @@ func (d *Directory) formatOrCheckIdentity(want Identity) error {
 	return nil
 }
 
-// checkNoPartitions returns an error where a directory without meta.properties holds what looks like logs: it has lost the file, and
-// to format it anew would give the logs another identity.
+// checkNoPartitions returns an error if an unformatted directory contains partition directories. It
+// may have lost meta.properties, and formatting it would give those logs a different identity.
 func (d *Directory) checkNoPartitions() error {
 	ps, err := d.Partitions()
 	if err != nil {
 		return err
 	}
 	if len(ps) > 0 {
-		return fmt.Errorf("%w: log directory %s has %d partitions, such as %v, and no %s: the file was lost or the directory is another system's; "+
-			"restore the file, or set log.dirs to an empty directory", ErrForeign, d.path, len(ps), ps[0].Partition, metaName)
+		return fmt.Errorf("%w: log directory %s has %d partitions, such as %v, and no %s: the file was lost or the "+
+			"directory belongs to another system; restore the file, or set log.dirs to an empty directory", ErrForeign, d.path, len(ps), ps[0].Partition, metaName)
 	}
 	return nil
 }
@@ -200,7 +202,7 @@ type cleanMarker struct {
 	BrokerEpoch int64 `json:"brokerEpoch"`
 }
 
-// HasCleanMarker reports whether the last stop was clean, and leaves the marker that says so where it is.
+// HasCleanMarker reports whether the clean shutdown marker exists, without removing it.
 func (d *Directory) HasCleanMarker() (clean bool, err error) {
 	_, err = d.fsys.Stat(filepath.Join(d.path, cleanName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -209,9 +211,9 @@ func (d *Directory) HasCleanMarker() (clean bool, err error) {
 	return err == nil, err
 }
 
-// TakeCleanMarker reports whether the last stop was clean, and removes the marker that says so, durably. It comes before
-// any log is opened: a crash during the load must find it gone (KAFKA-10471). The broker epoch is that of the last life,
-// -1 where the marker does not tell.
+// TakeCleanMarker reports whether the last shutdown was clean, and durably removes the marker. Call
+// it before opening any log, so that a crash during loading counts as unclean (KAFKA-10471). epoch
+// is the broker epoch of the previous run, or -1 if unknown.
 func (d *Directory) TakeCleanMarker() (epoch moldau.BrokerEpoch, clean bool, err error) {
 	path := filepath.Join(d.path, cleanName)
 	b, err := env.ReadFile(d.fsys, path, 4096)
@@ -232,12 +234,13 @@ func (d *Directory) TakeCleanMarker() (epoch moldau.BrokerEpoch, clean bool, err
 	}
 	m := cleanMarker{BrokerEpoch: -1}
 	if err := json.Unmarshal(b, &m); err != nil || m.Version != 0 {
-		return -1, false, nil // not a marker that we know: the logs are recovered, which is always right
+		return -1, false, nil // unknown marker format: recovering the logs is always safe
 	}
 	return moldau.BrokerEpoch(m.BrokerEpoch), true, nil
 }
 
-// WriteCleanMarker says that every log of the directory has been closed without an error. It is the last write of a stop.
+// WriteCleanMarker records that every log in the directory was closed without error. It must be the
+// last write of a shutdown.
 func (d *Directory) WriteCleanMarker(epoch moldau.BrokerEpoch) error {
 	b, err := json.Marshal(cleanMarker{BrokerEpoch: int64(epoch)})
 	if err == nil {
@@ -249,7 +252,8 @@ func (d *Directory) WriteCleanMarker(epoch moldau.BrokerEpoch) error {
 	return nil
 }
 
-// ReadCheckpoint reads a checkpoint file; an absent one is empty, and one that cannot be read is an error that names it.
+// ReadCheckpoint reads a checkpoint file. A missing file is empty, and an unreadable one yields an
+// error that names it.
 func (d *Directory) ReadCheckpoint(c Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
 	m, err := ReadOffsets(d.fsys, d.path, c)
 	if errors.Is(err, fs.ErrNotExist) || plant.Has(plant.UnreadableIsAbsent) {
@@ -258,7 +262,8 @@ func (d *Directory) ReadCheckpoint(c Checkpoint) (map[moldau.TopicPartition]mold
 	return m, err
 }
 
-// ReadOffsets reads the checkpoint file c of the log directory dir; an absent one satisfies errors.Is(err, fs.ErrNotExist).
+// ReadOffsets reads the checkpoint file c in the log directory dir. A missing file yields
+// fs.ErrNotExist.
 func ReadOffsets(fsys env.FS, dir string, c Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
 	m := make(map[moldau.TopicPartition]moldau.Offset)
 	err := readCheckpoint(fsys, dir, string(c), 3, func(f []string) error {
@@ -281,8 +286,8 @@ func parseOffsetRow(f []string) (moldau.TopicPartition, moldau.Offset, error) {
 	return moldau.TopicPartition{Topic: f[0], Partition: int32(partition)}, moldau.Offset(o), nil
 }
 
-// WriteCheckpoint replaces a checkpoint file; after a crash the old or the new one is there whole. An error that is Transient
-// leaves the old one.
+// WriteCheckpoint atomically replaces a checkpoint file. After a transient error the old file is
+// intact.
 func (d *Directory) WriteCheckpoint(c Checkpoint, m map[moldau.TopicPartition]moldau.Offset) error {
 	if err := WriteOffsets(d.fsys, d.path, c, m); err != nil {
 		return rollBack(err, noUndo)
@@ -300,19 +305,19 @@ func WriteOffsets(fsys env.FS, dir string, c Checkpoint, m map[moldau.TopicParti
 	})
 }
 
-// PartitionDir is a directory of a partition's log.
+// PartitionDir describes the directory of a partition's log.
 type PartitionDir struct {
 	Partition moldau.TopicPartition
 	Dir       string
-	TopicID   moldau.TopicID // zero where partition.metadata is absent
-	Err       error          // partition.metadata cannot be read: the partition is offline
+	TopicID   moldau.TopicID // zero if partition.metadata is missing
+	Err       error          // from reading partition.metadata; the partition is then offline
 }
 
-// Partitions lists the directories of partitions, by name. Others are left alone, and those on their way out are not
-// listed.
+// Partitions lists the partition directories, sorted by name. It ignores other entries and
+// directories that await removal.
 func (d *Directory) Partitions() ([]PartitionDir, error) { return PartitionDirs(d.fsys, d.path) }
 
-// PartitionDirs lists the directories of partitions in the log directory path, by name.
+// PartitionDirs lists the partition directories in the log directory path, sorted by name.
 func PartitionDirs(fsys env.FS, path string) ([]PartitionDir, error) {
 	entries, err := fsys.ReadDir(path)
 	if err != nil {
@@ -333,14 +338,17 @@ func PartitionDirs(fsys env.FS, path string) ([]PartitionDir, error) {
 	return list, nil
 }
 
-// PartitionDir is where the log of tp lies or would lie.
+// PartitionDir returns the path of the directory for tp, whether or not it exists.
 func (d *Directory) PartitionDir(tp moldau.TopicPartition) string {
 	return filepath.Join(d.path, tp.String())
 }
 
-// DeletePartition takes the directory of tp out of the log directory, durably, by giving it a name that says so and is
-// not used twice, and strikes tp off the list; the log has been closed. The caller removes what is returned (FS.RemoveAll)
-// after file.delete.delay.ms, also beside an error; an absent directory yields "". After ErrNoSpace it may be called again. L-52.
+// DeletePartition durably renames the directory of tp to a unique name ending in -delete, and
+// removes tp from the manifest (L-52). The log must be closed.
+//
+// It returns the new path, or "" if there was no directory. The caller removes that path with
+// FS.RemoveAll after file.delete.delay.ms, even if an error is returned too. The call may be
+// retried after ErrNoSpace.
 func (d *Directory) DeletePartition(tp moldau.TopicPartition, unique moldau.UUID) (string, error) {
 	to := filepath.Join(d.path, deletedName(tp, unique))
 	err := d.fsys.Rename(d.PartitionDir(tp), to)
@@ -359,16 +367,16 @@ func (d *Directory) DeletePartition(tp moldau.TopicPartition, unique moldau.UUID
 	return to, err
 }
 
-// FileNameMax is the longest file name that common file systems take, in bytes.
+// FileNameMax is the maximum file name length of common file systems, in bytes.
 const FileNameMax = 255
 
-// deletedName is topic-partition.unique-delete; a long topic is cut.
+// deletedName returns <topic>-<partition>.<unique>-delete, shortening the topic to fit FileNameMax.
 func deletedName(tp moldau.TopicPartition, unique moldau.UUID) string {
 	suffix := fmt.Sprintf("-%d.%x%s", tp.Partition, unique[:], deletedSuffix)
 	return tp.Topic[:min(len(tp.Topic), FileNameMax-len(suffix))] + suffix
 }
 
-// PurgeDeleted removes the directories that earlier lives have left on their way out.
+// PurgeDeleted removes the directories of partitions that previous runs deleted.
 func (d *Directory) PurgeDeleted() error {
 	entries, err := d.fsys.ReadDir(d.path)
 	if err != nil {
@@ -385,13 +393,13 @@ func (d *Directory) PurgeDeleted() error {
 	return nil
 }
 
-// IsDeletedDirOf reports whether DeletePartition has given the name to the directory of tp.
+// IsDeletedDirOf reports whether name is one that DeletePartition gives to the directory of tp.
 func IsDeletedDirOf(name string, tp moldau.TopicPartition) bool {
 	pattern := deletedName(tp, moldau.UUID{})
 	return isDeletedName(name) && len(name) == len(pattern) && strings.HasPrefix(pattern, name[:strings.LastIndexByte(name, '.')+1])
 }
 
-// isDeletedName reports whether a directory bears a name that deletedName has made, and not one that only ends alike.
+// isDeletedName reports whether name has the full format of deletedName, not just its suffix.
 func isDeletedName(name string) bool {
 	name, ok := strings.CutSuffix(name, deletedSuffix)
 	dot := strings.LastIndexByte(name, '.')

@@ -42,7 +42,7 @@ func wantError(t *testing.T, err error, parts ...string) {
 	}
 }
 
-// TestIdentity is L-43: whose a directory is.
+// A directory keeps its identity and rejects other clusters and nodes (L-43).
 func TestIdentity(t *testing.T) {
 	fsys := memfs.New()
 	d := openClaimedDirectory(t, fsys)
@@ -103,7 +103,7 @@ func TestForeignDirectories(t *testing.T) {
 	wantError(t, d.Claim(testIdentity), "has 1 partitions, such as topic-0, and no meta.properties")
 }
 
-// TestCleanMarkerRemovalIsDurable is KAFKA-10471, and AutoMQ 1469: whatever happens after it was taken, it is gone.
+// The removal of the clean shutdown marker survives a crash (KAFKA-10471, AutoMQ 1469).
 func TestCleanMarkerRemovalIsDurable(t *testing.T) {
 	fsys := memfs.New()
 	d := openClaimedDirectory(t, fsys)
@@ -125,7 +125,7 @@ func TestCleanMarkerRemovalIsDurable(t *testing.T) {
 	}
 	writeDataFile(t, fsys, ".kafka_cleanshutdown", "garbage")
 	if _, clean, err := d.TakeCleanMarker(); clean || err != nil {
-		t.Error("garbage is taken for a marker", err)
+		t.Error("garbage was accepted as a marker", err)
 	}
 }
 
@@ -198,7 +198,7 @@ func TestPartitionDirectories(t *testing.T) {
 	}
 }
 
-// TestManifest loses what a crash may tear, and refuses what no crash leaves.
+// The manifest tolerates a torn final entry and rejects other corruption.
 func TestManifest(t *testing.T) {
 	fsys := memfs.New()
 	d := openClaimedDirectory(t, fsys)
@@ -218,7 +218,7 @@ func TestManifest(t *testing.T) {
 	}
 	const name = "/data/moldau.manifest"
 	fsys = fsys.Crash(memfs.None, 0)
-	if err := openClaimedDirectory(t, fsys).Close(); err != nil { // writes it anew, short
+	if err := openClaimedDirectory(t, fsys).Close(); err != nil { // rewrites the journal without the superseded entries
 		t.Fatal(err)
 	}
 	original, _ := env.ReadFile(fsys, name, 1<<20)
@@ -232,7 +232,7 @@ func TestManifest(t *testing.T) {
 		}
 		d := openClaimedDirectory(t, fsys)
 		if n := len(d.ManifestPartitions()); n != 2 {
-			t.Errorf("%d partitions with %d bytes cut, want 2", n, tornBytes)
+			t.Errorf("%d partitions with %d bytes truncated, want 2", n, tornBytes)
 		}
 		if err := d.Close(); err != nil {
 			t.Fatal(err)

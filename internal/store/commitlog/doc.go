@@ -1,16 +1,41 @@
-// Package commitlog is the log of one partition on disk, in Apache Kafka's layout, and the directories that hold logs.
+// Package commitlog stores the log of one partition on disk in Apache Kafka's format, and manages
+// the log directories that hold such logs.
 //
-// A Log is a row of segments. Each is a file of record batches (.log) whose name is its first offset, a sparse index
-// from offset to position (.index), one from timestamp to offset (.timeindex), and a list of aborted transactions
-// (.txnindex). Beside them stand snapshots of the producers' state (.snapshot), the leader epochs
-// (leader-epoch-checkpoint), the topic's identity (partition.metadata), and what a start after a kill need not read of
-// the last segment (moldau.resume). Only that one, the active one, is appended to.
+// # Files
 //
-// The package is synchronous: no goroutines, no clock of its own, files only through env.FS. Methods that change a log
-// are serialized by their caller, who holds the partition's lock. Readers take no lock: they use a view that each
-// change publishes, and count references to the segments whose bytes they hold. Flush syncs beside appends.
+// A [Log] is a sequence of segments, each named after its base offset. Only the last one, the
+// active segment, accepts appends. A partition directory contains:
 //
-// After a failed write or sync nothing more is appended (a page that could not be written may be lost silently at the
-// next try): the log is poisoned until it is opened anew and recovered. A write that found no space is no such failure: it is
-// taken back, and the log goes on.
+//	<base>.log               record batches
+//	<base>.index             sparse index from offset to file position
+//	<base>.timeindex         sparse index from timestamp to offset
+//	<base>.txnindex          transactions aborted in the segment
+//	<offset>.snapshot        producer state at that offset
+//	leader-epoch-checkpoint  start offset of each leader epoch
+//	partition.metadata       topic ID
+//	moldau.resume            resume points, which shorten recovery of the active segment
+//	moldau.damaged           present while the log is known to be corrupt
+//
+// # Concurrency
+//
+// The package is synchronous. It starts no goroutines, takes its clock from the caller and accesses
+// files only through env.FS. The caller serializes the methods that modify a log, normally with the
+// partition lock. Readers take no lock: they load the view that each change publishes atomically,
+// and hold a reference to every segment they read. A [Region] therefore stays valid if its segment
+// is truncated, compacted or deleted. [Log.Flush] runs concurrently with appends.
+//
+// # Durability
+//
+// An append only writes to the page cache. Flush syncs the files and advances the recovery point,
+// the offset below which all records are durable. The caller checkpoints that offset and passes it
+// to [Open]. After an unclean shutdown, Open validates the batches from the recovery point onward.
+// It truncates a torn write, but never corrupt data: a corrupt log becomes read-only until an
+// operator repairs it. See recover.go for recovery and [Compaction] for log compaction.
+//
+// # Errors
+//
+// A failed write or sync poisons the log, because the kernel may discard the unwritten pages and
+// report success on the next sync. A poisoned log rejects all changes until it is reopened and
+// recovered. A write that fails for lack of disk space or file descriptors is different: it is
+// rolled back, and the caller may retry (see [IsTransient]).
 package commitlog

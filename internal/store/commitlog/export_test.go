@@ -2,7 +2,7 @@ package commitlog
 
 import "github.com/moldau/moldau/internal/proto/record"
 
-// Batches reads every batch of the log from the files of its view, those below its start too.
+// Batches returns every batch in the log's segments, including those below the log start offset.
 func (l *Log) Batches() ([]record.Batch, error) {
 	v := l.view.Load()
 	var all []record.Batch

@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// TestManyLogsShareFiles appends to many logs of several segments and reads them with few files open.
+// Many logs with several segments each can be written and read through a small file cache.
 func TestManyLogsShareFiles(t *testing.T) {
 	t.Parallel()
 	const logs, maxOpen = 30, 4
@@ -37,7 +37,7 @@ func TestManyLogsShareFiles(t *testing.T) {
 			}
 		}
 		if n := fsys.Opened(); n > maxOpen {
-			t.Fatalf("%d files are open, %d may be", n, maxOpen)
+			t.Fatalf("%d files are open, want at most %d", n, maxOpen)
 		}
 	}
 	for n := range 12 {
@@ -55,7 +55,7 @@ func TestManyLogsShareFiles(t *testing.T) {
 			}
 		}
 		if n := fsys.Opened(); n > maxOpen {
-			t.Fatalf("%d files are open, %d may be", n, maxOpen)
+			t.Fatalf("%d files are open, want at most %d", n, maxOpen)
 		}
 	}
 	for _, l := range all {
@@ -68,7 +68,8 @@ func TestManyLogsShareFiles(t *testing.T) {
 	}
 }
 
-// A region that is held when its segment is deleted and truncated away keeps its bytes, with no file to spare.
+// A held region stays readable after its segment is deleted or truncated, even with a file cache of
+// size one.
 func TestRegionOutlivesItsFilesInASmallCache(t *testing.T) {
 	t.Parallel()
 	fsys := memfs.New()
@@ -115,7 +116,8 @@ func TestRegionOutlivesItsFilesInASmallCache(t *testing.T) {
 	}
 }
 
-// Without a file descriptor an append, a roll, a flush and a read fail, and nothing else: the log goes on once there is one.
+// Without a free file descriptor, appends, rolls, flushes and reads fail with ErrNoFiles, and
+// succeed once one is available.
 func TestTooManyFilesIsTransient(t *testing.T) {
 	t.Parallel()
 	fsys := memfs.New()
@@ -131,7 +133,7 @@ func TestTooManyFilesIsTransient(t *testing.T) {
 		t.Fatal(err)
 	}
 	exhaustDescriptors := func() {
-		if err := other.Acquire(); err != nil { // takes the place of whatever the log has open
+		if err := other.Acquire(); err != nil { // evicts the log's open file
 			t.Fatal(err)
 		}
 		fsys.Hook = func(op memfs.Op) error {
@@ -164,7 +166,7 @@ func TestTooManyFilesIsTransient(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// What was appended before a kill is unsynced, and the file not open.
+	// After an unclean Open the records count as unsynced, so Flush has to reopen the file.
 	if l, err = Open(Options{FS: fsys, Files: files, Now: time.Now, Dir: "/t-0", Config: c}); err != nil {
 		t.Fatal(err)
 	}

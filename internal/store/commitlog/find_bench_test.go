@@ -8,7 +8,7 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// BenchmarkFindBatch looks for a batch where there is none: what a start does behind damage.
+// BenchmarkFindBatch searches data that contains no batch, as recovery does after corruption.
 func BenchmarkFindBatch(b *testing.B) {
 	const size = 16 << 20
 	random := make([]byte, size)

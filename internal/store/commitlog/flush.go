@@ -10,14 +10,17 @@ import (
 	"github.com/moldau/moldau/internal/kit/plant"
 )
 
-// Flush makes durable what was appended before the call and returns the offset up to which everything is. It may be
-// called from any goroutine, also during an Append; a second Flush waits for the first. An error that is not Transient
-// poisons the log: pages that could not be written may be lost, and the next sync would not tell. L-44.
+// Flush makes all records appended before the call durable and returns the new recovery point
+// (L-44). It may be called from any goroutine, also during an Append; concurrent flushes run one at
+// a time.
+//
+// An error that is not transient poisons the log, because the unwritten pages may be lost and a
+// second sync would not report that.
 func (l *Log) Flush() (moldau.Offset, error) {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
 	if l.corruption != nil {
-		return l.RecoveryPoint(), nil // nothing was appended
+		return l.RecoveryPoint(), nil // a corrupt log accepts no appends
 	}
 	if err := l.checkWritable(); err != nil {
 		return l.RecoveryPoint(), err
@@ -35,16 +38,16 @@ func (l *Log) handleFlushError(err error) error {
 	return l.poisonUnlessTransient(fmt.Errorf("flush log %v: %w", l.partition, err))
 }
 
-// FlushTogether does for each of several logs what Flush does, with one sync of the volume that they lie on. The errors are
-// those that Flush would return, in the order of the logs; one of the volume is that of all, and may be due to a file of
-// anybody else, or of a log that was not among them. Calls that have a log in common are not made at the same time.
+// FlushTogether flushes several logs with one sync of the volume that holds them. It returns one
+// error per log, as Flush would. If the volume sync fails, all the logs fail, even if an unrelated
+// file was the cause. Concurrent calls must not have a log in common.
 func FlushTogether(volume env.Volume, logs []*Log) []error {
 	errs := make([]error, len(logs))
 	flushes := make([]pendingFlush, len(logs))
 	for i, l := range logs {
 		l.flushMu.Lock()
 		if l.corruption != nil {
-			continue // nothing was appended
+			continue // a corrupt log accepts no appends
 		}
 		if errs[i] = l.checkWritable(); errs[i] != nil {
 			continue
@@ -61,7 +64,7 @@ func FlushTogether(volume env.Volume, logs []*Log) []error {
 	syncErr := volume.Sync()
 	for i, l := range logs {
 		switch f := flushes[i]; {
-		case f.view == nil: // not begun
+		case f.view == nil: // skipped above
 		case syncErr != nil:
 			errs[i] = l.handleFlushError(syncErr)
 		default:
@@ -73,13 +76,13 @@ func FlushTogether(volume env.Volume, logs []*Log) []error {
 	return errs
 }
 
-// pendingFlush is one flush of a log under way.
+// pendingFlush captures the state that a flush in progress will make durable.
 type pendingFlush struct {
 	view          *view
-	end           moldau.Offset // what comes later is not covered by the sync
-	durableTxnEnd moldau.Offset // as it will be
-	bytesAppended int64         // as Log.bytesAppended was before
-	dirDirty      bool          // the directory has names to sync
+	end           moldau.Offset // later records are not covered by the flush
+	durableTxnEnd moldau.Offset // new value of Log.durableTxnEnd
+	bytesAppended int64         // Log.bytesAppended when the flush began
+	dirDirty      bool          // the directory must be synced
 }
 
 func (l *Log) flushLocked() (err error) {
@@ -102,7 +105,8 @@ func (l *Log) flushLocked() (err error) {
 			}
 		}
 	}
-	// The recovery point may pass the first record of an epoch only when a start can find the epoch elsewhere.
+	// Recovery does not scan below the recovery point, so checkpoint the epochs before advancing
+	// it.
 	if err := l.saveEpochs(); err != nil {
 		return rollBack(err, noUndo)
 	}
@@ -115,7 +119,7 @@ func (l *Log) flushLocked() (err error) {
 	return nil
 }
 
-// beginFlush notes what a sync from now on covers.
+// beginFlush captures the state that a subsequent sync covers.
 func (l *Log) beginFlush() pendingFlush {
 	f := pendingFlush{durableTxnEnd: moldau.Offset(l.firstOpenTxn.Load()), bytesAppended: l.bytesAppended.Load(), view: l.view.Load(), dirDirty: l.dirDirty.Swap(false)}
 	f.end = f.view.tail.end().next
@@ -123,14 +127,14 @@ func (l *Log) beginFlush() pendingFlush {
 	return f
 }
 
-// abandonFlush leaves to the next flush what f was to make durable.
+// abandonFlush leaves the work of the failed flush f to the next flush.
 func (l *Log) abandonFlush(f pendingFlush) {
 	if f.dirDirty {
 		l.dirDirty.Store(true)
 	}
 }
 
-// endFlush notes that what f covers is durable.
+// endFlush records that the state captured in f is durable.
 func (l *Log) endFlush(f pendingFlush) {
 	l.bytesSynced.Store(f.bytesAppended)
 	if plant.Has(plant.RecoveryPointTooFar) {
@@ -142,7 +146,7 @@ func (l *Log) endFlush(f pendingFlush) {
 	l.durableTxnEnd.Store(int64(f.durableTxnEnd))
 }
 
-// markIndexesSynced notes that all files are durable. Those of sealed segments do not change any more.
+// markIndexesSynced marks the indexes of the sealed segments as durable after a volume sync.
 func (f pendingFlush) markIndexesSynced() {
 	for _, s := range f.view.segs[:len(f.view.segs)-1] {
 		if !s.indexesSynced() && s.offsets.mem.Load() == nil && s.times.mem.Load() == nil {
@@ -152,11 +156,13 @@ func (f pendingFlush) markIndexesSynced() {
 	}
 }
 
-// UnsyncedBytes is how many bytes were appended that no flush has made durable. It may be called from any goroutine.
+// UnsyncedBytes returns the number of appended bytes that are not yet durable. It may be called
+// from any goroutine.
 func (l *Log) UnsyncedBytes() int64 { return max(l.bytesAppended.Load()-l.bytesSynced.Load(), 0) }
 
-// syncSegment syncs the file of a segment, and its indexes once it is sealed: those of the active one are in memory. A
-// segment that retention has taken out of the view keeps its names until a sweep, which waits for us.
+// syncSegment syncs a segment's log file and, if the segment is sealed, its index files. Files of a
+// segment that retention has just deleted still have their names, because DeleteObsoleteFiles waits
+// for flushMu.
 func (l *Log) syncSegment(s *segment, sealed bool) error {
 	switch err := s.acquire(); {
 	case err == errDropped:
@@ -175,7 +181,8 @@ func (l *Log) syncSegment(s *segment, sealed bool) error {
 	return wrapNoFiles(err)
 }
 
-// writeBack has the system begin to write the segment's records. What it cannot open is left to the sync.
+// writeBack starts asynchronous writeback of the segment's log file. If the file cannot be opened,
+// the later sync does all the work.
 func (s *segment) writeBack() {
 	if s.acquire() != nil {
 		return
@@ -184,8 +191,8 @@ func (s *segment) writeBack() {
 	s.release()
 }
 
-// wrapNoFiles makes err ErrNoFiles where a file could not be opened for want of a descriptor: nothing was synced, and nothing
-// was lost by that. A sync that finds no space is another matter.
+// wrapNoFiles wraps err in ErrNoFiles if a file could not be opened for lack of descriptors. That
+// is transient, because no sync was attempted. A sync that fails for lack of space is not.
 func wrapNoFiles(err error) error {
 	if env.TooManyFiles(err) {
 		return rollBack(err, noUndo)
@@ -193,8 +200,9 @@ func wrapNoFiles(err error) error {
 	return err
 }
 
-// saveEpochs writes the epoch checkpoint where it has changed. An epoch that has no records yet is no reason: its loss
-// decides nothing, and every start assigns one. The caller holds flushing.
+// saveEpochs writes the leader epoch checkpoint if it has changed. It ignores an epoch without
+// records, because losing it is harmless and a new epoch is assigned after every restart. The
+// caller must hold flushMu.
 func (l *Log) saveEpochs() error {
 	t := l.epochs.Load()
 	if t == l.epochsSaved || l.epochsSaved != nil && plant.Has(plant.EpochsUnsaved) {
@@ -214,8 +222,9 @@ func (l *Log) saveEpochs() error {
 	return nil
 }
 
-// Close flushes the log, writes what lets the next start trust its files without reading them, and closes it. Readers
-// that hold regions may finish. An error means that the next start has to recover the log.
+// Close flushes and closes the log, saving the indexes and producer state so that the next Open
+// needs no scan. Outstanding regions stay readable. After an error the next Open must recover the
+// log.
 func (l *Log) Close() error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
@@ -224,7 +233,7 @@ func (l *Log) Close() error {
 	}
 	err := l.Poisoned()
 	if l.corruption != nil {
-		err = l.corruption // the next start has to look at it again
+		err = l.corruption // force recovery on the next Open
 	}
 	if err == nil {
 		if err = l.flushLocked(); err == nil {
@@ -241,7 +250,8 @@ func (l *Log) Close() error {
 	return err
 }
 
-// Discard closes the log without making anything durable: its files are going to be deleted. Readers that hold regions may finish.
+// Discard closes the log without flushing it, for a log that is about to be deleted. Outstanding
+// regions stay readable.
 func (l *Log) Discard() {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
@@ -250,7 +260,7 @@ func (l *Log) Discard() {
 	}
 }
 
-// dropSegments lets go of all files.
+// dropSegments marks the log closed and releases its references to all segments.
 func (l *Log) dropSegments() {
 	l.closed.Store(true)
 	l.deletions.Load().markRetiredObsolete(math.MaxInt64)
@@ -262,7 +272,7 @@ func (l *Log) dropSegments() {
 	}
 }
 
-// saveForClose writes the indexes of the active segment and the producers' state, and syncs them.
+// saveForClose writes and syncs the indexes of the active segment and a producer snapshot.
 func (l *Log) saveForClose() error {
 	v := l.view.Load()
 	end := v.tail.end()

@@ -13,7 +13,7 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// volumeLogs are logs on one volume.
+// volumeLogs is a set of logs on one volume.
 type volumeLogs struct {
 	t      *testing.T
 	fs     *memfs.FS
@@ -46,7 +46,7 @@ func (s *volumeLogs) open(n int) {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		s.t.Cleanup(func() { _ = l.Close() }) // of one that has failed
+		s.t.Cleanup(func() { _ = l.Close() }) // fails for a poisoned log
 		s.logs = append(s.logs, l)
 	}
 }
@@ -60,7 +60,7 @@ func (s *volumeLogs) append(i, n int) {
 	}
 }
 
-// countCalls makes fs count calls of one kind.
+// countCalls installs a hook that counts file system calls of one kind.
 func (s *volumeLogs) countCalls(kind string) *int {
 	n := new(int)
 	s.fs.Hook = func(op memfs.Op) error {
@@ -72,8 +72,8 @@ func (s *volumeLogs) countCalls(kind string) *int {
 	return n
 }
 
-// TestFlushTogether: one sync of the volume makes all that was appended to its logs durable, with names, indexes and epochs,
-// and what is flushed already costs nothing any more.
+// One volume sync makes the records, directory entries, indexes and epochs of all logs durable, and
+// a later Flush syncs nothing.
 func TestFlushTogether(t *testing.T) {
 	s := newVolumeLogs(t, 20)
 	for i := range s.logs {
@@ -108,8 +108,8 @@ func TestFlushTogether(t *testing.T) {
 	}
 }
 
-// TestFlushTogetherErrors: a failed sync of the volume is the failure of every log in it, for good. A log that found no
-// room for its epochs, or was closed, keeps the others from nothing.
+// A failed volume sync poisons every log in the call. A log that is closed, or has no space for its
+// epoch checkpoint, does not affect the others.
 func TestFlushTogetherErrors(t *testing.T) {
 	s := newVolumeLogs(t, 4)
 	for i := range s.logs {
@@ -150,7 +150,7 @@ func TestFlushTogetherErrors(t *testing.T) {
 	}
 }
 
-// TestAppendDuringSync: what is appended while a sync is under way may have missed it, and is left to the next one. L1.
+// A batch appended during a sync may not be covered by it, and is left to the next flush (L1).
 func TestAppendDuringSync(t *testing.T) {
 	for kind, flush := range map[string]func(*volumeLogs) error{
 		"sync":       func(s *volumeLogs) error { _, err := s.logs[0].Flush(); return err },

@@ -18,10 +18,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// diagram is a structure as docs/format draws it: its fields, and for a text the lines.
+// diagram is a structure as documented in docs/format: binary fields, or the lines of a text file.
 type diagram struct {
 	fields []field
-	end    int // byte behind the last field with a length; -1 where there are none
+	end    int // position after the last fixed-length field
 	lines  []string
 	used   bool
 }
@@ -37,7 +37,8 @@ var (
 	textLine  = regexp.MustCompile(`^    \| ?(.*)$`)
 )
 
-// readDiagrams reads the structures of a page: a title that is indented by four, and below it fields or lines.
+// readDiagrams parses the diagrams of a page. Each is a title indented by four spaces, followed by
+// fields or lines.
 func readDiagrams(t *testing.T, page string) map[string]*diagram {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", page))
@@ -56,7 +57,7 @@ func readDiagrams(t *testing.T, page string) map[string]*diagram {
 			at, _ := strconv.Atoi(m[1])
 			n, _ := strconv.Atoi(m[2])
 			if at != current.end {
-				t.Errorf("%s: %q begins at byte %d, what is before ends at %d", page, m[3], at, current.end)
+				t.Errorf("%s: %q begins at byte %d, but the previous field ends at %d", page, m[3], at, current.end)
 			}
 			current.fields = append(current.fields, field{m[3], at, n})
 			current.end = at + n
@@ -75,7 +76,8 @@ func readDiagrams(t *testing.T, page string) map[string]*diagram {
 	return all
 }
 
-// decode reads b by the drawing: numbers of up to 8 bytes, signed; longer fields are text.
+// decode decodes b according to the diagram. Fields of up to 8 bytes are integers, signed unless
+// listed in unsigned. Longer fields are strings.
 func (d *diagram) decode(b []byte, unsigned ...string) map[string]any {
 	d.used = true
 	values := map[string]any{}
@@ -98,23 +100,24 @@ func (d *diagram) decode(b []byte, unsigned ...string) map[string]any {
 func (d *diagram) expect(t *testing.T, what string, b []byte, size int, want map[string]any, unsigned ...string) {
 	t.Helper()
 	if d == nil {
-		t.Fatalf("%s is not drawn", what)
+		t.Fatalf("%s is not documented", what)
 	}
 	if d.end != size {
-		t.Errorf("%s is drawn with %d bytes, it has %d", what, d.end, size)
+		t.Errorf("%s is documented with %d bytes, but has %d", what, d.end, size)
 	}
 	got := d.decode(b, unsigned...)
 	if len(got) != len(want) {
-		t.Errorf("%s is drawn with %d fields, want %d", what, len(got), len(want))
+		t.Errorf("%s is documented with %d fields, want %d", what, len(got), len(want))
 	}
 	for name, value := range want {
 		if got[name] != value {
-			t.Errorf("%s, field %q: by the drawing %v, the code wrote %v", what, name, got[name], value)
+			t.Errorf("%s, field %q: decoded %v as documented, but the code wrote %v", what, name, got[name], value)
 		}
 	}
 }
 
-// TestFormatOfLogs compares docs/format/log.md with the constants of the code and with what the code writes.
+// TestFormatOfLogs compares docs/format/log.md with the constants of the code and with what the
+// code writes.
 func TestFormatOfLogs(t *testing.T) {
 	d := readDiagrams(t, "log.md")
 	b := record.NewBuilder(1000)
@@ -162,7 +165,8 @@ func TestFormatOfLogs(t *testing.T) {
 	checkAllDiagramsUsed(t, d)
 }
 
-// checkCorruptionMarkerFormat is what a start leaves that finds the second of three batches damaged.
+// checkCorruptionMarkerFormat checks the marker file that recovery writes if the second of three
+// batches is corrupt.
 func checkCorruptionMarkerFormat(t *testing.T, d *diagram) {
 	t.Helper()
 	fsys := memfs.New()
@@ -195,7 +199,8 @@ func checkCorruptionMarkerFormat(t *testing.T, d *diagram) {
 	d.expectText(t, fsys, "/p/"+corruptionMarkerName, true)
 }
 
-// documentedText is what a page has behind a label that is indented by four, up to the line that is not indented further.
+// documentedText returns the text after a label indented by four spaces in a page, including its
+// continuation lines.
 func documentedText(t *testing.T, page, label string) string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", page))
@@ -204,12 +209,13 @@ func documentedText(t *testing.T, page, label string) string {
 	}
 	m := regexp.MustCompile(`(?m)^    ` + label + ` {2,}(\S.*(?:\n {5,}.*)*)$`).FindSubmatch(b)
 	if m == nil {
-		t.Fatalf("%s does not draw %q", page, label)
+		t.Fatalf("%s does not document %q", page, label)
 	}
 	return strings.Join(strings.Fields(string(m[1])), " ")
 }
 
-// TestFormatOfAttributes sets each bit that docs/format/log.md names, and asks the code what it means.
+// TestFormatOfAttributes sets each attribute bit documented in docs/format/log.md and checks how
+// the code interprets it.
 func TestFormatOfAttributes(t *testing.T) {
 	b := record.NewBuilder(0)
 	b.Add(record.Record{})
@@ -231,7 +237,7 @@ func TestFormatOfAttributes(t *testing.T) {
 	codecs, bits, _ := strings.Cut(strings.TrimPrefix(documentedText(t, "log.md", "attributes"), "bits 0 to 2: codec ("), ")")
 	for i, codec := range strings.Split(codecs, ", ") {
 		if got := fmt.Sprintf("%d %v", i, with(uint16(i)).Codec()); got != codec {
-			t.Errorf("the codec %q is drawn, and the code has %q", codec, got)
+			t.Errorf("codec %q is documented, but the code has %q", codec, got)
 		}
 	}
 	means := map[string]func(record.Batch) bool{
@@ -240,19 +246,19 @@ func TestFormatOfAttributes(t *testing.T) {
 	}
 	drawn := regexp.MustCompile(`(\d): ([^0-9]+)`).FindAllStringSubmatch(bits, -1)
 	if len(drawn) != len(means) {
-		t.Errorf("%d bits are drawn, %d are known: %q", len(drawn), len(means), drawn)
+		t.Errorf("%d bits are documented, %d are known: %q", len(drawn), len(means), drawn)
 	}
 	for _, m := range drawn {
 		bit, _ := strconv.Atoi(m[1])
 		for name, set := range means {
 			if set(with(1<<bit)) != (name == strings.TrimSpace(m[2])) {
-				t.Errorf("bit %d is drawn as %q; the code takes it for %q: %t", bit, m[2], name, set(with(1<<bit)))
+				t.Errorf("bit %d is documented as %q; the code reports %q as %t", bit, m[2], name, set(with(1<<bit)))
 			}
 		}
 	}
 }
 
-// TestFormatOfRecords reads the records of a batch field by field, as docs/format/log.md draws them.
+// TestFormatOfRecords decodes the records of a batch as documented in docs/format/log.md.
 func TestFormatOfRecords(t *testing.T) {
 	b := record.NewBuilder(0)
 	b.Add(record.Record{Timestamp: 100, Key: []byte("k")})
@@ -280,22 +286,23 @@ func TestFormatOfRecords(t *testing.T) {
 			r.read(each)
 		}
 		if got := strings.Join(r.fields, " "); got != want || len(r.rest) > 0 {
-			t.Errorf("by the drawing a record has\n%s and %d bytes, want\n%s", got, len(r.rest), want)
+			t.Errorf("decoded as documented, a record has\n%s and %d extra bytes, want\n%s", got, len(r.rest), want)
 		}
 	}
 	if len(rest) > 0 {
-		t.Errorf("%d bytes stand behind the last record", len(rest))
+		t.Errorf("%d bytes follow the last record", len(rest))
 	}
 }
 
-// recordDecoder is a record while it is read by its drawing.
+// recordDecoder decodes a record according to its documented layout.
 type recordDecoder struct {
 	rest   []byte
 	fields []string
-	last   int64 // number that was read
+	last   int64 // the last varint read
 }
 
-// read takes the fields of a part of the drawing: a byte, a varint, or as many bytes as the varint before says.
+// read decodes the fields of one part of the layout. Each is a byte, a varint, or a byte string
+// whose length is the preceding varint.
 func (r *recordDecoder) read(part string) {
 	for name := range strings.SplitSeq(part, " | ") {
 		switch {
@@ -314,7 +321,7 @@ func (r *recordDecoder) read(part string) {
 	}
 }
 
-// checkSnapshotFormat is the state of one producer after one batch.
+// checkSnapshotFormat checks the snapshot of one producer with one batch.
 func checkSnapshotFormat(t *testing.T, d map[string]*diagram, batch record.Batch) {
 	t.Helper()
 	var table producerTable
@@ -330,7 +337,7 @@ func checkSnapshotFormat(t *testing.T, d map[string]*diagram, batch record.Batch
 	})
 }
 
-// checkResumePointFormat is one of a log of a single batch.
+// checkResumePointFormat checks the resume point of a log with one batch.
 func checkResumePointFormat(t *testing.T, d map[string]*diagram, batch record.Batch) {
 	t.Helper()
 	l, err := Open(Options{FS: memfs.New(), Dir: "/p", Now: time.Now, LogStart: 1000, Config: DefaultConfig()})
@@ -350,11 +357,11 @@ func checkResumePointFormat(t *testing.T, d map[string]*diagram, batch record.Ba
 	}, "crc")
 }
 
-// expectText compares the lines of a drawing with a file.
+// expectText compares the lines of a diagram with a file.
 func (d *diagram) expectText(t *testing.T, fsys env.FS, path string, trailingNewline bool) {
 	t.Helper()
 	if d == nil {
-		t.Fatalf("%s is not drawn", path)
+		t.Fatalf("%s is not documented", path)
 	}
 	d.used = true
 	want := strings.Join(d.lines, "\n")
@@ -363,16 +370,16 @@ func (d *diagram) expectText(t *testing.T, fsys env.FS, path string, trailingNew
 	}
 	got, err := env.ReadFile(fsys, path, 1<<16)
 	if err != nil || string(got) != want {
-		t.Errorf("%s is drawn as\n%s\nthe code writes\n%s%v", path, want, got, err)
+		t.Errorf("%s is documented as\n%s\nthe code writes\n%s%v", path, want, got, err)
 	}
 }
 
-// checkAllDiagramsUsed finds what is drawn and compared with nothing.
+// checkAllDiagramsUsed fails if a diagram was not compared with the code.
 func checkAllDiagramsUsed(t *testing.T, d map[string]*diagram) {
 	t.Helper()
 	for name, one := range d {
 		if !one.used {
-			t.Errorf("%q is drawn and compared with nothing", name)
+			t.Errorf("%q is documented but not checked", name)
 		}
 	}
 }
@@ -434,15 +441,15 @@ func TestFormatOfDirectories(t *testing.T) {
 		"partition": int64(5), "topic id": string(id[:]),
 	}, "crc")
 	if topic := string(entry[entryHead+entryFixed:]); topic != "orders" {
-		t.Errorf("behind the fields of an entry stands %q", topic)
+		t.Errorf("the fixed fields of an entry are followed by %q", topic)
 	}
 	if s := d["moldau.scrub"]; s != nil {
-		s.used = true // the broker writes it, and compares it
+		s.used = true // the broker writes and checks this file
 	}
 	checkAllDiagramsUsed(t, d)
 }
 
-// TestIncorrectDiagramIsDetected plants errors: a drawing that cannot be wrong proves nothing.
+// The format checker must reject an incorrect diagram.
 func TestIncorrectDiagramIsDetected(t *testing.T) {
 	d := readDiagrams(t, "log.md")
 	entry := *d["index entry"]
@@ -451,6 +458,6 @@ func TestIncorrectDiagramIsDetected(t *testing.T) {
 	var quiet testing.T
 	entry.expect(&quiet, "a wrong entry", offsetEntry{5, 600}.append(nil), offsetEntryLen, map[string]any{"relative offset": int64(5), "position": int64(600)})
 	if !quiet.Failed() {
-		t.Error("a wrong drawing was taken")
+		t.Error("an incorrect diagram was accepted")
 	}
 }

@@ -15,10 +15,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// CopyFrom appends to l, a copy of old in the making, batches that old has behind l's end, about bytesMax bytes of them, and returns
-// how many bytes. 0: it has all that was there. Where old has deleted what comes next, the copy begins anew at old's start. Old may
-// be appended to and cut at its beginning meanwhile, by others.
-// Errors: those of Read on old, ErrCorrupt for a batch whose checksum is wrong, and those of AppendAsFollower on l.
+// CopyFrom appends about bytesMax bytes of the batches that old has beyond l's end, and returns the
+// number of bytes copied, or 0 if l has caught up. l is the future log of a move between log
+// directories. If old has already deleted the next batches, l restarts at old's log start offset.
+// Appends and retention may run on old concurrently.
+//
+// CopyFrom returns errors from old.Read and l.AppendAsFollower, and ErrCorrupt for a CRC mismatch.
 func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
 	at, end := max(l.End(), old.Start()), old.End()
 	if at >= end {
@@ -36,7 +38,7 @@ func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
 			break
 		}
 		if !batch.CRCValid() {
-			return n, fmt.Errorf("copy log %v at offset %d: the checksum of the batch is wrong: %w", l.partition, batch.BaseOffset(), ErrCorrupt)
+			return n, fmt.Errorf("copy log %v at offset %d: batch CRC mismatch: %w", l.partition, batch.BaseOffset(), ErrCorrupt)
 		}
 		if err = l.maybeRestartAt(old, batch.BaseOffset()); err == nil {
 			_, err = l.AppendAsFollower(batch)
@@ -46,8 +48,8 @@ func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
 	return n, err
 }
 
-// maybeRestartAt empties l where it ends below the start of old, to go on with a batch at an offset: at old's start, or where the batch that
-// contains that begins.
+// maybeRestartAt empties l if it ends below old's log start offset. l then restarts at that offset,
+// or at offset at if the next batch begins earlier.
 func (l *Log) maybeRestartAt(old *Log, at moldau.Offset) error {
 	if at = min(at, old.Start()); l.End() >= at {
 		return nil
@@ -55,9 +57,12 @@ func (l *Log) maybeRestartAt(old *Log, at moldau.Offset) error {
 	return l.TruncateFullyAndStartAt(at)
 }
 
-// FinishCopy makes l, which has followed old to its end, all that old is: its start, its epochs, and its producers, which it may
-// remember longer than their batches. Old is not appended to any more. What l has is durable when it returns.
-// Errors: ErrOutOfOrder where l does not end where old does; those of Append and Flush.
+// FinishCopy completes a copy that has caught up with old, and flushes it. It copies the log start
+// offset, the leader epochs and the producer state, which can outlive the batches. The caller must
+// have stopped appends to old.
+//
+// FinishCopy returns ErrOutOfOrder if the log end offsets differ, and errors as for Append and
+// Flush.
 func (l *Log) FinishCopy(old *Log) error {
 	if err := l.checkWritable(); err != nil {
 		return err
@@ -71,7 +76,7 @@ func (l *Log) FinishCopy(old *Log) error {
 	end := l.view.Load().tail.end()
 	var err error
 	if end.pos > 0 {
-		err = l.roll(end.next, l.now()) // a recovery takes the producers from where the last segment begins
+		err = l.roll(end.next, l.now()) // recovery loads the snapshot at the last segment's base offset
 	} else {
 		err = l.writeSnapshot(end.next)
 	}
@@ -89,9 +94,9 @@ func (l *Log) FinishCopy(old *Log) error {
 	return err
 }
 
-// persistCopiedProducers makes the snapshot at the end durable: others can be told again from the batches, this one cannot. A recovery may
-// read the segment before it once more, and begins with the snapshot of its base; those producers that have no batches since are put
-// there too.
+// persistCopiedProducers syncs the snapshot at end, which unlike other snapshots cannot be rebuilt
+// from the batches. Recovery may rescan the preceding segment, starting from the snapshot at its
+// base offset, so producers without later batches are added to that snapshot too.
 func (l *Log) persistCopiedProducers(end moldau.Offset) error {
 	if err := l.syncSnapshot(end); err != nil {
 		return err
@@ -109,7 +114,7 @@ func (l *Log) persistCopiedProducers(end moldau.Offset) error {
 	}
 	for id, p := range l.producers.byID {
 		if p.n > 0 && p.window[p.n-1].last >= base {
-			continue // its batches tell
+			continue // replaying its batches restores it
 		}
 		atBase := *p
 		if before := t.byID[id]; before != nil {
@@ -126,7 +131,7 @@ func (l *Log) persistCopiedProducers(end moldau.Offset) error {
 	return env.WriteFile(l.fsys, l.dir, filePrefix(base)+snapshotExt, t.encode())
 }
 
-// clone is a table of its own.
+// clone returns a deep copy of t.
 func (t *producerTable) clone() producerTable {
 	c := producerTable{byID: maps.Clone(t.byID), open: slices.Clone(t.open), unreplicated: slices.Clone(t.unreplicated), end: t.end}
 	for id, p := range c.byID {
@@ -136,20 +141,23 @@ func (t *producerTable) clone() producerTable {
 	return c
 }
 
-// movesName is the file of a log directory that lists the partitions which are given up to another directory of this broker.
+// movesName is the file in a log directory that lists the partitions being moved to another log
+// directory of this broker.
 const movesName = "moldau.moves"
 
-// Move says that the log of a partition has been copied to the log directory To, another one of this broker, and is that one's as
-// soon as the partition's directory is there. The row is in the directory that it leaves, durably, before that directory is there,
-// and goes when the metadata knows where the partition is: at any moment in between, a start can tell whose it is, or that it
-// cannot tell.
+// Move records that a partition's log was copied to the log directory To on the same broker. To
+// owns the partition as soon as the partition directory exists there.
+//
+// The record is made durable in the source directory before that happens, and removed once the
+// cluster metadata has the new location. A broker that restarts in between can therefore determine
+// the owner, or detect that it cannot.
 type Move struct {
 	Partition moldau.TopicPartition
 	TopicID   moldau.TopicID
 	To        moldau.DirectoryID
 }
 
-// ReadMoves reads the list of moves; an absent file is empty.
+// ReadMoves reads the list of moves. A missing file is an empty list.
 func (d *Directory) ReadMoves() ([]Move, error) {
 	var moves []Move
 	err := readCheckpoint(d.fsys, d.path, movesName, 4, func(f []string) error {
@@ -171,7 +179,7 @@ func (d *Directory) ReadMoves() ([]Move, error) {
 	return moves, nil
 }
 
-// WriteMoves replaces the list of moves; after a crash the old or the new one is there whole.
+// WriteMoves atomically replaces the list of moves.
 func (d *Directory) WriteMoves(moves []Move) error {
 	return writeCheckpoint(d.fsys, d.path, movesName, len(moves), func(b []byte, i int) []byte {
 		m := moves[i]
@@ -179,14 +187,14 @@ func (d *Directory) WriteMoves(moves []Move) error {
 	})
 }
 
-const futureSuffix = "-future" // of a partition's directory that is a copy in the making
+const futureSuffix = "-future" // marks the directory of a future log
 
-// FutureName is the name of the directory of a copy in the making, Kafka's. It is used once.
+// FutureName returns Kafka's directory name for a future log. unique must differ for every copy.
 func FutureName(tp moldau.TopicPartition, unique moldau.UUID) string {
 	return fmt.Sprintf("%v.%x%s", tp, unique[:], futureSuffix)
 }
 
-// RemoveFutureLogs removes the copies that earlier lives have not finished, and returns of which partitions they were.
+// RemoveFutureLogs removes the unfinished future logs of previous runs and returns them.
 func (d *Directory) RemoveFutureLogs() ([]PartitionDir, error) {
 	entries, err := d.fsys.ReadDir(d.path)
 	if err != nil {
@@ -207,7 +215,7 @@ func (d *Directory) RemoveFutureLogs() ([]PartitionDir, error) {
 		f.TopicID, f.Err = readTopicID(d.fsys, f.Dir)
 		list = append(list, f)
 		if err := d.fsys.RemoveAll(f.Dir); err != nil {
-			return list, fmt.Errorf("remove an unfinished copy: %w", err)
+			return list, fmt.Errorf("remove unfinished future log: %w", err)
 		}
 	}
 	return list, nil

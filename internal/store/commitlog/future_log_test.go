@@ -10,7 +10,8 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// moveTo makes the world go on with a copy of its log in another directory, which has followed it beside other changes.
+// moveTo copies the log to dir, interleaved with other operations, and then switches the harness to
+// the copy.
 func (w *harness) moveTo(dir string, pick chooser) error {
 	o := w.opt
 	o.FS, o.Dir = w.fs, dir
@@ -44,13 +45,13 @@ func (w *harness) moveTo(dir string, pick chooser) error {
 		return err
 	}
 	if r := w.log.Recovery(); r.Scanned > 0 || len(r.Notes) > 0 {
-		return fmt.Errorf("a copy is followed by a recovery: %+v", r)
+		return fmt.Errorf("recovery ran when the copy was opened: %+v", r)
 	}
 	return nil
 }
 
-// A copy that follows a log beside appends, deletions and retention, and then takes its place, is that log to everybody who asks,
-// through kills and losses of power after it.
+// A future log that is copied during appends, record deletion and retention is equivalent to the
+// original, also after kills and power losses.
 func TestFutureLogReplacesOriginal(t *testing.T) {
 	seeds := uint64(200)
 	if testing.Short() {
@@ -66,7 +67,7 @@ func TestFutureLogReplacesOriginal(t *testing.T) {
 		for move := range 3 {
 			for range 15 {
 				op := ops[pick("op", len(ops))]
-				if op.name == "truncate" { // producers may be known longer than their batches, and back there the copy knows less
+				if op.name == "truncate" { // the copy lacks the older snapshots that a truncation would restore
 					continue
 				}
 				if err := op.run(w, pick); err != nil {
@@ -80,16 +81,16 @@ func TestFutureLogReplacesOriginal(t *testing.T) {
 				t.Fatalf("seed %d, copy %d: %v", seed, move, err)
 			}
 			if err := w.crash(memfs.Keep(pick("keep", 3)), seed); err != nil {
-				t.Fatalf("seed %d, crash behind copy %d: %v", seed, move, err)
+				t.Fatalf("seed %d, crash after copy %d: %v", seed, move, err)
 			}
 			if err := w.check(pick); err != nil {
-				t.Fatalf("seed %d, crash behind copy %d: %v", seed, move, err)
+				t.Fatalf("seed %d, crash after copy %d: %v", seed, move, err)
 			}
 		}
 	}
 }
 
-// A copy does not hide that bytes have changed.
+// CopyFrom detects corruption in the source log.
 func TestCopyOfCorruptLogFails(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// FuzzIndex loads any bytes as an index: what passes is the same when it is written, and a search of the file finds what
-// one in memory finds.
+// FuzzIndex loads arbitrary bytes as an index. A valid index must round-trip, and searches on disk
+// and in memory must agree.
 func FuzzIndex(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 1, 0, 0, 0, 100, 0, 0, 0, 5, 0, 0, 1, 0}, int32(3))
 	f.Add([]byte{}, int32(0))
@@ -52,7 +52,7 @@ func FuzzIndex(f *testing.F) {
 	})
 }
 
-// FuzzCheckpoints parses any bytes as each of the small files.
+// FuzzCheckpoints parses arbitrary bytes as each of the small metadata files.
 func FuzzCheckpoints(f *testing.F) {
 	for _, s := range []string{"0\n1\na 0 7\n", "0\n2\n0 0\n5 100\n", "0\n0\n", "version: 0\ntopic_id: AQAAAAAAAAAAAAAAAAAAAA",
 		"version=1\ncluster.id=x\nnode.id=1\ndirectory.id=AQAAAAAAAAAAAAAAAAAAAA\nmoldau.version=1\n", "0\n999999999999\n"} {
@@ -85,7 +85,7 @@ func FuzzCheckpoints(f *testing.F) {
 				t.Fatal(again, err)
 			}
 		}
-		if id, err := parseIdentity(string(b)); err == nil && !id.Apache { // those we never write
+		if id, err := parseIdentity(string(b)); err == nil && !id.Apache { // Moldau never encodes a Kafka identity
 			if again, err := parseIdentity(string(id.encode())); err != nil || again != id {
 				t.Fatalf("%+v becomes %+v %v", id, again, err)
 			}
@@ -101,7 +101,8 @@ func emptyManifest() *manifest {
 	return &manifest{live: map[moldau.TopicPartition]moldau.TopicID{}}
 }
 
-// FuzzSnapshot decodes any bytes as a producer snapshot: what passes stays the same from the second writing on.
+// FuzzSnapshot decodes arbitrary bytes as a producer snapshot. A valid snapshot must round-trip
+// once it has been re-encoded.
 func FuzzSnapshot(f *testing.F) {
 	var t producerTable
 	t.reset(100)
@@ -128,8 +129,9 @@ func FuzzSnapshot(f *testing.F) {
 	})
 }
 
-// FuzzRecovery opens any bytes as a segment, after a power loss: what is left is a log that reads, takes appends and is found
-// the same by the next start. Where whatever happened cannot have left such bytes they are damage, and nothing is changed.
+// FuzzRecovery opens arbitrary bytes as a segment after a power loss. The recovered log must be
+// readable, accept appends and reopen unchanged. If recovery reports corruption, the segment must
+// be unmodified.
 func FuzzRecovery(f *testing.F) {
 	var seed []byte
 	for i := range 3 {
@@ -210,8 +212,8 @@ func FuzzRecovery(f *testing.F) {
 	})
 }
 
-// FuzzInspect walks any bytes as a segment: batches and the stretches between them cover the file without a hole, offsets go up,
-// and each batch is whole.
+// FuzzInspect scans arbitrary bytes as a segment. The valid batches and corrupt ranges must cover
+// the file exactly, with increasing offsets.
 func FuzzInspect(f *testing.F) {
 	one := func(base moldau.Offset) []byte {
 		b := record.NewBuilder(base)
@@ -228,19 +230,19 @@ func FuzzInspect(f *testing.F) {
 		at, last := int64(0), moldau.Offset(4)
 		_, _, err := in.Segment(bytes.NewReader(b), int64(len(b)), 5, moldau.NoEpoch, func(pos int64, batch record.Batch) error {
 			if pos != at || batch.BaseOffset() <= last || !batch.CRCValid() || len(batch) != batch.Size() {
-				t.Fatalf("batch %v at byte %d, what is before ends at %d with offset %d", batch, pos, at, last)
+				t.Fatalf("batch %v at byte %d, but the previous item ends at byte %d, offset %d", batch, pos, at, last)
 			}
 			at, last = pos+int64(len(batch)), batch.LastOffset()
 			return nil
 		}, func(st CorruptRange) error {
 			if st.From != at || st.To <= st.From || st.Offset != last+1 {
-				t.Fatalf("a stretch %+v, what is before ends at %d with offset %d", st, at, last)
+				t.Fatalf("corrupt range %+v, but the previous item ends at byte %d, offset %d", st, at, last)
 			}
 			at = st.To
 			return nil
 		})
 		if err != nil || at != int64(len(b)) {
-			t.Fatalf("%d of %d bytes are told of: %v", at, len(b), err)
+			t.Fatalf("%d of %d bytes were reported: %v", at, len(b), err)
 		}
 	})
 }

@@ -17,15 +17,15 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// modelBatch is a batch of the naive log.
+// modelBatch is a batch in the model.
 type modelBatch struct {
 	raw     record.Batch
 	records []modelRecord
 }
 
-// modelRecord is a record of an entry.
+// modelRecord is a record in a modelBatch.
 type modelRecord struct {
-	delta      moldau.Offset // to the batch's base
+	delta      moldau.Offset // relative to the batch's base offset
 	time       moldau.Timestamp
 	key, value string
 	keyless    bool
@@ -35,39 +35,39 @@ type modelRecord struct {
 func (e modelBatch) base() moldau.Offset { return e.raw.BaseOffset() }
 func (e modelBatch) last() moldau.Offset { return e.raw.LastOffset() }
 
-// harness is a log and a naive one beside it: a slice of batches.
+// harness runs a Log on an in-memory file system alongside a model, which is a slice of batches.
 type harness struct {
 	fs                        *memfs.FS
 	opt                       Options
 	now                       time.Time
 	log                       *Log
 	codecs                    *record.Codecs
-	entries                   []modelBatch // all that were appended and not truncated, deleted ones too
+	entries                   []modelBatch // appended and not truncated, including deleted batches
 	start                     moldau.Offset
-	maxStart                  moldau.Offset // the highest start that was seen
-	durable                   moldau.Offset // what a Flush or a truncation has promised
-	checkpointedRecoveryPoint moldau.Offset // the recovery point as the caller has checkpointed it
+	maxStart                  moldau.Offset // highest log start offset observed
+	durable                   moldau.Offset // guaranteed by a flush or truncation
+	checkpointedRecoveryPoint moldau.Offset
 	epoch                     moldau.LeaderEpoch
-	openCount                 int             // how often it was opened
-	resetOffset               moldau.Offset   // the log was begun anew here
-	producersAtReset          []Producer      // what was known of producers there
-	lostProducerState         bool            // a crash took first segments before what they tell of producers was durable
-	truncating                bool            // a truncation has begun and not ended
-	pending                   *modelBatch     // an append whose outcome is not known
+	openCount                 int
+	resetOffset               moldau.Offset   // offset at which the log last restarted empty
+	producersAtReset          []Producer      // producer state at resetOffset
+	lostProducerState         bool            // a crash removed leading segments before their snapshot was durable
+	truncating                bool            // a truncation is in progress
+	pending                   *modelBatch     // an append whose outcome is unknown
 	compacted                 bool            // at least once
-	noTruncation              bool            // it is not to be truncated
-	beforePass                []modelBatch    // what was there when a pass began that has not ended
-	truncatedAfterCompaction  bool            // a truncation came after that: the last batch of a producer may be one that was dropped
-	stats                     CompactionStats // by all passes together
-	firstDirty                moldau.Offset   // as the caller has checkpointed it
-	limit                     moldau.Offset   // no compaction has reached it
+	noTruncation              bool            // disables truncation during compaction
+	beforePass                []modelBatch    // entries at the start of an unfinished pass
+	truncatedAfterCompaction  bool            // a producer's last batch may then have been dropped
+	stats                     CompactionStats // summed over all passes
+	firstDirty                moldau.Offset   // as checkpointed
+	limit                     moldau.Offset   // compaction stayed below this offset
 	seq                       map[moldau.ProducerID]moldau.Sequence
 	open                      map[moldau.ProducerID]bool
 }
 
-var codecs record.Codecs // for all worlds: a compressor is large
+var codecs record.Codecs // shared by all harnesses, because compressors are large
 
-const codecCount = 5 // of what batches are compressed with, from none on
+const codecCount = 5 // including no compression
 
 func newHarness(c Config) *harness {
 	w := &harness{fs: memfs.New(), codecs: &codecs, now: time.UnixMilli(1_000_000), seq: map[moldau.ProducerID]moldau.Sequence{}, open: map[moldau.ProducerID]bool{}}
@@ -76,13 +76,13 @@ func newHarness(c Config) *harness {
 	return w
 }
 
-// installClock makes the time of w that of its files and its log.
+// installClock makes the log and the file system use w.now.
 func (w *harness) installClock() {
 	w.opt.Now = func() time.Time { return w.now }
 	w.fs.Now = w.opt.Now
 }
 
-// crashedCopy is w as it is after a crash, before its log is opened again; w stays as it is.
+// crashedCopy returns a copy of w after a crash, before the log is reopened.
 func (w *harness) crashedCopy(s crashOutcome) *harness {
 	c := *w
 	c.fs = w.fs.Crash(s.keep, s.seed)
@@ -92,7 +92,7 @@ func (w *harness) crashedCopy(s crashOutcome) *harness {
 	return &c
 }
 
-// start opens the log with what the caller has checkpointed.
+// openLog opens the log with the checkpointed offsets.
 func (w *harness) openLog(clean bool) error {
 	if err := w.fs.MkdirAll("/data"); err != nil {
 		return err
@@ -103,7 +103,7 @@ func (w *harness) openLog(clean bool) error {
 	o := w.opt
 	o.FS, o.Clean, o.RecoveryPoint, o.LogStart, o.FirstDirty = w.fs, clean, w.checkpointedRecoveryPoint, w.start, w.firstDirty
 	w.openCount++
-	o.Files = filecache.New([]int{1, 0, 3}[w.openCount%3]) // whatever is open, the log is the same
+	o.Files = filecache.New([]int{1, 0, 3}[w.openCount%3]) // behavior must not depend on the file cache size
 	var l *Log
 	_, err := w.fs.Stat(o.Dir)
 	if fresh := errors.Is(err, fs.ErrNotExist); fresh && w.openCount%2 == 1 {
@@ -120,10 +120,10 @@ func (w *harness) openLog(clean bool) error {
 	return nil
 }
 
-// chooser is a source of choices: a shrinking one of rapid, or a seeded one.
+// chooser picks a number in [0, n). It is backed by rapid or by a seeded generator.
 type chooser func(label string, n int) int
 
-// end is the end of the naive log.
+// end returns the model's log end offset.
 func (w *harness) end() moldau.Offset {
 	if n := len(w.entries); n > 0 && w.entries[n-1].last() >= w.resetOffset {
 		return w.entries[n-1].last() + 1
@@ -168,7 +168,7 @@ func (w *harness) step(pick chooser) (string, error) {
 	panic("unreachable")
 }
 
-// buildBatch makes the next batch of producer id (none: -1).
+// buildBatch builds the next batch of producer id, or -1 for none.
 func (w *harness) buildBatch(pick chooser, id moldau.ProducerID) modelBatch {
 	b := record.NewBuilder(0)
 	b.Compression.Codec = record.Codec(pick("codec", codecCount))
@@ -198,7 +198,7 @@ func (w *harness) buildBatch(pick chooser, id moldau.ProducerID) modelBatch {
 	return e
 }
 
-// randomRecord makes one with one of a few keys, now and then without a key or a value.
+// randomRecord returns a record with one of a few keys, occasionally without a key or value.
 func (w *harness) randomRecord(pick chooser, ts moldau.Timestamp) record.Record {
 	r := record.Record{Timestamp: ts, Key: []byte{byte('a' + pick("key", 6))}}
 	if r.Key[0] == 'f' && pick("keyless", 3) == 0 {
@@ -210,7 +210,7 @@ func (w *harness) randomRecord(pick chooser, ts moldau.Timestamp) record.Record 
 	return r
 }
 
-// decodeRecords reads the records of a batch.
+// decodeRecords returns the records of a batch.
 func decodeRecords(c *record.Codecs, b record.Batch) (list []modelRecord, err error) {
 	for r, err := range b.Records(c) {
 		if err != nil {
@@ -221,7 +221,7 @@ func decodeRecords(c *record.Codecs, b record.Batch) (list []modelRecord, err er
 	return list, nil
 }
 
-// producers: none, three idempotent, three transactional.
+// producers holds -1 for no producer, three idempotent and three transactional producer IDs.
 var producers = []moldau.ProducerID{-1, 1, 2, 3, 100, 101, 102}
 
 func (w *harness) append(pick chooser) error {
@@ -229,7 +229,7 @@ func (w *harness) append(pick chooser) error {
 	id := producers[pick("producer", len(producers))]
 	e := w.buildBatch(pick, id)
 	if dup, err := w.log.CheckProducer(e.raw); err != nil || dup != nil {
-		return fmt.Errorf("producer %d is refused: %v %w", id, dup, err)
+		return fmt.Errorf("producer %d was rejected: %v %w", id, dup, err)
 	}
 	w.pending = &e
 	a, err := w.log.Append(e.raw, w.epoch)
@@ -253,7 +253,7 @@ func (w *harness) recordAppend(e modelBatch, a AppendInfo, id moldau.ProducerID)
 	return nil
 }
 
-// appendAsFollower is what a follower does: the leader's log has a gap now and then.
+// appendAsFollower appends a batch with preassigned offsets, occasionally after a gap.
 func (w *harness) appendAsFollower(pick chooser) error {
 	e := w.buildBatch(pick, -1)
 	e.raw.SetBaseOffset(w.end() + moldau.Offset(pick("gap", 3)*pick("far", 20)))
@@ -301,7 +301,7 @@ func (w *harness) flush(pick chooser) error {
 	return nil
 }
 
-// sync flushes the log, by itself or with its volume.
+// sync flushes the log with Flush or FlushTogether.
 func (w *harness) sync(together bool) error {
 	if !together {
 		_, err := w.log.Flush()
@@ -315,8 +315,8 @@ func (w *harness) sync(together bool) error {
 	return errors.Join(err, v.Close())
 }
 
-// saveResumePoint has the next recovery begin here, once the recovery point is behind it. Something is appended between the two halves now
-// and then, as a broker does.
+// saveResumePoint captures and saves a resume point. Like a broker, it sometimes appends in
+// between.
 func (w *harness) saveResumePoint(pick chooser) error {
 	p := w.log.ResumePoint(1)
 	if p == nil {
@@ -337,7 +337,7 @@ func (w *harness) checkpoint() error {
 
 func (w *harness) advanceStart(pick chooser) error {
 	to := w.start + moldau.Offset(pick("to", int(w.end()-w.start)/3+1))
-	w.start = max(w.start, to) // the caller's checkpoint comes first
+	w.start = max(w.start, to) // checkpoint before advancing, as a broker does
 	return w.log.AdvanceStart(to)
 }
 
@@ -357,7 +357,8 @@ func (w *harness) applyRetention(pick chooser) error {
 	return w.log.DeleteObsoleteFiles(w.now, w.log.Start())
 }
 
-// truncate cuts at a random offset above the log's start; what was promised before and lies above is no longer.
+// truncate truncates at a random offset at or above the log start offset, and lowers the durable
+// offset accordingly.
 func (w *harness) truncate(pick chooser) error {
 	to := w.end() - moldau.Offset(pick("back", int(w.end()-w.start)+1))
 	w.durable = min(w.durable, to)
@@ -380,11 +381,11 @@ func (w *harness) truncate(pick chooser) error {
 	}
 	w.durable = min(w.durable, end)
 	w.start = w.log.Start()
-	w.maxStart = min(w.maxStart, w.start) // the batch in which the start lay is gone: what is to come begins below it
+	w.maxStart = min(w.maxStart, w.start) // the truncation may have removed the batch that contained the log start offset
 	return nil
 }
 
-// truncateModel removes from the naive log what ends at to or above.
+// truncateModel removes the batches that end at or above offset to from the model.
 func (w *harness) truncateModel(to moldau.Offset) {
 	i := slices.IndexFunc(w.entries, func(e modelBatch) bool { return e.last() >= to })
 	if i >= 0 {
@@ -396,7 +397,7 @@ func (w *harness) truncateModel(to moldau.Offset) {
 	w.rebuildProducerModel()
 }
 
-// rebuildProducerModel derives what the test itself keeps of producers from the naive log.
+// rebuildProducerModel derives the expected producer state from the model's batches.
 func (w *harness) rebuildProducerModel() {
 	clear(w.seq)
 	clear(w.open)
@@ -406,7 +407,7 @@ func (w *harness) rebuildProducerModel() {
 	for _, e := range w.entries {
 		if id := e.raw.ProducerID(); id >= 0 && !e.raw.IsControl() {
 			w.seq[id] = e.raw.LastSequence() + 1
-			w.open[id] = id >= 100 && e.raw.Count() > 0 // a batch is emptied when its transaction has ended, and the marker may go then
+			w.open[id] = id >= 100 && e.raw.Count() > 0 // an emptied batch belongs to an ended transaction, whose marker may be gone
 		} else if id >= 0 {
 			w.open[id] = false
 		}
@@ -431,18 +432,19 @@ func (w *harness) reopen(chooser) error {
 		return err
 	}
 	if r := w.log.Recovery(); r.Scanned > 0 || len(r.Notes) > 0 {
-		return fmt.Errorf("a clean stop is followed by a recovery: %+v", r)
+		return fmt.Errorf("recovery ran after a clean shutdown: %+v", r)
 	}
 	return nil
 }
 
-// crash goes on with what a crash leaves; where that is everything, it was the end of the process.
+// crash simulates a crash and recovers the log. memfs.All simulates a process kill.
 func (w *harness) crash(keep memfs.Keep, seed uint64) error {
 	w.fs = w.fs.Crash(keep, seed)
 	return w.recover(keep == memfs.All)
 }
 
-// recover opens the log after a crash: it is a prefix of the naive log that has all that is durable.
+// recover opens the log after a crash and checks that it is a prefix of the model that includes all
+// durable records.
 func (w *harness) recover(killed bool) error {
 	var first moldau.Offset
 	if w.log != nil {
@@ -457,7 +459,7 @@ func (w *harness) recover(killed bool) error {
 	}
 	end := w.log.End()
 	if p := w.pending; p != nil && end == p.last()+1 && end > w.end() {
-		w.entries = append(w.entries, *p) // it was written and not acknowledged
+		w.entries = append(w.entries, *p) // written but not acknowledged
 	}
 	w.pending = nil
 	if end < w.durable {
@@ -467,31 +469,32 @@ func (w *harness) recover(killed bool) error {
 		return fmt.Errorf("the log ends at %d after a kill, want %d: %+v", end, w.end(), w.log.Recovery())
 	}
 	if segs := w.log.Segments(); len(segs) == 1 && segs[0].Bytes == 0 && end == w.start {
-		// All records but deleted ones are lost: the log begins anew at its start.
+		// All undeleted records were lost, so the log restarts at its log start offset.
 		w.entries, w.resetOffset = nil, end
-		w.producersAtReset = w.log.Producers() // a snapshot may have told what they did before
+		w.producersAtReset = w.log.Producers() // a snapshot may have preserved their state
 	}
 	w.truncating = false
 	w.start = w.log.Start()
 	w.truncateModel(end)
-	if n := len(w.beforePass); n > 0 { // what was in place and not yet durable may be undone
+	if n := len(w.beforePass); n > 0 { // a committed swap that was not durable may be undone
 		tail := slices.DeleteFunc(slices.Clone(w.entries), func(e modelBatch) bool { return e.base() <= w.beforePass[n-1].base() })
 		w.entries, w.beforePass = append(w.beforePass, tail...), nil
 	}
 	if err := w.adoptCompacted(w.limit); err != nil {
 		return fmt.Errorf("a compaction before the crash: %w", err)
 	}
-	if w.log.Segments()[0].Base > first { // its first segments were not durable, and nothing tells of the producers in them
+	if w.log.Segments()[0].Base > first { // leading segments were lost along with their producer state
 		w.lostProducerState = true
 	}
 	w.rebuildProducerModel()
 	if w.end() != end {
-		return fmt.Errorf("the log ends at %d, in the midst of a batch; the batch before ends at %d", end, w.end())
+		return fmt.Errorf("the log ends at %d, inside a batch; the previous batch ends at %d", end, w.end())
 	}
 	return nil
 }
 
-// adoptProducerState takes what the log knows of the producers that have no data from offset first on.
+// adoptProducerState copies the log's state of producers without data at or above first into the
+// model.
 func (w *harness) adoptProducerState(first moldau.Offset) {
 	for id := range w.seq {
 		if slices.ContainsFunc(w.entries, func(e modelBatch) bool {
@@ -509,16 +512,17 @@ func (w *harness) adoptProducerState(first moldau.Offset) {
 	}
 }
 
-// check compares all that can be asked.
+// check compares all observable state of the log with the model.
 func (w *harness) check(pick chooser) error {
 	return errors.Join(w.checkBounds(), w.checkReads(pick), w.checkTimes(pick), w.checkEpochs(), w.checkProducers())
 }
 
-// checkBounds is R8 as far as the log knows: log start ≤ last stable offset ≤ high watermark, which is anywhere up to the log end, and
-// the start never goes back.
+// checkBounds checks the log's part of R8: log start offset ≤ last stable offset ≤ log end offset,
+// and the log start offset never decreases.
 func (w *harness) checkBounds() error {
 	start, end := w.log.Start(), w.log.End()
-	stable, open := w.log.FirstUnstable(w.start) // the lowest high watermark that there may be; the log forgets what is below
+	// use the lowest possible high watermark, since the call discards state below it
+	stable, open := w.log.FirstUnstable(w.start)
 	if !open {
 		stable = end
 	}
@@ -529,7 +533,7 @@ func (w *harness) checkBounds() error {
 	return nil
 }
 
-// closeAndVerify closes the log, in which Verify has nothing to find then.
+// closeAndVerify closes the log and checks that Verify finds no problem.
 func (w *harness) closeAndVerify() error {
 	point := w.log.RecoveryPoint()
 	if err := w.log.Close(); err != nil {
@@ -540,13 +544,13 @@ func (w *harness) closeAndVerify() error {
 	})
 	for _, f := range report.Findings {
 		if f.Kind != Leftover {
-			err = errors.Join(err, fmt.Errorf("a log without a fault: %s in %s: %s", f.Kind, f.File, f.What))
+			err = errors.Join(err, fmt.Errorf("finding in a healthy log: %s in %s: %s", f.Kind, f.File, f.What))
 		}
 	}
 	return err
 }
 
-// batchesInRange is the batches from the one that contains at on, below upTo.
+// batchesInRange returns the batches whose last offset is in [at, upTo).
 func (w *harness) batchesInRange(at, upTo moldau.Offset) []modelBatch {
 	var list []modelBatch
 	for _, e := range w.entries {
@@ -596,7 +600,7 @@ func (w *harness) checkRegion(r Region, at moldau.Offset, maxBytes int, upTo mol
 	}
 	if len(want) == 0 {
 		if len(got) > 0 {
-			return errors.New("bytes where there are none")
+			return errors.New("got bytes, want an empty region")
 		}
 		return nil
 	}
@@ -610,7 +614,7 @@ func (w *harness) checkRegion(r Region, at moldau.Offset, maxBytes int, upTo mol
 		}
 		n += len(e.raw)
 		if r.Next <= e.last() && len(got) >= n {
-			return fmt.Errorf("it tells to read on at %d and has batch [%d, %d]", r.Next, e.base(), e.last())
+			return fmt.Errorf("next offset is %d, but the region contains batch [%d, %d]", r.Next, e.base(), e.last())
 		}
 	}
 	if n != len(got) {
@@ -683,7 +687,7 @@ func (w *harness) checkEpochs() error {
 	return nil
 }
 
-// checkProducers compares what is known of producers whose batches are still there.
+// checkProducers checks the state of the producers whose batches are still in the log.
 func (w *harness) checkProducers() error {
 	first := w.log.Segments()[0].Base
 	known := map[moldau.ProducerID]Producer{}
@@ -701,7 +705,7 @@ func (w *harness) checkProducers() error {
 			}
 		}
 		if w.compacted {
-			batches = batches[max(len(batches)-1, 0):] // those before may be gone, and a recovery knows what is there (L-64)
+			batches = batches[max(len(batches)-1, 0):] // compaction guarantees only the last batch (L-64)
 		}
 		batches = batches[max(len(batches)-5, 0):]
 		if len(batches) == 0 || batches[len(batches)-1].base() < first {
@@ -719,7 +723,7 @@ func (w *harness) checkProducers() error {
 			}
 			dup, err := w.log.CheckProducer(e.raw)
 			if err != nil || dup == nil || dup.Base != e.base() || dup.Last != e.last() {
-				return fmt.Errorf("batch [%d, %d] of producer %d again: %+v %w", e.base(), e.last(), id, dup, err)
+				return fmt.Errorf("duplicate of batch [%d, %d] of producer %d: %+v %w", e.base(), e.last(), id, dup, err)
 			}
 		}
 	}
@@ -745,7 +749,7 @@ func (w *harness) checkAborted(first moldau.Offset) error {
 		delete(txnStarts, id)
 		if m, _ := e.raw.Marker(); isOpen && !m.Commit && e.last() >= from {
 			if at < first {
-				return nil // begun in a segment that is gone: a recovery may not know
+				return nil // began in a deleted segment, so recovery may not know its first offset
 			}
 			want = append(want, AbortedTxn{Producer: id, First: at, Last: e.last()})
 		}

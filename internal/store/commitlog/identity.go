@@ -17,26 +17,28 @@ import (
 
 const metaName = "meta.properties"
 
-// formatKey stands in the meta.properties of directories that Moldau has formatted, with the version of the format. Kafka
-// and we write the same files, but not all of each other's, so neither may work on the other's directory.
+// formatKey is the meta.properties key that marks a directory as formatted by Moldau. Its value is
+// the format version. Kafka and Moldau share file formats but each has files that the other does
+// not maintain, so neither may use the other's directory.
 const (
 	formatKey     = "moldau.version"
 	formatVersion = "1"
 )
 
-// Identity tells whose a log directory is.
+// Identity is the content of a log directory's meta.properties.
 type Identity struct {
 	ClusterID   string
 	NodeID      moldau.BrokerID
 	DirectoryID moldau.DirectoryID
-	Apache      bool // Apache Kafka formatted it
+	Apache      bool // formatted by Apache Kafka
 }
 
-// ErrForeign is what OpenDirectory and Claim return of a directory that is not this broker's: Apache Kafka's, another cluster's or
-// node's, that of a later version, or one of which nobody can tell.
+// ErrForeign is returned by OpenDirectory and Claim for a directory that this broker must not use.
+// It belongs to Apache Kafka, another cluster or node, or a later Moldau version, or its owner is
+// unknown.
 var ErrForeign = errors.New("not a directory of this broker")
 
-// ErrApache is the ErrForeign of a directory that Apache Kafka has formatted.
+// ErrApache wraps ErrForeign for a directory formatted by Apache Kafka.
 var ErrApache = fmt.Errorf("%w: it was formatted by Apache Kafka, and Moldau does not change it", ErrForeign)
 
 func (id Identity) encode() []byte {
@@ -44,7 +46,8 @@ func (id Identity) encode() []byte {
 		id.ClusterID, id.NodeID, id.DirectoryID, formatKey, formatVersion)
 }
 
-// readIdentity reads meta.properties, of Moldau or of Apache Kafka; without the file the directory is not formatted.
+// readIdentity reads the meta.properties of Moldau or Apache Kafka. If the file is missing,
+// formatted is false.
 func readIdentity(fsys env.FS, dir string) (id Identity, formatted bool, err error) {
 	b, err := env.ReadFile(fsys, filepath.Join(dir, metaName), 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -67,7 +70,7 @@ func parseIdentity(text string) (id Identity, err error) {
 	case props["version"] != "1":
 		return id, fmt.Errorf("version is %q, want 1", props["version"])
 	case isMoldau && version != formatVersion:
-		return id, fmt.Errorf("%w: %s is %q, and this program knows %s only: start the version that wrote it, or a later one", ErrForeign, formatKey, version, formatVersion)
+		return id, fmt.Errorf("%w: %s is %q, but this program supports only %s: use the version that wrote it, or a later one", ErrForeign, formatKey, version, formatVersion)
 	case props["cluster.id"] == "":
 		return id, errors.New("cluster.id is missing")
 	}
@@ -82,8 +85,8 @@ func parseIdentity(text string) (id Identity, err error) {
 	return id, nil
 }
 
-// parseProperties reads the plain part of Java's properties format: lines of key=value, comments, no escapes but that of
-// a colon or an equals sign, which Java writes.
+// parseProperties parses a subset of the Java properties format: key=value lines, comments, and the
+// escaped colons and equals signs that Java writes.
 func parseProperties(text string) map[string]string {
 	unescape := strings.NewReplacer(`\:`, ":", `\=`, "=")
 	props := make(map[string]string)
@@ -98,7 +101,7 @@ func parseProperties(text string) map[string]string {
 	return props
 }
 
-// sortedPartitions returns the keys of m by topic and number.
+// sortedPartitions returns the keys of m, sorted by topic and partition.
 func sortedPartitions[V any](m map[moldau.TopicPartition]V) []moldau.TopicPartition {
 	return slices.SortedFunc(maps.Keys(m), func(a, b moldau.TopicPartition) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))

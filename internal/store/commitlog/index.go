@@ -20,13 +20,13 @@ const (
 	timeEntryLen   = 12
 )
 
-// offsetEntry says that the batch whose last offset is the segment's base + rel starts at byte pos. In an index that a
-// follower of an older Apache Kafka wrote the offset may be that of a later batch, which came with this one; such an
-// entry leads to a start that is too early, never too late, and is as good.
+// offsetEntry records that the batch with last offset base+rel starts at byte pos. Followers in
+// older Apache Kafka versions may record the offset of a later batch from the same fetch. Such an
+// entry makes a lookup start too early, never too late, so it is harmless.
 type offsetEntry struct{ rel, pos int32 }
 
-// timeEntry says that ts is the highest timestamp up to and including the batch whose last offset is base + rel, and
-// that it occurs in that batch.
+// timeEntry records that ts is the maximum timestamp up to and including the batch with last offset
+// base+rel, and that it occurs in that batch.
 type timeEntry struct {
 	ts  moldau.Timestamp
 	rel int32
@@ -56,19 +56,20 @@ func (timeEntry) parse(b []byte) timeEntry {
 	return timeEntry{moldau.Timestamp(binary.BigEndian.Uint64(b)), int32(binary.BigEndian.Uint32(b[8:]))}
 }
 
-// entry is what an index file is a row of.
+// entry is a fixed-size index entry.
 type entry[E any] interface {
 	size() int
-	ext() string // of the file
+	ext() string // extension of the index file
 	append(dst []byte) []byte
 	parse(b []byte) E
 }
 
-// entryBlockLen is the number of index entries that a column allocates at once. Only its first block is smaller and grows, since
-// most logs have few entries.
+// entryBlockLen is the number of entries that an entryList allocates at once. The first block
+// starts smaller and grows, because most logs have few entries.
 const entryBlockLen = 128
 
-// entryList is a list of index entries in memory that one writer grows while others read.
+// entryList is an append-only in-memory list of index entries. It supports one writer and
+// concurrent lock-free readers.
 type entryList[E any] struct {
 	blocks atomic.Pointer[[][]E]
 	n      atomic.Int64
@@ -92,7 +93,7 @@ func (c *entryList[E]) add(e E) {
 	case n < entryBlockLen && n == len(blocks[0]):
 		first := make([]E, 2*n)
 		copy(first, blocks[0])
-		blocks = [][]E{first} // readers have the old one, with all that they know of
+		blocks = [][]E{first} // the old block stays valid for concurrent readers
 		c.blocks.Store(&blocks)
 	case n%entryBlockLen == 0:
 		blocks = append(blocks, make([]E, entryBlockLen))
@@ -102,10 +103,11 @@ func (c *entryList[E]) add(e E) {
 	c.n.Store(int64(n + 1))
 }
 
-// index is one of a segment's two indexes: in memory while the segment is active, in its file once it is sealed. The
-// zero value with a segment is a sealed one. Readers may use it while the owner adds to it or seals it.
+// index is a segment's offset or time index. It is in memory while the segment is active and in a
+// file once the segment is sealed; a nil mem means sealed. Readers may use it while the writer
+// appends to it or seals it.
 type index[E entry[E]] struct {
-	seg  *segment // whose it is
+	seg  *segment
 	mem  atomic.Pointer[entryList[E]]
 	file atomic.Pointer[indexFile]
 }
@@ -115,13 +117,13 @@ func (x *index[E]) name() string {
 	return x.seg.path + e.ext()
 }
 
-// indexFile is an index file that does not change any more.
+// indexFile is an immutable index file.
 type indexFile struct {
 	*filecache.File
 	size int64
 }
 
-// open returns the file of a sealed index, whose size is looked up once; a missing file is an error.
+// open returns the file of a sealed index and caches it with its size. A missing file is an error.
 func (x *index[E]) open(fsys *filecache.FS) (*indexFile, error) {
 	if f := x.file.Load(); f != nil {
 		return f, nil
@@ -132,11 +134,11 @@ func (x *index[E]) open(fsys *filecache.FS) (*indexFile, error) {
 	if err == nil && x.file.CompareAndSwap(nil, f) {
 		return f, nil
 	}
-	file.Drop() // it is not there, or another reader was faster
+	file.Drop() // the file is missing, or another reader won the race
 	return x.file.Load(), err
 }
 
-// keepOpen opens the file of a sealed index until close.
+// keepOpen keeps the file of a sealed index open until close.
 func (x *index[E]) keepOpen(fsys *filecache.FS) error {
 	f, err := x.open(fsys)
 	if err == nil {
@@ -151,8 +153,9 @@ func (x *index[E]) close() {
 	}
 }
 
-// search returns the last entry for which atMost holds; it must hold for a prefix of the index. guess is the entry's
-// likely place as a fraction of the index, which saves reads of a sealed index; scratch is at least indexPage bytes.
+// search returns the last entry that satisfies atMost, which must hold for a prefix of the index.
+// guess estimates the entry's position as a fraction of the index, to save reads of a sealed index.
+// scratch must hold at least indexPage bytes.
 func (x *index[E]) search(fsys *filecache.FS, scratch []byte, guess float64, atMost func(E) bool) (e E, ok bool, err error) {
 	if mem := x.mem.Load(); mem != nil {
 		lo, hi := 0, mem.len()
@@ -175,15 +178,17 @@ func (x *index[E]) search(fsys *filecache.FS, scratch []byte, guess float64, atM
 	return searchFile[E](f, scratch, guess, atMost)
 }
 
-// indexPage is how much of an index file a search reads at once, in bytes: a multiple of both entry lengths.
+// indexPage is the number of bytes that a search reads at once. It is a multiple of both entry
+// lengths.
 const indexPage = 3072
 
-// searchFile is search over an index file: a binary search over pages, of which the first is guessed.
+// searchFile implements search for an index file. It searches page by page, starting at the guessed
+// page.
 func searchFile[E entry[E]](f *indexFile, scratch []byte, guess float64, atMost func(E) bool) (e E, ok bool, err error) {
 	width := e.size()
 	lo, hi := 0, int((f.size+indexPage-1)/indexPage) // pages that may hold the entry
 	mid := min(max(int(guess*float64(hi)), 0), hi-1)
-	for step := 0; lo < hi; step = step*4 + 1 { // a guess that missed is mostly off by little: look near first
+	for step := 0; lo < hi; step = step*4 + 1 { // a wrong guess is usually close, so probe nearby first
 		page, err := readUpTo(f, scratch[:indexPage], int64(mid)*indexPage)
 		if err != nil {
 			return e, false, fmt.Errorf("read index %s: %w", f.Name(), err)
@@ -212,7 +217,7 @@ func searchFile[E entry[E]](f *indexFile, scratch []byte, guess float64, atMost 
 	return e, ok, nil
 }
 
-// readUpTo fills p from off as far as the file goes.
+// readUpTo reads len(p) bytes at off, or fewer at the end of the file, and returns them.
 func readUpTo(f io.ReaderAt, p []byte, off int64) ([]byte, error) {
 	n, err := f.ReadAt(p, off)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -236,7 +241,7 @@ func (x *index[E]) last(fsys *filecache.FS) (e E, ok bool, err error) {
 	return lastEntry[E](f, f.size)
 }
 
-// lastEntry reads the last whole entry of an index file of size bytes.
+// lastEntry reads the last complete entry of an index file of size bytes.
 func lastEntry[E entry[E]](f env.File, size int64) (e E, ok bool, err error) {
 	n := size / int64(e.size())
 	if n == 0 {
@@ -250,7 +255,7 @@ func lastEntry[E entry[E]](f env.File, size int64) (e E, ok bool, err error) {
 	return e.parse(b), true, nil
 }
 
-// save writes the entries in memory to a new file; it is not synced.
+// save writes the in-memory entries to a new index file without syncing it.
 func (x *index[E]) save(fsys *filecache.FS) error {
 	if err := fsys.Remove(x.name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -264,7 +269,7 @@ func (x *index[E]) save(fsys *filecache.FS) error {
 	if len(b) > 0 {
 		if _, err := f.WriteAt(b, 0); err != nil {
 			f.Drop()
-			_ = fsys.Remove(x.name()) // a part of an index is of no use, and what it takes may be what is missing
+			_ = fsys.Remove(x.name()) // a partial index is useless and wastes disk space
 			return err
 		}
 	}
@@ -274,12 +279,12 @@ func (x *index[E]) save(fsys *filecache.FS) error {
 	return nil
 }
 
-// replace writes the entries in memory to the index file, which is durable and whole at any time.
+// replace atomically and durably replaces the index file with the in-memory entries.
 func (x *index[E]) replace(fsys env.FS) error {
 	return env.WriteFile(fsys, filepath.Dir(x.name()), filepath.Base(x.name()), x.encode())
 }
 
-// encode returns the entries in memory as a file has them.
+// encode returns the in-memory entries in the file format.
 func (x *index[E]) encode() []byte {
 	mem := x.mem.Load()
 	n := mem.len()
@@ -291,7 +296,8 @@ func (x *index[E]) encode() []byte {
 	return b
 }
 
-// load reads the file into memory, for the active segment. valid is asked for each entry and the one before.
+// load reads the index file of the active segment into memory. It calls valid with each entry and
+// its predecessor.
 func (x *index[E]) load(fsys env.FS, limit int64, valid func(before, e E, first bool) bool) (*entryList[E], error) {
 	b, err := env.ReadFile(fsys, x.name(), limit)
 	if err != nil {
@@ -305,7 +311,7 @@ func (x *index[E]) load(fsys env.FS, limit int64, valid func(before, e E, first 
 	for i := 0; i < len(b); i += e.size() {
 		e = e.parse(b[i:])
 		if !valid(before, e, i == 0) {
-			return nil, fmt.Errorf("index %s is wrong at entry %d", x.name(), i/e.size())
+			return nil, fmt.Errorf("index %s has invalid entry %d", x.name(), i/e.size())
 		}
 		c.add(e)
 		before = e

@@ -14,25 +14,29 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// CorruptRange is bytes of a segment's file that are no batch which can stand there.
+// CorruptRange is a range of bytes in a segment file that holds no valid batch.
 type CorruptRange struct {
-	From, To int64 // To is the first byte behind
-	// Offset is the first that may be missing. Next is that of the first whole batch behind, -1 where none follows in this file.
+	From, To int64 // byte positions; To is exclusive
+	// Offset is the first offset that may be lost. Next is the base offset of the next valid batch,
+	// or -1 if none follows in this file.
 	Offset, Next moldau.Offset
-	Epoch        moldau.LeaderEpoch // of the batch before
+	Epoch        moldau.LeaderEpoch // of the preceding batch
 	Reason       string
 }
 
-// Inspector reads segments batch by batch, with the check that a start makes. Unlike a start it goes on behind damage.
+// Inspector reads segments batch by batch with the same checks as recovery. Unlike recovery, it
+// continues after corrupt data.
 type Inspector struct {
 	sc scanner
-	// Read, where not nil, is told of bytes that were read; its error ends the inspection.
+	// Read, if not nil, is called with the size of each valid batch read. Its error aborts the
+	// inspection.
 	Read func(n int64) error
 }
 
-// Segment walks the batches of a segment's file up to byte size: fn is called with each that is whole, with the byte where it
-// begins, and bad with what is between them. from is the offset that the segment begins with at least, epoch the leader epoch of
-// the batch before. It returns the offset behind the last batch, and its epoch. The batches are valid during the call.
+// Segment scans the first size bytes of a segment file. It calls fn with each valid batch and its
+// position, and onCorrupt with each corrupt range. base is the segment's base offset and epoch the
+// leader epoch of the preceding batch. A batch is valid only during the call to fn. Segment returns
+// the offset after the last valid batch, and that batch's epoch.
 func (in *Inspector) Segment(f io.ReaderAt, size int64, base moldau.Offset, epoch moldau.LeaderEpoch,
 	fn func(pos int64, b record.Batch) error, onCorrupt func(CorruptRange) error) (moldau.Offset, moldau.LeaderEpoch, error) {
 	c := batchValidator{base: base, next: base, epoch: epoch}
@@ -64,8 +68,9 @@ func (in *Inspector) Segment(f io.ReaderAt, size int64, base moldau.Offset, epoc
 	}
 }
 
-// checkWithLookahead is that of the chain. Offset and epoch are not covered by the CRC: where they go up and the next batch goes on from where
-// they were, it is this batch that is wrong, and not all that follow.
+// checkWithLookahead extends batchValidator.check. The CRC does not cover the base offset and
+// epoch. If one of them jumps up and the next batch continues from the old value, this batch is
+// corrupt rather than all the following ones.
 func (in *Inspector) checkWithLookahead(c batchValidator) (record.Batch, error) {
 	sc := &in.sc
 	b, err := c.check(sc, 0)
@@ -79,15 +84,16 @@ func (in *Inspector) checkWithLookahead(c batchValidator) (record.Batch, error) 
 	if err == nil && c.checkOrder(h) == nil {
 		switch {
 		case h.BaseOffset() < base:
-			return nil, invalidBatchError{fmt.Sprintf("offset %d, and %d in the batch behind it", base, h.BaseOffset())}
+			return nil, invalidBatchError{fmt.Sprintf("offset %d is above offset %d of the next batch", base, h.BaseOffset())}
 		case c.epoch >= 0 && h.LeaderEpoch() >= 0 && h.LeaderEpoch() < epoch:
-			return nil, invalidBatchError{fmt.Sprintf("leader epoch %d, and %d in the batch behind it", epoch, h.LeaderEpoch())}
+			return nil, invalidBatchError{fmt.Sprintf("leader epoch %d is above epoch %d of the next batch", epoch, h.LeaderEpoch())}
 		}
 	}
 	return c.check(sc, 0)
 }
 
-// skipCorruptRange finds the next whole batch behind the scanner, tells bad of what is before it, and returns where it begins.
+// skipCorruptRange finds the next valid batch, reports the bytes before it to onCorrupt and returns
+// its position.
 func (in *Inspector) skipCorruptRange(f io.ReaderAt, size int64, c *batchValidator, reason string, onCorrupt func(CorruptRange) error) (int64, error) {
 	st := CorruptRange{From: in.sc.pos, To: size, Offset: c.next, Next: -1, Epoch: c.epoch, Reason: reason}
 	b, pos, err := findBatch(&in.sc, f, st.From+1, size, *c)
@@ -96,19 +102,19 @@ func (in *Inspector) skipCorruptRange(f io.ReaderAt, size int64, c *batchValidat
 	}
 	if b != nil {
 		st.To, st.Next = pos, b.BaseOffset()
-		c.next = st.Next // what is missing before it is told
+		c.next = st.Next // the offsets before it are reported as lost
 	}
 	return st.To, onCorrupt(st)
 }
 
-// SegmentFile is a .log file of a partition's directory.
+// SegmentFile is a .log file in a partition directory.
 type SegmentFile struct {
 	Base moldau.Offset
 	Path string
 	Size int64
 }
 
-// SegmentFiles lists the segments in a partition's directory, and the names of its other files.
+// SegmentFiles lists the segments in a partition directory, and the names of its other files.
 func SegmentFiles(fsys env.FS, dir string) (segments []SegmentFile, others []string, err error) {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -132,12 +138,13 @@ func SegmentFiles(fsys env.FS, dir string) (segments []SegmentFile, others []str
 	return segments, others, nil
 }
 
-// BaseOf is the offset that the name of a segment's file begins with, and the ending of the name.
+// BaseOf returns the offset and extension in the name of a segment, index or snapshot file.
 func BaseOf(path string) (base moldau.Offset, ext string, ok bool) {
 	return parseName(filepath.Base(path))
 }
 
-// IndexEntry is an entry of an offset index: the batch whose last offset is Offset begins at byte Position.
+// IndexEntry is an entry of an offset index: the batch whose last offset is Offset begins at byte
+// Position.
 type IndexEntry struct {
 	Offset   moldau.Offset
 	Position int64
@@ -150,7 +157,8 @@ func ReadIndex(fsys env.FS, path string) ([]IndexEntry, error) {
 	})
 }
 
-// TimeEntry is an entry of a time index: Timestamp is the highest up to the batch with Offset, in which it occurs.
+// TimeEntry is an entry of a time index. Timestamp is the maximum up to the batch that contains
+// Offset, and occurs in that batch.
 type TimeEntry struct {
 	Timestamp moldau.Timestamp
 	Offset    moldau.Offset
@@ -163,15 +171,15 @@ func ReadTimeIndex(fsys env.FS, path string) ([]TimeEntry, error) {
 	})
 }
 
-// readEntries reads an index file. Apache Kafka makes those of an active segment large and fills them with zeros: an entry of
-// zeros that is not the first ends the index.
+// readEntries reads an index file. Apache Kafka preallocates the indexes of the active segment with
+// zeros, so an all-zero entry after the first ends the index.
 func readEntries[E interface {
 	entry[E]
 	comparable
 }, T any](fsys env.FS, path string, make func(moldau.Offset, E) T) (list []T, err error) {
 	base, _, ok := BaseOf(path)
 	if !ok {
-		return nil, fmt.Errorf("%s is no name of a segment's file", path)
+		return nil, fmt.Errorf("%s is not a valid segment file name", path)
 	}
 	b, err := env.ReadFile(fsys, path, indexFileMax)
 	if err != nil {
@@ -179,7 +187,7 @@ func readEntries[E interface {
 	}
 	var e, zero E
 	if len(b)%e.size() != 0 {
-		return nil, fmt.Errorf("it has %d bytes, not a multiple of %d", len(b), e.size())
+		return nil, fmt.Errorf("file size %d is not a multiple of %d", len(b), e.size())
 	}
 	for i := 0; i < len(b); i += e.size() {
 		if e = e.parse(b[i:]); e == zero && i > 0 {
@@ -193,7 +201,7 @@ func readEntries[E interface {
 	return list, nil
 }
 
-// indexFileMax bounds what is read of an index file, in bytes.
+// indexFileMax is the maximum size of an index file in bytes.
 const indexFileMax = 1 << 31
 
 // ReadAborted reads a transaction index.
@@ -206,7 +214,7 @@ func ReadAborted(fsys env.FS, path string) ([]AbortedTxn, error) {
 	return decodeAborted(b, base)
 }
 
-// ReadProducers reads a snapshot of the producers' state.
+// ReadProducers reads a producer state snapshot.
 func ReadProducers(fsys env.FS, path string) ([]Producer, error) {
 	at, _, _ := BaseOf(path)
 	b, err := env.ReadFile(fsys, path, snapshotBytesMax)
@@ -220,13 +228,13 @@ func ReadProducers(fsys env.FS, path string) ([]Producer, error) {
 	return t.list(), nil
 }
 
-// Epoch says at which offset a leader epoch began.
+// Epoch is a leader epoch and its start offset.
 type Epoch struct {
 	Epoch moldau.LeaderEpoch
 	Start moldau.Offset
 }
 
-// ReadEpochs reads the leader-epoch-checkpoint of a partition's directory.
+// ReadEpochs reads leader-epoch-checkpoint in a partition directory.
 func ReadEpochs(fsys env.FS, dir string) ([]Epoch, error) {
 	t, err := readEpochs(fsys, dir)
 	if err != nil {
@@ -239,11 +247,11 @@ func ReadEpochs(fsys env.FS, dir string) ([]Epoch, error) {
 	return list, nil
 }
 
-// ReadTopicID reads the partition.metadata of a partition's directory.
+// ReadTopicID reads partition.metadata in a partition directory.
 func ReadTopicID(fsys env.FS, dir string) (moldau.TopicID, error) { return readTopicID(fsys, dir) }
 
-// ReadManifest reads the manifest of a log directory: the partitions that are to be there. torn is how many bytes an append
-// that did not end has left.
+// ReadManifest returns the partitions listed in a log directory's manifest. torn is the size in
+// bytes of an incomplete final entry.
 func ReadManifest(fsys env.FS, dir string) (listed map[moldau.TopicPartition]moldau.TopicID, torn int, err error) {
 	b, err := env.ReadFile(fsys, filepath.Join(dir, manifestName), manifestMax)
 	if err != nil {
@@ -254,7 +262,8 @@ func ReadManifest(fsys env.FS, dir string) (listed map[moldau.TopicPartition]mol
 	return m.live, len(b) - validLen, err
 }
 
-// ReadProperties reads the meta.properties of a log directory, whoever formatted it, without judging it.
+// ReadProperties reads the meta.properties of a Moldau or Kafka log directory without validating
+// it.
 func ReadProperties(fsys env.FS, dir string) (map[string]string, error) {
 	b, err := env.ReadFile(fsys, filepath.Join(dir, metaName), 1<<20)
 	if err != nil {
@@ -263,8 +272,9 @@ func ReadProperties(fsys env.FS, dir string) (map[string]string, error) {
 	return parseProperties(string(b)), nil
 }
 
-// leftoverFiles are the files of work that did not end, which a start clears away. Those of deleted segments are not among them: they
-// wait for file.delete.delay.ms in any log with retention.
+// leftoverFiles returns the names that belong to an interrupted compaction or file replacement,
+// which Open cleans up. It excludes *.deleted files, which are normal while file.delete.delay.ms
+// elapses.
 func leftoverFiles(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		for _, ext := range [...]string{cleanedExt, tmpExt, swapExt} {

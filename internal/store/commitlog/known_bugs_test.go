@@ -13,7 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Bugs of other systems (docs/verification.md) that no test of something larger is named for.
+// This file has regression tests for bugs of other systems (docs/verification.md) that no broader
+// test is named after.
 
 // must fails the test on an error.
 func must(t *testing.T, errs ...error) {
@@ -25,17 +26,17 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-// always picks the same.
+// always returns a chooser that always picks n.
 func always(n int) chooser { return func(string, int) int { return n } }
 
-// exists reports whether the log's directory has a file.
+// exists reports whether the log's directory contains the named file.
 func (w *harness) exists(name string) bool {
 	_, err := w.fs.Stat(dir + name)
 	return err == nil
 }
 
-// A close and a sweep of what retention has deleted do not get in each other's way: the stop stays a clean one (KAFKA-13315), and
-// nothing is touched after it.
+// Closing a log with pending segment deletions is still a clean shutdown (KAFKA-13315), and no file
+// is touched afterwards.
 func TestKAFKA13315CloseDuringRetention(t *testing.T) {
 	w := newCompactionHarness(t, 300)
 	for range 6 {
@@ -47,16 +48,16 @@ func TestKAFKA13315CloseDuringRetention(t *testing.T) {
 		t.Fatalf("retention: %+v %v", r, err)
 	}
 	closed := w.log
-	must(t, w.reopen(nil)) // which is a clean start, or fails
+	must(t, w.reopen(nil)) // fails unless the shutdown was clean
 	var ops []string
 	w.fs.Hook = func(op memfs.Op) error { ops = append(ops, op.String()); return nil }
 	if err := closed.DeleteObsoleteFiles(w.now.Add(time.Hour), closed.Start()); err != nil || len(ops) > 0 {
-		t.Errorf("a sweep after the close: %v, %q", err, ops)
+		t.Errorf("DeleteObsoleteFiles after Close: %v, %q", err, ops)
 	}
 	must(t, w.check(seeded(1)))
 }
 
-// A deletion that comes late does not take a file that was made anew under the same name (KAFKA-12964).
+// A delayed deletion does not remove a new file with the same name (KAFKA-12964).
 func TestKAFKA12964DelayedDeletionKeepsNewFiles(t *testing.T) {
 	w := newCompactionHarness(t, 300)
 	for range 3 {
@@ -80,8 +81,8 @@ func TestKAFKA12964DelayedDeletionKeepsNewFiles(t *testing.T) {
 	must(t, w.crash(memfs.None, 1), w.check(seeded(1)))
 }
 
-// What a kill leaves of a compaction that was finished, but for its names, is put in place by the next start, which reads no more than
-// that (KAFKA-12520).
+// Recovery completes an interrupted segment swap and scans only the swapped segment and the active
+// one (KAFKA-12520).
 func TestKAFKA12520FinishedCompactionIsNotReadAgain(t *testing.T) {
 	interrupted := 0
 	for n := range 40 {
@@ -104,29 +105,31 @@ func TestKAFKA12520FinishedCompactionIsNotReadAgain(t *testing.T) {
 		must(t, w.crash(memfs.All, 0), w.check(seeded(1)))
 		active := w.log.Segments()[len(w.log.Segments())-1].Bytes
 		if r := w.log.Recovery(); r.Scanned > active+2000 || len(r.Notes) > 1 {
-			t.Errorf("killed at change %d: %d bytes were scanned, the active segment has %d and one that was put in place 2000 at most: %q", n, r.Scanned, active, r.Notes)
+			t.Errorf("killed at write %d: scanned %d bytes, want at most the active segment's %d plus 2000 for "+
+				"the swapped segment: %q", n, r.Scanned, active, r.Notes)
 		}
 	}
 	if interrupted < 10 {
-		t.Errorf("%d kills prove nothing", interrupted)
+		t.Errorf("only %d passes were interrupted", interrupted)
 	}
 }
 
-// A marker stays as long as there is data of its transaction, however many segments lie between (KAFKA-8351).
+// A marker is kept while its transaction has data, however many segments lie between them
+// (KAFKA-8351).
 func TestKAFKA8351MarkerInAnotherSegment(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		t.Run(fmt.Sprintf("commit: %v", commit), func(t *testing.T) {
 			w := newCompactionHarness(t, 300)
 			const id = 100
 			w.appendKeyed(t, 0, "k", 20)
-			w.appendKeyedFrom(t, id, 0, "k", 30) // the newest of its key, where it is committed
+			w.appendKeyedFrom(t, id, 0, "k", 30) // the latest value of the key, if committed
 			for i := range 8 {
 				w.appendKeyed(t, 0, "other "+string(rune('a'+i)), 200)
 			}
 			must(t, w.endTransaction(id, commit))
 			w.appendKeyed(t, 0, "more", 280)
 			for range 3 {
-				w.compactAll(t) // which compares what is left with the markers
+				w.compactAll(t) // also checks that the remaining data has its markers
 				w.now = w.now.Add(time.Hour)
 				w.appendKeyed(t, 0, "more", 280)
 			}
@@ -138,7 +141,7 @@ func TestKAFKA8351MarkerInAnotherSegment(t *testing.T) {
 	}
 }
 
-// Of a producer one batch is kept for its sequence, that of its newest epoch, and not one of each epoch for ever (KAFKA-8335).
+// Compaction keeps one batch per producer for its sequence number, not one per epoch (KAFKA-8335).
 func TestKAFKA8335OneEmptyBatchForEachProducer(t *testing.T) {
 	w := newCompactionHarness(t, 2000)
 	for epoch := range moldau.ProducerEpoch(10) {
@@ -162,13 +165,14 @@ func TestKAFKA8335OneEmptyBatchForEachProducer(t *testing.T) {
 			left++
 		}
 	}
-	if left > 2 { // the last one, and one that ends its segment
+	if left > 2 { // the producer's last batch and the last batch of the segment
 		t.Errorf("%d batches of the producer are left", left)
 	}
 }
 
-// A pass ends, and cleans all, wherever the first dirty offset and the log's start lie: in a gap, within a batch, below the start, behind
-// the end (KAFKA-8764, KAFKA-9826, KAFKA-8724, KAFKA-9133).
+// A pass terminates and cleans everything wherever the first dirty offset and the log start offset
+// lie: in a gap, within a batch, below the start or past the end (KAFKA-8764, KAFKA-9826,
+// KAFKA-8724, KAFKA-9133).
 func TestKAFKA8764FirstDirtyAnywhere(t *testing.T) {
 	for _, c := range []struct{ dirty, start moldau.Offset }{
 		{0, 0}, {1, 0}, {3, 0}, {4, 2}, {10, 0}, {12, 15}, {20, 22}, {25, 0}, {26, 21}, {40, 0}, {1000, 0}, {0, 20}, {5, 1},
@@ -178,7 +182,7 @@ func TestKAFKA8764FirstDirtyAnywhere(t *testing.T) {
 			for i := range 20 {
 				base := moldau.Offset(0)
 				if i%4 == 3 {
-					base = w.end() + 4 // as compaction has left it on the leader
+					base = w.end() + 4 // a gap left by compaction on the leader
 				}
 				w.appendKeyed(t, base, string(rune('a'+i%3)), 150)
 			}
@@ -194,8 +198,8 @@ func TestKAFKA8764FirstDirtyAnywhere(t *testing.T) {
 	}
 }
 
-// Retention that takes segments away in the middle of a pass ends neither wrongly (KAFKA-7322), and the log never begins below its first
-// segment (Redpanda d2ee5278).
+// Retention may delete segments in the middle of a pass (KAFKA-7322), and the log start offset
+// never falls below the first segment (Redpanda d2ee5278).
 func TestKAFKA7322RetentionDuringCompaction(t *testing.T) {
 	for at := range 30 {
 		w := newCompactionHarness(t, 300)
@@ -223,7 +227,8 @@ func TestKAFKA7322RetentionDuringCompaction(t *testing.T) {
 	}
 }
 
-// What compaction has removed does not return when the indexes and the producers' state are built anew (NATS 7384, NATS 7387).
+// Compacted records do not reappear when the indexes and producer state are rebuilt (NATS 7384,
+// NATS 7387).
 func TestNATS7384RemovedRecordsStayRemoved(t *testing.T) {
 	w := newCompactionHarness(t, 300)
 	w.appendKeyed(t, 0, "gone", 50)
@@ -231,7 +236,7 @@ func TestNATS7384RemovedRecordsStayRemoved(t *testing.T) {
 	for range 2 {
 		w.appendKeyed(t, 0, "other", 250)
 		w.compactAll(t)
-		w.now = w.now.Add(time.Hour) // the tombstone's time is over
+		w.now = w.now.Add(time.Hour) // past the tombstone's delete horizon
 	}
 	w.appendKeyed(t, 0, "other", 250)
 	w.compactAll(t)
@@ -248,7 +253,7 @@ func TestNATS7384RemovedRecordsStayRemoved(t *testing.T) {
 	}
 }
 
-// Each codec comes out of a compaction as it went in (NATS 8312), and with it what is left of the records.
+// Compaction preserves the codec of a batch and its retained records (NATS 8312).
 func TestNATS8312EachCodecIsCompacted(t *testing.T) {
 	for _, codec := range []record.Codec{record.Uncompressed, record.Gzip, record.Snappy, record.LZ4, record.Zstd} {
 		t.Run(codec.String(), func(t *testing.T) {
@@ -283,8 +288,8 @@ func TestNATS8312EachCodecIsCompacted(t *testing.T) {
 	}
 }
 
-// What was aborted is not read as committed after a compaction, whether its marker lay in the part that was cleaned, behind that, or was
-// cleaned before (Redpanda 10097, Redpanda 16581).
+// Aborted records never appear committed after compaction, whether their marker is in the cleaned
+// range, after it or was cleaned earlier (Redpanda 10097, Redpanda 16581).
 func TestRedpanda10097AbortedStaysAborted(t *testing.T) {
 	for fill := range 8 {
 		w := newCompactionHarness(t, 300)
@@ -303,12 +308,13 @@ func TestRedpanda10097AbortedStaysAborted(t *testing.T) {
 			w.checkpointedRecoveryPoint = w.log.RecoveryPoint()
 		}
 		if facts, _ := w.latestByKey(w.entries); len(facts["k"].value) != 20 {
-			t.Errorf("marker behind %d batches: the value has %d bytes, want the 20 from before the transaction", fill, len(facts["k"].value))
+			t.Errorf("marker after %d batches: the value has %d bytes, want the 20 from before the transaction", fill, len(facts["k"].value))
 		}
 	}
 }
 
-// The indexes that a compaction writes are those that a start would build from the log (Redpanda 25974), in a segment that does not begin at 0 too.
+// Compaction writes the same indexes that recovery would build (Redpanda 25974), also for a nonzero
+// base offset.
 func TestRedpanda25974IndexesAfterCompaction(t *testing.T) {
 	w := newCompactionHarness(t, 2000)
 	config := w.opt.Config
@@ -339,7 +345,7 @@ func TestRedpanda25974IndexesAfterCompaction(t *testing.T) {
 		built, err := env.ReadFile(w.fs, path, 1<<20)
 		must(t, err)
 		if len(written) < 16 || !bytes.Equal(written, built) {
-			t.Errorf("%s: a compaction wrote %x, a start builds %x", path, written, built)
+			t.Errorf("%s: compaction wrote %x, recovery built %x", path, written, built)
 		}
 	}
 }

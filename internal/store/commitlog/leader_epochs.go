@@ -12,20 +12,20 @@ import (
 
 const epochsName = "leader-epoch-checkpoint"
 
-// epochStart says at which offset a leader epoch began.
+// epochStart is a leader epoch and its start offset.
 type epochStart struct {
 	epoch moldau.LeaderEpoch
 	start moldau.Offset
 }
 
-// epochTable is the leader epochs of a log, ascending by both fields. It is never modified: a change makes another, so
-// that readers need no lock. KIP-101, KIP-279.
+// epochTable is the leader epoch cache of a log, ascending by both epoch and offset (KIP-101,
+// KIP-279). It is immutable: changes create a new table, so readers need no lock.
 type epochTable []epochStart
 
-// noEpochs is that of every log that has none.
+// noEpochs is the empty table shared by all logs without epochs.
 var noEpochs = epochTable{}
 
-// latest is the newest epoch, NoEpoch in an empty table.
+// latest returns the newest epoch, or NoEpoch if the table is empty.
 func (t epochTable) latest() moldau.LeaderEpoch {
 	if len(t) == 0 {
 		return moldau.NoEpoch
@@ -33,8 +33,8 @@ func (t epochTable) latest() moldau.LeaderEpoch {
 	return t[len(t)-1].epoch
 }
 
-// assign notes that epoch began at start. Entries that contradict it, since they are at least as new or begin no
-// earlier, are those of a history that was truncated; they go.
+// assign returns a table in which epoch begins at start. It drops entries whose epoch or start
+// offset is not lower, because they belong to a truncated history.
 func (t epochTable) assign(epoch moldau.LeaderEpoch, start moldau.Offset) epochTable {
 	n := len(t)
 	if epoch < 0 || n > 0 && t[n-1].epoch == epoch && t[n-1].start <= start {
@@ -46,7 +46,7 @@ func (t epochTable) assign(epoch moldau.LeaderEpoch, start moldau.Offset) epochT
 	return append(slices.Clone(t[:n]), epochStart{epoch, start})
 }
 
-// at is the epoch of the record at o; NoEpoch before the first entry.
+// at returns the epoch of the record at o, or NoEpoch before the first entry.
 func (t epochTable) at(o moldau.Offset) moldau.LeaderEpoch {
 	i := sort.Search(len(t), func(i int) bool { return t[i].start > o })
 	if i == 0 {
@@ -55,9 +55,10 @@ func (t epochTable) at(o moldau.Offset) moldau.LeaderEpoch {
 	return t[i-1].epoch
 }
 
-// end tells the largest epoch that is not above asked, and where it ends, in a log that ends at logEnd. For an epoch
-// older than all it is asked itself and the start of the oldest: its records are gone, and a follower that has some is
-// to go on from there. -1 and -1 for an epoch newer than all.
+// end returns the largest epoch <= requested and its end offset, in a log that ends at logEnd. If
+// requested precedes all epochs, its records were deleted; end then returns requested and the start
+// of the oldest epoch, from where a follower continues. If requested is newer than all epochs, end
+// returns -1, -1.
 func (t epochTable) end(requested moldau.LeaderEpoch, logEnd moldau.Offset) (moldau.LeaderEpoch, moldau.Offset) {
 	i := sort.Search(len(t), func(i int) bool { return t[i].epoch > requested })
 	switch {
@@ -73,13 +74,14 @@ func (t epochTable) end(requested moldau.LeaderEpoch, logEnd moldau.Offset) (mol
 	return t[i-1].epoch, t[i].start
 }
 
-// truncateTo drops what begins at end or later.
+// truncateTo drops the epochs that begin at or after end.
 func (t epochTable) truncateTo(end moldau.Offset) epochTable {
 	i := sort.Search(len(t), func(i int) bool { return t[i].start >= end })
 	return t[:i:i]
 }
 
-// advanceTo drops the epochs that end at start or before; the one that spans start begins there from now on.
+// advanceTo drops the epochs that end at or before start, and moves the start of the epoch that
+// contains start to that offset.
 func (t epochTable) advanceTo(start moldau.Offset) epochTable {
 	i := sort.Search(len(t), func(i int) bool { return t[i].start > start })
 	if i == 0 || i == 1 && t[0].start == start {
@@ -98,7 +100,7 @@ func (t epochTable) write(fsys env.FS, dir string) error {
 	})
 }
 
-// parseEpochStart reads a row behind those of t.
+// parseEpochStart parses a checkpoint row and checks that it follows the entries of t.
 func (t epochTable) parseEpochStart(f []string) (epochStart, error) {
 	epoch, err := strconv.ParseUint(f[0], 10, 31)
 	if err != nil {
@@ -125,12 +127,13 @@ func readEpochs(fsys env.FS, dir string) (epochTable, error) {
 	return t, err
 }
 
-// AssignEpoch notes that this broker has become the leader with epoch e, at the end of the log. It needs no write:
-// an epoch without records decides nothing that its loss would change, and with records it is in their headers until
-// Flush, which writes the checkpoint before it lets the recovery point pass them.
-// Errors: ErrClosed, ErrPoisoned, an epoch below the newest.
+// AssignEpoch records that this broker became leader with epoch e at the log end offset. It
+// does no I/O. Losing an epoch without records is harmless, and once it has records, recovery finds
+// it in their headers until Flush writes the checkpoint.
+//
+// AssignEpoch returns ErrClosed, ErrPoisoned, or an error if e is below the latest epoch.
 func (l *Log) AssignEpoch(e moldau.LeaderEpoch) error {
-	if err := l.checkWritable(); err != nil && l.corruption == nil { // a damaged log has a leader too, who serves what is there
+	if err := l.checkWritable(); err != nil && l.corruption == nil { // a corrupt log still needs a leader to serve reads
 		return err
 	}
 	t := *l.epochs.Load()
@@ -147,16 +150,18 @@ func (l *Log) setEpochs(t epochTable) {
 	}
 }
 
-// LatestEpoch is the newest leader epoch, NoEpoch where none is known. It may be called from any goroutine.
+// LatestEpoch returns the newest leader epoch, or NoEpoch. It may be called from any goroutine.
 func (l *Log) LatestEpoch() moldau.LeaderEpoch { return l.epochs.Load().latest() }
 
-// EpochEnd answers OffsetForLeaderEpoch: the largest known epoch that is not above asked and the offset at which it
-// ends. -1 and -1 where asked is above all known epochs; asked itself and the start of the oldest epoch where it is below
-// all. It may be called from any goroutine. KIP-101, KIP-279.
+// EpochEnd implements OffsetForLeaderEpoch (KIP-101, KIP-279). It returns the largest known epoch
+// <= requested and its end offset. If requested is above all known epochs it returns -1, -1. If it
+// is below all of them, it returns requested and the start of the oldest epoch. It may be called
+// from any goroutine.
 func (l *Log) EpochEnd(requested moldau.LeaderEpoch) (moldau.LeaderEpoch, moldau.Offset) {
 	t := *l.epochs.Load()
 	return t.end(requested, l.End())
 }
 
-// EpochAt is the leader epoch of the record at o, NoEpoch where it is unknown. It may be called from any goroutine.
+// EpochAt returns the leader epoch of the record at o, or NoEpoch if unknown. It may be called from
+// any goroutine.
 func (l *Log) EpochAt(o moldau.Offset) moldau.LeaderEpoch { return l.epochs.Load().at(o) }

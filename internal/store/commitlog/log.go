@@ -17,24 +17,26 @@ import (
 
 var (
 	// ErrClosed is returned after Close.
-	ErrClosed = errors.New("the log is closed")
-	// ErrPoisoned is returned after a write or a sync has failed; the log takes nothing more until it is opened anew.
-	// Errors that wrap it bear the first failure.
-	ErrPoisoned = errors.New("the log has failed before")
-	// ErrNoSpace is returned where the volume is full. What was asked for has not happened, nothing is left of it on disk or in
-	// memory, and the log goes on: the same call may succeed once there is room.
-	ErrNoSpace = errors.New("no space is left for the log")
-	// ErrNoFiles is returned where the process has as many files open as it may and the log needs another. It is otherwise
-	// like ErrNoSpace.
-	ErrNoFiles = errors.New("too many files are open; raise the limit of the process (ulimit -n, LimitNOFILE)")
-	// ErrIncomplete is returned by Open where records are missing that were durable.
-	ErrIncomplete = errors.New("records are missing that were durable: bring the files back, or delete the topic, " +
-		"or stop the broker and take what is left with: moldau log repair")
-	// ErrOutOfOrder is returned by AppendAsFollower for a batch that does not follow what is there.
-	ErrOutOfOrder = errors.New("the batch does not follow the log's end")
+	ErrClosed = errors.New("log is closed")
+	// ErrPoisoned is returned after a write or sync has failed. The log rejects changes until it is
+	// reopened. The returned error also wraps the first failure.
+	ErrPoisoned = errors.New("log is unusable after an earlier failure")
+	// ErrNoSpace is returned if the volume is full. The operation was rolled back on disk and in
+	// memory, and may be retried once space is available.
+	ErrNoSpace = errors.New("no disk space left for the log")
+	// ErrNoFiles is returned if the process has reached its limit of open files. As with
+	// ErrNoSpace, the operation was rolled back and may be retried.
+	ErrNoFiles = errors.New("too many open files; raise the process limit (ulimit -n, LimitNOFILE)")
+	// ErrIncomplete is returned by Open if records that had been flushed are missing.
+	ErrIncomplete = errors.New("durable records are missing: restore the files, delete the topic, or stop the broker and " +
+		"keep the remaining records with: moldau log repair")
+	// ErrOutOfOrder is returned for a batch whose offset or leader epoch precedes the end of the
+	// log.
+	ErrOutOfOrder = errors.New("batch is out of order")
 )
 
-// Log is the log of one partition. Its methods are to be serialized by the caller, but for those that say otherwise.
+// Log is the log of one partition. The caller must serialize method calls unless a method's
+// documentation says otherwise.
 type Log struct {
 	fsys      *filecache.FS
 	now       func() time.Time
@@ -42,55 +44,60 @@ type Log struct {
 	partition moldau.TopicPartition
 	pools     *Pools
 
-	// Readers on any goroutine see these.
+	// The following fields may be read from any goroutine.
 	view          atomic.Pointer[view]
 	epochs        atomic.Pointer[epochTable]
 	recoveryPoint atomic.Int64
 	bytesAppended atomic.Int64 // bytes appended since Open
-	bytesSynced   atomic.Int64 // what written was at the start of the last flush
+	bytesSynced   atomic.Int64 // bytesAppended when the last completed flush began
 	failure       atomic.Pointer[error]
 	cfg           atomic.Pointer[Config]
 	closed        atomic.Bool
-	needsCreate   atomic.Bool // it has no files yet
+	needsCreate   atomic.Bool // the log has no files yet
 
-	// flushMu is held by whoever syncs, across the sync: beside appends, never beside another sync or a truncation.
+	// flushMu is held for the duration of a flush, a truncation or a file deletion. Appends do not
+	// take it.
 	flushMu     env.Mutex
-	epochsSaved *epochTable // what leader-epoch-checkpoint holds; guarded by flushing
-	dirDirty    atomic.Bool // the directory has names that were not synced
+	epochsSaved *epochTable // content of leader-epoch-checkpoint; guarded by flushMu
+	dirDirty    atomic.Bool // the directory has unsynced entries
 
-	bytesAtIdleCheck int64 // what written was at the last rest
+	bytesAtIdleCheck int64 // bytesAppended at the last shrinkTailIfIdle
 	producers        producerTable
-	snapshots        []moldau.Offset // that exist as files, ascending
-	// snapshotAt is the end of the log at which a start would find the producers' state as it is: that of a snapshot, or
-	// of a log without records.
+	snapshots        []moldau.Offset // offsets of the snapshot files, ascending
+	// snapshotAt is the last offset at which recovery can obtain the producer state without replay:
+	// the offset of the latest snapshot, or the start of an empty log.
 	snapshotAt      moldau.Offset
-	snapshotDurable moldau.Offset // the snapshot that was synced last, or noOffset
-	recovery        *Recovery     // nil: nothing had to be done
-	corruption      *Corruption   // fixed by Open
+	snapshotDurable moldau.Offset // offset of the last synced snapshot, or noOffset
+	recovery        *Recovery     // nil if Open did no recovery work
+	corruption      *Corruption   // immutable after Open
 
-	firstDirty    atomic.Int64 // offset from which on no pass has compacted the log
-	firstOpenTxn  atomic.Int64 // of the transactions without a marker the earliest offset; MaxInt64: none
-	durableTxnEnd atomic.Int64 // the transactions that began before have durable markers
-	truncations   atomic.Int64 // number of truncations; together with firstDirty it changes under flushing
+	firstDirty    atomic.Int64 // first offset that has not been compacted
+	firstOpenTxn  atomic.Int64 // first offset of the oldest open transaction, or MaxInt64
+	durableTxnEnd atomic.Int64 // transactions that began below it have durable markers
+	truncations   atomic.Int64 // count; like firstDirty, it changes under flushMu
 
-	resumeExtent atomic.Pointer[resumeExtent]  // how far the resume points reach; nil: there are none
-	deletions    atomic.Pointer[deletionQueue] // nil before the first deletion
+	resumeExtent atomic.Pointer[resumeExtent]  // nil if there are no resume points
+	deletions    atomic.Pointer[deletionQueue] // nil until the first deletion
 }
 
-// AppendInfo tells where a batch went.
+// AppendInfo describes an appended batch.
 type AppendInfo struct {
 	Base, Last moldau.Offset
-	// Timestamp is the highest of the batch.
+	// Timestamp is the maximum timestamp of the batch.
 	Timestamp moldau.Timestamp
-	// Rolled says that the append began a new segment: the one before wants a Flush.
+	// Rolled reports that the append rolled a new segment. The caller should flush the log.
 	Rolled bool
 }
 
-// Append stamps b with the next offsets and the leader epoch and writes it to the active segment, with one write.
-// b: one whole batch, checked by the caller (CRC, sizes, producer state by CheckProducer); its header is modified in
-// place, and the bytes are not kept.
-// Errors: ErrClosed, ErrPoisoned; an epoch below that of the log's last record; ErrNotCreated; those that are Transient. Any other failed write poisons
-// the log. L-8, L-41.
+// Append assigns the next offsets and the leader epoch to b, and writes it to the active segment
+// with a single write (L-8, L-41).
+//
+// b must be one complete batch that the caller has validated: CRC, sizes and producer state (see
+// CheckProducer). Append modifies its header in place and does not retain it.
+//
+// Append returns ErrClosed, ErrPoisoned, ErrNotCreated, a transient error (see IsTransient), or
+// ErrOutOfOrder if epoch is lower than that of the last record. Any other write failure poisons the
+// log.
 func (l *Log) Append(b record.Batch, epoch moldau.LeaderEpoch) (AppendInfo, error) {
 	end := l.view.Load().tail.end()
 	b.SetBaseOffset(end.next)
@@ -98,9 +105,9 @@ func (l *Log) Append(b record.Batch, epoch moldau.LeaderEpoch) (AppendInfo, erro
 	return l.append(b, end)
 }
 
-// AppendAsFollower writes b as it is, for followers and consensus: its offsets and epoch are those that the leader gave. It has
-// to begin at the log's end, or above it where the leader's log has been compacted.
-// Errors: as of Append; ErrOutOfOrder.
+// AppendAsFollower appends b with the offsets and epoch that the leader assigned. Followers and the
+// metadata quorum use it. b must start at the log end offset, or above it if the leader's log was
+// compacted; otherwise the error is ErrOutOfOrder. Other errors are as for Append.
 func (l *Log) AppendAsFollower(b record.Batch) (AppendInfo, error) {
 	end := l.view.Load().tail.end()
 	if b.BaseOffset() < end.next {
@@ -111,7 +118,7 @@ func (l *Log) AppendAsFollower(b record.Batch) (AppendInfo, error) {
 
 func (l *Log) append(b record.Batch, end boundary) (AppendInfo, error) {
 	if len(b) < record.HeaderLen || len(b) != b.Size() || b.LastOffsetDelta() < 0 {
-		must.True(false, "log %v is to append %d bytes that are no batch: %v", l.partition, len(b), b) // boxing its arguments costs an allocation each
+		must.True(false, "append to log %v: %d bytes are not a valid batch: %v", l.partition, len(b), b) // guarded by the if, because boxing the arguments allocates
 	}
 	if err := l.checkWritable(); err != nil {
 		return AppendInfo{}, err
@@ -158,21 +165,22 @@ func (l *Log) append(b record.Batch, end boundary) (AppendInfo, error) {
 		l.producers.apply(b, now)
 	}
 	if b.IsTransactional() && !b.IsControl() {
-		l.publishFirstOpenTxn() // before the batch is seen
+		l.publishFirstOpenTxn() // before readers can see the batch
 	}
 	last := b.LastOffset()
 	l.producers.end = last + 1
 	v.tail.add(boundary{last + 1, end.pos + int64(len(b))})
 	if b.IsControl() {
-		l.publishFirstOpenTxn() // after the marker is seen
+		l.publishFirstOpenTxn() // after readers can see the marker
 	}
 	l.bytesAppended.Add(int64(len(b)))
 	return AppendInfo{Base: b.BaseOffset(), Last: last, Timestamp: b.MaxTimestamp(), Rolled: rolled}, nil
 }
 
-// writeBatch puts b at pos of s, the active segment, and into its transaction index what b means for that. It comes before
-// anything in memory changes, so that a batch that was refused has left no trace there (KAFKA-6683). An error leaves the
-// files as they were, or tells that they are not.
+// writeBatch writes b at position pos of the active segment s, and adds a transaction index entry
+// if b aborts a transaction. It runs before any in-memory state changes, so a rejected batch leaves
+// no trace (KAFKA-6683). On error it rolls the files back; the error is transient only if the
+// rollback succeeded.
 func (l *Log) writeBatch(s *segment, b record.Batch, pos int64) error {
 	n, err := s.file.WriteAt(b, pos)
 	if n == 0 && env.TooManyFiles(err) {
@@ -196,8 +204,8 @@ func (l *Log) writeBatch(s *segment, b record.Batch, pos int64) error {
 	})
 }
 
-// rollBack takes back what a call that failed with err has done so far, and makes it ErrNoSpace or ErrNoFiles where that is the
-// reason and nothing is left of it.
+// rollBack calls undo after an operation failed with err. If undo succeeds and the cause was a lack
+// of space or file descriptors, it wraps err in ErrNoSpace or ErrNoFiles.
 func rollBack(err error, undo func() error) error {
 	if undoErr := undo(); undoErr != nil {
 		return errors.Join(err, undoErr)
@@ -211,13 +219,13 @@ func rollBack(err error, undo func() error) error {
 	return err
 }
 
-// noUndo is for undone where a call that fails leaves nothing behind.
+// noUndo is the undo function for operations that have no effect when they fail.
 func noUndo() error { return nil }
 
-// maxRelativeOffset is the highest offset in a segment, less its base.
+// maxRelativeOffset is the largest offset, relative to the base offset, that a segment can hold.
 const maxRelativeOffset = 1<<31 - 1
 
-// shouldRoll reports whether b has to go to a new segment (L-41).
+// shouldRoll reports whether b must be appended to a new segment (L-41).
 func (l *Log) shouldRoll(v *view, end boundary, b record.Batch, now time.Time) bool {
 	s := v.active()
 	if !s.canHoldOffset(b.LastOffset()) {
@@ -236,9 +244,9 @@ func (l *Log) shouldRoll(v *view, end boundary, b record.Batch, now time.Time) b
 		s.isIndexFull(cfg.IndexBytesMax)
 }
 
-// roll seals the active segment and begins an empty one at base, which is the log's end, or above it where offsets jump
-// further than a segment can hold. An empty active segment is replaced. Until all its files are there, the active segment
-// stays what it is.
+// roll seals the active segment and creates an empty one at base. base is the log end offset, or
+// higher if the next batch is too far ahead for a relative offset. An empty active segment is
+// replaced rather than sealed. If roll fails, the active segment does not change.
 func (l *Log) roll(base moldau.Offset, now time.Time) error {
 	v := l.view.Load()
 	end := v.tail.end()
@@ -259,7 +267,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 		return rollBack(err, func() error {
 			l.snapshotAt, l.snapshotDurable = snapshotAt, snapshotDurable
 			if snapshotAt == base {
-				return nil // it was there before
+				return nil // the snapshot predates this roll
 			}
 			return l.removeSnapshot(base)
 		})
@@ -275,7 +283,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 	return nil
 }
 
-// checkWritable returns why the log takes no more changes, or nil.
+// checkWritable returns an error if the log is closed, corrupt or poisoned.
 func (l *Log) checkWritable() error {
 	if l.closed.Load() {
 		return fmt.Errorf("log %v: %w", l.partition, ErrClosed)
@@ -286,8 +294,8 @@ func (l *Log) checkWritable() error {
 	return l.Poisoned()
 }
 
-// Poisoned returns the failure that has made the log refuse changes, wrapped in ErrPoisoned, or nil. It may be called
-// from any goroutine.
+// Poisoned returns the failure that poisoned the log, wrapped in ErrPoisoned, or nil. It may be
+// called from any goroutine.
 func (l *Log) Poisoned() error {
 	if p := l.failure.Load(); p != nil {
 		return fmt.Errorf("log %v: %w: %w", l.partition, ErrPoisoned, *p)
@@ -295,10 +303,11 @@ func (l *Log) Poisoned() error {
 	return nil
 }
 
-// IsTransient reports whether err is ErrNoSpace or ErrNoFiles: nothing is wrong with the log or its disk.
+// IsTransient reports whether err is ErrNoSpace or ErrNoFiles. The log and its disk are then
+// intact, and the operation may be retried.
 func IsTransient(err error) bool { return errors.Is(err, ErrNoSpace) || errors.Is(err, ErrNoFiles) }
 
-// poisonUnlessTransient returns the err of a change. Unless that has left everything as it was, it is a failure.
+// poisonUnlessTransient poisons the log unless err is transient, and returns err.
 func (l *Log) poisonUnlessTransient(err error) error {
 	if IsTransient(err) {
 		return err
@@ -306,33 +315,35 @@ func (l *Log) poisonUnlessTransient(err error) error {
 	return l.poison(err)
 }
 
-// poison notes the first failure and returns err.
+// poison records err if it is the log's first failure, and returns it.
 func (l *Log) poison(err error) error {
 	l.failure.CompareAndSwap(nil, &err)
 	return err
 }
 
-// Reconfigure makes c hold from now on.
+// Reconfigure replaces the log's config.
 func (l *Log) Reconfigure(c Config) {
 	l.cfg.Store(l.pools.intern(c.clamped()))
 }
 
-// Partition is whose log this is.
+// Partition returns the partition that the log belongs to.
 func (l *Log) Partition() moldau.TopicPartition { return l.partition }
 
-// Dir is the directory of the log's files.
+// Dir returns the directory that holds the log's files.
 func (l *Log) Dir() string { return l.dir }
 
-// Start is the first offset that may be read. It may be called from any goroutine.
+// Start returns the log start offset. It may be called from any goroutine.
 func (l *Log) Start() moldau.Offset { return l.view.Load().start }
 
-// End is the offset that the next record gets. It may be called from any goroutine.
+// End returns the log end offset, which the next record will get. It may be called from any
+// goroutine.
 func (l *Log) End() moldau.Offset { return l.view.Load().tail.end().next }
 
-// RecoveryPoint is the offset before which everything is durable. It may be called from any goroutine.
+// RecoveryPoint returns the offset below which all records are durable. It may be called from any
+// goroutine.
 func (l *Log) RecoveryPoint() moldau.Offset { return moldau.Offset(l.recoveryPoint.Load()) }
 
-// Size is the number of bytes of batches in the log. It may be called from any goroutine.
+// Size returns the total size of the log's batches in bytes. It may be called from any goroutine.
 func (l *Log) Size() int64 {
 	v := l.view.Load()
 	var n int64
@@ -344,11 +355,12 @@ func (l *Log) Size() int64 {
 
 // SegmentInfo describes a segment.
 type SegmentInfo struct {
-	Base, Next moldau.Offset // first offset, and that of the segment that follows
+	Base, Next moldau.Offset // base offset and exclusive end offset
 	Bytes      int64
 }
 
-// Segments lists the segments, oldest first; there is none in a log without files. It may be called from any goroutine.
+// Segments lists the segments, oldest first, or returns nil if the log has no files yet. It may be
+// called from any goroutine.
 func (l *Log) Segments() []SegmentInfo {
 	if l.NeedsCreate() {
 		return nil
@@ -362,15 +374,15 @@ func (l *Log) Segments() []SegmentInfo {
 	return infos
 }
 
-// Pools are what logs share that need not have their own: buffers, decompressors, and their configuration as long as it is the
-// same.
+// Pools holds resources that logs share to save memory: read buffers, decompressors and identical
+// configs. The zero value is ready to use.
 type Pools struct {
 	readBuffers readBufferPool
 	codecs      record.Codecs
-	config      atomic.Pointer[Config] // the newest
+	config      atomic.Pointer[Config] // most recently interned
 }
 
-// intern returns c, the same for all that have the same.
+// intern returns a pointer to a config equal to c, reusing the previous one if possible.
 func (p *Pools) intern(c Config) *Config {
 	newest := p.config.Load()
 	if newest == nil || *newest != c {
@@ -380,7 +392,7 @@ func (p *Pools) intern(c Config) *Config {
 	return newest
 }
 
-// readBufferPool keeps the buffers of reads.
+// readBufferPool recycles read buffers.
 type readBufferPool struct{ pool sync.Pool }
 
 func (p *readBufferPool) get() *readBuffer {

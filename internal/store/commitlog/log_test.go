@@ -43,7 +43,8 @@ func batch(t testing.TB, n int, ts moldau.Timestamp, size int) record.Batch {
 	return bt
 }
 
-// TestAppendReadReopen goes the common way on real files: append, read, stop cleanly, stop uncleanly, truncate.
+// TestAppendReadReopen covers the common path on real files: append, read, clean and unclean
+// restart, and truncation.
 func TestAppendReadReopen(t *testing.T) {
 	o := options(t)
 	o.Config.SegmentBytes = 20000
@@ -123,12 +124,13 @@ func TestAppendReadReopen(t *testing.T) {
 	check()
 }
 
-// A segment is closed when it would be too large, when its index is full, and when its first record is older than segment.ms, or than
-// max.compaction.lag.ms in a compacted topic: what is in the active segment cannot be compacted (L-41).
+// A segment rolls when it would be too large, when its index is full, or when its first record is
+// older than segment.ms. In a compacted topic max.compaction.lag.ms also applies, because the
+// active segment cannot be compacted (L-41).
 func TestSegmentRollConditions(t *testing.T) {
 	for name, tt := range map[string]struct {
 		config func(*Config)
-		want   []moldau.Offset // base offsets, of batches of 1000 bytes that are a second apart
+		want   []moldau.Offset // base offsets, for 1000-byte batches one second apart
 	}{
 		"never":                      {func(*Config) {}, []moldau.Offset{0}},
 		"segment.bytes":              {func(c *Config) { c.SegmentBytes = 4000 }, []moldau.Offset{0, 4, 8}},
@@ -165,7 +167,8 @@ func TestSegmentRollConditions(t *testing.T) {
 	}
 }
 
-// Apache Kafka compacts what no recovery point covers yet. After a kill of it segments do not meet, and nothing is wrong with that.
+// Apache Kafka compacts above the recovery point, so after it is killed, offset gaps between
+// segments are not corruption.
 func TestSegmentGapsInLogCompactedByKafka(t *testing.T) {
 	for _, compacted := range []bool{true, false} {
 		o := options(t)
@@ -188,11 +191,11 @@ func TestSegmentGapsInLogCompactedByKafka(t *testing.T) {
 		if corrupt := l.Corruption() != nil; corrupt == compacted || compacted && l.End() != 20 {
 			t.Errorf("compacted %v: it ends at %d, %v", compacted, l.End(), l.Corruption())
 		}
-		_ = l.Close() // one of them is damaged
+		_ = l.Close() // fails for the corrupt log
 	}
 }
 
-// Records whose time has not come keep the oldest segment beyond retention.ms, which is told once (L-51).
+// A future timestamp keeps the oldest segment beyond retention.ms, which is reported once (L-51).
 func TestRetentionReportsFutureTimestamp(t *testing.T) {
 	c := DefaultConfig()
 	c.RetentionMs, c.SegmentMs = 1000, 500
@@ -206,16 +209,16 @@ func TestRetentionReportsFutureTimestamp(t *testing.T) {
 	for i, want := range []moldau.Timestamp{0, moldau.Timestamp(ahead.UnixMilli()) + 49, 0} {
 		w.now = w.now.Add(time.Duration(i) * 2 * time.Second)
 		if r, err := w.log.ApplyRetention(w.now, w.end()); err != nil || r.Segments > 0 || r.FutureTimestamp != want {
-			t.Errorf("look %d: %+v, %v, want a record of time %d", i, r, err, want)
+			t.Errorf("call %d: %+v, %v, want future timestamp %d", i, r, err, want)
 		}
 	}
 	w.now = ahead.Add(2 * time.Second)
 	if r, err := w.log.ApplyRetention(w.now, w.end()); err != nil || r.ByTime != 1 || r.FutureTimestamp != 0 {
-		t.Errorf("once its time is past: %+v, %v", r, err)
+		t.Errorf("after the timestamp has expired: %+v, %v", r, err)
 	}
 }
 
-// A recovery tells how many segments are left, down to the last one (L-42).
+// Recovery reports the number of remaining segments, down to the last one (L-42).
 func TestRecoveryReportsProgress(t *testing.T) {
 	c := DefaultConfig()
 	c.SegmentBytes = 500
@@ -233,6 +236,6 @@ func TestRecoveryReportsProgress(t *testing.T) {
 	}
 	must(t, w.crash(memfs.All, 0))
 	if len(reported) != segments || reported[0] != segments || reported[segments-1] != 1 {
-		t.Errorf("of %d segments it tells %v", segments, reported)
+		t.Errorf("progress for %d segments: %v", segments, reported)
 	}
 }

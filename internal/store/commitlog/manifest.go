@@ -13,13 +13,14 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// The manifest of a log directory lists the partitions that have files in it, so that a partition whose directory was
-// lost is missed, and not taken for one that was never written. It is a journal of entries, appended and synced after the
-// directory was made and before it gets records, and after it was deleted:
+// The manifest lists the partitions that have files in a log directory. It distinguishes a
+// partition whose directory was lost from one that was never written. It is a journal: an add entry
+// is synced after the partition directory is created and before it receives records, and a remove
+// entry after it is deleted.
 //
-//	file   "MOLDAUMF" version:u32 entry*
-//	entry  length:u32 crc:u32 payload        crc: CRC-32C of the payload
-//	payload op:u8 (1 enlist, 2 strike) partition:u32 topic id:16 bytes, the rest is the topic's name
+//	file    "MOLDAUMF" version:u32 entry*
+//	entry   length:u32 crc:u32 payload        (CRC-32C of the payload)
+//	payload op:u8 (1 add, 2 remove) partition:u32 topic-id:16 topic-name
 const (
 	manifestName    = "moldau.manifest"
 	manifestMagic   = "MOLDAUMF"
@@ -32,10 +33,10 @@ const (
 	entryMax      = entryFixed + moldau.TopicNameMax
 	addOp         = 1
 	removeOp      = 2
-	manifestSlack = 256 // superseded entries that are let be
+	manifestSlack = 256 // superseded entries tolerated before a rewrite
 )
 
-// manifest is the journal and what it amounts to.
+// manifest is the open journal and the set of partitions that it lists.
 type manifest struct {
 	fsys    env.FS
 	dir     string
@@ -62,15 +63,15 @@ func openManifest(fsys env.FS, dir string) (*manifest, error) {
 	return m, nil
 }
 
-// load replays the journal b. What follows its last whole entry is an append that a crash has torn; but an entry that is
-// damaged with others behind it is an error.
+// load replays the journal b and truncates a torn final entry. A corrupt entry that is followed by
+// valid ones is an error.
 func (m *manifest) load(b []byte) error {
 	validLen, err := m.replay(b)
 	if err != nil {
 		return err
 	}
 	if m.entries > 2*len(m.live)+manifestSlack {
-		if err := m.rewrite(); !env.NoSpace(err) { // what is superseded can stay until there is room
+		if err := m.rewrite(); !env.NoSpace(err) { // without space, keep using the old journal
 			return err
 		}
 	}
@@ -86,10 +87,10 @@ func (m *manifest) load(b []byte) error {
 
 func (m *manifest) replay(b []byte) (validLen int, err error) {
 	if len(b) < manifestHead || string(b[:len(manifestMagic)]) != manifestMagic {
-		return 0, errors.New("it is no manifest")
+		return 0, errors.New("not a manifest file")
 	}
 	if v := binary.BigEndian.Uint32(b[len(manifestMagic):]); v != manifestVersion {
-		return 0, fmt.Errorf("version %d is unknown: start the version of Moldau that wrote it, or a later one", v)
+		return 0, fmt.Errorf("unknown version %d: use the version of Moldau that wrote it, or a later one", v)
 	}
 	at := manifestHead
 	for at < len(b) {
@@ -97,7 +98,7 @@ func (m *manifest) replay(b []byte) (validLen int, err error) {
 		if n == 0 {
 			for later := at + 1; later < len(b); later++ {
 				if parseEntry(b[later:], func(byte, moldau.TopicPartition, moldau.TopicID) {}) > 0 {
-					return 0, fmt.Errorf("the entry at byte %d is damaged and has others behind it", at)
+					return 0, fmt.Errorf("corrupt entry at byte %d is followed by valid entries", at)
 				}
 			}
 			return at, nil
@@ -108,7 +109,8 @@ func (m *manifest) replay(b []byte) (validLen int, err error) {
 	return at, nil
 }
 
-// parseEntry calls fn with the entry at the beginning of b and returns its length, 0 where there is no whole one.
+// parseEntry calls fn with the entry at the start of b and returns its length, or 0 if there is no
+// valid entry.
 func parseEntry(b []byte, fn func(op byte, tp moldau.TopicPartition, id moldau.TopicID)) int {
 	if len(b) < entryHead {
 		return 0
@@ -146,7 +148,7 @@ func appendEntry(b []byte, op byte, tp moldau.TopicPartition, id moldau.TopicID)
 	return b
 }
 
-// rewrite replaces the journal by one that has the live entries only.
+// rewrite replaces the journal with one that contains only the live entries.
 func (m *manifest) rewrite() error {
 	b := binary.BigEndian.AppendUint32([]byte(manifestMagic), manifestVersion)
 	for _, tp := range sortedPartitions(m.live) {
@@ -160,8 +162,8 @@ func (m *manifest) rewrite() error {
 	return err
 }
 
-// write appends entries and syncs them. After an error other than ErrNoSpace nothing more is written: what is on the disk is
-// unknown.
+// write appends entries and syncs them. After an error other than ErrNoSpace the content of the
+// file is unknown, and all further writes fail.
 func (m *manifest) write(op byte, entries map[moldau.TopicPartition]moldau.TopicID) error {
 	if m.failure != nil {
 		return m.failure
@@ -201,33 +203,34 @@ func (m *manifest) close() error {
 	return m.file.Close()
 }
 
-// ManifestPartitions returns the partitions that have files here, with their topic ids. One that is listed and has no directory has
-// lost it: it is to be taken for offline, never for empty.
+// ManifestPartitions returns the partitions in the manifest with their topic IDs. A listed
+// partition without a directory has lost its data, and must be treated as offline rather than
+// empty.
 func (d *Directory) ManifestPartitions() map[moldau.TopicPartition]moldau.TopicID {
 	return maps.Clone(d.manifest.live)
 }
 
-// AddToManifest notes partitions that have directories here. It costs one sync for all of them.
+// AddToManifest durably adds partitions whose directories exist, with a single sync.
 func (d *Directory) AddToManifest(partitions map[moldau.TopicPartition]moldau.TopicID) error {
 	return d.manifest.write(addOp, partitions)
 }
 
-// CreatePartitionDirs makes the directories of partitions that are to be written for the first time, and enlists them, with two
-// syncs for all. The directories come first: a crash in between leaves some that are empty and not listed, which is no
-// loss. The other way round it would look like one.
+// CreatePartitionDirs creates the directories of new partitions and adds them to the manifest, with
+// two syncs in total. The directories come first: a crash in between leaves empty unlisted
+// directories, whereas the opposite order would look like data loss.
 func (d *Directory) CreatePartitionDirs(partitions map[moldau.TopicPartition]moldau.TopicID) error {
 	for tp := range partitions {
 		if err := d.fsys.MkdirAll(d.PartitionDir(tp)); err != nil {
-			return fmt.Errorf("make the directory of partition %v: %w", tp, rollBack(err, noUndo))
+			return fmt.Errorf("create the directory of partition %v: %w", tp, rollBack(err, noUndo))
 		}
 	}
 	if err := d.fsys.SyncDir(d.path); err != nil {
-		return fmt.Errorf("make the directories of %d partitions: %w", len(partitions), err)
+		return fmt.Errorf("create the directories of %d partitions: %w", len(partitions), err)
 	}
 	return d.AddToManifest(partitions)
 }
 
-// RemoveFromManifest takes partitions off the list whose files are gone for good, with one sync for all of them.
+// RemoveFromManifest durably removes partitions whose files were deleted, with a single sync.
 func (d *Directory) RemoveFromManifest(partitions ...moldau.TopicPartition) error {
 	removed := map[moldau.TopicPartition]moldau.TopicID{}
 	for _, tp := range partitions {

@@ -11,11 +11,11 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// variant is a way to store a log that nobody who reads it can tell from another.
+// variant is a set of storage choices that must not affect what readers observe.
 type variant struct {
 	config          Config
-	codec           int    // of the producers, by number
-	maintenanceSeed uint64 // seed of the flushes, checkpoints, starts and kills between the appends; 0: none
+	codec           int    // compression codec of the batches
+	maintenanceSeed uint64 // for flushes, checkpoints, restarts and kills; 0 disables them
 }
 
 func pickVariant(seed uint64) variant {
@@ -28,8 +28,8 @@ func pickVariant(seed uint64) variant {
 	return v
 }
 
-// TestMetamorphic stores the same batches in different ways: segments and indexes of other sizes, another codec, other moments at which
-// the log is flushed, closed or killed. What it answers is the same.
+// TestMetamorphic stores the same batches with different segment and index sizes, codecs, and
+// timing of flushes, restarts and kills. All queries must return the same results.
 func TestMetamorphic(t *testing.T) {
 	histories, variants := uint64(40), uint64(20)
 	if testing.Short() {
@@ -38,7 +38,7 @@ func TestMetamorphic(t *testing.T) {
 	for history := range histories {
 		want := runHistory(t, history, variant{config: DefaultConfig()})
 		if len(want) < 100 {
-			t.Errorf("history %d has %d answers, too few to prove anything", history, len(want))
+			t.Errorf("history %d has only %d query results", history, len(want))
 		}
 		for seed := uint64(1); seed <= variants; seed++ {
 			v := pickVariant(seed*1000 + history)
@@ -52,7 +52,7 @@ func TestMetamorphic(t *testing.T) {
 	}
 }
 
-// runHistory runs a history in the way of v and returns all that can be asked of the log then.
+// runHistory runs a history under variant v and returns the results of all queries.
 func runHistory(t *testing.T, history uint64, v variant) []string {
 	t.Helper()
 	w := newHarness(v.config)
@@ -78,13 +78,13 @@ func runHistory(t *testing.T, history uint64, v variant) []string {
 	return w.queryAll(t)
 }
 
-// applyVisibleChange makes one that readers see.
+// applyVisibleChange applies a random change that readers can observe.
 func (w *harness) applyVisibleChange(pick chooser) (string, error) {
 	switch pick("change", 20) {
 	case 0, 1:
 		return "marker", w.appendMarker(pick)
 	case 2:
-		w.epoch++ // of which a record tells at once: one without any is forgotten by a kill, and a leader assigns another then
+		w.epoch++ // append at once, because a kill loses an epoch without records
 		return "epoch", errors.Join(w.log.AssignEpoch(w.epoch), w.append(pick))
 	case 3:
 		return "appendAs", w.appendAsFollower(pick)
@@ -96,9 +96,9 @@ func (w *harness) applyVisibleChange(pick chooser) (string, error) {
 	return "append", w.append(pick)
 }
 
-// maybeRunMaintenance does now and then what no reader sees.
+// maybeRunMaintenance occasionally runs an operation that readers must not notice.
 func (w *harness) maybeRunMaintenance(pick chooser) error {
-	switch pick("upkeep", 12) {
+	switch pick("maintenance", 12) {
 	case 0:
 		return w.flush(pick)
 	case 1:
@@ -111,7 +111,7 @@ func (w *harness) maybeRunMaintenance(pick chooser) error {
 	return nil
 }
 
-// queryAll is all that the log can be asked, in words.
+// queryAll runs every query on the log and returns the results as text.
 func (w *harness) queryAll(t *testing.T) (list []string) {
 	l := w.log
 	addResult := func(err error, format string, args ...any) {
@@ -129,7 +129,7 @@ func (w *harness) queryAll(t *testing.T) (list []string) {
 		st, ok, err := l.OffsetForTimestamp(moldau.Timestamp(ts), l.End())
 		addResult(err, "the first record since %d is %+v %v", ts, st, ok)
 	}
-	if l.Start() == 0 { // otherwise that of a record below the start may count
+	if l.Start() == 0 { // otherwise a record below the log start offset may count
 		st, ok, err := l.MaxTimestamp()
 		addResult(err, "the highest timestamp is %+v %v", st, ok)
 	}
@@ -147,7 +147,7 @@ func (w *harness) queryAll(t *testing.T) (list []string) {
 	return list
 }
 
-// describeBatchAt reads the batch with offset at: where it lies and what is in it, in words.
+// describeBatchAt reads the batch that contains offset at and describes its offsets and records.
 func (w *harness) describeBatchAt(at moldau.Offset) (string, error) {
 	r, err := w.log.Read(at, 1, w.log.End(), true)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// configs are small, so that everything happens often.
+// pickConfig picks small limits, so that rolls and deletions happen often.
 func pickConfig(pick chooser) Config {
 	c := DefaultConfig()
 	c.SegmentBytes = []int64{600, 2000, 1 << 20}[pick("segment.bytes", 3)]
@@ -45,7 +45,7 @@ func TestModel(t *testing.T) {
 	})
 }
 
-// TestPowerLoss cuts the power at random moments, and again soon after.
+// TestPowerLoss injects repeated power losses at random moments.
 func TestPowerLoss(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pick := func(label string, n int) int { return rapid.IntRange(0, n-1).Draw(t, label) }
@@ -53,7 +53,7 @@ func TestPowerLoss(t *testing.T) {
 		if err := w.openLog(false); err != nil {
 			t.Fatal(err)
 		}
-		for range rapid.IntRange(1, 6).Draw(t, "lives") {
+		for range rapid.IntRange(1, 6).Draw(t, "crashes") {
 			for range rapid.IntRange(0, 15).Draw(t, "steps") {
 				if name, err := w.step(pick); err != nil {
 					t.Fatalf("%s: %v", name, err)

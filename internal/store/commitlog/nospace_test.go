@@ -14,7 +14,8 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// fullAt makes the calls from number n on that need room fail, so many of them. Every second write gets some bytes through.
+// fullAt returns a hook that lets n calls that need disk space succeed, and fails the given number
+// of calls after them with ENOSPC. Every second failing write is partial.
 func fullAt(n, calls int) func(memfs.Op) error {
 	count := 0
 	return func(op memfs.Op) error {
@@ -32,18 +33,19 @@ func fullAt(n, calls int) func(memfs.Op) error {
 	}
 }
 
-// handleNoSpace goes on after a step that found no space, where that step may: it has changed nothing.
+// handleNoSpace continues after the named step failed with ENOSPC, and checks that the step was
+// rolled back if it has to be.
 func (w *harness) handleNoSpace(name string, stepErr error) error {
 	w.pending = nil
 	switch name {
-	case "truncate": // what it has removed cannot be brought back
+	case "truncate": // a truncation cannot be rolled back
 		return w.crash(memfs.All, 0)
 	case "reopen", "kill":
-		w.fs = w.fs.Crash(memfs.All, 0) // a start that did not succeed, and the next one
+		w.fs = w.fs.Crash(memfs.All, 0) // Open failed, so retry it
 		return w.openLog(false)
 	case "compact":
-		// The pass has ended. What it has put in place stays, once the names are final.
-		for range 5 { // the volume is full for four calls at most
+		// The pass has ended. Complete the renames of its committed groups.
+		for range 5 { // the volume is full for at most four calls
 			if err := w.log.DeleteObsoleteFiles(w.now, w.log.Start()); err == nil {
 				break
 			}
@@ -51,7 +53,7 @@ func (w *harness) handleNoSpace(name string, stepErr error) error {
 		w.beforePass = nil
 	}
 	if !errors.Is(stepErr, ErrNoSpace) {
-		return fmt.Errorf("not told as a lack of space: %w", stepErr)
+		return fmt.Errorf("the error does not wrap ErrNoSpace: %w", stepErr)
 	}
 	segs := w.log.Segments()
 	active := segs[len(segs)-1]
@@ -62,9 +64,9 @@ func (w *harness) handleNoSpace(name string, stepErr error) error {
 	return w.log.Poisoned()
 }
 
-// TestNoSpaceAtEveryCall enumerates: the volume is full at each call that needs room, for one call or for some. The step
-// that meets it is refused and leaves the log, its files and the producers' state as they were (KAFKA-6683); what follows
-// and what a kill leaves is as if it had never been asked.
+// TestNoSpaceAtEveryCall injects ENOSPC at every call that needs disk space, for one or several
+// calls. The affected operation must fail and leave the log, its files and the producer state
+// unchanged (KAFKA-6683), also after a kill.
 func TestNoSpaceAtEveryCall(t *testing.T) {
 	seeds, steps := uint64(10), 50
 	if testing.Short() {
@@ -84,12 +86,12 @@ func TestNoSpaceAtEveryCall(t *testing.T) {
 	}
 	for _, name := range []string{"append", "marker", "flush", "reopen"} {
 		if failures[name] == 0 && !testing.Short() {
-			t.Errorf("%s never met a full volume: %v", name, failures)
+			t.Errorf("%s never hit a full volume: %v", name, failures)
 		}
 	}
 }
 
-// runWithNoSpace reports whether any step has met the full volume.
+// runWithNoSpace runs a workload with injected ENOSPC and reports whether any step hit it.
 func runWithNoSpace(seed uint64, steps, n, calls int, failures map[string]int) (full bool, err error) {
 	pick := seeded(seed)
 	c := pickConfig(pick)
@@ -97,7 +99,7 @@ func runWithNoSpace(seed uint64, steps, n, calls int, failures map[string]int) (
 		c.SegmentBytes = 600
 	}
 	w := newHarness(c)
-	w.noTruncation = true // a truncation that fails beside a pass leaves two histories, and the model knows one
+	w.noTruncation = true // the model cannot represent a truncation that fails during a pass
 	if err := w.openLog(false); err != nil {
 		return false, err
 	}
@@ -125,7 +127,7 @@ func runWithNoSpace(seed uint64, steps, n, calls int, failures map[string]int) (
 	return full, w.check(pick)
 }
 
-// TestAppendsResumeAfterSpaceIsFreed fills a small volume until appends are refused, makes room by retention, and goes on.
+// Appends fail on a full volume and succeed again after retention frees space.
 func TestAppendsResumeAfterSpaceIsFreed(t *testing.T) {
 	c := DefaultConfig()
 	c.SegmentBytes, c.FileDeleteDelayMs = 4000, 0
@@ -154,7 +156,7 @@ func TestAppendsResumeAfterSpaceIsFreed(t *testing.T) {
 		if err := w.log.AdvanceStart(w.start); err != nil {
 			t.Fatal(err)
 		}
-		w.fs.Hook = func(op memfs.Op) error { // not even a longer name has room at first
+		w.fs.Hook = func(op memfs.Op) error { // at first, even a rename finds no space
 			if op.Kind == "rename" {
 				return syscall.ENOSPC
 			}
@@ -176,7 +178,7 @@ func TestAppendsResumeAfterSpaceIsFreed(t *testing.T) {
 	}
 }
 
-// A lack of space that cannot be taken back is a failure like any other: what is on disk is unknown.
+// ENOSPC poisons the log if the rollback fails, because the content of the file is unknown.
 func TestNoSpaceThatCannotBeUndone(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {
@@ -196,7 +198,7 @@ func TestNoSpaceThatCannotBeUndone(t *testing.T) {
 	}
 }
 
-// A sync that finds no space has lost what it was to write, as any sync that fails (fsyncgate).
+// ENOSPC from a sync poisons the log, because the unwritten pages may be lost (fsyncgate).
 func TestNoSpaceInSyncIsAFailure(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {
@@ -216,7 +218,7 @@ func TestNoSpaceInSyncIsAFailure(t *testing.T) {
 	}
 }
 
-// The manifest of a directory on a full volume refuses a partition and goes on with the next.
+// A manifest write fails on a full volume and succeeds again later.
 func TestManifestWithoutSpace(t *testing.T) {
 	fs := memfs.New()
 	d, err := OpenDirectory(fs, "/data")
@@ -253,7 +255,7 @@ func TestManifestWithoutSpace(t *testing.T) {
 	}
 }
 
-// The marker of an aborted transaction is refused whole when its entry of the transaction index finds no room.
+// An abort marker is rolled back if there is no space for its transaction index entry.
 func TestNoSpaceForTheTransactionIndex(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {

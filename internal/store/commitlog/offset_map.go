@@ -9,21 +9,23 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// offsetMap tells for each key of a stretch of a log at which offset it occurs last (L-61). Keys are known by a keyed hash of 128
-// bits, so that an entry takes 24 bytes whatever the key's length (docs/adr/0013-compaction.md says why that loses nothing).
+// offsetMap maps each key in a range of the log to its latest offset (L-61). It stores a keyed
+// 128-bit hash instead of the key, so every entry takes 24 bytes. docs/adr/0013-compaction.md
+// explains why collisions are not a concern.
 //
-// The table is open and sorted by hash: an entry stands at the place that its hash is the share of, or as little behind as there is
-// room. A search for a key that is not there ends at the first larger hash, which keeps it short in a table that is nine tenths full.
+// The table uses linear probing and is kept sorted by hash: an entry's home slot is proportional to
+// its hash. A lookup of a missing key stops at the first larger hash, so it stays fast at a load
+// factor of 0.9.
 type offsetMap struct {
-	slots     []slotEntry // off the heap
-	free      func()      // gives slots back
-	homeSlots uint64      // that hashes are spread over; the slots behind take what runs over at the end
-	limit     int         // how many entries it takes
+	slots     []slotEntry // allocated off the Go heap
+	free      func()      // frees slots
+	homeSlots uint64      // the slots after these take overflow
+	limit     int         // maximum number of entries
 	n         int
-	buf       []byte // secret, then the key at hand
+	buf       []byte // hash input: the secret followed by the key
 }
 
-// slotEntry is one key. An offset of 0 is an empty slot, so that offsets are stored with one added.
+// slotEntry holds the hash of a key and its offset plus one, so that 0 marks an empty slot.
 type slotEntry struct {
 	hi, lo uint64
 	offset int64
@@ -32,13 +34,14 @@ type slotEntry struct {
 // slotLen is the size of a slot in bytes.
 const slotLen = 24
 
-// keySecretLen is the length of the secret that hashes are keyed with.
+// keySecretLen is the length of the hash secret in bytes.
 const keySecretLen = 16
 
-// overflowSlots is how many slots stand behind the places of the hashes.
+// overflowSlots is the number of extra slots after the last home slot.
 const overflowSlots = 512
 
-// newOffsetMap makes a map of at most memory bytes of which the share load may be filled. No more is taken than keysMax need. The caller frees it.
+// newOffsetMap allocates a map of at most memory bytes with the given maximum load factor, but no
+// larger than keysMax keys need. The caller must call free.
 func newOffsetMap(memory int64, load float64, keysMax int64, secret [keySecretLen]byte) *offsetMap {
 	homeSlots := max(memory/slotLen-overflowSlots, 1)
 	load = min(max(load, 0.01), 1)
@@ -51,14 +54,14 @@ func newOffsetMap(memory int64, load float64, keysMax int64, secret [keySecretLe
 	return m
 }
 
-// hash is the first half of a SHA-256 over the secret and the key.
+// hash returns the first 128 bits of the SHA-256 of the secret and the key.
 func (m *offsetMap) hash(key []byte) (hi, lo uint64) {
 	m.buf = append(m.buf[:keySecretLen], key...)
 	sum := sha256.Sum256(m.buf)
 	return binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:])
 }
 
-// find returns the slot that holds a hash, or the one where it belongs.
+// find returns the slot that holds the hash, or the slot where it would be inserted.
 func (m *offsetMap) find(hi, lo uint64) (at uint64, found bool) {
 	at, _ = bits.Mul64(hi, m.homeSlots)
 	for ; at < uint64(len(m.slots)); at++ {
@@ -72,8 +75,8 @@ func (m *offsetMap) find(hi, lo uint64) (at uint64, found bool) {
 	return at, false
 }
 
-// put notes that key occurs at offset, which is not below those before. It returns false where the map is full and does not know
-// the key yet.
+// put records offset as the latest offset of key. Offsets must not decrease. put returns false if
+// the key is new and the map is full.
 func (m *offsetMap) put(key []byte, offset moldau.Offset) bool {
 	hi, lo := m.hash(key)
 	at, found := m.find(hi, lo)
@@ -89,7 +92,7 @@ func (m *offsetMap) put(key []byte, offset moldau.Offset) bool {
 		end++
 	}
 	if end == uint64(len(m.slots)) {
-		return false // a run has reached the end of the table
+		return false // the probe sequence reached the end of the table
 	}
 	copy(m.slots[at+1:end+1], m.slots[at:end])
 	m.slots[at] = slotEntry{hi, lo, int64(offset) + 1}
@@ -97,7 +100,7 @@ func (m *offsetMap) put(key []byte, offset moldau.Offset) bool {
 	return true
 }
 
-// latestOffset returns the offset at which key occurs last in the stretch, or noOffset.
+// latestOffset returns the latest offset of key, or noOffset.
 func (m *offsetMap) latestOffset(key []byte) moldau.Offset {
 	at, found := m.find(m.hash(key))
 	if !found {

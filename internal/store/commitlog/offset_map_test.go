@@ -8,7 +8,7 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// The map agrees with a plain one until it is full, and says so when a new key finds no room; known keys still move.
+// The offset map agrees with a Go map. Once full, it rejects new keys but still updates known ones.
 func TestOffsetMap(t *testing.T) {
 	for _, slots := range []int64{1, 10, 500, 5000} {
 		m := newOffsetMap((slots+overflowSlots)*slotLen, 0.9, 1<<40, [keySecretLen]byte{1})
@@ -23,11 +23,11 @@ func TestOffsetMap(t *testing.T) {
 			if ok := m.put(key(k), o); ok {
 				want[k] = o
 			} else if rejected = true; known || m.n < m.limit {
-				t.Fatalf("%d places: key %d is refused with %d of %d", slots, k, m.n, m.limit)
+				t.Fatalf("%d slots: key %d was rejected with %d of %d entries", slots, k, m.n, m.limit)
 			}
 		}
 		if !rejected {
-			t.Errorf("%d places were never full", slots)
+			t.Errorf("the map with %d slots never filled up", slots)
 		}
 		for k := range uint64(2*slots) + 2 {
 			o, ok := want[k]
@@ -35,7 +35,7 @@ func TestOffsetMap(t *testing.T) {
 				o = noOffset
 			}
 			if got := m.latestOffset(key(k)); got != o {
-				t.Fatalf("%d places: key %d is last at %d, want %d", slots, k, got, o)
+				t.Fatalf("%d slots: key %d has offset %d, want %d", slots, k, got, o)
 			}
 		}
 	}
@@ -50,7 +50,7 @@ func TestOffsetMapDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// BenchmarkOffsetMap fills the map of 256 MiB with as many keys as it takes, ten million, and looks each up again.
+// BenchmarkOffsetMap fills a 256 MiB map, which holds ten million keys, and looks each key up.
 func BenchmarkOffsetMap(b *testing.B) {
 	key := make([]byte, 16)
 	for b.Loop() {

@@ -17,15 +17,17 @@ import (
 
 const metadataName = "partition.metadata"
 
-// Open opens the log in o.Dir, or makes an empty one there, and recovers it as far as its last stop demands (L-42).
+// Open opens the log in o.Dir, or creates an empty one, and recovers it if necessary (L-42).
 //
-// After a clean stop the files are believed. Else every batch from the recovery point on is checked (CRC, offsets,
-// epochs); indexes and the producers' state are built anew. At the first batch that is not what it should be the log is cut
-// where that can be a torn write, and else opened damaged: see Outage and Damage. What was repaired stands in Recovery, for the
-// caller to tell.
+// After a clean shutdown the files are trusted. Otherwise Open validates the CRC, offsets and epoch
+// of every batch from the recovery point onward, and rebuilds the indexes and the producer state.
+// At the first invalid batch it truncates the log if the batch can be a torn write, and otherwise
+// opens the log read-only (see ShutdownKind and Corruption). Log.Recovery describes the repairs so
+// that the caller can log them.
 //
-// Errors: another topic's directory, files that cannot be read, ErrIncomplete or ErrCorrupt where nothing is left to be served.
-// Nothing is cut on such an error. After ErrNoSpace it may be tried again, with Clean false: a part of a recovery has happened.
+// Open fails if the directory belongs to another topic or cannot be read, and with ErrIncomplete or
+// ErrCorrupt if no records can be served. It truncates nothing in these cases. After ErrNoSpace the
+// caller may retry, but with Clean unset, because recovery has partly run.
 func Open(o Options) (*Log, error) {
 	l := newLog(o)
 	if err := l.open(o); err != nil {
@@ -47,7 +49,7 @@ func newLog(o Options) *Log {
 	return l
 }
 
-// sharePath has the log's directory and the name of its segment be the same bytes: a partition is to be small.
+// sharePath makes l.dir a substring of the active segment's path, which saves memory per partition.
 func (l *Log) sharePath() { l.dir = l.view.Load().active().path[:len(l.dir)] }
 
 func (l *Log) open(o Options) error {
@@ -67,7 +69,7 @@ func (l *Log) open(o Options) error {
 		shutdownKind: o.ShutdownKind, durableAt: o.DurableAt, progress: o.Progress, epoch: moldau.NoEpoch, hasResumeFile: files.names[resumeName],
 	}
 	if r.markedCorrupt = files.names[corruptionMarkerName]; r.markedCorrupt {
-		r.shutdownKind = ShutdownKilled // what was found then was made durable then
+		r.shutdownKind = ShutdownKilled // the earlier recovery synced the corrupt segments
 	}
 	if err = r.openSegments(files); err == nil {
 		err = r.run()
@@ -80,12 +82,13 @@ func (l *Log) open(o Options) error {
 	}
 	l.sharePath()
 	if report := r.report; report.Scanned > 0 || report.Reason != "" || len(report.Notes) > 0 {
-		l.recovery = &report // by itself: it stays, and the recoverer with all that it has read goes
+		l.recovery = &report // a copy, so that the recoverer and its buffers can be freed
 	}
 	return nil
 }
 
-// ensureDir creates the directory where it is absent, durably: its loss must not look like an empty partition.
+// ensureDir creates the partition directory if it is missing and syncs its parent. Otherwise a
+// crash could lose the directory, and the partition would appear empty.
 func (l *Log) ensureDir() error {
 	_, err := l.fsys.Stat(l.dir)
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -97,7 +100,7 @@ func (l *Log) ensureDir() error {
 	return l.fsys.SyncDir(filepath.Dir(l.dir))
 }
 
-// checkTopicID compares id with the one in partition.metadata, or writes it there where the file is absent.
+// checkTopicID compares id with partition.metadata, or writes that file if it is missing.
 func (l *Log) checkTopicID(id moldau.TopicID) error {
 	if id.IsZero() {
 		return nil
@@ -110,18 +113,18 @@ func (l *Log) checkTopicID(id moldau.TopicID) error {
 		return err
 	}
 	if found != id {
-		return fmt.Errorf("the directory belongs to topic id %v, not %v: a topic of the same name was deleted and created anew, "+
-			"or the directory comes from another cluster; move it away", found, id)
+		return fmt.Errorf("the directory belongs to topic id %v, not %v: the topic was deleted and recreated, or the "+
+			"directory comes from another cluster; move it away", found, id)
 	}
 	return nil
 }
 
-// WriteTopicID writes the partition.metadata of a partition's directory.
+// WriteTopicID writes partition.metadata in the partition directory dir.
 func WriteTopicID(fsys env.FS, dir string, id moldau.TopicID) error {
 	return env.WriteFile(fsys, dir, metadataName, fmt.Appendf(nil, "version: 0\ntopic_id: %v", id))
 }
 
-// readTopicID returns what partition.metadata in dir says. An absent file satisfies errors.Is(err, fs.ErrNotExist).
+// readTopicID reads partition.metadata in dir. A missing file yields fs.ErrNotExist.
 func readTopicID(fsys env.FS, dir string) (moldau.TopicID, error) {
 	path := filepath.Join(dir, metadataName)
 	b, err := env.ReadFile(fsys, path, 4096)
@@ -150,19 +153,20 @@ func parseTopicID(text string) (id moldau.TopicID, err error) {
 		}
 	}
 	if version != "0" || !found {
-		return id, fmt.Errorf("version %q with a topic id: %v, want version 0 with one", version, found)
+		return id, fmt.Errorf("invalid partition metadata: version %q, has topic id: %v; want version 0 and a topic id", version, found)
 	}
 	return id, nil
 }
 
-// dirListing is what a partition's directory holds.
+// dirListing lists the files of a partition directory.
 type dirListing struct {
 	names map[string]bool
 	bases []moldau.Offset // of .log files, ascending
 }
 
-// cleanUpAndList lists the directory and clears away what earlier lives have left behind: deletions that were not
-// finished, replacements that were not renamed, compactions. Unknown files stay.
+// cleanUpAndList finishes the work that the previous run left incomplete and lists the remaining
+// files. It removes deleted, temporary and orphaned index files, and completes committed
+// compactions. It ignores unknown files.
 func (l *Log) cleanUpAndList() (dirListing, error) {
 	f := dirListing{names: make(map[string]bool)}
 	entries, err := l.fsys.ReadDir(l.dir)
@@ -215,7 +219,7 @@ func (l *Log) removeFile(f dirListing, name string) error {
 	return nil
 }
 
-// parseName reads the name of a segment's file.
+// parseName splits the name of a segment or snapshot file into offset and extension.
 func parseName(name string) (base moldau.Offset, ext string, ok bool) {
 	ext = filepath.Ext(name)
 	digits := strings.TrimSuffix(name, ext)
@@ -231,9 +235,9 @@ func parseName(name string) (base moldau.Offset, ext string, ok bool) {
 	return moldau.Offset(n), ext, true
 }
 
-// finishSwaps puts compacted segments in place. A .log.swap is a whole and durable replacement of the segments whose
-// base lies between its own base and the offset behind its last batch; of a compaction that left none, what is left
-// under .swap is of no use.
+// finishSwaps completes the compactions that a crash interrupted. A .log.swap file is a complete,
+// durable replacement for all segments whose base offset lies in its offset range. Other .swap
+// files are indexes and are removed.
 func (l *Log) finishSwaps(f dirListing) error {
 	var sc scanner
 	for _, name := range slices.Sorted(maps.Keys(f.names)) {
@@ -243,7 +247,7 @@ func (l *Log) finishSwaps(f dirListing) error {
 			continue
 		}
 		if ext != logExt {
-			if err := l.removeFile(f, name); err != nil { // indexes are built anew
+			if err := l.removeFile(f, name); err != nil { // recovery rebuilds the indexes
 				return err
 			}
 			continue
@@ -259,7 +263,7 @@ func (l *Log) finishSwaps(f dirListing) error {
 				}
 			}
 		}
-		// Two segments with the same offsets must never stand side by side: the old ones are gone before the new one appears.
+		// Segments must never overlap, so make the removals durable before the rename.
 		if err := l.fsys.SyncDir(l.dir); err != nil {
 			return err
 		}
@@ -272,7 +276,7 @@ func (l *Log) finishSwaps(f dirListing) error {
 	return nil
 }
 
-// swapEnd is the offset behind the last batch of the file name.
+// swapEnd returns the offset after the last batch of the named swap file.
 func (l *Log) swapEnd(sc *scanner, name string, base moldau.Offset) (moldau.Offset, error) {
 	f, err := l.fsys.Open(filepath.Join(l.dir, name))
 	if err != nil {
@@ -287,7 +291,7 @@ func (l *Log) swapEnd(sc *scanner, name string, base moldau.Offset) (moldau.Offs
 	for sc.reset(f, 0, size); sc.pos < size; {
 		h, err := sc.header()
 		if err != nil {
-			return 0, fmt.Errorf("%s, a finished compaction, is damaged at byte %d: %w", name, sc.pos, err)
+			return 0, fmt.Errorf("compacted segment %s is corrupt at byte %d: %w", name, sc.pos, err)
 		}
 		end = h.LastOffset() + 1
 		sc.skip(h.Size())

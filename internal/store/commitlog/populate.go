@@ -9,18 +9,19 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// unfinishedName is the file that stands in a directory for as long as an import or a restore fills it. No broker works on
-// such a directory: what is in it is not all there is.
+// unfinishedName is the marker file that exists while an import or restore populates a log
+// directory. Brokers reject such a directory because it is incomplete.
 const unfinishedName = "moldau.unfinished"
 
-// ErrNotEmpty is the error of a directory that is to be filled and holds something already.
+// ErrNotEmpty is returned if the directory to be populated already has content.
 var ErrNotEmpty = errors.New("the directory is not empty")
 
-// BeginPopulate locks the log directory at path, creating it where it is absent, to be filled by what, a command for a
-// person to read. It stays marked as unfinished until Finish. One that was left unfinished is emptied first; any other
-// that holds something is refused with ErrNotEmpty.
+// BeginPopulate locks the log directory at path for an import or restore, creating it if necessary.
+// It marks the directory as unfinished until FinishPopulate. command describes the operation for
+// error messages. A directory left unfinished earlier is emptied first; any other non-empty
+// directory is rejected with ErrNotEmpty.
 func BeginPopulate(fsys env.FS, path, command string) (*Directory, error) {
-	if err := checkEmpty(fsys, path); err != nil { // before the lock, which would be a file in somebody's directory
+	if err := checkEmpty(fsys, path); err != nil { // check first, to avoid creating a lock file in an unrelated directory
 		return nil, err
 	}
 	d, err := lockDirectory(fsys, path)
@@ -33,7 +34,8 @@ func BeginPopulate(fsys env.FS, path, command string) (*Directory, error) {
 	return d, nil
 }
 
-// CheckCanPopulate says whether BeginPopulate would take path, and changes nothing.
+// CheckCanPopulate returns an error if BeginPopulate would reject path as not empty. It modifies
+// nothing.
 func CheckCanPopulate(fsys env.FS, path string) error { return checkEmpty(fsys, path) }
 
 func checkEmpty(fsys env.FS, path string) error {
@@ -49,13 +51,13 @@ func checkEmpty(fsys env.FS, path string) error {
 		switch e.Name() {
 		case unfinishedName:
 			return nil
-		case lockName, unfinishedName + ".tmp", "lost+found": // of a try that ended at once; of a file system
+		case lockName, unfinishedName + ".tmp", "lost+found": // left by an aborted attempt or by the file system
 		default:
 			other = e.Name()
 		}
 	}
 	if other != "" {
-		return fmt.Errorf("log directory %s: %w: it has %s, for one; name a new directory", path, ErrNotEmpty, other)
+		return fmt.Errorf("log directory %s: %w: it contains %s; specify a new directory", path, ErrNotEmpty, other)
 	}
 	return nil
 }
@@ -81,7 +83,7 @@ func (d *Directory) markUnfinishedAndClear(command string) error {
 	return d.fsys.SyncDir(d.path)
 }
 
-// FinishPopulate takes the mark of a directory that is filled away, durably: from now on a broker may work on it.
+// FinishPopulate durably removes the unfinished marker, so that a broker may use the directory.
 func (d *Directory) FinishPopulate() error {
 	err := d.fsys.Remove(filepath.Join(d.path, unfinishedName))
 	if err == nil {
@@ -93,7 +95,7 @@ func (d *Directory) FinishPopulate() error {
 	return nil
 }
 
-// checkNotUnfinished returns an error where a fill has not finished.
+// checkNotUnfinished returns an error if an import or restore into the directory did not finish.
 func (d *Directory) checkNotUnfinished() error {
 	b, err := env.ReadFile(d.fsys, filepath.Join(d.path, unfinishedName), 1<<16)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -102,7 +104,8 @@ func (d *Directory) checkNotUnfinished() error {
 	if err != nil {
 		return err
 	}
-	return fmt.Errorf("log directory %s: %w: it is not complete; this did not finish: %s; run it again, or remove the directory",
+	return fmt.Errorf("log directory %s: %w: it is not complete because this command did not finish: %s; run it "+
+		"again, or remove the directory",
 		d.path, ErrForeign, firstLine(b))
 }
 

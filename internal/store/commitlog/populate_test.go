@@ -8,8 +8,8 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// A directory that is being filled is nobody's until it is finished, whatever is in it by then; filling it again begins with
-// nothing, and what was not left unfinished is never emptied.
+// A directory cannot be opened until it is fully populated. Populating it again starts from
+// scratch, and a finished directory is never emptied.
 func TestPopulate(t *testing.T) {
 	fsys := memfs.New()
 	d, err := BeginPopulate(fsys, "/data", "fill it")
@@ -23,7 +23,7 @@ func TestPopulate(t *testing.T) {
 	_, err = OpenDirectory(fsys, "/data")
 	wantError(t, err, "/data", "is not complete", "fill it", "run it again")
 	if !errors.Is(err, ErrForeign) {
-		t.Error("a start goes on without it")
+		t.Error("the error does not wrap ErrForeign")
 	}
 	if d, err = BeginPopulate(fsys, "/data", "fill it anew"); err != nil {
 		t.Fatal(err)
@@ -45,7 +45,7 @@ func TestPopulate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := BeginPopulate(fsys, "/data", "fill it"); !errors.Is(err, ErrNotEmpty) {
-		t.Errorf("a directory in use is to be filled: %v", err)
+		t.Errorf("populating a finished directory: %v, want ErrNotEmpty", err)
 	}
 	d, err = Inspect(fsys, "/data")
 	if err != nil {

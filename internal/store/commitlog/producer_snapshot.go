@@ -16,10 +16,11 @@ import (
 	"github.com/moldau/moldau/internal/kit/plant"
 )
 
-// A snapshot file is the state of the producers at the offset that names it: version, CRC-32C of what follows it, the
-// number of entries, and the entries, all big-endian. Kafka's format has one batch an entry, and of two entries with one
-// producer id the later one counts. We write an entry for each batch of the window, the newest last: Kafka's tools read
-// that as they read their own, and a restart does not forget the four batches before, which a producer may repeat.
+// A snapshot file holds the producer state at the offset in its name: a version, a CRC-32C of the
+// rest, an entry count and the entries, all big-endian. Kafka writes one entry per producer, and
+// lets a later entry with the same ID win. Moldau writes one entry per batch in the window, newest
+// last. That is compatible with Kafka's tools and preserves duplicate detection for all five
+// batches across a restart.
 const (
 	snapshotVersion  = 1
 	snapshotCRCAt    = 2
@@ -36,10 +37,12 @@ func (l *Log) snapshotPath(at moldau.Offset) string {
 	return filepath.Join(l.dir, filePrefix(at)+snapshotExt)
 }
 
-// writeSnapshot writes the producers' state, that of the log's end at. The file is not synced: one that a crash has torn
-// shows by its CRC, and the one before and the batches behind that tell the same. It is durable with the indexes of the segment
-// that ends at at, and before that is deleted. There is one where each segment begins, as long as the segment lives: wherever a
-// recovery has to begin, it finds the state of that place.
+// writeSnapshot writes a snapshot for the log end offset at, and removes those below the first
+// segment. Every segment has a snapshot at its base offset, so recovery can start at any segment.
+//
+// The file is not synced here: a torn snapshot fails its CRC, and recovery replays from an earlier
+// one. It is synced with the indexes of the segment that ends at that offset, or before that
+// segment is deleted.
 func (l *Log) writeSnapshot(at moldau.Offset) error {
 	if l.snapshotAt == at {
 		return nil
@@ -56,7 +59,7 @@ func (l *Log) writeSnapshot(at moldau.Offset) error {
 	return nil
 }
 
-// writeSnapshotFile writes the producers' state, which is that of offset at.
+// writeSnapshotFile writes the current producer state as the snapshot for offset at.
 func (l *Log) writeSnapshotFile(at moldau.Offset) error {
 	name := l.snapshotPath(at)
 	if err := l.fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -79,7 +82,8 @@ func (l *Log) writeSnapshotFile(at moldau.Offset) error {
 	return nil
 }
 
-// removeSnapshot removes the snapshot at, which need not exist.
+// removeSnapshot removes the snapshot for offset at, if it exists. It does nothing in a corrupt
+// log.
 func (l *Log) removeSnapshot(at moldau.Offset) error {
 	if l.corruption != nil {
 		return nil
@@ -92,7 +96,7 @@ func (l *Log) removeSnapshot(at moldau.Offset) error {
 	return nil
 }
 
-// syncSnapshot makes the snapshot at durable, if there is one.
+// syncSnapshot syncs the snapshot for offset at, unless it is missing or already durable.
 func (l *Log) syncSnapshot(at moldau.Offset) error {
 	if l.snapshotDurable == at || !slices.Contains(l.snapshots, at) {
 		return nil
@@ -101,7 +105,7 @@ func (l *Log) syncSnapshot(at moldau.Offset) error {
 	return l.syncSnapshotFile(at)
 }
 
-// syncSnapshotFile syncs the file of the snapshot at, not its name, if there is one.
+// syncSnapshotFile syncs the snapshot file for offset at, if it exists, but not the directory.
 func (l *Log) syncSnapshotFile(at moldau.Offset) error {
 	if plant.Has(plant.SnapshotUnsynced) {
 		return nil
@@ -150,23 +154,24 @@ func (p *producer) appendEntry(b []byte, s batchMetadata, txnStart moldau.Offset
 	return binary.BigEndian.AppendUint64(b, uint64(txnStart))
 }
 
-// decodeSnapshot reads what encode writes, and Kafka's own snapshots; end is the offset that the file is named after.
+// decodeSnapshot decodes a snapshot written by encode or by Apache Kafka. end is the offset in the
+// file name.
 func decodeSnapshot(b []byte, end moldau.Offset, now time.Time) (producerTable, error) {
 	var t producerTable
 	t.reset(end)
 	if len(b) < snapshotHeadLen {
-		return t, fmt.Errorf("it has %d bytes, fewer than a snapshot's head", len(b))
+		return t, fmt.Errorf("file size %d is less than the snapshot header", len(b))
 	}
 	if v := binary.BigEndian.Uint16(b); v != snapshotVersion {
-		return t, fmt.Errorf("version %d is unknown", v)
+		return t, fmt.Errorf("unknown snapshot version %d", v)
 	}
 	if crc32.Checksum(b[snapshotCountAt:], castagnoli) != binary.BigEndian.Uint32(b[snapshotCRCAt:]) {
-		return t, errors.New("the CRC is wrong")
+		return t, errors.New("CRC mismatch")
 	}
 	n := int64(binary.BigEndian.Uint32(b[snapshotCountAt:]))
 	b = b[snapshotHeadLen:]
 	if int64(len(b)) != n*snapshotEntryLen {
-		return t, fmt.Errorf("%d entries are announced in %d bytes", n, len(b))
+		return t, fmt.Errorf("entry count %d does not match %d bytes of entries", n, len(b))
 	}
 	for ; len(b) > 0; b = b[snapshotEntryLen:] {
 		t.decodeEntry(b, now)

@@ -12,37 +12,37 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// What CheckProducer may find wrong with a batch. L-21, L-22, L-27.
+// Errors returned by CheckProducer (L-21, L-22, L-27).
 var (
-	ErrOutOfOrderSequence = errors.New("the sequence does not follow the producer's last")
-	ErrStaleProducerEpoch = errors.New("the producer epoch is below the newest")
-	ErrInvalidTxnState    = errors.New("the batch does not fit the producer's transaction")
-	ErrCoordinatorFenced  = errors.New("the coordinator epoch is below the newest")
+	ErrOutOfOrderSequence = errors.New("out-of-order sequence number")
+	ErrStaleProducerEpoch = errors.New("stale producer epoch")
+	ErrInvalidTxnState    = errors.New("non-transactional batch during an open transaction")
+	ErrCoordinatorFenced  = errors.New("stale coordinator epoch")
 )
 
-// producerWindow is how many of a producer's newest batches are known again when they are sent twice (L-20): as many as
-// an idempotent producer may have in flight.
+// producerWindow is the number of recent batches per producer that are kept for duplicate detection
+// (L-20). It equals the maximum number of in-flight requests of an idempotent producer.
 const producerWindow = 5
 
-// noOffset stands where there is none.
+// noOffset represents an absent offset.
 const noOffset moldau.Offset = -1
 
-// batchMetadata is a batch of a producer as the window remembers it.
+// batchMetadata identifies a batch for duplicate detection.
 type batchMetadata struct {
 	lastSequence moldau.Sequence
 	last         moldau.Offset
-	delta        int32 // last offset less base offset
+	delta        int32 // last offset minus base offset
 	timestamp    moldau.Timestamp
 }
 
-// producer is the state of one producer id in this partition.
+// producer is the state of one producer ID in this partition.
 type producer struct {
 	id               moldau.ProducerID
 	epoch            moldau.ProducerEpoch
-	coordinatorEpoch int32         // of the newest marker, -1: none
+	coordinatorEpoch int32         // of the latest marker, or -1
 	txnStart         moldau.Offset // first offset of the open transaction, or noOffset
 	timestamp        moldau.Timestamp
-	lastActiveMs     int64 // by our own clock, in milliseconds; it decides on expiry
+	lastActiveMs     int64 // by the broker's clock; determines expiry
 	n                int   // batches in the window
 	window           [producerWindow]batchMetadata
 }
@@ -63,14 +63,14 @@ func (p *producer) push(s batchMetadata) {
 	p.n++
 }
 
-// setEpoch moves to another epoch, in which no batch has been sent yet.
+// setEpoch switches to epoch e and clears the window if the epoch changes.
 func (p *producer) setEpoch(e moldau.ProducerEpoch) {
 	if p.epoch != e {
 		p.epoch, p.n = e, 0
 	}
 }
 
-// findDuplicate returns the batch of the window that b repeats, or nil.
+// findDuplicate returns the batch in the window that b duplicates, or nil.
 func (p *producer) findDuplicate(b record.Batch) *batchMetadata {
 	if b.ProducerEpoch() != p.epoch {
 		return nil
@@ -84,19 +84,19 @@ func (p *producer) findDuplicate(b record.Batch) *batchMetadata {
 	return nil
 }
 
-// transaction is one whose first offset the last stable offset may not pass.
+// transaction is a transaction that holds back the last stable offset.
 type transaction struct {
 	id    moldau.ProducerID
 	first moldau.Offset
-	last  moldau.Offset // of its marker, once that is there
+	last  moldau.Offset // offset of its marker, once appended
 }
 
-// producerTable is the state of all producers of a log: a function of the batches before end. Only appended batches
-// change it (KAFKA-6683). KIP-98.
+// producerTable is the state of all producers of a log, derived from the batches before offset end
+// (KIP-98). Only batches that were successfully appended change it (KAFKA-6683).
 type producerTable struct {
-	byID         map[moldau.ProducerID]*producer // nil before the first
+	byID         map[moldau.ProducerID]*producer // nil until the first producer
 	open         []transaction                   // without a marker, ascending by first
-	unreplicated []transaction                   // with a marker that may not be below the high watermark yet, ascending by first
+	unreplicated []transaction                   // marker possibly not below the high watermark; ascending by first
 	end          moldau.Offset
 }
 
@@ -104,7 +104,7 @@ func (t *producerTable) reset(end moldau.Offset) {
 	*t = producerTable{end: end}
 }
 
-// put enters p, in the place of what was there of it.
+// put adds or replaces the state of p.
 func (t *producerTable) put(p *producer) {
 	if t.byID == nil {
 		t.byID = make(map[moldau.ProducerID]*producer)
@@ -112,11 +112,14 @@ func (t *producerTable) put(p *producer) {
 	t.byID[p.id] = p
 }
 
-// CheckProducer compares b, which has not been appended, with what its producer sent before.
+// CheckProducer validates b against its producer's state before b is appended (L-21, L-22, L-27). A
+// batch without a producer ID always passes.
 //
-// dup is not nil where b is one of the last five batches again: nothing is to be appended, and the answer is dup (L-20).
-// Errors: ErrOutOfOrderSequence, ErrStaleProducerEpoch, ErrInvalidTxnState, for a marker ErrCoordinatorFenced. A batch
-// without a producer id passes. L-21, L-22, L-27.
+// If b duplicates one of the producer's last five batches, dup describes the original. The caller
+// must then respond with dup instead of appending b (L-20).
+//
+// CheckProducer returns ErrOutOfOrderSequence, ErrStaleProducerEpoch, ErrInvalidTxnState or, for a
+// marker, ErrCoordinatorFenced.
 func (l *Log) CheckProducer(b record.Batch) (dup *AppendInfo, err error) {
 	if !b.HasProducer() {
 		return nil, nil
@@ -124,7 +127,7 @@ func (l *Log) CheckProducer(b record.Batch) (dup *AppendInfo, err error) {
 	p := l.producers.byID[b.ProducerID()]
 	switch {
 	case p == nil:
-		return nil, nil // its state has expired, or this is its first batch: any sequence goes
+		return nil, nil // a new or expired producer may start at any sequence
 	case b.IsControl():
 		err = p.checkMarker(b, false)
 	default:
@@ -139,9 +142,10 @@ func (l *Log) CheckProducer(b record.Batch) (dup *AppendInfo, err error) {
 	return nil, nil
 }
 
-// CheckCoordinatorBatch compares b, a marker or a batch that a coordinator writes in the transaction of somebody else, with what is
-// known of the producer. Such data has no sequence to compare. bumped: the marker is of a transaction whose end has raised the
-// epoch (KIP-890), so that it is above that of the data. Errors as of CheckProducer. L-27.
+// CheckCoordinatorBatch validates a marker, or a batch that a coordinator writes within a
+// producer's transaction (L-27). Such batches have no sequence to check. transactionV2 means that
+// ending the transaction bumped the producer epoch (KIP-890), so the marker's epoch must exceed
+// that of the data. Errors are as for CheckProducer.
 func (l *Log) CheckCoordinatorBatch(b record.Batch, transactionV2 bool) (err error) {
 	p := l.producers.byID[b.ProducerID()]
 	switch {
@@ -158,7 +162,8 @@ func (l *Log) CheckCoordinatorBatch(b record.Batch, transactionV2 bool) (err err
 	return nil
 }
 
-// InTransaction reports whether a transaction of the producer is open at this epoch; known, whether anything is known of it.
+// InTransaction reports whether the producer has an open transaction at this epoch, and whether the
+// log has any state for it.
 func (l *Log) InTransaction(id moldau.ProducerID, epoch moldau.ProducerEpoch) (open, known bool) {
 	p := l.producers.byID[id]
 	if p == nil {
@@ -181,7 +186,7 @@ func (p *producer) check(b record.Batch) error {
 	return nil
 }
 
-// nextSequence is the sequence behind s (L-21).
+// nextSequence returns the sequence number after s, wrapping to 0 (L-21).
 func nextSequence(s moldau.Sequence) moldau.Sequence {
 	if s == math.MaxInt32 {
 		return 0
@@ -189,9 +194,12 @@ func nextSequence(s moldau.Sequence) moldau.Sequence {
 	return s + 1
 }
 
-// checkMarker: with bumped the marker's epoch is that of the transaction after, which must not be ended by a marker that comes late
-// or twice. One that comes twice before that has begun is welcome (KAFKA-19999). Nor does a commit end an earlier transaction, whose marker a loss
-// of power has taken together with what is to be committed.
+// checkMarker validates the producer and coordinator epochs of a marker.
+//
+// With transactionV2 a marker carries the epoch of the next transaction, so a late or duplicate
+// marker must not end that transaction. A duplicate is accepted if the next transaction has not
+// begun (KAFKA-19999). A commit marker must also not end an earlier transaction, which is still
+// open if a power loss removed its marker along with the data to be committed.
 func (p *producer) checkMarker(b record.Batch, transactionV2 bool) error {
 	m, err := b.Marker()
 	if err != nil {
@@ -199,7 +207,7 @@ func (p *producer) checkMarker(b record.Batch, transactionV2 bool) error {
 	}
 	otherTxnOpen := p.txnStart != noOffset && (b.ProducerEpoch() == p.epoch || m.Commit && b.ProducerEpoch() > p.epoch+1)
 	if b.ProducerEpoch() < p.epoch || transactionV2 && otherTxnOpen {
-		return fmt.Errorf("%w: %d of a marker, newest %d", ErrStaleProducerEpoch, b.ProducerEpoch(), p.epoch)
+		return fmt.Errorf("%w: marker has %d, newest %d", ErrStaleProducerEpoch, b.ProducerEpoch(), p.epoch)
 	}
 	if m.CoordinatorEpoch < p.coordinatorEpoch {
 		return fmt.Errorf("%w: %d, newest %d", ErrCoordinatorFenced, m.CoordinatorEpoch, p.coordinatorEpoch)
@@ -207,8 +215,8 @@ func (p *producer) checkMarker(b record.Batch, transactionV2 bool) error {
 	return nil
 }
 
-// abortedBy tells what the transaction index is to hold of b, which has not been replayed: false unless b is the marker of
-// an aborted transaction that has records here.
+// abortedBy returns the transaction index entry for b, or false unless b aborts a transaction that
+// has records in this log. Call it before apply.
 func (t *producerTable) abortedBy(b record.Batch) (aborted AbortedTxn, ok bool) {
 	if !b.HasProducer() || !b.IsControl() {
 		return AbortedTxn{}, false
@@ -230,8 +238,8 @@ func (t *producerTable) abortedBy(b record.Batch) (aborted AbortedTxn, ok bool) 
 	return AbortedTxn{Producer: p.id, First: p.txnStart, Last: b.LastOffset(), LastStable: stable}, true
 }
 
-// apply takes over an appended batch with a producer id. It never fails: what is in the log holds, whatever CheckProducer
-// thinks of it.
+// apply updates the state with an appended batch that has a producer ID. It does not validate the
+// batch, because the log is authoritative.
 func (t *producerTable) apply(b record.Batch, now time.Time) {
 	id := b.ProducerID()
 	p := t.byID[id]
@@ -261,11 +269,11 @@ func (t *producerTable) begin(txn transaction) {
 func (t *producerTable) applyMarker(p *producer, b record.Batch) {
 	m, err := b.Marker()
 	if err != nil {
-		return // a control record that ends no transaction
+		return // not a transaction marker
 	}
 	p.coordinatorEpoch = max(p.coordinatorEpoch, m.CoordinatorEpoch)
 	if p.txnStart == noOffset {
-		return // nothing was written here: a marker for an empty transaction
+		return // the transaction has no records in this log
 	}
 	txn := transaction{id: p.id, first: p.txnStart, last: b.LastOffset()}
 	p.txnStart = noOffset
@@ -274,8 +282,9 @@ func (t *producerTable) applyMarker(p *producer, b record.Batch) {
 	t.unreplicated = slices.Insert(t.unreplicated, i, txn)
 }
 
-// endTxnsBelow ends the transactions that began below o, the first dirty offset: compaction has never gone beyond one that was open, so
-// their markers were there, and may have been dropped after the snapshot that tells of them.
+// endTxnsBelow ends the open transactions that began below o, the first dirty offset. Compaction
+// never passes an open transaction, so these had markers, which it may have dropped after the
+// snapshot was taken.
 func (t *producerTable) endTxnsBelow(o moldau.Offset) {
 	t.open = slices.DeleteFunc(t.open, func(txn transaction) bool {
 		ended := txn.first < o
@@ -286,9 +295,9 @@ func (t *producerTable) endTxnsBelow(o moldau.Offset) {
 	})
 }
 
-// FirstUnstable is the first offset of the earliest transaction that is open, or whose marker is not below
-// highWatermark; false where there is none, and then the high watermark is the last stable offset (L-28). The high
-// watermark never goes back between calls.
+// FirstUnstable returns the first offset of the earliest transaction that is open or whose marker
+// is not below highWatermark (L-28). If it returns false, the last stable offset equals the high
+// watermark. highWatermark must not decrease between calls.
 func (l *Log) FirstUnstable(highWatermark moldau.Offset) (moldau.Offset, bool) {
 	t := &l.producers
 	if len(t.unreplicated) > 0 {
@@ -307,20 +316,20 @@ func (l *Log) FirstUnstable(highWatermark moldau.Offset) (moldau.Offset, bool) {
 	return max(first, l.Start()), true
 }
 
-// Producer is the state of one producer as DescribeProducers shows it.
+// Producer is the state of one producer, as reported by DescribeProducers.
 type Producer struct {
 	ID               moldau.ProducerID
 	Epoch            moldau.ProducerEpoch
-	LastSequence     moldau.Sequence // -1: none in this epoch
+	LastSequence     moldau.Sequence // -1 if there is no batch in this epoch
 	LastTimestamp    moldau.Timestamp
-	CoordinatorEpoch int32         // -1: no marker yet
-	TxnStart         moldau.Offset // of the open transaction, -1: none
+	CoordinatorEpoch int32         // -1 if there is no marker yet
+	TxnStart         moldau.Offset // first offset of the open transaction, or -1
 }
 
-// ProducerCount is the number of producers that are known.
+// ProducerCount returns the number of producers with state in the log.
 func (l *Log) ProducerCount() int { return len(l.producers.byID) }
 
-// Producers lists the producers that are known, by id.
+// Producers returns the state of all producers, sorted by ID.
 func (l *Log) Producers() []Producer { return l.producers.list() }
 
 func (t *producerTable) list() []Producer {
@@ -347,15 +356,15 @@ func (t *producerTable) sorted() []*producer {
 // OpenTransaction is a transaction without a marker.
 type OpenTransaction struct {
 	Producer
-	LastActive time.Time // when the producer was, by this broker's clock; the load of the log counts
+	LastActive time.Time // by the broker's clock; loading the log counts as activity
 }
 
-// IsIdleSince reports whether the producer was not heard of since t.
+// IsIdleSince reports whether the producer has been inactive since t.
 func (o OpenTransaction) IsIdleSince(t time.Time) bool {
 	return o.LastActive.UnixMilli() < t.UnixMilli()
 }
 
-// OpenTransactions lists those that are open, by first offset.
+// OpenTransactions returns the open transactions, sorted by first offset.
 func (l *Log) OpenTransactions() (open []OpenTransaction) {
 	for _, o := range l.producers.open {
 		p := l.producers.byID[o.id]
@@ -364,16 +373,17 @@ func (l *Log) OpenTransactions() (open []OpenTransaction) {
 	return open
 }
 
-// TouchProducer notes that a producer is about to append, where anything is known of it.
+// TouchProducer marks a producer as active because it is about to append. It ignores unknown
+// producers.
 func (l *Log) TouchProducer(id moldau.ProducerID) {
 	if p := l.producers.byID[id]; p != nil {
 		p.lastActiveMs = l.now().UnixMilli()
 	}
 }
 
-// ExpireProducers forgets the producers without an open transaction that have not been heard of for
-// producer.id.expiration.ms, and returns how many they were. The time that counts is that of this broker's clock, at the
-// append or at the load of the log: records may bear any timestamp (L-26).
+// ExpireProducers removes the producers that have no open transaction and have been inactive for
+// producer.id.expiration.ms, and returns their number. Activity is measured by the broker's clock
+// at append or load time, because record timestamps are arbitrary (L-26).
 func (l *Log) ExpireProducers(now time.Time) int {
 	n := len(l.producers.byID)
 	oldest := now.UnixMilli() - l.cfg.Load().ProducerExpirationMs

@@ -13,7 +13,7 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// producerBatch is a batch of n records as a producer sends it.
+// producerBatch builds a batch of n records from the given producer.
 func producerBatch(t *testing.T, id moldau.ProducerID, epoch moldau.ProducerEpoch, first moldau.Sequence, n int, transactional bool) record.Batch {
 	t.Helper()
 	b := record.NewBuilder(0)
@@ -40,7 +40,8 @@ func (w *harness) mustAppend(t *testing.T, b record.Batch) AppendInfo {
 	return a
 }
 
-// TestSequences is L-20 to L-22: the window of five, the wrap, epochs.
+// TestSequences covers the five-batch duplicate window, sequence wraparound and epochs (L-20 to
+// L-22).
 func TestSequences(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {
@@ -79,7 +80,7 @@ func TestSequences(t *testing.T) {
 		}
 	}
 	check(t)
-	if err := w.reopen(nil); err != nil { // all five are known again from the snapshot
+	if err := w.reopen(nil); err != nil { // the snapshot restores all five batches
 		t.Fatal(err)
 	}
 	check(t)
@@ -90,7 +91,7 @@ func TestSequences(t *testing.T) {
 	check(t)
 }
 
-// TestExpiry is L-26: what counts is when we heard of a producer, whatever its records say.
+// Producers expire by the time of their last activity, regardless of record timestamps (L-26).
 func TestExpiry(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {
@@ -105,24 +106,25 @@ func TestExpiry(t *testing.T) {
 	}
 	w.now = w.now.Add(time.Hour)
 	if n := w.log.ExpireProducers(w.now); n != 1 {
-		t.Errorf("%d producers have expired, want that without a transaction", n)
+		t.Errorf("%d producers have expired, want only the one without a transaction", n)
 	}
 	open := w.log.OpenTransactions()
 	if len(open) != 1 || open[0].ID != 2 || open[0].TxnStart != 1 || !open[0].LastActive.Equal(w.now.Add(-24*time.Hour)) {
-		t.Errorf("open for a day are %+v", open)
+		t.Errorf("open transactions: %+v", open)
 	}
 	if !open[0].IsIdleSince(w.now.Add(-23*time.Hour)) || open[0].IsIdleSince(w.now.Add(-24*time.Hour)) {
-		t.Error("the producer is not silent since 23 hours ago, or since the moment in which it was heard of")
+		t.Error("IsIdleSince must be true for 23 hours ago and false for the time of the last activity")
 	}
 	if w.log.TouchProducer(2); w.log.OpenTransactions()[0].IsIdleSince(w.now) {
-		t.Error("a producer that is about to append is silent")
+		t.Error("the producer is idle after TouchProducer")
 	}
 	if ps := w.log.Producers(); len(ps) != 2 || ps[0].ID != 2 || ps[1].ID != 3 {
 		t.Errorf("left: %+v", ps)
 	}
 }
 
-// TestTransactions is L-22, L-27, L-28: open and ended transactions, markers, the first unstable offset.
+// TestTransactions covers open and completed transactions, markers and the first unstable offset
+// (L-22, L-27, L-28).
 func TestTransactions(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {
@@ -149,7 +151,7 @@ func TestTransactions(t *testing.T) {
 		t.Errorf("a plain batch in a transaction: %v", err)
 	}
 	end(1, 0, 5, false) // 4
-	unstable(4, 0)      // its marker is not committed yet
+	unstable(4, 0)      // its marker is not below the high watermark yet
 	unstable(5, 2)
 	for name, m := range map[string]struct {
 		batch record.Batch
@@ -174,7 +176,7 @@ func TestTransactions(t *testing.T) {
 		"of the open transaction, bumped":        {record.BuildMarker(0, 1, 2, 1, record.Marker{CoordinatorEpoch: 5}), true, nil},
 		"twice, before the next has begun":       {record.BuildMarker(0, 1, 1, 0, record.Marker{CoordinatorEpoch: 5}), true, nil},
 		"of a stale coordinator":                 {record.BuildMarker(0, 1, 1, 1, record.Marker{CoordinatorEpoch: 4}), true, ErrCoordinatorFenced},
-		"of a producer that nobody has seen":     {record.BuildMarker(0, 1, 9, 0, record.Marker{CoordinatorEpoch: 1}), true, nil},
+		"of an unknown producer":                 {record.BuildMarker(0, 1, 9, 0, record.Marker{CoordinatorEpoch: 1}), true, nil},
 		"data of a coordinator, any sequence":    {producerBatch(t, 2, 0, 0, 1, true), false, nil},
 		"data of a coordinator, of an old epoch": {producerBatch(t, 2, -1, 0, 1, true), false, ErrStaleProducerEpoch},
 	} {
@@ -208,13 +210,14 @@ func TestTransactions(t *testing.T) {
 	}
 }
 
-// What is known of a producer outlives its batches, also when the power is lost after they were deleted (L-26).
+// Producer state outlives the producer's batches, even if power is lost after their deletion
+// (L-26).
 func TestPowerLossAfterRetentionKeepsProducers(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		t.Run(fmt.Sprintf("recovered before: %v", again), func(t *testing.T) {
 			w := newCompactionHarness(t, 300)
 			w.appendKeyedFrom(t, 1, 0, "a", 200)
-			if again { // the batch is durable, and the snapshot behind it is lost
+			if again { // the batch is durable, but the snapshot after it is lost
 				if err := w.flush(nil); err != nil {
 					t.Fatal(err)
 				}
@@ -248,7 +251,8 @@ func TestPowerLossAfterRetentionKeepsProducers(t *testing.T) {
 	}
 }
 
-// A snapshot that a power loss has torn is written anew while the batches before it are there: they may be deleted next (L-26).
+// Recovery rewrites a torn snapshot while the batches before it still exist, because they may be
+// deleted next (L-26).
 func TestTornSnapshotIsRewritten(t *testing.T) {
 	for _, keep := range []memfs.Keep{memfs.Names, memfs.Zeros, memfs.Noise} {
 		w := newCompactionHarness(t, 300)
@@ -278,8 +282,8 @@ func TestTornSnapshotIsRewritten(t *testing.T) {
 	}
 }
 
-// TestKAFKA7298SequenceContinuesAfterDeleteRecords: DeleteRecords takes all that a producer has written, and it goes on. What
-// is sent again though it was deleted is answered as it was (KAFKA-14034, Redpanda 5355).
+// A producer continues its sequence after DeleteRecords removed all its records. A retry of a
+// deleted batch still gets its original offsets (KAFKA-14034, Redpanda 5355).
 func TestKAFKA7298SequenceContinuesAfterDeleteRecords(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {
@@ -297,12 +301,12 @@ func TestKAFKA7298SequenceContinuesAfterDeleteRecords(t *testing.T) {
 	w.mustAppend(t, producerBatch(t, 1, 0, 4, 1, false))
 
 	if dup, err := w.log.CheckProducer(producerBatch(t, 1, 0, 0, 3, false)); err != nil || dup == nil || dup.Base != 0 || dup.Last != 2 {
-		t.Errorf("a batch that comes again behind its deletion: %+v %v", dup, err)
+		t.Errorf("retry of a deleted batch: %+v %v", dup, err)
 	}
 }
 
-// TestKAFKA9144MarkersPreventProducerExpiry: a producer whose transactions have had markers only is known as long as any, and with it the
-// coordinator's epoch, so that a marker of an older coordinator is refused.
+// Markers count as producer activity. The coordinator epoch is therefore retained, and a marker
+// from an older coordinator is rejected.
 func TestKAFKA9144MarkersPreventProducerExpiry(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {
@@ -316,11 +320,12 @@ func TestKAFKA9144MarkersPreventProducerExpiry(t *testing.T) {
 	}
 	late := record.BuildMarker(0, 1, 1, 9, record.Marker{CoordinatorEpoch: 4})
 	if err := w.log.CheckCoordinatorBatch(late, true); !errors.Is(err, ErrCoordinatorFenced) {
-		t.Errorf("a marker of the coordinator before: %v, want %v", err, ErrCoordinatorFenced)
+		t.Errorf("marker from the previous coordinator: %v, want %v", err, ErrCoordinatorFenced)
 	}
 }
 
-// TestRedpanda8cd0bc66NextTransactionIsNoDuplicate: a transaction was aborted, and the next one's first batch looks like its first (T8).
+// The first batch after an aborted transaction is not a duplicate, although it has the same
+// sequence as that transaction's first batch (T8).
 func TestRedpanda8cd0bc66NextTransactionIsNoDuplicate(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {

@@ -10,21 +10,22 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// ErrOutOfRange is returned for an offset below the log's start or above its end.
+// ErrOutOfRange is returned for an offset below the log start offset or above the log end offset.
 var ErrOutOfRange = errors.New("offset out of range")
 
-// Region is a run of whole batches in a segment's file. It holds the segment's file open, so that the bytes stay what they
-// are, whatever happens to the log, until Release. The zero Region is empty and holds nothing.
+// Region is a range of complete batches in a segment file. It holds a reference to the segment, so
+// its bytes stay unchanged until Release, even if the log is truncated or deleted. The zero Region
+// is empty and holds no reference.
 type Region struct {
 	seg    *segment
 	sealed bool
-	Pos    int64 // of the first byte in File
-	Len    int   // in bytes; 0: empty
-	// Next is the offset to read on from.
+	Pos    int64 // position of the first byte in File
+	Len    int   // in bytes; 0 if empty
+	// Next is the offset at which the next read should start.
 	Next moldau.Offset
 }
 
-// File is the file that holds the bytes, nil for an empty region. It is for reading, with explicit positions.
+// File returns the segment file, or nil for an empty region. Use it only for positional reads.
 func (r Region) File() env.File {
 	if r.seg == nil {
 		return nil
@@ -32,7 +33,8 @@ func (r Region) File() env.File {
 	return r.seg.file.Underlying()
 }
 
-// Traces is what is remembered of reads of a sealed segment, nil for others: what is new is read by many.
+// Traces returns the read history of the region's segment if it is sealed. It returns nil for the
+// active segment, whose data many consumers read.
 func (r Region) Traces() *env.ReadTracker {
 	if !r.sealed {
 		return nil
@@ -45,21 +47,21 @@ func (r Region) Traces() *env.ReadTracker {
 	return t
 }
 
-// Retain takes another reference, to be given back by another Release.
+// Retain takes another reference, which needs its own Release.
 func (r Region) Retain() {
 	if r.seg != nil {
 		r.seg.file.Retain()
 	}
 }
 
-// Release gives back the reference that Read took, exactly once.
+// Release releases a reference taken by Read or Retain. Call it exactly once per reference.
 func (r Region) Release() {
 	if r.seg != nil {
 		r.seg.release()
 	}
 }
 
-// ReadAt reads the region's bytes from off on, counted from its beginning.
+// ReadAt implements io.ReaderAt, with off relative to the start of the region.
 func (r Region) ReadAt(p []byte, off int64) (int, error) {
 	left := int64(r.Len) - off
 	if left <= 0 || r.seg == nil {
@@ -76,7 +78,7 @@ func (r Region) ReadAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-// Append copies the region's bytes behind dst.
+// Append appends the region's bytes to dst.
 func (r Region) Append(dst []byte) ([]byte, error) {
 	if r.Len == 0 {
 		return dst, nil
@@ -89,12 +91,16 @@ func (r Region) Append(dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// Read finds the batches from the one that contains at, or the next one where compaction has removed it, up to upTo.
+// Read locates the batches from offset at up to, but excluding, offset upTo (L-10). The region
+// starts with the batch that contains at, or with the next batch if compaction removed that one. It
+// ends with the last complete batch that is below upTo, in the same segment and within maxBytes.
 //
-// The region ends with the last whole batch below upTo that lies in the same segment and within maxBytes. A first batch
-// that is larger than maxBytes is returned where minOne is set, alone; else the region is empty, as it is where at is
-// upTo or higher. Below Start and above End the error is ErrOutOfRange. No bytes of records are read. It may be called
-// from any goroutine and waits for nobody; the caller releases the region. L-10.
+// If the first batch exceeds maxBytes, the region holds that batch if minOne is set and is empty
+// otherwise. It is also empty if at >= upTo. Read returns ErrOutOfRange if at is below Start or
+// above End.
+//
+// Read does not copy records, takes no lock and may be called from any goroutine. The caller must
+// release the region.
 func (l *Log) Read(at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bool) (Region, error) {
 	for {
 		v := l.view.Load()
@@ -119,8 +125,9 @@ func (l *Log) Read(at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bo
 	}
 }
 
-// errDropped is what a look at a view ends with when a segment of it is gone. A change publishes the next view before it
-// drops a segment of the last, so there is a newer one to look at, unless the log was closed.
+// errDropped means that a reader's view contains a segment that has been closed. Writers publish a
+// new view before they drop a segment, so the reader can retry with a newer view unless the log is
+// closed.
 var errDropped = errors.New("the segment has been dropped")
 
 func (l *Log) readView(v *view, at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bool) (Region, error) {
@@ -139,12 +146,13 @@ func (l *Log) readView(v *view, at moldau.Offset, maxBytes int, upTo moldau.Offs
 		if err != nil || r.Len > 0 || r.Next < v.bounds(i).next {
 			return r, err
 		}
-		// Nothing at or above at is left in this segment: compaction has emptied its end.
+		// Compaction removed the rest of this segment, so continue with the next one.
 	}
 	return Region{Next: at}, nil
 }
 
-// readSegment is Read within segment i, to which a reference is held; an empty region has no segment.
+// readSegment implements Read for segment i, which the caller has acquired. An empty result does
+// not refer to the segment.
 func (l *Log) readSegment(v *view, i int, at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bool) (Region, error) {
 	s := v.segs[i]
 	end := v.bounds(i)
@@ -163,7 +171,7 @@ func (l *Log) readSegment(v *view, i int, at moldau.Offset, maxBytes int, upTo m
 		if to, err = l.locate(v, i, upTo, end, page); err != nil {
 			return Region{}, err
 		}
-		// locate returns the batch that contains upTo, or begins there: what is before lies below upTo.
+		// locate returned the first batch that reaches upTo, so all earlier batches are below upTo.
 		to.next = upTo
 	}
 	limit := from.pos + int64(max(maxBytes, 0))
@@ -178,7 +186,8 @@ func (l *Log) readSegment(v *view, i int, at moldau.Offset, maxBytes int, upTo m
 	return Region{seg: s, sealed: i < len(v.segs)-1, Pos: from.pos, Len: int(to.pos - from.pos), Next: to.next}, nil
 }
 
-// locate finds the first batch of segment i whose last offset is at or higher, or the segment's end.
+// locate returns the position of the first batch in segment i whose last offset is >= at, or the
+// end of the segment.
 func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, page *readBuffer) (boundary, error) {
 	s := v.segs[i]
 	if at >= end.next {
@@ -218,12 +227,12 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, page *readB
 	return b, err
 }
 
-// lastBoundaryWithin finds the last boundary at or before byte limit and behind from; with minOne at least one batch lies before it.
-// to is a boundary behind limit.
+// lastBoundaryWithin returns the last batch boundary after from that is at or before byte limit.
+// With minOne it includes at least one batch. to is a known boundary after limit.
 func (l *Log) lastBoundaryWithin(v *view, i int, from boundary, limit int64, to boundary, minOne bool, page *readBuffer) (boundary, error) {
 	s := v.segs[i]
 	if i == len(v.segs)-1 {
-		// The tail answers for boundaries behind from; before it a minOne batch may have to be measured.
+		// Use the tail only if a batch fits. Otherwise minOne may need the size of the first batch.
 		if b, ok := v.tail.find(to.next, func(b boundary) bool { return b.pos <= limit }); ok && b.pos > from.pos {
 			return b, nil
 		}
@@ -242,7 +251,8 @@ func (l *Log) lastBoundaryWithin(v *view, i int, from boundary, limit int64, to 
 		}
 		after := boundary{h.LastOffset() + 1, pos + int64(h.Size())}
 		if after.pos > limit && !(minOne && pos == from.pos) {
-			// The batch before ended here; where it is unknown to us, this one's base says enough.
+			// If the walk skipped the previous batch, derive the boundary from this batch's base
+			// offset.
 			if b.pos < pos {
 				b = boundary{h.BaseOffset(), pos}
 			}
@@ -258,19 +268,21 @@ func (l *Log) lastBoundaryWithin(v *view, i int, from boundary, limit int64, to 
 }
 
 func errIndexMismatch(s *segment, e offsetEntry) error {
-	return fmt.Errorf("index %s does not fit the batch at byte %d: %w, or its index", s.offsets.name(), e.pos, ErrCorrupt)
+	return fmt.Errorf("index %s does not match the batch at byte %d: %w, or its index is", s.offsets.name(), e.pos, ErrCorrupt)
 }
 
-// headerWindowBytes is how many bytes a walk over batch headers reads at once: an index interval and one header.
+// headerWindowBytes is the number of bytes that walkHeaders reads at once: the default index
+// interval plus one header.
 const headerWindowBytes = 4096 + record.HeaderLen
 
-// readBuffer is what a read needs to look at an index and at batch headers.
+// readBuffer is scratch space for index pages and batch headers.
 type readBuffer struct {
 	index [indexPage]byte
 	batch [headerWindowBytes]byte
 }
 
-// walkHeaders calls fn with the header of each batch of s, which is held, from pos to end, until fn returns false.
+// walkHeaders calls fn with each batch header of s from pos to end, until fn returns false. The
+// caller must have acquired s.
 func (p *readBuffer) walkHeaders(s *segment, pos int64, end boundary, fn func(pos int64, h record.Batch) bool) error {
 	var window []byte
 	at := pos
@@ -287,7 +299,7 @@ func (p *readBuffer) walkHeaders(s *segment, pos int64, end boundary, fn func(po
 		}
 		h := record.Batch(window[pos-at : pos-at+record.HeaderLen])
 		if h.Magic() != 2 || h.Size() < record.HeaderLen || int64(h.Size()) > end.pos-pos || h.BaseOffset() < s.base {
-			return fmt.Errorf("segment %d at byte %d: no batch where one should be; %w, or its index", s.base, pos, ErrCorrupt)
+			return fmt.Errorf("segment %d at byte %d: invalid batch header; %w, or its index is", s.base, pos, ErrCorrupt)
 		}
 		if !fn(pos, h) {
 			return nil

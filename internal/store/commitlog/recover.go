@@ -11,24 +11,26 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Recovery is what Open had to do.
+// Recovery describes the work that Open did to recover a log.
 type Recovery struct {
-	// Scanned is how many bytes of batches were read.
+	// Scanned is the number of bytes of batches that were scanned.
 	Scanned int64
-	// Reason says what was wrong where the log was cut; empty where nothing was.
+	// Reason describes the first invalid batch, or is empty if all batches were valid.
 	Reason string
-	// TruncatedAt is the end of the log after the cut, TruncatedBytes what was behind it, all segments together.
+	// TruncatedAt is the log end offset after truncation. TruncatedBytes is the number of bytes
+	// removed from all segments.
 	TruncatedAt    moldau.Offset
 	TruncatedBytes int64
-	// SegmentsRemoved is the number of segments behind the one that was cut.
+	// SegmentsRemoved is the number of segments removed after the truncated one.
 	SegmentsRemoved int
-	// DiscardedValidBatches says that whole batches stood behind the cut. None of them was synced: a power loss has kept them and lost one before.
+	// DiscardedValidBatches reports that valid batches followed the truncation point. They had not
+	// been synced: a power loss preserved them but lost an earlier write.
 	DiscardedValidBatches bool
-	// Notes tells of files that could be built anew, one sentence each.
+	// Notes describes other repairs, such as rebuilt indexes, in one sentence each.
 	Notes []string
 }
 
-// Recovery returns what Open had to repair.
+// Recovery returns the recovery work that Open did.
 func (l *Log) Recovery() Recovery {
 	if l.recovery == nil {
 		return Recovery{}
@@ -36,34 +38,74 @@ func (l *Log) Recovery() Recovery {
 	return *l.recovery
 }
 
-// recoverer opens the segments of a log and establishes where it ends.
+// recoverer holds the state of log recovery, which determines the log end offset and rebuilds the
+// state derived from the batches.
+//
+// # Invariants
+//
+//   - Records below the recovery point were synced, as were all records before a clean shutdown.
+//     Invalid data there is corruption and cannot be a torn write. (For the recovery point this
+//     requires Options.RequireComplete.)
+//   - Recovery truncates only data that may be a torn write. It leaves corrupt data on disk.
+//   - Indexes, snapshots, leader epochs and resume points are derived from the batches, and are
+//     rebuilt or ignored if invalid.
+//   - Recovery may itself crash at any point and run again.
+//
+// # Steps
+//
+//  1. Remove leftover files and complete committed compactions (Log.cleanUpAndList).
+//  2. Load each sealed segment that ends below the recovery point, checking only the end of its
+//     indexes and its last batches (loadSealedSegment).
+//  3. Scan the other segments and rebuild their indexes, checking CRCs from the recovery point
+//     onward. The scan of the active segment starts at its resume point, if it has one. After a
+//     clean shutdown the saved indexes are loaded instead.
+//  4. At the first invalid batch, truncate the log or mark it corrupt (handleInvalidBatch).
+//  5. Check the log against the checkpointed log start offset and recovery point (checkBounds).
+//  6. Rebuild the leader epochs, producer state and transaction indexes, and publish the view.
+//
+// # Crash cases
+//
+// Above the recovery point, step 4 depends on the kind of shutdown:
+//
+//   - The process was killed. The page cache survived, so only the last write can be incomplete.
+//     The data is a torn write if it is the prefix of a batch, or zeros, and no valid batch
+//     follows.
+//   - The machine rebooted. Any unsynced page may be lost, so valid batches may follow a torn
+//     write. They were not durable and are truncated too.
+//   - The kind is unknown. The data is a torn write only if no valid batch follows.
+//
+// Anything else is corruption, as is data that a later batch proves to have been synced
+// (Options.DurableAt). Recovery then syncs the affected segments and writes a corruption marker
+// file, so that a later reboot cannot make the corruption look like a torn write. The log serves
+// the records before the corruption and rejects all changes.
 type recoverer struct {
 	l               *Log
 	clean           bool
-	requireComplete bool          // nothing before point may be missing
-	compacted       bool          // offsets may be missing between segments behind point too
-	recoveryPoint   moldau.Offset // everything before was synced
+	requireComplete bool          // see Options.RequireComplete
+	compacted       bool          // see Options.Compacted
+	recoveryPoint   moldau.Offset // all records below it were synced
 	logStart        moldau.Offset
-	startKnown      bool // logStart is that of a checkpoint
+	startKnown      bool // logStart comes from a checkpoint
 	shutdownKind    ShutdownKind
-	markedCorrupt   bool // an earlier start has found the log damaged
+	markedCorrupt   bool // the corruption marker file exists
 	durableAt       func(record.Batch) moldau.Offset
 	progress        func(done, total int64, segments int)
 
 	segs         []*segment
 	scanner      scanner
 	totalBytes   int64              // bytes to scan
-	segmentsLeft int                // segments to scan, with the one under way
+	segmentsLeft int                // including the one being scanned
 	epoch        moldau.LeaderEpoch // of the last batch scanned
-	epochs       []epochStart       // changes of epoch met by the scan
-	firstScanned moldau.Offset      // base of the first segment whose indexes were built anew
-	rebuilt      []*segment         // believed, with indexes in memory that are built anew
-	resume       *resumeState       // where the scan of the last segment begins; nil: at its beginning
+	epochs       []epochStart       // epoch changes found by the scan
+	firstScanned moldau.Offset      // base offset of the first scanned segment
+	rebuilt      []*segment         // trusted segments whose indexes were rebuilt in memory
+	resume       *resumeState       // where the scan of the last segment starts; nil for byte 0
 
-	// What the file of resume points has: it is there, and all of it may be gone on from.
+	// hasResumeFile reports whether moldau.resume exists. resumePoints is its full content if new
+	// resume points may be appended to it, and nil otherwise.
 	hasResumeFile bool
 	resumePoints  *resumeState
-	reason        string // why the scan ended, without the place
+	reason        string // why the scan stopped, without the location
 	report        Recovery
 }
 
@@ -71,7 +113,7 @@ func (r *recoverer) addNote(format string, args ...any) {
 	r.report.Notes = append(r.report.Notes, fmt.Sprintf(format, args...))
 }
 
-// setReason keeps why the log cannot be believed further, and where.
+// setReason records where and why the log is invalid.
 func (r *recoverer) setReason(where, reason string) {
 	r.reason = reason
 	r.report.Reason = where + reason
@@ -123,7 +165,7 @@ func (r *recoverer) run() error {
 	}
 	switch {
 	case l.corruption != nil:
-		l.recoveryPoint.Store(int64(r.recoveryPoint)) // as checkpointed: the next start has to find the same
+		l.recoveryPoint.Store(int64(r.recoveryPoint)) // keep the checkpoint, so the next recovery agrees
 	case r.clean:
 		l.recoveryPoint.Store(int64(end))
 	default:
@@ -141,8 +183,9 @@ func (r *recoverer) run() error {
 	return nil
 }
 
-// checkBounds finds records missing at either end of a log that is to be whole: one that begins above its start, and one that
-// ends below its recovery point or, after a clean stop, below its start. An end that is missing is damage like any other.
+// checkBounds detects records missing at either end of a log opened with RequireComplete. A log
+// that begins above its log start offset, or ends below it after a clean shutdown, fails with
+// ErrIncomplete. A log that ends below its recovery point is marked corrupt.
 func (r *recoverer) checkBounds() error {
 	if r.l.corruption != nil || !r.requireComplete {
 		return nil
@@ -150,28 +193,28 @@ func (r *recoverer) checkBounds() error {
 	n := len(r.segs)
 	if n == 0 {
 		if r.recoveryPoint > 0 || r.clean && r.logStart > 0 {
-			return fmt.Errorf("all before offset %d was synced, and no segment is there: %w", max(r.recoveryPoint, r.logStart), ErrIncomplete)
+			return fmt.Errorf("no segments found, but the log was synced up to offset %d: %w", max(r.recoveryPoint, r.logStart), ErrIncomplete)
 		}
 		return nil
 	}
 	last := r.segs[n-1]
 	switch {
 	case r.startKnown && r.segs[0].base > r.logStart:
-		return fmt.Errorf("it begins at offset %d, and its start is %d (%s): %w", r.segs[0].base, r.logStart, LogStarts, ErrIncomplete)
+		return fmt.Errorf("first segment begins at offset %d, above log start offset %d (%s): %w", r.segs[0].base, r.logStart, LogStarts, ErrIncomplete)
 	case last.next < r.recoveryPoint:
-		r.setReason("", fmt.Sprintf("the log ends at offset %d, and all before %d was synced", last.next, r.recoveryPoint))
+		r.setReason("", fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", last.next, r.recoveryPoint))
 		return r.markCorrupt(n-1, last.size, false)
 	case r.clean && last.next < r.logStart:
-		return fmt.Errorf("it ends at offset %d, below its start %d of the checkpoint: %w", last.next, r.logStart, ErrIncomplete)
+		return fmt.Errorf("the log ends at offset %d, below the checkpointed log start offset %d: %w", last.next, r.logStart, ErrIncomplete)
 	}
 	return nil
 }
 
-// resetTo replaces all segments by an empty one at logStart: in a new log, and in one whose end was lost further back
-// than records had been deleted.
+// resetTo replaces all segments with an empty one at logStart. It is used for a new log, and for a
+// log whose recovered end is below its log start offset.
 func (r *recoverer) resetTo(logStart moldau.Offset) error {
 	if n := len(r.segs); n > 0 {
-		r.addNote("the log ended at offset %d, below its start %d, and begins anew there", r.segs[n-1].next, logStart)
+		r.addNote("the log ended at offset %d, below log start offset %d, and was reset to the log start offset", r.segs[n-1].next, logStart)
 	}
 	if err := r.deleteSegmentsFrom(0); err != nil {
 		return err
@@ -182,17 +225,17 @@ func (r *recoverer) resetTo(logStart moldau.Offset) error {
 	}
 	r.l.dirDirty.Store(true)
 	r.segs = append(r.segs, s)
-	r.firstScanned = math.MaxInt64 // none of the segments scanned is left
+	r.firstScanned = math.MaxInt64 // no scanned segment remains
 	return nil
 }
 
-// deleteSegmentsFrom removes the segments from number i on.
+// deleteSegmentsFrom deletes the segments from index i onward, newest first.
 func (r *recoverer) deleteSegmentsFrom(i int) error {
 	for len(r.segs) > i {
 		n := len(r.segs) - 1
 		s := r.segs[n]
 		r.segs = slices.Clip(r.segs[:n])
-		s.aborted.CompareAndSwap(nil, new([]AbortedTxn)) // nobody is going to ask
+		s.aborted.CompareAndSwap(nil, new([]AbortedTxn)) // there are no readers, so skip loading the file
 		if err := r.l.renameForDeletion(s); err != nil {
 			return err
 		}
@@ -200,10 +243,11 @@ func (r *recoverer) deleteSegmentsFrom(i int) error {
 	return nil
 }
 
-// recoverSegments believes or scans each segment, and cuts the log where a scan ends early.
+// recoverSegments loads or scans each segment in order, and stops at the first invalid batch.
 func (r *recoverer) recoverSegments() error {
-	// A segment whose end lies below the recovery point was sealed when a Flush moved that, which then synced its indexes.
-	// Of one that ends just there it may not have synced them.
+	// A segment that ends below the recovery point was already sealed when Flush advanced that
+	// point, so its indexes are durable. A segment that ends exactly there may still have been
+	// active.
 	trusted := r.recoveryPoint
 	if r.clean {
 		trusted = math.MaxInt64
@@ -233,7 +277,7 @@ func (r *recoverer) recoverSegments() error {
 			if err == nil {
 				continue
 			}
-			r.addNote("segment %d was scanned after a clean stop: %v", s.base, err)
+			r.addNote("segment %d was scanned despite a clean shutdown: %v", s.base, err)
 		}
 		valid, err := r.scanWithCRCFallback(s, r.crcFrom())
 		if err != nil {
@@ -247,7 +291,8 @@ func (r *recoverer) recoverSegments() error {
 			continue
 		}
 		if gap := next - s.next; gap < 0 || gap > 0 && gap <= maxRelativeOffset && !r.compacted {
-			// Where segments meet, offsets do; only what was synced may have been compacted.
+			// Adjacent segments have contiguous offsets here, because only synced data is
+			// compacted.
 			r.setReason("", discontinuityReason(s, next))
 			return r.handleInvalidBatch(i)
 		}
@@ -258,7 +303,7 @@ func (r *recoverer) recoverSegments() error {
 	return nil
 }
 
-// loadResumePoints looks for resume points of the last segment.
+// loadResumePoints reads the resume points of the last segment and selects where its scan starts.
 func (r *recoverer) loadResumePoints() error {
 	n := len(r.segs)
 	if n == 0 || !r.hasResumeFile {
@@ -269,7 +314,7 @@ func (r *recoverer) loadResumePoints() error {
 	if err == nil {
 		r.resumePoints = all
 	} else if !errors.Is(err, errResumePoint) {
-		r.addNote("resume points cannot be read, which costs time alone: %v", err)
+		r.addNote("ignored unreadable resume points, which only slows down recovery: %v", err)
 	}
 	if below == nil || r.clean || r.markedCorrupt {
 		return nil
@@ -283,8 +328,9 @@ func (r *recoverer) loadResumePoints() error {
 	return err
 }
 
-// reconcileResumePoints keeps or removes them. Those that may tell of what a loss of power took are gone durably before anything is appended: another
-// loss could bring them back, beside other batches that end where they say.
+// reconcileResumePoints keeps the resume points that match the recovered log and otherwise removes
+// them. After a possible power loss the removal is synced before any append. Otherwise a second
+// power loss could restore stale resume points that happen to match different batches.
 func (r *recoverer) reconcileResumePoints() error {
 	if !r.hasResumeFile {
 		return nil
@@ -296,15 +342,15 @@ func (r *recoverer) reconcileResumePoints() error {
 	return r.l.fsys.SyncDir(r.l.dir)
 }
 
-// crcFrom is the offset from which batches have to prove themselves.
+// crcFrom returns the offset from which a scan checks CRCs.
 func (r *recoverer) crcFrom() moldau.Offset {
 	if r.clean {
-		return 0 // a scan although the stop was clean: something is wrong with this log
+		return 0 // a scan after a clean shutdown means that something is wrong
 	}
 	return r.recoveryPoint
 }
 
-// nextBase is the base of the segment behind number i, MaxInt64 behind the last.
+// nextBase returns the base offset of the segment after index i, or MaxInt64 for the last segment.
 func (r *recoverer) nextBase(i int) moldau.Offset {
 	if i == len(r.segs)-1 {
 		return math.MaxInt64
@@ -312,13 +358,14 @@ func (r *recoverer) nextBase(i int) moldau.Offset {
 	return r.segs[i+1].base
 }
 
-// discontinuityReason says that a segment does not end where the next one begins.
+// discontinuityReason describes a gap or overlap between s and the next segment.
 func discontinuityReason(s *segment, next moldau.Offset) string {
 	return fmt.Sprintf("segment %d ends at offset %d and the next one begins at %d", s.base, s.next, next)
 }
 
-// loadSealedSegment takes sealed segment i as it is, once its indexes look like some and its last batches lead to its end. Where that is
-// not so it is read whole; if records turn out to be missing, the log is broken there, and believe returns false.
+// loadSealedSegment accepts sealed segment i without a scan if its indexes are plausible and its
+// last batches end at next. Otherwise it scans the segment and rebuilds the indexes. If records are
+// missing or invalid, it marks the log corrupt and returns false.
 func (r *recoverer) loadSealedSegment(i int, next moldau.Offset) (bool, error) {
 	s := r.segs[i]
 	s.next = next
@@ -331,7 +378,7 @@ func (r *recoverer) loadSealedSegment(i int, next moldau.Offset) (bool, error) {
 	}
 	known := len(r.epochs)
 	valid, scanErr := r.scanWithCRCFallback(s, math.MaxInt64)
-	r.epochs = r.epochs[:known] // the checkpoint has them: it is as durable as the segment
+	r.epochs = r.epochs[:known] // the epoch checkpoint is as durable as the segment
 	if scanErr != nil {
 		return false, scanErr
 	}
@@ -347,15 +394,16 @@ func (r *recoverer) loadSealedSegment(i int, next moldau.Offset) (bool, error) {
 		}
 		return false, r.markCorrupt(i, at, following.found)
 	}
-	r.addNote("the indexes of segment %d were built anew: %v", s.base, err)
+	r.addNote("rebuilt the indexes of segment %d: %v", s.base, err)
 	s.next = next
 	r.rebuilt = append(r.rebuilt, s)
 	return true, nil
 }
 
-// saveRebuiltIndexes writes the indexes of the segments that believe had to read. They are believed at the next start, so it has to
-// find these durable and whole, and before them the transaction indexes that were built anew on the way: until the indexes are there,
-// a start reads the segment again. In a damaged log they stay in memory.
+// saveRebuiltIndexes writes the indexes that loadSealedSegment rebuilt. The next recovery will
+// trust them, so they are replaced atomically, and only after the rebuilt transaction indexes are
+// durable. Until then, a crash causes the segment to be scanned again. A corrupt log keeps the
+// indexes in memory.
 func (r *recoverer) saveRebuiltIndexes() error {
 	if len(r.rebuilt) == 0 || r.l.corruption != nil {
 		return nil
@@ -370,7 +418,7 @@ func (r *recoverer) saveRebuiltIndexes() error {
 	}
 	for _, s := range r.rebuilt {
 		if !slices.Contains(r.segs, s) {
-			continue // the log has begun anew
+			continue // deleted by resetTo
 		}
 		s.maybeAddTimeEntry()
 		if err := errors.Join(s.offsets.replace(s.fsys), s.times.replace(s.fsys)); err != nil {
@@ -383,9 +431,9 @@ func (r *recoverer) saveRebuiltIndexes() error {
 	return nil
 }
 
-// checkLastBatches walks the headers from the one that e, the last entry of the index of s, points to; s is sealed. They have to lead to the end of
-// the file and, in a log that is to be whole, to the base of the next segment. It costs one read, and shows a segment that was
-// cut short, and one that is missing behind it.
+// checkLastBatches walks the batch headers of the sealed segment s from its last index entry e.
+// They must end at the end of the file and, with RequireComplete, at the base offset of the next
+// segment. One read thus detects a truncated segment or a missing successor.
 func (r *recoverer) checkLastBatches(s *segment, e offsetEntry, next moldau.Offset) error {
 	chain := batchValidator{base: s.base, next: s.base, epoch: moldau.NoEpoch}
 	sc := &r.scanner
@@ -401,19 +449,19 @@ func (r *recoverer) checkLastBatches(s *segment, e offsetEntry, next moldau.Offs
 			return fmt.Errorf("byte %d: %w", sc.pos, err)
 		}
 		if e.pos > 0 && sc.pos == int64(e.pos) && h.LastOffset() > s.base+moldau.Offset(e.rel) {
-			return fmt.Errorf("index %s does not fit the batch at byte %d", s.offsets.name(), e.pos)
+			return fmt.Errorf("index %s does not match the batch at byte %d", s.offsets.name(), e.pos)
 		}
 		chain.next = h.LastOffset() + 1
 		sc.skip(h.Size())
 	}
 	if chain.next > next || r.requireComplete && chain.next < next {
-		return fmt.Errorf("it ends at offset %d, and the next one begins at %d", chain.next, next)
+		return fmt.Errorf("segment ends at offset %d, but the next one begins at %d", chain.next, next)
 	}
 	return nil
 }
 
-// scanWithCRCFallback is scan, but that where it ends early the segment is read again with every CRC checked: the last batch before a
-// place that makes no sense may be the one whose size is wrong.
+// scanWithCRCFallback scans s and, if it finds an invalid batch, scans again with all CRCs checked.
+// The real fault may be a wrong size in the preceding batch, which only its CRC reveals.
 func (r *recoverer) scanWithCRCFallback(s *segment, crcFrom moldau.Offset) (valid bool, err error) {
 	known, epoch := len(r.epochs), r.epoch
 	if valid, err = r.scan(s, crcFrom); valid || err != nil || crcFrom <= s.base {
@@ -423,8 +471,9 @@ func (r *recoverer) scanWithCRCFallback(s *segment, crcFrom moldau.Offset) (vali
 	return r.scan(s, 0)
 }
 
-// scan reads the segment, from its resume point if it has one, and builds its indexes anew in memory. Batches that end at crcFrom or
-// above have their CRC checked. It stops where no batch follows: then it is not whole, and the reason stands in the report.
+// scan reads s, from its resume point if it has one, and rebuilds its indexes in memory. It checks
+// the CRC of batches whose last offset is at least crcFrom. At the first invalid batch it records
+// the reason and returns false.
 func (r *recoverer) scan(s *segment, crcFrom moldau.Offset) (valid bool, err error) {
 	sc := &r.scanner
 	sc.reset(s.file, 0, s.size)
@@ -462,7 +511,7 @@ func (r *recoverer) scan(s *segment, crcFrom moldau.Offset) (valid bool, err err
 	}
 }
 
-// truncate ends the log at byte pos of segment i, where the scan stopped, and removes the segments behind it.
+// truncate durably truncates segment i at byte pos and deletes all later segments.
 func (r *recoverer) truncate(i int, pos int64) error {
 	s := r.segs[i]
 	r.report.TruncatedAt = s.next

@@ -11,8 +11,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// recoverEpochs loads the epoch checkpoint and adds what the scan has found behind it. A checkpoint that is missing or
-// damaged, or does not reach back to the first batch, is built anew from the epochs that batches bear.
+// recoverEpochs loads the leader epoch checkpoint and adds the epochs found by the scan. If the
+// checkpoint is missing, corrupt or does not cover the first batch, it rebuilds the table from all
+// batch headers.
 func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
 	l := r.l
 	saved, err := readEpochs(l.fsys, l.dir)
@@ -22,7 +23,7 @@ func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			r.addNote("leader epochs were collected from the batches: %v", err)
+			r.addNote("rebuilt the leader epochs from the batches: %v", err)
 		}
 		found, err := r.collectEpochs()
 		if err != nil {
@@ -38,7 +39,7 @@ func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
 	return nil
 }
 
-// merge adds the epochs that batches were found to begin.
+// merge returns t extended with the epoch changes found in batches.
 func (t epochTable) merge(found []epochStart) epochTable {
 	for _, e := range found {
 		if t.at(e.start) != e.epoch {
@@ -48,11 +49,11 @@ func (t epochTable) merge(found []epochStart) epochTable {
 	return t
 }
 
-// errStopIteration ends a walk over batches early.
-var errStopIteration = errors.New("enough")
+// errStopIteration ends forEachHeader early.
+var errStopIteration = errors.New("stop iteration")
 
-// checkFirstEpoch returns an error where t does not know the epoch of the first batch: a crash has brought back segments that
-// were deleted a moment before.
+// checkFirstEpoch returns an error if t has the wrong epoch for the first batch. That happens if a
+// crash undid the deletion of segments whose epochs had already left the checkpoint.
 func (r *recoverer) checkFirstEpoch(t epochTable, start moldau.Offset) error {
 	for _, s := range r.segs {
 		if s.next <= start || s.size == 0 {
@@ -68,7 +69,7 @@ func (r *recoverer) checkFirstEpoch(t epochTable, start moldau.Offset) error {
 				return nil
 			}
 			if e := h.LeaderEpoch(); e >= 0 && t.at(at) != e {
-				return fmt.Errorf("%s tells of offset %d epoch %d, the batch is of epoch %d", epochsName, at, t.at(at), e)
+				return fmt.Errorf("%s maps offset %d to epoch %d, but the batch has epoch %d", epochsName, at, t.at(at), e)
 			}
 			return errStopIteration
 		})
@@ -101,7 +102,7 @@ func (r *recoverer) collectEpochs() ([]epochStart, error) {
 	return list, nil
 }
 
-// forEachHeader calls fn with the header of each batch of s from byte pos on.
+// forEachHeader calls fn with each batch header of s, starting at byte pos.
 func (r *recoverer) forEachHeader(s *segment, pos int64, fn func(h record.Batch) error) error {
 	for r.scanner.reset(s.file, pos, s.size); ; {
 		h, err := r.scanner.header()
@@ -120,12 +121,13 @@ func (r *recoverer) forEachHeader(s *segment, pos int64, fn func(h record.Batch)
 	}
 }
 
-// recoverProducers loads the newest usable snapshot and replays the batches behind it.
+// recoverProducers removes stale snapshots, loads the newest usable one and replays the batches
+// after it.
 func (r *recoverer) recoverProducers(start, end moldau.Offset) error {
 	l := r.l
 	for _, at := range slices.Clone(l.snapshots) {
 		if l.corruption != nil {
-			break // what is behind the damage stays
+			break // delete nothing in a corrupt log
 		}
 		isBase := slices.ContainsFunc(r.segs, func(s *segment) bool { return s.base == at })
 		if at > end || !isBase && at != l.snapshots[len(l.snapshots)-1] {
@@ -135,7 +137,7 @@ func (r *recoverer) recoverProducers(start, end moldau.Offset) error {
 		}
 	}
 	if l.FirstDirty() > end {
-		r.addNote("the first dirty offset %d lies behind the end of the log, %d, and is forgotten", l.FirstDirty(), end)
+		r.addNote("reset first dirty offset %d, which is above log end offset %d", l.FirstDirty(), end)
 		l.firstDirty.Store(0)
 	}
 	err := l.loadProducers(&r.scanner, r.segs, min(end, r.firstScanned), end, r.resume, r.addNote)
@@ -147,15 +149,17 @@ func (r *recoverer) recoverProducers(start, end moldau.Offset) error {
 	return err
 }
 
-// loadProducers builds the producers' state at end from the newest snapshot that is not above from, and from the batches
-// behind it, in the segment of resume, which may be nil, from there on. Where a segment begins on the way, it gets a new snapshot. The
-// transaction indexes of segments whose base is at least from are written anew.
+// loadProducers rebuilds the producer state at offset end. It loads the newest valid snapshot at or
+// below from and replays the later batches, skipping ahead to the resume point if resume is not
+// nil. It writes a snapshot for each segment start that it passes, and rebuilds the transaction
+// indexes of segments whose base offset is >= from.
 func (l *Log) loadProducers(sc *scanner, segs []*segment, from, end moldau.Offset, resume *resumeState, addNote func(string, ...any)) error {
 	l.producers.reset(segs[0].base)
 	l.snapshotAt = segs[0].base
 	for _, at := range slices.Backward(slices.Clone(l.snapshots)) {
 		if at > from {
-			// It may be torn, or that of what a crash or a truncation took: the batches before it tell, while they are there.
+			// The snapshot may be torn or describe lost records. Rebuild it while the batches
+			// exist.
 			if err := l.removeSnapshot(at); err != nil {
 				return err
 			}
@@ -167,7 +171,7 @@ func (l *Log) loadProducers(sc *scanner, segs []*segment, from, end moldau.Offse
 			l.snapshotAt = at
 			break
 		}
-		addNote("a producer snapshot was passed over: %v", err)
+		addNote("ignored an invalid producer snapshot: %v", err)
 		if err := l.removeSnapshot(at); err != nil {
 			return err
 		}
@@ -189,7 +193,7 @@ func (l *Log) loadProducers(sc *scanner, segs []*segment, from, end moldau.Offse
 		}
 		aborted, err := l.replaySegment(sc, s, begin)
 		if err != nil {
-			return fmt.Errorf("producers of segment %d: %w", s.base, err)
+			return fmt.Errorf("replay producer state of segment %d: %w", s.base, err)
 		}
 		aborted = append(known, aborted...)
 		if rebuild && l.corruption != nil {
@@ -205,7 +209,8 @@ func (l *Log) loadProducers(sc *scanner, segs []*segment, from, end moldau.Offse
 	return nil
 }
 
-// floorPosition is a byte of s where a batch begins that is not behind the one that contains at.
+// floorPosition uses the index to find a batch position in s at or before the batch that contains
+// offset at.
 func (l *Log) floorPosition(s *segment, at moldau.Offset) (int64, error) {
 	if at <= s.base {
 		return 0, nil
@@ -217,7 +222,8 @@ func (l *Log) floorPosition(s *segment, at moldau.Offset) (int64, error) {
 	return int64(e.pos), err
 }
 
-// replaySegment replays the batches of s from offset begin on and returns the transactions that they abort.
+// replaySegment applies the batches of s from offset begin onward to the producer state, and
+// returns the transactions they abort.
 func (l *Log) replaySegment(sc *scanner, s *segment, begin moldau.Offset) ([]AbortedTxn, error) {
 	pos, err := l.floorPosition(s, begin)
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 
 const dir = "/data/pageviews-0/"
 
-// newClosedLog is a log of four batches of ten records in one segment, closed.
+// newClosedLog writes four batches of ten records and closes the log.
 func newClosedLog(t *testing.T, c Config) *harness {
 	t.Helper()
 	w := newHarness(c)
@@ -52,7 +52,7 @@ func newClosedLog(t *testing.T, c Config) *harness {
 	return w
 }
 
-// editFile changes the bytes of a file.
+// editFile replaces the content of a file in the log's directory with the result of change.
 func editFile(t *testing.T, fsys env.FS, name string, change func(b []byte) []byte) {
 	t.Helper()
 	b, err := env.ReadFile(fsys, dir+name, 1<<20)
@@ -75,8 +75,8 @@ func editFile(t *testing.T, fsys env.FS, name string, change func(b []byte) []by
 
 const firstLog = "00000000000000000000.log"
 
-// TestRecoveryAfterPowerLoss opens logs whose files a power loss has torn: what was not synced is cut off, whatever is left of it, as it is in
-// tails that a page cache left in zeros (LazyFS), torn at 512 bytes or 4 KiB, or filled with a stale block of an older file. L-42.
+// TestRecoveryAfterPowerLoss opens logs torn by a power loss. Recovery truncates the unsynced data,
+// whether it was zeroed (as by LazyFS), torn, or replaced by a stale block of an older file (L-42).
 func TestRecoveryAfterPowerLoss(t *testing.T) {
 	size := func(w *harness, n int) (bytes int) {
 		for _, e := range w.entries[:n] {
@@ -94,15 +94,15 @@ func TestRecoveryAfterPowerLoss(t *testing.T) {
 		change        func(w *harness) func([]byte) []byte
 		left          int // batches that survive
 		discardsValid bool
-		reason        string // in Reason or in a note; empty: nothing to tell
+		reason        string // expected in Reason or Notes; empty if both must be empty
 	}{
 		{"nothing", false, firstLog, func(*harness) func([]byte) []byte { return slices.Clone[[]byte] }, 4, false, ""},
 		{"torn tail", false, firstLog, func(w *harness) func([]byte) []byte {
 			return func(b []byte) []byte { return b[:len(b)-5] }
-		}, 3, false, "are left"},
+		}, 3, false, "exceeds the remaining"},
 		{"torn header", false, firstLog, func(w *harness) func([]byte) []byte {
 			return func(b []byte) []byte { return b[:size(w, 3)+20] }
-		}, 3, false, "fewer than a batch header"},
+		}, 3, false, "less than a batch header"},
 		{"zero tail", false, firstLog, func(w *harness) func([]byte) []byte {
 			return func(b []byte) []byte { clear(b[size(w, 3):]); return b }
 		}, 3, false, "zeros"},
@@ -114,20 +114,20 @@ func TestRecoveryAfterPowerLoss(t *testing.T) {
 		}, 3, false, "CRC"},
 		{"bit flip in the last batch", false, firstLog, func(w *harness) func([]byte) []byte { return flip(size(w, 3) + 200) }, 3, false, "CRC"},
 		{"bit flip midway", false, firstLog, func(w *harness) func([]byte) []byte { return flip(size(w, 1) + 200) }, 1, true, "CRC"},
-		{"stale block behind the end", false, firstLog, func(w *harness) func([]byte) []byte {
+		{"stale block after the end", false, firstLog, func(w *harness) func([]byte) []byte {
 			return func(b []byte) []byte { return append(b, b[size(w, 1):size(w, 2)]...) }
-		}, 4, false, "where at least"},
-		{"older epoch behind the end", false, firstLog, func(w *harness) func([]byte) []byte {
+		}, 4, false, "below the expected minimum"},
+		{"older epoch after the end", false, firstLog, func(w *harness) func([]byte) []byte {
 			return func(b []byte) []byte {
 				stale := record.Batch(slices.Clone(b[:size(w, 1)]))
 				stale.SetBaseOffset(40)
 				return append(b, stale...)
 			}
-		}, 4, false, "leader epoch 0 behind 1"},
+		}, 4, false, "leader epoch 0 follows higher epoch 1"},
 		{"magic", false, firstLog, func(w *harness) func([]byte) []byte {
 			return func(b []byte) []byte { b[size(w, 2)+16] = 1; return b }
 		}, 2, true, "magic"},
-		{"index cut", true, "00000000000000000000.index", func(*harness) func([]byte) []byte {
+		{"index truncated", true, "00000000000000000000.index", func(*harness) func([]byte) []byte {
 			return func(b []byte) []byte { return b[:len(b)-3] }
 		}, 4, false, "not a multiple"},
 		{"index wrong", true, "00000000000000000000.index", func(*harness) func([]byte) []byte {
@@ -135,14 +135,14 @@ func TestRecoveryAfterPowerLoss(t *testing.T) {
 		}, 4, false, "scanned"},
 		{"time index wrong", true, "00000000000000000000.timeindex", func(*harness) func([]byte) []byte {
 			return func(b []byte) []byte { b[0] = 0xff; return b }
-		}, 4, false, "wrong at entry"},
+		}, 4, false, "has invalid entry"},
 		{"snapshot wrong", true, "00000000000000000040.snapshot", func(*harness) func([]byte) []byte { return flip(20) }, 4, false, "CRC"},
 		{"snapshot empty", true, "00000000000000000040.snapshot", func(*harness) func([]byte) []byte {
 			return func([]byte) []byte { return nil }
-		}, 4, false, "fewer than"},
+		}, 4, false, "less than the snapshot header"},
 		{"epochs wrong", true, "leader-epoch-checkpoint", func(*harness) func([]byte) []byte {
 			return func([]byte) []byte { return []byte("0\n3\n0 0\n") }
-		}, 4, false, "3 rows are announced"},
+		}, 4, false, "expected 3 rows"},
 		{"epochs zeroed", false, "leader-epoch-checkpoint", func(*harness) func([]byte) []byte {
 			return func(b []byte) []byte { clear(b); return b }
 		}, 4, false, "version"},
@@ -183,7 +183,7 @@ func TestRecoveryAfterPowerLoss(t *testing.T) {
 	}
 }
 
-// TestMissingSealedIndex loses the indexes of a segment that is not scanned.
+// Recovery rebuilds a missing index of a sealed segment that it would not otherwise scan.
 func TestMissingSealedIndex(t *testing.T) {
 	for _, name := range []string{"00000000000000000000.index", "00000000000000000000.timeindex"} {
 		c := DefaultConfig()
@@ -204,8 +204,9 @@ func TestMissingSealedIndex(t *testing.T) {
 	}
 }
 
-// TestIndexOfSeveralBatches reads with an index in which one entry stands for several batches, by the offset of the last and
-// the position of the first, as followers of older Apache Kafkas wrote them: in the active segment and in a sealed one.
+// Followers in older Apache Kafka versions wrote index entries with the position of one batch and
+// the offset of a later one. Reads must work with such an index, in both active and sealed
+// segments.
 func TestIndexOfSeveralBatches(t *testing.T) {
 	for _, segmentBytes := range []int64{1 << 20, 2500} {
 		c := DefaultConfig()
@@ -237,7 +238,7 @@ func TestIndexOfSeveralBatches(t *testing.T) {
 	}
 }
 
-// TestWrongTopicID opens the directory of another topic: nothing may change there.
+// Open rejects the directory of another topic and leaves no file open.
 func TestWrongTopicID(t *testing.T) {
 	w := newClosedLog(t, DefaultConfig())
 	w.opt.TopicID = moldau.TopicID{2}
@@ -249,7 +250,7 @@ func TestWrongTopicID(t *testing.T) {
 	}
 }
 
-// TestLeftovers finds files of deletions and compactions that did not end. L-42.
+// Open cleans up the files of interrupted deletions and compactions (L-42).
 func TestLeftovers(t *testing.T) {
 	w := newClosedLog(t, DefaultConfig())
 	compacted := slices.Concat(w.entries[0].raw, w.entries[2].raw, w.entries[3].raw)
@@ -292,7 +293,8 @@ func TestLeftovers(t *testing.T) {
 	}
 }
 
-// TestPoison lets each kind of call fail once: nothing may be appended after that (KAFKA-10778).
+// TestPoison fails each kind of file system call once. The log must then reject appends
+// (KAFKA-10778).
 func TestPoison(t *testing.T) {
 	broken := errors.New("input/output error")
 	for _, kind := range []string{"write", "sync", "create", "syncdir", "truncate", "rename"} {
@@ -341,7 +343,7 @@ func TestPoison(t *testing.T) {
 					r.Release()
 				}
 				if err := w.log.Close(); err == nil {
-					t.Error("Close tells of no failure")
+					t.Error("Close returned no error")
 				}
 				if _, err := w.log.Append(batch(t, 2, 1000, 50), 0); !errors.Is(err, ErrClosed) {
 					t.Errorf("an append after Close: %v", err)
@@ -351,7 +353,7 @@ func TestPoison(t *testing.T) {
 	}
 }
 
-// TestShortWriteLeavesNothing fails an append after some of its bytes: they are taken back.
+// A partial write is rolled back.
 func TestShortWriteLeavesNothing(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {
@@ -371,7 +373,7 @@ func TestShortWriteLeavesNothing(t *testing.T) {
 	}
 }
 
-// TestTruncateWithConcurrentReader holds a region while the log is cut below it and grows again: its bytes stay.
+// A held region keeps its bytes while the log is truncated below it and grows again.
 func TestTruncateWithConcurrentReader(t *testing.T) {
 	o := options(t)
 	l := open(t, o)
@@ -397,7 +399,7 @@ func TestTruncateWithConcurrentReader(t *testing.T) {
 		t.Errorf("the bytes of a held region have changed: %v", err)
 	}
 	r.Release()
-	if _, err := l.TruncateTo(6, func() error { return nil }); err != nil { // alone this time
+	if _, err := l.TruncateTo(6, func() error { return nil }); err != nil { // no reader this time
 		t.Fatal(err)
 	}
 	if err := l.TruncateFullyAndStartAt(100); err != nil || l.Start() != 100 || l.End() != 100 {
@@ -416,7 +418,7 @@ func TestTruncateWithConcurrentReader(t *testing.T) {
 	}
 }
 
-// TestAppendAfterLargeOffsetGap appends a batch 2³³ above the end, as a follower of a compacted log may have to.
+// A follower of a compacted log may have to append a batch 2³³ offsets above the log end.
 func TestAppendAfterLargeOffsetGap(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {
@@ -445,7 +447,7 @@ func TestAppendAfterLargeOffsetGap(t *testing.T) {
 	}
 }
 
-// TestConcurrentReaders reads while the log grows, rolls, is flushed, cut and deleted from.
+// TestConcurrentReaders reads during appends, rolls, flushes, truncations and retention.
 func TestConcurrentReaders(t *testing.T) {
 	c := DefaultConfig()
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionBytes, c.FileDeleteDelayMs = 4000, 200, 20_000, 0
@@ -457,7 +459,7 @@ func TestConcurrentReaders(t *testing.T) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	for i := range 4 {
-		wg.Go(func() { // ends with done
+		wg.Go(func() { // exits when done is closed
 			r := rand.New(rand.NewPCG(uint64(i), 1))
 			for {
 				select {
@@ -472,7 +474,7 @@ func TestConcurrentReaders(t *testing.T) {
 			}
 		})
 	}
-	wg.Go(func() { // ends with done
+	wg.Go(func() { // exits when done is closed
 		for {
 			select {
 			case <-done:
@@ -520,7 +522,7 @@ func readAtRandomOffset(l *Log, r *rand.Rand) error {
 	at := start + moldau.Offset(r.Int64N(int64(end-start)))
 	region, err := l.Read(at, 1+r.IntN(3000), end, true)
 	if errors.Is(err, ErrOutOfRange) {
-		return nil // deleted or cut in between
+		return nil // deleted or truncated concurrently
 	}
 	if err != nil {
 		return err
@@ -541,7 +543,7 @@ func readAtRandomOffset(l *Log, r *rand.Rand) error {
 	return err
 }
 
-// TestAllocs: appending and reading at the tail allocate nothing.
+// Appends and reads do not allocate.
 func TestAllocs(t *testing.T) {
 	o := options(t)
 	l := open(t, o)
@@ -573,7 +575,7 @@ func TestAllocs(t *testing.T) {
 	}
 }
 
-// TestTailReadWithoutIO: a consumer that keeps up costs no system call before its bytes are sent.
+// Locating the batches for a caught-up consumer needs no system call.
 func TestTailReadWithoutIO(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {

@@ -19,47 +19,50 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// RepairMode is what to do about records that cannot be read.
+// RepairMode selects how a repair handles unreadable records.
 type RepairMode string
 
-// The choices.
+// The repair modes.
 const (
-	// RepairTruncate ends the log before the first damage; everything behind it is taken out.
+	// RepairTruncate truncates the log at the first corruption.
 	RepairTruncate RepairMode = "cut"
-	// RepairSkipCorrupt takes out what is damaged and keeps what is behind it. The offsets that are lost are filled with batches without
-	// records: consumers pass over them.
+	// RepairSkipCorrupt removes only the corrupt ranges and keeps the later records. It fills the
+	// lost offsets with empty batches, which consumers skip.
 	RepairSkipCorrupt RepairMode = "leave-out"
 )
 
-// asideExt ends the names of files that hold what a repair took out of a log. Nothing reads or removes them.
+// asideExt is the suffix of backup files that hold the data removed by a repair. The broker never
+// reads or deletes them.
 const asideExt = ".aside"
 
-// RepairPlan is a plan to mend one log: steps in their order, none of which has been taken yet.
+// RepairPlan is the ordered list of steps that repair one log. Nothing changes until Apply.
 type RepairPlan struct {
 	Steps []RepairStep
-	// RecoveryPoint and LogStart are to stand in the checkpoints afterwards, where not nil.
+	// RecoveryPoint and LogStart, if not nil, are the values that the caller must checkpoint after
+	// the repair.
 	RecoveryPoint, LogStart *moldau.Offset
-	// Lost is how many offsets are given up.
+	// Lost is the number of offsets that the repair gives up.
 	Lost int64
-	// NeedsMode says that records cannot be read and no choice was made about them.
+	// NeedsMode reports that records are unreadable and no RepairMode was given.
 	NeedsMode bool
 
 	prepare func() error
 }
 
-// RepairStep is a step of a plan.
+// RepairStep is one step of a RepairPlan.
 type RepairStep struct {
-	Description string // in words
+	Description string // for the operator
 	do          func() error
 }
 
-// Add adds a step.
+// Add appends a step to the plan.
 func (m *RepairPlan) Add(description string, do func() error) {
 	m.Steps = append(m.Steps, RepairStep{description, do})
 }
 
-// Apply takes the steps, each of which is durable when the next one begins, and strikes the note of the damage where all that was
-// found is dealt with. A crash in between leaves a log that can be verified and mended again.
+// Apply runs the steps in order, each durable before the next begins. If the plan resolves all
+// findings, it also removes the corruption marker. After a crash the log can be verified and
+// repaired again.
 func (m *RepairPlan) Apply() error {
 	if len(m.Steps) == 0 {
 		return nil
@@ -75,11 +78,12 @@ func (m *RepairPlan) Apply() error {
 	return nil
 }
 
-// PlanRepair plans to mend what Verify has reported of the log. choice may be empty: then what loses no records is planned.
+// PlanRepair plans the repair of the findings in report. If mode is empty, it plans only the steps
+// that lose no records.
 func PlanRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
 	m := &repairPlanner{fsys: filecache.New(0).Wrap(fsys), dir: report.Dir, plan: new(RepairPlan)}
 	m.plan.prepare = m.removeResumePoints
-	m.epochs, _ = readEpochs(fsys, report.Dir) // one that cannot be read is as good as none
+	m.epochs, _ = readEpochs(fsys, report.Dir) // treat an unreadable checkpoint as missing
 	var lost, other []Finding
 	for _, f := range report.Findings {
 		if f.Kind == BadEpochs {
@@ -114,14 +118,14 @@ type repairPlanner struct {
 	fsys   *filecache.FS
 	dir    string
 	plan   *RepairPlan
-	epochs epochTable // empty where the checkpoint cannot be trusted
+	epochs epochTable // empty if the checkpoint cannot be trusted
 }
 
 func (m *repairPlanner) addStep(do func() error, format string, args ...any) {
 	m.plan.Steps = append(m.plan.Steps, RepairStep{fmt.Sprintf(format, args...), do})
 }
 
-// planTruncate plans to end the log before the first damage.
+// planTruncate plans to truncate the log at the first corruption.
 func (m *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 	first := lost[0]
 	for _, f := range lost {
@@ -139,7 +143,7 @@ func (m *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 	m.plan.RecoveryPoint = &first.Offset
 	m.plan.Lost += int64(max(report.End, first.Next) - first.Offset)
 	if first.Kind == MissingEnd {
-		m.addStep(func() error { return nil }, "accept offset %d as the end of the log; the offsets up to %d are given out again", first.Offset, first.Next)
+		m.addStep(func() error { return nil }, "accept offset %d as the log end offset; offsets up to %d will be reassigned", first.Offset, first.Next)
 		return
 	}
 	segments, others, err := SegmentFiles(m.fsys, m.dir)
@@ -149,18 +153,18 @@ func (m *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 	}
 	for _, s := range slices.Backward(segments) {
 		if s.Path > first.File {
-			m.addStep(func() error { return m.setAside(s.Base) }, "take out segment %s, %d bytes", filepath.Base(s.Path), s.Size)
+			m.addStep(func() error { return m.setAside(s.Base) }, "set aside segment %s, %d bytes", filepath.Base(s.Path), s.Size)
 		}
 	}
 	for _, name := range others {
 		if at, ext, ok := parseName(name); ok && ext == snapshotExt && at > first.Offset {
-			m.addStep(func() error { return m.renameAside(name) }, "take out %s, of producers behind the cut", name)
+			m.addStep(func() error { return m.renameAside(name) }, "set aside %s, a producer snapshot after the truncation point", name)
 		}
 	}
-	m.planRewrite(first.File, []edit{{first.From, math.MaxInt64, nil}}, "cut %s at byte %d, offset %d", filepath.Base(first.File), first.From, first.Offset)
+	m.planRewrite(first.File, []edit{{first.From, math.MaxInt64, nil}}, "truncate %s at byte %d, offset %d", filepath.Base(first.File), first.From, first.Offset)
 }
 
-// planSkipCorrupt plans to take out what is damaged.
+// planSkipCorrupt plans to replace the corrupt ranges with empty batches.
 func (m *repairPlanner) planSkipCorrupt(lost []Finding) {
 	edits := map[string][]edit{}
 	for _, f := range lost {
@@ -170,7 +174,7 @@ func (m *repairPlanner) planSkipCorrupt(lost []Finding) {
 		}
 		m.plan.Lost += max(int64(f.Next-f.Offset), 0)
 		file := f.File
-		if !strings.HasSuffix(file, logExt) { // nothing is left
+		if !strings.HasSuffix(file, logExt) { // the log has no segments left
 			file = filepath.Join(m.dir, logName(f.Offset))
 			f.From, f.To = 0, 0
 		}
@@ -181,11 +185,12 @@ func (m *repairPlanner) planSkipCorrupt(lost []Finding) {
 		for _, e := range edits[file] {
 			removedBytes += e.to - e.from
 		}
-		m.planRewrite(file, edits[file], "take %d bytes out of %s and fill the offsets that are lost", removedBytes, filepath.Base(file))
+		m.planRewrite(file, edits[file], "remove %d bytes from %s and fill the lost offsets with empty batches", removedBytes, filepath.Base(file))
 	}
 }
 
-// buildFillerBatches is the batches that take the offsets which f says are lost, of the epochs that those had.
+// buildFillerBatches returns empty batches that cover the offsets lost in f, with their original
+// leader epochs.
 func (m *repairPlanner) buildFillerBatches(f Finding) (b []byte) {
 	for base := f.Offset; base < f.Next; {
 		last, epoch := min(f.Next-1, base+maxRelativeOffset), f.epoch
@@ -205,17 +210,17 @@ func (m *repairPlanner) buildFillerBatches(f Finding) (b []byte) {
 func (m *repairPlanner) planNewLogStart(f Finding) {
 	m.plan.LogStart = &f.Next
 	m.plan.Lost += int64(f.Next - f.Offset)
-	m.addStep(func() error { return nil }, "accept offset %d as the start of the log; it was %d", f.Next, f.Offset)
+	m.addStep(func() error { return nil }, "accept offset %d as the log start offset; it was %d", f.Next, f.Offset)
 }
 
-// edit puts bytes in the place of those from from to to.
+// edit replaces the byte range [from, to) of a file.
 type edit struct {
 	from, to    int64
 	replacement []byte
 }
 
-// planRewrite plans to replace a segment's file by an edited copy with indexes of its own. What is taken out goes to a file aside,
-// durably, before.
+// planRewrite plans to replace a segment file with an edited copy and to rebuild its indexes. The
+// removed bytes are first saved durably in a backup file.
 func (m *repairPlanner) planRewrite(file string, edits []edit, format string, args ...any) {
 	m.addStep(func() error {
 		if err := m.editFile(file, edits); err != nil {
@@ -254,7 +259,7 @@ func (m *repairPlanner) editFile(file string, edits []edit) error {
 	return errors.Join(err, w.finish(err == nil))
 }
 
-// saveAside writes a part of a file to a file of its own.
+// saveAside copies the byte range [from, to) of f to a backup file.
 func (m *repairPlanner) saveAside(f io.ReaderAt, name string, from, to int64) error {
 	name, err := m.unusedAsideName(name)
 	if err != nil {
@@ -265,7 +270,7 @@ func (m *repairPlanner) saveAside(f io.ReaderAt, name string, from, to int64) er
 	return w.finish(true)
 }
 
-// setAside takes the segment at base out of the log.
+// setAside renames the files of the segment at base to backup names.
 func (m *repairPlanner) setAside(base moldau.Offset) error {
 	for _, ext := range [...]string{logExt, indexExt, timeExt, txnExt} {
 		if err := m.renameAside(filePrefix(base) + ext); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -287,7 +292,7 @@ func (m *repairPlanner) renameAside(name string) error {
 	return errors.Join(err, m.fsys.SyncDir(m.dir))
 }
 
-// unusedAsideName is a name for what is taken out that no earlier repair has used.
+// unusedAsideName returns a backup file name that no earlier repair has used.
 func (m *repairPlanner) unusedAsideName(name string) (string, error) {
 	for n := 1; ; n++ {
 		aside := name + asideExt
@@ -313,7 +318,7 @@ func (m *repairPlanner) planRebuild(findings []Finding, intact bool) {
 			base, _, _ := parseName(name)
 			if file := filepath.Join(m.dir, logName(base)); !slices.Contains(segments, file) {
 				segments = append(segments, file)
-				m.addStep(func() error { return rebuildIndexes(m.fsys, file) }, "build the indexes of segment %s anew", filepath.Base(file))
+				m.addStep(func() error { return rebuildIndexes(m.fsys, file) }, "rebuild the indexes of segment %s", filepath.Base(file))
 			}
 		case BadMaxTimestamp:
 			if intact { // otherwise the next repair does it
@@ -322,10 +327,10 @@ func (m *repairPlanner) planRebuild(findings []Finding, intact bool) {
 		case BadAborted:
 			if !aborted {
 				aborted = true
-				m.addStep(m.rebuildAborted, "build the transaction indexes anew from the batches")
+				m.addStep(m.rebuildAborted, "rebuild the transaction indexes from the batches")
 			}
 		case BadSnapshot, BadEpochs:
-			m.addStep(func() error { return m.renameAside(name) }, "take out %s; the next start builds it anew from the batches", name)
+			m.addStep(func() error { return m.renameAside(name) }, "set aside %s; the broker rebuilds it from the batches at startup", name)
 		}
 	}
 }
@@ -365,7 +370,7 @@ func (m *repairPlanner) correctMaxTimestamps(file string) error {
 	return rebuildIndexes(m.fsys, file)
 }
 
-// rebuildAborted writes the transaction indexes of all segments anew.
+// rebuildAborted rebuilds the transaction indexes of all segments.
 func (m *repairPlanner) rebuildAborted() error {
 	l := &Log{fsys: m.fsys, pools: new(Pools), now: func() time.Time { return time.Time{} }, dir: m.dir}
 	l.Reconfigure(DefaultConfig())
@@ -397,7 +402,7 @@ func (m *repairPlanner) rebuildAborted() error {
 	return m.fsys.SyncDir(m.dir)
 }
 
-// rebuildIndexes writes the indexes of a segment's file anew, durably.
+// rebuildIndexes durably rebuilds the offset and time indexes of a segment file.
 func rebuildIndexes(fsys *filecache.FS, file string) error {
 	base, _, _ := parseName(filepath.Base(file))
 	s, err := openSegment(fsys, filepath.Dir(file), base)
@@ -420,7 +425,7 @@ func rebuildIndexes(fsys *filecache.FS, file string) error {
 	return errors.Join(s.offsets.replace(fsys), s.times.replace(fsys))
 }
 
-// removeResumePoints removes what tells of the segments as they were.
+// removeResumePoints durably removes the resume file, which a repair invalidates.
 func (m *repairPlanner) removeResumePoints() error {
 	err := m.fsys.Remove(filepath.Join(m.dir, resumeName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -429,16 +434,17 @@ func (m *repairPlanner) removeResumePoints() error {
 	return errors.Join(err, m.fsys.SyncDir(m.dir))
 }
 
-// planRemoveMarker plans to strike the note of the damage.
+// planRemoveMarker plans to remove the corruption marker file, if it exists.
 func (m *repairPlanner) planRemoveMarker() {
 	path := filepath.Join(m.dir, corruptionMarkerName)
 	if _, err := m.fsys.Stat(path); err != nil {
 		return
 	}
-	m.addStep(func() error { return errors.Join(m.fsys.Remove(path), m.fsys.SyncDir(m.dir)) }, "strike %s, the note of the damage", corruptionMarkerName)
+	m.addStep(func() error { return errors.Join(m.fsys.Remove(path), m.fsys.SyncDir(m.dir)) }, "remove the corruption marker %s", corruptionMarkerName)
 }
 
-// copier writes a file of pieces of others, which takes its name when it is whole and durable.
+// copier assembles a temporary file from parts of other files, and renames it once it is complete
+// and durable. It keeps the first error and returns it from finish.
 type copier struct {
 	fsys      env.FS
 	dir, name string
@@ -479,7 +485,8 @@ func (c *copier) copy(f io.ReaderAt, from, to int64) {
 	}
 }
 
-// finish puts the file in its place, where all went well so far and good is set.
+// finish syncs the file and renames it into place. If commit is false or an error occurred, it
+// removes the file instead.
 func (c *copier) finish(commit bool) error {
 	if c.file == nil {
 		return c.err

@@ -14,7 +14,7 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// verify is Verify of the world's log as a start would find it.
+// verify runs Verify with the offsets that the next Open would get.
 func (w *harness) verify(t *testing.T, clean bool) LogReport {
 	t.Helper()
 	report, err := Verify(VerifyOptions{
@@ -27,12 +27,12 @@ func (w *harness) verify(t *testing.T, clean bool) LogReport {
 	return report
 }
 
-// repair plans and takes the steps, and believes what they say about checkpoints.
+// repair plans and applies a repair, and checkpoints the offsets that the plan requires.
 func (w *harness) repair(t *testing.T, report LogReport, mode RepairMode) *RepairPlan {
 	t.Helper()
 	plan := PlanRepair(w.fs, report, mode)
 	if err := plan.Apply(); err != nil {
-		t.Fatalf("%v; found was %+v", err, report.Findings)
+		t.Fatalf("%v; findings: %+v", err, report.Findings)
 	}
 	if plan.RecoveryPoint != nil {
 		w.checkpointedRecoveryPoint = *plan.RecoveryPoint
@@ -43,7 +43,7 @@ func (w *harness) repair(t *testing.T, report LogReport, mode RepairMode) *Repai
 	return plan
 }
 
-// readBatches are the batches with records that the log serves.
+// readBatches returns the non-empty batches that the log serves.
 func (w *harness) readBatches(t *testing.T) (list []record.Batch) {
 	t.Helper()
 	for at := w.log.Start(); at < w.log.End(); {
@@ -70,7 +70,7 @@ func (w *harness) readBatches(t *testing.T) (list []record.Batch) {
 	return list
 }
 
-// A sound log has no findings, after a clean stop and after a kill.
+// A healthy log has no findings, after a clean shutdown or a kill.
 func TestVerifyFindsNothingInHealthyLogs(t *testing.T) {
 	for seed := range uint64(20) {
 		pick := seeded(seed)
@@ -99,8 +99,8 @@ func TestVerifyFindsNothingInHealthyLogs(t *testing.T) {
 	}
 }
 
-// Whatever was planted is found, by either choice nothing is left of it, what was taken out is kept aside, and what could be
-// kept is served.
+// Verify detects each injected fault, both repair modes remove it, and the log then serves all
+// recoverable records.
 func TestVerifyAndRepair(t *testing.T) {
 	small := DefaultConfig()
 	small.SegmentBytes, small.IndexIntervalBytes = 700, 1
@@ -109,8 +109,8 @@ func TestVerifyAndRepair(t *testing.T) {
 		config         Config
 		do             func(t *testing.T, w *harness)
 		kind           Kind
-		lost           []int // batches that are lost whatever is chosen
-		keptByTruncate int   // batches that a cut leaves
+		lost           []int // batches lost in either mode
+		keptByTruncate int   // number of batches
 	}
 	var all []fault
 	for _, c := range corruptionCases {
@@ -151,12 +151,12 @@ func TestVerifyAndRepair(t *testing.T) {
 					t.Fatalf("found %+v, want %q", report.Findings, p.kind)
 				}
 				if plan := PlanRepair(w.fs, report, ""); !plan.NeedsMode {
-					t.Errorf("without a choice it would %+v", plan.Steps)
+					t.Errorf("steps planned without a repair mode: %+v", plan.Steps)
 				}
 				if after := allBytes(w.fs); after != before {
-					t.Error("a plan has changed something")
+					t.Error("planning modified the files")
 				}
-				_ = w.openLog(false) // it is noted, and the note goes with the repair
+				_ = w.openLog(false) // writes the corruption marker, which the repair must remove
 				if w.log != nil {
 					_ = w.log.Close()
 				}
@@ -181,7 +181,7 @@ func TestVerifyAndRepair(t *testing.T) {
 					t.Errorf("it serves the batches at %v, want %v", got, want)
 				}
 				if mode == RepairSkipCorrupt && w.log.End() != 40 {
-					t.Errorf("it ends at %d: offsets are given out again", w.log.End())
+					t.Errorf("the log ends at %d, so offsets would be reassigned", w.log.End())
 				}
 				if _, err := w.log.Append(batch(t, 1, 1000, 10), 9); err != nil {
 					t.Error(err)
@@ -197,23 +197,24 @@ func TestVerifyAndRepair(t *testing.T) {
 	}
 }
 
-// What a start takes for damage the tools find, what it cuts off they call harmless, and after a repair by either choice a start
-// has nothing to say: for every change, outage and recovery point, at once and when a start has met it before.
+// Verify reports data loss exactly if recovery reports corruption, and the log opens normally after
+// either repair mode. This holds for every fault, shutdown kind and recovery point, whether or not
+// recovery has run before.
 func TestVerifyAgreesWithRecovery(t *testing.T) {
 	more := append(slices.Clone(corruptionCases),
 		corruptionCase{"last batch flipped", func(w *harness, b []byte) []byte { b[w.sizeOf(3)+200] ^= 1; return b }, 3, true},
 		corruptionCase{"tail torn", func(w *harness, b []byte) []byte { return b[:len(b)-9] }, 3, false},
 		corruptionCase{"tail torn in a header", func(w *harness, b []byte) []byte { return b[:w.sizeOf(3)+30] }, 3, false},
 		corruptionCase{"tail of zeros", func(w *harness, b []byte) []byte { return append(b, make([]byte, 5000)...) }, 4, false},
-		corruptionCase{"garbage behind the end", func(w *harness, b []byte) []byte { return append(b, bytes.Repeat([]byte("moldau"), 50)...) }, 4, false},
-		corruptionCase{"stale block behind the end", func(w *harness, b []byte) []byte { return append(b, b[:w.sizeOf(1)]...) }, 4, false},
+		corruptionCase{"garbage after the end", func(w *harness, b []byte) []byte { return append(b, bytes.Repeat([]byte("moldau"), 50)...) }, 4, false},
+		corruptionCase{"stale block after the end", func(w *harness, b []byte) []byte { return append(b, b[:w.sizeOf(1)]...) }, 4, false},
 		corruptionCase{"all gone", func(*harness, []byte) []byte { return nil }, 0, false},
 	)
 	for _, c := range more {
 		for _, shutdown := range []ShutdownKind{ShutdownUnknown, ShutdownKilled, ShutdownRebooted} {
 			for _, point := range []moldau.Offset{0, 20, 40} {
 				for _, recoveredBefore := range []bool{false, true} {
-					name := fmt.Sprintf("%s, outage %d, synced to %d, met before %v", c.name, shutdown, point, recoveredBefore)
+					name := fmt.Sprintf("%s, shutdown kind %d, synced to %d, recovered before %v", c.name, shutdown, point, recoveredBefore)
 					w := newClosedLog(t, DefaultConfig())
 					w.opt.RequireComplete, w.opt.ShutdownKind, w.checkpointedRecoveryPoint = true, shutdown, point
 					editFile(t, w.fs, firstLog, func(b []byte) []byte { return c.do(w, b) })
@@ -227,12 +228,12 @@ func TestVerifyAgreesWithRecovery(t *testing.T) {
 						w.fs = before
 					}
 					if recoveredBefore && !corrupt {
-						continue // it was cut off
+						continue // recovery truncated the fault
 					}
 					lost := slices.ContainsFunc(w.verify(t, false).Findings, func(f Finding) bool { return f.Kind.IsDataLoss() })
-					onlyByCRC := c.crc && point > w.entries[c.left].base() // a start does not read that again
+					onlyByCRC := c.crc && point > w.entries[c.left].base() // recovery skips the CRCs of synced data
 					if lost != corrupt && !onlyByCRC {
-						t.Errorf("%s: a start finds damage %v (%v), the tools %v: %+v", name, corrupt, startErr, lost, w.verify(t, false).Findings)
+						t.Errorf("%s: recovery reports corruption %v (%v), Verify %v: %+v", name, corrupt, startErr, lost, w.verify(t, false).Findings)
 						continue
 					}
 					for _, mode := range []RepairMode{RepairTruncate, RepairSkipCorrupt} {
@@ -244,7 +245,7 @@ func TestVerifyAgreesWithRecovery(t *testing.T) {
 	}
 }
 
-// repairCopy mends a copy of the log and starts on it.
+// repairCopy repairs a copy of the log, opens it and appends to it.
 func (w *harness) repairCopy(t *testing.T, name string, mode RepairMode) {
 	t.Helper()
 	original, point := w.fs, w.checkpointedRecoveryPoint
@@ -252,7 +253,7 @@ func (w *harness) repairCopy(t *testing.T, name string, mode RepairMode) {
 	w.fs = w.fs.Crash(memfs.All, 0)
 	w.repair(t, w.verify(t, false), mode)
 	if err := w.openLog(false); err != nil || w.log.Corruption() != nil {
-		t.Errorf("%s: after %s a start says %v, %v", name, mode, err, w.log.Corruption())
+		t.Errorf("%s: Open after repair %s: %v, %v", name, mode, err, w.log.Corruption())
 		return
 	}
 	if _, err := w.log.Append(batch(t, 1, 1000, 10), 9); err != nil {
@@ -261,7 +262,7 @@ func (w *harness) repairCopy(t *testing.T, name string, mode RepairMode) {
 	_ = w.log.Close()
 }
 
-// allBytes is every name and byte below the directory, to be compared.
+// allBytes dumps the names and content of all files in the log's directory, for comparison.
 func allBytes(fsys env.FS) string {
 	var all bytes.Buffer
 	entries, _ := fsys.ReadDir(dir)
@@ -272,7 +273,7 @@ func allBytes(fsys env.FS) string {
 	return all.String()
 }
 
-// Of a segment in which something was taken out, the bytes are in a file aside; of segments behind a cut, the files are.
+// A repair saves the bytes and segments that it removes in backup files.
 func TestRepairBacksUpRemovedData(t *testing.T) {
 	for _, mode := range []RepairMode{RepairTruncate, RepairSkipCorrupt} {
 		c := DefaultConfig()
@@ -301,8 +302,8 @@ func TestRepairBacksUpRemovedData(t *testing.T) {
 	}
 }
 
-// A repair that a crash interrupts at any change can be done again: no batch that was to be kept is lost, and what was taken out is
-// beside the log.
+// A repair that crashes at any write can be run again. It loses no recoverable batch and still
+// backs up the removed data.
 func TestRepairSurvivesCrash(t *testing.T) {
 	for _, mode := range []RepairMode{RepairTruncate, RepairSkipCorrupt} {
 		for _, s := range crashOutcomes() {
@@ -312,7 +313,7 @@ func TestRepairSurvivesCrash(t *testing.T) {
 				w := newClosedLog(t, c)
 				w.opt.RequireComplete, w.opt.ShutdownKind, w.checkpointedRecoveryPoint = true, ShutdownKilled, 40
 				editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(1)+100] ^= 1; return b })
-				w.fs = w.fs.Crash(memfs.All, 0) // all that is there is durable
+				w.fs = w.fs.Crash(memfs.All, 0) // make all files durable
 				plan := PlanRepair(w.fs, w.verify(t, false), mode)
 				hook, changes := powerLoss(n)
 				w.fs.Hook = hook
@@ -327,7 +328,7 @@ func TestRepairSurvivesCrash(t *testing.T) {
 				w.fs = w.fs.Crash(s.keep, s.seed)
 				again := w.repair(t, w.verify(t, false), mode)
 				if err := w.openLog(false); err != nil || w.log.Corruption() != nil {
-					t.Fatalf("%s, change %d, %+v: a start says %v, %v after %v", mode, n, s, err, w.log.Corruption(), again.Steps)
+					t.Fatalf("%s, change %d, %+v: Open reports %v, %v after %v", mode, n, s, err, w.log.Corruption(), again.Steps)
 				}
 				want := map[RepairMode][]moldau.Offset{RepairTruncate: {0}, RepairSkipCorrupt: {0, 20, 30}}[mode]
 				var got []moldau.Offset
@@ -338,7 +339,7 @@ func TestRepairSurvivesCrash(t *testing.T) {
 					t.Fatalf("%s, change %d, %+v: it serves the batches at %v, want %v", mode, n, s, got, want)
 				}
 				if kept := allBytes(w.fs); !strings.Contains(kept, ".aside") {
-					t.Errorf("%s, change %d, %+v: nothing is kept aside", mode, n, s)
+					t.Errorf("%s, change %d, %+v: no backup file exists", mode, n, s)
 				}
 				_ = w.log.Close()
 			}
@@ -346,7 +347,7 @@ func TestRepairSurvivesCrash(t *testing.T) {
 	}
 }
 
-// Files that can be built anew are found and built anew, without a choice and without a record lost.
+// Corrupt derived files are detected and rebuilt, without a repair mode and without losing records.
 func TestRepairRebuildsDerivedFiles(t *testing.T) {
 	for name, kind := range map[string]Kind{
 		"00000000000000000000.index": BadIndex, "00000000000000000020.timeindex": BadIndex, "00000000000000000040.snapshot": BadSnapshot,
@@ -389,7 +390,8 @@ func TestRepairRebuildsDerivedFiles(t *testing.T) {
 	}
 }
 
-// Every bit of what a transaction index tells is compared with the batches, but for the last stable offset, which they do not have.
+// Verify detects a flip of any bit in a transaction index, except in the last stable offset, which
+// the batches do not record.
 func TestVerifyComparesTransactionsWithMarkers(t *testing.T) {
 	w := newClosedLog(t, DefaultConfig())
 	w.appendAbortedTxn(t)
@@ -397,7 +399,7 @@ func TestVerifyComparesTransactionsWithMarkers(t *testing.T) {
 	name := w.firstFileWithExt(".txnindex")
 	original, err := env.ReadFile(w.fs, dir+name, 1<<10)
 	if err != nil || len(original) != 2*34 {
-		t.Fatalf("%d bytes, %v: two transactions were to be aborted", len(original), err)
+		t.Fatalf("%d bytes, %v; want two aborted transactions", len(original), err)
 	}
 	expectFinding := func(what string, b []byte) {
 		editFile(t, w.fs, name, func([]byte) []byte { return b })
@@ -419,7 +421,7 @@ func TestVerifyComparesTransactionsWithMarkers(t *testing.T) {
 	expectFinding("without the second", original[:34])
 	editFile(t, w.fs, name, func([]byte) []byte { return original })
 	if found := w.verify(t, true).Findings; len(found) > 0 {
-		t.Errorf("as it was: %+v", found)
+		t.Errorf("with the original file: %+v", found)
 	}
 	if err := w.fs.Remove(dir + name); err != nil {
 		t.Fatal(err)
@@ -429,7 +431,7 @@ func TestVerifyComparesTransactionsWithMarkers(t *testing.T) {
 	}
 }
 
-// appendAbortedTxn appends a transaction that is aborted.
+// appendAbortedTxn opens the log, appends an aborted transaction and closes the log.
 func (w *harness) appendAbortedTxn(t *testing.T) {
 	t.Helper()
 	if err := w.openLog(true); err != nil {
@@ -452,7 +454,7 @@ func (w *harness) appendAbortedTxn(t *testing.T) {
 	}
 }
 
-// firstFileWithExt is the first file with an ending.
+// firstFileWithExt returns the name of the first file with the given extension.
 func (w *harness) firstFileWithExt(ext string) string {
 	entries, _ := w.fs.ReadDir(dir)
 	for _, e := range entries {

@@ -15,18 +15,22 @@ import (
 	"github.com/moldau/moldau/internal/kit/plant"
 )
 
-// A ResumePoint is what a start after a kill would learn of the active segment by reading it from its beginning to the log's end: the
-// entries of its indexes, its aborted transactions, and the state of the producers. It is saved in the file resumeName while the log is
-// appended to, so that such a start reads only what came after the last one that lies below the recovery point. Each adds a section
-// to the file, with what came since the one before:
+// A ResumePoint is a checkpoint of the state that recovery would derive by scanning the active
+// segment: its index entries, its aborted transactions and the producer state. Recovery starts at
+// the last resume point that is not above the recovery point, instead of at the start of the
+// segment.
 //
-//	section  length:u32 crc:u32 head, the head's numbers of entries as in the files of the indexes, producers as in a snapshot
+// Each resume point appends one section to moldau.resume, with the entries added since the previous
+// one:
 //
-// What is wrong in any way is of no use, and nothing is lost by that: the segment is read as a whole then.
+//	length:u32 crc:u32 header offset-entries time-entries txn-entries snapshot
+//
+// Resume points are only an optimization. Recovery ignores invalid ones and scans more of the
+// segment.
 type ResumePoint struct {
 	truncations int64
 	prev        *resumeExtent
-	from        resumeExtent // what it goes on from: before, or nothing where that is of another segment
+	from        resumeExtent // *prev, or zero if prev belongs to another segment
 	covered     resumeExtent
 	section     []byte
 }
@@ -37,18 +41,18 @@ const (
 	resumeVersion        = 1
 	resumeFrameLen       = 8 // length and CRC
 	resumeHeadLen        = 74
-	producersPerInterval = 64 // what is written of so many is 1.4 % of a MiB at most
+	producersPerInterval = 64 // their state is at most 1.4% of a MiB
 )
 
-// resumeExtent says how far resumeName reaches.
+// resumeExtent describes how much of the active segment the resume file covers.
 type resumeExtent struct {
 	base                    moldau.Offset // of the segment
-	pos                     int64         // a start reads the segment from this byte on
-	offsets, times, aborted int           // entries
+	pos                     int64         // recovery scans from this byte
+	offsets, times, aborted int           // entry counts
 	size                    int64         // of the file
 }
 
-// uncoveredBytes is how many bytes a start would read of an active segment that ends at end.
+// uncoveredBytes returns the number of bytes of the active segment s after the last resume point.
 func (r *resumeExtent) uncoveredBytes(s *segment, end boundary) int64 {
 	if r == nil || r.base != s.base {
 		return end.pos
@@ -56,14 +60,17 @@ func (r *resumeExtent) uncoveredBytes(s *segment, end boundary) int64 {
 	return end.pos - r.pos
 }
 
-// BytesSinceResumePoint is how many bytes of the active segment a start after a kill would have to read. It may be called from any goroutine.
+// BytesSinceResumePoint returns how many bytes of the active segment recovery would have to scan.
+// It may be called from any goroutine.
 func (l *Log) BytesSinceResumePoint() int64 {
 	v := l.view.Load()
 	return l.resumeExtent.Load().uncoveredBytes(v.active(), v.tail.end())
 }
 
-// ResumePoint returns one of the log's end for SaveResumePoint; nil while a start would read less than after bytes, and as many more for each
-// producersPerInterval producers that are to be written down.
+// ResumePoint captures a resume point at the log end, to be passed to SaveResumePoint. It returns
+// nil if fewer than intervalBytes were appended since the last one. Every producersPerInterval
+// producers add another intervalBytes to that threshold, because each resume point stores the full
+// producer state.
 func (l *Log) ResumePoint(intervalBytes int64) *ResumePoint {
 	v, before := l.view.Load(), l.resumeExtent.Load()
 	s, end := v.active(), v.tail.end()
@@ -72,7 +79,7 @@ func (l *Log) ResumePoint(intervalBytes int64) *ResumePoint {
 	}
 	aborted, err := s.loadAborted()
 	if err != nil {
-		return nil // whoever reads them is told
+		return nil // AbortedIn reports this error to its callers
 	}
 	p := &ResumePoint{truncations: l.truncations.Load(), prev: before}
 	if before != nil && before.base == s.base {
@@ -113,13 +120,14 @@ func (l *Log) ResumePoint(intervalBytes int64) *ResumePoint {
 	return p
 }
 
-// SaveResumePoint writes p down. It may be called from any goroutine, also during an Append. The file is not synced: its CRCs tell what a
-// loss of power has left of it. After an error a start reads the whole segment.
+// SaveResumePoint appends p to the resume file. It may be called from any goroutine, also during an
+// Append. The file is not synced; CRCs detect the effects of a power loss. After an error, recovery
+// scans the whole segment.
 func (l *Log) SaveResumePoint(p *ResumePoint) error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
 	if l.checkWritable() != nil || l.truncations.Load() != p.truncations || l.resumeExtent.Load() != p.prev {
-		return nil // what it tells of may be gone, or another was faster
+		return nil // p is stale after a truncation or a newer resume point
 	}
 	if err := l.addResumeSection(p); err != nil {
 		l.resumeExtent.Store(nil)
@@ -148,9 +156,10 @@ func (l *Log) addResumeSection(p *ResumePoint) error {
 	return errors.Join(err, f.Close())
 }
 
-// keepResumePointsIfValid goes on behind those that a start has found, nil for none, unless they tell of more than there is: that would be believed once
-// the recovery point has passed it, whatever stands there by then. Nor can it where the entries of s are others, as after a change of
-// index.interval.bytes.
+// keepResumePointsIfValid continues the resume file that recovery found (nil if none) if it matches
+// s, and otherwise removes it. A resume point beyond the log end must go, because it would be
+// trusted once the recovery point passed it. The index entries can also differ, for example after
+// index.interval.bytes changed.
 func (l *Log) keepResumePointsIfValid(found *resumeState, s *segment) error {
 	if found == nil || found.base != s.base || found.next > s.next || found.checkAborted(s) != nil ||
 		!hasPrefix(s.offsets.mem.Load(), found.offsets) || !hasPrefix(s.times.mem.Load(), found.times) {
@@ -160,7 +169,7 @@ func (l *Log) keepResumePointsIfValid(found *resumeState, s *segment) error {
 	return nil
 }
 
-// hasPrefix reports whether the first entries of c are those.
+// hasPrefix reports whether c starts with entries.
 func hasPrefix[E comparable](c *entryList[E], entries []E) bool {
 	if c.len() < len(entries) {
 		return false
@@ -173,8 +182,8 @@ func hasPrefix[E comparable](c *entryList[E], entries []E) bool {
 	return true
 }
 
-// removeResumePoints removes them. Their name is gone durably before the recovery point moves on, so that none of them is believed once
-// other records may stand where those were of which it tells.
+// removeResumePoints removes the resume file. The next flush makes the removal durable before it
+// advances the recovery point, so stale resume points are never applied to different records.
 func (l *Log) removeResumePoints() error {
 	if plant.Has(plant.ResumePointsKept) {
 		return nil
@@ -188,10 +197,11 @@ func (l *Log) removeResumePoints() error {
 	return err
 }
 
-// errResumePoint says that a file has something else than resume points of the last segment.
-var errResumePoint = errors.New("no resume point of the last segment")
+// errResumePoint means that the resume file contains a section that is invalid or belongs to
+// another segment.
+var errResumePoint = errors.New("invalid resume point for the last segment")
 
-// resumeState is what a start finds of the resume points of a segment.
+// resumeState is the state accumulated from the resume points of a segment.
 type resumeState struct {
 	base, next                   moldau.Offset
 	pos                          int64
@@ -203,12 +213,13 @@ type resumeState struct {
 	times                        []timeEntry
 	aborted                      []AbortedTxn
 	snapshot                     []byte
-	producers                    producerTable // once it fits
-	size                         int64         // of the sections
+	producers                    producerTable // decoded from snapshot by validate
+	size                         int64         // total bytes of the sections read
 }
 
-// readResumeFile returns what the resume points of s tell up to the last that is not above point, and what all of them tell; nil where there
-// is none. An error says that all is not all that stands in the file.
+// readResumeFile returns the state of s at the last resume point that is not above point, and at
+// the last valid resume point. Either is nil if there is none. An error means that the file was not
+// read to its end.
 func (l *Log) readResumeFile(s *segment, point moldau.Offset) (below, all *resumeState, err error) {
 	b, err := env.ReadFile(l.fsys, filepath.Join(l.dir, resumeName), resumeBytesMax)
 	if err != nil {
@@ -232,7 +243,7 @@ func (l *Log) readResumeFile(s *segment, point moldau.Offset) (below, all *resum
 	return below, all, nil
 }
 
-// cutResumeSection takes the first section, without its frame, off b.
+// cutResumeSection splits the first section off b, strips its frame and verifies its CRC.
 func cutResumeSection(b []byte) (section, rest []byte, ok bool) {
 	if len(b) < resumeFrameLen+resumeHeadLen {
 		return nil, nil, false
@@ -245,10 +256,10 @@ func cutResumeSection(b []byte) (section, rest []byte, ok bool) {
 	return section, rest, crc32.Checksum(section, castagnoli) == binary.BigEndian.Uint32(b[4:])
 }
 
-// applySection makes r what it is together with a section.
+// applySection decodes a section and adds it to r.
 func (r *resumeState) applySection(b []byte) error {
 	if v := binary.BigEndian.Uint16(b); v != resumeVersion {
-		return fmt.Errorf("version %d is unknown", v)
+		return fmt.Errorf("unknown resume point version %d", v)
 	}
 	r.base = moldau.Offset(binary.BigEndian.Uint64(b[2:]))
 	r.next = moldau.Offset(binary.BigEndian.Uint64(b[10:]))
@@ -262,7 +273,7 @@ func (r *resumeState) applySection(b []byte) error {
 	aborted, producers := int64(binary.BigEndian.Uint32(b[66:])), int64(binary.BigEndian.Uint32(b[70:]))
 	b = b[resumeHeadLen:]
 	if int64(len(b)) != offsets*offsetEntryLen+times*timeEntryLen+aborted*abortedEntryLen+producers {
-		return errors.New("its parts are not as long as its head says")
+		return errors.New("section length does not match its header")
 	}
 	for range offsets {
 		r.offsets, b = append(r.offsets, offsetEntry{}.parse(b)), b[offsetEntryLen:]
@@ -275,7 +286,8 @@ func (r *resumeState) applySection(b []byte) error {
 	return err
 }
 
-// validate reports whether r is of use: the batches of s lead from the last index entry to where it ends.
+// validate reports whether r is usable for s: its snapshot decodes, and the batches after its last
+// index entry end exactly at its position and offset.
 func (r *resumeState) validate(s *segment, sc *scanner, now time.Time) (ok bool, err error) {
 	if r.producers, err = decodeSnapshot(r.snapshot, r.next, now); err != nil {
 		return false, nil
@@ -300,19 +312,20 @@ func (r *resumeState) validate(s *segment, sc *scanner, now time.Time) (ok bool,
 	}
 }
 
-// checkAborted returns an error where the transaction index of s lacks some of what r, which may be nil, tells of.
+// checkAborted returns an error if the transaction index of s has fewer entries than r. r may be
+// nil.
 func (r *resumeState) checkAborted(s *segment) error {
 	if r == nil || len(r.aborted) == 0 {
 		return nil
 	}
 	aborted, err := s.loadAborted()
 	if err == nil && len(aborted) < len(r.aborted) {
-		return fmt.Errorf("its transaction index has %d entries, and had %d", len(aborted), len(r.aborted))
+		return fmt.Errorf("transaction index has %d entries, but the resume point has %d", len(aborted), len(r.aborted))
 	}
 	return err
 }
 
-// restoreSegment makes s what a scan up to r would have made of it.
+// restoreSegment puts s into the state that a scan up to r would produce.
 func (r *resumeState) restoreSegment(s *segment) {
 	offsets, times := s.offsets.mem.Load(), s.times.mem.Load()
 	for _, e := range r.offsets {

@@ -11,7 +11,8 @@ import (
 
 const resumeFile = "/data/pageviews-0/moldau.resume"
 
-// newResumeHarness has two resume points in one segment, the recovery point behind them, and something after that.
+// newResumeHarness creates a segment with two resume points below the recovery point, and batches
+// after them.
 func newResumeHarness(t *testing.T, seed uint64) (w *harness, pick chooser, uncoveredBytes int64) {
 	t.Helper()
 	pick = seeded(seed)
@@ -43,11 +44,12 @@ func requireNoError(t *testing.T, err error) {
 	}
 }
 
-// TestRecoveryBeginsAtTheResumePoint: a start after a kill reads what came after it, and knows of the rest what it would know by reading it.
+// Recovery scans only the batches after the resume point, and reaches the same state as a full
+// scan.
 func TestRecoveryBeginsAtTheResumePoint(t *testing.T) {
 	for seed := range uint64(20) {
 		w, pick, _ := newResumeHarness(t, seed)
-		for range 3 { // the second recovery has what the first one made
+		for range 3 { // each recovery starts from the state left by the previous one
 			want := w.log.BytesSinceResumePoint()
 			requireNoError(t, w.crash(memfs.All, 0))
 			if n := w.log.Recovery().Scanned; n != want || n != w.log.BytesSinceResumePoint() {
@@ -63,7 +65,7 @@ func TestRecoveryBeginsAtTheResumePoint(t *testing.T) {
 	}
 }
 
-// TestResumePointAboveTheRecoveryPoint is not believed: what it tells of was not synced.
+// A resume point above the recovery point is ignored, because the data it covers was not synced.
 func TestResumePointAboveTheRecoveryPoint(t *testing.T) {
 	w, pick, _ := newResumeHarness(t, 1)
 	w.checkpointedRecoveryPoint = 3
@@ -72,7 +74,7 @@ func TestResumePointAboveTheRecoveryPoint(t *testing.T) {
 		t.Errorf("%d bytes were scanned of %d", n, w.log.Size())
 	}
 	requireNoError(t, w.check(pick))
-	w.checkpointedRecoveryPoint = w.log.End() // what it tells of is there all the same
+	w.checkpointedRecoveryPoint = w.log.End() // the resume point becomes usable
 	want := w.log.BytesSinceResumePoint()
 	requireNoError(t, w.crash(memfs.All, 0))
 	if n := w.log.Recovery().Scanned; n != want || n >= w.log.Size()/2 {
@@ -80,7 +82,7 @@ func TestResumePointAboveTheRecoveryPoint(t *testing.T) {
 	}
 }
 
-// TestCorruptResumePoint: whichever byte is wrong, the segment is read from where the last whole one ends.
+// If any byte of the resume file is corrupt, recovery starts at the last valid resume point.
 func TestCorruptResumePoint(t *testing.T) {
 	for at := 0; ; at += 7 {
 		w, pick, after := newResumeHarness(t, 2)
@@ -106,9 +108,10 @@ func TestCorruptResumePoint(t *testing.T) {
 	}
 }
 
-// TestResumePointAfterTruncation: other batches, as long as those before, take the place of what it tells of.
+// A resume point is not reused after its batches were truncated and replaced by others of the same
+// size.
 func TestResumePointAfterTruncation(t *testing.T) {
-	same := func(string, int) int { return 0 } // each batch is like the one before but for its time
+	same := func(string, int) int { return 0 } // the batches differ only in their timestamps
 	w := newHarness(DefaultConfig())
 	requireNoError(t, w.openLog(false))
 	fill := func() {
@@ -134,7 +137,8 @@ func TestResumePointAfterTruncation(t *testing.T) {
 	}
 }
 
-// TestResumePointAfterIndexIntervalChange: indexes that a start has built with other intervals than those in the file are not mixed with these.
+// Indexes rebuilt with a different index.interval.bytes are not mixed with the entries in the
+// resume file.
 func TestResumePointAfterIndexIntervalChange(t *testing.T) {
 	for name, interval := range map[string]int64{"rarer": 1 << 20, "denser": 1} {
 		t.Run(name, func(t *testing.T) {
@@ -159,7 +163,8 @@ func TestResumePointAfterIndexIntervalChange(t *testing.T) {
 	}
 }
 
-// TestResumePointAfterTheTransactionIndexIsLost: the file tells of more aborted transactions than a clean start finds, which builds their index anew.
+// If the resume file lists more aborted transactions than the transaction index, Open rebuilds the
+// index even after a clean shutdown.
 func TestResumePointAfterTheTransactionIndexIsLost(t *testing.T) {
 	w, pick, _ := newResumeHarness(t, 1)
 	requireNoError(t, w.log.Close())
@@ -175,8 +180,8 @@ func TestResumePointAfterTheTransactionIndexIsLost(t *testing.T) {
 	requireNoError(t, w.check(pick))
 }
 
-// TestRemovedResumePointDoesNotReappear: a start has removed one that told of what a loss of power took. Another producer writes the same records again, and
-// a second loss keeps these, and the name of the file.
+// Recovery removes a resume point for records lost in a power loss, and another producer then
+// writes batches of the same size. A second power loss must not restore the resume point.
 func TestRemovedResumePointDoesNotReappear(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	requireNoError(t, w.openLog(false))
@@ -191,7 +196,7 @@ func TestRemovedResumePointDoesNotReappear(t *testing.T) {
 	requireNoError(t, w.log.SaveResumePoint(w.log.ResumePoint(1)))
 	f, err := w.fs.Open(resumeFile)
 	requireNoError(t, err)
-	requireNoError(t, f.Sync()) // as the system may at any time
+	requireNoError(t, f.Sync()) // the operating system may do this at any time
 	requireNoError(t, f.Close())
 	requireNoError(t, w.crash(memfs.None, 0))
 	requireNoError(t, w.append(by(2)))

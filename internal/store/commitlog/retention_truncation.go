@@ -14,9 +14,12 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// AdvanceStart makes to the first offset that may be read; it does not go back. The caller has compared it with the high
-// watermark, and checkpoints it. Segments below it go with the next Retain. L-54.
-// Errors: ErrOutOfRange above the end, ErrClosed, ErrPoisoned.
+// AdvanceStart raises the log start offset to the given offset; it never lowers it (L-54). The
+// caller must check the offset against the high watermark and checkpoint it. The next
+// ApplyRetention deletes the segments below it.
+//
+// AdvanceStart returns ErrOutOfRange for an offset above the log end offset, ErrClosed or
+// ErrPoisoned.
 func (l *Log) AdvanceStart(to moldau.Offset) error {
 	if err := l.checkWritable(); err != nil {
 		return err
@@ -32,24 +35,28 @@ func (l *Log) AdvanceStart(to moldau.Offset) error {
 	return nil
 }
 
-// RetentionResult tells what Retain deleted.
+// RetentionResult describes the outcome of ApplyRetention.
 type RetentionResult struct {
 	Segments int
 	Bytes    int64
-	// Start is the log's start afterwards.
+	// Start is the resulting log start offset.
 	Start moldau.Offset
-	// ByTime, BySize and ByStart say how many of the segments went for which reason.
+	// ByTime, BySize and ByStart count the segments deleted because of retention.ms,
+	// retention.bytes and the log start offset.
 	ByTime, BySize, ByStart int
-	// FutureTimestamp is the time of a record that keeps the oldest segment for it has not come yet, although the segment itself is older than
-	// retention.ms (L-51). It is told once for each segment; else it is 0.
+	// FutureTimestamp is a record timestamp in the future that prevents deletion of the oldest
+	// segment, although the segment was created more than retention.ms ago (L-51). It is reported
+	// once per segment and is 0 otherwise.
 	FutureTimestamp moldau.Timestamp
-	// Sealed says that the active segment was sealed for a compaction, which waits for the next flush.
+	// Sealed reports that the active segment was rolled so that it can be compacted after the next
+	// flush.
 	Sealed bool
 }
 
-// ApplyRetention deletes the oldest segments as far as retention.ms, retention.bytes and the log's start say, never one that
-// reaches above highWatermark. Where all may go, the active one too, an empty segment follows. Their files go with the
-// next Sweep. L-50 to L-53. It also seals an active segment that is overdue for compaction.
+// ApplyRetention deletes the oldest segments according to retention.ms, retention.bytes and the log
+// start offset, but never a segment that extends above highWatermark (L-50 to L-53). If the active
+// segment qualifies too, a new one is rolled first. DeleteObsoleteFiles removes the files later.
+// ApplyRetention also rolls an active segment that is overdue for compaction.
 func (l *Log) ApplyRetention(now time.Time, highWatermark moldau.Offset) (RetentionResult, error) {
 	if err := l.checkWritable(); err != nil {
 		return RetentionResult{Start: l.Start()}, err
@@ -98,10 +105,10 @@ walk:
 		*reason++
 		excess -= end.pos
 	}
-	if n == len(v.segs) { // an empty one has to follow
+	if n == len(v.segs) { // the log always needs an active segment
 		err := l.roll(v.tail.end().next, now)
 		if IsTransient(err) {
-			n-- // the active one stays until those before it have made room
+			n-- // keep the active segment until the other deletions free space
 			*reason--
 		} else if err != nil {
 			return res, err
@@ -114,8 +121,9 @@ walk:
 	return res, nil
 }
 
-// syncSnapshotBeforeDelete makes durable what is known of producers at the end of the n oldest segments, before these are deleted: a start could
-// not tell it from their batches any more (L-26). A flush has done that, unless there was none.
+// syncSnapshotBeforeDelete syncs the producer snapshot that follows the n oldest segments, unless a
+// flush already has. Once the segments are deleted, recovery cannot rebuild that state from their
+// batches (L-26).
 func (l *Log) syncSnapshotBeforeDelete(n int) error {
 	segs := l.view.Load().segs
 	if n == 0 || segs[n-1].indexesSynced() {
@@ -127,7 +135,8 @@ func (l *Log) syncSnapshotBeforeDelete(n int) error {
 	return l.fsys.SyncDir(l.dir)
 }
 
-// isExpired reports whether all records of s are older than retention.ms. Records from the future keep it (L-51).
+// isExpired reports whether all records of s are older than retention.ms. A future timestamp
+// therefore prevents expiry (L-51).
 func (c *Config) isExpired(s *segment, now time.Time) (bool, error) {
 	if !c.DeleteEnabled || c.RetentionMs < 0 {
 		return false, nil
@@ -142,7 +151,7 @@ func (c *Config) isExpired(s *segment, now time.Time) (bool, error) {
 	return now.UnixMilli()-int64(ts) > c.RetentionMs, nil
 }
 
-// reportFutureTimestamp is what Retained.FutureTimestamp tells of s, which has not expired.
+// reportFutureTimestamp returns RetentionResult.FutureTimestamp for the unexpired segment s.
 func (c *Config) reportFutureTimestamp(s *segment, now time.Time) moldau.Timestamp {
 	ts := s.maxTimestamp.Load()
 	if !c.DeleteEnabled || c.RetentionMs < 0 || s.futureReported || ts <= now.UnixMilli() || now.UnixMilli()-s.createdMs <= c.RetentionMs {
@@ -152,7 +161,7 @@ func (c *Config) reportFutureTimestamp(s *segment, now time.Time) moldau.Timesta
 	return moldau.Timestamp(ts)
 }
 
-// deleteOldest deletes the n oldest segments, which are not all.
+// deleteOldest removes the n oldest segments from the view. At least one segment must remain.
 func (l *Log) deleteOldest(n int, res *RetentionResult) {
 	if n == 0 {
 		return
@@ -169,13 +178,16 @@ func (l *Log) deleteOldest(n int, res *RetentionResult) {
 	l.deletionQueue().retire(deleted)
 }
 
-// TruncateTo removes the records from offset to on, and whole the batch that contains it, and returns the new end. The
-// result is durable when it returns.
+// TruncateTo durably removes the batch that contains offset to and all later batches, and returns
+// the new log end offset.
 //
-// A power loss may leave the file that was being cut with its old length and zeros behind the cut. Only a start that checks what
-// is there finds them, so where the log is cut below its recovery point, that goes back first, and checkpoint makes it durable
-// before the file is touched. An error of checkpoint is returned, and nothing was cut. Nil is for a log that is never cut below
-// the recovery point that its next start is given: there a copy takes the place of the file, so that a crash leaves one of them.
+// A power loss during truncation may leave the file at its old length with zeros at the end, which
+// recovery detects only above the recovery point. TruncateTo therefore first lowers the recovery
+// point if necessary, and calls checkpoint to persist it. If checkpoint fails, nothing is
+// truncated.
+//
+// checkpoint may be nil if the log is never truncated below the recovery point passed to the next
+// Open. The segment is then atomically replaced with a truncated copy.
 func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offset, error) {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
@@ -185,7 +197,7 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 	if to >= l.End() {
 		return l.End(), nil
 	}
-	err := l.renameObsoleteLocked() // what a compaction has put into the view bears its own names from here on
+	err := l.renameObsoleteLocked() // give compacted segments their final file names
 	v := l.view.Load()
 	if err != nil {
 		return l.End(), l.poisonUnlessTransient(err)
@@ -212,7 +224,8 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 	return l.End(), nil
 }
 
-// lowerRecoveryPoint moves the recovery point back to an offset, durably, where it is above. The caller holds flushing, so that it stays there.
+// lowerRecoveryPoint lowers the recovery point to the given offset and checkpoints it. The caller
+// must hold flushMu, so that no flush raises it again.
 func (l *Log) lowerRecoveryPoint(to moldau.Offset, checkpoint func() error) error {
 	before := l.RecoveryPoint()
 	if before <= to {
@@ -231,8 +244,8 @@ func (l *Log) lowerRecoveryPoint(to moldau.Offset, checkpoint func() error) erro
 	return err
 }
 
-// TruncateFullyAndStartAt removes everything and begins anew at offset at. It is durable when it returns. Where the next start
-// goes by a checkpointed recovery point, that has to be durably 0 before.
+// TruncateFullyAndStartAt durably removes all records and restarts the log at offset at. If the
+// caller checkpoints the recovery point, it must checkpoint 0 first.
 func (l *Log) TruncateFullyAndStartAt(at moldau.Offset) error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
@@ -240,11 +253,11 @@ func (l *Log) TruncateFullyAndStartAt(at moldau.Offset) error {
 		return err
 	}
 	if l.NeedsCreate() {
-		return fmt.Errorf("begin log %v anew at offset %d: %w", l.partition, at, ErrNotCreated)
+		return fmt.Errorf("reset log %v to offset %d: %w", l.partition, at, ErrNotCreated)
 	}
 	l.truncations.Add(1)
 	if err := errors.Join(l.removeResumePoints(), l.resetTo(at)); err != nil {
-		return l.poison(fmt.Errorf("begin log %v anew at offset %d: %w", l.partition, at, err))
+		return l.poison(fmt.Errorf("reset log %v to offset %d: %w", l.partition, at, err))
 	}
 	return nil
 }
@@ -252,7 +265,7 @@ func (l *Log) TruncateFullyAndStartAt(at moldau.Offset) error {
 func (l *Log) resetTo(at moldau.Offset) error {
 	old := l.view.Load().segs
 	for _, s := range old {
-		if err := s.acquire(); err != nil { // readers may come until the next view is out
+		if err := s.acquire(); err != nil { // readers may use s until the new view is published
 			return err
 		}
 		defer s.release()
@@ -282,7 +295,8 @@ func (l *Log) resetTo(at moldau.Offset) error {
 	return l.syncTruncation(at)
 }
 
-// syncTruncation makes a truncation durable.
+// syncTruncation lowers the offsets that exceed the new log end offset and makes the truncation
+// durable.
 func (l *Log) syncTruncation(end moldau.Offset) error {
 	if err := l.view.Load().active().file.Sync(); err != nil {
 		return err
@@ -290,7 +304,7 @@ func (l *Log) syncTruncation(end moldau.Offset) error {
 	l.recoveryPoint.Store(min(l.recoveryPoint.Load(), int64(end)))
 	dirty := end
 	if open := l.producers.open; len(open) > 0 {
-		dirty = min(dirty, open[0].first) // its marker was cut off
+		dirty = min(dirty, open[0].first) // its marker may have been truncated
 	}
 	l.firstDirty.Store(min(l.firstDirty.Load(), int64(dirty)))
 	l.publishFirstOpenTxn()
@@ -302,7 +316,8 @@ func (l *Log) syncTruncation(end moldau.Offset) error {
 	return l.fsys.SyncDir(l.dir)
 }
 
-// truncate cuts the segment in which to lies and removes those behind it; inPlace says that the file may be cut, rather than replaced.
+// truncate truncates the segment that contains offset to and deletes all later segments. inPlace
+// allows truncating the file itself instead of replacing it with a copy.
 func (l *Log) truncate(v *view, to moldau.Offset, inPlace bool) error {
 	i := v.find(to)
 	old, deleted := v.segs[i], v.segs[i+1:]
@@ -330,12 +345,12 @@ func (l *Log) truncate(v *view, to moldau.Offset, inPlace bool) error {
 		}
 	}
 	if lastRef := old.drop(); lastRef && inPlace {
-		// Nobody holds a region of old, and nobody can get one any more: the file is ours alone, to be written over.
+		// No reader holds or can acquire the old segment, so its bytes may be overwritten.
 		if err := s.file.Truncate(s.size); err != nil {
 			return err
 		}
 	} else {
-		// Readers that hold bytes behind the cut keep the file, and we go on in a copy.
+		// Continue in a copy, so that readers of the truncated bytes keep the original file.
 		copied, err := l.copySegment(s)
 		if err != nil {
 			return err
@@ -347,7 +362,8 @@ func (l *Log) truncate(v *view, to moldau.Offset, inPlace bool) error {
 	return l.truncateDerivedState(s)
 }
 
-// truncateDerivedState takes back what the log knew of records behind the end of s, its active segment.
+// truncateDerivedState rolls the snapshots, leader epochs and producer state back to the end of the
+// active segment s.
 func (l *Log) truncateDerivedState(s *segment) error {
 	for n := len(l.snapshots); n > 0 && l.snapshots[n-1] > s.next; n = len(l.snapshots) {
 		if err := l.removeSnapshot(l.snapshots[n-1]); err != nil {
@@ -365,7 +381,8 @@ func (l *Log) truncateDerivedState(s *segment) error {
 	return l.syncTruncation(s.next)
 }
 
-// prefixSegment makes an active segment of the first size bytes of old, in the same file.
+// prefixSegment returns an active segment for the first size bytes of old. It shares the log file,
+// rebuilds the indexes in memory and removes the index files.
 func (l *Log) prefixSegment(old *segment, size int64) (*segment, error) {
 	s := newSegment(l.fsys, l.dir, old.base)
 	s.createdMs, s.modifiedMs, s.size = old.createdMs, old.modifiedMs, size
@@ -388,7 +405,7 @@ func (l *Log) prefixSegment(old *segment, size int64) (*segment, error) {
 	return s, nil
 }
 
-// copySegment makes a segment like s, which is active, with a file of its own.
+// copySegment returns a copy of the active segment s that has its own log file.
 func (l *Log) copySegment(s *segment) (*segment, error) {
 	copied, err := l.prefixSegment(s, s.size)
 	if err != nil {
@@ -399,10 +416,11 @@ func (l *Log) copySegment(s *segment) (*segment, error) {
 	return copied, err
 }
 
-// copyBufferBytes is how many bytes a copy moves at once.
+// copyBufferBytes is the buffer size for copying files.
 const copyBufferBytes = 256 << 10
 
-// copyPrefix puts a copy of the first n bytes of old in the place of its file, which readers keep open.
+// copyPrefix atomically replaces the log file of old with a copy of its first n bytes. Readers keep
+// the original file open.
 func (l *Log) copyPrefix(old *segment, n int64) (*filecache.File, error) {
 	name := old.path + logExt
 	tmp := name + tmpExt

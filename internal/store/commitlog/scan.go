@@ -7,25 +7,25 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// scanBuffer is the number of bytes that a scan over a segment reads at once; where only headers are wanted and batches
-// are larger than strideMin, it reads sparseBuffer at each.
+// A scanner reads scanBuffer bytes at a time. If it needs only headers and the batches are larger
+// than strideMin, it reads sparseBuffer bytes per batch instead.
 const (
 	scanBuffer   = 256 << 10
 	sparseBuffer = 512
 	strideMin    = 16 << 10
 )
 
-// scanner walks the batches of a file in order. It is made once and reset for each file, so that its buffer is reused.
+// scanner iterates over the batches of a file. Reset it for each file to reuse its buffer.
 type scanner struct {
 	file io.ReaderAt
-	end  int64 // where the walk stops
+	end  int64 // exclusive end position
 	pos  int64 // of the next batch
 
-	needRecords bool // whole batches are wanted, not only headers
-	readAhead   int  // bytes to read at once where not 0
+	needRecords bool // the caller reads records, not only headers
+	readAhead   int  // overrides scanBuffer if not 0
 	stride      int  // size of the last batch
 
-	buf []byte // bytes of the file from at on
+	buf []byte // file content starting at position at
 	at  int64
 }
 
@@ -35,8 +35,8 @@ func (s *scanner) reset(f io.ReaderAt, pos, end int64) {
 	s.at = pos
 }
 
-// peek returns n bytes from s.pos on, from the buffer or read anew. The caller has checked that they lie before end,
-// which bounds what is allocated for a batch by the size of the file.
+// peek returns n bytes at s.pos, refilling the buffer if necessary. The caller must check that they
+// lie before s.end, which bounds the allocation by the file size.
 func (s *scanner) peek(n int) ([]byte, error) {
 	if from := s.pos - s.at; from >= 0 && from+int64(n) <= int64(len(s.buf)) {
 		return s.buf[from : from+int64(n)], nil
@@ -63,20 +63,22 @@ func (s *scanner) peek(n int) ([]byte, error) {
 	return b[:n], nil
 }
 
-// invalidBatchError says that the bytes at the scanner's position are not a batch.
+// invalidBatchError reports that the bytes at the scanner's position are not a valid batch. They
+// may be a torn write or corruption.
 type invalidBatchError struct{ reason string }
 
 func (t invalidBatchError) Error() string { return t.reason }
 
-// header returns the header of the next batch without its records, having checked that the batch lies before end. It
-// returns io.EOF at the end, and a torn where no batch stands. The bytes are valid until the next call.
+// header returns the header of the next batch after checking that the batch ends within the scanned
+// range. It returns io.EOF at the end and an invalidBatchError for invalid data. The bytes are
+// valid until the next call.
 func (s *scanner) header() (record.Batch, error) {
 	left := s.end - s.pos
 	if left == 0 {
 		return nil, io.EOF
 	}
 	if left < record.HeaderLen {
-		return nil, invalidBatchError{fmt.Sprintf("%d bytes are left, fewer than a batch header has", left)}
+		return nil, invalidBatchError{fmt.Sprintf("only %d bytes remain, less than a batch header", left)}
 	}
 	w, err := s.peek(record.HeaderLen)
 	if err != nil {
@@ -85,20 +87,20 @@ func (s *scanner) header() (record.Batch, error) {
 	b := record.Batch(w)
 	switch size := b.Size(); {
 	case size == record.Overhead && b.BaseOffset() == 0 && b.Magic() == 0:
-		return nil, invalidBatchError{"zeros where a batch should be"}
+		return nil, invalidBatchError{"zeros instead of a batch header"}
 	case size < record.HeaderLen:
-		return nil, invalidBatchError{fmt.Sprintf("the batch claims %d bytes, fewer than its header has", size)}
+		return nil, invalidBatchError{fmt.Sprintf("batch size %d is less than a batch header", size)}
 	case int64(size) > left:
-		return nil, invalidBatchError{fmt.Sprintf("the batch claims %d bytes, %d are left", size, left)}
+		return nil, invalidBatchError{fmt.Sprintf("batch size %d exceeds the remaining %d bytes", size, left)}
 	case b.Magic() != 2:
-		return nil, invalidBatchError{fmt.Sprintf("the batch has magic %d, only 2 is known", b.Magic())}
+		return nil, invalidBatchError{fmt.Sprintf("unsupported batch magic %d, want 2", b.Magic())}
 	case b.LastOffsetDelta() < 0 || b.BaseOffset() < 0 || b.LastOffset() < b.BaseOffset():
-		return nil, invalidBatchError{fmt.Sprintf("the batch claims the offsets from %d to %d", b.BaseOffset(), b.LastOffset())}
+		return nil, invalidBatchError{fmt.Sprintf("invalid batch offset range %d to %d", b.BaseOffset(), b.LastOffset())}
 	}
 	return b, nil
 }
 
-// readBatch returns the batch whose header was returned last, with its records.
+// readBatch returns the complete batch for the header that was just read.
 func (s *scanner) readBatch(header record.Batch) (record.Batch, error) {
 	w, err := s.peek(header.Size())
 	return record.Batch(w), err

@@ -11,16 +11,17 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// ScrubResult is what a look at one sealed segment has found.
+// ScrubResult is the result of scrubbing one sealed segment.
 type ScrubResult struct {
 	Base        moldau.Offset
 	Bytes       int64
 	Corruptions []Corruption
 }
 
-// Scrub reads every batch of the first sealed segment whose base is from or higher, with the check that a start makes, past the
-// page cache where the system allows that; false where there is no such segment. in.Read may wait, and its error ends the look.
-// It may be called from any goroutine; the segment may be deleted meanwhile.
+// Scrub validates every batch of the first sealed segment whose base offset is >= from, or returns
+// false if there is none. It applies the same checks as recovery, and bypasses the page cache where
+// the system allows. in.Read may block to throttle the scrub, and its error aborts it. Scrub may be
+// called from any goroutine, and tolerates concurrent deletion of the segment.
 func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error) {
 	v := l.view.Load()
 	for i, s := range v.segs[:len(v.segs)-1] {
@@ -30,16 +31,16 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error
 		res := ScrubResult{Base: s.base, Bytes: v.bounds(i).pos}
 		f, err := l.fsys.Open(s.path + logExt)
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // deleted, or replaced, meanwhile
+			continue // deleted or replaced concurrently
 		}
 		if err != nil {
 			return res, true, err
 		}
 		bad, err := scrubFile(in, f, s, res.Bytes)
 		if !slices.Contains(l.view.Load().segs, s) {
-			bad = nil // deleted or compacted meanwhile: what was read may be another file
+			bad = nil // deleted or compacted concurrently, so f may be another file
 		}
-		if err == nil || s.corruptRanges.Load() == nil || len(bad) > len(*s.corruptRanges.Load()) { // a look that was cut short clears nothing
+		if err == nil || s.corruptRanges.Load() == nil || len(bad) > len(*s.corruptRanges.Load()) { // an aborted scrub does not clear earlier findings
 			s.corruptRanges.Store(&bad)
 		}
 		for _, st := range bad {
@@ -61,14 +62,16 @@ func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []Corru
 	}
 	next, _, err := in.Segment(env.DirectReader(f), min(fileSize, size), s.base, moldau.NoEpoch, func(int64, record.Batch) error { return nil }, bad)
 	if err == nil && fileSize < size {
-		err = bad(CorruptRange{From: fileSize, To: size, Offset: next, Next: -1, Reason: fmt.Sprintf("the file has %d bytes, it had %d", fileSize, size)})
+		err = bad(CorruptRange{From: fileSize, To: size, Offset: next, Next: -1, Reason: fmt.Sprintf("the file has %d bytes, want %d", fileSize, size)})
 	}
 	return found, err
 }
 
-// TrimAtCorruption is r up to the first bytes that Scrub has found damaged, with the reference of r. Regions are sent unread, and not every client
-// checks CRCs: librdkafka does not by default.
-// Errors: ErrCorrupt where r begins with such bytes; r is released then.
+// TrimAtCorruption shortens r so that it ends before the first range that Scrub found corrupt. The
+// result takes over r's reference. This is needed because the broker sends regions without reading
+// them, and some clients, such as librdkafka by default, do not check CRCs.
+//
+// If r begins in a corrupt range, TrimAtCorruption releases r and returns ErrCorrupt.
 func (r Region) TrimAtCorruption() (Region, error) {
 	if r.seg == nil || r.seg.corruptRanges.Load() == nil {
 		return r, nil

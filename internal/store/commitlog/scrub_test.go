@@ -9,7 +9,8 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// A scrub reads each sealed segment in turn, finds what has changed in it, and takes nothing offline.
+// Scrub reads the sealed segments one at a time and reports corruption, while the log stays
+// writable.
 func TestScrub(t *testing.T) {
 	c := DefaultConfig()
 	c.SegmentBytes = 700
@@ -31,7 +32,7 @@ func TestScrub(t *testing.T) {
 		}
 	}
 	if bases, found, read := scrub(); len(bases) != 3 || bases[2] != 20 || len(found) > 0 || read != int64(w.sizeOf(3)) {
-		t.Errorf("of a sound log: segments %v, damage %v, %d bytes", bases, found, read)
+		t.Errorf("healthy log: segments %v, corruption %v, %d bytes", bases, found, read)
 	}
 	for _, change := range []func([]byte) []byte{
 		func(b []byte) []byte { b[300] ^= 4; return b },
@@ -40,16 +41,16 @@ func TestScrub(t *testing.T) {
 		var original []byte
 		editFile(t, w.fs, "00000000000000000010.log", func(b []byte) []byte { original = append(original, b...); return change(b) })
 		if bases, found, _ := scrub(); len(bases) != 3 || len(found) == 0 || found[0].Offset != 10 || found[0].File != dir+"00000000000000000010.log" {
-			t.Errorf("segments %v, damage %v", bases, found)
+			t.Errorf("segments %v, corruption %v", bases, found)
 		}
 		editFile(t, w.fs, "00000000000000000010.log", func([]byte) []byte { return original })
 	}
 	if _, err := w.log.Append(batch(t, 1, 5000, 10), 5); err != nil || w.log.Corruption() != nil {
-		t.Errorf("an append after the damage was found: %v", err)
+		t.Errorf("append after corruption was found: %v", err)
 	}
 	stop := errors.New("the broker stops")
 	if _, _, err := w.log.Scrub(&Inspector{Read: func(int64) error { return stop }}, 0); !errors.Is(err, stop) {
-		t.Errorf("it goes on: %v", err)
+		t.Errorf("Scrub did not stop: %v", err)
 	}
 	w.fs.Hook = func(op memfs.Op) error {
 		if op.Kind == "read" {

@@ -16,7 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// Endings of the files of a segment and of files that are on their way out.
+// Extensions of segment files, and suffixes of files that are being deleted or replaced.
 const (
 	logExt      = ".log"
 	indexExt    = ".index"
@@ -24,57 +24,59 @@ const (
 	txnExt      = ".txnindex"
 	snapshotExt = ".snapshot"
 	deletedExt  = ".deleted" // removed after file.delete.delay.ms
-	cleanedExt  = ".cleaned" // a compaction that did not finish
-	swapExt     = ".swap"    // a compaction that finished and was not yet put in place
+	cleanedExt  = ".cleaned" // compaction output that is not yet committed
+	swapExt     = ".swap"    // committed compaction output, not yet renamed to .log
 	tmpExt      = ".tmp"     // a replacement that was not yet renamed
 )
 
-// filePrefix is the name of a segment's files without their ending: its base offset in 20 digits.
+// filePrefix returns the name of a segment's files without extension: the base offset in 20 digits.
 func filePrefix(base moldau.Offset) string { return fmt.Sprintf("%020d", int64(base)) }
 
 func logName(base moldau.Offset) string { return filePrefix(base) + logExt }
 
-// timestampNotLoaded stands in segment.maxTimestamp until the time index has been asked.
+// timestampNotLoaded marks a cached timestamp that has not been read from disk yet.
 const timestampNotLoaded = math.MinInt64
 
-// segment is one file of batches with its indexes. Readers hold the file; the log owns it until it drops the segment. The
-// segment ends with the last of them.
+// segment is one file of record batches with its indexes. It is reference counted through its log
+// file: the log holds a reference until it calls drop, and readers use acquire and release.
+// Releasing the last reference closes the files.
 type segment struct {
 	fsys *filecache.FS
 	base moldau.Offset
-	path string // directory and stem
+	path string // path of the files, without extension
 	file *filecache.File
 
 	offsets index[offsetEntry]
 	times   index[timeEntry]
 	aborted atomic.Pointer[[]AbortedTxn] // nil until loaded
 
-	traces        atomic.Pointer[env.ReadTracker] // of reads of old data; nil: there were none
-	corruptRanges atomic.Pointer[[]CorruptRange]  // what the last Scrub has found, in order; nil: there was no Scrub
+	traces        atomic.Pointer[env.ReadTracker] // read history once sealed; nil until first used
+	corruptRanges atomic.Pointer[[]CorruptRange]  // from the last Scrub, ascending; nil if never scrubbed
 
 	maxTimestamp        atomic.Int64 // highest record timestamp, or timestampNotLoaded
-	firstBatchTimestamp atomic.Int64 // that of the first batch of a sealed segment, or timestampNotLoaded
+	firstBatchTimestamp atomic.Int64 // cached once sealed, or timestampNotLoaded
 
-	// Fixed once the segment is sealed; before, the tail of the view knows better.
+	// next (the exclusive end offset) and size are fixed once the segment is sealed. For the active
+	// segment, use view.tail instead.
 	next moldau.Offset
 	size int64
 
-	// modifiedMs is the time of the last append. It stands in for the highest record timestamp if
-	// no record has one. Only the owner of the log uses it until the segment is sealed.
+	// modifiedMs is the time of the last append. It replaces the maximum timestamp if no record has
+	// a timestamp. Only the writer may use it until the segment is sealed.
 	modifiedMs int64
 
-	// Only the owner of the log uses what follows.
-	createdMs       int64            // when the file came to be, or its modification time at opening
+	// The remaining fields are not used by readers.
+	createdMs       int64            // creation time, or the file's mtime after a restart
 	firstTimestamp  moldau.Timestamp // max timestamp of the first batch; NoTimestamp while empty
-	maxTimestampRel int32            // last offset of the batch with the highest timestamp, less base
-	bytesSinceIndex int64            // bytes appended since the latest index entry
-	indexSaved      bool             // the files of the indexes hold all that those in memory do
-	futureReported  bool             // Retained.FutureTimestamp has told of it
-	indexSynced     atomic.Bool      // the files of the indexes are durable
-	abortedDirty    atomic.Bool      // the file of the transaction index is not durable
+	maxTimestampRel int32            // relative last offset of the batch with maxTimestamp
+	bytesSinceIndex int64            // bytes appended since the last index entry
+	indexSaved      bool             // the index files contain all in-memory entries
+	futureReported  bool             // already reported in RetentionResult.FutureTimestamp
+	indexSynced     atomic.Bool      // the index files are durable
+	abortedDirty    atomic.Bool      // the transaction index file is not yet durable
 }
 
-// newSegment makes the value for the segment at base with its indexes in their files.
+// newSegment returns a segment at base whose indexes are read from disk on demand. It does no I/O.
 func newSegment(fsys *filecache.FS, dir string, base moldau.Offset) *segment {
 	name := filepath.Join(dir, logName(base))
 	s := &segment{fsys: fsys, base: base, path: name[:len(name)-len(logExt)], next: base, firstTimestamp: moldau.NoTimestamp}
@@ -85,18 +87,18 @@ func newSegment(fsys *filecache.FS, dir string, base moldau.Offset) *segment {
 	return s
 }
 
-// createSegment makes an empty segment, ready to be appended to. Leftovers of the same name are replaced.
+// createSegment creates an empty active segment, replacing any stale files of the same name.
 func createSegment(fsys *filecache.FS, dir string, base moldau.Offset, now time.Time) (*segment, error) {
 	s := newSegment(fsys, dir, base)
 	s.clearIndexes()
 	return s, s.create(now)
 }
 
-// create makes the file of an empty segment.
+// create removes stale files of the segment and creates its empty log file.
 func (s *segment) create(now time.Time) error {
 	for _, ext := range [...]string{logExt, indexExt, timeExt, txnExt} {
 		if err := s.fsys.Remove(s.path + ext); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("make room for segment %d: %w", s.base, err)
+			return fmt.Errorf("remove stale file of segment %d: %w", s.base, err)
 		}
 	}
 	if err := s.file.Create(); err != nil {
@@ -107,8 +109,8 @@ func (s *segment) create(now time.Time) error {
 	return nil
 }
 
-// openSegment makes the value for an existing segment; its files are opened once they are needed, and its end is not yet
-// known.
+// openSegment returns the existing segment at base. Its files are opened on demand, and the caller
+// must determine its end offset.
 func openSegment(fsys *filecache.FS, dir string, base moldau.Offset) (*segment, error) {
 	s := newSegment(fsys, dir, base)
 	info, err := fsys.Stat(s.path + logExt)
@@ -121,7 +123,7 @@ func openSegment(fsys *filecache.FS, dir string, base moldau.Offset) (*segment, 
 	return s, nil
 }
 
-// clearIndexes makes the indexes empty ones in memory.
+// clearIndexes replaces the indexes with empty in-memory ones.
 func (s *segment) clearIndexes() {
 	s.offsets.mem.Store(new(entryList[offsetEntry]))
 	s.times.mem.Store(new(entryList[timeEntry]))
@@ -133,8 +135,8 @@ func (s *segment) clearIndexes() {
 	s.indexSynced.Store(false)
 }
 
-// acquire holds the segment's file open, and with it the segment. errDropped: the log has dropped it and nobody holds it any
-// more, so the view that led here is outdated.
+// acquire takes a reference that keeps the segment's file open. It returns errDropped if the
+// segment is already closed, which means that the caller's view is stale.
 func (s *segment) acquire() error {
 	err := s.file.Acquire()
 	if err == filecache.ErrClosed {
@@ -143,14 +145,15 @@ func (s *segment) acquire() error {
 	return err
 }
 
-// release gives back what acquire took.
+// release releases a reference taken by acquire.
 func (s *segment) release() {
 	if s.file.Release() {
 		s.closeIndexes()
 	}
 }
 
-// drop takes the segment from the log, which uses it no more; last tells that nobody else does, or can any more.
+// drop releases the log's own reference and reports whether it was the last one. If so, no reader
+// can acquire the segment again.
 func (s *segment) drop() (last bool) {
 	last = s.file.Drop()
 	if last {
@@ -159,13 +162,14 @@ func (s *segment) drop() (last bool) {
 	return last
 }
 
-// closeIndexes closes what only those who hold the segment use.
+// closeIndexes closes the index files after the last reference is released.
 func (s *segment) closeIndexes() {
 	s.offsets.close()
 	s.times.close()
 }
 
-// keepOpen has all files that readers may still want opened, since their names are about to be taken away.
+// keepOpen opens or loads every file that readers may still need, because the files are about to be
+// renamed or replaced.
 func (s *segment) keepOpen() error {
 	if _, err := s.loadAborted(); err != nil {
 		return err
@@ -184,25 +188,26 @@ func (s *segment) keepOpen() error {
 	return nil
 }
 
-// isIndexFull reports whether an index has no room for another entry (L-41).
+// isIndexFull reports whether either index has no room for another entry (L-41).
 func (s *segment) isIndexFull(indexBytesMax int64) bool {
 	return int64(s.offsets.mem.Load().len()+1)*offsetEntryLen > indexBytesMax ||
 		int64(s.times.mem.Load().len()+1)*timeEntryLen > indexBytesMax
 }
 
-// canHoldOffset reports whether o is at most 2³¹-1 above the base, which index entries presume.
+// canHoldOffset reports whether o fits the 31-bit relative offset of an index entry.
 func (s *segment) canHoldOffset(o moldau.Offset) bool {
 	return o >= s.base && o-s.base <= math.MaxInt32
 }
 
-// indexBatch notes a batch that stands at pos: the index gets an entry where interval bytes have passed since the last.
+// indexBatch updates the segment's timestamps for the batch at position pos, and adds index entries
+// if more than interval bytes were appended since the last entry.
 func (s *segment) indexBatch(b record.Batch, pos, interval int64) {
 	rel := int32(b.LastOffset() - s.base)
 	ts := b.MaxTimestamp()
 	if s.firstTimestamp == moldau.NoTimestamp {
 		s.firstTimestamp = ts
 	}
-	if int64(ts) > s.maxTimestamp.Load() && b.Count() > 0 { // a batch that a compaction has emptied has no record of that time
+	if int64(ts) > s.maxTimestamp.Load() && b.Count() > 0 { // ignore batches emptied by compaction
 		s.maxTimestampRel = rel
 		s.maxTimestamp.Store(int64(ts))
 	}
@@ -218,7 +223,7 @@ func (s *segment) indexBatch(b record.Batch, pos, interval int64) {
 	s.indexSaved = false
 }
 
-// maybeAddTimeEntry adds the highest timestamp so far to the time index, unless that has it or there is none.
+// maybeAddTimeEntry adds the maximum timestamp to the time index if it exceeds the last entry.
 func (s *segment) maybeAddTimeEntry() {
 	mem := s.times.mem.Load()
 	ts := moldau.Timestamp(s.maxTimestamp.Load())
@@ -228,7 +233,7 @@ func (s *segment) maybeAddTimeEntry() {
 	mem.add(timeEntry{ts, s.maxTimestampRel})
 }
 
-// seal ends appending at (next, size) and writes the indexes to their files.
+// seal writes the indexes to disk and fixes the segment's end offset and size.
 func (s *segment) seal(next moldau.Offset, size int64) error {
 	if err := s.saveIndexes(); err != nil {
 		return err
@@ -237,8 +242,9 @@ func (s *segment) seal(next moldau.Offset, size int64) error {
 	return nil
 }
 
-// saveIndexes writes the indexes in memory to their files. Files that hold them already stay: they may be durable, and new
-// ones would not be. After an error the indexes are in memory as before.
+// saveIndexes writes the in-memory indexes to their files. Up-to-date files are not rewritten,
+// because they may already be durable and new ones would not be. After an error the in-memory
+// indexes remain usable.
 func (s *segment) saveIndexes() error {
 	if s.indexSaved || s.offsets.mem.Load() == nil {
 		return nil
@@ -252,17 +258,18 @@ func (s *segment) saveIndexes() error {
 	return nil
 }
 
-// markSealed ends appending at (next, size): from now on the indexes are in their files only.
+// markSealed fixes the segment's end offset and size and frees the in-memory indexes. Lookups use
+// the index files afterwards.
 func (s *segment) markSealed(next moldau.Offset, size int64) {
 	s.next, s.size = next, size
 	s.offsets.mem.Store(nil)
 	s.times.mem.Store(nil)
 }
 
-// indexesSynced reports whether the files of the indexes are durable.
+// indexesSynced reports whether the offset, time and transaction index files are durable.
 func (s *segment) indexesSynced() bool { return s.indexSynced.Load() && !s.abortedDirty.Load() }
 
-// syncIndexes makes the files of a sealed segment's indexes durable.
+// syncIndexes syncs the offset and time index files of a sealed segment.
 func (s *segment) syncIndexes() error {
 	if s.indexSynced.Load() || s.offsets.mem.Load() != nil || s.times.mem.Load() != nil {
 		return nil
@@ -280,7 +287,7 @@ func (s *segment) syncIndexes() error {
 	return nil
 }
 
-// largestTimestamp is the highest timestamp of a record in the segment, NoTimestamp where there is none.
+// largestTimestamp returns the maximum record timestamp in the segment, or NoTimestamp.
 func (s *segment) largestTimestamp() (moldau.Timestamp, error) {
 	if ts := s.maxTimestamp.Load(); ts != timestampNotLoaded {
 		return moldau.Timestamp(ts), nil

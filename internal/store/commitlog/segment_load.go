@@ -10,27 +10,28 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// checkIndexes looks at the files of a sealed segment's indexes: that they are there, of whole entries, and in reach of
-// the segment. It returns the last entry of the index of offsets, the zero one where that is empty.
+// checkIndexes does a cheap sanity check of a sealed segment's index files: they must exist,
+// consist of complete entries and end within the segment. It returns the last offset index entry,
+// or the zero entry if that index is empty.
 func (s *segment) checkIndexes() (offsetEntry, error) {
 	e, ok, err := s.offsets.lastOnDisk(s.fsys)
 	if err != nil {
 		return e, err
 	}
 	if ok && (e.rel < 0 || int64(e.pos) >= s.size || e.pos <= 0) {
-		return e, fmt.Errorf("index %s ends with position %d in %d bytes", s.offsets.name(), e.pos, s.size)
+		return e, fmt.Errorf("index %s ends with position %d, but the segment has %d bytes", s.offsets.name(), e.pos, s.size)
 	}
 	t, ok, err := s.times.lastOnDisk(s.fsys)
 	if err != nil {
 		return e, err
 	}
 	if ok && (t.rel < 0 || s.base+moldau.Offset(t.rel) >= s.next) {
-		return e, fmt.Errorf("index %s ends with offset %d above the segment", s.times.name(), s.base+moldau.Offset(t.rel))
+		return e, fmt.Errorf("index %s ends with offset %d, outside the segment", s.times.name(), s.base+moldau.Offset(t.rel))
 	}
 	return e, nil
 }
 
-// lastOnDisk returns the last entry of the index file, having checked that the file is one of whole entries.
+// lastOnDisk returns the last entry of the index file after checking the file size.
 func (x *index[E]) lastOnDisk(fsys env.FS) (e E, ok bool, err error) {
 	f, err := fsys.Open(x.name())
 	if err != nil {
@@ -47,8 +48,8 @@ func (x *index[E]) lastOnDisk(fsys env.FS) (e E, ok bool, err error) {
 	return lastEntry[E](f, size)
 }
 
-// loadActive takes the last segment as Close left it: the indexes from their files, the end from the batches behind the last
-// index entry.
+// loadActive restores the active segment after a clean shutdown. It loads the index files and finds
+// the end offset by reading the batch headers after the last index entry.
 func (s *segment) loadActive(sc *scanner) error {
 	if s.size == 0 {
 		s.clearIndexes() // it may have no index files yet
@@ -82,23 +83,23 @@ func (s *segment) loadActive(sc *scanner) error {
 			return fmt.Errorf("segment %d at byte %d: %w", s.base, sc.pos, err)
 		}
 		if h.BaseOffset() < s.next || !s.canHoldOffset(h.LastOffset()) {
-			return fmt.Errorf("segment %d at byte %d: offset %d, where at least %d has to be", s.base, sc.pos, h.BaseOffset(), s.next)
+			return fmt.Errorf("segment %d at byte %d: offset %d is below the expected minimum %d", s.base, sc.pos, h.BaseOffset(), s.next)
 		}
 		if n := offsets.len(); n > 0 && sc.pos == at && s.base+moldau.Offset(offsets.at(n-1).rel) < h.LastOffset() {
-			return fmt.Errorf("index %s does not fit the batch at byte %d", s.offsets.name(), at)
+			return fmt.Errorf("index %s does not match the batch at byte %d", s.offsets.name(), at)
 		}
-		s.indexBatch(h, sc.pos, math.MaxInt64) // the entries that are due exist
+		s.indexBatch(h, sc.pos, math.MaxInt64) // update the timestamps only; the entries exist
 		s.next = h.LastOffset() + 1
 		sc.skip(h.Size())
 	}
 	if n := times.len(); n > 0 && s.base+moldau.Offset(times.at(n-1).rel) >= s.next {
-		return fmt.Errorf("index %s goes beyond the segment", s.times.name())
+		return fmt.Errorf("index %s points past the end of the segment", s.times.name())
 	}
 	s.indexSaved = true
 	return s.loadFirstTimestamp(sc)
 }
 
-// setIndexes makes loaded indexes those of the active segment.
+// setIndexes installs loaded indexes in the active segment.
 func (s *segment) setIndexes(offsets *entryList[offsetEntry], times *entryList[timeEntry]) {
 	s.offsets.mem.Store(offsets)
 	s.times.mem.Store(times)
@@ -110,7 +111,7 @@ func (s *segment) setIndexes(offsets *entryList[offsetEntry], times *entryList[t
 	}
 }
 
-// loadFirstTimestamp reads the first batch's timestamp, from which the time to roll counts.
+// loadFirstTimestamp reads the timestamp of the first batch, from which segment.ms is measured.
 func (s *segment) loadFirstTimestamp(sc *scanner) error {
 	sc.reset(s.file, 0, s.size)
 	h, err := sc.header()

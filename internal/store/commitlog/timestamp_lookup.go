@@ -9,15 +9,15 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// TimestampAndOffset is a record as ListOffsets tells of it.
+// TimestampAndOffset is the result of a ListOffsets lookup.
 type TimestampAndOffset struct {
 	Offset    moldau.Offset
 	Timestamp moldau.Timestamp
 	Epoch     moldau.LeaderEpoch
 }
 
-// OffsetForTimestamp finds the first record from the log's start on, below upTo, whose timestamp is ts or later; false
-// where there is none. It may be called from any goroutine. L-45.
+// OffsetForTimestamp returns the first record between the log start offset and upTo (exclusive)
+// whose timestamp is >= ts, or false if there is none (L-45). It may be called from any goroutine.
 func (l *Log) OffsetForTimestamp(ts moldau.Timestamp, upTo moldau.Offset) (TimestampAndOffset, bool, error) {
 	return l.lookupTimestamp(func(v *view) (TimestampAndOffset, bool, error) {
 		for i := v.find(v.start); i < len(v.segs) && v.segs[i].base < upTo; i++ {
@@ -30,8 +30,8 @@ func (l *Log) OffsetForTimestamp(ts moldau.Timestamp, upTo moldau.Offset) (Times
 	})
 }
 
-// MaxTimestamp finds the record with the highest timestamp of the log, the first where several bear it; false in a log
-// without timestamps. It may be called from any goroutine.
+// MaxTimestamp returns the first record that has the log's maximum timestamp, or false if no record
+// has a timestamp. It may be called from any goroutine.
 func (l *Log) MaxTimestamp() (TimestampAndOffset, bool, error) {
 	return l.lookupTimestamp(func(v *view) (TimestampAndOffset, bool, error) {
 		best, highest := 0, moldau.NoTimestamp
@@ -51,11 +51,11 @@ func (l *Log) MaxTimestamp() (TimestampAndOffset, bool, error) {
 		if ok || err != nil {
 			return st, ok, err
 		}
-		return l.scanForMaxTimestamp(v) // the record is gone, and its batch was left without records
+		return l.scanForMaxTimestamp(v) // that record was removed, for example by compaction
 	})
 }
 
-// scanForMaxTimestamp is MaxTimestamp by a look at every batch that has records.
+// scanForMaxTimestamp implements MaxTimestamp by examining every non-empty batch.
 func (l *Log) scanForMaxTimestamp(v *view) (st TimestampAndOffset, ok bool, err error) {
 	pg := l.pools.readBuffers.get()
 	defer l.pools.readBuffers.put(pg)
@@ -85,7 +85,7 @@ func (l *Log) scanForMaxTimestamp(v *view) (st TimestampAndOffset, ok bool, err 
 	return st, ok, nil
 }
 
-// LastTimestamp is the highest timestamp of the log, NoTimestamp where there is none. It may be called from any
+// LastTimestamp returns the maximum timestamp in the log, or NoTimestamp. It may be called from any
 // goroutine.
 func (l *Log) LastTimestamp() (moldau.Timestamp, error) {
 	st, _, err := l.lookupTimestamp(func(v *view) (TimestampAndOffset, bool, error) {
@@ -102,7 +102,8 @@ func (l *Log) LastTimestamp() (moldau.Timestamp, error) {
 	return st.Timestamp, err
 }
 
-// lookupTimestamp runs fn on the view, and again where a segment of it was dropped meanwhile. A log without files has no timestamps.
+// lookupTimestamp runs fn on the current view, and retries if one of its segments was dropped
+// concurrently. In a log without files it finds nothing.
 func (l *Log) lookupTimestamp(fn func(v *view) (TimestampAndOffset, bool, error)) (TimestampAndOffset, bool, error) {
 	if l.NeedsCreate() {
 		return TimestampAndOffset{Timestamp: moldau.NoTimestamp}, false, nil
@@ -131,7 +132,8 @@ func (v *view) largestTimestamp(i int) (moldau.Timestamp, error) {
 	return s.largestTimestamp()
 }
 
-// searchSegment finds the first record of segment i that is visible, below upTo, and not older than ts.
+// searchSegment returns the first record in segment i between the log start offset and upTo whose
+// timestamp is >= ts.
 func (l *Log) searchSegment(v *view, i int, ts moldau.Timestamp, upTo moldau.Offset) (st TimestampAndOffset, ok bool, err error) {
 	s := v.segs[i]
 	if err := s.acquire(); err != nil {
@@ -144,7 +146,7 @@ func (l *Log) searchSegment(v *view, i int, ts moldau.Timestamp, upTo moldau.Off
 	pg := l.pools.readBuffers.get()
 	defer l.pools.readBuffers.put(pg)
 	end := v.bounds(i)
-	// All batches up to that of the last entry below ts are older than ts.
+	// Skip the batches up to the last time index entry below ts, which are all older.
 	e, older, err := s.times.search(s.fsys, pg.index[:], 0.5, func(e timeEntry) bool { return e.ts < ts || plant.Has(plant.TimestampOffByOne) && e.ts == ts })
 	if err != nil {
 		return st, false, err
@@ -170,8 +172,8 @@ func (l *Log) searchSegment(v *view, i int, ts moldau.Timestamp, upTo moldau.Off
 	return st, ok, errors.Join(err, searchErr)
 }
 
-// searchBatch finds the first record from offset from on, below upTo, that is not older than ts in the batch at pos with
-// header h.
+// searchBatch returns the first record in [from, upTo) with a timestamp >= ts in the batch at pos,
+// whose header is h.
 func (l *Log) searchBatch(s *segment, pos int64, h record.Batch, ts moldau.Timestamp, from, upTo moldau.Offset) (TimestampAndOffset, bool, error) {
 	b := make(record.Batch, h.Size())
 	if n, err := s.file.ReadAt(b, pos); n < len(b) {

@@ -8,7 +8,7 @@ import (
 )
 
 // A truncation whose checkpoint failed must write the checkpoint when it is retried. Otherwise it
-// would cut the file below the recovery point that the next start reads.
+// would truncate the file below the recovery point that the next Open receives.
 func TestTruncateRetriesFailedCheckpoint(t *testing.T) {
 	l := openTimed(t, func(*Config) {})
 	for range 3 {

@@ -12,17 +12,17 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// AbortedTxn is an aborted transaction in the log: an entry of the transaction index (L-28).
+// AbortedTxn is an entry of the transaction index: one aborted transaction (L-28).
 type AbortedTxn struct {
 	Producer    moldau.ProducerID
-	First, Last moldau.Offset // of its first record, and of its marker
+	First, Last moldau.Offset // offsets of its first record and of its marker
 	LastStable  moldau.Offset // the last stable offset when the marker was appended
 }
 
 const (
 	abortedEntryLen = 34
 	abortedVersion  = 0
-	txnIndexMax     = 1 << 30 // bytes; what is read at most
+	txnIndexMax     = 1 << 30 // maximum file size in bytes
 )
 
 func (a AbortedTxn) append(b []byte) []byte {
@@ -33,16 +33,16 @@ func (a AbortedTxn) append(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(a.LastStable))
 }
 
-// decodeAborted reads a whole transaction index of the segment at base.
+// decodeAborted decodes the transaction index of the segment at base.
 func decodeAborted(b []byte, base moldau.Offset) ([]AbortedTxn, error) {
 	if len(b)%abortedEntryLen != 0 {
-		return nil, fmt.Errorf("it has %d bytes, not a multiple of %d", len(b), abortedEntryLen)
+		return nil, fmt.Errorf("file size %d is not a multiple of %d", len(b), abortedEntryLen)
 	}
 	list := make([]AbortedTxn, 0, len(b)/abortedEntryLen)
 	before := base - 1
 	for ; len(b) > 0; b = b[abortedEntryLen:] {
 		if v := binary.BigEndian.Uint16(b); v != abortedVersion {
-			return nil, fmt.Errorf("version %d of an entry is unknown", v)
+			return nil, fmt.Errorf("unknown entry version %d", v)
 		}
 		a := AbortedTxn{
 			Producer:   moldau.ProducerID(binary.BigEndian.Uint64(b[2:])),
@@ -51,7 +51,7 @@ func decodeAborted(b []byte, base moldau.Offset) ([]AbortedTxn, error) {
 			LastStable: moldau.Offset(binary.BigEndian.Uint64(b[26:])),
 		}
 		if a.First < 0 || a.First > a.Last || a.Last <= before {
-			return nil, fmt.Errorf("an entry claims the offsets from %d to %d, behind %d", a.First, a.Last, before)
+			return nil, fmt.Errorf("invalid entry with offsets %d to %d after offset %d", a.First, a.Last, before)
 		}
 		before = a.Last
 		list = append(list, a)
@@ -59,13 +59,13 @@ func decodeAborted(b []byte, base moldau.Offset) ([]AbortedTxn, error) {
 	return list, nil
 }
 
-// addAborted adds a to the segment's transaction index, in memory and in the file.
+// addAborted appends a to the segment's transaction index, on disk and in memory.
 func (s *segment) addAborted(a AbortedTxn) error {
 	old, err := s.loadAborted()
 	if err != nil {
 		return err
 	}
-	list := append(old, a) // readers of old do not look behind its length
+	list := append(old, a) // safe: readers of old never look past its length
 	f, err := s.fsys.Open(s.path + txnExt)
 	if errors.Is(err, fs.ErrNotExist) {
 		f, err = s.fsys.Create(s.path + txnExt)
@@ -82,7 +82,7 @@ func (s *segment) addAborted(a AbortedTxn) error {
 	return nil
 }
 
-// rollBackAborted cuts off what an addAborted that failed has left in the file.
+// rollBackAborted removes the partial entry that a failed addAborted left in the file.
 func (s *segment) rollBackAborted() error {
 	list, err := s.loadAborted()
 	if err != nil {
@@ -111,10 +111,11 @@ func (s *segment) syncAborted() error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// noAborted is that of every segment that has none.
+// noAborted is the empty list shared by all segments without aborted transactions.
 var noAborted = []AbortedTxn{}
 
-// loadAborted returns the segment's aborted transactions, by marker.
+// loadAborted returns the segment's aborted transactions in marker order, reading the file on first
+// use.
 func (s *segment) loadAborted() ([]AbortedTxn, error) {
 	if p := s.aborted.Load(); p != nil {
 		return *p, nil
@@ -131,7 +132,7 @@ func (s *segment) loadAborted() ([]AbortedTxn, error) {
 	return *s.aborted.Load(), nil
 }
 
-// setAborted replaces the segment's transaction index.
+// setAborted replaces the segment's transaction index without syncing it.
 func (s *segment) setAborted(list []AbortedTxn) error {
 	name := s.path + txnExt
 	if err := s.fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -156,8 +157,8 @@ func (s *segment) setAborted(list []AbortedTxn) error {
 	return nil
 }
 
-// AbortedIn lists the aborted transactions that have records or their marker from offset from up to upTo, by first
-// offset; an empty list where there are none. It may be called from any goroutine. L-29.
+// AbortedIn returns the aborted transactions that overlap the offset range [from, upTo), sorted by
+// first offset (L-29). The result is not nil, even if empty. It may be called from any goroutine.
 func (l *Log) AbortedIn(from, upTo moldau.Offset) ([]AbortedTxn, error) {
 	if l.NeedsCreate() {
 		return []AbortedTxn{}, nil
@@ -175,7 +176,7 @@ func (l *Log) AbortedIn(from, upTo moldau.Offset) ([]AbortedTxn, error) {
 			err = ErrClosed
 		}
 		if !errors.Is(err, errDropped) {
-			return nil, fmt.Errorf("aborted transactions of log %v: %w", l.partition, wrapNoFiles(err))
+			return nil, fmt.Errorf("list aborted transactions of log %v: %w", l.partition, wrapNoFiles(err))
 		}
 	}
 }
@@ -197,7 +198,7 @@ func (v *view) abortedIn(from, upTo moldau.Offset) ([]AbortedTxn, error) {
 				list = append(list, a)
 			}
 			if a.LastStable >= upTo {
-				return list, nil // when this marker came, no transaction was open that had begun below upTo
+				return list, nil // all transactions that began below upTo had ended by this marker
 			}
 		}
 	}

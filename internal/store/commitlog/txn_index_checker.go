@@ -7,26 +7,28 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// txnIndexChecker follows the transactions of a log from batch to batch, over all its segments, and compares the transaction index
-// of each segment with the markers in it. A compaction takes batches away; what lies in the gaps that it leaves is not judged.
+// txnIndexChecker tracks transactions across all segments of a log, and compares each segment's
+// transaction index with its abort markers. It draws no conclusions about the offset gaps that
+// compaction leaves.
 type txnIndexChecker struct {
-	open           map[moldau.ProducerID]moldau.Offset // where the first batch of its transaction that was seen begins
-	lastMarker     map[moldau.ProducerID]moldau.Offset // its last marker
-	next           moldau.Offset                       // after the last batch
-	contiguousFrom moldau.Offset                       // below it not every batch was seen
-	markers        []abortMarker                       // in this segment
+	open           map[moldau.ProducerID]moldau.Offset // first observed offset of each open transaction
+	lastMarker     map[moldau.ProducerID]moldau.Offset // offset of each producer's last marker
+	next           moldau.Offset                       // offset after the last batch
+	contiguousFrom moldau.Offset                       // batches below this offset may be missing
+	markers        []abortMarker                       // abort markers of the current segment
 }
 
-// abortMarker is the end of a transaction that was aborted.
+// abortMarker is an abort marker with what the checker observed of its transaction.
 type abortMarker struct {
 	producer       moldau.ProducerID
 	offset         moldau.Offset
-	first          moldau.Offset // where its data was seen to begin; noOffset where none was seen
-	prevMarker     moldau.Offset // the marker of its producer before it; noOffset where there is none
-	contiguousFrom moldau.Offset // as in txnIndexChecker when it was met
+	first          moldau.Offset // first observed data offset, or noOffset
+	prevMarker     moldau.Offset // the producer's previous marker, or noOffset
+	contiguousFrom moldau.Offset // txnIndexChecker.contiguousFrom at the marker
 }
 
-// reset forgets what is open: batches up to the next were not read, and may have ended it.
+// reset forgets all open transactions. Call it after unreadable data, which may have contained
+// their markers.
 func (c *txnIndexChecker) reset() {
 	c.open, c.lastMarker, c.next = make(map[moldau.ProducerID]moldau.Offset), make(map[moldau.ProducerID]moldau.Offset), noOffset
 }
@@ -43,13 +45,13 @@ func (c *txnIndexChecker) observe(b record.Batch) {
 		}
 		return
 	}
-	if b.Count() == 0 { // a marker that a compaction has emptied: its transaction has no data left
+	if b.Count() == 0 { // a marker emptied by compaction; its transaction has no data left
 		delete(c.open, id)
 		return
 	}
 	end, err := b.Marker()
 	if err != nil {
-		return // a control record that ends no transaction
+		return // not a transaction marker
 	}
 	if !end.Commit {
 		m := abortMarker{id, b.LastOffset(), noOffset, noOffset, c.contiguousFrom}
@@ -65,7 +67,8 @@ func (c *txnIndexChecker) observe(b record.Batch) {
 	c.lastMarker[id] = b.LastOffset()
 }
 
-// findMismatch compares the index of the segment that has just been read with what was met in it; "" where they agree.
+// findMismatch compares the transaction index of the segment just read with the observed markers.
+// It describes the first mismatch, or returns "".
 func (c *txnIndexChecker) findMismatch(list []AbortedTxn) string {
 	indexed := make(map[moldau.Offset]AbortedTxn, len(list))
 	for _, a := range list {
@@ -75,18 +78,18 @@ func (c *txnIndexChecker) findMismatch(list []AbortedTxn) string {
 		a, ok := indexed[m.offset]
 		delete(indexed, m.offset)
 		switch {
-		case !ok && m.first == noOffset: // nothing was written in it
+		case !ok && m.first == noOffset: // an empty transaction needs no entry
 		case !ok:
-			return fmt.Sprintf("it lacks the transaction of producer %d from offset %d, which the marker at offset %d aborts", m.producer, m.first, m.offset)
+			return fmt.Sprintf("missing entry for the transaction of producer %d from offset %d, aborted by the marker at offset %d", m.producer, m.first, m.offset)
 		case a.Producer != m.producer:
-			return fmt.Sprintf("it tells of producer %d at offset %d, where the marker is of producer %d", a.Producer, m.offset, m.producer)
+			return fmt.Sprintf("entry names producer %d at offset %d, but the marker belongs to producer %d", a.Producer, m.offset, m.producer)
 		case m.first != noOffset && a.First > m.first, a.First <= m.prevMarker, a.First >= m.contiguousFrom && a.First != m.first:
-			return fmt.Sprintf("it tells that the transaction of producer %d which the marker at offset %d aborts begins at offset %d, where none begins", m.producer, m.offset, a.First)
+			return fmt.Sprintf("entry for producer %d with abort marker at offset %d has first offset %d, where no transaction begins", m.producer, m.offset, a.First)
 		}
 	}
 	for _, a := range list {
 		if _, left := indexed[a.Last]; left {
-			return fmt.Sprintf("it tells of a transaction of producer %d that is aborted at offset %d, where no such marker stands", a.Producer, a.Last)
+			return fmt.Sprintf("entry for producer %d refers to offset %d, which holds no abort marker", a.Producer, a.Last)
 		}
 	}
 	return ""

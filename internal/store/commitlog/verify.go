@@ -14,14 +14,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Kind is what a Finding is about, which decides what can be done.
+// Kind classifies a Finding and determines how it can be repaired.
 type Kind string
 
-// The kinds of findings. The first group is records that are lost or cannot be read.
+// The kinds of findings. The first group means that records are lost or unreadable.
 const (
-	BadBytes    Kind = "bad bytes"    // no batch where one should be
+	BadBytes    Kind = "bad bytes"    // data that is not a valid batch
 	MissingEnd  Kind = "missing end"  // the log ends before its recovery point
-	MissingHead Kind = "missing head" // the log begins behind its checkpointed start
+	MissingHead Kind = "missing head" // the log begins above its checkpointed start offset
 	Gap         Kind = "gap"          // a segment ends before the next one begins
 	// Unreadable is a batch with a valid CRC whose records cannot be decoded.
 	Unreadable Kind = "unreadable batch"
@@ -29,76 +29,79 @@ const (
 	// BadMaxTimestamp is a segment with batches whose header misstates the highest timestamp.
 	BadMaxTimestamp Kind = "max timestamp"
 
-	BadIndex    Kind = "index"             // of offsets or of times
-	BadAborted  Kind = "transaction index" //
-	BadSnapshot Kind = "snapshot"          // of the producers' state
-	BadEpochs   Kind = "leader epochs"     //
-	BadTopicID  Kind = "topic id"          // partition.metadata
+	BadIndex    Kind = "index" // offset or time index
+	BadAborted  Kind = "transaction index"
+	BadSnapshot Kind = "snapshot" // producer state snapshot
+	BadEpochs   Kind = "leader epochs"
+	BadTopicID  Kind = "topic id" // partition.metadata
 
-	TornTail Kind = "torn tail" // a write that did not end; the next start cuts it off
-	Leftover Kind = "leftover"  // the next start removes it
+	TornTail Kind = "torn tail" // an incomplete write, which recovery truncates
+	Leftover Kind = "leftover"  // a temporary file, which Open cleans up
 )
 
-// IsDataLoss reports whether findings of this kind mean records that are lost or cannot be read.
+// IsDataLoss reports whether findings of this kind mean that records are lost or unreadable.
 func (k Kind) IsDataLoss() bool {
 	return k == BadBytes || k == MissingEnd || k == MissingHead || k == Gap || k == Unreadable
 }
 
-// IsHarmless reports whether a start deals with it without a word.
+// IsHarmless reports whether Open handles findings of this kind without operator action.
 func (k Kind) IsHarmless() bool { return k == TornTail || k == Leftover }
 
-// Finding is something that is not as it should be.
+// Finding is a problem found by Verify.
 type Finding struct {
 	Kind Kind   `json:"kind"`
 	File string `json:"file"`
-	// From and To are the bytes in the file, and Offset and Next the first offset that is lost and the first that is there again;
-	// -1 where they do not apply.
+	// From and To are the affected byte range in File. Offset is the first lost offset, and Next
+	// the first readable offset after it. Each is -1 if it does not apply.
 	From   int64         `json:"from"`
 	To     int64         `json:"to"`
 	Offset moldau.Offset `json:"offset"`
 	Next   moldau.Offset `json:"next"`
 	What   string        `json:"what"`
 
-	epoch moldau.LeaderEpoch // of the batch before
+	epoch moldau.LeaderEpoch // of the preceding batch
 }
 
-// LogReport is what Verify saw of one log.
+// LogReport is the result of verifying one log.
 type LogReport struct {
 	Dir      string        `json:"dir"`
 	Segments int           `json:"segments"`
 	Batches  int64         `json:"batches"`
-	Records  int64         `json:"records"` // as the batches' headers have them
+	Records  int64         `json:"records"` // according to the batch headers
 	Bytes    int64         `json:"bytes"`
 	Start    moldau.Offset `json:"start"`
 	End      moldau.Offset `json:"end"`
 	Findings []Finding     `json:"findings"`
 }
 
-// VerifyOptions say which log to look at, and what else is known of it.
+// VerifyOptions identifies the log to verify and carries its checkpointed state.
 type VerifyOptions struct {
 	FS  env.FS
 	Dir string
-	// RecoveryPoint is the offset before which all was synced and nothing may be missing. What lies behind it is not expected to
-	// have indexes. Clean extends it to the end.
+	// RecoveryPoint is the offset below which all records were synced and none may be missing. Data
+	// above it need not have indexes. Clean extends it to the log end.
 	RecoveryPoint moldau.Offset
 	Clean         bool
-	// LogStart is the checkpointed start; LogStartKnown says that there is one.
+	// LogStart is the checkpointed log start offset. LogStartKnown reports that a checkpoint
+	// exists.
 	LogStart      moldau.Offset
 	LogStartKnown bool
-	// Compacted says that offsets may be missing between segments.
+	// Compacted allows offset gaps between segments.
 	Compacted bool
-	// ShutdownKind says how the last life ended, where it was not clean: what a start makes of a bad end depends on it.
+	// ShutdownKind classifies the last shutdown if it was unclean. It determines whether invalid
+	// data at the end is a torn write.
 	ShutdownKind ShutdownKind
 	// DurableAt is as in Options.
 	DurableAt func(record.Batch) moldau.Offset
 	// Records also decodes the records of every batch, to find Unreadable and BadMaxTimestamp.
 	Records bool
-	// Read, where not nil, is told of bytes that were read; its error ends the look.
+	// Read, if not nil, is called with the size of each valid batch read. Its error aborts the
+	// verification.
 	Read func(n int64) error
 }
 
-// Verify reads every batch of a log and whatever stands beside the segments, and changes nothing. An error says that it could not
-// go on reading; what is wrong with the files is a finding.
+// Verify checks every batch of a log and all its auxiliary files without modifying anything.
+// Problems in the files are reported as findings. An error means that reading could not continue.
 func Verify(o VerifyOptions) (LogReport, error) {
 	v := &verifier{o: o, in: Inspector{Read: o.Read}, report: LogReport{Dir: o.Dir}, epoch: moldau.NoEpoch}
 	v.aborted.reset()
@@ -132,23 +135,23 @@ type verifier struct {
 	in            Inspector
 	report        LogReport
 	epoch         moldau.LeaderEpoch
-	end           moldau.Offset // of the segments so far
+	end           moldau.Offset // end offset of the last verified segment
 	epochs        epochTable
 	epochsErr     error
-	markedCorrupt bool // a start has found the log damaged
-	epochMismatch bool // the epochs were found to differ from a batch's
+	markedCorrupt bool // the corruption marker file exists
+	epochMismatch bool // already reported
 	aborted       txnIndexChecker
 	codecs        record.Codecs
 }
 
 func (v *verifier) add(f Finding) { v.report.Findings = append(v.report.Findings, f) }
 
-// addFileFinding is a finding that concerns a whole file.
+// addFileFinding adds a finding that concerns a whole file.
 func (v *verifier) addFileFinding(kind Kind, file, format string, args ...any) {
 	v.add(Finding{Kind: kind, File: file, From: -1, To: -1, Offset: -1, Next: -1, What: fmt.Sprintf(format, args...)})
 }
 
-// isTrusted reports whether a start believes what is before an offset without reading it.
+// isTrusted reports whether recovery trusts the data below offset o without scanning it.
 func (v *verifier) isTrusted(o moldau.Offset) bool { return v.o.Clean || o <= v.o.RecoveryPoint }
 
 func (v *verifier) verifySegment(s SegmentFile, next moldau.Offset) error {
@@ -199,9 +202,9 @@ func (v *verifier) verifySegment(s SegmentFile, next moldau.Offset) error {
 	switch {
 	case last:
 	case end > next:
-		v.add(Finding{BadBytes, s.Path, s.Size, s.Size, next, next, fmt.Sprintf("it ends at offset %d, above the base of the next segment, %d", end, next), v.epoch})
+		v.add(Finding{BadBytes, s.Path, s.Size, s.Size, next, next, fmt.Sprintf("segment ends at offset %d, above the next segment's base offset %d", end, next), v.epoch})
 	case end < next && (len(bad) == 0 || bad[len(bad)-1].To < s.Size) && !v.o.Compacted && next-end <= maxRelativeOffset:
-		v.add(Finding{Gap, s.Path, s.Size, s.Size, end, next, fmt.Sprintf("it ends at offset %d, and the next segment begins at %d", end, next), v.epoch})
+		v.add(Finding{Gap, s.Path, s.Size, s.Size, end, next, fmt.Sprintf("segment ends at offset %d, but the next one begins at %d", end, next), v.epoch})
 	}
 	if len(bad) == 0 && v.isTrusted(min(next, end+1)) && (!last || v.o.Clean) {
 		v.verifyIndexes(s, check)
@@ -219,7 +222,7 @@ func (v *verifier) checkRecords(s SegmentFile, pos int64, b record.Batch) bool {
 	return err != nil || highest == b.MaxTimestamp()
 }
 
-// classifyRange tells a write that the outage has torn, which the next start cuts off, from damage.
+// classifyRange distinguishes a torn write, which recovery would truncate, from corruption.
 func (v *verifier) classifyRange(st CorruptRange, f env.File, s SegmentFile, lastSegment, lastRange bool) (Kind, error) {
 	shutdown := v.o.ShutdownKind
 	if v.markedCorrupt {
@@ -256,7 +259,7 @@ func (v *verifier) classifyRange(st CorruptRange, f env.File, s SegmentFile, las
 	return TornTail, nil
 }
 
-// verifyIndexes tells what is wrong with the indexes of a segment whose batches are whole.
+// verifyIndexes reports problems in the indexes of a segment whose batches are all valid.
 func (v *verifier) verifyIndexes(s SegmentFile, check *indexChecker) {
 	prefix := strings.TrimSuffix(s.Path, logExt)
 	if s.Size > 0 {
@@ -274,28 +277,28 @@ func (v *verifier) verifyIndexes(s SegmentFile, check *indexChecker) {
 	}
 }
 
-// checkEpoch compares a batch with the epoch checkpoint, once.
+// checkEpoch compares a batch with the leader epoch checkpoint. It reports only the first mismatch.
 func (v *verifier) checkEpoch(b record.Batch) {
 	if v.epochMismatch || v.epochsErr != nil || b.LeaderEpoch() < 0 || b.LastOffset() < v.o.LogStart || !v.isTrusted(b.LastOffset()+1) {
 		return
 	}
 	if at := max(v.o.LogStart, b.BaseOffset()); v.epochs.at(at) != b.LeaderEpoch() {
 		v.epochMismatch = true
-		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, epochsName), "it tells of offset %d epoch %d, the batch is of epoch %d", at, v.epochs.at(at), b.LeaderEpoch())
+		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, epochsName), "checkpoint maps offset %d to epoch %d, but the batch has epoch %d", at, v.epochs.at(at), b.LeaderEpoch())
 	}
 }
 
-// verifyBounds looks whether either end of the log is missing.
+// verifyBounds checks for records missing at either end of the log.
 func (v *verifier) verifyBounds(segments []SegmentFile) {
 	end, file, size := moldau.Offset(0), v.o.Dir, int64(-1)
 	if n := len(segments); n > 0 {
 		end, file, size = v.end, segments[n-1].Path, segments[n-1].Size
 		if v.o.LogStartKnown && segments[0].Base > v.o.LogStart {
 			v.add(Finding{MissingHead, v.o.Dir, -1, -1, v.o.LogStart, segments[0].Base,
-				fmt.Sprintf("the log begins at offset %d, and its start is %d (%s)", segments[0].Base, v.o.LogStart, LogStarts), v.epoch})
+				fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)", segments[0].Base, v.o.LogStart, LogStarts), v.epoch})
 		}
 	}
-	covered := false // the end that is missing is that of bytes that are bad
+	covered := false // a BadBytes finding already explains the missing end
 	for _, f := range v.report.Findings {
 		covered = covered || f.Kind == BadBytes && f.Next >= v.o.RecoveryPoint
 	}
@@ -303,14 +306,14 @@ func (v *verifier) verifyBounds(segments []SegmentFile) {
 	case covered:
 	case end < v.o.RecoveryPoint:
 		v.add(Finding{MissingEnd, file, size, size, end, v.o.RecoveryPoint,
-			fmt.Sprintf("the log ends at offset %d, and all before %d was synced", end, v.o.RecoveryPoint), v.epoch})
+			fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", end, v.o.RecoveryPoint), v.epoch})
 	case v.o.Clean && end < v.o.LogStart:
 		v.add(Finding{MissingEnd, file, size, size, end, v.o.LogStart,
-			fmt.Sprintf("the log ends at offset %d, below its start %d (%s)", end, v.o.LogStart, LogStarts), v.epoch})
+			fmt.Sprintf("the log ends at offset %d, below log start offset %d (%s)", end, v.o.LogStart, LogStarts), v.epoch})
 	}
 }
 
-// verifyOtherFiles looks at the files that are no segments.
+// verifyOtherFiles checks the files that do not belong to a segment.
 func (v *verifier) verifyOtherFiles(names []string) {
 	if v.epochsErr != nil && !errors.Is(v.epochsErr, fs.ErrNotExist) {
 		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, epochsName), "%v", v.epochsErr)
@@ -327,22 +330,22 @@ func (v *verifier) verifyOtherFiles(names []string) {
 		}
 	}
 	for _, name := range leftoverFiles(names) {
-		v.addFileFinding(Leftover, filepath.Join(v.o.Dir, name), "a replacement or a compaction that did not end")
+		v.addFileFinding(Leftover, filepath.Join(v.o.Dir, name), "left by an interrupted file replacement or compaction")
 	}
 }
 
-// indexChecker compares the indexes of a segment with its batches as they come.
+// indexChecker compares the offset and time indexes of a segment with its batches, in order.
 type indexChecker struct {
 	offsets         []IndexEntry
 	times           []TimeEntry
-	offsetReadErr   string // why an index cannot be read
+	offsetReadErr   string // why the index is unreadable
 	timeReadErr     string
 	offsetMismatch  string
 	timeMismatch    string
 	nextOffsetEntry int
 	nextTimeEntry   int
-	highest         moldau.Timestamp // of records
-	highestEmpty    moldau.Timestamp // of batches that a compaction has emptied, whose times Apache Kafka counts
+	highest         moldau.Timestamp // maximum record timestamp so far
+	highestEmpty    moldau.Timestamp // of batches emptied by compaction, which Apache Kafka indexes
 }
 
 func newIndexChecker(fsys env.FS, s SegmentFile) *indexChecker {
@@ -361,7 +364,7 @@ func newIndexChecker(fsys env.FS, s SegmentFile) *indexChecker {
 func (c *indexChecker) observe(pos int64, b record.Batch) {
 	for ; c.nextOffsetEntry < len(c.offsets) && c.offsets[c.nextOffsetEntry].Position <= pos; c.nextOffsetEntry++ {
 		if e := c.offsets[c.nextOffsetEntry]; c.offsetMismatch == "" && (e.Position < pos || e.Offset != b.LastOffset()) {
-			c.offsetMismatch = fmt.Sprintf("entry %d points to offset %d at byte %d, where no batch ends with that", c.nextOffsetEntry, e.Offset, e.Position)
+			c.offsetMismatch = fmt.Sprintf("entry %d maps offset %d to byte %d, where no batch with that last offset begins", c.nextOffsetEntry, e.Offset, e.Position)
 		}
 	}
 	if b.Count() > 0 {
@@ -371,7 +374,7 @@ func (c *indexChecker) observe(pos int64, b record.Batch) {
 	}
 	for ; c.nextTimeEntry < len(c.times) && c.times[c.nextTimeEntry].Offset <= b.LastOffset(); c.nextTimeEntry++ {
 		if e := c.times[c.nextTimeEntry]; c.timeMismatch == "" && e.Timestamp != c.highest && e.Timestamp != max(c.highest, c.highestEmpty) {
-			c.timeMismatch = fmt.Sprintf("entry %d says that the highest timestamp up to offset %d is %d, it is %d", c.nextTimeEntry, e.Offset, e.Timestamp, c.highest)
+			c.timeMismatch = fmt.Sprintf("entry %d says that the maximum timestamp up to offset %d is %d, but it is %d", c.nextTimeEntry, e.Offset, e.Timestamp, c.highest)
 		}
 	}
 }
@@ -381,7 +384,7 @@ func (c *indexChecker) offsetProblem() string {
 	case c.offsetReadErr != "":
 		return c.offsetReadErr
 	case c.offsetMismatch == "" && c.nextOffsetEntry < len(c.offsets):
-		return fmt.Sprintf("entry %d points behind the end of the segment", c.nextOffsetEntry)
+		return fmt.Sprintf("entry %d points past the end of the segment", c.nextOffsetEntry)
 	}
 	return c.offsetMismatch
 }
@@ -391,7 +394,7 @@ func (c *indexChecker) timeProblem() string {
 	case c.timeReadErr != "":
 		return c.timeReadErr
 	case c.timeMismatch == "" && c.nextTimeEntry < len(c.times):
-		return fmt.Sprintf("entry %d tells of an offset behind the end of the segment", c.nextTimeEntry)
+		return fmt.Sprintf("entry %d has an offset past the end of the segment", c.nextTimeEntry)
 	}
 	return c.timeMismatch
 }

@@ -7,23 +7,23 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// tailLen is how many of the newest batches of the active segment a tail remembers. Consumers that keep up, and high
-// watermarks that follow the end, are found among them without a look at the disk.
+// tailLen is the maximum number of recent batch boundaries kept in memory. Reads by caught-up
+// consumers, and reads up to a recent high watermark, are located there without disk I/O.
 const tailLen = 64
 
-// boundary is a place between two batches: all before pos are below next, and the batch at pos is the first whose last
-// offset is next or higher.
+// boundary is a position between two batches. All batches before byte pos are below offset next,
+// and the batch at pos is the first whose last offset is >= next.
 type boundary struct {
 	next moldau.Offset
 	pos  int64
 }
 
-// tail is the ring of the newest boundaries of the active segment, the last of which is the end of the log. One writer
-// adds while others read: the count that is published last says which slots are whole, and a reader whose slot was
-// reused meanwhile notices by the count.
+// tail is a ring buffer of the latest batch boundaries of the active segment. The newest one is the
+// log end. It has one writer and lock-free readers: the writer fills a slot and then increments
+// count, and a reader rechecks count to detect that its slot was reused.
 type tail struct {
 	count atomic.Int64
-	slots []slot // one for a log that was not appended to since it was opened, and up to tailLen with every append
+	slots []slot // one while the log is idle; grows to tailLen with appends
 }
 
 type slot struct{ next, pos atomic.Int64 }
@@ -34,12 +34,12 @@ func newTail(slots int, end boundary) *tail {
 	return t
 }
 
-// shouldGrow reports whether another boundary takes the slot of one that a longer tail would keep.
+// shouldGrow reports whether all slots are used and the tail is below its maximum length.
 func (t *tail) shouldGrow() bool {
 	return len(t.slots) < tailLen && t.count.Load() >= int64(len(t.slots))
 }
 
-// grown returns a longer tail with the same boundaries, for a log that turns out to be busy.
+// grown returns a longer tail with the same boundaries.
 func (t *tail) grown() *tail {
 	n := len(t.slots)
 	longer := &tail{slots: make([]slot, min(4*n, tailLen))}
@@ -51,7 +51,7 @@ func (t *tail) grown() *tail {
 	return longer
 }
 
-// shrinkTailIfIdle gives back what only a busy log needs, where nothing was appended since the last call.
+// shrinkTailIfIdle shrinks the tail to one slot if nothing was appended since the previous call.
 func (l *Log) shrinkTailIfIdle() {
 	v, written := l.view.Load(), l.bytesAppended.Load()
 	if written == l.bytesAtIdleCheck && len(v.tail.slots) > 1 {
@@ -68,7 +68,7 @@ func (t *tail) add(b boundary) {
 	t.count.Store(n + 1)
 }
 
-// at returns boundary i; false where its slot has been given to a newer one.
+// at returns boundary i, or false if its slot has been reused.
 func (t *tail) at(i int64) (boundary, bool) {
 	s := &t.slots[i%int64(len(t.slots))]
 	b := boundary{moldau.Offset(s.next.Load()), s.pos.Load()}
@@ -76,7 +76,7 @@ func (t *tail) at(i int64) (boundary, bool) {
 	return b, t.count.Load() < i+int64(len(t.slots)) || len(t.slots) == 1
 }
 
-// end is the newest boundary.
+// end returns the newest boundary.
 func (t *tail) end() boundary {
 	for {
 		if b, ok := t.at(t.count.Load() - 1); ok {
@@ -85,8 +85,8 @@ func (t *tail) end() boundary {
 	}
 }
 
-// find returns the last boundary for which atMost holds, provided that the tail reaches back far enough to know it.
-// limit is the newest boundary to look at, by its next offset.
+// find returns the last boundary that satisfies atMost, or false if the tail does not reach back
+// that far. It ignores boundaries above offset limit.
 func (t *tail) find(limit moldau.Offset, atMost func(boundary) bool) (boundary, bool) {
 	newest := t.count.Load() - 1
 	for i := newest; i >= 0 && i > newest-int64(len(t.slots)); i-- {
@@ -101,7 +101,7 @@ func (t *tail) find(limit moldau.Offset, atMost func(boundary) bool) (boundary, 
 	return boundary{}, false
 }
 
-// view is what readers see of a log: immutable but for the tail, which only grows.
+// view is the readers' snapshot of a log. It is immutable, except that the writer appends to tail.
 type view struct {
 	start moldau.Offset
 	segs  []*segment // ascending, at least one; the last is the active one
@@ -110,7 +110,7 @@ type view struct {
 
 func (v *view) active() *segment { return v.segs[len(v.segs)-1] }
 
-// bounds returns where segment i ends, by offset and by bytes.
+// bounds returns the end offset and size of segment i.
 func (v *view) bounds(i int) boundary {
 	if i == len(v.segs)-1 {
 		return v.tail.end()
@@ -118,7 +118,7 @@ func (v *view) bounds(i int) boundary {
 	return boundary{v.segs[i].next, v.segs[i].size}
 }
 
-// find returns the number of the segment that holds at: the last one whose base is not above it.
+// find returns the index of the last segment whose base offset is <= at, or 0 if there is none.
 func (v *view) find(at moldau.Offset) int {
 	n := len(v.segs)
 	if at >= v.segs[n-1].base {

@@ -7,17 +7,18 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// TestTail reads boundaries while they are overwritten: each is whole, and the end never goes back.
+// TestTail reads boundaries while the writer overwrites them. No boundary may be torn, and the end
+// must never decrease.
 func TestTail(t *testing.T) {
 	const n = 200_000
 	tl := newTail(3, boundary{})
 	var wg sync.WaitGroup
 	for range 2 {
-		wg.Go(func() { // ends when the writer is through
+		wg.Go(func() { // exits when the writer has finished
 			for last := (boundary{}); last.next < n-1; {
 				b := tl.end()
 				if b.pos != int64(b.next)*7 || b.next < last.next {
-					t.Errorf("%+v behind %+v", b, last)
+					t.Errorf("%+v after %+v", b, last)
 					return
 				}
 				last = b

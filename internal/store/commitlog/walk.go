@@ -15,12 +15,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// ErrInvalidBatch is what Walk meets where no whole batch with a valid CRC stands.
-var ErrInvalidBatch = errors.New("no whole batch")
+// ErrInvalidBatch is returned by Walk for bytes that are not a complete batch with a valid CRC.
+var ErrInvalidBatch = errors.New("incomplete or invalid batch")
 
-// Walk calls fn with each batch of f, a file of batches, from byte pos to byte end, and returns where it stopped: at end, at
-// the first byte that is not part of a whole batch with a valid CRC (the error wraps ErrInvalidBatch), or at the batch for which fn
-// returned an error. The batch is valid until fn returns.
+// Walk calls fn with each batch of the segment file f from byte pos to byte end. It returns the
+// position where it stopped: end, the start of invalid data (the error wraps ErrInvalidBatch), or
+// the batch for which fn failed. The batch is valid only during the call to fn.
 func Walk(f io.ReaderAt, pos, end int64, fn func(pos int64, b record.Batch) error) (int64, error) {
 	var sc scanner
 	sc.reset(f, pos, end)
@@ -35,7 +35,7 @@ func Walk(f io.ReaderAt, pos, end int64, fn func(pos int64, b record.Batch) erro
 			b, err = sc.readBatch(h)
 		}
 		if err == nil && !b.CRCValid() {
-			err = invalidBatchError{fmt.Sprintf("the CRC of the batch at offset %d is wrong", b.BaseOffset())}
+			err = invalidBatchError{fmt.Sprintf("CRC mismatch in the batch at offset %d", b.BaseOffset())}
 		}
 		if reason := (invalidBatchError{}); errors.As(err, &reason) {
 			return sc.pos, fmt.Errorf("byte %d: %w: %s", sc.pos, ErrInvalidBatch, reason.reason)
@@ -50,7 +50,7 @@ func Walk(f io.ReaderAt, pos, end int64, fn func(pos int64, b record.Batch) erro
 	}
 }
 
-// LogFile is a file in a partition's directory that belongs to the log.
+// LogFile is a segment, index or snapshot file in a partition directory.
 type LogFile struct {
 	Name string
 	Base moldau.Offset
@@ -58,20 +58,21 @@ type LogFile struct {
 	Info fs.FileInfo
 }
 
-// The extensions of what a log cannot be built anew from anything else.
+// Extensions of the files that cannot be rebuilt from other files.
 const (
 	SegmentExt  = logExt
 	SnapshotExt = snapshotExt
 )
 
-// EpochsName, TopicIDName and CorruptionMarkerName are the files of a partition's directory beside those of its segments.
+// Names of the files in a partition directory that do not belong to a segment.
 const (
 	EpochsName           = epochsName
 	TopicIDName          = metadataName
 	CorruptionMarkerName = corruptionMarkerName
 )
 
-// ReadCorruptionMarker tells where a start has found the log in dir damaged, without what to do about it; "" where none has.
+// ReadCorruptionMarker returns the location and cause of the corruption that recovery recorded in
+// dir, without the repair advice. It returns "" if there is no marker file.
 func ReadCorruptionMarker(fsys env.FS, dir string) (string, error) {
 	b, err := env.ReadFile(fsys, filepath.Join(dir, corruptionMarkerName), 1<<16)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -84,8 +85,8 @@ func ReadCorruptionMarker(fsys env.FS, dir string) (string, error) {
 	return cmp.Or(where, ErrCorrupt.Error()), nil
 }
 
-// LogFiles lists the files of segments in a partition's directory, by offset and then by extension. Files that are on
-// their way out or not yet in place are not listed, nor is one that goes while the directory is read.
+// LogFiles lists the segment, index and snapshot files in dir, sorted by offset and extension. It
+// omits deleted and temporary files, and files that disappear during the listing.
 func LogFiles(fsys env.FS, dir string) ([]LogFile, error) {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -110,8 +111,8 @@ func LogFiles(fsys env.FS, dir string) ([]LogFile, error) {
 	return list, nil
 }
 
-// HasSwapFile reports whether a compacted segment is on its way to its place in a partition's directory: until it has its name, LogFiles
-// lists neither it nor all of those that it replaces.
+// HasSwapFile reports whether a compacted segment is being swapped in. During a swap, LogFiles
+// omits the new segment and may omit the segments it replaces.
 func HasSwapFile(fsys env.FS, dir string) (bool, error) {
 	entries, err := fsys.ReadDir(dir)
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), logExt+swapExt) }), err

@@ -7,32 +7,34 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// Bits of File.refs above the number of those who hold it, of whom the owner is one and unsynced bytes are another.
+// File.refs holds two flags above a reference count. The owner holds one reference, and unsynced
+// data holds another.
 const (
-	ownedFlag    = 1 << 40 // the owner has not closed it
-	notOpenFlag  = 1 << 41 // it is not open
+	ownedFlag    = 1 << 40 // the owner still has its reference, so the file can be evicted
+	notOpenFlag  = 1 << 41 // the file has no open descriptor
 	refCountMask = ownedFlag - 1
 )
 
-// File is one file, open or not. It implements env.File: each call holds it while it lasts, so that the file may be closed
-// between calls and nobody notices. Who needs it open for longer holds it with Acquire.
+// File is an env.File whose descriptor is opened on demand. Each method holds a reference for its
+// duration, so the cache can transparently close the descriptor between calls. Use Acquire to keep
+// it open for longer.
 type File struct {
 	fsys *FS
 	name string
-	// refs is 0 once the owner has closed the File and nobody holds it: then it is closed for good. While only the owner
-	// holds it, it may be shut to make room.
+	// refs drops to 0 when the File is permanently closed. While the owner has the only reference,
+	// the descriptor may be evicted.
 	refs     atomic.Int64
-	used     atomic.Bool // since the hand came by last
-	unsynced atomic.Bool // bytes were written through it since the last sync began
+	used     atomic.Bool // CLOCK reference bit
+	unsynced atomic.Bool // written since the last sync started
 	syncErr  atomic.Pointer[error]
 
-	file env.File // while it is open; changed under the mutex of the cache, read by those who hold it
-	slot int      // in the ring; guarded by the same
+	file env.File // nil if not open; written under Cache.mu, read while holding a reference
+	slot int      // index in the ring; guarded by Cache.mu
 }
 
 var _ env.File = (*File)(nil)
 
-// Create makes the file, which fails with fs.ErrExist where the name is taken.
+// Create creates the file. It fails with fs.ErrExist if the file exists.
 func (f *File) Create() error {
 	err := f.open(f.fsys.Create)
 	if err == nil {
@@ -41,8 +43,8 @@ func (f *File) Create() error {
 	return err
 }
 
-// Acquire opens the file where it is not open, and keeps it open until Release.
-// Errors: ErrClosed; those of opening it, which leave it as it was.
+// Acquire opens the file if necessary and keeps it open until Release. It returns ErrClosed or the
+// error from opening the file, in which case the File is unchanged.
 func (f *File) Acquire() error {
 	for {
 		n := f.refs.Load()
@@ -62,10 +64,10 @@ func (f *File) Acquire() error {
 	}
 }
 
-// Retain holds the file once more, for one who holds it already.
+// Retain adds a reference. The caller must already hold one.
 func (f *File) Retain() { f.refs.Add(1) }
 
-// Release gives back what Acquire took, and reports whether that was the end of the File.
+// Release drops a reference from Acquire or Retain and reports whether it was the last.
 func (f *File) Release() (last bool) {
 	if f.refs.Add(-1) != 0 {
 		return false
@@ -74,14 +76,14 @@ func (f *File) Release() (last bool) {
 	return true
 }
 
-// Close implements env.File: it is Drop.
+// Close implements env.File by calling Drop.
 func (f *File) Close() error {
 	f.Drop()
 	return nil
 }
 
-// Drop is the owner's last call, and reports whether that was the end of the File. The file stays open for those who hold it
-// and is not opened anew, so that its name may be given to another one.
+// Drop releases the owner's reference and reports whether it was the last. The descriptor stays
+// open for remaining references and is never reopened, so the file name may be reused.
 func (f *File) Drop() (last bool) {
 	if f.unsynced.Swap(false) {
 		f.refs.Add(-1)
@@ -106,7 +108,8 @@ func (f *File) Drop() (last bool) {
 	}
 }
 
-// Pin opens the file and keeps it open until its owner closes it: its name is about to be taken away.
+// Pin opens the file and exempts it from eviction until the owner closes it. Call it before
+// renaming or removing the file, which makes reopening impossible.
 func (f *File) Pin() error {
 	if f.refs.Load()&ownedFlag == 0 {
 		return nil
@@ -114,17 +117,18 @@ func (f *File) Pin() error {
 	if err := f.Acquire(); err != nil {
 		return err
 	}
-	f.refs.Add(-ownedFlag - 1) // what we have acquired takes the place of the owner's share
+	f.refs.Add(-ownedFlag - 1) // the acquired reference replaces the owner's
 	return nil
 }
 
-// SetName says that the file bears another name now. The owner calls it before anybody else knows of the File.
+// SetName updates the name after a rename. The owner must call it before sharing the File.
 func (f *File) SetName(name string) { f.name = name }
 
-// Underlying is the open file, for one who holds it.
+// Underlying returns the open file. The caller must hold a reference.
 func (f *File) Underlying() env.File { return f.file }
 
-// open opens the file by means of fn, and holds it. errAgain: another was faster.
+// open opens the file with fn and acquires a reference. It returns errAlreadyOpen if it lost a race
+// with another opener.
 func (f *File) open(fn func(name string) (env.File, error)) error {
 	f.fsys.cache.evictIfFull()
 	file, err := fn(f.name)
@@ -132,14 +136,14 @@ func (f *File) open(fn func(name string) (env.File, error)) error {
 		return err
 	}
 	if err := f.install(file); err != nil {
-		_ = file.Close() // nothing went through it
+		_ = file.Close() // unused, so no data can be lost
 		return err
 	}
 	f.fsys.cache.opens.Add(1)
 	return nil
 }
 
-// install makes file that of f.
+// install makes file the descriptor of f, acquires a reference and adds f to the ring.
 func (f *File) install(file env.File) error {
 	c := f.fsys.cache
 	c.mu.Lock()
@@ -152,7 +156,7 @@ func (f *File) install(file env.File) error {
 		case n&notOpenFlag == 0:
 			return errAlreadyOpen
 		}
-		f.file = file // nobody looks at it while it is shut
+		f.file = file // there are no readers while notOpenFlag is set
 		if f.refs.CompareAndSwap(n, n&^notOpenFlag+1) {
 			break
 		}
@@ -164,7 +168,8 @@ func (f *File) install(file env.File) error {
 	return nil
 }
 
-// closeDescriptor closes the file after its last use. Bytes that the owner wanted on the disk were synced before.
+// closeDescriptor closes the file after its last reference is released. The owner has already
+// synced any data that must be durable.
 func (f *File) closeDescriptor() {
 	f.fsys.cache.mu.Lock()
 	file := f.fsys.cache.removeLocked(f)
@@ -222,7 +227,8 @@ func (f *File) acquireToWrite() error {
 	return f.Acquire()
 }
 
-// markUnsynced notes a write that has just ended. Noted before, it could be taken for covered by a sync that began in between.
+// markUnsynced must be called after a write completes. If it were called before, a concurrent sync
+// could clear the mark without covering the write.
 func (f *File) markUnsynced() {
 	if f.unsynced.Load() {
 		return
@@ -233,7 +239,7 @@ func (f *File) markUnsynced() {
 	}
 }
 
-// Sync implements env.File. After an error the File takes no more writes.
+// Sync implements env.File. After an error, all further writes and syncs fail.
 func (f *File) Sync() error {
 	if err := f.acquireToWrite(); err != nil {
 		return err
@@ -246,9 +252,9 @@ func (f *File) Sync() error {
 	return nil
 }
 
-// syncAcquired syncs a file that is held.
+// syncAcquired syncs the file and records any error in syncErr. The caller must hold a reference.
 func (f *File) syncAcquired() {
-	pending := f.unsynced.Swap(false) // before the sync: what is written meanwhile may not be covered by it
+	pending := f.unsynced.Swap(false) // clear first: the sync may not cover concurrent writes
 	if err := f.file.Sync(); err != nil {
 		err = fmt.Errorf("sync %s: %w", f.name, err)
 		f.syncErr.CompareAndSwap(nil, &err)

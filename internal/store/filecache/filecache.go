@@ -1,13 +1,13 @@
-// Package filecache keeps a bounded number of files open for logs that have many more.
+// Package filecache limits the number of file descriptors used by log segments.
 //
-// A File is a file by its name. It is opened by whoever needs it, stays open while somebody holds it or bytes that were
-// written through it are not synced, and is closed when others need the room, by second chance (CLOCK): a file that was used
-// since the hand came by last is passed over once. Holding and giving back are one atomic operation each.
+// A File is identified by its name and opened on demand. It stays open while it is referenced or
+// has unsynced writes. When the cache is full, it evicts descriptors with the CLOCK (second chance)
+// algorithm. Acquiring and releasing an open File take one atomic operation each.
 //
-// A File with unsynced bytes is synced before it is closed to make room. The kernel tells a failed write-back to the
-// descriptors that are open when it happens, and to the next one opened only while it remembers the file; a descriptor that
-// is closed in between could take the only news of lost bytes with it. A sync that fails here is told to the File's next
-// write and sync, which is when its log would have learnt of it.
+// A File with unsynced writes is synced before eviction. The kernel reports a writeback error to
+// the descriptors that are open at the time, but to later ones only while the inode stays cached,
+// so closing without a sync could hide data loss. If that sync fails, the File's next write or sync
+// returns the error.
 package filecache
 
 import (
@@ -19,45 +19,47 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// ErrClosed is returned for a File whose owner has closed it and that nobody holds any more.
+// ErrClosed is returned for a File that its owner has closed and that has no references left.
 var ErrClosed = fs.ErrClosed
 
-// Cache is the open files of a process that may be closed when others are needed. It is safe for concurrent use.
+// Cache tracks the evictable open files of a process. It is safe for concurrent use.
 type Cache struct {
 	limit int
 
 	mu struct {
 		sync.Mutex
-		ring []*File // those that are open
+		ring []*File // open files, in CLOCK order
 		hand int
 	}
 	opens, evictions atomic.Int64
 }
 
-// New returns a cache that keeps limit files open, and more only where more are held at the same time. 0 is no limit.
+// New returns a cache of up to limit open files; 0 means no limit. The limit is exceeded only while
+// more files than that are referenced at once.
 func New(limit int) *Cache { return &Cache{limit: limit} }
 
-// Stats tells how full the cache is.
+// Stats holds the size and counters of a Cache.
 type Stats struct {
 	Open, Limit      int
 	Opens, Evictions int64 // since the start
 }
 
-// Stats returns the figures of now.
+// Stats returns the current statistics.
 func (c *Cache) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return Stats{len(c.mu.ring), c.limit, c.opens.Load(), c.evictions.Load()}
 }
 
-// FS is a file system whose files may be kept in a cache. It is also an env.FS, for what is open for a moment only: where the
-// process has no file descriptor left, one of the cache's is given up for it.
+// FS is a file system with a descriptor cache. Its File method returns cached files. Its env.FS
+// methods are for short-lived, uncached files, and evict a cached file if the process is out of
+// descriptors.
 type FS struct {
 	env.FS
 	cache *Cache
 }
 
-// Wrap returns fsys with c as the cache of its files, or fsys itself where that is so already.
+// Wrap returns an FS that caches the files of fsys in c, or fsys itself if it already does.
 func (c *Cache) Wrap(fsys env.FS) *FS {
 	if s, ok := fsys.(*FS); ok && s.cache == c {
 		return s
@@ -65,17 +67,17 @@ func (c *Cache) Wrap(fsys env.FS) *FS {
 	return &FS{fsys, c}
 }
 
-// File returns the file of a name, which is opened once it is needed. The caller owns it and drops it.
+// File returns a lazily opened File. The caller owns it and must call Drop or Close.
 func (s *FS) File(name string) *File {
 	f := &File{fsys: s, name: name}
 	f.refs.Store(ownedFlag | notOpenFlag | 1)
 	return f
 }
 
-// scanMax is how many files the hand passes in search of one that needs no sync, once it has met one that does.
+// scanMax limits the search for a clean file once a dirty eviction candidate has been found.
 const scanMax = 128
 
-// evictIfFull makes room for another file within the limit, where there is one that nobody holds.
+// evictIfFull evicts unreferenced files until one more fits within the limit.
 func (c *Cache) evictIfFull() {
 	const attempts = 8 // a file that was synced to be closed may have been written to again
 	for range attempts {
@@ -85,7 +87,8 @@ func (c *Cache) evictIfFull() {
 	}
 }
 
-// evict closes the file that was not used for longest, roughly; false where every file is held.
+// evict closes approximately the least recently used file. It returns false if all files are
+// referenced.
 func (c *Cache) evict() bool {
 	victim, dirty := c.pickVictim()
 	if victim == nil && dirty != nil {
@@ -94,15 +97,15 @@ func (c *Cache) evict() bool {
 		victim, _ = c.pickVictim()
 	}
 	if victim == nil {
-		return dirty != nil // it is synced, and one of the next rounds takes it
+		return dirty != nil // it is clean now, so a later call can evict it
 	}
-	_ = victim.Close() // every byte of it is synced, or was never written through it
+	_ = victim.Close() // it has no unsynced writes
 	c.evictions.Add(1)
 	return true
 }
 
-// pickVictim moves the hand to a file that can be closed and takes it out. Where there is none near, it returns one that needs
-// a sync first, held.
+// pickVictim advances the CLOCK hand and removes a clean, unreferenced file from the ring. If it
+// finds none, it may instead return an acquired dirty file, which the caller must sync and release.
 func (c *Cache) pickVictim() (victim env.File, dirty *File) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -117,19 +120,19 @@ func (c *Cache) pickVictim() (victim env.File, dirty *File) {
 		switch {
 		case f.used.Swap(false):
 		case f.refs.CompareAndSwap(ownedFlag|1, ownedFlag|notOpenFlag|1):
-			return c.removeLocked(f), nil // the one that comes to stand here is the next to be looked at
+			return c.removeLocked(f), nil // the hand stays: another file moves into this slot
 		case dirty == nil && f.unsynced.Load() && f.refs.Load() == ownedFlag|2:
 			dirty = f
 		}
 		c.mu.hand++
 	}
 	if dirty != nil && !dirty.refs.CompareAndSwap(ownedFlag|2, ownedFlag|3) {
-		dirty = nil // somebody uses it by now
+		dirty = nil // acquired concurrently
 	}
 	return nil, dirty
 }
 
-// removeLocked takes f, which nobody can use any more, out of the ring.
+// removeLocked removes f from the ring and returns its descriptor, which must be unreferenced.
 func (c *Cache) removeLocked(f *File) env.File {
 	last := len(c.mu.ring) - 1
 	c.mu.ring[f.slot] = c.mu.ring[last]
@@ -141,7 +144,7 @@ func (c *Cache) removeLocked(f *File) env.File {
 	return file
 }
 
-// retry calls fn again as long as it lacks a file descriptor and the cache has one to spare.
+// retry calls fn, evicting a file and trying again for as long as it fails for lack of descriptors.
 func (s *FS) retry(fn func() error) error {
 	for {
 		err := fn()
@@ -180,5 +183,5 @@ func (s *FS) SyncDir(dir string) error {
 	return s.retry(func() error { return s.FS.SyncDir(dir) })
 }
 
-// errAlreadyOpen is returned by open where somebody else has opened the file meanwhile.
-var errAlreadyOpen = errors.New("open by now")
+// errAlreadyOpen is returned by open if another goroutine opened the file first.
+var errAlreadyOpen = errors.New("file is already open")

@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 )
 
-// createFiles makes n files that hold their number, of a cache with room for limit.
+// createFiles creates a cache with the given limit and n files, each containing its index.
 func createFiles(t *testing.T, fsys *memfs.FS, limit, n int) (*FS, []*File) {
 	t.Helper()
 	c := New(limit).Wrap(fsys)
@@ -54,10 +54,10 @@ func TestOpenFileLimit(t *testing.T) {
 	}
 	for _, f := range list {
 		if !f.Drop() {
-			t.Error("somebody holds", f.Name())
+			t.Error("file is still referenced:", f.Name())
 		}
 		if err := f.Acquire(); !errors.Is(err, ErrClosed) {
-			t.Error("a file was opened after its end:", err)
+			t.Error("Acquire after Drop:", err)
 		}
 	}
 	if n := fsys.Opened(); n != 0 {
@@ -65,7 +65,7 @@ func TestOpenFileLimit(t *testing.T) {
 	}
 }
 
-// A file that is used again and again stays open while others come and go.
+// A frequently used file is not evicted.
 func TestSecondChance(t *testing.T) {
 	c, list := createFiles(t, memfs.New(), 4, 40)
 	for i := 1; i < len(list); i++ {
@@ -77,7 +77,7 @@ func TestSecondChance(t *testing.T) {
 	}
 }
 
-// Who holds a file keeps it open, over the limit if need be, and whatever happens to its name.
+// Acquired and pinned files stay open, even beyond the limit and after a rename.
 func TestReferencedFilesStayOpen(t *testing.T) {
 	fsys := memfs.New()
 	_, list := createFiles(t, fsys, 2, 8)
@@ -100,21 +100,21 @@ func TestReferencedFilesStayOpen(t *testing.T) {
 		}
 	}
 	if list[0].Drop() {
-		t.Error("a held file ended with its owner's share")
+		t.Error("Drop closed an acquired file")
 	}
 	wantContent(t, list[0], 0)
 	if !list[0].Release() {
-		t.Error("the last reference was not the end")
+		t.Error("Release did not report the last reference")
 	}
 	if _, err := list[0].Size(); !errors.Is(err, ErrClosed) {
-		t.Error("used after its end:", err)
+		t.Error("Size after the last Release:", err)
 	}
 	if !list[4].Drop() {
-		t.Error("a kept file outlives its owner")
+		t.Error("Drop did not close a pinned file")
 	}
 }
 
-// Bytes that were written are synced before the descriptor that wrote them is closed, and a failure of that is not lost.
+// A dirty file is synced before eviction, and a failure of that sync is reported by later calls.
 func TestUnsyncedIsSyncedFirst(t *testing.T) {
 	fsys := memfs.New()
 	c, list := createFiles(t, fsys, 2, 3)
@@ -142,7 +142,7 @@ func TestUnsyncedIsSyncedFirst(t *testing.T) {
 		kept, failed = failed, kept
 	}
 	failing = syscall.EIO
-	if err := list[2].Acquire(); err != nil { // so that there is none that could go without a sync
+	if err := list[2].Acquire(); err != nil { // so that no clean file can be evicted
 		t.Fatal(err)
 	}
 	wantContent(t, kept, 9)
@@ -151,14 +151,14 @@ func TestUnsyncedIsSyncedFirst(t *testing.T) {
 	}
 	failing = nil
 	if err := failed.Sync(); !errors.Is(err, syscall.EIO) {
-		t.Error("the next sync does not tell of the one that failed:", err)
+		t.Error("Sync did not report the earlier sync failure:", err)
 	}
 	if err := write(failed); !errors.Is(err, syscall.EIO) {
-		t.Error("the next write does not tell of the sync that failed:", err)
+		t.Error("WriteAt did not report the earlier sync failure:", err)
 	}
 }
 
-// Where the process has no descriptor left the cache gives one up, and where it has none either the error says why.
+// On EMFILE the cache evicts a file and retries. If no file is evictable, it returns the error.
 func TestTooManyFiles(t *testing.T) {
 	fsys := memfs.New()
 	c, list := createFiles(t, fsys, 0, 6)
@@ -206,7 +206,8 @@ func TestReadFileEvictsWhenOutOfDescriptors(t *testing.T) {
 	}
 }
 
-// TestConcurrentUse uses a few files of a small cache from many goroutines, while their owners end them one after another.
+// TestConcurrentUse accesses a small cache from many goroutines while owners write and drop their
+// files.
 func TestConcurrentUse(t *testing.T) {
 	fsys := memfs.New()
 	_, list := createFiles(t, fsys, 3, 12)
@@ -247,7 +248,7 @@ func TestConcurrentUse(t *testing.T) {
 	wg.Wait()
 	for i, f := range list {
 		if i%2 == 1 && !f.Drop() {
-			t.Errorf("%d is held by nobody and did not end", i)
+			t.Errorf("file %d is unreferenced but Drop did not close it", i)
 		}
 	}
 	if n := fsys.Opened(); n != 0 {

@@ -1,5 +1,5 @@
-// Package cluster is what the runtime of streams asks of a cluster of brokers, and nothing else: the seam at which a real
-// one, an in-memory one and a simulator stand.
+// Package cluster defines the broker operations that the streams runtime needs. Package kafka
+// implements them for a real cluster, and package memory for tests.
 package cluster
 
 import (
@@ -12,51 +12,60 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Cluster is a cluster of brokers. Its methods ask once: whoever calls decides whether to ask again (Passing). An error is a
-// Refusal where a broker answered, and anything else where the outcome is unknown. It is used by many goroutines.
+// Cluster is a client of a Kafka-compatible cluster. It is safe for concurrent use.
+//
+// Methods make a single attempt; the caller decides whether to retry (see [IsRetriable]). A
+// [BrokerError] means that a broker rejected the request. After any other error the outcome is
+// unknown.
 type Cluster interface {
-	// Partitions tells how many partitions each topic has; one that is not there is not in the answer.
+	// Partitions returns the partition count of each topic. Missing topics are omitted.
 	Partitions(ctx context.Context, topics []string) (map[string]int32, error)
-	// Topics are the names of all topics, and Groups those of all groups, that this client may see.
+	// Topics and Groups list the topics and groups that this client is authorized to see.
 	Topics(ctx context.Context) ([]string, error)
 	Groups(ctx context.Context) ([]string, error)
-	// CreateTopics makes those topics that are not there.
+	// CreateTopics creates the topics that do not exist yet.
 	CreateTopics(ctx context.Context, topics []Topic) error
-	// Describe tells which topic has a name now, and what it forgets.
+	// Describe returns a topic's current ID and its tombstone retention.
 	Describe(ctx context.Context, topic string) (Description, error)
-	// DeleteRecords drops what lies before the positions.
+	// DeleteRecords deletes the records below each position.
 	DeleteRecords(ctx context.Context, before []Position) error
 
-	// Fetch reads committed records. It waits up to wait for the first byte. Partitions without news may be missing.
+	// Fetch reads with read_committed isolation and waits up to wait for the first byte. Partitions
+	// without new data may be omitted.
 	Fetch(ctx context.Context, from []Position, wait time.Duration) ([]Fetched, error)
-	// Bounds tells where partitions begin, and how far committed records can be read.
+	// Bounds returns the start and end offsets of partitions.
 	Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]Bounds, error)
 
-	// Produce appends batches, at most one to a partition, and waits until all replicas in sync have them. The answers are in
-	// the order of the batches. Under transaction version 2 a partition joins the transaction with its first batch.
+	// Produce appends at most one batch per partition with acks=all. The results are in the order
+	// of batches. With transaction version 2, the first batch adds its partition to the
+	// transaction.
 	Produce(ctx context.Context, transactionalID string, batches []Batch) ([]Appended, error)
-	// InitProducer ends what an earlier holder of the transactional id has left open, and fences it. Without an id it gives an
-	// idempotent producer.
+	// InitProducer fences the previous holder of the transactional ID and completes or aborts its
+	// transaction. With an empty ID it returns an idempotent producer.
 	InitProducer(ctx context.Context, transactionalID string, timeout time.Duration) (Identity, error)
-	// TransactionVersion is 2 where partitions join a transaction by themselves and each end raises the epoch (KIP-890).
+	// TransactionVersion returns 1 or 2. In version 2, partitions are added implicitly and each
+	// transaction bumps the producer epoch (KIP-890).
 	TransactionVersion() int
-	// AddPartitions and AddOffsets let partitions, and a group's offsets, join a transaction of version 1.
+	// AddPartitions and AddOffsets add partitions and a group to a version 1 transaction.
 	AddPartitions(ctx context.Context, t Transaction, partitions []moldau.TopicPartition) error
 	AddOffsets(ctx context.Context, t Transaction, group string) error
-	// CommitOffsets takes offsets into the transaction; without one they are committed at once.
+	// CommitOffsets adds offsets to t. If t has no ID, it commits them immediately.
 	CommitOffsets(ctx context.Context, t Transaction, by Member, offsets []Offset) error
-	// EndTransaction commits or aborts, and tells the producer to go on with.
+	// EndTransaction commits or aborts t and returns the producer ID and epoch for the next
+	// transaction.
 	EndTransaction(ctx context.Context, t Transaction, commit bool) (Identity, error)
 
-	// Offsets are those that the group has committed, once no transaction may change them. A partition without one has -1.
+	// Offsets returns the group's stable committed offsets, with -1 for a partition that has none.
+	// It returns a retriable error while a transaction has pending offsets (KIP-447).
 	Offsets(ctx context.Context, group string, partitions []moldau.TopicPartition) ([]Offset, error)
-	// AllOffsets are those that the group has now, in all partitions.
+	// AllOffsets returns all of the group's committed offsets and ignores pending transactions.
 	AllOffsets(ctx context.Context, group string) ([]Offset, error)
 	// Join waits until all members have joined the next generation.
 	Join(ctx context.Context, r JoinRequest) (Joined, error)
-	// Sync hands in the leader's assignments by member, or none, and returns the member's own.
+	// Sync returns the member's assignment. The leader passes the assignments by member ID; other
+	// members pass nil.
 	Sync(ctx context.Context, by Member, assignments map[string][]moldau.TopicPartition) ([]moldau.TopicPartition, error)
-	// Assigned are the partitions that members of a group have.
+	// Assigned returns the partitions that are assigned to any member of the group.
 	Assigned(ctx context.Context, group string) ([]moldau.TopicPartition, error)
 	Heartbeat(ctx context.Context, by Member) error
 	Leave(ctx context.Context, by Member) error
@@ -64,15 +73,15 @@ type Cluster interface {
 	Close()
 }
 
-// BrokerError is the answer of a broker that will not do what was asked.
+// BrokerError is an error code in a broker's response.
 type BrokerError struct {
 	Code moldau.Code
-	Op   string // was asked, and of whom
+	Op   string // describes the rejected request
 }
 
 func (r BrokerError) Error() string { return fmt.Sprintf("%s: %v", r.Op, r.Code) }
 
-// ErrorFor is nil for the code of success.
+// ErrorFor returns a BrokerError for code, or nil if code is None.
 func ErrorFor(code moldau.Code, format string, args ...any) error {
 	if code == moldau.None {
 		return nil
@@ -80,7 +89,7 @@ func ErrorFor(code moldau.Code, format string, args ...any) error {
 	return BrokerError{Code: code, Op: fmt.Sprintf(format, args...)}
 }
 
-// CodeOf is the broker's code in err, None where no broker answered.
+// CodeOf returns the code of the BrokerError in err's chain, or None if there is none.
 func CodeOf(err error) moldau.Code {
 	var r BrokerError
 	if errors.As(err, &r) {
@@ -89,7 +98,8 @@ func CodeOf(err error) moldau.Code {
 	return moldau.None
 }
 
-// IsRetriable reports whether asking again may help: the broker said so, or did not answer.
+// IsRetriable reports whether a retry may succeed: the error code is retriable, or no response
+// arrived.
 func IsRetriable(err error) bool {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return false
@@ -101,54 +111,57 @@ func IsRetriable(err error) bool {
 	return true
 }
 
-// Topic is a topic to be made.
+// Topic describes a topic to create.
 type Topic struct {
 	Name       string
 	Partitions int32
-	Replicas   int16 // -1: as the broker does by default
+	Replicas   int16 // -1 for the broker default
 	Config     map[string]string
 }
 
-// Description is what somebody has to know of a compacted topic who goes on with what he read of it long ago.
+// Description has the topic properties that decide whether a reader of a compacted topic can resume
+// from an old position.
 type Description struct {
-	ID                 moldau.TopicID // another one where the topic was deleted and made anew
-	TombstoneRetention time.Duration  // they stay for so long at least; who comes later may find neither a row nor that it is gone
+	ID                 moldau.TopicID // changes when the topic is recreated
+	TombstoneRetention time.Duration  // delete.retention.ms; a reader that is away longer may miss deletions
 }
 
-// Position is a place in a partition. Epoch is that of the leader who wrote the record before it, or NoEpoch: by it brokers tell whether they still
-// have that record (KIP-320).
+// Position is an offset in a partition. Epoch is the leader epoch of the preceding record, or
+// NoEpoch. Brokers use it to detect log truncation (KIP-320).
 type Position struct {
 	moldau.TopicPartition
 	Offset moldau.Offset
 	Epoch  moldau.LeaderEpoch
 }
 
-// At is a position of which nothing more is known.
+// At returns a position without a leader epoch.
 func At(p moldau.TopicPartition, offset moldau.Offset) Position {
 	return Position{TopicPartition: p, Offset: offset, Epoch: moldau.NoEpoch}
 }
 
-// Bounds are the ends of a partition.
+// Bounds holds the start and end offsets of a partition.
 type Bounds struct {
 	moldau.TopicPartition
 	LogStart      moldau.Offset
-	LastStable    moldau.Offset // up to which everything is decided: the last stable offset
-	HighWatermark moldau.Offset // up to which there are records, those of open transactions included: the high watermark
+	LastStable    moldau.Offset // all transactions below it are complete
+	HighWatermark moldau.Offset // includes records of open transactions
 }
 
-// Fetched is what a partition had at a position.
+// Fetched is the fetch response for one partition.
 type Fetched struct {
 	moldau.TopicPartition
-	ID         moldau.TopicID // zero where brokers do not know ids
+	ID         moldau.TopicID // zero if the broker has no topic IDs
 	Code       moldau.Code
-	Records    []byte // whole batches, the last one perhaps cut off; nobody writes to these bytes any more
+	Records    []byte // batches, of which the last may be partial; never modified
 	Aborted    []Aborted
-	LastStable moldau.Offset // the last stable offset
-	// Diverged is set where the record before the position is not there any more: what was read and what is there have nothing in common behind it.
+	LastStable moldau.Offset
+	// Diverged is set if the log was truncated below the fetch position. It is the point after
+	// which the broker's log differs from the records already read.
 	Diverged *Position
 }
 
-// Aborted is a transaction whose records readers pass over, from First on to its marker.
+// Aborted is an aborted transaction. Readers skip the producer's records from First up to the abort
+// marker.
 type Aborted struct {
 	Producer moldau.ProducerID
 	First    moldau.Offset
@@ -160,66 +173,67 @@ type Batch struct {
 	Records record.Batch
 }
 
-// Appended is what became of a batch.
+// Appended is the produce response for one batch.
 type Appended struct {
 	Code         moldau.Code
 	Base         moldau.Offset
-	RecordErrors []RecordError // that a broker complains of; it may name only some of them, or none (KIP-467)
+	RecordErrors []RecordError // may be incomplete or empty (KIP-467)
 }
 
-// RecordError is one of a batch's, by its index, with what is wrong about it.
+// RecordError identifies a rejected record by its index in the batch.
 type RecordError struct {
 	Index   int32
 	Message string
 }
 
-// Identity is that of a producer, which stands in its batches.
+// Identity is a producer ID and epoch.
 type Identity struct {
 	ID    moldau.ProducerID
 	Epoch moldau.ProducerEpoch
 }
 
-// Transaction is an open transaction. The zero value is none.
+// Transaction identifies a producer's current transaction. An empty ID means no transaction.
 type Transaction struct {
-	ID string // transactional
+	ID string // the transactional ID
 	Identity
 }
 
-// Offset is where a group goes on in a partition, with a note of its own.
+// Offset is a group's committed offset in a partition.
 type Offset struct {
 	Position
 	Metadata string
 }
 
-// Member is a member of a group in one of its generations.
+// Member identifies a group member in one generation.
 type Member struct {
 	Group      string
 	ID         string
-	InstanceID string // empty: the member leaves no trace when it goes
-	Protocol   string // the way of assigning; all members have the same
+	InstanceID string // empty for a dynamic member
+	Protocol   string // the assignment protocol, which all members must share
 	Generation int32
 }
 
-// JoinRequest asks to be a member.
+// JoinRequest holds the parameters of a JoinGroup request.
 type JoinRequest struct {
-	Member                         // of the generation before, if there was one
-	SessionTimeout   time.Duration // without a heartbeat for so long the member is out
-	RebalanceTimeout time.Duration // members have so long to join again
+	Member           // from the previous generation, if any
+	SessionTimeout   time.Duration
+	RebalanceTimeout time.Duration
 	Topics           []string
-	Owned            []moldau.TopicPartition // that the member goes on with
-	UserData         []byte                  // what tools are shown of the topology; members do not read it
+	Owned            []moldau.TopicPartition // the member's current partitions
+	UserData         []byte                  // topology summary for tools; members do not read it
 }
 
-// Joined is a member's place in a new generation.
+// Joined is the result of joining a group.
 type Joined struct {
 	Member
-	Leader  bool           // it assigns
-	Members []Subscription // to whom; none where the assignment stays as it is, since the leader has only come back to its place (KIP-814)
+	Leader bool
+	// only for the leader; empty if a static leader must skip the assignment (KIP-814)
+	Members []Subscription
 }
 
-// Subscription is what a member said when it joined; the leader sees all.
+// Subscription is the metadata with which a member joined.
 type Subscription struct {
 	ID         string
-	Generation int32 // that Owned stems from; -1 for none
+	Generation int32 // in which Owned was assigned; -1 for none
 	Owned      []moldau.TopicPartition
 }

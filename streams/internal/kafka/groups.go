@@ -13,16 +13,17 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// protocolType lets the tools for groups read our members' subscriptions and assignments.
+// protocolType is the consumer protocol, so that standard tools can decode our subscriptions and
+// assignments.
 const protocolType = "consumer"
 
-// Groups asks all brokers for the names of their groups.
+// Groups lists the groups of all brokers.
 func (c *Cluster) Groups(ctx context.Context) ([]string, error) {
 	resp, err := request[*kmsg.ListGroupsResponse](ctx, c, kmsg.NewPtrListGroupsRequest())
 	if err != nil {
 		return nil, err
 	}
-	if err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "ask for the groups"); err != nil {
+	if err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "list groups"); err != nil {
 		return nil, err
 	}
 	var names []string
@@ -32,7 +33,7 @@ func (c *Cluster) Groups(ctx context.Context) ([]string, error) {
 	return names, nil
 }
 
-// Offsets asks for stable offsets: those that no open transaction may change (KIP-447).
+// Offsets fetches stable offsets, which no open transaction can change (KIP-447).
 func (c *Cluster) Offsets(ctx context.Context, group string, partitions []moldau.TopicPartition) ([]cluster.Offset, error) {
 	groupReq := kmsg.NewOffsetFetchRequestGroup()
 	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
@@ -62,12 +63,12 @@ func (c *Cluster) fetchOffsets(ctx context.Context, group string, groupReq kmsg.
 	}
 	var offsets []cluster.Offset
 	for _, g := range resp.Groups {
-		if err := cluster.ErrorFor(moldau.Code(g.ErrorCode), "ask for the offsets of group %s", group); err != nil {
+		if err := cluster.ErrorFor(moldau.Code(g.ErrorCode), "fetch offsets of group %s", group); err != nil {
 			return nil, err
 		}
 		for _, t := range g.Topics {
 			for _, p := range t.Partitions {
-				if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "ask for the offset of group %s in %s-%d", group, t.Topic, p.Partition); err != nil {
+				if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "fetch offset of group %s in %s-%d", group, t.Topic, p.Partition); err != nil {
 					return nil, err
 				}
 				at := cluster.Position{TopicPartition: moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}, Offset: moldau.Offset(p.Offset), Epoch: moldau.LeaderEpoch(p.LeaderEpoch)}
@@ -78,7 +79,8 @@ func (c *Cluster) fetchOffsets(ctx context.Context, group string, groupReq kmsg.
 	return offsets, nil
 }
 
-// Join asks to be a member. A new one without an instance is told its id first, and joins again with it (KIP-394).
+// Join joins the group. A new dynamic member first receives its member ID and then joins again with
+// it (KIP-394).
 func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Joined, error) {
 	for {
 		r := kmsg.NewPtrJoinGroupRequest()
@@ -113,7 +115,7 @@ func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Join
 	}
 }
 
-// encodeSubscription is what the consumers of Kafka write, so that its tools can read it.
+// encodeSubscription encodes j in the consumer protocol's subscription format.
 func encodeSubscription(j cluster.JoinRequest) []byte {
 	m := kmsg.NewConsumerMemberMetadata()
 	m.Version, m.Topics, m.Generation, m.UserData = 3, j.Topics, j.Generation, j.UserData
@@ -142,7 +144,7 @@ func parseSubscription(m kmsg.JoinGroupResponseMember) (cluster.Subscription, er
 	return s, nil
 }
 
-// Sync hands in the leader's assignments, or none, and returns the member's own.
+// Sync sends the leader's assignments, if any, and returns the member's own.
 func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[string][]moldau.TopicPartition) ([]moldau.TopicPartition, error) {
 	r := kmsg.NewPtrSyncGroupRequest()
 	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
@@ -162,7 +164,8 @@ func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[s
 	return parseAssignment(by.ID, resp.MemberAssignment)
 }
 
-// Assigned asks for all members of the group.
+// Assigned returns the partitions of all members. It fails with RebalanceInProgress unless the
+// group is stable.
 func (c *Cluster) Assigned(ctx context.Context, group string) (all []moldau.TopicPartition, err error) {
 	r := kmsg.NewPtrDescribeGroupsRequest()
 	r.Groups = []string{group}
@@ -175,7 +178,7 @@ func (c *Cluster) Assigned(ctx context.Context, group string) (all []moldau.Topi
 		if code == moldau.None && g.State != "Stable" {
 			code = moldau.RebalanceInProgress
 		}
-		if err := cluster.ErrorFor(code, "ask what the members of group %s have", group); err != nil {
+		if err := cluster.ErrorFor(code, "describe group %s", group); err != nil {
 			return nil, err
 		}
 		for _, m := range g.Members {
@@ -218,7 +221,7 @@ func encodeAssignment(partitions []moldau.TopicPartition) []byte {
 	return a.AppendTo(nil)
 }
 
-// Heartbeat says that the member is there. RebalanceInProgress asks it to join again.
+// Heartbeat renews the member's session. RebalanceInProgress means that the member must rejoin.
 func (c *Cluster) Heartbeat(ctx context.Context, by cluster.Member) error {
 	r := kmsg.NewPtrHeartbeatRequest()
 	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
@@ -229,7 +232,7 @@ func (c *Cluster) Heartbeat(ctx context.Context, by cluster.Member) error {
 	return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "heartbeat to group %s", by.Group)
 }
 
-// Leave takes the member out of the group.
+// Leave removes the member from the group.
 func (c *Cluster) Leave(ctx context.Context, by cluster.Member) error {
 	r := kmsg.NewPtrLeaveGroupRequest()
 	r.Group, r.MemberID = by.Group, by.ID

@@ -1,5 +1,6 @@
-// Package kafka is a real cluster of brokers, Moldau or Apache Kafka, as package cluster wants it. Connections, TLS and SASL are
-// those of a franz-go client; the requests are our own, since batches are built, numbered and read by the runtime itself.
+// Package kafka implements cluster.Cluster for Moldau and Apache Kafka brokers. A franz-go client
+// provides connections, TLS and SASL. This package issues raw requests, because the runtime builds,
+// sequences and parses record batches itself.
 package kafka
 
 import (
@@ -17,11 +18,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Cluster speaks to brokers.
+// Cluster is a client of a real cluster.
 type Cluster struct {
-	client     *kgo.Client
-	pollClient *kgo.Client // for fetches that wait for news: a broker answers a connection's requests one after another, and those would hold up others
-	version    int         // of transactions
+	client *kgo.Client
+	// for long-polling fetches, which would block other requests on a shared connection
+	pollClient *kgo.Client
+	version    int // transaction version
 
 	mu struct {
 		sync.Mutex
@@ -30,13 +32,13 @@ type Cluster struct {
 	}
 }
 
-// Dial connects to the first of the brokers that answers, and asks which version of transactions the cluster has. It asks until
-// ctx is done. Errors: the options contradict each other, the broker refuses us.
+// Dial connects to the cluster and determines its transaction version, retrying until ctx is done.
+// It also fails if the options are invalid.
 func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 	for _, version := range []int{2, 1} {
 		client, err := kgo.NewClient(append([]kgo.Opt{kgo.MaxVersions(versions(version))}, options...)...)
 		if err != nil {
-			return nil, fmt.Errorf("make a client: %w", err)
+			return nil, fmt.Errorf("create client: %w", err)
 		}
 		c := &Cluster{client: client, version: version}
 		c.mu.leaders, c.mu.ids = make(map[moldau.TopicPartition]int32), make(map[string]moldau.TopicID)
@@ -51,10 +53,10 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 			return nil, err
 		}
 	}
-	return nil, errors.New("the cluster has no transactions")
+	return nil, errors.New("the cluster does not support transactions")
 }
 
-// fetchTransactionVersion asks, again and again, which version of transactions the cluster has.
+// fetchTransactionVersion reads the transaction.version feature, retrying until ctx is done.
 func (c *Cluster) fetchTransactionVersion(ctx context.Context) (int, error) {
 	for {
 		resp, err := request[*kmsg.ApiVersionsResponse](ctx, c, kmsg.NewPtrApiVersionsRequest())
@@ -74,8 +76,9 @@ func (c *Cluster) fetchTransactionVersion(ctx context.Context) (int, error) {
 	}
 }
 
-// versions bounds the requests: all but Fetch know topics by their names, and producers of transaction version 1 must not speak as if they knew of
-// version 2 (KIP-890).
+// versions caps the request versions. All requests except Fetch must identify topics by name, and a
+// producer on transaction version 1 must not use the request versions that imply version 2
+// (KIP-890).
 func versions(transaction int) *kversion.Versions {
 	v := kversion.Stable()
 	v.SetMaxKeyVersion(int16(wire.Fetch), 13)
@@ -90,16 +93,16 @@ func versions(transaction int) *kversion.Versions {
 	return v
 }
 
-// Close ends all connections.
+// Close closes all connections.
 func (c *Cluster) Close() {
 	c.client.Close()
 	c.pollClient.Close()
 }
 
-// TransactionVersion is 2 or 1, as was found when the cluster was dialled.
+// TransactionVersion returns the version that Dial determined, 1 or 2.
 func (c *Cluster) TransactionVersion() int { return c.version }
 
-// request asks whichever broker is in charge.
+// request sends r to the broker that franz-go selects for it.
 func request[R kmsg.Response](ctx context.Context, c *Cluster, r kmsg.Request) (resp R, err error) {
 	got, err := c.client.Request(ctx, r)
 	if err != nil {
@@ -108,7 +111,7 @@ func request[R kmsg.Response](ctx context.Context, c *Cluster, r kmsg.Request) (
 	return got.(R), nil
 }
 
-// requestBroker asks one broker.
+// requestBroker sends r to a specific broker.
 func requestBroker[R kmsg.Response](ctx context.Context, client *kgo.Client, broker int32, r kmsg.Request) (resp R, err error) {
 	got, err := client.Broker(int(broker)).Request(ctx, r)
 	if err != nil {
@@ -117,7 +120,7 @@ func requestBroker[R kmsg.Response](ctx context.Context, client *kgo.Client, bro
 	return got.(R), nil
 }
 
-// nullable is nil for the empty string.
+// nullable returns nil for the empty string.
 func nullable(s string) *string {
 	if s == "" {
 		return nil
@@ -132,7 +135,7 @@ func stringOrEmpty(s *string) string {
 	return *s
 }
 
-// byTopic gathers things of partitions under their topics, in the order of their first one.
+// byTopic groups items by topic and calls add for each topic, in order of first appearance.
 func byTopic[T any](all []T, partitionOf func(T) moldau.TopicPartition, add func(topic string, items []T)) {
 	var names []string
 	groups := make(map[string][]T)

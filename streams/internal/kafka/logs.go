@@ -11,8 +11,8 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// How much a fetch takes, about, which its partitions share, and how much of each one at most and at least; and how long replicas may take for a
-// batch.
+// Fetch size limits, and the time that a produce request may wait for replication. The partitions
+// of a fetch share fetchBytesMax, within the per-partition limits.
 const (
 	fetchBytesMax          = 2 << 20
 	fetchPartitionBytesMax = 1 << 20
@@ -20,14 +20,15 @@ const (
 	produceTimeout         = 30 * time.Second
 )
 
-// Isolation levels. All records are read as committed ones.
+// Isolation levels. Fetches always use readCommitted.
 const (
 	readUncommitted = 0
 	readCommitted   = 1
 )
 
-// fanOut sends one request to each broker that leads some of the partitions, at the same time, and returns the first error.
-// indexes are those of its partitions. Where none of them has a leader, that is the error.
+// fanOut groups partitions by leader and calls send concurrently for each leader, with the indexes
+// of its partitions. It returns one of the errors, if any. Partitions without a leader are skipped,
+// unless none has one.
 func (c *Cluster) fanOut(ctx context.Context, partitions []moldau.TopicPartition, send func(broker int32, indexes []int) error) error {
 	leaders, err := c.leadersOf(ctx, partitions)
 	if err != nil {
@@ -40,14 +41,14 @@ func (c *Cluster) fanOut(ctx context.Context, partitions []moldau.TopicPartition
 		}
 	}
 	if len(byLeader) == 0 {
-		return cluster.ErrorFor(moldau.LeaderNotAvailable, "ask for the leader of %v", partitions[0])
+		return cluster.ErrorFor(moldau.LeaderNotAvailable, "find the leader of %v", partitions[0])
 	}
 	var wg sync.WaitGroup
 	errs := make(chan error, len(byLeader))
 	for broker, indexes := range byLeader {
-		wg.Go(func() { // ends with its answer
+		wg.Go(func() {
 			err := send(broker, indexes)
-			if err != nil { // perhaps others lead by now
+			if err != nil { // leadership may have moved
 				for _, i := range indexes {
 					c.invalidateLeader(partitions[i])
 				}
@@ -65,13 +66,14 @@ func (c *Cluster) fanOut(ctx context.Context, partitions []moldau.TopicPartition
 	return err
 }
 
-// isStaleMetadata reports whether a code says that another broker leads.
+// isStaleMetadata reports whether code means that the cached leader or topic ID may be out of date.
 func isStaleMetadata(code moldau.Code) bool {
 	return code == moldau.NotLeaderOrFollower || code == moldau.UnknownTopicOrPartition || code == moldau.FencedLeaderEpoch ||
 		code == moldau.LeaderNotAvailable || code == moldau.KafkaStorageError || code == moldau.UnknownTopicID || code == moldau.InconsistentTopicID
 }
 
-// Fetch reads from all leaders at once. What one of them does not answer is missing.
+// Fetch fetches from all leaders concurrently. If only some of them fail, their partitions are
+// omitted and the error is dropped.
 func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	partitions := make([]moldau.TopicPartition, len(from))
 	for i, p := range from {
@@ -99,7 +101,7 @@ func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, wait time.
 func (c *Cluster) fetch(ctx context.Context, broker int32, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	r := kmsg.NewPtrFetchRequest()
 	r.MaxWaitMillis, r.MinBytes, r.MaxBytes, r.IsolationLevel = int32(wait.Milliseconds()), 1, fetchBytesMax, readCommitted
-	r.SessionEpoch = -1 // no session: what is asked for changes all the time
+	r.SessionEpoch = -1 // no fetch session, because the set of partitions keeps changing
 	names := make(map[moldau.TopicID]string)
 	partitionMaxBytes := int32(min(max(fetchBytesMax/len(from), fetchPartitionBytesMin), fetchPartitionBytesMax))
 	byTopic(from, func(p cluster.Position) moldau.TopicPartition { return p.TopicPartition }, func(topic string, all []cluster.Position) {
@@ -156,7 +158,7 @@ func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches [
 	appended := make([]cluster.Appended, len(batches))
 	for i, b := range batches {
 		partitions[i], index[b.TopicPartition] = b.TopicPartition, i
-		appended[i].Code = moldau.LeaderNotAvailable // until somebody says otherwise
+		appended[i].Code = moldau.LeaderNotAvailable // kept for partitions that get no response
 	}
 	err := c.fanOut(ctx, partitions, func(broker int32, indexes []int) error {
 		r := kmsg.NewPtrProduceRequest()
@@ -198,13 +200,13 @@ func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches [
 	return appended, err
 }
 
-// The times that ListOffsets takes for the ends of a partition.
+// Special ListOffsets timestamps.
 const (
 	latest   = -1
 	earliest = -2
 )
 
-// Bounds asks for one after another.
+// Bounds sends three ListOffsets requests in sequence, so the offsets are not an atomic snapshot.
 func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
 	starts, err := c.listOffsets(ctx, partitions, earliest, readCommitted)
 	if err != nil {
@@ -245,7 +247,7 @@ func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPart
 	offsets := make(map[moldau.TopicPartition]moldau.Offset, len(partitions))
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "ask where %s-%d begins and ends", t.Topic, p.Partition); err != nil {
+			if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "list offsets of %s-%d", t.Topic, p.Partition); err != nil {
 				return nil, err
 			}
 			offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = moldau.Offset(p.Offset)

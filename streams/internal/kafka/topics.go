@@ -15,7 +15,7 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// adminTimeout is how long a broker may take for a change of topics.
+// adminTimeout is the broker-side timeout of CreateTopics and DeleteRecords.
 const adminTimeout = 30 * time.Second
 
 func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.MetadataResponse, error) {
@@ -28,7 +28,7 @@ func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.Metadata
 	return request[*kmsg.MetadataResponse](ctx, c, r)
 }
 
-// Partitions asks for the metadata of topics, and notes who leads their partitions.
+// Partitions fetches topic metadata, and caches the leaders and topic IDs.
 func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]int32, error) {
 	resp, err := c.metadata(ctx, topics)
 	if err != nil {
@@ -42,7 +42,7 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 		if code == moldau.UnknownTopicOrPartition {
 			continue
 		}
-		if err := cluster.ErrorFor(code, "ask for the partitions of topic %s", name); err != nil {
+		if err := cluster.ErrorFor(code, "fetch metadata of topic %s", name); err != nil {
 			return nil, err
 		}
 		counts[name], c.mu.ids[name] = int32(len(t.Partitions)), t.TopicID
@@ -58,7 +58,7 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 	return counts, nil
 }
 
-// Topics asks for the names of all topics.
+// Topics lists all topics.
 func (c *Cluster) Topics(ctx context.Context) ([]string, error) {
 	resp, err := c.metadata(ctx, nil)
 	if err != nil {
@@ -71,10 +71,11 @@ func (c *Cluster) Topics(ctx context.Context) ([]string, error) {
 	return names, nil
 }
 
-// defaultTombstoneRetention is how long brokers keep tombstones where nobody says otherwise.
+// defaultTombstoneRetention is the broker default of delete.retention.ms.
 const defaultTombstoneRetention = 24 * time.Hour
 
-// Describe asks for the id of a topic and for its delete.retention.ms. Who may not see configurations gets the default of brokers.
+// Describe fetches a topic's ID and delete.retention.ms. It assumes the default if the client is
+// not authorized to describe configs.
 func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Description, error) {
 	d := cluster.Description{TombstoneRetention: defaultTombstoneRetention}
 	resp, err := c.metadata(ctx, []string{topic})
@@ -82,7 +83,7 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 		return d, err
 	}
 	for _, t := range resp.Topics {
-		if err := cluster.ErrorFor(moldau.Code(t.ErrorCode), "ask for the id of topic %s", topic); err != nil {
+		if err := cluster.ErrorFor(moldau.Code(t.ErrorCode), "fetch ID of topic %s", topic); err != nil {
 			return d, err
 		}
 		d.ID = t.TopicID
@@ -99,7 +100,7 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 		if code == moldau.TopicAuthorizationFailed {
 			continue
 		}
-		if err := cluster.ErrorFor(code, "ask for the configuration of topic %s", topic); err != nil {
+		if err := cluster.ErrorFor(code, "describe config of topic %s", topic); err != nil {
 			return d, err
 		}
 		for _, config := range resource.Configs {
@@ -113,7 +114,8 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 	return d, nil
 }
 
-// leadersOf tells the leader of each partition, -1 where there is none. It asks only for what is not known.
+// leadersOf returns the leader of each partition, or -1 if it has none. It fetches metadata only
+// for leaders that are not cached.
 func (c *Cluster) leadersOf(ctx context.Context, partitions []moldau.TopicPartition) ([]int32, error) {
 	leaders := make([]int32, len(partitions))
 	for range 2 {
@@ -138,14 +140,14 @@ func (c *Cluster) leadersOf(ctx context.Context, partitions []moldau.TopicPartit
 	return leaders, nil
 }
 
-// invalidateLeader has the leader of a partition asked for again.
+// invalidateLeader removes a partition's leader from the cache.
 func (c *Cluster) invalidateLeader(p moldau.TopicPartition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.mu.leaders, p)
 }
 
-// CreateTopics makes those topics that are not there.
+// CreateTopics creates the topics that do not exist yet.
 func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) error {
 	r := kmsg.NewPtrCreateTopicsRequest()
 	r.TimeoutMillis = int32(adminTimeout.Milliseconds())
@@ -174,7 +176,7 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) erro
 	return nil
 }
 
-// DeleteRecords drops what lies before the positions.
+// DeleteRecords deletes the records below each position.
 func (c *Cluster) DeleteRecords(ctx context.Context, before []cluster.Position) error {
 	r := kmsg.NewPtrDeleteRecordsRequest()
 	r.TimeoutMillis = int32(adminTimeout.Milliseconds())

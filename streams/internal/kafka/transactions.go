@@ -12,7 +12,8 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// InitProducer gets a producer id and epoch, and fences whoever had the transactional id.
+// InitProducer obtains a producer ID and epoch, and fences the previous holder of the transactional
+// ID.
 func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, timeout time.Duration) (cluster.Identity, error) {
 	r := kmsg.NewPtrInitProducerIDRequest()
 	r.TransactionalID, r.TransactionTimeoutMillis = nullable(transactionalID), saturate.Int32Millis(timeout)
@@ -25,7 +26,7 @@ func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, time
 		cluster.ErrorFor(moldau.Code(resp.ErrorCode), "get a producer id for %q", transactionalID)
 }
 
-// AddPartitions lets partitions join a transaction of version 1.
+// AddPartitions adds partitions to a version 1 transaction.
 func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, partitions []moldau.TopicPartition) error {
 	r := kmsg.NewPtrAddPartitionsToTxnRequest()
 	r.TransactionalID, r.ProducerID, r.ProducerEpoch = t.ID, int64(t.Identity.ID), int16(t.Epoch)
@@ -51,7 +52,7 @@ func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, part
 	return nil
 }
 
-// AddOffsets lets the offsets of a group join a transaction of version 1.
+// AddOffsets adds a group to a version 1 transaction.
 func (c *Cluster) AddOffsets(ctx context.Context, t cluster.Transaction, group string) error {
 	r := kmsg.NewPtrAddOffsetsToTxnRequest()
 	r.TransactionalID, r.ProducerID, r.ProducerEpoch, r.Group = t.ID, int64(t.Identity.ID), int16(t.Epoch), group
@@ -62,7 +63,8 @@ func (c *Cluster) AddOffsets(ctx context.Context, t cluster.Transaction, group s
 	return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "add the offsets of group %s to the transaction of %s", group, t.ID)
 }
 
-// CommitOffsets commits within t, or at once without one: by requests that have the same fields in types of their own.
+// CommitOffsets sends TxnOffsetCommit, or OffsetCommit if t has no ID. The two requests have the
+// same fields but distinct types.
 func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
 	positionOf := func(o cluster.Offset) moldau.TopicPartition { return o.TopicPartition }
 	var firstErr error
@@ -112,7 +114,7 @@ func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by c
 	return firstErr
 }
 
-// EndTransaction commits or aborts. Under version 2 the answer has the next epoch, under version 1 it stays.
+// EndTransaction commits or aborts t. Version 2 returns a bumped epoch; version 1 keeps the epoch.
 func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, commit bool) (cluster.Identity, error) {
 	r := kmsg.NewPtrEndTxnRequest()
 	r.TransactionalID, r.ProducerID, r.ProducerEpoch, r.Commit = t.ID, int64(t.Identity.ID), int16(t.Epoch), commit

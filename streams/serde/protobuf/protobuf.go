@@ -1,5 +1,5 @@
-// Package protobuf has the serde of generated Protobuf messages. It is apart from package serde so that only programs that
-// have such messages link their runtime.
+// Package protobuf provides a serde for generated Protobuf messages. It is separate from package
+// serde so that other programs do not link the Protobuf runtime.
 package protobuf
 
 import (
@@ -8,8 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Serde writes messages in the wire format, without a header; the same message gives the same bytes within one build of a
-// program. T is the pointer that generated code has methods on, as in protobuf.Serde[*pb.Order]().
+// Serde returns a serde for the Protobuf wire format, with no header. Encoding is deterministic
+// within one build of a program. T is the generated pointer type, as in
+// protobuf.Serde[*pb.Order]().
 func Serde[T proto.Message]() Message[T] { return Message[T]{} }
 
 // Message is a serde of messages of one type.
@@ -24,7 +25,7 @@ func (Message[T]) Append(dst []byte, v T) ([]byte, error) {
 func (Message[T]) Decode(b []byte) (T, error) {
 	var zero T
 	if any(zero) == nil {
-		return zero, errors.New("the type of the message is not known: the serde is of an interface, not of a generated type")
+		return zero, errors.New("unknown message type: the serde's type parameter must be a generated message type, not an interface")
 	}
 	v := zero.ProtoReflect().New().Interface().(T)
 	if err := proto.Unmarshal(b, v); err != nil {

@@ -18,9 +18,9 @@ func TestSerde(t *testing.T) {
 		t.Errorf("read as %v, %v", v, err)
 	}
 	if v, err := s.Decode([]byte{0x0a, 9}); err == nil {
-		t.Errorf("a torn message was read as %v", v)
+		t.Errorf("a truncated message was decoded as %v", v)
 	}
 	if v, err := Serde[proto.Message]().Decode(nil); err == nil {
-		t.Errorf("a message of no type was read as %v", v)
+		t.Errorf("an interface type was decoded as %v", v)
 	}
 }

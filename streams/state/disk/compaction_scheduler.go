@@ -7,22 +7,23 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// compactionScheduler has one compaction run at a time, and none before the engine is open. Pebble begins one as soon as it has read its log, and
-// would then wait for its end: seconds, in which a process that was killed is to go on.
+// compactionScheduler runs one compaction at a time, and none until the engine is open. By default
+// Pebble starts a compaction right after WAL replay and waits for it, which delays a restart by
+// seconds.
 //
-// While files are loaded one after another they wait too: what a restore brings is merged once, and not again and again while it takes all
-// of the processor.
+// Compactions are also postponed during a burst of ingestions, so that restored data is compacted
+// once instead of competing with the restore for CPU.
 type compactionScheduler struct {
 	db pebble.DBForCompaction
 	mu struct {
 		sync.Mutex
 		open       bool
-		ingests    int         // one soon after the other
-		burstTimer *time.Timer // after the last of them; nil without one
-		running    bool        // one is, or may be about to
-		denied     bool        // one was, since we have last asked
+		ingests    int         // in the current burst
+		burstTimer *time.Timer // ends the burst; nil before the first ingestion
+		running    bool        // a compaction is running or being granted
+		denied     bool        // TrySchedule failed since the last call to Schedule began
 		granting   bool
-		idle       sync.Cond // nothing is granted
+		idle       sync.Cond // signaled when granting becomes false
 	}
 }
 
@@ -32,7 +33,7 @@ func newCompactionScheduler() *compactionScheduler {
 	return c
 }
 
-// enable lets compactions run.
+// enable allows compactions to run.
 func (c *compactionScheduler) enable() {
 	c.mu.Lock()
 	c.mu.open = true
@@ -40,10 +41,10 @@ func (c *compactionScheduler) enable() {
 	c.grant()
 }
 
-// grant has Pebble start one that waits.
+// grant lets Pebble start a waiting compaction.
 //
-// Pebble remembers that one waits when it is refused, and does not ask again. So whoever was refused while this was under way, which may
-// have found nothing just before, has it ask once more.
+// Pebble does not retry after TrySchedule fails. Such a failure can race with a Schedule call that
+// has just found nothing to do, so grant repeats the call in that case.
 func (c *compactionScheduler) grant() {
 	for {
 		c.mu.Lock()
@@ -65,13 +66,14 @@ func (c *compactionScheduler) grant() {
 	}
 }
 
-// Files that are loaded wait up to so many, which every read has to look into, and so long for the next one.
+// Compactions wait for at most maxBurstIngests files, because each one slows down every read. A
+// burst ends after burstGap without an ingestion.
 const (
 	maxBurstIngests = 40
 	burstGap        = 500 * time.Millisecond
 )
 
-// beforeIngest is told before a file is loaded.
+// beforeIngest starts or extends a burst.
 func (c *compactionScheduler) beforeIngest() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -90,7 +92,7 @@ func (c *compactionScheduler) endBurst() {
 	c.grant()
 }
 
-// canRunLocked reports whether a compaction may run now.
+// canRunLocked reports whether a compaction may start now.
 func (c *compactionScheduler) canRunLocked() bool {
 	return c.mu.open && !c.mu.running && (c.mu.ingests == 0 || c.mu.ingests > maxBurstIngests)
 }
@@ -98,7 +100,8 @@ func (c *compactionScheduler) canRunLocked() bool {
 // Register implements pebble.CompactionScheduler.
 func (c *compactionScheduler) Register(_ int, db pebble.DBForCompaction) { c.db = db }
 
-// Unregister implements pebble.CompactionScheduler: nothing is asked of the engine from then on.
+// Unregister implements pebble.CompactionScheduler. The scheduler makes no calls to the DB after it
+// returns.
 func (c *compactionScheduler) Unregister() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -123,10 +126,11 @@ func (c *compactionScheduler) TrySchedule() (bool, pebble.CompactionGrantHandle)
 	return true, c
 }
 
-// UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler: what is allowed does not change.
+// UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler. It does nothing, because
+// the limit is fixed.
 func (c *compactionScheduler) UpdateGetAllowedWithoutPermission() {}
 
-// Done implements pebble.CompactionGrantHandle, as the others below do.
+// Done implements pebble.CompactionGrantHandle.
 func (c *compactionScheduler) Done() {
 	c.mu.Lock()
 	c.mu.running = false
@@ -134,11 +138,11 @@ func (c *compactionScheduler) Done() {
 	c.grant()
 }
 
-// Started is of no interest here.
+// Started implements pebble.CompactionGrantHandle.
 func (c *compactionScheduler) Started() {}
 
-// MeasureCPU is of no interest here.
+// MeasureCPU implements pebble.CompactionGrantHandle.
 func (c *compactionScheduler) MeasureCPU(pebble.CompactionGoroutineKind) {}
 
-// CumulativeStats is of no interest here.
+// CumulativeStats implements pebble.CompactionGrantHandle.
 func (c *compactionScheduler) CumulativeStats(pebble.CompactionGrantHandleStats) {}

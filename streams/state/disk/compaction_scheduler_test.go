@@ -9,7 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestCompactionsArePostponed: what opens an engine does not wait for one, and all that was put off is done afterwards.
+// TestCompactionsArePostponed checks that no compaction runs before enable or during an ingestion
+// burst, and that they run afterwards.
 func TestCompactionsArePostponed(t *testing.T) {
 	t.Parallel()
 	c := newCompactionScheduler()
@@ -40,21 +41,21 @@ func TestCompactionsArePostponed(t *testing.T) {
 	}
 	fill()
 	if m := db.Metrics(); m.Compact.Count != 0 || m.Levels[0].Sublevels < 10 {
-		t.Fatalf("%d compactions, %d levels one above the other", m.Compact.Count, m.Levels[0].Sublevels)
+		t.Fatalf("%d compactions, %d L0 sublevels", m.Compact.Count, m.Levels[0].Sublevels)
 	}
 	c.mu.ingests = 1
 	c.enable()
 	fill()
 	if n := db.Metrics().Compact.Count; n != 0 {
-		t.Fatalf("%d compactions beside a load", n)
+		t.Fatalf("%d compactions during an ingestion burst", n)
 	}
 	c.endBurst()
-	for range 2 { // those that were put off, and later ones
+	for range 2 { // the postponed compactions, then new ones
 		for db.Metrics().Levels[0].Sublevels >= 10 {
 			select {
 			case <-ended:
 			case <-time.After(time.Minute):
-				t.Fatalf("nothing compacts the %d levels", db.Metrics().Levels[0].Sublevels)
+				t.Fatalf("%d L0 sublevels were not compacted", db.Metrics().Levels[0].Sublevels)
 			}
 		}
 		fill()

@@ -1,5 +1,5 @@
-// Package disk keeps the rows of package state in files, by way of Pebble, so that a program that starts again goes on with
-// them. It is apart from package state so that only programs that use it link Pebble.
+// Package disk implements state.Engine with Pebble, so that state survives a restart. It is
+// separate from package state so that other programs do not link Pebble.
 package disk
 
 import (
@@ -16,34 +16,38 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// Options may be left at their zero values.
+// Options configures an Engine. The zero value selects the defaults.
 type Options struct {
-	CacheBytes int64        // memory for blocks of files; 64 MiB for 0
-	Log        *slog.Logger // is told what fails in the background; slog.Default() for nil
+	CacheBytes int64        // block cache size; default 64 MiB
+	Log        *slog.Logger // receives background errors; default slog.Default()
 }
 
 const (
 	defaultCacheBytes = 64 << 20
-	memTableBytes     = 12 << 20 // with 4 MiB each commit of 10,000 rows became a file of its own; with 64 random writes miss the processor's caches
-	memTables         = 2        // that are written at once; then commits wait
-	minIngestBytes    = 4 << 20  // batches from here on become a file at once
-	rowOverhead       = 5        // what Pebble's batches add to a row, mostly
+	// at 4 MiB each 10,000-row commit became a file; at 64 MiB random writes miss the CPU caches
+	memTableBytes  = 12 << 20
+	memTables      = 2       // commits stall when this many are unflushed
+	minIngestBytes = 4 << 20 // larger batches are ingested as sstables
+	rowOverhead    = 5       // typical bytes per entry that a Pebble batch adds
 )
 
-// Engine is a state.Engine in one directory. A commit is written to a log and not synced: the operating system has it when
-// Apply returns, so a process that is killed loses nothing, and commits do not wait for the disk.
+// Engine is a state.Engine stored in one directory. Apply writes to the write-ahead log (WAL)
+// without syncing it. A batch therefore survives a process crash, and commits do not wait for the
+// disk.
 type Engine struct {
 	dir       string
 	db        *pebble.DB
 	files     *walFS
 	scheduler *compactionScheduler
 	fatal     atomic.Pointer[fatalError]
-	ingestMu  sync.RWMutex // a load excludes every Apply, which then is either before it and synced, or behind it
+	// held exclusively to ingest, so each Apply is either synced before it or ordered after it
+	ingestMu  sync.RWMutex
 	ingestSeq atomic.Uint64
 }
 
-// Open opens the engine in dir, which is made if it is not there. One process at a time can have it open. Where the disk is too full for it to
-// begin, the error says how much room it needs.
+// Open opens the engine in dir and creates the directory if necessary. Only one process can have a
+// directory open. If the disk is too full, the error wraps state.ErrNoSpace and says how much space
+// is needed.
 func Open(dir string, o Options) (*Engine, error) { return open(vfs.Default, dir, o) }
 
 func open(fs vfs.FS, dir string, o Options) (*Engine, error) {
@@ -57,18 +61,21 @@ func open(fs vfs.FS, dir string, o Options) (*Engine, error) {
 		return nil, fmt.Errorf("state in %s: %w", dir, err)
 	}
 	e := &Engine{dir: dir, files: &walFS{FS: fs}, scheduler: newCompactionScheduler()}
-	// Figures in docs/adr/0015-pebble.md. (P-13)
+	// See docs/adr/0015-pebble.md for the measurements behind these options (P-13).
 	options := &pebble.Options{
 		FS:        e.files,
 		CacheSize: o.CacheBytes,
-		// The next version keeps in the log how far it is synced, and takes what a loss of power left of ours for damage.
+		// The next format version records sync offsets in the WAL. Our syncs are no-ops, so it
+		// would report corruption after a power loss.
 		FormatMajorVersion:          pebble.FormatColumnarBlocks,
 		MemTableSize:                memTableBytes,
 		MemTableStopWritesThreshold: memTables,
-		L0StopWritesThreshold:       100, // a restore makes a file of each batch, faster than they are merged
+		L0StopWritesThreshold:       100, // a restore ingests files faster than they are compacted
 		Logger:                      logger{e, o.Log},
 		EventListener: &pebble.EventListener{
-			DataCorruption: func(i pebble.DataCorruptionInfo) { o.Log.Error("state is damaged", "dir", dir, "what", i.String()) },
+			DataCorruption: func(i pebble.DataCorruptionInfo) {
+				o.Log.Error("state store is corrupt", "dir", dir, "details", i.String())
+			},
 		},
 	}
 	options.Experimental.CompactionScheduler = e.scheduler
@@ -109,7 +116,7 @@ func (e *Engine) GetMany(keys [][]byte, found func(i int, value []byte)) error {
 	}
 	for i, key := range keys {
 		if !rows.SeekGE(key) {
-			break // of the last row, or of an error, which Close returns
+			break // no more keys, or an error that Close returns
 		}
 		if bytes.Equal(rows.Key(), key) {
 			found(i, rows.Value())
@@ -124,7 +131,7 @@ func (e *Engine) Scan(low, high []byte, backward bool) state.Rows {
 	return &rows{Iterator: it, engine: e, backward: backward, err: e.wrap(err)}
 }
 
-// rows adds to Pebble's iterator where it begins.
+// rows adapts a Pebble iterator to state.Rows.
 type rows struct {
 	*pebble.Iterator  // nil after an error
 	engine            *Engine
@@ -191,16 +198,16 @@ func (e *Engine) Apply(b *state.Batch) (err error) {
 			return e.wrap(err)
 		}
 	}
-	return e.wrap(changes.Commit(pebble.Sync)) // which waits for the write alone: see files
+	return e.wrap(changes.Commit(pebble.Sync)) // waits only for the write; see walFS
 }
 
-// Size is the number of bytes of all files.
+// Size returns the engine's disk usage in bytes.
 func (e *Engine) Size() int64 { return int64(e.db.Metrics().DiskSpaceUsage()) }
 
 // Close implements state.Engine.
 func (e *Engine) Close() error {
 	if f := e.fatal.Load(); f != nil {
-		return e.wrap(f) // Pebble would wait for what failed
+		return e.wrap(f) // Pebble's Close would wait for the failed write
 	}
 	return e.wrap(e.db.Close())
 }

@@ -35,7 +35,7 @@ func TestEngine(t *testing.T) {
 		})
 }
 
-// TestDirectoryIsLocked: a second process on the same directory is told why it cannot start.
+// TestDirectoryIsLocked checks the error for opening a directory twice.
 func TestDirectoryIsLocked(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -44,13 +44,13 @@ func TestDirectoryIsLocked(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer e.Close()
-	if _, err := Open(dir, Options{}); err == nil || !strings.Contains(err.Error(), "each process needs a directory of its own") {
+	if _, err := Open(dir, Options{}); err == nil || !strings.Contains(err.Error(), "each process needs its own directory") {
 		t.Errorf("opened twice: %v", err)
 	}
 }
 
-// TestCrash: after the process is killed everything is there that was applied; after a loss of power everything up to some
-// batch and nothing behind it, whichever blocks of the files the disk had written.
+// TestCrash checks that all batches survive a process crash. After a power loss a prefix of the
+// batches must survive, whichever unsynced blocks reached the disk.
 func TestCrash(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -63,11 +63,11 @@ func TestCrash(t *testing.T) {
 		for n := range rapid.IntRange(1, 25).Draw(t, "batches") {
 			b.Reset()
 			mode := rapid.SampledFrom([]string{"apply", "apply", "apply", "load", "load apart"}).Draw(t, "how")
-			if mode != "load apart" { // which has no key that is anywhere else, so that Pebble has no reason to sync for it
+			if mode != "load apart" { // without overlapping keys, Pebble has no reason of its own to sync
 				enginetest.Fill(t, &b)
 			}
 			b.Set(fmt.Appendf(nil, "batch %03d", n), nil)
-			if mode == "apply" || b.HasRanges() { // a load has none
+			if mode == "apply" || b.HasRanges() { // ingest does not support range deletions
 				if err := e.Apply(&b); err != nil {
 					t.Fatal(err)
 				}
@@ -98,7 +98,7 @@ func TestCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		if survivingPercent == 100 && n != len(states)-1 {
-			t.Fatalf("killed after %d batches, %d are there", len(states)-1, n)
+			t.Fatalf("crashed after %d batches, recovered %d", len(states)-1, n)
 		}
 		states[n].Check(t, recovered)
 		if err := recovered.Close(); err != nil {

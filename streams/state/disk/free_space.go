@@ -10,8 +10,9 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// checkFreeSpace returns an ErrNoSpace where less than so much is free on the disk of a directory. It comes before Pebble needs it: that tries again for ever
-// to write a table, without a pause, and ends with a log or a manifest that it cannot write.
+// checkFreeSpace returns state.ErrNoSpace if fewer than bytes are free in dir. Pebble must not run
+// into a full disk: it retries a table write forever without backoff, and a failed WAL or manifest
+// write is fatal.
 func checkFreeSpace(fs vfs.FS, dir string, bytes uint64) error {
 	disk, err := fs.GetDiskUsage(dir)
 	if errors.Is(err, vfs.ErrUnsupported) {
@@ -20,13 +21,14 @@ func checkFreeSpace(fs vfs.FS, dir string, bytes uint64) error {
 		return err
 	}
 	if disk.AvailBytes < bytes {
-		return fmt.Errorf("%w: %d MiB are free and %d MiB needed; make room, or use a directory on another disk", state.ErrNoSpace,
+		return fmt.Errorf("%w: %d MiB are free and %d MiB needed; free up space or use a directory on another disk", state.ErrNoSpace,
 			disk.AvailBytes>>20, (bytes+1<<20-1)>>20)
 	}
 	return nil
 }
 
-// checkSpaceToOpen is what it takes to open the engine in a directory: Pebble makes tables of what its log has, and begins another.
+// checkSpaceToOpen creates dir and checks that Pebble has space to flush the existing WAL files and
+// start a new one.
 func checkSpaceToOpen(fs vfs.FS, dir string) error {
 	if err := fs.MkdirAll(dir, 0o755); err != nil {
 		return err

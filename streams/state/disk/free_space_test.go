@@ -10,7 +10,8 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// TestFullDisk: an engine that has no room to begin says so, and opens with all it had once there is some.
+// TestFullDisk checks that Open and Apply fail cleanly on a full disk and succeed once there is
+// space.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	fs := vfs.NewMem()
@@ -25,24 +26,24 @@ func TestFullDisk(t *testing.T) {
 	}
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: memTableBytes, TotalBytes: 1 << 30})
 	if _, err := open(fs, "state", Options{}); err == nil || !strings.Contains(err.Error(), "12 MiB are free and 16 MiB needed") || !errors.Is(err, state.ErrNoSpace) {
-		t.Fatalf("on a full disk it says %v", err)
+		t.Fatalf("Open on a full disk: %v", err)
 	}
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 2 * memTableBytes, TotalBytes: 1 << 30})
 	e = mustOpen(t, fs)
 	if _, has, err := e.Get([]byte("k"), nil); !has || err != nil {
-		t.Errorf("what was there is lost, or %v", err)
+		t.Errorf("data was lost; err = %v", err)
 	}
 	b.Reset()
 	b.Set([]byte("k"), nil)
 	if err := e.Apply(&b); !errors.Is(err, state.ErrNoSpace) {
-		t.Errorf("a commit on a full disk says %v", err)
+		t.Errorf("Apply on a full disk: %v", err)
 	}
 	if value, _, err := e.Get([]byte("k"), nil); len(value) == 0 || err != nil {
-		t.Errorf("and has changed something, or says %v", err)
+		t.Errorf("failed Apply changed the data; err = %v", err)
 	}
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 30, TotalBytes: 1 << 30})
 	if err := e.Apply(&b); err != nil {
-		t.Errorf("with room it says %v", err)
+		t.Errorf("Apply with free space: %v", err)
 	}
 	if err := e.Close(); err != nil {
 		t.Fatal(err)

@@ -11,19 +11,20 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// ingest applies a large batch as a sorted file that becomes part of the tree, which spares it the log, the memtable and a
-// compaction: a restore is made of such batches (P-12).
+// ingest applies a large batch as an sstable, which bypasses the WAL, the memtable and one
+// compaction. A restore consists of such batches (P-12). b must have no range deletions.
 func (e *Engine) ingest(b *state.Batch) error {
-	// Pebble moves it. One that a crash left is removed by Pebble, which has such names for itself while it opens.
+	// Pebble takes over the file. The name follows its pattern for temporary files, so it removes a
+	// leftover after a crash.
 	name := e.files.PathJoin(e.dir, fmt.Sprintf("temporary.%06d.dbtmp", e.ingestSeq.Add(1)))
 	if err := e.writeSSTable(name, b); err != nil {
-		_ = e.files.Remove(name) // it may not even be there
+		_ = e.files.Remove(name) // the file may not exist
 		return err
 	}
 	e.ingestMu.Lock()
 	defer e.ingestMu.Unlock()
-	// The file is synced. What was applied before it must be too, or a loss of power would leave the later without the
-	// earlier.
+	// The sstable is synced, so earlier batches must be too. Otherwise a power loss could keep this
+	// batch and lose those.
 	if err := e.files.syncWAL(); err != nil {
 		return err
 	}
@@ -31,7 +32,7 @@ func (e *Engine) ingest(b *state.Batch) error {
 	return e.db.Ingest(context.Background(), []string{name})
 }
 
-// writeSSTable makes a sorted file of a batch, and syncs it.
+// writeSSTable writes b to a new sstable and syncs it.
 func (e *Engine) writeSSTable(name string, b *state.Batch) error {
 	f, err := e.files.Create(name, "load")
 	if err != nil {

@@ -9,19 +9,20 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// walFS is the file system that Pebble sees. Pebble knows two ways to commit: not to wait at all, where the last batches
-// are still in memory when a process is killed, and to wait for a sync. Here a sync of its log does nothing, so a commit
-// waits for the write alone. A log is synced when it is full and the next one begins, so that after a loss of power there
-// is no hole between two of them.
+// walFS is a file system on which syncing the WAL does nothing.
+//
+// Pebble either does not wait for a commit, which loses the last batches in a process crash, or
+// waits for a sync. With this wrapper a synced commit waits only for the write. A WAL file is
+// really synced when it is closed, so a power loss cannot leave a gap between two of them.
 type walFS struct {
 	vfs.FS
 	mu struct {
 		sync.Mutex
-		wal *walFile // the one that is written; nil if none is open
+		wal *walFile // the open WAL file, or nil
 	}
 }
 
-const walCategory vfs.DiskWriteCategory = "pebble-wal" // Pebble's name for what it writes to its log
+const walCategory vfs.DiskWriteCategory = "pebble-wal" // Pebble's write category for the WAL
 
 func (fs *walFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	return fs.wrap(category)(fs.FS.Create(name, category))
@@ -46,7 +47,7 @@ func (fs *walFS) wrap(category vfs.DiskWriteCategory) func(vfs.File, error) (vfs
 	}
 }
 
-// syncWAL syncs what was written to the log so far.
+// syncWAL really syncs the open WAL file.
 func (fs *walFS) syncWAL() error {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -77,14 +78,14 @@ func (f *walFile) Close() error {
 	return f.File.Close()
 }
 
-// fatalError is what Pebble cannot go on from, as a log that cannot be written.
+// fatalError is an error that Pebble cannot recover from, such as a failed WAL write.
 type fatalError struct{ msg string }
 
 func (f *fatalError) Error() string { return f.msg }
 
-// logger is told by Pebble what it would end the process for. Here the engine breaks: a failure in Apply becomes its error,
-// and all later ones; one in the background ends the process with a panic that says what it was, since nothing can be
-// written any more and nobody is there to be told.
+// logger receives Pebble's log messages. Fatalf marks the engine as failed and panics. Apply
+// recovers the panic and returns the error from then on. In a background goroutine the panic ends
+// the process, because nothing more can be written and there is no caller to notify.
 type logger struct {
 	engine *Engine
 	log    *slog.Logger
@@ -93,7 +94,7 @@ type logger struct {
 func (l logger) Infof(string, ...any) {}
 
 func (l logger) Errorf(format string, args ...any) {
-	l.log.Warn("state", "dir", l.engine.dir, "err", fmt.Sprintf(format, args...))
+	l.log.Warn("state engine error", "dir", l.engine.dir, "err", fmt.Sprintf(format, args...))
 }
 
 func (l logger) Fatalf(format string, args ...any) {
@@ -112,11 +113,11 @@ func (e *Engine) recoverFatal(err *error) {
 	}
 }
 
-// Lock implements vfs.FS. The system's own words do not say who has the directory.
+// Lock implements vfs.FS. It explains the operating system's error.
 func (f *walFS) Lock(name string) (io.Closer, error) {
 	lock, err := f.FS.Lock(name)
 	if err != nil {
-		return nil, fmt.Errorf("it is open already, and each process needs a directory of its own: %w", err)
+		return nil, fmt.Errorf("directory is already in use; each process needs its own directory: %w", err)
 	}
 	return lock, nil
 }

@@ -1,4 +1,4 @@
-// Package enginetest is what every engine of package state has to pass.
+// Package enginetest is a conformance suite for implementations of state.Engine.
 package enginetest
 
 import (
@@ -15,10 +15,10 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// Model is a plain map that does what an engine does.
+// Model is a map-based reference implementation of an engine.
 type Model map[string]string
 
-// Apply does what the batch says.
+// Apply applies b to the model.
 func (m Model) Apply(b *state.Batch) {
 	for c := range b.All() {
 		switch c.Op {
@@ -35,7 +35,7 @@ func (m Model) Apply(b *state.Batch) {
 // Clone returns a copy.
 func (m Model) Clone() Model { return maps.Clone(m) }
 
-// Check fails unless the engine has just the rows of the model.
+// Check fails the test unless e has exactly the model's rows.
 func (m Model) Check(t rapid.TB, e state.Engine) {
 	t.Helper()
 	if have := read(t, e.Scan(nil, nil, false)); !slices.Equal(have, m.rows("", "", false)) {
@@ -45,7 +45,7 @@ func (m Model) Check(t rapid.TB, e state.Engine) {
 
 type row struct{ key, value string }
 
-// rows are those from low on, and below high unless that is empty.
+// rows returns the rows in [low, high). An empty high means no upper bound.
 func (m Model) rows(low, high string, backward bool) (rows []row) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if k >= low && (high == "" || k < high) {
@@ -72,7 +72,7 @@ func read(t rapid.TB, rows state.Rows) (all []row) {
 	return all
 }
 
-// Keys are few, so that changes meet, and some begin others.
+// Keys generates keys from a small set, so that changes collide. Some keys are prefixes of others.
 func Keys() *rapid.Generator[string] {
 	return rapid.Custom(func(t *rapid.T) string {
 		key := fmt.Sprintf("%03d", rapid.IntRange(0, 400).Draw(t, "key"))
@@ -98,14 +98,14 @@ func Fill(t *rapid.T, b *state.Batch) {
 	}
 }
 
-// Run holds an engine against the model. open returns an engine that is empty; reopen closes one that remembers and opens
-// it again, and is nil for one that forgets.
+// Run checks an engine against the model. open returns an empty engine. reopen closes and reopens a
+// persistent engine, and is nil for a volatile one.
 func Run(t *testing.T, open func(t rapid.TB) state.Engine, reopen func(t rapid.TB, e state.Engine) state.Engine) {
 	t.Run("model", rapid.MakeCheck(func(t *rapid.T) { testModel(t, open(t), reopen) }))
 	t.Run("readers see whole batches", func(t *testing.T) { testAtomicBatches(t, open(t)) })
 	t.Run("many rows", func(t *testing.T) {
 		if testing.Short() {
-			t.Skip("megabytes, twice")
+			t.Skip("writes several megabytes")
 		}
 		testLargeBatches(t, open(t))
 	})
@@ -160,7 +160,7 @@ func testModel(t *rapid.T, e state.Engine, reopen func(rapid.TB, state.Engine) s
 	}
 }
 
-// checkLookups compares Get and GetMany with the model for some keys.
+// checkLookups compares Get and GetMany with the model for random keys.
 func checkLookups(t *rapid.T, e state.Engine, rows Model) {
 	lookups := slices.Compact(slices.Sorted(slices.Values(rapid.SliceOfN(Keys(), 0, 30).Draw(t, "asked"))))
 	keys := make([][]byte, len(lookups))
@@ -184,11 +184,12 @@ func checkLookups(t *rapid.T, e state.Engine, rows Model) {
 		t.Fatal(err)
 	}
 	if !maps.Equal(have, want) {
-		t.Fatalf("of %.200q were found %.400v, want %.400v", lookups, have, want)
+		t.Fatalf("GetMany(%.200q) = %.400v, want %.400v", lookups, have, want)
 	}
 }
 
-// testAtomicBatches writes the same value to many keys at a time, while a reader looks for two that differ.
+// testAtomicBatches writes one value to many keys per batch, and checks that a concurrent reader
+// never sees two different values.
 func testAtomicBatches(t *testing.T, e state.Engine) {
 	const keys, batches = 300, 100
 	var done atomic.Bool
@@ -226,7 +227,8 @@ func testAtomicBatches(t *testing.T, e state.Engine) {
 	}
 }
 
-// testLargeBatches has batches of several megabytes, as a restore does, and takes most of it away again.
+// testLargeBatches applies batches of several megabytes, as a restore does, and then deletes most
+// rows.
 func testLargeBatches(t *testing.T, e state.Engine) {
 	rows := Model{}
 	var b state.Batch

@@ -1,4 +1,5 @@
-// Command kafka runs Apache Kafka in the foreground until it is interrupted, for comparison with ours.
+// Command kafka runs Apache Kafka in the foreground until it is interrupted, for comparison with
+// Moldau.
 package main
 
 import (
@@ -29,7 +30,7 @@ Flags:
 
 func main() { os.Exit(run(os.Args[1:])) }
 
-// run returns the exit code: 0, 1 failed, 2 usage.
+// run returns the exit code: 0 for success, 1 for failure and 2 for a usage error.
 func run(args []string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -51,8 +52,8 @@ func run(args []string) int {
 		flags.PrintDefaults()
 	}
 	var o peers.Options
-	flags.StringVar(&o.Dir, "dir", "", "configuration, log and data; one that was used before goes on")
-	flags.IntVar(&o.Port, "port", 0, "where to listen; 0 picks a free port")
+	flags.StringVar(&o.Dir, "dir", "", "directory for the configuration, log and data; existing data is reused")
+	flags.IntVar(&o.Port, "port", 0, "port to listen on; 0 picks a free port")
 	flags.StringVar(&o.Heap, "heap", "1g", "size of the Java heap")
 	switch err := flags.Parse(args); {
 	case err == flag.ErrHelp:
@@ -60,7 +61,7 @@ func run(args []string) int {
 	case err != nil:
 		return 2
 	case o.Dir == "":
-		fmt.Fprintln(os.Stderr, "kafka: -dir must be given; see kafka --help")
+		fmt.Fprintln(os.Stderr, "kafka: -dir is required; see kafka --help")
 		return 2
 	}
 	o.Properties = flags.Args()
@@ -75,7 +76,7 @@ func run(args []string) int {
 	return 0
 }
 
-// runTool runs one of Kafka's command line tools and prints what it prints.
+// runTool runs one of Kafka's command-line tools and forwards its output.
 func runTool(ctx context.Context, name string, args []string) int {
 	out, errs, err := peers.Tool(ctx, os.Stdin, name, args...)
 	fmt.Print(out)

@@ -1,4 +1,4 @@
-// Command pageviews writes a web access log in the combined format, made from a seed.
+// Command pageviews generates a web access log in the combined format from a seed.
 package main
 
 import (
@@ -25,7 +25,7 @@ Flags:
 
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
-// run returns the exit code: 0, 1 failed, 2 usage.
+// run returns the exit code: 0 for success, 1 for failure and 2 for a usage error.
 func run(args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("pageviews", flag.ContinueOnError)
 	flags.SetOutput(stderr)
@@ -33,8 +33,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprint(flags.Output(), usage)
 		flags.PrintDefaults()
 	}
-	lines := flags.Int("n", 1_000_000, "how many lines")
-	seed := flags.Uint64("seed", 1, "what the log is made from")
+	lines := flags.Int("n", 1_000_000, "number of lines")
+	seed := flags.Uint64("seed", 1, "random seed")
 	path := flags.String("o", "-", "the file to write, - for standard output")
 	for _, a := range args {
 		if a == "-h" || a == "-help" || a == "--help" {
@@ -47,7 +47,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	case err != nil:
 		return 2
 	case flags.NArg() > 0 || *lines < 0:
-		fmt.Fprintln(stderr, "pageviews: takes flags only, and -n of 0 or more; see pageviews --help")
+		fmt.Fprintln(stderr, "pageviews: no arguments are allowed, and -n must not be negative; see pageviews --help")
 		return 2
 	}
 	if err := write(*path, stdout, *seed, *lines); err != nil {
@@ -66,7 +66,7 @@ func write(path string, stdout io.Writer, seed uint64, lines int) error {
 		return err
 	}
 	if err := pageviews.Generate(f, seed, lines); err != nil {
-		_ = f.Close() // the first error is the one to tell
+		_ = f.Close() // report the first error
 		return err
 	}
 	return f.Close()

@@ -7,32 +7,35 @@ import (
 	"slices"
 )
 
-// Keep says what of the unsynced a crash leaves. Directories are journals: a rename within one keeps both of its names or neither,
-// and what happened to one name happened in order. Nothing else is promised: names do not wait for content, nor files for one another.
+// Keep selects which unsynced changes survive a simulated power loss. Directories behave like
+// journals: a rename within one directory is atomic, and changes to one name survive in order.
+// There is no ordering between directory entries and file content, or between files.
 type Keep int
 
 const (
-	// None: only what was synced.
+	// None keeps only synced data.
 	None Keep = iota
-	// All: everything, as after the end of a process.
+	// All keeps everything, as after a process crash.
 	All
-	// Some: by chance each change of a name, each block of 512 bytes as it was after any of its writes, each length.
+	// Some randomly keeps each directory change, and picks a random version of each 512-byte block
+	// and of each file length.
 	Some
-	// Ordered: of each file and directory its changes up to a moment of its own, the last write cut off at any byte.
+	// Ordered keeps a random prefix of the changes to each file and directory. The last write may
+	// be partial.
 	Ordered
-	// Torn: everything but a part of the last write of each file.
+	// Torn keeps everything except part or all of the last write to each file.
 	Torn
-	// Names: all names, and only the content that was synced, as where blocks are allocated late.
+	// Names keeps all directory entries but only synced content, as with delayed allocation.
 	Names
-	// Content: all content, and only the names that were synced.
+	// Content keeps all content but only synced directory entries.
 	Content
-	// Zeros: all names and lengths; what a file has grown by is zeros.
+	// Zeros keeps all directory entries and file lengths, and fills unsynced extensions with zeros.
 	Zeros
-	// Noise: all names and lengths; what a file has grown by is what was on the disk before.
+	// Noise is like Zeros but fills with random bytes, which stand for stale disk blocks.
 	Noise
 )
 
-// Keeps is each of them.
+// Keeps lists all Keep modes.
 var Keeps = []Keep{None, All, Some, Ordered, Torn, Names, Content, Zeros, Noise}
 
 func (k Keep) String() string {
@@ -42,7 +45,8 @@ func (k Keep) String() string {
 	return fmt.Sprintf("Keep(%d)", int(k))
 }
 
-// Crash returns the file system as it is after a loss of power; seed decides what is left to chance. The receiver stays as it is.
+// Crash returns a copy of the file system after a simulated power loss. seed determines the random
+// choices. f is not modified.
 func (f *FS) Crash(keep Keep, seed uint64) *FS {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -56,7 +60,7 @@ func (f *FS) Crash(keep Keep, seed uint64) *FS {
 type crash struct {
 	keep Keep
 	rand *rand.Rand
-	done map[*node]*node // a node may have an old and a new name
+	done map[*node]*node // memoized results; a node may have several names
 }
 
 func (c *crash) recoverNode(n *node) *node {
@@ -77,11 +81,11 @@ func (c *crash) recoverNode(n *node) *node {
 	return s
 }
 
-// survivingEntries is what the names in directory n stand for.
+// survivingEntries returns the entries of directory n after the crash.
 func (c *crash) survivingEntries(n *node) map[string]*node {
 	names := maps.Clone(n.durable)
 	kept := c.keptNames(len(n.dirChanges))
-	lost := map[string]bool{} // and with them what happened to them later
+	lost := map[string]bool{} // later changes to these names are lost too
 	for i, change := range n.dirChanges {
 		ok := kept(i)
 		for name := range change {
@@ -98,7 +102,7 @@ func (c *crash) survivingEntries(n *node) map[string]*node {
 	return names
 }
 
-// keptNames tells which of the n changes of a directory are kept.
+// keptNames returns a predicate for which of a directory's n changes survive.
 func (c *crash) keptNames(n int) func(i int) bool {
 	switch c.keep {
 	case None, Content:
@@ -113,7 +117,8 @@ func (c *crash) keptNames(n int) func(i int) bool {
 	return func(int) bool { return true }
 }
 
-// biasedCoin is a coin for one file or directory: so that there are ones of which little is kept, and ones of which little is lost.
+// biasedCoin returns a coin with a random bias, so that some files and directories lose most
+// changes and others lose few.
 func (c *crash) biasedCoin() func() bool {
 	odds := []int{1, 4, 7}[c.rand.IntN(3)]
 	return func() bool { return c.rand.IntN(8) < odds }
@@ -142,7 +147,8 @@ func (c *crash) survivingContent(n *node) []byte {
 	return slices.Clone(n.data)
 }
 
-// contentAfter is the content of n after its first k writes and, as likely as not, a part of the next one.
+// contentAfter returns the content of n after its first k unsynced writes and, with probability
+// 1/2, a prefix of the next.
 func (c *crash) contentAfter(n *node, k int) []byte {
 	data := slices.Clone(n.synced)
 	for _, w := range n.writes[:k] {
@@ -154,11 +160,11 @@ func (c *crash) contentAfter(n *node, k int) []byte {
 	return data
 }
 
-// block is the unit that a disk writes whole.
+// block is the size of an atomic disk write in bytes.
 const block = 512
 
-// randomBlocks is the content of n where each block is as it was after any of the writes to it, and the length that after any write: the
-// latest, by luck, or an earlier one. Where a file is longer than what reached the disk there are zeros.
+// randomBlocks returns the content of n with each block, and the length, taken from a random point
+// in the write history. Blocks that never reached the disk read as zeros.
 func (c *crash) randomBlocks(n *node) []byte {
 	flip := c.biasedCoin()
 	data, out := slices.Clone(n.synced), slices.Clone(n.synced)
@@ -195,7 +201,7 @@ func (c *crash) randomBlocks(n *node) []byte {
 	return write{off: int64(size)}.apply(out)
 }
 
-// keepBlock gives out the block of data that begins at at.
+// keepBlock copies the block at offset at from data to out.
 func keepBlock(out, data []byte, at int) []byte {
 	var b [block]byte
 	if at < len(data) {

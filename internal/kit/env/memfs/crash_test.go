@@ -11,7 +11,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// newUnsyncedFS is a file /d/log that holds synced bytes and then two writes, and names that have changed since /d was synced.
+// newUnsyncedFS returns a file system in which /d/log has synced content followed by two unsynced
+// writes, and /d has unsynced entry changes.
 func newUnsyncedFS(t *testing.T) *FS {
 	f := New()
 	check := func(err error) {
@@ -44,7 +45,7 @@ func newUnsyncedFS(t *testing.T) *FS {
 	return f
 }
 
-// dirContents is the names in /d with their content, each run of one letter in it told once.
+// dirContents maps the files in /d to their content, with runs of one letter collapsed.
 func dirContents(t *testing.T, f *FS) map[string]string {
 	list, err := f.ReadDir("/d")
 	if err != nil {
@@ -79,17 +80,17 @@ func TestKeep(t *testing.T) {
 	}
 }
 
-// TestKeepRandomModes: what is left to chance has each outcome that it may have, and no other.
+// TestKeepRandomModes checks that each random mode produces exactly its allowed outcomes.
 func TestKeepRandomModes(t *testing.T) {
 	f := newUnsyncedFS(t)
 	for _, c := range []struct {
 		keep       Keep
-		logs       []string // of all that there may be
+		logs       []string // all allowed outcomes
 		checkpoint []string
 	}{
 		{Ordered, []string{"s", "sa", "sab"}, []string{"old", "new"}},
 		{Torn, []string{"sa", "sab"}, []string{"new"}},
-		{Some, []string{ // the blocks after the first are one of s and perhaps a, one of perhaps a and perhaps b, one of perhaps b
+		{Some, []string{ // each block after the first may have any of its versions
 			"s", "s\x00", "s\x00a", "s\x00a\x00", "s\x00a\x00b", "s\x00ab", "s\x00ab\x00", "s\x00b",
 			"sa", "sa\x00", "sa\x00b", "sab", "sab\x00",
 		}, []string{"old", "new"}},
@@ -99,7 +100,7 @@ func TestKeepRandomModes(t *testing.T) {
 		for seed := range uint64(400) {
 			after := f.Crash(c.keep, seed)
 			if again := dirContents(t, f.Crash(c.keep, seed)); !maps.Equal(again, dirContents(t, after)) {
-				t.Fatalf("%v: two outcomes of one seed", c.keep)
+				t.Fatalf("%v: the same seed gave different outcomes", c.keep)
 			}
 			logs[dirContents(t, after)["log"]] = true
 			checkpoints[dirContents(t, after)["checkpoint"]] = true
@@ -116,12 +117,12 @@ func TestKeepRandomModes(t *testing.T) {
 			t.Errorf("%v leaves the checkpoints %q", c.keep, got)
 		}
 		if c.keep != Some && len(lengths) < 100 {
-			t.Errorf("%v: %d lengths, and a write is cut off at any byte", c.keep, len(lengths))
+			t.Errorf("%v: only %d distinct lengths, but a write can be torn at any byte", c.keep, len(lengths))
 		}
 	}
 }
 
-// TestNoise: what a file has grown by may be anything, what was synced may not.
+// TestNoise checks that Noise randomizes unsynced extensions and preserves synced content.
 func TestNoise(t *testing.T) {
 	f := newUnsyncedFS(t)
 	b, err := env.ReadFile(f.Crash(Noise, 1), "/d/log", 1<<20)
@@ -133,8 +134,8 @@ func TestNoise(t *testing.T) {
 	}
 }
 
-// TestRenameOrdering: a name is never what it was to become later without having become what came first, and a rename is never
-// half kept within a directory; between two directories it may be.
+// TestRenameOrdering checks that changes to one name survive in order, and that a rename is atomic
+// within a directory but not across directories.
 func TestRenameOrdering(t *testing.T) {
 	f := New()
 	var errs error
@@ -172,11 +173,11 @@ func TestRenameOrdering(t *testing.T) {
 		t.Errorf("the file has the names %v", names)
 	}
 	if len(moved) != 3 {
-		t.Errorf("what was moved to another directory is there so many times: %v", moved)
+		t.Errorf("a cross-directory rename left these numbers of copies: %v", moved)
 	}
 }
 
-// TestRemoveAllIsNotAtomic: RemoveAll takes away one name after the other.
+// TestRemoveAllIsNotAtomic checks that a crash can leave a RemoveAll partially applied.
 func TestRemoveAllIsNotAtomic(t *testing.T) {
 	f := New()
 	errs := f.MkdirAll("/d/sub")
@@ -189,7 +190,7 @@ func TestRemoveAllIsNotAtomic(t *testing.T) {
 		t.Fatal(errs)
 	}
 	if _, err := f.Crash(All, 0).Stat("/d"); err == nil {
-		t.Error("it is not removed")
+		t.Error("/d still exists")
 	}
 	left := map[int]bool{}
 	for seed := range uint64(100) {
@@ -200,6 +201,6 @@ func TestRemoveAllIsNotAtomic(t *testing.T) {
 		left[len(list)] = true
 	}
 	if len(left) != 4 {
-		t.Errorf("so many names are left: %v", left)
+		t.Errorf("observed numbers of remaining entries: %v", left)
 	}
 }

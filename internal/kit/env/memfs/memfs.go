@@ -1,7 +1,8 @@
-// Package memfs is a file system in memory for tests, which can lose power.
+// Package memfs is an in-memory file system for tests that can simulate power loss and I/O errors.
 //
-// It keeps two states, what programs see and what would survive, and each change between the two. File.Sync makes a file's content
-// durable, SyncDir the names in a directory. Crash goes back to what was durable and as much of the rest as it is told.
+// It tracks the visible state, the durable state and every change in between. File.Sync makes a
+// file's content durable, and SyncDir a directory's entries. Crash returns the durable state plus a
+// selectable subset of the unsynced changes.
 package memfs
 
 import (
@@ -20,7 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// Op is a call that a hook is told of before it takes place.
+// Op describes a file system call, for FS.Hook.
 type Op struct {
 	Kind string // create, open, link, rename, remove, mkdir, syncdir, syncvolume, write, truncate, sync, read
 	Name string
@@ -39,10 +40,10 @@ func (o Op) String() string {
 	return o.Kind + " " + o.Name
 }
 
-// Changes reports whether the call changes what programs see or what would survive.
+// Changes reports whether the call can change the visible or durable state.
 func (o Op) Changes() bool { return o.Kind != "read" && o.Kind != "open" }
 
-// ShortWrite is an error of a hook that lets the first N bytes of a write through.
+// ShortWrite is an error that a hook returns to fail a write after its first N bytes.
 type ShortWrite struct {
 	N   int
 	Err error
@@ -53,14 +54,16 @@ func (s ShortWrite) Unwrap() error { return s.Err }
 
 // FS implements env.FS. It may be used by many goroutines.
 type FS struct {
-	// Hook, where set, is asked before each call; its error becomes that of the call, which does not take place.
+	// Hook, if set, runs before each call. If it returns an error, the call fails with that error
+	// and has no effect, except as specified by ShortWrite.
 	Hook func(Op) error
-	// Capacity is how many bytes all files together may have, 0 for no limit. A write beyond it is cut short and fails with
-	// ENOSPC.
+	// Capacity limits the total size of all files in bytes; 0 means no limit. A write that exceeds
+	// it is partial and fails with ENOSPC.
 	Capacity int64
-	// SyncTime is how long a sync of a file, a directory or the volume takes before anything is durable.
+	// SyncTime is how long a sync of a file, a directory or the volume takes before anything is
+	// durable.
 	SyncTime time.Duration
-	// Now gives files their modification time; nil: they all have the zero time.
+	// Now supplies modification times. If nil, they are the zero time.
 	Now func() time.Time
 
 	mu     sync.Mutex
@@ -71,7 +74,7 @@ type FS struct {
 
 var _ env.FS = (*FS)(nil)
 
-// New makes an empty file system.
+// New returns an empty file system.
 func New() *FS { return &FS{root: newDir(), locked: map[string]bool{}} }
 
 // Opened is the number of files that are open.
@@ -103,7 +106,8 @@ func split(name string) []string {
 	return strings.Split(name, "/")
 }
 
-// parent returns the directory that holds name, nil where it does not exist, and the last part of the name.
+// parent returns the directory that contains name, or nil if it does not exist, and the last path
+// element.
 func (f *FS) parent(name string) (*node, string) {
 	parts := split(name)
 	if len(parts) == 0 {
@@ -177,7 +181,7 @@ func (f *FS) OpenRead(name string) (env.File, error) {
 	return opened, err
 }
 
-// Link gives a file a second name.
+// Link creates a hard link.
 func (f *FS) Link(from, to string) error {
 	if err := f.beforeOp(Op{Kind: "link", Name: from, To: to}); err != nil {
 		return pathError("link", from, err)
@@ -212,7 +216,7 @@ func (f *FS) Rename(from, to string) error {
 	}
 	n := fromDir.children[fromName]
 	switch {
-	case fromDir != toDir: // each directory keeps it or not
+	case fromDir != toDir: // the two directories persist their changes independently
 		fromDir.changeEntries(dirChange{fromName: nil})
 		toDir.changeEntries(dirChange{toName: n})
 	case fromName != toName:
@@ -221,7 +225,7 @@ func (f *FS) Rename(from, to string) error {
 	return nil
 }
 
-// checkReplace reports why n cannot take the name of old, which may be nil.
+// checkReplace returns an error if a rename cannot replace old, which may be nil, with n.
 func checkReplace(n, old *node) error {
 	switch {
 	case old == nil || old == n:
@@ -357,7 +361,7 @@ type lock struct {
 func (l *lock) Close() error {
 	l.fs.mu.Lock()
 	defer l.fs.mu.Unlock()
-	if l.closed { // the lock may be another's by now
+	if l.closed { // do not release a lock acquired since
 		return pathError("close", l.name, fs.ErrClosed)
 	}
 	l.closed = true
@@ -374,7 +378,7 @@ func (f *FS) Space(string) (total, free int64, err error) {
 	return f.Capacity, f.Capacity - f.root.size(), nil
 }
 
-// size is how many bytes the files below n have.
+// size returns the total size of the files in n's subtree.
 func (n *node) size() int64 {
 	size := int64(len(n.data))
 	for _, child := range n.children {
@@ -383,7 +387,8 @@ func (n *node) size() int64 {
 	return size
 }
 
-// limitToCapacity is as much of p as the capacity lets be written at off of n, and the error where that is not all.
+// limitToCapacity returns the prefix of p that can be written to n at off, and ENOSPC if that is
+// not all of p.
 func (f *FS) limitToCapacity(n *node, p []byte, off int64) ([]byte, error) {
 	grow := off + int64(len(p)) - int64(len(n.data))
 	if f.Capacity == 0 || grow <= 0 {
@@ -406,7 +411,7 @@ func (f *FS) OpenVolume(dir string) (env.Volume, error) {
 	return &volume{fs: f, dir: dir}, nil
 }
 
-// volume is all of a file system.
+// volume implements env.Volume for the whole FS.
 type volume struct {
 	fs     *FS
 	dir    string

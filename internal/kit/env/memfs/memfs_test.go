@@ -10,7 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// TestConformance asks of each FS what storage code relies on.
+// TestConformance checks the behavior that storage code relies on against both memfs and the OS.
 func TestConformance(t *testing.T) {
 	for name, fsys := range map[string]env.FS{"memory": New(), "os": env.OS{}} {
 		t.Run(name, func(t *testing.T) {
@@ -31,11 +31,11 @@ func checkConformance(t *testing.T, fsys env.FS, dir string) {
 	_, err := fsys.Create(path("x"))
 	check("create in an absent directory", errors.Is(err, fs.ErrNotExist), err)
 	_, err = fsys.Stat(dir)
-	check("stat of nothing", errors.Is(err, fs.ErrNotExist), err)
+	check("stat a missing path", errors.Is(err, fs.ErrNotExist), err)
 	_, err = fsys.ReadDir(dir)
-	check("list of nothing", errors.Is(err, fs.ErrNotExist), err)
-	check("make", fsys.MkdirAll(dir) == nil, nil)
-	check("make again", fsys.MkdirAll(dir) == nil, nil)
+	check("list a missing directory", errors.Is(err, fs.ErrNotExist), err)
+	check("mkdir", fsys.MkdirAll(dir) == nil, nil)
+	check("mkdir again", fsys.MkdirAll(dir) == nil, nil)
 
 	f, err := fsys.Create(path("x"))
 	if err != nil {
@@ -51,7 +51,7 @@ func checkConformance(t *testing.T, fsys env.FS, dir string) {
 	n, err = f.ReadAt(b[:2], 3)
 	check("whole read", n == 2 && err == nil && string(b[:2]) == "he", err)
 	n, err = f.ReadAt(b, 100)
-	check("read behind the end", n == 0 && errors.Is(err, io.EOF), err)
+	check("read past the end", n == 0 && errors.Is(err, io.EOF), err)
 	check("truncate", f.Truncate(4) == nil && f.Sync() == nil, nil)
 	size, err := f.Size()
 	check("size", size == 4, err)
@@ -61,7 +61,7 @@ func checkConformance(t *testing.T, fsys env.FS, dir string) {
 	n, err = f.ReadAt(b[:1], 3)
 	check("an open file outlives its name", n == 1 && b[0] == 'h', err)
 	err = fsys.Rename(path("x"), path("z"))
-	check("rename of nothing", errors.Is(err, fs.ErrNotExist), err)
+	check("rename a missing file", errors.Is(err, fs.ErrNotExist), err)
 	g, err := fsys.Create(path("x"))
 	check("create where a file was", err == nil, err)
 	err = fsys.Rename(path("y"), path("x"))
@@ -71,8 +71,8 @@ func checkConformance(t *testing.T, fsys env.FS, dir string) {
 	err = fsys.Remove(path("x"))
 	check("remove", err == nil, err)
 	err = fsys.Remove(path("x"))
-	check("remove nothing", errors.Is(err, fs.ErrNotExist), err)
-	check("remove all of nothing", fsys.RemoveAll(path("none")) == nil, nil)
+	check("remove a missing file", errors.Is(err, fs.ErrNotExist), err)
+	check("remove a missing tree", fsys.RemoveAll(path("none")) == nil, nil)
 	n, err = f.ReadAt(b[:1], 3)
 	check("an open file outlives its removal", n == 1, err)
 	check("close", f.Close() == nil && g.Close() == nil, nil)
@@ -91,7 +91,8 @@ func checkConformance(t *testing.T, fsys env.FS, dir string) {
 	check("space", total > 0 && free > 0 && free <= total, err)
 }
 
-// TestCrash: what was synced survives, in content and name, each on its own.
+// TestCrash checks that file content and directory entries survive independently, each if it was
+// synced.
 func TestCrash(t *testing.T) {
 	f := New()
 	write := func(name, content string) env.File {
@@ -133,7 +134,7 @@ func TestCrash(t *testing.T) {
 		some := f.Crash(Some, seed)
 		seen[read(some, "/a")+" "+read(some, "/c")] = true
 	}
-	if len(seen) != 4 || seen["none none"] { // a rename is whole, and what was written may be there or not
+	if len(seen) != 4 || seen["none none"] { // the rename is atomic; the write may or may not survive
 		t.Errorf("40 crashes have these outcomes: %v", seen)
 	}
 	if _, err := write("/d", "").WriteAt([]byte("x"), 0); err != nil {
@@ -150,7 +151,7 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// TestCrashAfterVolumeSync: a sync of the volume covers every file and every name, and nothing that comes later.
+// TestCrashAfterVolumeSync checks that a volume sync covers all earlier changes and no later ones.
 func TestCrashAfterVolumeSync(t *testing.T) {
 	f := New()
 	if err := f.MkdirAll("/a/b"); err != nil {
@@ -189,6 +190,6 @@ func TestCrashAfterVolumeSync(t *testing.T) {
 	}
 	f.Hook = func(Op) error { return errors.New("the disk has failed") }
 	if v.Sync() == nil {
-		t.Error("the hook was not asked")
+		t.Error("the hook was not called")
 	}
 }

@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// node is a file or a directory: what programs see, what would survive, and each change that lies between the two.
+// node is a file or directory. It holds the visible state, the durable state and the unsynced
+// changes between them.
 type node struct {
 	dir        bool
-	children   map[string]*node // what programs see
-	durable    map[string]*node // what would survive
+	children   map[string]*node // visible entries
+	durable    map[string]*node // synced entries
 	dirChanges []dirChange      // from durable to children
 	data       []byte
 	synced     []byte
@@ -18,10 +19,11 @@ type node struct {
 	modified   time.Time
 }
 
-// dirChange is a change of a directory: what its names stand for from then on, nil for nothing. A rename is one change of two names.
+// dirChange is an atomic change to a directory. It maps names to their new nodes, or to nil for
+// removal. A rename changes two names.
 type dirChange map[string]*node
 
-// write is a change of a file: p at off, or, where p is nil, the size becomes off.
+// write is a change to a file: it writes p at off or, if p is nil, sets the size to off.
 type write struct {
 	off int64
 	p   []byte
@@ -39,7 +41,7 @@ func (w write) apply(data []byte) []byte {
 	return data
 }
 
-// prefix is the write without what comes behind its first n bytes.
+// prefix returns the write limited to its first n bytes.
 func (w write) prefix(n int) write { return write{w.off, w.p[:n:n]} }
 
 func newDir() *node {
@@ -69,7 +71,7 @@ func (n *node) write(w write) {
 	n.writes = append(n.writes, w)
 }
 
-// removeChildren removes all that is in the directory n, one name after the other.
+// removeChildren recursively removes the entries of directory n, one change per entry.
 func (n *node) removeChildren() {
 	for _, name := range slices.Sorted(maps.Keys(n.children)) {
 		n.children[name].removeChildren()
@@ -77,13 +79,13 @@ func (n *node) removeChildren() {
 	}
 }
 
-// sync makes n durable as programs see it: the content of a file, the names in a directory.
+// sync makes the visible content or entries of n durable.
 func (n *node) sync() {
 	n.synced, n.writes = slices.Clone(n.data), nil
 	n.durable, n.dirChanges = maps.Clone(n.children), nil
 }
 
-// syncAll makes n durable and all below it.
+// syncAll syncs n and its descendants.
 func (n *node) syncAll() {
 	n.sync()
 	for _, child := range n.children {

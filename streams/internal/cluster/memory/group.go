@@ -10,7 +10,7 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// group has one member at a time: whoever joins takes the place of the one before, as if its session were over.
+// group has at most one member. A new member replaces the old one, as if its session had expired.
 type group struct {
 	offsets    map[moldau.TopicPartition]cluster.Offset
 	member     string
@@ -28,7 +28,7 @@ func (c *Cluster) group(name string) *group {
 	return g
 }
 
-// Groups are the names of all that somebody has asked for.
+// Groups lists every group that a request has named.
 func (c *Cluster) Groups(ctx context.Context) (names []string, err error) {
 	err = c.serve(ctx, "ListGroups", func() error {
 		names = slices.Collect(maps.Keys(c.mu.groups))
@@ -37,7 +37,7 @@ func (c *Cluster) Groups(ctx context.Context) (names []string, err error) {
 	return names, err
 }
 
-// ExpireOffsets drops those of a group, as brokers do when it was away for long.
+// ExpireOffsets deletes a group's offsets, as a broker does after offsets.retention.minutes.
 func (c *Cluster) ExpireOffsets(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -52,22 +52,23 @@ func (g *group) commit(offsets []cluster.Offset) {
 
 func (g *group) validateMember(by cluster.Member) error {
 	if by.ID != g.member {
-		return cluster.ErrorFor(moldau.UnknownMemberID, "take part in group %s", by.Group)
+		return cluster.ErrorFor(moldau.UnknownMemberID, "validate member of group %s", by.Group)
 	}
 	if by.Generation != g.generation {
-		return cluster.ErrorFor(moldau.IllegalGeneration, "take part in group %s", by.Group)
+		return cluster.ErrorFor(moldau.IllegalGeneration, "validate member of group %s", by.Group)
 	}
 	return nil
 }
 
-// Offsets are those committed. One whose transaction is open is asked for again (KIP-447).
+// Offsets returns the committed offsets, or a retriable error if a transaction has pending ones
+// (KIP-447).
 func (c *Cluster) Offsets(ctx context.Context, name string, partitions []moldau.TopicPartition) (all []cluster.Offset, err error) {
 	err = c.serve(ctx, "OffsetFetch", func() error {
 		for _, p := range c.mu.producers {
 			for _, o := range p.offsets[name] {
 				for _, one := range partitions {
 					if o.TopicPartition == one {
-						return cluster.ErrorFor(moldau.UnstableOffsetCommit, "ask for the offset of %v", one)
+						return cluster.ErrorFor(moldau.UnstableOffsetCommit, "fetch offset of %v", one)
 					}
 				}
 			}
@@ -84,7 +85,7 @@ func (c *Cluster) Offsets(ctx context.Context, name string, partitions []moldau.
 	return all, err
 }
 
-// AllOffsets are those committed now.
+// AllOffsets returns the committed offsets and ignores pending transactions.
 func (c *Cluster) AllOffsets(ctx context.Context, name string) (all []cluster.Offset, err error) {
 	err = c.serve(ctx, "OffsetFetch", func() error {
 		all = slices.Collect(maps.Values(c.group(name).offsets))
@@ -93,7 +94,7 @@ func (c *Cluster) AllOffsets(ctx context.Context, name string) (all []cluster.Of
 	return all, err
 }
 
-// Join makes whoever asks the only member, and its leader.
+// Join makes the caller the group's only member and its leader.
 func (c *Cluster) Join(ctx context.Context, r cluster.JoinRequest) (joined cluster.Joined, err error) {
 	err = c.serve(ctx, "JoinGroup", func() error {
 		g := c.group(r.Group)
@@ -112,7 +113,7 @@ func (c *Cluster) Join(ctx context.Context, r cluster.JoinRequest) (joined clust
 	return joined, err
 }
 
-// Sync answers with the assignment that it is given.
+// Sync returns the caller's own entry of assignments.
 func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[string][]moldau.TopicPartition) (own []moldau.TopicPartition, err error) {
 	err = c.serve(ctx, "SyncGroup", func() error {
 		own = assignments[by.ID]
@@ -122,7 +123,7 @@ func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[s
 	return own, err
 }
 
-// Assigned is what the one member has.
+// Assigned returns the only member's assignment.
 func (c *Cluster) Assigned(ctx context.Context, name string) (all []moldau.TopicPartition, err error) {
 	err = c.serve(ctx, "DescribeGroups", func() error {
 		all = c.group(name).assigned
@@ -131,7 +132,7 @@ func (c *Cluster) Assigned(ctx context.Context, name string) (all []moldau.Topic
 	return all, err
 }
 
-// Heartbeat says whether the member is still one.
+// Heartbeat fails if the member ID or generation is not current.
 func (c *Cluster) Heartbeat(ctx context.Context, by cluster.Member) error {
 	return c.serve(ctx, "Heartbeat", func() error { return c.group(by.Group).validateMember(by) })
 }

@@ -1,5 +1,6 @@
-// Package memory is a cluster of one broker without disks or sockets, for the test driver and for tests of the runtime. It is strict
-// where a real one is: epochs, sequences and transactions are checked, and what is not committed is not read.
+// Package memory implements a single-broker cluster in memory, for the test driver and for tests of
+// the runtime. Like a real broker, it validates producer epochs, sequence numbers and transactions,
+// and hides uncommitted records.
 package memory
 
 import (
@@ -15,15 +16,17 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// Cluster holds topics, producers and groups. Topics are made by CreateTopics alone.
+// Cluster holds topics, producers and groups. It does not create topics automatically.
 type Cluster struct {
-	// Now gives the time of markers.
+	// Now supplies the timestamps of transaction markers.
 	Now func() time.Time
-	// Fail, if set, is asked before each request with its name, and after it with done; an error takes the place of the answer. So the
-	// outcome of a request can be kept from whoever asked.
+	// Fail, if set, is called with the API name before each request, and again with done set after
+	// a successful one. An error replaces the response, so the second call can simulate a lost
+	// response.
 	Fail func(request string, done bool) error
-	// Lag, if set, says how many requests later the end of a transaction is known in a partition of a topic, or in the group whose offsets
-	// it has (""). Brokers learn it one by one, after the producer has been told.
+	// Lag, if set, returns the number of requests by which a transaction marker is delayed for a
+	// topic, or for the group's offsets (""). A real coordinator also writes markers after it has
+	// responded to the producer.
 	Lag func(topic string) int
 
 	mu struct {
@@ -31,7 +34,7 @@ type Cluster struct {
 		requests      int
 		pending       []pendingMarker
 		topics        map[string][]*partition
-		topicsCreated int // topics, ever
+		topicsCreated int // used for topic IDs
 		described     map[string]cluster.Description
 		producers     map[string]*producer // by transactional id
 		ids           moldau.ProducerID
@@ -39,7 +42,7 @@ type Cluster struct {
 	}
 }
 
-// New makes a cluster without topics.
+// New returns an empty cluster.
 func New() *Cluster {
 	c := &Cluster{Now: time.Now}
 	c.mu.topics, c.mu.producers, c.mu.groups = make(map[string][]*partition), make(map[string]*producer), make(map[string]*group)
@@ -47,7 +50,7 @@ func New() *Cluster {
 	return c
 }
 
-// serve runs do as a request would be, under the lock.
+// serve runs do under the lock as one request, with fault injection.
 func (c *Cluster) serve(ctx context.Context, request string, do func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -71,7 +74,7 @@ func (c *Cluster) serve(ctx context.Context, request string, do func() error) er
 // Close does nothing.
 func (c *Cluster) Close() {}
 
-// Partitions tells how many partitions the topics have.
+// Partitions returns the partition counts of the topics that exist.
 func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]int32, error) {
 	counts := make(map[string]int32)
 	return counts, c.serve(ctx, "Metadata", func() error {
@@ -84,7 +87,7 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 	})
 }
 
-// Topics are the names of all.
+// Topics lists all topics.
 func (c *Cluster) Topics(ctx context.Context) (names []string, err error) {
 	err = c.serve(ctx, "Metadata", func() error {
 		names = slices.Collect(maps.Keys(c.mu.topics))
@@ -93,7 +96,7 @@ func (c *Cluster) Topics(ctx context.Context) (names []string, err error) {
 	return names, err
 }
 
-// CreateTopics makes those that are not there.
+// CreateTopics creates the topics that do not exist yet.
 func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) error {
 	return c.serve(ctx, "CreateTopics", func() error {
 		for _, t := range topics {
@@ -112,7 +115,7 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) erro
 	})
 }
 
-// Grow gives a topic so many partitions more.
+// Grow adds n partitions to a topic.
 func (c *Cluster) Grow(topic string, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -121,7 +124,7 @@ func (c *Cluster) Grow(topic string, n int) {
 	}
 }
 
-// Describe tells the topic's id, and that tombstones stay for a day.
+// Describe returns the topic's ID and a tombstone retention of one day.
 func (c *Cluster) Describe(ctx context.Context, topic string) (d cluster.Description, err error) {
 	err = c.serve(ctx, "DescribeConfigs", func() (err error) {
 		_, err = c.partition(moldau.TopicPartition{Topic: topic})
@@ -131,17 +134,17 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (d cluster.Descrip
 	return d, err
 }
 
-// tombstoneRetention is how long they stay in a topic that is compacted.
+// tombstoneRetention is the default of delete.retention.ms.
 const tombstoneRetention = 24 * time.Hour
 
-// DeleteTopic does so; one that is made later with the same name is another.
+// DeleteTopic deletes a topic. A topic that is recreated under the name gets a new ID.
 func (c *Cluster) DeleteTopic(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.mu.topics, name)
 }
 
-// Truncate takes all that lies behind an offset from a partition, as when a replica becomes the leader that was not in sync.
+// Truncate removes the records at and after an offset, like an unclean leader election.
 func (c *Cluster) Truncate(p moldau.TopicPartition, from moldau.Offset) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,7 +155,7 @@ func (c *Cluster) Truncate(p moldau.TopicPartition, from moldau.Offset) error {
 	return err
 }
 
-// DeleteAllRecords drops all records that are committed.
+// DeleteAllRecords advances the log start offset of every partition to its end.
 func (c *Cluster) DeleteAllRecords() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -163,8 +166,8 @@ func (c *Cluster) DeleteAllRecords() {
 	}
 }
 
-// Compact leaves the last record of each key in the partitions of a topic, and no tombstone, as brokers do in the end. No transaction may be
-// open there.
+// Compact keeps only the last record of each key and removes tombstones, as the log cleaner
+// eventually does. The topic must have no open transactions.
 func (c *Cluster) Compact(topic string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -184,7 +187,7 @@ func (c *Cluster) partition(p moldau.TopicPartition) (*partition, error) {
 	return all[p.Partition], nil
 }
 
-// DeleteRecords drops the batches that lie before the positions as a whole.
+// DeleteRecords advances the log start offsets and frees the batches that are entirely below them.
 func (c *Cluster) DeleteRecords(ctx context.Context, before []cluster.Position) error {
 	return c.serve(ctx, "DeleteRecords", func() error {
 		for _, at := range before {
@@ -216,7 +219,7 @@ func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, _ time.Dur
 	return all, err
 }
 
-// Bounds tells the ends of partitions.
+// Bounds returns the start and end offsets of partitions.
 func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition) (all []cluster.Bounds, err error) {
 	err = c.serve(ctx, "ListOffsets", func() error {
 		for _, one := range partitions {
@@ -231,7 +234,7 @@ func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition
 	return all, err
 }
 
-// Produce appends batches of producers whose numbers are in order, and refuses others.
+// Produce appends the batches whose producer epoch and sequence are valid, and rejects the others.
 func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches []cluster.Batch) ([]cluster.Appended, error) {
 	results := make([]cluster.Appended, len(batches))
 	for i := range results {
@@ -253,7 +256,7 @@ func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches [
 	})
 }
 
-// addToTransaction lets the partition of a batch join the transaction of its producer.
+// addToTransaction adds the partition of b to its producer's transaction.
 func (c *Cluster) addToTransaction(transactionalID string, b cluster.Batch) error {
 	if transactionalID == "" {
 		return nil

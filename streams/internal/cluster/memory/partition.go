@@ -15,8 +15,8 @@ type partition struct {
 	batches   []record.Batch
 	start     moldau.Offset
 	end       moldau.Offset
-	epochs    []moldau.Offset   // where the leadership of each began
-	open      []cluster.Aborted // transactions that have begun here
+	epochs    []moldau.Offset   // start offset of each leader epoch
+	open      []cluster.Aborted // open transactions
 	aborted   []abortedTxn
 	producers map[moldau.ProducerID]producerState
 }
@@ -25,20 +25,21 @@ func newPartition() *partition {
 	return &partition{epochs: make([]moldau.Offset, 1), producers: make(map[moldau.ProducerID]producerState)}
 }
 
-// abortedTxn is a transaction that was, with its marker.
+// abortedTxn is an aborted transaction and the offset of its marker.
 type abortedTxn struct {
 	cluster.Aborted
 	marker moldau.Offset
 }
 
-// producerState are those of a producer's last batch.
+// producerState describes a producer's last batch.
 type producerState struct {
 	epoch moldau.ProducerEpoch
 	last  moldau.Sequence
 	base  moldau.Offset
 }
 
-// append takes a batch if it is the next of its producer. The last one again is answered as it was.
+// append appends b if it has the producer's next sequence number. A duplicate of the last batch
+// gets its original offset.
 func (p *partition) append(b record.Batch) (moldau.Offset, moldau.Code) {
 	b = slices.Clone(b)
 	before, known := p.producers[b.ProducerID()]
@@ -65,7 +66,7 @@ func (p *partition) append(b record.Batch) (moldau.Offset, moldau.Code) {
 	return b.BaseOffset(), moldau.None
 }
 
-// appendMarker ends a transaction.
+// appendMarker appends a transaction marker.
 func (p *partition) appendMarker(producer cluster.Identity, at moldau.Timestamp, commit bool) {
 	marker := record.BuildMarker(p.end, at, producer.ID, producer.Epoch, record.Marker{Commit: commit})
 	marker.SetLeaderEpoch(p.epoch())
@@ -79,7 +80,7 @@ func (p *partition) appendMarker(producer cluster.Identity, at moldau.Timestamp,
 	p.end++
 }
 
-// lastStableOffset is the offset up to which all transactions are over.
+// lastStableOffset returns the offset below which all transactions are complete.
 func (p *partition) lastStableOffset() moldau.Offset {
 	end := p.end
 	for _, a := range p.open {
@@ -88,10 +89,10 @@ func (p *partition) lastStableOffset() moldau.Offset {
 	return end
 }
 
-// epoch is that of the leader.
+// epoch returns the current leader epoch.
 func (p *partition) epoch() moldau.LeaderEpoch { return moldau.LeaderEpoch(len(p.epochs) - 1) }
 
-// truncate loses what lies behind an offset, and gives the rest another leader.
+// truncate removes the batches at and after an offset and starts a new leader epoch.
 func (p *partition) truncate(at moldau.Offset) {
 	p.batches = slices.DeleteFunc(p.batches, func(b record.Batch) bool { return b.BaseOffset() >= at })
 	p.end = at
@@ -128,7 +129,7 @@ func (p *partition) read(at cluster.Position, f *cluster.Fetched) {
 	}
 }
 
-// batchesFrom are the batches that do not end before an offset.
+// batchesFrom returns the batches that end at or after an offset.
 func (p *partition) batchesFrom(at moldau.Offset) []record.Batch {
 	first, _ := slices.BinarySearchFunc(p.batches, at, func(b record.Batch, at moldau.Offset) int { return cmp.Compare(b.LastOffset(), at) })
 	return p.batches[first:]
@@ -140,7 +141,8 @@ func (p *partition) isAborted(b record.Batch) bool {
 	})
 }
 
-// compact leaves the last record of each key, in a batch of its own, unless it is a tombstone. The last batch stays as it is.
+// compact rewrites the last record of each key into its own batch and drops tombstones. The final
+// batch is left unchanged.
 func (p *partition) compact() error {
 	if len(p.batches) == 0 {
 		return nil

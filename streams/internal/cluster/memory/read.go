@@ -5,7 +5,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Committed gives the committed records of a partition from an offset on, and the offset behind them.
+// Committed returns a partition's committed records starting at from, and the next offset to read.
 func (c *Cluster) Committed(tp moldau.TopicPartition, from moldau.Offset) (all []record.Record, next moldau.Offset, err error) {
 	next, err = c.EachCommitted(tp, from, func(r *record.Record) error {
 		all = append(all, r.Clone())
@@ -14,7 +14,9 @@ func (c *Cluster) Committed(tp moldau.TopicPartition, from moldau.Offset) (all [
 	return all, next, err
 }
 
-// EachCommitted calls f for the same records, until it returns an error. They are valid during the call, which asks the cluster for nothing.
+// EachCommitted calls f for each committed record starting at from, until f returns an error. A
+// record is valid only during the call. f runs under the cluster's lock and must not call the
+// cluster.
 func (c *Cluster) EachCommitted(tp moldau.TopicPartition, from moldau.Offset, f func(*record.Record) error) (next moldau.Offset, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,8 +15,8 @@ type producer struct {
 	cluster.Identity
 	partitions     []moldau.TopicPartition // of the open transaction
 	offsets        map[string][]cluster.Offset
-	pendingMarkers int      // how many have not learnt of the end of the last one
-	last           struct { // the transaction before
+	pendingMarkers int      // of the last transaction
+	last           struct { // the previous transaction, for retries of EndTxn
 		cluster.Identity
 		commit bool
 	}
@@ -25,7 +25,7 @@ type producer struct {
 // TransactionVersion is 2.
 func (c *Cluster) TransactionVersion() int { return 2 }
 
-// InitProducer aborts what is open and raises the epoch.
+// InitProducer aborts any open transaction and bumps the epoch.
 func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, _ time.Duration) (identity cluster.Identity, err error) {
 	err = c.serve(ctx, "InitProducerId", func() error {
 		p := c.mu.producers[transactionalID]
@@ -35,7 +35,7 @@ func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, _ ti
 			c.mu.producers[transactionalID] = p
 		}
 		if p.pendingMarkers > 0 {
-			return cluster.ErrorFor(moldau.ConcurrentTransactions, "begin as producer %s", transactionalID)
+			return cluster.ErrorFor(moldau.ConcurrentTransactions, "init producer %s", transactionalID)
 		}
 		c.completeTxn(p, false)
 		identity = p.Identity
@@ -44,7 +44,7 @@ func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, _ ti
 	return identity, err
 }
 
-// completeTxn writes the markers and goes on with the next epoch.
+// completeTxn bumps the epoch and writes or schedules the markers.
 func (c *Cluster) completeTxn(p *producer, commit bool) {
 	p.last.Identity, p.last.commit = p.Identity, commit
 	p.Epoch++
@@ -65,13 +65,13 @@ func (c *Cluster) completeTxn(p *producer, commit bool) {
 	p.partitions = nil
 }
 
-// pendingMarker is what becomes known with a later request.
+// pendingMarker is a marker that is written when the request counter reaches request.
 type pendingMarker struct {
 	request int
 	write   func()
 }
 
-// scheduleMarker has one of those who take part in a transaction learn of its end, as late as Lag says.
+// scheduleMarker calls write now, or after the delay that Lag specifies.
 func (c *Cluster) scheduleMarker(p *producer, topic string, write func()) {
 	if c.Lag == nil {
 		write()
@@ -81,7 +81,7 @@ func (c *Cluster) scheduleMarker(p *producer, topic string, write func()) {
 	c.mu.pending = append(c.mu.pending, pendingMarker{c.mu.requests + c.Lag(topic), func() { write(); p.pendingMarkers-- }})
 }
 
-// writeDueMarkers has those learn whose time has come.
+// writeDueMarkers writes the pending markers whose delay has passed.
 func (c *Cluster) writeDueMarkers() {
 	c.mu.pending = slices.DeleteFunc(c.mu.pending, func(l pendingMarker) bool {
 		if l.request > c.mu.requests {
@@ -92,29 +92,30 @@ func (c *Cluster) writeDueMarkers() {
 	})
 }
 
-// validateProducer is the producer of a transaction, if it is the one that has the id now.
+// validateProducer returns t's producer if its ID and epoch are current and it has no pending
+// markers.
 func (c *Cluster) validateProducer(t cluster.Transaction) (*producer, error) {
 	p := c.mu.producers[t.ID]
 	if p == nil || p.Identity != t.Identity {
-		return nil, cluster.ErrorFor(moldau.InvalidProducerEpoch, "take part in the transaction of %s", t.ID)
+		return nil, cluster.ErrorFor(moldau.InvalidProducerEpoch, "validate producer of transaction %s", t.ID)
 	}
 	if p.pendingMarkers > 0 {
-		return nil, cluster.ErrorFor(moldau.ConcurrentTransactions, "take part in the transaction of %s", t.ID)
+		return nil, cluster.ErrorFor(moldau.ConcurrentTransactions, "validate producer of transaction %s", t.ID)
 	}
 	return p, nil
 }
 
-// AddPartitions is for version 1.
+// AddPartitions always fails, because only transaction version 1 uses it.
 func (c *Cluster) AddPartitions(context.Context, cluster.Transaction, []moldau.TopicPartition) error {
 	return cluster.ErrorFor(moldau.UnsupportedVersion, "add partitions to a transaction")
 }
 
-// AddOffsets is for version 1.
+// AddOffsets always fails, because only transaction version 1 uses it.
 func (c *Cluster) AddOffsets(context.Context, cluster.Transaction, string) error {
 	return cluster.ErrorFor(moldau.UnsupportedVersion, "add offsets to a transaction")
 }
 
-// EndTransaction commits or aborts. Who asks again gets the same answer.
+// EndTransaction commits or aborts. A retry gets the same response.
 func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, commit bool) (next cluster.Identity, err error) {
 	err = c.serve(ctx, "EndTxn", func() error {
 		p, err := c.validateProducer(t)
@@ -135,7 +136,7 @@ func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, com
 	return next, err
 }
 
-// CommitOffsets takes offsets into the transaction, or commits them at once without one.
+// CommitOffsets adds offsets to t, or commits them immediately if t has no ID.
 func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
 	return c.serve(ctx, "TxnOffsetCommit", func() error {
 		g := c.group(by.Group)

@@ -1,0 +1,53 @@
+package taskrunner
+
+import "github.com/moldau/moldau"
+
+// Alarm is a one-shot timer that can be set repeatedly. An alarm on stream time fires before the
+// task processes a record with that timestamp or a later one.
+type Alarm struct {
+	task      *Task
+	node      string
+	wallClock bool // false for stream time
+	at        moldau.Timestamp
+	f         func(now moldau.Timestamp) error
+}
+
+// NewAlarm returns an unset alarm that calls f on behalf of the named operator.
+func (t *Task) NewAlarm(node string, wallClock bool, f func(now moldau.Timestamp) error) *Alarm {
+	a := &Alarm{task: t, node: node, wallClock: wallClock, at: never, f: f}
+	t.alarms = append(t.alarms, a)
+	return a
+}
+
+// Set schedules the alarm. If at has already passed, the alarm fires after the current record.
+func (a *Alarm) Set(at moldau.Timestamp) {
+	a.at = at
+	a.task.scheduleAlarms()
+}
+
+// scheduleAlarms recomputes the earliest deadline of the stream-time alarms.
+func (t *Task) scheduleAlarms() {
+	t.nextAlarm = never
+	for _, a := range t.alarms {
+		if !a.wallClock {
+			t.nextAlarm = min(t.nextAlarm, a.at)
+		}
+	}
+}
+
+// fireAlarms fires the due wall-clock alarms, or the due stream-time alarms.
+func (t *Task) fireAlarms(wallClock bool, now moldau.Timestamp) error {
+	for _, a := range t.alarms {
+		for a.wallClock == wallClock && a.at <= now { // the callback may set the alarm to a time that is already due
+			a.at, t.wallClockFired = never, t.wallClockFired || wallClock
+			if err := t.runCallback(a.node, a.f, now); err != nil {
+				return err
+			}
+		}
+	}
+	t.scheduleAlarms()
+	return nil
+}
+
+// Now returns the wall-clock time at the start of the worker's current iteration.
+func (t *Task) Now() moldau.Timestamp { return t.worker.now }

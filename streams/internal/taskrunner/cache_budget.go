@@ -1,0 +1,15 @@
+package taskrunner
+
+import "sync/atomic"
+
+// defaultCacheBytes is the default for Config.CacheBytes.
+const defaultCacheBytes = 128 << 20
+
+// cacheBudget divides the instance's memory for cached committed entries evenly among its open
+// stores.
+type cacheBudget struct {
+	bytes      int64
+	openStores atomic.Int64
+}
+
+func (c *cacheBudget) perStore() int { return int(c.bytes / max(c.openStores.Load(), 1)) }

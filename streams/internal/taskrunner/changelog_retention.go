@@ -1,0 +1,60 @@
+package taskrunner
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/moldau/moldau"
+)
+
+// changelogPrefix is the part of a windowed store's changelog below offset end. latest is the
+// highest key timestamp in it.
+//
+// Window entries expire by event time, but broker retention uses the wall clock. An application
+// that processes old data would lose entries that it still needs. So the application deletes the
+// changelog's prefixes itself, once all their entries have expired (J10).
+type changelogPrefix struct {
+	end    moldau.Offset
+	latest moldau.Timestamp
+}
+
+// maxPrefixes limits Store.prefixes. Above the limit, every other prefix is dropped.
+const maxPrefixes = 64
+
+// popExpiredPrefix records the current changelog position and returns the offset below which all
+// entries have expired. It returns 0 if no further prefix has expired.
+func (s *Store) popExpiredPrefix() (end moldau.Offset) {
+	if n := len(s.prefixes); n == 0 || s.prefixes[n-1].latest < s.latest {
+		s.prefixes = append(s.prefixes, changelogPrefix{s.position, s.latest})
+	} else {
+		s.prefixes[n-1].end = s.position
+	}
+	for len(s.prefixes) > 0 && s.prefixes[0].latest < s.expiredBefore {
+		end, s.prefixes = s.prefixes[0].end, s.prefixes[1:]
+	}
+	if len(s.prefixes) > maxPrefixes {
+		thinned := s.prefixes[:0]
+		for i := 1; i < len(s.prefixes); i += 2 {
+			thinned = append(thinned, s.prefixes[i])
+		}
+		s.prefixes = thinned
+	}
+	return end
+}
+
+// loadLatestTimestamp initializes s.latest from the engine, so that the first prefix accounts for
+// the restored entries.
+func (s *Store) loadLatestTimestamp() error {
+	if s.spec.TimeSuffixLen == 0 {
+		return nil
+	}
+	rows := s.engine.Scan(s.prefix, prefixEnd(s.prefix), true)
+	if rows.Next() {
+		at := moldau.Timestamp(binary.BigEndian.Uint64(rows.Key()[len(s.prefix):]))
+		if s.spec.SegmentInterval > 0 {
+			at = (at+1)*s.spec.SegmentInterval - 1
+		}
+		s.latest = max(s.latest, at)
+	}
+	return errors.Join(rows.Err(), rows.Close())
+}

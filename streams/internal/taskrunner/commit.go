@@ -1,0 +1,239 @@
+package taskrunner
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/plant"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/state"
+)
+
+// commit makes the work of all of the worker's tasks since the last commit durable.
+//
+// # Protocol
+//
+// A commit has to update four things consistently: the output topics, the changelogs, the input
+// offsets and the local state engine. The first three are in the cluster and share one transaction.
+// The engine cannot join that transaction, so it is treated as a cache of the changelogs and is
+// written last:
+//  1. Store caches emit their buffered updates downstream, in topological order. They then
+//     serialize each dirty entry once, into both the changelog and w.batch.
+//  2. The producer is flushed, so the brokers have acknowledged every output and changelog record,
+//     and the end offset of each changelog is known.
+//  3. The input offsets are added to the transaction, and the transaction is committed. This is the
+//     commit point.
+//  4. w.batch is applied to the engine atomically, together with each store's new changelog
+//     position.
+//
+// # Invariant
+//
+// The engine never contains uncommitted data: a store holds its committed changelog up to the
+// position that is recorded with it. Uncommitted state exists only in the store caches and in
+// w.batch. There is therefore no undo log, and a store need not be wiped after an unclean shutdown.
+//
+// # Failures
+//
+// If the process dies before the commit point, the transaction is aborted and the next owner
+// reprocesses the input from the previous offsets. If it dies between steps 3 and 4, or a power
+// loss discards recent engine writes, the engine lags the changelog, and the restore replays the
+// changelog from the recorded position.
+//
+// After an error the caller must discard the tasks (see recoverFrom). An error in step 3 may leave
+// the outcome unknown. The worker does not need to find out: initializing the producer again
+// completes the transaction one way or the other, and the tasks reopen from whichever offsets the
+// group then has (see fetchCommittedState for the order of those reads).
+//
+// # Fencing
+//
+// A restarted process reuses its transactional IDs, which fences its previous run. A process that
+// was removed from the group is fenced by the member ID and generation in its offset commit
+// (KIP-447), so it cannot commit work for tasks that have moved.
+//
+// Without Config.ExactlyOnce the steps are the same but there is no transaction. Records that were
+// produced before a failure stay visible, and processing is at-least-once.
+func (w *Worker) commit() error {
+	if !slices.ContainsFunc(w.tasks, func(t *Task) bool { return t.commitNeeded }) {
+		return nil
+	}
+	begun := time.Now()
+	if err := w.flushCaches(); err != nil {
+		return err
+	}
+	var offsets []cluster.Offset
+	for _, t := range w.tasks {
+		if !t.commitNeeded {
+			continue
+		}
+		t.recordWatermark()
+		// Commit every input, even if its position is unchanged: the offset commit is how the group
+		// coordinator fences a member that was removed.
+		for _, in := range t.inputs {
+			at := cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.position, Epoch: in.epoch}
+			offsets = append(offsets, cluster.Offset{Position: at, Metadata: encodeMetadata(in.time, t.metadata)})
+		}
+	}
+	if err := w.flush(); err != nil {
+		return err
+	}
+	if plant.Has(plant.StoreBeforeCommit) {
+		_ = w.instance.config.Engine.Apply(&w.batch) // mutant: applies before the commit point
+	}
+	if err := w.producer.commit(w.committingMember, offsets); err != nil {
+		return err
+	}
+	for _, k := range w.caches {
+		if s := k.store; s.changelog != nil && s.changelog.end > s.position {
+			s.caughtUpAt = w.now
+			s.setPosition(s.changelog.end)
+		}
+	}
+	for _, t := range w.tasks {
+		for _, s := range t.stores {
+			if t.commitNeeded && s.changelog == nil && s.batch != nil { // a task only reads a global table's store
+				s.setPosition(t.inputOffsetSum())
+			}
+		}
+	}
+	if err := w.instance.applyBatch(w.ctx, &w.batch); err != nil {
+		return err
+	}
+	w.writeOnceBytes = 0
+	for _, t := range w.tasks {
+		for _, k := range t.caches {
+			k.Committed()
+		}
+		for _, in := range t.inputs {
+			in.queue.committed.Store(int64(in.position))
+			in.queue.time.Store(int64(in.time))
+		}
+		t.commitNeeded = false
+		t.onCommitted()
+	}
+	w.instance.stats.commits.Observe(time.Since(begun))
+	w.maybePurge()
+	return nil
+}
+
+// purgeInterval is how often, in milliseconds, consumed records are deleted from internal topics.
+// These topics have no retention limit of their own (S-95).
+const purgeInterval = moldau.Timestamp(30_000)
+
+// maybePurge deletes repartition records below the committed offsets, and expired prefixes of
+// windowed changelogs. A failure is logged, and the next purge tries again.
+func (w *Worker) maybePurge() {
+	if w.now < w.purgeAt {
+		return
+	}
+	var before []cluster.Position
+	for _, t := range w.tasks {
+		for _, in := range t.inputs {
+			if in.source.Internal && in.position > in.purged {
+				before = append(before, cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.position})
+			}
+		}
+	}
+	for _, k := range w.caches {
+		if s := k.store; s.changelog != nil && s.spec.TimeSuffixLen > 0 {
+			if offset := s.popExpiredPrefix(); offset > 0 {
+				before = append(before, cluster.Position{TopicPartition: s.changelog.TopicPartition, Offset: offset})
+			}
+		}
+	}
+	w.purgeAt = w.now + purgeInterval
+	if len(before) == 0 {
+		return
+	}
+	if err := w.instance.cluster.DeleteRecords(w.ctx, before); err != nil {
+		w.instance.log("failed to purge internal topics; will retry", err)
+		return
+	}
+	for _, t := range w.tasks {
+		for _, in := range t.inputs {
+			in.purged = in.position
+		}
+	}
+}
+
+// flushCaches emits the buffered updates of all store caches and then writes their dirty entries.
+// Stores are written in engine key order, so that the batch does not need sorting.
+func (w *Worker) flushCaches() error {
+	for _, t := range w.tasks {
+		if err := t.emitBuffered(); err != nil {
+			return err
+		}
+	}
+	if w.caches == nil {
+		for _, t := range w.tasks {
+			w.caches = append(w.caches, t.caches...)
+		}
+		slices.SortFunc(w.caches, func(a, b registeredCache) int { return bytes.Compare(a.store.prefix, b.store.prefix) })
+	}
+	for _, k := range w.caches {
+		if err := k.safeSave(); err != nil {
+			return &storeCommitError{k.task, k.store.spec.Name, err}
+		}
+	}
+	return nil
+}
+
+// safeSave calls Save and converts a panic in a user's serde into an error.
+func (k registeredCache) safeSave() (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = &panicError{p, debug.Stack()}
+		}
+	}()
+	return k.Save()
+}
+
+// errEngine reports that committed data could not be written to the state engine.
+var errEngine = errors.New("write state stores")
+
+// diskFullRetryDelay is the time between attempts to write to a full disk.
+const diskFullRetryDelay = time.Second
+
+// applyBatch applies b to the engine and resets b. If the disk is full, it retries until there is
+// space or ctx is done.
+func (i *Instance) applyBatch(ctx context.Context, b *state.Batch) error {
+	for full := false; ; full = true {
+		err := i.config.Engine.Apply(b)
+		switch {
+		case err == nil && full:
+			i.log("state directory has free space again; processing resumed", nil)
+		case errors.Is(err, state.ErrNoSpace) && !full:
+			i.log("state directory is full; processing paused", err)
+		}
+		if err == nil {
+			b.Reset()
+			return nil
+		}
+		if !errors.Is(err, state.ErrNoSpace) || sleep(ctx, diskFullRetryDelay) != nil {
+			return errors.Join(errEngine, err)
+		}
+	}
+}
+
+// committingMember returns the group member on whose behalf offsets are committed. It uses the
+// newest generation, which is safe because a member that stays in the group keeps its tasks until
+// it revokes them itself. If the member ID has changed, the member was removed and its tasks may
+// have moved, so committingMember returns an error.
+func (w *Worker) committingMember() (cluster.Member, error) {
+	m := w.instance.group.member()
+	if m.ID != w.member {
+		return m, w.memberLostError(m.ID)
+	}
+	return m, nil
+}
+
+// isStaleGeneration reports whether an offset commit was rejected because of a rebalance. A retry
+// with the next generation may succeed.
+func isStaleGeneration(err error) bool {
+	code := cluster.CodeOf(err)
+	return code == moldau.IllegalGeneration || code == moldau.RebalanceInProgress
+}

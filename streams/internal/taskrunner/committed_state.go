@@ -1,0 +1,64 @@
+package taskrunner
+
+import (
+	"context"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// committedState is the state that the previous owners of some tasks committed to the cluster.
+type committedState struct {
+	offsets    map[moldau.TopicPartition]cluster.Offset // of the inputs
+	changelogs partitionBounds
+}
+
+// fetchCommittedState fetches the input offsets and changelog bounds of tasks. It batches the
+// requests, because a round trip for each of hundreds of tasks would take seconds.
+//
+// The offsets must be fetched first. The previous owner's last transaction may still be completing,
+// and its markers reach the group and the changelogs at different times. If the offsets include
+// that transaction, its records are already below the changelog's high watermark, and the restore
+// reads up to there. In the opposite order, a store could miss updates that the offsets include.
+func (i *Instance) fetchCommittedState(ctx context.Context, tasks []TaskID) (committedState, error) {
+	var offsets []cluster.Offset
+	err := i.retry(ctx, func() (err error) {
+		offsets, err = i.cluster.Offsets(ctx, i.config.Application, i.inputs(tasks))
+		return err
+	})
+	if err != nil {
+		return committedState{}, err
+	}
+	result := committedState{offsets: make(map[moldau.TopicPartition]cluster.Offset)}
+	for _, o := range offsets {
+		result.offsets[o.TopicPartition] = o
+	}
+	var changelogs []moldau.TopicPartition
+	for _, id := range tasks {
+		for _, spec := range i.plan.Subs[id.Sub].Stores {
+			if spec.Changelog {
+				changelogs = append(changelogs, moldau.TopicPartition{Topic: i.changelog(spec.Name), Partition: id.Partition})
+			}
+		}
+	}
+	result.changelogs, err = i.fetchBounds(ctx, changelogs)
+	return result, err
+}
+
+// partitionBounds maps partitions to their start and end offsets.
+type partitionBounds map[moldau.TopicPartition]cluster.Bounds
+
+// fetchBounds fetches the bounds of partitions, with retries.
+func (i *Instance) fetchBounds(ctx context.Context, partitions []moldau.TopicPartition) (partitionBounds, error) {
+	table := make(partitionBounds)
+	if len(partitions) == 0 {
+		return table, nil
+	}
+	return table, i.retry(ctx, func() error {
+		all, err := i.cluster.Bounds(ctx, partitions)
+		for _, b := range all {
+			table[b.TopicPartition] = b
+		}
+		return err
+	})
+}

@@ -1,0 +1,71 @@
+package taskrunner
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Joined topics must be co-partitioned: with equal partition counts, a key reaches the same task
+// from each of them (S-92).
+
+// repartitionCount returns the partition count for a repartition topic. If the topic is joined with
+// one whose count is fixed, it takes that count. Otherwise it takes the largest count upstream of
+// the joined topics. The result is 0 while an upstream count is unknown, unless ignoreUnknown is
+// set.
+func (i *Instance) repartitionCount(topic string, ignoreUnknown bool) int32 {
+	most := i.upstreamTaskCount(topic, ignoreUnknown)
+	if most == 0 {
+		return 0
+	}
+	for _, sub := range i.plan.Subs {
+		for _, group := range sub.CopartitionGroups {
+			if !slices.ContainsFunc(group, func(at int) bool { return sub.Sources[at].Topic == topic }) {
+				continue
+			}
+			for _, at := range group {
+				switch other := sub.Sources[at]; {
+				case !other.Internal:
+					n, _ := i.cachedPartitionCount(i.topicsOf(other)[0])
+					return n
+				case other.Partitions > 0:
+					return other.Partitions
+				default:
+					n := i.upstreamTaskCount(other.Topic, ignoreUnknown)
+					if n == 0 && !ignoreUnknown {
+						return 0
+					}
+					most = max(most, n)
+				}
+			}
+		}
+	}
+	return most
+}
+
+// checkCopartitioning verifies that joined topics have equal partition counts.
+func (i *Instance) checkCopartitioning() error {
+	for _, sub := range i.plan.Subs {
+		for _, group := range sub.CopartitionGroups {
+			one := sub.Sources[group[0]]
+			first := i.topicsOf(one)[0] // checkPatternPartitions covers a pattern's other topics
+			want, _ := i.cachedPartitionCount(first)
+			for _, at := range group[1:] {
+				other := sub.Sources[at]
+				name := i.topicsOf(other)[0]
+				n, _ := i.cachedPartitionCount(name)
+				switch {
+				case n == want:
+				case other.Internal && other.Partitions == 0:
+					return i.partitionMismatchError(name, n, want)
+				case one.Internal && one.Partitions == 0:
+					return i.partitionMismatchError(first, want, n)
+				default:
+					return fmt.Errorf("joined topics %s and %s are not co-partitioned: they have %d and %d partitions; send one "+
+						"of them through Repartition",
+						first, name, want, n)
+				}
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,255 @@
+package taskrunner
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/state"
+)
+
+// GlobalTable holds the latest value of each key from all partitions of a topic. All tasks of an
+// instance share it (S-66).
+//
+// The rows are in the engine. Tasks cache their lookups and call Changed to invalidate them.
+type GlobalTable struct {
+	topic string
+	spec  StoreSpec
+	parts []*Store // one per partition, for its position; all share one key prefix
+	count atomic.Int64
+	mu    struct {
+		sync.Mutex
+		changed []string // the most recent of the count keys changed so far
+	}
+}
+
+// maxChangedKeys is the number of changed keys that are guaranteed to be retained for Changed.
+const maxChangedKeys = 1 << 16
+
+// Changed calls invalidate for each key that has changed since the change count *seen, and advances
+// *seen. It returns false if some of those keys are no longer retained; the caller must then
+// invalidate its whole cache.
+func (g *GlobalTable) Changed(seen *int64, invalidate func(key string)) bool {
+	if g.count.Load() == *seen {
+		return true
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	unseen := g.count.Load() - *seen
+	*seen += unseen
+	if unseen > int64(len(g.mu.changed)) {
+		return false
+	}
+	for _, key := range g.mu.changed[len(g.mu.changed)-int(unseen):] {
+		invalidate(key)
+	}
+	return true
+}
+
+// publishChanges makes keys visible to Changed. The new values must already be in the engine.
+func (g *GlobalTable) publishChanges(keys []string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.mu.changed = append(g.mu.changed, keys...); len(g.mu.changed) > 2*maxChangedKeys {
+		g.mu.changed = slices.Clone(g.mu.changed[len(g.mu.changed)-maxChangedKeys:])
+	}
+	g.count.Add(int64(len(keys)))
+}
+
+// globals maintains the global tables of an instance. They are read to the end of their topics
+// before any task starts. After that, the Fetcher updates them in the same requests that serve the
+// tasks.
+type globals struct {
+	instance *Instance
+	tables   []*GlobalTable
+	loaded   bool
+	batch    state.Batch
+	cursor   record.Cursor
+	codecs   record.Codecs
+}
+
+// load opens the tables and reads their topics to the end.
+func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
+	if g.loaded {
+		return nil
+	}
+	g.tables = nil
+	for _, spec := range g.instance.plan.Globals {
+		t := &GlobalTable{topic: spec.Topic, spec: spec.Store}
+		if err := g.open(ctx, t, now); err != nil {
+			return fmt.Errorf("global table of topic %s: %w", t.topic, err)
+		}
+		g.tables = append(g.tables, t)
+	}
+	g.loaded = true
+	return nil
+}
+
+func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp) error {
+	n, err := g.instance.countPartitions(ctx, t.topic)
+	if err != nil {
+		return err
+	}
+	log, err := g.instance.describe(ctx, t.topic)
+	if err != nil {
+		return err
+	}
+	partitions := make([]moldau.TopicPartition, n)
+	for p := range n {
+		partitions[p] = moldau.TopicPartition{Topic: t.topic, Partition: p}
+		if err := g.addPartition(t).loadPosition(); err != nil {
+			return err
+		}
+	}
+	var bounds []cluster.Bounds
+	err = g.instance.retry(ctx, func() (err error) {
+		bounds, err = g.instance.cluster.Bounds(ctx, partitions)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for p, s := range t.parts {
+		if why := s.staleReason(bounds[p], log, now); why != "" {
+			g.instance.log(fmt.Sprintf("rebuilding global table of topic %s because partition %d is stale: %s", t.topic, p, why), nil)
+			s.clear()
+			for _, other := range t.parts {
+				other.setPosition(0)
+			}
+			if err := s.flush(ctx); err != nil {
+				return err
+			}
+			break
+		}
+	}
+	for p, s := range t.parts {
+		s.changelogID = log.ID
+		s.position = max(s.position, bounds[p].LogStart)
+	}
+	return g.catchUp(ctx, t, bounds, now)
+}
+
+// addPartition adds a store for the table's next partition.
+func (g *globals) addPartition(t *GlobalTable) *Store {
+	s := newStore(g.instance, t.spec, int32(len(t.parts)))
+	s.batch = &g.batch
+	t.parts = append(t.parts, s)
+	s.prefix = t.parts[0].prefix
+	return s
+}
+
+// catchUp reads a table's partitions up to the last stable offsets in ends.
+func (g *globals) catchUp(ctx context.Context, t *GlobalTable, ends []cluster.Bounds, now moldau.Timestamp) error {
+	lastLogged := time.Now()
+	for {
+		var from []cluster.Position
+		var remaining moldau.Offset
+		for p, s := range t.parts {
+			if s.position < ends[p].LastStable {
+				from = append(from, cluster.At(ends[p].TopicPartition, s.position))
+				remaining += ends[p].LastStable - s.position
+			}
+		}
+		if len(from) == 0 {
+			return nil
+		}
+		if time.Since(lastLogged) > progressLogInterval {
+			lastLogged = time.Now()
+			g.instance.log(fmt.Sprintf("loading global table of topic %s: %d records remaining", t.topic, remaining), nil)
+		}
+		err := g.instance.retry(ctx, func() error {
+			fetched, err := g.instance.cluster.Fetch(ctx, from, fetchWait)
+			for i := range fetched {
+				if err = g.apply(ctx, t, &fetched[i], now); err != nil {
+					return err
+				}
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// positions returns the next fetch position of every global partition. Newly added partitions start
+// at offset 0.
+func (g *globals) positions() (from []cluster.Position) {
+	for _, t := range g.tables {
+		for n, _ := g.instance.cachedPartitionCount(t.topic); len(t.parts) < int(n); {
+			g.addPartition(t).changelogID = t.parts[0].changelogID
+		}
+		for p, s := range t.parts {
+			from = append(from, cluster.At(moldau.TopicPartition{Topic: t.topic, Partition: int32(p)}, s.position))
+		}
+	}
+	return from
+}
+
+// handleFetch applies a fetch response for a global partition.
+func (g *globals) handleFetch(ctx context.Context, f *cluster.Fetched) error {
+	at := slices.IndexFunc(g.tables, func(t *GlobalTable) bool { return t.topic == f.Topic })
+	t := g.tables[at]
+	if f.Code == moldau.OffsetOutOfRange {
+		bounds, err := g.instance.cluster.Bounds(ctx, []moldau.TopicPartition{f.TopicPartition})
+		if err == nil {
+			t.parts[f.Partition].position = bounds[0].LogStart
+			g.instance.log(fmt.Sprintf("records of global table topic %s were deleted before they were read", t.topic), nil)
+		}
+		return err
+	}
+	return g.apply(ctx, t, f, moldau.Timestamp(time.Now().UnixMilli()))
+}
+
+// apply writes fetched records and the new position to the engine.
+func (g *globals) apply(ctx context.Context, t *GlobalTable, f *cluster.Fetched, now moldau.Timestamp) error {
+	if err := cluster.ErrorFor(f.Code, "read %v", f.TopicPartition); err != nil {
+		return err
+	}
+	s := t.parts[f.Partition]
+	batches, next, err := committedBatches(cluster.At(f.TopicPartition, s.position), f)
+	if err != nil || next.Offset == s.position {
+		return err
+	}
+	var changed []string
+	for _, b := range batches {
+		err := readBatch(&g.cursor, &g.codecs, b, s.position, func(r *record.Record) error {
+			if g.loaded && r.Key != nil { // no task has cached anything before the initial load
+				changed = append(changed, string(r.Key))
+			}
+			return s.restoreRecord(r)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if next.Offset >= f.LastStable {
+		s.caughtUpAt = now
+	}
+	s.setPosition(next.Offset)
+	if err := s.flush(ctx); err != nil {
+		return err
+	}
+	if len(changed) > 0 {
+		t.publishChanges(changed)
+	}
+	return nil
+}
+
+// Global returns the named global table and a read-only store for this task's lookups.
+func (t *Task) Global(name string) (*GlobalTable, *Store) {
+	i := t.worker.instance
+	at := slices.IndexFunc(i.globals.tables, func(g *GlobalTable) bool { return g.spec.Name == name })
+	g := i.globals.tables[at]
+	s := newStore(i, g.spec, 0)
+	s.worker = t.worker
+	t.stores = append(t.stores, s)
+	i.caches.openStores.Add(1)
+	return g, s
+}

@@ -1,0 +1,54 @@
+package taskrunner
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"time"
+
+	"github.com/moldau/moldau/streams/state"
+)
+
+// identitySpace is the engine key of the instance's identity: 8 bytes of ID and a 4-byte worker
+// count.
+const identitySpace = 'i'
+
+// LoadIdentity returns the instance ID stored in e. For a new engine it generates one with fill. It
+// also stores the current number of workers and returns the previous one.
+//
+// A stable ID lets a restarted process abort the transactions of its previous run and get its tasks
+// back without waiting for the session timeout.
+func LoadIdentity(e state.Engine, workers int, fill func([]byte)) (name string, previousWorkers int, err error) {
+	key := []byte{identitySpace}
+	row, found, err := e.Get(key, nil)
+	switch {
+	case err != nil:
+		return "", 0, err
+	case !found:
+		row = make([]byte, 12)
+		fill(row[:8])
+	case len(row) != 12:
+		return "", 0, fmt.Errorf("stored instance ID has %d bytes, want 12", len(row))
+	}
+	previousWorkers = int(binary.BigEndian.Uint32(row[8:]))
+	binary.BigEndian.PutUint32(row[8:], uint32(workers))
+	var b state.Batch
+	b.Set(key, row)
+	return hex.EncodeToString(row[:8]), previousWorkers, e.Apply(&b)
+}
+
+// fenceRemovedWorkers aborts the open transactions of workers that the previous run had and this
+// one does not.
+func (i *Instance) fenceRemovedWorkers(ctx context.Context) error {
+	for n := i.config.Workers; n < i.config.PreviousWorkers && i.config.ExactlyOnce; n++ {
+		err := i.retry(ctx, func() error {
+			_, err := i.cluster.InitProducer(ctx, i.transactionalID(n), time.Second)
+			return err
+		})
+		if err != nil && !isAbortable(err) {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,248 @@
+package taskrunner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/state"
+)
+
+// Config configures an Instance.
+type Config struct {
+	Application string // the group ID, and the prefix of internal topics and transactional IDs
+	InstanceID  string // unique in the application; a restart with the same ID fences the previous run
+	// Static enables static membership (KIP-345): a restarted instance gets its tasks back at once,
+	// and they are not reassigned before the session times out.
+	Static           bool
+	RemainInGroup    bool // do not send LeaveGroup on shutdown
+	Workers          int
+	PreviousWorkers  int // number of workers in the previous run
+	CommitInterval   time.Duration
+	ExactlyOnce      bool
+	SessionTimeout   time.Duration
+	RebalanceTimeout time.Duration
+	DrainTimeout     time.Duration // limit for the final commits; 0 means defaultDrainTimeout
+	Compression      record.Compression
+	Replicas         int16 // replication factor of internal topics; 0 means the broker default
+	Engine           state.Engine
+	CacheBytes       int64 // memory for cached committed entries, in addition to the engine's
+	// OnFailure decides how to handle a failed record. If it is nil, a failure stops the
+	// application.
+	OnFailure func(Failure) FailureAction
+	// Paused suspends processing while it is true. It may be nil.
+	Paused *atomic.Bool
+	// Log receives events of interest to an operator. err may be nil.
+	Log func(msg string, err error)
+	// Trace, if set, is called with each record that an operator emits. It must not retain the
+	// record.
+	Trace func(node string, record any)
+}
+
+// Instance executes a Plan as one member of an application.
+type Instance struct {
+	plan             *Plan
+	config           Config
+	cluster          cluster.Cluster
+	group            *Group
+	fetcher          *Fetcher
+	workers          []*Worker
+	tasks            []TaskID         // of the whole application; only the group goroutine modifies it
+	loggedCounts     map[string]int32 // by topic; see logOncePerCount
+	caches           cacheBudget
+	globals          globals
+	poller           progressPoller
+	watermarkedTasks atomic.Int32 // number of tasks that have a watermark
+	soleOwnerSince   atomic.Int32 // generation since which this instance owns all tasks, or 0
+	stats            stats
+
+	mu struct {
+		sync.Mutex
+		counts    map[string]int32          // partition counts by topic
+		matched   map[string]*regexp.Regexp // the source pattern that reads each topic
+		added     map[string]int32          // by topic, the first partition added since startup
+		described map[string]cluster.Description
+		draining  bool
+		joined    bool     // an assignment has been received
+		assigned  []TaskID // running or restoring
+	}
+	ctx context.Context
+}
+
+// New returns an instance that is ready to Run.
+func New(c cluster.Cluster, plan *Plan, config Config) *Instance {
+	i := &Instance{plan: plan, config: config, cluster: c}
+	i.group = &Group{instance: i, applied: make(chan struct{}, 1)}
+	i.fetcher = newFetcher(i)
+	i.globals.instance, i.poller = i, progressPoller{instance: i, wake: make(chan struct{}, 1)}
+	i.loggedCounts, i.mu.matched = make(map[string]int32), make(map[string]*regexp.Regexp)
+	i.mu.counts, i.mu.added, i.mu.described = make(map[string]int32), make(map[string]int32), make(map[string]cluster.Description)
+	i.caches.bytes = cmp.Or(config.CacheBytes, defaultCacheBytes)
+	return i
+}
+
+func (i *Instance) paused() bool { return i.config.Paused != nil && i.config.Paused.Load() }
+
+func (i *Instance) log(msg string, err error) {
+	if i.config.Log != nil {
+		i.config.Log(msg, err)
+	}
+}
+
+// Run processes records until ctx is done, then commits and leaves the group. It retries transient
+// failures, so a returned error needs an operator's attention.
+func (i *Instance) Run(ctx context.Context) error {
+	err := i.prepareTopics(ctx)
+	if err == nil {
+		err = i.fenceRemovedWorkers(ctx)
+	}
+	if err == nil {
+		err = i.globals.load(ctx, moldau.Timestamp(time.Now().UnixMilli()))
+	}
+	if ctx.Err() != nil {
+		return nil // canceled during startup
+	}
+	if err != nil {
+		return err
+	}
+	// Fetching stops with ctx. The workers then commit a last time, so their requests and the group
+	// membership use a context that outlives ctx.
+	workCtx, cancelWork := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer cancelWork(nil)
+	i.ctx = workCtx
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	for n := range i.config.Workers {
+		i.workers = append(i.workers, newWorker(workCtx, i, i.transactionalID(n)))
+	}
+	var loops, workers sync.WaitGroup
+	var once sync.Once
+	var failure error
+	fail := func(err error) {
+		if err != nil && !errors.Is(err, context.Canceled) {
+			once.Do(func() { failure = err })
+			stop(err)
+		}
+	}
+	loops.Go(func() { fail(i.fetcher.run(ctx)) })   // ends with ctx
+	loops.Go(func() { fail(i.group.run(workCtx)) }) // ends after the workers
+	loops.Go(func() { fail(i.poller.run(ctx)) })    // ends with ctx
+	for _, w := range i.workers {
+		workers.Go(func() { fail(w.run(ctx.Done())) }) // ends after ctx, with a last commit
+	}
+	<-ctx.Done()
+	i.drain(&workers, func() { cancelWork(nil) })
+	cancelWork(nil)
+	loops.Wait()
+	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	if m := i.group.member(); m.ID != "" && !i.config.RemainInGroup {
+		if err := i.cluster.Leave(leaving, m); err != nil {
+			i.log("failed to leave the group; tasks will be reassigned after the session timeout", err)
+		}
+	}
+	return failure
+}
+
+// transactionalID returns a worker's transactional ID, or "" without exactly-once. The ID is stable
+// across restarts, so that a new run aborts the previous run's open transaction.
+func (i *Instance) transactionalID(worker int) string {
+	if !i.config.ExactlyOnce {
+		return ""
+	}
+	return fmt.Sprintf("%s/%s-%d", i.config.Application, i.config.InstanceID, worker) // application IDs cannot contain a slash
+}
+
+// defaultDrainTimeout is the default for Config.DrainTimeout.
+const defaultDrainTimeout = 10 * time.Second
+
+// drain waits for the workers' final commits, and calls cancel if they exceed the drain timeout.
+func (i *Instance) drain(workers *sync.WaitGroup, cancel func()) {
+	i.mu.Lock()
+	i.mu.draining, i.mu.joined, i.mu.assigned = true, false, nil
+	i.mu.Unlock()
+	timeout := cmp.Or(i.config.DrainTimeout, defaultDrainTimeout)
+	timer := time.AfterFunc(timeout, cancel)
+	workers.Wait()
+	if !timer.Stop() {
+		i.log(fmt.Sprintf("shutdown timed out after %v; the next owner of the tasks resumes from the last commit", timeout), context.DeadlineExceeded)
+	}
+}
+
+// inputs returns the partitions that tasks read.
+func (i *Instance) inputs(tasks []TaskID) (all []moldau.TopicPartition) {
+	for _, t := range tasks {
+		for _, source := range i.plan.Subs[t.Sub].Sources {
+			for _, topic := range i.topicsOf(source) {
+				if n, _ := i.cachedPartitionCount(topic); t.Partition < n {
+					all = append(all, moldau.TopicPartition{Topic: topic, Partition: t.Partition})
+				}
+			}
+		}
+	}
+	return all
+}
+
+// tasksOf returns the tasks that read any of the partitions.
+func (i *Instance) tasksOf(partitions []moldau.TopicPartition) (tasks []TaskID) {
+	for _, t := range i.tasks {
+		if slices.ContainsFunc(partitions, func(p moldau.TopicPartition) bool {
+			return p.Partition == t.Partition && i.reads(&i.plan.Subs[t.Sub], p.Topic)
+		}) {
+			tasks = append(tasks, t)
+		}
+	}
+	return tasks
+}
+
+// distribute spreads the instance's tasks over its workers. A worker keeps the tasks that it has. A
+// new task goes to the least loaded worker, except that all tasks of a time-aligned sub-topology go
+// to the same one.
+func (i *Instance) distribute(tasks []TaskID) {
+	i.setAssigned(i.group.member().ID != "", tasks)
+	if len(tasks) < len(i.tasks) {
+		i.soleOwnerSince.Store(0)
+	} else {
+		i.soleOwnerSince.CompareAndSwap(0, i.group.member().Generation)
+	}
+	byWorker := make([][]TaskID, len(i.workers))
+	var unassigned []TaskID
+	for _, t := range tasks {
+		at := slices.IndexFunc(i.workers, func(w *Worker) bool { return w.isAssigned(t) })
+		if at < 0 {
+			unassigned = append(unassigned, t)
+			continue
+		}
+		byWorker[at] = append(byWorker[at], t)
+	}
+	for _, t := range unassigned {
+		if at := slices.IndexFunc(byWorker, func(has []TaskID) bool { return i.plan.Subs[t.Sub].TimeAligned && hasSub(has, t.Sub) }); at >= 0 {
+			byWorker[at] = append(byWorker[at], t)
+			continue
+		}
+		at := 0
+		for n := range byWorker {
+			if len(byWorker[n]) < len(byWorker[at]) {
+				at = n
+			}
+		}
+		byWorker[at] = append(byWorker[at], t)
+	}
+	for n, w := range i.workers {
+		w.assign(byWorker[n])
+	}
+}
+
+// assignmentApplied reports whether all workers have closed their revoked tasks.
+func (i *Instance) assignmentApplied() bool {
+	return !slices.ContainsFunc(i.workers, func(w *Worker) bool { return !w.assignmentApplied() })
+}

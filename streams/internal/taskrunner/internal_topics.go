@@ -1,0 +1,256 @@
+package taskrunner
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// topicName prefixes the names of internal topics with the application ID (S-94).
+func (i *Instance) topicName(name string, internal bool) string {
+	if internal {
+		return i.config.Application + "-" + name
+	}
+	return name
+}
+
+func (i *Instance) changelog(store string) string { return i.topicName(store+changelogSuffix, true) }
+
+// prepareTopics validates the external topics, creates the internal ones and computes the list of
+// tasks.
+func (i *Instance) prepareTopics(ctx context.Context) error {
+	if err := i.checkExternalTopics(ctx); err != nil {
+		return err
+	}
+	if err := i.checkNames(ctx); err != nil {
+		return err
+	}
+	if err := i.resolvePatterns(ctx); err != nil {
+		return err
+	}
+	if err := i.ensureSourceTopics(ctx); err != nil {
+		return err
+	}
+	if err := i.checkCopartitioning(); err != nil {
+		return err
+	}
+	i.tasks = i.allTasks()
+	if err := i.createChangelogs(ctx); err != nil {
+		return err
+	}
+	i.logUnusedTopics(ctx)
+	return nil
+}
+
+// ensureSourceTopics resolves the partition count of every source topic and creates the repartition
+// topics. Their counts derive from upstream topics, so it iterates until all are known (S-92).
+func (i *Instance) ensureSourceTopics(ctx context.Context) error {
+	stuck := false // a cycle blocks progress; decide from the counts known so far
+	for unknown := true; unknown; {
+		var missing string
+		progress := false
+		unknown = false
+		for _, sub := range i.plan.Subs {
+			for _, source := range sub.Sources {
+				name := i.topicName(source.Topic, source.Internal)
+				if _, ok := i.cachedPartitionCount(name); ok || source.Pattern != nil {
+					continue
+				}
+				want := source.Partitions
+				if source.Internal && want == 0 {
+					if want = i.repartitionCount(source.Topic, stuck); want == 0 {
+						unknown, missing = true, name
+						continue
+					}
+				}
+				if err := i.ensureSourceTopic(ctx, name, source, want); err != nil {
+					return err
+				}
+				progress = true
+			}
+		}
+		if unknown && !progress && stuck {
+			return fmt.Errorf("partition count of topic %s depends on itself; set it with streams.Partitions", missing)
+		}
+		stuck = !progress
+	}
+	return nil
+}
+
+// createChangelogs creates the missing changelog topics, with one partition per task (S-93).
+func (i *Instance) createChangelogs(ctx context.Context) error {
+	for _, sub := range i.plan.Subs {
+		tasks := i.taskCount(&sub, false)
+		for _, s := range sub.Stores {
+			if !s.Changelog {
+				continue
+			}
+			config := map[string]string{"cleanup.policy": "compact", "message.timestamp.type": "CreateTime"}
+			if s.TimeSuffixLen > 0 { // maybePurge deletes by event time, which broker retention cannot do (J10)
+				config["cleanup.policy"], config["retention.ms"] = "compact,delete", "-1"
+			}
+			if err := i.createInternalTopic(ctx, cluster.Topic{Name: i.changelog(s.Name), Partitions: tasks, Config: config}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkExternalTopics verifies that the application's input and output topics exist. The error
+// lists all missing ones.
+func (i *Instance) checkExternalTopics(ctx context.Context) error {
+	var names []string
+	for _, sub := range i.plan.Subs {
+		for _, source := range sub.Sources {
+			if !source.Internal && source.Pattern == nil {
+				names = append(names, source.Topic)
+			}
+		}
+		names = append(names, sub.Sinks...)
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	var counts map[string]int32
+	err := i.retry(ctx, func() (err error) {
+		counts, err = i.cluster.Partitions(ctx, names)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	missing := slices.DeleteFunc(names, func(name string) bool { return counts[name] > 0 })
+	if len(missing) == 0 {
+		return nil
+	}
+	return fmt.Errorf("missing input or output topics; create them first, for example with `moldau topic create %s -p 4`", strings.Join(missing, " "))
+}
+
+// taskCount returns the largest partition count among a sub-topology's sources. It returns 0 if a
+// count is unknown, unless ignoreUnknown is set.
+func (i *Instance) taskCount(sub *Subtopology, ignoreUnknown bool) (most int32) {
+	for _, source := range sub.Sources {
+		for _, topic := range i.topicsOf(source) {
+			n, ok := i.cachedPartitionCount(topic)
+			if !ok && !ignoreUnknown {
+				return 0
+			}
+			most = max(most, n)
+		}
+	}
+	return most
+}
+
+// upstreamTaskCount returns the largest taskCount among the writers of a repartition topic, with
+// the same handling of unknown counts.
+func (i *Instance) upstreamTaskCount(topic string, ignoreUnknown bool) (most int32) {
+	for n := range i.plan.Subs {
+		if _, feeds := i.plan.Subs[n].RepartitionSinks[topic]; feeds {
+			w := i.taskCount(&i.plan.Subs[n], ignoreUnknown)
+			if w == 0 && !ignoreUnknown {
+				return 0
+			}
+			most = max(most, w)
+		}
+	}
+	return most
+}
+
+// ensureSourceTopic records the partition count of a source topic, and first creates it if it is
+// internal.
+func (i *Instance) ensureSourceTopic(ctx context.Context, name string, source Source, partitions int32) error {
+	if source.Internal && source.Partitions == 0 {
+		// An existing topic keeps its count even if the upstream topics have grown, so that keys
+		// stay in their partitions.
+		n, err := i.fetchPartitionCount(ctx, name)
+		if err != nil {
+			return err
+		}
+		if n > 0 {
+			i.setPartitionCount(name, n)
+			return nil
+		}
+	}
+	if source.Internal {
+		// Retention is unlimited: the application deletes records once it has consumed them (S-95).
+		return i.createInternalTopic(ctx, cluster.Topic{Name: name, Partitions: partitions, Config: map[string]string{
+			"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes": "52428800", "message.timestamp.type": "CreateTime"}})
+	}
+	_, err := i.countPartitions(ctx, name)
+	return err
+}
+
+// createInternalTopic creates t if it is missing. It rejects an existing topic with a different
+// partition count, which would send keys to the wrong tasks.
+func (i *Instance) createInternalTopic(ctx context.Context, t cluster.Topic) error {
+	t.Replicas = cmp.Or(i.config.Replicas, -1)
+	counts, err := i.fetchPartitionCount(ctx, t.Name)
+	for err == nil && counts == 0 { // metadata for a new topic can reach the brokers late
+		if err = i.retry(ctx, func() error { return i.cluster.CreateTopics(ctx, []cluster.Topic{t}) }); err != nil {
+			break
+		}
+		if counts, err = i.fetchPartitionCount(ctx, t.Name); err == nil && counts == 0 {
+			err = backoff(ctx)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if counts != t.Partitions {
+		return i.partitionMismatchError(t.Name, counts, t.Partitions)
+	}
+	i.setPartitionCount(t.Name, counts)
+	return nil
+}
+
+func (i *Instance) setPartitionCount(topic string, n int32) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.mu.counts[topic] = n
+}
+
+// partitionMismatchError reports an internal topic whose partition count no longer matches the
+// inputs.
+func (i *Instance) partitionMismatchError(topic string, has, want int32) error {
+	return fmt.Errorf("topic %s has the wrong number of partitions, %d instead of %d: it was created when the "+
+		"input topics had a different count; run `moldau streams reset %s` to start over",
+		topic, has, want, i.config.Application)
+}
+
+func (i *Instance) fetchPartitionCount(ctx context.Context, topic string) (n int32, err error) {
+	err = i.retry(ctx, func() error {
+		counts, err := i.cluster.Partitions(ctx, []string{topic})
+		n = counts[topic]
+		return err
+	})
+	return n, err
+}
+
+func (i *Instance) cachedPartitionCount(topic string) (int32, bool) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	n, ok := i.mu.counts[topic]
+	return n, ok
+}
+
+// partitions is countPartitions with the instance's context.
+func (i *Instance) partitions(topic string) (int32, error) { return i.countPartitions(i.ctx, topic) }
+
+func (i *Instance) countPartitions(ctx context.Context, topic string) (int32, error) {
+	if n, ok := i.cachedPartitionCount(topic); ok {
+		return n, nil
+	}
+	n, err := i.fetchPartitionCount(ctx, topic)
+	if err != nil {
+		return 0, err
+	}
+	if n == 0 {
+		return 0, fmt.Errorf("topic %s does not exist: create it first", topic)
+	}
+	i.setPartitionCount(topic, n)
+	return n, nil
+}

@@ -1,0 +1,118 @@
+package taskrunner
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"sync/atomic"
+
+	"github.com/moldau/moldau"
+)
+
+// Metric is one sample in the Prometheus data model. Instance.Metrics returns samples with the same
+// name consecutively.
+type Metric struct {
+	Name, Help string
+	Counter    bool        // false for a gauge
+	Labels     [][2]string // name and value
+	Value      float64
+}
+
+// metrics collects the samples of one scrape.
+type metrics []Metric
+
+func (m *metrics) add(name, help string, counter bool, value float64, labels ...string) {
+	sample := Metric{Name: "moldau_streams_" + name, Help: help, Counter: counter, Value: value}
+	for i := 0; i+1 < len(labels); i += 2 {
+		sample.Labels = append(sample.Labels, [2]string{labels[i], labels[i+1]})
+	}
+	*m = append(*m, sample)
+}
+
+func (m *metrics) counter(name, help string, value *atomic.Int64, labels ...string) {
+	m.add(name, help, true, float64(value.Load()), labels...)
+}
+
+func (m *metrics) gauge(name, help string, value float64, labels ...string) {
+	m.add(name, help, false, value, labels...)
+}
+
+// Metrics returns the current value of every metric.
+func (i *Instance) Metrics() []Metric {
+	var all metrics
+	i.stats.collect(&all)
+	i.fetcher.collect(&all)
+	if sized, ok := i.config.Engine.(interface{ Size() int64 }); ok {
+		all.gauge("state_bytes", "Size of the state engine, in memory or on disk.", float64(sized.Size()))
+	}
+	return all
+}
+
+func (m *stats) collect(all *metrics) {
+	all.add("commits_total", "Number of non-empty commits.", true, float64(m.commits.Count()))
+	all.add("commit_seconds_total", "Time that workers spent in commits.", true, m.commits.Sum().Seconds())
+	for _, q := range []float64{0.5, 0.99, 1} {
+		all.gauge("commit_seconds", "Commit latency since startup.", m.commits.Quantile(q).Seconds(), "quantile", strconv.FormatFloat(q, 'g', -1, 64))
+	}
+	all.counter("reverts_total", "Number of times a worker rolled back to its last commit.", &m.rollbacks)
+	all.counter("rebalances_total", "Number of group generations this instance has joined.", &m.rebalances)
+	all.counter("restored_records_total", "Records restored from changelogs.", &m.restored)
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range sortedPartitions(m.mu.restores) {
+		if left := m.mu.restores[p].Load(); left > 0 {
+			all.gauge("restore_remaining_records", "Changelog records that remain to be restored.", float64(left), "topic", p.Topic, "partition", strconv.Itoa(int(p.Partition)))
+		}
+	}
+	ids := slices.SortedFunc(maps.Keys(m.mu.processed), func(a, b TaskID) int { return cmp.Or(a.Sub-b.Sub, int(a.Partition-b.Partition)) })
+	for _, id := range ids {
+		all.counter("records_total", "Records that a task has processed.", m.mu.processed[id], "task", id.String())
+	}
+	for _, topic := range slices.Sorted(maps.Keys(m.mu.written)) {
+		all.counter("written_records_total", "Records that were written to a topic, changelogs included.", m.mu.written[topic], "topic", topic)
+	}
+	const dropped = "Records dropped by an operator, by reason."
+	for _, operator := range slices.Sorted(maps.Keys(m.mu.drops)) {
+		l := m.mu.drops[operator]
+		all.counter("dropped_records_total", dropped, &l.late, "operator", operator, "reason", "late")
+		all.counter("dropped_records_total", dropped, &l.NullKey, "operator", operator, "reason", "null key")
+		all.counter("dropped_records_total", dropped, &l.NullValue, "operator", operator, "reason", "null value")
+		all.counter("dropped_records_total", dropped, &l.noRow, "operator", operator, "reason", "no row")
+		all.counter("dropped_records_total", dropped, &l.Failed, "operator", operator, "reason", "failed")
+	}
+}
+
+// collect adds the lag and partition time of each input, and the number of tasks.
+func (r *Fetcher) collect(all *metrics) {
+	r.mu.Lock()
+	queues := slices.Clone(r.mu.queues)
+	r.mu.Unlock()
+	slices.SortFunc(queues, func(a, b *queue) int { return comparePartitions(a.TopicPartition, b.TopicPartition) })
+	tasks := make(map[TaskID]bool)
+	for _, q := range queues {
+		tasks[q.task] = true
+		q.mu.Lock()
+		end := q.mu.end
+		q.mu.Unlock()
+		lag := max(0, int64(end)-q.committed.Load())
+		all.gauge("lag_records", "Input records not yet processed and committed.", float64(lag),
+			"topic", q.Topic, "partition", strconv.Itoa(int(q.Partition)), "task", q.task.String())
+	}
+	for _, q := range queues {
+		if at := q.time.Load(); at >= 0 {
+			all.gauge("input_time_seconds", "Highest committed record timestamp of an input partition, in Unix seconds.", float64(at)/1000,
+				"topic", q.Topic, "partition", strconv.Itoa(int(q.Partition)), "task", q.task.String())
+		}
+	}
+	all.gauge("tasks", "Number of tasks running on this instance.", float64(len(tasks)))
+}
+
+func sortedPartitions[V any](m map[moldau.TopicPartition]V) []moldau.TopicPartition {
+	return slices.SortedFunc(maps.Keys(m), comparePartitions)
+}
+
+func comparePartitions(a, b moldau.TopicPartition) int {
+	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+}

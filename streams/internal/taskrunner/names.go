@@ -1,0 +1,148 @@
+package taskrunner
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// Name is the generated name of a store or repartition topic. It contains the operator's index in
+// the topology, so inserting an operator shifts the names of all operators that are built after it
+// (S-94).
+type Name struct {
+	Name     string
+	Explicit bool // the user chose the name, and it only looks generated
+	// From and To identify the named object independently of its index. From is a hash of the
+	// upstream topics. To has a bit for each downstream topic, and may gain bits in a later version
+	// of the topology.
+	From, To uint32
+}
+
+var generatedPattern = regexp.MustCompile(`^.*-\d{10}`)
+
+// GeneratedPrefix returns name up to and including its ten-digit operator index, or "" if it has
+// none.
+func GeneratedPrefix(name string) string { return generatedPattern.FindString(name) }
+
+// stripIndex returns name without its operator index.
+func stripIndex(name string) string {
+	generated := GeneratedPrefix(name)
+	return generated[:max(0, len(generated)-10)] + name[len(generated):]
+}
+
+// namePrefix distinguishes names from clocks in the offset metadata. Kafka Streams preserves
+// entries that it does not know (S-6).
+const namePrefix = "#"
+
+// recordNames adds the generated names to the offset metadata of partition 0 of each sub-topology
+// and forces a commit, so that checkNames can compare the next deployment with this one. Names that
+// do not fit beside the clocks are omitted.
+func (t *Task) recordNames() {
+	if t.ID.Partition != 0 {
+		return
+	}
+	room := maxMetadataBytes - metadataBytes(t.metadata) - entryBytes(watermarkEntry)
+	for _, n := range t.sub.Names {
+		if room -= entryBytes(namePrefix + n.Name); room < 0 {
+			return
+		}
+		*t.metadataEntry(namePrefix + n.Name) = moldau.Timestamp(n.From)<<32 | moldau.Timestamp(n.To)
+		t.commitNeeded = true
+	}
+}
+
+// restoreEntry advances a metadata entry to its committed value. Name entries are ignored.
+func (t *Task) restoreEntry(name string, committed moldau.Timestamp) {
+	if !strings.HasPrefix(name, namePrefix) {
+		at := t.metadataEntry(name)
+		*at = max(*at, committed)
+	}
+}
+
+// checkNames rejects a topology whose generated names have shifted relative to the committed ones.
+// It runs before any record is read or written. After a shift, a store would start empty or with
+// another store's data, and old and new instances would use different repartition topics.
+func (i *Instance) checkNames(ctx context.Context) error {
+	var offsets []cluster.Offset
+	err := i.retry(ctx, func() (err error) {
+		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	before := make(map[string]Name)
+	for _, o := range offsets {
+		decodeMetadata(o.Metadata, func(name string, value moldau.Timestamp) {
+			if name, ok := strings.CutPrefix(name, namePrefix); ok {
+				before[name] = Name{Name: name, From: uint32(value >> 32), To: uint32(value)}
+			}
+		})
+	}
+	var current []Name
+	for _, sub := range i.plan.Subs {
+		for _, n := range sub.Names {
+			if n.Explicit {
+				delete(before, n.Name)
+			} else {
+				current = append(current, n)
+			}
+		}
+	}
+	if changes := shiftedNames(before, current); len(changes) > 0 {
+		return fmt.Errorf("the topology change shifted generated store and topic names of application %s: %s. Set "+
+			"the old names explicitly or add new operators last; or stop all instances and start over: "+
+			"moldau streams reset %[1]s",
+			i.config.Application, strings.Join(changes, "; "))
+	}
+	return nil
+}
+
+// shiftedNames describes each name that now refers to a different object. It pairs old and current
+// names of the same kind, trying the strictest rule first. Names without a partner were added or
+// removed, which is allowed. It consumes both arguments.
+func shiftedNames(before map[string]Name, current []Name) (changes []string) {
+	for _, matches := range []func(old, n Name) bool{
+		func(old, n Name) bool { return old.From == n.From && old.Name == n.Name && old.To&^n.To == 0 },
+		func(old, n Name) bool { return old.From == n.From && old.To == n.To },
+		func(old, n Name) bool { return old.From == n.From && old.Name == n.Name },
+		func(old, n Name) bool { return old.From == n.From },
+		func(old, n Name) bool { return old.Name == n.Name },
+		func(old, n Name) bool { return old.To == n.To },
+	} {
+		current = slices.DeleteFunc(current, func(n Name) bool {
+			for _, name := range slices.Sorted(maps.Keys(before)) {
+				old := before[name]
+				if stripIndex(name) != stripIndex(n.Name) || !matches(old, n) {
+					continue
+				}
+				delete(before, name)
+				if name != n.Name {
+					changes = append(changes, fmt.Sprintf("%s is now %s%s", name, n.Name, old.remedy()))
+				} else if old.From != n.From {
+					changes = append(changes, fmt.Sprintf("%s now has different source topics%s", name, old.remedy()))
+				}
+				return true
+			}
+			return false
+		})
+	}
+	return changes
+}
+
+// remedy returns a hint on how to keep using the old name.
+func (n Name) remedy() string {
+	switch {
+	case strings.HasSuffix(n.Name, "-store"), strings.Contains(n.Name, "SUPPRESS-STATE"):
+		return ", and starts empty under any name set with streams.Named or streams.Materialized"
+	case strings.Contains(n.Name, "-STATE-STORE"):
+		return fmt.Sprintf(" (keep it with streams.Materialized(%q))", n.Name)
+	}
+	return fmt.Sprintf(" (keep it with streams.Named(%q))", n.Name)
+}

@@ -1,0 +1,49 @@
+package taskrunner
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/moldau/moldau"
+)
+
+// TestOffsetMetadata checks that offset metadata round-trips and matches the bytes that Kafka
+// Streams 4.3.1 writes (S-6).
+func TestOffsetMetadata(t *testing.T) {
+	t.Parallel()
+	const at = 1_700_000_000_123
+	for _, c := range []struct {
+		encoded string
+		time    moldau.Timestamp
+		clocks  map[string]moldau.Timestamp
+	}{
+		{"AgAAAYvP5Wh7", at, nil},
+		{"Av//////////", moldau.NoTimestamp, nil},
+		{"AgAAAYvP5Wh7AAAAAQAAABxLU1RSRUFNLUFHR1JFR0FURS0wMDAwMDAwMDAzAAABi8/laAA=", at,
+			map[string]moldau.Timestamp{"KSTREAM-AGGREGATE-0000000003": at - 123}},
+	} {
+		clocks := make(map[string]*moldau.Timestamp)
+		for name, high := range c.clocks {
+			clocks[name] = &high
+		}
+		if got := encodeMetadata(c.time, clocks); got != c.encoded {
+			t.Errorf("encodeMetadata(%d, %v) = %s, want %s", c.time, c.clocks, got, c.encoded)
+		}
+		checkDecode(t, c.encoded, c.time, c.clocks)
+	}
+	// Kafka Streams writes entries in hash map order.
+	checkDecode(t, "AgAAAYvP5Wh7AAAAAgAAAARsYXRlAAAAAAAAACoAAAAcS1NUUkVBTS1BR0dSRUdBVEUtMDAwMDAwMDAwMwAAAYvP5WgA", at,
+		map[string]moldau.Timestamp{"late": 42, "KSTREAM-AGGREGATE-0000000003": at - 123})
+	checkDecode(t, "AQAAAYvP5Wh7", at, nil) // of version 1
+	for _, foreign := range []string{"", "a note of someone else", "AgAAAYvP5Wg=", "AwAAAYvP5Wh7"} {
+		checkDecode(t, foreign, moldau.NoTimestamp, nil)
+	}
+}
+
+func checkDecode(t *testing.T, encoded string, want moldau.Timestamp, clocks map[string]moldau.Timestamp) {
+	t.Helper()
+	got := make(map[string]moldau.Timestamp)
+	if at := decodeMetadata(encoded, func(name string, at moldau.Timestamp) { got[name] = at }); at != want || !maps.Equal(got, clocks) {
+		t.Errorf("%q is read as %d and %v, want %d and %v", encoded, at, got, want, clocks)
+	}
+}

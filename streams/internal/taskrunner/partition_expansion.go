@@ -1,0 +1,186 @@
+package taskrunner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+)
+
+// Partitions may be added to an input topic at run time. A stateless sub-topology gets new tasks
+// for them. A stateful one ignores them and logs a warning, because the keys that now hash to the
+// new partitions have their state in other tasks.
+
+const (
+	metadataRefreshInterval = 30 * time.Second // between checks for new partitions
+	metadataRefreshTimeout  = time.Second      // short, because a check delays heartbeats
+)
+
+// refreshMetadata fetches the current partition counts and reports whether the set of input
+// partitions has changed.
+func (i *Instance) refreshMetadata(ctx context.Context) bool {
+	i.mu.Lock()
+	names := slices.Collect(maps.Keys(i.mu.counts))
+	i.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, metadataRefreshTimeout)
+	defer cancel()
+	if i.hasPatterns() {
+		topics, err := i.cluster.Topics(ctx)
+		if err != nil {
+			return false
+		}
+		names = slices.AppendSeq(names, maps.Keys(i.matchPatterns(topics)))
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	counts, err := i.cluster.Partitions(ctx, names)
+	if err != nil {
+		return false // the next refresh retries
+	}
+	gone := i.dropDeletedTopics(counts)
+	for _, name := range names {
+		i.warnIfShrunk(name, counts[name])
+	}
+	return i.adoptPartitions(counts) || gone
+}
+
+// warnIfShrunk logs that a topic has fewer partitions than before. Reads and writes of the missing
+// partitions block until they exist again.
+func (i *Instance) warnIfShrunk(topic string, n int32) {
+	switch known, _ := i.cachedPartitionCount(topic); {
+	case n < known:
+		i.logOncePerCount(topic, n, fmt.Sprintf("topic %s was deleted or recreated with fewer partitions: it had %d and now has %d", topic, known, n),
+			errors.New("reads and writes of the missing partitions wait until they exist"))
+	case n == known:
+		delete(i.loggedCounts, topic)
+	}
+}
+
+// logOncePerCount logs a message about a topic unless one was already logged for the partition
+// count n.
+func (i *Instance) logOncePerCount(topic string, n int32, msg string, cause error) {
+	if logged, ok := i.loggedCounts[topic]; !ok || logged != n {
+		i.loggedCounts[topic] = n
+		i.log(msg, cause)
+	}
+}
+
+// adoptPartitions starts reading new partitions and topics, given their current partition counts.
+// It reports whether the tasks have gained inputs.
+func (i *Instance) adoptPartitions(counts map[string]int32) (changed bool) {
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		n := counts[name]
+		known, ok := i.cachedPartitionCount(name)
+		if n <= known {
+			continue
+		}
+		if !ok {
+			changed = i.adoptTopic(name, n) || changed
+			continue
+		}
+		if !i.isExternalInput(name) {
+			continue
+		}
+		if i.hasStatefulReader(name) {
+			i.logOncePerCount(name, n, fmt.Sprintf("ignoring partitions added to topic %s (from %d to %d)",
+				name, known, n), fmt.Errorf("state is partitioned by the old count; run `moldau streams reset %s` to reprocess all partitions", i.config.Application))
+			continue
+		}
+		i.log(fmt.Sprintf("reading partitions added to topic %s (from %d to %d)", name, known, n), nil)
+		i.recordExpansion(name, known, n)
+		changed = changed || slices.ContainsFunc(i.plan.Subs, func(sub Subtopology) bool { return i.reads(&sub, name) }) // a global table has no tasks
+	}
+	if changed {
+		i.tasks = i.allTasks()
+	}
+	return changed
+}
+
+// adoptTopic starts reading a new topic if it matches a pattern, and reports whether it did.
+func (i *Instance) adoptTopic(name string, n int32) bool {
+	p := i.matchPatterns([]string{name})[name]
+	if p == nil {
+		return false
+	}
+	i.setPattern(name, p)
+	for _, sub := range i.plan.Subs {
+		if want := i.taskCount(&sub, true); len(sub.Stores) > 0 && i.reads(&sub, name) && n != want {
+			i.setPattern(name, nil)
+			i.logOncePerCount(name, n, fmt.Sprintf("ignoring topic %s, which matches a pattern: it has %d partitions, but the other inputs have %d", name, n, want),
+				errors.New("the topic is not co-partitioned with the state stores"))
+			return false
+		}
+	}
+	i.log(fmt.Sprintf("reading new topic %s, which matches a pattern", name), nil)
+	i.recordExpansion(name, 0, n)
+	return true
+}
+
+// recordExpansion records that a topic has grown from known to n partitions.
+func (i *Instance) recordExpansion(topic string, known, n int32) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.mu.counts[topic] = n
+	if _, ok := i.mu.added[topic]; !ok {
+		i.mu.added[topic] = known
+	}
+}
+
+// hasUnassignedTasks reports whether some task has no owner, which only a rebalance can fix.
+//
+// A static member that restarts gets its old assignment back without a rebalance (KIP-345). That
+// leaves out tasks for topics that its new version reads, for partitions added while it was down,
+// and tasks that another member had just revoked for it.
+func (i *Instance) hasUnassignedTasks(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, metadataRefreshTimeout)
+	defer cancel()
+	assigned, err := i.cluster.Assigned(ctx, i.config.Application)
+	if err != nil {
+		return false // the next refresh retries
+	}
+	has := make(map[moldau.TopicPartition]bool, len(assigned))
+	for _, p := range assigned {
+		has[p] = true
+	}
+	return slices.ContainsFunc(i.inputs(i.tasks), func(p moldau.TopicPartition) bool { return !has[p] })
+}
+
+// hasStatefulReader reports whether a sub-topology with stores reads the topic.
+func (i *Instance) hasStatefulReader(topic string) bool {
+	return slices.ContainsFunc(i.plan.Subs, func(sub Subtopology) bool { return len(sub.Stores) > 0 && i.reads(&sub, topic) })
+}
+
+// isExternalInput reports whether the topic is a source or global table topic, and not a
+// repartition topic.
+func (i *Instance) isExternalInput(topic string) bool {
+	return slices.ContainsFunc(i.plan.Globals, func(g Global) bool { return g.Topic == topic }) || slices.ContainsFunc(i.plan.Subs, func(sub Subtopology) bool {
+		return slices.ContainsFunc(sub.Sources, func(s Source) bool { return !s.Internal && slices.Contains(i.topicsOf(s), topic) })
+	})
+}
+
+// reads reports whether a sub-topology reads the topic.
+func (i *Instance) reads(sub *Subtopology, topic string) bool {
+	return slices.ContainsFunc(sub.Sources, func(s Source) bool { return slices.Contains(i.topicsOf(s), topic) })
+}
+
+// isAddedPartition reports whether p was added after this instance started.
+func (i *Instance) isAddedPartition(p moldau.TopicPartition) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	first, ok := i.mu.added[p.Topic]
+	return ok && p.Partition >= first
+}
+
+// allTasks returns the tasks of all sub-topologies.
+func (i *Instance) allTasks() (tasks []TaskID) {
+	for n, sub := range i.plan.Subs {
+		for p := range i.taskCount(&sub, false) {
+			tasks = append(tasks, TaskID{Sub: n, Partition: p})
+		}
+	}
+	return tasks
+}

@@ -1,0 +1,129 @@
+package taskrunner
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// A pattern source reads all matching topics, including those created later. Each topic has one
+// reader in the application: the source that names it, or else the first matching pattern. Patterns
+// exclude the application's own output and internal topics, which would form a loop (S-20).
+
+// matchPatterns returns the pattern that reads each of the topics. Topics without one are omitted.
+func (i *Instance) matchPatterns(topics []string) map[string]*regexp.Regexp {
+	matched, used := make(map[string]*regexp.Regexp), i.usedTopics()
+	for _, sub := range i.plan.Subs {
+		for _, source := range sub.Sources {
+			for _, topic := range topics {
+				if source.Pattern != nil && matched[topic] == nil && source.Pattern.MatchString(topic) &&
+					!used[topic] && !strings.HasPrefix(topic, "__") && !isInternalTopicOf(i.config.Application, topic) {
+					matched[topic] = source.Pattern
+				}
+			}
+		}
+	}
+	return matched
+}
+
+// resolvePatterns assigns the existing topics to pattern sources. Every pattern must match at least
+// one.
+func (i *Instance) resolvePatterns(ctx context.Context) error {
+	if !i.hasPatterns() {
+		return nil
+	}
+	var topics []string
+	err := i.retry(ctx, func() (err error) {
+		topics, err = i.cluster.Topics(ctx)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for topic, p := range i.matchPatterns(topics) {
+		if _, err := i.countPartitions(ctx, topic); err != nil {
+			return err
+		}
+		i.setPattern(topic, p)
+	}
+	for _, sub := range i.plan.Subs {
+		for _, source := range sub.Sources {
+			if len(i.topicsOf(source)) == 0 {
+				return fmt.Errorf("no topic matches %s, or all matching topics belong to other sources; create one before "+
+					"starting the application", source.Topic)
+			}
+			if err := i.checkPatternPartitions(&sub, source); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkPatternPartitions verifies that the topics of a source are co-partitioned if the
+// sub-topology has stores.
+func (i *Instance) checkPatternPartitions(sub *Subtopology, source Source) error {
+	topics := i.topicsOf(source)
+	want, _ := i.cachedPartitionCount(topics[0])
+	for _, topic := range topics[1:] {
+		if n, _ := i.cachedPartitionCount(topic); n != want && len(sub.Stores) > 0 {
+			return fmt.Errorf("topics %s and %s of one source are not co-partitioned: they have %d and %d partitions; "+
+				"send the stream through Repartition",
+				topics[0], topic, want, n)
+		}
+	}
+	return nil
+}
+
+func (i *Instance) hasPatterns() bool {
+	return slices.ContainsFunc(i.plan.Subs, func(sub Subtopology) bool {
+		return slices.ContainsFunc(sub.Sources, func(s Source) bool { return s.Pattern != nil })
+	})
+}
+
+// setPattern records which pattern reads a topic. p is nil if the topic is ignored.
+func (i *Instance) setPattern(topic string, p *regexp.Regexp) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.mu.matched[topic] = p
+}
+
+// topicsOf returns the sorted names of the topics that a source reads.
+func (i *Instance) topicsOf(s Source) (topics []string) {
+	if s.Pattern == nil {
+		return []string{i.topicName(s.Topic, s.Internal)}
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	for topic, p := range i.mu.matched {
+		if p == s.Pattern {
+			topics = append(topics, topic)
+		}
+	}
+	slices.Sort(topics)
+	return topics
+}
+
+// dropDeletedTopics stops reading pattern topics that no longer exist, and reports whether there
+// were any.
+func (i *Instance) dropDeletedTopics(counts map[string]int32) (dropped bool) {
+	i.mu.Lock()
+	var gone []string
+	for topic, p := range i.mu.matched {
+		if p != nil && counts[topic] == 0 {
+			gone = append(gone, topic)
+			delete(i.mu.matched, topic)
+			delete(i.mu.counts, topic)
+		}
+	}
+	i.mu.Unlock()
+	for _, topic := range gone {
+		i.log(fmt.Sprintf("stopped reading deleted topic %s", topic), nil)
+	}
+	if len(gone) > 0 {
+		i.tasks = i.allTasks()
+	}
+	return len(gone) > 0
+}

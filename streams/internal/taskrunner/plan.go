@@ -1,0 +1,118 @@
+// Package taskrunner is the runtime of package streams. It consumes a topology's inputs, runs its tasks
+// and commits their results atomically. It handles only bytes; package streams supplies the typed
+// operators through a [Plan].
+//
+// An [Instance] is one member of the application's consumer group. It has one goroutine for the
+// group membership, one [Fetcher] that fills a queue per input partition, one progress poller for
+// watermarks, and several workers. A [Worker] is a goroutine with its own transactional [Producer]
+// and a set of tasks. A [Task] is one partition of a sub-topology. Only its worker touches it, so
+// operators need no locks.
+//
+// Everything that a task writes, including its changelogs, goes into the worker's transaction. The
+// state engine is updated only after that transaction commits. There is therefore a single recovery
+// path for all failures: discard the tasks and reopen them from the last commit. Worker.commit
+// describes the protocol.
+package taskrunner
+
+import (
+	"fmt"
+	"regexp"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// Plan is the runtime's view of a topology.
+type Plan struct {
+	Subs    []Subtopology
+	Globals []Global
+}
+
+// Plan returns p. It gives access to a Plan that is embedded in another type.
+func (p *Plan) Plan() *Plan { return p }
+
+// Global is a topic that every instance reads completely into a store (S-66).
+type Global struct {
+	Topic string
+	Store StoreSpec
+}
+
+// Subtopology is a connected group of operators that runs as one task per partition.
+type Subtopology struct {
+	Sources []Source
+	Stores  []StoreSpec
+	// CopartitionGroups lists sets of joined sources, as indexes into Sources. The topics of a set
+	// must have equal partition counts.
+	CopartitionGroups [][]int
+	// RepartitionSinks maps each repartition topic that the sub-topology writes to the maximum
+	// delay, in milliseconds, by which buffered output can trail its stream time.
+	RepartitionSinks map[string]moldau.Timestamp
+	Sinks            []string // external output topics
+	HasDynamicSink   bool     // some output topics are chosen per record
+	Names            []Name   // generated names of its stores and repartition sources
+	// TimeAligned is set if the output reaches windows or joins, whose time is the highest
+	// timestamp seen. An instance then processes these tasks together in timestamp order. Otherwise
+	// the records of a task with a larger backlog would arrive late downstream.
+	TimeAligned bool
+	// Open builds the operators of one task. For each source it returns a function that creates a
+	// handler for one of the source's topics. Errors are reported through Task.Fail.
+	Open func(*Task) []func() SourceHandler
+}
+
+// WritesTo reports whether source is a repartition topic that s writes.
+func (s *Subtopology) WritesTo(source Source) bool {
+	_, ok := s.RepartitionSinks[source.Topic]
+	return ok && source.Internal
+}
+
+// Source is a topic that a sub-topology reads.
+type Source struct {
+	Topic string
+	// Pattern, if set, selects the topics to read. Topic then holds the pattern's text.
+	Pattern *regexp.Regexp
+	// Latest starts at the end of a partition that has no committed offset.
+	Latest bool
+	// Internal marks a repartition topic, which the application creates with its ID as a prefix.
+	// Partitions is its partition count; 0 means the largest count upstream (S-92).
+	Internal   bool
+	Partitions int32
+}
+
+// StoreSpec describes a state store.
+type StoreSpec struct {
+	Name      string
+	Changelog bool
+	// Timestamped stores prefix each value in the engine with its timestamp. In the changelog it is
+	// the record timestamp (section 1.9).
+	Timestamped bool
+	// TimeSuffixLen is the number of bytes at the end of each key that encode its time. The engine
+	// key has them first, so that entries sort by time and expire with one range deletion.
+	TimeSuffixLen int
+	// SegmentInterval is the length of a Segment in milliseconds, or 0 if the store is not
+	// segmented.
+	SegmentInterval moldau.Timestamp
+	// AppendExpiryKey, if set, appends an entry's key in the expiry index to dst. The index key is
+	// written with the entry, and is not removed when the entry is updated or deleted.
+	AppendExpiryKey func(dst, key, value []byte) []byte
+	// Headers are added to each changelog record that is not a tombstone.
+	Headers []moldau.Header
+}
+
+// SourceHandler feeds the records of one input partition into a task's operators.
+type SourceHandler interface {
+	// Decode deserializes the next record and returns its timestamp.
+	Decode(r *record.Record) (at moldau.Timestamp, err error)
+	// Process passes the decoded record downstream.
+	Process()
+	// Prefetcher returns a function to call with the keys of each upcoming batch (nil for null
+	// keys), or nil if no operator prefetches.
+	Prefetcher() func(keys [][]byte) error
+}
+
+// TaskID identifies a task by sub-topology index and partition (S-96).
+type TaskID struct {
+	Sub       int
+	Partition int32
+}
+
+func (id TaskID) String() string { return fmt.Sprintf("%d_%d", id.Sub, id.Partition) }

@@ -1,0 +1,101 @@
+package taskrunner
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// A single record can make a commit fail, by producing a store value that the serde cannot encode
+// or that the changelog rejects. At commit time it is no longer known which record that was. The
+// task therefore rolls back and bisects: it commits half as many records each time, until one fails
+// alone. After another rollback, that poison record is passed to Config.OnFailure instead of being
+// processed, so it has no effects.
+
+// storeCommitError reports that a store's dirty entries cannot be committed.
+type storeCommitError struct {
+	task  *Task
+	store string
+	err   error
+}
+
+func (s *storeCommitError) Error() string {
+	return fmt.Sprintf("task %v, store %s: %v", s.task.ID, s.store, s.err)
+}
+
+func (s *storeCommitError) Unwrap() error { return s.err }
+
+// poisonRecordSearch is the state of the bisection for one task. It survives rollbacks.
+type poisonRecordSearch struct {
+	candidates int              // the poison record is among this many next records
+	commitSize int              // records per commit; 0 once all candidates have committed
+	record     cluster.Position // set once the record is isolated
+	cause      *storeCommitError
+	timer      bool // a wall-clock timer may be the cause; those are suspended during the search
+}
+
+// narrowSearch starts or continues the bisection after a failed commit. It returns an error if no
+// record is at fault, or if reprocessing is unsafe.
+func (w *Worker) narrowSearch(cause *storeCommitError) error {
+	t, prev := cause.task, w.searches[cause.task.ID]
+	next := &poisonRecordSearch{candidates: t.uncommitted, commitSize: max(1, t.uncommitted/2), cause: cause, timer: t.wallClockFired}
+	switch {
+	case t.uncommitted == 0, t.wallClockFired && prev != nil && prev.commitSize == 0:
+		return fmt.Errorf("%w (caused by a wall-clock timer, not by a record; fix the timer's callback)", cause)
+	case cluster.CodeOf(cause) != moldau.None && !w.instance.config.ExactlyOnce: // other changelogs already have the updates, which would be applied twice
+		return cause
+	case t.uncommitted == 1 && prev != nil && prev.commitSize == 1:
+		next.record = cluster.Position{TopicPartition: t.last.queue.TopicPartition, Offset: t.last.Offset}
+	case prev == nil || prev.commitSize == 0:
+		w.instance.log("commit failed; reprocessing from the last commit to find the record that caused it", cause)
+	}
+	if w.searches == nil {
+		w.searches = make(map[TaskID]*poisonRecordSearch)
+	}
+	w.searches[t.ID] = next
+	return nil
+}
+
+// searching reports whether the task is bisecting for a poison record.
+func (t *Task) searching() bool { return t.search != nil && t.search.commitSize > 0 }
+
+// markPoisonRecord fails the input's next record if it is the isolated poison record, and reports
+// whether it did.
+func (t *Task) markPoisonRecord(in *Input) bool {
+	if !t.searching() || t.search.record != (cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.Offset}) {
+		return false
+	}
+	t.poisonHandled, t.worker.commitAt = true, time.Time{}
+	t.Fail("store "+t.search.cause.store, t.search.cause.err)
+	return true
+}
+
+// recordBudget returns how many records the task may process in its next round. During a search, 0
+// means that it must commit first.
+func (t *Task) recordBudget() int {
+	switch {
+	case !t.searching():
+		return maxRoundRecords
+	case t.poisonHandled: // commit the skip now; a second poison record would roll it back
+		return 0
+	}
+	return min(maxRoundRecords, t.search.commitSize-t.uncommitted)
+}
+
+// onCommitted updates the search and resets the per-commit counters.
+func (t *Task) onCommitted() {
+	if s := t.search; t.searching() {
+		s.candidates -= t.uncommitted
+		s.commitSize = max(1, s.candidates/2)
+		if t.poisonHandled || s.candidates <= 0 {
+			s.commitSize = 0
+		}
+		if t.poisonHandled || s.commitSize == 0 && !s.timer {
+			delete(t.worker.searches, t.ID)
+			t.search = nil
+		}
+	}
+	t.uncommitted, t.poisonHandled, t.wallClockFired = 0, false, false
+}

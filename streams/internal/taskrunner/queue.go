@@ -1,0 +1,189 @@
+package taskrunner
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// maxReadAheadBytes limits the unprocessed data in all queues together. Above it, only partitions
+// with empty queues are fetched.
+const maxReadAheadBytes = 2 << 20
+
+// queue holds the fetched but unprocessed batches of one partition. The fetcher fills it and a
+// worker drains it, a batch at a time, so the lock is cheap.
+type queue struct {
+	moldau.TopicPartition
+	task TaskID
+	// The task's committed offset and partition time, for metrics.
+	committed, time atomic.Int64
+
+	drained chan struct{} // wakes the fetcher when the queue has drained to mu.half
+
+	mu struct {
+		sync.Mutex
+		batches []queuedBatch
+		bytes   int
+		half    int              // half the size that the fetcher last saw
+		next    cluster.Position // to be fetched
+		topic   moldau.TopicID   // zero before the first response
+		retryAt time.Time        // no fetch before this time
+		end     moldau.Offset    // last stable offset; -1 before the first response
+	}
+}
+
+// queuedBatch is a batch with the position that it was fetched from. The batch may start before
+// that position.
+type queuedBatch struct {
+	record.Batch
+	from cluster.Position
+}
+
+func newQueue(p moldau.TopicPartition, task TaskID) *queue {
+	q := &queue{TopicPartition: p, task: task}
+	q.mu.end = -1
+	return q
+}
+
+// sampleSize returns the queued bytes, and arranges to wake the fetcher when half of them are
+// consumed.
+func (q *queue) sampleSize() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.half = q.mu.bytes / 2
+	return q.mu.bytes
+}
+
+// nextFetch returns the next fetch position and whether to fetch now. An empty queue is fetched
+// even if the read-ahead limit leaves no room.
+func (q *queue) nextFetch(hasRoom bool) (cluster.Position, bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.mu.next, (hasRoom || q.mu.bytes == 0) && !time.Now().Before(q.mu.retryAt)
+}
+
+// delayFetch excludes the partition from fetches for retryDelay, so that its errors do not slow the
+// others.
+func (q *queue) delayFetch() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.retryAt = time.Now().Add(retryDelay)
+}
+
+// isRecreated reports whether f has a different topic ID than earlier responses, which means that
+// the topic was deleted and recreated (P-16).
+func (q *queue) isRecreated(f *cluster.Fetched) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	none := moldau.TopicID{} // old brokers send no topic IDs
+	return q.mu.topic != none && f.ID != none && f.ID != q.mu.topic && (f.Code == moldau.None || f.Code == moldau.OffsetOutOfRange)
+}
+
+// seek sets the next fetch position and the expected topic ID.
+func (q *queue) seek(to cluster.Position, topic moldau.TopicID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.next, q.mu.topic = to, topic
+}
+
+// mayHaveMore reports whether batches are queued or the partition may have unfetched records.
+func (q *queue) mayHaveMore() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.mu.batches) > 0 || q.mu.next.Offset < q.mu.end || q.mu.end < 0
+}
+
+// pop removes the next batch and returns it with the position at which processing starts. If the
+// queue is empty, it returns nil and the next fetch position, which is past any trailing
+// transaction markers.
+func (q *queue) pop() (record.Batch, cluster.Position) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.mu.batches) == 0 {
+		return nil, q.mu.next
+	}
+	b := q.mu.batches[0]
+	q.mu.batches[0] = queuedBatch{} // release the batch's memory
+	q.mu.batches = q.mu.batches[1:]
+	more := q.mu.bytes > q.mu.half
+	if q.mu.bytes -= len(b.Batch); more && q.mu.bytes <= q.mu.half {
+		signal(q.drained)
+	}
+	b.from.Epoch = b.LeaderEpoch()
+	return b.Batch, b.from
+}
+
+// push queues the batches that were fetched from a position and reports whether there were any.
+func (q *queue) push(from cluster.Position, f *cluster.Fetched) (bool, error) {
+	batches, next, err := committedBatches(from, f)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.mu.next != from {
+		return false, nil // stale response: the position has changed
+	}
+	q.mu.next, q.mu.topic, q.mu.end = next, f.ID, f.LastStable
+	for _, b := range batches { // copy, so that one batch does not pin the whole response
+		q.mu.batches = append(q.mu.batches, queuedBatch{slices.Clone(b), from})
+		q.mu.bytes += len(b)
+	}
+	return len(batches) > 0, err
+}
+
+// committedBatches returns the data batches of f, without control batches and aborted transactions,
+// and the next fetch position. That position can be well past the last returned record.
+func committedBatches(from cluster.Position, f *cluster.Fetched) (batches []record.Batch, next cluster.Position, err error) {
+	next = from
+	aborted := make(map[moldau.ProducerID]moldau.Offset) // first offset of the producer's next aborted transaction
+	for _, a := range f.Aborted {
+		if first, ok := aborted[a.Producer]; !ok || a.First < first {
+			aborted[a.Producer] = a.First
+		}
+	}
+	for rest := f.Records; len(rest) > 0; {
+		var b record.Batch
+		if b, rest, err = record.Split(rest); err == record.ErrShort {
+			return batches, next, nil // the next fetch returns the partial batch in full
+		} else if err == nil && !b.CRCValid() {
+			err = fmt.Errorf("CRC mismatch")
+		}
+		if err != nil {
+			return batches, next, fmt.Errorf("read %v at offset %d: %w", f.TopicPartition, next.Offset, err)
+		}
+		last := b.LastOffset()
+		if last < next.Offset {
+			continue
+		}
+		next.Offset, next.Epoch = last+1, b.LeaderEpoch()
+		first, isAborted := aborted[b.ProducerID()]
+		isAborted = isAborted && b.IsTransactional() && b.BaseOffset() >= first
+		switch {
+		case b.IsControl():
+			if isAborted { // this transaction has ended; look for the producer's next aborted one
+				delete(aborted, b.ProducerID())
+				for _, a := range f.Aborted {
+					if a.Producer == b.ProducerID() && a.First > last {
+						if first, ok := aborted[a.Producer]; !ok || a.First < first {
+							aborted[a.Producer] = a.First
+						}
+					}
+				}
+			}
+		case !isAborted && b.Count() > 0:
+			batches = append(batches, b)
+		}
+	}
+	return batches, next, nil
+}
+
+// hasBatch reports whether the queue is non-empty.
+func (q *queue) hasBatch() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.mu.batches) > 0
+}

@@ -1,0 +1,108 @@
+package taskrunner
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/metric"
+)
+
+// stats holds an instance's counters. Callers look a counter up once and keep the pointer, so that
+// a record costs at most one atomic add (P-7).
+type stats struct {
+	commits                         metric.Histogram
+	rollbacks, rebalances, restored atomic.Int64
+
+	mu struct {
+		sync.Mutex
+		drops     map[string]*DropCounters                // by operator
+		written   map[string]*atomic.Int64                // records, by topic
+		processed map[TaskID]*atomic.Int64                // records
+		restores  map[moldau.TopicPartition]*atomic.Int64 // records remaining, by changelog
+	}
+}
+
+// DropCounters counts the records that an operator dropped, by reason. Records that are reprocessed
+// after a failed commit are counted again.
+type DropCounters struct {
+	NullKey, NullValue, Failed atomic.Int64
+
+	late, noRow atomic.Int64
+	logFirst    func(reason string, cause error) // logs the first drop for a reason
+}
+
+// Late counts a record whose window has closed.
+func (l *DropCounters) Late() {
+	if l.late.Add(1) == 1 {
+		l.logFirst("arrive late", errLate)
+	}
+}
+
+// NoRow counts a record whose key has no row in the table of a join.
+func (l *DropCounters) NoRow() {
+	if l.noRow.Add(1) == 1 {
+		l.logFirst("have no matching row in the table", errNoRow)
+	}
+}
+
+// Null counts a record with a null key if key is true, and one with a null value otherwise.
+func (l *DropCounters) Null(key bool) {
+	if key {
+		l.NullKey.Add(1)
+	} else {
+		l.NullValue.Add(1)
+	}
+}
+
+// DropCounters returns the counters of the named operator.
+func (t *Task) DropCounters(node string) *DropCounters { return t.worker.instance.dropCounters(node) }
+
+func (i *Instance) dropCounters(node string) *DropCounters {
+	i.stats.mu.Lock()
+	defer i.stats.mu.Unlock()
+	l := getOrCreate(&i.stats.mu.drops, node)
+	if l.logFirst == nil {
+		l.logFirst = func(reason string, cause error) {
+			i.log(fmt.Sprintf("operator %s is dropping records that %s", node, reason), cause)
+		}
+	}
+	return l
+}
+
+var (
+	errLate  = errors.New("their windows were already closed; to include them, increase streams.Grace")
+	errNoRow = errors.New("the key is missing, or its row has a later timestamp than the record; a left join keeps " +
+		"such records, and a GlobalTable is fully loaded before processing starts")
+)
+
+// getOrCreate returns (*m)[key], allocating the map and the value if necessary.
+func getOrCreate[K comparable, V any](m *map[K]*V, key K) *V {
+	if *m == nil {
+		*m = make(map[K]*V)
+	}
+	if (*m)[key] == nil {
+		(*m)[key] = new(V)
+	}
+	return (*m)[key]
+}
+
+func (m *stats) writtenTo(topic string) *atomic.Int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return getOrCreate(&m.mu.written, topic)
+}
+
+func (m *stats) processedBy(t TaskID) *atomic.Int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return getOrCreate(&m.mu.processed, t)
+}
+
+func (m *stats) restoreRemaining(changelog moldau.TopicPartition) *atomic.Int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return getOrCreate(&m.mu.restores, changelog)
+}

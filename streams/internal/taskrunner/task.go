@@ -1,0 +1,249 @@
+package taskrunner
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// Task runs one partition of a sub-topology. Only its worker's goroutine may use it.
+type Task struct {
+	ID TaskID
+	// In is the input of the current record. It is nil outside record processing, for example
+	// during a commit.
+	In *Input
+	// StreamTime is the highest timestamp processed so far (S-4).
+	StreamTime moldau.Timestamp
+
+	worker           *Worker
+	sub              *Subtopology
+	committed        []cluster.Offset // the offsets at which the inputs start
+	inputs           []*Input
+	stores           []*Store
+	caches           []registeredCache
+	singletons       map[any]any                  // see Once
+	metadata         map[string]*moldau.Timestamp // committed with the offsets
+	clocks           []*Clock                     // in topological order
+	watermark        moldau.Timestamp             // upper limit for the clocks; never if there is none
+	snapshot         *progressSnapshot            // advances the watermark once the task has reached its offsets
+	interleavedUntil moldau.Timestamp             // other instances wrote input up to this time; never while they still do
+	timers           []*Timer
+	nextTimer        moldau.Timestamp // earliest stream-time timer deadline
+	alarms           []*Alarm
+	nextAlarm        moldau.Timestamp // earliest stream-time alarm deadline
+	closers          []closer
+	closed           bool
+	emittingBuffered bool // see EmittingBuffered
+	commitNeeded     bool
+	processed        *atomic.Int64       // total records, for metrics
+	uncommitted      int                 // records processed since the last commit
+	last             *Input              // the input of the record that was processed last
+	wallClockFired   bool                // a wall-clock timer or alarm fired since the last commit
+	search           *poisonRecordSearch // nil if no search is in progress
+	poisonHandled    bool                // the poison record was passed to the failure handler
+	processUntil     moldau.Timestamp    // later records wait for other tasks; see alignTasks
+
+	err        error // of the current record
+	fatal      error // stops the application
+	failedNode string
+}
+
+// Store returns the task's store with the given name, or nil.
+func (t *Task) Store(name string) *Store {
+	for _, s := range t.stores {
+		if s.spec.Name == name {
+			return s
+		}
+	}
+	return nil
+}
+
+// registeredCache is a StoreCache with its store, task and topological order.
+type registeredCache struct {
+	StoreCache
+	store *Store
+	task  *Task
+	order int
+}
+
+// RegisterCache registers the single cache of store s. An upstream cache must have a lower order
+// than a downstream one.
+func (t *Task) RegisterCache(order int, s *Store, k StoreCache) {
+	t.caches = append(t.caches, registeredCache{k, s, t, order})
+}
+
+// closer is an operator's callback for when the task closes.
+type closer struct {
+	node string
+	f    func() error
+}
+
+// OnClose registers f to run when the task closes. An error from f is only logged.
+func (t *Task) OnClose(node string, f func() error) { t.closers = append(t.closers, closer{node, f}) }
+
+// AssertOpen panics if the task is closed. Later writes would be lost, or committed with the work
+// of other tasks.
+func (t *Task) AssertOpen() {
+	if t.closed {
+		panic("processor's task is closed: a ProcessorContext cannot forward records or use stores during or after Close")
+	}
+}
+
+// Trace returns Config.Trace, which may be nil.
+func (t *Task) Trace() func(node string, record any) { return t.worker.instance.config.Trace }
+
+// Once returns the task's value for key, calling create on first use.
+func Once[T any](t *Task, key any, create func() T) T {
+	if v, ok := t.singletons[key]; ok {
+		return v.(T)
+	}
+	v := create()
+	t.singletons[key] = v
+	return v
+}
+
+// A round is limited in records and in time, so that other tasks and the commit get their turn.
+const (
+	maxRoundRecords = 4096
+	maxRoundTime    = 10 * time.Millisecond
+)
+
+// runRound fires due wall-clock timers, processes one round of available records and returns their
+// number.
+func (t *Task) runRound() (n int, err error) {
+	if err := t.fireWallClock(); err != nil {
+		return 0, err
+	}
+	began, limit := time.Now(), t.recordBudget()
+	for chunk := 1; n < limit && time.Since(began) < maxRoundTime; chunk *= 2 { // doubling keeps clock reads rare
+		most := min(chunk, limit-n)
+		in, done, err := t.process(most)
+		n += done
+		t.commitNeeded = t.commitNeeded || done > 0
+		if err != nil || in == nil && done < most {
+			return n, err
+		}
+		if in == nil {
+			continue
+		}
+		if err := t.handleFailure(in); err != nil { // the record failed partway through the operators
+			return n, err
+		}
+		in.advance()
+		n++
+	}
+	return n, nil
+}
+
+// process processes up to limit records. It stops early if none is available, or if a record fails,
+// in which case it returns that record's input.
+func (t *Task) process(limit int) (failed *Input, n int, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			t.failWithPanic("a function", p)
+			if failed = t.In; failed == nil { // the panic came from a prefetch
+				err = t.handleFailure(nil)
+			}
+		}
+		t.In = nil
+	}()
+	for ; n < limit; n++ {
+		in, err := t.nextInput()
+		if in == nil || err != nil || in.Time > t.processUntil {
+			return nil, n, err
+		}
+		t.StreamTime = max(t.StreamTime, in.Time)
+		if t.StreamTime >= t.nextAlarm {
+			if err := t.fireAlarms(false, t.StreamTime); err != nil {
+				return nil, n, err
+			}
+		}
+		t.In, t.last = in, in
+		in.time = max(in.time, in.Time)
+		in.handler.Process()
+		t.In = nil
+		if t.err != nil {
+			return in, n, nil
+		}
+		if t.fatal != nil {
+			return nil, n, t.fatal
+		}
+		in.advance()
+		if t.StreamTime >= t.nextAlarm {
+			if err := t.fireAlarms(false, t.StreamTime); err != nil {
+				return nil, n + 1, err
+			}
+		}
+		if t.StreamTime >= t.nextTimer {
+			if err := t.fireTimers(false, t.StreamTime); err != nil {
+				return nil, n + 1, err
+			}
+		}
+	}
+	return nil, n, nil
+}
+
+// nextInput returns the input whose next record has the lowest timestamp. It returns nil while an
+// empty input may have unfetched records, because those could be older (S-7).
+func (t *Task) nextInput() (*Input, error) {
+	if len(t.inputs) == 1 {
+		in := t.inputs[0]
+		if !in.ready {
+			if err := t.loadNext(in); err != nil || !in.ready {
+				return nil, err
+			}
+		}
+		return in, nil
+	}
+	var oldest *Input
+	for _, in := range t.inputs {
+		if err := t.loadNext(in); err != nil {
+			return nil, err
+		}
+		if !in.ready {
+			if t.poisonHandled || in.queue.mayHaveMore() {
+				return nil, nil
+			}
+			continue
+		}
+		if oldest == nil || in.Time < oldest.Time {
+			oldest = in
+		}
+	}
+	return oldest, nil
+}
+
+// EmittingBuffered reports whether the task is emitting updates that were buffered until a commit
+// or a watermark advance. Such updates can date from any time since the last commit, so lookups for
+// them must see the state as of that time. It is false in timers and Init, which also have no
+// current record but act on the present state.
+func (t *Task) EmittingBuffered() bool { return t.emittingBuffered }
+
+// emitBuffered emits the buffered updates of all caches, upstream first.
+func (t *Task) emitBuffered() error {
+	t.emittingBuffered = true
+	defer func() { t.emittingBuffered = false }()
+	for _, k := range t.caches {
+		if k.Emit(); t.fatal != nil {
+			return t.fatal
+		}
+	}
+	return nil
+}
+
+// RunIsolated calls send to emit a buffered update. The update is unrelated to the current record,
+// so a failure is handled on its own and does not fail that record. If the failure is fatal, later
+// calls do nothing.
+func (t *Task) RunIsolated(node string, send func()) {
+	if t.fatal != nil {
+		return
+	}
+	err, failedNode := t.err, t.failedNode // of the record
+	t.err = nil
+	if fatal := t.runCallback(node, func(moldau.Timestamp) error { send(); return nil }, 0); t.fatal == nil {
+		t.fatal = fatal
+	}
+	t.err, t.failedNode = err, failedNode
+}

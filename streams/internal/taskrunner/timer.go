@@ -1,0 +1,93 @@
+package taskrunner
+
+import (
+	"math"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
+)
+
+// Timer calls a function periodically until it is stopped.
+type Timer struct {
+	task      *Task
+	node      string
+	interval  moldau.Timestamp
+	next      moldau.Timestamp
+	wallClock bool // false for stream time
+	f         func(at moldau.Timestamp) error
+}
+
+// never is a timestamp later than all others. It stands for "no deadline" and "no limit".
+const never = moldau.Timestamp(math.MaxInt64)
+
+// ScheduleStreamTime calls f as soon as stream time is known, and then whenever it passes a
+// multiple of d. A jump over several multiples causes one call (S-84).
+func (t *Task) ScheduleStreamTime(node string, d time.Duration, f func(at moldau.Timestamp) error) *Timer {
+	return t.addTimer(&Timer{task: t, node: node, interval: moldau.Timestamp(d.Milliseconds()), f: f})
+}
+
+// ScheduleWallClock calls f every d of wall-clock time (S-85).
+func (t *Task) ScheduleWallClock(node string, d time.Duration, f func(at moldau.Timestamp) error) *Timer {
+	interval := moldau.Timestamp(d.Milliseconds())
+	return t.addTimer(&Timer{task: t, node: node, interval: interval, next: t.worker.now + interval, wallClock: true, f: f})
+}
+
+func (t *Task) addTimer(timer *Timer) *Timer {
+	timer.interval = max(timer.interval, 1)
+	t.timers = append(t.timers, timer)
+	t.scheduleTimers()
+	return timer
+}
+
+// Stop cancels the timer.
+func (tm *Timer) Stop() {
+	tm.next = never
+	tm.task.scheduleTimers()
+}
+
+// scheduleTimers recomputes the earliest deadline of the stream-time timers.
+func (t *Task) scheduleTimers() {
+	t.nextTimer = never
+	for _, timer := range t.timers {
+		if !timer.wallClock {
+			t.nextTimer = min(t.nextTimer, timer.next)
+		}
+	}
+}
+
+// fireTimers fires the due wall-clock timers, or the due stream-time timers.
+func (t *Task) fireTimers(wallClock bool, now moldau.Timestamp) error {
+	for i := 0; i < len(t.timers); i++ { // a callback may add timers
+		timer := t.timers[i]
+		if timer.wallClock != wallClock || timer.next > now || timer.next == never {
+			continue
+		}
+		t.wallClockFired = t.wallClockFired || wallClock
+		timer.next = saturate.Add(now-(now-timer.next)%timer.interval, timer.interval)
+		if err := t.runCallback(timer.node, timer.f, now); err != nil {
+			return err
+		}
+	}
+	t.scheduleTimers()
+	return nil
+}
+
+// runCallback calls f outside the context of a record and applies the failure handler to its error.
+func (t *Task) runCallback(node string, f func(at moldau.Timestamp) error, now moldau.Timestamp) error {
+	t.commitNeeded = true
+	t.Guard(node, func() error { return f(now) })
+	return t.handleFailure(nil)
+}
+
+// fireWallClock fires the due wall-clock timers and alarms. They are suspended during a poison
+// record search.
+func (t *Task) fireWallClock() error {
+	if t.searching() {
+		return nil
+	}
+	if err := t.fireTimers(true, t.worker.now); err != nil {
+		return err
+	}
+	return t.fireAlarms(true, t.worker.now)
+}

@@ -1,0 +1,82 @@
+package taskrunner
+
+import (
+	"encoding/binary"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// Topic is a topic that tasks write to.
+type Topic struct {
+	buffers []*PartitionBuffer
+	keyless int // number of records sent with a null key
+}
+
+// Topic returns the named output topic, whose records go into the worker's transaction. An internal
+// topic's name is prefixed with the application ID.
+func (t *Task) Topic(name string, internal bool) *Topic {
+	topic, err := t.worker.topic(t.worker.instance.topicName(name, internal))
+	if err != nil {
+		t.Fail("a sink", err)
+	}
+	return topic
+}
+
+// Send copies r to the partition that Java's default partitioner chooses for its key. Records with
+// a null key stick to one partition for 4096 records (S-27).
+func (t *Topic) Send(r *record.Record) {
+	if r.Key != nil {
+		t.SendBy(r.Key, r)
+		return
+	}
+	t.keyless++
+	t.buffers[t.keyless>>12%len(t.buffers)].Add(r)
+}
+
+// SendBy is like Send, but partitions by key instead of r.Key.
+func (t *Topic) SendBy(key []byte, r *record.Record) {
+	t.buffers[PartitionOf(key, int32(len(t.buffers)))].Add(r)
+}
+
+func (w *Worker) topic(name string) (*Topic, error) {
+	if t, ok := w.topics[name]; ok {
+		return t, nil
+	}
+	n, err := w.instance.partitions(name)
+	if err != nil {
+		return nil, err
+	}
+	t := &Topic{}
+	for p := range n {
+		t.buffers = append(t.buffers, w.producer.Buffer(moldau.TopicPartition{Topic: name, Partition: p}))
+	}
+	w.topics[name] = t
+	return t, nil
+}
+
+// PartitionOf returns the partition for key in a topic with n partitions.
+func PartitionOf(key []byte, n int32) int32 { return int32(murmur2(key)&0x7fffffff) % n }
+
+// murmur2 is the hash by which Kafka's producers choose a partition.
+func murmur2(b []byte) uint32 {
+	const m = 0x5bd1e995
+	h := uint32(0x9747b28c) ^ uint32(len(b))
+	for len(b) >= 4 {
+		k := binary.LittleEndian.Uint32(b) * m
+		h = h*m ^ (k^k>>24)*m
+		b = b[4:]
+	}
+	switch len(b) {
+	case 3:
+		h ^= uint32(b[2]) << 16
+		fallthrough
+	case 2:
+		h ^= uint32(b[1]) << 8
+		fallthrough
+	case 1:
+		h = (h ^ uint32(b[0])) * m
+	}
+	h = (h ^ h>>13) * m
+	return h ^ h>>15
+}

@@ -1,0 +1,33 @@
+package taskrunner
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/state"
+)
+
+// A store without a changelog exists on one machine only. It records the sum of the task's input
+// offsets as its position, which reveals missed updates: the task ran elsewhere in the meantime, or
+// the process died between a commit and the engine write.
+
+// inputOffsetSum returns the sum of the task's input positions.
+func (t *Task) inputOffsetSum() (sum moldau.Offset) {
+	for _, in := range t.inputs {
+		sum += in.position
+	}
+	return sum
+}
+
+// clearIfStale clears a store without a changelog if its position differs from consumed, the sum of
+// the group's committed offsets.
+func (s *Store) clearIfStale(ctx context.Context, consumed moldau.Offset) error {
+	if s.position == consumed || s.position == 0 {
+		return nil
+	}
+	s.instance.log(fmt.Sprintf("clearing stale store %s: it has no changelog and has missed updates", s.spec.Name), nil)
+	s.batch = &state.Batch{}
+	s.clear()
+	return s.flush(ctx)
+}

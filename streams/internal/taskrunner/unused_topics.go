@@ -1,0 +1,82 @@
+package taskrunner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Name suffixes of internal topics.
+const (
+	changelogSuffix   = "-changelog"
+	repartitionSuffix = "-repartition"
+)
+
+// logUnusedTopics warns about internal topics that the topology no longer uses. These can reveal a
+// renamed store, which starts empty. The check is advisory and is not retried.
+func (i *Instance) logUnusedTopics(ctx context.Context) {
+	topics, err := i.unusedTopics(ctx)
+	if err != nil {
+		i.log("failed to check for unused internal topics", err)
+		return
+	}
+	for _, topic := range topics {
+		hint := errors.New("if the topology has changed, its remaining records will not be processed; otherwise it can be deleted")
+		if store, ok := strings.CutSuffix(strings.TrimPrefix(topic, i.topicName("", true)), changelogSuffix); ok {
+			hint = fmt.Errorf("if the topology has changed, use streams.Materialized(%q) to keep its state; otherwise it can be deleted", store)
+		}
+		i.log(fmt.Sprintf("topic %s is no longer used", topic), hint)
+	}
+}
+
+// unusedTopics returns the application's internal topics that are not in the plan. It excludes
+// those of other applications whose IDs start with this one's and a dash.
+func (i *Instance) unusedTopics(ctx context.Context) ([]string, error) {
+	topics, err := i.cluster.Topics(ctx)
+	if err != nil {
+		return nil, err
+	}
+	used := i.usedTopics()
+	topics = slices.DeleteFunc(topics, func(t string) bool { return used[t] || !isInternalTopicOf(i.config.Application, t) })
+	if len(topics) == 0 {
+		return nil, nil
+	}
+	groups, err := i.cluster.Groups(ctx)
+	if err != nil {
+		return nil, err
+	}
+	topics = slices.DeleteFunc(topics, func(t string) bool {
+		return slices.ContainsFunc(groups, func(g string) bool { return strings.HasPrefix(g, i.topicName("", true)) && isInternalTopicOf(g, t) })
+	})
+	slices.Sort(topics)
+	return topics, nil
+}
+
+// isInternalTopicOf reports whether topic is named like an internal topic of application.
+func isInternalTopicOf(application, topic string) bool {
+	return strings.HasPrefix(topic, application+"-") && (strings.HasSuffix(topic, changelogSuffix) || strings.HasSuffix(topic, repartitionSuffix))
+}
+
+// usedTopics returns the topics that the plan names.
+func (i *Instance) usedTopics() map[string]bool {
+	used := make(map[string]bool)
+	for _, sub := range i.plan.Subs {
+		for _, source := range sub.Sources {
+			if source.Pattern == nil {
+				used[i.topicName(source.Topic, source.Internal)] = true
+			}
+		}
+		for _, s := range sub.Stores {
+			used[i.changelog(s.Name)] = s.Changelog
+		}
+		for _, topic := range sub.Sinks {
+			used[topic] = true
+		}
+	}
+	for _, global := range i.plan.Globals {
+		used[global.Topic] = true
+	}
+	return used
+}

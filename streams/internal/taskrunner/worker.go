@@ -1,0 +1,298 @@
+package taskrunner
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/state"
+)
+
+// Worker is a goroutine that processes a set of tasks and commits them in one transaction.
+type Worker struct {
+	instance         *Instance
+	ctx              context.Context
+	producer         *Producer
+	batch            state.Batch // applied to the engine after the transaction commits
+	tasks            []*Task
+	restoring        *restoreJob       // nil if no restore is running
+	caches           []registeredCache // of all tasks, in engine key order; nil if it must be rebuilt
+	topics           map[string]*Topic
+	deadLetterTopics map[string]bool
+	searches         map[TaskID]*poisonRecordSearch
+	member           string // the member ID that the tasks were assigned to
+	producerReady    bool   // the producer has an ID
+	now              moldau.Timestamp
+	purgeAt          moldau.Timestamp
+	commitAt         time.Time
+	writeOnceBytes   int           // since the last commit; see Store.TrackWriteOnce
+	wake             chan struct{} // there is something to do
+
+	mu struct {
+		sync.Mutex
+		assigned       []TaskID // the latest assignment
+		version        int      // incremented with each assignment
+		appliedVersion int      // the last version whose revocations are complete
+	}
+}
+
+func newWorker(ctx context.Context, i *Instance, transactionalID string) *Worker {
+	w := &Worker{instance: i, ctx: ctx, wake: make(chan struct{}, 1), topics: make(map[string]*Topic)}
+	w.producer = newProducer(ctx, i, transactionalID)
+	return w
+}
+
+// assign replaces the worker's assignment. It takes effect asynchronously; see assignmentApplied.
+func (w *Worker) assign(tasks []TaskID) {
+	w.mu.Lock()
+	w.mu.assigned = tasks
+	w.mu.version++
+	w.mu.Unlock()
+	w.wakeUp()
+}
+
+func (w *Worker) assignmentApplied() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.mu.appliedVersion == w.mu.version
+}
+
+func (w *Worker) wakeUp() { signal(w.wake) }
+
+// signal does a non-blocking send on c, which must have a buffer of one.
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// run processes records until stop is closed, and then commits a last time.
+func (w *Worker) run(stop <-chan struct{}) error {
+	timer := time.NewTimer(time.Hour)
+	defer timer.Stop()
+	for {
+		busy, err := w.runOnce(time.Now())
+		if err != nil {
+			if err = w.recoverFrom(err); err != nil {
+				return err
+			}
+			continue
+		}
+		select {
+		case <-stop:
+			return w.drain()
+		default:
+		}
+		if busy {
+			continue
+		}
+		timer.Reset(w.instance.config.CommitInterval)
+		select {
+		case <-w.wake:
+		case <-timer.C:
+		case <-stop:
+		}
+	}
+}
+
+// drain commits a last time and closes the tasks. If the commit is rejected, the next owner
+// reprocesses the records.
+func (w *Worker) drain() error {
+	err := w.commit()
+	if err != nil && w.ctx.Err() == nil && isAbortable(err) {
+		w.instance.log("final commit was rejected", err)
+		err = nil
+	}
+	return errors.Join(err, w.discardTasks())
+}
+
+// runOnce is one iteration of the worker loop: it applies the assignment, gives each task a round
+// and commits if a commit is due. busy reports whether any record was processed.
+func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
+	w.now = moldau.Timestamp(now.UnixMilli())
+	if err := w.applyAssignment(); err != nil {
+		return false, err
+	}
+	if err := w.alignTasks(); err != nil {
+		return false, err
+	}
+	for _, t := range w.tasks {
+		t.maybeEnableWatermark()
+	}
+	for _, t := range w.tasks {
+		if w.instance.paused() {
+			break
+		}
+		n, err := t.runRound()
+		t.processed.Add(int64(n))
+		t.uncommitted += n
+		if t.recordBudget() <= 0 {
+			w.commitAt = time.Time{}
+		}
+		if err != nil {
+			return false, err
+		}
+		busy = busy || n > 0
+	}
+	if now.Before(w.commitAt) && !w.producer.hasRejected() { // rejected records are held in memory until the commit
+		return busy, nil
+	}
+	w.commitAt = now.Add(w.instance.config.CommitInterval)
+	begun := time.Now()
+	if err = w.commit(); err == nil {
+		_, err = w.advanceWatermarks()
+	}
+	if !w.commitAt.IsZero() { // zero if RequestCommit was called meanwhile
+		w.commitAt = w.commitAt.Add(time.Since(begun)) // a slow commit does not shorten the processing interval
+	}
+	return busy, err
+}
+
+// advanceWatermarks tries to advance each task's watermark and reports whether any moved.
+func (w *Worker) advanceWatermarks() (advanced bool, err error) {
+	for _, t := range w.tasks {
+		moved, err := t.maybeAdvanceWatermark()
+		if err != nil {
+			return false, err
+		}
+		advanced = advanced || moved
+	}
+	return advanced, nil
+}
+
+// applyAssignment closes revoked tasks, starts restoring new ones and opens those that are
+// restored.
+func (w *Worker) applyAssignment() error {
+	w.mu.Lock()
+	assigned, version := w.mu.assigned, w.mu.version
+	changed := w.mu.appliedVersion != version
+	w.mu.Unlock()
+	if changed {
+		if err := w.revokeTasks(assigned); err != nil {
+			return err
+		}
+		w.mu.Lock()
+		w.mu.appliedVersion = version
+		w.mu.Unlock()
+		signal(w.instance.group.applied)
+	}
+	if w.restoring == nil && len(w.tasks) < len(assigned) {
+		if !w.producerReady {
+			if err := w.instance.retry(w.ctx, func() error {
+				return w.producer.initProducerID(saturate.Add(w.instance.config.CommitInterval, commitTimeout))
+			}); err != nil {
+				return err
+			}
+			w.producerReady = true
+		}
+		w.restoring = w.startRestore(slices.DeleteFunc(slices.Clone(assigned), w.isOpen))
+	}
+	return w.openRestored()
+}
+
+// commitTimeout is added to the commit interval to form the transaction timeout.
+const commitTimeout = 10 * time.Second
+
+// isOpen reports whether the worker has opened the task.
+func (w *Worker) isOpen(id TaskID) bool {
+	return slices.ContainsFunc(w.tasks, func(t *Task) bool { return t.ID == id })
+}
+
+// revokeTasks commits and closes the tasks that are no longer assigned. It also closes tasks whose
+// inputs have changed, so that they are reopened.
+func (w *Worker) revokeTasks(assigned []TaskID) error {
+	w.restoring.stop()
+	w.restoring = nil
+	if m := w.instance.group.member().ID; m != w.member {
+		if len(w.tasks) > 0 { // other members may have owned them in the meantime
+			return w.memberLostError(m)
+		}
+		w.member = m
+	}
+	mustClose := func(t *Task) bool {
+		return !slices.Contains(assigned, t.ID) || len(t.inputs) != len(w.instance.inputs([]TaskID{t.ID}))
+	}
+	if !slices.ContainsFunc(w.tasks, mustClose) {
+		return nil
+	}
+	if err := w.commit(); err != nil {
+		return err
+	}
+	w.caches = nil
+	var failed error
+	w.tasks = slices.DeleteFunc(w.tasks, func(t *Task) bool {
+		if !mustClose(t) {
+			return false
+		}
+		failed = errors.Join(failed, t.close())
+		return true
+	})
+	return failed
+}
+
+// discardTasks closes all tasks without committing and aborts the transaction.
+func (w *Worker) discardTasks() (failed error) {
+	w.restoring.stop()
+	for _, t := range w.tasks {
+		failed = errors.Join(failed, t.close())
+	}
+	w.producer.abort()
+	w.restoring, w.tasks, w.caches, w.topics, w.producerReady = nil, nil, nil, make(map[string]*Topic), false
+	w.batch.Reset()
+	w.mu.Lock()
+	w.mu.appliedVersion = -1 // forces the assignment to be applied again
+	w.mu.Unlock()
+	return failed
+}
+
+// recoverFrom rolls back to the last commit. It returns nil if the worker can resume from there,
+// and an error otherwise.
+func (w *Worker) recoverFrom(err error) error {
+	if failed := w.discardTasks(); failed != nil {
+		return errors.Join(err, failed)
+	}
+	if w.ctx.Err() != nil {
+		return w.ctx.Err()
+	}
+	if storeErr := (*storeCommitError)(nil); errors.As(err, &storeErr) {
+		w.instance.stats.rollbacks.Add(1)
+		return w.narrowSearch(storeErr)
+	}
+	if !isAbortable(err) {
+		return err
+	}
+	w.instance.log("rolling back to the last commit", err)
+	w.instance.stats.rollbacks.Add(1)
+	return backoff(w.ctx)
+}
+
+// memberLostError reports that the member ID has changed, so the tasks may have another owner. It
+// uses the code that the coordinator would return.
+func (w *Worker) memberLostError(currentID string) error {
+	return cluster.ErrorFor(moldau.UnknownMemberID, "removed from the group: member ID was %s and is now %q", w.member, currentID)
+}
+
+// isAbortable reports whether err only dooms the current transaction, so that the worker can abort
+// and continue.
+func isAbortable(err error) bool {
+	switch cluster.CodeOf(err) {
+	case moldau.InvalidProducerEpoch, moldau.ProducerFenced, moldau.InvalidProducerIDMapping, moldau.UnknownProducerID, moldau.InvalidTxnState,
+		moldau.OutOfOrderSequenceNumber, moldau.TransactionAbortable, moldau.UnknownMemberID, moldau.FencedInstanceID, moldau.IllegalGeneration,
+		moldau.RebalanceInProgress:
+		return true
+	}
+	return false
+}
+
+// isAssigned reports whether t is in the worker's latest assignment.
+func (w *Worker) isAssigned(t TaskID) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Contains(w.mu.assigned, t)
+}
