@@ -28,7 +28,7 @@ new Moldau log directory. Topic IDs, configs, offsets, leader epochs and produce
 state are preserved. Pass each of the node's log.dirs as DIR.
 
 The source directories are never modified, so Kafka can be restarted on them.
-Records produced after the import are not in the source; see docs/import.md for how
+Records produced after the import are not in the source; see docs/migrating-from-kafka.md for how
 to move a partition back to Kafka. Metadata that this version does not support
 (ACLs, SCRAM credentials, quotas, delegation tokens) is listed and skipped.`,
 		Example: `  moldau import /var/lib/kafka --to /var/lib/moldau --dry-run

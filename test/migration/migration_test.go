@@ -180,7 +180,7 @@ func checkLinkedImport(t *testing.T, from string) {
 }
 
 // exportToKafka copies the partitions and checkpoints back to Apache Kafka's log directory, as
-// described in docs/import.md.
+// described in docs/migrating-from-kafka.md.
 func exportToKafka(t *testing.T, from, to string) {
 	t.Helper()
 	for _, name := range []string{"recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint"} {

@@ -7,7 +7,7 @@
 //
 // Backups are incremental: a sealed segment that the previous backup already holds is hard-linked
 // instead of copied. The manifest, which lists every file with its SHA-256, is written last. See
-// docs/adr/0008-backup-beside-the-broker.md for the rationale.
+// docs/adr/0008-online-backup.md for the rationale.
 package backup
 
 import (
