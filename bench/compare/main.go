@@ -35,6 +35,7 @@ Workloads:
 type options struct {
 	*subject.Flags
 	workloads    string
+	chartPath    string
 	mib, seconds int
 	warmup       time.Duration
 }
@@ -50,7 +51,22 @@ func run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	r, err := measure(ctx, o, stderr)
-	return o.PrintResult(r, err, stdout, stderr)
+	code = o.PrintResult(r, err, stdout, stderr)
+	if err == nil && o.chartPath != "" {
+		if err := writeChart(r, o.chartPath); err != nil {
+			fmt.Fprintln(stderr, "compare: write chart:", err)
+			return 1
+		}
+	}
+	return code
+}
+
+func writeChart(r *result, path string) error {
+	svg, err := r.chart()
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, svg, 0o644)
 }
 
 // parse returns nil and an exit code if there is nothing to run.
@@ -61,6 +77,7 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	}
 	o := &options{Flags: subject.NewFlags("compare", help, "moldau,kafka,floor", "short run: one repetition, 256 MiB, short durations, Kafka not warmed up")}
 	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
+	o.StringVar(&o.chartPath, "chart", "", "also write an SVG chart of CPU and memory usage to this file")
 	o.IntVar(&o.mib, "mib", 1024, "MiB written by each produce workload, before compression")
 	o.IntVar(&o.seconds, "seconds", 6, "duration of the time-based workloads, in seconds")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)

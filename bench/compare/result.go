@@ -45,14 +45,14 @@ type row struct {
 	Metric   string `json:"metric"`
 	Unit     string `json:"unit"`
 	subject.Runs
-	Targets []verdict `json:"bars,omitempty"`
+	Targets []verdict `json:"targets,omitempty"`
 }
 
 // verdict records whether Moldau meets one target.
 type verdict struct {
 	Against string  `json:"against"`
 	Ratio   float64 `json:"ratio"`
-	Target  float64 `json:"bar"`
+	Target  float64 `json:"target"`
 	AtLeast bool    `json:"at_least"`
 	Pass    bool    `json:"pass"`
 }

@@ -1,0 +1,52 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"html"
+	"strings"
+
+	"github.com/moldau/moldau/bench/subject"
+)
+
+// Chart layout, in pixels.
+const (
+	chartWidth  = 760
+	chartHeader = 58
+	chartRow    = 46
+	labelWidth  = 170
+	barWidthMax = 430
+)
+
+// chart draws the resource usage of Moldau and Kafka as an SVG bar chart: broker CPU for each
+// workload, and peak memory. Each pair of bars is scaled to its larger value.
+func (r *result) chart() ([]byte, error) {
+	var bars strings.Builder
+	y := chartHeader
+	for _, x := range r.Rows {
+		ours, theirs := x.Median["moldau"], x.Median["kafka"]
+		if x.Workload != memory && !strings.HasPrefix(x.Metric, "CPU") || ours == 0 || theirs == 0 {
+			continue
+		}
+		fmt.Fprintf(&bars, `<text x="16" y="%d" font-weight="bold">%s</text>`+"\n", y+13, html.EscapeString(x.Workload))
+		fmt.Fprintf(&bars, `<text x="16" y="%d" fill="#57606a">%s</text>`+"\n", y+30, html.EscapeString(x.Metric+", "+x.Unit))
+		scale := barWidthMax / max(ours, theirs)
+		writeBar(&bars, y, ours*scale, "#0969da", "Moldau "+subject.FormatNumber(ours))
+		writeBar(&bars, y+18, theirs*scale, "#8c959f", "Kafka "+subject.FormatNumber(theirs))
+		y += chartRow
+	}
+	if y == chartHeader {
+		return nil, errors.New("the chart needs results of both moldau and kafka")
+	}
+	return fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="12">
+<rect width="100%%" height="100%%" fill="#ffffff"/>
+<text x="16" y="24" font-size="15" font-weight="bold">Broker CPU and memory (lower is better)</text>
+<text x="16" y="42" fill="#57606a">%d CPUs, %s, Kafka's heap %s, medians of %d</text>
+%s</svg>
+`, chartWidth, y+6, r.CPUs, r.Platform, html.EscapeString(r.Heap), r.Reps, bars.String()), nil
+}
+
+func writeBar(svg *strings.Builder, y int, width float64, color, label string) {
+	fmt.Fprintf(svg, `<rect x="%d" y="%d" width="%.0f" height="16" fill="%s"/>`, labelWidth, y, width, color)
+	fmt.Fprintf(svg, `<text x="%.0f" y="%d">%s</text>`+"\n", labelWidth+width+6, y+12, label)
+}
