@@ -241,7 +241,7 @@ func TestFormatOfAttributes(t *testing.T) {
 		}
 	}
 	means := map[string]func(record.Batch) bool{
-		"timestamps are the broker's": record.Batch.IsLogAppendTime, "transactional": record.Batch.IsTransactional,
+		"log append time": record.Batch.IsLogAppendTime, "transactional": record.Batch.IsTransactional,
 		"control": record.Batch.IsControl, "base timestamp is a delete horizon": record.Batch.HasDeleteHorizon,
 	}
 	drawn := regexp.MustCompile(`(\d): ([^0-9]+)`).FindAllStringSubmatch(bits, -1)
