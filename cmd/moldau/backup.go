@@ -13,7 +13,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/backup"
+	"github.com/moldau/moldau/internal/tools/backup"
 )
 
 func newBackup(c *cli) *cobra.Command {

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/node/backup"
+	"github.com/moldau/moldau/internal/tools/backup"
 )
 
 // backupSource queries a running broker for the state that a backup needs. It connects on first

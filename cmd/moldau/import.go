@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/importer"
+	"github.com/moldau/moldau/internal/tools/importer"
 )
 
 // newImport returns the command that creates a Moldau log directory from Apache Kafka's.

@@ -15,7 +15,7 @@ import (
 func copyKafkaLogDir(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "kafka")
-	if err := os.CopyFS(dir, os.DirFS("../../internal/node/importer/testdata/apache")); err != nil {
+	if err := os.CopyFS(dir, os.DirFS("../../internal/tools/importer/testdata/apache")); err != nil {
 		t.Fatal(err)
 	}
 	return dir

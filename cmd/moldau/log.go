@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/offline"
+	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
 // newLog returns the commands that work directly on log directories, without a broker.
@@ -28,7 +28,7 @@ and verify are read-only and also work on Apache Kafka's log directories.`
 
 // openLogPath opens and locks the log directory, partition directory or file at path. The caller
 // must close the result.
-func openLogPath(fsys env.FS, path string) (*offline.Target, error) {
+func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
 	// "." names neither the partition nor the parent log directory, which holds the lock
 	if filepath.Clean(path) == "." {
 		var err error
@@ -36,7 +36,7 @@ func openLogPath(fsys env.FS, path string) (*offline.Target, error) {
 			return nil, err
 		}
 	}
-	p, err := offline.Open(fsys, resolveIntoLogDir(fsys, path), env.Real().BootID())
+	p, err := logtool.Open(fsys, resolveIntoLogDir(fsys, path), env.Real().BootID())
 	switch {
 	case errors.Is(err, env.ErrLocked):
 		return nil, &userError{message: err.Error(), hint: "stop the broker, or run the command on a copy of the directory", err: err}
@@ -50,7 +50,7 @@ func openLogPath(fsys env.FS, path string) (*offline.Target, error) {
 // directory. Otherwise that directory's lock would be missed.
 func resolveIntoLogDir(fsys env.FS, path string) string {
 	hasLogDir := func(path string) bool {
-		p, err := offline.OpenUnlocked(fsys, path)
+		p, err := logtool.OpenUnlocked(fsys, path)
 		return err == nil && p.Root != ""
 	}
 	if abs, err := filepath.Abs(path); err == nil && !hasLogDir(path) {

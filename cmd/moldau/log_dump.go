@@ -19,11 +19,11 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/offline"
+	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
 func newLogDump(c *cli) *cobra.Command {
-	var o offline.DumpOptions
+	var o logtool.DumpOptions
 	cmd := &cobra.Command{
 		Use:   "dump DIR|FILE",
 		Short: "Print segments, indexes, checkpoints and metadata in readable form",
@@ -41,13 +41,13 @@ objects for its contents.`,
 			target, err := openLogPath(env.ReadOnlyOS{}, args[0])
 			if errors.Is(err, env.ErrLocked) && runtime.GOOS != "windows" { // on Windows, an open file would block the broker's renames
 				fmt.Fprintf(c.stderr, "moldau: %s is in use: files that change during the dump may appear corrupt, and indexes may be out of date\n", args[0])
-				target, err = offline.OpenUnlocked(env.ReadOnlyOS{}, args[0])
+				target, err = logtool.OpenUnlocked(env.ReadOnlyOS{}, args[0])
 			}
 			if err != nil {
 				return err
 			}
 			out := bufio.NewWriterSize(c.stdout, 1<<16)
-			err = target.Dump(o, func(it offline.Item) error {
+			err = target.Dump(o, func(it logtool.Item) error {
 				err := cmd.Context().Err()
 				if err == nil && c.output == "json" {
 					err = writeItemJSON(out, it)
@@ -55,7 +55,7 @@ objects for its contents.`,
 					err = writeItem(out, it)
 				}
 				if err != nil {
-					return &offline.StopError{Err: err}
+					return &logtool.StopError{Err: err}
 				}
 				return nil
 			})
@@ -72,18 +72,18 @@ objects for its contents.`,
 }
 
 // writeItem writes one item as text.
-func writeItem(w io.Writer, it offline.Item) error {
+func writeItem(w io.Writer, it logtool.Item) error {
 	var err error
 	switch it := it.(type) {
-	case offline.FileItem:
+	case logtool.FileItem:
 		_, err = fmt.Fprintf(w, "%s: %s, %s\n", it.File, it.Kind, plural(it.Bytes, "byte"))
-	case offline.BatchItem:
+	case logtool.BatchItem:
 		_, err = fmt.Fprintln(w, formatBatch(it))
-	case offline.RecordItem:
+	case logtool.RecordItem:
 		_, err = fmt.Fprintln(w, formatRecord(it))
-	case offline.CorruptItem:
+	case logtool.CorruptItem:
 		_, err = fmt.Fprintln(w, formatCorruption(it))
-	case offline.RowItem:
+	case logtool.RowItem:
 		var line strings.Builder
 		for i, f := range it.Fields {
 			if i > 0 {
@@ -92,7 +92,7 @@ func writeItem(w io.Writer, it offline.Item) error {
 			fmt.Fprintf(&line, "%s %v", f.Name, f.Value)
 		}
 		_, err = fmt.Fprintln(w, "  "+strings.ReplaceAll(line.String(), "\n", "\n  "))
-	case offline.MetadataItem:
+	case logtool.MetadataItem:
 		var b []byte
 		if b, err = json.Marshal(it.Record); err == nil {
 			_, err = fmt.Fprintf(w, "    %s %s\n", it.Type, b)
@@ -101,7 +101,7 @@ func writeItem(w io.Writer, it offline.Item) error {
 	return err
 }
 
-func formatBatch(b offline.BatchItem) string {
+func formatBatch(b logtool.BatchItem) string {
 	line := fmt.Sprintf("  byte %d  offsets %d-%d  epoch %d  %s  %s  %s  %s", b.Byte, b.Base, b.Last, b.Epoch,
 		plural(int64(b.Records), "record"), plural(int64(b.Bytes), "byte"), b.Codec, formatTimestamp(b.MaxTimestamp))
 	if b.LogAppendTime {
@@ -126,7 +126,7 @@ func formatTimestamp(t moldau.Timestamp) string {
 	return time.UnixMilli(int64(t)).UTC().Format("2006-01-02T15:04:05.000Z07:00")
 }
 
-func formatRecord(r offline.RecordItem) string {
+func formatRecord(r logtool.RecordItem) string {
 	line := fmt.Sprintf("    offset %d  %s  key %s", r.Offset, formatTimestamp(r.Timestamp), quoteOrNull(r.Key))
 	if r.Value != nil || r.Bytes < 0 {
 		line += "  value " + quoteOrNull(r.Value)
@@ -140,14 +140,14 @@ func formatRecord(r offline.RecordItem) string {
 }
 
 // quoteOrNull returns b as a quoted string, or the unquoted word null.
-func quoteOrNull(b *offline.Content) string {
+func quoteOrNull(b *logtool.Content) string {
 	if b == nil || *b == nil {
 		return "null"
 	}
 	return strconv.Quote(string(*b))
 }
 
-func formatCorruption(b offline.CorruptItem) string {
+func formatCorruption(b logtool.CorruptItem) string {
 	line := "  !!"
 	if b.Byte >= 0 {
 		line += fmt.Sprintf(" bytes %d to %d", b.Byte, b.End)
@@ -159,12 +159,12 @@ func formatCorruption(b offline.CorruptItem) string {
 }
 
 // writeItemJSON writes one item as a line of JSON.
-func writeItemJSON(w io.Writer, it offline.Item) error {
+func writeItemJSON(w io.Writer, it logtool.Item) error {
 	var v any = it
 	switch it := it.(type) {
-	case offline.RowItem:
+	case logtool.RowItem:
 		return writeRowJSON(w, it)
-	case offline.RecordItem:
+	case logtool.RecordItem:
 		v = recordJSON(it)
 	}
 	b, err := json.Marshal(v)
@@ -174,7 +174,7 @@ func writeItemJSON(w io.Writer, it offline.Item) error {
 	return err
 }
 
-func writeRowJSON(w io.Writer, r offline.RowItem) error {
+func writeRowJSON(w io.Writer, r logtool.RowItem) error {
 	var line bytes.Buffer
 	for i, f := range r.Fields {
 		name, err := json.Marshal(f.Name)
@@ -198,7 +198,7 @@ func writeRowJSON(w io.Writer, r offline.RowItem) error {
 // dumpedRecord is a record in the output of `log dump -o json`. See jsonContent for the encoding of
 // keys and values.
 type dumpedRecord struct {
-	offline.RecordItem
+	logtool.RecordItem
 	Key     any            `json:"key,omitempty"`
 	Value   any            `json:"value,omitempty"`
 	Headers []dumpedHeader `json:"headers,omitempty"`
@@ -209,7 +209,7 @@ type dumpedHeader struct {
 	Value any `json:"value"`
 }
 
-func recordJSON(r offline.RecordItem) dumpedRecord {
+func recordJSON(r logtool.RecordItem) dumpedRecord {
 	d := dumpedRecord{RecordItem: r, Key: jsonContent(r.Key), Value: jsonContent(r.Value)}
 	for _, h := range r.Headers {
 		d.Headers = append(d.Headers, dumpedHeader{jsonContent(&h.Key), jsonContent(&h.Value)})
@@ -218,7 +218,7 @@ func recordJSON(r offline.RecordItem) dumpedRecord {
 }
 
 // jsonContent returns b as a string if it is valid UTF-8, and otherwise as {"base64": ...}.
-func jsonContent(b *offline.Content) any {
+func jsonContent(b *logtool.Content) any {
 	switch {
 	case b == nil || *b == nil:
 		return nil

@@ -8,13 +8,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/offline"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
 // repairResult is the output of `log repair -o json`.
 type repairResult struct {
-	*offline.Repair
+	*logtool.Repair
 	Applied bool `json:"applied"`
 }
 
@@ -84,7 +84,7 @@ Removed data is kept next to the log in files with the suffix .aside.`,
 	return cmd
 }
 
-func writeRepair(w io.Writer, r *offline.Repair, applied bool) {
+func writeRepair(w io.Writer, r *logtool.Repair, applied bool) {
 	for _, l := range r.Logs {
 		fmt.Fprintln(w, l.Dir)
 		for _, s := range l.Steps {
@@ -95,7 +95,7 @@ func writeRepair(w io.Writer, r *offline.Repair, applied bool) {
 		fmt.Fprintf(w, "%s\n  %s\n  offsets %d to %d: choose --truncate or --skip-corrupt\n", f.File, f.What, f.Offset, f.Next-1)
 	}
 	for _, f := range r.Unrepairable {
-		fmt.Fprintf(w, "%s\n  %s\n  %s\n", f.File, f.What, offline.Advice(f.Kind, ""))
+		fmt.Fprintf(w, "%s\n  %s\n  %s\n", f.File, f.What, logtool.Advice(f.Kind, ""))
 	}
 	switch {
 	case len(r.Logs) == 0 && len(r.Undecided) == 0 && len(r.Unrepairable) == 0:

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/offline"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
 // errProblemsFound makes a command exit with 1 after it has printed its findings.
@@ -41,7 +41,7 @@ The exit code is 0 where all is sound, 1 where something is found that a start w
 			if err := c.print(report, func(w io.Writer) { writeReport(w, report) }); err != nil {
 				return err
 			}
-			if report.Worst() != offline.Harmless {
+			if report.Worst() != logtool.Harmless {
 				return errProblemsFound
 			}
 			return nil
@@ -50,7 +50,7 @@ The exit code is 0 where all is sound, 1 where something is found that a start w
 }
 
 // verify checks all files of target and shows progress if that takes more than a second.
-func (c *cli) verify(ctx context.Context, target *offline.Target) (*offline.Report, error) {
+func (c *cli) verify(ctx context.Context, target *logtool.Target) (*logtool.Report, error) {
 	const interval = time.Second
 	line, last := newProgress(c.stderr), c.now()
 	report, err := target.Verify(func(done, total int64) error {
@@ -65,7 +65,7 @@ func (c *cli) verify(ctx context.Context, target *offline.Target) (*offline.Repo
 }
 
 // writeReport prints the totals, followed by each finding with its severity, location and remedy.
-func writeReport(w io.Writer, r *offline.Report) {
+func writeReport(w io.Writer, r *logtool.Report) {
 	var sum commitlog.LogReport
 	for _, l := range r.Logs {
 		sum.Segments += l.Segments
@@ -89,7 +89,7 @@ func writeReport(w io.Writer, r *offline.Report) {
 	switch all := r.All(); {
 	case len(all) == 0:
 		fmt.Fprintln(w, "no problems found")
-	case r.Worst() == offline.Harmless:
+	case r.Worst() == logtool.Harmless:
 		fmt.Fprintln(w, "\nall findings are harmless and will be fixed at the next startup")
 	}
 }
@@ -107,10 +107,10 @@ func writeFindings(w io.Writer, list []commitlog.Finding, dir string) {
 		if f.From >= 0 {
 			location += fmt.Sprintf(" bytes %d to %d", f.From, f.To)
 		}
-		fmt.Fprintf(w, "  %-7s %s: %s\n", offline.SeverityOf(f.Kind), location, f.What)
+		fmt.Fprintf(w, "  %-7s %s: %s\n", logtool.SeverityOf(f.Kind), location, f.What)
 		if f.Next > f.Offset && f.Offset >= 0 {
 			fmt.Fprintf(w, "          offsets %d to %d cannot be read\n", f.Offset, f.Next-1)
 		}
-		fmt.Fprintf(w, "          %s\n", offline.Advice(f.Kind, dir))
+		fmt.Fprintf(w, "          %s\n", logtool.Advice(f.Kind, dir))
 	}
 }

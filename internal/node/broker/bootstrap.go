@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // maxBootstrapEntryRecords is the number of records per entry of a bootstrapped metadata log. It
@@ -53,13 +54,13 @@ func OpenTransactions(tp moldau.TopicPartition, producers []commitlog.Producer) 
 	return lines
 }
 
-// Bootstrap prepares a directory that was populated through commitlog.BeginPopulate for a broker to
+// Bootstrap prepares a directory that was populated through logdir.BeginPopulate for a broker to
 // start on. It writes the checkpoints, the manifest and the metadata log, and finally removes the
 // marker that flags the directory as incomplete.
 //
 // Bootstrap registers no broker, so the first startup needs no special handling. It writes the
 // metadata through a single-voter quorum, as a running broker does.
-func Bootstrap(e env.Env, logger *slog.Logger, dir *commitlog.Directory, f BootstrapState) error {
+func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, f BootstrapState) error {
 	if err := e.FS.SyncDir(dir.Path()); err != nil {
 		return err
 	}
@@ -67,15 +68,15 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *commitlog.Directory, f Boots
 	if listed == nil {
 		listed = make(map[moldau.TopicPartition]moldau.TopicID)
 	}
-	offsets := make(map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset)
+	offsets := make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset)
 	for _, c := range checkpointFiles {
 		offsets[c.file] = make(map[moldau.TopicPartition]moldau.Offset)
 	}
 	for tp, log := range f.Logs {
 		listed[tp] = log.TopicID
-		offsets[commitlog.RecoveryPoints][tp] = log.RecoveryPoint
-		offsets[commitlog.HighWatermarks][tp] = log.HighWatermark
-		offsets[commitlog.LogStarts][tp] = log.Start
+		offsets[logdir.RecoveryPoints][tp] = log.RecoveryPoint
+		offsets[logdir.HighWatermarks][tp] = log.HighWatermark
+		offsets[logdir.LogStarts][tp] = log.Start
 	}
 	for _, c := range checkpointFiles {
 		if err := dir.WriteCheckpoint(c.file, offsets[c.file]); err != nil {
@@ -97,7 +98,7 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *commitlog.Directory, f Boots
 }
 
 // bootstrapMetadata writes the metadata log of a directory that has none yet.
-func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *commitlog.Directory, recs []schema.Record) error {
+func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, recs []schema.Record) error {
 	path := filepath.Join(dir.Path(), metadataDir)
 	log, err := quorum.OpenLog(e, path, commitlog.ShutdownUnknown)
 	if err != nil {

@@ -32,6 +32,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/filecache"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // metadataDir is the subdirectory of metadata.log.dir that holds the metadata log. The name is not
@@ -56,7 +57,7 @@ type Broker struct {
 	config config.Broker
 	static map[string]string
 
-	identity      commitlog.Identity
+	identity      logdir.Identity
 	incarnation   moldau.UUID
 	epoch         moldau.BrokerEpoch
 	cleanShutdown bool // the previous shutdown was clean
@@ -211,7 +212,7 @@ func (b *Broker) openStorage() error {
 // operator must notice that mistake immediately.
 func (b *Broker) markDirOffline(path string, cause error) error {
 	if path == b.metadataLogDirPath() || len(b.storage.unopened) == len(b.config.LogDirs)-1 ||
-		errors.Is(cause, env.ErrLocked) || errors.Is(cause, commitlog.ErrForeign) {
+		errors.Is(cause, env.ErrLocked) || errors.Is(cause, logdir.ErrForeign) {
 		return cause
 	}
 	b.cleanShutdown = false
@@ -223,12 +224,12 @@ func (b *Broker) markDirOffline(path string, cause error) error {
 // resolveIdentity takes the cluster ID from the first formatted log directory. If all directories
 // are new, it uses the configured ID or generates one.
 func (b *Broker) resolveIdentity(opened []*logDir) error {
-	b.identity = commitlog.Identity{NodeID: b.config.NodeID, ClusterID: b.config.ClusterID}
+	b.identity = logdir.Identity{NodeID: b.config.NodeID, ClusterID: b.config.ClusterID}
 	for _, d := range opened {
 		if id, ok := d.Identity(); ok {
 			if b.config.ClusterID != "" && b.config.ClusterID != id.ClusterID {
 				return fmt.Errorf("%w: log directory %s belongs to cluster %s, but CLUSTER_ID or moldau.cluster.id is %s: correct or unset it",
-					commitlog.ErrForeign, d.path, id.ClusterID, b.config.ClusterID)
+					logdir.ErrForeign, d.path, id.ClusterID, b.config.ClusterID)
 			}
 			b.identity.ClusterID, b.ranBefore = id.ClusterID, true
 			return nil
@@ -253,7 +254,7 @@ func (b *Broker) loadDir(d *logDir) error {
 	for _, other := range b.storage.dirs {
 		if other.id == d.id {
 			return fmt.Errorf("%w: log directories %s and %s have the same directory id %s; one is a copy of the other: remove it from log.dirs",
-				commitlog.ErrForeign, other.path, d.path, d.id)
+				logdir.ErrForeign, other.path, d.path, d.id)
 		}
 	}
 	epoch, clean, err := d.TakeCleanMarker()

@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // runPeriodically starts a goroutine that calls fn once per interval until ctx is done. It does
@@ -42,13 +43,13 @@ const (
 // checkpointFiles gives each kind's file and a function that returns the offset to store for an
 // online partition. A negative offset means that the partition has no entry.
 var checkpointFiles = [partition.NumCheckpoints]struct {
-	file  commitlog.Checkpoint
+	file  logdir.Checkpoint
 	value func(*partition.Partition, *commitlog.Log) moldau.Offset
 }{
-	recoveryPoints: {commitlog.RecoveryPoints, func(_ *partition.Partition, l *commitlog.Log) moldau.Offset { return l.RecoveryPoint() }},
-	highWatermarks: {commitlog.HighWatermarks, func(p *partition.Partition, _ *commitlog.Log) moldau.Offset { return p.HighWatermark() }},
-	logStarts:      {commitlog.LogStarts, func(_ *partition.Partition, l *commitlog.Log) moldau.Offset { return l.Start() }},
-	firstDirty: {commitlog.FirstDirty, func(p *partition.Partition, l *commitlog.Log) moldau.Offset {
+	recoveryPoints: {logdir.RecoveryPoints, func(_ *partition.Partition, l *commitlog.Log) moldau.Offset { return l.RecoveryPoint() }},
+	highWatermarks: {logdir.HighWatermarks, func(p *partition.Partition, _ *commitlog.Log) moldau.Offset { return p.HighWatermark() }},
+	logStarts:      {logdir.LogStarts, func(_ *partition.Partition, l *commitlog.Log) moldau.Offset { return l.Start() }},
+	firstDirty: {logdir.FirstDirty, func(p *partition.Partition, l *commitlog.Log) moldau.Offset {
 		if first := l.FirstDirty(); first > 0 || p.Settings().Log.CompactEnabled {
 			return first
 		}

@@ -16,9 +16,9 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
-	"github.com/moldau/moldau/internal/node/offline"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
 // newFillableDisk returns an in-memory disk. Writes fail with ENOSPC for paths under /data that
@@ -122,7 +122,7 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 // repairSkippingCorrupt is the equivalent of moldau log repair /data --skip-corrupt --apply.
 func repairSkippingCorrupt(t *testing.T, disk *memfs.FS) {
 	t.Helper()
-	place, err := offline.Open(disk, "/data", "first")
+	place, err := logtool.Open(disk, "/data", "first")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/config"
-	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // Files that are lost or corrupted while the broker is down take their partition offline.
@@ -111,7 +111,7 @@ func TestKilledInADeletion(t *testing.T) {
 	}
 	_, stop = start(t, dir)
 	stop()
-	listed, _, err := commitlog.ReadManifest(env.OS{}, dir)
+	listed, _, err := logdir.ReadManifest(env.OS{}, dir)
 	if _, stays := listed[moldau.TopicPartition{Topic: "stays"}]; err != nil || len(listed) != 1 || !stays {
 		t.Errorf("the manifest lists %v, %v", listed, err)
 	}

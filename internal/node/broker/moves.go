@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // moveQueue holds the pending moves of replicas between log directories. One goroutine
@@ -62,7 +63,7 @@ func (b *Broker) moveReplica(p *partition.Partition, path string) moldau.Code {
 		return moldau.ReplicaNotAvailable
 	case !p.Online() || p.Corruption() != nil || b.storage.dirs[i].home.Failure() != nil:
 		return moldau.KafkaStorageError
-	case len(commitlog.FutureName(p.Name, moldau.UUID{})) > commitlog.FileNameMax:
+	case len(logdir.FutureName(p.Name, moldau.UUID{})) > logdir.FileNameMax:
 		return moldau.InvalidTopicException
 	case b.storage.moveHidesCrash(p, b.storage.dirs[i]):
 		return moldau.ReplicaNotAvailable
@@ -196,7 +197,7 @@ func (b *Broker) executeMove(ctx context.Context, m *move) (err error) {
 		return err
 	}
 	from := b.storage.dirOf(m.p.LogDir())
-	dir := filepath.Join(m.to.path, commitlog.FutureName(m.p.Name, moldau.NewUUID(b.env.Rand)))
+	dir := filepath.Join(m.to.path, logdir.FutureName(m.p.Name, moldau.NewUUID(b.env.Rand)))
 	future, err := b.storage.openFutureLog(m.to, m.p, dir, false)
 	if err != nil {
 		return fmt.Errorf("create future log: %w", errors.Join(err, m.to.fs.RemoveAll(dir)))
@@ -300,11 +301,11 @@ func (b *Broker) moveRate() int64 {
 
 // promoteFutureLog replaces the current log with the future log. The commit point is the rename of
 // the future log's directory: after a failure before it the partition is in the source, and after
-// it in the destination (see commitlog.Move). If a log directory fails meanwhile, the partition
+// it in the destination (see logdir.Move). If a log directory fails meanwhile, the partition
 // still ends up in exactly one of the two (KAFKA-16297).
 func (b *Broker) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, dir string) error {
 	s, p := b.storage, m.p
-	entry := commitlog.Move{Partition: p.Name, TopicID: p.ID, To: m.to.id}
+	entry := logdir.Move{Partition: p.Name, TopicID: p.ID, To: m.to.id}
 	err := p.Move(m.to.home, func(old *commitlog.Log) error {
 		if m.cancelled.Load() {
 			return errCancelled
@@ -370,7 +371,7 @@ func (b *Broker) assignDirectory(p *partition.Partition, to *logDir) {
 				continue
 			}
 			from.submit(p.Name, func() {
-				if err := b.storage.removeMoveEntry(from, commitlog.Move{Partition: p.Name, TopicID: p.ID, To: to.id}); err != nil {
+				if err := b.storage.removeMoveEntry(from, logdir.Move{Partition: p.Name, TopicID: p.ID, To: to.id}); err != nil {
 					b.logger.Error("failed to remove completed move from the move list; the next startup will remove it", "directory", from.path, "error", err)
 				}
 			})
@@ -382,7 +383,7 @@ func (b *Broker) assignDirectory(p *partition.Partition, to *logDir) {
 func (d *logDir) hasMoveEntry(p *partition.Partition) bool {
 	d.manifestMu.Lock()
 	defer d.manifestMu.Unlock()
-	return slices.ContainsFunc(d.moves, func(m commitlog.Move) bool { return m.Partition == p.Name && m.TopicID == p.ID })
+	return slices.ContainsFunc(d.moves, func(m logdir.Move) bool { return m.Partition == p.Name && m.TopicID == p.ID })
 }
 
 // maybeAssignDirectory records the directory in which p's files were found, if the metadata names
@@ -414,7 +415,7 @@ func (s *storage) prepareDestination(d *logDir, p *partition.Partition, log *com
 }
 
 // addMoveEntry durably records in the source directory that a partition is about to move.
-func (s *storage) addMoveEntry(from *logDir, entry commitlog.Move) error {
+func (s *storage) addMoveEntry(from *logDir, entry logdir.Move) error {
 	from.manifestMu.Lock()
 	defer from.manifestMu.Unlock()
 	moves := append(slices.Clone(from.moves), entry)
@@ -426,10 +427,10 @@ func (s *storage) addMoveEntry(from *logDir, entry commitlog.Move) error {
 }
 
 // removeMoveEntry removes a completed or aborted move from the source directory's move list.
-func (s *storage) removeMoveEntry(from *logDir, entry commitlog.Move) error {
+func (s *storage) removeMoveEntry(from *logDir, entry logdir.Move) error {
 	from.manifestMu.Lock()
 	defer from.manifestMu.Unlock()
-	moves := slices.DeleteFunc(slices.Clone(from.moves), func(m commitlog.Move) bool { return m == entry })
+	moves := slices.DeleteFunc(slices.Clone(from.moves), func(m logdir.Move) bool { return m == entry })
 	if len(moves) == len(from.moves) {
 		return nil
 	}
@@ -442,7 +443,7 @@ func (s *storage) removeMoveEntry(from *logDir, entry commitlog.Move) error {
 
 // rollBackMove removes the move list entry and the manifest entry of a failed move. If the future
 // log was already renamed, it leaves both for the next startup to resolve.
-func (s *storage) rollBackMove(from *logDir, entry commitlog.Move, to *logDir) error {
+func (s *storage) rollBackMove(from *logDir, entry logdir.Move, to *logDir) error {
 	if _, err := to.fs.Stat(to.PartitionDir(entry.Partition)); err == nil {
 		return nil
 	}
@@ -494,7 +495,7 @@ func (s *storage) recoverMoves() error {
 }
 
 // deleteMovedLog removes the source files of a partition that has moved to another directory.
-func (s *storage) deleteMovedLog(from *logDir, m commitlog.Move) error {
+func (s *storage) deleteMovedLog(from *logDir, m logdir.Move) error {
 	found, exists := from.found[m.Partition]
 	if from.listed[m.Partition] != m.TopicID && (!exists || found.TopicID != m.TopicID) {
 		return nil

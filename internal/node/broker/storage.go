@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/filecache"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // storage manages the log directories and the goroutines that open, close and remove logs in them.
@@ -53,7 +54,7 @@ type storage struct {
 // logDir is one log directory and its workers. All jobs for one topic name and partition go to the
 // same worker, so the log of a recreated topic is opened only after the old log was removed.
 type logDir struct {
-	*commitlog.Directory
+	*logdir.Directory
 	path  string
 	home  *partition.Directory // the state shared with the directory's partitions
 	fs    env.FS               // used for all I/O; an I/O failure takes the directory offline
@@ -79,14 +80,14 @@ type logDir struct {
 	checkpointFailed [partition.NumCheckpoints]bool // the last write failed, and that was logged
 	// found holds the partition directories found at startup that no partition in the metadata has
 	// claimed yet. listed holds the partitions that the manifest lists.
-	found  map[moldau.TopicPartition]commitlog.PartitionDir
+	found  map[moldau.TopicPartition]logdir.PartitionDir
 	listed map[moldau.TopicPartition]moldau.TopicID
 	// moves lists the partitions that moved from this directory to another, and is guarded by
 	// manifestMu. undecided holds the moves whose outcome startup could not determine. futures
 	// holds the unfinished future logs that the previous run left here.
-	moves          []commitlog.Move
-	undecided      map[moldau.TopicPartition]commitlog.Move
-	futures        []commitlog.PartitionDir
+	moves          []logdir.Move
+	undecided      map[moldau.TopicPartition]logdir.Move
+	futures        []logdir.PartitionDir
 	partitionCount int // number of assigned partitions, for balancing new ones
 	// manifestMu serializes the workers' changes to the manifest.
 	manifestMu sync.Mutex
@@ -111,14 +112,14 @@ func (d *logDir) lostPower() bool {
 func (s *storage) openDir(path string) (*logDir, error) {
 	d := &logDir{path: path, home: partition.NewDirectory(path), stale: make(map[moldau.TopicPartition]uint8)}
 	d.opened = make(chan struct{})
-	d.undecided = make(map[moldau.TopicPartition]commitlog.Move)
+	d.undecided = make(map[moldau.TopicPartition]logdir.Move)
 	d.home.Create = func(p *partition.Partition) { d.workerOf(p.Name).add(task{create: p}) }
 	d.fs = s.files.Wrap(env.Watch(s.env.FS, func(err error) { // shared by all logs in the directory
 		d.home.Fail(err)
 		s.wakeMonitor()
 	}, func(error) { s.wakeMonitor() }))
 	var err error
-	if d.Directory, err = commitlog.OpenDirectory(d.fs, path); err != nil {
+	if d.Directory, err = logdir.Open(d.fs, path); err != nil {
 		return nil, err
 	}
 	_, d.formatted = d.Identity()
@@ -163,7 +164,7 @@ func (d *logDir) load() (err error) {
 		return err
 	}
 	d.listed = d.ManifestPartitions()
-	d.found = make(map[moldau.TopicPartition]commitlog.PartitionDir, len(parts))
+	d.found = make(map[moldau.TopicPartition]logdir.PartitionDir, len(parts))
 	for _, p := range parts {
 		d.found[p.Partition] = p
 	}
@@ -301,7 +302,7 @@ func (d *logDir) recordLostPartition(tp moldau.TopicPartition, id moldau.TopicID
 // checkFound verifies that a partition's directory exists and has the topic ID that the metadata
 // expects. It accepts a directory without partition.metadata, because the manifest lists it: the
 // file was lost, or a crash preceded its creation.
-func (d *logDir) checkFound(found commitlog.PartitionDir, ok bool, id moldau.TopicID) error {
+func (d *logDir) checkFound(found logdir.PartitionDir, ok bool, id moldau.TopicID) error {
 	switch {
 	case !ok:
 		return fmt.Errorf("the partition's files are missing from log directory %s; restore them, or delete the topic", d.path)
@@ -316,13 +317,13 @@ func (d *logDir) checkFound(found commitlog.PartitionDir, ok bool, id moldau.Top
 
 // removeUnused removes an empty partition directory that a crash left before it was added to the
 // manifest, and reports whether it did.
-func (d *logDir) removeUnused(found commitlog.PartitionDir) bool {
+func (d *logDir) removeUnused(found logdir.PartitionDir) bool {
 	return found.Err == nil && found.TopicID.IsZero() && d.fs.Remove(found.Dir) == nil // Remove fails unless it is empty
 }
 
 // renameStray renames the log of a topic that has the same name as a current topic but is unknown
 // to the metadata. The broker never deletes such a log.
-func (s *storage) renameStray(d *logDir, found commitlog.PartitionDir) error {
+func (s *storage) renameStray(d *logDir, found logdir.PartitionDir) error {
 	strayDir := fmt.Sprintf("%s.%s-stray", found.Dir, moldau.NewUUID(s.env.Rand))
 	s.logger.Warn("renaming stray log of another topic with the same name",
 		"directory", found.Dir, "topic_id", found.TopicID.String(), "renamed_to", strayDir)
@@ -368,7 +369,7 @@ func (s *storage) pruneManifest(d *logDir) {
 // registered.
 func (s *storage) shrinkStartupMaps(d *logDir) {
 	found, listed := d.found, d.listed
-	d.found, d.listed = make(map[moldau.TopicPartition]commitlog.PartitionDir), make(map[moldau.TopicPartition]moldau.TopicID)
+	d.found, d.listed = make(map[moldau.TopicPartition]logdir.PartitionDir), make(map[moldau.TopicPartition]moldau.TopicID)
 	maps.Copy(d.found, found) // copy, because deleting keys does not shrink a map
 	for tp, id := range listed {
 		if s.partitions.Get(id, tp.Partition) == nil {

@@ -12,6 +12,10 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
+// LogStartCheckpointName is the file in a log directory that supplies Options.LogStart. Errors that
+// concern the log start offset refer to it.
+const LogStartCheckpointName = "log-start-offset-checkpoint"
+
 // checkpointBytesMax is the maximum size of a checkpoint file.
 const checkpointBytesMax = 256 << 20
 
@@ -19,8 +23,8 @@ const checkpointBytesMax = 256 << 20
 // space-separated fields per row.
 const checkpointVersion = "0"
 
-// writeCheckpoint atomically replaces the checkpoint file name in dir. row appends row i to dst.
-func writeCheckpoint(fsys env.FS, dir, name string, rows int, row func(dst []byte, i int) []byte) error {
+// WriteCheckpoint atomically replaces the checkpoint file name in dir. row appends row i to dst.
+func WriteCheckpoint(fsys env.FS, dir, name string, rows int, row func(dst []byte, i int) []byte) error {
 	b := append([]byte(checkpointVersion), '\n')
 	b = strconv.AppendInt(b, int64(rows), 10)
 	b = append(b, '\n')
@@ -33,9 +37,9 @@ func writeCheckpoint(fsys env.FS, dir, name string, rows int, row func(dst []byt
 	return nil
 }
 
-// readCheckpoint calls row with the fields of each row of the file name in dir. A missing file
+// ReadCheckpoint calls row with the fields of each row of the file name in dir. A missing file
 // yields fs.ErrNotExist. A malformed file yields an error that names the file.
-func readCheckpoint(fsys env.FS, dir, name string, fields int, row func(fields []string) error) error {
+func ReadCheckpoint(fsys env.FS, dir, name string, fields int, row func(fields []string) error) error {
 	path := filepath.Join(dir, name)
 	b, err := env.ReadFile(fsys, path, checkpointBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {

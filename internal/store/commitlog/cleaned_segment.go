@@ -287,7 +287,7 @@ func (w *cleanedSegment) swapFiles() error {
 	if w.swapStep == 2 {
 		for _, ext := range [...]string{indexExt, timeExt, txnExt} {
 			if err := fsys.Rename(path+ext+cleanedExt, path+ext); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return rollBack(err, noUndo)
+				return WrapTransient(err)
 			}
 		}
 		if err := fsys.SyncDir(w.l.dir); err != nil {
@@ -314,7 +314,7 @@ func (w *cleanedSegment) swapFiles() error {
 
 func (w *cleanedSegment) rename(from, to string) error {
 	if err := w.l.fsys.Rename(w.seg.path+from, w.seg.path+to); err != nil {
-		return rollBack(err, noUndo)
+		return WrapTransient(err)
 	}
 	if plant.Has(plant.SwapUnsynced) {
 		return nil

@@ -500,7 +500,7 @@ func (c *Compaction) copyBatches() (Stage, error) {
 		}
 		c.yieldIfLarge(kept)
 		if err := c.out.add(kept, b); err != nil {
-			return Working, c.l.poisonUnlessTransient(rollBack(err, noUndo))
+			return Working, c.l.poisonUnlessTransient(WrapTransient(err))
 		}
 		c.stepIOBytes += int64(len(kept))
 		c.unread -= int64(len(b))
@@ -648,7 +648,7 @@ func (c *Compaction) endGroup() (Stage, error) {
 	}
 	c.out.aborted = c.txns.index
 	if err := c.out.finish(); err != nil {
-		return Working, c.l.poisonUnlessTransient(rollBack(err, noUndo))
+		return Working, c.l.poisonUnlessTransient(WrapTransient(err))
 	}
 	c.stats.BytesWritten += c.out.size
 	c.stage = c.swapFiles

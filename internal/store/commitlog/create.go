@@ -42,7 +42,7 @@ func (l *Log) Create(id moldau.TopicID) error {
 		return err
 	}
 	if err := l.createFiles(id); err != nil {
-		return l.poisonUnlessTransient(fmt.Errorf("create log %v in %s: %w", l.partition, l.dir, rollBack(err, noUndo)))
+		return l.poisonUnlessTransient(fmt.Errorf("create log %v in %s: %w", l.partition, l.dir, WrapTransient(err)))
 	}
 	l.needsCreate.Store(false)
 	return nil

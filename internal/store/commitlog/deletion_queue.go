@@ -203,7 +203,7 @@ func (l *Log) renameFiles(s *segment) error {
 			continue
 		}
 		if err != nil {
-			return rollBack(err, noUndo)
+			return WrapTransient(err)
 		}
 		g.files = append(g.files, obsoleteFile{to, due})
 	}

@@ -1,5 +1,5 @@
-// Package commitlog stores the log of one partition on disk in Apache Kafka's format, and manages
-// the log directories that hold such logs.
+// Package commitlog stores the log of one partition on disk in Apache Kafka's format. Package
+// logdir manages the directories that hold such logs.
 //
 // # Files
 //

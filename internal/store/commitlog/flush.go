@@ -55,7 +55,7 @@ func FlushTogether(volume env.Volume, logs []*Log) []error {
 		f := l.beginFlush()
 		if err := l.saveEpochs(); err != nil {
 			l.abandonFlush(f)
-			errs[i] = l.handleFlushError(rollBack(err, noUndo))
+			errs[i] = l.handleFlushError(WrapTransient(err))
 			continue
 		}
 		flushes[i] = f
@@ -108,7 +108,7 @@ func (l *Log) flushLocked() (err error) {
 	// Recovery does not scan below the recovery point, so checkpoint the epochs before advancing
 	// it.
 	if err := l.saveEpochs(); err != nil {
-		return rollBack(err, noUndo)
+		return WrapTransient(err)
 	}
 	if f.dirDirty && !plant.Has(plant.DirectoryUnsynced) {
 		if err := l.fsys.SyncDir(l.dir); err != nil {
@@ -195,7 +195,7 @@ func (s *segment) writeBack() {
 // is transient, because no sync was attempted. A sync that fails for lack of space is not.
 func wrapNoFiles(err error) error {
 	if env.TooManyFiles(err) {
-		return rollBack(err, noUndo)
+		return WrapTransient(err)
 	}
 	return err
 }

@@ -15,105 +15,13 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/kit/formatdoc"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// diagram is a structure as documented in docs/format: binary fields, or the lines of a text file.
-type diagram struct {
-	fields []field
-	end    int // position after the last fixed-length field
-	lines  []string
-	used   bool
-}
-
-type field struct {
-	name    string
-	at, len int
-}
-
-var (
-	titleLine = regexp.MustCompile(`^    ([^ |].*)$`)
-	fieldLine = regexp.MustCompile(`^ +(\d+) +(\d+)  ([^:]+)`)
-	textLine  = regexp.MustCompile(`^    \| ?(.*)$`)
-)
-
-// readDiagrams parses the diagrams of a page. Each is a title indented by four spaces, followed by
-// fields or lines.
-func readDiagrams(t *testing.T, page string) map[string]*diagram {
+func readDiagrams(t *testing.T, page string) map[string]*formatdoc.Diagram {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", page))
-	if err != nil {
-		t.Fatal(err)
-	}
-	all := map[string]*diagram{}
-	var current *diagram
-	for line := range strings.Lines(string(b)) {
-		line = strings.TrimRight(line, "\n")
-		switch {
-		case current != nil && textLine.MatchString(line):
-			current.lines = append(current.lines, textLine.FindStringSubmatch(line)[1])
-		case current != nil && fieldLine.MatchString(line):
-			m := fieldLine.FindStringSubmatch(line)
-			at, _ := strconv.Atoi(m[1])
-			n, _ := strconv.Atoi(m[2])
-			if at != current.end {
-				t.Errorf("%s: %q begins at byte %d, but the previous field ends at %d", page, m[3], at, current.end)
-			}
-			current.fields = append(current.fields, field{m[3], at, n})
-			current.end = at + n
-		case titleLine.MatchString(line):
-			current = &diagram{}
-			all[titleLine.FindStringSubmatch(line)[1]] = current
-		case !strings.HasPrefix(line, "    "):
-			current = nil
-		}
-	}
-	for name, d := range all {
-		if len(d.fields) == 0 && len(d.lines) == 0 {
-			delete(all, name)
-		}
-	}
-	return all
-}
-
-// decode decodes b according to the diagram. Fields of up to 8 bytes are integers, signed unless
-// listed in unsigned. Longer fields are strings.
-func (d *diagram) decode(b []byte, unsigned ...string) map[string]any {
-	d.used = true
-	values := map[string]any{}
-	for _, f := range d.fields {
-		var n int64
-		for _, c := range b[f.at : f.at+f.len] {
-			n = n<<8 | int64(c)
-		}
-		if shift := 64 - 8*f.len; shift > 0 && !strings.Contains(strings.Join(unsigned, "|"), f.name) {
-			n = n << shift >> shift
-		}
-		values[f.name] = n
-		if f.len > 8 || f.name == "magic" && f.len == 8 {
-			values[f.name] = string(b[f.at : f.at+f.len])
-		}
-	}
-	return values
-}
-
-func (d *diagram) expect(t *testing.T, what string, b []byte, size int, want map[string]any, unsigned ...string) {
-	t.Helper()
-	if d == nil {
-		t.Fatalf("%s is not documented", what)
-	}
-	if d.end != size {
-		t.Errorf("%s is documented with %d bytes, but has %d", what, d.end, size)
-	}
-	got := d.decode(b, unsigned...)
-	if len(got) != len(want) {
-		t.Errorf("%s is documented with %d fields, want %d", what, len(got), len(want))
-	}
-	for name, value := range want {
-		if got[name] != value {
-			t.Errorf("%s, field %q: decoded %v as documented, but the code wrote %v", what, name, got[name], value)
-		}
-	}
+	return formatdoc.Read(t, os.DirFS("../../../docs/format"), page)
 }
 
 // TestFormatOfLogs compares docs/format/log.md with the constants of the code and with what the
@@ -128,7 +36,7 @@ func TestFormatOfLogs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d["batch"].expect(t, "a batch", batch, record.HeaderLen, map[string]any{
+	d["batch"].Expect(t, "a batch", batch, record.HeaderLen, map[string]any{
 		"base offset": int64(1000), "length": int64(len(batch) - record.Overhead), "leader epoch": int64(3), "magic": int64(2), "crc": int64(batch.CRC()),
 		"attributes": int64(0x10), "last offset delta": int64(1), "base timestamp": int64(111), "max timestamp": int64(222),
 		"producer id": int64(77), "producer epoch": int64(5), "base sequence": int64(9), "count": int64(2),
@@ -138,12 +46,12 @@ func TestFormatOfLogs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d["marker key"].expect(t, "the key of a marker", r.Key, len(r.Key), map[string]any{"version": int64(0), "type": int64(1)})
-		d["marker value"].expect(t, "the value of a marker", r.Value, len(r.Value), map[string]any{"version": int64(0), "coordinator epoch": int64(6)})
+		d["marker key"].Expect(t, "the key of a marker", r.Key, len(r.Key), map[string]any{"version": int64(0), "type": int64(1)})
+		d["marker value"].Expect(t, "the value of a marker", r.Value, len(r.Value), map[string]any{"version": int64(0), "coordinator epoch": int64(6)})
 	}
-	d["index entry"].expect(t, "an index entry", offsetEntry{5, 600}.append(nil), offsetEntryLen, map[string]any{"relative offset": int64(5), "position": int64(600)})
-	d["time index entry"].expect(t, "a time index entry", timeEntry{1234, 5}.append(nil), timeEntryLen, map[string]any{"timestamp": int64(1234), "relative offset": int64(5)})
-	d["transaction index entry"].expect(t, "a transaction index entry", AbortedTxn{4, 10, 12, 9}.append(nil), abortedEntryLen, map[string]any{
+	d["index entry"].Expect(t, "an index entry", offsetEntry{5, 600}.append(nil), offsetEntryLen, map[string]any{"relative offset": int64(5), "position": int64(600)})
+	d["time index entry"].Expect(t, "a time index entry", timeEntry{1234, 5}.append(nil), timeEntryLen, map[string]any{"timestamp": int64(1234), "relative offset": int64(5)})
+	d["transaction index entry"].Expect(t, "a transaction index entry", AbortedTxn{4, 10, 12, 9}.append(nil), abortedEntryLen, map[string]any{
 		"version": int64(abortedVersion), "producer id": int64(4), "first offset": int64(10), "last offset": int64(12), "last stable offset": int64(9),
 	})
 	checkSnapshotFormat(t, d, batch)
@@ -156,18 +64,18 @@ func TestFormatOfLogs(t *testing.T) {
 	if err := (epochTable{{0, 0}, {3, 40}}).write(fsys, "/p"); err != nil {
 		t.Fatal(err)
 	}
-	d[epochsName].expectText(t, fsys, "/p/"+epochsName, true)
+	d[epochsName].ExpectText(t, fsys, "/p/"+epochsName, true)
 	if err := WriteTopicID(fsys, "/p", moldau.TopicID{1}); err != nil {
 		t.Fatal(err)
 	}
-	d[metadataName].expectText(t, fsys, "/p/"+metadataName, false)
+	d[metadataName].ExpectText(t, fsys, "/p/"+metadataName, false)
 	checkCorruptionMarkerFormat(t, d[corruptionMarkerName])
-	checkAllDiagramsUsed(t, d)
+	formatdoc.CheckAllUsed(t, d)
 }
 
 // checkCorruptionMarkerFormat checks the marker file that recovery writes if the second of three
 // batches is corrupt.
-func checkCorruptionMarkerFormat(t *testing.T, d *diagram) {
+func checkCorruptionMarkerFormat(t *testing.T, d *formatdoc.Diagram) {
 	t.Helper()
 	fsys := memfs.New()
 	if err := fsys.MkdirAll("/p"); err != nil {
@@ -195,8 +103,8 @@ func checkCorruptionMarkerFormat(t *testing.T, d *diagram) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	d.lines = []string{strings.Join(d.lines, " ")}
-	d.expectText(t, fsys, "/p/"+corruptionMarkerName, true)
+	d.Lines = []string{strings.Join(d.Lines, " ")}
+	d.ExpectText(t, fsys, "/p/"+corruptionMarkerName, true)
 }
 
 // documentedText returns the text after a label indented by four spaces in a page, including its
@@ -224,9 +132,9 @@ func TestFormatOfAttributes(t *testing.T) {
 		t.Fatal(err)
 	}
 	var at int
-	for _, f := range readDiagrams(t, "log.md")["batch"].fields {
-		if f.name == "attributes" {
-			at = f.at
+	for _, f := range readDiagrams(t, "log.md")["batch"].Fields {
+		if f.Name == "attributes" {
+			at = f.At
 		}
 	}
 	with := func(attributes uint16) record.Batch {
@@ -322,23 +230,23 @@ func (r *recordDecoder) read(part string) {
 }
 
 // checkSnapshotFormat checks the snapshot of one producer with one batch.
-func checkSnapshotFormat(t *testing.T, d map[string]*diagram, batch record.Batch) {
+func checkSnapshotFormat(t *testing.T, d map[string]*formatdoc.Diagram, batch record.Batch) {
 	t.Helper()
 	var table producerTable
 	table.reset(1000)
 	table.apply(batch, time.Time{})
 	file := table.encode()
-	d["snapshot head"].expect(t, "the head of a snapshot", file, snapshotHeadLen, map[string]any{
+	d["snapshot head"].Expect(t, "the head of a snapshot", file, snapshotHeadLen, map[string]any{
 		"version": int64(snapshotVersion), "crc": int64(binary.BigEndian.Uint32(file[snapshotCRCAt:])), "count": int64(1),
 	}, "crc")
-	d["snapshot entry"].expect(t, "an entry of a snapshot", file[snapshotHeadLen:], snapshotEntryLen, map[string]any{
+	d["snapshot entry"].Expect(t, "an entry of a snapshot", file[snapshotHeadLen:], snapshotEntryLen, map[string]any{
 		"producer id": int64(77), "producer epoch": int64(5), "last sequence": int64(10), "last offset": int64(1001), "offset delta": int64(1),
 		"timestamp": int64(222), "coordinator epoch": int64(-1), "transaction start": int64(1000),
 	})
 }
 
 // checkResumePointFormat checks the resume point of a log with one batch.
-func checkResumePointFormat(t *testing.T, d map[string]*diagram, batch record.Batch) {
+func checkResumePointFormat(t *testing.T, d map[string]*formatdoc.Diagram, batch record.Batch) {
 	t.Helper()
 	l, err := Open(Options{FS: memfs.New(), Dir: "/p", Now: time.Now, LogStart: 1000, Config: DefaultConfig()})
 	if err != nil {
@@ -349,7 +257,7 @@ func checkResumePointFormat(t *testing.T, d map[string]*diagram, batch record.Ba
 	}
 	b := l.ResumePoint(1).section
 	snapshot := int64(snapshotHeadLen + snapshotEntryLen)
-	d["resume point"].expect(t, "a resume point", b, resumeFrameLen+resumeHeadLen, map[string]any{
+	d["resume point"].Expect(t, "a resume point", b, resumeFrameLen+resumeHeadLen, map[string]any{
 		"length": int64(len(b) - resumeFrameLen), "crc": int64(binary.BigEndian.Uint32(b[4:])), "version": int64(resumeVersion),
 		"base": int64(1000), "next offset": int64(1002), "position": int64(len(batch)), "leader epoch": int64(3),
 		"first timestamp": int64(222), "max timestamp": int64(222), "relative offset": int64(1), "since index": int64(len(batch)),
@@ -357,106 +265,14 @@ func checkResumePointFormat(t *testing.T, d map[string]*diagram, batch record.Ba
 	}, "crc")
 }
 
-// expectText compares the lines of a diagram with a file.
-func (d *diagram) expectText(t *testing.T, fsys env.FS, path string, trailingNewline bool) {
-	t.Helper()
-	if d == nil {
-		t.Fatalf("%s is not documented", path)
-	}
-	d.used = true
-	want := strings.Join(d.lines, "\n")
-	if trailingNewline {
-		want += "\n"
-	}
-	got, err := env.ReadFile(fsys, path, 1<<16)
-	if err != nil || string(got) != want {
-		t.Errorf("%s is documented as\n%s\nthe code writes\n%s%v", path, want, got, err)
-	}
-}
-
-// checkAllDiagramsUsed fails if a diagram was not compared with the code.
-func checkAllDiagramsUsed(t *testing.T, d map[string]*diagram) {
-	t.Helper()
-	for name, one := range d {
-		if !one.used {
-			t.Errorf("%q is documented but not checked", name)
-		}
-	}
-}
-
-// TestFormatOfDirectories compares docs/format/directory.md with what the code writes.
-func TestFormatOfDirectories(t *testing.T) {
-	d := readDiagrams(t, "directory.md")
-	fsys := memfs.New()
-	dir, err := OpenDirectory(fsys, "/d")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer dir.Close()
-	orders := func(i int32) moldau.TopicPartition { return moldau.TopicPartition{Topic: "orders", Partition: i} }
-	const boot = "6f1bd9a2-3c58-4b8a-9a55-1f2f6f1d0c11"
-	_, err = dir.BeginBoot(boot, true)
-	for _, write := range []func() error{
-		func() error {
-			return dir.Claim(Identity{ClusterID: moldau.UUID{1}.String(), NodeID: 7, DirectoryID: moldau.DirectoryID{2}})
-		},
-		func() error { return dir.WriteCleanMarker(12) },
-		func() error { return dir.WriteSyncedTopics(map[moldau.TopicID]bool{{9}: true}) },
-		func() error {
-			return dir.WriteCheckpoint(RecoveryPoints, map[moldau.TopicPartition]moldau.Offset{orders(0): 40, orders(1): 7})
-		},
-		func() error {
-			return dir.WriteMoves([]Move{{Partition: orders(1), TopicID: moldau.TopicID{9}, To: moldau.DirectoryID{3}}})
-		},
-		func() error { return dir.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{orders(5): {9}}) },
-	} {
-		if err == nil {
-			err = write()
-		}
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	d[metaName].expectText(t, fsys, "/d/"+metaName, true)
-	d[cleanName].expectText(t, fsys, "/d/"+cleanName, false)
-	d["offset checkpoint"].expectText(t, fsys, "/d/"+string(RecoveryPoints), true)
-	d[movesName].expectText(t, fsys, "/d/"+movesName, true)
-	d[bootName].expectText(t, fsys, "/d/"+bootName, true)
-	d[SyncedTopicsName].expectText(t, fsys, "/d/"+SyncedTopicsName, true)
-	filled, err := BeginPopulate(fsys, "/filled", "moldau import /var/lib/kafka --to /var/lib/moldau")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer filled.Close()
-	d[unfinishedName].expectText(t, fsys, "/filled/"+unfinishedName, true)
-	b, err := env.ReadFile(fsys, "/d/"+manifestName, 1<<16)
-	if err != nil {
-		t.Fatal(err)
-	}
-	d["manifest head"].expect(t, "the head of the manifest", b, manifestHead, map[string]any{"magic": manifestMagic, "version": int64(manifestVersion)})
-	entry := b[manifestHead:]
-	id := moldau.TopicID{9}
-	d["manifest entry"].expect(t, "an entry of the manifest", entry, entryHead+entryFixed, map[string]any{
-		"length": int64(len(entry) - entryHead), "crc": int64(binary.BigEndian.Uint32(entry[4:])), "operation": int64(addOp),
-		"partition": int64(5), "topic id": string(id[:]),
-	}, "crc")
-	if topic := string(entry[entryHead+entryFixed:]); topic != "orders" {
-		t.Errorf("the fixed fields of an entry are followed by %q", topic)
-	}
-	if s := d["moldau.scrub"]; s != nil {
-		s.used = true // the broker writes and checks this file
-	}
-	checkAllDiagramsUsed(t, d)
-}
-
 // The format checker must reject an incorrect diagram.
 func TestIncorrectDiagramIsDetected(t *testing.T) {
 	d := readDiagrams(t, "log.md")
 	entry := *d["index entry"]
-	entry.fields = append([]field(nil), entry.fields...)
-	entry.fields[0].len, entry.fields[1].at = 3, 3
+	entry.Fields = slices.Clone(entry.Fields)
+	entry.Fields[0].Len, entry.Fields[1].At = 3, 3
 	var quiet testing.T
-	entry.expect(&quiet, "a wrong entry", offsetEntry{5, 600}.append(nil), offsetEntryLen, map[string]any{"relative offset": int64(5), "position": int64(600)})
+	entry.Expect(&quiet, "a wrong entry", offsetEntry{5, 600}.append(nil), offsetEntryLen, map[string]any{"relative offset": int64(5), "position": int64(600)})
 	if !quiet.Failed() {
 		t.Error("an incorrect diagram was accepted")
 	}

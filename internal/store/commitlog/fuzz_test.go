@@ -52,14 +52,12 @@ func FuzzIndex(f *testing.F) {
 	})
 }
 
-// FuzzCheckpoints parses arbitrary bytes as each of the small metadata files.
+// FuzzCheckpoints parses arbitrary bytes as a leader epoch checkpoint and as partition.metadata.
 func FuzzCheckpoints(f *testing.F) {
 	for _, s := range []string{"0\n1\na 0 7\n", "0\n2\n0 0\n5 100\n", "0\n0\n", "version: 0\ntopic_id: AQAAAAAAAAAAAAAAAAAAAA",
-		"version=1\ncluster.id=x\nnode.id=1\ndirectory.id=AQAAAAAAAAAAAAAAAAAAAA\nmoldau.version=1\n", "0\n999999999999\n"} {
+		"0\n999999999999\n"} {
 		f.Add([]byte(s))
 	}
-	manifest := appendEntry([]byte(manifestMagic+"\x00\x00\x00\x01"), addOp, moldau.TopicPartition{Topic: "a"}, moldau.TopicID{1})
-	f.Add(manifest)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var table epochTable
 		if parseCheckpoint(b, 2, func(fields []string) error {
@@ -73,32 +71,12 @@ func FuzzCheckpoints(f *testing.F) {
 				}
 			}
 		}
-		_ = parseCheckpoint(b, 3, func(fields []string) error {
-			_, o, err := parseOffsetRow(fields)
-			if err == nil && o < 0 {
-				t.Fatalf("offset %d", o)
-			}
-			return err
-		})
 		if id, err := parseTopicID(string(b)); err == nil {
 			if again, err := parseTopicID("version: 0\ntopic_id: " + id.String()); err != nil || again != id {
 				t.Fatal(again, err)
 			}
 		}
-		if id, err := parseIdentity(string(b)); err == nil && !id.Apache { // Moldau never encodes a Kafka identity
-			if again, err := parseIdentity(string(id.encode())); err != nil || again != id {
-				t.Fatalf("%+v becomes %+v %v", id, again, err)
-			}
-		}
-		m := emptyManifest()
-		if good, err := m.replay(b); err == nil && good > len(b) {
-			t.Fatal(good)
-		}
 	})
-}
-
-func emptyManifest() *manifest {
-	return &manifest{live: map[moldau.TopicPartition]moldau.TopicID{}}
 }
 
 // FuzzSnapshot decodes arbitrary bytes as a producer snapshot. A valid snapshot must round-trip

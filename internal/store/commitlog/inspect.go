@@ -247,31 +247,6 @@ func ReadEpochs(fsys env.FS, dir string) ([]Epoch, error) {
 	return list, nil
 }
 
-// ReadTopicID reads partition.metadata in a partition directory.
-func ReadTopicID(fsys env.FS, dir string) (moldau.TopicID, error) { return readTopicID(fsys, dir) }
-
-// ReadManifest returns the partitions listed in a log directory's manifest. torn is the size in
-// bytes of an incomplete final entry.
-func ReadManifest(fsys env.FS, dir string) (listed map[moldau.TopicPartition]moldau.TopicID, torn int, err error) {
-	b, err := env.ReadFile(fsys, filepath.Join(dir, manifestName), manifestMax)
-	if err != nil {
-		return nil, 0, err
-	}
-	m := manifest{live: map[moldau.TopicPartition]moldau.TopicID{}}
-	validLen, err := m.replay(b)
-	return m.live, len(b) - validLen, err
-}
-
-// ReadProperties reads the meta.properties of a Moldau or Kafka log directory without validating
-// it.
-func ReadProperties(fsys env.FS, dir string) (map[string]string, error) {
-	b, err := env.ReadFile(fsys, filepath.Join(dir, metaName), 1<<20)
-	if err != nil {
-		return nil, err
-	}
-	return parseProperties(string(b)), nil
-}
-
 // leftoverFiles returns the names that belong to an interrupted compaction or file replacement,
 // which Open cleans up. It excludes *.deleted files, which are normal while file.delete.delay.ms
 // elapses.

@@ -93,7 +93,7 @@ func (t epochTable) advanceTo(start moldau.Offset) epochTable {
 }
 
 func (t epochTable) write(fsys env.FS, dir string) error {
-	return writeCheckpoint(fsys, dir, epochsName, len(t), func(dst []byte, i int) []byte {
+	return WriteCheckpoint(fsys, dir, epochsName, len(t), func(dst []byte, i int) []byte {
 		dst = strconv.AppendInt(dst, int64(t[i].epoch), 10)
 		dst = append(dst, ' ')
 		return strconv.AppendInt(dst, int64(t[i].start), 10)
@@ -119,7 +119,7 @@ func (t epochTable) parseEpochStart(f []string) (epochStart, error) {
 
 func readEpochs(fsys env.FS, dir string) (epochTable, error) {
 	var t epochTable
-	err := readCheckpoint(fsys, dir, epochsName, 2, func(f []string) error {
+	err := ReadCheckpoint(fsys, dir, epochsName, 2, func(f []string) error {
 		e, err := t.parseEpochStart(f)
 		t = append(t, e)
 		return err

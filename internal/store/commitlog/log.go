@@ -184,7 +184,7 @@ func (l *Log) append(b record.Batch, end boundary) (AppendInfo, error) {
 func (l *Log) writeBatch(s *segment, b record.Batch, pos int64) error {
 	n, err := s.file.WriteAt(b, pos)
 	if n == 0 && env.TooManyFiles(err) {
-		return rollBack(err, noUndo)
+		return WrapTransient(err)
 	}
 	aborted, aborts := l.producers.abortedBy(b)
 	if err == nil && aborts {
@@ -204,12 +204,19 @@ func (l *Log) writeBatch(s *segment, b record.Batch, pos int64) error {
 	})
 }
 
-// rollBack calls undo after an operation failed with err. If undo succeeds and the cause was a lack
-// of space or file descriptors, it wraps err in ErrNoSpace or ErrNoFiles.
+// rollBack calls undo after an operation failed with err. The error can be transient only if undo
+// succeeds.
 func rollBack(err error, undo func() error) error {
 	if undoErr := undo(); undoErr != nil {
 		return errors.Join(err, undoErr)
 	}
+	return WrapTransient(err)
+}
+
+// WrapTransient wraps err in ErrNoSpace or ErrNoFiles if its cause is a lack of disk space or file
+// descriptors, and otherwise returns it unchanged. Use it only for an operation that had no effect
+// or was rolled back, because callers retry transient errors.
+func WrapTransient(err error) error {
 	switch {
 	case env.NoSpace(err):
 		return fmt.Errorf("%w: %w", ErrNoSpace, err)
@@ -218,9 +225,6 @@ func rollBack(err error, undo func() error) error {
 	}
 	return err
 }
-
-// noUndo is the undo function for operations that have no effect when they fail.
-func noUndo() error { return nil }
 
 // maxRelativeOffset is the largest offset, relative to the base offset, that a segment can hold.
 const maxRelativeOffset = 1<<31 - 1
@@ -255,7 +259,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 	if end.pos == 0 {
 		segs = segs[:len(segs)-1]
 	} else if err := old.saveIndexes(); err != nil {
-		return rollBack(err, noUndo)
+		return WrapTransient(err)
 	}
 	snapshotAt, snapshotDurable := l.snapshotAt, l.snapshotDurable
 	err := l.writeSnapshot(base)

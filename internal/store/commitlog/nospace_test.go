@@ -7,7 +7,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -215,43 +214,6 @@ func TestNoSpaceInSyncIsAFailure(t *testing.T) {
 	}
 	if _, err := w.log.Flush(); err == nil || errors.Is(err, ErrNoSpace) || !errors.Is(w.log.Poisoned(), ErrPoisoned) {
 		t.Errorf("%v, poisoned: %v", err, w.log.Poisoned())
-	}
-}
-
-// A manifest write fails on a full volume and succeeds again later.
-func TestManifestWithoutSpace(t *testing.T) {
-	fs := memfs.New()
-	d, err := OpenDirectory(fs, "/data")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Claim(Identity{ClusterID: "c", NodeID: 1, DirectoryID: moldau.DirectoryID{1}}); err != nil {
-		t.Fatal(err)
-	}
-	one := map[moldau.TopicPartition]moldau.TopicID{{Topic: "a"}: {1}}
-	two := map[moldau.TopicPartition]moldau.TopicID{{Topic: "b"}: {2}}
-	fs.Hook = fullAt(0, 2)
-	for range 2 {
-		if err := d.AddToManifest(one); !errors.Is(err, ErrNoSpace) {
-			t.Fatal(err)
-		}
-	}
-	for _, add := range []map[moldau.TopicPartition]moldau.TopicID{one, two} {
-		if err := d.AddToManifest(add); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if d, err = OpenDirectory(fs, "/data"); err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Claim(Identity{ClusterID: "c", NodeID: 1}); err != nil {
-		t.Fatal(err)
-	}
-	if got := d.ManifestPartitions(); len(got) != 2 {
-		t.Errorf("it lists %v", got)
 	}
 }
 

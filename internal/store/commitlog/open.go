@@ -31,7 +31,7 @@ const metadataName = "partition.metadata"
 func Open(o Options) (*Log, error) {
 	l := newLog(o)
 	if err := l.open(o); err != nil {
-		return nil, fmt.Errorf("open log %v in %s: %w", o.Partition, o.Dir, rollBack(err, noUndo))
+		return nil, fmt.Errorf("open log %v in %s: %w", o.Partition, o.Dir, WrapTransient(err))
 	}
 	return l, nil
 }
@@ -105,7 +105,7 @@ func (l *Log) checkTopicID(id moldau.TopicID) error {
 	if id.IsZero() {
 		return nil
 	}
-	found, err := readTopicID(l.fsys, l.dir)
+	found, err := ReadTopicID(l.fsys, l.dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return WriteTopicID(l.fsys, l.dir, id)
 	}
@@ -124,8 +124,8 @@ func WriteTopicID(fsys env.FS, dir string, id moldau.TopicID) error {
 	return env.WriteFile(fsys, dir, metadataName, fmt.Appendf(nil, "version: 0\ntopic_id: %v", id))
 }
 
-// readTopicID reads partition.metadata in dir. A missing file yields fs.ErrNotExist.
-func readTopicID(fsys env.FS, dir string) (moldau.TopicID, error) {
+// ReadTopicID reads partition.metadata in dir. A missing file yields fs.ErrNotExist.
+func ReadTopicID(fsys env.FS, dir string) (moldau.TopicID, error) {
 	path := filepath.Join(dir, metadataName)
 	b, err := env.ReadFile(fsys, path, 4096)
 	if err != nil {

@@ -200,7 +200,7 @@ func (r *recoverer) checkBounds() error {
 	last := r.segs[n-1]
 	switch {
 	case r.startKnown && r.segs[0].base > r.logStart:
-		return fmt.Errorf("first segment begins at offset %d, above log start offset %d (%s): %w", r.segs[0].base, r.logStart, LogStarts, ErrIncomplete)
+		return fmt.Errorf("first segment begins at offset %d, above log start offset %d (%s): %w", r.segs[0].base, r.logStart, LogStartCheckpointName, ErrIncomplete)
 	case last.next < r.recoveryPoint:
 		r.setReason("", fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", last.next, r.recoveryPoint))
 		return r.markCorrupt(n-1, last.size, false)

@@ -295,7 +295,7 @@ func (v *verifier) verifyBounds(segments []SegmentFile) {
 		end, file, size = v.end, segments[n-1].Path, segments[n-1].Size
 		if v.o.LogStartKnown && segments[0].Base > v.o.LogStart {
 			v.add(Finding{MissingHead, v.o.Dir, -1, -1, v.o.LogStart, segments[0].Base,
-				fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)", segments[0].Base, v.o.LogStart, LogStarts), v.epoch})
+				fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)", segments[0].Base, v.o.LogStart, LogStartCheckpointName), v.epoch})
 		}
 	}
 	covered := false // a BadBytes finding already explains the missing end
@@ -309,7 +309,7 @@ func (v *verifier) verifyBounds(segments []SegmentFile) {
 			fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", end, v.o.RecoveryPoint), v.epoch})
 	case v.o.Clean && end < v.o.LogStart:
 		v.add(Finding{MissingEnd, file, size, size, end, v.o.LogStart,
-			fmt.Sprintf("the log ends at offset %d, below log start offset %d (%s)", end, v.o.LogStart, LogStarts), v.epoch})
+			fmt.Sprintf("the log ends at offset %d, below log start offset %d (%s)", end, v.o.LogStart, LogStartCheckpointName), v.epoch})
 	}
 }
 
@@ -318,7 +318,7 @@ func (v *verifier) verifyOtherFiles(names []string) {
 	if v.epochsErr != nil && !errors.Is(v.epochsErr, fs.ErrNotExist) {
 		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, epochsName), "%v", v.epochsErr)
 	}
-	if _, err := readTopicID(v.o.FS, v.o.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if _, err := ReadTopicID(v.o.FS, v.o.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		v.addFileFinding(BadTopicID, filepath.Join(v.o.Dir, metadataName), "%v", err)
 	}
 	for _, name := range names {

@@ -1,10 +1,10 @@
-// Package offline implements the "moldau log" commands, which dump, verify and repair log
+// Package logtool implements the "moldau log" commands, which dump, verify and repair log
 // directories.
 //
 // It uses the same decoding and validation code as the broker, so it reports what recovery would
 // find. Verification and repair lock the log directory and therefore require a stopped broker. Only
 // a dump can run while the broker is running.
-package offline
+package logtool
 
 import (
 	"errors"

@@ -1,22 +1,24 @@
-package commitlog_test
+package logdir_test
 
 import (
 	"errors"
 	"maps"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
-	. "github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/commitlog"
+	. "github.com/moldau/moldau/internal/store/logdir"
 )
 
 var testIdentity = Identity{ClusterID: "MkU3OEVBNTcwNTJENDM2Qg", NodeID: 1, DirectoryID: moldau.DirectoryID{5}}
 
 func openClaimedDirectory(t *testing.T, fsys env.FS) *Directory {
 	t.Helper()
-	d, err := OpenDirectory(fsys, "/data")
+	d, err := Open(fsys, "/data")
 	if err == nil {
 		err = d.Claim(testIdentity)
 	}
@@ -46,7 +48,7 @@ func wantError(t *testing.T, err error, parts ...string) {
 func TestIdentity(t *testing.T) {
 	fsys := memfs.New()
 	d := openClaimedDirectory(t, fsys)
-	_, err := OpenDirectory(fsys, "/data")
+	_, err := Open(fsys, "/data")
 	wantError(t, err, "/data is in use", "log.dirs")
 	if !errors.Is(err, env.ErrLocked) {
 		t.Error(err)
@@ -56,7 +58,7 @@ func TestIdentity(t *testing.T) {
 	}
 
 	fsys = fsys.Crash(memfs.None, 0)
-	d, err = OpenDirectory(fsys, "/data")
+	d, err = Open(fsys, "/data")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +84,7 @@ func TestForeignDirectories(t *testing.T) {
 	} {
 		fsys := memfs.New()
 		writeDataFile(t, fsys, "meta.properties", content)
-		_, err := OpenDirectory(fsys, "/data")
+		_, err := Open(fsys, "/data")
 		wantError(t, err, want, "/data")
 		if _, err := fsys.Stat("/data/.lock"); err == nil && errors.Is(err, ErrApache) {
 			t.Error("a directory of Apache Kafka got a lock file")
@@ -96,7 +98,7 @@ func TestForeignDirectories(t *testing.T) {
 	if err := fsys.MkdirAll("/data/topic-0"); err != nil {
 		t.Fatal(err)
 	}
-	d, err := OpenDirectory(fsys, "/data")
+	d, err := Open(fsys, "/data")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -154,6 +156,7 @@ func TestCheckpoints(t *testing.T) {
 }
 
 func TestPartitionDirectories(t *testing.T) {
+	topic := moldau.TopicPartition{Topic: "pageviews", Partition: 0}
 	fsys := memfs.New()
 	d := openClaimedDirectory(t, fsys)
 	tp := moldau.TopicPartition{Topic: strings.Repeat("x", 249), Partition: 3}
@@ -247,7 +250,7 @@ func TestManifest(t *testing.T) {
 		if _, err := f.WriteAt(b, 0); err != nil {
 			t.Fatal(err)
 		}
-		d, err := OpenDirectory(fsys, "/data")
+		d, err := Open(fsys, "/data")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -255,5 +258,54 @@ func TestManifest(t *testing.T) {
 		if err := d.Close(); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// A manifest write fails on a full volume and succeeds again later.
+func TestManifestWithoutSpace(t *testing.T) {
+	fs := memfs.New()
+	d, err := Open(fs, "/data")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := d.Claim(Identity{ClusterID: "c", NodeID: 1, DirectoryID: moldau.DirectoryID{1}}); err != nil {
+		t.Fatal(err)
+	}
+	one := map[moldau.TopicPartition]moldau.TopicID{{Topic: "a"}: {1}}
+	two := map[moldau.TopicPartition]moldau.TopicID{{Topic: "b"}: {2}}
+	writes := 0
+	fs.Hook = func(op memfs.Op) error {
+		if op.Kind != "write" {
+			return nil
+		}
+		switch writes++; writes {
+		case 1:
+			return syscall.ENOSPC
+		case 2:
+			return memfs.ShortWrite{N: op.Len / 2, Err: syscall.ENOSPC}
+		}
+		return nil
+	}
+	for range 2 {
+		if err := d.AddToManifest(one); !errors.Is(err, commitlog.ErrNoSpace) {
+			t.Fatal(err)
+		}
+	}
+	for _, add := range []map[moldau.TopicPartition]moldau.TopicID{one, two} {
+		if err := d.AddToManifest(add); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := d.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if d, err = Open(fs, "/data"); err != nil {
+		t.Fatal(err)
+	}
+	if err := d.Claim(Identity{ClusterID: "c", NodeID: 1}); err != nil {
+		t.Fatal(err)
+	}
+	if got := d.ManifestPartitions(); len(got) != 2 {
+		t.Errorf("it lists %v", got)
 	}
 }

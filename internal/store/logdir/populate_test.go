@@ -1,11 +1,11 @@
-package commitlog_test
+package logdir_test
 
 import (
 	"errors"
 	"testing"
 
 	"github.com/moldau/moldau/internal/kit/env/memfs"
-	. "github.com/moldau/moldau/internal/store/commitlog"
+	. "github.com/moldau/moldau/internal/store/logdir"
 )
 
 // A directory cannot be opened until it is fully populated. Populating it again starts from
@@ -20,7 +20,7 @@ func TestPopulate(t *testing.T) {
 		t.Fatal(err)
 	}
 	fsys = fsys.Crash(memfs.All, 0)
-	_, err = OpenDirectory(fsys, "/data")
+	_, err = Open(fsys, "/data")
 	wantError(t, err, "/data", "is not complete", "fill it", "run it again")
 	if !errors.Is(err, ErrForeign) {
 		t.Error("the error does not wrap ErrForeign")
@@ -38,7 +38,7 @@ func TestPopulate(t *testing.T) {
 		t.Fatal(err)
 	}
 	fsys = fsys.Crash(memfs.None, 0)
-	if d, err = OpenDirectory(fsys, "/data"); err != nil {
+	if d, err = Open(fsys, "/data"); err != nil {
 		t.Fatal(err)
 	}
 	if err := d.Close(); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
-	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // Skipped describes an item in the source that is not imported.
@@ -140,7 +140,7 @@ func resourceName(r metadata.Resource) string {
 }
 
 // strayReason explains why a partition directory does not match the metadata.
-func strayReason(found commitlog.PartitionDir, t *metadata.Topic) string {
+func strayReason(found logdir.PartitionDir, t *metadata.Topic) string {
 	switch {
 	case found.Err != nil:
 		return found.Err.Error()

@@ -1,4 +1,4 @@
-package offline
+package logtool
 
 import (
 	"errors"
@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // Kinds of findings that concern the log directory. Package commitlog defines those for a single
@@ -85,7 +86,7 @@ type Progress func(done, total int64) error
 // Verify reads all files of the target and checks that they are valid and consistent with each
 // other. progress may be nil; an error from it aborts the verification.
 func (p *Target) Verify(progress Progress) (*Report, error) {
-	v := &verifier{Target: p, report: &Report{Path: p.Path}, offsets: make(map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset)}
+	v := &verifier{Target: p, report: &Report{Path: p.Path}, offsets: make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset)}
 	if p.File {
 		return nil, fmt.Errorf("%s is a file: verify the directory of its partition, %s", p.Path, filepath.Dir(p.Path))
 	}
@@ -108,7 +109,7 @@ func (p *Target) Verify(progress Progress) (*Report, error) {
 type verifier struct {
 	*Target
 	report  *Report
-	offsets map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset
+	offsets map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset
 	listed  map[moldau.TopicPartition]moldau.TopicID // partitions in the manifest
 	onRead  func(n int64) error
 }
@@ -128,7 +129,7 @@ func (v *verifier) listLogs() ([]string, error) {
 	if _, err := v.fsys.Stat(filepath.Join(v.Root, metadataDir)); err == nil {
 		dirs = append(dirs, filepath.Join(v.Root, metadataDir))
 	}
-	found, err := commitlog.PartitionDirs(v.fsys, v.Root)
+	found, err := logdir.PartitionDirs(v.fsys, v.Root)
 	for _, f := range found {
 		dirs = append(dirs, f.Dir)
 	}
@@ -158,7 +159,7 @@ func (v *verifier) trackProgress(dirs []string, progress Progress) {
 
 // checkRoot verifies the top-level files of the log directory.
 func (v *verifier) checkRoot(dirs []string) {
-	props, err := commitlog.ReadProperties(v.fsys, v.Root)
+	props, err := logdir.ReadProperties(v.fsys, v.Root)
 	switch {
 	case err != nil:
 		v.addFinding(BadIdentity, filepath.Join(v.Root, metaName), "%v", err)
@@ -169,7 +170,7 @@ func (v *verifier) checkRoot(dirs []string) {
 	}
 	_, err = v.fsys.Stat(filepath.Join(v.Root, cleanName))
 	v.report.Clean = err == nil
-	for _, c := range []commitlog.Checkpoint{commitlog.RecoveryPoints, commitlog.HighWatermarks, commitlog.LogStarts, commitlog.FirstDirty} {
+	for _, c := range []logdir.Checkpoint{logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty} {
 		m, err := v.readOffsets(v.Root, c)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			v.addFinding(BadCheckpoint, filepath.Join(v.Root, string(c)), "%v", err)
@@ -181,7 +182,7 @@ func (v *verifier) checkRoot(dirs []string) {
 		return
 	}
 	path := filepath.Join(v.Root, manifestName)
-	listed, _, err := commitlog.ReadManifest(v.fsys, v.Root)
+	listed, _, err := logdir.ReadManifest(v.fsys, v.Root)
 	if err != nil {
 		v.addFinding(BadManifest, path, "%v", err)
 		return
@@ -200,7 +201,7 @@ func (v *verifier) checkRoot(dirs []string) {
 	}
 	for tp, id := range listed {
 		deleted := func(e fs.DirEntry) bool { // deleted, but a crash preceded the manifest update
-			if !commitlog.IsDeletedDirOf(e.Name(), tp) {
+			if !logdir.IsDeletedDirOf(e.Name(), tp) {
 				return false
 			}
 			found, err := commitlog.ReadTopicID(v.fsys, filepath.Join(v.Root, e.Name()))
@@ -214,29 +215,29 @@ func (v *verifier) checkRoot(dirs []string) {
 
 // readOffsets reads a checkpoint file. An empty file is valid only in an Apache Kafka directory,
 // because Kafka creates its checkpoints empty and Moldau never does.
-func (p *Target) readOffsets(dir string, c commitlog.Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
+func (p *Target) readOffsets(dir string, c logdir.Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
 	if info, err := p.fsys.Stat(filepath.Join(dir, string(c))); err == nil && info.Size() == 0 {
-		if props, err := commitlog.ReadProperties(p.fsys, dir); err == nil && props["moldau.version"] == "" {
+		if props, err := logdir.ReadProperties(p.fsys, dir); err == nil && props["moldau.version"] == "" {
 			return nil, nil
 		}
 	}
-	return commitlog.ReadOffsets(p.fsys, dir, c)
+	return logdir.ReadOffsets(p.fsys, dir, c)
 }
 
 // verifyLog verifies one log and adds it to the report.
 func (v *verifier) verifyLog(dir string) error {
 	o := commitlog.VerifyOptions{FS: v.fsys, Dir: dir, Clean: v.report.Clean, Records: true, Read: v.onRead}
 	if v.Root != "" {
-		o.ShutdownKind = commitlog.LastShutdownKind(v.fsys, v.Root, v.bootID)
+		o.ShutdownKind = logdir.LastShutdownKind(v.fsys, v.Root, v.bootID)
 	}
 	if filepath.Base(dir) == metadataDir {
 		o.DurableAt = quorum.DurableAt
 	}
 	tp, ok := partitionOf(dir)
 	if ok && v.Root != "" {
-		o.RecoveryPoint = v.offsets[commitlog.RecoveryPoints][tp]
-		o.LogStart, o.LogStartKnown = v.offsets[commitlog.LogStarts][tp]
-		_, o.Compacted = v.offsets[commitlog.FirstDirty][tp]
+		o.RecoveryPoint = v.offsets[logdir.RecoveryPoints][tp]
+		o.LogStart, o.LogStartKnown = v.offsets[logdir.LogStarts][tp]
+		_, o.Compacted = v.offsets[logdir.FirstDirty][tp]
 	}
 	report, err := commitlog.Verify(o)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // corruptionError aborts the batch-by-batch copy of a log. The next attempt copies the files
@@ -92,7 +93,7 @@ func (l *logCopy) checkEnds(first commitlog.LogFile) error {
 func (l *logCopy) checkTail() error {
 	report, err := commitlog.Verify(commitlog.VerifyOptions{
 		FS: l.t.fsys, Dir: l.from, RecoveryPoint: l.t.recoveryPoints[l.tp],
-		ShutdownKind: commitlog.LastShutdownKind(l.t.fsys, filepath.Dir(l.from), l.t.o.Env.BootID()),
+		ShutdownKind: logdir.LastShutdownKind(l.t.fsys, filepath.Dir(l.from), l.t.o.Env.BootID()),
 	})
 	for _, f := range report.Findings {
 		if f.Kind.IsDataLoss() {

@@ -1,13 +1,10 @@
-package commitlog
+package logdir
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -33,7 +30,7 @@ type Identity struct {
 	Apache      bool // formatted by Apache Kafka
 }
 
-// ErrForeign is returned by OpenDirectory and Claim for a directory that this broker must not use.
+// ErrForeign is returned by Open and Claim for a directory that this broker must not use.
 // It belongs to Apache Kafka, another cluster or node, or a later Moldau version, or its owner is
 // unknown.
 var ErrForeign = errors.New("not a directory of this broker")
@@ -60,6 +57,16 @@ func readIdentity(fsys env.FS, dir string) (id Identity, formatted bool, err err
 		return id, false, fmt.Errorf("read %s: %w", metaName, err)
 	}
 	return id, true, nil
+}
+
+// ReadProperties reads the meta.properties of a Moldau or Kafka log directory without validating
+// it.
+func ReadProperties(fsys env.FS, dir string) (map[string]string, error) {
+	b, err := env.ReadFile(fsys, filepath.Join(dir, metaName), 1<<20)
+	if err != nil {
+		return nil, err
+	}
+	return parseProperties(string(b)), nil
 }
 
 func parseIdentity(text string) (id Identity, err error) {
@@ -99,11 +106,4 @@ func parseProperties(text string) map[string]string {
 		props[strings.TrimSpace(key)] = unescape.Replace(strings.TrimSpace(value))
 	}
 	return props
-}
-
-// sortedPartitions returns the keys of m, sorted by topic and partition.
-func sortedPartitions[V any](m map[moldau.TopicPartition]V) []moldau.TopicPartition {
-	return slices.SortedFunc(maps.Keys(m), func(a, b moldau.TopicPartition) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
-	})
 }

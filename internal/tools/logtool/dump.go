@@ -1,4 +1,4 @@
-package offline
+package logtool
 
 import (
 	"errors"
@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // DumpOptions selects the level of detail of a dump.
@@ -218,9 +219,9 @@ func (d *dumper) kindOf(path string) (string, func(string) error) {
 		return "leader epochs", d.dumpLeaderEpochs
 	case name == metaName:
 		return "identity of the log directory", d.dumpProperties
-	case name == "partition.metadata", name == bootName, name == commitlog.SyncedTopicsName, name == cleanName, name == "moldau.damaged":
+	case name == "partition.metadata", name == bootName, name == logdir.SyncedTopicsName, name == cleanName, name == "moldau.damaged":
 		return strings.TrimPrefix(name, "."), d.dumpText
-	case slices.Contains([]commitlog.Checkpoint{commitlog.RecoveryPoints, commitlog.HighWatermarks, commitlog.LogStarts, commitlog.FirstDirty}, commitlog.Checkpoint(name)):
+	case slices.Contains([]logdir.Checkpoint{logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty}, logdir.Checkpoint(name)):
 		return "offset checkpoint", d.dumpOffsetCheckpoint
 	}
 	return "", nil
@@ -389,7 +390,7 @@ func (d *dumper) dumpLeaderEpochs(path string) error {
 }
 
 func (d *dumper) dumpOffsetCheckpoint(path string) error {
-	m, err := d.readOffsets(filepath.Dir(path), commitlog.Checkpoint(filepath.Base(path)))
+	m, err := d.readOffsets(filepath.Dir(path), logdir.Checkpoint(filepath.Base(path)))
 	for _, tp := range sortedPartitions(m) {
 		if err := d.emit(row("partition", tp.String(), "offset", m[tp])); err != nil {
 			return err
@@ -399,7 +400,7 @@ func (d *dumper) dumpOffsetCheckpoint(path string) error {
 }
 
 func (d *dumper) dumpManifest(path string) error {
-	m, torn, err := commitlog.ReadManifest(d.fsys, filepath.Dir(path))
+	m, torn, err := logdir.ReadManifest(d.fsys, filepath.Dir(path))
 	if err != nil {
 		return err
 	}
@@ -415,7 +416,7 @@ func (d *dumper) dumpManifest(path string) error {
 }
 
 func (d *dumper) dumpProperties(path string) error {
-	m, err := commitlog.ReadProperties(d.fsys, filepath.Dir(path))
+	m, err := logdir.ReadProperties(d.fsys, filepath.Dir(path))
 	for _, key := range sortedKeys(m) {
 		if err := d.emit(row(key, m[key])); err != nil {
 			return err

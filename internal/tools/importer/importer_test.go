@@ -22,12 +22,12 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
-	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // testdata/apache was written by Apache Kafka 4.3.1. In the folder test:
 //
-//	go test ./migration -run TestRecord -record ../../internal/node/importer/testdata/apache
+//	go test ./migration -run TestRecord -record ../../internal/tools/importer/testdata/apache
 const apache = "testdata/apache"
 
 // loadFixture copies the Apache Kafka directory to /kafka on an in-memory file system.
@@ -265,7 +265,7 @@ func TestCrashAnywhere(t *testing.T) {
 		}
 		for _, keep := range memfs.Keeps {
 			after := fsys.Crash(keep, uint64(at))
-			if d, err := commitlog.OpenDirectory(after, "/data/moldau"); err == nil {
+			if d, err := logdir.Open(after, "/data/moldau"); err == nil {
 				_, formatted := d.Identity()
 				if formatted { // the crash came after the unfinished marker was removed
 					checkComplete(t, d)
@@ -292,7 +292,7 @@ func TestCrashAnywhere(t *testing.T) {
 	}
 }
 
-func checkComplete(t *testing.T, d *commitlog.Directory) {
+func checkComplete(t *testing.T, d *logdir.Directory) {
 	t.Helper()
 	id, _ := d.Identity()
 	if err := d.Claim(id); err != nil {
@@ -314,7 +314,7 @@ func TestCancelled(t *testing.T) {
 	if _, err := p.Run(ctx, o); !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v", err)
 	}
-	if _, err := commitlog.OpenDirectory(fsys, "/moldau"); err == nil || !strings.Contains(err.Error(), "moldau import /kafka --to /moldau") {
+	if _, err := logdir.Open(fsys, "/moldau"); err == nil || !strings.Contains(err.Error(), "moldau import /kafka --to /moldau") {
 		t.Errorf("the target is opened: %v", err)
 	}
 }
@@ -381,7 +381,7 @@ func TestCorruptionIsReported(t *testing.T) {
 	if err != nil || len(report.Corrupt) != 1 || !strings.HasPrefix(report.Corrupt[0], "orders-1: corrupt from offset ") {
 		t.Fatalf("%+v, %v", report, err)
 	}
-	d, err := commitlog.OpenDirectory(fsys, "/moldau")
+	d, err := logdir.Open(fsys, "/moldau")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -441,7 +441,7 @@ func TestInvalidSourcesAndTargetsAreRejected(t *testing.T) {
 	if err := fsys.MkdirAll("/used/photos"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.Run(t.Context(), options(e, "/used")); !errors.Is(err, commitlog.ErrNotEmpty) {
+	if _, err := p.Run(t.Context(), options(e, "/used")); !errors.Is(err, logdir.ErrNotEmpty) {
 		t.Errorf("non-empty target: %v", err)
 	}
 	if _, err := p.Run(t.Context(), options(e, "/kafka/moldau")); err == nil || !strings.Contains(err.Error(), "is inside the source") {

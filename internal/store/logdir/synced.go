@@ -1,4 +1,4 @@
-package commitlog
+package logdir
 
 import (
 	"errors"

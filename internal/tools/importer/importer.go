@@ -26,6 +26,7 @@ import (
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // Options configures Plan.Run.
@@ -73,7 +74,7 @@ func (p *Plan) Run(ctx context.Context, o Options) (Report, error) {
 	if err := p.Check(o); err != nil {
 		return Report{}, err
 	}
-	dir, err := commitlog.BeginPopulate(o.Env.FS, o.To, o.Command)
+	dir, err := logdir.BeginPopulate(o.Env.FS, o.To, o.Command)
 	if err != nil {
 		return Report{}, err
 	}
@@ -106,7 +107,7 @@ func (p *Plan) Check(o Options) error {
 			return fmt.Errorf("%s is inside the source %s, which must not be modified; choose another directory", o.To, s.Path)
 		}
 	}
-	if err := commitlog.CheckCanPopulate(o.Env.FS, o.To); err != nil {
+	if err := logdir.CheckCanPopulate(o.Env.FS, o.To); err != nil {
 		return err
 	}
 	_, free, err := o.Env.FS.Space(nearestExistingDir(o.Env.FS, o.To))
@@ -130,7 +131,7 @@ func nearestExistingDir(fsys env.FS, path string) string {
 type importRun struct {
 	plan *Plan
 	o    Options
-	dir  *commitlog.Directory
+	dir  *logdir.Directory
 
 	mu struct {
 		sync.Mutex
@@ -145,7 +146,7 @@ const importConcurrency = 16
 
 func (r *importRun) importAll(ctx context.Context) error {
 	e := r.o.Env
-	id := commitlog.Identity{
+	id := logdir.Identity{
 		ClusterID: r.plan.ClusterID, NodeID: moldau.BrokerID(r.plan.NodeID), DirectoryID: moldau.NewUUID(e.Rand),
 	}
 	if err := r.dir.Claim(id); err != nil {

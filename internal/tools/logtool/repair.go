@@ -1,4 +1,4 @@
-package offline
+package logtool
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // Repair is a plan to fix the findings of a Report.
@@ -78,7 +79,7 @@ func (p *Target) PlanRepair(report *Report, mode commitlog.RepairMode) (*Repair,
 // planTopicID adds a step that rewrites partition.metadata from the manifest.
 func (p *Target) planTopicID(plan *commitlog.RepairPlan, f commitlog.Finding, r *Repair) {
 	tp, _ := partitionOf(filepath.Dir(f.File))
-	listed, _, err := commitlog.ReadManifest(p.fsys, p.Root)
+	listed, _, err := logdir.ReadManifest(p.fsys, p.Root)
 	id, ok := listed[tp]
 	if err != nil || !ok {
 		r.Unrepairable = append(r.Unrepairable, f)
@@ -98,7 +99,7 @@ func (r *Repair) Apply() error {
 		}
 	}
 	if r.Lost > 0 && r.place.Root != "" { // acknowledged records go, whatever flush.messages was
-		if err := r.removeFromRoot(commitlog.SyncedTopicsName); err != nil {
+		if err := r.removeFromRoot(logdir.SyncedTopicsName); err != nil {
 			return err
 		}
 	}
@@ -110,7 +111,7 @@ func (r *Repair) Apply() error {
 		if !ok || r.place.Root == "" {
 			continue
 		}
-		for c, to := range map[commitlog.Checkpoint]*moldau.Offset{commitlog.RecoveryPoints: l.plan.RecoveryPoint, commitlog.LogStarts: l.plan.LogStart} {
+		for c, to := range map[logdir.Checkpoint]*moldau.Offset{logdir.RecoveryPoints: l.plan.RecoveryPoint, logdir.LogStarts: l.plan.LogStart} {
 			if to == nil {
 				continue
 			}
@@ -123,16 +124,16 @@ func (r *Repair) Apply() error {
 }
 
 // setOffset updates one entry of a checkpoint file. A recovery point is only ever lowered.
-func setOffset(fsys env.FS, root string, c commitlog.Checkpoint, tp moldau.TopicPartition, to moldau.Offset) error {
-	m, err := commitlog.ReadOffsets(fsys, root, c)
+func setOffset(fsys env.FS, root string, c logdir.Checkpoint, tp moldau.TopicPartition, to moldau.Offset) error {
+	m, err := logdir.ReadOffsets(fsys, root, c)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if at, ok := m[tp]; c == commitlog.RecoveryPoints && (!ok || at <= to) {
+	if at, ok := m[tp]; c == logdir.RecoveryPoints && (!ok || at <= to) {
 		return nil
 	}
 	m[tp] = to
-	return commitlog.WriteOffsets(fsys, root, c, m)
+	return logdir.WriteOffsets(fsys, root, c, m)
 }
 
 // removeFromRoot durably removes a file of the log directory, if it exists.

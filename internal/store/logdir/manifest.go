@@ -1,4 +1,4 @@
-package commitlog
+package logdir
 
 import (
 	"encoding/binary"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // The manifest lists the partitions that have files in a log directory. It distinguishes a
@@ -35,6 +36,8 @@ const (
 	removeOp      = 2
 	manifestSlack = 256 // superseded entries tolerated before a rewrite
 )
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // manifest is the open journal and the set of partitions that it lists.
 type manifest struct {
@@ -162,7 +165,7 @@ func (m *manifest) rewrite() error {
 	return err
 }
 
-// write appends entries and syncs them. After an error other than ErrNoSpace the content of the
+// write appends entries and syncs them. After an error other than commitlog.ErrNoSpace the content of the
 // file is unknown, and all further writes fail.
 func (m *manifest) write(op byte, entries map[moldau.TopicPartition]moldau.TopicID) error {
 	if m.failure != nil {
@@ -177,11 +180,11 @@ func (m *manifest) write(op byte, entries map[moldau.TopicPartition]moldau.Topic
 	}
 	_, err := m.file.WriteAt(b, m.size)
 	if err != nil {
-		err = rollBack(err, func() error { return m.file.Truncate(m.size) })
+		err = m.rollBack(err)
 	} else {
 		err = m.file.Sync()
 	}
-	if errors.Is(err, ErrNoSpace) {
+	if errors.Is(err, commitlog.ErrNoSpace) {
 		return fmt.Errorf("write manifest of %s: %w", m.dir, err)
 	}
 	if err != nil {
@@ -194,6 +197,15 @@ func (m *manifest) write(op byte, entries map[moldau.TopicPartition]moldau.Topic
 		m.apply(op, tp, id)
 	}
 	return nil
+}
+
+// rollBack removes the partial entries of a write that failed with err. The error is transient only
+// if that succeeds.
+func (m *manifest) rollBack(err error) error {
+	if undoErr := m.file.Truncate(m.size); undoErr != nil {
+		return errors.Join(err, undoErr)
+	}
+	return commitlog.WrapTransient(err)
 }
 
 func (m *manifest) close() error {
@@ -221,7 +233,7 @@ func (d *Directory) AddToManifest(partitions map[moldau.TopicPartition]moldau.To
 func (d *Directory) CreatePartitionDirs(partitions map[moldau.TopicPartition]moldau.TopicID) error {
 	for tp := range partitions {
 		if err := d.fsys.MkdirAll(d.PartitionDir(tp)); err != nil {
-			return fmt.Errorf("create the directory of partition %v: %w", tp, rollBack(err, noUndo))
+			return fmt.Errorf("create the directory of partition %v: %w", tp, commitlog.WrapTransient(err))
 		}
 	}
 	if err := d.fsys.SyncDir(d.path); err != nil {
@@ -239,4 +251,16 @@ func (d *Directory) RemoveFromManifest(partitions ...moldau.TopicPartition) erro
 		}
 	}
 	return d.manifest.write(removeOp, removed)
+}
+
+// ReadManifest returns the partitions listed in a log directory's manifest. torn is the size in
+// bytes of an incomplete final entry.
+func ReadManifest(fsys env.FS, dir string) (listed map[moldau.TopicPartition]moldau.TopicID, torn int, err error) {
+	b, err := env.ReadFile(fsys, filepath.Join(dir, manifestName), manifestMax)
+	if err != nil {
+		return nil, 0, err
+	}
+	m := manifest{live: map[moldau.TopicPartition]moldau.TopicID{}}
+	validLen, err := m.replay(b)
+	return m.live, len(b) - validLen, err
 }

@@ -25,7 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/schema"
-	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // BrokerOffsets is the state reported by a running broker. The partition offsets must be queried
@@ -102,12 +102,12 @@ type creator struct {
 	o             Options
 	fsys          env.FS
 	locks         []interface{ Close() error }
-	sources       []*commitlog.Directory
+	sources       []*logdir.Directory
 	metadataDir   string // the directory that holds the metadata log
 	live          BrokerOffsets
 	offline       bool // the broker is stopped, and the backup holds the source locks
 	image         *metadata.Image
-	partitionDirs map[moldau.TopicPartition]commitlog.PartitionDir
+	partitionDirs map[moldau.TopicPartition]logdir.PartitionDir
 	preopened     map[moldau.TopicPartition]segmentSet // compacted logs opened before they are copied
 	manifest      Manifest
 	dir           string          // the unfinished backup's directory
@@ -198,7 +198,7 @@ func nextID(id string) string {
 // previous backup's manifest.
 func (t *creator) inspectSources(ctx context.Context) error {
 	for _, path := range t.o.From {
-		d, err := commitlog.Inspect(t.fsys, path)
+		d, err := logdir.Inspect(t.fsys, path)
 		if err != nil && broker.HasMetadata(t.fsys, path) { // a metadata.log.dir that is not in log.dirs
 			t.metadataDir = path
 			continue
@@ -212,7 +212,7 @@ func (t *creator) inspectSources(ctx context.Context) error {
 		}
 		switch {
 		case id.Apache:
-			return fmt.Errorf("%s: %w", path, commitlog.ErrApache)
+			return fmt.Errorf("%s: %w", path, logdir.ErrApache)
 		case id.ClusterID != t.manifest.ClusterID || int32(id.NodeID) != t.manifest.NodeID:
 			return fmt.Errorf("%s belongs to node %d of cluster %s, but %s does not; all directories must belong to one broker",
 				t.o.From[0], t.manifest.NodeID, t.manifest.ClusterID, path)
@@ -303,7 +303,7 @@ func (t *creator) hasAllOffsets() bool {
 
 // locatePartitions finds the directory of each partition and reads the checkpoint files.
 func (t *creator) locatePartitions() error {
-	t.partitionDirs = make(map[moldau.TopicPartition]commitlog.PartitionDir)
+	t.partitionDirs = make(map[moldau.TopicPartition]logdir.PartitionDir)
 	t.starts, t.recoveryPoints = make(map[moldau.TopicPartition]moldau.Offset), make(map[moldau.TopicPartition]moldau.Offset)
 	t.firstDirty = make(map[moldau.TopicPartition]moldau.Offset)
 	for _, d := range t.sources {
@@ -317,8 +317,8 @@ func (t *creator) locatePartitions() error {
 				t.partitionDirs[p.Partition] = p
 			}
 		}
-		_ = mergeCheckpoint(t.firstDirty, d, commitlog.FirstDirty) // only a hint, so an error must not fail the backup
-		if err := errors.Join(mergeCheckpoint(t.starts, d, commitlog.LogStarts), mergeCheckpoint(t.recoveryPoints, d, commitlog.RecoveryPoints)); err != nil {
+		_ = mergeCheckpoint(t.firstDirty, d, logdir.FirstDirty) // only a hint, so an error must not fail the backup
+		if err := errors.Join(mergeCheckpoint(t.starts, d, logdir.LogStarts), mergeCheckpoint(t.recoveryPoints, d, logdir.RecoveryPoints)); err != nil {
 			return err
 		}
 	}
@@ -326,7 +326,7 @@ func (t *creator) locatePartitions() error {
 }
 
 // mergeCheckpoint raises each entry of offsets to its value in checkpoint c of d.
-func mergeCheckpoint(offsets map[moldau.TopicPartition]moldau.Offset, d *commitlog.Directory, c commitlog.Checkpoint) error {
+func mergeCheckpoint(offsets map[moldau.TopicPartition]moldau.Offset, d *logdir.Directory, c logdir.Checkpoint) error {
 	saved, err := d.ReadCheckpoint(c)
 	for tp, o := range saved {
 		offsets[tp] = max(offsets[tp], o)

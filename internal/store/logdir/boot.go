@@ -1,4 +1,4 @@
-package commitlog
+package logdir
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // bootName is the file in a log directory that lists the operating system boot IDs under which
@@ -25,13 +26,13 @@ const (
 // writing to any log. trusted means that the directory has no unsynced data: it is new, or the last
 // shutdown was clean. Otherwise earlier boot IDs stay listed until ForgetEarlierBoots, so that they
 // survive a crash during recovery.
-func (d *Directory) BeginBoot(boot string, trusted bool) (ShutdownKind, error) {
+func (d *Directory) BeginBoot(boot string, trusted bool) (commitlog.ShutdownKind, error) {
 	if boot == "" {
 		boot = unknownBoot
 	}
 	before, err := d.readBoots()
 	if err != nil {
-		return ShutdownUnknown, err
+		return commitlog.ShutdownUnknown, err
 	}
 	var after []string
 	if !trusted {
@@ -63,14 +64,14 @@ func (d *Directory) ForgetEarlierBoots(boot string) error {
 }
 
 // classifyShutdown compares the boot IDs under which data was written with the current one.
-func classifyShutdown(boots []string, current string) ShutdownKind {
+func classifyShutdown(boots []string, current string) commitlog.ShutdownKind {
 	switch {
 	case slices.Contains(boots, unknownBoot) || current == unknownBoot:
-		return ShutdownUnknown
+		return commitlog.ShutdownUnknown
 	case slices.ContainsFunc(boots, func(l string) bool { return l != current }):
-		return ShutdownRebooted
+		return commitlog.ShutdownRebooted
 	}
-	return ShutdownKilled
+	return commitlog.ShutdownKilled
 }
 
 // readBoots reads the list of boot IDs. A missing file is an empty list, and an unparsable entry
@@ -90,10 +91,10 @@ func readBoots(fsys env.FS, dir string) ([]string, error) {
 
 // LastShutdownKind returns the kind of unclean shutdown that a broker starting under the given boot
 // ID would assume for the log directory dir.
-func LastShutdownKind(fsys env.FS, dir, boot string) ShutdownKind {
+func LastShutdownKind(fsys env.FS, dir, boot string) commitlog.ShutdownKind {
 	boots, err := readBoots(fsys, dir)
 	if err != nil || len(boots) == 0 || boot == "" {
-		return ShutdownUnknown
+		return commitlog.ShutdownUnknown
 	}
 	return classifyShutdown(boots, boot)
 }

@@ -1,4 +1,4 @@
-package commitlog
+package logdir
 
 import (
 	"encoding/json"
@@ -7,8 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
-	"strconv"
-	"strings"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -20,18 +18,6 @@ const (
 	lockName      = ".lock"
 	cleanName     = ".kafka_cleanshutdown"
 	deletedSuffix = "-delete" // marks a partition directory that awaits removal
-)
-
-// Checkpoint names a checkpoint file of a log directory.
-type Checkpoint string
-
-// The checkpoint files, with Kafka's names.
-const (
-	RecoveryPoints Checkpoint = "recovery-point-offset-checkpoint"
-	HighWatermarks Checkpoint = "replication-offset-checkpoint"
-	LogStarts      Checkpoint = "log-start-offset-checkpoint"
-	// FirstDirty holds the first dirty offset of each compacted log.
-	FirstDirty Checkpoint = "cleaner-offset-checkpoint"
 )
 
 // Directory is one of the directories in log.dirs, locked by this process. The caller must
@@ -47,12 +33,12 @@ type Directory struct {
 	manifestLost bool
 }
 
-// OpenDirectory locks the log directory at path, creating it if necessary, and reads its identity.
+// Open locks the log directory at path, creating it if necessary, and reads its identity.
 //
 // It fails if another process holds the lock (env.ErrLocked), Apache Kafka formatted the directory
 // (ErrApache), an import or restore did not finish, or meta.properties is corrupt. It does not
 // create a lock file in a directory of Apache Kafka.
-func OpenDirectory(fsys env.FS, path string) (*Directory, error) {
+func Open(fsys env.FS, path string) (*Directory, error) {
 	d, err := lockDirectory(fsys, path)
 	if err != nil {
 		return nil, err
@@ -250,165 +236,4 @@ func (d *Directory) WriteCleanMarker(epoch moldau.BrokerEpoch) error {
 		return fmt.Errorf("write the clean-shutdown marker of %s: %w", d.path, err)
 	}
 	return nil
-}
-
-// ReadCheckpoint reads a checkpoint file. A missing file is empty, and an unreadable one yields an
-// error that names it.
-func (d *Directory) ReadCheckpoint(c Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
-	m, err := ReadOffsets(d.fsys, d.path, c)
-	if errors.Is(err, fs.ErrNotExist) || plant.Has(plant.UnreadableIsAbsent) {
-		err = nil
-	}
-	return m, err
-}
-
-// ReadOffsets reads the checkpoint file c in the log directory dir. A missing file yields
-// fs.ErrNotExist.
-func ReadOffsets(fsys env.FS, dir string, c Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
-	m := make(map[moldau.TopicPartition]moldau.Offset)
-	err := readCheckpoint(fsys, dir, string(c), 3, func(f []string) error {
-		tp, o, err := parseOffsetRow(f)
-		m[tp] = o
-		return err
-	})
-	return m, err
-}
-
-func parseOffsetRow(f []string) (moldau.TopicPartition, moldau.Offset, error) {
-	partition, err := strconv.ParseUint(f[1], 10, 31)
-	if err != nil || f[0] == "" {
-		return moldau.TopicPartition{}, 0, fmt.Errorf("%q %q is not a partition", f[0], f[1])
-	}
-	o, err := strconv.ParseUint(f[2], 10, 63)
-	if err != nil {
-		return moldau.TopicPartition{}, 0, fmt.Errorf("%q is not an offset", f[2])
-	}
-	return moldau.TopicPartition{Topic: f[0], Partition: int32(partition)}, moldau.Offset(o), nil
-}
-
-// WriteCheckpoint atomically replaces a checkpoint file. After a transient error the old file is
-// intact.
-func (d *Directory) WriteCheckpoint(c Checkpoint, m map[moldau.TopicPartition]moldau.Offset) error {
-	if err := WriteOffsets(d.fsys, d.path, c, m); err != nil {
-		return rollBack(err, noUndo)
-	}
-	return nil
-}
-
-// WriteOffsets replaces the checkpoint file c of the log directory dir.
-func WriteOffsets(fsys env.FS, dir string, c Checkpoint, m map[moldau.TopicPartition]moldau.Offset) error {
-	tps := sortedPartitions(m)
-	return writeCheckpoint(fsys, dir, string(c), len(tps), func(b []byte, i int) []byte {
-		b = append(b, tps[i].Topic...)
-		b = strconv.AppendInt(append(b, ' '), int64(tps[i].Partition), 10)
-		return strconv.AppendInt(append(b, ' '), int64(m[tps[i]]), 10)
-	})
-}
-
-// PartitionDir describes the directory of a partition's log.
-type PartitionDir struct {
-	Partition moldau.TopicPartition
-	Dir       string
-	TopicID   moldau.TopicID // zero if partition.metadata is missing
-	Err       error          // from reading partition.metadata; the partition is then offline
-}
-
-// Partitions lists the partition directories, sorted by name. It ignores other entries and
-// directories that await removal.
-func (d *Directory) Partitions() ([]PartitionDir, error) { return PartitionDirs(d.fsys, d.path) }
-
-// PartitionDirs lists the partition directories in the log directory path, sorted by name.
-func PartitionDirs(fsys env.FS, path string) ([]PartitionDir, error) {
-	entries, err := fsys.ReadDir(path)
-	if err != nil {
-		return nil, fmt.Errorf("list log directory %s: %w", path, err)
-	}
-	var list []PartitionDir
-	for _, e := range entries {
-		tp, err := moldau.ParseTopicPartition(e.Name())
-		if err != nil || !e.IsDir() || moldau.CheckTopicName(tp.Topic) != nil {
-			continue
-		}
-		p := PartitionDir{Partition: tp, Dir: filepath.Join(path, tp.String())}
-		if p.TopicID, err = readTopicID(fsys, p.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			p.Err = err
-		}
-		list = append(list, p)
-	}
-	return list, nil
-}
-
-// PartitionDir returns the path of the directory for tp, whether or not it exists.
-func (d *Directory) PartitionDir(tp moldau.TopicPartition) string {
-	return filepath.Join(d.path, tp.String())
-}
-
-// DeletePartition durably renames the directory of tp to a unique name ending in -delete, and
-// removes tp from the manifest (L-52). The log must be closed.
-//
-// It returns the new path, or "" if there was no directory. The caller removes that path with
-// FS.RemoveAll after file.delete.delay.ms, even if an error is returned too. The call may be
-// retried after ErrNoSpace.
-func (d *Directory) DeletePartition(tp moldau.TopicPartition, unique moldau.UUID) (string, error) {
-	to := filepath.Join(d.path, deletedName(tp, unique))
-	err := d.fsys.Rename(d.PartitionDir(tp), to)
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", d.RemoveFromManifest(tp)
-	}
-	if err == nil {
-		err = d.fsys.SyncDir(d.path)
-	}
-	if err != nil {
-		return "", fmt.Errorf("delete partition %v: %w", tp, rollBack(err, noUndo))
-	}
-	if err = d.RemoveFromManifest(tp); err != nil {
-		err = fmt.Errorf("delete partition %v: %w", tp, err)
-	}
-	return to, err
-}
-
-// FileNameMax is the maximum file name length of common file systems, in bytes.
-const FileNameMax = 255
-
-// deletedName returns <topic>-<partition>.<unique>-delete, shortening the topic to fit FileNameMax.
-func deletedName(tp moldau.TopicPartition, unique moldau.UUID) string {
-	suffix := fmt.Sprintf("-%d.%x%s", tp.Partition, unique[:], deletedSuffix)
-	return tp.Topic[:min(len(tp.Topic), FileNameMax-len(suffix))] + suffix
-}
-
-// PurgeDeleted removes the directories of partitions that previous runs deleted.
-func (d *Directory) PurgeDeleted() error {
-	entries, err := d.fsys.ReadDir(d.path)
-	if err != nil {
-		return fmt.Errorf("list log directory %s: %w", d.path, err)
-	}
-	for _, e := range entries {
-		if !e.IsDir() || !isDeletedName(e.Name()) {
-			continue
-		}
-		if err := d.fsys.RemoveAll(filepath.Join(d.path, e.Name())); err != nil {
-			return fmt.Errorf("remove deleted partition: %w", err)
-		}
-	}
-	return nil
-}
-
-// IsDeletedDirOf reports whether name is one that DeletePartition gives to the directory of tp.
-func IsDeletedDirOf(name string, tp moldau.TopicPartition) bool {
-	pattern := deletedName(tp, moldau.UUID{})
-	return isDeletedName(name) && len(name) == len(pattern) && strings.HasPrefix(pattern, name[:strings.LastIndexByte(name, '.')+1])
-}
-
-// isDeletedName reports whether name has the full format of deletedName, not just its suffix.
-func isDeletedName(name string) bool {
-	name, ok := strings.CutSuffix(name, deletedSuffix)
-	dot := strings.LastIndexByte(name, '.')
-	if !ok || dot < 0 || len(name)-dot-1 != 2*len(moldau.UUID{}) {
-		return false
-	}
-	if strings.Trim(name[dot+1:], "0123456789abcdef") != "" {
-		return false
-	}
-	_, err := moldau.ParseTopicPartition(name[:dot])
-	return err == nil
 }

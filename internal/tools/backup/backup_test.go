@@ -18,7 +18,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
-	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 func sequence(from, to int) (list []string) {
@@ -273,7 +273,7 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 		}
 		for _, keep := range memfs.Keeps {
 			o.Env.FS = fsys.Crash(keep, uint64(at))
-			d, err := commitlog.OpenDirectory(o.Env.FS, "/restored")
+			d, err := logdir.Open(o.Env.FS, "/restored")
 			if err == nil {
 				_, formatted := d.Identity()
 				if err := d.Close(); err != nil {
@@ -520,7 +520,7 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 	}
 	result := w.backup(w.options())
 	r := RestoreOptions{Env: w.env, Repo: "/repo", To: "/data", Command: "it"}
-	if err := result.Restore(t.Context(), r); !errors.Is(err, commitlog.ErrNotEmpty) {
+	if err := result.Restore(t.Context(), r); !errors.Is(err, logdir.ErrNotEmpty) {
 		t.Errorf("into the directory of a broker: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -1,4 +1,4 @@
-package commitlog
+package logdir
 
 import (
 	"errors"
@@ -21,7 +21,7 @@ var ErrNotEmpty = errors.New("the directory is not empty")
 // error messages. A directory left unfinished earlier is emptied first; any other non-empty
 // directory is rejected with ErrNotEmpty.
 func BeginPopulate(fsys env.FS, path, command string) (*Directory, error) {
-	if err := checkEmpty(fsys, path); err != nil { // check first, to avoid creating a lock file in an unrelated directory
+	if err := CheckCanPopulate(fsys, path); err != nil { // check first, to avoid creating a lock file in an unrelated directory
 		return nil, err
 	}
 	d, err := lockDirectory(fsys, path)
@@ -36,9 +36,7 @@ func BeginPopulate(fsys env.FS, path, command string) (*Directory, error) {
 
 // CheckCanPopulate returns an error if BeginPopulate would reject path as not empty. It modifies
 // nothing.
-func CheckCanPopulate(fsys env.FS, path string) error { return checkEmpty(fsys, path) }
-
-func checkEmpty(fsys env.FS, path string) error {
+func CheckCanPopulate(fsys env.FS, path string) error {
 	entries, err := fsys.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // Plan describes an import. It is shown to the operator and executed by Run.
@@ -33,7 +34,7 @@ type Plan struct {
 	Partitions     int        `json:"partitions"`
 	Bytes          int64      `json:"bytes"`
 
-	lockedDirs []*commitlog.Directory
+	lockedDirs []*logdir.Directory
 }
 
 // Source is one Apache Kafka log directory.
@@ -118,8 +119,8 @@ func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
 }
 
 // lockSource validates and locks one source directory.
-func (p *Plan) lockSource(fsys env.FS, path string) (*commitlog.Directory, error) {
-	d, err := commitlog.Inspect(fsys, path)
+func (p *Plan) lockSource(fsys env.FS, path string) (*logdir.Directory, error) {
+	d, err := logdir.Inspect(fsys, path)
 	if err != nil {
 		return nil, err
 	}
@@ -159,14 +160,14 @@ func (p *Plan) Close() error {
 
 // sourceLogs holds the partition directories and checkpointed offsets found in the sources.
 type sourceLogs struct {
-	found       map[moldau.TopicPartition]commitlog.PartitionDir
-	checkpoints map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset
+	found       map[moldau.TopicPartition]logdir.PartitionDir
+	checkpoints map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset
 }
 
-func readSourceLogs(fsys env.FS, dirs []*commitlog.Directory) (sourceLogs, error) {
+func readSourceLogs(fsys env.FS, dirs []*logdir.Directory) (sourceLogs, error) {
 	s := sourceLogs{
-		found:       make(map[moldau.TopicPartition]commitlog.PartitionDir),
-		checkpoints: make(map[commitlog.Checkpoint]map[moldau.TopicPartition]moldau.Offset),
+		found:       make(map[moldau.TopicPartition]logdir.PartitionDir),
+		checkpoints: make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset),
 	}
 	for _, d := range dirs { // locate all partitions before reading any checkpoint
 		parts, err := d.Partitions()
@@ -184,7 +185,7 @@ func readSourceLogs(fsys env.FS, dirs []*commitlog.Directory) (sourceLogs, error
 		}
 	}
 	for _, d := range dirs {
-		for _, kind := range [...]commitlog.Checkpoint{commitlog.RecoveryPoints, commitlog.HighWatermarks, commitlog.LogStarts, commitlog.FirstDirty} {
+		for _, kind := range [...]logdir.Checkpoint{logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty} {
 			offsets, err := readCheckpoint(fsys, d, kind)
 			if err != nil {
 				return s, err
@@ -205,7 +206,7 @@ func readSourceLogs(fsys env.FS, dirs []*commitlog.Directory) (sourceLogs, error
 // readCheckpoint treats an empty file as a checkpoint without entries. Apache Kafka creates empty
 // checkpoints on its first start, and a crash can leave them so. In a Moldau directory, an empty
 // checkpoint is corrupt.
-func readCheckpoint(fsys env.FS, d *commitlog.Directory, c commitlog.Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
+func readCheckpoint(fsys env.FS, d *logdir.Directory, c logdir.Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
 	if info, err := fsys.Stat(filepath.Join(d.Path(), string(c))); err == nil && info.Size() == 0 {
 		return nil, nil
 	}
@@ -355,11 +356,11 @@ func (s sourceLogs) planPartition(fsys env.FS, tp moldau.TopicPartition, clean b
 	dir := s.found[tp].Dir
 	p := Partition{
 		Partition: tp.Partition, Directory: dir, linkable: make(map[string]bool),
-		RecoveryPoint: int64(s.checkpoints[commitlog.RecoveryPoints][tp]),
-		HighWatermark: int64(s.checkpoints[commitlog.HighWatermarks][tp]),
-		LogStart:      int64(s.checkpoints[commitlog.LogStarts][tp]),
+		RecoveryPoint: int64(s.checkpoints[logdir.RecoveryPoints][tp]),
+		HighWatermark: int64(s.checkpoints[logdir.HighWatermarks][tp]),
+		LogStart:      int64(s.checkpoints[logdir.LogStarts][tp]),
 	}
-	_, p.compacted = s.checkpoints[commitlog.FirstDirty][tp]
+	_, p.compacted = s.checkpoints[logdir.FirstDirty][tp]
 	files, err := commitlog.LogFiles(fsys, dir)
 	if err != nil {
 		return p, err

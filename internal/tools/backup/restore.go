@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // Clients may have seen leader epochs and producer IDs that were issued after the backup. A restore
@@ -52,7 +53,7 @@ func (m *Manifest) Check(o RestoreOptions) error {
 	if n := len(m.Missing); n > 0 && !o.Incomplete {
 		return fmt.Errorf("%w: it lacks %d partitions, such as %s-%d: %s", ErrIncomplete, n, m.Missing[0].Topic, m.Missing[0].Partition, m.Missing[0].Reason)
 	}
-	return commitlog.CheckCanPopulate(o.Env.FS, o.To)
+	return logdir.CheckCanPopulate(o.Env.FS, o.To)
 }
 
 // Restore creates a log directory from the backup. A broker starts on it as it would after a power
@@ -65,7 +66,7 @@ func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
 	if err := m.Check(o); err != nil {
 		return err
 	}
-	dir, err := commitlog.BeginPopulate(o.Env.FS, o.To, o.Command)
+	dir, err := logdir.BeginPopulate(o.Env.FS, o.To, o.Command)
 	if err != nil {
 		return err
 	}
@@ -78,7 +79,7 @@ func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
 type restorer struct {
 	m     *Manifest
 	o     RestoreOptions
-	dir   *commitlog.Directory
+	dir   *logdir.Directory
 	total int64
 
 	mu struct {
@@ -97,7 +98,7 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = r.dir.Claim(commitlog.Identity{
+	err = r.dir.Claim(logdir.Identity{
 		ClusterID: r.m.ClusterID, NodeID: moldau.BrokerID(r.m.NodeID), DirectoryID: moldau.NewUUID(r.o.Env.Rand),
 	})
 	if err != nil {
