@@ -21,7 +21,7 @@ type sentBatch struct {
 	base      int64 // base offset, set by the append
 }
 
-var errShort = errors.New("Produce request is truncated or has more than one topic")
+var errShort = errors.New("produce request is truncated or has more than one topic")
 
 // reader decodes protocol primitives. Reading past the end sets bad and returns zeros.
 type reader struct {

@@ -30,7 +30,7 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 		return server.CloseConnection(err)
 	}
 	if req.Replica >= 0 && !b.allowedCluster(c, access.ClusterAction) {
-		return server.CloseConnection(fmt.Errorf("Fetch as replica %d requires CLUSTER_ACTION permission (CVE-2018-1288)", req.Replica))
+		return server.CloseConnection(fmt.Errorf("fetch as replica %d requires CLUSTER_ACTION permission (CVE-2018-1288)", req.Replica))
 	}
 	f := &fetchOp{
 		b: b, version: c.Version, caller: *c.Peer, clientID: c.ClientID, replica: req.Replica,

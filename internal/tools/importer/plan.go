@@ -137,7 +137,7 @@ func (p *Plan) lockSource(fsys env.FS, path string) (*logdir.Directory, error) {
 			p.lockedDirs[0].Path(), p.NodeID, p.ClusterID, path, id.NodeID, id.ClusterID)
 	}
 	if err := d.AcquireLock(); errors.Is(err, env.ErrLocked) {
-		return nil, fmt.Errorf("Apache Kafka is running on %s; stop it first: %w", path, err)
+		return nil, fmt.Errorf("cannot import while Apache Kafka is running on %s; stop it first: %w", path, err)
 	} else if err != nil {
 		return nil, err
 	}
