@@ -58,9 +58,9 @@ var layers = []layer{
 		"what the tools find offline has to be what a start finds, so they read with the same functions; a broker is no part of it"},
 	{"internal/node/broker", []string{".", "internal"},
 		"the broker wires everything, and nothing below knows it"},
-	{"internal/tools/backup", []string{".", "internal/kit", "internal/proto", "internal/core", "internal/store", "internal/node/broker"},
+	{"internal/tools/backup", []string{".", "internal/kit", "internal/proto", "internal/core", "internal/store", "internal/node/broker", "internal/tools/logtool"},
 		"a backup is taken beside a broker and made into what one starts on: it stands above the broker, which does not know it"},
-	{"internal/tools/importer", []string{".", "internal/kit", "internal/proto", "internal/core", "internal/store", "internal/node/broker"},
+	{"internal/tools/importer", []string{".", "internal/kit", "internal/proto", "internal/core", "internal/store", "internal/node/broker", "internal/tools/logtool"},
 		"an import makes what a broker is to start on: it stands above the broker, which does not know it"},
 	{"cmd/moldau", []string{".", "internal/kit", "internal/proto", "internal/tools/backup", "internal/node/broker", "internal/tools/importer", "internal/tools/logtool",
 		"internal/store", "examples/pageviews", "streams"},
@@ -164,7 +164,7 @@ func refuse(law layer, in, to string, test bool) string {
 		if own == "" {
 			own = "."
 		}
-		may := own == in || within(own, law.mayImport) || test && (in == "." || within(own, []string{".", "internal/kit"}))
+		may := own == in || within(own, law.mayImport) || test && (in == "." || within(own, []string{".", "internal/kit", "internal/tools/logtool"}))
 		if !may {
 			return fmt.Sprintf("%s imports %s, and may import %s: %s", in, own, orNothing(law.mayImport), law.because)
 		}

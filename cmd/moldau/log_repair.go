@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
@@ -40,14 +39,14 @@ Removed data is kept next to the log in files with the suffix .aside.`,
   moldau log repair moldau-data/orders-0 --skip-corrupt --apply`,
 		Args: argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			var mode commitlog.RepairMode
+			var mode logtool.RepairMode
 			switch {
 			case truncate && skipCorrupt:
 				return usagef("--truncate and --skip-corrupt are mutually exclusive")
 			case truncate:
-				mode = commitlog.RepairTruncate
+				mode = logtool.RepairTruncate
 			case skipCorrupt:
-				mode = commitlog.RepairSkipCorrupt
+				mode = logtool.RepairSkipCorrupt
 			}
 			var fsys env.FS = env.ReadOnlyOS{}
 			if apply {

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
@@ -66,7 +65,7 @@ func (c *cli) verify(ctx context.Context, target *logtool.Target) (*logtool.Repo
 
 // writeReport prints the totals, followed by each finding with its severity, location and remedy.
 func writeReport(w io.Writer, r *logtool.Report) {
-	var sum commitlog.LogReport
+	var sum logtool.LogReport
 	for _, l := range r.Logs {
 		sum.Segments += l.Segments
 		sum.Batches += l.Batches
@@ -101,7 +100,7 @@ func formatBatchCount(n int64) string {
 	return formatCount(n) + " batches"
 }
 
-func writeFindings(w io.Writer, list []commitlog.Finding, dir string) {
+func writeFindings(w io.Writer, list []logtool.Finding, dir string) {
 	for _, f := range list {
 		location := filepath.Base(f.File)
 		if f.From >= 0 {

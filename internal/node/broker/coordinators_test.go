@@ -17,7 +17,6 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/partition"
-	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
@@ -130,7 +129,7 @@ func repairSkippingCorrupt(t *testing.T, disk *memfs.FS) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plan, err := place.PlanRepair(report, commitlog.RepairSkipCorrupt)
+	plan, err := place.PlanRepair(report, logtool.RepairSkipCorrupt)
 	if err == nil {
 		err = errors.Join(plan.Apply(), place.Close())
 	}

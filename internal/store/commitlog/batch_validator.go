@@ -22,7 +22,7 @@ func (c batchValidator) checkOrder(h record.Batch) error {
 	switch {
 	case h.BaseOffset() < c.next:
 		return invalidBatchError{fmt.Sprintf("offset %d is below the expected minimum %d", h.BaseOffset(), c.next)}
-	case h.LastOffset()-c.base > maxRelativeOffset:
+	case h.LastOffset()-c.base > MaxRelativeOffset:
 		return invalidBatchError{fmt.Sprintf("offset %d is too far from the segment's base offset", h.LastOffset())}
 	case h.LeaderEpoch() >= 0 && h.LeaderEpoch() < c.epoch:
 		return invalidBatchError{fmt.Sprintf("leader epoch %d follows higher epoch %d", h.LeaderEpoch(), c.epoch)}
@@ -32,7 +32,7 @@ func (c batchValidator) checkOrder(h record.Batch) error {
 
 // isImplausible is a cheap filter for byte-by-byte searches. It never rejects a valid header.
 func (c batchValidator) isImplausible(h record.Batch) bool {
-	return h.BaseOffset() < c.next || h.BaseOffset()-c.base > maxRelativeOffset || h.Size() < record.HeaderLen
+	return h.BaseOffset() < c.next || h.BaseOffset()-c.base > MaxRelativeOffset || h.Size() < record.HeaderLen
 }
 
 // check validates and returns the batch at the scanner's position. If the batch reaches offset

@@ -448,7 +448,7 @@ func (c *Compaction) groupLen() (int, error) {
 			return 0, wrapSegmentError(s, 0, err)
 		}
 		size, offsets, times = size+s.size, offsets+o+offsetEntryLen, times+t+timeEntryLen
-		if n > 0 && (size > c.cfg.SegmentBytes || s.next-1-first.base > maxRelativeOffset || max(offsets, times) > c.cfg.IndexBytesMax) {
+		if n > 0 && (size > c.cfg.SegmentBytes || s.next-1-first.base > MaxRelativeOffset || max(offsets, times) > c.cfg.IndexBytesMax) {
 			return n, nil
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
 // appendKeyed appends a batch with one record at offset base or the log end, whichever is higher.
@@ -244,7 +245,7 @@ func TestTimeIndexIgnoresEmptiedBatch(t *testing.T) {
 			b := binary.BigEndian.AppendUint64(nil, uint64(ts))
 			return binary.BigEndian.AppendUint32(b, 1)
 		})
-		found := slices.DeleteFunc(w.verify(t, true).Findings, func(f Finding) bool { return f.Kind == Leftover })
+		found := slices.DeleteFunc(w.verify(t, true).Findings, func(f logtool.Finding) bool { return f.Kind == logtool.Leftover })
 		if valid != (len(found) == 0) {
 			t.Errorf("an entry with time %d: %+v", ts, found)
 		}

@@ -191,7 +191,7 @@ func partialBatchHeader(sc *scanner, f io.ReaderAt, at, size int64, validator ba
 		return nil, false, err
 	}
 	h = record.Batch(w)
-	plausible := h.Magic() == 2 && h.LastOffsetDelta() >= 0 && !validator.isImplausible(h) && h.LastOffset()-validator.base <= maxRelativeOffset
+	plausible := h.Magic() == 2 && h.LastOffsetDelta() >= 0 && !validator.isImplausible(h) && h.LastOffset()-validator.base <= MaxRelativeOffset
 	return h, plausible && int64(h.Size()) > size-at, nil
 }
 

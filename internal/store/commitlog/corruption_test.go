@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
 // sizeOf returns the size in bytes of the first n batches.
@@ -284,7 +285,7 @@ func TestTornBlocks(t *testing.T) {
 		}
 		if d := w.log.Corruption(); d == nil && w.log.End() == 2 {
 			found := w.verify(t, false).Findings // recovery does not check the CRCs of synced data
-			if len(found) != 1 || found[0].Kind != BadBytes || found[0].Offset != 1 {
+			if len(found) != 1 || found[0].Kind != logtool.BadBytes || found[0].Offset != 1 {
 				t.Errorf("%s in synced data: %+v", name, found)
 			}
 		} else if d == nil || d.Offset != 1 {

@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/filecache"
+	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
 // modelBatch is a batch in the model.
@@ -539,11 +540,11 @@ func (w *harness) closeAndVerify() error {
 	if err := w.log.Close(); err != nil {
 		return err
 	}
-	report, err := Verify(VerifyOptions{
+	report, err := logtool.VerifyLog(logtool.VerifyOptions{
 		FS: w.fs, Dir: strings.TrimSuffix(dir, "/"), RecoveryPoint: point, Clean: true, LogStart: w.start, LogStartKnown: true, Compacted: w.compacted,
 	})
 	for _, f := range report.Findings {
-		if f.Kind != Leftover {
+		if f.Kind != logtool.Leftover {
 			err = errors.Join(err, fmt.Errorf("finding in a healthy log: %s in %s: %s", f.Kind, f.File, f.What))
 		}
 	}

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -107,6 +105,46 @@ func (in *Inspector) skipCorruptRange(f io.ReaderAt, size int64, c *batchValidat
 	return st.To, onCorrupt(st)
 }
 
+// RangeContext is what Inspector.IsTornWrite must know about a corrupt range and its log.
+type RangeContext struct {
+	ShutdownKind ShutdownKind
+	Synced       bool // the range begins below the recovery point, or the shutdown was clean
+	LastSegment  bool // the segment is the last of its log
+	LastRange    bool // the range is the last corrupt one of its segment
+	// DurableAt is as in Options.
+	DurableAt func(record.Batch) moldau.Offset
+}
+
+// IsTornWrite reports whether recovery would truncate r as a torn write instead of treating it as
+// corruption. r is a range that Segment reported for f, the open file of s.
+func (in *Inspector) IsTornWrite(f env.File, s SegmentFile, r CorruptRange, c RangeContext) (bool, error) {
+	validator := batchValidator{base: s.Base, next: r.Offset, epoch: r.Epoch}
+	hasLaterBatches := !c.LastRange || !c.LastSegment
+	if !hasLaterBatches {
+		err := forEachBatchAfter(&in.sc, f, r.From, s.Size, validator, func(record.Batch) bool { hasLaterBatches = true; return false })
+		if err != nil {
+			return false, err
+		}
+	}
+	if !mayBeTorn(c.ShutdownKind, c.Synced, hasLaterBatches) {
+		return false, nil
+	}
+	if c.DurableAt != nil && hasLaterBatches {
+		durable := !c.LastSegment
+		err := forEachBatchAfter(&in.sc, f, r.From, s.Size, validator, func(b record.Batch) bool {
+			durable = durable || c.DurableAt(b) > r.Offset
+			return !durable
+		})
+		if err != nil || durable {
+			return false, err
+		}
+	}
+	if c.ShutdownKind == ShutdownKilled {
+		return isBatchPrefixOrZeros(&in.sc, f, r.From, s.Size, batchValidator{base: s.Base, next: r.Offset})
+	}
+	return true, nil
+}
+
 // SegmentFile is a .log file in a partition directory.
 type SegmentFile struct {
 	Base moldau.Offset
@@ -142,6 +180,10 @@ func SegmentFiles(fsys env.FS, dir string) (segments []SegmentFile, others []str
 func BaseOf(path string) (base moldau.Offset, ext string, ok bool) {
 	return parseName(filepath.Base(path))
 }
+
+// FileName returns the name of the segment, index or snapshot file with the given offset and
+// extension. It is the inverse of BaseOf.
+func FileName(base moldau.Offset, ext string) string { return filePrefix(base) + ext }
 
 // IndexEntry is an entry of an offset index: the batch whose last offset is Offset begins at byte
 // Position.
@@ -247,16 +289,10 @@ func ReadEpochs(fsys env.FS, dir string) ([]Epoch, error) {
 	return list, nil
 }
 
-// leftoverFiles returns the names that belong to an interrupted compaction or file replacement,
+// IsTemporaryFile reports whether name belongs to an interrupted compaction or file replacement,
 // which Open cleans up. It excludes *.deleted files, which are normal while file.delete.delay.ms
 // elapses.
-func leftoverFiles(names []string) []string {
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		for _, ext := range [...]string{cleanedExt, tmpExt, swapExt} {
-			if strings.HasSuffix(name, ext) {
-				return false
-			}
-		}
-		return true
-	})
+func IsTemporaryFile(name string) bool {
+	ext := filepath.Ext(name)
+	return ext == cleanedExt || ext == tmpExt || ext == swapExt
 }

@@ -136,7 +136,7 @@ func (l *Log) append(b record.Batch, end boundary) (AppendInfo, error) {
 	rolled := l.shouldRoll(v, end, b, now)
 	if rolled {
 		base := end.next
-		if b.LastOffset()-base > maxRelativeOffset {
+		if b.LastOffset()-base > MaxRelativeOffset {
 			base = b.BaseOffset()
 		}
 		if err := l.roll(base, now); err != nil {
@@ -226,8 +226,8 @@ func WrapTransient(err error) error {
 	return err
 }
 
-// maxRelativeOffset is the largest offset, relative to the base offset, that a segment can hold.
-const maxRelativeOffset = 1<<31 - 1
+// MaxRelativeOffset is the largest offset, relative to the base offset, that a segment can hold.
+const MaxRelativeOffset = 1<<31 - 1
 
 // shouldRoll reports whether b must be appended to a new segment (L-41).
 func (l *Log) shouldRoll(v *view, end boundary, b record.Batch, now time.Time) bool {

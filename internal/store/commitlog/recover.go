@@ -290,7 +290,7 @@ func (r *recoverer) recoverSegments() error {
 		if last {
 			continue
 		}
-		if gap := next - s.next; gap < 0 || gap > 0 && gap <= maxRelativeOffset && !r.compacted {
+		if gap := next - s.next; gap < 0 || gap > 0 && gap <= MaxRelativeOffset && !r.compacted {
 			// Adjacent segments have contiguous offsets here, because only synced data is
 			// compacted.
 			r.setReason("", discontinuityReason(s, next))

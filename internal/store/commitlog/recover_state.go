@@ -217,7 +217,7 @@ func (l *Log) floorPosition(s *segment, at moldau.Offset) (int64, error) {
 	}
 	pg := l.pools.readBuffers.get()
 	defer l.pools.readBuffers.put(pg)
-	rel := int32(min(at-s.base, maxRelativeOffset))
+	rel := int32(min(at-s.base, MaxRelativeOffset))
 	e, _, err := s.offsets.search(s.fsys, pg.index[:], 1, func(e offsetEntry) bool { return e.rel <= rel })
 	return int64(e.pos), err
 }

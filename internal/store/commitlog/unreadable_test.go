@@ -140,32 +140,3 @@ func TestLookupInUnreadableBatch(t *testing.T) {
 		t.Errorf("got %v, %t, %v", st, ok, err)
 	}
 }
-
-// Verify finds what produce used to accept, and repair removes or corrects it.
-func TestRepairOfUnvalidatedBatches(t *testing.T) {
-	w := newCompactionHarness(t, 1<<20)
-	w.store(t, record.Gzip, func(b record.Batch) { b.SetMaxTimestamp(100) }, record.Record{Timestamp: 100}, record.Record{Timestamp: 900})
-	w.store(t, record.Zstd, func(b record.Batch) { b[record.HeaderLen]++ }, record.Record{Timestamp: 200})
-	if err := w.log.Close(); err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range [][]Kind{{Unreadable, BadMaxTimestamp}, {BadMaxTimestamp}, nil} {
-		report, err := Verify(VerifyOptions{FS: w.fs, Dir: w.opt.Dir, Clean: true, Records: true})
-		var got []Kind
-		for _, f := range report.Findings {
-			got = append(got, f.Kind)
-		}
-		if err != nil || !slices.Equal(got, want) {
-			t.Fatalf("found %v, want %v: %v", report.Findings, want, err)
-		}
-		if err := PlanRepair(w.fs, report, RepairSkipCorrupt).Apply(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := w.openLog(false); err != nil {
-		t.Fatal(err)
-	}
-	if st, ok, err := w.log.OffsetForTimestamp(800, math.MaxInt64); !ok || err != nil || st.Offset != 1 {
-		t.Errorf("lookup after the repair: %v, %t, %v", st, ok, err)
-	}
-}

@@ -58,10 +58,14 @@ type LogFile struct {
 	Info fs.FileInfo
 }
 
-// Extensions of the files that cannot be rebuilt from other files.
+// Extensions of the files in a partition directory.
 const (
-	SegmentExt  = logExt
-	SnapshotExt = snapshotExt
+	SegmentExt   = logExt
+	IndexExt     = indexExt
+	TimeIndexExt = timeExt
+	TxnIndexExt  = txnExt
+	SnapshotExt  = snapshotExt
+	TempExt      = tmpExt // appended to the name of a replacement until it is complete
 )
 
 // Names of the files in a partition directory that do not belong to a segment.

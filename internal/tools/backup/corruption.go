@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
+	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
 // corruptionError aborts the batch-by-batch copy of a log. The next attempt copies the files
@@ -91,7 +92,7 @@ func (l *logCopy) checkEnds(first commitlog.LogFile) error {
 // checkTail returns nil if the invalid bytes in a stopped broker's last segment are a torn write
 // and not corruption (ADR 0006).
 func (l *logCopy) checkTail() error {
-	report, err := commitlog.Verify(commitlog.VerifyOptions{
+	report, err := logtool.VerifyLog(logtool.VerifyOptions{
 		FS: l.t.fsys, Dir: l.from, RecoveryPoint: l.t.recoveryPoints[l.tp],
 		ShutdownKind: logdir.LastShutdownKind(l.t.fsys, filepath.Dir(l.from), l.t.o.Env.BootID()),
 	})

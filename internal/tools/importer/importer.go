@@ -27,6 +27,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
+	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
 // Options configures Plan.Run.
@@ -281,15 +282,15 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 // offset. Apache Kafka's compaction leaves such gaps. Moldau's keeps the last batch of each
 // segment, so that recovery can treat a gap as a lost segment.
 func fillGaps(fsys env.FS, dir string, end moldau.Offset) error {
-	report, err := commitlog.Verify(commitlog.VerifyOptions{FS: fsys, Dir: dir, RecoveryPoint: end, Clean: true})
+	report, err := logtool.VerifyLog(logtool.VerifyOptions{FS: fsys, Dir: dir, RecoveryPoint: end, Clean: true})
 	if err != nil {
 		return err
 	}
-	report.Findings = slices.DeleteFunc(report.Findings, func(f commitlog.Finding) bool { return f.Kind != commitlog.Gap })
+	report.Findings = slices.DeleteFunc(report.Findings, func(f logtool.Finding) bool { return f.Kind != logtool.Gap })
 	if len(report.Findings) == 0 {
 		return nil
 	}
-	if err := commitlog.PlanRepair(fsys, report, commitlog.RepairSkipCorrupt).Apply(); err != nil {
+	if err := logtool.PlanLogRepair(fsys, report, logtool.RepairSkipCorrupt).Apply(); err != nil {
 		return fmt.Errorf("fill offset gaps left by compaction: %w", err)
 	}
 	return nil

@@ -19,8 +19,8 @@ type Repair struct {
 	Lost int64 `json:"lostOffsets"`
 	// Undecided findings need the operator to choose a repair mode. Unrepairable findings cannot be
 	// fixed by this package.
-	Undecided    []commitlog.Finding `json:"undecided"`
-	Unrepairable []commitlog.Finding `json:"left"`
+	Undecided    []Finding `json:"undecided"`
+	Unrepairable []Finding `json:"left"`
 
 	place *Target
 }
@@ -30,12 +30,12 @@ type LogRepair struct {
 	Dir   string   `json:"dir"`
 	Steps []string `json:"steps"`
 
-	plan *commitlog.RepairPlan
+	plan *RepairPlan
 }
 
 // PlanRepair plans the repair of a report's findings without modifying anything. If mode is empty,
 // it plans only the steps that lose no records.
-func (p *Target) PlanRepair(report *Report, mode commitlog.RepairMode) (*Repair, error) {
+func (p *Target) PlanRepair(report *Report, mode RepairMode) (*Repair, error) {
 	if report.Apache {
 		return nil, fmt.Errorf("log directory %s was formatted by Apache Kafka, and Moldau does not change it", p.Root)
 	}
@@ -46,7 +46,7 @@ func (p *Target) PlanRepair(report *Report, mode commitlog.RepairMode) (*Repair,
 		}
 	}
 	for _, l := range report.Logs {
-		if filepath.Base(l.Dir) == metadataDir && mode == commitlog.RepairSkipCorrupt {
+		if filepath.Base(l.Dir) == metadataDir && mode == RepairSkipCorrupt {
 			for _, f := range l.Findings {
 				if f.Kind.IsDataLoss() {
 					return nil, fmt.Errorf("cannot skip entries in the metadata log %s; restore the file from a copy, or use "+
@@ -54,12 +54,12 @@ func (p *Target) PlanRepair(report *Report, mode commitlog.RepairMode) (*Repair,
 				}
 			}
 		}
-		plan := commitlog.PlanRepair(p.fsys, l, mode)
+		plan := PlanLogRepair(p.fsys, l, mode)
 		for _, f := range l.Findings {
 			switch {
 			case f.Kind.IsDataLoss() && plan.NeedsMode:
 				r.Undecided = append(r.Undecided, f)
-			case f.Kind == commitlog.BadTopicID:
+			case f.Kind == BadTopicID:
 				p.planTopicID(plan, f, r)
 			}
 		}
@@ -77,7 +77,7 @@ func (p *Target) PlanRepair(report *Report, mode commitlog.RepairMode) (*Repair,
 }
 
 // planTopicID adds a step that rewrites partition.metadata from the manifest.
-func (p *Target) planTopicID(plan *commitlog.RepairPlan, f commitlog.Finding, r *Repair) {
+func (p *Target) planTopicID(plan *RepairPlan, f Finding, r *Repair) {
 	tp, _ := partitionOf(filepath.Dir(f.File))
 	listed, _, err := logdir.ReadManifest(p.fsys, p.Root)
 	id, ok := listed[tp]
@@ -98,7 +98,7 @@ func (r *Repair) Apply() error {
 			return err
 		}
 	}
-	if r.Lost > 0 && r.place.Root != "" { // acknowledged records go, whatever flush.messages was
+	if r.Lost > 0 && r.place.Root != "" { // acknowledged records are lost even in topics that sync every write
 		if err := r.removeFromRoot(logdir.SyncedTopicsName); err != nil {
 			return err
 		}

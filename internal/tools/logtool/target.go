@@ -1,9 +1,15 @@
 // Package logtool implements the "moldau log" commands, which dump, verify and repair log
 // directories.
 //
-// It uses the same decoding and validation code as the broker, so it reports what recovery would
-// find. Verification and repair lock the log directory and therefore require a stopped broker. Only
-// a dump can run while the broker is running.
+// Verification produces a list of [Finding] values and changes nothing. A repair is planned from
+// those findings as a list of steps, which the operator can review before it is applied. A repair
+// keeps all data that it removes in *.aside files, and can be run again after a crash. [VerifyLog]
+// and [PlanLogRepair] handle a single log. The methods of [Target] apply them to every log of a log
+// directory, and also cover its checkpoints, manifest and metadata log.
+//
+// Segments are read through commitlog.Inspector, which shares its validation with recovery, so the
+// tool reports what the broker would find. Verification and repair lock the log directory and
+// therefore require a stopped broker. Only a dump can run while the broker is running.
 package logtool
 
 import (

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/quorum"
@@ -15,51 +14,20 @@ import (
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
-// Kinds of findings that concern the log directory. Package commitlog defines those for a single
-// log.
-const (
-	BadIdentity   commitlog.Kind = "identity"       // meta.properties
-	BadManifest   commitlog.Kind = "manifest"       // moldau.manifest
-	BadCheckpoint commitlog.Kind = "checkpoint"     // an offset checkpoint file
-	LostPartition commitlog.Kind = "lost partition" // in the manifest, but its directory is missing
-	BadMetadata   commitlog.Kind = "metadata"       // a file or an entry of the metadata log
-)
-
-// Severity classifies a finding.
-type Severity string
-
-// Severities, from worst to least.
-const (
-	Lost       Severity = "lost"   // records or other irreplaceable data are unreadable
-	Repairable Severity = "repair" // the file can be rebuilt from other files
-	Harmless   Severity = "benign" // the next broker start fixes it
-)
-
-// SeverityOf returns the severity of findings of kind k.
-func SeverityOf(k commitlog.Kind) Severity {
-	switch {
-	case k.IsDataLoss(), k == LostPartition, k == BadMetadata, k == BadIdentity, k == BadManifest:
-		return Lost
-	case k.IsHarmless():
-		return Harmless
-	}
-	return Repairable
-}
-
 // Report is the result of Verify.
 type Report struct {
 	Path string `json:"path"`
 	// Apache is true if Apache Kafka formatted the directory. Clean is true if the last shutdown
 	// was clean.
-	Apache   bool                  `json:"apache,omitempty"`
-	Clean    bool                  `json:"clean"`
-	Logs     []commitlog.LogReport `json:"logs"`
-	Findings []commitlog.Finding   `json:"findings"` // for the directory itself; each log has its own
+	Apache   bool        `json:"apache,omitempty"`
+	Clean    bool        `json:"clean"`
+	Logs     []LogReport `json:"logs"`
+	Findings []Finding   `json:"findings"` // for the directory itself; each log has its own
 }
 
 // All lists the findings about the directory and about its logs.
-func (r *Report) All() []commitlog.Finding {
-	all := append([]commitlog.Finding(nil), r.Findings...)
+func (r *Report) All() []Finding {
+	all := append([]Finding(nil), r.Findings...)
 	for _, l := range r.Logs {
 		all = append(all, l.Findings...)
 	}
@@ -86,7 +54,7 @@ type Progress func(done, total int64) error
 // Verify reads all files of the target and checks that they are valid and consistent with each
 // other. progress may be nil; an error from it aborts the verification.
 func (p *Target) Verify(progress Progress) (*Report, error) {
-	v := &verifier{Target: p, report: &Report{Path: p.Path}, offsets: make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset)}
+	v := &dirVerifier{Target: p, report: &Report{Path: p.Path}, offsets: make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset)}
 	if p.File {
 		return nil, fmt.Errorf("%s is a file: verify the directory of its partition, %s", p.Path, filepath.Dir(p.Path))
 	}
@@ -106,7 +74,7 @@ func (p *Target) Verify(progress Progress) (*Report, error) {
 	return v.report, nil
 }
 
-type verifier struct {
+type dirVerifier struct {
 	*Target
 	report  *Report
 	offsets map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset
@@ -114,14 +82,14 @@ type verifier struct {
 	onRead  func(n int64) error
 }
 
-func (v *verifier) addFinding(kind commitlog.Kind, file, format string, args ...any) {
-	v.report.Findings = append(v.report.Findings, commitlog.Finding{
+func (v *dirVerifier) addFinding(kind Kind, file, format string, args ...any) {
+	v.report.Findings = append(v.report.Findings, Finding{
 		Kind: kind, File: file, From: -1, To: -1, Offset: -1, Next: -1, What: fmt.Sprintf(format, args...),
 	})
 }
 
 // listLogs returns the directories of the logs to verify, starting with the metadata log.
-func (v *verifier) listLogs() ([]string, error) {
+func (v *dirVerifier) listLogs() ([]string, error) {
 	if v.Partition {
 		return []string{v.Path}, nil
 	}
@@ -137,7 +105,7 @@ func (v *verifier) listLogs() ([]string, error) {
 }
 
 // trackProgress sets v.onRead to report progress against the total size of the segments in dirs.
-func (v *verifier) trackProgress(dirs []string, progress Progress) {
+func (v *dirVerifier) trackProgress(dirs []string, progress Progress) {
 	if progress == nil {
 		return
 	}
@@ -158,7 +126,7 @@ func (v *verifier) trackProgress(dirs []string, progress Progress) {
 }
 
 // checkRoot verifies the top-level files of the log directory.
-func (v *verifier) checkRoot(dirs []string) {
+func (v *dirVerifier) checkRoot(dirs []string) {
 	props, err := logdir.ReadProperties(v.fsys, v.Root)
 	switch {
 	case err != nil:
@@ -225,8 +193,8 @@ func (p *Target) readOffsets(dir string, c logdir.Checkpoint) (map[moldau.TopicP
 }
 
 // verifyLog verifies one log and adds it to the report.
-func (v *verifier) verifyLog(dir string) error {
-	o := commitlog.VerifyOptions{FS: v.fsys, Dir: dir, Clean: v.report.Clean, Records: true, Read: v.onRead}
+func (v *dirVerifier) verifyLog(dir string) error {
+	o := VerifyOptions{FS: v.fsys, Dir: dir, Clean: v.report.Clean, Records: true, Read: v.onRead}
 	if v.Root != "" {
 		o.ShutdownKind = logdir.LastShutdownKind(v.fsys, v.Root, v.bootID)
 	}
@@ -239,14 +207,14 @@ func (v *verifier) verifyLog(dir string) error {
 		o.LogStart, o.LogStartKnown = v.offsets[logdir.LogStarts][tp]
 		_, o.Compacted = v.offsets[logdir.FirstDirty][tp]
 	}
-	report, err := commitlog.Verify(o)
+	report, err := VerifyLog(o)
 	if err != nil {
 		return err
 	}
 	if id, ok := v.listed[tp]; ok {
 		if found, err := commitlog.ReadTopicID(v.fsys, dir); err == nil && found != id {
-			report.Findings = append(report.Findings, commitlog.Finding{
-				Kind: commitlog.BadTopicID, File: filepath.Join(dir, "partition.metadata"), From: -1, To: -1, Offset: -1, Next: -1,
+			report.Findings = append(report.Findings, Finding{
+				Kind: BadTopicID, File: filepath.Join(dir, "partition.metadata"), From: -1, To: -1, Offset: -1, Next: -1,
 				What: fmt.Sprintf("contains topic id %v, but %s lists the partition with topic id %v", found, manifestName, id),
 			})
 		}
@@ -262,7 +230,7 @@ func (v *verifier) verifyLog(dir string) error {
 
 // verifyMetadataLog runs the checks specific to the metadata log: its entries, quorum state and
 // checkpoints.
-func (v *verifier) verifyMetadataLog(dir string) error {
+func (v *dirVerifier) verifyMetadataLog(dir string) error {
 	segments, others, err := commitlog.SegmentFiles(v.fsys, dir)
 	if err != nil {
 		return err
@@ -287,35 +255,10 @@ func (v *verifier) verifyMetadataLog(dir string) error {
 				v.addFinding(BadMetadata, s.Path, "byte %d: %v", pos, err)
 			}
 			return nil
-		}, func(commitlog.CorruptRange) error { return nil }) // commitlog.Verify has reported corrupt ranges
+		}, func(commitlog.CorruptRange) error { return nil }) // VerifyLog has reported corrupt ranges
 		if err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// Advice returns the recommended remedy for findings of kind k in the log dir.
-func Advice(k commitlog.Kind, dir string) string {
-	switch {
-	case strings.HasSuffix(dir, metadataDir) && k.IsDataLoss(), k == BadMetadata:
-		return "restore the file from a copy, or run moldau log repair --truncate to discard everything after the corruption"
-	case k.IsDataLoss():
-		return "restore the file from a copy, or run moldau log repair with --truncate or --skip-corrupt"
-	case k == LostPartition:
-		return "restore the directory, or delete the topic"
-	case k == BadIdentity:
-		return "restore the file from a copy; the broker's startup log messages show the cluster and node IDs"
-	case k == BadManifest:
-		return "restore the file from a copy"
-	case k == commitlog.BadTopicID:
-		return "moldau log repair rewrites it from the manifest"
-	case k == commitlog.BadMaxTimestamp:
-		return "moldau log repair corrects the batch headers"
-	case k == BadCheckpoint:
-		return "remove the file; the next start then recovers more of each log"
-	case k.IsHarmless():
-		return "no action needed: the next start fixes it"
-	}
-	return "moldau log repair rebuilds it"
 }

@@ -1,11 +1,14 @@
-package commitlog
+package logtool
 
 import (
 	"fmt"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
+
+const noOffset moldau.Offset = -1
 
 // txnIndexChecker tracks transactions across all segments of a log, and compares each segment's
 // transaction index with its abort markers. It draws no conclusions about the offset gaps that
@@ -69,8 +72,8 @@ func (c *txnIndexChecker) observe(b record.Batch) {
 
 // findMismatch compares the transaction index of the segment just read with the observed markers.
 // It describes the first mismatch, or returns "".
-func (c *txnIndexChecker) findMismatch(list []AbortedTxn) string {
-	indexed := make(map[moldau.Offset]AbortedTxn, len(list))
+func (c *txnIndexChecker) findMismatch(list []commitlog.AbortedTxn) string {
+	indexed := make(map[moldau.Offset]commitlog.AbortedTxn, len(list))
 	for _, a := range list {
 		indexed[a.Last] = a
 	}

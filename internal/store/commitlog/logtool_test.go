@@ -12,12 +12,16 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
-// verify runs Verify with the offsets that the next Open would get.
-func (w *harness) verify(t *testing.T, clean bool) LogReport {
+// The tests in this file run package logtool against the model and the corruption cases of this
+// package, to check that offline verification and repair agree with recovery.
+
+// verify runs VerifyLog with the offsets that the next Open would get.
+func (w *harness) verify(t *testing.T, clean bool) logtool.LogReport {
 	t.Helper()
-	report, err := Verify(VerifyOptions{
+	report, err := logtool.VerifyLog(logtool.VerifyOptions{
 		FS: w.fs, Dir: strings.TrimSuffix(dir, "/"), RecoveryPoint: w.checkpointedRecoveryPoint, Clean: clean, LogStart: w.start, LogStartKnown: w.opt.LogStartKnown,
 		ShutdownKind: w.opt.ShutdownKind,
 	})
@@ -28,9 +32,9 @@ func (w *harness) verify(t *testing.T, clean bool) LogReport {
 }
 
 // repair plans and applies a repair, and checkpoints the offsets that the plan requires.
-func (w *harness) repair(t *testing.T, report LogReport, mode RepairMode) *RepairPlan {
+func (w *harness) repair(t *testing.T, report logtool.LogReport, mode logtool.RepairMode) *logtool.RepairPlan {
 	t.Helper()
-	plan := PlanRepair(w.fs, report, mode)
+	plan := logtool.PlanLogRepair(w.fs, report, mode)
 	if err := plan.Apply(); err != nil {
 		t.Fatalf("%v; findings: %+v", err, report.Findings)
 	}
@@ -92,7 +96,7 @@ func TestVerifyFindsNothingInHealthyLogs(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, f := range append(found, w.verify(t, true).Findings...) {
-			if !f.Kind.IsHarmless() && f.Kind != Gap { // followers leave gaps
+			if !f.Kind.IsHarmless() && f.Kind != logtool.Gap { // followers leave gaps
 				t.Errorf("seed %d: %+v", seed, f)
 			}
 		}
@@ -108,7 +112,7 @@ func TestVerifyAndRepair(t *testing.T) {
 		name           string
 		config         Config
 		do             func(t *testing.T, w *harness)
-		kind           Kind
+		kind           logtool.Kind
 		lost           []int // batches lost in either mode
 		keptByTruncate int   // number of batches
 	}
@@ -116,41 +120,41 @@ func TestVerifyAndRepair(t *testing.T) {
 	for _, c := range corruptionCases {
 		p := fault{c.name, DefaultConfig(), func(t *testing.T, w *harness) {
 			editFile(t, w.fs, firstLog, func(b []byte) []byte { return c.do(w, b) })
-		}, BadBytes, []int{c.left}, c.left}
+		}, logtool.BadBytes, []int{c.left}, c.left}
 		all = append(all, p)
 	}
 	all = append(all,
 		fault{"offset grown", DefaultConfig(), func(t *testing.T, w *harness) {
 			editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(2)+4] = 1; return b })
-		}, BadBytes, []int{2}, 2},
+		}, logtool.BadBytes, []int{2}, 2},
 		fault{"epoch grown", DefaultConfig(), func(t *testing.T, w *harness) {
 			editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(1)+13] = 1; return b })
-		}, BadBytes, []int{1}, 1},
-		fault{"third segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + "00000000000000000020.log") }, Gap, []int{2}, 2},
+		}, logtool.BadBytes, []int{1}, 1},
+		fault{"third segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + "00000000000000000020.log") }, logtool.Gap, []int{2}, 2},
 		fault{"third segment torn", small, func(t *testing.T, w *harness) {
 			editFile(t, w.fs, "00000000000000000020.log", func(b []byte) []byte { return b[:len(b)-9] })
-		}, BadBytes, []int{2}, 2},
+		}, logtool.BadBytes, []int{2}, 2},
 		fault{"third segment empty", small, func(t *testing.T, w *harness) {
 			editFile(t, w.fs, "00000000000000000020.log", func([]byte) []byte { return nil })
-		}, Gap, []int{2}, 2},
-		fault{"last segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + "00000000000000000030.log") }, MissingEnd, []int{3}, 3},
+		}, logtool.Gap, []int{2}, 2},
+		fault{"last segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + "00000000000000000030.log") }, logtool.MissingEnd, []int{3}, 3},
 		fault{"last segment torn", small, func(t *testing.T, w *harness) {
 			editFile(t, w.fs, "00000000000000000030.log", func(b []byte) []byte { return b[:100] })
-		}, BadBytes, []int{3}, 3},
-		fault{"first segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + firstLog) }, MissingHead, []int{0}, 4},
+		}, logtool.BadBytes, []int{3}, 3},
+		fault{"first segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + firstLog) }, logtool.MissingHead, []int{0}, 4},
 	)
 	for _, p := range all {
-		for _, mode := range []RepairMode{RepairTruncate, RepairSkipCorrupt} {
+		for _, mode := range []logtool.RepairMode{logtool.RepairTruncate, logtool.RepairSkipCorrupt} {
 			t.Run(fmt.Sprint(p.name, "/", mode), func(t *testing.T) {
 				w := newClosedLog(t, p.config)
 				w.opt.RequireComplete, w.opt.ShutdownKind, w.opt.LogStartKnown, w.checkpointedRecoveryPoint = true, ShutdownKilled, true, 40
 				p.do(t, w)
 				before := allBytes(w.fs)
 				report := w.verify(t, false)
-				if !slices.ContainsFunc(report.Findings, func(f Finding) bool { return f.Kind == p.kind }) {
+				if !slices.ContainsFunc(report.Findings, func(f logtool.Finding) bool { return f.Kind == p.kind }) {
 					t.Fatalf("found %+v, want %q", report.Findings, p.kind)
 				}
-				if plan := PlanRepair(w.fs, report, ""); !plan.NeedsMode {
+				if plan := logtool.PlanLogRepair(w.fs, report, ""); !plan.NeedsMode {
 					t.Errorf("steps planned without a repair mode: %+v", plan.Steps)
 				}
 				if after := allBytes(w.fs); after != before {
@@ -169,7 +173,7 @@ func TestVerifyAndRepair(t *testing.T) {
 				}
 				var want []moldau.Offset
 				for i, e := range w.entries {
-					if !slices.Contains(p.lost, i) && (mode == RepairSkipCorrupt || i < p.keptByTruncate) {
+					if !slices.Contains(p.lost, i) && (mode == logtool.RepairSkipCorrupt || i < p.keptByTruncate) {
 						want = append(want, e.base())
 					}
 				}
@@ -180,7 +184,7 @@ func TestVerifyAndRepair(t *testing.T) {
 				if !slices.Equal(got, want) {
 					t.Errorf("it serves the batches at %v, want %v", got, want)
 				}
-				if mode == RepairSkipCorrupt && w.log.End() != 40 {
+				if mode == logtool.RepairSkipCorrupt && w.log.End() != 40 {
 					t.Errorf("the log ends at %d, so offsets would be reassigned", w.log.End())
 				}
 				if _, err := w.log.Append(batch(t, 1, 1000, 10), 9); err != nil {
@@ -230,13 +234,13 @@ func TestVerifyAgreesWithRecovery(t *testing.T) {
 					if recoveredBefore && !corrupt {
 						continue // recovery truncated the fault
 					}
-					lost := slices.ContainsFunc(w.verify(t, false).Findings, func(f Finding) bool { return f.Kind.IsDataLoss() })
+					lost := slices.ContainsFunc(w.verify(t, false).Findings, func(f logtool.Finding) bool { return f.Kind.IsDataLoss() })
 					onlyByCRC := c.crc && point > w.entries[c.left].base() // recovery skips the CRCs of synced data
 					if lost != corrupt && !onlyByCRC {
 						t.Errorf("%s: recovery reports corruption %v (%v), Verify %v: %+v", name, corrupt, startErr, lost, w.verify(t, false).Findings)
 						continue
 					}
-					for _, mode := range []RepairMode{RepairTruncate, RepairSkipCorrupt} {
+					for _, mode := range []logtool.RepairMode{logtool.RepairTruncate, logtool.RepairSkipCorrupt} {
 						w.repairCopy(t, name, mode)
 					}
 				}
@@ -246,7 +250,7 @@ func TestVerifyAgreesWithRecovery(t *testing.T) {
 }
 
 // repairCopy repairs a copy of the log, opens it and appends to it.
-func (w *harness) repairCopy(t *testing.T, name string, mode RepairMode) {
+func (w *harness) repairCopy(t *testing.T, name string, mode logtool.RepairMode) {
 	t.Helper()
 	original, point := w.fs, w.checkpointedRecoveryPoint
 	defer func() { w.fs, w.checkpointedRecoveryPoint = original, point }()
@@ -273,85 +277,11 @@ func allBytes(fsys env.FS) string {
 	return all.String()
 }
 
-// A repair saves the bytes and segments that it removes in backup files.
-func TestRepairBacksUpRemovedData(t *testing.T) {
-	for _, mode := range []RepairMode{RepairTruncate, RepairSkipCorrupt} {
-		c := DefaultConfig()
-		c.SegmentBytes = 1400
-		w := newClosedLog(t, c)
-		w.checkpointedRecoveryPoint = 40
-		editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(1)+100] ^= 1; return b })
-		original := w.logFiles()
-		report := w.verify(t, false)
-		w.repair(t, report, mode)
-		var kept string
-		entries, _ := w.fs.ReadDir(dir)
-		for _, e := range entries {
-			if strings.HasSuffix(e.Name(), ".aside") && strings.Contains(e.Name(), ".log") {
-				b, _ := env.ReadFile(w.fs, dir+e.Name(), 1<<20)
-				kept += string(b)
-			}
-		}
-		want := original[firstLog][w.sizeOf(1):w.sizeOf(2)]
-		if mode == RepairTruncate {
-			want += original["00000000000000000020.log"]
-		}
-		if kept != want {
-			t.Errorf("%s keeps %d bytes, want %d", mode, len(kept), len(want))
-		}
-	}
-}
-
-// A repair that crashes at any write can be run again. It loses no recoverable batch and still
-// backs up the removed data.
-func TestRepairSurvivesCrash(t *testing.T) {
-	for _, mode := range []RepairMode{RepairTruncate, RepairSkipCorrupt} {
-		for _, s := range crashOutcomes() {
-			for n := 0; ; n++ {
-				c := DefaultConfig()
-				c.SegmentBytes, c.IndexIntervalBytes = 1400, 1
-				w := newClosedLog(t, c)
-				w.opt.RequireComplete, w.opt.ShutdownKind, w.checkpointedRecoveryPoint = true, ShutdownKilled, 40
-				editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(1)+100] ^= 1; return b })
-				w.fs = w.fs.Crash(memfs.All, 0) // make all files durable
-				plan := PlanRepair(w.fs, w.verify(t, false), mode)
-				hook, changes := powerLoss(n)
-				w.fs.Hook = hook
-				err := plan.Apply()
-				w.fs.Hook = nil
-				if err == nil && *changes <= n {
-					if n < 8 {
-						t.Errorf("%s made %d changes only", mode, n)
-					}
-					break
-				}
-				w.fs = w.fs.Crash(s.keep, s.seed)
-				again := w.repair(t, w.verify(t, false), mode)
-				if err := w.openLog(false); err != nil || w.log.Corruption() != nil {
-					t.Fatalf("%s, change %d, %+v: Open reports %v, %v after %v", mode, n, s, err, w.log.Corruption(), again.Steps)
-				}
-				want := map[RepairMode][]moldau.Offset{RepairTruncate: {0}, RepairSkipCorrupt: {0, 20, 30}}[mode]
-				var got []moldau.Offset
-				for _, b := range w.readBatches(t) {
-					got = append(got, b.BaseOffset())
-				}
-				if !slices.Equal(got, want) {
-					t.Fatalf("%s, change %d, %+v: it serves the batches at %v, want %v", mode, n, s, got, want)
-				}
-				if kept := allBytes(w.fs); !strings.Contains(kept, ".aside") {
-					t.Errorf("%s, change %d, %+v: no backup file exists", mode, n, s)
-				}
-				_ = w.log.Close()
-			}
-		}
-	}
-}
-
 // Corrupt derived files are detected and rebuilt, without a repair mode and without losing records.
 func TestRepairRebuildsDerivedFiles(t *testing.T) {
-	for name, kind := range map[string]Kind{
-		"00000000000000000000.index": BadIndex, "00000000000000000020.timeindex": BadIndex, "00000000000000000040.snapshot": BadSnapshot,
-		"leader-epoch-checkpoint": BadEpochs, "00000000000000000010.txnindex": BadAborted,
+	for name, kind := range map[string]logtool.Kind{
+		"00000000000000000000.index": logtool.BadIndex, "00000000000000000020.timeindex": logtool.BadIndex, "00000000000000000040.snapshot": logtool.BadSnapshot,
+		"leader-epoch-checkpoint": logtool.BadEpochs, "00000000000000000010.txnindex": logtool.BadAborted,
 	} {
 		for how, change := range map[string]func([]byte) []byte{
 			"flip":  func(b []byte) []byte { b[len(b)/2] ^= 1; return b },
@@ -361,7 +291,7 @@ func TestRepairRebuildsDerivedFiles(t *testing.T) {
 				c := DefaultConfig()
 				c.SegmentBytes, c.IndexIntervalBytes = 1400, 1
 				w := newClosedLog(t, c)
-				if kind == BadAborted {
+				if kind == logtool.BadAborted {
 					w.appendAbortedTxn(t)
 				}
 				if _, err := w.fs.Stat(dir + name); err != nil {
@@ -387,47 +317,6 @@ func TestRepairRebuildsDerivedFiles(t *testing.T) {
 				}
 			})
 		}
-	}
-}
-
-// Verify detects a flip of any bit in a transaction index, except in the last stable offset, which
-// the batches do not record.
-func TestVerifyComparesTransactionsWithMarkers(t *testing.T) {
-	w := newClosedLog(t, DefaultConfig())
-	w.appendAbortedTxn(t)
-	w.appendAbortedTxn(t)
-	name := w.firstFileWithExt(".txnindex")
-	original, err := env.ReadFile(w.fs, dir+name, 1<<10)
-	if err != nil || len(original) != 2*34 {
-		t.Fatalf("%d bytes, %v; want two aborted transactions", len(original), err)
-	}
-	expectFinding := func(what string, b []byte) {
-		editFile(t, w.fs, name, func([]byte) []byte { return b })
-		if found := w.verify(t, true).Findings; len(found) != 1 || found[0].Kind != BadAborted {
-			t.Errorf("%s: %+v", what, found)
-		}
-	}
-	for at := range original {
-		if field := at % 34; field >= 26 { // the last stable offset
-			continue
-		}
-		for bit := range 8 {
-			b := bytes.Clone(original)
-			b[at] ^= 1 << bit
-			expectFinding(fmt.Sprintf("bit %d of byte %d", bit, at), b)
-		}
-	}
-	expectFinding("without the first", original[34:])
-	expectFinding("without the second", original[:34])
-	editFile(t, w.fs, name, func([]byte) []byte { return original })
-	if found := w.verify(t, true).Findings; len(found) > 0 {
-		t.Errorf("with the original file: %+v", found)
-	}
-	if err := w.fs.Remove(dir + name); err != nil {
-		t.Fatal(err)
-	}
-	if found := w.verify(t, true).Findings; len(found) != 1 || found[0].Kind != BadAborted {
-		t.Errorf("without the file: %+v", found)
 	}
 }
 

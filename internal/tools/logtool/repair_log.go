@@ -1,4 +1,4 @@
-package commitlog
+package logtool
 
 import (
 	"cmp"
@@ -11,12 +11,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/record"
-	"github.com/moldau/moldau/internal/store/filecache"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // RepairMode selects how a repair handles unreadable records.
@@ -78,12 +77,12 @@ func (m *RepairPlan) Apply() error {
 	return nil
 }
 
-// PlanRepair plans the repair of the findings in report. If mode is empty, it plans only the steps
+// PlanLogRepair plans the repair of the findings in report. If mode is empty, it plans only the steps
 // that lose no records.
-func PlanRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
-	m := &repairPlanner{fsys: filecache.New(0).Wrap(fsys), dir: report.Dir, plan: new(RepairPlan)}
-	m.plan.prepare = m.removeResumePoints
-	m.epochs, _ = readEpochs(fsys, report.Dir) // treat an unreadable checkpoint as missing
+func PlanLogRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
+	m := &repairPlanner{fsys: fsys, dir: report.Dir, plan: new(RepairPlan)}
+	m.plan.prepare = func() error { return commitlog.RemoveResumePoints(fsys, report.Dir) }
+	m.epochs, _ = commitlog.ReadEpochs(fsys, report.Dir) // treat an unreadable checkpoint as missing
 	var lost, other []Finding
 	for _, f := range report.Findings {
 		if f.Kind == BadEpochs {
@@ -115,10 +114,10 @@ func PlanRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
 }
 
 type repairPlanner struct {
-	fsys   *filecache.FS
+	fsys   env.FS
 	dir    string
 	plan   *RepairPlan
-	epochs epochTable // empty if the checkpoint cannot be trusted
+	epochs []commitlog.Epoch // empty if the checkpoint cannot be trusted
 }
 
 func (m *repairPlanner) addStep(do func() error, format string, args ...any) {
@@ -146,7 +145,7 @@ func (m *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 		m.addStep(func() error { return nil }, "accept offset %d as the log end offset; offsets up to %d will be reassigned", first.Offset, first.Next)
 		return
 	}
-	segments, others, err := SegmentFiles(m.fsys, m.dir)
+	segments, others, err := commitlog.SegmentFiles(m.fsys, m.dir)
 	if err != nil {
 		m.addStep(func() error { return err }, "list %s", m.dir)
 		return
@@ -157,7 +156,7 @@ func (m *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 		}
 	}
 	for _, name := range others {
-		if at, ext, ok := parseName(name); ok && ext == snapshotExt && at > first.Offset {
+		if at, ext, ok := commitlog.BaseOf(name); ok && ext == commitlog.SnapshotExt && at > first.Offset {
 			m.addStep(func() error { return m.renameAside(name) }, "set aside %s, a producer snapshot after the truncation point", name)
 		}
 	}
@@ -174,8 +173,8 @@ func (m *repairPlanner) planSkipCorrupt(lost []Finding) {
 		}
 		m.plan.Lost += max(int64(f.Next-f.Offset), 0)
 		file := f.File
-		if !strings.HasSuffix(file, logExt) { // the log has no segments left
-			file = filepath.Join(m.dir, logName(f.Offset))
+		if !strings.HasSuffix(file, commitlog.SegmentExt) { // the log has no segments left
+			file = filepath.Join(m.dir, commitlog.FileName(f.Offset, commitlog.SegmentExt))
 			f.From, f.To = 0, 0
 		}
 		edits[file] = append(edits[file], edit{f.From, f.To, m.buildFillerBatches(f)})
@@ -193,12 +192,12 @@ func (m *repairPlanner) planSkipCorrupt(lost []Finding) {
 // leader epochs.
 func (m *repairPlanner) buildFillerBatches(f Finding) (b []byte) {
 	for base := f.Offset; base < f.Next; {
-		last, epoch := min(f.Next-1, base+maxRelativeOffset), f.epoch
+		last, epoch := min(f.Next-1, base+commitlog.MaxRelativeOffset), f.epoch
 		for _, e := range m.epochs {
-			if e.start <= base {
-				epoch = max(epoch, e.epoch)
+			if e.Start <= base {
+				epoch = max(epoch, e.Epoch)
 			} else {
-				last = min(last, e.start-1)
+				last = min(last, e.Start-1)
 			}
 		}
 		b = append(b, record.BuildEmptyBatch(base, last, epoch)...)
@@ -226,7 +225,7 @@ func (m *repairPlanner) planRewrite(file string, edits []edit, format string, ar
 		if err := m.editFile(file, edits); err != nil {
 			return err
 		}
-		return rebuildIndexes(m.fsys, file)
+		return commitlog.RebuildIndexes(m.fsys, file)
 	}, format, args...)
 }
 
@@ -272,8 +271,8 @@ func (m *repairPlanner) saveAside(f io.ReaderAt, name string, from, to int64) er
 
 // setAside renames the files of the segment at base to backup names.
 func (m *repairPlanner) setAside(base moldau.Offset) error {
-	for _, ext := range [...]string{logExt, indexExt, timeExt, txnExt} {
-		if err := m.renameAside(filePrefix(base) + ext); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for _, ext := range [...]string{commitlog.SegmentExt, commitlog.IndexExt, commitlog.TimeIndexExt, commitlog.TxnIndexExt} {
+		if err := m.renameAside(commitlog.FileName(base, ext)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -307,7 +306,8 @@ func (m *repairPlanner) unusedAsideName(name string) (string, error) {
 	}
 }
 
-// planRebuild plans to build anew what can be. intact says that no records are lost.
+// planRebuild plans the repairs that lose no records. intact means that the log has no lost
+// records.
 func (m *repairPlanner) planRebuild(findings []Finding, intact bool) {
 	var segments []string
 	aborted := false
@@ -315,19 +315,19 @@ func (m *repairPlanner) planRebuild(findings []Finding, intact bool) {
 		name := filepath.Base(f.File)
 		switch f.Kind {
 		case BadIndex:
-			base, _, _ := parseName(name)
-			if file := filepath.Join(m.dir, logName(base)); !slices.Contains(segments, file) {
+			base, _, _ := commitlog.BaseOf(name)
+			if file := filepath.Join(m.dir, commitlog.FileName(base, commitlog.SegmentExt)); !slices.Contains(segments, file) {
 				segments = append(segments, file)
-				m.addStep(func() error { return rebuildIndexes(m.fsys, file) }, "rebuild the indexes of segment %s", filepath.Base(file))
+				m.addStep(func() error { return commitlog.RebuildIndexes(m.fsys, file) }, "rebuild the indexes of segment %s", filepath.Base(file))
 			}
 		case BadMaxTimestamp:
-			if intact { // otherwise the next repair does it
+			if intact { // otherwise a second repair corrects them, once the segment is readable
 				m.addStep(func() error { return m.correctMaxTimestamps(f.File) }, "correct the max timestamps in segment %s", name)
 			}
 		case BadAborted:
 			if !aborted {
 				aborted = true
-				m.addStep(m.rebuildAborted, "rebuild the transaction indexes from the batches")
+				m.addStep(func() error { return commitlog.RebuildTxnIndexes(m.fsys, m.dir) }, "rebuild the transaction indexes from the batches")
 			}
 		case BadSnapshot, BadEpochs:
 			m.addStep(func() error { return m.renameAside(name) }, "set aside %s; the broker rebuilds it from the batches at startup", name)
@@ -349,9 +349,9 @@ func (m *repairPlanner) correctMaxTimestamps(file string) error {
 	}
 	var codecs record.Codecs
 	w := newCopier(m.fsys, m.dir, filepath.Base(file))
-	base, _, _ := parseName(filepath.Base(file))
+	base, _, _ := commitlog.BaseOf(file)
 	copied := int64(0)
-	_, _, err = new(Inspector).Segment(old, size, base, moldau.NoEpoch, func(pos int64, b record.Batch) error {
+	_, _, err = new(commitlog.Inspector).Segment(old, size, base, moldau.NoEpoch, func(pos int64, b record.Batch) error {
 		highest, err := b.CheckRecords(&codecs)
 		if err != nil || highest == b.MaxTimestamp() {
 			return err
@@ -362,142 +362,19 @@ func (m *repairPlanner) correctMaxTimestamps(file string) error {
 		w.write(corrected)
 		copied = pos + int64(len(b))
 		return nil
-	}, func(CorruptRange) error { return nil }) // a torn tail is copied; the next start truncates it
+	}, func(commitlog.CorruptRange) error { return nil }) // a torn tail is copied; the next start truncates it
 	w.copy(old, copied, size)
 	if err := errors.Join(err, w.finish(err == nil)); err != nil {
 		return err
 	}
-	return rebuildIndexes(m.fsys, file)
-}
-
-// rebuildAborted rebuilds the transaction indexes of all segments.
-func (m *repairPlanner) rebuildAborted() error {
-	l := &Log{fsys: m.fsys, pools: new(Pools), now: func() time.Time { return time.Time{} }, dir: m.dir}
-	l.Reconfigure(DefaultConfig())
-	files, _, err := SegmentFiles(m.fsys, m.dir)
-	if err != nil || len(files) == 0 {
-		return err
-	}
-	var segs []*segment
-	defer func() {
-		for _, s := range segs {
-			s.drop()
-		}
-	}()
-	for _, f := range files {
-		s, err := openSegment(m.fsys, m.dir, f.Base)
-		if err != nil {
-			return err
-		}
-		segs = append(segs, s)
-	}
-	if err := l.loadProducers(new(scanner), segs, 0, math.MaxInt64, nil, func(string, ...any) {}); err != nil {
-		return err
-	}
-	for _, s := range segs {
-		if err := s.syncAborted(); err != nil {
-			return err
-		}
-	}
-	return m.fsys.SyncDir(m.dir)
-}
-
-// rebuildIndexes durably rebuilds the offset and time indexes of a segment file.
-func rebuildIndexes(fsys *filecache.FS, file string) error {
-	base, _, _ := parseName(filepath.Base(file))
-	s, err := openSegment(fsys, filepath.Dir(file), base)
-	if err != nil {
-		return err
-	}
-	defer s.drop()
-	s.clearIndexes()
-	in := Inspector{}
-	_, _, err = in.Segment(s.file, s.size, base, moldau.NoEpoch, func(pos int64, b record.Batch) error {
-		s.indexBatch(b, pos, DefaultConfig().IndexIntervalBytes)
-		return nil
-	}, func(st CorruptRange) error {
-		return fmt.Errorf("at byte %d: %s", st.From, st.Reason)
-	})
-	if err != nil {
-		return err
-	}
-	s.maybeAddTimeEntry()
-	return errors.Join(s.offsets.replace(fsys), s.times.replace(fsys))
-}
-
-// removeResumePoints durably removes the resume file, which a repair invalidates.
-func (m *repairPlanner) removeResumePoints() error {
-	err := m.fsys.Remove(filepath.Join(m.dir, resumeName))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return errors.Join(err, m.fsys.SyncDir(m.dir))
+	return commitlog.RebuildIndexes(m.fsys, file)
 }
 
 // planRemoveMarker plans to remove the corruption marker file, if it exists.
 func (m *repairPlanner) planRemoveMarker() {
-	path := filepath.Join(m.dir, corruptionMarkerName)
+	path := filepath.Join(m.dir, commitlog.CorruptionMarkerName)
 	if _, err := m.fsys.Stat(path); err != nil {
 		return
 	}
-	m.addStep(func() error { return errors.Join(m.fsys.Remove(path), m.fsys.SyncDir(m.dir)) }, "remove the corruption marker %s", corruptionMarkerName)
-}
-
-// copier assembles a temporary file from parts of other files, and renames it once it is complete
-// and durable. It keeps the first error and returns it from finish.
-type copier struct {
-	fsys      env.FS
-	dir, name string
-	file      env.File
-	at        int64
-	buf       []byte
-	err       error
-}
-
-func newCopier(fsys env.FS, dir, name string) *copier {
-	c := &copier{fsys: fsys, dir: dir, name: name, buf: make([]byte, copyBufferBytes)}
-	tmp := filepath.Join(dir, name+tmpExt)
-	if err := fsys.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		c.err = err
-		return c
-	}
-	c.file, c.err = fsys.Create(tmp)
-	return c
-}
-
-func (c *copier) write(b []byte) {
-	if c.err == nil && len(b) > 0 {
-		_, c.err = c.file.WriteAt(b, c.at)
-		c.at += int64(len(b))
-	}
-}
-
-func (c *copier) copy(f io.ReaderAt, from, to int64) {
-	for from < to && c.err == nil {
-		b, err := readUpTo(f, c.buf[:min(to-from, int64(len(c.buf)))], from)
-		if err == nil && len(b) == 0 {
-			err = io.ErrUnexpectedEOF
-		}
-		if c.err = err; err == nil {
-			c.write(b)
-			from += int64(len(b))
-		}
-	}
-}
-
-// finish syncs the file and renames it into place. If commit is false or an error occurred, it
-// removes the file instead.
-func (c *copier) finish(commit bool) error {
-	if c.file == nil {
-		return c.err
-	}
-	if c.err == nil {
-		c.err = c.file.Sync()
-	}
-	c.err = errors.Join(c.err, c.file.Close())
-	tmp := filepath.Join(c.dir, c.name+tmpExt)
-	if c.err != nil || !commit {
-		return errors.Join(c.err, c.fsys.Remove(tmp))
-	}
-	return errors.Join(c.fsys.Rename(tmp, filepath.Join(c.dir, c.name)), c.fsys.SyncDir(c.dir))
+	m.addStep(func() error { return errors.Join(m.fsys.Remove(path), m.fsys.SyncDir(m.dir)) }, "remove the corruption marker %s", commitlog.CorruptionMarkerName)
 }

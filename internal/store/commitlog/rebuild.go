@@ -1,0 +1,82 @@
+package commitlog
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"path/filepath"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/filecache"
+)
+
+// RebuildIndexes durably rebuilds the offset and time indexes of a segment file, whose batches must
+// all be valid. The log must be closed.
+func RebuildIndexes(fsys env.FS, file string) error {
+	base, _, _ := parseName(filepath.Base(file))
+	s, err := openSegment(filecache.New(0).Wrap(fsys), filepath.Dir(file), base)
+	if err != nil {
+		return err
+	}
+	defer s.drop()
+	s.clearIndexes()
+	in := Inspector{}
+	_, _, err = in.Segment(s.file, s.size, base, moldau.NoEpoch, func(pos int64, b record.Batch) error {
+		s.indexBatch(b, pos, DefaultConfig().IndexIntervalBytes)
+		return nil
+	}, func(st CorruptRange) error {
+		return fmt.Errorf("at byte %d: %s", st.From, st.Reason)
+	})
+	if err != nil {
+		return err
+	}
+	s.maybeAddTimeEntry()
+	return errors.Join(s.offsets.replace(s.fsys), s.times.replace(s.fsys))
+}
+
+// RebuildTxnIndexes durably rebuilds the transaction indexes of all segments in the partition
+// directory dir from their batches. The log must be closed.
+func RebuildTxnIndexes(fsys env.FS, dir string) error {
+	l := &Log{fsys: filecache.New(0).Wrap(fsys), pools: new(Pools), now: func() time.Time { return time.Time{} }, dir: dir}
+	l.Reconfigure(DefaultConfig())
+	files, _, err := SegmentFiles(fsys, dir)
+	if err != nil || len(files) == 0 {
+		return err
+	}
+	var segs []*segment
+	defer func() {
+		for _, s := range segs {
+			s.drop()
+		}
+	}()
+	for _, f := range files {
+		s, err := openSegment(l.fsys, dir, f.Base)
+		if err != nil {
+			return err
+		}
+		segs = append(segs, s)
+	}
+	if err := l.loadProducers(new(scanner), segs, 0, math.MaxInt64, nil, func(string, ...any) {}); err != nil {
+		return err
+	}
+	for _, s := range segs {
+		if err := s.syncAborted(); err != nil {
+			return err
+		}
+	}
+	return fsys.SyncDir(dir)
+}
+
+// RemoveResumePoints durably removes the resume file in the partition directory dir. Call it before
+// changing the segments of a closed log, because resume points refer to byte positions.
+func RemoveResumePoints(fsys env.FS, dir string) error {
+	err := fsys.Remove(filepath.Join(dir, resumeName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return errors.Join(err, fsys.SyncDir(dir))
+}

@@ -1,0 +1,280 @@
+package logtool
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"path/filepath"
+	"slices"
+	"sort"
+	"strings"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
+)
+
+// LogReport is the result of verifying one log.
+type LogReport struct {
+	Dir      string        `json:"dir"`
+	Segments int           `json:"segments"`
+	Batches  int64         `json:"batches"`
+	Records  int64         `json:"records"` // according to the batch headers
+	Bytes    int64         `json:"bytes"`
+	Start    moldau.Offset `json:"start"`
+	End      moldau.Offset `json:"end"`
+	Findings []Finding     `json:"findings"`
+}
+
+// VerifyOptions identifies the log to verify and carries its checkpointed state.
+type VerifyOptions struct {
+	FS  env.FS
+	Dir string
+	// RecoveryPoint is the offset below which all records were synced and none may be missing. Data
+	// above it need not have indexes. Clean extends it to the log end.
+	RecoveryPoint moldau.Offset
+	Clean         bool
+	// LogStart is the checkpointed log start offset. LogStartKnown reports that a checkpoint
+	// exists.
+	LogStart      moldau.Offset
+	LogStartKnown bool
+	// Compacted allows offset gaps between segments.
+	Compacted bool
+	// ShutdownKind classifies the last shutdown if it was unclean. It determines whether invalid
+	// data at the end is a torn write.
+	ShutdownKind commitlog.ShutdownKind
+	// DurableAt is as in commitlog.Options.
+	DurableAt func(record.Batch) moldau.Offset
+	// Records also decodes the records of every batch, to find Unreadable and BadMaxTimestamp.
+	Records bool
+	// Read, if not nil, is called with the size of each valid batch read. Its error aborts the
+	// verification.
+	Read func(n int64) error
+}
+
+// VerifyLog checks every batch of a log and all its auxiliary files without modifying anything.
+// Problems in the files are reported as findings. An error means that reading could not continue.
+func VerifyLog(o VerifyOptions) (LogReport, error) {
+	v := &logVerifier{o: o, in: commitlog.Inspector{Read: o.Read}, report: LogReport{Dir: o.Dir}, epoch: moldau.NoEpoch}
+	v.aborted.reset()
+	segments, others, err := commitlog.SegmentFiles(o.FS, o.Dir)
+	if err != nil {
+		return v.report, err
+	}
+	v.epochs, v.epochsErr = commitlog.ReadEpochs(o.FS, o.Dir)
+	v.markedCorrupt = slices.Contains(others, commitlog.CorruptionMarkerName)
+	v.report.Segments = len(segments)
+	v.report.Start, v.report.End = o.LogStart, o.LogStart
+	if len(segments) > 0 {
+		v.report.Start = max(o.LogStart, segments[0].Base)
+	}
+	for i, s := range segments {
+		next := moldau.Offset(math.MaxInt64)
+		if i+1 < len(segments) {
+			next = segments[i+1].Base
+		}
+		if err := v.verifySegment(s, next); err != nil {
+			return v.report, fmt.Errorf("verify %s: %w", s.Path, err)
+		}
+	}
+	v.verifyBounds(segments)
+	v.verifyOtherFiles(others)
+	return v.report, nil
+}
+
+type logVerifier struct {
+	o             VerifyOptions
+	in            commitlog.Inspector
+	report        LogReport
+	epoch         moldau.LeaderEpoch
+	end           moldau.Offset // end offset of the last verified segment
+	epochs        []commitlog.Epoch
+	epochsErr     error
+	markedCorrupt bool // the corruption marker file exists
+	epochMismatch bool // already reported
+	aborted       txnIndexChecker
+	codecs        record.Codecs
+}
+
+func (v *logVerifier) add(f Finding) { v.report.Findings = append(v.report.Findings, f) }
+
+// addFileFinding adds a finding that concerns a whole file.
+func (v *logVerifier) addFileFinding(kind Kind, file, format string, args ...any) {
+	v.add(Finding{Kind: kind, File: file, From: -1, To: -1, Offset: -1, Next: -1, What: fmt.Sprintf(format, args...)})
+}
+
+// isTrusted reports whether recovery trusts the data below offset o without scanning it.
+func (v *logVerifier) isTrusted(o moldau.Offset) bool { return v.o.Clean || o <= v.o.RecoveryPoint }
+
+func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset) error {
+	f, err := v.o.FS.Open(s.Path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	last := next == math.MaxInt64
+	var bad []commitlog.CorruptRange
+	misdated := 0
+	check := newIndexChecker(v.o.FS, s)
+	v.aborted.markers = nil
+	end, epoch, err := v.in.Segment(f, s.Size, s.Base, v.epoch, func(pos int64, b record.Batch) error {
+		v.report.Batches++
+		v.report.Records += int64(b.Count())
+		v.report.Bytes += int64(b.Size())
+		check.observe(pos, b)
+		v.aborted.observe(b)
+		v.checkEpoch(b)
+		if v.o.Records && !v.checkRecords(s, pos, b) {
+			misdated++
+		}
+		return nil
+	}, func(st commitlog.CorruptRange) error { bad = append(bad, st); v.aborted.reset(); return nil })
+	if err != nil {
+		return err
+	}
+	if misdated > 0 {
+		v.addFileFinding(BadMaxTimestamp, s.Path, "%d batches have a wrong max timestamp, which misleads retention and timestamp lookups", misdated)
+	}
+	v.epoch, v.end = epoch, end
+	v.report.End = max(v.report.End, end)
+	for i, st := range bad {
+		kind, err := v.classifyRange(st, f, s, last, i == len(bad)-1)
+		if err != nil {
+			return err
+		}
+		switch {
+		case st.Next >= 0:
+		case !last:
+			st.Next = next
+		case v.o.RecoveryPoint > st.Offset:
+			st.Next = v.o.RecoveryPoint
+		}
+		v.add(Finding{kind, s.Path, st.From, st.To, st.Offset, st.Next, st.Reason, st.Epoch})
+	}
+	switch {
+	case last:
+	case end > next:
+		v.add(Finding{BadBytes, s.Path, s.Size, s.Size, next, next, fmt.Sprintf("segment ends at offset %d, above the next segment's base offset %d", end, next), v.epoch})
+	case end < next && (len(bad) == 0 || bad[len(bad)-1].To < s.Size) && !v.o.Compacted && next-end <= commitlog.MaxRelativeOffset:
+		v.add(Finding{Gap, s.Path, s.Size, s.Size, end, next, fmt.Sprintf("segment ends at offset %d, but the next one begins at %d", end, next), v.epoch})
+	}
+	if len(bad) == 0 && v.isTrusted(min(next, end+1)) && (!last || v.o.Clean) {
+		v.verifyIndexes(s, check)
+	}
+	return nil
+}
+
+// checkRecords adds a finding if b is unreadable. It returns false if b is readable and its max
+// timestamp is wrong.
+func (v *logVerifier) checkRecords(s commitlog.SegmentFile, pos int64, b record.Batch) bool {
+	highest, err := b.CheckRecords(&v.codecs)
+	if err != nil {
+		v.add(Finding{Unreadable, s.Path, pos, pos + int64(len(b)), b.BaseOffset(), b.LastOffset() + 1, err.Error(), b.LeaderEpoch()})
+	}
+	return err != nil || highest == b.MaxTimestamp()
+}
+
+// classifyRange distinguishes a torn write, which recovery would truncate, from corruption.
+func (v *logVerifier) classifyRange(st commitlog.CorruptRange, f env.File, s commitlog.SegmentFile, lastSegment, lastRange bool) (Kind, error) {
+	c := commitlog.RangeContext{
+		ShutdownKind: v.o.ShutdownKind, Synced: v.isTrusted(st.Offset + 1),
+		LastSegment: lastSegment, LastRange: lastRange, DurableAt: v.o.DurableAt,
+	}
+	if v.markedCorrupt { // recovery does not reclassify recorded corruption after a reboot
+		c.ShutdownKind = commitlog.ShutdownKilled
+	}
+	torn, err := v.in.IsTornWrite(f, s, st, c)
+	if err != nil || !torn {
+		return BadBytes, err
+	}
+	return TornTail, nil
+}
+
+// verifyIndexes reports problems in the indexes of a segment whose batches are all valid.
+func (v *logVerifier) verifyIndexes(s commitlog.SegmentFile, check *indexChecker) {
+	prefix := strings.TrimSuffix(s.Path, commitlog.SegmentExt)
+	if s.Size > 0 {
+		for ext, problem := range map[string]string{commitlog.IndexExt: check.offsetProblem(), commitlog.TimeIndexExt: check.timeProblem()} {
+			if problem != "" {
+				v.addFileFinding(BadIndex, prefix+ext, "%s", problem)
+			}
+		}
+	}
+	list, err := commitlog.ReadAborted(v.o.FS, prefix+commitlog.TxnIndexExt)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		v.addFileFinding(BadAborted, prefix+commitlog.TxnIndexExt, "%v", err)
+	} else if problem := v.aborted.findMismatch(list); problem != "" {
+		v.addFileFinding(BadAborted, prefix+commitlog.TxnIndexExt, "%s", problem)
+	}
+}
+
+// checkEpoch compares a batch with the leader epoch checkpoint. It reports only the first mismatch.
+func (v *logVerifier) checkEpoch(b record.Batch) {
+	if v.epochMismatch || v.epochsErr != nil || b.LeaderEpoch() < 0 || b.LastOffset() < v.o.LogStart || !v.isTrusted(b.LastOffset()+1) {
+		return
+	}
+	if at := max(v.o.LogStart, b.BaseOffset()); epochAt(v.epochs, at) != b.LeaderEpoch() {
+		v.epochMismatch = true
+		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, commitlog.EpochsName), "checkpoint maps offset %d to epoch %d, but the batch has epoch %d", at, epochAt(v.epochs, at), b.LeaderEpoch())
+	}
+}
+
+// epochAt returns the leader epoch that the checkpoint assigns to offset o, or NoEpoch.
+func epochAt(epochs []commitlog.Epoch, o moldau.Offset) moldau.LeaderEpoch {
+	i := sort.Search(len(epochs), func(i int) bool { return epochs[i].Start > o })
+	if i == 0 {
+		return moldau.NoEpoch
+	}
+	return epochs[i-1].Epoch
+}
+
+// verifyBounds checks for records missing at either end of the log.
+func (v *logVerifier) verifyBounds(segments []commitlog.SegmentFile) {
+	end, file, size := moldau.Offset(0), v.o.Dir, int64(-1)
+	if n := len(segments); n > 0 {
+		end, file, size = v.end, segments[n-1].Path, segments[n-1].Size
+		if v.o.LogStartKnown && segments[0].Base > v.o.LogStart {
+			v.add(Finding{MissingHead, v.o.Dir, -1, -1, v.o.LogStart, segments[0].Base,
+				fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)", segments[0].Base, v.o.LogStart, logdir.LogStarts), v.epoch})
+		}
+	}
+	covered := false // a BadBytes finding already explains the missing end
+	for _, f := range v.report.Findings {
+		covered = covered || f.Kind == BadBytes && f.Next >= v.o.RecoveryPoint
+	}
+	switch {
+	case covered:
+	case end < v.o.RecoveryPoint:
+		v.add(Finding{MissingEnd, file, size, size, end, v.o.RecoveryPoint,
+			fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", end, v.o.RecoveryPoint), v.epoch})
+	case v.o.Clean && end < v.o.LogStart:
+		v.add(Finding{MissingEnd, file, size, size, end, v.o.LogStart,
+			fmt.Sprintf("the log ends at offset %d, below log start offset %d (%s)", end, v.o.LogStart, logdir.LogStarts), v.epoch})
+	}
+}
+
+// verifyOtherFiles checks the files that do not belong to a segment.
+func (v *logVerifier) verifyOtherFiles(names []string) {
+	if v.epochsErr != nil && !errors.Is(v.epochsErr, fs.ErrNotExist) {
+		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, commitlog.EpochsName), "%v", v.epochsErr)
+	}
+	if _, err := commitlog.ReadTopicID(v.o.FS, v.o.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		v.addFileFinding(BadTopicID, filepath.Join(v.o.Dir, commitlog.TopicIDName), "%v", err)
+	}
+	for _, name := range names {
+		if _, ext, ok := commitlog.BaseOf(name); ok && ext == commitlog.SnapshotExt {
+			path := filepath.Join(v.o.Dir, name)
+			if _, err := commitlog.ReadProducers(v.o.FS, path); err != nil {
+				v.addFileFinding(BadSnapshot, path, "%v", err)
+			}
+		}
+	}
+	for _, name := range names {
+		if commitlog.IsTemporaryFile(name) {
+			v.addFileFinding(Leftover, filepath.Join(v.o.Dir, name), "left by an interrupted file replacement or compaction")
+		}
+	}
+}
