@@ -26,15 +26,15 @@ func newBackup(c *cli) *cobra.Command {
 
 // createdBackup is the output of `backup create`.
 type createdBackup struct {
-	ID         string           `json:"id"`
-	ClusterID  string           `json:"cluster_id"`
-	NodeID     int32            `json:"node_id"`
-	Partitions int              `json:"partitions"`
-	Bytes      int64            `json:"bytes"`
-	Copied     int64            `json:"copied"`
-	Shared     int64            `json:"shared"`
-	Missing    []backup.Missing `json:"missing"`
-	Corrupt    []string         `json:"corrupt"`
+	ID         string             `json:"id"`
+	ClusterID  string             `json:"cluster_id"`
+	NodeID     int32              `json:"node_id"`
+	Partitions int                `json:"partitions"`
+	Bytes      int64              `json:"bytes"`
+	Copied     int64              `json:"copied"`
+	Shared     int64              `json:"shared"`
+	Missing    []missingPartition `json:"missing"`
+	Corrupt    []string           `json:"corrupt"`
 }
 
 func newBackupCreate(c *cli) *cobra.Command {
@@ -89,16 +89,33 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	if err != nil {
 		return err
 	}
-	out := createdBackup{created.ID, created.ClusterID, created.NodeID, len(created.Partitions), created.Bytes(), created.Copied, created.Shared, created.Missing, created.CorruptPartitions()}
+	out := createdBackup{created.ID, created.ClusterID, created.NodeID, len(created.Partitions), created.Bytes(), created.Copied, created.Shared, missingPartitions(created.Missing), created.CorruptPartitions()}
 	err = c.print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "backup %s of node %d of cluster %s: %s, %s; %s copied, %s shared with the previous backup\n", out.ID, out.NodeID, out.ClusterID,
 			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)), formatBytes(float64(out.Copied)), formatBytes(float64(out.Shared)))
 	})
 	if len(out.Missing) > 0 {
-		err = errors.Join(err, missingPartitionsError(out.ID, out.Missing))
+		err = errors.Join(err, missingPartitionsError(out.ID, created.Missing))
 	}
 	return errors.Join(err, corruptPartitionsError(created.Manifest, "stop the broker, run 'moldau log repair' on these partitions and create a new backup; the "+
 		"other partitions in this backup are intact"))
+}
+
+// missingPartition is backup.Missing in JSON output. The manifest stores the reason under another
+// key.
+type missingPartition struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	TopicID   string `json:"topic_id"`
+	Reason    string `json:"reason"`
+}
+
+func missingPartitions(missing []backup.Missing) []missingPartition {
+	list := make([]missingPartition, len(missing))
+	for i, m := range missing {
+		list[i] = missingPartition(m)
+	}
+	return list
 }
 
 // missingPartitionsError reports the partitions that are missing from a backup.
@@ -190,11 +207,11 @@ func newBackupList(c *cli) *cobra.Command {
 
 // verifiedBackup is the output of `backup verify`.
 type verifiedBackup struct {
-	ID       string           `json:"id"`
-	Bytes    int64            `json:"bytes"`
-	Problems []backup.Problem `json:"problems"`
-	Missing  []backup.Missing `json:"missing"`
-	Corrupt  []string         `json:"corrupt"`
+	ID       string             `json:"id"`
+	Bytes    int64              `json:"bytes"`
+	Problems []backup.Problem   `json:"problems"`
+	Missing  []missingPartition `json:"missing"`
+	Corrupt  []string           `json:"corrupt"`
 }
 
 func newBackupVerify(c *cli) *cobra.Command {
@@ -217,7 +234,7 @@ BACKUP defaults to the most recent one. The exit code is 1 if a problem is found
 			if err != nil {
 				return err
 			}
-			err = c.print(verifiedBackup{m.ID, m.Bytes(), problems, m.Missing, m.CorruptPartitions()}, func(w io.Writer) {
+			err = c.print(verifiedBackup{m.ID, m.Bytes(), problems, missingPartitions(m.Missing), m.CorruptPartitions()}, func(w io.Writer) {
 				for _, p := range problems {
 					fmt.Fprintf(w, "%s: %s\n", p.File, p.Description)
 				}
@@ -244,14 +261,14 @@ func backupIDArg(args []string) string {
 
 // restoredBackup is the output of `backup restore`.
 type restoredBackup struct {
-	ID         string           `json:"id"`
-	To         string           `json:"to"`
-	DryRun     bool             `json:"dry_run"`
-	Partitions int              `json:"partitions"`
-	Bytes      int64            `json:"bytes"`
-	Missing    []backup.Missing `json:"missing"`
-	Corrupt    []string         `json:"corrupt"`
-	Open       []string         `json:"open_transactions"` // empty in a dry run
+	ID         string             `json:"id"`
+	To         string             `json:"to"`
+	DryRun     bool               `json:"dry_run"`
+	Partitions int                `json:"partitions"`
+	Bytes      int64              `json:"bytes"`
+	Missing    []missingPartition `json:"missing"`
+	Corrupt    []string           `json:"corrupt"`
+	Open       []string           `json:"open_transactions"` // empty in a dry run
 }
 
 func newBackupRestore(c *cli) *cobra.Command {
@@ -302,7 +319,7 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 	if err != nil {
 		return err
 	}
-	out := restoredBackup{m.ID, o.To, dryRun, len(m.Partitions), m.Bytes(), m.Missing, m.CorruptPartitions(), slices.Sorted(slices.Values(open))}
+	out := restoredBackup{m.ID, o.To, dryRun, len(m.Partitions), m.Bytes(), missingPartitions(m.Missing), m.CorruptPartitions(), slices.Sorted(slices.Values(open))}
 	err = c.print(out, func(w io.Writer) {
 		summary := fmt.Sprintf("backup %s of node %d of cluster %s, %s, %s", m.ID, m.NodeID, m.ClusterID,
 			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)))

@@ -91,10 +91,10 @@ func writeRepair(w io.Writer, r *logtool.Repair, applied bool) {
 		}
 	}
 	for _, f := range r.Undecided {
-		fmt.Fprintf(w, "%s\n  %s\n  offsets %d to %d: choose --truncate or --skip-corrupt\n", f.File, f.What, f.Offset, f.Next-1)
+		fmt.Fprintf(w, "%s\n  %s\n  offsets %d to %d: choose --truncate or --skip-corrupt\n", f.File, f.Description, f.Offset, f.Next-1)
 	}
 	for _, f := range r.Unrepairable {
-		fmt.Fprintf(w, "%s\n  %s\n  %s\n", f.File, f.What, logtool.Advice(f.Kind, ""))
+		fmt.Fprintf(w, "%s\n  %s\n  %s\n", f.File, f.Description, logtool.Advice(f.Kind, ""))
 	}
 	switch {
 	case len(r.Logs) == 0 && len(r.Undecided) == 0 && len(r.Unrepairable) == 0:

@@ -106,7 +106,7 @@ func writeFindings(w io.Writer, list []logtool.Finding, dir string) {
 		if f.From >= 0 {
 			location += fmt.Sprintf(" bytes %d to %d", f.From, f.To)
 		}
-		fmt.Fprintf(w, "  %-7s %s: %s\n", logtool.SeverityOf(f.Kind), location, f.What)
+		fmt.Fprintf(w, "  %-7s %s: %s\n", logtool.SeverityOf(f.Kind), location, f.Description)
 		if f.Next > f.Offset && f.Offset >= 0 {
 			fmt.Fprintf(w, "          offsets %d to %d cannot be read\n", f.Offset, f.Next-1)
 		}

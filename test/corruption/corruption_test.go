@@ -246,13 +246,13 @@ func TestApacheDirectory(t *testing.T) {
 	records, segments, entries := 0, 0, 0
 	for line := range strings.Lines(out) {
 		var it struct {
-			Kind     string
-			Value    string
-			Offset   *int64
-			Position *int64
-			Damage   string
+			Kind       string
+			Value      string
+			Offset     *int64
+			Position   *int64
+			Corruption string
 		}
-		if err := json.Unmarshal([]byte(line), &it); err != nil || it.Damage != "" {
+		if err := json.Unmarshal([]byte(line), &it); err != nil || it.Corruption != "" {
 			t.Fatalf("%v: %s", err, line)
 		}
 		switch {

@@ -134,11 +134,11 @@ func importDir(t *testing.T, from, to string) {
 	out, errs, code := subject.RunCommand(t, "import", from, "--to", to, "--dry-run", "-o", "json")
 	var plan struct {
 		Topics []struct {
-			Name    string
-			LeftOut string `json:"left_out"`
+			Name       string
+			SkipReason string `json:"skip_reason"`
 		}
 		Partitions int
-		LeftOut    []struct{ Kind, Name string } `json:"left_out"`
+		Skipped    []struct{ Kind, Name string }
 	}
 	if err := json.Unmarshal([]byte(out), &plan); err != nil || code != 0 {
 		t.Fatalf("the dry run: exit code %d, %v\n%s%s", code, err, out, errs)
@@ -149,9 +149,9 @@ func importDir(t *testing.T, from, to string) {
 	if want := 3 + 2 + 1 + 1 + 2 + 2 + 2; plan.Partitions != want { // including __transaction_state and __consumer_offsets
 		t.Errorf("the plan has %d partitions, want %d", plan.Partitions, want)
 	}
-	for _, l := range plan.LeftOut {
+	for _, l := range plan.Skipped {
 		if l.Kind != "feature" {
-			t.Errorf("the plan leaves out: %v", l)
+			t.Errorf("the plan skips: %v", l)
 		}
 	}
 	if out, errs, code := subject.RunCommand(t, "import", from, "--to", to); code != 0 {

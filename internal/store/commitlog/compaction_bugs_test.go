@@ -245,7 +245,7 @@ func TestTimeIndexIgnoresEmptiedBatch(t *testing.T) {
 			b := binary.BigEndian.AppendUint64(nil, uint64(ts))
 			return binary.BigEndian.AppendUint32(b, 1)
 		})
-		found := slices.DeleteFunc(w.verify(t, true).Findings, func(f logtool.Finding) bool { return f.Kind == logtool.Leftover })
+		found := slices.DeleteFunc(w.verify(t, true).Findings, func(f logtool.Finding) bool { return f.Kind == logtool.TemporaryFile })
 		if valid != (len(found) == 0) {
 			t.Errorf("an entry with time %d: %+v", ts, found)
 		}

@@ -285,7 +285,7 @@ func TestTornBlocks(t *testing.T) {
 		}
 		if d := w.log.Corruption(); d == nil && w.log.End() == 2 {
 			found := w.verify(t, false).Findings // recovery does not check the CRCs of synced data
-			if len(found) != 1 || found[0].Kind != logtool.BadBytes || found[0].Offset != 1 {
+			if len(found) != 1 || found[0].Kind != logtool.CorruptData || found[0].Offset != 1 {
 				t.Errorf("%s in synced data: %+v", name, found)
 			}
 		} else if d == nil || d.Offset != 1 {

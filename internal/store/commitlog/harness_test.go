@@ -544,8 +544,8 @@ func (w *harness) closeAndVerify() error {
 		FS: w.fs, Dir: strings.TrimSuffix(dir, "/"), RecoveryPoint: point, Clean: true, LogStart: w.start, LogStartKnown: true, Compacted: w.compacted,
 	})
 	for _, f := range report.Findings {
-		if f.Kind != logtool.Leftover {
-			err = errors.Join(err, fmt.Errorf("finding in a healthy log: %s in %s: %s", f.Kind, f.File, f.What))
+		if f.Kind != logtool.TemporaryFile {
+			err = errors.Join(err, fmt.Errorf("finding in a healthy log: %s in %s: %s", f.Kind, f.File, f.Description))
 		}
 	}
 	return err

@@ -120,28 +120,28 @@ func TestVerifyAndRepair(t *testing.T) {
 	for _, c := range corruptionCases {
 		p := fault{c.name, DefaultConfig(), func(t *testing.T, w *harness) {
 			editFile(t, w.fs, firstLog, func(b []byte) []byte { return c.do(w, b) })
-		}, logtool.BadBytes, []int{c.left}, c.left}
+		}, logtool.CorruptData, []int{c.left}, c.left}
 		all = append(all, p)
 	}
 	all = append(all,
 		fault{"offset grown", DefaultConfig(), func(t *testing.T, w *harness) {
 			editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(2)+4] = 1; return b })
-		}, logtool.BadBytes, []int{2}, 2},
+		}, logtool.CorruptData, []int{2}, 2},
 		fault{"epoch grown", DefaultConfig(), func(t *testing.T, w *harness) {
 			editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(1)+13] = 1; return b })
-		}, logtool.BadBytes, []int{1}, 1},
+		}, logtool.CorruptData, []int{1}, 1},
 		fault{"third segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + "00000000000000000020.log") }, logtool.Gap, []int{2}, 2},
 		fault{"third segment torn", small, func(t *testing.T, w *harness) {
 			editFile(t, w.fs, "00000000000000000020.log", func(b []byte) []byte { return b[:len(b)-9] })
-		}, logtool.BadBytes, []int{2}, 2},
+		}, logtool.CorruptData, []int{2}, 2},
 		fault{"third segment empty", small, func(t *testing.T, w *harness) {
 			editFile(t, w.fs, "00000000000000000020.log", func([]byte) []byte { return nil })
 		}, logtool.Gap, []int{2}, 2},
 		fault{"last segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + "00000000000000000030.log") }, logtool.MissingEnd, []int{3}, 3},
 		fault{"last segment torn", small, func(t *testing.T, w *harness) {
 			editFile(t, w.fs, "00000000000000000030.log", func(b []byte) []byte { return b[:100] })
-		}, logtool.BadBytes, []int{3}, 3},
-		fault{"first segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + firstLog) }, logtool.MissingHead, []int{0}, 4},
+		}, logtool.CorruptData, []int{3}, 3},
+		fault{"first segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + firstLog) }, logtool.MissingStart, []int{0}, 4},
 	)
 	for _, p := range all {
 		for _, mode := range []logtool.RepairMode{logtool.RepairTruncate, logtool.RepairSkipCorrupt} {
@@ -281,7 +281,7 @@ func allBytes(fsys env.FS) string {
 func TestRepairRebuildsDerivedFiles(t *testing.T) {
 	for name, kind := range map[string]logtool.Kind{
 		"00000000000000000000.index": logtool.BadIndex, "00000000000000000020.timeindex": logtool.BadIndex, "00000000000000000040.snapshot": logtool.BadSnapshot,
-		"leader-epoch-checkpoint": logtool.BadEpochs, "00000000000000000010.txnindex": logtool.BadAborted,
+		"leader-epoch-checkpoint": logtool.BadEpochs, "00000000000000000010.txnindex": logtool.BadTxnIndex,
 	} {
 		for how, change := range map[string]func([]byte) []byte{
 			"flip":  func(b []byte) []byte { b[len(b)/2] ^= 1; return b },
@@ -291,7 +291,7 @@ func TestRepairRebuildsDerivedFiles(t *testing.T) {
 				c := DefaultConfig()
 				c.SegmentBytes, c.IndexIntervalBytes = 1400, 1
 				w := newClosedLog(t, c)
-				if kind == logtool.BadAborted {
+				if kind == logtool.BadTxnIndex {
 					w.appendAbortedTxn(t)
 				}
 				if _, err := w.fs.Stat(dir + name); err != nil {

@@ -98,7 +98,7 @@ func (l *logCopy) checkTail() error {
 	})
 	for _, f := range report.Findings {
 		if f.Kind.IsDataLoss() {
-			return corruptionf("segment %s: byte %d: %s", f.File, f.From, f.What)
+			return corruptionf("segment %s: byte %d: %s", f.File, f.From, f.Description)
 		}
 	}
 	return err

@@ -16,7 +16,7 @@ import (
 // Problem describes a backup file that failed verification.
 type Problem struct {
 	File        string `json:"file"`
-	Description string `json:"what"`
+	Description string `json:"description"`
 }
 
 // Verify reads every file of the backup and returns the files that do not match the manifest m.

@@ -64,7 +64,7 @@ type Report struct {
 	// Recovered describes each truncation or repair made by log recovery.
 	Recovered []string `json:"recovered"`
 	// Corrupt lists the corrupt logs. They are readable up to the corruption and reject appends.
-	Corrupt []string `json:"damaged"`
+	Corrupt []string `json:"corrupt"`
 	// Open lists the open transactions, which block read_committed consumers until the coordinator
 	// ends them.
 	Open []string `json:"open_transactions"`

@@ -29,7 +29,7 @@ type Plan struct {
 	// Configs holds the dynamic configs of brokers and other non-topic resources.
 	Configs        []Resource `json:"configs"`
 	NextProducerID int64      `json:"next_producer_id"`
-	Skipped        []Skipped  `json:"left_out"`
+	Skipped        []Skipped  `json:"skipped"`
 	Warnings       []string   `json:"warnings"`
 	Partitions     int        `json:"partitions"`
 	Bytes          int64      `json:"bytes"`
@@ -49,7 +49,7 @@ type Topic struct {
 	ID       string `json:"id"`
 	Internal bool   `json:"internal"` // written only by coordinators
 	// SkipReason explains why the topic is not imported. It is empty for an imported topic.
-	SkipReason string            `json:"left_out,omitempty"`
+	SkipReason string            `json:"skip_reason,omitempty"`
 	Configs    map[string]string `json:"configs"`
 	Partitions []Partition       `json:"partitions"`
 

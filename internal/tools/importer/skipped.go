@@ -18,7 +18,7 @@ import (
 type Skipped struct {
 	Kind   string `json:"kind"` // topic, directory, acl, scram, quota, token, config, feature
 	Name   string `json:"name"`
-	Reason string `json:"why"`
+	Reason string `json:"reason"`
 }
 
 const (

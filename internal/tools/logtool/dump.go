@@ -78,7 +78,7 @@ type CorruptItem struct {
 	End    int64         `json:"end"`
 	Offset moldau.Offset `json:"offset"`
 	Next   moldau.Offset `json:"next"`
-	Reason string        `json:"damage"`
+	Reason string        `json:"corruption"`
 }
 
 // RowItem is one entry of an index, snapshot, checkpoint or manifest, as a list of named values.

@@ -12,11 +12,11 @@ type Finding struct {
 	File string `json:"file"`
 	// From and To are the affected byte range in File. Offset is the first lost offset, and Next
 	// the first readable offset after it. Each is -1 if it does not apply.
-	From   int64         `json:"from"`
-	To     int64         `json:"to"`
-	Offset moldau.Offset `json:"offset"`
-	Next   moldau.Offset `json:"next"`
-	What   string        `json:"what"`
+	From        int64         `json:"from"`
+	To          int64         `json:"to"`
+	Offset      moldau.Offset `json:"offset"`
+	Next        moldau.Offset `json:"next"`
+	Description string        `json:"description"`
 
 	epoch moldau.LeaderEpoch // of the preceding batch
 }
@@ -26,10 +26,10 @@ type Kind string
 
 // The kinds of findings in one log. The first group means that records are lost or unreadable.
 const (
-	BadBytes    Kind = "bad bytes"    // data that is not a valid batch
-	MissingEnd  Kind = "missing end"  // the log ends before its recovery point
-	MissingHead Kind = "missing head" // the log begins above its checkpointed start offset
-	Gap         Kind = "gap"          // a segment ends before the next one begins
+	CorruptData  Kind = "corrupt data"  // data that is not a valid batch
+	MissingEnd   Kind = "missing end"   // the log ends before its recovery point
+	MissingStart Kind = "missing start" // the log begins above its checkpointed start offset
+	Gap          Kind = "gap"           // a segment ends before the next one begins
 	// Unreadable is a batch with a valid CRC whose records cannot be decoded.
 	Unreadable Kind = "unreadable batch"
 
@@ -37,13 +37,13 @@ const (
 	BadMaxTimestamp Kind = "max timestamp"
 
 	BadIndex    Kind = "index" // offset or time index
-	BadAborted  Kind = "transaction index"
+	BadTxnIndex Kind = "transaction index"
 	BadSnapshot Kind = "snapshot" // producer state snapshot
 	BadEpochs   Kind = "leader epochs"
 	BadTopicID  Kind = "topic id" // partition.metadata
 
-	TornTail Kind = "torn tail" // an incomplete write, which recovery truncates
-	Leftover Kind = "leftover"  // a temporary file, which the broker cleans up
+	TornTail      Kind = "torn tail"      // an incomplete write, which recovery truncates
+	TemporaryFile Kind = "temporary file" // a temporary file, which the broker cleans up
 )
 
 // The kinds of findings that concern the log directory.
@@ -57,11 +57,11 @@ const (
 
 // IsDataLoss reports whether findings of this kind mean that records are lost or unreadable.
 func (k Kind) IsDataLoss() bool {
-	return k == BadBytes || k == MissingEnd || k == MissingHead || k == Gap || k == Unreadable
+	return k == CorruptData || k == MissingEnd || k == MissingStart || k == Gap || k == Unreadable
 }
 
 // IsHarmless reports whether the broker handles findings of this kind at startup.
-func (k Kind) IsHarmless() bool { return k == TornTail || k == Leftover }
+func (k Kind) IsHarmless() bool { return k == TornTail || k == TemporaryFile }
 
 // Severity classifies a finding.
 type Severity string

@@ -20,9 +20,9 @@ type Repair struct {
 	// Undecided findings need the operator to choose a repair mode. Unrepairable findings cannot be
 	// fixed by this package.
 	Undecided    []Finding `json:"undecided"`
-	Unrepairable []Finding `json:"left"`
+	Unrepairable []Finding `json:"unrepairable"`
 
-	place *Target
+	target *Target
 }
 
 // LogRepair is the part of a plan that concerns one log.
@@ -39,7 +39,7 @@ func (p *Target) PlanRepair(report *Report, mode RepairMode) (*Repair, error) {
 	if report.Apache {
 		return nil, fmt.Errorf("log directory %s was formatted by Apache Kafka, and Moldau does not change it", p.Root)
 	}
-	r := &Repair{place: p}
+	r := &Repair{target: p}
 	for _, f := range report.Findings {
 		if SeverityOf(f.Kind) != Harmless {
 			r.Unrepairable = append(r.Unrepairable, f)
@@ -93,12 +93,12 @@ func (p *Target) planTopicID(plan *RepairPlan, f Finding, r *Repair) {
 // Apply repairs each log and updates its checkpoint entries. If it is interrupted, the directory
 // can be verified and repaired again.
 func (r *Repair) Apply() error {
-	if len(r.Logs) > 0 && r.place.Root != "" { // force recovery to validate the repaired logs on the next start
+	if len(r.Logs) > 0 && r.target.Root != "" { // force recovery to validate the repaired logs on the next start
 		if err := r.removeFromRoot(cleanName); err != nil {
 			return err
 		}
 	}
-	if r.Lost > 0 && r.place.Root != "" { // acknowledged records are lost even in topics that sync every write
+	if r.Lost > 0 && r.target.Root != "" { // acknowledged records are lost even in topics that sync every write
 		if err := r.removeFromRoot(logdir.SyncedTopicsName); err != nil {
 			return err
 		}
@@ -108,14 +108,14 @@ func (r *Repair) Apply() error {
 			return fmt.Errorf("repair %s: %w", l.Dir, err)
 		}
 		tp, ok := partitionOf(l.Dir)
-		if !ok || r.place.Root == "" {
+		if !ok || r.target.Root == "" {
 			continue
 		}
 		for c, to := range map[logdir.Checkpoint]*moldau.Offset{logdir.RecoveryPoints: l.plan.RecoveryPoint, logdir.LogStarts: l.plan.LogStart} {
 			if to == nil {
 				continue
 			}
-			if err := setOffset(r.place.fsys, r.place.Root, c, tp, *to); err != nil {
+			if err := setOffset(r.target.fsys, r.target.Root, c, tp, *to); err != nil {
 				return fmt.Errorf("repair %s: %w", l.Dir, err)
 			}
 		}
@@ -138,12 +138,12 @@ func setOffset(fsys env.FS, root string, c logdir.Checkpoint, tp moldau.TopicPar
 
 // removeFromRoot durably removes a file of the log directory, if it exists.
 func (r *Repair) removeFromRoot(name string) error {
-	err := r.place.fsys.Remove(filepath.Join(r.place.Root, name))
+	err := r.target.fsys.Remove(filepath.Join(r.target.Root, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	return r.place.fsys.SyncDir(r.place.Root)
+	return r.target.fsys.SyncDir(r.target.Root)
 }

@@ -21,13 +21,13 @@ import (
 // RepairMode selects how a repair handles unreadable records.
 type RepairMode string
 
-// The repair modes.
+// The repair modes, named after the flags of "moldau log repair".
 const (
 	// RepairTruncate truncates the log at the first corruption.
-	RepairTruncate RepairMode = "cut"
+	RepairTruncate RepairMode = "truncate"
 	// RepairSkipCorrupt removes only the corrupt ranges and keeps the later records. It fills the
 	// lost offsets with empty batches, which consumers skip.
-	RepairSkipCorrupt RepairMode = "leave-out"
+	RepairSkipCorrupt RepairMode = "skip-corrupt"
 )
 
 // asideExt is the suffix of backup files that hold the data removed by a repair. The broker never
@@ -128,15 +128,15 @@ func (m *repairPlanner) addStep(do func() error, format string, args ...any) {
 func (m *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 	first := lost[0]
 	for _, f := range lost {
-		if f.Kind == MissingHead {
+		if f.Kind == MissingStart {
 			m.planNewLogStart(f)
 			continue
 		}
-		if first.Kind == MissingHead || f.Offset < first.Offset {
+		if first.Kind == MissingStart || f.Offset < first.Offset {
 			first = f
 		}
 	}
-	if first.Kind == MissingHead {
+	if first.Kind == MissingStart {
 		return
 	}
 	m.plan.RecoveryPoint = &first.Offset
@@ -167,7 +167,7 @@ func (m *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 func (m *repairPlanner) planSkipCorrupt(lost []Finding) {
 	edits := map[string][]edit{}
 	for _, f := range lost {
-		if f.Kind == MissingHead {
+		if f.Kind == MissingStart {
 			m.planNewLogStart(f)
 			continue
 		}
@@ -324,7 +324,7 @@ func (m *repairPlanner) planRebuild(findings []Finding, intact bool) {
 			if intact { // otherwise a second repair corrects them, once the segment is readable
 				m.addStep(func() error { return m.correctMaxTimestamps(f.File) }, "correct the max timestamps in segment %s", name)
 			}
-		case BadAborted:
+		case BadTxnIndex:
 			if !aborted {
 				aborted = true
 				m.addStep(func() error { return commitlog.RebuildTxnIndexes(m.fsys, m.dir) }, "rebuild the transaction indexes from the batches")

@@ -115,7 +115,7 @@ func TestVerifyComparesTransactionsWithMarkers(t *testing.T) {
 	}
 	expectFinding := func(what string, b []byte) {
 		w.editFile(t, name, func([]byte) []byte { return b })
-		if found := w.verify(t, true).Findings; len(found) != 1 || found[0].Kind != BadAborted {
+		if found := w.verify(t, true).Findings; len(found) != 1 || found[0].Kind != BadTxnIndex {
 			t.Errorf("%s: %+v", what, found)
 		}
 	}
@@ -138,7 +138,7 @@ func TestVerifyComparesTransactionsWithMarkers(t *testing.T) {
 	if err := w.fs.Remove(dir + name); err != nil {
 		t.Fatal(err)
 	}
-	if found := w.verify(t, true).Findings; len(found) != 1 || found[0].Kind != BadAborted {
+	if found := w.verify(t, true).Findings; len(found) != 1 || found[0].Kind != BadTxnIndex {
 		t.Errorf("without the file: %+v", found)
 	}
 }

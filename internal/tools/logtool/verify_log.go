@@ -103,7 +103,7 @@ func (v *logVerifier) add(f Finding) { v.report.Findings = append(v.report.Findi
 
 // addFileFinding adds a finding that concerns a whole file.
 func (v *logVerifier) addFileFinding(kind Kind, file, format string, args ...any) {
-	v.add(Finding{Kind: kind, File: file, From: -1, To: -1, Offset: -1, Next: -1, What: fmt.Sprintf(format, args...)})
+	v.add(Finding{Kind: kind, File: file, From: -1, To: -1, Offset: -1, Next: -1, Description: fmt.Sprintf(format, args...)})
 }
 
 // isTrusted reports whether recovery trusts the data below offset o without scanning it.
@@ -157,7 +157,7 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 	switch {
 	case last:
 	case end > next:
-		v.add(Finding{BadBytes, s.Path, s.Size, s.Size, next, next, fmt.Sprintf("segment ends at offset %d, above the next segment's base offset %d", end, next), v.epoch})
+		v.add(Finding{CorruptData, s.Path, s.Size, s.Size, next, next, fmt.Sprintf("segment ends at offset %d, above the next segment's base offset %d", end, next), v.epoch})
 	case end < next && (len(bad) == 0 || bad[len(bad)-1].To < s.Size) && !v.o.Compacted && next-end <= commitlog.MaxRelativeOffset:
 		v.add(Finding{Gap, s.Path, s.Size, s.Size, end, next, fmt.Sprintf("segment ends at offset %d, but the next one begins at %d", end, next), v.epoch})
 	}
@@ -188,7 +188,7 @@ func (v *logVerifier) classifyRange(st commitlog.CorruptRange, f env.File, s com
 	}
 	torn, err := v.in.IsTornWrite(f, s, st, c)
 	if err != nil || !torn {
-		return BadBytes, err
+		return CorruptData, err
 	}
 	return TornTail, nil
 }
@@ -205,9 +205,9 @@ func (v *logVerifier) verifyIndexes(s commitlog.SegmentFile, check *indexChecker
 	}
 	list, err := commitlog.ReadAborted(v.o.FS, prefix+commitlog.TxnIndexExt)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		v.addFileFinding(BadAborted, prefix+commitlog.TxnIndexExt, "%v", err)
+		v.addFileFinding(BadTxnIndex, prefix+commitlog.TxnIndexExt, "%v", err)
 	} else if problem := v.aborted.findMismatch(list); problem != "" {
-		v.addFileFinding(BadAborted, prefix+commitlog.TxnIndexExt, "%s", problem)
+		v.addFileFinding(BadTxnIndex, prefix+commitlog.TxnIndexExt, "%s", problem)
 	}
 }
 
@@ -237,13 +237,13 @@ func (v *logVerifier) verifyBounds(segments []commitlog.SegmentFile) {
 	if n := len(segments); n > 0 {
 		end, file, size = v.end, segments[n-1].Path, segments[n-1].Size
 		if v.o.LogStartKnown && segments[0].Base > v.o.LogStart {
-			v.add(Finding{MissingHead, v.o.Dir, -1, -1, v.o.LogStart, segments[0].Base,
+			v.add(Finding{MissingStart, v.o.Dir, -1, -1, v.o.LogStart, segments[0].Base,
 				fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)", segments[0].Base, v.o.LogStart, logdir.LogStarts), v.epoch})
 		}
 	}
-	covered := false // a BadBytes finding already explains the missing end
+	covered := false // a CorruptData finding already explains the missing end
 	for _, f := range v.report.Findings {
-		covered = covered || f.Kind == BadBytes && f.Next >= v.o.RecoveryPoint
+		covered = covered || f.Kind == CorruptData && f.Next >= v.o.RecoveryPoint
 	}
 	switch {
 	case covered:
@@ -274,7 +274,7 @@ func (v *logVerifier) verifyOtherFiles(names []string) {
 	}
 	for _, name := range names {
 		if commitlog.IsTemporaryFile(name) {
-			v.addFileFinding(Leftover, filepath.Join(v.o.Dir, name), "left by an interrupted file replacement or compaction")
+			v.addFileFinding(TemporaryFile, filepath.Join(v.o.Dir, name), "left by an interrupted file replacement or compaction")
 		}
 	}
 }
