@@ -452,6 +452,51 @@ func TestTopicsCreatedAndDeletedDuringBackup(t *testing.T) {
 	}
 }
 
+// A partition whose copy fails on every attempt leaves no files in the backup.
+func TestFailedCopyIsRemoved(t *testing.T) {
+	t.Parallel() // the attempts take five seconds
+	w := newHarness(t)
+	w.createTopic("orders", 1)
+	w.produce("orders", 0, 0, 3)
+	o := w.options()
+	o.QueryBroker = func(ctx context.Context) (BrokerOffsets, error) {
+		live, err := w.queryBroker(ctx)
+		live.Ends[moldau.TopicPartition{Topic: "orders"}]++ // every attempt copies the segment and finds it too short
+		return live, err
+	}
+	result, err := Create(t.Context(), o)
+	if err != nil || len(result.Missing) != 1 || !strings.Contains(result.Missing[0].Reason, errChanged.Error()) {
+		t.Fatalf("%+v, %v", result.Manifest, err)
+	}
+	w.checkNoUnlistedDirs(result.Manifest)
+}
+
+// If a topic is deleted after one of its partitions was copied, that copy is removed too.
+func TestCopyOfDeletedTopicIsRemoved(t *testing.T) {
+	w := newHarness(t)
+	w.createTopic("orders", 2)
+	w.produce("orders", 0, 0, 3)
+	o := w.options()
+	o.QueryBroker = func(ctx context.Context) (BrokerOffsets, error) {
+		live, err := w.queryBroker(ctx)
+		live.Failed[moldau.TopicPartition{Topic: "orders", Partition: 1}] = "unknown topic"
+		return live, err
+	}
+	deleted := false
+	o.Progress = func(done, _ int, _ int64) {
+		if done == 1 && !deleted {
+			deleted = true
+			if _, err := kadm.NewClient(w.cl).DeleteTopic(t.Context(), "orders"); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	result := w.backup(o)
+	if len(result.Partitions) != 0 {
+		t.Errorf("the backup has %+v", result.Partitions)
+	}
+}
+
 // An unavailable partition is reported as missing, and is restored as offline instead of empty.
 func TestMissingPartitions(t *testing.T) {
 	w := newHarness(t)
@@ -470,6 +515,7 @@ func TestMissingPartitions(t *testing.T) {
 	if err != nil || len(result.Partitions) != 1 || len(result.Missing) != 1 || result.Missing[0].Reason != "its disk failed" {
 		t.Fatalf("%+v, %v", result.Manifest, err)
 	}
+	w.checkNoUnlistedDirs(result.Manifest)
 	r := RestoreOptions{Env: w.env, Repo: "/repo", To: "/restored", Command: "it"}
 	if err := result.Restore(t.Context(), r); !errors.Is(err, ErrIncomplete) {
 		t.Errorf("incomplete backup was not rejected: %v", err)

@@ -374,6 +374,9 @@ func (t *creator) copyPartitions(ctx context.Context) error {
 				return err
 			}
 			if err != nil {
+				if err := t.removeCopy(tp); err != nil {
+					return err
+				}
 				t.manifest.Missing = append(t.manifest.Missing, Missing{tp.Topic, tp.Partition, topic.ID.String(), err.Error()})
 			} else {
 				t.manifest.Partitions = append(t.manifest.Partitions, p)
@@ -383,6 +386,12 @@ func (t *creator) copyPartitions(ctx context.Context) error {
 		}
 	}
 	return t.dropDeletedTopics()
+}
+
+// removeCopy removes the files of a partition that the manifest will not list. finish syncs the
+// backup's directory.
+func (t *creator) removeCopy(tp moldau.TopicPartition) error {
+	return t.fsys.RemoveAll(filepath.Join(t.dir, tp.String()))
 }
 
 func (t *creator) reportProgress() {
@@ -406,6 +415,14 @@ func (t *creator) dropDeletedTopics() error {
 		if current.TopicByID(topic.ID) == nil {
 			gone[topic.ID.String()] = true
 			t.image, _ = t.image.Apply(t.image.Offset(), t.image.Epoch(), []schema.Record{&schema.RemoveTopic{TopicID: topic.ID}})
+		}
+	}
+	for _, p := range t.manifest.Partitions {
+		if !gone[p.TopicID] {
+			continue
+		}
+		if err := t.removeCopy(moldau.TopicPartition{Topic: p.Topic, Partition: p.Partition}); err != nil {
+			return err
 		}
 	}
 	t.manifest.Missing = slices.DeleteFunc(t.manifest.Missing, func(m Missing) bool { return gone[m.TopicID] })

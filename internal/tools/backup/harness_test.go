@@ -130,7 +130,26 @@ func (w *harness) backup(o Options) CreateResult {
 	if len(result.Missing)+len(result.CorruptPartitions()) > 0 {
 		w.Fatalf("missing: %+v, corrupt: %q", result.Missing, result.CorruptPartitions())
 	}
+	w.checkNoUnlistedDirs(result.Manifest)
 	return result
+}
+
+// checkNoUnlistedDirs fails if a backup has a directory for a partition that it does not contain.
+func (w *harness) checkNoUnlistedDirs(m *Manifest) {
+	w.Helper()
+	listed := map[string]bool{}
+	for _, p := range m.Partitions {
+		listed[fmt.Sprintf("%s-%d", p.Topic, p.Partition)] = true
+	}
+	entries, err := w.env.FS.ReadDir(filepath.Join("/repo", m.ID))
+	if err != nil {
+		w.Fatal(err)
+	}
+	for _, e := range entries {
+		if e.IsDir() && !listed[e.Name()] {
+			w.Errorf("backup %s has the directory %s, which its manifest does not list", m.ID, e.Name())
+		}
+	}
 }
 
 // restoreAndStart restores a backup to a directory and starts a broker on it.
