@@ -122,6 +122,7 @@ func FuzzRecovery(f *testing.F) {
 	}
 	seed = append(seed, record.BuildMarker(6, 9, 3, 0, record.Marker{})...)
 	f.Add(seed, int64(0), []byte{})
+	f.Add(seed[:len(seed)-7], int64(7), []byte{}) // synced data is incomplete, so the log opens as corrupt
 	f.Add(seed[:len(seed)-7], int64(4), []byte{1, 2, 3})
 	f.Add(append(slices.Clone(seed), make([]byte, 700)...), int64(100), bytes.Repeat([]byte{0, 0, 0, 9}, 4))
 	f.Fuzz(func(t *testing.T, segment []byte, point int64, index []byte) {
@@ -136,6 +137,7 @@ func FuzzRecovery(f *testing.F) {
 			}
 		}
 		o := Options{FS: fsys, Now: func() time.Time { return time.UnixMilli(0) }, Dir: "/d/t-0", Config: DefaultConfig(), RecoveryPoint: moldau.Offset(point), ShutdownKind: ShutdownRebooted}
+		o.RequireComplete = point%2 == 1 // without it, recovery truncates any invalid data after a reboot
 		l, err := Open(o)
 		if errors.Is(err, ErrCorrupt) || err == nil && l.Corruption() != nil {
 			left, readErr := env.ReadFile(fsys, "/d/t-0/"+filePrefix(0)+".log", 1<<20)
@@ -143,9 +145,8 @@ func FuzzRecovery(f *testing.F) {
 				t.Fatalf("%v, and the segment was changed: %v", err, readErr)
 			}
 			if err == nil {
-				err = l.Close()
-				if err != nil {
-					t.Fatal(err)
+				if err := l.Close(); !errors.Is(err, ErrCorrupt) {
+					t.Fatalf("Close of a corrupt log returned %v, want ErrCorrupt", err)
 				}
 			}
 			return
