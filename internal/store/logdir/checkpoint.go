@@ -37,8 +37,8 @@ func (d *Directory) ReadCheckpoint(c Checkpoint) (map[moldau.TopicPartition]mold
 	return m, err
 }
 
-// ReadOffsets reads the checkpoint file c in the log directory dir. A missing file yields
-// fs.ErrNotExist.
+// ReadOffsets reads the checkpoint file c in the log directory dir. The map is never nil: a missing
+// file yields an empty map and fs.ErrNotExist.
 func ReadOffsets(fsys env.FS, dir string, c Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
 	m := make(map[moldau.TopicPartition]moldau.Offset)
 	err := commitlog.ReadCheckpoint(fsys, dir, string(c), 3, func(f []string) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // A repair saves the bytes and segments that it removes in backup files.
@@ -169,5 +170,16 @@ func TestRepairOfUnvalidatedBatches(t *testing.T) {
 	}
 	if st, ok, err := w.log.OffsetForTimestamp(800, math.MaxInt64); !ok || err != nil || st.Offset != 1 {
 		t.Errorf("lookup after the repair: %v, %t, %v", st, ok, err)
+	}
+}
+
+// A repair that raises the log start offset creates the checkpoint file if it is missing.
+func TestSetOffsetWithoutCheckpointFile(t *testing.T) {
+	fsys, tp := memfs.New(), moldau.TopicPartition{Topic: "orders"}
+	if err := errors.Join(fsys.MkdirAll("/data"), setOffset(fsys, "/data", logdir.LogStarts, tp, 7)); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := logdir.ReadOffsets(fsys, "/data", logdir.LogStarts); err != nil || got[tp] != 7 {
+		t.Errorf("the checkpoint is %v, %v; want offset 7", got, err)
 	}
 }
