@@ -72,18 +72,18 @@ func TestMetrics(t *testing.T) {
 	send("b", "bad", 27)
 	s.processAll()
 	s.expectMetrics(map[string]float64{
-		"tasks": 2, "records_total 0_1": 5, "lag_records in 1 0_1": 0, "lag_records in 0 0_0": 0, "input_time_seconds in 1 0_1": 0.027,
-		"written_records_total out": 4, "written_records_total app-w-changelog": 2, "commits_total": 1, "reverts_total": 0,
-		"dropped_records_total count late": 1, "dropped_records_total count null key": 1, "dropped_records_total a function failed": 1,
+		"tasks": 2, "processed_records_total 0_1": 5, "lag_records in 1 0_1": 0, "lag_records in 0 0_0": 0, "partition_time_seconds in 1 0_1": 0.027,
+		"produced_records_total out": 4, "produced_records_total app-w-changelog": 2, "commits_total": 1, "rollbacks_total": 0,
+		"dropped_records_total count late": 1, "dropped_records_total count null_key": 1, "dropped_records_total a function failed": 1,
 	})
 
 	paused.Store(true)
 	send("a", "x", 30)
 	s.processAll()
-	s.expectMetrics(map[string]float64{"lag_records in 1 0_1": 1, "records_total 0_1": 5})
+	s.expectMetrics(map[string]float64{"lag_records in 1 0_1": 1, "processed_records_total 0_1": 5})
 	paused.Store(false)
 	s.processAll()
-	s.expectMetrics(map[string]float64{"lag_records in 1 0_1": 0, "records_total 0_1": 6})
+	s.expectMetrics(map[string]float64{"lag_records in 1 0_1": 0, "processed_records_total 0_1": 6})
 
 	s.config.Engine = state.NewMemory()
 	s.restart()
@@ -112,8 +112,8 @@ func TestJoinMetrics(t *testing.T) {
 	}
 	s.processAll()
 	s.expectMetrics(map[string]float64{
-		"dropped_records_total inner no row": 2, "dropped_records_total inner null key": 1, "dropped_records_total left no row": 0,
-		"dropped_records_total global no row": 2, "written_records_total out": 1 + 4 + 2,
+		"dropped_records_total inner no_match": 2, "dropped_records_total inner null_key": 1, "dropped_records_total left no_match": 0,
+		"dropped_records_total global no_match": 2, "produced_records_total out": 1 + 4 + 2,
 	})
 }
 

@@ -36,7 +36,7 @@ func joinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func
 			}
 			value, ok := f(r.Value, Opt[T]{row.value, row.present}).Get()
 			if !ok {
-				dropped.NoRow()
+				dropped.NoMatch()
 				return
 			}
 			*out = Record[K, R]{Key: r.Key, Value: value, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey}

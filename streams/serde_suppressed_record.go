@@ -37,7 +37,11 @@ func (suppressedRecordSerde) Append(dst []byte, r suppressedRecord) ([]byte, err
 	return r.append(dst), nil
 }
 
-func (suppressedRecordSerde) Decode(b []byte) (r suppressedRecord, err error) { return r, r.parse(b) }
+func (suppressedRecordSerde) Decode(b []byte) (suppressedRecord, error) {
+	var r suppressedRecord
+	err := r.parse(b)
+	return r, err
+}
 
 // appendSuppressExpiryKey appends the expiry key of a store entry: its buffer time and its key.
 func appendSuppressExpiryKey(dst, key, value []byte) []byte {

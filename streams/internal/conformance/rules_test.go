@@ -45,12 +45,12 @@ func TestRules(t *testing.T) {
 		t.Fatalf("only %d rules were found", len(rules))
 	}
 	for _, rule := range rules {
-		id, ruleText, absent := rule[1], []rune(rule[2]), strings.Contains(rule[2], "[not here]")
+		id, ruleText, absent := rule[1], []rune(rule[2]), strings.Contains(rule[2], "[unsupported]")
 		switch by := coveredBy[id]; {
 		case by == "" && !absent:
 			t.Errorf("no test covers %s: %s", id, string(ruleText[:min(len(ruleText), 100)]))
 		case by != "" && absent:
-			t.Errorf("%s is marked [not here], but %s covers it", id, by)
+			t.Errorf("%s is marked [unsupported], but %s covers it", id, by)
 		}
 	}
 }

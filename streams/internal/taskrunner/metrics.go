@@ -55,7 +55,7 @@ func (m *stats) collect(all *metrics) {
 	for _, q := range []float64{0.5, 0.99, 1} {
 		all.gauge("commit_seconds", "Commit latency since startup.", m.commits.Quantile(q).Seconds(), "quantile", strconv.FormatFloat(q, 'g', -1, 64))
 	}
-	all.counter("reverts_total", "Number of times a worker rolled back to its last commit.", &m.rollbacks)
+	all.counter("rollbacks_total", "Number of times a worker rolled back to its last commit.", &m.rollbacks)
 	all.counter("rebalances_total", "Number of group generations this instance has joined.", &m.rebalances)
 	all.counter("restored_records_total", "Records restored from changelogs.", &m.restored)
 
@@ -68,18 +68,18 @@ func (m *stats) collect(all *metrics) {
 	}
 	ids := slices.SortedFunc(maps.Keys(m.mu.processed), func(a, b TaskID) int { return cmp.Or(a.Sub-b.Sub, int(a.Partition-b.Partition)) })
 	for _, id := range ids {
-		all.counter("records_total", "Records that a task has processed.", m.mu.processed[id], "task", id.String())
+		all.counter("processed_records_total", "Records that a task has processed.", m.mu.processed[id], "task", id.String())
 	}
 	for _, topic := range slices.Sorted(maps.Keys(m.mu.written)) {
-		all.counter("written_records_total", "Records that were written to a topic, changelogs included.", m.mu.written[topic], "topic", topic)
+		all.counter("produced_records_total", "Records that were produced to a topic, changelogs included.", m.mu.written[topic], "topic", topic)
 	}
 	const dropped = "Records dropped by an operator, by reason."
 	for _, operator := range slices.Sorted(maps.Keys(m.mu.drops)) {
 		l := m.mu.drops[operator]
 		all.counter("dropped_records_total", dropped, &l.late, "operator", operator, "reason", "late")
-		all.counter("dropped_records_total", dropped, &l.NullKey, "operator", operator, "reason", "null key")
-		all.counter("dropped_records_total", dropped, &l.NullValue, "operator", operator, "reason", "null value")
-		all.counter("dropped_records_total", dropped, &l.noRow, "operator", operator, "reason", "no row")
+		all.counter("dropped_records_total", dropped, &l.NullKey, "operator", operator, "reason", "null_key")
+		all.counter("dropped_records_total", dropped, &l.NullValue, "operator", operator, "reason", "null_value")
+		all.counter("dropped_records_total", dropped, &l.noMatch, "operator", operator, "reason", "no_match")
 		all.counter("dropped_records_total", dropped, &l.Failed, "operator", operator, "reason", "failed")
 	}
 }
@@ -102,7 +102,7 @@ func (r *Fetcher) collect(all *metrics) {
 	}
 	for _, q := range queues {
 		if at := q.time.Load(); at >= 0 {
-			all.gauge("input_time_seconds", "Highest committed record timestamp of an input partition, in Unix seconds.", float64(at)/1000,
+			all.gauge("partition_time_seconds", "Highest committed record timestamp of an input partition, in Unix seconds.", float64(at)/1000,
 				"topic", q.Topic, "partition", strconv.Itoa(int(q.Partition)), "task", q.task.String())
 		}
 	}

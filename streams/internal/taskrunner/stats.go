@@ -30,8 +30,8 @@ type stats struct {
 type DropCounters struct {
 	NullKey, NullValue, Failed atomic.Int64
 
-	late, noRow atomic.Int64
-	logFirst    func(reason string, cause error) // logs the first drop for a reason
+	late, noMatch atomic.Int64
+	logFirst      func(reason string, cause error) // logs the first drop for a reason
 }
 
 // Late counts a record whose window has closed.
@@ -41,10 +41,10 @@ func (l *DropCounters) Late() {
 	}
 }
 
-// NoRow counts a record whose key has no row in the table of a join.
-func (l *DropCounters) NoRow() {
-	if l.noRow.Add(1) == 1 {
-		l.logFirst("have no matching row in the table", errNoRow)
+// NoMatch counts a record whose key has no row in the table of a join.
+func (l *DropCounters) NoMatch() {
+	if l.noMatch.Add(1) == 1 {
+		l.logFirst("have no matching row in the table", errNoMatch)
 	}
 }
 
@@ -73,8 +73,8 @@ func (i *Instance) dropCounters(node string) *DropCounters {
 }
 
 var (
-	errLate  = errors.New("their windows were already closed; to include them, increase streams.Grace")
-	errNoRow = errors.New("the key is missing, or its row has a later timestamp than the record; a left join keeps " +
+	errLate    = errors.New("their windows were already closed; to include them, increase streams.Grace")
+	errNoMatch = errors.New("the key is missing, or its row has a later timestamp than the record; a left join keeps " +
 		"such records, and a GlobalTable is fully loaded before processing starts")
 )
 
