@@ -5,7 +5,7 @@
 # them. Given a batch of four records in two members, librdkafka delivers the first two records,
 # reports no error, and continues with the next batch. The broker here is librdkafka's mock cluster.
 #
-# Output seen:
+# Observed output:
 #   one member:  ['0', '1', '2', '3', 'end']
 #   two members: ['0', '1', 'end']
 #

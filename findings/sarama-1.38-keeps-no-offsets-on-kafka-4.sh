@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Shopify/sarama 1.38.1 silently keeps no consumer offsets on Apache Kafka 4.4.0.
+# Shopify/sarama 1.38.1 silently fails to commit consumer offsets on Apache Kafka 4.4.0.
 #
-# Unless Consumer.Offsets.Retention is set, sarama commits with OffsetCommit v1, whatever
-# Config.Version says. Kafka 4.0 removed that version (KIP-896) and closes the connection. With the
+# Unless Consumer.Offsets.Retention is set, sarama commits with OffsetCommit v1, regardless of
+# Config.Version. Kafka 4.0 removed that version (KIP-896) and closes the connection. With the
 # default Consumer.Return.Errors=false, Consume and Close both return nil.
 #
 # Steps: a member of a group reads one record, marks it and closes the group. A second member of

@@ -17,7 +17,9 @@ import org.apache.kafka.streams.kstream.TimeWindows;
 import org.apache.kafka.streams.kstream.WindowedSerdes;
 
 /**
- * ADDRESS NAME TOPOLOGY DIRECTORY THREADS CACHE: does with Kafka Streams what app/main.go does with ours, until it gets a signal.
+ * The Kafka Streams equivalent of app/main.go. Runs until it receives a signal.
+ *
+ * <p>Arguments: ADDRESS NAME TOPOLOGY DIRECTORY THREADS CACHE
  */
 public class App {
     static final Serde<String> STRINGS = Serdes.String();

@@ -9,7 +9,7 @@ import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.kstream.*;
 import org.apache.kafka.streams.processor.api.*;
 
-/** Prints what Kafka Streams says of the topologies of describe_test.go. */
+/** Prints Kafka Streams' descriptions of the topologies in describe_test.go. */
 public class Describe {
   static final Consumed<String, String> strings = Consumed.with(Serdes.String(), Serdes.String());
   static final Grouped<String, String> grouped = Grouped.with(Serdes.String(), Serdes.String());

@@ -8,9 +8,12 @@ import org.apache.kafka.streams.kstream.*;
 import org.apache.kafka.streams.test.TestRecord;
 
 /**
- * Prints what Kafka Streams makes of arbitrary records of two topics that are joined: a line for each that it gets, and below it what it sends
- * on. Those of two streams come in the order of time, since out of it Kafka Streams may say of a record that it found nobody, and then whom
- * (J4, J6); the last one lets all others go.
+ * Joins random records of two topics with Kafka Streams. Prints each input record, followed by the
+ * output that it caused.
+ *
+ * <p>Stream-stream joins get their records in timestamp order, because Kafka Streams may emit an
+ * out-of-order record first as unmatched and then as matched (J4, J6). Their last record advances
+ * stream time far enough to close all windows.
  */
 public class Joins {
   public static void main(String[] args) {
@@ -18,7 +21,8 @@ public class Joins {
     String[] kinds = {"table inner", "table left", "stream inner", "stream left", "stream outer"};
     for (int n = 0; n < 100; n++) {
       int before = r.nextInt(8), after = r.nextInt(8), grace = r.nextInt(2) * r.nextInt(6);
-      if (before + after + grace == 0) after = 1; // a store that keeps rows for no time has none for records of the same time either
+      // With zero retention, even records with equal timestamps would not match.
+      if (before + after + grace == 0) after = 1;
       String kind = kinds[n % kinds.length];
       if (kind.startsWith("table")) before = after = grace = 0;
       System.out.printf("== %s %d %d grace %d%n", kind, before, after, grace);

@@ -10,10 +10,13 @@ import org.apache.kafka.streams.state.*;
 import org.apache.kafka.streams.test.TestRecord;
 
 /**
- * Prints what Kafka Streams makes of arbitrary records in windows: a line for each record that it gets, and below it what it sends on, and
- * what it writes to the changelog. Values are strings that are put together, so that an answer shows the order in which they were.
- * Stores keep rows for longer than they have to, or a session that is continued at its very limit would begin anew (J2). Sessions that are
- * sent on once are kept for a millisecond longer: with more they would grow after that, and be sent on again.
+ * Aggregates random records in windows with Kafka Streams. Prints each input record, followed by
+ * the output and changelog records that it caused. The aggregator concatenates strings, so a result
+ * shows the order of aggregation.
+ *
+ * <p>The stores have more than the minimum retention, because a session that is extended at its
+ * exact limit would otherwise restart (J2). Sessions that are emitted on close get only one extra
+ * millisecond. With more, they could be extended after emission and be emitted again.
  */
 public class Windows {
   static final Duration KEPT = Duration.ofMillis(100_000);

@@ -9,11 +9,12 @@ import org.apache.kafka.coordinator.group.assignor.*;
 import org.apache.kafka.coordinator.group.modern.*;
 
 /**
- * Has Apache Kafka's own assignors solve problems, one a line; assignors_test.go tells their form. With "walks" as argument it
- * makes up groups that change step by step, each step a problem that starts from the last answer.
+ * Runs Apache Kafka's assignors on assignment problems, one per line, in the format described in
+ * assignors_test.go. With the argument "walks", it generates groups that change step by step; each
+ * step is a problem that starts from the previous assignment.
  *
- * Everything that is given to an assignor is in ascending order, and ids are such that hash tables keep it (numbers smaller
- * than the table), so that the answers do not depend on anything else.
+ * <p>All input to an assignor is in ascending order, and the IDs are smaller than the hash tables,
+ * so iteration preserves that order. This makes the results deterministic.
  */
 public class Assign {
     static class Member {
@@ -59,7 +60,7 @@ public class Assign {
             return s.toString();
         }
 
-        /** Each member gets what the assignor gives it. */
+        /** Runs the assignor and stores the assignment of each member. */
         void solve() {
             Map<String, MemberSubscriptionAndAssignmentImpl> specs = new LinkedHashMap<>();
             Map<Uuid, Map<Integer, String>> owners = new HashMap<>();
@@ -131,7 +132,7 @@ public class Assign {
         }
     }
 
-    /** Members come, go and change their minds, topics come and grow. */
+    /** Takes random steps: members join, leave or resubscribe, and topics are added or grow. */
     static void walk(Random random, String assignor, boolean alike) {
         Problem p = new Problem();
         p.assignor = assignor;

@@ -16,7 +16,15 @@ import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** produce ADDRESS TOPIC CODEC | consume ADDRESS TOPIC NUMBER | group ADDRESS TOPIC NUMBER GROUP [PROTOCOL], with Apache Kafka's own client. */
+/**
+ * Test client that uses Apache Kafka's Java client. Arguments:
+ *
+ * <pre>
+ * produce ADDRESS TOPIC CODEC
+ * consume ADDRESS TOPIC NUMBER
+ * group ADDRESS TOPIC NUMBER GROUP [PROTOCOL]
+ * </pre>
+ */
 public class JavaClient {
     public static void main(String[] args) throws Exception {
         if (args[0].equals("produce")) {

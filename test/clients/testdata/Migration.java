@@ -10,8 +10,11 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 /**
- * ADDRESS TOPIC GROUP PARTITIONS: a consumer of the classic protocol, one of the consumer protocol that joins it, and goes again. Prints
- * the group's type and how many partitions each has, whenever all partitions have one reader.
+ * Migrates a group between protocols: a member with the consumer protocol joins a classic group and
+ * leaves again. Whenever every partition has one owner, prints the group type and the number of
+ * partitions of each member.
+ *
+ * <p>Arguments: ADDRESS TOPIC GROUP PARTITIONS
  */
 public class Migration {
     public static void main(String[] args) throws Exception {
@@ -27,7 +30,7 @@ public class Migration {
             modern.close();
             settle(admin, group, partitions, GroupType.CLASSIC, classic);
             classic.close();
-            // The other way round: a classic consumer in a group of the consumer protocol.
+            // The reverse case: a classic member joins a group that uses the consumer protocol.
             modern = consumer(address, group, "consumer", topic);
             settle(admin, group, partitions, GroupType.CONSUMER, modern);
             classic = consumer(address, group, "classic", topic);

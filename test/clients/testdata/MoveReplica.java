@@ -4,7 +4,11 @@ import java.util.concurrent.ExecutionException;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.common.TopicPartitionReplica;
 
-/** Moves partition 0 of a topic to a log directory by Apache Kafka's own Admin: bootstrap topic broker directory. */
+/**
+ * Moves partition 0 of a topic to a log directory with Apache Kafka's admin client.
+ *
+ * <p>Arguments: ADDRESS TOPIC BROKER DIRECTORY
+ */
 public class MoveReplica {
     public static void main(String[] args) throws Exception {
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", args[0]))) {

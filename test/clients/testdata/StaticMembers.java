@@ -11,8 +11,11 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 /**
- * ADDRESS TOPIC GROUP PROTOCOL: two static members, of which one ends and starts again. Prints what it has then, how often the other one was
- * disturbed, and what becomes of a third one that says it is the second.
+ * Runs two static members and restarts one. Prints whether it kept its partitions and how often the
+ * other member was rebalanced. Then starts a third member with a duplicate instance ID and prints
+ * which member is rejected.
+ *
+ * <p>Arguments: ADDRESS TOPIC GROUP PROTOCOL
  */
 public class StaticMembers {
     static int disturbed;
@@ -75,7 +78,7 @@ public class StaticMembers {
         }
     }
 
-    /** Polls until each has half of the four partitions. */
+    /** Polls until each member has two of the four partitions. */
     static void settle(KafkaConsumer<byte[], byte[]> a, KafkaConsumer<byte[], byte[]> b) {
         for (long end = System.nanoTime() + 60_000_000_000L; a.assignment().size() != 2 || b.assignment().size() != 2;) {
             if (System.nanoTime() > end) {

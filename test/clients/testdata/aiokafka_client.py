@@ -1,4 +1,9 @@
-"""produce ADDRESS TOPIC CODEC | consume ADDRESS TOPIC NUMBER | group ADDRESS TOPIC NUMBER GROUP, with aiokafka."""
+"""Test client that uses aiokafka. Arguments:
+
+produce ADDRESS TOPIC CODEC
+consume ADDRESS TOPIC NUMBER
+group ADDRESS TOPIC NUMBER GROUP
+"""
 
 import asyncio
 import sys

@@ -1,4 +1,9 @@
-"""produce ADDRESS TOPIC CODEC | consume ADDRESS TOPIC NUMBER | group ADDRESS TOPIC NUMBER GROUP [classic|cooperative|consumer], with confluent-kafka (librdkafka)."""
+"""Test client that uses confluent-kafka (librdkafka). Arguments:
+
+produce ADDRESS TOPIC CODEC
+consume ADDRESS TOPIC NUMBER
+group ADDRESS TOPIC NUMBER GROUP [classic|cooperative|consumer]
+"""
 
 import sys
 
@@ -31,7 +36,7 @@ elif mode == "group":
         consumer.commit(m, asynchronous=False)
     consumer.close()
 else:
-    # A group id is required, though none is joined: assign() needs no coordinator.
+    # The client requires a group ID, although assign() does not join the group.
     consumer = Consumer({"bootstrap.servers": address, "group.id": "none", "enable.auto.commit": False,
                          "check.crcs": True})
     consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])

@@ -1,4 +1,9 @@
-"""produce ADDRESS TOPIC CODEC | consume ADDRESS TOPIC NUMBER | group ADDRESS TOPIC NUMBER GROUP, with kafka-python."""
+"""Test client that uses kafka-python. Arguments:
+
+produce ADDRESS TOPIC CODEC
+consume ADDRESS TOPIC NUMBER
+group ADDRESS TOPIC NUMBER GROUP
+"""
 
 import sys
 

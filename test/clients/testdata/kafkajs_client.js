@@ -1,4 +1,7 @@
-// MODULES produce ADDRESS TOPIC CODEC | MODULES group ADDRESS TOPIC NUMBER GROUP, with kafkajs from the directory MODULES.
+// Test client that uses kafkajs, loaded from the directory MODULES. Arguments:
+//
+// MODULES produce ADDRESS TOPIC CODEC
+// MODULES group ADDRESS TOPIC NUMBER GROUP
 'use strict'
 
 const path = require('path')
@@ -19,7 +22,7 @@ CompressionCodecs[CompressionTypes.ZSTD] = () => ({
 
 const types = { none: 'None', gzip: 'GZIP', snappy: 'Snappy', lz4: 'LZ4', zstd: 'ZSTD' }
 
-// Reads records as lines: key, value and each header's name and value, as base64, with tabs between them.
+// Reads one record per line, in the format described in lines.py.
 function records() {
   return require('fs')
     .readFileSync(0, 'utf8')
@@ -33,7 +36,7 @@ function records() {
     })
 }
 
-// Prints records as a member of the group, and commits each.
+// Consumes as a member of the group, and prints and commits each record.
 async function consume(kafka) {
   const consumer = kafka.consumer({ groupId: group })
   await consumer.connect()

@@ -1,5 +1,8 @@
-// MODULES ADDRESS TOPIC GROUP RECORDS: members of a group, with kafkajs from the directory MODULES. Prints how many partitions each has, when
-// three have joined and when one of them has left, and how many records they have read together.
+// Runs three group members with kafkajs, loaded from the directory MODULES. Prints the number of
+// partitions of each member after all have joined and after one has left, and the total number of
+// records consumed.
+//
+// Arguments: MODULES ADDRESS TOPIC GROUP RECORDS
 'use strict'
 
 const path = require('path')
@@ -7,7 +10,7 @@ const [modules, address, topic, group, records] = process.argv.slice(2)
 const { Kafka, logLevel } = require(path.join(modules, 'kafkajs'))
 
 const read = new Set()
-const partitions = new Map() // how many each member has
+const partitions = new Map() // partition count by member
 
 async function join(kafka, name) {
   const consumer = kafka.consumer({ groupId: group, heartbeatInterval: 200 })
@@ -19,7 +22,7 @@ async function join(kafka, name) {
   await consumer.run({
     eachMessage: async ({ message }) => {
       read.add(message.key.toString())
-      await pause(1) // so that there is something left for all
+      await pause(1) // consume slowly, so that every member gets records
     },
   })
   return consumer

@@ -1,4 +1,7 @@
-"""Records as lines: key, value and each header's name and value, as base64, with tabs between them."""
+"""Reads and writes records, one per line.
+
+A line has the key, the value, and the name and value of each header, in base64, separated by tabs.
+"""
 
 import base64
 import sys

@@ -7,13 +7,13 @@ import org.apache.kafka.streams.kstream.ValueMapper;
 import org.apache.kafka.streams.kstream.Windowed;
 
 /**
- * Functions are those that plans name; the library's side has the same. A value that is not there stays so: the library gives such a
- * value to no function.
+ * The functions that plans refer to by name. streams/internal/conformance has their Go equivalents.
+ * Null values stay null, because the Go library never passes one to a function.
  */
 final class Functions {
     private Functions() { }
 
-    /** @param absent what is answered where there is no value */
+    /** @param absent the result for a null value */
     static Predicate<Object, Object> predicate(String name, boolean absent) {
         return (k, v) -> {
             if (v == null) {
@@ -59,7 +59,7 @@ final class Functions {
         return s.isEmpty() ? "" : s.substring(0, 1);
     }
 
-    /** The key that a record is given. A record without a value keeps its own. */
+    /** Returns the named key selector. A record with a null value keeps its key. */
     static KeyValueMapper<Object, Object, Object> key(String name) {
         return (k, v) -> {
             switch (name) {

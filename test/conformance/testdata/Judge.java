@@ -33,9 +33,10 @@ import org.apache.kafka.streams.state.ValueAndTimestamp;
 import org.apache.kafka.streams.test.TestRecord;
 
 /**
- * Judge runs plans with Apache Kafka Streams and tells what it answers. Standard input: plans as the package comment of
- * streams/internal/plan describes them. Standard output: the same lines, each input followed by what came of it, and each plan
- * by its stores and its description.
+ * Runs conformance plans on Apache Kafka Streams. Reads plans from standard input, in the format
+ * described in the package comment of streams/internal/conformance. Copies them to standard output,
+ * adding the results after each input record, and the store contents and topology description after
+ * each plan.
  */
 public class Judge {
     private final PrintStream out;
@@ -94,7 +95,7 @@ public class Judge {
         config.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
         config.put(StreamsConfig.DEFAULT_KEY_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         config.put(StreamsConfig.DEFAULT_VALUE_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
-        // Without these, what comes out depends on how fast this program runs.
+        // Emit immediately. Otherwise the output would depend on wall-clock timing.
         config.put(StreamsConfig.InternalConfig.EMIT_INTERVAL_MS_KSTREAMS_OUTER_JOIN_SPURIOUS_RESULTS_FIX, "0");
         config.put(StreamsConfig.InternalConfig.EMIT_INTERVAL_MS_KSTREAMS_WINDOWED_AGGREGATION, "0");
         if (built.memory) {

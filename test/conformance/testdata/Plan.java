@@ -23,8 +23,9 @@ import org.apache.kafka.streams.state.ValueAndTimestamp;
 import org.apache.kafka.streams.state.WindowStoreIterator;
 
 /**
- * Plan builds a topology of the lines of a plan. Streams and tables are of any types here; letters say which: keys are s (string),
- * w (in a time window) or x (in a session), values are s (string) or l (long).
+ * Builds a topology from the lines of a plan. Streams and tables are untyped here, and letters
+ * record their types. A key is s (string), w (time-windowed) or x (session-windowed). A value is s
+ * (string) or l (long).
  */
 @SuppressWarnings({"unchecked", "rawtypes"})
 class Plan {
@@ -40,7 +41,7 @@ class Plan {
         }
     }
 
-    /** What a name in a plan stands for. */
+    /** The object that a name in a plan refers to, with its key and value types. */
     private static final class Handle {
         final Object is;
         final char key;
@@ -72,7 +73,7 @@ class Plan {
     private final Map<String, Handle> handles = new HashMap<>();
     private final Map<String, String> stored = new HashMap<>();
 
-    /** The words of a line: an operator, what it is applied to, and options. */
+    /** A parsed line: an operator, its arguments and its options. */
     private final class Call {
         final String op;
         final List<String> words = new ArrayList<>();
@@ -107,12 +108,15 @@ class Plan {
             return on(0).is instanceof KTable;
         }
 
-        /** Counts without a name for their store are built without one: being told nothing in particular takes a number of its own. */
+        /**
+         * Reports whether the store is named. A count with an unnamed store is built without
+         * Materialized, because even an unnamed Materialized uses up a generated number.
+         */
         boolean kept() {
             return options.containsKey("store");
         }
 
-        /** A store as the options say; its rows are never cached, so that every change comes out. */
+        /** Returns the store that the options describe, uncached so that it emits every update. */
         Materialized store(Kind kind, char value) {
             String name = options.get("store");
             if (name != null) {
@@ -257,7 +261,7 @@ class Plan {
         }
     }
 
-    /** close, or limit:MS, or limit:MS:RECORDS which sends on early what is too many. */
+    /** Parses "close", "limit:MS" or "limit:MS:RECORDS". The last emits early when full. */
     private static Suppressed suppressed(String how) {
         if (how.equals("close")) {
             return Suppressed.untilWindowCloses(Suppressed.BufferConfig.unbounded());
@@ -391,7 +395,10 @@ class Plan {
             : c.op.equals("leftjoin") ? l.leftJoin(right.stream(), pair, w, joined) : l.outerJoin(right.stream(), pair, w, joined), 's', 's');
     }
 
-    /** Windows answers each record with the windows that the store of a table has of its key: those that begin so long before and after its time. */
+    /**
+     * For each record, emits the windows of its key in a table's store that start within the given
+     * range around the record's timestamp.
+     */
     private static final class Windows implements Processor<Object, Object, Object, Object> {
         private final String store;
         private final Kind kind;
@@ -432,7 +439,7 @@ class Plan {
         }
     }
 
-    /** Ticker lets records pass and sends one on at each punctuation: stream:MS or wall:MS. */
+    /** Forwards all records and emits one at each punctuation: "stream:MS" or "wall:MS". */
     private static final class Ticker implements Processor<Object, Object, Object, Object> {
         private final String every;
         private ProcessorContext<Object, Object> context;

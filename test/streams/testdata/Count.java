@@ -10,7 +10,11 @@ import org.apache.kafka.streams.kstream.Produced;
 import org.apache.kafka.streams.kstream.TimeWindows;
 import org.apache.kafka.streams.kstream.WindowedSerdes;
 
-/** ADDRESS APPLICATION FROM TO MINUTES DIRECTORY: counts words, and words in each minute, exactly once until it gets a signal, and leaves its group. */
+/**
+ * Counts words, in total and per minute, exactly once. On a signal it leaves its group and exits.
+ *
+ * <p>Arguments: ADDRESS APPLICATION FROM TO MINUTES DIRECTORY
+ */
 public class Count {
     public static void main(String[] args) {
         var config = new Properties();

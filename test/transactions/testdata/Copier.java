@@ -11,7 +11,12 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** ADDRESS FROM TO: copies exactly once for ever, with Apache Kafka's own client. What it can go on after it goes on after; any other error ends it. */
+/**
+ * Copies a topic exactly once with Apache Kafka's Java client, until it is killed. It retries after
+ * an abortable error and exits on any other.
+ *
+ * <p>Arguments: ADDRESS FROM TO
+ */
 public class Copier {
     public static void main(String[] args) {
         Map<String, Object> in = Map.of("bootstrap.servers", args[0], "group.id", "copiers", "group.instance.id", "copier",
@@ -37,7 +42,7 @@ public class Copier {
                     producer.commitTransaction();
                 } catch (KafkaException e) {
                     System.err.println("abort: " + e);
-                    producer.abortTransaction(); // fails where the client cannot go on
+                    producer.abortTransaction(); // throws if the error was fatal
                     consumer.committed(consumer.assignment()).forEach((p, o) -> consumer.seek(p, o == null ? 0 : o.offset()));
                 }
             }

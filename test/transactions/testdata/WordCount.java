@@ -5,7 +5,11 @@ import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
 import org.apache.kafka.streams.kstream.Grouped;
 
-/** ADDRESS FROM TO DIRECTORY: counts the words of FROM exactly once, for ever, and tells each new count in TO. */
+/**
+ * Counts the words in FROM exactly once and writes each update to TO, until it is killed.
+ *
+ * <p>Arguments: ADDRESS FROM TO DIRECTORY
+ */
 public class WordCount {
     public static void main(String[] args) {
         var config = new Properties();
@@ -20,7 +24,8 @@ public class WordCount {
         config.put("default.value.serde", Serdes.StringSerde.class);
         config.put("consumer.group.instance.id", "counter");
         config.put("consumer.max.poll.records", "50");
-        // Each count is sent, and at once: else a transaction has counts only in the moment of its commit.
+        // Send every update immediately. Otherwise an open transaction would contain no counts
+        // until its commit.
         config.put("statestore.cache.max.bytes", "0");
         config.put("producer.linger.ms", "0");
         var builder = new StreamsBuilder();

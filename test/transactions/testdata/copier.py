@@ -1,7 +1,10 @@
-"""ADDRESS FROM TO: copies exactly once for ever, with confluent-kafka (librdkafka). What it can go on after it goes on after; any other error ends it.
+"""Copies a topic exactly once with confluent-kafka (librdkafka), until it is killed.
 
-When all brokers are gone for a while librdkafka forgets them and begins anew, but keeps the old one as the coordinator of the
-group, and never sends it the offsets of a transaction; with metadata.recovery.strategy none it forgets nobody.
+Arguments: ADDRESS FROM TO. It retries after an abortable error and exits on any other.
+
+If all brokers are down for a while, librdkafka discards them and bootstraps again. It keeps the
+discarded broker as the group coordinator, and then never sends the offsets of a transaction.
+metadata.recovery.strategy=none prevents that.
 """
 
 import os
@@ -40,4 +43,4 @@ try:
     copy(*sys.argv[1:])
 except BaseException:
     traceback.print_exc()
-    os._exit(1)  # the end of the clients would wait for what cannot be sent
+    os._exit(1)  # closing the clients would block on undeliverable records
