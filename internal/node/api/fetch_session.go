@@ -187,6 +187,9 @@ type fetchSession struct {
 	usedAt    int64 // Unix nanoseconds
 	createdAt int64
 	replica   bool
+	// size is the number of partitions when the session was last idle. The cache must not read
+	// partitions instead, because a busy session's request modifies them without the lock.
+	size int
 }
 
 // fetchSessionCache holds at most max.incremental.fetch.session.cache.slots sessions.
@@ -311,6 +314,7 @@ func (t *fetchSessionCache) create(random func([]byte), set *fetchPartitions, us
 		return nil
 	}
 	s := &fetchSession{usesTopicIDs: usesTopicIDs, partitions: set, cache: t, epoch: 1, busy: true, usedAt: now, createdAt: now, replica: replica}
+	s.size = len(set.order)
 	for s.id == 0 || t.byID[s.id] != nil {
 		var raw [4]byte
 		random(raw[:])
@@ -332,7 +336,7 @@ func (t *fetchSessionCache) evictLocked(size int, replica bool, now int64) bool 
 		if now-s.usedAt > evictionAge && (idle == nil || s.usedAt < idle.usedAt) {
 			idle = s
 		}
-		if now-s.createdAt > evictionAge && len(s.partitions.order) < size && (small == nil || len(s.partitions.order) < len(small.partitions.order)) {
+		if now-s.createdAt > evictionAge && s.size < size && (small == nil || s.size < small.size) {
 			small = s
 		}
 	}
@@ -374,7 +378,7 @@ func (t *fetchSessionCache) acquire(id, epoch int32, usesTopicIDs bool, now int6
 func (s *fetchSession) release() {
 	s.cache.mu.Lock()
 	defer s.cache.mu.Unlock()
-	s.busy = false
+	s.busy, s.size = false, len(s.partitions.order)
 	if s.removed {
 		s.partitions.unwatch()
 	}
@@ -404,7 +408,7 @@ func (b *Broker) FetchSessions() (count, partitions int, evictions int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, s := range t.byID {
-		partitions += len(s.partitions.order)
+		partitions += s.size
 	}
 	return len(t.byID), partitions, t.evictions
 }
