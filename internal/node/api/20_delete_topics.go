@@ -5,8 +5,9 @@ package api
 // Behaviour: Deletes topics by name or, since v6, by ID. The response is sent once the topics are
 // removed from the metadata. Their files are deleted after file.delete.delay.ms.
 // Version notes: v5 adds error messages; v6 topic IDs (KIP-516).
-// Differs from Apache: Results are returned in request order. Apart from their position, a topic
-// that the caller may not describe is indistinguishable from one that does not exist.
+// Differs from Apache: Results are returned in request order, except that topics rejected during
+// authorization come last. Apart from its position, a topic that the caller may not describe is
+// indistinguishable from one that does not exist.
 
 import (
 	"slices"
