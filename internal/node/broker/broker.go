@@ -355,9 +355,6 @@ func connectionLimits(c *config.Broker) server.ConnectionLimits {
 	if c.MaxConnectionsPerIP == 0 {
 		l.ConnectionsPerIP = -1
 	}
-	if c.MaxConnectionsPerIP == 0 {
-		l.ConnectionsPerIP = -1
-	}
 	for address, n := range c.MaxConnectionsPerIPByHost {
 		l.ConnectionsOf[address] = int(n)
 	}
