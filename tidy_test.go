@@ -111,6 +111,7 @@ var grants = []grant{
 		"only the command line parses a command line"},
 	{"golang.org/x/sys", []string{"internal/kit/env", "internal/node/server", "cmd", "bench"},
 		"system calls are behind the seams; sendfile needs the socket itself"},
+	{"golang.org/x/time", []string{"internal/node"}, "rate limits; the caller passes the time in"},
 	{"github.com/cockroachdb/pebble/v2", []string{"streams/state/disk"},
 		"programs without state on a disk do not link it, and a broker has a log of its own"},
 	{"pgregory.net/rapid", []string{"streams/state/enginetest"}, "it is for tests"},

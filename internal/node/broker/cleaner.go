@@ -21,10 +21,10 @@ import (
 // log.cleaner.threads passes are active. If no log qualifies, it waits for log.cleaner.backoff.ms.
 // The cleaner holds no buffers while it is idle.
 type cleaner struct {
-	b      *Broker
-	secret [16]byte // seed for hashing record keys; random per process
-	pace   pace
-	wake   chan struct{} // signaled when a pass ends or the config changes
+	b         *Broker
+	secret    [16]byte // seed for hashing record keys; random per process
+	throttler *throttler
+	wake      chan struct{} // signaled when a pass ends or the config changes
 
 	mu struct {
 		sync.Mutex
@@ -38,7 +38,7 @@ type cleaner struct {
 }
 
 func newCleaner(b *Broker) *cleaner {
-	c := &cleaner{b: b, wake: make(chan struct{}, 1)}
+	c := &cleaner{b: b, throttler: newThrottler(b.env.Clock), wake: make(chan struct{}, 1)}
 	b.env.Rand(c.secret[:])
 	c.mu.active = make(map[*partition.Partition]bool)
 	c.mu.failed = make(map[*partition.Partition]error)
@@ -62,7 +62,7 @@ func (c *cleaner) run(ctx context.Context) {
 	defer passes.Wait()
 	for ctx.Err() == nil {
 		live := c.b.liveConfig()
-		c.pace.set(live.Cleaner.BytesPerSecond)
+		c.throttler.setRate(live.Cleaner.BytesPerSecond)
 		p := c.selectDirtiestLog(live.Cleaner)
 		if p != nil {
 			passes.Add(1)
@@ -213,7 +213,7 @@ func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.
 			return err
 		}
 		defer yielder.lap() // time spent throttled does not count as work
-		return c.pace.wait(ctx, clock, moved)
+		return c.throttler.wait(ctx, moved)
 	})
 	if err == nil && result.End <= result.From {
 		return result, errNotDurable // the flush may have failed on a full disk; back off

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -56,7 +55,7 @@ func changeSettings(p *partition.Partition, change func(*partition.Settings)) {
 func TestCleanerSelectsDirtiestLog(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "log.segment.bytes=1048576", "log.cleaner.enable=false")
 	c := b.cleaner
-	c.pace.set(b.config.Cleaner.BytesPerSecond)
+	c.throttler.setRate(b.config.Cleaner.BytesPerSecond)
 	chosen := func(threads int32) *partition.Partition {
 		for _, p := range b.partitions.All() { // only flushed data is compacted
 			if err := p.Flush(); err != nil {
@@ -144,47 +143,6 @@ func TestCleanerDynamicConfig(t *testing.T) {
 	}
 	alter("log.cleaner.io.max.bytes.per.second", "1e9")
 	eventually(t, "both logs are compacted", func() bool { return active(0)() && b.cleaner.currentStatus().Passes >= 2 })
-}
-
-// All passes share log.cleaner.io.max.bytes.per.second and use it fully. A new rate also applies to
-// passes that are already waiting.
-func TestPace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var r pace
-		r.set(1000)
-		clock, begun := env.Real().Clock, time.Now()
-		var passes sync.WaitGroup
-		for range 4 {
-			passes.Go(func() {
-				for range 100 {
-					if err := r.wait(t.Context(), clock, 50); err != nil {
-						t.Error(err)
-					}
-				}
-			})
-		}
-		passes.Wait()
-		if took := time.Since(begun); took < 20*time.Second || took > 20*time.Second+time.Millisecond {
-			t.Errorf("20,000 bytes take %v at 1,000 a second", took)
-		}
-		time.Sleep(time.Hour) // idle time earns no credit
-		begun = time.Now()
-		time.AfterFunc(2*time.Second, func() { r.set(1e6) })
-		if err := r.wait(t.Context(), clock, 100_000); err != nil {
-			t.Error(err)
-		}
-		if took := time.Since(begun); took < 2*time.Second || took > 4*time.Second {
-			t.Errorf("100,000 bytes take %v, at 1,000 a second for 2 seconds and then 1,000,000", took)
-		}
-		r.set(1.7976931348623157e308)
-		begun = time.Now()
-		for range 1000 {
-			_ = r.wait(t.Context(), clock, 1<<40)
-		}
-		if took := time.Since(begun); took != 0 {
-			t.Errorf("without a limit a pass waits for %v", took)
-		}
-	})
 }
 
 // logBuffer collects a broker's log output. It is safe for concurrent use.

@@ -72,22 +72,3 @@ func (p *ioDeadline) expired(now int64, timeout time.Duration) bool {
 	}
 	return until != 0 && now > until
 }
-
-// pacer spreads events to a rate a second.
-type pacer struct {
-	rate int
-	due  time.Time
-}
-
-// next returns how long to wait before the event that happens now.
-func (p *pacer) next(now time.Time) time.Duration {
-	if p.rate <= 0 {
-		return 0
-	}
-	step := time.Second / time.Duration(p.rate)
-	if p.due.Before(now.Add(-time.Second)) {
-		p.due = now.Add(-time.Second) // an allowance of one second's worth
-	}
-	p.due = p.due.Add(step)
-	return p.due.Sub(now)
-}

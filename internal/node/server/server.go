@@ -15,11 +15,14 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math"
 	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -126,8 +129,8 @@ type Server struct {
 		perIP     map[string]int
 		closed    bool
 
-		perListener map[string]int // open connections
-		pace        pacer          // of the new connections of all listeners
+		perListener    map[string]int // open connections
+		connectionRate *rate.Limiter  // shared by all listeners
 	}
 	// slotFreed is signaled, with mu held, when a listener at its limit may be able to continue.
 	slotFreed sync.Cond
@@ -143,6 +146,7 @@ func New(opt Options) *Server {
 	s.SetConnectionLimits(opt.Limits.ConnectionLimits)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.mu.conns = make(map[*conn]struct{})
+	s.mu.connectionRate = newConnectionLimiter()
 	s.mu.perIP = make(map[string]int)
 	s.spawn("server sweep", s.reapConnections) // ends with ctx
 	return s
@@ -239,7 +243,7 @@ func (s *Server) CloseListeners() {
 }
 
 func (s *Server) accept(ln net.Listener, l Listener) {
-	var pace pacer
+	listenerRate := newConnectionLimiter()
 	for {
 		nc, err := ln.Accept()
 		if err != nil {
@@ -253,7 +257,7 @@ func (s *Server) accept(ln net.Listener, l Listener) {
 			}
 			continue
 		}
-		if d := s.connectionDelay(l, &pace); d > 0 && env.Sleep(s.ctx, s.opt.Env.Clock, d) != nil {
+		if d := s.connectionDelay(l, listenerRate); d > 0 && env.Sleep(s.ctx, s.opt.Env.Clock, d) != nil {
 			_ = nc.Close()
 			return
 		}
@@ -264,13 +268,28 @@ func (s *Server) accept(ln net.Listener, l Listener) {
 
 // connectionDelay returns how long a new connection must wait to stay within the creation rates of
 // the broker and of its listener.
-func (s *Server) connectionDelay(l Listener, listenerPace *pacer) time.Duration {
-	limits, now := s.limits.Load(), s.opt.Env.Clock.Now()
-	listenerPace.rate = limits.ListenerConnectionRate[l.Name]
+func (s *Server) connectionDelay(l Listener, listenerRate *rate.Limiter) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.pace.rate = limits.ConnectionRate
-	return max(s.mu.pace.next(now), listenerPace.next(now))
+	limits, now := s.limits.Load(), s.opt.Env.Clock.Now()
+	return max(reserveConnection(s.mu.connectionRate, limits.ConnectionRate, now),
+		reserveConnection(listenerRate, limits.ListenerConnectionRate[l.Name], now))
+}
+
+// newConnectionLimiter returns a limiter whose bucket is full at any rate that is set later.
+func newConnectionLimiter() *rate.Limiter { return rate.NewLimiter(rate.Inf, math.MaxInt) }
+
+// reserveConnection counts one connection against a limit of perSecond, or none if that is not
+// positive, and returns how long the connection must wait. One second's worth may arrive at once.
+func reserveConnection(l *rate.Limiter, perSecond int, now time.Time) time.Duration {
+	if perSecond <= 0 {
+		return 0
+	}
+	if l.Burst() != perSecond {
+		l.SetLimitAt(now, rate.Limit(perSecond))
+		l.SetBurstAt(now, perSecond)
+	}
+	return l.ReserveN(now, 1).DelayFrom(now)
 }
 
 // waitForSlot blocks while the listener is at its own connection limit and the server is open
