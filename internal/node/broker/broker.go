@@ -15,29 +15,22 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
-	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
-	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/filecache"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
-
-// metadataDir is the subdirectory of metadata.log.dir that holds the metadata log. The name is not
-// a valid partition directory name, and it differs from Apache Kafka's because the format differs.
-const metadataDir = "moldau-metadata"
 
 // Options configures a broker.
 type Options struct {
@@ -52,20 +45,21 @@ type Options struct {
 
 // Broker is one running node.
 type Broker struct {
-	env    env.Env
-	logger *slog.Logger
-	config config.Broker
-	static map[string]string
+	env     env.Env
+	logger  *slog.Logger
+	config  config.Broker
+	static  map[string]string
+	dynamic cluster.Config // resolves dynamic configs
 
 	identity      logdir.Identity
 	incarnation   moldau.UUID
-	epoch         moldau.BrokerEpoch
 	cleanShutdown bool // the previous shutdown was clean
 	ranBefore     bool // the log directories were used by an earlier run
 	logsMayBeOpen bool // startup has reached the step that opens logs
 
 	storage    *storage
-	cluster    *cluster
+	cluster    *cluster.Metadata
+	member     *cluster.Member // nil until the broker is registered
 	partitions *partition.Table
 	// flushingTopics is the set of user topics with flush.messages=1. While it is not empty, the
 	// internal topics also flush every write. Only the quorum's loop accesses it.
@@ -129,13 +123,14 @@ func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 func Start(opt Options) (*Broker, error) {
 	b := &Broker{
 		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
-		incarnation: moldau.NewUUID(opt.Env.Rand), cluster: newCluster(), partitions: partition.NewTable(), flushingTopics: make(map[string]bool),
+		incarnation: moldau.NewUUID(opt.Env.Rand), cluster: cluster.NewMetadata(), partitions: partition.NewTable(), flushingTopics: make(map[string]bool),
 		boundListeners: make(map[string]boundListener), failed: make(chan error, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(), version: opt.Version,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
 		return nil, err
 	}
+	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
 	b.cleaner = newCleaner(b)
 	b.crash = newCrashRecovery()
 	authorizer := opt.Authorizer
@@ -377,7 +372,7 @@ func translateLimit(n int32) int {
 
 // startQuorum opens the metadata log and waits until this replica is its leader.
 func (b *Broker) startQuorum() error {
-	dir := filepath.Join(b.config.MetadataLogDir, metadataDir)
+	dir := filepath.Join(b.config.MetadataLogDir, cluster.MetadataDir)
 	home, logEnv, shutdown := b.metadataLogDir()
 	log, err := quorum.OpenLog(logEnv, dir, shutdown)
 	if err != nil {
@@ -390,7 +385,7 @@ func (b *Broker) startQuorum() error {
 	})
 	b.storage.logRecoveryResult("the metadata log", dir, log.Recovery())
 	self := quorum.Voter{ID: b.config.NodeID, Directory: home.id}
-	stop, err := b.cluster.startSingleVoter(quorum.Options{Env: logEnv, Dir: dir, Self: self, Log: log, Logger: b.logger}, b.fail)
+	stop, err := b.cluster.StartSingleVoter(quorum.Options{Env: logEnv, Dir: dir, Self: self, Log: log, Logger: b.logger}, b.fail)
 	if err != nil {
 		return err
 	}
@@ -427,59 +422,22 @@ func (b *Broker) fail(err error) {
 	}
 }
 
-// register writes the bootstrap records of a new cluster, if needed, and this broker's
-// registration. The registration has a new incarnation ID, so applying it bumps the leader epoch of
-// every partition that this broker leads.
-func (b *Broker) register() error {
-	if b.cluster.Image().Feature(controller.MetadataVersionFeature) == 0 { // a new cluster
+// register adds this broker to the cluster. It refuses to bootstrap a new cluster over existing logs.
+func (b *Broker) register() (err error) {
+	if b.cluster.IsEmpty() {
 		if err := b.storage.checkUnused(); err != nil {
 			return err
 		}
-		if err := b.cluster.changeAndWait(func(*metadata.Image) []schema.Record { return controller.Bootstrap() }); err != nil {
-			return fmt.Errorf("cannot bootstrap cluster metadata: %w", err)
-		}
 	}
-	req := b.registration()
-	var code moldau.Code
-	err := b.cluster.changeAndWait(func(head *metadata.Image) []schema.Record {
-		resp, recs := controller.RegisterBroker(head, req, controller.RegistrationState{}, controller.Env{
-			ClusterID: b.identity.ClusterID, Config: &b.config, Static: b.static,
-		})
-		code, b.epoch = moldau.Code(resp.ErrorCode), moldau.BrokerEpoch(resp.BrokerEpoch)
-		return recs
+	b.member, err = b.cluster.Register(b.dynamic, cluster.Registration{
+		ClusterID: b.identity.ClusterID, Incarnation: b.incarnation,
+		Listeners: b.advertised(b.config.AdvertisedListeners), LogDirs: b.storage.directoryIDs(),
 	})
-	if err != nil {
-		return fmt.Errorf("cannot register the broker: %w", err)
-	}
-	if code != moldau.None {
-		return fmt.Errorf("cannot register broker %d: %s", b.config.NodeID, code)
-	}
-	if err := b.cluster.changeAndWait(controller.Upgrade); err != nil {
-		return fmt.Errorf("cannot finalize new features: %w", err)
-	}
-	return nil
+	return err
 }
 
-func (b *Broker) registration() *kmsg.BrokerRegistrationRequest {
-	req := kmsg.NewPtrBrokerRegistrationRequest()
-	req.BrokerID, req.ClusterID, req.IncarnationID = int32(b.config.NodeID), b.identity.ClusterID, b.incarnation
-	req.PreviousBrokerEpoch = -1
-	if b.config.Rack != "" {
-		req.Rack = &b.config.Rack
-	}
-	for _, l := range b.advertised(b.config.AdvertisedListeners) {
-		req.Listeners = append(req.Listeners, kmsg.BrokerRegistrationRequestListener{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
-	}
-	for _, f := range controller.SupportedFeatures() {
-		req.Features = append(req.Features, kmsg.BrokerRegistrationRequestFeature{
-			Name: f.Name, MinSupportedVersion: f.Min, MaxSupportedVersion: f.Max,
-		})
-	}
-	for _, d := range b.storage.dirs {
-		req.LogDirs = append(req.LogDirs, d.id)
-	}
-	return req
-}
+// liveConfig returns the static broker config with the current dynamic overrides applied.
+func (b *Broker) liveConfig() *config.Broker { return b.dynamic.Broker(b.cluster.Image()) }
 
 // serve starts loading logs in the background, starts the periodic tasks and begins to accept
 // connections. It does not wait for the logs.
@@ -505,7 +463,7 @@ func (b *Broker) serve() error {
 	}
 	b.onStop(func() { cancel(); tasks.Wait() })
 	b.onStop(b.stopCoordinators) // before the logs close, because coordinators write to them
-	if err := b.cluster.subscribe(b.reconcile); err != nil {
+	if err := b.cluster.Subscribe(b.reconcile); err != nil {
 		return err
 	}
 	if b.ranBefore && !b.cleanShutdown {
@@ -578,7 +536,7 @@ func (b *Broker) closeLogs() {
 		if dirty[d.home] || d.home.Failure() != nil || d.lostPower() && !b.storage.recovered.Load() {
 			continue
 		}
-		if err := d.WriteCleanMarker(b.epoch); err != nil {
+		if err := d.WriteCleanMarker(b.member.Epoch()); err != nil {
 			b.logger.Error("failed to write clean shutdown marker", "directory", d.path, "error", err)
 		}
 	}

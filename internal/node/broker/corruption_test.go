@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
 )
@@ -226,7 +227,7 @@ func TestCorruptMetadataIsNotTruncated(t *testing.T) {
 			b, stop := start(t, dir)
 			create(t, client(t, b), "t", 1)
 			stop()
-			log := filepath.Join(dir, metadataDir, "00000000000000000000.log")
+			log := filepath.Join(dir, cluster.MetadataDir, "00000000000000000000.log")
 			content, err := os.ReadFile(log)
 			if err != nil {
 				t.Fatal(err)

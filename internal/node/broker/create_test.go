@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/cluster"
 )
 
 // logsIn lists the directories of partitions in dir.
@@ -25,7 +26,7 @@ func logsIn(t *testing.T, dir string) []string {
 	}
 	var names []string
 	for _, e := range entries {
-		if _, err := moldau.ParseTopicPartition(e.Name()); err == nil && e.IsDir() && e.Name() != metadataDir {
+		if _, err := moldau.ParseTopicPartition(e.Name()); err == nil && e.IsDir() && e.Name() != cluster.MetadataDir {
 			names = append(names, e.Name())
 		}
 	}

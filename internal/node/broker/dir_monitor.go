@@ -7,11 +7,8 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/controller"
-	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
-	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // wakeMonitor makes the directory monitor run immediately. It does not block.
@@ -143,9 +140,7 @@ func (b *Broker) handleLogDirFailure(d *logDir, cause error) {
 	case len(online) == 0:
 		b.fail(fmt.Errorf("all log directories have failed: %w", cause))
 	default:
-		b.cluster.Change(func(head *metadata.Image) []schema.Record {
-			return controller.LogDirsOnline(head, b.config.NodeID, b.epoch, online)
-		}, func(err error) {
+		b.member.ReportOnlineDirs(online, func(err error) {
 			if err != nil {
 				b.logger.Error("failed to record log directory failure in the metadata; new partitions may be assigned to it",
 					"directory", d.path, "error", err)

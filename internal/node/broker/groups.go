@@ -5,15 +5,12 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/group"
-	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/status"
-	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -21,7 +18,7 @@ import (
 // of __consumer_offsets.
 func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 	return coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
-		Name: "group coordinator", New: func() *group.Groups { return group.New(b.config.Groups, b.groupConfig) }, Decode: group.Decode,
+		Name: "group coordinator", New: func() *group.Groups { return group.New(b.config.Groups, b.dynamic.Group) }, Decode: group.Decode,
 		Remedy: "affected groups resume from their earlier committed offsets; inspect them with moldau " +
 			"group describe and change them with moldau group seek",
 		InTransaction: group.InTransaction, Marker: group.NewTxnMarker, ResetTimeouts: (*group.Groups).Loaded, Codec: record.Codec(b.config.Groups.OffsetsCodec),
@@ -34,11 +31,6 @@ func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 			}
 		},
 	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})
-}
-
-// groupConfig resolves the config of a consumer group from its overrides and the broker defaults.
-func (b *Broker) groupConfig(im *metadata.Image, id string) config.Group {
-	return config.ResolveGroup(controller.GroupConfig(im, id, controller.Env{Config: &b.config, Static: b.static}))
 }
 
 // Groups implements status.Source.

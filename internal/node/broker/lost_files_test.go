@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -206,7 +207,7 @@ func TestLostMetadataIsNotANewCluster(t *testing.T) {
 	create(t, c, "t", 1)
 	produce(t, c, "t", "a")
 	stop()
-	if err := os.Rename(filepath.Join(dir, metadataDir), filepath.Join(dir, "away")); err != nil {
+	if err := os.Rename(filepath.Join(dir, cluster.MetadataDir), filepath.Join(dir, "away")); err != nil {
 		t.Fatal(err)
 	}
 	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
@@ -223,10 +224,10 @@ func TestLostMetadataIsNotANewCluster(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if err := os.RemoveAll(filepath.Join(dir, metadataDir)); err != nil {
+	if err := os.RemoveAll(filepath.Join(dir, cluster.MetadataDir)); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Rename(filepath.Join(dir, "away"), filepath.Join(dir, metadataDir)); err != nil {
+	if err := os.Rename(filepath.Join(dir, "away"), filepath.Join(dir, cluster.MetadataDir)); err != nil {
 		t.Fatal(err)
 	}
 	b, _ = start(t, dir)

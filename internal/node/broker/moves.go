@@ -13,12 +13,10 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
-	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
-	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -358,9 +356,7 @@ func (b *Broker) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, 
 // assignDirectory records p's log directory in the metadata. It then removes the move list entries
 // that recorded the location until now.
 func (b *Broker) assignDirectory(p *partition.Partition, to *logDir) {
-	b.cluster.Change(func(head *metadata.Image) []schema.Record {
-		return controller.AssignDirectory(head, b.config.NodeID, p.ID, p.Name.Partition, to.id)
-	}, func(err error) {
+	b.member.AssignDirectory(p.ID, p.Name.Partition, to.id, func(err error) {
 		if err != nil {
 			b.logger.Error("failed to record replica move in the metadata; the next startup will record it", "partition", p.Name.String(),
 				"to", to.path, "error", err)

@@ -2,11 +2,9 @@ package broker
 
 import (
 	"maps"
-	"strconv"
 	"sync"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -72,30 +70,12 @@ type reconciler struct {
 	toLoad   map[*logDir]*loadBatch
 }
 
-// brokerConfig returns the static broker config with the dynamic overrides applied. The combination
-// can be invalid if the static config was edited after the overrides were set. In that case it
-// returns the static config.
+// brokerConfig returns the broker config with the delta's dynamic overrides applied.
 func (c *reconciler) brokerConfig() *config.Broker {
-	if c.live != nil {
-		return c.live
+	if c.live == nil {
+		c.live = c.b.dynamic.Broker(c.im)
 	}
-	overrides := func(name string) map[string]string {
-		return c.im.Config(metadata.Resource{Type: schema.BrokerResource, Name: name})
-	}
-	live, err := config.ResolveBrokerLayers(config.Layers{
-		Broker: overrides(strconv.Itoa(int(c.b.config.NodeID))), Default: overrides(""), Static: c.b.static,
-	})
-	if err != nil {
-		c.b.logger.Error("dynamic broker config is invalid; using static config", "error", err)
-		live = c.b.config
-	}
-	c.live = &live
 	return c.live
-}
-
-// liveConfig returns the static broker config with the current dynamic overrides applied.
-func (b *Broker) liveConfig() *config.Broker {
-	return (&reconciler{b: b, im: b.cluster.Image()}).brokerConfig()
 }
 
 // topicSettings returns the partition settings of a topic, and tracks the topics that have
@@ -203,10 +183,7 @@ func (c *reconciler) reconfigure(r metadata.Resource) {
 
 // resolveSettings converts a topic's config into partition settings.
 func (b *Broker) resolveSettings(im *metadata.Image, topic string, live *config.Broker) *partition.Settings {
-	t, err := config.ResolveTopic(controller.TopicConfig(im, topic, controller.Env{Config: &b.config, Static: b.static}))
-	if err != nil {
-		b.logger.Error("topic config is invalid; using defaults for the invalid values", "topic", topic, "error", err)
-	}
+	t := b.dynamic.Topic(im, topic)
 	s := &partition.Settings{
 		Log: commitlog.Config{
 			SegmentBytes: int64(t.SegmentBytes), SegmentMs: t.SegmentMs, SegmentJitterMs: t.SegmentJitterMs,

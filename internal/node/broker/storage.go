@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/api"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/filecache"
@@ -181,7 +182,7 @@ func (s *storage) checkUnused() error {
 		}
 		for tp := range logs {
 			return fmt.Errorf("the metadata log is empty, but log directory %s holds the logs of %d partitions, such as %v: "+
-				"the metadata was lost; restore %s, or set log.dirs to an empty directory", d.path, len(logs), tp, metadataDir)
+				"the metadata was lost; restore %s, or set log.dirs to an empty directory", d.path, len(logs), tp, cluster.MetadataDir)
 		}
 	}
 	return nil
@@ -604,4 +605,13 @@ func (b *Broker) describeDirs() []api.LogDir {
 		}
 	}
 	return append(all, b.storage.unopened...)
+}
+
+// directoryIDs returns the IDs of the log directories that were opened.
+func (s *storage) directoryIDs() []moldau.DirectoryID {
+	ids := make([]moldau.DirectoryID, len(s.dirs))
+	for i, d := range s.dirs {
+		ids[i] = d.id
+	}
+	return ids
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -199,7 +199,7 @@ func nextID(id string) string {
 func (t *creator) inspectSources(ctx context.Context) error {
 	for _, path := range t.o.From {
 		d, err := logdir.Inspect(t.fsys, path)
-		if err != nil && broker.HasMetadata(t.fsys, path) { // a metadata.log.dir that is not in log.dirs
+		if err != nil && cluster.HasMetadata(t.fsys, path) { // a metadata.log.dir that is not in log.dirs
 			t.metadataDir = path
 			continue
 		}
@@ -218,7 +218,7 @@ func (t *creator) inspectSources(ctx context.Context) error {
 				t.o.From[0], t.manifest.NodeID, t.manifest.ClusterID, path)
 		}
 		t.sources = append(t.sources, d)
-		if broker.HasMetadata(t.fsys, path) {
+		if cluster.HasMetadata(t.fsys, path) {
 			t.metadataDir = path
 		}
 	}
@@ -261,7 +261,7 @@ func (t *creator) lockSourcesIfStopped() error {
 // the response covers every partition in the image.
 func (t *creator) loadMetadata(ctx context.Context) (err error) {
 	if t.offline {
-		t.image, err = broker.ReadMetadata(t.fsys, t.metadataDir, 0)
+		t.image, err = cluster.ReadMetadata(t.fsys, t.metadataDir, 0)
 		return err
 	}
 	if t.o.QueryBroker == nil {
@@ -274,7 +274,7 @@ func (t *creator) loadMetadata(ctx context.Context) (err error) {
 		if t.live.ClusterID != t.manifest.ClusterID {
 			return fmt.Errorf("the queried broker belongs to cluster %s, but %s belongs to cluster %s", t.live.ClusterID, t.metadataDir, t.manifest.ClusterID)
 		}
-		if t.image, err = broker.ReadMetadata(t.fsys, t.metadataDir, t.live.MetadataEnd); err != nil {
+		if t.image, err = cluster.ReadMetadata(t.fsys, t.metadataDir, t.live.MetadataEnd); err != nil {
 			return err
 		}
 		if t.hasAllOffsets() {
@@ -406,7 +406,7 @@ func (t *creator) dropDeletedTopics() error {
 	if t.offline || len(t.manifest.Missing) == 0 {
 		return nil
 	}
-	current, err := broker.ReadMetadata(t.fsys, t.metadataDir, 0)
+	current, err := cluster.ReadMetadata(t.fsys, t.metadataDir, 0)
 	if err != nil {
 		return err
 	}
@@ -432,7 +432,7 @@ func (t *creator) dropDeletedTopics() error {
 
 // finish writes the metadata and the manifest, and renames the backup directory to its final name.
 func (t *creator) finish() error {
-	b := broker.EncodeRecords(t.image.Records())
+	b := cluster.EncodeRecords(t.image.Records())
 	if err := env.WriteFile(t.fsys, t.dir, recordsName, b); err != nil {
 		return err
 	}

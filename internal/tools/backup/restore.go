@@ -12,7 +12,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -71,7 +71,7 @@ func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
 		return err
 	}
 	r := restorer{m: m, o: o, dir: dir, total: m.Bytes()}
-	r.mu.logs = make(map[moldau.TopicPartition]broker.BootstrapLog)
+	r.mu.logs = make(map[moldau.TopicPartition]cluster.BootstrapLog)
 	return errors.Join(r.restoreAll(ctx), dir.Close())
 }
 
@@ -85,7 +85,7 @@ type restorer struct {
 	mu struct {
 		sync.Mutex
 		done int64
-		logs map[moldau.TopicPartition]broker.BootstrapLog
+		logs map[moldau.TopicPartition]cluster.BootstrapLog
 	}
 }
 
@@ -122,7 +122,7 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 		}
 		lost[moldau.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = id
 	}
-	return broker.Bootstrap(r.o.Env, r.o.Logger, r.dir, broker.BootstrapState{
+	return cluster.Bootstrap(r.o.Env, r.o.Logger, r.dir, cluster.BootstrapState{
 		Records: recs, Logs: r.mu.logs, Lost: lost,
 		// Clients may have progressed past the backup, so their transactions are handled as after a
 		// power loss.
@@ -141,7 +141,7 @@ func (r *restorer) metadataRecords() ([]schema.Record, error) {
 	})
 	var recs, kept []schema.Record
 	if err == nil {
-		recs, err = broker.DecodeRecords(data)
+		recs, err = cluster.DecodeRecords(data)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, r.m.Metadata.Name), err)
@@ -187,7 +187,7 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	if p.Corruption != "" { // the broker detects it from the same checkpoints; an operator repairs it
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.mu.logs[tp] = broker.BootstrapLog{TopicID: id, RecoveryPoint: p.End, HighWatermark: p.End, Start: p.Start}
+		r.mu.logs[tp] = cluster.BootstrapLog{TopicID: id, RecoveryPoint: p.End, HighWatermark: p.End, Start: p.Start}
 		return nil
 	}
 	// The backup has no indexes, so Open reads every segment. The whole log is declared synced,
@@ -211,8 +211,8 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.logs[tp] = broker.BootstrapLog{TopicID: id, RecoveryPoint: end, HighWatermark: end, Start: start}
-	for _, line := range broker.OpenTransactions(tp, producers) {
+	r.mu.logs[tp] = cluster.BootstrapLog{TopicID: id, RecoveryPoint: end, HighWatermark: end, Start: start}
+	for _, line := range cluster.OpenTransactions(tp, producers) {
 		if r.o.OnOpenTransaction != nil {
 			r.o.OnOpenTransaction(line)
 		}

@@ -24,8 +24,8 @@ const (
 	quorumState      = "quorum-state"
 )
 
-// cluster is the state obtained by replaying Apache Kafka's KRaft metadata log.
-type cluster struct {
+// sourceCluster is the state obtained by replaying Apache Kafka's KRaft metadata log.
+type sourceCluster struct {
 	codecs record.Codecs
 
 	image   *metadata.Image
@@ -43,8 +43,8 @@ type cluster struct {
 	pending []schema.Record // records of the open metadata transaction; nil if there is none
 }
 
-func newCluster() *cluster {
-	return &cluster{
+func newCluster() *sourceCluster {
+	return &sourceCluster{
 		image: metadata.Empty(), brokers: make(map[moldau.BrokerID]bool),
 		acls: make(map[moldau.UUID]*schema.AccessControl), scram: make(map[schema.RemoveScramCredential]bool),
 		tokens: make(map[string]*schema.DelegationToken), quotas: make(map[string]bool),
@@ -54,7 +54,7 @@ func newCluster() *cluster {
 // readCluster replays the latest snapshot and the log after it in dir, a __cluster_metadata-0
 // directory. A torn tail is ignored after an unclean shutdown. Any other unreadable data is an
 // error.
-func readCluster(fsys env.FS, dir string, clean bool) (*cluster, error) {
+func readCluster(fsys env.FS, dir string, clean bool) (*sourceCluster, error) {
 	c := newCluster()
 	if err := c.readVoters(fsys, dir); err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func newestSnapshot(fsys env.FS, dir string) (name string, end moldau.Offset, er
 }
 
 // readLog applies the records of the log from c.end on.
-func (c *cluster) readLog(fsys env.FS, dir string, clean bool) error {
+func (c *sourceCluster) readLog(fsys env.FS, dir string, clean bool) error {
 	files, err := commitlog.LogFiles(fsys, dir)
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (c *cluster) readLog(fsys env.FS, dir string, clean bool) error {
 }
 
 // readFile applies the records of a segment or snapshot, starting at offset from.
-func (c *cluster) readFile(fsys env.FS, path string, from moldau.Offset) error {
+func (c *sourceCluster) readFile(fsys env.FS, path string, from moldau.Offset) error {
 	f, err := fsys.OpenRead(path)
 	if err != nil {
 		return err
@@ -146,7 +146,7 @@ func (c *cluster) readFile(fsys env.FS, path string, from moldau.Offset) error {
 	return nil
 }
 
-func (c *cluster) readBatch(b record.Batch, from moldau.Offset) error {
+func (c *sourceCluster) readBatch(b record.Batch, from moldau.Offset) error {
 	if b.LastOffset() < from {
 		return nil
 	}
@@ -176,7 +176,7 @@ func (c *cluster) readBatch(b record.Batch, from moldau.Offset) error {
 const votersRecord = 6
 
 // readControl extracts the number of voters from a voters record and ignores other control records.
-func (c *cluster) readControl(r record.Record) {
+func (c *sourceCluster) readControl(r record.Record) {
 	if len(r.Key) < 4 || r.Key[3] != votersRecord || len(r.Value) < 3 {
 		return
 	}
@@ -187,7 +187,7 @@ func (c *cluster) readControl(r record.Record) {
 
 // readVoters reads the number of voters from quorum-state. A static quorum lists them there and not
 // in the log.
-func (c *cluster) readVoters(fsys env.FS, dir string) error {
+func (c *sourceCluster) readVoters(fsys env.FS, dir string) error {
 	b, err := env.ReadFile(fsys, filepath.Join(dir, quorumState), 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -204,7 +204,7 @@ func (c *cluster) readVoters(fsys env.FS, dir string) error {
 }
 
 // replay applies a record, or buffers it until its metadata transaction ends (KIP-868).
-func (c *cluster) replay(rec schema.Record) {
+func (c *sourceCluster) replay(rec schema.Record) {
 	switch boundary, _ := rec.(schema.Boundary); schema.Type(boundary) {
 	case schema.BeginTransactionType:
 		c.pending = []schema.Record{}
@@ -227,7 +227,7 @@ func (c *cluster) replay(rec schema.Record) {
 
 // apply applies one committed record. Broker registrations are kept out of the image: in Moldau
 // they bump leader epochs implicitly, whereas Apache Kafka logs each bump as a separate record.
-func (c *cluster) apply(rec schema.Record) {
+func (c *sourceCluster) apply(rec schema.Record) {
 	switch r := rec.(type) {
 	case *schema.RegisterBroker:
 		c.brokers[r.Broker] = true

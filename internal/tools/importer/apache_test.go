@@ -15,7 +15,7 @@ import (
 var topicID = moldau.TopicID{1}
 
 // replayBatch applies records as one batch of the metadata log.
-func replayBatch(t *testing.T, recs ...schema.Record) *cluster {
+func replayBatch(t *testing.T, recs ...schema.Record) *sourceCluster {
 	t.Helper()
 	b := record.NewBuilder(0)
 	for _, r := range recs {
@@ -107,7 +107,7 @@ func TestNoFalseWarnings(t *testing.T) {
 		{Name: moldau.TransactionTopic, Internal: true},
 		{Name: moldau.ShareTopic, Internal: true},
 	}}
-	plan.addWarnings(&cluster{voters: 1})
+	plan.addWarnings(&sourceCluster{voters: 1})
 	all := strings.Join(plan.Warnings, "\n")
 	if strings.Contains(all, "orders") || strings.Contains(all, moldau.TransactionTopic) || !strings.Contains(all, moldau.ShareTopic) {
 		t.Errorf("warned of:\n%s", all)

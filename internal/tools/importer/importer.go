@@ -23,7 +23,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -81,7 +81,7 @@ func (p *Plan) Run(ctx context.Context, o Options) (Report, error) {
 	}
 	r := importRun{plan: p, o: o, dir: dir}
 	r.mu.report = Report{To: o.To, Recovered: []string{}, Corrupt: []string{}, Open: []string{}}
-	r.mu.logs = make(map[moldau.TopicPartition]broker.BootstrapLog)
+	r.mu.logs = make(map[moldau.TopicPartition]cluster.BootstrapLog)
 	err = r.importAll(ctx)
 	return r.mu.report, errors.Join(err, dir.Close())
 }
@@ -137,7 +137,7 @@ type importRun struct {
 	mu struct {
 		sync.Mutex
 		report Report
-		logs   map[moldau.TopicPartition]broker.BootstrapLog
+		logs   map[moldau.TopicPartition]cluster.BootstrapLog
 	}
 }
 
@@ -181,7 +181,7 @@ func (r *importRun) importAll(ctx context.Context) error {
 		return err
 	}
 	r.mu.report.sort()
-	return broker.Bootstrap(e, r.o.Logger, r.dir, broker.BootstrapState{
+	return cluster.Bootstrap(e, r.o.Logger, r.dir, cluster.BootstrapState{
 		Records: r.plan.records(), Logs: r.mu.logs, Clean: len(r.mu.report.Corrupt) == 0, // an unclean start detects the corruption again
 	})
 }
@@ -256,7 +256,7 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 			return err
 		}
 	}
-	found := broker.BootstrapLog{
+	found := cluster.BootstrapLog{
 		TopicID: t.id, RecoveryPoint: end, HighWatermark: min(moldau.Offset(part.HighWatermark), end), Start: start,
 	}
 	r.mu.Lock()
@@ -273,7 +273,7 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 		report.Corrupt = append(report.Corrupt, fmt.Sprintf("%v: %v", tp, corruption))
 		found.RecoveryPoint = moldau.Offset(part.RecoveryPoint) // the readable log ends before the synced data does
 	}
-	report.Open = append(report.Open, broker.OpenTransactions(tp, producers)...)
+	report.Open = append(report.Open, cluster.OpenTransactions(tp, producers)...)
 	r.mu.logs[tp] = found
 	return nil
 }

@@ -214,7 +214,7 @@ func readCheckpoint(fsys env.FS, d *logdir.Directory, c logdir.Checkpoint) (map[
 }
 
 // build fills in the plan from the metadata and the logs.
-func (p *Plan) build(fsys env.FS, c *cluster, s sourceLogs) error {
+func (p *Plan) build(fsys env.FS, c *sourceCluster, s sourceLogs) error {
 	p.NextProducerID = int64(c.image.NextProducerID())
 	for t := range c.image.Topics() {
 		topic, err := p.planTopic(fsys, c, t, s)
@@ -247,7 +247,7 @@ func (p *Plan) build(fsys env.FS, c *cluster, s sourceLogs) error {
 }
 
 // strays lists the partition directories that do not match the metadata.
-func (s sourceLogs) strays(c *cluster) (list []Skipped) {
+func (s sourceLogs) strays(c *sourceCluster) (list []Skipped) {
 	for tp, found := range s.found {
 		t := c.image.Topic(tp.Topic)
 		if t != nil && int(tp.Partition) < len(t.Partitions) && found.Err == nil && (found.TopicID == t.ID || found.TopicID.IsZero()) {
@@ -260,7 +260,7 @@ func (s sourceLogs) strays(c *cluster) (list []Skipped) {
 }
 
 // addWarnings records what the operator must know before importing, apart from the skipped items.
-func (p *Plan) addWarnings(c *cluster) {
+func (p *Plan) addWarnings(c *sourceCluster) {
 	warnf := func(format string, args ...any) { p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...)) }
 	warnf("Apache Kafka's server.properties is not stored in its log directories; start Moldau with " +
 		"--config and a copy of it. Topics without their own retention use the broker's, which " +
@@ -293,7 +293,7 @@ func describeVoters(n int) string {
 
 // planTopic plans the import of one topic. The topic is skipped unless all its partitions can be
 // imported.
-func (p *Plan) planTopic(fsys env.FS, c *cluster, t *metadata.Topic, s sourceLogs) (Topic, error) {
+func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sourceLogs) (Topic, error) {
 	topic := Topic{Name: t.Name, ID: t.ID.String(), Internal: moldau.IsInternalTopic(t.Name), Partitions: []Partition{}, id: t.ID}
 	var skipped []Skipped
 	topic.Configs, skipped = c.splitConfigs(metadata.Resource{Type: schema.TopicResource, Name: t.Name})

@@ -28,7 +28,7 @@ const (
 
 // unsupportedMetadata lists the ACLs, credentials, quotas and features that Moldau does not
 // support.
-func (c *cluster) unsupportedMetadata() []Skipped {
+func (c *sourceCluster) unsupportedMetadata() []Skipped {
 	var list []Skipped
 	for _, a := range c.acls {
 		list = append(list, Skipped{"acl", describeACL(a), noSecurity})
@@ -95,7 +95,7 @@ func describeQuota(q *schema.ClientQuota) string {
 
 // splitConfigs splits the configs of r into those that this version supports and those that it
 // skips.
-func (c *cluster) splitConfigs(r metadata.Resource) (supported map[string]string, skipped []Skipped) {
+func (c *sourceCluster) splitConfigs(r metadata.Resource) (supported map[string]string, skipped []Skipped) {
 	supported = make(map[string]string)
 	set := c.image.Config(r)
 	for _, name := range slices.Sorted(maps.Keys(set)) {

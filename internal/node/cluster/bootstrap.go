@@ -1,7 +1,6 @@
-package broker
+package cluster
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -42,7 +41,7 @@ type BootstrapLog struct {
 }
 
 // OpenTransactions returns one human-readable line for each open transaction in a restored or
-// imported log. The broker that starts on the log ends them; at the latest, api.AbortHanging aborts
+// imported log. The broker that starts on the log ends them; at the latest, its periodic scan aborts
 // those that the copied transaction state does not know. Until then, read_committed consumers stop
 // at the first one.
 func OpenTransactions(tp moldau.TopicPartition, producers []commitlog.Producer) (lines []string) {
@@ -68,9 +67,10 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, f Bootstra
 	if listed == nil {
 		listed = make(map[moldau.TopicPartition]moldau.TopicID)
 	}
+	files := []logdir.Checkpoint{logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty}
 	offsets := make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset)
-	for _, c := range checkpointFiles {
-		offsets[c.file] = make(map[moldau.TopicPartition]moldau.Offset)
+	for _, file := range files {
+		offsets[file] = make(map[moldau.TopicPartition]moldau.Offset)
 	}
 	for tp, log := range f.Logs {
 		listed[tp] = log.TopicID
@@ -78,8 +78,8 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, f Bootstra
 		offsets[logdir.HighWatermarks][tp] = log.HighWatermark
 		offsets[logdir.LogStarts][tp] = log.Start
 	}
-	for _, c := range checkpointFiles {
-		if err := dir.WriteCheckpoint(c.file, offsets[c.file]); err != nil {
+	for _, file := range files {
+		if err := dir.WriteCheckpoint(file, offsets[file]); err != nil {
 			return err
 		}
 	}
@@ -99,7 +99,7 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, f Bootstra
 
 // bootstrapMetadata writes the metadata log of a directory that has none yet.
 func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, recs []schema.Record) error {
-	path := filepath.Join(dir.Path(), metadataDir)
+	path := filepath.Join(dir.Path(), MetadataDir)
 	log, err := quorum.OpenLog(e, path, commitlog.ShutdownUnknown)
 	if err != nil {
 		return err
@@ -107,8 +107,8 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 	id, _ := dir.Identity()
 	self := quorum.Voter{ID: id.NodeID, Directory: id.DirectoryID}
 	failed := make(chan error, 1)
-	c := newCluster()
-	stop, err := c.startSingleVoter(quorum.Options{Env: e, Dir: path, Self: self, Log: log, Logger: logger}, func(err error) { failed <- err })
+	c := NewMetadata()
+	stop, err := c.StartSingleVoter(quorum.Options{Env: e, Dir: path, Self: self, Log: log, Logger: logger}, func(err error) { failed <- err })
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}
@@ -124,30 +124,4 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 	default:
 	}
 	return errors.Join(err, log.Close())
-}
-
-// startSingleVoter starts a quorum whose only voter is this replica and waits until it is the
-// leader. The quorum runs until stop is called. If it exits with an error before that, the error is
-// passed to onFailure.
-func (c *cluster) startSingleVoter(o quorum.Options, onFailure func(error)) (stop func(), err error) {
-	o.Voters, o.Machine = []quorum.Voter{o.Self}, c
-	if c.quorum, err = quorum.Open(o); err != nil {
-		return nil, fmt.Errorf("metadata log %s: %w", o.Dir, err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	o.Env.Go("quorum", func() { // ends with ctx
-		err := c.quorum.Run(ctx)
-		if err != nil {
-			onFailure(fmt.Errorf("metadata log %s: %w", o.Dir, err))
-		}
-		ended <- err
-	})
-	select {
-	case <-c.leading:
-		return func() { cancel(); <-ended }, nil
-	case err := <-ended:
-		cancel()
-		return nil, fmt.Errorf("metadata log %s: %w", o.Dir, err)
-	}
 }

@@ -1,4 +1,4 @@
-package broker
+package cluster
 
 import (
 	"errors"
@@ -25,7 +25,7 @@ var errFilesChanged = errors.New("metadata log files changed during the read")
 
 // HasMetadata reports whether a log directory holds the metadata log.
 func HasMetadata(fsys env.FS, dir string) bool {
-	_, err := fsys.Stat(filepath.Join(dir, metadataDir))
+	_, err := fsys.Stat(filepath.Join(dir, MetadataDir))
 	return err == nil
 }
 
@@ -33,7 +33,7 @@ func HasMetadata(fsys env.FS, dir string) bool {
 // modifies nothing, so a broker may be running on dir. upTo is a committed end offset that the
 // broker has reported; it is an error if the log ends before it.
 func ReadMetadata(fsys env.FS, dir string, upTo moldau.Offset) (im *metadata.Image, err error) {
-	path := filepath.Join(dir, metadataDir)
+	path := filepath.Join(dir, MetadataDir)
 	for range maxReadAttempts {
 		if im, err = readMetadataOnce(fsys, path); !errors.Is(err, errFilesChanged) && !errors.Is(err, fs.ErrNotExist) {
 			break
@@ -65,7 +65,7 @@ func readMetadataOnce(fsys env.FS, path string) (*metadata.Image, error) {
 		if err != nil {
 			return nil, err
 		}
-		recs, err := decode(c.Data)
+		recs, err := DecodeRecords(c.Data)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", newest, err)
 		}
@@ -112,7 +112,7 @@ func applySegment(fsys env.FS, path string, im *metadata.Image, active bool) (*m
 		}
 		var recs []schema.Record
 		if !e.Voters {
-			if recs, err = decode(e.Data); err != nil {
+			if recs, err = DecodeRecords(e.Data); err != nil {
 				return err
 			}
 		}
