@@ -26,6 +26,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -201,4 +202,23 @@ func offsetsBefore(log *commitlog.Log, end moldau.Offset, req kmsg.ListOffsetsRe
 	}
 	offsets = slices.Compact(offsets)
 	return offsets[:min(len(offsets), limit)], nil
+}
+
+// backupOffsets returns the high watermarks for a backup's ListOffsets request, and nil for any
+// other request. See transactions.MarkerWriter.ConsistentHighWatermarks for the results.
+func (b *Broker) backupOffsets(c *server.Call, im *metadata.Image, req *kmsg.ListOffsetsRequest, deadline time.Time) (ends map[*partition.Partition]moldau.Offset, consistent bool) {
+	if c.ClientID != moldau.BackupClientID || req.IsolationLevel != 0 || !b.allowedTopic(c, access.Describe, moldau.TransactionTopic) {
+		return nil, true
+	}
+	var wanted []*partition.Partition
+	for _, t := range req.Topics {
+		for _, rp := range t.Partitions {
+			p, code := b.leaderPartition(im.Topic(t.Topic), rp.Partition)
+			// ListOffsets returns an error for a partition that does not load in time.
+			if code == moldau.None && rp.Timestamp == latestTimestamp && b.awaitLoaded(c, p, deadline) {
+				wanted = append(wanted, p)
+			}
+		}
+	}
+	return b.Markers.ConsistentHighWatermarks(wanted)
 }

@@ -121,7 +121,7 @@ func (k *offsetCommitOp) decide(g *group.Groups, now time.Time, to rsm.Ticket) g
 func (k *offsetCommitOp) done(response any, err error) {
 	defer close(k.ready)
 	if err != nil {
-		k.reject(coordinatorCode(err))
+		k.reject(coordinator.ErrorCode(err))
 		return
 	}
 	codes := response.([]moldau.Code)

@@ -16,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -31,7 +32,7 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 			return g.List(to, filter)
 		}, func(response any, err error) {
 			if err != nil {
-				codes[i] = coordinatorCode(err)
+				codes[i] = coordinator.ErrorCode(err)
 			} else {
 				lists[i] = response.([]kmsg.ListGroupsResponseGroup)
 			}

@@ -15,47 +15,17 @@ package api
 import (
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
-	"github.com/moldau/moldau/internal/core/controller"
-	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
-	"github.com/moldau/moldau/internal/proto/schema"
 )
-
-// producerIDPool hands out producer IDs from a block. A block is committed to the metadata log
-// before it is used, so no ID is issued twice (T-2).
-type producerIDPool struct {
-	mu   sync.Mutex
-	next moldau.ProducerID
-	end  moldau.ProducerID
-}
-
-func (p *producerIDPool) tryAllocate() (moldau.ProducerID, bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.next == p.end {
-		return 0, false
-	}
-	p.next++
-	return p.next - 1, true
-}
-
-// refill replaces the current block. If two requests reserve blocks concurrently, the rest of the
-// first block is never used.
-func (p *producerIDPool) refill(first moldau.ProducerID, count int32) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.next, p.end = first, first+moldau.ProducerID(count)
-}
 
 func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) server.Pending {
 	version := c.Version
@@ -93,7 +63,7 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 	if (expected.ID == moldau.NoProducer) != (expected.Epoch == -1) {
 		return reject(moldau.InvalidRequest)
 	}
-	id, err := b.allocateProducerID(c.PrepareToBlock())
+	id, err := b.ProducerIDs.Allocate(c.PrepareToBlock())
 	switch {
 	case errors.Is(err, quorum.ErrNoSpace):
 		return reject(moldau.CoordinatorLoadInProgress)
@@ -101,39 +71,4 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 		return server.CloseConnection(fmt.Errorf("allocate producer ID: %w", err))
 	}
 	return respondNow(write(txn.ProducerReply{Producer: rsm.Producer{ID: id}}), version)
-}
-
-// allocateProducerID returns an unused producer ID. If the block is exhausted, it waits for the
-// controller to reserve a new one.
-func (b *Broker) allocateProducerID(closed <-chan struct{}) (moldau.ProducerID, error) {
-	for {
-		if id, ok := b.producers.tryAllocate(); ok {
-			return id, nil
-		}
-		if err := b.refillProducerIDs(closed); err != nil {
-			return moldau.NoProducer, err
-		}
-	}
-}
-
-func (b *Broker) refillProducerIDs(closed <-chan struct{}) error {
-	var block controller.ProducerIDBlock
-	code := moldau.None
-	err := b.changeMetadataSync(closed, func(head *metadata.Image) (recs []schema.Record) {
-		self := head.Broker(b.Config.Self)
-		if self == nil {
-			code = moldau.BrokerIDNotRegistered
-			return nil
-		}
-		block, code, recs = controller.AllocateProducerIDs(head, self.ID, self.Epoch)
-		return recs
-	})
-	if err != nil {
-		return err
-	}
-	if code != moldau.None {
-		return fmt.Errorf("the controller returned %s", code)
-	}
-	b.producers.refill(block.First, block.Count)
-	return nil
 }

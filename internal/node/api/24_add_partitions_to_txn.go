@@ -24,6 +24,7 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/transactions"
 )
 
 func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnRequest) server.Pending {
@@ -34,7 +35,7 @@ func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnR
 			resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
 			return respondNow(resp, c.Version)
 		}
-		txnVersion = transactionV2
+		txnVersion = transactions.V2
 	} else {
 		one := kmsg.AddPartitionsToTxnRequestTransaction{TransactionalID: req.TransactionalID, ProducerID: req.ProducerID, ProducerEpoch: req.ProducerEpoch}
 		for _, t := range req.Topics {

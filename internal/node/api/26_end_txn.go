@@ -18,6 +18,7 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/transactions"
 )
 
 func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
@@ -33,7 +34,7 @@ func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
 	}
 	txnVersion := int16(0)
 	if version >= 5 {
-		txnVersion = transactionV2
+		txnVersion = transactions.V2
 	}
 	return b.respondWithProducer(c, req.TransactionalID, func(fresh moldau.ProducerID) txnCommand {
 		q := &txn.End{

@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/transactions"
 )
 
 func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest) server.Pending {
@@ -54,9 +55,9 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 			done()
 			return nil
 		}
-		b.appendMarkers(coordinator.Marker{
+		b.Markers.AppendMarkers(coordinator.Marker{
 			Producer: producerOf(m.ProducerID, m.ProducerEpoch), Commit: m.Committed, CoordinatorEpoch: m.CoordinatorEpoch,
-			Bumped: int16(m.TransactionVersion) >= transactionV2,
+			Bumped: int16(m.TransactionVersion) >= transactions.V2,
 		}, partitions, func(codes []moldau.Code) {
 			for j, code := range codes {
 				*codeFields[j] = int16(code)

@@ -27,6 +27,7 @@ import (
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/transactions"
 )
 
 func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest) server.Pending {
@@ -130,7 +131,7 @@ func (k *txnOffsetCommitOp) run(closed <-chan struct{}) {
 // verifies that it was added.
 func (k *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, closed <-chan struct{}) moldau.Code {
 	add := &txn.Add{
-		ID: k.req.TransactionalID, Producer: k.producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: k.version < implicitAddOffsetsVersion, Version: transactionV2,
+		ID: k.req.TransactionalID, Producer: k.producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: k.version < implicitAddOffsetsVersion, Version: transactions.V2,
 	}
 	codes, code := awaitTxnCommand[[]moldau.Code](k.b, add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
 		return s.AddPartitions(now, to, add)
@@ -188,7 +189,7 @@ func (k *txnOffsetCommitOp) commitOffsets(index int32, guard partition.Verificat
 func txnCommitErrorCode(err error) moldau.Code {
 	var rejection *coordinator.AppendError
 	if !errors.As(err, &rejection) {
-		return coordinatorCode(err)
+		return coordinator.ErrorCode(err)
 	}
 	switch rejection.Code {
 	case moldau.MessageTooLarge:

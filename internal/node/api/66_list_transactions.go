@@ -35,7 +35,7 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 			Execute: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output { return s.List(now, to, filter) },
 			Done: func(response any, err error) {
 				if err != nil {
-					codes[i] = coordinatorCode(err)
+					codes[i] = coordinator.ErrorCode(err)
 				} else {
 					lists[i] = response.([]kmsg.ListTransactionsResponseTransactionState)
 				}

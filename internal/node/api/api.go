@@ -18,7 +18,6 @@ import (
 	"log/slog"
 	"net"
 	"reflect"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -31,6 +30,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -77,14 +77,15 @@ type Config struct {
 
 // Options holds the dependencies of a Broker.
 type Options struct {
-	Env        env.Env
-	Logger     *slog.Logger
-	Config     Config
-	Metadata   Metadata
-	Partitions *partition.Table
-	Groups     *GroupCoordinator
-	// Transactions is the transaction coordinator, which writes its markers with WriteMarkers.
-	Transactions *TransactionCoordinator
+	Env          env.Env
+	Logger       *slog.Logger
+	Config       Config
+	Metadata     Metadata
+	Partitions   *partition.Table
+	Groups       *GroupCoordinator
+	Transactions *transactions.Coordinator
+	Markers      *transactions.MarkerWriter
+	ProducerIDs  *transactions.ProducerIDPool
 	Authorizer   access.Authorizer
 	LogDirs      func() []LogDir
 	// Controllers returns this node's controller listeners, if it has any.
@@ -101,14 +102,11 @@ type Options struct {
 // Broker handles Kafka requests. It implements server.Router.
 type Broker struct {
 	Options
-	routes         []Route
-	byKey          [keyEnd]*Route
-	serverRoutes   [keyEnd]server.Route
-	sessions       *fetchSessionCache
-	producers      producerIDPool
-	shareWarnings  shareGroupWarnings
-	markers        *markerBarrier
-	hangingAborted atomic.Int64 // see HangingAborted
+	routes        []Route
+	byKey         [keyEnd]*Route
+	serverRoutes  [keyEnd]server.Route
+	sessions      *fetchSessionCache
+	shareWarnings shareGroupWarnings
 
 	regexes     *regexLanes
 	resolutions *regexResolutions
@@ -116,7 +114,7 @@ type Broker struct {
 
 // New returns a Broker that serves every route in the routing table.
 func New(opt Options) *Broker {
-	b := &Broker{Options: opt, markers: newMarkerBarrier()}
+	b := &Broker{Options: opt}
 	b.regexes, b.resolutions = newRegexLanes(opt.Env.Clock), newRegexResolutions()
 	b.sessions = newFetchSessionCache(opt.Config.FetchSessions)
 	b.bindRoutes(routes[:])
@@ -306,17 +304,10 @@ func (b *Broker) controllerEnv() controller.Env {
 	}
 }
 
-// leaderPartition returns the local replica of a partition that this broker leads. Otherwise it
-// returns UNKNOWN_TOPIC_OR_PARTITION or NOT_LEADER_OR_FOLLOWER. topic may be nil.
+// leaderPartition returns the local replica of a partition that this broker leads; see
+// partition.Table.Led.
 func (b *Broker) leaderPartition(topic *metadata.Topic, index int32) (*partition.Partition, moldau.Code) {
-	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
-		return nil, moldau.UnknownTopicOrPartition
-	}
-	p := b.Partitions.Get(topic.ID, index)
-	if p == nil || topic.Partitions[index].Leader != b.Config.Self {
-		return nil, moldau.NotLeaderOrFollower
-	}
-	return p, moldau.None
+	return b.Partitions.Led(topic, index, b.Config.Self)
 }
 
 // awaitLoaded waits until the partition has finished loading its log. It returns false if the

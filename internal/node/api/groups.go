@@ -1,7 +1,6 @@
 package api
 
 import (
-	"errors"
 	"math"
 	"sync/atomic"
 	"time"
@@ -49,21 +48,6 @@ func partitionOf(key string, partitions int) int32 {
 		return 0
 	}
 	return max(h, -h) % int32(partitions)
-}
-
-// coordinatorCode maps the error of a coordinator command to a Kafka error code (G-11).
-func coordinatorCode(err error) moldau.Code {
-	switch {
-	case errors.Is(err, coordinator.ErrLoading):
-		return moldau.CoordinatorLoadInProgress
-	case errors.Is(err, coordinator.ErrNotCoordinator):
-		return moldau.NotCoordinator
-	}
-	var rejection *coordinator.AppendError
-	if errors.As(err, &rejection) && rejection.Code == moldau.MessageTooLarge {
-		return moldau.UnknownServerError // a retry cannot succeed
-	}
-	return moldau.CoordinatorNotAvailable
 }
 
 // fanOut tracks the concurrent operations, usually coordinator commands, that one response waits
@@ -142,7 +126,7 @@ func submitGroupCommand[T any](b *Broker, id string, decide groupCommand, done f
 	}
 	return b.submitToGroupPartition(index, decide, func(response any, err error) {
 		if err != nil {
-			done(none, coordinatorCode(err))
+			done(none, coordinator.ErrorCode(err))
 			return
 		}
 		done(response.(T), moldau.None)

@@ -36,9 +36,9 @@ func newUnverifiedClient(t *testing.T) *transactionalClient {
 func (x *transactionalClient) checkAbortHanging(step string, aborted int) {
 	x.t.Helper()
 	time.Sleep(time.Second)
-	x.AbortHanging(time.Now())
+	x.Markers.AbortHanging(time.Now())
 	synctest.Wait() // the group coordinator's loop writes markers too
-	if n := x.HangingAborted(); n != aborted {
+	if n := x.Markers.HangingAborted(); n != aborted {
 		x.t.Errorf("%s: %d transactions are aborted, want %d", step, n, aborted)
 	}
 }
@@ -52,8 +52,8 @@ func TestHangingTransactionsAreAborted(t *testing.T) {
 		x.expectCode("produce in a hanging transaction", x.send(0, "lost", 11), moldau.None)
 		x.expectCode("commit offsets in a hanging transaction", x.commit(7, 3), moldau.None)
 		x.expectCode("a record in a transaction", x.send(1, "a", 12), moldau.None)
-		x.AbortHanging(time.Now().Add(-time.Second))
-		if n := x.HangingAborted(); n != 0 {
+		x.Markers.AbortHanging(time.Now().Add(-time.Second))
+		if n := x.Markers.HangingAborted(); n != 0 {
 			t.Errorf("%d transactions were aborted immediately after they began", n)
 		}
 		x.checkAbortHanging("after a second", 2)
@@ -70,7 +70,7 @@ func TestHangingTransactionsAreAborted(t *testing.T) {
 		x.checkAbortHanging("before the markers", 2)
 		index, _ := x.coordinatorPartition(moldau.TransactionTopic, "x")
 		x.withhold = nil
-		x.WriteMarkers(index, 0, withheld)
+		x.Markers.WriteMarkers(index, 0, withheld)
 		synctest.Wait()
 		if values, stable := x.readCommitted(1); !slices.Equal(values, []string{"a"}) || stable != 2 {
 			t.Errorf("read_committed returned %q up to %d", values, stable)
@@ -140,9 +140,9 @@ func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 			<-ownGoesOn
 			return s.OnMarkersWritten(now, rsm.NoTicket, withheld, withheld.Partitions)
 		})
-		go x.AbortOrphanedTransactions() // returns once both coordinators are unblocked
+		go x.Markers.AbortOrphanedTransactions() // returns once both coordinators are unblocked
 		synctest.Wait()
-		x.WriteMarkers(own, 0, withheld)
+		x.Markers.WriteMarkers(own, 0, withheld)
 		close(ownGoesOn)
 		write("b")
 		close(otherGoesOn)

@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -105,19 +106,24 @@ func newHarness(t testing.TB) *harness {
 			}
 		},
 	}, coordinator.Options{Env: e, Logger: logger, Loops: 2})
-	transactions := coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
+	txns := coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transactions", Decode: txn.Decode,
 		New: func() *txn.Transactions {
 			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: time.Hour, MaxMarkerWait: 5 * time.Second})
 		},
 		Effect: func(index int32, epoch moldau.LeaderEpoch, effect any) {
 			if h.withhold == nil || !h.withhold(effect.(*txn.Markers)) {
-				h.WriteMarkers(index, epoch, effect.(*txn.Markers))
+				h.Markers.WriteMarkers(index, epoch, effect.(*txn.Markers))
 			}
 		},
 	}, coordinator.Options{Env: e, Logger: logger, Loops: 2})
+	table := partition.NewTable()
 	h.Broker = New(Options{
-		Env: e, Logger: logger, Metadata: h, Partitions: partition.NewTable(), Groups: groups, Transactions: transactions, Authorizer: h.auth,
+		Env: e, Logger: logger, Metadata: h, Partitions: table, Groups: groups, Transactions: txns, Authorizer: h.auth,
+		Markers: transactions.NewMarkerWriter(transactions.MarkerOptions{
+			Clock: e.Clock, Logger: logger, Self: 1, Image: h.Image, Partitions: table, Coordinator: txns, Groups: groups,
+		}),
+		ProducerIDs: transactions.NewProducerIDPool(1, h),
 		Controllers: func() []config.Listener { return nil },
 		LogDirs:     func() []LogDir { return []LogDir{{Path: h.dir, Total: 2, Free: 1}} }, MoveReplica: func(*partition.Partition, string) moldau.Code { return moldau.None }, SaveLogStarts: func() map[*partition.Directory]error { return nil }, NewUUID: func() moldau.UUID { return moldau.NewUUID(env.Real().Rand) },
 		Config: Config{
@@ -144,10 +150,10 @@ func newHarness(t testing.TB) *harness {
 		return recs
 	})
 	t.Cleanup(func() {
-		if groups.Stats().Reloads+transactions.Stats().Reloads > 0 {
+		if groups.Stats().Reloads+txns.Stats().Reloads > 0 {
 			t.Error("a coordinator state machine panicked or its log failed")
 		}
-		transactions.Stop()
+		txns.Stop()
 		groups.Stop()
 		h.StopRegexResolutions()
 		for _, p := range h.Partitions.All() {

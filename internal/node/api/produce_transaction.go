@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -36,7 +37,7 @@ func (p *produceOp) verifyAndAppend(c *server.Call) {
 	first := p.unverified[0].batch // all batches have the same producer
 	add := &txn.Add{
 		ID: string(p.txnID), Producer: rsm.Producer{ID: first.ProducerID(), Epoch: first.ProducerEpoch()},
-		VerifyOnly: p.version < implicitAddPartitionsVersion, Version: transactionV2,
+		VerifyOnly: p.version < implicitAddPartitionsVersion, Version: transactions.V2,
 	}
 	for _, j := range p.unverified {
 		add.Partitions = append(add.Partitions, j.part.Name)

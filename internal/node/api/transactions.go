@@ -16,16 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-// TransactionCoordinator manages the transactional IDs in the __transaction_state partitions that
-// this broker leads.
-type TransactionCoordinator = coordinator.Coordinator[*txn.Transactions, txn.Record]
-
 // txnCommand is an operation on the state machine that owns a transactional ID.
 type txnCommand func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output
-
-// transactionV2 is the transaction version in which every commit or abort bumps the producer epoch
-// and the first write adds a partition to the transaction (KIP-890).
-const transactionV2 = 2
 
 // submitTxnCommand runs a command on the coordinator of a transactional ID. done receives either
 // the result or an error code. cancel is nil if the command was not submitted.
@@ -38,7 +30,7 @@ func submitTxnCommand[T any](b *Broker, id string, decide txnCommand, done func(
 	}
 	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{Execute: decide, Done: func(response any, err error) {
 		if err != nil {
-			done(none, coordinatorCode(err))
+			done(none, coordinator.ErrorCode(err))
 			return
 		}
 		done(response.(T), moldau.None)
@@ -86,7 +78,7 @@ func (b *Broker) respondWithProducer(c *server.Call, id string, decide func(fres
 			if !granted.NeedsProducerID {
 				return
 			}
-			if fresh, failure = b.allocateProducerID(closed); errors.Is(failure, quorum.ErrNoSpace) {
+			if fresh, failure = b.ProducerIDs.Allocate(closed); errors.Is(failure, quorum.ErrNoSpace) {
 				granted, failure = txn.ProducerReply{Code: moldau.CoordinatorLoadInProgress, Producer: rsm.NoProducer()}, nil
 				return
 			} else if failure != nil {

@@ -419,7 +419,7 @@ func TestNextTransactionWaitsForMarkers(t *testing.T) {
 	for held := 0; held == 0; { // until the coordinator has queued the request
 		x.Transactions.Each(func(_ int32, s *txn.Transactions) { held += s.Count().Deferred })
 	}
-	x.WriteMarkers(index, 0, m)
+	x.Markers.WriteMarkers(index, 0, m)
 	x.expectCode("the next transaction", <-next, moldau.None)
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
 		t.Errorf("committed is %q", values)

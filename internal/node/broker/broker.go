@@ -25,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/status"
+	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -73,7 +74,8 @@ type Broker struct {
 	cleaner        *cleaner
 	groups         *api.GroupCoordinator
 	journal        groupJournal // recent group rebalances
-	transactions   *api.TransactionCoordinator
+	transactions   *transactions.Coordinator
+	markers        *transactions.MarkerWriter
 	stats          topicStats
 	scrubbers      atomic.Pointer[[]*scrubber]
 	codecs         record.Codecs
@@ -287,13 +289,17 @@ func (b *Broker) restoreCleanMarker(d *logDir, epoch moldau.BrokerEpoch) {
 // The server does not accept connections yet.
 func (b *Broker) bind(authorizer access.Authorizer) error {
 	b.groups, b.transactions = b.newGroupCoordinator(), b.newTxnCoordinator()
+	b.markers = transactions.NewMarkerWriter(transactions.MarkerOptions{
+		Clock: b.env.Clock, Logger: b.logger, Self: b.config.NodeID, Image: b.cluster.Image,
+		Partitions: b.partitions, Coordinator: b.transactions, Groups: b.groups,
+	})
 	b.onStop(b.stopCoordinators)
 	if err := b.bindStatus(); err != nil {
 		return err
 	}
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
-		Authorizer:  authorizer,
+		Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.config.NodeID, b.cluster), Authorizer: authorizer,
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		LogDirs:     b.describeDirs, MoveReplica: b.moveReplica, SaveLogStarts: func() map[*partition.Directory]error { return b.storage.checkpoint(logStarts) }, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
 		Config: api.Config{

@@ -96,8 +96,8 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 		t.Errorf("groups are listed as %v: %v", list, err)
 	}
 	partition0(t, b, "transfers")
-	b.api.AbortHanging(time.Now().Add(time.Hour))
-	if n := b.api.HangingAborted(); n != 0 {
+	b.markers.AbortHanging(time.Now().Add(time.Hour))
+	if n := b.markers.HangingAborted(); n != 0 {
 		t.Errorf("aborted %d transactions, but the only one is half committed", n)
 	}
 	healthz := httpGet(t, "http://"+b.Info().HTTP+"/healthz")

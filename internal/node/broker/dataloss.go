@@ -55,7 +55,7 @@ func (b *Broker) recoverFromCrash(ctx context.Context) {
 	if b.storage.forgetCrash() {
 		b.syncedTopics.finishRecovery()
 	}
-	for pause := abortPause; crashed && b.api.AbortOrphanedTransactions() && env.Sleep(ctx, b.env.Clock, pause) == nil; {
+	for pause := abortPause; crashed && b.markers.AbortOrphanedTransactions() && env.Sleep(ctx, b.env.Clock, pause) == nil; {
 		pause = min(2*pause, abortPauseMax)
 	}
 }

@@ -5,9 +5,9 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/txn"
-	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/status"
+	"github.com/moldau/moldau/internal/node/transactions"
 )
 
 // maxMarkerWait is how long a request may wait for the markers of the previous transaction (T-9).
@@ -21,7 +21,7 @@ const lateTxnMargin = 5 * time.Minute
 
 // newTxnCoordinator creates the transaction coordinator. It is idle until this broker leads a
 // partition of __transaction_state.
-func (b *Broker) newTxnCoordinator() *api.TransactionCoordinator {
+func (b *Broker) newTxnCoordinator() *transactions.Coordinator {
 	settings := txn.Config{TimeoutMax: b.config.Transactions.TimeoutMax, Expiration: b.config.Transactions.Expiration, MaxMarkerWait: maxMarkerWait}
 	return coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transaction coordinator", New: func() *txn.Transactions { return txn.New(settings) }, Decode: txn.Decode,
@@ -31,7 +31,7 @@ func (b *Broker) newTxnCoordinator() *api.TransactionCoordinator {
 		Effect: func(partition int32, epoch moldau.LeaderEpoch, effect any) {
 			switch e := effect.(type) {
 			case *txn.Markers:
-				b.api.WriteMarkers(partition, epoch, e)
+				b.markers.WriteMarkers(partition, epoch, e)
 			case txn.Recovered:
 				b.transactionsRecovered(partition, e)
 			}
@@ -48,7 +48,7 @@ func (b *Broker) hangingTxnMargin() time.Duration {
 // abortHanging aborts the transactions that have outlived the maximum timeout and that no
 // coordinator will end.
 func (b *Broker) abortHanging() {
-	b.api.AbortHanging(b.env.Clock.Now().Add(-b.config.Transactions.TimeoutMax - b.hangingTxnMargin()))
+	b.markers.AbortHanging(b.env.Clock.Now().Add(-b.config.Transactions.TimeoutMax - b.hangingTxnMargin()))
 }
 
 // Transactions implements status.Source.
@@ -68,6 +68,6 @@ func (s statusSource) Transactions() status.Transactions {
 			t.Late++
 		}
 	}
-	t.Aborted = s.b.api.HangingAborted()
+	t.Aborted = s.b.markers.HangingAborted()
 	return t
 }

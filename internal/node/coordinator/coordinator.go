@@ -240,3 +240,18 @@ func (c *Coordinator[M, R]) WriteMarker(partition int32, m Marker, done func(err
 		w.complete(nil, ErrNotCoordinator)
 	}
 }
+
+// ErrorCode maps the error of a coordinator command to a Kafka error code (G-11).
+func ErrorCode(err error) moldau.Code {
+	switch {
+	case errors.Is(err, ErrLoading):
+		return moldau.CoordinatorLoadInProgress
+	case errors.Is(err, ErrNotCoordinator):
+		return moldau.NotCoordinator
+	}
+	var rejection *AppendError
+	if errors.As(err, &rejection) && rejection.Code == moldau.MessageTooLarge {
+		return moldau.UnknownServerError // a retry cannot succeed
+	}
+	return moldau.CoordinatorNotAvailable
+}

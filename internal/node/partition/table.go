@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 )
 
 // Table holds the partitions hosted on this broker. It is safe for concurrent use.
@@ -80,4 +81,17 @@ func (t *Table) Len() int {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return len(t.byID)
+}
+
+// Led returns the local replica of a partition that the broker self leads. Otherwise it returns
+// UNKNOWN_TOPIC_OR_PARTITION or NOT_LEADER_OR_FOLLOWER. topic may be nil.
+func (t *Table) Led(topic *metadata.Topic, index int32, self moldau.BrokerID) (*Partition, moldau.Code) {
+	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
+		return nil, moldau.UnknownTopicOrPartition
+	}
+	p := t.Get(topic.ID, index)
+	if p == nil || topic.Partitions[index].Leader != self {
+		return nil, moldau.NotLeaderOrFollower
+	}
+	return p, moldau.None
 }

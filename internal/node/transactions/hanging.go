@@ -1,10 +1,11 @@
-package api
+package transactions
 
 import (
 	"sync"
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
@@ -28,8 +29,8 @@ import (
 //
 // If the partition sees the producer before the marker, it rejects the marker (see
 // partition.AppendOptions).
-func (b *Broker) AbortHanging(before time.Time) {
-	b.abortUnknown(before, func(p *partition.Partition) []commitlog.OpenTransaction { return p.LateTransactions(before) })
+func (w *MarkerWriter) AbortHanging(before time.Time) {
+	w.abortUnknown(before, func(p *partition.Partition) []commitlog.OpenTransaction { return p.LateTransactions(before) })
 }
 
 // AbortOrphanedTransactions aborts the transactions that were already open when this broker became
@@ -40,16 +41,16 @@ func (b *Broker) AbortHanging(before time.Time) {
 //
 // A producer that lost no data is not fenced. If it writes while the coordinators are being
 // queried, it is skipped, as in AbortHanging, because the marker would end its next transaction.
-func (b *Broker) AbortOrphanedTransactions() (found bool) {
-	return b.abortUnknown(b.Env.Clock.Now(), (*partition.Partition).InheritedTransactions)
+func (w *MarkerWriter) AbortOrphanedTransactions() (found bool) {
+	return w.abortUnknown(w.opt.Clock.Now(), (*partition.Partition).InheritedTransactions)
 }
 
 // abortUnknown aborts each transaction returned by list that no coordinator knows, unless its
 // producer has been active since idleSince. It reports whether list returned any transaction.
-func (b *Broker) abortUnknown(idleSince time.Time, list func(*partition.Partition) []commitlog.OpenTransaction) (found bool) {
+func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Partition) []commitlog.OpenTransaction) (found bool) {
 	var participants []txn.Participant
 	var open []commitlog.OpenTransaction
-	for _, p := range b.Partitions.All() {
+	for _, p := range w.opt.Partitions.All() {
 		for _, o := range list(p) {
 			participants, open = append(participants, txn.Participant{Producer: o.ID, Partition: p.Name}), append(open, o)
 		}
@@ -57,10 +58,10 @@ func (b *Broker) abortUnknown(idleSince time.Time, list func(*partition.Partitio
 	if len(open) == 0 {
 		return false
 	}
-	if known, ok := b.queryCoordinators(participants); ok {
+	if known, ok := w.queryCoordinators(participants); ok {
 		for i, o := range open {
 			if !known[i] {
-				b.writeAbortMarker(participants[i].Partition, o, idleSince)
+				w.writeAbortMarker(participants[i].Partition, o, idleSince)
 			}
 		}
 	}
@@ -69,20 +70,27 @@ func (b *Broker) abortUnknown(idleSince time.Time, list func(*partition.Partitio
 
 // queryCoordinators reports which of the open transactions are known to a coordinator. ok is false
 // if the result may be incomplete.
-func (b *Broker) queryCoordinators(open []txn.Participant) (known []bool, ok bool) {
-	led, total := b.ledPartitions(moldau.TransactionTopic)
-	if len(led) < total {
-		return nil, false // remote coordinators cannot be queried yet
+func (w *MarkerWriter) queryCoordinators(open []txn.Participant) (known []bool, ok bool) {
+	var coordinators []*metadata.Partition
+	if topic := w.opt.Image().Topic(moldau.TransactionTopic); topic != nil {
+		coordinators = topic.Partitions
+	}
+	for _, p := range coordinators {
+		if p.Leader != w.opt.Self {
+			return nil, false // remote coordinators cannot be queried yet
+		}
 	}
 	var mu sync.Mutex
 	known, ok = make([]bool, len(open)), true
-	queries := startFanOut(len(led), func(i int, done func()) func() {
-		return b.Transactions.Do(led[i], coordinator.Command[*txn.Transactions, txn.Record]{
+	var queries sync.WaitGroup
+	queries.Add(len(coordinators))
+	for index := range coordinators {
+		w.opt.Coordinator.Do(int32(index), coordinator.Command[*txn.Transactions, txn.Record]{
 			Execute: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
 				return s.CheckParticipants(now, to, open)
 			},
 			Done: func(response any, err error) {
-				defer done()
+				defer queries.Done()
 				mu.Lock()
 				defer mu.Unlock()
 				if err != nil {
@@ -94,25 +102,25 @@ func (b *Broker) queryCoordinators(open []txn.Participant) (known []bool, ok boo
 				}
 			},
 		})
-	})
-	<-queries.ready
-	return known, ok && b.Transactions.Unreadable() == 0 // an unreadable record may be the commit
+	}
+	queries.Wait()
+	return known, ok && w.opt.Coordinator.Unreadable() == 0 // an unreadable record may be the commit
 }
 
-func (b *Broker) writeAbortMarker(tp moldau.TopicPartition, o commitlog.OpenTransaction, idleSince time.Time) {
-	b.appendMarkers(coordinator.Marker{
+func (w *MarkerWriter) writeAbortMarker(tp moldau.TopicPartition, o commitlog.OpenTransaction, idleSince time.Time) {
+	w.AppendMarkers(coordinator.Marker{
 		Producer: rsm.Producer{ID: o.ID, Epoch: o.Epoch}, CoordinatorEpoch: max(o.CoordinatorEpoch, 0), SilentSince: idleSince,
 	}, []moldau.TopicPartition{tp}, func(codes []moldau.Code) {
 		if codes[0] != moldau.None {
 			return // the next scan retries if it is still hanging
 		}
-		b.hangingAborted.Add(1)
-		b.Logger.Warn("aborted hanging transaction; no coordinator knew it and it blocked read_committed consumers",
+		w.hangingAborted.Add(1)
+		w.opt.Logger.Warn("aborted hanging transaction; no coordinator knew it and it blocked read_committed consumers",
 			"partition", tp.String(), "producer", int64(o.ID), "epoch", int16(o.Epoch), "first_offset", int64(o.TxnStart),
-			"idle_for", b.Env.Clock.Now().Sub(o.LastActive).Round(time.Second))
+			"idle_for", w.opt.Clock.Now().Sub(o.LastActive).Round(time.Second))
 	})
 }
 
 // HangingAborted returns the number of transactions that AbortHanging and AbortOrphanedTransactions
 // have aborted since startup.
-func (b *Broker) HangingAborted() int { return int(b.hangingAborted.Load()) }
+func (w *MarkerWriter) HangingAborted() int { return int(w.hangingAborted.Load()) }

@@ -1,28 +1,61 @@
-package api
+package transactions
 
 import (
 	"errors"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
+// MarkerWriter writes commit and abort markers to the partitions that this broker leads. It is safe
+// for concurrent use.
+type MarkerWriter struct {
+	opt            MarkerOptions
+	barrier        *markerBarrier
+	hangingAborted atomic.Int64 // see HangingAborted
+}
+
+// MarkerOptions holds the dependencies of a MarkerWriter.
+type MarkerOptions struct {
+	Clock  env.Clock
+	Logger *slog.Logger
+	Self   moldau.BrokerID
+	// Image returns the latest committed metadata.
+	Image       func() *metadata.Image
+	Partitions  *partition.Table
+	Coordinator *Coordinator
+	Groups      GroupCoordinator
+}
+
+// GroupCoordinator writes the markers of __consumer_offsets.
+type GroupCoordinator interface {
+	WriteMarker(partition int32, m coordinator.Marker, done func(error))
+}
+
+// NewMarkerWriter returns a MarkerWriter. It starts no goroutines.
+func NewMarkerWriter(opt MarkerOptions) *MarkerWriter {
+	return &MarkerWriter{opt: opt, barrier: newMarkerBarrier()}
+}
+
 // WriteMarkers writes the transaction markers requested by the coordinator of __transaction_state
 // partition index, whose leader epoch is epoch. It then reports to that coordinator which markers
 // are committed. It does not block.
-func (b *Broker) WriteMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
-	b.markers.enter(func() { b.writeMarkers(index, epoch, m) })
+func (w *MarkerWriter) WriteMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
+	w.barrier.enter(func() { w.writeMarkers(index, epoch, m) })
 }
 
-func (b *Broker) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
-	b.appendMarkers(coordinator.Marker{
-		Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), Bumped: m.Version >= transactionV2,
+func (w *MarkerWriter) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
+	w.AppendMarkers(coordinator.Marker{
+		Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), Bumped: m.Version >= V2,
 	}, m.Partitions, func(codes []moldau.Code) {
 		var written []moldau.TopicPartition
 		for i, at := range m.Partitions {
@@ -35,12 +68,12 @@ func (b *Broker) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Mark
 			case moldau.NotLeaderOrFollower, moldau.CoordinatorLoadInProgress, moldau.NotCoordinator: // transient; the coordinator retries
 			default:
 				if m.Attempt%markerWarnAttempts == 0 {
-					b.Logger.Warn("failed to write transaction marker; retrying, and the transactional ID is blocked until it succeeds",
+					w.opt.Logger.Warn("failed to write transaction marker; retrying, and the transactional ID is blocked until it succeeds",
 						"transactional_id", m.ID, "partition", at.String(), "code", codes[i].String())
 				}
 			}
 		}
-		b.reportMarkersWritten(index, m, written)
+		w.reportMarkersWritten(index, m, written)
 	})
 }
 
@@ -53,18 +86,18 @@ const markerReportBackoff = time.Second
 
 // reportMarkersWritten tells the coordinator which partitions have their marker. A coordinator that
 // has been reloaded in the meantime requests the markers again.
-func (b *Broker) reportMarkersWritten(index int32, m *txn.Markers, written []moldau.TopicPartition) {
-	b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
+func (w *MarkerWriter) reportMarkersWritten(index int32, m *txn.Markers, written []moldau.TopicPartition) {
+	w.opt.Coordinator.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
 		Internal: true,
 		Execute: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
 			return s.OnMarkersWritten(now, to, m, written)
 		},
 		Done: func(_ any, err error) {
 			if errors.Is(err, coordinator.ErrAppendFailed) {
-				b.Env.Clock.AfterFunc(markerReportBackoff, func() { b.reportMarkersWritten(index, m, written) })
+				w.opt.Clock.AfterFunc(markerReportBackoff, func() { w.reportMarkersWritten(index, m, written) })
 				return
 			}
-			b.markers.leave() // only now, so a backup with the markers also has the completion record
+			w.barrier.leave() // only now, so a backup with the markers also has the completion record
 		},
 	})
 }
@@ -76,14 +109,14 @@ type markerWrite struct {
 	done    func([]moldau.Code)
 }
 
-// appendMarkers appends m to the partitions and calls done once, from any goroutine, with one code
+// AppendMarkers appends m to the partitions and calls done once, from any goroutine, with one code
 // per partition. It does not block: a partition that is not writable yet yields
 // NOT_LEADER_OR_FOLLOWER, and the caller retries.
-func (b *Broker) appendMarkers(m coordinator.Marker, partitions []moldau.TopicPartition, done func([]moldau.Code)) {
+func (w *MarkerWriter) AppendMarkers(m coordinator.Marker, partitions []moldau.TopicPartition, done func([]moldau.Code)) {
 	k := &markerWrite{codes: make([]moldau.Code, len(partitions)), done: done}
 	k.pending.Store(int32(len(partitions)) + 1)
 	for i, at := range partitions {
-		b.routeMarker(k, i, m, at)
+		w.routeMarker(k, i, m, at)
 	}
 	k.completeOne()
 }
@@ -100,20 +133,19 @@ func (k *markerWrite) Committed(index int, code moldau.Code) {
 	k.completeOne()
 }
 
-func (b *Broker) routeMarker(k *markerWrite, i int, m coordinator.Marker, tp moldau.TopicPartition) {
-	topic := b.Metadata.Image().Topic(tp.Topic)
-	p, code := b.leaderPartition(topic, tp.Partition)
+func (w *MarkerWriter) routeMarker(k *markerWrite, i int, m coordinator.Marker, tp moldau.TopicPartition) {
+	p, code := w.opt.Partitions.Led(w.opt.Image().Topic(tp.Topic), tp.Partition, w.opt.Self)
 	switch {
 	case code != moldau.None:
 	case tp.Topic == moldau.OffsetsTopic:
 		// Only the group coordinator appends to this topic, and its state machine must see the
 		// marker.
-		b.Groups.WriteMarker(tp.Partition, m, func(err error) { k.Committed(i, markerErrorCode(err)) })
+		w.opt.Groups.WriteMarker(tp.Partition, m, func(err error) { k.Committed(i, markerErrorCode(err)) })
 		return
 	case moldau.IsInternalTopic(tp.Topic):
 		code = moldau.InvalidTopicException
 	default:
-		code = b.appendMarker(k, i, m, p)
+		code = w.appendMarker(k, i, m, p)
 		if code == moldau.None {
 			return
 		}
@@ -122,17 +154,17 @@ func (b *Broker) routeMarker(k *markerWrite, i int, m coordinator.Marker, tp mol
 }
 
 // appendMarker appends m to p. If it returns None, k receives the outcome through Committed.
-func (b *Broker) appendMarker(k *markerWrite, i int, m coordinator.Marker, p *partition.Partition) moldau.Code {
+func (w *MarkerWriter) appendMarker(k *markerWrite, i int, m coordinator.Marker, p *partition.Partition) moldau.Code {
 	select {
 	case <-p.Writable():
 	default:
 		return moldau.NotLeaderOrFollower
 	}
-	batch := record.BuildMarker(0, moldau.Timestamp(b.Env.Clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
+	batch := record.BuildMarker(0, moldau.Timestamp(w.opt.Clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
 		record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch})
 	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true, k, i)
 	if err != nil && code != moldau.KafkaStorageError && m.SilentSince.IsZero() { // otherwise the producer has become active again
-		b.Logger.Warn("transaction marker rejected", "partition", p.Name.String(), "error", err)
+		w.opt.Logger.Warn("transaction marker rejected", "partition", p.Name.String(), "error", err)
 	}
 	if code == moldau.None && !appended.Pending {
 		k.Committed(i, moldau.None)
@@ -150,5 +182,5 @@ func markerErrorCode(err error) moldau.Code {
 	case errors.As(err, &rejection):
 		return rejection.Code
 	}
-	return coordinatorCode(err)
+	return coordinator.ErrorCode(err)
 }

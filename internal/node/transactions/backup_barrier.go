@@ -1,48 +1,35 @@
-package api
+package transactions
 
 import (
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/access"
-	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
-	"github.com/moldau/moldau/internal/node/server"
 )
 
 // maxBarrierWait limits how long a backup waits for in-flight transaction markers, and therefore
 // how long it delays new ones.
 const maxBarrierWait = time.Second
 
-// backupOffsets returns a consistent set of high watermarks for a backup's ListOffsets request: no
-// transaction is committed below the offsets of some partitions but not of others (ADR 0021). It
-// returns nil for any other request. consistent is false if in-flight markers did not complete in
-// time, in which case the offsets may split a transaction.
+// ConsistentHighWatermarks returns the partitions' high watermarks for a backup: no transaction is
+// committed below the offsets of some partitions but not of others (ADR 0021). consistent is false
+// if in-flight markers did not complete in time, in which case the offsets may split a transaction.
 //
 // Appends continue while the offsets are read, so the order matters: __transaction_state first,
 // then __consumer_offsets, then all other topics. Any data that an included record refers to is
 // then included too.
-func (b *Broker) backupOffsets(c *server.Call, im *metadata.Image, req *kmsg.ListOffsetsRequest, deadline time.Time) (ends map[*partition.Partition]moldau.Offset, consistent bool) {
-	if c.ClientID != moldau.BackupClientID || req.IsolationLevel != 0 || !b.allowedTopic(c, access.Describe, moldau.TransactionTopic) {
-		return nil, true
-	}
+func (w *MarkerWriter) ConsistentHighWatermarks(partitions []*partition.Partition) (ends map[*partition.Partition]moldau.Offset, consistent bool) {
 	var transactions, groups, others []*partition.Partition
-	for _, t := range req.Topics {
-		for _, rp := range t.Partitions {
-			switch p, code := b.leaderPartition(im.Topic(t.Topic), rp.Partition); {
-			case code != moldau.None || rp.Timestamp != latestTimestamp:
-			case !b.awaitLoaded(c, p, deadline): // ListOffsets returns an error for it
-			case t.Topic == moldau.TransactionTopic:
-				transactions = append(transactions, p)
-			case t.Topic == moldau.OffsetsTopic:
-				groups = append(groups, p)
-			default:
-				others = append(others, p)
-			}
+	for _, p := range partitions {
+		switch p.Name.Topic {
+		case moldau.TransactionTopic:
+			transactions = append(transactions, p)
+		case moldau.OffsetsTopic:
+			groups = append(groups, p)
+		default:
+			others = append(others, p)
 		}
 	}
 	ordered := slices.Concat(transactions, groups, others)
@@ -52,9 +39,9 @@ func (b *Broker) backupOffsets(c *server.Call, im *metadata.Image, req *kmsg.Lis
 			ends[p] = p.HighWatermark()
 		}
 	}
-	timer := b.Env.Clock.NewTimer(maxBarrierWait)
+	timer := w.opt.Clock.NewTimer(maxBarrierWait)
 	defer timer.Stop()
-	if len(transactions) > 0 && b.markers.runExclusive(timer.C(), read) {
+	if len(transactions) > 0 && w.barrier.runExclusive(timer.C(), read) {
 		return ends, true
 	}
 	read()
