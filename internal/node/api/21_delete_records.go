@@ -42,7 +42,7 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	checkpointErrors := b.SaveLogStarts()
+	checkpointErrors := b.Logs.CheckpointLogStarts()
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]

@@ -50,5 +50,5 @@ func (b *Broker) alterReplicaLogDir(im *metadata.Image, topic string, index int3
 			return moldau.ReplicaNotAvailable
 		}
 	}
-	return b.MoveReplica(p, dir)
+	return b.Logs.MoveReplica(p, dir)
 }

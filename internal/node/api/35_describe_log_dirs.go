@@ -16,6 +16,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
 )
@@ -50,7 +51,7 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 		return int(x.Name.Partition) - int(y.Name.Partition)
 	})
 	deadline := c.Arrived.Add(logDirsWait)
-	for _, dir := range b.LogDirs() {
+	for _, dir := range b.Logs.DescribeDirs() {
 		out := kmsg.NewDescribeLogDirsResponseDir()
 		out.Dir, out.TotalBytes, out.UsableBytes = dir.Path, dir.Total, dir.Free
 		if dir.Failure != nil {
@@ -61,7 +62,7 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 				continue
 			}
 			if log := p.Log(); log != nil {
-				addLogDirPartition(&out, p.Name, FutureReplica{Size: log.Size()}, false)
+				addLogDirPartition(&out, p.Name, logmanager.FutureReplica{Size: log.Size()}, false)
 			}
 		}
 		for _, f := range dir.Futures {
@@ -76,7 +77,7 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 
 // addLogDirPartition adds a partition to dir. Partitions of the same topic must be added
 // consecutively.
-func addLogDirPartition(dir *kmsg.DescribeLogDirsResponseDir, tp moldau.TopicPartition, r FutureReplica, future bool) {
+func addLogDirPartition(dir *kmsg.DescribeLogDirsResponseDir, tp moldau.TopicPartition, r logmanager.FutureReplica, future bool) {
 	if n := len(dir.Topics); n == 0 || dir.Topics[n-1].Topic != tp.Topic {
 		t := kmsg.NewDescribeLogDirsResponseDirTopic()
 		t.Topic = tp.Topic

@@ -27,6 +27,7 @@ import (
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
@@ -48,18 +49,11 @@ type Metadata interface {
 	Quorum() quorum.Status
 }
 
-// LogDir is one of the broker's log directories.
-type LogDir struct {
-	Path        string
-	Total, Free int64 // bytes of the volume; -1 if unknown
-	Failure     error
-	Futures     []FutureReplica // replicas being moved into this directory
-}
-
-// FutureReplica is a copy of a replica that is being moved to a log directory.
-type FutureReplica struct {
-	Partition moldau.TopicPartition
-	Size, Lag int64 // bytes copied; records left to copy
+// Logs gives handlers access to the log directories. logmanager.Manager documents the methods.
+type Logs interface {
+	DescribeDirs() []logmanager.DirInfo
+	MoveReplica(p *partition.Partition, dir string) moldau.Code
+	CheckpointLogStarts() map[*partition.Directory]error
 }
 
 // Config is the part of the broker config that handlers use.
@@ -87,16 +81,10 @@ type Options struct {
 	Markers      *transactions.MarkerWriter
 	ProducerIDs  *transactions.ProducerIDPool
 	Authorizer   access.Authorizer
-	LogDirs      func() []LogDir
+	Logs         Logs
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
-	// MoveReplica starts moving a partition's log to another log directory and does not wait for
-	// the move. p is nil for an unknown partition; the directory is validated first even then.
-	MoveReplica func(p *partition.Partition, dir string) moldau.Code
-	// SaveLogStarts checkpoints the log start offsets that DeleteRecords has advanced. It returns
-	// the error of each log directory in which that failed.
-	SaveLogStarts func() map[*partition.Directory]error
-	NewUUID       func() moldau.UUID
+	NewUUID     func() moldau.UUID
 }
 
 // Broker handles Kafka requests. It implements server.Router.

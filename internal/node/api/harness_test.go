@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
@@ -125,7 +126,7 @@ func newHarness(t testing.TB) *harness {
 		}),
 		ProducerIDs: transactions.NewProducerIDPool(1, h),
 		Controllers: func() []config.Listener { return nil },
-		LogDirs:     func() []LogDir { return []LogDir{{Path: h.dir, Total: 2, Free: 1}} }, MoveReplica: func(*partition.Partition, string) moldau.Code { return moldau.None }, SaveLogStarts: func() map[*partition.Directory]error { return nil }, NewUUID: func() moldau.UUID { return moldau.NewUUID(env.Real().Rand) },
+		Logs:        h, NewUUID: func() moldau.UUID { return moldau.NewUUID(env.Real().Rand) },
 		Config: Config{
 			ClusterID: "test-cluster", Self: 1, Broker: &broker, Static: static, AutoCreateTopics: true,
 			FetchMaxBytes: 50 << 20, FetchSessions: 10, PartitionsPerResponse: 2000, RequestTimeout: 10 * time.Second,
@@ -259,6 +260,17 @@ func (h *harness) Quorum() quorum.Status {
 	self := quorum.Voter{ID: 1}
 	return quorum.Status{Leader: &self, Epoch: 1, Leading: true, Voters: []quorum.VoterStatus{{Voter: self, End: 5}}}
 }
+
+// DescribeDirs implements Logs.
+func (h *harness) DescribeDirs() []logmanager.DirInfo {
+	return []logmanager.DirInfo{{Path: h.dir, Total: 2, Free: 1}}
+}
+
+// MoveReplica implements Logs.
+func (h *harness) MoveReplica(*partition.Partition, string) moldau.Code { return moldau.None }
+
+// CheckpointLogStarts implements Logs.
+func (h *harness) CheckpointLogStarts() map[*partition.Directory]error { return nil }
 
 // start passes a request to its handler and returns the pending response.
 func (h *harness) start(req kmsg.Request) server.Pending {

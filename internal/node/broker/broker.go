@@ -10,17 +10,16 @@ import (
 	"math"
 	"net"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
-	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
@@ -28,9 +27,6 @@ import (
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
-	"github.com/moldau/moldau/internal/store/commitlog"
-	"github.com/moldau/moldau/internal/store/filecache"
-	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // Options configures a broker.
@@ -52,32 +48,20 @@ type Broker struct {
 	static  map[string]string
 	dynamic cluster.Config // resolves dynamic configs
 
-	identity      logdir.Identity
-	incarnation   moldau.UUID
-	cleanShutdown bool // the previous shutdown was clean
-	ranBefore     bool // the log directories were used by an earlier run
-	logsMayBeOpen bool // startup has reached the step that opens logs
-
-	storage    *storage
+	logs       *logmanager.Manager
 	cluster    *cluster.Metadata
 	member     *cluster.Member // nil until the broker is registered
 	partitions *partition.Table
 	// flushingTopics is the set of user topics with flush.messages=1. While it is not empty, the
 	// internal topics also flush every write. Only the quorum's loop accesses it.
 	flushingTopics map[string]bool
-	// syncedTopics, crash and startupImage are used to recover from a machine crash. startupImage
-	// is the metadata as of startup.
-	syncedTopics *syncedTopics
-	crash        *crashRecovery
-	startupImage *metadata.Image
 
-	cleaner        *cleaner
+	crash          *crashRecovery
 	groups         *api.GroupCoordinator
 	journal        groupJournal // recent group rebalances
 	transactions   *transactions.Coordinator
 	markers        *transactions.MarkerWriter
 	stats          topicStats
-	scrubbers      atomic.Pointer[[]*scrubber]
 	codecs         record.Codecs
 	api            *api.Broker
 	server         *server.Server
@@ -85,9 +69,6 @@ type Broker struct {
 	statusListener net.Listener             // HTTP listener for metrics and health; nil if disabled
 	version        string
 	stage          atomic.Int32 // a status.Stage
-
-	moves        *moveQueue
-	retentionDue chan struct{} // triggers retention ahead of schedule
 
 	startedAt   time.Time
 	startupTime time.Duration // time from startup until the ports opened
@@ -125,21 +106,20 @@ func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 func Start(opt Options) (*Broker, error) {
 	b := &Broker{
 		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
-		incarnation: moldau.NewUUID(opt.Env.Rand), cluster: cluster.NewMetadata(), partitions: partition.NewTable(), flushingTopics: make(map[string]bool),
-		boundListeners: make(map[string]boundListener), failed: make(chan error, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(), version: opt.Version,
+		cluster: cluster.NewMetadata(), partitions: partition.NewTable(), flushingTopics: make(map[string]bool),
+		boundListeners: make(map[string]boundListener), failed: make(chan error, 1), version: opt.Version,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
 		return nil, err
 	}
 	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
-	b.cleaner = newCleaner(b)
 	b.crash = newCrashRecovery()
 	authorizer := opt.Authorizer
 	if authorizer == nil {
 		authorizer = access.AllowAll{}
 	}
-	for _, step := range []func() error{b.openStorage, func() error { return b.bind(authorizer) }, b.startQuorum, b.openStatus, b.register, b.serve} {
+	for _, step := range []func() error{b.openLogs, func() error { return b.bind(authorizer) }, b.startQuorum, b.openStatus, b.register, b.serve} {
 		if err := step(); err != nil {
 			b.runStopFuncs()
 			return nil, err
@@ -161,128 +141,15 @@ func (b *Broker) runStopFuncs() {
 // onStop registers fn to run when the broker stops or a later startup step fails.
 func (b *Broker) onStop(fn func()) { b.stopFuncs = append(b.stopFuncs, fn) }
 
-// maxOpenLogFiles returns how many files the logs may keep open, given the process's file
-// descriptor limit. Logs get half of the limit, because connections need the other half. The result
-// is capped at the number of partitions that one broker can keep busy.
-func maxOpenLogFiles(processMax int) int {
-	const limit = 64 << 10
-	if processMax <= 0 {
-		return limit
+// openLogs locks and verifies the log directories. It opens no log yet.
+func (b *Broker) openLogs() (err error) {
+	b.logs, err = logmanager.Open(logmanager.Options{
+		Env: b.env, Logger: b.logger, Config: &b.config, Partitions: b.partitions, Fail: b.fail,
+	})
+	if err == nil {
+		b.onStop(b.logs.Close)
 	}
-	return max(min(processMax/2, limit), 16)
-}
-
-// openStorage locks the log directories, verifies their identity, and reads their clean shutdown
-// markers and checkpoints.
-func (b *Broker) openStorage() error {
-	b.storage = &storage{
-		env: b.env, logger: b.logger, partitions: b.partitions, alarm: make(chan struct{}, 1), files: filecache.New(maxOpenLogFiles(b.env.FilesMax())),
-	}
-	b.cleanShutdown = true
-	var opened []*logDir
-	for _, path := range b.config.LogDirs {
-		d, err := b.storage.openDir(path)
-		if err == nil {
-			opened = append(opened, d)
-			b.onStop(d.release)
-		} else if err := b.markDirOffline(path, err); err != nil {
-			return err
-		}
-	}
-	if err := b.resolveIdentity(opened); err != nil {
-		return err
-	}
-	for _, d := range opened {
-		err := b.loadDir(d)
-		if err == nil {
-			b.storage.dirs = append(b.storage.dirs, d)
-		} else if err := b.markDirOffline(d.path, err); err != nil {
-			return err
-		}
-	}
-	return b.storage.recoverMoves()
-}
-
-// markDirOffline records that a log directory cannot be opened, so that the broker starts without
-// it. It returns the error instead if the directory holds the metadata log or is the last
-// one left. It also does so if the directory is locked or belongs to another broker, because the
-// operator must notice that mistake immediately.
-func (b *Broker) markDirOffline(path string, cause error) error {
-	if path == b.metadataLogDirPath() || len(b.storage.unopened) == len(b.config.LogDirs)-1 ||
-		errors.Is(cause, env.ErrLocked) || errors.Is(cause, logdir.ErrForeign) {
-		return cause
-	}
-	b.cleanShutdown = false
-	b.storage.unopened = append(b.storage.unopened, api.LogDir{Path: path, Total: -1, Free: -1, Failure: cause})
-	b.logger.Error("cannot open log directory; its partitions are offline", "directory", path, "error", cause)
-	return nil
-}
-
-// resolveIdentity takes the cluster ID from the first formatted log directory. If all directories
-// are new, it uses the configured ID or generates one.
-func (b *Broker) resolveIdentity(opened []*logDir) error {
-	b.identity = logdir.Identity{NodeID: b.config.NodeID, ClusterID: b.config.ClusterID}
-	for _, d := range opened {
-		if id, ok := d.Identity(); ok {
-			if b.config.ClusterID != "" && b.config.ClusterID != id.ClusterID {
-				return fmt.Errorf("%w: log directory %s belongs to cluster %s, but CLUSTER_ID or moldau.cluster.id is %s: correct or unset it",
-					logdir.ErrForeign, d.path, id.ClusterID, b.config.ClusterID)
-			}
-			b.identity.ClusterID, b.ranBefore = id.ClusterID, true
-			return nil
-		}
-	}
-	if b.identity.ClusterID == "" {
-		b.identity.ClusterID = moldau.NewUUID(b.env.Rand).String()
-	}
-	return nil
-}
-
-// loadDir formats a new log directory or verifies the identity of an existing one. It then consumes
-// the clean shutdown marker and loads the directory's state.
-func (b *Broker) loadDir(d *logDir) error {
-	want := b.identity
-	want.DirectoryID = moldau.NewUUID(b.env.Rand)
-	if err := d.Claim(want); err != nil {
-		return err
-	}
-	id, _ := d.Identity()
-	d.id = id.DirectoryID
-	for _, other := range b.storage.dirs {
-		if other.id == d.id {
-			return fmt.Errorf("%w: log directories %s and %s have the same directory id %s; one is a copy of the other: remove it from log.dirs",
-				logdir.ErrForeign, other.path, d.path, d.id)
-		}
-	}
-	epoch, clean, err := d.TakeCleanMarker()
-	if err != nil {
-		return err
-	}
-	if clean || !d.formatted {
-		b.onStop(func() { b.restoreCleanMarker(d, epoch) })
-	}
-	d.clean = clean
-	b.cleanShutdown = b.cleanShutdown && clean
-	if d.ManifestLost() {
-		b.logger.Warn("log directory manifest is missing; a lost partition directory is detected only if a checkpoint lists it",
-			"directory", d.path)
-	}
-	if d.lastShutdown, err = d.BeginBoot(b.env.BootID(), clean || !d.formatted); err != nil {
-		return err
-	}
-	return d.load()
-}
-
-// restoreCleanMarker rewrites the clean shutdown marker if startup failed before any log was
-// opened, for example because a port was in use. The logs are unchanged, so the next startup need
-// not recover them.
-func (b *Broker) restoreCleanMarker(d *logDir, epoch moldau.BrokerEpoch) {
-	if b.logsMayBeOpen {
-		return // closeLogs writes the marker
-	}
-	if err := d.WriteCleanMarker(epoch); err != nil {
-		b.logger.Error("failed to write clean shutdown marker", "directory", d.path, "error", err)
-	}
+	return err
 }
 
 // bind creates the request handlers and binds the listeners, so that their port numbers are known.
@@ -301,9 +168,9 @@ func (b *Broker) bind(authorizer access.Authorizer) error {
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
 		Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.config.NodeID, b.cluster), Authorizer: authorizer,
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
-		LogDirs:     b.describeDirs, MoveReplica: b.moveReplica, SaveLogStarts: func() map[*partition.Directory]error { return b.storage.checkpoint(logStarts) }, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
+		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
 		Config: api.Config{
-			ClusterID: b.identity.ClusterID, Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
+			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
 			AutoCreateTopics: b.config.AutoCreateTopics, FetchMaxBytes: int(b.config.FetchMaxBytes),
 			FetchSessions: int(b.config.FetchSessionSlots), PartitionsPerResponse: int(b.config.MaxRequestPartitionSizeLimit),
 			RequestTimeout: b.config.RequestTimeout,
@@ -379,7 +246,7 @@ func translateLimit(n int32) int {
 // startQuorum opens the metadata log and waits until this replica is its leader.
 func (b *Broker) startQuorum() error {
 	dir := filepath.Join(b.config.MetadataLogDir, cluster.MetadataDir)
-	home, logEnv, shutdown := b.metadataLogDir()
+	dirID, logEnv, shutdown := b.logs.MetadataLogDir()
 	log, err := quorum.OpenLog(logEnv, dir, shutdown)
 	if err != nil {
 		return fmt.Errorf("metadata log %s: %w", dir, err)
@@ -389,35 +256,14 @@ func (b *Broker) startQuorum() error {
 			b.logger.Error("failed to close metadata log", "error", err)
 		}
 	})
-	b.storage.logRecoveryResult("the metadata log", dir, log.Recovery())
-	self := quorum.Voter{ID: b.config.NodeID, Directory: home.id}
+	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
+	self := quorum.Voter{ID: b.config.NodeID, Directory: dirID}
 	stop, err := b.cluster.StartSingleVoter(quorum.Options{Env: logEnv, Dir: dir, Self: self, Log: log, Logger: b.logger}, b.fail)
 	if err != nil {
 		return err
 	}
 	b.onStop(stop)
 	return nil
-}
-
-// metadataLogDirPath returns the log directory that holds the metadata log, or the first log
-// directory if the metadata log is stored elsewhere. The broker cannot run without this directory.
-func (b *Broker) metadataLogDirPath() string {
-	if slices.Contains(b.config.LogDirs, b.config.MetadataLogDir) {
-		return b.config.MetadataLogDir
-	}
-	return b.config.LogDirs[0]
-}
-
-// metadataLogDir returns the directory that metadataLogDirPath names, the environment through which
-// the metadata log does its I/O, and how the log was last shut down.
-func (b *Broker) metadataLogDir() (d *logDir, e env.Env, shutdown commitlog.ShutdownKind) {
-	e = b.env
-	d = b.storage.dirs[slices.IndexFunc(b.storage.dirs, func(d *logDir) bool { return d.path == b.metadataLogDirPath() })]
-	if d.path != b.config.MetadataLogDir {
-		return d, e, commitlog.ShutdownUnknown
-	}
-	e.FS = d.fs
-	return d, e, d.lastShutdown
 }
 
 // fail reports a fatal error to Run. Only the first error is kept.
@@ -431,13 +277,13 @@ func (b *Broker) fail(err error) {
 // register adds this broker to the cluster. It refuses to bootstrap a new cluster over existing logs.
 func (b *Broker) register() (err error) {
 	if b.cluster.IsEmpty() {
-		if err := b.storage.checkUnused(); err != nil {
+		if err := b.logs.CheckUnused(); err != nil {
 			return err
 		}
 	}
 	b.member, err = b.cluster.Register(b.dynamic, cluster.Registration{
-		ClusterID: b.identity.ClusterID, Incarnation: b.incarnation,
-		Listeners: b.advertised(b.config.AdvertisedListeners), LogDirs: b.storage.directoryIDs(),
+		ClusterID: b.logs.ClusterID(), Incarnation: moldau.NewUUID(b.env.Rand),
+		Listeners: b.advertised(b.config.AdvertisedListeners), LogDirs: b.logs.DirectoryIDs(),
 	})
 	return err
 }
@@ -448,104 +294,52 @@ func (b *Broker) liveConfig() *config.Broker { return b.dynamic.Broker(b.cluster
 // serve starts loading logs in the background, starts the periodic tasks and begins to accept
 // connections. It does not wait for the logs.
 func (b *Broker) serve() error {
-	b.logsMayBeOpen = true
-	b.startupImage = b.cluster.Image()
-	b.syncedTopics = newSyncedTopics(b.storage, b.startupImage)
-	b.storage.start(int(b.config.RecoveryThreadsPerDir))
-	b.onStop(b.closeLogs)
+	b.logs.Start(logmanager.StartOptions{
+		Controller: b.member, Image: b.cluster.Image(), LiveConfig: b.liveConfig, Requests: b.server.Metrics().Transfers,
+	})
+	b.onStop(func() { b.logs.Stop(b.member.Epoch()) })
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup
-	tasks.Add(1)
-	b.env.Go("log directories", func() { // ends with ctx
-		defer tasks.Done()
-		b.monitorLogDirs(ctx)
-	})
-	for _, d := range b.storage.dirs {
-		tasks.Add(1)
-		b.env.Go("flusher", func() { // ends with ctx
-			defer tasks.Done()
-			d.flusher.Run(ctx.Done(), b.storage.saveRecoveryPoints)
-		})
-	}
 	b.onStop(func() { cancel(); tasks.Wait() })
 	b.onStop(b.stopCoordinators) // before the logs close, because coordinators write to them
 	if err := b.cluster.Subscribe(b.reconcile); err != nil {
 		return err
 	}
-	if b.ranBefore && !b.cleanShutdown {
+	if b.logs.Unclean() {
 		b.logger.Warn("recovering logs after an unclean shutdown or a restore; partitions are unavailable until "+
 			"recovered, see /readyz", "partitions", b.partitions.Len())
 	}
-	b.runPeriodically(ctx, &tasks, "checkpoint high watermarks", b.config.HWCheckpointInterval, func() {
-		b.storage.checkpoint(highWatermarks)
-	})
-	b.runPeriodically(ctx, &tasks, "checkpoint recovery points", b.config.FlushCheckpointInterval, b.storage.saveRecoveryPoints)
+	b.logs.StartMaintenance()
+	b.runPeriodically(ctx, &tasks, "checkpoint high watermarks", b.config.HWCheckpointInterval, b.logs.CheckpointHighWatermarks)
+	b.runPeriodically(ctx, &tasks, "checkpoint recovery points", b.config.FlushCheckpointInterval, b.logs.CheckpointRecoveryPoints)
 	b.runPeriodically(ctx, &tasks, "checkpoint log starts", b.config.StartOffsetCheckpointInterval, func() {
-		b.storage.checkpoint(logStarts)
+		b.logs.CheckpointLogStarts() // a failure is logged
 	})
-	tasks.Add(1)
-	b.env.Go("retention", func() { // ends with ctx
-		defer tasks.Done()
-		b.runRetentionLoop(ctx, b.config.RetentionCheckInterval)
-	})
-	b.startScrubbers(ctx, &tasks)
-	if b.config.Cleaner.Enabled {
-		tasks.Add(1)
-		b.env.Go("cleaner", func() { // ends with ctx
-			defer tasks.Done()
-			b.cleaner.run(ctx)
-		})
-	}
-	b.runPeriodically(ctx, &tasks, "producer expiry", b.config.ProducerExpiryCheckInterval, b.expireProducers)
+	b.runPeriodically(ctx, &tasks, "producer expiry", b.config.ProducerExpiryCheckInterval, b.logs.ExpireProducers)
 	b.runPeriodically(ctx, &tasks, "hanging transactions", b.hangingTxnMargin(), b.abortHanging)
 	tasks.Add(1)
 	b.env.Go("crash recovery", func() { // ends with ctx
 		defer tasks.Done()
 		b.recoverFromCrash(ctx)
 	})
-	tasks.Add(1)
-	b.env.Go("move replicas", func() { // ends with ctx
-		defer tasks.Done()
-		b.runMoveLoop(ctx)
-	})
 	b.server.Serve()
 	b.onStop(b.server.Close) // before the logs close, so that clients see no storage errors
 	return nil
 }
 
-// closeLogs closes all logs and writes the checkpoints. It then writes a clean shutdown marker in
-// each directory whose logs all closed without error.
-func (b *Broker) closeLogs() {
-	b.storage.stop()
-	b.storage.checkpoint(highWatermarks)
-	var mu sync.Mutex
-	dirty := make(map[*partition.Directory]bool)
-	all := b.partitions.All()
-	b.storage.forEachParallel(len(all), func(i int) {
-		p := all[i]
-		err := p.WithLog(func(log *commitlog.Log) error { return log.Close() })
-		if err == nil {
-			return
-		}
-		if !errors.Is(err, partition.ErrOffline) && !errors.Is(err, commitlog.ErrCorrupt) { // already logged, or never opened
-			b.logger.Error("failed to close log; it will be recovered at the next startup", "partition", p.Name.String(), "error", err)
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		dirty[p.LogDir()] = true
-	})
-	b.storage.checkpoint(recoveryPoints)
-	b.storage.checkpoint(logStarts)
-	for _, d := range b.storage.dirs {
-		// A clean marker would hide a machine crash from the next start while producers are not
-		// fenced.
-		if dirty[d.home] || d.home.Failure() != nil || d.lostPower() && !b.storage.recovered.Load() {
-			continue
-		}
-		if err := d.WriteCleanMarker(b.member.Epoch()); err != nil {
-			b.logger.Error("failed to write clean shutdown marker", "directory", d.path, "error", err)
-		}
+// runPeriodically starts a goroutine that calls fn once per interval until ctx is done. It does
+// nothing if interval is not positive.
+func (b *Broker) runPeriodically(ctx context.Context, tasks *sync.WaitGroup, name string, interval time.Duration, fn func()) {
+	if interval <= 0 {
+		return
 	}
+	tasks.Add(1)
+	b.env.Go(name, func() { // exits when ctx is done; shutdown waits for tasks
+		defer tasks.Done()
+		for env.Sleep(ctx, b.env.Clock, interval) == nil {
+			fn()
+		}
+	})
 }
 
 // Stop shuts the broker down cleanly. It closes the listeners and connections, closes the logs and

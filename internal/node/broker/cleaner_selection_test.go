@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -49,74 +48,6 @@ func changeSettings(p *partition.Partition, change func(*partition.Settings)) {
 	p.Reconfigure(&s)
 }
 
-// A log is selected when its dirty ratio is high enough or a dirty record is older than
-// max.compaction.lag.ms. Records younger than min.compaction.lag.ms are never compacted, and the
-// dirtiest log goes first (L-60).
-func TestCleanerSelectsDirtiestLog(t *testing.T) {
-	b, _ := start(t, t.TempDir(), "log.segment.bytes=1048576", "log.cleaner.enable=false")
-	c := b.cleaner
-	c.throttler.setRate(b.config.Cleaner.BytesPerSecond)
-	chosen := func(threads int32) *partition.Partition {
-		for _, p := range b.partitions.All() { // only flushed data is compacted
-			if err := p.Flush(); err != nil {
-				t.Fatal(err)
-			}
-		}
-		return c.selectDirtiestLog(config.Cleaner{Threads: threads})
-	}
-	release := func(ps ...*partition.Partition) {
-		for _, p := range ps {
-			delete(c.mu.active, p)
-		}
-	}
-	p := createDirtyTopic(t, b, "t", 12)
-	if got := chosen(1); got != p {
-		t.Fatalf("selected %v, want the only dirty log", got)
-	}
-	c.runPass(t.Context(), p, b.config.Cleaner)
-	produceDuplicateKeys(t, client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression())), "t", 3) // one segment stays clean
-	d, _, err := p.CleanableRange(time.Now(), 1<<40)
-	if err != nil || d.Ratio() < 0.1 || d.Ratio() > 0.9 {
-		t.Fatalf("%+v %v", d, err)
-	}
-	for _, tt := range []struct {
-		name     string
-		ratio    float64
-		min, max time.Duration // the lags
-		want     bool
-	}{
-		{"dirty enough", d.Ratio() - 0.01, 0, 1000 * time.Hour, true},
-		{"not dirty enough", d.Ratio() + 0.01, 0, 1000 * time.Hour, false},
-		{"dirty enough and too young", 0, time.Hour, 1000 * time.Hour, false},
-		{"not dirty enough and overdue", 1, 0, 0, true},
-		{"overdue and too young", 1, time.Hour, 0, false},
-	} {
-		changeSettings(p, func(s *partition.Settings) {
-			s.DirtyRatioMin, s.Log.MinCompactionLagMs, s.Log.MaxCompactionLagMs = tt.ratio, tt.min.Milliseconds(), tt.max.Milliseconds()
-		})
-		if got := chosen(1); (got == p) != tt.want {
-			t.Errorf("%s: chosen %v, want %v", tt.name, got == p, tt.want)
-		}
-		release(p)
-	}
-	if late := c.currentStatus().DelayMax; late != 0 {
-		t.Errorf("a log that is too young to compact reports a delay of %v", late)
-	}
-
-	changeSettings(p, func(s *partition.Settings) { s.DirtyRatioMin, s.Log.MinCompactionLagMs = 0, 0 })
-	dirtier := createDirtyTopic(t, b, "u", 8)
-	if got := chosen(1); got != dirtier {
-		t.Errorf("selected %v instead of the dirtier log", got.Name)
-	}
-	if got := chosen(1); got != nil {
-		t.Errorf("started a second pass, on %v, with one thread", got.Name)
-	}
-	if got := chosen(2); got != p {
-		t.Errorf("the second of two threads gets %v", got)
-	}
-	release(p, dirtier)
-}
-
 // The cleaner's thread count and rate limit can change while passes are active (L-66).
 func TestCleanerDynamicConfig(t *testing.T) {
 	const slow = "log.cleaner.io.max.bytes.per.second=1"
@@ -124,7 +55,7 @@ func TestCleanerDynamicConfig(t *testing.T) {
 	for _, topic := range []string{"t", "u"} {
 		createDirtyTopic(t, b, topic, 8)
 	}
-	active := func(n int) func() bool { return func() bool { return b.cleaner.currentStatus().ActivePasses == n } }
+	active := func(n int) func() bool { return func() bool { return b.logs.CleanerStatus().ActivePasses == n } }
 	eventually(t, "one thread is at work", active(1))
 	alter := func(key, value string) {
 		t.Helper()
@@ -138,11 +69,11 @@ func TestCleanerDynamicConfig(t *testing.T) {
 	}
 	alter("log.cleaner.threads", "2")
 	eventually(t, "two threads are at work", active(2))
-	if passes := b.cleaner.currentStatus().Passes; passes != 0 {
+	if passes := b.logs.CleanerStatus().Passes; passes != 0 {
 		t.Errorf("%d passes over a megabyte finished at one byte per second", passes)
 	}
 	alter("log.cleaner.io.max.bytes.per.second", "1e9")
-	eventually(t, "both logs are compacted", func() bool { return active(0)() && b.cleaner.currentStatus().Passes >= 2 })
+	eventually(t, "both logs are compacted", func() bool { return active(0)() && b.logs.CleanerStatus().Passes >= 2 })
 }
 
 // logBuffer collects a broker's log output. It is safe for concurrent use.

@@ -73,5 +73,5 @@ func TestIdleTopicIsCompactedInTime(t *testing.T) {
 	if err := c.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Key: key, Value: []byte("secret")}, &kgo.Record{Topic: "t", Key: key}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the record before the tombstone is dropped", func() bool { return b.cleaner.currentStatus().RecordsDropped == 1 })
+	eventually(t, "the record before the tombstone is dropped", func() bool { return b.logs.CleanerStatus().RecordsDropped == 1 })
 }

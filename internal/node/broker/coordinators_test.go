@@ -244,7 +244,7 @@ func TestPowerLossIsNotForgottenWhileTransactionsAreOffline(t *testing.T) {
 			if err := errors.Join(partition0(t, b, moldau.TransactionTopic).Flush(), c.BeginTransaction()); err != nil {
 				t.Fatal(err)
 			}
-			b.storage.saveRecoveryPoints()
+			b.logs.CheckpointRecoveryPoints()
 			produce(t, c.Client, "copies", "second")
 			address, after := b.Info().Bootstrap, disk.Crash(memfs.None, 1)
 			stop()
@@ -253,7 +253,9 @@ func TestPowerLossIsNotForgottenWhileTransactionsAreOffline(t *testing.T) {
 				t.Fatal(err)
 			}
 			b, stop = startOnDisk(t, after, "second")
-			await(t, "all logs have finished loading", b.storage.dirs[0].loaded.Load)
+			if err := b.logs.WaitLoaded(t.Context()); err != nil {
+				t.Fatal(err)
+			}
 			stop()
 			if err := after.Rename("/away", missing); err != nil {
 				t.Fatal(err)

@@ -84,7 +84,7 @@ func TestCorruptPartitionServesIntactPrefix(t *testing.T) {
 				t.Errorf("%s lacks %q: %s", page, want, got)
 			}
 		}
-		b.applyRetention()
+		b.logs.ApplyRetention()
 		stop()
 		if after, _ := os.ReadFile(log); !slices.Equal(before, after) {
 			t.Error("the file has changed")
@@ -200,7 +200,7 @@ func TestMissingFirstSegmentIsDetected(t *testing.T) {
 	}
 	b, stop = start(t, dir, "log.retention.bytes=1048576", "log.segment.bytes=1048576")
 	read(t, b, "t", 10)
-	b.applyRetention()
+	b.logs.ApplyRetention()
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 	begins := p.Log().Start()
 	if _, err := os.Stat(first); begins == 0 || err == nil {

@@ -164,7 +164,7 @@ func TestFirstWritesShareSyncs(t *testing.T) {
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	if workers := len(b.storage.dirs[0].workers); manifest > 3*workers {
+	if workers := max(int(b.config.RecoveryThreadsPerDir), 1); manifest > 3*workers {
 		t.Errorf("%d syncs of the manifest for %d partitions and %d workers", manifest, partitions, workers)
 	}
 	if n := len(logsIn(t, dir)); n != partitions {

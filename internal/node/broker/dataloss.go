@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -36,14 +35,10 @@ func newCrashRecovery() *crashRecovery {
 
 // recoverFromCrash runs once per start, also after a clean stop, where it has nothing to fence.
 func (b *Broker) recoverFromCrash(ctx context.Context) {
-	for _, d := range b.storage.dirs {
-		select {
-		case <-d.opened:
-		case <-ctx.Done():
-			return
-		}
+	if b.logs.WaitLoaded(ctx) != nil {
+		return
 	}
-	crashed := b.storage.lostPower()
+	crashed := b.logs.LostPower()
 	if crashed {
 		b.crash.begin(b.dataLoss())
 		select {
@@ -52,9 +47,7 @@ func (b *Broker) recoverFromCrash(ctx context.Context) {
 			return
 		}
 	}
-	if b.storage.forgetCrash() {
-		b.syncedTopics.finishRecovery()
-	}
+	b.logs.ForgetCrash()
 	for pause := abortPause; crashed && b.markers.AbortOrphanedTransactions() && env.Sleep(ctx, b.env.Clock, pause) == nil; {
 		pause = min(2*pause, abortPauseMax)
 	}
@@ -72,18 +65,16 @@ func (b *Broker) dataLoss() map[int32]*txn.DataLoss {
 	byCoordinator := make(map[int32]*txn.DataLoss)
 	expiration := b.liveConfig().ProducerIDExpiration
 	for _, p := range b.partitions.All() {
-		d := b.storage.dirOf(p.LogDir())
-		readable := d != nil && p.Online() && p.Corruption() == nil
-		intact := readable && (!d.lostPower() || d.syncedAtStart[p.ID] || b.startupImage.TopicByID(p.ID) == nil)
+		log := b.logs.Integrity(p)
 		switch {
 		case p.Name.Topic == moldau.TransactionTopic:
 			byCoordinator[p.Name.Partition] = &txn.DataLoss{
-				StateIntact: intact, Restored: !intact && (!readable || d.syncedAtStart == nil),
+				StateIntact: log.Intact, Restored: log.Restored,
 				Partitions: affected, ProducerExpiration: expiration,
 			}
-		case !readable:
+		case !log.Readable:
 			affected[p.Name] = nil
-		case !intact:
+		case !log.Intact:
 			affected[p.Name] = producerStates(p)
 		}
 	}
@@ -119,7 +110,7 @@ func (b *Broker) prepareTransactions(p *partition.Partition, stopping <-chan str
 	// A killed process may have left records unsynced that were written with Output.Sync. If this
 	// fails, the partition goes offline or its flusher retries.
 	_ = p.FlushIfDirty()
-	if !b.storage.lostPower() {
+	if !b.logs.LostPower() {
 		return nil
 	}
 	select {
@@ -152,26 +143,3 @@ func (b *Broker) transactionsRecovered(index int32, e txn.Recovered) {
 		close(b.crash.done)
 	}
 }
-
-// forgetCrash removes earlier boot ids from the log directories, and reports whether no directory
-// that is in use still remembers a crash.
-func (s *storage) forgetCrash() bool {
-	forgotten := true
-	for _, d := range s.dirs {
-		if err := d.ForgetEarlierBoots(s.env.BootID()); err != nil {
-			s.logger.Error("failed to record completion of crash recovery", "directory", d.path, "error", err)
-			forgotten = forgotten && d.home.Failure() != nil
-		}
-	}
-	s.recovered.Store(forgotten)
-	return forgotten
-}
-
-// moveHidesCrash reports whether p would look intact in the directory to, although it may have lost
-// records in a crash whose recovery has not finished.
-func (s *storage) moveHidesCrash(p *partition.Partition, to *logDir) bool {
-	return !s.recovered.Load() && s.dirOf(p.LogDir()).lostPower() && !to.lostPower()
-}
-
-// lostPower reports whether any log directory may have lost unsynced writes before this start.
-func (s *storage) lostPower() bool { return slices.ContainsFunc(s.dirs, (*logDir).lostPower) }

@@ -167,8 +167,7 @@ func TestIntactTransactionsSurviveAMachineCrash(t *testing.T) {
 	forEachTransactionVersion(t, "the topic stops being synced at the restart", func(c *crashTest) {
 		c.crash("log.flush.interval.messages=1")
 		await(c.t, "the topics are listed", func() bool {
-			listed, err := c.b.storage.dirs[0].ReadSyncedTopics()
-			return err == nil && listed[c.b.cluster.Image().Topic("orders").ID]
+			return listsTopic(c.b, "/data/moldau.synced", c.b.cluster.Image().Topic("orders").ID)
 		})
 		c.producer = copier{client(c.t, c.b, kgo.TransactionalID("copier"), kgo.MaxVersions(c.versions)), c.t}
 		c.begin("orders")
@@ -288,7 +287,7 @@ func (c *crashTest) recoverAndRecord(set ...string) []*memfs.FS {
 		return nil
 	}
 	c.restartOn(disk, set...)
-	await(c.t, "the recovery has finished", c.b.storage.recovered.Load)
+	await(c.t, "the recovery has finished", c.b.logs.CrashForgotten)
 	c.stop()
 	mu.Lock()
 	defer mu.Unlock()
@@ -304,14 +303,9 @@ func TestCleanStopDuringRecoveryRemembersTheCrash(t *testing.T) {
 	c := newCrashTest(t, kversion.Stable())
 	c.begin("orders")
 	disk := c.disk.Crash(memfs.None, 1)
-	disk.Hook = func(op memfs.Op) error {
-		if op.Kind == "write" && op.Name == "/data/__transaction_state-0/00000000000000000000.log" {
-			return syscall.ENOSPC
-		}
-		return nil
-	}
+	attempted := rejectTransactionStateWrites(disk)
 	c.restartOn(disk)
-	<-c.b.crash.assessed
+	await(t, "the coordinator tries to fence", attempted.Load)
 	c.stop()
 	c.restartOn(disk.Crash(memfs.All, 1))
 	c.wantRejected()
@@ -325,27 +319,36 @@ func TestReplicaMoveDuringRecoveryDoesNotHideTheCrash(t *testing.T) {
 	c.begin("orders")
 	disk := c.disk.Crash(memfs.None, 1)
 	c.check(disk.MkdirAll("/new"))
-	disk.Hook = func(op memfs.Op) error {
-		if op.Kind == "write" && op.Name == "/data/__transaction_state-0/00000000000000000000.log" {
-			return syscall.ENOSPC
-		}
-		return nil
-	}
+	attempted := rejectTransactionStateWrites(disk)
 	move := func() bool {
 		p := partition0(t, c.b, "orders")
-		accepted := c.b.moveReplica(p, "/new") == moldau.None
-		await(t, "the move has ended", func() bool { return c.b.moves.oldest() == nil })
-		return accepted && p.LogDir() == c.b.storage.dirs[1].home
+		accepted := c.b.logs.MoveReplica(p, "/new") == moldau.None
+		await(t, "the move has ended", func() bool { return !isMoving(c.b) })
+		return accepted && p.LogDir().Path == "/new"
 	}
 	c.restartOn(disk, dirs)
-	<-c.b.crash.assessed
+	await(t, "the coordinator tries to fence", attempted.Load)
 	move()
 	c.stop()
 	c.restartOn(disk.Crash(memfs.All, 1), dirs)
 	c.wantRejected()
 
-	await(t, "the recovery has finished", c.b.storage.recovered.Load)
+	await(t, "the recovery has finished", c.b.logs.CrashForgotten)
 	if !move() {
 		t.Error("the replica was not moved after the recovery")
 	}
+}
+
+// rejectTransactionStateWrites makes appends to __transaction_state fail as on a full disk. The
+// result is set by the first such append.
+func rejectTransactionStateWrites(disk *memfs.FS) (attempted *atomic.Bool) {
+	attempted = new(atomic.Bool)
+	disk.Hook = func(op memfs.Op) error {
+		if op.Kind == "write" && op.Name == "/data/__transaction_state-0/00000000000000000000.log" {
+			attempted.Store(true)
+			return syscall.ENOSPC
+		}
+		return nil
+	}
+	return attempted
 }

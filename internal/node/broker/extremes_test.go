@@ -456,13 +456,10 @@ func (w *workload) maintain() error {
 		<-p.Loaded()
 	}
 	runMaintenance(w.t, w.b)
-	w.b.expireProducers()
+	w.b.logs.ExpireProducers()
 	w.b.abortHanging()
-	live := w.b.liveConfig().Cleaner
-	if p := w.b.cleaner.selectDirtiestLog(live); p != nil {
-		w.b.cleaner.runPass(w.ctx, p, live)
-	}
-	for p, err := range w.b.cleaner.currentStatus().Uncleanable {
+	w.b.logs.CompactOnce(w.ctx)
+	for p, err := range w.b.logs.CleanerStatus().Uncleanable {
 		return fmt.Errorf("compact %v: %w", p.Name, err)
 	}
 	return w.awaitOffsetCheck()

@@ -62,8 +62,8 @@ type Info struct {
 // Info returns a summary of the broker.
 func (b *Broker) Info() Info {
 	info := Info{
-		ClusterID: b.identity.ClusterID, NodeID: int32(b.config.NodeID), LogDirs: slices.Clone(b.config.LogDirs),
-		HTTP: b.statusAddress(), StartupTime: b.startupTime, Recovered: b.ranBefore && !b.cleanShutdown,
+		ClusterID: b.logs.ClusterID(), NodeID: int32(b.config.NodeID), LogDirs: slices.Clone(b.config.LogDirs),
+		HTTP: b.statusAddress(), StartupTime: b.startupTime, Recovered: b.logs.Unclean(),
 	}
 	for _, l := range slices.Concat(b.config.Listeners, b.config.ControllerListeners) {
 		at := b.boundListeners[l.Name]

@@ -146,11 +146,11 @@ func runMaintenance(t *testing.T, b *Broker) {
 				t.Fatal(err)
 			}
 		}
-		b.applyRetention()
-		for c := range checkpointKind(len(checkpointFiles)) {
-			if failed := b.storage.checkpoint(c); len(failed) > 0 {
-				t.Fatal(failed)
-			}
+		b.logs.ApplyRetention()
+		b.logs.CheckpointRecoveryPoints()
+		b.logs.CheckpointHighWatermarks()
+		if failed := b.logs.CheckpointLogStarts(); len(failed) > 0 {
+			t.Fatal(failed)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,7 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
@@ -49,17 +52,28 @@ func onlyPartition(t *testing.T, b *Broker, topic string) *partition.Partition {
 func awaitMove(t *testing.T, b *Broker, p *partition.Partition, path string) {
 	t.Helper()
 	await(t, "the move has ended", func() bool {
-		id := moldau.DirectoryID{}
-		for _, d := range b.storage.dirs {
-			if d.path == path {
-				id = d.id
+		id, dirs := moldau.DirectoryID{}, b.logs.DescribeDirs()
+		for i, dirID := range b.logs.DirectoryIDs() {
+			if dirs[i].Path == path {
+				id = dirID
 			}
-			if d.hasMoveEntry(p) {
+			if listsTopic(b, filepath.Join(dirs[i].Path, "moldau.moves"), p.ID) {
 				return false
 			}
 		}
 		return p.LogDir().Path == path && b.cluster.Image().TopicByID(p.ID).Partitions[0].Directory(b.config.NodeID) == id
 	})
+}
+
+// listsTopic reports whether a text file of a log directory exists and contains the topic ID.
+func listsTopic(b *Broker, file string, id moldau.TopicID) bool {
+	text, err := env.ReadFile(b.env.FS, file, 1<<20)
+	return err == nil && strings.Contains(string(text), id.String())
+}
+
+// isMoving reports whether a replica has yet to reach the log directory that was requested for it.
+func isMoving(b *Broker) bool {
+	return slices.ContainsFunc(b.logs.DescribeDirs(), func(d logmanager.DirInfo) bool { return len(d.Futures) > 0 })
 }
 
 // A replica moves back and forth while idempotent producers write to it. No record is lost,
@@ -248,13 +262,15 @@ func TestMoveRequestedDuringPromotion(t *testing.T) {
 			awaitMove(t, b, p, "/a")
 		}
 		var once sync.Once
+		var requested atomic.Bool
 		disk.Hook = func(op memfs.Op) error {
 			if op.Kind == "rename" && strings.HasSuffix(op.Name, "-future") {
 				once.Do(func() {
-					b.moves.enqueue(p, b.storage.dirs[0], b.env.Clock.Now())
+					b.logs.MoveReplica(p, "/a")
 					if last == "/b" {
-						b.moves.enqueue(p, b.storage.dirs[1], b.env.Clock.Now())
+						b.logs.MoveReplica(p, "/b")
 					}
+					requested.Store(true)
 				})
 			}
 			return nil
@@ -262,7 +278,8 @@ func TestMoveRequestedDuringPromotion(t *testing.T) {
 		if err := requestMove(t, b, "t", "/b"); err != nil {
 			t.Fatal(err)
 		}
-		await(t, "no move is left", func() bool { return b.moves.oldest() == nil })
+		await(t, "the second move was requested", requested.Load)
+		await(t, "no move is left", func() bool { return !isMoving(b) })
 		awaitMove(t, b, p, last)
 		if !p.Online() {
 			t.Errorf("asked to be in %s, it is offline: %v", last, p.Failure())
@@ -297,49 +314,7 @@ func TestInvalidMovesAreRejected(t *testing.T) {
 			t.Errorf("move %s to %s: %v, want %v", c.topic, c.dir, err, c.want)
 		}
 	}
-	if p.LogDir() != home || len(b.describeDirs()[0].Futures)+len(b.describeDirs()[1].Futures) > 0 {
+	if p.LogDir() != home || isMoving(b) {
 		t.Error("something is moved")
-	}
-}
-
-// After a move, the source's checkpoints drop the partition. The destination's checkpoints list it
-// immediately, and later checkpoint writes keep it.
-func TestCheckpointsFollowAMove(t *testing.T) {
-	root := t.TempDir()
-	b, _ := start(t, filepath.Join(root, "a")+","+filepath.Join(root, "b"))
-	c := client(t, b)
-	create(t, c, "t", 1)
-	produce(t, c, "t", "one", "two")
-	p := onlyPartition(t, b, "t")
-	save := func() {
-		for c := range checkpointKind(len(checkpointFiles)) {
-			if failed := b.storage.checkpoint(c); len(failed) > 0 {
-				t.Fatal(failed)
-			}
-		}
-	}
-	save()
-	from := b.storage.dirOf(p.LogDir())
-	to := b.storage.dirs[0]
-	if to == from {
-		to = b.storage.dirs[1]
-	}
-	if err := requestMove(t, b, "t", to.path); err != nil {
-		t.Fatal(err)
-	}
-	awaitMove(t, b, p, to.path)
-	for _, when := range []string{"at once", "after the next checkpoints"} {
-		for c := range firstDirty { // every kind before firstDirty, which only compacted logs have
-			rows, err := to.ReadCheckpoint(checkpointFiles[c].file)
-			if o, ok := rows[p.Name]; err != nil || !ok || o != c.currentOffset(p) {
-				t.Errorf("%s: %s has %d %v %v, want %d", when, checkpointFiles[c].file, o, ok, err, c.currentOffset(p))
-			}
-		}
-		save()
-	}
-	for _, kind := range checkpointFiles {
-		if rows, err := from.ReadCheckpoint(kind.file); err != nil || len(rows) > 0 {
-			t.Errorf("%s of the source directory: %v %v", kind.file, rows, err)
-		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -18,9 +18,8 @@ import (
 // logs are opened and removed in the background. Only the leftover directory of a deleted topic
 // with the same name is renamed synchronously.
 func (b *Broker) reconcile(delta *metadata.Delta) {
-	c := reconciler{b: b, im: delta.New, settings: make(map[string]*partition.Settings), toLoad: make(map[*logDir]*loadBatch)}
-	b.syncedTopics.mu.Lock()
-	defer b.syncedTopics.mu.Unlock()
+	c := reconciler{b: b, im: delta.New, settings: make(map[string]*partition.Settings), logs: b.logs.BeginUpdate()}
+	defer c.logs.Commit()
 	synced := len(b.flushingTopics) > 0
 	for _, step := range delta.Steps(b.config.NodeID) {
 		switch s := step.(type) {
@@ -30,15 +29,12 @@ func (b *Broker) reconcile(delta *metadata.Delta) {
 			// A single broker is never a follower. Replication will implement this step.
 		case metadata.Delete:
 			b.resignCoordinator(s.Topic, s.Partition)
-			if p := b.partitions.Remove(s.TopicID, s.Partition); p != nil {
-				b.storage.deleteLog(p)
-			}
+			c.logs.DeletePartition(s.TopicID, s.Partition)
 			if s.Partition == 0 {
 				b.deleteTopicOffsets(s.Topic)
 			}
 			b.stats.retire(s.Topic)
 			delete(b.flushingTopics, s.Topic)
-			b.syncedTopics.forgetLocked(s.TopicID)
 		case metadata.Reconfigure:
 			c.reconfigure(s.Resource)
 		}
@@ -46,19 +42,6 @@ func (b *Broker) reconcile(delta *metadata.Delta) {
 	if len(b.flushingTopics) > 0 != synced {
 		c.reconfigureInternal()
 	}
-	b.syncedTopics.saveLocked()
-	for dir, a := range c.toLoad {
-		b.storage.loadLogs(dir, a)
-	}
-	b.storage.initialReconcile.Do(func() { // the first delta holds the entire metadata
-		b.storage.warnUnknownPartitions()
-		for _, d := range b.storage.dirs {
-			b.storage.dropUnclaimedCheckpoints(d)
-			b.storage.pruneManifest(d)
-			b.storage.shrinkStartupMaps(d)
-			b.storage.finishLoad(d)
-		}
-	})
 }
 
 // reconciler holds the state needed while one metadata delta is applied.
@@ -67,7 +50,7 @@ type reconciler struct {
 	im       *metadata.Image
 	live     *config.Broker                 // cached result of brokerConfig
 	settings map[string]*partition.Settings // by topic
-	toLoad   map[*logDir]*loadBatch
+	logs     *logmanager.Update
 }
 
 // brokerConfig returns the broker config with the delta's dynamic overrides applied.
@@ -96,7 +79,7 @@ func (c *reconciler) topicSettings(topic string) *partition.Settings {
 		delete(c.b.flushingTopics, topic)
 	}
 	if t := c.im.Topic(topic); t != nil {
-		s = c.b.syncedTopics.configureLocked(t.ID, s)
+		s = c.logs.ConfigureTopic(t.ID, s)
 	}
 	c.settings[topic] = s
 	return s
@@ -118,7 +101,8 @@ func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
 	b := c.b
 	p := b.partitions.Get(s.TopicID, s.Partition)
 	if p == nil {
-		p = c.addPartition(moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}, s.TopicID, s.Directory)
+		tp := moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}
+		p = c.logs.AddPartition(tp, s.TopicID, s.Directory, b.stats.forTopic(s.Topic), c.topicSettings(s.Topic))
 	}
 	err := p.BecomeLeader(partition.Leadership{
 		Self: b.config.NodeID, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch, Replicas: s.Replicas, InSync: s.ISR,
@@ -130,47 +114,12 @@ func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
 	b.electCoordinator(p)
 }
 
-// addPartition registers a partition that is new to this process and schedules the loading of its
-// log. A partition that was never written has no files and is online immediately.
-func (c *reconciler) addPartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID) *partition.Partition {
-	b := c.b
-	dir, hasLog, err := b.storage.locatePartition(tp, id, assigned)
-	home, flusher := partition.NewDirectory(""), b.storage.dirs[0].flusher // placeholders for a partition without a directory
-	if dir != nil {
-		home, flusher = dir.home, dir.flusher
-	}
-	p := partition.New(tp, id, home, flusher, b.stats.forTopic(tp.Topic), c.topicSettings(tp.Topic))
-	if dir != nil {
-		b.storage.claimCheckpoints(dir, p, hasLog)
-	}
-	b.partitions.Add(p)
-	if err != nil {
-		b.logger.Error("partition is offline", "partition", tp.String(), "error", err)
-		p.Fail(err)
-		return p
-	}
-	if !hasLog {
-		if err := p.FinishLoading(commitlog.New(b.storage.logOptions(dir, p)), 0); err != nil {
-			must.True(false, "cannot attach an empty log to new partition %v: %v", tp, err)
-		}
-		return p
-	}
-	b.maybeAssignDirectory(p, dir, assigned)
-	a := c.toLoad[dir]
-	if a == nil {
-		a = &loadBatch{unlisted: make(map[moldau.TopicPartition]moldau.TopicID)}
-		c.toLoad[dir] = a
-	}
-	a.add(dir, p)
-	return p
-}
-
 // reconfigure applies the changed config of a topic or broker to the affected partitions.
 func (c *reconciler) reconfigure(r metadata.Resource) {
 	if r.Type != schema.TopicResource && r.Type != schema.BrokerResource {
 		return
 	}
-	defer c.b.cleaner.wakeUp()
+	defer c.b.logs.WakeCleaner()
 	if r.Type == schema.BrokerResource {
 		c.b.server.SetConnectionLimits(connectionLimits(c.brokerConfig()))
 	}

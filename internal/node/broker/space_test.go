@@ -44,11 +44,10 @@ func TestFullDiskAndBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	produce(t, txnClient, "transfers", "begun before")
-	home := b.storage.dirs[0].home
+	home := partition0(t, b, "t").LogDir()
 	at := func(free int64, level partition.SpaceLevel) {
 		t.Helper()
 		disk.free.Store(free)
-		b.storage.wakeMonitor()
 		await(t, fmt.Sprint("level ", level), func() bool { return home.Space().Level == level })
 	}
 	probe := func() (int32, int16, string) {
@@ -110,7 +109,7 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
-	home := b.storage.dirs[0].home
+	home := partition0(t, b, "old").LogDir()
 	// fill produces until a record blocks, and returns the channel that receives that record's
 	// result.
 	fill := func(topic string) (sent int, waiting chan error) {
@@ -164,8 +163,8 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 	}
 }
 
-// A directory that cannot write checkpoints keeps the files of deleted segments, does not compact,
-// and rejects DeleteRecords. The other directory is unaffected.
+// A directory that cannot write checkpoints keeps the files of deleted segments and rejects
+// DeleteRecords. The other directory is unaffected.
 func TestFullDirectoryAffectsOnlyItsOwnLogs(t *testing.T) {
 	root := t.TempDir()
 	good, bad := filepath.Join(root, "good"), filepath.Join(root, "bad")
@@ -194,15 +193,11 @@ func TestFullDirectoryAffectsOnlyItsOwnLogs(t *testing.T) {
 		t.Helper()
 		p := replicaIn(t, b, "t", dir)
 		first := filepath.Join(dir, p.Name.String(), "00000000000000000000.log")
-		_, err := b.cleaner.compact(t.Context(), p, b.liveConfig().Cleaner)
-		if errors.Is(err, errNotDurable) != full {
-			t.Errorf("%s: a compaction: %v", dir, err)
-		}
 		deleted, err := kadm.NewClient(client(t, b)).DeleteRecords(t.Context(), kadm.Offsets{"t": {p.Name.Partition: {Topic: "t", Partition: p.Name.Partition, At: 3}}})
 		if err != nil || errors.Is(deleted["t"][p.Name.Partition].Err, kerr.KafkaStorageError) != full {
 			t.Errorf("%s: records are deleted: %+v %v", dir, deleted, err)
 		}
-		b.applyRetention()
+		b.logs.ApplyRetention()
 		if _, err := os.Stat(first); errors.Is(err, fs.ErrNotExist) == full {
 			t.Errorf("%s: the file of deleted records: %v", dir, err)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
@@ -95,27 +96,29 @@ type statusSource struct{ b *Broker }
 
 func (s statusSource) Stage() status.Stage                  { return status.Stage(s.b.stage.Load()) }
 func (s statusSource) Self() moldau.BrokerID                { return s.b.config.NodeID }
-func (s statusSource) ClusterID() string                    { return s.b.identity.ClusterID }
+func (s statusSource) ClusterID() string                    { return s.b.logs.ClusterID() }
 func (s statusSource) Image() *metadata.Image               { return s.b.cluster.Image() }
 func (s statusSource) Quorum() quorum.Status                { return s.b.cluster.Quorum() }
 func (s statusSource) Partitions() []*partition.Partition   { return s.b.partitions.All() }
 func (s statusSource) Server() *server.Metrics              { return s.b.server.Metrics() }
 func (s statusSource) FetchSessions() (n, p int, out int64) { return s.b.api.FetchSessions() }
 
-func (s statusSource) Files() filecache.Stats { return s.b.storage.files.Stats() }
+func (s statusSource) Files() filecache.Stats { return s.b.logs.FileStats() }
 
 func (s statusSource) Topics() map[string]*partition.TopicStats { return s.b.stats.all() }
 
-func (s statusSource) Cleaner() status.Cleaner { return s.b.cleaner.currentStatus() }
+func (s statusSource) Cleaner() logmanager.CleanerStatus { return s.b.logs.CleanerStatus() }
+
+func (s statusSource) Scrubs() logmanager.ScrubStatus { return s.b.logs.ScrubStatus() }
+
+func (s statusSource) Recovery() logmanager.RecoveryStatus { return s.b.logs.RecoveryStatus() }
 
 func (s statusSource) LogDirs() []status.LogDir {
 	var dirs []status.LogDir
-	for i, d := range s.b.describeDirs() {
-		dir := status.LogDir{Path: d.Path, Total: d.Total, Free: d.Free, Failure: d.Failure, Futures: len(d.Futures)}
-		if i < len(s.b.storage.dirs) { // the remaining entries are directories that failed to open
-			dir.Space, dir.Flusher = s.b.storage.dirs[i].home.Space(), s.b.storage.dirs[i].flusher
-		}
-		dirs = append(dirs, dir)
+	for _, d := range s.b.logs.DescribeDirs() {
+		dirs = append(dirs, status.LogDir{
+			Path: d.Path, Total: d.Total, Free: d.Free, Failure: d.Failure, Space: d.Space, Flusher: d.Flusher, Futures: len(d.Futures),
+		})
 	}
 	return dirs
 }

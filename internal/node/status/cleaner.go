@@ -2,30 +2,7 @@ package status
 
 import (
 	"math"
-	"time"
-
-	"github.com/moldau/moldau/internal/node/partition"
 )
-
-// Cleaner holds the log cleaner's metrics. A pass is one compaction of one log. Counters run from
-// startup.
-type Cleaner struct {
-	Now            time.Time // by the broker's clock
-	ActivePasses   int
-	Passes         int64
-	BytesRead      int64
-	BytesWritten   int64
-	RecordsDropped int64
-	SinceLast      time.Duration // since the last pass ended, or since startup
-	LastDuration   time.Duration
-	MapFillLast    float64       // utilization of the last pass's offset map, 0 to 1
-	RecopyLast     float64       // bytes written per byte read in the last pass
-	DirtyRatioMax  float64       // among logs waiting to be cleaned
-	DelayMax       time.Duration // compaction delay of the most overdue log
-	Uncleanable    map[*partition.Partition]error
-	// Incomplete holds the partitions that cannot be fully compacted until an operator intervenes.
-	Incomplete map[*partition.Partition]error
-}
 
 // writeCleaner writes Kafka's LogCleaner and LogCleanerManager metrics (L-66).
 func (s *scrape) writeCleaner() {

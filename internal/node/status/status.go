@@ -23,6 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
@@ -48,32 +49,6 @@ type LogDir struct {
 	Futures     int // replicas that are being moved here
 	// Flusher syncs the directory's logs. It is nil if the directory could not be opened.
 	Flusher *partition.Flusher
-}
-
-// Scrubs holds the results of the background verification of sealed segments since startup.
-type Scrubs struct {
-	Bytes       int64 // read
-	Corruptions []Corruption
-}
-
-// Corruption is an unreadable range in a sealed segment.
-type Corruption struct {
-	Partition moldau.TopicPartition
-	Reason    string // includes the position
-}
-
-// Recovery is the progress of log recovery.
-type Recovery struct {
-	Read   int64         // bytes verified in logs whose recovery has finished
-	Active []LogRecovery // largest first
-}
-
-// LogRecovery is the progress of one log that is being recovered.
-type LogRecovery struct {
-	Partition   moldau.TopicPartition
-	Directory   string // path of the log directory
-	Done, Total int64  // bytes
-	Segments    int    // remaining, including the current one
 }
 
 // Groups holds the metrics of the group coordinator.
@@ -111,9 +86,9 @@ type Source interface {
 	// totals never decrease.
 	Topics() map[string]*partition.TopicStats
 	LogDirs() []LogDir
-	Scrubs() Scrubs
-	Cleaner() Cleaner
-	Recovery() Recovery
+	Scrubs() logmanager.ScrubStatus
+	Cleaner() logmanager.CleanerStatus
+	Recovery() logmanager.RecoveryStatus
 	Server() *server.Metrics
 	Groups() Groups
 	// Journal returns the recorded rebalances of a group, oldest first.
@@ -337,7 +312,7 @@ func notReadyReasons(src Source) []string {
 }
 
 // formatRecovery describes the progress of log recovery. It returns "" if no bytes have been read.
-func formatRecovery(r Recovery) string {
+func formatRecovery(r logmanager.RecoveryStatus) string {
 	done := r.Read
 	for _, u := range r.Active {
 		done += u.Done

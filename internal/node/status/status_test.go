@@ -23,6 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
@@ -44,8 +45,8 @@ type fakeSource struct {
 	topics     map[string]*partition.TopicStats
 	dirs       []LogDir
 	server     *server.Metrics
-	scrubs     Scrubs
-	recovery   Recovery
+	scrubs     logmanager.ScrubStatus
+	recovery   logmanager.RecoveryStatus
 	journal    map[string][]group.Rebalance
 }
 
@@ -58,12 +59,12 @@ func (s *fakeSource) Quorum() quorum.Status                    { return s.quorum
 func (s *fakeSource) Partitions() []*partition.Partition       { return s.partitions }
 func (s *fakeSource) Topics() map[string]*partition.TopicStats { return s.topics }
 func (s *fakeSource) LogDirs() []LogDir                        { return s.dirs }
-func (s *fakeSource) Scrubs() Scrubs                           { return s.scrubs }
-func (s *fakeSource) Cleaner() Cleaner {
-	return Cleaner{Passes: 3, BytesRead: 1000, DirtyRatioMax: 0.25, SinceLast: 2 * time.Second}
+func (s *fakeSource) Scrubs() logmanager.ScrubStatus           { return s.scrubs }
+func (s *fakeSource) Cleaner() logmanager.CleanerStatus {
+	return logmanager.CleanerStatus{Passes: 3, BytesRead: 1000, DirtyRatioMax: 0.25, SinceLast: 2 * time.Second}
 }
-func (s *fakeSource) Recovery() Recovery      { return s.recovery }
-func (s *fakeSource) Server() *server.Metrics { return s.server }
+func (s *fakeSource) Recovery() logmanager.RecoveryStatus { return s.recovery }
+func (s *fakeSource) Server() *server.Metrics             { return s.server }
 func (s *fakeSource) Files() filecache.Stats {
 	return filecache.Stats{Open: 6, Limit: 512, Opens: 20, Evictions: 14}
 }
@@ -339,7 +340,7 @@ func TestHealth(t *testing.T) {
 	src.dirs[0].Failure = errors.New("input/output error")
 	src.partitions[0].Fail(errors.New("no space left on device"))
 	src.quorum.Leader = nil
-	src.scrubs = Scrubs{Bytes: 7, Corruptions: []Corruption{{src.partitions[1].Name, "offset 5, /data/a/views-0/0.log at byte 70: the CRC is wrong"}}}
+	src.scrubs = logmanager.ScrubStatus{Bytes: 7, Corruptions: []logmanager.Corruption{{Partition: src.partitions[1].Name, Reason: "offset 5, /data/a/views-0/0.log at byte 70: the CRC is wrong"}}}
 	code, body := get(t, src, "/healthz")
 	want := "log directory /data/a is offline: input/output error\n" +
 		"partition views-1 is offline: no space left on device\n" +
@@ -369,9 +370,12 @@ func TestReadyReportsRecoveryProgress(t *testing.T) {
 	src := newSource(t)
 	src.stage = Serving
 	tp := func(i int32) moldau.TopicPartition { return moldau.TopicPartition{Topic: "views", Partition: i} }
-	src.recovery = Recovery{Read: 1 << 20, Active: []LogRecovery{
-		{tp(0), "/data/a", 512 << 10, 8 << 20, 3}, {tp(1), "/data/a", 0, 4 << 20, 2}, {tp(2), "/data/b", 0, 2 << 20, 1},
-		{tp(3), "/data/b", 0, 1 << 20, 1}, {tp(4), "/data/b", 0, 1 << 20, 1},
+	src.recovery = logmanager.RecoveryStatus{Read: 1 << 20, Active: []logmanager.LogRecovery{
+		{Partition: tp(0), Directory: "/data/a", Done: 512 << 10, Total: 8 << 20, Segments: 3},
+		{Partition: tp(1), Directory: "/data/a", Done: 0, Total: 4 << 20, Segments: 2},
+		{Partition: tp(2), Directory: "/data/b", Done: 0, Total: 2 << 20, Segments: 1},
+		{Partition: tp(3), Directory: "/data/b", Done: 0, Total: 1 << 20, Segments: 1},
+		{Partition: tp(4), Directory: "/data/b", Done: 0, Total: 1 << 20, Segments: 1},
 	}}
 	want := "recovering: 0 of 2 partitions are open, 1.5 MiB of batches are checked; now 0.5 MiB of 8.0 MiB of views-0, " +
 		"0.0 MiB of 4.0 MiB of views-1, 0.0 MiB of 2.0 MiB of views-2 and of 2 more logs\n"

@@ -1,4 +1,4 @@
-package broker
+package logmanager
 
 import (
 	"log/slog"
@@ -37,14 +37,14 @@ type syncedTopics struct {
 	}
 }
 
-func newSyncedTopics(s *storage, atStart *metadata.Image) *syncedTopics {
-	t := &syncedTopics{logger: s.logger, dirs: s.dirs, partitions: s.partitions}
+func newSyncedTopics(lm *Manager, atStart *metadata.Image) *syncedTopics {
+	t := &syncedTopics{logger: lm.logger, dirs: lm.dirs, partitions: lm.partitions}
 	t.mu.listed = make(map[*logDir]map[moldau.TopicID]bool)
 	t.mu.stale = make(map[*logDir]bool)
 	t.mu.wanted = make(map[moldau.TopicID]bool)
 	t.mu.postponed = make(map[moldau.TopicID]*partition.Settings)
 	t.mu.recovering = atStart
-	for _, d := range s.dirs {
+	for _, d := range lm.dirs {
 		t.mu.listed[d] = d.syncedAtStart
 	}
 	return t
@@ -91,7 +91,7 @@ func (t *syncedTopics) finishRecovery() {
 func (t *syncedTopics) saveLocked() {
 	for _, d := range t.dirs {
 		old := t.mu.listed[d]
-		// The absence of the file is itself information that recovery needs; see dataLoss.
+		// The absence of the file is itself information that recovery needs; see Integrity.
 		if d.home.Failure() != nil || old == nil && d.lostPower() && t.mu.recovering != nil {
 			continue
 		}

@@ -1,4 +1,4 @@
-package broker
+package logmanager
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/partition"
-	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -21,7 +20,7 @@ import (
 // log.cleaner.threads passes are active. If no log qualifies, it waits for log.cleaner.backoff.ms.
 // The cleaner holds no buffers while it is idle.
 type cleaner struct {
-	b         *Broker
+	lm        *Manager
 	secret    [16]byte // seed for hashing record keys; random per process
 	throttler *throttler
 	wake      chan struct{} // signaled when a pass ends or the config changes
@@ -32,18 +31,18 @@ type cleaner struct {
 		failed map[*partition.Partition]error // uncleanable until restart, or for a backoff if retriable
 		// unreadable holds what the last pass over each partition could not decode.
 		unreadable  map[*partition.Partition]*commitlog.UnreadableBatch
-		status      status.Cleaner
+		status      CleanerStatus
 		lastPassEnd time.Time
 	}
 }
 
-func newCleaner(b *Broker) *cleaner {
-	c := &cleaner{b: b, throttler: newThrottler(b.env.Clock), wake: make(chan struct{}, 1)}
-	b.env.Rand(c.secret[:])
+func newCleaner(lm *Manager) *cleaner {
+	c := &cleaner{lm: lm, throttler: newThrottler(lm.env.Clock), wake: make(chan struct{}, 1)}
+	lm.env.Rand(c.secret[:])
 	c.mu.active = make(map[*partition.Partition]bool)
 	c.mu.failed = make(map[*partition.Partition]error)
 	c.mu.unreadable = make(map[*partition.Partition]*commitlog.UnreadableBatch)
-	c.mu.lastPassEnd = b.env.Clock.Now()
+	c.mu.lastPassEnd = lm.env.Clock.Now()
 	return c
 }
 
@@ -61,19 +60,19 @@ func (c *cleaner) run(ctx context.Context) {
 	var passes sync.WaitGroup
 	defer passes.Wait()
 	for ctx.Err() == nil {
-		live := c.b.liveConfig()
+		live := c.lm.liveConfig()
 		c.throttler.setRate(live.Cleaner.BytesPerSecond)
 		p := c.selectDirtiestLog(live.Cleaner)
 		if p != nil {
 			passes.Add(1)
-			c.b.env.Go("compaction", func() { // exits when the pass ends or ctx is done
+			c.lm.env.Go("compaction", func() { // exits when the pass ends or ctx is done
 				defer passes.Done()
 				c.runPass(ctx, p, live.Cleaner)
 				c.wakeUp()
 			})
 			continue
 		}
-		timer := c.b.env.Clock.NewTimer(max(live.Cleaner.Backoff, time.Millisecond))
+		timer := c.lm.env.Clock.NewTimer(max(live.Cleaner.Backoff, time.Millisecond))
 		select {
 		case <-timer.C():
 		case <-c.wake:
@@ -89,17 +88,17 @@ func (c *cleaner) run(ctx context.Context) {
 func (c *cleaner) selectDirtiestLog(o config.Cleaner) *partition.Partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := c.b.env.Clock.Now()
+	now := c.lm.env.Clock.Now()
 	var best *partition.Partition
 	highest, delay := 0.0, time.Duration(0)
 	c.mu.status.DirtyRatioMax = 0
-	for _, p := range c.b.partitions.All() {
+	for _, p := range c.lm.partitions.All() {
 		if c.mu.active[p] || c.mu.failed[p] != nil {
 			continue
 		}
 		d, ok, err := p.CleanableRange(now, math.MaxInt64)
 		if err != nil {
-			c.b.logger.Debug("cannot determine cleanable range of log", "partition", p.Name.String(), "error", err)
+			c.lm.logger.Debug("cannot determine cleanable range of log", "partition", p.Name.String(), "error", err)
 		}
 		if !ok || d.DirtyBytes == 0 {
 			continue
@@ -124,13 +123,13 @@ func (c *cleaner) selectDirtiestLog(o config.Cleaner) *partition.Partition {
 
 // runPass compacts one log, updates the statistics and handles a failure.
 func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, o config.Cleaner) {
-	start := c.b.env.Clock.Now()
+	start := c.lm.env.Clock.Now()
 	result, err := c.compact(ctx, p, o)
-	took := c.b.env.Clock.Now().Sub(start)
+	took := c.lm.env.Clock.Now().Sub(start)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.mu.active, p)
-	c.mu.lastPassEnd = c.b.env.Clock.Now()
+	c.mu.lastPassEnd = c.lm.env.Clock.Now()
 	s := &c.mu.status
 	s.BytesRead += result.BytesRead
 	s.BytesWritten += result.BytesWritten
@@ -144,7 +143,7 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, o config.
 		if result.BytesRead > 0 {
 			s.RecopyLast = float64(result.BytesWritten) / float64(result.BytesRead)
 		}
-		c.b.logger.Debug("compacted log", "partition", p.Name.String(), "from", int64(result.From), "to", int64(result.End),
+		c.lm.logger.Debug("compacted log", "partition", p.Name.String(), "from", int64(result.From), "to", int64(result.End),
 			"read", result.BytesRead, "written", result.BytesWritten, "dropped", result.RecordsDropped, "took", took)
 		return
 	}
@@ -152,16 +151,16 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, o config.
 	case ctx.Err() != nil || p.IsGone() || errors.Is(err, partition.ErrNotCompacted) || errors.Is(err, commitlog.ErrTruncated):
 	case errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrClosed): // or it moved to another directory
 	case isRetriableCompaction(err):
-		c.b.logger.Warn("log compaction failed; will retry", "partition", p.Name.String(), "error", err)
+		c.lm.logger.Warn("log compaction failed; will retry", "partition", p.Name.String(), "error", err)
 		c.mu.failed[p] = err // back off, or it would be selected again immediately
-		c.b.env.Clock.AfterFunc(max(o.Backoff, time.Second), func() {
+		c.lm.env.Clock.AfterFunc(max(o.Backoff, time.Second), func() {
 			c.mu.Lock()
 			delete(c.mu.failed, p)
 			c.mu.Unlock()
 		})
 	default:
 		c.mu.failed[p] = err
-		c.b.logger.Error("log compaction failed; the partition is uncleanable until restart", "partition", p.Name.String(), "error", err)
+		c.lm.logger.Error("log compaction failed; the partition is uncleanable until restart", "partition", p.Name.String(), "error", err)
 	}
 }
 
@@ -176,7 +175,7 @@ func (c *cleaner) recordUnreadableLocked(p *partition.Partition, batch *commitlo
 		return
 	}
 	if known := c.mu.unreadable[p]; known == nil || known.Base != batch.Base {
-		c.b.logger.Error("compaction found an unreadable batch and keeps all later tombstones; see moldau log verify",
+		c.lm.logger.Error("compaction found an unreadable batch and keeps all later tombstones; see moldau log verify",
 			"partition", p.Name.String(), "offset", int64(batch.Base), "error", batch.Err)
 	}
 	c.mu.unreadable[p] = batch
@@ -189,22 +188,22 @@ var errNotDurable = errors.New("log could not be flushed and checkpointed before
 // point. Compaction must not go further, because recovery treats an offset gap after the recovery
 // point as data loss.
 func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.Cleaner) (commitlog.CompactionStats, error) {
-	b := c.b
+	lm := c.lm
 	if err := p.Flush(); err != nil {
 		return commitlog.CompactionStats{}, err
 	}
 	home := p.LogDir()
-	err := errors.Join(b.storage.checkpoint(recoveryPoints)[home], b.storage.checkpoint(firstDirty)[home])
+	err := errors.Join(lm.checkpoint(recoveryPoints)[home], lm.checkpoint(firstDirty)[home])
 	if err != nil {
 		return commitlog.CompactionStats{}, errors.Join(errNotDurable, err)
 	}
-	limit := b.storage.savedOffset(recoveryPoints, p)
+	limit := lm.savedOffset(recoveryPoints, p)
 	if limit < 0 {
 		return commitlog.CompactionStats{}, partition.ErrOffline
 	}
 	threads := int64(max(o.Threads, 1))
-	clock := b.env.Clock
-	yielder := &cpuYielder{clock: clock, yieldProcessor: env.YieldProcessor, requests: b.server.Metrics().Transfers, since: clock.Now()}
+	clock := lm.env.Clock
+	yielder := &cpuYielder{clock: clock, yieldProcessor: env.YieldProcessor, requests: lm.requests, since: clock.Now()}
 	result, err := p.Compact(commitlog.CompactionOptions{
 		Limit: limit, Now: clock.Now(), MapBytes: min(o.MapBytes/threads, math.MaxInt32), MapLoad: o.MapLoad,
 		BufferBytes: int(int64(o.BufferBytes) / threads / 2), Secret: c.secret, Yield: yielder.yield,
@@ -219,17 +218,52 @@ func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.
 		return result, errNotDurable // the flush may have failed on a full disk; back off
 	}
 	if err == nil {
-		b.storage.checkpoint(firstDirty) // a failure is logged, and retried before the next pass
+		lm.checkpoint(firstDirty) // a failure is logged, and retried before the next pass
 	}
 	return result, err
 }
 
+// CleanerStatus holds the log cleaner's metrics. A pass is one compaction of one log. Counters run from
+// startup.
+type CleanerStatus struct {
+	Now            time.Time // by the broker's clock
+	ActivePasses   int
+	Passes         int64
+	BytesRead      int64
+	BytesWritten   int64
+	RecordsDropped int64
+	SinceLast      time.Duration // since the last pass ended, or since startup
+	LastDuration   time.Duration
+	MapFillLast    float64       // utilization of the last pass's offset map, 0 to 1
+	RecopyLast     float64       // bytes written per byte read in the last pass
+	DirtyRatioMax  float64       // among logs waiting to be cleaned
+	DelayMax       time.Duration // compaction delay of the most overdue log
+	Uncleanable    map[*partition.Partition]error
+	// Incomplete holds the partitions that cannot be fully compacted until an operator intervenes.
+	Incomplete map[*partition.Partition]error
+}
+
+// CleanerStatus returns the current state of the log cleaner.
+func (lm *Manager) CleanerStatus() CleanerStatus { return lm.cleaner.currentStatus() }
+
+// WakeCleaner makes the log cleaner check for work immediately. It does not block.
+func (lm *Manager) WakeCleaner() { lm.cleaner.wakeUp() }
+
+// CompactOnce runs one compaction pass on the caller's goroutine, if a log is due and a cleaner
+// thread is free. CleanerStatus reports the outcome.
+func (lm *Manager) CompactOnce(ctx context.Context) {
+	o := lm.liveConfig().Cleaner
+	if p := lm.cleaner.selectDirtiestLog(o); p != nil {
+		lm.cleaner.runPass(ctx, p, o)
+	}
+}
+
 // currentStatus returns the cleaner's state for the status pages.
-func (c *cleaner) currentStatus() status.Cleaner {
+func (c *cleaner) currentStatus() CleanerStatus {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.mu.status
-	s.Now = c.b.env.Clock.Now()
+	s.Now = c.lm.env.Clock.Now()
 	s.SinceLast = s.Now.Sub(c.mu.lastPassEnd)
 	s.ActivePasses = len(c.mu.active)
 	s.Uncleanable = make(map[*partition.Partition]error, len(c.mu.failed))

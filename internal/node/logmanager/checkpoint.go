@@ -1,33 +1,13 @@
-package broker
+package logmanager
 
 import (
-	"context"
 	"fmt"
-	"sync"
-	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
-
-// runPeriodically starts a goroutine that calls fn once per interval until ctx is done. It does
-// nothing if interval is not positive.
-func (b *Broker) runPeriodically(ctx context.Context, tasks *sync.WaitGroup, name string, interval time.Duration, fn func()) {
-	if interval <= 0 {
-		return
-	}
-	tasks.Add(1)
-	b.env.Go(name, func() { // exits when ctx is done; shutdown waits for tasks
-		defer tasks.Done()
-		for env.Sleep(ctx, b.env.Clock, interval) == nil {
-			fn()
-		}
-	})
-}
 
 // checkpointKind identifies one of the checkpoint files of a log directory. Each file has at most
 // one offset per partition.
@@ -75,12 +55,12 @@ type checkpointErrors map[*partition.Directory]error
 
 // checkpoint writes the checkpoint of kind c in every directory where its content has changed. A
 // failed write is logged once and retried by the next call.
-func (s *storage) checkpoint(c checkpointKind) checkpointErrors {
+func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 	// Lock before listing the partitions. Otherwise a partition could be deleted and recreated in
 	// between, and its entry would be written after the new partition had purged it.
-	s.checkpointMu.Lock()
-	defer s.checkpointMu.Unlock()
-	all := s.partitions.All()
+	lm.checkpointMu.Lock()
+	defer lm.checkpointMu.Unlock()
+	all := lm.partitions.All()
 	changed := make(map[*partition.Directory]bool)
 	for _, p := range all {
 		if c.currentOffset(p) != p.Checkpointed[c] {
@@ -88,7 +68,7 @@ func (s *storage) checkpoint(c checkpointKind) checkpointErrors {
 		}
 	}
 	failed := make(checkpointErrors)
-	for _, d := range s.dirs {
+	for _, d := range lm.dirs {
 		if err := d.home.Failure(); err != nil {
 			failed[d.home] = err
 			continue
@@ -98,34 +78,43 @@ func (s *storage) checkpoint(c checkpointKind) checkpointErrors {
 		}
 		if err := d.writeCheckpointLocked(c, all, checkpointKind.currentOffset); err != nil {
 			if !d.checkpointFailed[c] {
-				s.logger.Error("failed to write checkpoint; will retry", "directory", d.path, "checkpoint", string(checkpointFiles[c].file), "error", err)
+				lm.logger.Error("failed to write checkpoint; will retry", "directory", d.path, "checkpoint", string(checkpointFiles[c].file), "error", err)
 			}
 			d.checkpointFailed[c] = true
 			failed[d.home] = fmt.Errorf("checkpoint %s of log directory %s: %w", checkpointFiles[c].file, d.path, err)
 			continue
 		}
 		if d.checkpointFailed[c] {
-			s.logger.Info("checkpoint write succeeded after earlier failures", "directory", d.path, "checkpoint", string(checkpointFiles[c].file))
+			lm.logger.Info("checkpoint write succeeded after earlier failures", "directory", d.path, "checkpoint", string(checkpointFiles[c].file))
 		}
 		d.checkpointFailed[c] = false
 	}
 	return failed
 }
 
-// saveRecoveryPoints saves the resume points and checkpoints the recovery points, so that recovery
-// after a process crash scans only newer data.
-func (s *storage) saveRecoveryPoints() {
-	for _, p := range s.partitions.All() {
+// CheckpointHighWatermarks checkpoints the high watermarks. A failure is logged.
+func (lm *Manager) CheckpointHighWatermarks() { lm.checkpoint(highWatermarks) }
+
+// CheckpointLogStarts checkpoints the log start offsets. It returns the error of each log directory
+// in which that failed.
+func (lm *Manager) CheckpointLogStarts() map[*partition.Directory]error {
+	return lm.checkpoint(logStarts)
+}
+
+// CheckpointRecoveryPoints saves the resume points and checkpoints the recovery points, so that
+// recovery after a process crash scans only newer data.
+func (lm *Manager) CheckpointRecoveryPoints() {
+	for _, p := range lm.partitions.All() {
 		if err := p.SaveResumePoint(); err != nil && !commitlog.IsTransient(err) {
-			s.logger.Warn("failed to save resume point; recovery after a process crash will scan the active segment", "partition", p.Name.String(), "error", err)
+			lm.logger.Warn("failed to save resume point; recovery after a process crash will scan the active segment", "partition", p.Name.String(), "error", err)
 		}
 	}
-	s.checkpoint(recoveryPoints)
+	lm.checkpoint(recoveryPoints)
 }
 
 // writeCheckpointLocked writes d's checkpoint of kind c and records the written offsets in
 // Partition.Checkpointed. all is every partition of the broker, and offsetOf returns the offset of
-// each one that is in d. The caller must hold storage.checkpointMu.
+// each one that is in d. The caller must hold Manager.checkpointMu.
 func (d *logDir) writeCheckpointLocked(c checkpointKind, all []*partition.Partition, offsetOf func(checkpointKind, *partition.Partition) moldau.Offset) error {
 	offsets := make(map[moldau.TopicPartition]moldau.Offset)
 	for tp, saved := range d.unclaimed {
@@ -164,20 +153,20 @@ func (d *logDir) writeCheckpointLocked(c checkpointKind, all []*partition.Partit
 }
 
 // savedOffsetLocked returns p's offset in the checkpoint file, or a negative value if it has no
-// entry. The caller must hold storage.checkpointMu.
+// entry. The caller must hold Manager.checkpointMu.
 func (c checkpointKind) savedOffsetLocked(p *partition.Partition) moldau.Offset {
 	return p.Checkpointed[c]
 }
 
 // savedOffset is like checkpointKind.savedOffsetLocked, but acquires the lock.
-func (s *storage) savedOffset(c checkpointKind, p *partition.Partition) moldau.Offset {
-	s.checkpointMu.Lock()
-	defer s.checkpointMu.Unlock()
+func (lm *Manager) savedOffset(c checkpointKind, p *partition.Partition) moldau.Offset {
+	lm.checkpointMu.Lock()
+	defer lm.checkpointMu.Unlock()
 	return c.savedOffsetLocked(p)
 }
 
 // hasStaleEntriesLocked reports whether the checkpoint of kind c may have an entry for a partition
-// that is no longer in d. The caller must hold storage.checkpointMu.
+// that is no longer in d. The caller must hold Manager.checkpointMu.
 func (d *logDir) hasStaleEntriesLocked(c checkpointKind) bool {
 	for _, kinds := range d.stale {
 		if kinds&(1<<c) != 0 {
@@ -188,7 +177,7 @@ func (d *logDir) hasStaleEntriesLocked(c checkpointKind) bool {
 }
 
 // markStaleLocked marks the entries for tp in all of d's checkpoints as stale. The caller must hold
-// storage.checkpointMu.
+// Manager.checkpointMu.
 func (d *logDir) markStaleLocked(tp moldau.TopicPartition) { d.stale[tp] = 1<<len(checkpointFiles) - 1 }
 
 // loadCheckpoints reads all checkpoint files into d.unclaimed.
@@ -216,9 +205,9 @@ func (d *logDir) loadCheckpoints() error {
 
 // claimCheckpoints transfers the offsets that d's checkpoints hold for p's name to p. If p has no
 // log in d, the entries belong to a deleted topic of the same name and are marked stale instead.
-func (s *storage) claimCheckpoints(d *logDir, p *partition.Partition, hasLog bool) {
-	s.checkpointMu.Lock()
-	defer s.checkpointMu.Unlock()
+func (lm *Manager) claimCheckpoints(d *logDir, p *partition.Partition, hasLog bool) {
+	lm.checkpointMu.Lock()
+	defer lm.checkpointMu.Unlock()
 	saved, ok := d.unclaimed[p.Name]
 	switch {
 	case !ok:
@@ -232,78 +221,19 @@ func (s *storage) claimCheckpoints(d *logDir, p *partition.Partition, hasLog boo
 }
 
 // markStale marks d's checkpoint entries for tp as stale after the partition has left d.
-func (s *storage) markStale(d *logDir, tp moldau.TopicPartition) {
-	s.checkpointMu.Lock()
-	defer s.checkpointMu.Unlock()
+func (lm *Manager) markStale(d *logDir, tp moldau.TopicPartition) {
+	lm.checkpointMu.Lock()
+	defer lm.checkpointMu.Unlock()
 	d.markStaleLocked(tp)
 }
 
 // dropUnclaimedCheckpoints marks the checkpoint entries that no partition claimed during startup as
 // stale.
-func (s *storage) dropUnclaimedCheckpoints(d *logDir) {
-	s.checkpointMu.Lock()
-	defer s.checkpointMu.Unlock()
+func (lm *Manager) dropUnclaimedCheckpoints(d *logDir) {
+	lm.checkpointMu.Lock()
+	defer lm.checkpointMu.Unlock()
 	for tp := range d.unclaimed {
 		d.markStaleLocked(tp)
 	}
 	d.unclaimed = make(map[moldau.TopicPartition]partition.CheckpointedOffsets)
-}
-
-// runRetentionLoop applies retention once per interval, and earlier when disk space is low, until
-// ctx is done.
-func (b *Broker) runRetentionLoop(ctx context.Context, interval time.Duration) {
-	timer := b.env.Clock.NewTimer(interval)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C():
-			timer.Reset(interval)
-		case <-b.retentionDue:
-		}
-		b.applyRetention()
-	}
-}
-
-// applyRetention deletes the segments that exceed retention.ms or retention.bytes.
-func (b *Broker) applyRetention() {
-	now := b.env.Clock.Now()
-	for _, p := range b.partitions.All() {
-		r, err := p.ApplyRetention(now)
-		if err != nil {
-			b.logger.Error("retention failed; the partition is offline", "partition", p.Name.String(), "error", err)
-		} else if r.Segments > 0 {
-			b.logger.Debug("retention deleted segments", "partition", p.Name.String(), "segments", r.Segments)
-		}
-		if r.FutureTimestamp > 0 {
-			b.logger.Warn("retention is blocked by a future timestamp in the oldest segment, which is older than "+
-				"retention.ms; use DeleteRecords to remove it",
-				"partition", p.Name.String(), "start", int64(r.Start), "time", time.UnixMilli(int64(r.FutureTimestamp)).UTC())
-		}
-	}
-	// Recovery treats a log that starts above its checkpointed log start offset as having lost
-	// segments. The checkpoint must therefore be written before the files are deleted.
-	b.storage.checkpoint(logStarts) // on failure, the files are kept
-	for _, p := range b.partitions.All() {
-		due := now
-		if p.LogDir().Space().Level >= partition.SpaceThrottled { // skip the delay; readers hold their files open
-			due = now.Add(saturate.Millis(p.Settings().Log.FileDeleteDelayMs))
-		}
-		if err := p.DeleteObsoleteFiles(due, b.storage.savedOffset(logStarts, p)); err != nil {
-			b.logger.Error("failed to remove files of deleted segments", "partition", p.Name.String(), "error", err)
-		}
-	}
-}
-
-// expireProducers removes the state of idempotent producers that have been idle for longer than
-// producer.id.expiration.ms (L-26).
-func (b *Broker) expireProducers() {
-	now := b.env.Clock.Now()
-	for _, p := range b.partitions.All() {
-		_ = p.WithLog(func(log *commitlog.Log) error { // an offline partition has no producers
-			log.ExpireProducers(now)
-			return nil
-		})
-	}
 }

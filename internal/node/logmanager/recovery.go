@@ -1,4 +1,4 @@
-package broker
+package logmanager
 
 import (
 	"slices"
@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/node/status"
 )
 
 // recoveryTracker tracks the progress of log loading for the status pages.
@@ -49,20 +48,34 @@ func (r *recoveryTracker) begin(directory string, tp moldau.TopicPartition) (pro
 }
 
 // state returns the bytes scanned in loaded logs and the logs still being recovered, largest first.
-func (r *recoveryTracker) state() status.Recovery {
+func (r *recoveryTracker) state() RecoveryStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	state := status.Recovery{Read: r.read.Load()}
+	state := RecoveryStatus{Read: r.read.Load()}
 	for tp, entry := range r.mu.active {
 		if total := entry.total.Load(); total > 0 {
-			state.Active = append(state.Active, status.LogRecovery{
+			state.Active = append(state.Active, LogRecovery{
 				Partition: tp, Directory: entry.directory, Done: entry.done.Load(), Total: total, Segments: int(entry.segments.Load()),
 			})
 		}
 	}
-	slices.SortFunc(state.Active, func(a, b status.LogRecovery) int { return int(min(max(b.Total-a.Total, -1), 1)) })
+	slices.SortFunc(state.Active, func(a, b LogRecovery) int { return int(min(max(b.Total-a.Total, -1), 1)) })
 	return state
 }
 
-// Recovery implements status.Source.
-func (s statusSource) Recovery() status.Recovery { return s.b.storage.recovery.state() }
+// RecoveryStatus is the progress of log recovery.
+type RecoveryStatus struct {
+	Read   int64         // bytes verified in logs whose recovery has finished
+	Active []LogRecovery // largest first
+}
+
+// LogRecovery is the progress of one log that is being recovered.
+type LogRecovery struct {
+	Partition   moldau.TopicPartition
+	Directory   string // path of the log directory
+	Done, Total int64  // bytes
+	Segments    int    // remaining, including the current one
+}
+
+// RecoveryStatus returns the progress of log recovery.
+func (lm *Manager) RecoveryStatus() RecoveryStatus { return lm.recovery.state() }

@@ -1,4 +1,4 @@
-package broker
+package logmanager
 
 import (
 	"hash/fnv"
@@ -66,4 +66,30 @@ func (w *worker) run() {
 			tasks = tasks[1:]
 		}
 	}
+}
+
+// startWorkers starts the workers of every directory. They run until stopWorkers is called.
+func (lm *Manager) startWorkers(threads int) {
+	for _, d := range lm.dirs {
+		for range max(threads, 1) {
+			w := &worker{wake: make(chan struct{}, 1), create: func(fresh []*partition.Partition) { lm.createLogs(d, fresh) }}
+			d.workers = append(d.workers, w)
+			lm.running.Add(1)
+			lm.env.Go("log directory", func() { // ends with stopWorkers
+				defer lm.running.Done()
+				w.run()
+			})
+		}
+	}
+}
+
+// stopWorkers waits for the queued jobs to finish. Logs that have not been opened yet are skipped.
+func (lm *Manager) stopWorkers() {
+	lm.stopping.Store(true)
+	for _, d := range lm.dirs {
+		for _, w := range d.workers {
+			w.add(task{})
+		}
+	}
+	lm.running.Wait()
 }

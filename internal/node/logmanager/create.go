@@ -1,4 +1,4 @@
-package broker
+package logmanager
 
 import (
 	"sync"
@@ -10,27 +10,27 @@ import (
 // createLogs creates the files of partitions that are about to receive their first write. It first
 // purges the checkpoint entries of deleted topics with the same names, because recovery would apply
 // them to the new logs. The logs are created and synced concurrently.
-func (s *storage) createLogs(d *logDir, partitions []*partition.Partition) {
+func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
 	ids := make(map[moldau.TopicPartition]moldau.TopicID, len(partitions))
 	for _, p := range partitions {
 		if !p.IsGone() {
 			ids[p.Name] = p.ID
 		}
 	}
-	err := s.purgeStaleCheckpoints(d, ids)
+	err := lm.purgeStaleCheckpoints(d, ids)
 	if err == nil {
 		d.manifestMu.Lock()
 		err = d.CreatePartitionDirs(ids)
 		d.manifestMu.Unlock()
 	}
-	s.forEachParallel(len(partitions), func(i int) {
+	lm.forEachParallel(len(partitions), func(i int) {
 		p := partitions[i]
 		failed := err
 		if log := p.Log(); failed == nil && log != nil {
 			failed = log.Create(p.ID)
 		}
 		if failed != nil && !p.IsGone() {
-			s.logger.Error("failed to create partition files", "partition", p.Name.String(), "directory", d.path, "error", failed)
+			lm.logger.Error("failed to create partition files", "partition", p.Name.String(), "directory", d.path, "error", failed)
 		}
 		p.FinishCreate(failed)
 	})
@@ -38,13 +38,13 @@ func (s *storage) createLogs(d *logDir, partitions []*partition.Partition) {
 
 // forEachParallel calls fn(0) to fn(n-1) concurrently and waits for all calls. The file system can
 // combine concurrent syncs into one journal commit.
-func (s *storage) forEachParallel(n int, fn func(i int)) {
+func (lm *Manager) forEachParallel(n int, fn func(i int)) {
 	slots := make(chan struct{}, maxParallelLogOps)
 	var running sync.WaitGroup
 	for i := range n {
 		slots <- struct{}{}
 		running.Add(1)
-		s.env.Go("log files", func() { // waited for below
+		lm.env.Go("log files", func() { // waited for below
 			defer func() { <-slots; running.Done() }()
 			fn(i)
 		})
@@ -57,9 +57,9 @@ const maxParallelLogOps = 64
 
 // purgeStaleCheckpoints durably rewrites each checkpoint of d that has a stale entry under the name
 // of one of the partitions.
-func (s *storage) purgeStaleCheckpoints(d *logDir, partitions map[moldau.TopicPartition]moldau.TopicID) error {
-	s.checkpointMu.Lock()
-	defer s.checkpointMu.Unlock()
+func (lm *Manager) purgeStaleCheckpoints(d *logDir, partitions map[moldau.TopicPartition]moldau.TopicID) error {
+	lm.checkpointMu.Lock()
+	defer lm.checkpointMu.Unlock()
 	var stale uint8
 	for tp := range partitions {
 		stale |= d.stale[tp]
@@ -67,7 +67,7 @@ func (s *storage) purgeStaleCheckpoints(d *logDir, partitions map[moldau.TopicPa
 	if stale == 0 {
 		return nil
 	}
-	all := s.partitions.All()
+	all := lm.partitions.All()
 	for c := range checkpointKind(len(checkpointFiles)) {
 		if stale&(1<<c) == 0 {
 			continue

@@ -1,4 +1,4 @@
-package broker
+package logmanager
 
 import (
 	"context"
@@ -12,11 +12,8 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/partition"
-	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -46,12 +43,13 @@ func newMoveQueue() *moveQueue {
 	return m
 }
 
-// moveReplica schedules a move of p's log to the directory at path and returns without waiting for
-// it. Naming the replica's current directory cancels a move in progress.
-func (b *Broker) moveReplica(p *partition.Partition, path string) moldau.Code {
-	i := slices.IndexFunc(b.storage.dirs, func(d *logDir) bool { return d.path == path })
+// MoveReplica schedules a move of p's log to the directory at path and returns without waiting for
+// it. Naming the replica's current directory cancels a move in progress. p is nil for an unknown
+// partition; the directory is validated first even then.
+func (lm *Manager) MoveReplica(p *partition.Partition, path string) moldau.Code {
+	i := slices.IndexFunc(lm.dirs, func(d *logDir) bool { return d.path == path })
 	switch {
-	case i < 0 && slices.ContainsFunc(b.storage.unopened, func(d api.LogDir) bool { return d.Path == path }):
+	case i < 0 && slices.ContainsFunc(lm.unopened, func(d DirInfo) bool { return d.Path == path }):
 		return moldau.KafkaStorageError
 	case i < 0:
 		return moldau.LogDirNotFound
@@ -59,14 +57,14 @@ func (b *Broker) moveReplica(p *partition.Partition, path string) moldau.Code {
 		return moldau.UnknownTopicOrPartition
 	case p.Loading() || p.IsGone():
 		return moldau.ReplicaNotAvailable
-	case !p.Online() || p.Corruption() != nil || b.storage.dirs[i].home.Failure() != nil:
+	case !p.Online() || p.Corruption() != nil || lm.dirs[i].home.Failure() != nil:
 		return moldau.KafkaStorageError
 	case len(logdir.FutureName(p.Name, moldau.UUID{})) > logdir.FileNameMax:
 		return moldau.InvalidTopicException
-	case b.storage.moveHidesCrash(p, b.storage.dirs[i]):
+	case lm.moveHidesCrash(p, lm.dirs[i]):
 		return moldau.ReplicaNotAvailable
 	}
-	b.moves.enqueue(p, b.storage.dirs[i], b.env.Clock.Now())
+	lm.moves.enqueue(p, lm.dirs[i], lm.env.Clock.Now())
 	return moldau.None
 }
 
@@ -111,7 +109,7 @@ func (m *moveQueue) remove(done *move) {
 }
 
 // futureReplicas returns the replicas that are being moved into d, for DescribeLogDirs.
-func (m *moveQueue) futureReplicas(d *logDir) (list []api.FutureReplica) {
+func (m *moveQueue) futureReplicas(d *logDir) (list []FutureReplica) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, one := range m.mu.all {
@@ -119,7 +117,7 @@ func (m *moveQueue) futureReplicas(d *logDir) (list []api.FutureReplica) {
 		if one.to != d || log == nil || one.p.LogDir() == d.home {
 			continue
 		}
-		f := api.FutureReplica{Partition: one.p.Name, Lag: int64(log.End() - log.Start())}
+		f := FutureReplica{Partition: one.p.Name, Lag: int64(log.End() - log.Start())}
 		if future := one.future.Load(); future != nil {
 			f.Size, f.Lag = future.Size(), int64(max(log.End()-future.End(), 0))
 		}
@@ -129,46 +127,46 @@ func (m *moveQueue) futureReplicas(d *logDir) (list []api.FutureReplica) {
 }
 
 // runMoveLoop executes queued moves until ctx is done.
-func (b *Broker) runMoveLoop(ctx context.Context) {
-	b.resumeMoves(ctx)
+func (lm *Manager) runMoveLoop(ctx context.Context) {
+	lm.resumeMoves(ctx)
 	for {
-		m := b.moves.oldest()
+		m := lm.moves.oldest()
 		if m == nil {
 			select {
 			case <-ctx.Done():
 				return
-			case <-b.moves.wake:
+			case <-lm.moves.wake:
 			}
 			continue
 		}
 		if m.p.LogDir() == m.to.home { // the move that this one replaced was cancelled in time
-			b.moves.remove(m)
+			lm.moves.remove(m)
 			continue
 		}
-		err := b.executeMove(ctx, m)
+		err := lm.executeMove(ctx, m)
 		if ctx.Err() != nil {
 			return // the next startup resumes the move
 		}
-		b.moves.remove(m)
+		lm.moves.remove(m)
 		switch {
 		case errors.Is(err, errCancelled):
-			b.logger.Info("replica move cancelled", "partition", m.p.Name.String(), "to", m.to.path)
+			lm.logger.Info("replica move cancelled", "partition", m.p.Name.String(), "to", m.to.path)
 		case err != nil:
-			b.logger.Error("replica move failed; the replica stays in its log directory", "partition", m.p.Name.String(), "to", m.to.path, "error", err)
+			lm.logger.Error("replica move failed; the replica stays in its log directory", "partition", m.p.Name.String(), "to", m.to.path, "error", err)
 		default:
-			b.logger.Info("moved replica to another log directory", "partition", m.p.Name.String(), "to", m.to.path)
+			lm.logger.Info("moved replica to another log directory", "partition", m.p.Name.String(), "to", m.to.path)
 		}
 	}
 }
 
 // resumeMoves restarts the moves that the previous run left unfinished.
-func (b *Broker) resumeMoves(ctx context.Context) {
-	for _, d := range b.storage.dirs {
+func (lm *Manager) resumeMoves(ctx context.Context) {
+	for _, d := range lm.dirs {
 		for _, f := range d.futures {
-			if p := b.partitions.Get(f.TopicID, f.Partition.Partition); p != nil {
+			if p := lm.partitions.Get(f.TopicID, f.Partition.Partition); p != nil {
 				select {
 				case <-p.Loaded():
-					b.moveReplica(p, d.path) // an offline replica is not moved
+					lm.MoveReplica(p, d.path) // an offline replica is not moved
 				case <-ctx.Done():
 					return
 				}
@@ -187,22 +185,22 @@ const (
 
 // executeMove copies the log to a future log while appends continue. It then blocks appends, copies
 // the remainder and replaces the log with the future log.
-func (b *Broker) executeMove(ctx context.Context, m *move) (err error) {
-	if err := b.ensureLogFiles(ctx, m); err != nil {
+func (lm *Manager) executeMove(ctx context.Context, m *move) (err error) {
+	if err := lm.ensureLogFiles(ctx, m); err != nil {
 		return err
 	}
-	if err := b.awaitPreviousMove(ctx, m); err != nil {
+	if err := lm.awaitPreviousMove(ctx, m); err != nil {
 		return err
 	}
-	from := b.storage.dirOf(m.p.LogDir())
-	dir := filepath.Join(m.to.path, logdir.FutureName(m.p.Name, moldau.NewUUID(b.env.Rand)))
-	future, err := b.storage.openFutureLog(m.to, m.p, dir, false)
+	from := lm.dirOf(m.p.LogDir())
+	dir := filepath.Join(m.to.path, logdir.FutureName(m.p.Name, moldau.NewUUID(lm.env.Rand)))
+	future, err := lm.openFutureLog(m.to, m.p, dir, false)
 	if err != nil {
 		return fmt.Errorf("create future log: %w", errors.Join(err, m.to.fs.RemoveAll(dir)))
 	}
 	m.future.Store(future)
-	if err = b.catchUpFutureLog(ctx, m, future); err == nil {
-		err = b.promoteFutureLog(m, from, future, dir)
+	if err = lm.catchUpFutureLog(ctx, m, future); err == nil {
+		err = lm.promoteFutureLog(m, from, future, dir)
 	}
 	if err != nil {
 		err = errors.Join(err, future.Close())
@@ -215,14 +213,14 @@ func (b *Broker) executeMove(ctx context.Context, m *move) (err error) {
 
 // ensureLogFiles creates the files of a replica that was never written, because a replica without
 // files cannot be moved.
-func (b *Broker) ensureLogFiles(ctx context.Context, m *move) error {
+func (lm *Manager) ensureLogFiles(ctx context.Context, m *move) error {
 	for log := m.p.Log(); log != nil && log.NeedsCreate(); log = m.p.Log() {
 		select {
 		case <-m.p.Writable():
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if err := env.Sleep(ctx, b.env.Clock, 10*time.Millisecond); err != nil {
+		if err := env.Sleep(ctx, lm.env.Clock, 10*time.Millisecond); err != nil {
 			return err
 		}
 	}
@@ -232,12 +230,12 @@ func (b *Broker) ensureLogFiles(ctx context.Context, m *move) error {
 // awaitPreviousMove waits until an earlier move of the replica is fully cleaned up. Its entry in a
 // directory's move list must be gone, because startup could not tell which of two entries is newer.
 // Its old files must be gone too, because this move may return to that directory.
-func (b *Broker) awaitPreviousMove(ctx context.Context, m *move) error {
+func (lm *Manager) awaitPreviousMove(ctx context.Context, m *move) error {
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
 		if m.cancelled.Load() || m.p.IsGone() {
 			return errCancelled
 		}
-		listed := slices.ContainsFunc(b.storage.dirs, func(d *logDir) bool { return d.hasMoveEntry(m.p) })
+		listed := slices.ContainsFunc(lm.dirs, func(d *logDir) bool { return d.hasMoveEntry(m.p) })
 		_, err := m.to.fs.Stat(m.to.PartitionDir(m.p.Name))
 		switch {
 		case err != nil && !errors.Is(err, fs.ErrNotExist):
@@ -245,9 +243,9 @@ func (b *Broker) awaitPreviousMove(ctx context.Context, m *move) error {
 		case err != nil && !listed:
 			return nil
 		case listed && pause == time.Second: // retry the metadata update
-			b.assignDirectory(m.p, b.storage.dirOf(m.p.LogDir()))
+			lm.assignDirectory(m.p, lm.dirOf(m.p.LogDir()))
 		}
-		if err := env.Sleep(ctx, b.env.Clock, pause); err != nil {
+		if err := env.Sleep(ctx, lm.env.Clock, pause); err != nil {
 			return err
 		}
 	}
@@ -255,8 +253,8 @@ func (b *Broker) awaitPreviousMove(ctx context.Context, m *move) error {
 
 // catchUpFutureLog copies the log to future at the throttled rate until future has nearly caught
 // up.
-func (b *Broker) catchUpFutureLog(ctx context.Context, m *move, future *commitlog.Log) error {
-	unsynced := 0
+func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commitlog.Log) error {
+	unsynced, bytesPerSecond, rateReadAt := 0, int64(0), time.Time{}
 	for {
 		log := m.p.Log()
 		switch {
@@ -280,29 +278,23 @@ func (b *Broker) catchUpFutureLog(ctx context.Context, m *move, future *commitlo
 		}
 		pause := time.Second // wait for disk space
 		if err == nil {
-			pause = time.Duration(float64(n) / float64(b.moveRate()) * float64(time.Second))
+			if now := lm.env.Clock.Now(); now.Sub(rateReadAt) >= time.Second { // each read may log an invalid config
+				bytesPerSecond, rateReadAt = max(lm.liveConfig().MoveBytesPerSecond, 1), now
+			}
+			pause = time.Duration(float64(n) / float64(bytesPerSecond) * float64(time.Second))
 		}
-		if err := env.Sleep(ctx, b.env.Clock, min(pause, time.Minute)); err != nil {
+		if err := env.Sleep(ctx, lm.env.Clock, min(pause, time.Minute)); err != nil {
 			return err
 		}
 	}
-}
-
-// moveRate returns the throttle for replica moves in bytes per second.
-func (b *Broker) moveRate() int64 {
-	c, err := config.ResolveBrokerLayers(controller.BrokerConfig(b.cluster.Image(), controller.Env{Config: &b.config, Static: b.static}))
-	if err != nil {
-		return b.config.MoveBytesPerSecond
-	}
-	return max(c.MoveBytesPerSecond, 1)
 }
 
 // promoteFutureLog replaces the current log with the future log. The commit point is the rename of
 // the future log's directory: after a failure before it the partition is in the source, and after
 // it in the destination (see logdir.Move). If a log directory fails meanwhile, the partition
 // still ends up in exactly one of the two (KAFKA-16297).
-func (b *Broker) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, dir string) error {
-	s, p := b.storage, m.p
+func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, dir string) error {
+	p := m.p
 	entry := logdir.Move{Partition: p.Name, TopicID: p.ID, To: m.to.id}
 	err := p.Move(m.to.home, func(old *commitlog.Log) error {
 		if m.cancelled.Load() {
@@ -320,9 +312,9 @@ func (b *Broker) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, 
 		if err := future.Close(); err != nil {
 			return err
 		}
-		err := s.addMoveEntry(from, entry) // first: a manifest entry without files would look like data loss
+		err := lm.addMoveEntry(from, entry) // first: a manifest entry without files would look like data loss
 		if err == nil {
-			err = s.prepareDestination(m.to, p, old)
+			err = lm.prepareDestination(m.to, p, old)
 		}
 		if err == nil {
 			err = from.home.Failure()
@@ -340,35 +332,35 @@ func (b *Broker) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, 
 		// directory.
 		from.submit(p.Name, func() {
 			old.Discard()
-			s.removeFiles(from, p)
+			lm.removeFiles(from, p)
 		})
-		return s.openFutureLog(m.to, p, m.to.PartitionDir(p.Name), true)
+		return lm.openFutureLog(m.to, p, m.to.PartitionDir(p.Name), true)
 	})
-	s.claimCheckpoints(m.to, p, err == nil)
+	lm.claimCheckpoints(m.to, p, err == nil)
 	if err != nil {
-		return fmt.Errorf("promote future log: %w", errors.Join(err, s.rollBackMove(from, entry, m.to)))
+		return fmt.Errorf("promote future log: %w", errors.Join(err, lm.rollBackMove(from, entry, m.to)))
 	}
-	s.markStale(from, p.Name)
-	b.assignDirectory(p, m.to)
+	lm.markStale(from, p.Name)
+	lm.assignDirectory(p, m.to)
 	return nil
 }
 
 // assignDirectory records p's log directory in the metadata. It then removes the move list entries
 // that recorded the location until now.
-func (b *Broker) assignDirectory(p *partition.Partition, to *logDir) {
-	b.member.AssignDirectory(p.ID, p.Name.Partition, to.id, func(err error) {
+func (lm *Manager) assignDirectory(p *partition.Partition, to *logDir) {
+	lm.controller.AssignDirectory(p.ID, p.Name.Partition, to.id, func(err error) {
 		if err != nil {
-			b.logger.Error("failed to record replica move in the metadata; the next startup will record it", "partition", p.Name.String(),
+			lm.logger.Error("failed to record replica move in the metadata; the next startup will record it", "partition", p.Name.String(),
 				"to", to.path, "error", err)
 			return
 		}
-		for _, from := range b.storage.dirs {
+		for _, from := range lm.dirs {
 			if !from.hasMoveEntry(p) {
 				continue
 			}
 			from.submit(p.Name, func() {
-				if err := b.storage.removeMoveEntry(from, logdir.Move{Partition: p.Name, TopicID: p.ID, To: to.id}); err != nil {
-					b.logger.Error("failed to remove completed move from the move list; the next startup will remove it", "directory", from.path, "error", err)
+				if err := lm.removeMoveEntry(from, logdir.Move{Partition: p.Name, TopicID: p.ID, To: to.id}); err != nil {
+					lm.logger.Error("failed to remove completed move from the move list; the next startup will remove it", "directory", from.path, "error", err)
 				}
 			})
 		}
@@ -384,16 +376,16 @@ func (d *logDir) hasMoveEntry(p *partition.Partition) bool {
 
 // maybeAssignDirectory records the directory in which p's files were found, if the metadata names
 // another one or a move list still has an entry for p.
-func (b *Broker) maybeAssignDirectory(p *partition.Partition, in *logDir, assigned moldau.DirectoryID) {
-	if len(b.config.LogDirs) > 1 && (assigned != in.id || slices.ContainsFunc(b.storage.dirs, func(d *logDir) bool { return d.hasMoveEntry(p) })) {
-		b.assignDirectory(p, in)
+func (lm *Manager) maybeAssignDirectory(p *partition.Partition, in *logDir, assigned moldau.DirectoryID) {
+	if len(lm.config.LogDirs) > 1 && (assigned != in.id || slices.ContainsFunc(lm.dirs, func(d *logDir) bool { return d.hasMoveEntry(p) })) {
+		lm.assignDirectory(p, in)
 	}
 }
 
 // prepareDestination writes p's checkpoint entries and manifest entry in d before p moves there.
-func (s *storage) prepareDestination(d *logDir, p *partition.Partition, log *commitlog.Log) error {
-	s.checkpointMu.Lock()
-	defer s.checkpointMu.Unlock()
+func (lm *Manager) prepareDestination(d *logDir, p *partition.Partition, log *commitlog.Log) error {
+	lm.checkpointMu.Lock()
+	defer lm.checkpointMu.Unlock()
 	offsets := partition.NotCheckpointed
 	offsets[logStarts], offsets[highWatermarks], offsets[recoveryPoints] = log.Start(), p.HighWatermark(), log.End()
 	d.unclaimed[p.Name] = offsets // so that concurrent checkpoint writes keep the entries
@@ -401,7 +393,7 @@ func (s *storage) prepareDestination(d *logDir, p *partition.Partition, log *com
 		if o < 0 {
 			continue
 		}
-		if err := d.writeCheckpointLocked(checkpointKind(c), s.partitions.All(), checkpointKind.savedOffsetLocked); err != nil {
+		if err := d.writeCheckpointLocked(checkpointKind(c), lm.partitions.All(), checkpointKind.savedOffsetLocked); err != nil {
 			return err
 		}
 	}
@@ -411,7 +403,7 @@ func (s *storage) prepareDestination(d *logDir, p *partition.Partition, log *com
 }
 
 // addMoveEntry durably records in the source directory that a partition is about to move.
-func (s *storage) addMoveEntry(from *logDir, entry logdir.Move) error {
+func (lm *Manager) addMoveEntry(from *logDir, entry logdir.Move) error {
 	from.manifestMu.Lock()
 	defer from.manifestMu.Unlock()
 	moves := append(slices.Clone(from.moves), entry)
@@ -423,7 +415,7 @@ func (s *storage) addMoveEntry(from *logDir, entry logdir.Move) error {
 }
 
 // removeMoveEntry removes a completed or aborted move from the source directory's move list.
-func (s *storage) removeMoveEntry(from *logDir, entry logdir.Move) error {
+func (lm *Manager) removeMoveEntry(from *logDir, entry logdir.Move) error {
 	from.manifestMu.Lock()
 	defer from.manifestMu.Unlock()
 	moves := slices.DeleteFunc(slices.Clone(from.moves), func(m logdir.Move) bool { return m == entry })
@@ -439,11 +431,11 @@ func (s *storage) removeMoveEntry(from *logDir, entry logdir.Move) error {
 
 // rollBackMove removes the move list entry and the manifest entry of a failed move. If the future
 // log was already renamed, it leaves both for the next startup to resolve.
-func (s *storage) rollBackMove(from *logDir, entry logdir.Move, to *logDir) error {
+func (lm *Manager) rollBackMove(from *logDir, entry logdir.Move, to *logDir) error {
 	if _, err := to.fs.Stat(to.PartitionDir(entry.Partition)); err == nil {
 		return nil
 	}
-	err := s.removeMoveEntry(from, entry)
+	err := lm.removeMoveEntry(from, entry)
 	to.manifestMu.Lock()
 	defer to.manifestMu.Unlock()
 	return errors.Join(err, to.RemoveFromManifest(entry.Partition))
@@ -452,34 +444,34 @@ func (s *storage) rollBackMove(from *logDir, entry logdir.Move, to *logDir) erro
 // recoverMoves resolves the moves that the previous run had recorded. If the destination has the
 // partition's directory, the move completed; otherwise the partition is still in the source. If the
 // destination is unavailable, the outcome is unknown and the partition stays offline.
-func (s *storage) recoverMoves() error {
-	for _, from := range s.dirs {
+func (lm *Manager) recoverMoves() error {
+	for _, from := range lm.dirs {
 		for _, m := range slices.Clone(from.moves) {
 			if m.To == from.id { // a move to the same directory is a no-op
-				if err := s.removeMoveEntry(from, m); err != nil {
+				if err := lm.removeMoveEntry(from, m); err != nil {
 					return err
 				}
 				continue
 			}
-			i := slices.IndexFunc(s.dirs, func(d *logDir) bool { return d.id == m.To })
+			i := slices.IndexFunc(lm.dirs, func(d *logDir) bool { return d.id == m.To })
 			if i < 0 {
 				from.undecided[m.Partition] = m
 				continue
 			}
-			to := s.dirs[i]
+			to := lm.dirs[i]
 			found, inDestination := to.found[m.Partition]
 			source, inSource := from.found[m.Partition]
 			var err error
 			switch {
 			case inDestination && found.TopicID == m.TopicID: // keep the entry until the metadata is updated
-				err = s.deleteMovedLog(from, m)
+				err = lm.deleteMovedLog(from, m)
 			case inSource && source.TopicID == m.TopicID:
 				if to.listed[m.Partition] == m.TopicID {
 					delete(to.listed, m.Partition)
 					err = to.RemoveFromManifest(m.Partition)
 				}
 				if err == nil {
-					err = s.removeMoveEntry(from, m)
+					err = lm.removeMoveEntry(from, m)
 				}
 			}
 			if err != nil {
@@ -491,14 +483,14 @@ func (s *storage) recoverMoves() error {
 }
 
 // deleteMovedLog removes the source files of a partition that has moved to another directory.
-func (s *storage) deleteMovedLog(from *logDir, m logdir.Move) error {
+func (lm *Manager) deleteMovedLog(from *logDir, m logdir.Move) error {
 	found, exists := from.found[m.Partition]
 	if from.listed[m.Partition] != m.TopicID && (!exists || found.TopicID != m.TopicID) {
 		return nil
 	}
 	delete(from.found, m.Partition)
 	delete(from.listed, m.Partition)
-	renamed, err := from.DeletePartition(m.Partition, moldau.NewUUID(s.env.Rand))
+	renamed, err := from.DeletePartition(m.Partition, moldau.NewUUID(lm.env.Rand))
 	if renamed != "" {
 		err = errors.Join(err, from.fs.RemoveAll(renamed))
 	}

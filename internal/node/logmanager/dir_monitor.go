@@ -1,4 +1,4 @@
-package broker
+package logmanager
 
 import (
 	"context"
@@ -12,9 +12,9 @@ import (
 )
 
 // wakeMonitor makes the directory monitor run immediately. It does not block.
-func (s *storage) wakeMonitor() {
+func (lm *Manager) wakeMonitor() {
 	select {
-	case s.alarm <- struct{}{}:
+	case lm.alarm <- struct{}{}:
 	default:
 	}
 }
@@ -22,27 +22,27 @@ func (s *storage) wakeMonitor() {
 // monitorLogDirs checks the log directories for failures and free space until ctx is done. It polls
 // more often as space gets lower, and runs immediately when a directory fails or a write finds the
 // disk full.
-func (b *Broker) monitorLogDirs(ctx context.Context) {
+func (lm *Manager) monitorLogDirs(ctx context.Context) {
 	for ctx.Err() == nil {
 		worst := partition.SpaceOK
-		for _, d := range b.storage.dirs {
+		for _, d := range lm.dirs {
 			switch cause := d.home.Failure(); {
 			case cause == nil:
-				worst = max(worst, b.checkDiskSpace(d))
+				worst = max(worst, lm.checkDiskSpace(d))
 			case !d.failureHandled:
 				d.failureHandled = true
-				b.handleLogDirFailure(d, cause)
+				lm.handleLogDirFailure(d, cause)
 			}
 		}
-		b.storage.resubmitNoSpaceJobs()
+		lm.resubmitNoSpaceJobs()
 		wait := [...]time.Duration{partition.SpaceOK: time.Second, partition.SpaceLow: 200 * time.Millisecond, partition.SpaceThrottled: 50 * time.Millisecond,
 			partition.SpaceFull: 50 * time.Millisecond}[worst]
-		timer := b.env.Clock.NewTimer(wait)
+		timer := lm.env.Clock.NewTimer(wait)
 		select {
 		case <-ctx.Done():
 		case <-timer.C():
-		case <-b.storage.alarm:
-			_ = env.Sleep(ctx, b.env.Clock, 10*time.Millisecond) // rate limit: on a full disk every write raises the alarm
+		case <-lm.alarm:
+			_ = env.Sleep(ctx, lm.env.Clock, 10*time.Millisecond) // rate limit: on a full disk every write raises the alarm
 		}
 		timer.Stop()
 	}
@@ -53,30 +53,30 @@ const earlyRetentionInterval = 5 * time.Second
 
 // checkDiskSpace measures the free space of d and returns its level. It logs a change of level, and
 // triggers retention if space is low.
-func (b *Broker) checkDiskSpace(d *logDir) partition.SpaceLevel {
+func (lm *Manager) checkDiskSpace(d *logDir) partition.SpaceLevel {
 	total, free, err := d.fs.Space(d.path)
 	if err != nil {
 		return d.home.Space().Level // keep the last known level
 	}
-	reserve := b.config.DiskReserve
+	reserve := lm.config.DiskReserve
 	if reserve < 0 {
 		reserve = partition.DefaultReserve(total)
 	}
 	before, now := d.home.UpdateSpace(total, free, reserve)
 	if now.Level != before.Level {
-		b.logSpaceChange(d, before, now)
+		lm.logSpaceChange(d, before, now)
 	}
-	if at := b.env.Clock.Now(); now.Level > partition.SpaceOK && at.Sub(d.lastEarlyRetention) >= earlyRetentionInterval {
+	if at := lm.env.Clock.Now(); now.Level > partition.SpaceOK && at.Sub(d.lastEarlyRetention) >= earlyRetentionInterval {
 		d.lastEarlyRetention = at
 		select {
-		case b.retentionDue <- struct{}{}:
+		case lm.retentionDue <- struct{}{}:
 		default:
 		}
 	}
 	return now.Level
 }
 
-func (b *Broker) logSpaceChange(d *logDir, before, now partition.Space) {
+func (lm *Manager) logSpaceChange(d *logDir, before, now partition.Space) {
 	level, message := slog.LevelWarn, ""
 	switch now.Level {
 	case partition.SpaceOK:
@@ -93,25 +93,25 @@ func (b *Broker) logSpaceChange(d *logDir, before, now partition.Space) {
 	if before.Level == partition.SpaceFull {
 		message += "; accepting produce requests again"
 	}
-	b.logger.Log(context.Background(), level, message, "directory", d.path, "free", now.Free, "total", now.Total, "reserved", now.Reserve)
+	lm.logger.Log(context.Background(), level, message, "directory", d.path, "free", now.Free, "total", now.Total, "reserved", now.Reserve)
 }
 
 // retryOnNoSpace queues a worker job that failed on a full disk for the monitor to resubmit.
-func (s *storage) retryOnNoSpace(d *logDir, tp moldau.TopicPartition, cause error, job func()) {
-	s.noSpaceRetries.Lock()
-	defer s.noSpaceRetries.Unlock()
-	if len(s.noSpaceRetries.jobs) == 0 {
-		s.logger.Error("no disk space to open or remove log; will retry", "directory", d.path, "partition", tp.String(), "error", cause)
+func (lm *Manager) retryOnNoSpace(d *logDir, tp moldau.TopicPartition, cause error, job func()) {
+	lm.noSpaceRetries.Lock()
+	defer lm.noSpaceRetries.Unlock()
+	if len(lm.noSpaceRetries.jobs) == 0 {
+		lm.logger.Error("no disk space to open or remove log; will retry", "directory", d.path, "partition", tp.String(), "error", cause)
 	}
-	s.noSpaceRetries.jobs = append(s.noSpaceRetries.jobs, func() { d.submit(tp, job) })
+	lm.noSpaceRetries.jobs = append(lm.noSpaceRetries.jobs, func() { d.submit(tp, job) })
 }
 
 // resubmitNoSpaceJobs returns the jobs that failed on a full disk to their workers.
-func (s *storage) resubmitNoSpaceJobs() {
-	s.noSpaceRetries.Lock()
-	jobs := s.noSpaceRetries.jobs
-	s.noSpaceRetries.jobs = nil
-	s.noSpaceRetries.Unlock()
+func (lm *Manager) resubmitNoSpaceJobs() {
+	lm.noSpaceRetries.Lock()
+	jobs := lm.noSpaceRetries.jobs
+	lm.noSpaceRetries.jobs = nil
+	lm.noSpaceRetries.Unlock()
 	for _, job := range jobs {
 		job()
 	}
@@ -120,29 +120,29 @@ func (s *storage) resubmitNoSpaceJobs() {
 // handleLogDirFailure takes the partitions of a failed directory offline, which fails their waiting
 // requests. No write to the directory has been acknowledged since the failure. The failure is fatal
 // if the directory holds the metadata log or was the last one online.
-func (b *Broker) handleLogDirFailure(d *logDir, cause error) {
-	b.logger.Error("log directory failed; its partitions are offline until the disk is repaired and the broker is restarted",
+func (lm *Manager) handleLogDirFailure(d *logDir, cause error) {
+	lm.logger.Error("log directory failed; its partitions are offline until the disk is repaired and the broker is restarted",
 		"directory", d.path, "error", cause)
-	for _, p := range b.partitions.All() {
+	for _, p := range lm.partitions.All() {
 		if p.LogDir() == d.home {
 			p.Fail(cause)
 		}
 	}
 	var online []moldau.DirectoryID
-	for _, other := range b.storage.dirs {
+	for _, other := range lm.dirs {
 		if other.home.Failure() == nil {
 			online = append(online, other.id)
 		}
 	}
 	switch {
-	case d.path == b.metadataLogDirPath():
-		b.fail(fmt.Errorf("the log directory that holds the metadata log failed: %w", cause))
+	case d.path == lm.metadataLogDirPath():
+		lm.fail(fmt.Errorf("the log directory that holds the metadata log failed: %w", cause))
 	case len(online) == 0:
-		b.fail(fmt.Errorf("all log directories have failed: %w", cause))
+		lm.fail(fmt.Errorf("all log directories have failed: %w", cause))
 	default:
-		b.member.ReportOnlineDirs(online, func(err error) {
+		lm.controller.ReportOnlineDirs(online, func(err error) {
 			if err != nil {
-				b.logger.Error("failed to record log directory failure in the metadata; new partitions may be assigned to it",
+				lm.logger.Error("failed to record log directory failure in the metadata; new partitions may be assigned to it",
 					"directory", d.path, "error", err)
 			}
 		})

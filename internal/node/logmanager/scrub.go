@@ -1,4 +1,4 @@
-package broker
+package logmanager
 
 import (
 	"cmp"
@@ -17,7 +17,6 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
-	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -41,7 +40,7 @@ const (
 // every batch. It detects silent disk corruption while a good copy may still exist. A finding does
 // not take the partition offline.
 type scrubber struct {
-	b         *Broker
+	lm        *Manager
 	dir       *logDir
 	rate      int64 // bytes per second
 	bytesRead atomic.Int64
@@ -85,19 +84,19 @@ func (s *scrubber) run(ctx context.Context) {
 		}
 	}
 	for ctx.Err() == nil {
-		start := s.b.env.Clock.Now()
+		start := s.lm.env.Clock.Now()
 		s.runRound(ctx, at)
 		at = scrubPosition{}
 		if ctx.Err() == nil {
 			s.save(at)
-			_ = env.Sleep(ctx, s.b.env.Clock, minScrubInterval-s.b.env.Clock.Now().Sub(start)) // fails only if ctx is done
+			_ = env.Sleep(ctx, s.lm.env.Clock, minScrubInterval-s.lm.env.Clock.Now().Sub(start)) // fails only if ctx is done
 		}
 	}
 }
 
 // partitionsFrom returns the directory's partitions at or after from, in order.
 func (s *scrubber) partitionsFrom(from scrubPosition) []*partition.Partition {
-	all := slices.DeleteFunc(s.b.partitions.All(), func(p *partition.Partition) bool {
+	all := slices.DeleteFunc(s.lm.partitions.All(), func(p *partition.Partition) bool {
 		return p.LogDir() != s.dir.home || scrubPosition{p.Name, from.base}.compare(from) < 0
 	})
 	slices.SortFunc(all, func(a, b *partition.Partition) int { return scrubPosition{a.Name, 0}.compare(scrubPosition{b.Name, 0}) })
@@ -117,7 +116,7 @@ func (s *scrubber) runRound(ctx context.Context, from scrubPosition) {
 				break
 			}
 			base = next
-			if now := s.b.env.Clock.Now(); now.Sub(s.lastSave) >= scrubSaveInterval {
+			if now := s.lm.env.Clock.Now(); now.Sub(s.lastSave) >= scrubSaveInterval {
 				s.lastSave = now
 				s.save(scrubPosition{p.Name, base})
 			}
@@ -164,7 +163,7 @@ func (s *scrubber) throttleRead(ctx context.Context, n int64) error {
 	}
 	d := time.Duration(float64(s.pending) / float64(s.rate) * float64(time.Second))
 	s.pending = 0
-	return env.Sleep(ctx, s.b.env.Clock, d)
+	return env.Sleep(ctx, s.lm.env.Clock, d)
 }
 
 // recordFindings replaces the findings for a segment and logs those that are new.
@@ -186,7 +185,7 @@ func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubRes
 	s.mu.Unlock()
 	for _, d := range res.Corruptions {
 		if !slices.ContainsFunc(before, func(f scrubFinding) bool { return f.corruption == d }) {
-			s.b.logger.Error("found corruption in a sealed segment; consumers can read only up to it", "partition", p.Name.String(), "offset", int64(d.Offset),
+			s.lm.logger.Error("found corruption in a sealed segment; consumers can read only up to it", "partition", p.Name.String(), "offset", int64(d.Offset),
 				"file", d.File, "byte", d.Byte, "reason", d.Reason, "remedy", "stop the broker, then restore the file from a backup or run: moldau log repair "+logDirOf(p, d))
 		}
 	}
@@ -224,7 +223,7 @@ func (s *scrubber) save(at scrubPosition) {
 		}
 	}
 	if err := env.WriteFile(s.dir.fs, s.dir.path, scrubFileName, []byte(encodeScrubFile(at, bad))); err != nil {
-		s.b.logger.Error("failed to save scrub position", "directory", s.dir.path, "error", err)
+		s.lm.logger.Error("failed to save scrub position", "directory", s.dir.path, "error", err)
 	}
 }
 
@@ -245,7 +244,7 @@ func (p scrubPosition) String() string { return fmt.Sprintf("%s %d", p.partition
 func (s *scrubber) load() (at scrubPosition, bad []scrubPosition) {
 	b, err := env.ReadFile(s.dir.fs, filepath.Join(s.dir.path, scrubFileName), 1<<20)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.b.logger.Warn("failed to read scrub position; starting from the beginning", "directory", s.dir.path, "error", err)
+		s.lm.logger.Warn("failed to read scrub position; starting from the beginning", "directory", s.dir.path, "error", err)
 	}
 	version, rest, _ := strings.Cut(string(b), "\n")
 	if version != scrubVersion {
@@ -273,34 +272,42 @@ func parseScrubPosition(text string) (scrubPosition, bool) {
 }
 
 // startScrubbers starts one scrubber per log directory, unless scrubbing is disabled.
-func (b *Broker) startScrubbers(ctx context.Context, tasks *sync.WaitGroup) {
-	if b.config.ScrubBytesPerSecond == 0 {
+func (lm *Manager) startScrubbers() {
+	if lm.config.ScrubBytesPerSecond == 0 {
 		return
 	}
 	var all []*scrubber
-	defer func() { b.scrubbers.Store(&all) }()
-	for _, d := range b.storage.dirs {
-		s := &scrubber{b: b, dir: d, rate: b.config.ScrubBytesPerSecond}
+	defer func() { lm.scrubbers.Store(&all) }()
+	for _, d := range lm.dirs {
+		s := &scrubber{lm: lm, dir: d, rate: lm.config.ScrubBytesPerSecond}
 		all = append(all, s)
-		tasks.Add(1)
-		b.env.Go("scrub", func() { // exits when ctx is done; shutdown waits for tasks
-			defer tasks.Done()
-			s.run(ctx)
-		})
+		lm.startTask("scrub", s.run)
 	}
 }
 
-// Scrubs implements status.Source.
-func (s statusSource) Scrubs() status.Scrubs {
-	var all status.Scrubs
-	scrubs := s.b.scrubbers.Load()
+// ScrubStatus holds the results of the background verification of sealed segments since startup.
+type ScrubStatus struct {
+	Bytes       int64 // read
+	Corruptions []Corruption
+}
+
+// Corruption is an unreadable range in a sealed segment.
+type Corruption struct {
+	Partition moldau.TopicPartition
+	Reason    string // includes the position
+}
+
+// ScrubStatus returns the results of all scrubbers.
+func (lm *Manager) ScrubStatus() ScrubStatus {
+	var all ScrubStatus
+	scrubs := lm.scrubbers.Load()
 	if scrubs == nil {
 		return all
 	}
 	for _, scrub := range *scrubs {
 		all.Bytes += scrub.bytesRead.Load()
 		for _, f := range scrub.currentFindings() {
-			all.Corruptions = append(all.Corruptions, status.Corruption{Partition: f.partition.Name, Reason: fmt.Sprintf("offset %d, %s at byte %d: %s",
+			all.Corruptions = append(all.Corruptions, Corruption{Partition: f.partition.Name, Reason: fmt.Sprintf("offset %d, %s at byte %d: %s",
 				f.corruption.Offset, f.corruption.File, f.corruption.Byte, f.corruption.Reason)})
 		}
 	}

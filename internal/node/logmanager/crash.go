@@ -1,0 +1,66 @@
+package logmanager
+
+import (
+	"context"
+	"slices"
+
+	"github.com/moldau/moldau/internal/node/partition"
+)
+
+// Integrity describes what a machine crash before this start may have done to a log.
+type Integrity struct {
+	Readable bool // the log is online and not corrupt
+	Intact   bool // the log is readable and has every acknowledged record
+	// Restored means that the log may lack even records that were synced, because it is unreadable
+	// or its directory was restored, imported or repaired.
+	Restored bool
+}
+
+// Integrity assesses p's log. It is meaningful after WaitLoaded (ADR 0019).
+func (lm *Manager) Integrity(p *partition.Partition) Integrity {
+	d := lm.dirOf(p.LogDir())
+	readable := d != nil && p.Online() && p.Corruption() == nil
+	intact := readable && (!d.lostPower() || d.syncedAtStart[p.ID] || lm.startupImage.TopicByID(p.ID) == nil)
+	return Integrity{Readable: readable, Intact: intact, Restored: !intact && (!readable || d.syncedAtStart == nil)}
+}
+
+// WaitLoaded waits until every log that existed at startup is open or has failed to open. It
+// returns ctx's error if ctx is done first.
+func (lm *Manager) WaitLoaded(ctx context.Context) error {
+	for _, d := range lm.dirs {
+		select {
+		case <-d.opened:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// LostPower reports whether any log directory may have lost unsynced writes before this start.
+func (lm *Manager) LostPower() bool { return slices.ContainsFunc(lm.dirs, (*logDir).lostPower) }
+
+// ForgetCrash removes earlier boot IDs from the log directories, so that the next start does not
+// repeat crash recovery. It must be called once per start, after recovery, even without a crash.
+func (lm *Manager) ForgetCrash() {
+	forgotten := true
+	for _, d := range lm.dirs {
+		if err := d.ForgetEarlierBoots(lm.env.BootID()); err != nil {
+			lm.logger.Error("failed to record completion of crash recovery", "directory", d.path, "error", err)
+			forgotten = forgotten && d.home.Failure() != nil
+		}
+	}
+	lm.recovered.Store(forgotten)
+	if forgotten {
+		lm.syncedTopics.finishRecovery()
+	}
+}
+
+// CrashForgotten reports whether ForgetCrash has succeeded in every directory that is online.
+func (lm *Manager) CrashForgotten() bool { return lm.recovered.Load() }
+
+// moveHidesCrash reports whether p would look intact in the directory to, although it may have lost
+// records in a crash whose recovery has not finished.
+func (lm *Manager) moveHidesCrash(p *partition.Partition, to *logDir) bool {
+	return !lm.CrashForgotten() && lm.dirOf(p.LogDir()).lostPower() && !to.lostPower()
+}

@@ -1,0 +1,57 @@
+package logmanager
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/node/partition"
+)
+
+// deleteLog deletes a partition's log in the background. The directory is renamed immediately and
+// removed after a delay, so that active readers can finish (L-52).
+func (lm *Manager) deleteLog(p *partition.Partition) {
+	log := p.MarkGone()
+	d := lm.dirOf(p.LogDir())
+	if d == nil {
+		return // the partition never had a directory
+	}
+	d.partitionCount--
+	if d.home.Failure() != nil {
+		return // leave a failed disk alone; the next startup reports the files as unknown
+	}
+	d.submit(p.Name, func() {
+		if log != nil {
+			log.Discard()
+		}
+		lm.markStale(d, p.Name)
+		lm.removeFiles(d, p)
+	})
+}
+
+// removeFiles renames the directory of a deleted partition and removes it after
+// file.delete.delay.ms. If disk space is low it skips the delay, which is safe because active
+// readers hold their files open.
+func (lm *Manager) removeFiles(d *logDir, p *partition.Partition) {
+	d.manifestMu.Lock()
+	renamed, err := d.DeletePartition(p.Name, moldau.NewUUID(lm.env.Rand))
+	d.manifestMu.Unlock()
+	if renamed != "" {
+		delay := saturate.Millis(p.Settings().Log.FileDeleteDelayMs)
+		if d.home.Space().Level >= partition.SpaceThrottled {
+			delay = 0
+		}
+		lm.env.Clock.AfterFunc(delay, func() { // after a shutdown, the next startup removes it
+			d.submit(p.Name, func() { // on the worker, or thousands of removals would each block a thread
+				if err := d.fs.RemoveAll(renamed); err != nil {
+					lm.logger.Error("failed to remove directory of deleted partition", "directory", renamed, "error", err)
+				}
+			})
+		})
+	}
+	switch {
+	case env.NoSpace(err) && !lm.stopping.Load():
+		lm.retryOnNoSpace(d, p.Name, err, func() { lm.removeFiles(d, p) })
+	case err != nil:
+		lm.logger.Error("failed to rename directory of deleted partition", "partition", p.Name.String(), "error", err)
+	}
+}

@@ -1,0 +1,169 @@
+package logmanager
+
+import (
+	"errors"
+	"path/filepath"
+	"sync"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// loadBatch holds the partitions with existing files that one metadata delta adds to one directory.
+// Those that the manifest does not list yet are added to it in one write, before the first log is
+// opened.
+type loadBatch struct {
+	partitions      []*partition.Partition
+	unlisted        map[moldau.TopicPartition]moldau.TopicID
+	mu              sync.Mutex
+	manifestWritten bool
+	err             error // result of the manifest write
+}
+
+func (a *loadBatch) add(d *logDir, p *partition.Partition) {
+	a.partitions = append(a.partitions, p)
+	if d.listed[p.Name] != p.ID {
+		a.unlisted[p.Name] = p.ID
+	}
+}
+
+// ensureInManifest adds the batch's unlisted partitions to the manifest, once. Otherwise a
+// partition that later loses its files would look like one that never had any.
+func (d *logDir) ensureInManifest(a *loadBatch) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.manifestWritten {
+		return a.err
+	}
+	d.manifestMu.Lock()
+	defer d.manifestMu.Unlock()
+	for _, p := range a.partitions {
+		if p.IsGone() { // deleted meanwhile; its files may already be removed
+			delete(a.unlisted, p.Name)
+		}
+	}
+	err := d.AddToManifest(a.unlisted)
+	if env.NoSpace(err) {
+		return err // the caller retries
+	}
+	a.manifestWritten, a.err = true, err
+	return a.err
+}
+
+// loadLogs opens the batch's logs in the background.
+func (lm *Manager) loadLogs(d *logDir, a *loadBatch) {
+	d.pendingLoads.Add(int64(len(a.partitions)))
+	for _, p := range a.partitions {
+		d.submit(p.Name, func() { lm.loadLog(d, a, p, d.clean) })
+	}
+}
+
+// loadLog opens p's log. If the disk is full, it schedules a retry. Any other error takes p
+// offline.
+func (lm *Manager) loadLog(d *logDir, a *loadBatch, p *partition.Partition, clean bool) {
+	if p.IsGone() || lm.stopping.Load() {
+		lm.finishLoad(d)
+		return
+	}
+	err := d.ensureInManifest(a)
+	if err == nil {
+		err = lm.openLog(d, p, clean)
+	}
+	if env.NoSpace(err) && d.home.Failure() == nil {
+		lm.retryOnNoSpace(d, p.Name, err, func() { lm.loadLog(d, a, p, false) })
+		return
+	}
+	if err != nil && !errors.Is(err, partition.ErrGone) {
+		lm.logger.Error("failed to open log; the partition is offline", "partition", p.Name.String(),
+			"directory", d.path, "error", err)
+		p.Fail(err)
+	}
+	lm.finishLoad(d)
+}
+
+// finishLoad decrements d.pendingLoads and closes d.opened when it reaches zero.
+func (lm *Manager) finishLoad(d *logDir) {
+	if d.pendingLoads.Add(-1) == 0 && !lm.stopping.Load() && !d.loaded.Swap(true) {
+		close(d.opened)
+	}
+}
+
+// logOptions returns the options for p's log in d.
+func (lm *Manager) logOptions(d *logDir, p *partition.Partition) commitlog.Options {
+	return commitlog.Options{
+		FS: d.fs, Files: lm.files, Pools: &lm.pools, Now: lm.env.Clock.Now, Dir: d.PartitionDir(p.Name), Partition: p.Name, TopicID: p.ID,
+		Config: p.Settings().Log,
+	}
+}
+
+// openLog opens one log and hands it to its partition.
+func (lm *Manager) openLog(d *logDir, p *partition.Partition, clean bool) error {
+	lm.checkpointMu.Lock()
+	saved := p.Checkpointed
+	lm.checkpointMu.Unlock()
+	progress, finish := lm.recovery.begin(d.path, p.Name)
+	defer finish()
+	o := lm.logOptions(d, p)
+	o.Clean, o.RecoveryPoint, o.RequireComplete, o.ShutdownKind = clean, max(saved[recoveryPoints], 0), true, d.lastShutdown
+	o.LogStart, o.LogStartKnown, o.FirstDirty, o.Progress = max(saved[logStarts], 0), saved[logStarts] >= 0, max(saved[firstDirty], 0), progress
+	log, err := commitlog.Open(o)
+	if err != nil {
+		return err
+	}
+	corruption := log.Corruption()
+	if corruption != nil {
+		lm.logCorruption(p.Name.String(), corruption)
+	} else {
+		lm.LogRecoveryResult(p.Name.String(), d.path, log.Recovery())
+	}
+	if err := p.FinishLoading(log, max(saved[highWatermarks], 0)); err != nil {
+		lm.closeLog(p.Name, log)
+		return err
+	}
+	return nil
+}
+
+// openFutureLog opens a future log of p at dir, within d. clean is false for a new future log, and
+// true to reopen one that was just promoted.
+func (lm *Manager) openFutureLog(d *logDir, p *partition.Partition, dir string, clean bool) (*commitlog.Log, error) {
+	o := lm.logOptions(d, p)
+	o.Dir, o.Clean = dir, clean
+	if clean {
+		lm.checkpointMu.Lock()
+		saved := d.unclaimed[p.Name]
+		o.LogStart, o.LogStartKnown, o.RecoveryPoint = saved[logStarts], true, saved[recoveryPoints]
+		lm.checkpointMu.Unlock()
+	}
+	return commitlog.Open(o)
+}
+
+// LogRecoveryResult logs the files that recovery rebuilt and any truncation.
+func (lm *Manager) LogRecoveryResult(partition, directory string, r commitlog.Recovery) {
+	for _, note := range r.Notes {
+		lm.logger.Info("rebuilt log file during recovery", "partition", partition, "directory", directory, "note", note)
+	}
+	if r.Reason == "" {
+		return
+	}
+	message := "truncated log at a torn write"
+	if r.DiscardedValidBatches {
+		message = "truncated log after power loss; later unflushed batches were also discarded"
+	}
+	lm.logger.Warn(message, "partition", partition, "directory", directory,
+		"end", int64(r.TruncatedAt), "bytes", r.TruncatedBytes, "segments", r.SegmentsRemoved, "reason", r.Reason)
+}
+
+// logCorruption logs corruption that recovery must not repair by truncating.
+func (lm *Manager) logCorruption(partition string, d *commitlog.Corruption) {
+	lm.logger.Error("log is corrupt; records before the corruption are served and appends are rejected", "partition", partition,
+		"offset", int64(d.Offset), "file", d.File, "byte", d.Byte, "reason", d.Reason, "batches_after", d.HasLaterBatches,
+		"remedy", "stop the broker and run: moldau log repair "+filepath.Dir(d.File))
+}
+
+func (lm *Manager) closeLog(tp moldau.TopicPartition, log *commitlog.Log) {
+	if err := log.Close(); err != nil {
+		lm.logger.Error("failed to close log", "partition", tp.String(), "error", err)
+	}
+}

@@ -1,0 +1,238 @@
+// Package logmanager manages a broker's log directories and the logs in them, like Kafka's
+// LogManager.
+//
+// A [Manager] is used in this order:
+//
+//  1. [Open] locks the directories, verifies their identity and reads their checkpoints. It opens no
+//     log, because only the metadata can tell which logs should exist.
+//  2. [Manager.Start] starts each directory's workers and flusher, and the monitor that detects
+//     failed and full disks.
+//  3. Each metadata change is applied through an [Update]. The first one adds all partitions. The
+//     workers open, create and delete logs, so an update does not wait for recovery.
+//  4. [Manager.StartMaintenance] starts retention, the log cleaner, the scrubbers and the moves of
+//     replicas between directories.
+//  5. [Manager.Stop] closes the logs and writes the clean shutdown markers, and [Manager.Close]
+//     unlocks the directories.
+//
+// A log that should exist but is missing takes its partition offline; it never restarts empty. A
+// failed directory affects only its own partitions, unless it holds the metadata log or is the last
+// one. After a machine crash the directories remember the crash until the transaction coordinators
+// have acted on it; see [Manager.Integrity].
+//
+// The package knows nothing about leaders and followers.
+package logmanager
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/filecache"
+	"github.com/moldau/moldau/internal/store/logdir"
+)
+
+// Manager owns the log directories and the goroutines that open, maintain and remove logs in them.
+type Manager struct {
+	env    env.Env
+	logger *slog.Logger
+	config *config.Broker
+	fail   func(error)
+	// partitions holds all partitions of the broker.
+	partitions *partition.Table
+	dirs       []*logDir // the directories that were opened
+	// unopened lists the directories that failed to open, with the errors.
+	unopened []DirInfo
+	locked   []*logDir // dirs, and the directories that were locked but failed to load
+
+	identity      logdir.Identity
+	cleanShutdown bool // the previous shutdown was clean
+	ranBefore     bool // the log directories were used by an earlier run
+	// takenMarkers holds the broker epochs of the clean shutdown markers that Open has removed. It
+	// is cleared when logs may be opened.
+	takenMarkers map[*logDir]moldau.BrokerEpoch
+
+	// These fields are set by Start.
+	controller   Controller
+	liveConfig   func() *config.Broker
+	requests     func() int64
+	startupImage *metadata.Image
+	syncedTopics *syncedTopics
+	ctx          context.Context // done when Stop is called
+	cancel       context.CancelFunc
+	tasks        sync.WaitGroup
+
+	cleaner      *cleaner
+	scrubbers    atomic.Pointer[[]*scrubber]
+	moves        *moveQueue
+	retentionDue chan struct{} // triggers retention ahead of schedule
+
+	files *filecache.Cache // shared by all logs
+	pools commitlog.Pools  // shared by all logs
+	// alarm wakes the directory monitor when a directory fails or a write finds the disk full.
+	alarm chan struct{}
+	// noSpaceRetries holds the jobs that failed because the disk was full.
+	noSpaceRetries struct {
+		sync.Mutex
+		jobs []func()
+	}
+
+	// checkpointMu guards the checkpoints of all directories, both in memory and on disk.
+	checkpointMu sync.Mutex
+
+	firstUpdate sync.Once
+	recovery    recoveryTracker
+	recovered   atomic.Bool // the directories no longer need to remember a machine crash
+
+	stopping atomic.Bool
+	running  sync.WaitGroup // the workers
+}
+
+// Options holds the arguments of Open.
+type Options struct {
+	Env        env.Env
+	Logger     *slog.Logger
+	Config     *config.Broker   // the static broker config
+	Partitions *partition.Table // modified only through an Update
+	// Fail is called when a directory fails that the broker cannot run without.
+	Fail func(error)
+}
+
+// Open opens the log directories. It tolerates one that cannot be opened if the broker can run
+// without it. The caller must call Close.
+func Open(opt Options) (*Manager, error) {
+	lm := &Manager{
+		env: opt.Env, logger: opt.Logger, config: opt.Config, partitions: opt.Partitions, fail: opt.Fail,
+		takenMarkers: make(map[*logDir]moldau.BrokerEpoch), files: filecache.New(maxOpenLogFiles(opt.Env.FilesMax())),
+		alarm: make(chan struct{}, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(),
+	}
+	lm.cleaner = newCleaner(lm)
+	if err := lm.openDirs(); err != nil {
+		lm.Close()
+		return nil, err
+	}
+	return lm, nil
+}
+
+// Controller records the state of the log directories in the cluster metadata. Its methods do not
+// block; done receives the result.
+type Controller interface {
+	AssignDirectory(topic moldau.TopicID, partition int32, dir moldau.DirectoryID, done func(error))
+	ReportOnlineDirs(online []moldau.DirectoryID, done func(error))
+}
+
+// StartOptions holds the dependencies that exist only once the broker is registered.
+type StartOptions struct {
+	Controller Controller
+	Image      *metadata.Image // the metadata as of startup
+	// LiveConfig returns the broker config with the current dynamic overrides applied.
+	LiveConfig func() *config.Broker
+	// Requests returns a counter that grows while requests are served. Compaction yields the CPU
+	// while it does.
+	Requests func() int64
+}
+
+// Start starts the goroutines that an Update needs. The caller must call Stop before Close.
+func (lm *Manager) Start(opt StartOptions) {
+	lm.controller, lm.liveConfig, lm.requests, lm.startupImage = opt.Controller, opt.LiveConfig, opt.Requests, opt.Image
+	clear(lm.takenMarkers) // from now on, closeLogs writes the markers
+	lm.syncedTopics = newSyncedTopics(lm, opt.Image)
+	lm.startWorkers(int(lm.config.RecoveryThreadsPerDir))
+	lm.ctx, lm.cancel = context.WithCancel(context.Background())
+	lm.startTask("log directories", lm.monitorLogDirs)
+	for _, d := range lm.dirs {
+		lm.startTask("flusher", func(ctx context.Context) { d.flusher.Run(ctx.Done(), lm.CheckpointRecoveryPoints) })
+	}
+}
+
+// StartMaintenance starts retention, scrubbing, compaction and replica moves. It must follow the
+// first Update, because these tasks resume work on the partitions that it adds.
+func (lm *Manager) StartMaintenance() {
+	lm.startTask("retention", func(ctx context.Context) { lm.runRetentionLoop(ctx, lm.config.RetentionCheckInterval) })
+	lm.startScrubbers()
+	if lm.config.Cleaner.Enabled {
+		lm.startTask("cleaner", lm.cleaner.run)
+	}
+	lm.startTask("move replicas", lm.runMoveLoop)
+}
+
+// startTask calls run on a new goroutine. run must return when its context is done.
+func (lm *Manager) startTask(name string, run func(context.Context)) {
+	lm.tasks.Add(1)
+	lm.env.Go(name, func() { // ends with Stop
+		defer lm.tasks.Done()
+		run(lm.ctx)
+	})
+}
+
+// Stop ends the background tasks and closes the logs. epoch is stored in the clean shutdown markers.
+func (lm *Manager) Stop(epoch moldau.BrokerEpoch) {
+	lm.cancel()
+	lm.tasks.Wait()
+	lm.closeLogs(epoch)
+}
+
+// closeLogs closes all logs and writes the checkpoints. It then writes a clean shutdown marker in
+// each directory whose logs all closed without error.
+func (lm *Manager) closeLogs(epoch moldau.BrokerEpoch) {
+	lm.stopWorkers()
+	lm.checkpoint(highWatermarks)
+	var mu sync.Mutex
+	dirty := make(map[*partition.Directory]bool)
+	all := lm.partitions.All()
+	lm.forEachParallel(len(all), func(i int) {
+		p := all[i]
+		err := p.WithLog(func(log *commitlog.Log) error { return log.Close() })
+		if err == nil {
+			return
+		}
+		if !errors.Is(err, partition.ErrOffline) && !errors.Is(err, commitlog.ErrCorrupt) { // already logged, or never opened
+			lm.logger.Error("failed to close log; it will be recovered at the next startup", "partition", p.Name.String(), "error", err)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		dirty[p.LogDir()] = true
+	})
+	lm.checkpoint(recoveryPoints)
+	lm.checkpoint(logStarts)
+	for _, d := range lm.dirs {
+		// A clean marker would hide a machine crash from the next start while producers are not
+		// fenced.
+		if dirty[d.home] || d.home.Failure() != nil || d.lostPower() && !lm.CrashForgotten() {
+			continue
+		}
+		if err := d.WriteCleanMarker(epoch); err != nil {
+			lm.logger.Error("failed to write clean shutdown marker", "directory", d.path, "error", err)
+		}
+	}
+}
+
+// Close unlocks the log directories. If Start was never called, for example because a port was in
+// use, it restores the clean shutdown markers: the logs are unchanged and need no recovery.
+func (lm *Manager) Close() {
+	for _, d := range lm.locked {
+		if epoch, taken := lm.takenMarkers[d]; taken {
+			if err := d.WriteCleanMarker(epoch); err != nil {
+				lm.logger.Error("failed to write clean shutdown marker", "directory", d.path, "error", err)
+			}
+		}
+		d.release()
+	}
+}
+
+// ClusterID returns the ID of the cluster that the log directories belong to.
+func (lm *Manager) ClusterID() string { return lm.identity.ClusterID }
+
+// Unclean reports whether an earlier run used the log directories and did not close all of them
+// cleanly.
+func (lm *Manager) Unclean() bool { return lm.ranBefore && !lm.cleanShutdown }
+
+// FileStats returns the statistics of the cache of open log files.
+func (lm *Manager) FileStats() filecache.Stats { return lm.files.Stats() }

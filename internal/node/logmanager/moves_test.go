@@ -1,0 +1,44 @@
+package logmanager
+
+import (
+	"testing"
+
+	"github.com/moldau/moldau/internal/kit/env/memfs"
+)
+
+// After a move, the source's checkpoints drop the partition. The destination's checkpoints list it
+// immediately, and later checkpoint writes keep it.
+func TestCheckpointsFollowAMove(t *testing.T) {
+	h := newHarness(t, memfs.New(), "/a,/b")
+	p := h.addDirtyPartition("t", 2)
+	save := func() {
+		for c := range checkpointKind(len(checkpointFiles)) {
+			if failed := h.checkpoint(c); len(failed) > 0 {
+				t.Fatal(failed)
+			}
+		}
+	}
+	save()
+	from := h.dirOf(p.LogDir())
+	to := h.dirs[0]
+	if to == from {
+		to = h.dirs[1]
+	}
+	if err := h.executeMove(t.Context(), &move{p: p, to: to}); err != nil || p.LogDir() != to.home {
+		t.Fatalf("the partition is in %s after the move: %v", p.LogDir().Path, err)
+	}
+	for _, when := range []string{"at once", "after the next checkpoints"} {
+		for c := range firstDirty { // every kind before firstDirty, which only compacted logs have
+			rows, err := to.ReadCheckpoint(checkpointFiles[c].file)
+			if o, ok := rows[p.Name]; err != nil || !ok || o != c.currentOffset(p) {
+				t.Errorf("%s: %s has %d %v %v, want %d", when, checkpointFiles[c].file, o, ok, err, c.currentOffset(p))
+			}
+		}
+		save()
+	}
+	for _, kind := range checkpointFiles {
+		if rows, err := from.ReadCheckpoint(kind.file); err != nil || len(rows) > 0 {
+			t.Errorf("%s of the source directory: %v %v", kind.file, rows, err)
+		}
+	}
+}

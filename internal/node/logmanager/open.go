@@ -1,0 +1,158 @@
+package logmanager
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
+)
+
+// openDirs locks the log directories, verifies their identity, and reads their clean shutdown
+// markers and checkpoints.
+func (lm *Manager) openDirs() error {
+	lm.cleanShutdown = true
+	for _, path := range lm.config.LogDirs {
+		d, err := lm.openDir(path)
+		if err == nil {
+			lm.locked = append(lm.locked, d)
+		} else if err := lm.markDirOffline(path, err); err != nil {
+			return err
+		}
+	}
+	if err := lm.resolveIdentity(); err != nil {
+		return err
+	}
+	for _, d := range lm.locked {
+		err := lm.loadDir(d)
+		if err == nil {
+			lm.dirs = append(lm.dirs, d)
+		} else if err := lm.markDirOffline(d.path, err); err != nil {
+			return err
+		}
+	}
+	return lm.recoverMoves()
+}
+
+// markDirOffline records that a log directory cannot be opened, so that the broker starts without
+// it. It returns the error instead if the directory holds the metadata log or is the last
+// one left. It also does so if the directory is locked or belongs to another broker, because the
+// operator must notice that mistake immediately.
+func (lm *Manager) markDirOffline(path string, cause error) error {
+	if path == lm.metadataLogDirPath() || len(lm.unopened) == len(lm.config.LogDirs)-1 ||
+		errors.Is(cause, env.ErrLocked) || errors.Is(cause, logdir.ErrForeign) {
+		return cause
+	}
+	lm.cleanShutdown = false
+	lm.unopened = append(lm.unopened, DirInfo{Path: path, Total: -1, Free: -1, Failure: cause})
+	lm.logger.Error("cannot open log directory; its partitions are offline", "directory", path, "error", cause)
+	return nil
+}
+
+// resolveIdentity takes the cluster ID from the first formatted log directory. If all directories
+// are new, it uses the configured ID or generates one.
+func (lm *Manager) resolveIdentity() error {
+	lm.identity = logdir.Identity{NodeID: lm.config.NodeID, ClusterID: lm.config.ClusterID}
+	for _, d := range lm.locked {
+		if id, ok := d.Identity(); ok {
+			if lm.config.ClusterID != "" && lm.config.ClusterID != id.ClusterID {
+				return fmt.Errorf("%w: log directory %s belongs to cluster %s, but CLUSTER_ID or moldau.cluster.id is %s: correct or unset it",
+					logdir.ErrForeign, d.path, id.ClusterID, lm.config.ClusterID)
+			}
+			lm.identity.ClusterID, lm.ranBefore = id.ClusterID, true
+			return nil
+		}
+	}
+	if lm.identity.ClusterID == "" {
+		lm.identity.ClusterID = moldau.NewUUID(lm.env.Rand).String()
+	}
+	return nil
+}
+
+// loadDir formats a new log directory or verifies the identity of an existing one. It then consumes
+// the clean shutdown marker and loads the directory's state.
+func (lm *Manager) loadDir(d *logDir) error {
+	want := lm.identity
+	want.DirectoryID = moldau.NewUUID(lm.env.Rand)
+	if err := d.Claim(want); err != nil {
+		return err
+	}
+	id, _ := d.Identity()
+	d.id = id.DirectoryID
+	for _, other := range lm.dirs {
+		if other.id == d.id {
+			return fmt.Errorf("%w: log directories %s and %s have the same directory id %s; one is a copy of the other: remove it from log.dirs",
+				logdir.ErrForeign, other.path, d.path, d.id)
+		}
+	}
+	epoch, clean, err := d.TakeCleanMarker()
+	if err != nil {
+		return err
+	}
+	if clean || !d.formatted {
+		lm.takenMarkers[d] = epoch
+	}
+	d.clean = clean
+	lm.cleanShutdown = lm.cleanShutdown && clean
+	if d.ManifestLost() {
+		lm.logger.Warn("log directory manifest is missing; a lost partition directory is detected only if a checkpoint lists it",
+			"directory", d.path)
+	}
+	if d.lastShutdown, err = d.BeginBoot(lm.env.BootID(), clean || !d.formatted); err != nil {
+		return err
+	}
+	return d.load()
+}
+
+// maxOpenLogFiles returns how many files the logs may keep open, given the process's file
+// descriptor limit. Logs get half of the limit, because connections need the other half. The result
+// is capped at the number of partitions that one broker can keep busy.
+func maxOpenLogFiles(processMax int) int {
+	const limit = 64 << 10
+	if processMax <= 0 {
+		return limit
+	}
+	return max(min(processMax/2, limit), 16)
+}
+
+// metadataLogDirPath returns the log directory that holds the metadata log, or the first log
+// directory if the metadata log is stored elsewhere. The broker cannot run without this directory.
+func (lm *Manager) metadataLogDirPath() string {
+	if slices.Contains(lm.config.LogDirs, lm.config.MetadataLogDir) {
+		return lm.config.MetadataLogDir
+	}
+	return lm.config.LogDirs[0]
+}
+
+// CheckUnused returns an error if any directory holds logs. It is called when the metadata log is
+// empty. A new cluster has no logs, so finding one means that the metadata log was lost.
+func (lm *Manager) CheckUnused() error {
+	for _, d := range lm.dirs {
+		logs := maps.Clone(d.listed)
+		for tp, found := range d.found {
+			logs[tp] = found.TopicID
+		}
+		for tp := range logs {
+			return fmt.Errorf("the metadata log is empty, but log directory %s holds the logs of %d partitions, such as %v: "+
+				"the metadata was lost; restore %s, or set log.dirs to an empty directory", d.path, len(logs), tp, cluster.MetadataDir)
+		}
+	}
+	return nil
+}
+
+// MetadataLogDir returns what the metadata log needs from the log directory that holds it: the
+// directory's ID, the environment through which the log does its I/O, and how it was last shut down.
+func (lm *Manager) MetadataLogDir() (id moldau.DirectoryID, e env.Env, shutdown commitlog.ShutdownKind) {
+	e = lm.env
+	d := lm.dirs[slices.IndexFunc(lm.dirs, func(d *logDir) bool { return d.path == lm.metadataLogDirPath() })]
+	if d.path != lm.config.MetadataLogDir {
+		return d.id, e, commitlog.ShutdownUnknown
+	}
+	e.FS = d.fs
+	return d.id, e, d.lastShutdown
+}

@@ -1,0 +1,69 @@
+package logmanager
+
+import (
+	"context"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// runRetentionLoop applies retention once per interval, and earlier when disk space is low, until
+// ctx is done.
+func (lm *Manager) runRetentionLoop(ctx context.Context, interval time.Duration) {
+	timer := lm.env.Clock.NewTimer(interval)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-timer.C():
+			timer.Reset(interval)
+		case <-lm.retentionDue:
+		}
+		lm.ApplyRetention()
+	}
+}
+
+// ApplyRetention deletes the segments that exceed retention.ms or retention.bytes.
+func (lm *Manager) ApplyRetention() {
+	now := lm.env.Clock.Now()
+	for _, p := range lm.partitions.All() {
+		r, err := p.ApplyRetention(now)
+		if err != nil {
+			lm.logger.Error("retention failed; the partition is offline", "partition", p.Name.String(), "error", err)
+		} else if r.Segments > 0 {
+			lm.logger.Debug("retention deleted segments", "partition", p.Name.String(), "segments", r.Segments)
+		}
+		if r.FutureTimestamp > 0 {
+			lm.logger.Warn("retention is blocked by a future timestamp in the oldest segment, which is older than "+
+				"retention.ms; use DeleteRecords to remove it",
+				"partition", p.Name.String(), "start", int64(r.Start), "time", time.UnixMilli(int64(r.FutureTimestamp)).UTC())
+		}
+	}
+	// Recovery treats a log that starts above its checkpointed log start offset as having lost
+	// segments. The checkpoint must therefore be written before the files are deleted.
+	lm.checkpoint(logStarts) // on failure, the files are kept
+	for _, p := range lm.partitions.All() {
+		due := now
+		if p.LogDir().Space().Level >= partition.SpaceThrottled { // skip the delay; readers hold their files open
+			due = now.Add(saturate.Millis(p.Settings().Log.FileDeleteDelayMs))
+		}
+		if err := p.DeleteObsoleteFiles(due, lm.savedOffset(logStarts, p)); err != nil {
+			lm.logger.Error("failed to remove files of deleted segments", "partition", p.Name.String(), "error", err)
+		}
+	}
+}
+
+// ExpireProducers removes the state of idempotent producers that have been idle for longer than
+// producer.id.expiration.ms (L-26).
+func (lm *Manager) ExpireProducers() {
+	now := lm.env.Clock.Now()
+	for _, p := range lm.partitions.All() {
+		_ = p.WithLog(func(log *commitlog.Log) error { // an offline partition has no producers
+			log.ExpireProducers(now)
+			return nil
+		})
+	}
+}

@@ -1,0 +1,94 @@
+package logmanager
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// Update applies one metadata change to the logs. Only one Update exists at a time, and the caller
+// must end it with Commit.
+type Update struct {
+	lm     *Manager
+	toLoad map[*logDir]*loadBatch
+}
+
+// BeginUpdate starts an Update. The first one must add every partition that this broker hosts.
+func (lm *Manager) BeginUpdate() *Update {
+	lm.syncedTopics.mu.Lock() // unlocked by Commit
+	return &Update{lm: lm, toLoad: make(map[*logDir]*loadBatch)}
+}
+
+// ConfigureTopic records a topic's new settings and returns those that its partitions may use now.
+// They differ if the topic is to stop flushing every write: the manager applies that change itself,
+// once the directories no longer list the topic as synced.
+func (u *Update) ConfigureTopic(id moldau.TopicID, s *partition.Settings) *partition.Settings {
+	return u.lm.syncedTopics.configureLocked(id, s)
+}
+
+// AddPartition registers a partition that is new to this process and schedules the loading of its
+// log. A partition that was never written has no files and is online immediately. One whose log
+// cannot be located is offline. assigned is the directory that the metadata names, if any.
+func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID,
+	stats *partition.TopicStats, settings *partition.Settings,
+) *partition.Partition {
+	lm := u.lm
+	dir, hasLog, err := lm.locatePartition(tp, id, assigned)
+	home, flusher := partition.NewDirectory(""), lm.dirs[0].flusher // placeholders for a partition without a directory
+	if dir != nil {
+		home, flusher = dir.home, dir.flusher
+	}
+	p := partition.New(tp, id, home, flusher, stats, settings)
+	if dir != nil {
+		lm.claimCheckpoints(dir, p, hasLog)
+	}
+	lm.partitions.Add(p)
+	if err != nil {
+		lm.logger.Error("partition is offline", "partition", tp.String(), "error", err)
+		p.Fail(err)
+		return p
+	}
+	if !hasLog {
+		if err := p.FinishLoading(commitlog.New(lm.logOptions(dir, p)), 0); err != nil {
+			must.True(false, "cannot attach an empty log to new partition %v: %v", tp, err)
+		}
+		return p
+	}
+	lm.maybeAssignDirectory(p, dir, assigned)
+	a := u.toLoad[dir]
+	if a == nil {
+		a = &loadBatch{unlisted: make(map[moldau.TopicPartition]moldau.TopicID)}
+		u.toLoad[dir] = a
+	}
+	a.add(dir, p)
+	return p
+}
+
+// DeletePartition unregisters a partition, if it exists, and deletes its log in the background. It
+// also forgets what ConfigureTopic recorded for the topic.
+func (u *Update) DeletePartition(id moldau.TopicID, index int32) {
+	if p := u.lm.partitions.Remove(id, index); p != nil {
+		u.lm.deleteLog(p)
+	}
+	u.lm.syncedTopics.forgetLocked(id)
+}
+
+// Commit saves the lists of synced topics and starts loading the logs of the added partitions.
+func (u *Update) Commit() {
+	lm := u.lm
+	defer lm.syncedTopics.mu.Unlock()
+	lm.syncedTopics.saveLocked()
+	for dir, a := range u.toLoad {
+		lm.loadLogs(dir, a)
+	}
+	lm.firstUpdate.Do(func() { // it has added all partitions
+		lm.warnUnknownPartitions()
+		for _, d := range lm.dirs {
+			lm.dropUnclaimedCheckpoints(d)
+			lm.pruneManifest(d)
+			lm.shrinkStartupMaps(d)
+			lm.finishLoad(d)
+		}
+	})
+}
