@@ -1,5 +1,12 @@
-// Package broker wires the parts of one node together: it starts them bottom up, makes the
-// partitions what the metadata says, and stops everything in reverse.
+// Package broker wires the components of one node together.
+//
+// [Start] opens the log directories (logmanager), binds the listeners (server, api), starts the
+// metadata quorum and registers the broker (cluster), and then passes the metadata to the replica
+// manager (replicas) and accepts connections. [Broker.Stop] undoes these steps in reverse order.
+// The package also creates the two coordinators, schedules the periodic tasks, and adapts the
+// components to the status pages.
+//
+// Its tests run a whole broker and cover behaviour that spans several components.
 package broker
 
 import (
@@ -22,11 +29,11 @@ import (
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
-	"github.com/moldau/moldau/internal/proto/record"
 )
 
 // Options configures a broker.
@@ -52,17 +59,13 @@ type Broker struct {
 	cluster    *cluster.Metadata
 	member     *cluster.Member // nil until the broker is registered
 	partitions *partition.Table
-	// flushingTopics is the set of user topics with flush.messages=1. While it is not empty, the
-	// internal topics also flush every write. Only the quorum's loop accesses it.
-	flushingTopics map[string]bool
+	replicas   *replicas.Manager
 
 	crash          *crashRecovery
 	groups         *api.GroupCoordinator
 	journal        groupJournal // recent group rebalances
 	transactions   *transactions.Coordinator
 	markers        *transactions.MarkerWriter
-	stats          topicStats
-	codecs         record.Codecs
 	api            *api.Broker
 	server         *server.Server
 	boundListeners map[string]boundListener // by listener name
@@ -106,7 +109,7 @@ func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 func Start(opt Options) (*Broker, error) {
 	b := &Broker{
 		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
-		cluster: cluster.NewMetadata(), partitions: partition.NewTable(), flushingTopics: make(map[string]bool),
+		cluster: cluster.NewMetadata(), partitions: partition.NewTable(),
 		boundListeners: make(map[string]boundListener), failed: make(chan error, 1), version: opt.Version,
 	}
 	var err error
@@ -141,15 +144,20 @@ func (b *Broker) runStopFuncs() {
 // onStop registers fn to run when the broker stops or a later startup step fails.
 func (b *Broker) onStop(fn func()) { b.stopFuncs = append(b.stopFuncs, fn) }
 
-// openLogs locks and verifies the log directories. It opens no log yet.
+// openLogs locks and verifies the log directories and creates the replica manager. It opens no log
+// yet.
 func (b *Broker) openLogs() (err error) {
 	b.logs, err = logmanager.Open(logmanager.Options{
 		Env: b.env, Logger: b.logger, Config: &b.config, Partitions: b.partitions, Fail: b.fail,
 	})
-	if err == nil {
-		b.onStop(b.logs.Close)
+	if err != nil {
+		return err
 	}
-	return err
+	b.onStop(b.logs.Close)
+	b.replicas = replicas.New(replicas.Options{
+		Logger: b.logger, Config: b.dynamic, Partitions: b.partitions, Logs: b.logs, Listener: replicaListener{b},
+	})
+	return nil
 }
 
 // bind creates the request handlers and binds the listeners, so that their port numbers are known.
@@ -302,7 +310,7 @@ func (b *Broker) serve() error {
 	var tasks sync.WaitGroup
 	b.onStop(func() { cancel(); tasks.Wait() })
 	b.onStop(b.stopCoordinators) // before the logs close, because coordinators write to them
-	if err := b.cluster.Subscribe(b.reconcile); err != nil {
+	if err := b.cluster.Subscribe(b.replicas.Reconcile); err != nil {
 		return err
 	}
 	if b.logs.Unclean() {

@@ -9,7 +9,6 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/coordinator"
-	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/proto/record"
 )
@@ -56,28 +55,6 @@ func (s statusSource) Groups() status.Groups {
 func (b *Broker) stopCoordinators() {
 	b.transactions.Stop()
 	b.groups.Stop()
-}
-
-// electCoordinator hands a partition that this broker now leads to its coordinator, if it belongs
-// to an internal topic.
-func (b *Broker) electCoordinator(p *partition.Partition) {
-	switch p.Name.Topic {
-	case moldau.OffsetsTopic:
-		b.groups.Lead(p)
-	case moldau.TransactionTopic:
-		b.transactions.Lead(p)
-	}
-}
-
-// resignCoordinator unloads the coordinator of a partition that this broker no longer hosts, if
-// there is one.
-func (b *Broker) resignCoordinator(topic string, index int32) {
-	switch topic {
-	case moldau.OffsetsTopic:
-		b.groups.Resign(index)
-	case moldau.TransactionTopic:
-		b.transactions.Resign(index)
-	}
 }
 
 // deleteTopicOffsets deletes the committed offsets of all groups for a deleted topic, so that they

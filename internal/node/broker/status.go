@@ -105,7 +105,7 @@ func (s statusSource) FetchSessions() (n, p int, out int64) { return s.b.api.Fet
 
 func (s statusSource) Files() filecache.Stats { return s.b.logs.FileStats() }
 
-func (s statusSource) Topics() map[string]*partition.TopicStats { return s.b.stats.all() }
+func (s statusSource) Topics() map[string]*partition.TopicStats { return s.b.replicas.TopicStats() }
 
 func (s statusSource) Cleaner() logmanager.CleanerStatus { return s.b.logs.CleanerStatus() }
 

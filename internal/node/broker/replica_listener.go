@@ -1,0 +1,38 @@
+package broker
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// replicaListener passes the events of the replica manager to the coordinators and the server.
+type replicaListener struct{ b *Broker }
+
+// OnLeader hands a partition that this broker now leads to its coordinator, if it belongs
+// to an internal topic.
+func (l replicaListener) OnLeader(p *partition.Partition) {
+	switch p.Name.Topic {
+	case moldau.OffsetsTopic:
+		l.b.groups.Lead(p)
+	case moldau.TransactionTopic:
+		l.b.transactions.Lead(p)
+	}
+}
+
+// OnRemoved unloads the coordinator of a partition that this broker no longer hosts, if
+// there is one.
+func (l replicaListener) OnRemoved(topic string, index int32) {
+	switch topic {
+	case moldau.OffsetsTopic:
+		l.b.groups.Resign(index)
+	case moldau.TransactionTopic:
+		l.b.transactions.Resign(index)
+	}
+}
+
+func (l replicaListener) OnTopicDeleted(topic string) { l.b.deleteTopicOffsets(topic) }
+
+func (l replicaListener) OnBrokerConfig(c *config.Broker) {
+	l.b.server.SetConnectionLimits(connectionLimits(c))
+}

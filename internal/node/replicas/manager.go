@@ -1,0 +1,70 @@
+// Package replicas keeps a broker's partitions in line with the cluster metadata.
+//
+// [Manager.Reconcile] receives every committed metadata change. It adds and deletes partitions
+// through the log manager, makes them leaders, and resolves topic configs into partition settings.
+// Other components learn of these events through a [Listener], so the package depends on neither
+// the coordinators nor the network server.
+//
+// Every replica is a leader, because the cluster has a single broker.
+package replicas
+
+import (
+	"log/slog"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/logmanager"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// Manager applies metadata changes to the replicas that this broker hosts.
+type Manager struct {
+	logger     *slog.Logger
+	self       moldau.BrokerID
+	config     cluster.Config
+	partitions *partition.Table
+	logs       *logmanager.Manager
+	listener   Listener
+
+	stats  topicStats
+	codecs record.Codecs // shared by all partitions
+	// flushingTopics is the set of user topics with flush.messages=1. While it is not empty, the
+	// internal topics also flush every write. Only Reconcile accesses it.
+	flushingTopics map[string]bool
+}
+
+// Listener is notified of the changes that Reconcile makes. Its methods run on the quorum's loop
+// and must not block.
+type Listener interface {
+	// OnLeader is called after this broker has become the leader of p, or its epoch has changed.
+	OnLeader(p *partition.Partition)
+	// OnRemoved is called before this broker's replica of a partition is deleted.
+	OnRemoved(topic string, index int32)
+	// OnTopicDeleted is called when this broker's replica of a topic's partition 0 is deleted.
+	OnTopicDeleted(topic string)
+	// OnBrokerConfig is called with the effective config after a dynamic broker config has changed.
+	OnBrokerConfig(c *config.Broker)
+}
+
+// Options holds the dependencies of a Manager.
+type Options struct {
+	Logger     *slog.Logger
+	Config     cluster.Config
+	Partitions *partition.Table
+	Logs       *logmanager.Manager // must be started before the first Reconcile
+	Listener   Listener
+}
+
+// New returns a Manager. It starts no goroutines.
+func New(opt Options) *Manager {
+	return &Manager{
+		logger: opt.Logger, self: opt.Config.Static.NodeID, config: opt.Config, partitions: opt.Partitions,
+		logs: opt.Logs, listener: opt.Listener, flushingTopics: make(map[string]bool),
+	}
+}
+
+// TopicStats returns the counters by topic; those of deleted topics are under the empty name. It is
+// safe for concurrent use.
+func (m *Manager) TopicStats() map[string]*partition.TopicStats { return m.stats.all() }

@@ -1,0 +1,108 @@
+package replicas
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// topicSettings returns the partition settings of a topic, and tracks the topics that have
+// flush.messages=1.
+func (c *reconciler) topicSettings(topic string) *partition.Settings {
+	if s := c.settings[topic]; s != nil {
+		return s
+	}
+	s := c.m.resolveSettings(c.im, topic, c.brokerConfig())
+	switch {
+	case moldau.IsInternalTopic(topic):
+		if len(c.m.flushingTopics) > 0 && c.im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})["flush.messages"] == "" {
+			s.FlushMessages = 1
+		}
+	case s.FlushMessages == 1:
+		c.m.flushingTopics[topic] = true
+	default:
+		delete(c.m.flushingTopics, topic)
+	}
+	if t := c.im.Topic(topic); t != nil {
+		s = c.logs.ConfigureTopic(t.ID, s)
+	}
+	c.settings[topic] = s
+	return s
+}
+
+// reconfigureInternal recomputes the settings of the internal topics, which flush every write as
+// long as any user topic does. A transaction on such a topic is only as durable as its outcome and
+// its committed offsets.
+func (c *reconciler) reconfigureInternal() {
+	clear(c.settings)
+	for _, p := range c.m.partitions.All() {
+		if moldau.IsInternalTopic(p.Name.Topic) {
+			p.Reconfigure(c.topicSettings(p.Name.Topic))
+		}
+	}
+}
+
+// reconfigure applies the changed config of a topic or broker to the affected partitions.
+func (c *reconciler) reconfigure(r metadata.Resource) {
+	if r.Type != schema.TopicResource && r.Type != schema.BrokerResource {
+		return
+	}
+	defer c.m.logs.WakeCleaner()
+	if r.Type == schema.BrokerResource {
+		c.m.listener.OnBrokerConfig(c.brokerConfig())
+	}
+	for _, p := range c.m.partitions.All() {
+		if topic := p.Name.Topic; r.Type == schema.BrokerResource || topic == r.Name {
+			p.Reconfigure(c.topicSettings(topic))
+		}
+	}
+}
+
+// resolveSettings converts a topic's config into partition settings.
+func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config.Broker) *partition.Settings {
+	t := m.config.Topic(im, topic)
+	s := &partition.Settings{
+		Log: commitlog.Config{
+			SegmentBytes: int64(t.SegmentBytes), SegmentMs: t.SegmentMs, SegmentJitterMs: t.SegmentJitterMs,
+			IndexIntervalBytes: int64(t.IndexIntervalBytes), IndexBytesMax: int64(t.SegmentIndexBytes),
+			RetentionMs: t.RetentionMs, RetentionBytes: t.RetentionBytes, DeleteEnabled: t.CleanupPolicy.Has(config.CleanupDelete),
+			CompactEnabled: t.CleanupPolicy.Has(config.CleanupCompact), MinCompactionLagMs: t.MinCompactionLagMs,
+			MaxCompactionLagMs: t.MaxCompactionLagMs, DeleteRetentionMs: t.DeleteRetentionMs,
+			FileDeleteDelayMs: t.FileDeleteDelayMs, ProducerExpirationMs: live.ProducerIDExpiration.Milliseconds(),
+		},
+		MinInSync: int(t.MinInSyncReplicas), LogAppendTime: t.TimestampType == config.LogAppendTime,
+		DirtyRatioMin: t.MinCleanableDirtyRatio, SkipTxnVerification: !live.Transactions.VerifyPartitions,
+		FlushMessages: t.FlushMessages, FlushMs: t.FlushMs,
+		DeleteAllowed: !t.CleanupPolicy.Has(config.CleanupCompact) || t.CleanupPolicy.Has(config.CleanupDelete),
+		Checks: record.Policy{
+			MessageBytesMax:      max(int(t.MaxMessageBytes), 1), // a Policy reads 0 as no limit
+			SegmentBytesMax:      int(t.SegmentBytes),
+			LogAppendTime:        t.TimestampType == config.LogAppendTime,
+			TimestampBeforeMaxMs: t.TimestampBeforeMaxMs, TimestampAfterMaxMs: t.TimestampAfterMaxMs,
+			Compacted: t.CleanupPolicy.Has(config.CleanupCompact), RecordBytesMax: t.MaxDecompressedBytes,
+			Codecs: &m.codecs,
+		},
+	}
+	if t.CompressionType != "producer" {
+		s.Checks.Compression = compression(t)
+	}
+	return s
+}
+
+// compression returns the codec and level with which the topic's batches are recompressed (L-7).
+func compression(t config.Topic) *record.Compression {
+	name := t.CompressionType
+	if name == "uncompressed" {
+		return &record.Compression{Codec: record.Uncompressed}
+	}
+	codec, err := record.ParseCodec(name)
+	if err != nil {
+		return nil // unreachable: ResolveTopic validates the name
+	}
+	level := map[record.Codec]int{record.Gzip: t.CompressionGzipLevel, record.LZ4: t.CompressionLZ4Level, record.Zstd: t.CompressionZstdLevel}[codec]
+	return &record.Compression{Codec: codec, Level: level}
+}
