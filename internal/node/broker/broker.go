@@ -61,11 +61,11 @@ type Broker struct {
 	partitions *partition.Table
 	replicas   *replicas.Manager
 
-	crash          *crashRecovery
 	groups         *api.GroupCoordinator
 	journal        groupJournal // recent group rebalances
 	transactions   *transactions.Coordinator
 	markers        *transactions.MarkerWriter
+	txnRecovery    *transactions.CrashRecovery
 	api            *api.Broker
 	server         *server.Server
 	boundListeners map[string]boundListener // by listener name
@@ -117,7 +117,6 @@ func Start(opt Options) (*Broker, error) {
 		return nil, err
 	}
 	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
-	b.crash = newCrashRecovery()
 	authorizer := opt.Authorizer
 	if authorizer == nil {
 		authorizer = access.AllowAll{}
@@ -163,6 +162,10 @@ func (b *Broker) openLogs() (err error) {
 // bind creates the request handlers and binds the listeners, so that their port numbers are known.
 // The server does not accept connections yet.
 func (b *Broker) bind(authorizer access.Authorizer) error {
+	b.txnRecovery = transactions.NewCrashRecovery(transactions.RecoveryOptions{
+		Clock: b.env.Clock, Logger: b.logger, Partitions: b.partitions, Logs: b.logs,
+		ProducerExpiration: func() time.Duration { return b.liveConfig().ProducerIDExpiration },
+	})
 	b.groups, b.transactions = b.newGroupCoordinator(), b.newTxnCoordinator()
 	b.markers = transactions.NewMarkerWriter(transactions.MarkerOptions{
 		Clock: b.env.Clock, Logger: b.logger, Self: b.config.NodeID, Image: b.cluster.Image,
@@ -282,7 +285,7 @@ func (b *Broker) fail(err error) {
 	}
 }
 
-// register adds this broker to the cluster. It refuses to bootstrap a new cluster over existing logs.
+// register adds this broker to the cluster. It does not bootstrap a new cluster over existing logs.
 func (b *Broker) register() (err error) {
 	if b.cluster.IsEmpty() {
 		if err := b.logs.CheckUnused(); err != nil {
@@ -328,7 +331,7 @@ func (b *Broker) serve() error {
 	tasks.Add(1)
 	b.env.Go("crash recovery", func() { // ends with ctx
 		defer tasks.Done()
-		b.recoverFromCrash(ctx)
+		b.txnRecovery.Run(ctx, b.markers)
 	})
 	b.server.Serve()
 	b.onStop(b.server.Close) // before the logs close, so that clients see no storage errors

@@ -27,13 +27,13 @@ func (b *Broker) newTxnCoordinator() *transactions.Coordinator {
 		Name: "transaction coordinator", New: func() *txn.Transactions { return txn.New(settings) }, Decode: txn.Decode,
 		Remedy: "the state of the affected transactional IDs is reset; run moldau txn find-hanging to find " +
 			"their open transactions and how to abort them",
-		Prepare: b.prepareTransactions,
+		Prepare: b.txnRecovery.Prepare,
 		Effect: func(partition int32, epoch moldau.LeaderEpoch, effect any) {
 			switch e := effect.(type) {
 			case *txn.Markers:
 				b.markers.WriteMarkers(partition, epoch, e)
 			case txn.Recovered:
-				b.transactionsRecovered(partition, e)
+				b.txnRecovery.OnRecovered(partition, e)
 			}
 		},
 	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})

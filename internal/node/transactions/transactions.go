@@ -6,6 +6,8 @@
 // every coordinator, and it pauses markers so that a backup can read consistent offsets. Markers
 // are written only to local partitions.
 //
+// [CrashRecovery] fences the producers whose writes a machine crash may have lost.
+//
 // [ProducerIDPool] hands out producer IDs from blocks that are reserved in the metadata log.
 package transactions
 

@@ -1,25 +1,28 @@
-package broker
+package transactions
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// crashRecovery fences transactional producers after a machine crash (ADR 0019):
+// CrashRecovery fences transactional producers after a machine crash (ADR 0019):
 //
 //  1. All logs are opened. Until then the transaction coordinators report that they are loading.
 //  2. Each coordinator runs txn.Transactions.Recover as its first command.
 //  3. When the records of all coordinators are synced, the log directories forget the crash. A
 //     start before that repeats all steps.
 //  4. Open transactions that no coordinator knows are aborted.
-type crashRecovery struct {
+type CrashRecovery struct {
+	opt      RecoveryOptions
 	assessed chan struct{} // closed when pending is filled
 	done     chan struct{} // closed when pending has become empty
 
@@ -29,26 +32,47 @@ type crashRecovery struct {
 	}
 }
 
-func newCrashRecovery() *crashRecovery {
-	return &crashRecovery{assessed: make(chan struct{}), done: make(chan struct{})}
+// RecoveryOptions holds the dependencies of a CrashRecovery.
+type RecoveryOptions struct {
+	Clock      env.Clock
+	Logger     *slog.Logger
+	Partitions *partition.Table
+	Logs       Logs
+	// ProducerExpiration returns the current value of producer.id.expiration.ms.
+	ProducerExpiration func() time.Duration
 }
 
-// recoverFromCrash runs once per start, also after a clean stop, where it has nothing to fence.
-func (b *Broker) recoverFromCrash(ctx context.Context) {
-	if b.logs.WaitLoaded(ctx) != nil {
+// Logs tells what a crash may have done to the logs. logmanager.Manager documents the methods.
+type Logs interface {
+	WaitLoaded(ctx context.Context) error
+	LostPower() bool
+	Integrity(p *partition.Partition) logmanager.Integrity
+	ForgetCrash()
+}
+
+// NewCrashRecovery returns a CrashRecovery. The caller must connect Prepare and OnRecovered to the
+// transaction coordinator, and call Run.
+func NewCrashRecovery(opt RecoveryOptions) *CrashRecovery {
+	return &CrashRecovery{opt: opt, assessed: make(chan struct{}), done: make(chan struct{})}
+}
+
+// Run performs the steps and returns when they are complete or ctx is done. It must run once per
+// start, also after a clean stop, where it has nothing to fence.
+func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
+	if r.opt.Logs.WaitLoaded(ctx) != nil {
 		return
 	}
-	crashed := b.logs.LostPower()
+	crashed := r.opt.Logs.LostPower()
 	if crashed {
-		b.crash.begin(b.dataLoss())
+		r.begin(r.dataLoss())
 		select {
-		case <-b.crash.done:
+		case <-r.done:
 		case <-ctx.Done():
 			return
 		}
 	}
-	b.logs.ForgetCrash()
-	for pause := abortPause; crashed && b.markers.AbortOrphanedTransactions() && env.Sleep(ctx, b.env.Clock, pause) == nil; {
+	r.opt.Logs.ForgetCrash()
+	for pause := abortPause; crashed && markers.AbortOrphanedTransactions() && env.Sleep(ctx, r.opt.Clock, pause) == nil; {
 		pause = min(2*pause, abortPauseMax)
 	}
 }
@@ -60,12 +84,12 @@ const (
 )
 
 // dataLoss describes the possible loss for each partition of __transaction_state.
-func (b *Broker) dataLoss() map[int32]*txn.DataLoss {
+func (r *CrashRecovery) dataLoss() map[int32]*txn.DataLoss {
 	affected := make(map[moldau.TopicPartition]map[moldau.ProducerID]txn.ProducerState)
 	byCoordinator := make(map[int32]*txn.DataLoss)
-	expiration := b.liveConfig().ProducerIDExpiration
-	for _, p := range b.partitions.All() {
-		log := b.logs.Integrity(p)
+	expiration := r.opt.ProducerExpiration()
+	for _, p := range r.opt.Partitions.All() {
+		log := r.opt.Logs.Integrity(p)
 		switch {
 		case p.Name.Topic == moldau.TransactionTopic:
 			byCoordinator[p.Name.Partition] = &txn.DataLoss{
@@ -95,7 +119,7 @@ func producerStates(p *partition.Partition) (states map[moldau.ProducerID]txn.Pr
 	return states
 }
 
-func (r *crashRecovery) begin(pending map[int32]*txn.DataLoss) {
+func (r *CrashRecovery) begin(pending map[int32]*txn.DataLoss) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.pending = pending
@@ -105,41 +129,41 @@ func (r *crashRecovery) begin(pending map[int32]*txn.DataLoss) {
 	}
 }
 
-// prepareTransactions implements coordinator.Kind.Prepare.
-func (b *Broker) prepareTransactions(p *partition.Partition, stopping <-chan struct{}) func(*txn.Transactions, time.Time) txn.Output {
+// Prepare implements coordinator.Kind.Prepare.
+func (r *CrashRecovery) Prepare(p *partition.Partition, stopping <-chan struct{}) func(*txn.Transactions, time.Time) txn.Output {
 	// A killed process may have left records unsynced that were written with Output.Sync. If this
 	// fails, the partition goes offline or its flusher retries.
 	_ = p.FlushIfDirty()
-	if !b.logs.LostPower() {
+	if !r.opt.Logs.LostPower() {
 		return nil
 	}
 	select {
-	case <-b.crash.assessed:
+	case <-r.assessed:
 	case <-stopping:
 		return nil
 	}
-	b.crash.mu.Lock()
-	defer b.crash.mu.Unlock()
-	loss := b.crash.mu.pending[p.Name.Partition]
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	loss := r.mu.pending[p.Name.Partition]
 	if loss == nil {
 		return nil
 	}
 	return func(m *txn.Transactions, now time.Time) txn.Output { return m.Recover(now, loss) }
 }
 
-// transactionsRecovered handles the effect txn.Recovered of one coordinator.
-func (b *Broker) transactionsRecovered(index int32, e txn.Recovered) {
+// OnRecovered handles the effect txn.Recovered of one coordinator.
+func (r *CrashRecovery) OnRecovered(index int32, e txn.Recovered) {
 	if e.Fenced > 0 {
-		b.logger.Warn("fenced transactional producers whose writes may have been lost in a machine crash or a restore; "+
+		r.opt.Logger.Warn("fenced transactional producers whose writes may have been lost in a machine crash or a restore; "+
 			"their open transactions are aborted; flush.messages=1 on their topics lets transactions survive a crash",
 			"partition", moldau.TopicPartition{Topic: moldau.TransactionTopic, Partition: index}.String(), "transactional_ids", e.Fenced)
 	}
-	b.crash.mu.Lock()
-	defer b.crash.mu.Unlock()
-	if b.crash.mu.pending[index] == nil {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.pending[index] == nil {
 		return
 	}
-	if delete(b.crash.mu.pending, index); len(b.crash.mu.pending) == 0 {
-		close(b.crash.done)
+	if delete(r.mu.pending, index); len(r.mu.pending) == 0 {
+		close(r.done)
 	}
 }
