@@ -41,9 +41,9 @@ type BootstrapLog struct {
 }
 
 // OpenTransactions returns one human-readable line for each open transaction in a restored or
-// imported log. The broker that starts on the log ends them; at the latest, its periodic scan aborts
-// those that the copied transaction state does not know. Until then, read_committed consumers stop
-// at the first one.
+// imported log. The broker that starts on the log ends them; at the latest, its periodic scan
+// aborts those that the copied transaction state does not know. Until then, read_committed
+// consumers stop at the first one.
 func OpenTransactions(tp moldau.TopicPartition, producers []commitlog.Producer) (lines []string) {
 	for _, p := range producers {
 		if p.TxnStart >= 0 {

@@ -223,8 +223,8 @@ func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.
 	return result, err
 }
 
-// CleanerStatus holds the log cleaner's metrics. A pass is one compaction of one log. Counters run from
-// startup.
+// CleanerStatus holds the log cleaner's metrics. A pass is one compaction of one log. Counters run
+// from startup.
 type CleanerStatus struct {
 	Now            time.Time // by the broker's clock
 	ActivePasses   int

@@ -3,8 +3,8 @@
 //
 // A [Manager] is used in this order:
 //
-//  1. [Open] locks the directories, verifies their identity and reads their checkpoints. It opens no
-//     log, because only the metadata can tell which logs should exist.
+//  1. [Open] locks the directories, verifies their identity and reads their checkpoints. It opens
+//     no log, because only the metadata can tell which logs should exist.
 //  2. [Manager.Start] starts each directory's workers and flusher, and the monitor that detects
 //     failed and full disks.
 //  3. Each metadata change is applied through an [Update]. The first one adds all partitions. The
@@ -172,7 +172,8 @@ func (lm *Manager) startTask(name string, run func(context.Context)) {
 	})
 }
 
-// Stop ends the background tasks and closes the logs. epoch is stored in the clean shutdown markers.
+// Stop ends the background tasks and closes the logs. epoch is stored in the clean shutdown
+// markers.
 func (lm *Manager) Stop(epoch moldau.BrokerEpoch) {
 	lm.cancel()
 	lm.tasks.Wait()

@@ -146,7 +146,8 @@ func (lm *Manager) CheckUnused() error {
 }
 
 // MetadataLogDir returns what the metadata log needs from the log directory that holds it: the
-// directory's ID, the environment through which the log does its I/O, and how it was last shut down.
+// directory's ID, the environment through which the log does its I/O, and how it was last shut
+// down.
 func (lm *Manager) MetadataLogDir() (id moldau.DirectoryID, e env.Env, shutdown commitlog.ShutdownKind) {
 	e = lm.env
 	d := lm.dirs[slices.IndexFunc(lm.dirs, func(d *logDir) bool { return d.path == lm.metadataLogDirPath() })]
