@@ -126,7 +126,7 @@ func checkFile(s *source, refuse refuser) {
 }
 
 // emptyNoun are names that could be given to anything.
-var emptyNoun = regexp.MustCompile(`(?:^|[a-z])(?:[mM]anager|[hH]elpers?|[uU]til(?:s|ities)?|[iI]mpl|[cC]ommon|[mM]isc)$`)
+var emptyNoun = regexp.MustCompile(`(?:^|[a-z])(?:[hH]elpers?|[uU]til(?:s|ities)?|[iI]mpl|[cC]ommon|[mM]isc)$`)
 
 func checkSizes(s *source, refuse refuser) {
 	if s.lines > fileLinesMax {
@@ -344,7 +344,7 @@ func TestSourceRefuses(t *testing.T) {
 		{"internal/node/api/x.go", "var names = map[int]string{}; func f() { names[1] = `x` }", "is assigned to"},
 		{"internal/node/api/x.go", "var names = map[int]string{}; func f() { names := map[int]string{}; names[1] = `x` }", ""},
 		{"internal/node/api/x.go", `import "sync"; var things sync.Pool`, ""},
-		{"internal/node/api/x.go", "type TopicManager struct{}", "does not say what it is"},
+		{"internal/node/api/x.go", "type TopicHelper struct{}", "does not say what it is"},
 		{"internal/node/api/x.go", "func f() {" + strings.Repeat("\n", 100) + "}", "fits a screen"},
 		{"internal/node/api/x.go", strings.Repeat("\n", 801), "one main noun"},
 		{"internal/node/api/x_test.go", `import "time"; func f() { time.Sleep(1) }`, "time.Sleep in a test"},

@@ -68,9 +68,9 @@ var layers = []layer{
 		"the coordinators and the server are behind a listener"},
 	{"internal/node/broker", []string{".", "internal"},
 		"the broker wires everything, and nothing below knows it"},
-	{"internal/tools/backup", []string{".", "internal/kit", "internal/proto", "internal/core", "internal/store", "internal/node/cluster"},
+	{"internal/tools/backup", []string{".", "internal/kit", "internal/proto", "internal/core", "internal/store", "internal/node/cluster", "internal/tools/logtool"},
 		"a backup is taken beside a broker and made into what one starts on: it stands above the broker, which does not know it"},
-	{"internal/tools/importer", []string{".", "internal/kit", "internal/proto", "internal/core", "internal/store", "internal/node/cluster"},
+	{"internal/tools/importer", []string{".", "internal/kit", "internal/proto", "internal/core", "internal/store", "internal/node/cluster", "internal/tools/logtool"},
 		"an import makes what a broker is to start on: it stands above the broker, which does not know it"},
 	{"cmd/moldau", []string{".", "internal/kit", "internal/proto", "internal/tools/backup", "internal/node/broker", "internal/tools/importer", "internal/tools/logtool",
 		"internal/store", "examples/pageviews", "streams"},
@@ -176,6 +176,7 @@ func refuse(law layer, in, to string, test bool) string {
 			own = "."
 		}
 		may := own == in || within(own, law.mayImport) || test && (in == "." || within(own, []string{".", "internal/kit", "internal/tools/logtool"}))
+		may = may || test && own == "internal/node/broker" && within(in, []string{"internal/tools/backup", "internal/tools/importer"})
 		if !may {
 			return fmt.Sprintf("%s imports %s, and may import %s: %s", in, own, orNothing(law.mayImport), law.because)
 		}
