@@ -1,82 +1,90 @@
-# What a person who works on Moldau types. `make` alone lists the targets.
-#
-# Go is all that is needed to build and to run the quick checks; `make test` also drives clients written in other
-# languages and Apache Kafka itself, which its set-up installs from their package registries where they are absent
-# (CONTRIBUTING.md).
+# Run `make` to list the targets. Building, linting and `make test` need only Go. CONTRIBUTING.md
+# lists the programs that `make test-interop` uses.
 
-GO          ?= go
-VERSION     ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo development)
-STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-LDFLAGS     := -s -w -X main.version=$(VERSION)
-FUZZTIME    ?= 10m
-SOAK_CHECKS ?= 10000
+GO             ?= go
+VERSION        ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo development)
+LDFLAGS        := -s -w -X main.version=$(VERSION)
+FUZZTIME       ?= 10m
+SOAK_CHECKS    ?= 10000
 POWERLOSS_TIME ?= 10m
 
-# Nothing here needs C; the engine that streams can keep their state in would compile a C library where it may.
+# golangci-lint is built from source on first use and kept in the user's cache directory.
+GOLANGCI_VERSION := v2.15.0
+GOLANGCI_DIR     := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/moldau/golangci-lint-$(GOLANGCI_VERSION)
+GOLANGCI         := $(GOLANGCI_DIR)/golangci-lint
+
+# Moldau does not need cgo. With cgo enabled, Pebble would compile the C version of zstd.
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo check test race bench bench-streams fuzz soak powerloss plant docs cross clean
+.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak powerloss plant docs cross clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-build: ## bin/moldau, static and stripped
+build: ## build a static, stripped bin/moldau
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/moldau ./cmd/moldau
 
-demo: ## a broker, a web access log through it, and the views of each page
+demo: ## start a broker and count page views from a sample access log
 	$(GO) run ./cmd/moldau demo
 
-check: ## the quick loop: format, vet, staticcheck, the rules of the house, short tests
-	@unformatted=$$(gofmt -l $$(git ls-files -co --exclude-standard '*.go')); \
-	if [ -n "$$unformatted" ]; then echo "not formatted; run gofmt -w on:"; echo "$$unformatted"; exit 1; fi
-	$(GO) vet ./...
-	cd test && $(GO) vet ./...
-	$(GO) run $(STATICCHECK) ./...
+lint: $(GOLANGCI) ## run golangci-lint and the repository checks in internal/lint
+	"$(GOLANGCI)" run ./...
+	cd test && "$(GOLANGCI)" run ./...
+	$(GO) test ./internal/lint
+
+$(GOLANGCI):
+	GOBIN="$(GOLANGCI_DIR)" $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
+
+check: lint ## run lint and the short tests; use this before each commit
 	$(GO) test -short ./...
 
-# The property tests draw the same cases in every run, so that a commit is green or is not. `make soak` draws new ones.
-test: export RAPID_SEED ?= 1
-test: ## all tests: ours, then real clients and Apache Kafka against the built broker (progress is printed)
-	$(GO) test ./...
-	cd test && $(GO) test -v -p 2 -count=1 -timeout 30m ./...
+# A fixed seed makes the property tests reproducible. `make soak` uses random seeds.
+test test-interop: export RAPID_SEED ?= 1
 
-race: ## all tests of this module under the race detector (needs a C compiler)
+test: ## run the unit and integration tests (needs only Go)
+	$(GO) test ./...
+
+test-interop: ## test against other clients, Apache Kafka and Flink, and run the long crash tests
+	cd test && $(GO) test -v -p 2 -count=1 -timeout 30m ./...
+	MOLDAU_TEST_BENCH=1 $(GO) test -v -count=1 -run '^TestMoldauAlone$$' ./bench/cold ./bench/streams
+
+race: ## run the tests with the race detector (needs a C compiler)
 	CGO_ENABLED=1 $(GO) test -race ./...
 
-bench: ## Moldau beside Apache Kafka and beside the floor, in one run on this machine
+bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench/start $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/compaction $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/groups $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/cold $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/compare $(BENCHFLAGS)
 
-bench-streams: ## the library streams beside Kafka Streams, on one broker (make bench-streams BENCHFLAGS=-quick)
+bench-streams: ## benchmark the streams library against Kafka Streams (BENCHFLAGS=-quick for a short run)
 	$(GO) run ./bench/streams $(BENCHFLAGS)
 
-fuzz: ## every fuzz target for FUZZTIME each (make fuzz FUZZTIME=30s)
+fuzz: ## run each fuzz target for FUZZTIME (make fuzz FUZZTIME=30s)
 	@grep -rnoE --include='*_test.go' '^func Fuzz[A-Za-z0-9_]+' . | sed -E 's|^(\./.*)/[^/]+:[0-9]+:func (.*)|\1 \2|' | sort | \
 	while read -r pkg target; do \
 		echo "== $$target in $$pkg, $(FUZZTIME)"; \
 		(cd "$$pkg" && $(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) .) || exit 1; \
 	done
 
-soak: ## the property tests with new cases, SOAK_CHECKS of each (make soak SOAK_CHECKS=100000)
+soak: ## run each property test on SOAK_CHECKS random cases
 	RAPID_CHECKS=$(SOAK_CHECKS) $(GO) test -count=1 -timeout 0 $$(grep -rl --include=*_test.go '"pgregory.net/rapid"' cmd internal streams | xargs -n 1 dirname | sort -u | sed 's|^|./|')
 
-powerloss: ## cut the power under load for POWERLOSS_TIME (make powerloss POWERLOSS_TIME=1h; needs root and /dev/fuse)
+powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss
 
 plant: ## builds one planted bug after another (docs/verification.md) and sees the tests catch it
 	cd test && $(GO) run ./plant
 
-docs: ## docs/ref, written from the code
-	$(GO) test -count=1 -run 'Reference$$' . -rewrite
+docs: ## regenerate docs/ref from the code
+	$(GO) test -count=1 -run 'Reference$$' ./internal/lint -rewrite
 
-cross: ## builds for the systems that CI does not run on
+cross: ## vet the code for macOS, Windows and linux/arm64
 	GOOS=darwin GOARCH=arm64 $(GO) vet ./cmd/... ./internal/...
 	GOOS=windows GOARCH=amd64 $(GO) vet ./cmd/... ./internal/...
 	GOOS=linux GOARCH=arm64 $(GO) vet ./cmd/... ./internal/...
 
-clean: ## removes bin
+clean: ## remove bin/
 	rm -rf bin

@@ -115,8 +115,8 @@ func TestPlainReads(t *testing.T) {
 
 // TestMoldauAlone runs a short version of the whole benchmark.
 func TestMoldauAlone(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes some seconds")
+	if os.Getenv("MOLDAU_TEST_BENCH") == "" {
+		t.Skip("builds and runs a broker; set MOLDAU_TEST_BENCH=1 or run make test-interop")
 	}
 	dir := t.TempDir()
 	needsPageCache(t, dir)

@@ -57,8 +57,8 @@ func TestUsage(t *testing.T) {
 
 // TestMoldauAlone runs a short version of every workload with the streams library.
 func TestMoldauAlone(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it builds a broker and runs it")
+	if os.Getenv("MOLDAU_TEST_BENCH") == "" {
+		t.Skip("builds and runs a broker; set MOLDAU_TEST_BENCH=1 or run make test-interop")
 	}
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
 		t.Skip("CPU times come from /proc")

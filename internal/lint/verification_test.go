@@ -1,4 +1,4 @@
-package moldau_test
+package lint
 
 import (
 	"go/ast"

@@ -1,12 +1,17 @@
-package moldau_test
+package lint
 
 import (
 	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"io"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -16,20 +21,31 @@ import (
 	"testing"
 )
 
-// source is one file of Go, parsed.
-type source struct {
-	path    string // from the root, with slashes
-	dir     string // "." for the root
-	test    bool
-	file    *ast.File
-	fset    *token.FileSet
-	lines   int
-	imports map[string]string // local name → import path
-	vars    map[string]bool   // the variables of its package; nil for a test
-	notes   map[int]string    // comment text by the line that it ends on
+const module = "github.com/moldau/moldau"
+
+// TestMain changes to the repository root. All paths in this package are relative to it.
+func TestMain(m *testing.M) {
+	if err := os.Chdir("../.."); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	m.Run()
 }
 
-// sources parses the tree once; the files are shared by the tests and not changed.
+// source is a parsed Go file.
+type source struct {
+	path     string // relative to the root, with forward slashes
+	dir      string // "." for the root
+	test     bool
+	file     *ast.File
+	fset     *token.FileSet
+	imports  map[string]string // local name → import path
+	vars     map[string]bool   // names of the package variables; nil for a test file
+	comments map[int]string    // comment text by the line that it ends on
+}
+
+// sources returns every Go file in the repository, regardless of build constraints. The files are
+// parsed once and shared between tests, which must not modify them.
 func sources(t *testing.T) []*source {
 	t.Helper()
 	all, err := parsed()
@@ -41,7 +57,7 @@ func sources(t *testing.T) []*source {
 
 var parsed = sync.OnceValues(func() ([]*source, error) {
 	var all []*source
-	vars := make(map[string]map[string]bool) // by folder
+	vars := make(map[string]map[string]bool) // by directory
 	err := walk(func(name string, text []byte) error {
 		if path.Ext(name) != ".go" {
 			return nil
@@ -74,7 +90,7 @@ func parse(name string, text []byte) (*source, error) {
 	}
 	s := &source{
 		path: name, dir: path.Dir(name), test: strings.HasSuffix(name, "_test.go"), file: f, fset: fset,
-		lines: bytes.Count(text, []byte("\n")), imports: make(map[string]string), notes: notesOf(fset, f),
+		imports: make(map[string]string), comments: commentsByLine(fset, f),
 	}
 	for _, imp := range f.Imports {
 		p := unquote(imp.Path)
@@ -87,14 +103,14 @@ func parse(name string, text []byte) (*source, error) {
 	return s, nil
 }
 
-func notesOf(fset *token.FileSet, f *ast.File) map[int]string {
-	notes := make(map[int]string)
+func commentsByLine(fset *token.FileSet, f *ast.File) map[int]string {
+	comments := make(map[int]string)
 	for _, g := range f.Comments {
 		for _, c := range g.List {
-			notes[fset.Position(c.End()).Line] = c.Text
+			comments[fset.Position(c.End()).Line] = c.Text
 		}
 	}
-	return notes
+	return comments
 }
 
 func unquote(lit *ast.BasicLit) string {
@@ -107,7 +123,7 @@ func unquote(lit *ast.BasicLit) string {
 
 func (s *source) line(at token.Pos) int { return s.fset.Position(at).Line }
 
-// uses calls fn with each name of a package that the file uses.
+// uses calls fn for each reference in the file to an identifier of the package pkg.
 func (s *source) uses(pkg string, fn func(at token.Pos, name string)) {
 	ast.Inspect(s.file, func(n ast.Node) bool {
 		if sel, ok := n.(*ast.SelectorExpr); ok {
@@ -119,7 +135,8 @@ func (s *source) uses(pkg string, fn func(at token.Pos, name string)) {
 	})
 }
 
-// walk reads every file of the tree that somebody wrote, by its path from the root with slashes.
+// walk calls fn for every source file and document in the repository. It skips test data and build
+// output.
 func walk(fn func(name string, text []byte) error) error {
 	return filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -141,4 +158,38 @@ func walk(fn func(name string, text []byte) error) error {
 		}
 		return fn(filepath.ToSlash(name), text)
 	})
+}
+
+// within reports whether dir is one of the named directories or is below one of them.
+func within(dir string, names []string) bool {
+	return slices.ContainsFunc(names, func(name string) bool {
+		return dir == name || strings.HasPrefix(dir, name+"/")
+	})
+}
+
+// run runs a command and returns its standard output.
+func run(t *testing.T, name string, args ...string) []byte {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(t.Context(), name, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", strings.Join(cmd.Args, " "), err, stderr.Bytes())
+	}
+	return out
+}
+
+// decodeAll decodes a stream of JSON values.
+func decodeAll[T any](t *testing.T, b []byte) (all []T) {
+	t.Helper()
+	for d := json.NewDecoder(bytes.NewReader(b)); ; {
+		var v T
+		if err := d.Decode(&v); errors.Is(err, io.EOF) {
+			return all
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, v)
+	}
 }
