@@ -34,7 +34,6 @@ type generator struct {
 	unit    int             // milliseconds
 	span    int             // the longest window, in units
 	late    int             // how late a record may be, in units
-	wall    bool
 	stores  int
 	groups  int
 	outputs int
