@@ -65,10 +65,8 @@ linters:
           arguments: [{max: 800}]
 
     staticcheck:
-      # The default checks of the standalone staticcheck command, except ST1005: error messages may
-      # begin with a proper noun, such as the name of a Kafka request.
-      checks: [all, -QF*, -SA9003, -ST1000, -ST1003, -ST1005,
-               -ST1016, -ST1020, -ST1021, -ST1022, -ST1023]
+      # The default checks of the standalone staticcheck command.
+      checks: [all, -QF*, -SA9003, -ST1000, -ST1003, -ST1016, -ST1020, -ST1021, -ST1022, -ST1023]
 
     forbidigo:
       analyze-types: true
@@ -146,6 +144,7 @@ linters:
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/proto
             - github.com/moldau/moldau/internal/store
+            - github.com/moldau/moldau/internal/tools/logtool # tests only; see no-tools
           deny:
             - pkg: github.com/moldau/moldau
               desc: store persists bytes without interpreting them; only node combines it with core
@@ -159,9 +158,16 @@ linters:
             - github.com/moldau/moldau/internal/node
             - github.com/moldau/moldau/internal/proto
             - github.com/moldau/moldau/internal/store
+            - github.com/moldau/moldau/internal/tools/logtool # tests only; see no-tools
           deny:
             - pkg: github.com/moldau/moldau
               desc: the broker does not depend on its clients or tools
+        no-tools:
+          files: ["${base-path}/internal/node/**", "${base-path}/internal/store/**", "!$test"]
+          list-mode: lax
+          deny:
+            - pkg: github.com/moldau/moldau/internal/tools
+              desc: the broker does not depend on the tools; only its tests verify logs with them
         server:
           files: ["${base-path}/internal/node/server/**"]
           list-mode: lax
@@ -243,8 +249,6 @@ linters:
             - "${base-path}/internal/node/**"
             - "${base-path}/internal/tools/**"
             - "!${base-path}/internal/node/broker/**"
-            - "!${base-path}/internal/node/backup/**" # old layout
-            - "!${base-path}/internal/node/importer/**" # old layout
             - "!${base-path}/internal/tools/**" # old layout
             - "!$test"
           list-mode: lax
@@ -299,9 +303,6 @@ linters:
             - github.com/moldau/moldau/internal/store
             - github.com/moldau/moldau/internal/tools
             - github.com/moldau/moldau/streams
-            - github.com/moldau/moldau/internal/node/backup # old layout
-            - github.com/moldau/moldau/internal/node/importer # old layout
-            - github.com/moldau/moldau/internal/node/offline # old layout
           deny:
             - pkg: github.com/moldau/moldau
               desc: the CLI acts as a client, starts a whole broker or runs an offline tool
