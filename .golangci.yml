@@ -225,6 +225,7 @@ linters:
             - github.com/moldau/moldau$
             - github.com/moldau/moldau/internal/core
             - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node/logmanager
             - github.com/moldau/moldau/internal/node/partition
             - github.com/moldau/moldau/internal/node/quorum
             - github.com/moldau/moldau/internal/node/server
@@ -249,7 +250,6 @@ linters:
             - "${base-path}/internal/node/**"
             - "${base-path}/internal/tools/**"
             - "!${base-path}/internal/node/broker/**"
-            - "!${base-path}/internal/tools/**" # old layout
             - "!$test"
           list-mode: lax
           deny:
