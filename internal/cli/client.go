@@ -1,0 +1,211 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// defaultAddress is the bootstrap address used when none is configured.
+const defaultAddress = "127.0.0.1:9092"
+
+// probeTimeout limits the wait for the first response from one address.
+const probeTimeout = 5 * time.Second
+
+// client is a Kafka client and its admin wrapper.
+type client struct {
+	*kgo.Client
+	admin *kadm.Client
+}
+
+// bootstrapAddresses returns the seed brokers from the first of these sources that is set:
+// --bootstrap-server, --context, MOLDAU_BOOTSTRAP, MOLDAU_CONTEXT, the current context,
+// defaultAddress.
+func (c *cli) bootstrapAddresses() ([]string, error) {
+	if len(c.bootstrap) > 0 {
+		return normalizeAddresses(c.bootstrap)
+	}
+	name := c.context
+	if name == "" {
+		if list := splitList(c.env.get("MOLDAU_BOOTSTRAP")); len(list) > 0 {
+			return normalizeAddresses(list)
+		}
+		name = c.env.get("MOLDAU_CONTEXT")
+	}
+	contexts, err := c.readContexts()
+	if err != nil {
+		return nil, err
+	}
+	if name == "" {
+		name = contexts.Current
+	}
+	if name == "" {
+		return []string{defaultAddress}, nil
+	}
+	chosen, ok := contexts.Contexts[name]
+	if !ok {
+		return nil, unknownContext(name)
+	}
+	return normalizeAddresses(chosen.Bootstrap)
+}
+
+// splitList splits s at commas and spaces, dropping empty items.
+func splitList(s string) []string {
+	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' })
+}
+
+// normalizeAddresses validates broker addresses and adds port 9092 to those without a port.
+func normalizeAddresses(list []string) ([]string, error) {
+	out := make([]string, len(list))
+	for i, address := range list {
+		if address == "" {
+			return nil, usagef("empty broker address; expected host:port")
+		}
+		_, port, err := net.SplitHostPort(address)
+		var missing *net.AddrError
+		if errors.As(err, &missing) && missing.Err == "missing port in address" {
+			address = net.JoinHostPort(strings.Trim(address, "[]"), "9092")
+		} else if n, numErr := strconv.ParseUint(port, 10, 16); err != nil || numErr != nil || n == 0 {
+			return nil, usagef("invalid broker address %q; expected host:port", address)
+		}
+		out[i] = address
+	}
+	return out, nil
+}
+
+// connect checks that a bootstrap broker responds and returns a client for its cluster. opts are
+// applied after the default options. The caller must close the client.
+func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
+	addresses, err := c.bootstrapAddresses()
+	if err != nil {
+		return nil, err
+	}
+	if err := c.probeAny(ctx, addresses); err != nil {
+		return nil, err
+	}
+	warn := &connectWarner{w: c.stderr}
+	common := []kgo.Opt{
+		kgo.SeedBrokers(addresses...),
+		kgo.ClientID("moldau-cli"),
+		kgo.SoftwareNameAndVersion("moldau", c.softwareVersion()),
+		kgo.Dialer(dialBroker),
+		kgo.DialTimeout(probeTimeout),
+		kgo.RetryTimeout(c.timeout),
+		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
+		kgo.MetadataMinAge(retryBackoff),
+		kgo.DisableClientMetrics(),
+		kgo.MaxDecompressBatchBytes(math.MaxInt32), // the default is less than a broker accepts
+		kgo.WithHooks(warn),
+	}
+	cl, err := kgo.NewClient(append(common, opts...)...)
+	if err != nil {
+		return nil, &usageError{err}
+	}
+	return &client{cl, kadm.NewClient(cl)}, nil
+}
+
+// retryBackoff is the delay between retries. It is short because a user is waiting.
+const retryBackoff = 250 * time.Millisecond
+
+// probeAny returns nil as soon as one address responds as a Kafka broker. Otherwise it returns the
+// joined errors of all addresses.
+func (c *cli) probeAny(ctx context.Context, addresses []string) error {
+	var errs []error
+	for _, address := range addresses {
+		err := probe(ctx, address, min(c.timeout, probeTimeout))
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// dialBroker opens a connection. On failure it returns a dialError that names the address.
+func dialBroker(ctx context.Context, network, address string) (net.Conn, error) {
+	d := net.Dialer{KeepAlive: 30 * time.Second}
+	conn, err := d.DialContext(ctx, network, address)
+	if err != nil {
+		return nil, &dialError{address: address, err: err}
+	}
+	return conn, nil
+}
+
+// connectWarner is a kgo hook that prints one warning when a broker becomes unreachable and one
+// line when it is back. Without it the client would retry silently. The usual cause is an
+// advertised address that is not reachable from this machine.
+type connectWarner struct {
+	w  io.Writer
+	mu struct {
+		sync.Mutex
+		warned map[int32]bool
+	}
+}
+
+// OnBrokerConnect implements kgo.HookBrokerConnect.
+func (h *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+	if meta.NodeID < 0 || errors.Is(err, context.Canceled) {
+		return // seed brokers have negative IDs and need not all be reachable
+	}
+	h.mu.Lock()
+	warned := h.mu.warned[meta.NodeID]
+	if h.mu.warned == nil {
+		h.mu.warned = make(map[int32]bool)
+	}
+	h.mu.warned[meta.NodeID] = err != nil
+	h.mu.Unlock()
+	if warned == (err != nil) {
+		return
+	}
+	label := fmt.Sprintf("broker %d, advertised as %s", meta.NodeID, net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))))
+	if err != nil {
+		fmt.Fprintf(h.w, "moldau: %s: %v; retrying\n", label, translateNetError(err))
+		return
+	}
+	fmt.Fprintf(h.w, "moldau: %s: reconnected\n", label)
+}
+
+// topicDetails returns the metadata of the named topics. Per-topic errors are joined and returned
+// along with the metadata.
+func (cl *client) topicDetails(ctx context.Context, names ...string) (kadm.TopicDetails, error) {
+	details, err := cl.admin.ListTopicsWithInternal(ctx, names...)
+	if err != nil {
+		return nil, translateError(err, "", "")
+	}
+	var errs []error
+	for _, name := range names {
+		d, ok := details[name]
+		if !ok {
+			return nil, fmt.Errorf("topic %s is missing from the Metadata response", name)
+		}
+		if d.Err != nil {
+			errs = append(errs, translateError(d.Err, name, ""))
+		}
+	}
+	return details, errors.Join(errs...)
+}
+
+// retryingBroker sends requests to one broker and retries them if the connection fails, which
+// kgo.Broker.Request does not. Connections also fail on a healthy broker: the client closes one
+// when it cancels a request on it, such as the pending fetch of a partition that is no longer
+// consumed.
+type retryingBroker struct{ broker *kgo.Broker }
+
+// Request implements kmsg.Requestor.
+func (b retryingBroker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	return b.broker.RetriableRequest(ctx, req)
+}

@@ -1,0 +1,94 @@
+package cli
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// completionFunc returns the shell completion candidates for word.
+type completionFunc = func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective)
+
+// enumFlagNames lists the flags whose value is an enumFlag.
+var enumFlagNames = [...]string{"output", "acks", "compression", "payload", "isolation"}
+
+// registerFlagCompletions sets up shell completion for flags with a known set of values.
+func (c *cli) registerFlagCompletions(root *cobra.Command) {
+	register := func(cmd *cobra.Command, flag string, values completionFunc) {
+		_ = cmd.RegisterFlagCompletionFunc(flag, values) // fails if the flag does not exist
+	}
+	var visit func(*cobra.Command)
+	visit = func(cmd *cobra.Command) {
+		for _, name := range enumFlagNames {
+			if f := cmd.LocalFlags().Lookup(name); f != nil {
+				register(cmd, name, cobra.FixedCompletions(f.Value.(*enumFlag).allowed, cobra.ShellCompDirectiveNoFileComp))
+			}
+		}
+		for _, sub := range cmd.Commands() {
+			visit(sub)
+		}
+	}
+	visit(root)
+	register(root, "context", c.completeContexts)
+	for path, flags := range map[string]map[string]completionFunc{
+		"topic create":    {"config": keyCompletion(config.ScopeTopic, "=")},
+		"topic alter":     {"config": keyCompletion(config.ScopeTopic, "="), "delete-config": keyCompletion(config.ScopeTopic, "")},
+		"config describe": {"key": completeResourceKeys("")},
+		"config set":      {"delete": completeResourceKeys("")},
+		"serve":           {"set": keyCompletion(config.ScopeBroker, "=")},
+	} {
+		if cmd, _, err := root.Find(strings.Fields(path)); err == nil {
+			for flag, values := range flags {
+				register(cmd, flag, values)
+			}
+		}
+	}
+}
+
+// keyCompletion completes the config keys of a scope, appending suffix to each.
+func keyCompletion(scope config.Scope, suffix string) completionFunc {
+	directive := cobra.ShellCompDirectiveNoFileComp
+	if suffix != "" {
+		directive |= cobra.ShellCompDirectiveNoSpace
+	}
+	return func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+		var words []string
+		for _, k := range config.Keys(scope) {
+			words = append(words, k.Name+suffix)
+		}
+		return words, directive
+	}
+}
+
+// completeResourceKeys completes the config keys of the resource type in the first argument.
+func completeResourceKeys(suffix string) completionFunc {
+	return func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			if scope, ok := configScopes[resourceTypes[args[0]]]; ok {
+				return keyCompletion(scope, suffix)(cmd, args, word)
+			}
+		}
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+// completeResource completes the arguments TYPE [NAME]. Names are completed only for topics.
+func (c *cli) completeResource(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+	switch {
+	case len(args) == 0:
+		return resourceTypeNames(), cobra.ShellCompDirectiveNoFileComp
+	case len(args) == 1 && args[0] == "topic":
+		return c.completeTopics(cmd, args, word)
+	}
+	return nil, cobra.ShellCompDirectiveNoFileComp
+}
+
+// completeSet completes the arguments of `config set`: resource type, topic name and keys.
+func (c *cli) completeSet(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+	if len(args) > 1 || len(args) == 1 && args[0] == "broker" {
+		return completeResourceKeys("=")(cmd, args, word)
+	}
+	return c.completeResource(cmd, args, word)
+}

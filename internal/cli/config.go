@@ -1,0 +1,368 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// resourceTypes maps the TYPE argument to a config resource type.
+var resourceTypes = map[string]kmsg.ConfigResourceType{
+	"topic":          kmsg.ConfigResourceTypeTopic,
+	"broker":         kmsg.ConfigResourceTypeBroker,
+	"broker-logger":  kmsg.ConfigResourceTypeBrokerLogger,
+	"client-metrics": kmsg.ConfigResourceTypeClientMetrics,
+	"group":          kmsg.ConfigResourceTypeGroupConfig,
+}
+
+const resourceTopic = kmsg.ConfigResourceTypeTopic
+
+// sourceNames maps a config source to its name in the SOURCE column.
+var sourceNames = map[kmsg.ConfigSource]string{
+	kmsg.ConfigSourceDynamicTopicConfig:         "topic",
+	kmsg.ConfigSourceDynamicBrokerConfig:        "broker",
+	kmsg.ConfigSourceDynamicDefaultBrokerConfig: "cluster",
+	kmsg.ConfigSourceStaticBrokerConfig:         "static",
+	kmsg.ConfigSourceDefaultConfig:              "default",
+	kmsg.ConfigSourceDynamicBrokerLoggerConfig:  "logger",
+	kmsg.ConfigSourceClientMetricsConfig:        "client-metrics",
+	kmsg.ConfigSourceGroupConfig:                "group",
+}
+
+// describedConfig is one config entry of a resource such as a topic or a broker.
+type describedConfig struct {
+	Key       string  `json:"key"`
+	Value     *string `json:"value"`
+	Source    string  `json:"source"`
+	ReadOnly  bool    `json:"readOnly"`
+	Sensitive bool    `json:"sensitive"`
+}
+
+// configOp is an IncrementalAlterConfigs operation (KIP-339).
+type configOp = kmsg.IncrementalAlterConfigOp
+
+const (
+	opSet      = kmsg.IncrementalAlterConfigOpSet
+	opDelete   = kmsg.IncrementalAlterConfigOpDelete
+	opAppend   = kmsg.IncrementalAlterConfigOpAppend
+	opSubtract = kmsg.IncrementalAlterConfigOpSubtract
+)
+
+type configChange struct {
+	key, value string
+	op         configOp
+}
+
+// parseConfigChange parses key=value, key+=value (append to a list) or key-=value (remove from a
+// list).
+func parseConfigChange(s string) (configChange, error) {
+	key, value, ok := strings.Cut(s, "=")
+	change := configChange{key: key, value: value, op: opSet}
+	if k, found := strings.CutSuffix(key, "+"); found {
+		change.key, change.op = k, opAppend
+	} else if k, found := strings.CutSuffix(key, "-"); found {
+		change.key, change.op = k, opSubtract
+	}
+	if !ok || change.key == "" {
+		return configChange{}, usagef("%q is not of the form key=value, key+=value or key-=value", s)
+	}
+	return change, nil
+}
+
+func parseConfigChanges(sets, deletes []string) ([]configChange, error) {
+	var changes []configChange
+	for _, s := range sets {
+		change, err := parseConfigChange(s)
+		if err != nil {
+			return nil, err
+		}
+		changes = append(changes, change)
+	}
+	for _, key := range deletes {
+		changes = append(changes, configChange{key: key, op: opDelete})
+	}
+	return changes, nil
+}
+
+func newConfig(c *cli) *cobra.Command {
+	return newParentCommand("config", "Describe, set, validate and document configuration", `  moldau config describe broker 1
+  moldau config set topic orders retention.ms=3600000
+  moldau config check --config server.properties
+  moldau config docs retention.ms`,
+		newConfigDescribe(c), newConfigSet(c), withoutClientFlags(newConfigCheck(c)), withoutClientFlags(newConfigDocs(c)))
+}
+
+// parseResource parses the arguments TYPE [NAME].
+func parseResource(args []string) (kmsg.ConfigResourceType, string, error) {
+	kind, ok := resourceTypes[args[0]]
+	if !ok {
+		return 0, "", usagef("unknown resource type %q; must be one of %s", args[0], strings.Join(resourceTypeNames(), ", "))
+	}
+	if len(args) > 1 {
+		return kind, args[1], nil
+	}
+	if kind != kmsg.ConfigResourceTypeBroker {
+		return 0, "", usagef("missing %s name", args[0])
+	}
+	return kind, "", nil
+}
+
+func resourceTypeNames() []string {
+	words := make([]string, 0, len(resourceTypes))
+	for word := range resourceTypes {
+		words = append(words, word)
+	}
+	slices.Sort(words)
+	return words
+}
+
+func newConfigDescribe(c *cli) *cobra.Command {
+	var (
+		all  bool
+		keys []string
+	)
+	cmd := &cobra.Command{
+		Use:   "describe TYPE [NAME]",
+		Short: "Show the configuration of a topic, broker or other resource",
+		Long: `Show the configuration of a resource and the source of each value: the topic or
+broker itself, the cluster-wide dynamic default (cluster), the broker's startup
+configuration (static), or the built-in default.
+
+TYPE is topic, broker, broker-logger, client-metrics or group. For a broker, NAME
+is its ID; omit it to show the cluster-wide dynamic defaults.`,
+		Example: `  moldau config describe topic orders
+  moldau config describe broker 1 --all
+  moldau config describe broker
+  moldau config describe topic orders --key retention.ms`,
+		Args:              argsBetween(1, 2),
+		ValidArgsFunction: c.completeResource,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			kind, name, err := parseResource(args)
+			if err != nil {
+				return err
+			}
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			configs, err := cl.describeConfigs(cmd.Context(), kind, name, keys, all || len(keys) > 0)
+			if err != nil {
+				return err
+			}
+			return c.print(configs, func(w io.Writer) {
+				if len(configs) == 0 {
+					fmt.Fprintln(w, "no configs are set; use --all to show defaults")
+					return
+				}
+				writeConfigs(w, configs)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "include configs that have their default value")
+	cmd.Flags().StringArrayVar(&keys, "key", nil, "show only this key (repeatable)")
+	return cmd
+}
+
+func newConfigSet(c *cli) *cobra.Command {
+	var deletes []string
+	cmd := &cobra.Command{
+		Use:   "set TYPE [NAME] key=value...",
+		Short: "Change the configuration of a topic, broker or other resource",
+		Long: `Change the configuration of a resource. Use key+=value to append to a list and
+key-=value to remove from one. Use --delete to reset a key to its default.
+
+TYPE is topic, broker, broker-logger, client-metrics or group. For a broker, NAME
+is its ID; omit it to change all brokers.`,
+		Example: `  moldau config set topic orders retention.ms=3600000 cleanup.policy+=compact
+  moldau config set topic orders --delete retention.ms
+  moldau config set broker log.cleaner.threads=2`,
+		Args:              argsBetween(1, unlimitedArgs),
+		ValidArgsFunction: c.completeSet,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			resourceArgs := 1
+			if len(args) > 1 && !strings.Contains(args[1], "=") {
+				resourceArgs = 2
+			}
+			kind, name, err := parseResource(args[:resourceArgs])
+			if err != nil {
+				return err
+			}
+			changes, err := parseConfigChanges(args[resourceArgs:], deletes)
+			if err != nil {
+				return err
+			}
+			if len(changes) == 0 {
+				return usagef("nothing to set: specify key=value or --delete key")
+			}
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			if err := cl.alterConfigs(cmd.Context(), kind, []string{name}, changes); err != nil {
+				return err
+			}
+			return c.print(map[string]any{"type": args[0], "name": name, "changed": len(changes)}, func(w io.Writer) {
+				for _, done := range []struct {
+					n    int
+					verb string
+				}{{len(changes) - len(deletes), "set"}, {len(deletes), "reset"}} {
+					if done.n > 0 {
+						fmt.Fprintf(w, "%s %s for %s\n", plural(int64(done.n), "configuration"), done.verb, strings.Join(args[:resourceArgs], " "))
+					}
+				}
+			})
+		},
+	}
+	cmd.Flags().StringArrayVar(&deletes, "delete", nil, "config key to reset to its default (repeatable)")
+	return cmd
+}
+
+// describeConfigs returns the configs of one resource, sorted by key. A nil keys selects every key.
+// Configs that have their default value are omitted unless all is set.
+func (cl *client) describeConfigs(ctx context.Context, kind kmsg.ConfigResourceType, name string, keys []string, all bool) ([]describedConfig, error) {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	resource := kmsg.NewDescribeConfigsRequestResource()
+	resource.ResourceType, resource.ResourceName, resource.ConfigNames = kind, name, keys
+	req.Resources = append(req.Resources, resource)
+	resp, err := req.RequestWith(ctx, cl.Client)
+	if err != nil {
+		return nil, translateError(err, name, "")
+	}
+	configs := []describedConfig{}
+	for _, r := range resp.Resources {
+		if err := translateConfigError(r.ErrorCode, r.ErrorMessage, kind, name); err != nil {
+			return nil, err
+		}
+		for _, entry := range r.Configs {
+			if entry.Source == kmsg.ConfigSourceDefaultConfig && !all {
+				continue
+			}
+			source, ok := sourceNames[entry.Source]
+			if !ok {
+				source = strconv.Itoa(int(entry.Source))
+			}
+			configs = append(configs, describedConfig{entry.Name, entry.Value, source, entry.ReadOnly, entry.IsSensitive})
+		}
+	}
+	slices.SortFunc(configs, func(a, b describedConfig) int { return strings.Compare(a.Key, b.Key) })
+	for _, key := range keys {
+		if !slices.ContainsFunc(configs, func(c describedConfig) bool { return c.Key == key }) {
+			return nil, &userError{message: fmt.Sprintf("unknown config key %q for this resource type", key), hint: unknownKeyHint(kind, key)}
+		}
+	}
+	return configs, nil
+}
+
+// configScopes maps a resource type to the scope under which Moldau documents its keys.
+var configScopes = map[kmsg.ConfigResourceType]config.Scope{
+	kmsg.ConfigResourceTypeTopic:         config.ScopeTopic,
+	kmsg.ConfigResourceTypeBroker:        config.ScopeBroker,
+	kmsg.ConfigResourceTypeClientMetrics: config.ScopeClientMetrics,
+	kmsg.ConfigResourceTypeGroupConfig:   config.ScopeGroup,
+}
+
+// unknownKeyHint returns the hint for an unknown config key, suggesting a similar key if there is
+// one.
+func unknownKeyHint(kind kmsg.ConfigResourceType, key string) string {
+	if scope, ok := configScopes[kind]; ok {
+		if near := config.Nearest(scope, key); near != "" && near != key {
+			return "did you mean " + near + "? List all keys with: moldau config docs"
+		}
+	}
+	return "list all keys with: moldau config docs"
+}
+
+// alterConfigs applies the same changes to each named resource.
+func (cl *client) alterConfigs(ctx context.Context, kind kmsg.ConfigResourceType, names []string, changes []configChange) error {
+	if err := cl.validateDeletedKeys(ctx, kind, names[0], changes); err != nil {
+		return err
+	}
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	for _, name := range names {
+		resource := kmsg.NewIncrementalAlterConfigsRequestResource()
+		resource.ResourceType, resource.ResourceName = kind, name
+		for _, change := range changes {
+			entry := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
+			entry.Name, entry.Op = change.key, change.op
+			if change.op != opDelete {
+				entry.Value = kmsg.StringPtr(change.value)
+			}
+			resource.Configs = append(resource.Configs, entry)
+		}
+		req.Resources = append(req.Resources, resource)
+	}
+	resp, err := req.RequestWith(ctx, cl.Client)
+	if err != nil {
+		return translateError(err, names[0], "")
+	}
+	var errs []error
+	for _, r := range resp.Resources {
+		errs = append(errs, translateConfigError(r.ErrorCode, r.ErrorMessage, kind, r.ResourceName))
+	}
+	return errors.Join(errs...)
+}
+
+// validateDeletedKeys returns an error if changes deletes a key that is not a topic config. Brokers
+// ignore such a deletion, so a misspelled key would appear to succeed. Other resource types are not
+// checked, because brokers do not list all of their keys.
+func (cl *client) validateDeletedKeys(ctx context.Context, kind kmsg.ConfigResourceType, name string, changes []configChange) error {
+	var deleted []string
+	for _, change := range changes {
+		if change.op == opDelete {
+			deleted = append(deleted, change.key)
+		}
+	}
+	if kind != resourceTopic || deleted == nil {
+		return nil
+	}
+	_, err := cl.describeConfigs(ctx, kind, name, deleted, true)
+	return err
+}
+
+// translateConfigError converts the error code of one resource into a userError. The messages in
+// errorTexts are worded for topics, so other resource types use the broker's message.
+func translateConfigError(code int16, message *string, kind kmsg.ConfigResourceType, name string) error {
+	err := kerr.ErrorForCode(code)
+	brokerMessage := ""
+	if message != nil {
+		brokerMessage = *message
+	}
+	if err == nil || kind == resourceTopic {
+		return translateError(err, name, brokerMessage)
+	}
+	if brokerMessage == "" {
+		brokerMessage = kerr.TypedErrorForCode(code).Description
+	}
+	return &userError{
+		message: fmt.Sprintf("%s (%s)", strings.TrimSuffix(brokerMessage, "."), kerr.TypedErrorForCode(code).Message),
+		hint:    "list brokers with 'moldau cluster info' and config keys with 'moldau config docs'",
+		err:     err,
+	}
+}
+
+func writeConfigs(w io.Writer, configs []describedConfig) {
+	var rows [][]string
+	for _, c := range configs {
+		value := ""
+		switch {
+		case c.Sensitive:
+			value = "(hidden)"
+		case c.Value != nil:
+			value = *c.Value
+		}
+		rows = append(rows, []string{c.Key, value, c.Source})
+	}
+	writeTable(w, []string{"CONFIG", "VALUE", "SOURCE"}, rows)
+}

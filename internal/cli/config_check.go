@@ -1,0 +1,105 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// configReport is the result of `moldau config check`.
+type configReport struct {
+	Valid    bool             `json:"valid"`
+	Settings []checkedSetting `json:"settings"`
+	Warnings []string         `json:"warnings"`
+	Errors   []string         `json:"errors"`
+}
+
+type checkedSetting struct {
+	Key    string `json:"key"`
+	Value  string `json:"value"`
+	Source string `json:"source"`
+}
+
+func newConfigCheck(c *cli) *cobra.Command {
+	var flags configFlags
+	cmd := &cobra.Command{
+		Use:   "check",
+		Short: "Validate a broker's configuration without starting it",
+		Long: `Read the file, the environment and the flags as 'moldau serve' does, and print each
+setting with its source, followed by warnings and errors. The exit status is 1 if there
+is an error. An unknown key, which is only a warning for serve, is an error here.
+
+Passwords are hidden, and a value from a config provider is shown as its placeholder.
+The command opens no ports and no log directories.`,
+		Example: `  moldau config check --config server.properties
+  KAFKA_NUM_PARTITIONS=3 moldau config check --set log.dirs=/var/lib/moldau -o json`,
+		Args: argsBetween(0, 0),
+		RunE: func(*cobra.Command, []string) error {
+			report := checkConfig(&flags, c.env)
+			if err := c.print(report, report.write); err != nil || report.Valid {
+				return err
+			}
+			return fmt.Errorf("the configuration has %s", plural(int64(len(report.Errors)), "error"))
+		},
+	}
+	flags.register(cmd)
+	return cmd
+}
+
+func checkConfig(flags *configFlags, env environ) configReport {
+	report := configReport{Settings: []checkedSetting{}, Warnings: []string{}, Errors: []string{}}
+	sources, err := flags.sources(env)
+	if err != nil {
+		report.addErrors(err)
+		return report
+	}
+	settings, err := config.Load(sources)
+	report.Warnings = append(report.Warnings, settings.Warnings()...)
+	if err == nil {
+		_, err = config.ResolveBroker(settings.Static())
+	} else { // a dropped setting could cause misleading follow-up errors
+		report.Warnings = append(report.Warnings,
+			"listeners, protections and combinations of settings were not checked; correct the errors and run the check again")
+	}
+	report.Errors = append(report.Errors, settings.UnknownKeys()...)
+	report.addErrors(err)
+	for _, s := range settings.All() {
+		report.Settings = append(report.Settings, checkedSetting{s.Key, s.Shown(), s.Where()})
+	}
+	report.Valid = len(report.Errors) == 0
+	return report
+}
+
+// addErrors adds err, or each error that it joins. err may be nil.
+func (r *configReport) addErrors(err error) {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		for _, err := range joined.Unwrap() {
+			r.addErrors(err)
+		}
+	} else if err != nil {
+		r.Errors = append(r.Errors, err.Error())
+	}
+}
+
+func (r configReport) write(w io.Writer) {
+	if len(r.Settings) > 0 {
+		var rows [][]string
+		for _, s := range r.Settings {
+			rows = append(rows, []string{s.Key, s.Value, s.Source})
+		}
+		writeTable(w, []string{"KEY", "VALUE", "SOURCE"}, rows)
+		fmt.Fprintln(w)
+	}
+	for _, warning := range r.Warnings {
+		fmt.Fprintln(w, "warning:", warning)
+	}
+	for _, err := range r.Errors {
+		fmt.Fprintln(w, "error:", err)
+	}
+	if r.Valid {
+		fmt.Fprintln(w, "the configuration is valid")
+	}
+}

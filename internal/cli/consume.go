@@ -1,0 +1,445 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// consumeOptions are the flags of `consume`.
+type consumeOptions struct {
+	from, until string
+	partitions  []string
+	max         int64
+	format      string
+	isolation   string
+	group       string
+}
+
+func newConsume(c *cli) *cobra.Command {
+	var o consumeOptions
+	cmd := &cobra.Command{
+		Use:   "consume TOPIC...",
+		Short: "Consume records from topics and print them",
+		Long: `Consume records from topics and print them. The command waits for new records
+until it is interrupted or reaches --until or --max.
+
+--from and --until select a position in each partition:
+  start, end             the start or end of the partition
+  42                     an offset
+  -10, +10               10 before the end, or 10 after the start
+  @2026-01-01, @2026-01-01T15:04:05Z, @1767225600000
+                         the first record at or after a time
+  @-1h, @-7d             the same, relative to now
+
+--until end stops at the end offsets as of the start of the command. If a
+partition is corrupt before --until, the command reports it and exits with 1.
+
+With --group, the command joins a consumer group and commits the offsets of the
+records it has printed. --from then applies only to partitions without a
+committed offset, --until applies only to the partitions assigned to this member,
+and --partition is not allowed. Records written to a pipe count as printed even
+if they are never read, so limit the output with --max rather than head.
+
+--format accepts these verbs:
+` + formatHelp,
+		Example: `  moldau consume orders
+  moldau consume orders --from -10 -f '%t %p %o %k %v\n'
+  moldau consume orders --from @-1h --until end -o json
+  moldau consume orders --partition 0,2-4 --from end --max 100
+  moldau consume orders --group billing
+  moldau consume orders --group billing --until end`,
+		Args:              argsBetween(1, unlimitedArgs),
+		ValidArgsFunction: c.completeTopics,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if c.output == "json" && cmd.Flags().Changed("format") {
+				return usagef("--format and -o json are mutually exclusive")
+			}
+			if o.max < 0 {
+				return usagef("--max must be at least 0 (0 means no limit)")
+			}
+			if o.group == "" && cmd.Flags().Changed("group") {
+				return usagef("--group must not be empty")
+			}
+			if o.group != "" {
+				return c.consumeGroup(cmd.Context(), o, args)
+			}
+			return c.consume(cmd.Context(), o, args)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.from, "from", "start", "position to start consuming from")
+	f.StringVar(&o.until, "until", "", "position to stop at, exclusive; by default, wait for new records")
+	f.StringSliceVarP(&o.partitions, "partition", "p", nil, "consume only these partitions, such as 0,2-4")
+	f.Int64VarP(&o.max, "max", "n", 0, "stop after this many records; 0 for no limit")
+	f.StringVarP(&o.format, "format", "f", `%v\n`, "output format for each record")
+	f.Lookup("format").DefValue = "%v\n" // the help quotes it, which would double the backslash
+	f.StringVarP(&o.group, "group", "g", "", "join this consumer group and commit the offsets of printed records")
+	f.Var(newEnumFlag(&o.isolation, "read_committed", "read_committed", "read_uncommitted"), "isolation",
+		"isolation level for transactional records")
+	return cmd
+}
+
+// parsePartitions parses partition numbers and ranges into a sorted list without duplicates. An
+// empty list yields nil, which means all partitions.
+func parsePartitions(list []string) ([]int32, error) {
+	var partitions []int32
+	for _, item := range list {
+		low, high, ranged := strings.Cut(item, "-")
+		from, err := strconv.ParseInt(low, 10, 32)
+		to := from
+		if err == nil && ranged {
+			to, err = strconv.ParseInt(high, 10, 32)
+		}
+		if err != nil || from < 0 || to < from || to-from > 100_000 {
+			return nil, fmt.Errorf("invalid partition %q: expected a number or a range such as 2-4", item)
+		}
+		for p := from; p <= to; p++ {
+			partitions = append(partitions, int32(p))
+		}
+	}
+	slices.Sort(partitions)
+	return slices.Compact(partitions), nil
+}
+
+// parseUntil parses --until. It returns nil if the flag is empty, which means to consume
+// indefinitely.
+func parseUntil(s string, now time.Time) (until *position, err error) {
+	if s != "" {
+		until = new(position)
+		if *until, err = parsePosition(s, now); err != nil {
+			return nil, usagef("--until: %v", err)
+		}
+	}
+	return until, nil
+}
+
+// directConsumer is the state of `consume` without --group, which assigns partitions directly.
+type directConsumer struct {
+	client    *client
+	topics    []string
+	selected  []int32 // from --partition; nil means all, including partitions added later
+	isolation int8
+	max       int64 // 0 for no limit
+	printed   int64
+	next      offsets            // next offset to consume in each partition
+	until     offsets            // exclusive stop offset of each unfinished partition; nil without --until
+	toEnd     map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
+	out       *bufio.Writer
+	write     func(dst []byte, r *kgo.Record) ([]byte, error)
+	line      []byte // reused
+}
+
+func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) error {
+	from, err := parsePosition(o.from, c.now())
+	if err != nil {
+		return usagef("--from: %v", err)
+	}
+	until, err := parseUntil(o.until, c.now())
+	if err != nil {
+		return err
+	}
+	selected, err := parsePartitions(o.partitions)
+	if err != nil {
+		return usagef("--partition: %v", err)
+	}
+	write, err := c.recordWriter(o.format)
+	if err != nil {
+		return err
+	}
+	co := &directConsumer{
+		topics: topics, selected: selected, max: o.max, isolation: readUncommitted, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write,
+	}
+	level := kgo.ReadUncommitted()
+	if o.isolation == "read_committed" {
+		co.isolation, level = readCommitted, kgo.ReadCommitted()
+	}
+	// Keep control records because they advance the position: a partition may end with one.
+	co.client, err = c.connect(ctx, kgo.FetchIsolationLevel(level), kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	if err != nil {
+		return ignoreIfInterrupted(ctx, err)
+	}
+	defer co.client.Close()
+	if err := co.start(ctx, from, until); err != nil {
+		return ignoreIfInterrupted(ctx, err)
+	}
+	return errors.Join(ignoreIfInterrupted(ctx, co.run(ctx)), co.out.Flush())
+}
+
+// recordWriter returns the function that formats a record, as JSON or according to --format.
+func (c *cli) recordWriter(form string) (func(dst []byte, r *kgo.Record) ([]byte, error), error) {
+	format, err := parseFormat(form)
+	if err != nil {
+		return nil, usagef("--format: %v", err)
+	}
+	if c.output == "json" {
+		return appendJSONRecord, nil
+	}
+	return func(dst []byte, r *kgo.Record) ([]byte, error) { return format.append(dst, r), nil }, nil
+}
+
+// ignoreIfInterrupted returns nil if ctx is done, and err otherwise. An interrupt is the normal way
+// to stop consuming.
+func ignoreIfInterrupted(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// start resolves the start and stop offsets and starts fetching.
+func (co *directConsumer) start(ctx context.Context, from position, until *position) error {
+	partitions, err := co.listPartitions(ctx)
+	if err != nil {
+		return err
+	}
+	b, err := co.client.fetchOffsetBounds(ctx, partitions, co.isolation)
+	if err != nil {
+		return err
+	}
+	if co.next, err = co.client.resolvePosition(ctx, from, partitions, b); err != nil {
+		return err
+	}
+	if err := b.checkInRange(co.next, "select a partition with --partition, or use --from start"); err != nil {
+		return err
+	}
+	if from.kind == positionEnd && from.n > 0 {
+		if err := co.seekToLastRecords(ctx, from.n, b); err != nil {
+			return err
+		}
+	}
+	if until != nil {
+		if co.until, err = co.client.resolvePosition(ctx, *until, partitions, b); err != nil {
+			return err
+		}
+		if until.kind != positionOffset {
+			co.toEnd = b.partitionsAtEnd(co.until)
+		}
+	}
+	co.client.AddConsumePartitions(co.next.toConsumeOffsets())
+	for topic, partitions := range co.next {
+		for p, at := range partitions {
+			co.advance(topic, p, at)
+		}
+	}
+	return nil
+}
+
+// seekToLastRecords moves the start offset of each partition back until n records remain before the
+// end. Subtracting n is not enough: transaction markers, aborted records and compaction leave
+// offsets without a visible record, and a transactional topic always ends with a marker.
+func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, b offsetBounds) error {
+	for topic, partitions := range co.next {
+		for p, from := range partitions {
+			start, end := b.start[topic][p], b.end[topic][p]
+			for span := end - from; from > start; span *= 4 {
+				from = max(end-span, start)
+				visible, err := co.client.visibleOffsets(ctx, topic, p, from, end, co.isolation)
+				if err != nil {
+					return err
+				}
+				if more := int64(len(visible)) - n; more >= 0 {
+					from = visible[more]
+					break
+				}
+			}
+			partitions[p] = from
+		}
+	}
+	return nil
+}
+
+// listPartitions returns the partitions to consume for each topic, based on current metadata.
+func (co *directConsumer) listPartitions(ctx context.Context) (map[string][]int32, error) {
+	details, err := co.client.topicDetails(ctx, co.topics...)
+	if err != nil {
+		return nil, err
+	}
+	list := make(map[string][]int32)
+	for _, topic := range co.topics {
+		n := len(details[topic].Partitions)
+		for _, p := range co.selected {
+			if int(p) >= n {
+				return nil, &userError{
+					message: fmt.Sprintf("partition %d does not exist: %s has %s", p, topic, plural(int64(n), "partition")),
+					hint:    "moldau topic describe " + topic,
+				}
+			}
+		}
+		list[topic] = co.selected
+		if co.selected == nil {
+			list[topic] = details[topic].Partitions.Numbers()
+		}
+	}
+	return list, nil
+}
+
+// run prints records until it reaches --until or --max, an error occurs, or ctx is done.
+func (co *directConsumer) run(ctx context.Context) error {
+	// The consumer periodically checks for new partitions or, with --until, for partitions that
+	// have no visible record left before their stop offset.
+	checkInterval := 10 * time.Second
+	if co.until != nil {
+		checkInterval = time.Second
+	}
+	lastCheck := time.Now()
+	for !co.finished() {
+		limit := 0
+		if co.max > 0 {
+			limit = int(min(co.max-co.printed, 10_000))
+		}
+		pollCtx, cancel := context.WithTimeout(ctx, checkInterval)
+		fetches := co.client.PollRecords(pollCtx, limit)
+		cancel()
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err := co.printFetches(fetches); err != nil {
+			return err
+		}
+		if err := co.out.Flush(); err != nil {
+			return err
+		}
+		if time.Since(lastCheck) < checkInterval || co.finished() {
+			continue
+		}
+		lastCheck = time.Now()
+		check := co.addNewPartitions
+		if co.until != nil {
+			check = co.finishExhaustedPartitions
+		}
+		if err := check(ctx); err != nil {
+			return err
+		}
+	}
+	if co.max > 0 && co.printed >= co.max {
+		return nil
+	}
+	return co.client.checkEnds(ctx, co.toEnd)
+}
+
+// finished reports whether --max or every stop offset has been reached.
+func (co *directConsumer) finished() bool {
+	if co.max > 0 && co.printed >= co.max {
+		return true
+	}
+	return co.until != nil && len(co.until) == 0
+}
+
+// printFetches prints the fetched records, in offset order within each partition, and returns the
+// first error.
+func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
+	for it := fetches.RecordIter(); !it.Done(); {
+		r := it.Next()
+		end, bounded := co.until[r.Topic][r.Partition]
+		if co.until != nil && (!bounded || r.Offset >= end) {
+			co.advance(r.Topic, r.Partition, r.Offset)
+			continue
+		}
+		if !r.Attrs.IsControl() {
+			var err error
+			if co.line, err = co.write(co.line[:0], r); err != nil {
+				return fmt.Errorf("record %d of partition %d of %s: %w", r.Offset, r.Partition, r.Topic, err)
+			}
+			if _, err = co.out.Write(co.line); err != nil {
+				return err
+			}
+			co.printed++
+		}
+		co.advance(r.Topic, r.Partition, r.Offset+1)
+	}
+	var firstErr error
+	fetches.EachError(func(topic string, partition int32, err error) {
+		if errors.Is(err, context.DeadlineExceeded) || firstErr != nil {
+			return // a poll timeout is not an error
+		}
+		firstErr = fetchError(topic, partition, co.next[topic][partition], err, "--from and --partition")
+	})
+	return firstErr
+}
+
+// fetchError converts a fetch error into a userError. An error that comes from neither the broker
+// nor the network means that the fetched data is corrupt; skipWith then tells the user how to skip
+// it. offset is negative if it is unknown.
+func fetchError(topic string, partition int32, offset int64, err error, skipWith string) error {
+	err = translateError(err, topic, fmt.Sprintf("partition %d", partition))
+	var known *userError
+	if errors.As(err, &known) {
+		return err
+	}
+	where := ""
+	if offset >= 0 {
+		where = fmt.Sprintf(" at offset %d", offset)
+	}
+	return &userError{
+		message: fmt.Sprintf("partition %d of %s cannot be read%s: %v", partition, topic, where, err),
+		hint:    "skip the corrupt data with " + skipWith + "; to inspect it, stop the broker and run: moldau log verify DIR",
+		err:     err,
+	}
+}
+
+// advance sets the position of a partition and stops fetching it once it reaches its stop offset.
+func (co *directConsumer) advance(topic string, partition int32, offset int64) {
+	co.next.set(topic, partition, offset)
+	end, bounded := co.until[topic][partition]
+	if !bounded || offset < end {
+		return
+	}
+	delete(co.until[topic], partition)
+	if len(co.until[topic]) == 0 {
+		delete(co.until, topic)
+	}
+	co.client.RemoveConsumePartitions(map[string][]int32{topic: {partition}})
+}
+
+// addNewPartitions starts consuming partitions that were added to the topics after the command
+// started.
+func (co *directConsumer) addNewPartitions(ctx context.Context) error {
+	partitions, err := co.listPartitions(ctx)
+	if errors.Is(err, kerr.UnknownTopicOrPartition) {
+		return err // the topic was deleted
+	}
+	if err != nil {
+		return nil //nolint:nilerr // the client keeps trying, and says so
+	}
+	added := make(offsets)
+	for topic, numbers := range partitions {
+		for _, p := range numbers {
+			if _, known := co.next[topic][p]; !known {
+				added.set(topic, p, 0)
+				co.next.set(topic, p, 0)
+			}
+		}
+	}
+	if len(added) > 0 {
+		co.client.AddConsumePartitions(added.toConsumeOffsets())
+	}
+	return nil
+}
+
+// finishExhaustedPartitions finishes the partitions that have no visible record left before their
+// stop offset. Compaction and aborted transactions can leave a gap at the end of a partition, which
+// the client skips without returning a record.
+func (co *directConsumer) finishExhaustedPartitions(ctx context.Context) error {
+	for topic, partitions := range co.until {
+		for p, end := range partitions {
+			next, err := co.client.nextRecordOffset(ctx, topic, p, co.next[topic][p], co.isolation)
+			if err != nil {
+				return err
+			}
+			if next >= end {
+				co.advance(topic, p, next)
+			}
+		}
+	}
+	return nil
+}

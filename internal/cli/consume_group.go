@@ -1,0 +1,216 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// leaveTimeout limits an offset commit or a LeaveGroup request, which must run even after an
+// interrupt.
+const leaveTimeout = 5 * time.Second
+
+// consumeGroup consumes as a group member and commits records after printing them.
+func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []string) error {
+	if len(o.partitions) > 0 {
+		return usagef("--group and --partition are mutually exclusive")
+	}
+	from, err := parsePosition(o.from, c.now())
+	if err != nil {
+		return usagef("--from: %v", err)
+	}
+	reset, err := from.resetOffset()
+	if err != nil {
+		return usagef("--from: %v", err)
+	}
+	until, err := parseUntil(o.until, c.now())
+	if err != nil {
+		return err
+	}
+	write, err := c.recordWriter(o.format)
+	if err != nil {
+		return err
+	}
+	level, isolation := readUncommitted, kgo.ReadUncommitted()
+	if o.isolation == "read_committed" {
+		level, isolation = readCommitted, kgo.ReadCommitted()
+	}
+	// Catch SIGPIPE so that a write to a closed pipe fails with EPIPE. A member killed by the
+	// signal would keep its partitions until its session timed out.
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipe)
+	m := &groupConsumer{group: o.group, max: o.max, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
+	opts := []kgo.Opt{
+		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(isolation),
+		// Group members need a common assignor. librdkafka and kafka-python offer range and
+		// round-robin.
+		kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer(), kgo.RoundRobinBalancer()),
+		kgo.FetchMaxWait(250 * time.Millisecond), // a partition that becomes ready must wait for the in-flight fetch
+	}
+	if until != nil {
+		m.drain = &drain{group: o.group, isolation: level, timeout: c.timeout, reset: reset}
+		opts = append(opts, kgo.AdjustFetchOffsetsFn(m.drain.pinStartOffsets))
+	}
+	if m.client, err = c.connect(ctx, opts...); err != nil {
+		return ignoreIfInterrupted(ctx, err)
+	}
+	defer m.client.leaveGroupAndClose()
+	details, err := m.client.topicDetails(ctx, topics...)
+	if err == nil && m.drain != nil {
+		err = m.drain.start(ctx, m.client, details, from, *until)
+	}
+	if err != nil {
+		return ignoreIfInterrupted(ctx, err)
+	}
+	if !m.drained() { // with nothing to read, do not join: it would cause two rebalances
+		m.client.AddConsumeTopics(topics...)
+	}
+	return ignoreIfInterrupted(ctx, m.run(ctx))
+}
+
+// leaveGroupAndClose leaves the group and closes the client. It does not hang if the last poll
+// still blocks rebalances or the coordinator is unreachable.
+func (cl *client) leaveGroupAndClose() {
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	cl.AllowRebalance()
+	_ = cl.LeaveGroupContext(ctx) // on failure, the session timeout removes the member
+	cl.Close()
+}
+
+// resetOffset converts p to the reset offset for partitions without a committed offset.
+func (p position) resetOffset() (kgo.Offset, error) {
+	switch p.kind {
+	case positionStart:
+		return kgo.NewOffset().AtStart().Relative(p.n), nil
+	case positionEnd:
+		return kgo.NewOffset().AtEnd().Relative(-p.n), nil
+	case positionTime:
+		return kgo.NewOffset().AfterMilli(p.n), nil
+	default:
+		return kgo.NewOffset(), errors.New("an absolute offset cannot be used with --group; use start, end or a time")
+	}
+}
+
+// groupConsumer is the state of `consume --group`.
+type groupConsumer struct {
+	client  *client
+	group   string
+	max     int64 // 0 for no limit
+	printed int64
+	drain   *drain // nil without --until
+	out     *bufio.Writer
+	write   func(dst []byte, r *kgo.Record) ([]byte, error)
+	line    []byte // reused
+}
+
+func (m *groupConsumer) run(ctx context.Context) error {
+	for m.max == 0 || m.printed < m.max {
+		if m.drained() {
+			return m.client.checkEnds(ctx, m.drain.toEnd)
+		}
+		records, fetchErr := m.poll(ctx)
+		if ctx.Err() != nil {
+			return ctx.Err() // all printed records are already committed
+		}
+		err := m.print(records)
+		if errors.Is(err, syscall.EPIPE) {
+			// the pipe was closed; commit nothing, since it is unknown which records were read
+			return nil
+		}
+		if err == nil {
+			err = errors.Join(m.commit(ctx, records), fetchErr)
+		}
+		m.client.AllowRebalance()
+		if err == nil && m.drain != nil && len(records) == 0 {
+			err = m.drain.checkProgress(ctx, m.client)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *groupConsumer) drained() bool { return m.drain != nil && len(m.drain.until) == 0 }
+
+// poll returns the next records to print and the first fetch error. Rebalances are blocked until
+// the caller calls AllowRebalance.
+func (m *groupConsumer) poll(ctx context.Context) ([]*kgo.Record, error) {
+	limit := 10_000
+	if m.max > 0 {
+		limit = int(min(m.max-m.printed, int64(limit)))
+	}
+	if m.drain == nil {
+		fetches := m.client.PollRecords(ctx, limit)
+		return fetches.Records(), m.firstFetchError(fetches)
+	}
+	ctx, cancel := context.WithTimeout(ctx, drainPollTimeout)
+	defer cancel()
+	fetches := m.client.PollRecords(ctx, limit)
+	if errors.Is(fetches.Err0(), context.DeadlineExceeded) && fetches.NumRecords() == 0 {
+		return nil, nil
+	}
+	return m.drain.filterRecords(m.client, fetches), m.firstFetchError(fetches)
+}
+
+func (m *groupConsumer) print(records []*kgo.Record) error {
+	for _, r := range records {
+		var err error
+		if m.line, err = m.write(m.line[:0], r); err != nil {
+			return fmt.Errorf("record %d of partition %d of %s: %w", r.Offset, r.Partition, r.Topic, err)
+		}
+		if _, err = m.out.Write(m.line); err != nil {
+			return err
+		}
+		m.printed++
+	}
+	return m.out.Flush()
+}
+
+// firstFetchError returns the first error in fetches as a userError, or nil.
+func (m *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
+	fetches.EachError(func(topic string, partition int32, err error) {
+		switch {
+		case firstErr != nil:
+		case topic == "":
+			firstErr = groupError(m.group, err)
+		default:
+			at := m.position(topic, partition)
+			firstErr = fetchError(topic, partition, at, err, fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition, m.group))
+		}
+	})
+	return firstErr
+}
+
+// position returns the next offset to consume, or -1 if nothing has been consumed or committed in
+// the partition.
+func (m *groupConsumer) position(topic string, partition int32) int64 {
+	for _, offsets := range []map[string]map[int32]kgo.EpochOffset{m.client.UncommittedOffsets(), m.client.CommittedOffsets()} {
+		if at, ok := offsets[topic][partition]; ok {
+			return at.Offset
+		}
+	}
+	return -1
+}
+
+// commit commits the offsets of the printed records, even if ctx is cancelled.
+func (m *groupConsumer) commit(ctx context.Context, printed []*kgo.Record) error {
+	if len(printed) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
+	defer cancel()
+	if err := m.client.CommitRecords(ctx, printed...); err != nil {
+		return fmt.Errorf("records were printed, but committing their offsets failed: %w", translateError(err, "", ""))
+	}
+	return nil
+}

@@ -1,0 +1,229 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// contextFile is the content of contexts.json. The file is in MOLDAU_CONFIG_DIR if that is set, and
+// otherwise in the moldau subdirectory of os.UserConfigDir.
+type contextFile struct {
+	Current  string                  `json:"current,omitempty"`
+	Contexts map[string]namedContext `json:"contexts"`
+}
+
+// namedContext holds the connection settings of one cluster.
+type namedContext struct {
+	Bootstrap []string `json:"bootstrap"`
+}
+
+func unknownContext(name string) error {
+	return &userError{
+		message: fmt.Sprintf("context %q does not exist", name),
+		hint:    "list contexts with 'moldau context list', or create it with: moldau context set " + name + " --bootstrap-server host:port",
+	}
+}
+
+func (c *cli) contextPath() (string, error) {
+	if dir := c.env.get("MOLDAU_CONFIG_DIR"); dir != "" {
+		return filepath.Join(dir, "contexts.json"), nil
+	}
+	dir, err := os.UserConfigDir()
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(dir, "moldau", "contexts.json"), nil
+}
+
+// readContexts loads the contexts file. A missing file or config directory yields no contexts. An
+// unreadable file is an error, so that a later write does not overwrite it.
+func (c *cli) readContexts() (contextFile, error) {
+	empty := contextFile{Contexts: map[string]namedContext{}}
+	path, err := c.contextPath()
+	if err != nil {
+		return empty, nil //nolint:nilerr // without a home directory there are no contexts
+	}
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return empty, nil
+	}
+	if err != nil {
+		return empty, fmt.Errorf("read contexts: %w", err)
+	}
+	file := empty
+	if err := json.Unmarshal(data, &file); err != nil {
+		return empty, &userError{message: fmt.Sprintf("cannot parse contexts file %s: %v", path, err), hint: "repair or remove the file", err: err}
+	}
+	return file, nil
+}
+
+func (c *cli) writeContexts(file contextFile) error {
+	path, err := c.contextPath()
+	if err != nil {
+		return fmt.Errorf("locate contexts file: %w", err)
+	}
+	data, err := json.MarshalIndent(file, "", "  ")
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return fmt.Errorf("create config directory: %w", err)
+	}
+	tmp := path + ".tmp"
+	if err := os.WriteFile(tmp, append(data, '\n'), 0o600); err != nil {
+		return fmt.Errorf("write contexts: %w", err)
+	}
+	if err := os.Rename(tmp, path); err != nil {
+		return fmt.Errorf("write contexts: %w", err)
+	}
+	return nil
+}
+
+func newContext(c *cli) *cobra.Command {
+	return newParentCommand("context", "Manage named cluster connections (contexts)", `  moldau context set prod --bootstrap-server k1:9092,k2:9092
+  moldau context use prod
+  moldau topic list`,
+		newContextList(c), newContextUse(c), newContextSet(c), newContextDelete(c))
+}
+
+func newContextList(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "list",
+		Short:   "List contexts",
+		Example: "  moldau context list",
+		Args:    argsBetween(0, 0),
+		RunE: func(*cobra.Command, []string) error {
+			file, err := c.readContexts()
+			if err != nil {
+				return err
+			}
+			return c.print(file, func(w io.Writer) {
+				if len(file.Contexts) == 0 {
+					fmt.Fprintln(w, "no contexts")
+					return
+				}
+				var rows [][]string
+				for _, name := range file.names() {
+					mark := ""
+					if name == file.Current {
+						mark = "*"
+					}
+					rows = append(rows, []string{name, mark, strings.Join(file.Contexts[name].Bootstrap, ",")})
+				}
+				writeTable(w, []string{"NAME", "CURRENT", "BOOTSTRAP"}, rows)
+			})
+		},
+	}
+}
+
+// names returns the sorted context names.
+func (f contextFile) names() []string {
+	names := make([]string, 0, len(f.Contexts))
+	for name := range f.Contexts {
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+func newContextUse(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "use NAME",
+		Short: "Set the current context, or unset it with -",
+		Example: `  moldau context use prod
+  moldau context use -`,
+		Args:              argsBetween(1, 1),
+		ValidArgsFunction: c.completeContexts,
+		RunE: func(_ *cobra.Command, args []string) error {
+			file, err := c.readContexts()
+			if err != nil {
+				return err
+			}
+			name := args[0]
+			if name == "-" {
+				name = ""
+			} else if _, ok := file.Contexts[name]; !ok {
+				return unknownContext(name)
+			}
+			file.Current = name
+			return c.writeContexts(file)
+		},
+	}
+}
+
+func newContextSet(c *cli) *cobra.Command {
+	return &cobra.Command{
+		// The first context that is created becomes the current one.
+		Use:   "set NAME --bootstrap-server host:port,…",
+		Short: "Create or update a context",
+		Example: `  moldau context set prod --bootstrap-server k1:9092,k2:9092
+  moldau context set local -b 127.0.0.1:9092`,
+		Args:              argsBetween(1, 1),
+		ValidArgsFunction: c.completeContexts,
+		RunE: func(_ *cobra.Command, args []string) error {
+			if len(c.bootstrap) == 0 {
+				return usagef("--bootstrap-server is required")
+			}
+			if args[0] == "" || args[0] == "-" {
+				return usagef("invalid context name %q", args[0])
+			}
+			addresses, err := normalizeAddresses(c.bootstrap)
+			if err != nil {
+				return err
+			}
+			file, err := c.readContexts()
+			if err != nil {
+				return err
+			}
+			file.Contexts[args[0]] = namedContext{Bootstrap: addresses}
+			if len(file.Contexts) == 1 {
+				file.Current = args[0]
+			}
+			return c.writeContexts(file)
+		},
+	}
+}
+
+func newContextDelete(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:               "delete NAME...",
+		Short:             "Delete contexts",
+		Example:           "  moldau context delete staging",
+		Args:              argsBetween(1, unlimitedArgs),
+		ValidArgsFunction: c.completeContexts,
+		RunE: func(_ *cobra.Command, args []string) error {
+			file, err := c.readContexts()
+			if err != nil {
+				return err
+			}
+			for _, name := range args {
+				if _, ok := file.Contexts[name]; !ok {
+					return unknownContext(name)
+				}
+				delete(file.Contexts, name)
+				if file.Current == name {
+					file.Current = ""
+				}
+			}
+			return c.writeContexts(file)
+		},
+	}
+}
+
+// completeContexts provides shell completion for context names.
+func (c *cli) completeContexts(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+	file, err := c.readContexts()
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveError
+	}
+	return file.names(), cobra.ShellCompDirectiveNoFileComp
+}

@@ -1,0 +1,57 @@
+package cli
+
+import (
+	"context"
+	"encoding/binary"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// interruptedConn closes itself after sending a request with the given key, once per test.
+type interruptedConn struct {
+	net.Conn
+	key         kmsg.Key
+	interrupted *atomic.Bool
+}
+
+func (c interruptedConn) Write(request []byte) (int, error) {
+	if kmsg.Key(binary.BigEndian.Uint16(request[4:])) == c.key && c.interrupted.CompareAndSwap(false, true) {
+		defer c.Close()
+	}
+	return c.Conn.Write(request)
+}
+
+// TestDirectFetchSurvivesClosedConnection covers the last step of `consume --until end`. The client
+// closes its fetch connection when a finished partition is removed, and checkEnds uses that
+// connection next.
+func TestDirectFetchSurvivesClosedConnection(t *testing.T) {
+	s, topic := brokerShell(t)
+	s.mustRun("", "topic", "create", topic)
+	s.mustRun("a\n", "produce", topic)
+
+	var interrupted atomic.Bool
+	c := &cli{bootstrap: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")}, timeout: time.Minute, stderr: t.Output()}
+	cl, err := c.connect(t.Context(), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dialBroker(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return interruptedConn{conn, kmsg.Fetch, &interrupted}, nil
+	}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	if err := cl.checkEnds(t.Context(), map[string][]int32{topic: {0}}); err != nil {
+		t.Error(err)
+	}
+	if !interrupted.Load() {
+		t.Error("no Fetch request was sent")
+	}
+}

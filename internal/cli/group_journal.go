@@ -1,0 +1,260 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/kit/saturate"
+)
+
+// groupJournal is a group's rebalance history, oldest first, as served by the coordinator's HTTP
+// listener. It holds only the fields needed for text output; -o json prints the full response.
+type groupJournal struct {
+	Cluster    string           `json:"clusterId"`
+	Since      time.Time        `json:"since"`
+	Rebalances []groupRebalance `json:"rebalances"`
+}
+
+type groupRebalance struct {
+	Began      time.Time
+	Seconds    *float64 // nil while the rebalance is in progress
+	Generation int32
+	Members    int
+	Triggers   []struct {
+		Cause  string
+		Member journalMember
+		Reason string
+	}
+	Partitions, Moved *int // nil if the assignments cannot be decoded
+	Stops             []struct {
+		Partitions int
+		Seconds    float64
+	}
+}
+
+type journalMember struct {
+	ID       string `json:"memberId"`
+	Instance string `json:"instanceId"`
+	Host     string
+}
+
+func newGroupJournal(c *cli) *cobra.Command {
+	var address string
+	cmd := &cobra.Command{
+		Use:   "journal NAME",
+		Short: "Show the rebalance history of a group",
+		Long: `Show the rebalance history of a group: the cause of each rebalance, the number of
+partitions that moved, and how long consumption was interrupted.
+
+STOPPED is the number of partitions that had no consumer, because they were revoked
+or their member was gone, and the longest such interval. Use -o json to see the
+members and partitions.
+
+The group coordinator records the history since its last start and serves it on its
+HTTP listener (moldau.http.listener), which by default accepts only local
+connections.`,
+		Example: `  moldau group journal billing
+  moldau group journal billing -o json
+  moldau group journal billing --http broker1:9644`,
+		Args:              argsBetween(1, 1),
+		ValidArgsFunction: c.completeGroups,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			raw, err := cl.fetchGroupJournal(cmd.Context(), args[0], address)
+			if err != nil {
+				return err
+			}
+			var j groupJournal
+			if err := json.Unmarshal(raw, &j); err != nil {
+				return fmt.Errorf("cannot decode the rebalance journal: %w", err)
+			}
+			if len(j.Rebalances) == 0 { // the journal is also empty for an unknown group
+				if _, err := cl.describeGroup(cmd.Context(), args[0], c.now()); errors.Is(err, kerr.GroupIDNotFound) {
+					return err
+				}
+			}
+			return c.print(raw, func(w io.Writer) { j.write(w, args[0]) })
+		},
+	}
+	cmd.Flags().StringVar(&address, "http", "", "host:port of the coordinator's HTTP listener (default: from the broker's config)")
+	return cmd
+}
+
+// fetchGroupJournal returns a group's journal from its coordinator. address is the coordinator's
+// HTTP listener; if it is empty, it is read from the broker's config.
+func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) (json.RawMessage, error) {
+	coordinators := cl.admin.FindGroupCoordinators(ctx, group)
+	coordinator := coordinators[group]
+	if coordinator.Err != nil {
+		return nil, groupError(group, coordinator.Err)
+	}
+	if address == "" {
+		var err error
+		if address, err = cl.httpListenerAddress(ctx, coordinator.NodeID, coordinator.Host); err != nil {
+			return nil, err
+		}
+	}
+	unreachable := func(err error) error {
+		return &userError{
+			message: fmt.Sprintf("cannot fetch the journal from broker %d at http://%s: %v", coordinator.NodeID, address, translateNetError(err)),
+			hint:    "run this command on the broker's host, or specify a reachable address with --http host:port",
+			err:     err,
+		}
+	}
+	raw, err := fetchJournal(ctx, address, group)
+	if err != nil {
+		return nil, unreachable(err)
+	}
+	var journal groupJournal
+	meta, err := cl.admin.BrokerMetadata(ctx)
+	if err != nil {
+		return nil, translateError(err, "", "")
+	}
+	if json.Unmarshal(raw, &journal) != nil || journal.Cluster != meta.Cluster {
+		return nil, unreachable(errors.New("the server at this address does not belong to this cluster"))
+	}
+	return raw, nil
+}
+
+// httpListenerAddress returns the address of a broker's HTTP listener, substituting host for a
+// wildcard address.
+func (cl *client) httpListenerAddress(ctx context.Context, node int32, host string) (string, error) {
+	const key = "moldau.http.listener"
+	configs, err := cl.describeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(node)), nil, true)
+	if err != nil {
+		return "", err
+	}
+	for _, c := range configs {
+		if c.Key != key || c.Value == nil {
+			continue
+		}
+		listenHost, port, err := net.SplitHostPort(*c.Value)
+		if err != nil {
+			return "", &userError{message: fmt.Sprintf("broker %d has no HTTP listener to serve the journal", node), hint: "enable it with: --set " + key + "=127.0.0.1:9644"}
+		}
+		if ip := net.ParseIP(listenHost); listenHost == "" || ip != nil && ip.IsUnspecified() {
+			listenHost = host
+		}
+		return net.JoinHostPort(listenHost, port), nil
+	}
+	return "", &userError{message: fmt.Sprintf("broker %d has no rebalance journal: it is not a Moldau broker", node), hint: "moldau group describe"}
+}
+
+// maxJournalBytes limits how much of the HTTP response is read.
+const maxJournalBytes = 32 << 20
+
+func fetchJournal(ctx context.Context, address, group string) (json.RawMessage, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/groups/"+url.PathEscape(group)+"/journal", nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("unexpected HTTP status %s", resp.Status)
+	}
+	return io.ReadAll(io.LimitReader(resp.Body, maxJournalBytes))
+}
+
+// causeDescriptions maps the cause of a rebalance to the text printed after the member's name.
+var causeDescriptions = map[string]string{
+	"join":              "joined",
+	"leave":             "left",
+	"removal":           "was removed",
+	"session-timeout":   "exceeded its session timeout",
+	"rebalance-timeout": "exceeded the rebalance timeout",
+	"subscription":      "changed its subscription",
+	"assignor":          "changed its assignors",
+	"release":           "revoked partitions for reassignment",
+	"request":           "requested a rebalance",
+	"topics":            "topics were created or deleted, or partitions were added",
+	"protocol":          "caused a downgrade to the classic protocol",
+}
+
+func (j groupJournal) write(w io.Writer, group string) {
+	if len(j.Rebalances) == 0 {
+		fmt.Fprintf(w, "group %s has not rebalanced since its coordinator started at %s\n", group, j.Since.Local().Format(time.DateTime))
+		return
+	}
+	var rows [][]string
+	for _, r := range j.Rebalances {
+		rows = append(rows, r.row())
+	}
+	writeTable(w, []string{"STARTED", "DURATION", "GENERATION", "MEMBERS", "MOVED", "STOPPED", "CAUSE"}, rows)
+}
+
+func (r groupRebalance) row() []string {
+	row := []string{r.Began.Local().Format(time.DateTime), "in progress", "-", "-", "-", "-", r.cause()}
+	if r.Seconds == nil {
+		return row
+	}
+	row[1], row[2], row[3] = formatSecondsAsDuration(*r.Seconds), strconv.Itoa(int(r.Generation)), strconv.Itoa(r.Members)
+	if r.Moved != nil {
+		row[4] = strconv.Itoa(*r.Moved)
+	}
+	stopped, longest := 0, 0.0
+	for _, s := range r.Stops {
+		stopped, longest = stopped+s.Partitions, max(longest, s.Seconds)
+	}
+	if stopped > 0 {
+		row[5] = fmt.Sprintf("%d for %s", stopped, formatSecondsAsDuration(longest))
+	}
+	return row
+}
+
+// cause describes the first trigger of the rebalance and counts the others.
+func (r groupRebalance) cause() string {
+	if len(r.Triggers) == 0 {
+		return "-"
+	}
+	t := r.Triggers[0]
+	description, ok := causeDescriptions[t.Cause]
+	if !ok {
+		description = t.Cause
+	}
+	text := t.Member.name()
+	if t.Member.Host != "" {
+		text += " at " + strings.TrimPrefix(t.Member.Host, "/")
+	}
+	text = strings.TrimSpace(text + " " + description)
+	if t.Reason != "" {
+		text += ": " + t.Reason
+	}
+	if n := len(r.Triggers) - 1; n > 0 {
+		text += fmt.Sprintf(" (and %d more)", n)
+	}
+	return text
+}
+
+func (m journalMember) name() string {
+	if m.Instance != "" {
+		return m.Instance
+	}
+	return m.ID
+}
+
+func formatSecondsAsDuration(s float64) string {
+	return saturate.Seconds(s).Round(time.Millisecond).String()
+}

@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/tools/logtool"
+)
+
+// newLog returns the commands that work directly on log directories, without a broker.
+func newLog(c *cli) *cobra.Command {
+	cmd := newParentCommand("log", "Inspect, verify and repair log segments",
+		`  moldau log verify moldau-data
+  moldau log dump moldau-data/orders-0 --records
+  moldau log repair moldau-data --skip-corrupt`,
+		newLogDump(c), newLogVerify(c), newLogRepair(c))
+	cmd.Long = `Inspect, verify and repair log segments on disk.
+
+DIR is a log directory, a partition directory, or a copy of either. verify and
+repair require the broker to be stopped; dump requires this only on Windows. dump
+and verify are read-only and also work on Apache Kafka's log directories.`
+	return cmd
+}
+
+// openLogPath opens and locks the log directory, partition directory or file at path. The caller
+// must close the result.
+func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
+	// "." names neither the partition nor the parent log directory, which holds the lock
+	if filepath.Clean(path) == "." {
+		var err error
+		if path, err = filepath.Abs(path); err != nil {
+			return nil, err
+		}
+	}
+	p, err := logtool.Open(fsys, resolveIntoLogDir(fsys, path), env.Real().BootID())
+	switch {
+	case errors.Is(err, env.ErrLocked):
+		return nil, &userError{message: err.Error(), hint: "stop the broker, or run the command on a copy of the directory", err: err}
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, &userError{message: err.Error(), hint: "specify a directory from log.dirs (default: moldau-data)", err: err}
+	}
+	return p, err
+}
+
+// resolveIntoLogDir returns the symlink target of path if only the target reveals the enclosing log
+// directory. Otherwise that directory's lock would be missed.
+func resolveIntoLogDir(fsys env.FS, path string) string {
+	hasLogDir := func(path string) bool {
+		p, err := logtool.OpenUnlocked(fsys, path)
+		return err == nil && p.Root != ""
+	}
+	if abs, err := filepath.Abs(path); err == nil && !hasLogDir(path) {
+		if target, err := filepath.EvalSymlinks(abs); err == nil && hasLogDir(target) {
+			return target
+		}
+	}
+	return path
+}

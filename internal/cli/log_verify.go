@@ -1,0 +1,115 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/tools/logtool"
+)
+
+// errProblemsFound makes a command exit with 1 after it has printed its findings.
+var errProblemsFound = errors.New("problems were found")
+
+func newLogVerify(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "verify DIR",
+		Short: "Verify batches, indexes, checkpoints and the manifest",
+		Long: `Check every batch (CRC, offsets, leader epochs, records), the indexes against the batches, the checkpoints
+against the logs, the manifest against the directories, and the metadata log. Nothing is changed.
+
+The exit code is 0 where all is sound, 1 where something is found that a start would not set right in silence.`,
+		Example: `  moldau log verify moldau-data
+  moldau log verify moldau-data/orders-0 -o json`,
+		Args: argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			target, err := openLogPath(env.ReadOnlyOS{}, args[0])
+			if err != nil {
+				return err
+			}
+			report, err := c.verify(cmd.Context(), target)
+			if err = errors.Join(err, target.Close()); err != nil {
+				return err
+			}
+			if err := c.print(report, func(w io.Writer) { writeReport(w, report) }); err != nil {
+				return err
+			}
+			if report.Worst() != logtool.Harmless {
+				return errProblemsFound
+			}
+			return nil
+		},
+	}
+}
+
+// verify checks all files of target and shows progress if that takes more than a second.
+func (c *cli) verify(ctx context.Context, target *logtool.Target) (*logtool.Report, error) {
+	const interval = time.Second
+	line, last := newProgress(c.stderr), c.now()
+	report, err := target.Verify(func(done, total int64) error {
+		if now := c.now(); now.Sub(last) >= interval {
+			last = now
+			line.show(fmt.Sprintf("%s of %s read", formatBytes(float64(done)), formatBytes(float64(total))))
+		}
+		return ctx.Err()
+	})
+	line.clear()
+	return report, err
+}
+
+// writeReport prints the totals, followed by each finding with its severity, location and remedy.
+func writeReport(w io.Writer, r *logtool.Report) {
+	var sum logtool.LogReport
+	for _, l := range r.Logs {
+		sum.Segments += l.Segments
+		sum.Batches += l.Batches
+		sum.Records += l.Records
+		sum.Bytes += l.Bytes
+	}
+	origin := ""
+	if r.Apache {
+		origin = ", formatted by Apache Kafka"
+	}
+	fmt.Fprintf(w, "%s: %s, %s, %s, %s in %s%s\n", r.Path, plural(int64(len(r.Logs)), "log"), plural(int64(sum.Segments), "segment"),
+		formatBytes(float64(sum.Bytes)), plural(sum.Records, "record"), formatBatchCount(sum.Batches), origin)
+	writeFindings(w, r.Findings, r.Path)
+	for _, l := range r.Logs {
+		if len(l.Findings) > 0 {
+			fmt.Fprintf(w, "\n%s: offsets %d to %d\n", filepath.Base(l.Dir), l.Start, l.End)
+			writeFindings(w, l.Findings, l.Dir)
+		}
+	}
+	switch all := r.All(); {
+	case len(all) == 0:
+		fmt.Fprintln(w, "no problems found")
+	case r.Worst() == logtool.Harmless:
+		fmt.Fprintln(w, "\nall findings are harmless and will be fixed at the next startup")
+	}
+}
+
+func formatBatchCount(n int64) string {
+	if n == 1 {
+		return "1 batch"
+	}
+	return formatCount(n) + " batches"
+}
+
+func writeFindings(w io.Writer, list []logtool.Finding, dir string) {
+	for _, f := range list {
+		location := filepath.Base(f.File)
+		if f.From >= 0 {
+			location += fmt.Sprintf(" bytes %d to %d", f.From, f.To)
+		}
+		fmt.Fprintf(w, "  %-7s %s: %s\n", logtool.SeverityOf(f.Kind), location, f.Description)
+		if f.Next > f.Offset && f.Offset >= 0 {
+			fmt.Fprintf(w, "          offsets %d to %d cannot be read\n", f.Offset, f.Next-1)
+		}
+		fmt.Fprintf(w, "          %s\n", logtool.Advice(f.Kind, dir))
+	}
+}

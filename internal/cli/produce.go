@@ -1,0 +1,209 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// produceOptions are the flags of `produce`.
+type produceOptions struct {
+	key, separator string
+	tombstone      bool
+	json           bool
+	headers        []string
+	partition      int32
+	compression    string
+	acks           string
+	linger         time.Duration
+	maxBatchBytes  int32
+	autoCreate     bool
+}
+
+func newProduce(c *cli) *cobra.Command {
+	var o produceOptions
+	cmd := &cobra.Command{
+		Use:   "produce TOPIC [FILE...]",
+		Short: "Produce records from files or standard input",
+		Long: `Produce one record per line, read from files or from standard input (no FILE, or -).
+
+With --json, each line is an object with the optional fields key, value, headers,
+partition and timestamp. A value that is not a string is produced as its JSON
+text. The output of 'moldau consume -o json' is valid input. To produce lines
+that are themselves JSON values, omit --json.
+
+The command stops at the first line that fails and reports its line number. On
+exit it prints the number of acknowledged records.`,
+		Example: `  echo 'hello' | moldau produce orders
+  moldau produce pageviews access.log --compression zstd
+  moldau produce users --key-separator : users.txt -H origin=import
+  echo '{"key":"7","value":{"total":9.5},"headers":{"v":"1"}}' | moldau produce orders --json`,
+		Args:              argsBetween(1, unlimitedArgs),
+		ValidArgsFunction: c.completeProduce,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.produce(cmd, o, args[0], args[1:])
+		},
+	}
+	f := cmd.Flags()
+	f.StringVarP(&o.key, "key", "k", "", "key for all records")
+	f.StringVarP(&o.separator, "key-separator", "K", "", `separator between key and value in each line, such as : or \t`)
+	f.BoolVar(&o.tombstone, "tombstone", false, "produce empty values as null (tombstones)")
+	f.BoolVar(&o.json, "json", false, "parse each line as a JSON record")
+	f.StringArrayVarP(&o.headers, "header", "H", nil, "header for all records as name=value (repeatable)")
+	f.Int32VarP(&o.partition, "partition", "p", anyPartition, "partition to produce to; -1 partitions by key hash, like the Java client")
+	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression codec")
+	f.Var(newEnumFlag(&o.acks, "all", "all", "1", "0"), "acks", "required acknowledgements: all in-sync replicas, the leader (1) or none (0)")
+	f.DurationVar(&o.linger, "linger", 5*time.Millisecond, "time to wait for more records before sending a batch")
+	f.Int32Var(&o.maxBatchBytes, "max-message-bytes", 1<<20, "maximum size of a batch, and therefore of a record, in bytes")
+	f.BoolVar(&o.autoCreate, "auto-create", false, "allow the broker to create the topic if it does not exist")
+	cmd.MarkFlagsMutuallyExclusive("key", "key-separator", "json")
+	return cmd
+}
+
+func (c *cli) completeProduce(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+	if len(args) == 0 {
+		return c.completeTopics(cmd, args, word)
+	}
+	return nil, cobra.ShellCompDirectiveDefault // files
+}
+
+// codecs maps the values of --compression to codecs.
+var codecs = map[string]func() kgo.CompressionCodec{
+	"none":   kgo.NoCompression,
+	"gzip":   kgo.GzipCompression,
+	"snappy": kgo.SnappyCompression,
+	"lz4":    kgo.Lz4Compression,
+	"zstd":   kgo.ZstdCompression,
+}
+
+// acksOptions are the client options for an acks flag. Only acks=all can be idempotent (KIP-98).
+func acksOptions(acks string) []kgo.Opt {
+	switch acks {
+	case "1":
+		return []kgo.Opt{kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite()}
+	case "0":
+		return []kgo.Opt{kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite()}
+	}
+	return []kgo.Opt{kgo.RequiredAcks(kgo.AllISRAcks())}
+}
+
+// parser returns a recordParser that applies the key, header and partition flags.
+func (o produceOptions) parser(keySet bool) (recordParser, error) {
+	separator, err := unescape(o.separator)
+	if err != nil {
+		return nil, usagef("--key-separator: %v", err)
+	}
+	text := textParser{separator: separator, tombstone: o.tombstone}
+	if keySet {
+		text.key = &o.key
+	}
+	var headers []kgo.RecordHeader
+	for _, h := range o.headers {
+		name, value, ok := strings.Cut(h, "=")
+		if !ok {
+			return nil, usagef("--header %q is not of the form name=value", h)
+		}
+		headers = append(headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+	}
+	parse := text.parse
+	if o.json {
+		parse = parseJSONRecord
+	}
+	return func(line []byte) (*kgo.Record, error) {
+		r, err := parse(line)
+		if err != nil {
+			return nil, err
+		}
+		r.Headers = append(r.Headers, headers...)
+		if r.Partition == anyPartition {
+			r.Partition = o.partition
+		}
+		return r, nil
+	}, nil
+}
+
+func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files []string) error {
+	parse, err := o.parser(cmd.Flags().Changed("key"))
+	if err != nil {
+		return err
+	}
+	opts := append(acksOptions(o.acks),
+		kgo.DefaultProduceTopic(topic),
+		kgo.ProducerBatchCompression(codecs[o.compression]()),
+		kgo.ProducerLinger(o.linger),
+		kgo.ProducerBatchMaxBytes(o.maxBatchBytes),
+		kgo.MaxBufferedBytes(64<<20),
+		kgo.AllowIdempotentProduceCancellation(), // safe: nothing is produced after a cancellation
+		kgo.RecordPartitioner(explicitPartitioner{kgo.StickyKeyPartitioner(nil)}),
+	)
+	if o.autoCreate {
+		opts = append(opts, kgo.AllowAutoTopicCreation())
+	}
+	cl, err := c.connect(cmd.Context(), opts...)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	p := &lineProducer{
+		client: cl.Client, topic: topic, maxBatchBytes: o.maxBatchBytes, parse: parse, started: time.Now(), progress: newProgress(c.stderr),
+	}
+	details, err := cl.topicDetails(cmd.Context(), topic)
+	if err != nil && !(o.autoCreate && errors.Is(err, kerr.UnknownTopicOrPartition)) {
+		return withCreateTopicHint(err, topic)
+	}
+	if err == nil {
+		p.partitions = int32(len(details[topic].Partitions))
+	}
+	if len(files) == 0 && isTerminal(c.stdin) {
+		fmt.Fprintln(c.stderr, "reading one record per line; press Ctrl-D to finish")
+	}
+	err = p.run(cmd.Context(), c.stdin, files, c.timeout)
+	if c.output == "json" {
+		return errors.Join(err, json.NewEncoder(c.stdout).Encode(p.summary()))
+	}
+	fmt.Fprintln(c.stderr, p.summary())
+	return err
+}
+
+// withCreateTopicHint replaces the hint of an unknown-topic error with how to create the topic.
+func withCreateTopicHint(err error, topic string) error {
+	var f *userError
+	if errors.As(err, &f) && errors.Is(err, kerr.UnknownTopicOrPartition) {
+		f.hint = "create it with: moldau topic create " + topic + ", or use --auto-create"
+	}
+	return err
+}
+
+// explicitPartitioner uses a record's own partition if it is set, and the fallback partitioner
+// otherwise.
+type explicitPartitioner struct{ fallback kgo.Partitioner }
+
+func (c explicitPartitioner) ForTopic(topic string) kgo.TopicPartitioner {
+	return explicitTopicPartitioner{c.fallback.ForTopic(topic)}
+}
+
+type explicitTopicPartitioner struct{ fallback kgo.TopicPartitioner }
+
+func (c explicitTopicPartitioner) RequiresConsistency(r *kgo.Record) bool {
+	return r.Partition != anyPartition || c.fallback.RequiresConsistency(r)
+}
+
+func (c explicitTopicPartitioner) Partition(r *kgo.Record, n int) int {
+	if r.Partition != anyPartition {
+		return int(r.Partition)
+	}
+	return c.fallback.Partition(r, n)
+}
+
+// OnNewBatch lets the sticky partitioner switch partitions for records without a key.
+func (c explicitTopicPartitioner) OnNewBatch() {
+	if fallback, ok := c.fallback.(kgo.TopicPartitionerOnNewBatch); ok {
+		fallback.OnNewBatch()
+	}
+}

@@ -1,0 +1,236 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// lineProducer produces one record per input line and counts the outcomes.
+type lineProducer struct {
+	client        *kgo.Client
+	topic         string
+	partitions    int32 // 0 if the topic does not exist yet
+	maxBatchBytes int32
+	parse         recordParser
+	started       time.Time
+	progress      *progress
+
+	mu struct {
+		sync.Mutex
+		read, acked, failed int64
+		bytes               int64     // acknowledged key and value bytes
+		lastProgress        time.Time // time of the last acknowledgement, or when the wait for one began
+		err                 error     // first error
+	}
+}
+
+// produceSummary holds the record counts of `produce`. Unknown counts the records that may or may
+// not have been written, because the connection was lost or the command ended before the response.
+type produceSummary struct {
+	Topic   string  `json:"topic"`
+	Read    int64   `json:"read"`
+	Written int64   `json:"written"`
+	Failed  int64   `json:"failed"`
+	Unknown int64   `json:"unknown"`
+	Bytes   int64   `json:"bytes"`
+	Seconds float64 `json:"seconds"`
+}
+
+// progressLine formats the summary while records are still in flight.
+func (s produceSummary) progressLine() string {
+	return fmt.Sprintf("%s (%s) written to %s, %s in flight, %.0f s", plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic,
+		formatCount(s.Unknown), s.Seconds)
+}
+
+func (s produceSummary) String() string {
+	text := fmt.Sprintf("%s (%s) written to %s in %.2f s", plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic, s.Seconds)
+	if s.Failed > 0 {
+		text += fmt.Sprintf(", %s failed", formatCount(s.Failed))
+	}
+	if s.Unknown > 0 {
+		text += fmt.Sprintf(", %s with unknown outcome", formatCount(s.Unknown))
+	}
+	return text
+}
+
+func (p *lineProducer) summary() produceSummary {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return produceSummary{
+		Topic: p.topic, Read: p.mu.read, Written: p.mu.acked, Failed: p.mu.failed,
+		Unknown: p.mu.read - p.mu.acked - p.mu.failed, Bytes: p.mu.bytes, Seconds: time.Since(p.started).Seconds(),
+	}
+}
+
+// run produces until the input ends, an error occurs or ctx is done, and then waits for the
+// in-flight records.
+func (p *lineProducer) run(ctx context.Context, stdin io.Reader, files []string, timeout time.Duration) error {
+	readCtx, stopReading := context.WithCancel(ctx)
+	defer stopReading()
+	lines := make(chan line, 1024)
+	readErr := make(chan error, 1)
+	// This goroutine exits at the end of the input or when readCtx is done. It is not awaited,
+	// because a read from a terminal can block until the process exits.
+	go func() {
+		readErr <- readLines(readCtx, stdin, files, lines)
+		close(lines)
+	}()
+	// Records use a separate context, so that an interrupt stops reading but lets in-flight records
+	// complete.
+	sendCtx, cancelSend := context.WithCancelCause(context.WithoutCancel(ctx))
+	var watcher sync.WaitGroup
+	watcher.Go(func() { p.monitor(ctx, sendCtx, cancelSend, timeout) }) // exits when sendCtx is cancelled below
+	err := p.produceAll(ctx, sendCtx, lines)
+	if err == nil {
+		err = <-readErr
+	}
+	stopReading()
+	if flushErr := p.client.Flush(sendCtx); err == nil && flushErr != nil {
+		err = context.Cause(sendCtx)
+	}
+	cancelSend(nil)
+	watcher.Wait()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.err != nil {
+		return p.mu.err // the produce error occurred first
+	}
+	return err
+}
+
+// monitor prints the progress every second. It cancels the in-flight records if none is
+// acknowledged for timeout, or once timeout has passed since an interrupt. The client's delivery
+// timeout is unsuitable because it counts from the record's timestamp, which may be years old.
+func (p *lineProducer) monitor(ctx, sendCtx context.Context, cancelSend context.CancelCauseFunc, timeout time.Duration) {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	interrupted := ctx.Done()
+	for {
+		select {
+		case <-sendCtx.Done():
+			p.progress.clear()
+			return
+		case <-interrupted:
+			interrupted = nil
+			defer time.AfterFunc(timeout, func() { cancelSend(errors.New("interrupted before all records were acknowledged")) }).Stop()
+		case now := <-tick.C:
+			p.progress.show(p.summary().progressLine())
+			if p.stalledFor(now) > timeout {
+				cancelSend(&userError{
+					message: fmt.Sprintf("no acknowledgement from the broker for %v", timeout),
+					hint:    "check the partition leaders with: moldau topic describe " + p.topic,
+				})
+			}
+		}
+	}
+}
+
+// stalledFor returns the time since the last acknowledgement, or 0 if no records are in flight.
+func (p *lineProducer) stalledFor(now time.Time) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.read == p.mu.acked+p.mu.failed {
+		return 0
+	}
+	return now.Sub(p.mu.lastProgress)
+}
+
+// produceAll produces the lines in order until the channel is closed.
+func (p *lineProducer) produceAll(ctx, sendCtx context.Context, lines <-chan line) error {
+	for {
+		select {
+		case l, ok := <-lines:
+			if !ok {
+				return nil
+			}
+			if err := p.produceLine(sendCtx, l); err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			return errors.New("interrupted before the end of the input")
+		}
+	}
+}
+
+func (p *lineProducer) produceLine(ctx context.Context, l line) error {
+	r, err := p.parse(l.text)
+	if err != nil {
+		return fmt.Errorf("%s: %w", l.location(), err)
+	}
+	if p.partitions > 0 && r.Partition >= p.partitions {
+		return &userError{
+			message: fmt.Sprintf("%s: partition %d does not exist: %s has %s", l.location(), r.Partition, p.topic, plural(int64(p.partitions), "partition")),
+			hint:    fmt.Sprintf("use 0 to %d, or add partitions with: moldau topic alter %s --partitions %d", p.partitions-1, p.topic, r.Partition+1),
+		}
+	}
+	if size := recordSize(r); size > int(p.maxBatchBytes) {
+		return &userError{
+			message: fmt.Sprintf("%s: record size of %s bytes exceeds --max-message-bytes %d", l.location(), formatCount(int64(size)), p.maxBatchBytes),
+			hint:    "increase --max-message-bytes, up to the topic's max.message.bytes",
+		}
+	}
+	p.mu.Lock()
+	if p.mu.read == p.mu.acked+p.mu.failed {
+		p.mu.lastProgress = time.Now() // first record in flight: restart the stall timer
+	}
+	err = p.mu.err
+	if err == nil {
+		p.mu.read++
+	}
+	p.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	p.client.Produce(ctx, r, func(r *kgo.Record, err error) { p.onDelivery(ctx, l, r, err) })
+	return nil
+}
+
+// recordSize estimates the size in bytes of a batch that contains only r.
+func recordSize(r *kgo.Record) int {
+	const batchHeader = 61 // of a v2 batch
+	size := batchHeader + 10 + len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		size += len(h.Key) + len(h.Value) + 2
+	}
+	return size
+}
+
+// onDelivery records the outcome of one record. The client calls it exactly once per record.
+func (p *lineProducer) onDelivery(ctx context.Context, l line, r *kgo.Record, err error) {
+	if errors.Is(err, context.Canceled) {
+		err = context.Cause(ctx)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case err == nil:
+		p.mu.acked++
+		p.mu.lastProgress = time.Now()
+		p.mu.bytes += int64(len(r.Key) + len(r.Value))
+		return
+	case isDefiniteFailure(err):
+		p.mu.failed++
+	}
+	if p.mu.err == nil {
+		err = translateError(err, p.topic, "")
+		var f *userError
+		if errors.As(err, &f) && errors.Is(err, kerr.InvalidRecord) && r.Key == nil {
+			f.hint = keyRequiredHint // kgo does not expose the broker's error message
+		}
+		p.mu.err = withLocation(l.location(), err)
+	}
+}
+
+// isDefiniteFailure reports whether err guarantees that the record was not written. After a timeout
+// or a lost connection the outcome is unknown.
+func isDefiniteFailure(err error) bool {
+	var ke *kerr.Error
+	return errors.As(err, &ke) && ke != kerr.RequestTimedOut && ke != kerr.NotEnoughReplicasAfterAppend
+}

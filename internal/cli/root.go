@@ -1,0 +1,327 @@
+// Package cli implements the moldau command line: it parses arguments, calls other packages and
+// formats their results.
+//
+// Each command is built by a constructor such as newTopic, and newRoot assembles the command tree.
+// The constructors share one cli value, which holds the standard streams, the environment and the
+// global flags, so tests can run a complete command line in process. No other package reads the
+// program's arguments or environment.
+//
+// A command prints its result as text or, with -o json, as JSON. Errors go to standard error, with
+// a hint where there is a known remedy. The exit code is 0 on success, 1 on failure and 2 for a
+// usage error.
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// Process exit codes.
+const (
+	exitOK     = 0
+	exitFailed = 1
+	exitUsage  = 2
+)
+
+// environ holds key=value pairs in the format of os.Environ. The last entry for a key wins.
+type environ []string
+
+// get returns the value of key, or "" if it is not set.
+func (e environ) get(key string) string {
+	for _, kv := range slices.Backward(e) {
+		if k, v, ok := strings.Cut(kv, "="); ok && k == key {
+			return v
+		}
+	}
+	return ""
+}
+
+// cli holds the process environment and the global flags of one invocation.
+type cli struct {
+	env    environ
+	stdin  io.Reader
+	stdout io.Writer
+	stderr io.Writer
+	now    func() time.Time
+
+	program string // how to invoke this program, for suggested commands
+	version string // release version; empty in a development build
+
+	bootstrap []string      // --bootstrap-server
+	context   string        // --context
+	output    string        // --output: text or json
+	timeout   time.Duration // --timeout: limit for a single operation
+}
+
+// Run executes one command line and returns the exit code. Cancelling ctx acts like Ctrl-C. version
+// is the release version and may be empty. env has the format of os.Environ.
+func Run(ctx context.Context, version string, args, env []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	c := &cli{env: env, stdin: stdin, stdout: stdout, stderr: stderr, now: time.Now, program: programName(), version: version}
+	root := newRoot(c)
+	root.SetArgs(args)
+	root.SetIn(stdin)
+	root.SetOut(stdout)
+	root.SetErr(stderr)
+	c.initHelpAndCompletion(root) // after SetOut: cobra's completion command captures the writer
+	started := trackRunStart(root)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil {
+		return exitOK
+	}
+	var usage *usageError
+	if !*started || errors.As(err, &usage) {
+		fmt.Fprintf(stderr, "%s: %v\nRun '%s --help' for usage.\n", cmd.CommandPath(), err, cmd.CommandPath())
+		return exitUsage
+	}
+	printError(stderr, err)
+	return exitFailed
+}
+
+// newRoot builds the command tree and registers the global flags.
+func newRoot(c *cli) *cobra.Command {
+	root := &cobra.Command{
+		Use:   "moldau",
+		Short: "A Kafka-compatible streaming broker and command-line tools",
+		Long: `Moldau is a streaming broker compatible with Apache Kafka clients. This binary
+contains the broker and tools that work with any Kafka-compatible cluster.`,
+		Example: `  moldau topic create orders -p 6
+  echo 'hello' | moldau produce orders
+  moldau consume orders --from start`,
+		Version:       readVersion(c.version).Version,
+		SilenceErrors: true,
+		SilenceUsage:  true,
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("bootstrap-server") && len(c.bootstrap) == 0 {
+				return usagef("--bootstrap-server is empty; expected a comma-separated list of host:port")
+			}
+			if c.timeout <= 0 {
+				return usagef("--timeout must be greater than 0")
+			}
+			return nil
+		},
+	}
+	root.SetVersionTemplate("moldau {{.Version}}\n")
+	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return simplifyFlagError(err) })
+	flags := root.PersistentFlags()
+	flags.SortFlags = false
+	flags.StringSliceVarP(&c.bootstrap, "bootstrap-server", "b", nil,
+		"comma-separated list of bootstrap brokers as host:port (env MOLDAU_BOOTSTRAP; default 127.0.0.1:9092)")
+	flags.StringVar(&c.context, "context", "", "name of the context to use (env MOLDAU_CONTEXT; see 'moldau context')")
+	flags.VarP(newEnumFlag(&c.output, "text", "text", "json"), "output", "o", "output format: text or json")
+	flags.DurationVar(&c.timeout, "timeout", 15*time.Second, "timeout for each operation, including retries")
+	root.AddCommand(
+		withoutClientFlags(newDemo(c)),
+		withoutClientFlags(newServe(c)),
+		withoutClientFlags(newImport(c)),
+		newBackup(c),
+		newTopic(c),
+		newConsumerGroup(c),
+		newTransaction(c),
+		newStreams(c),
+		newProduce(c),
+		newConsume(c),
+		newCluster(c),
+		newConfig(c),
+		withoutClientFlags(newLog(c)),
+		newContext(c),
+		newBench(c),
+		withoutClientFlags(newVersion(c)),
+	)
+	return root
+}
+
+// withoutClientFlags marks a command that does not connect to a broker. It hides the connection
+// flags from the command's help and rejects them if they are set.
+func withoutClientFlags(cmd *cobra.Command) *cobra.Command {
+	clientFlags := []string{"bootstrap-server", "context", "timeout"}
+	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		for _, name := range clientFlags {
+			cmd.Flag(name).Hidden = true
+		}
+		cmd.Root().HelpFunc()(cmd, args)
+	})
+	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		for _, name := range clientFlags {
+			if cmd.Flag(name).Changed {
+				return usagef("--%s is not supported: this command does not connect to a broker", name)
+			}
+		}
+		return nil
+	}
+	return cmd
+}
+
+// newParentCommand returns a command that only groups subcommands. It prints its help when run
+// without arguments and suggests similar names for an unknown subcommand.
+func newParentCommand(use, short, example string, sub ...*cobra.Command) *cobra.Command {
+	group := &cobra.Command{
+		Use:     use,
+		Short:   short,
+		Example: example,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return cmd.Help()
+			}
+			suggestions := cmd.SuggestionsFor(args[0])
+			if len(suggestions) == 0 {
+				return usagef("unknown command %q", args[0])
+			}
+			return usagef("unknown command %q; did you mean %s?", args[0], strings.Join(suggestions, " or "))
+		},
+		SuggestionsMinimumDistance: 2,
+	}
+	group.AddCommand(sub...)
+	return group
+}
+
+// programName returns the command that invokes this program: the path as the user typed it, or the
+// "go run" command if the binary is in Go's build cache.
+func programName() string {
+	exe, err := os.Executable()
+	if err != nil {
+		exe = ""
+	}
+	return invocationName(exe, os.Args[0])
+}
+
+func invocationName(executable, typed string) string {
+	if strings.Contains(filepath.ToSlash(executable), "/go-build") {
+		return "go run ./cmd/moldau"
+	}
+	return typed
+}
+
+// initHelpAndCompletion registers shell completion and adds the help and completion commands. It
+// overrides cobra's defaults, which print help for an unknown argument instead of failing.
+func (c *cli) initHelpAndCompletion(root *cobra.Command) {
+	root.InitDefaultCompletionCmd()
+	c.registerFlagCompletions(root)
+	if completion, _, err := root.Find([]string{"completion"}); err == nil && completion != root {
+		group := newParentCommand("", "", "")
+		completion.Args, completion.RunE = nil, group.RunE
+	}
+	root.SetHelpCommand(&cobra.Command{
+		Use:     "help [COMMAND]",
+		Short:   "Show help for a command",
+		Example: "  moldau help topic create",
+		RunE: func(_ *cobra.Command, args []string) error {
+			target, rest, err := root.Find(args)
+			if err != nil || target.HasSubCommands() && len(rest) > 0 {
+				return usagef("unknown command %q", strings.Join(args, " "))
+			}
+			target.InitDefaultHelpFlag()
+			return target.Help()
+		},
+	})
+}
+
+// simplifyFlagError replaces strconv's wording in a flag parsing error with a plain message.
+func simplifyFlagError(err error) error {
+	prefix, cause, found := strings.Cut(err.Error(), ": strconv.")
+	switch {
+	case !found:
+		return err
+	case strings.HasSuffix(cause, "out of range"):
+		return fmt.Errorf("%s: value out of range", prefix)
+	case strings.HasPrefix(cause, "ParseBool"):
+		return fmt.Errorf("%s: must be true or false", prefix)
+	}
+	return fmt.Errorf("%s: must be a number", prefix)
+}
+
+// unlimitedArgs is the max argument of argsBetween for a command with no upper limit.
+const unlimitedArgs = math.MaxInt
+
+// argsBetween returns a validator that accepts min to max positional arguments, inclusive.
+func argsBetween(min, max int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		_, usage, _ := strings.Cut(cmd.Use, " ")
+		switch {
+		case len(args) < min:
+			return fmt.Errorf("missing argument: expected %s", usage)
+		case len(args) > max && max == 0:
+			return fmt.Errorf("unexpected argument %q: this command accepts only flags", args[0])
+		case len(args) > max:
+			return fmt.Errorf("unexpected argument %q: expected %s", args[max], usage)
+		}
+		return nil
+	}
+}
+
+// trackRunStart wraps every RunE in the tree and returns a flag that is set once one of them
+// starts. Any earlier error is a usage error. Cobra has no error type for bad flags, bad arguments
+// or unknown commands.
+func trackRunStart(cmd *cobra.Command) *bool {
+	started := new(bool)
+	var wrap func(*cobra.Command)
+	wrap = func(cmd *cobra.Command) {
+		if inner := cmd.RunE; inner != nil {
+			cmd.RunE = func(cmd *cobra.Command, args []string) error {
+				*started = true
+				return inner(cmd, args)
+			}
+		}
+		for _, sub := range cmd.Commands() {
+			wrap(sub)
+		}
+	}
+	wrap(cmd)
+	return started
+}
+
+// enumFlag is a flag value that must be one of a fixed set of strings.
+type enumFlag struct {
+	value   *string
+	allowed []string
+}
+
+func newEnumFlag(value *string, def string, allowed ...string) *enumFlag {
+	*value = def
+	return &enumFlag{value, allowed}
+}
+
+func (c *enumFlag) String() string { return *c.value }
+func (c *enumFlag) Type() string   { return strings.Join(c.allowed, "|") }
+
+func (c *enumFlag) Set(s string) error {
+	if !slices.Contains(c.allowed, s) {
+		return fmt.Errorf("must be one of %s", strings.Join(c.allowed, ", "))
+	}
+	*c.value = s
+	return nil
+}
+
+// enumListFlag is a flag value that collects strings from a fixed set, ignoring case. Values may be
+// comma-separated, and the flag may be repeated.
+type enumListFlag struct {
+	values  *[]string
+	allowed []string
+}
+
+func newEnumListFlag(values *[]string, allowed ...string) *enumListFlag {
+	return &enumListFlag{values, allowed}
+}
+
+func (c *enumListFlag) String() string { return strings.Join(*c.values, ",") }
+func (c *enumListFlag) Type() string   { return "strings" }
+
+func (c *enumListFlag) Set(s string) error {
+	for _, word := range strings.Split(s, ",") {
+		i := slices.IndexFunc(c.allowed, func(a string) bool { return strings.EqualFold(a, strings.TrimSpace(word)) })
+		if i < 0 {
+			return fmt.Errorf("%q is not one of %s", word, strings.Join(c.allowed, ", "))
+		}
+		*c.values = append(*c.values, c.allowed[i])
+	}
+	return nil
+}

@@ -1,0 +1,362 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// shell runs command lines in process with an isolated environment.
+type shell struct {
+	t   *testing.T
+	env []string
+}
+
+func newShell(t *testing.T, env ...string) shell {
+	return shell{t, append([]string{"MOLDAU_CONFIG_DIR=" + t.TempDir()}, env...)}
+}
+
+// result is the exit code and output of a command line.
+type result struct {
+	code           int
+	stdout, stderr string
+}
+
+func (s shell) run(stdin string, args ...string) result {
+	s.t.Helper()
+	var stdout, stderr bytes.Buffer
+	code := Run(s.t.Context(), "", args, s.env, strings.NewReader(stdin), &stdout, &stderr)
+	return result{code, stdout.String(), stderr.String()}
+}
+
+// mustRun runs a command line that must succeed and returns its standard output.
+func (s shell) mustRun(stdin string, args ...string) string {
+	s.t.Helper()
+	r := s.run(stdin, args...)
+	if r.code != exitOK {
+		s.t.Fatalf("moldau %s: exit code %d\n%s%s", strings.Join(args, " "), r.code, r.stdout, r.stderr)
+	}
+	return r.stdout
+}
+
+// deadAddress refuses connections: nothing listens on loopback port 1.
+const deadAddress = "127.0.0.1:1"
+
+func TestExitCodesAndMessages(t *testing.T) {
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+deadAddress)
+	for _, c := range []struct {
+		args string
+		code int
+		want string // in stdout or stderr
+	}{
+		{"", exitOK, "Available Commands"},
+		{"--help", exitOK, "Examples:"},
+		{"topic", exitOK, "Available Commands"},
+		{"version", exitOK, "platform"},
+		{"topc", exitUsage, "Did you mean this?"},
+		{"topic lst", exitUsage, "did you mean list?"},
+		{"topic frobnicate", exitUsage, `unknown command "frobnicate"`},
+		{"topic create", exitUsage, "missing argument: expected NAME..."},
+		{"topic list extra", exitUsage, `unexpected argument "extra"`},
+		{"topic list --nope", exitUsage, "unknown flag: --nope"},
+		{"topic list -o yaml", exitUsage, "must be one of text, json"},
+		{"--version", exitOK, "moldau "},
+		{"help topic create", exitOK, "Create topics"},
+		{"help frob", exitUsage, `unknown command "frob"`},
+		{"completion tcsh", exitUsage, `unknown command "tcsh"`},
+		{"completion bash", exitOK, "bash completion"},
+		{"demo --lines 0", exitUsage, "--lines must be at least 1"},
+		{"serve -b 127.0.0.1:19092", exitUsage, "--bootstrap-server is not supported"},
+		{"log verify . --timeout 1s", exitUsage, "--timeout is not supported"},
+		{"topic list --timeout 0", exitUsage, "--timeout must be greater than 0"},
+		{"context list", exitOK, "no contexts"},
+		{"topic create t -p x", exitUsage, "\"x\" for \"-p, --partitions\" flag: must be a number\n"},
+		{"topic create t -r 70000", exitUsage, "flag: value out of range\n"},
+		{"topic list --bootstrap-server=", exitUsage, "--bootstrap-server is empty"},
+		{"topic list -b a:1,", exitUsage, "empty broker address"},
+		{"consume --help", exitOK, `(default "%v\n")`},
+		{"consume t --max -1", exitUsage, "--max must be at least 0"},
+		{"consume t -o json -f %v", exitUsage, "mutually exclusive"},
+		{"topic create t -c novalue", exitUsage, "not of the form key=value"},
+		{"topic create a/b", exitFailed, "a character other than"},
+		{"topic alter t", exitUsage, "nothing to alter"},
+		{"config set topic t", exitUsage, "nothing to set"},
+		{"config set nothing t a=b", exitUsage, "unknown resource type"},
+		{"config describe topic", exitUsage, "missing topic name"},
+		{"config docs retenton.ms", exitFailed, "moldau config docs retention.ms"},
+		{"config docs retention.ms", exitOK, "604800000"},
+		{"config docs retention", exitOK, "log.retention.hours"},
+		{"group list --type shared", exitUsage, `"shared" is not one of classic, consumer`},
+		{"group list --state Empty,Stabel", exitUsage, `"Stabel" is not one of Empty, Stable`},
+		{"txn list --state ongoin", exitUsage, `"ongoin" is not one of Empty, Ongoing`},
+		{"txn list --state ongoing", exitFailed, "cannot connect to " + deadAddress},
+		{"topic delete t __consumer_offsets", exitFailed, "no topics were deleted"},
+		{"topic delete t __consumer_offsets --internal", exitFailed, "cannot connect to " + deadAddress},
+		{"config docs", exitOK, "| `log.dirs` |"},
+		{"consume t --from noon", exitUsage, "invalid position"},
+		{"consume t --until noon", exitUsage, "invalid position"},
+		{"consume t -f %q", exitUsage, "unknown verb %q"},
+		{"consume t -p x", exitUsage, "invalid partition"},
+		{"produce t --json --key k", exitUsage, "none of the others can be"},
+		{"produce t -H x", exitUsage, "not of the form name=value"},
+		{"produce t -z rar", exitUsage, "must be one of none, gzip"},
+		{"bench produce --clients 0", exitUsage, "--clients must be at least 1"},
+		{"bench produce --duration 0", exitUsage, "specify --records or --duration"},
+		{"bench e2e --rate 0", exitUsage, "--rate must be more than 0"},
+		{"bench e2e --size 4", exitUsage, "--size must be at least 8"},
+		{"backup create", exitUsage, "expected REPO"},
+		{"backup create x --limit -1", exitUsage, "--limit must be at least 0"},
+		{"backup create x", exitFailed, "cannot connect to " + deadAddress},
+		{"backup restore x", exitUsage, "--to is required"},
+		{"backup restore testdata/none --to x", exitFailed, "testdata/none"},
+		{"backup list testdata/none", exitFailed, "testdata/none"},
+		{"backup verify .", exitFailed, "contains no complete backup"},
+		{"import --to x", exitUsage, "expected DIR..."},
+		{"import x", exitUsage, "--to is required"},
+		{"import testdata/none --to x", exitFailed, "testdata/none is not a log directory"},
+		{"topic list", exitFailed, "cannot connect to " + deadAddress},
+		{"produce t", exitFailed, "connection refused"},
+		{"consume t", exitFailed, "moldau serve"},
+		{"cluster info -b nonsense:port", exitUsage, "host:port"},
+		{"cluster info --context nowhere", exitFailed, `context "nowhere" does not exist`},
+	} {
+		r := s.run("", strings.Fields(c.args)...)
+		if r.code != c.code || !strings.Contains(r.stdout+r.stderr, c.want) {
+			t.Errorf("moldau %s: exit code %d, want %d, with %q in\n%s%s", c.args, r.code, c.code, c.want, r.stdout, r.stderr)
+		}
+		if c.code == exitUsage && !strings.Contains(r.stderr, "--help' for usage") {
+			t.Errorf("moldau %s: no reference to --help in %q", c.args, r.stderr)
+		}
+		if c.code == exitOK && r.stderr != "" {
+			t.Errorf("moldau %s: wrote %q to standard error", c.args, r.stderr)
+		}
+	}
+}
+
+func TestEveryCommandHasAnExample(t *testing.T) {
+	var visit func(*cobra.Command)
+	visit = func(cmd *cobra.Command) {
+		if cmd.Example == "" || cmd.Short == "" {
+			t.Errorf("%s has no example, or no short description", cmd.CommandPath())
+		}
+		for _, text := range strings.Split(cmd.Example, "\n") {
+			if !strings.Contains(text, "moldau ") || !strings.HasPrefix(text, "  ") {
+				t.Errorf("%s: example %q must be a moldau command line indented by two spaces", cmd.CommandPath(), text)
+			}
+		}
+		for _, sub := range cmd.Commands() {
+			visit(sub)
+		}
+	}
+	visit(newRoot(&cli{}))
+}
+
+func TestHelpHidesClientFlagsForLocalCommands(t *testing.T) {
+	for args, want := range map[string]bool{"serve": false, "log verify": false, "config docs": false, "config describe": true, "topic list": true} {
+		got := newShell(t).mustRun("", append(strings.Fields(args), "--help")...)
+		if strings.Contains(got, "--bootstrap-server") != want || !strings.Contains(got, "--output") {
+			t.Errorf("moldau %s --help:\n%s", args, got)
+		}
+	}
+}
+
+func TestExamplesUseValidCommandsAndFlags(t *testing.T) {
+	var visit func(root, cmd *cobra.Command)
+	visit = func(root, cmd *cobra.Command) {
+		for _, text := range strings.Split(cmd.Example, "\n") {
+			for _, part := range strings.Split(text, "|") {
+				words := strings.Fields(strings.NewReplacer("'", "", `\n`, "").Replace(strings.Split(part, " > ")[0]))
+				if len(words) == 0 || words[0] != "moldau" {
+					continue
+				}
+				target, rest, err := root.Find(words[1:])
+				if err != nil || target.HasAvailableSubCommands() && len(rest) > 0 {
+					t.Errorf("%s: example %q uses an unknown command: %v", cmd.CommandPath(), part, err)
+					continue
+				}
+				for _, word := range rest {
+					name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
+					if strings.HasPrefix(word, "--") && target.Flag(name) == nil {
+						t.Errorf("%s: example %q uses the unknown flag %s", cmd.CommandPath(), part, word)
+					}
+				}
+			}
+		}
+		for _, sub := range cmd.Commands() {
+			visit(root, sub)
+		}
+	}
+	root := newRoot(&cli{})
+	visit(root, root)
+}
+
+func TestContexts(t *testing.T) {
+	s := newShell(t)
+	if got := s.mustRun("", "context", "list", "-o", "json"); !strings.Contains(got, `"contexts": {}`) {
+		t.Errorf("initial context list: %s", got)
+	}
+	s.mustRun("", "context", "set", "dev", "-b", "127.0.0.1:2,kafka")
+	s.mustRun("", "context", "set", "prod", "-b", "127.0.0.1:3")
+	if got, want := s.mustRun("", "context", "list"), "NAME  CURRENT  BOOTSTRAP\ndev   *        127.0.0.1:2,kafka:9092\nprod           127.0.0.1:3\n"; got != want {
+		t.Errorf("two contexts, the first current:\n%s\nwant\n%s", got, want)
+	}
+	s.mustRun("", "context", "use", "prod")
+	if r := s.run("", "topic", "list"); r.code != exitFailed || !strings.Contains(r.stderr, "127.0.0.1:3") {
+		t.Errorf("the current context was ignored: %s", r.stderr)
+	}
+	if r := s.run("", "context", "use", "staging"); r.code != exitFailed || !strings.Contains(r.stderr, `context "staging" does not exist`) {
+		t.Errorf("use of an absent context: %d %s", r.code, r.stderr)
+	}
+	if r := s.run("", "context", "set", "x"); r.code != exitUsage {
+		t.Errorf("a context without brokers: exit code %d", r.code)
+	}
+	s.mustRun("", "context", "delete", "prod")
+	if got := s.mustRun("", "context", "list"); strings.Contains(got, "prod") || strings.Contains(got, "*") {
+		t.Errorf("after deleting the current context: %s", got)
+	}
+}
+
+func TestMalformedContextFileIsNotOverwritten(t *testing.T) {
+	s := newShell(t)
+	_, dir, _ := strings.Cut(s.env[0], "=")
+	path := filepath.Join(dir, "contexts.json")
+	if err := os.WriteFile(path, []byte("{broken"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if r := s.run("", "context", "set", "dev", "-b", "h:1"); r.code != exitFailed || !strings.Contains(r.stderr, path) {
+		t.Errorf("exit code %d: %s", r.code, r.stderr)
+	}
+	if data, err := os.ReadFile(path); err != nil || string(data) != "{broken" {
+		t.Errorf("the file was changed: %q, %v", data, err)
+	}
+}
+
+func TestBootstrapAddressPrecedence(t *testing.T) {
+	s := newShell(t)
+	s.mustRun("", "context", "set", "used", "-b", "used:1")
+	s.mustRun("", "context", "set", "named", "-b", "named:1")
+	for _, c := range []struct {
+		bootstrap []string
+		context   string
+		env       []string
+		want      string
+	}{
+		{nil, "", nil, "used:1"},
+		{nil, "", []string{"MOLDAU_CONTEXT=named"}, "named:1"},
+		{nil, "", []string{"MOLDAU_CONTEXT=named", "MOLDAU_BOOTSTRAP=env:1, env:2"}, "env:1 env:2"},
+		{nil, "named", []string{"MOLDAU_BOOTSTRAP=env:1"}, "named:1"},
+		{[]string{"flag"}, "named", []string{"MOLDAU_BOOTSTRAP=env:1"}, "flag:9092"},
+		{[]string{"::1", "[::2]:7"}, "", nil, ""},
+		{[]string{"[::1]", "[::2]:7"}, "", nil, "[::1]:9092 [::2]:7"},
+	} {
+		inv := &cli{env: append(slices.Clone(s.env), c.env...), bootstrap: c.bootstrap, context: c.context}
+		got, err := inv.bootstrapAddresses()
+		if strings.Join(got, " ") != c.want || (err != nil) != (c.want == "") {
+			t.Errorf("%+v: %v, %v", c, got, err)
+		}
+	}
+	none := &cli{env: newShell(t).env}
+	if got, err := none.bootstrapAddresses(); err != nil || !slices.Equal(got, []string{defaultAddress}) {
+		t.Errorf("no configuration: %v, %v, want %s", got, err, defaultAddress)
+	}
+}
+
+func TestVersionAsJSON(t *testing.T) {
+	var v buildVersion
+	if err := json.Unmarshal([]byte(newShell(t).mustRun("", "version", "-o", "json")), &v); err != nil || v.Version == "" || v.Go == "" {
+		t.Errorf("%+v, %v", v, err)
+	}
+}
+
+func TestInterruptedConsumeExitsWithZero(t *testing.T) {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	address := fakeServer(t, respondWith(""))
+	var stdout, stderr bytes.Buffer
+	if code := Run(ctx, "", []string{"consume", "t", "-b", address}, newShell(t).env, nil, &stdout, &stderr); code != exitOK {
+		t.Errorf("exit code %d: %s", code, stderr.String())
+	}
+}
+
+func TestTranslateError(t *testing.T) {
+	for _, c := range []struct {
+		err        error
+		message    string
+		want, hint string
+	}{
+		{kerr.UnknownTopicOrPartition, "", "topic orders does not exist (UNKNOWN_TOPIC_OR_PARTITION)", "list topics with: moldau topic list"},
+		{kerr.InvalidTopicException, "", "invalid topic name orders (INVALID_TOPIC_EXCEPTION)", "use 1 to 249 characters from a-z A-Z 0-9 . _ -"},
+		{kerr.InvalidTopicException, "Topic 'a_c' collides with existing topics: a.c", "invalid topic name orders: Topic 'a_c' collides with existing topics: a.c (INVALID_TOPIC_EXCEPTION)", "choose a name that differs from existing topics by more than '.' and '_'"},
+		{kerr.InvalidRecord, "bad offset", "topic orders rejected the record: bad offset (INVALID_RECORD)", ""},
+		{kerr.InvalidRecord, "a Key is missing", "topic orders rejected the record: a Key is missing (INVALID_RECORD)", keyRequiredHint},
+		{kerr.InvalidConfig, "Unknown topic config name: foo", "invalid config for topic orders: Unknown topic config name: foo (INVALID_CONFIG)",
+			"list valid keys and values with: moldau config docs"},
+		{kerr.UnknownServerError, "it broke.", "topic orders: The server experienced an unexpected error when processing the request: it broke (UNKNOWN_SERVER_ERROR)", ""},
+		{errors.New("plain"), "", "plain", ""},
+	} {
+		err := translateError(c.err, "orders", c.message)
+		var f *userError
+		if errors.As(err, &f) && f.hint != c.hint || err.Error() != c.want || !errors.Is(err, c.err) {
+			t.Errorf("%v: %q (%+v), want %q, hint %q", c.err, err, f, c.want, c.hint)
+		}
+		if again := translateError(err, "other", ""); again.Error() != c.want {
+			t.Errorf("translated twice: %q", again)
+		}
+	}
+	if translateError(nil, "t", "") != nil {
+		t.Error("nil was translated to an error")
+	}
+}
+
+// kgo's error for a CRC mismatch does not include the partition or the offset.
+func TestFetchErrorIncludesLocation(t *testing.T) {
+	err := fetchError("orders", 3, 42, errors.New("encoded crc 1 does not match calculated crc 2"), "--from")
+	var f *userError
+	if !errors.As(err, &f) || !strings.Contains(f.message, "partition 3 of orders cannot be read at offset 42: encoded crc") || !strings.Contains(f.hint, "log verify") {
+		t.Errorf("%v", err)
+	}
+	if err := fetchError("orders", 3, -1, errors.New("a bad byte"), "--from"); !strings.Contains(err.Error(), "partition 3 of orders cannot be read: a bad byte") {
+		t.Errorf("with an unknown offset: %v", err)
+	}
+	if err := fetchError("orders", 3, 42, kerr.TopicAuthorizationFailed, ""); !strings.Contains(err.Error(), "not authorized") {
+		t.Errorf("%v", err)
+	}
+}
+
+func TestErrorTextsHaveAtMostOnePlaceholder(t *testing.T) {
+	for code, s := range errorTexts {
+		if strings.Count(s.message, "%") > 1 || strings.Count(s.message, "%s") != strings.Count(s.message, "%") || kerr.TypedErrorForCode(int16(code)) == nil {
+			t.Errorf("%v: %q", code, s.message)
+		}
+	}
+}
+
+func TestPrintErrorPrintsHintPerJoinedError(t *testing.T) {
+	var b strings.Builder
+	printError(&b, errors.Join(&userError{message: "one", hint: "this"}, errors.New("two"), errors.Join(&userError{message: "three"})))
+	if got, want := b.String(), "moldau: one\n  hint: this\nmoldau: two\nmoldau: three\n"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestFormatCountAndBytes(t *testing.T) {
+	for n, want := range map[int64]string{0: "0", 999: "999", 1000: "1,000", 1234567: "1,234,567", -1000: "-1,000", -100: "-100"} {
+		if got := formatCount(n); got != want {
+			t.Errorf("formatCount(%d) = %q, want %q", n, got, want)
+		}
+	}
+	for n, want := range map[float64]string{0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 1536: "1.5 KiB", 3 << 30: "3.0 GiB"} {
+		if got := formatBytes(n); got != want {
+			t.Errorf("formatBytes(%v) = %q, want %q", n, got, want)
+		}
+	}
+}

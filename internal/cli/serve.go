@@ -1,0 +1,132 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// newServe returns the command that runs a broker.
+func newServe(c *cli) *cobra.Command {
+	var flags configFlags
+	cmd := &cobra.Command{
+		Use:   "serve",
+		Short: "Run a broker",
+		Long: `Run a broker. No configuration is needed: data goes to ./moldau-data, clients connect
+to 127.0.0.1:9092, and http://127.0.0.1:9644 serves /metrics, /healthz and /readyz.
+
+Settings have Apache Kafka's names. In order of precedence they come from --set, from
+MOLDAU_* variables (MOLDAU_LOG_RETENTION_MS for log.retention.ms), from the KAFKA_*
+variables of Kafka's container image, from the file of --config, and from the defaults.
+'moldau config check' validates them, and 'moldau config docs' prints every key.`,
+		Example: `  moldau serve
+  moldau serve --config server.properties
+  moldau serve --set listeners=PLAINTEXT://127.0.0.1:19092 --set log.dirs=/var/lib/moldau`,
+		Args: argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			sources, err := flags.sources(c.env)
+			if err != nil {
+				return usagef("%v", err)
+			}
+			settings, err := config.Load(sources)
+			if err != nil {
+				return usagef("%v", err)
+			}
+			return withPortInUseHint(c.serve(cmd.Context(), settings, func(b *broker.Broker) { c.printReady(b.Info()) }))
+		},
+	}
+	flags.register(cmd)
+	return cmd
+}
+
+// serve runs a broker until ctx is done.
+func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*broker.Broker)) error {
+	resolved, err := config.ResolveBroker(settings.Static())
+	if err != nil {
+		return usagef("%v", err)
+	}
+	logger := newLogger(c.stderr, resolved.LogFormat, resolved.LogLevel)
+	for _, w := range slices.Concat(settings.UnknownKeys(), settings.Warnings()) {
+		logger.Warn(w)
+	}
+	c.tuneGC()
+	return broker.Run(ctx, broker.Options{Env: env.Real(), Logger: logger, Static: settings.Static(), Version: c.softwareVersion()}, ready)
+}
+
+// newLogger returns a text or JSON logger with the given minimum level.
+func newLogger(w io.Writer, format, level string) *slog.Logger {
+	var minLevel slog.Level
+	if err := minLevel.UnmarshalText([]byte(level)); err != nil {
+		minLevel = slog.LevelInfo // unreachable with a validated config
+	}
+	opt := &slog.HandlerOptions{Level: minLevel}
+	if format == "json" {
+		return slog.New(slog.NewJSONHandler(w, opt))
+	}
+	return slog.New(slog.NewTextHandler(w, opt))
+}
+
+// printReady announces that the broker is serving, with its addresses and a first command to try.
+func (c *cli) printReady(info broker.Info) {
+	if c.output == "json" {
+		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the broker keeps running if this write fails
+			"ready": true, "cluster_id": info.ClusterID, "node_id": info.NodeID, "listeners": info.Listeners,
+			"http": info.HTTP, "log_dirs": info.LogDirs, "ready_ms": float64(info.StartupTime.Microseconds()) / 1000,
+		})
+		return
+	}
+	fmt.Fprintf(c.stdout, "ready in %s  listeners %s  data %s  cluster %s\n", info.StartupTime.Round(100*time.Microsecond),
+		strings.Join(info.Listeners, ","), strings.Join(info.LogDirs, ","), info.ClusterID)
+	if info.HTTP != "" {
+		fmt.Fprintf(c.stdout, "metrics and health at http://%s/metrics /healthz /readyz\n", info.HTTP)
+	}
+	fmt.Fprintln(c.stdout, "try:", quickStartCommand(c.program, info.Bootstrap))
+}
+
+// quickStartCommand returns a shell command that produces and consumes a record on a new broker.
+func quickStartCommand(program, bootstrap string) string {
+	return fmt.Sprintf("echo hello | %[1]s produce greetings --auto-create -b %[2]s && %[1]s consume greetings --from start -b %[2]s", program, bootstrap)
+}
+
+// withPortInUseHint adds a hint to an "address already in use" error and returns other errors
+// unchanged.
+func withPortInUseHint(err error) error {
+	if !isAddressInUse(err) {
+		return err
+	}
+	hint := "use another port with --set listeners=PLAINTEXT://127.0.0.1:19092"
+	if isHTTPListenerError(err) {
+		hint = "use another port with --set moldau.http.listener=127.0.0.1:19644"
+	}
+	return &userError{message: err.Error(), hint: hint, err: err}
+}
+
+// isHTTPListenerError reports whether a listen error concerns the HTTP listener for metrics and
+// health checks.
+func isHTTPListenerError(err error) bool {
+	return strings.Contains(err.Error(), "moldau.http.listener")
+}
+
+// tuneGC makes garbage collection less frequent unless GOGC is set. The extra memory is cheap: the
+// broker's heap is small compared with the page cache, and batch buffers are pooled.
+func (c *cli) tuneGC() {
+	if c.env.get("GOGC") == "" {
+		debug.SetGCPercent(200)
+	}
+}
+
+func isAddressInUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }

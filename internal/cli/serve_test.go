@@ -1,0 +1,76 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/moldau/moldau/internal/cli/demo"
+)
+
+// The commands that serve and demo suggest must be valid command lines.
+func TestSuggestedCommandsAreValid(t *testing.T) {
+	lines := []string{quickStartCommand("moldau", "127.0.0.1:9092")}
+	for line := range strings.Lines(demo.ConnectHelp("moldau", "127.0.0.1:9092")) {
+		if words, found := strings.CutPrefix(line, "  moldau   "); found {
+			lines = append(lines, words)
+		}
+	}
+	commands := 0
+	for _, line := range lines {
+		for _, part := range strings.FieldsFunc(line, func(r rune) bool { return r == '|' || r == '&' }) {
+			words := strings.Fields(part)
+			if len(words) == 0 || words[0] != "moldau" {
+				continue
+			}
+			commands++
+			cmd, rest, err := newRoot(&cli{}).Find(words[1:])
+			if err != nil {
+				t.Errorf("%q: %v", part, err)
+				continue
+			}
+			if err := cmd.ParseFlags(rest); err != nil {
+				t.Errorf("%q: %v", part, err)
+			}
+			if err := cmd.ValidateArgs(cmd.Flags().Args()); err != nil {
+				t.Errorf("%q: %v", part, err)
+			}
+			if cmd.Name() == "produce" && !cmd.Flags().Changed("auto-create") {
+				t.Errorf("%q fails with a broker that has no topic yet", part)
+			}
+		}
+	}
+	if commands != 3 {
+		t.Errorf("%d commands in %q, want 3", commands, lines)
+	}
+}
+
+func TestPortInUseHintNamesConfigKey(t *testing.T) {
+	for where, want := range map[string]string{
+		"listener PLAINTEXT":   "--set listeners=PLAINTEXT://127.0.0.1:19092",
+		"moldau.http.listener": "--set moldau.http.listener=127.0.0.1:19644",
+	} {
+		var b strings.Builder
+		err := withPortInUseHint(fmt.Errorf("%s: cannot listen on x: %w", where, syscall.EADDRINUSE))
+		if printError(&b, err); !strings.Contains(b.String(), "  hint: use another port with "+want+"\n") || !isAddressInUse(err) {
+			t.Errorf("%s: %s", where, b.String())
+		}
+	}
+	if err := withPortInUseHint(nil); err != nil {
+		t.Errorf("nil was converted to %v", err)
+	}
+}
+
+func TestInvocationName(t *testing.T) {
+	for executable, want := range map[string]string{
+		"/tmp/go-build12/b001/exe/moldau":  "go run ./cmd/moldau",
+		"/cache/go-build/0a/0a12-d/moldau": "go run ./cmd/moldau",
+		"/usr/local/bin/moldau":            "bin/moldau",
+		"":                                 "bin/moldau",
+	} {
+		if got := invocationName(executable, "bin/moldau"); got != want {
+			t.Errorf("%q: %q, want %q", executable, got, want)
+		}
+	}
+}
