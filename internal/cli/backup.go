@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/tools/backup"
 )
@@ -128,10 +129,10 @@ func missingPartitionsError(id string, missing []backup.Missing) error {
 		}
 		list = append(list, fmt.Sprintf("%s-%d: %s", m.Topic, m.Partition, m.Reason))
 	}
-	return &userError{
-		message: fmt.Sprintf("backup %s is missing %s:\n  %s", id, plural(int64(len(missing)), "partition"), formatTruncatedList(list)),
-		hint:    "fix these partitions (see the broker logs) and create a new backup; " + caveat,
-		err:     backup.ErrIncomplete,
+	return &admin.Error{
+		Message: fmt.Sprintf("backup %s is missing %s:\n  %s", id, plural(int64(len(missing)), "partition"), formatTruncatedList(list)),
+		Hint:    "fix these partitions (see the broker logs) and create a new backup; " + caveat,
+		Err:     backup.ErrIncomplete,
 	}
 }
 
@@ -142,9 +143,9 @@ func corruptPartitionsError(m *backup.Manifest, hint string) error {
 	if len(list) == 0 {
 		return nil
 	}
-	return &userError{
-		message: fmt.Sprintf("backup %s contains %s, copied as is:\n  %s", m.ID, plural(int64(len(list)), "corrupt partition"), formatTruncatedList(list)),
-		hint:    hint,
+	return &admin.Error{
+		Message: fmt.Sprintf("backup %s contains %s, copied as is:\n  %s", m.ID, plural(int64(len(list)), "corrupt partition"), formatTruncatedList(list)),
+		Hint:    hint,
 	}
 }
 
@@ -314,7 +315,7 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 		status.clear()
 	}
 	if errors.Is(err, backup.ErrIncomplete) {
-		return &userError{message: err.Error(), hint: "use another backup, or restore without these partitions with --incomplete", err: err}
+		return &admin.Error{Message: err.Error(), Hint: "use another backup, or restore without these partitions with --incomplete", Err: err}
 	}
 	if err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/tools/backup"
 )
 
@@ -43,17 +44,17 @@ func (a *backupSource) logDirs(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := cl.admin.DescribeAllLogDirs(ctx, nil)
+	all, err := cl.kadm.DescribeAllLogDirs(ctx, nil)
 	if err != nil {
-		return nil, translateError(err, "", "")
+		return nil, admin.TranslateError(err, "", "")
 	}
 	var dirs []string
 	for _, d := range all.Sorted() {
 		if _, err := os.Stat(d.Dir); err != nil {
-			return nil, &userError{
-				message: fmt.Sprintf("the broker's log directory %s is not accessible on this host: %v", d.Dir, err),
-				hint:    "run this command on the broker's host; if its log.dirs are relative paths, specify them with --from",
-				err:     err,
+			return nil, &admin.Error{
+				Message: fmt.Sprintf("the broker's log directory %s is not accessible on this host: %v", d.Dir, err),
+				Hint:    "run this command on the broker's host; if its log.dirs are relative paths, specify them with --from",
+				Err:     err,
 			}
 		}
 		dirs = append(dirs, d.Dir)
@@ -72,20 +73,20 @@ func (a *backupSource) fetchLiveState(ctx context.Context) (backup.BrokerOffsets
 	if err != nil {
 		return live, err
 	}
-	meta, err := cl.admin.Metadata(ctx)
+	meta, err := cl.kadm.Metadata(ctx)
 	if err != nil {
-		return live, translateError(err, "", "")
+		return live, admin.TranslateError(err, "", "")
 	}
 	live.ClusterID = meta.Cluster
 	if names := meta.Topics.Names(); len(names) > 0 {
 		// before the end offsets: records deleted later may still be unconsumed in the backup
-		starts, err := cl.admin.ListStartOffsets(ctx, names...)
+		starts, err := cl.kadm.ListStartOffsets(ctx, names...)
 		if err != nil {
-			return live, translateError(err, "", "")
+			return live, admin.TranslateError(err, "", "")
 		}
 		ends, err := cl.consistentEndOffsets(ctx, names)
 		if err != nil {
-			return live, translateError(err, "", "")
+			return live, admin.TranslateError(err, "", "")
 		}
 		collectOffsets(ends, live.Ends, live.Failed)
 		collectOffsets(starts, live.Starts, live.Failed)
@@ -102,7 +103,7 @@ const consistentEndOffsetsAttempts = 5
 // transactionally consistent snapshot (ADR 0021).
 func (cl *client) consistentEndOffsets(ctx context.Context, topics []string) (ends kadm.ListedOffsets, err error) {
 	for range consistentEndOffsetsAttempts {
-		if ends, err = cl.admin.ListEndOffsets(ctx, topics...); !errors.Is(ends[moldau.TransactionTopic][0].Err, kerr.RequestTimedOut) {
+		if ends, err = cl.kadm.ListEndOffsets(ctx, topics...); !errors.Is(ends[moldau.TransactionTopic][0].Err, kerr.RequestTimedOut) {
 			break
 		}
 	}
@@ -132,16 +133,16 @@ func (cl *client) metadataEnd(ctx context.Context) (moldau.Offset, error) {
 	req.Topics = append(req.Topics, topic)
 	resp, err := req.RequestWith(ctx, cl.Client)
 	if err != nil {
-		return 0, translateError(err, "", "")
+		return 0, admin.TranslateError(err, "", "")
 	}
 	if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
-		return 0, translateError(err, "", "")
+		return 0, admin.TranslateError(err, "", "")
 	}
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return 0, &userError{message: "the DescribeQuorum response does not contain the metadata partition"}
+		return 0, &admin.Error{Message: "the DescribeQuorum response does not contain the metadata partition"}
 	}
 	p := resp.Topics[0].Partitions[0]
-	return moldau.Offset(p.HighWatermark), translateError(kerr.ErrorForCode(p.ErrorCode), "", "")
+	return moldau.Offset(p.HighWatermark), admin.TranslateError(kerr.ErrorForCode(p.ErrorCode), "", "")
 }
 
 // throttledProgress updates a progress line at most once per second, starting after the first

@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // benchOptions holds the flags of all benchmarks. Each command registers the ones it uses.
@@ -103,9 +105,9 @@ func (o *benchOptions) producerOptions(topic string) []kgo.Opt {
 func (c *cli) ensureBenchTopic(ctx context.Context, cl *client, o *benchOptions) (name string, discard func() error, err error) {
 	name, discard = o.topic, func() error { return nil }
 	if name != "" {
-		details, err := cl.admin.ListTopicsWithInternal(ctx, name)
+		details, err := cl.kadm.ListTopicsWithInternal(ctx, name)
 		if err != nil {
-			return name, discard, translateError(err, name, "")
+			return name, discard, admin.TranslateError(err, name, "")
 		}
 		if details.Has(name) {
 			return name, discard, nil
@@ -117,16 +119,16 @@ func (c *cli) ensureBenchTopic(ctx context.Context, cl *client, o *benchOptions)
 	if err != nil {
 		return name, discard, err
 	}
-	created, err := cl.admin.CreateTopic(ctx, o.partitions, o.replication, settings, name)
+	created, err := cl.kadm.CreateTopic(ctx, o.partitions, o.replication, settings, name)
 	if err != nil {
-		return name, discard, translateError(err, name, created.ErrMessage)
+		return name, discard, admin.TranslateError(err, name, created.ErrMessage)
 	}
 	if o.topic == "" {
 		discard = func() error {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
 			defer cancel()
-			deleted, err := cl.admin.DeleteTopic(ctx, name)
-			return translateError(err, name, deleted.ErrMessage)
+			deleted, err := cl.kadm.DeleteTopic(ctx, name)
+			return admin.TranslateError(err, name, deleted.ErrMessage)
 		}
 	}
 	_, err = cl.awaitTopic(ctx, name, c.timeout)

@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 func newBenchConsume(c *cli) *cobra.Command {
@@ -71,9 +73,9 @@ func (c *cli) benchConsume(ctx context.Context, o *benchOptions, topic string) (
 	watcher.Wait()
 	all := sum(meters)
 	if all.records == 0 {
-		return benchReport{}, errors.Join(errors.New("not one record was read"), translateError(all.err, topic, ""))
+		return benchReport{}, errors.Join(errors.New("not one record was read"), admin.TranslateError(all.err, topic, ""))
 	}
-	return newReport("consume", all, all.last.Sub(started)), translateError(all.err, topic, "")
+	return newReport("consume", all, all.last.Sub(started)), admin.TranslateError(all.err, topic, "")
 }
 
 // readBench reads n records and counts them.
@@ -101,17 +103,17 @@ func (c *cli) fill(ctx context.Context, o *benchOptions, topic string) error {
 		return err
 	}
 	defer cl.Close()
-	details, err := cl.topicDetails(ctx, topic)
+	details, err := cl.admin.TopicDetails(ctx, topic)
 	if err != nil {
 		return err
 	}
-	b, err := cl.fetchOffsetBounds(ctx, map[string][]int32{topic: details[topic].Partitions.Numbers()}, readUncommitted)
+	b, err := cl.admin.FetchOffsetBounds(ctx, map[string][]int32{topic: details[topic].Partitions.Numbers()}, admin.ReadUncommitted)
 	if err != nil {
 		return err
 	}
 	missing := o.records
-	for p, end := range b.end[topic] {
-		missing -= end - b.start[topic][p]
+	for p, end := range b.End[topic] {
+		missing -= end - b.Start[topic][p]
 	}
 	if missing <= 0 {
 		return nil
@@ -199,7 +201,7 @@ func (c *cli) benchE2E(ctx context.Context, o *benchOptions, topic string) (benc
 	produced := sum(acks)
 	all := sum([]*meter{arrived})
 	if all.records == 0 {
-		return benchReport{}, errors.Join(errors.New("not one record arrived"), translateError(errors.Join(produced.err, all.err), topic, ""))
+		return benchReport{}, errors.Join(errors.New("not one record arrived"), admin.TranslateError(errors.Join(produced.err, all.err), topic, ""))
 	}
 	if missing := produced.records - all.records; missing > 0 && ctx.Err() == nil {
 		fmt.Fprintf(c.stderr, "moldau: %s acknowledged, but did not arrive within %v\n", plural(missing, "record"), c.timeout)
@@ -219,13 +221,13 @@ func (c *cli) followFromEnd(ctx context.Context, topic string) (*client, error) 
 		return nil, err
 	}
 	err = func() error {
-		details, err := cl.topicDetails(ctx, topic)
+		details, err := cl.admin.TopicDetails(ctx, topic)
 		if err != nil {
 			return err
 		}
-		ends, err := cl.listOffsets(ctx, map[string][]int32{topic: details[topic].Partitions.Numbers()}, timestampLatest, readUncommitted)
+		ends, err := cl.admin.ListOffsets(ctx, map[string][]int32{topic: details[topic].Partitions.Numbers()}, admin.TimestampLatest, admin.ReadUncommitted)
 		if err == nil {
-			cl.AddConsumePartitions(ends.toConsumeOffsets())
+			cl.AddConsumePartitions(ends.ToConsumeOffsets())
 		}
 		return err
 	}()

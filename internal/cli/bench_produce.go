@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
@@ -66,7 +67,7 @@ func (c *cli) benchProduce(ctx context.Context, o *benchOptions, topic string) (
 	watcher.Wait()
 	all := sum(meters)
 	if all.records == 0 {
-		return benchReport{}, errors.Join(errors.New("not one record was acknowledged"), translateError(all.err, topic, ""))
+		return benchReport{}, errors.Join(errors.New("not one record was acknowledged"), admin.TranslateError(all.err, topic, ""))
 	}
 	report := newReport("produce", all, all.last.Sub(load.counting))
 	report.TargetRate, report.Batches, report.BatchBytes = o.rate, load.batches.number.Load(), load.batches.bytes.Load()
@@ -77,7 +78,7 @@ func (c *cli) benchProduce(ctx context.Context, o *benchOptions, topic string) (
 		report.ScheduleLag = &lag
 	}
 	if all.err != nil {
-		fmt.Fprintf(c.stderr, "moldau: %s not written, the first because: %v\n", plural(all.failed, "record"), translateError(all.err, topic, ""))
+		fmt.Fprintf(c.stderr, "moldau: %s not written, the first because: %v\n", plural(all.failed, "record"), admin.TranslateError(all.err, topic, ""))
 	}
 	return report, nil
 }
@@ -122,7 +123,7 @@ func (c *cli) newLoad(ctx context.Context, o *benchOptions, topic string, meters
 		}
 		if err != nil {
 			l.close()
-			return nil, translateError(err, topic, "")
+			return nil, admin.TranslateError(err, topic, "")
 		}
 	}
 	return l, nil

@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 func newBenchTxn(c *cli) *cobra.Command {
@@ -55,7 +57,7 @@ func (c *cli) benchTxn(ctx context.Context, o *benchOptions, topic string) (benc
 		}
 		l.clients = append(l.clients, cl)
 		if _, _, err := cl.ProducerID(ctx); err != nil { // it is fetched before the time counts
-			return benchReport{}, translateError(err, topic, "")
+			return benchReport{}, admin.TranslateError(err, topic, "")
 		}
 	}
 	watchCtx, stop := context.WithCancel(ctx)
@@ -74,12 +76,12 @@ func (c *cli) benchTxn(ctx context.Context, o *benchOptions, topic string) (benc
 	watcher.Wait()
 	all := sum(meters)
 	if all.records == 0 {
-		return benchReport{}, errors.Join(errors.New("not one transaction was committed"), translateError(all.err, topic, ""))
+		return benchReport{}, errors.Join(errors.New("not one transaction was committed"), admin.TranslateError(all.err, topic, ""))
 	}
 	report := newReport("txn", all, all.last.Sub(l.counting))
 	commit := all.latency.latencies()
 	report.Commit = &commit
-	return report, translateError(all.err, topic, "")
+	return report, admin.TranslateError(all.err, topic, "")
 }
 
 // commitAll is one client: a transaction of one record after another, up to the limit.

@@ -14,7 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // defaultAddress is the bootstrap address used when none is configured.
@@ -23,10 +24,11 @@ const defaultAddress = "127.0.0.1:9092"
 // probeTimeout limits the wait for the first response from one address.
 const probeTimeout = 5 * time.Second
 
-// client is a Kafka client and its admin wrapper.
+// client is a Kafka client, with wrappers for single admin requests and for admin operations.
 type client struct {
 	*kgo.Client
-	admin *kadm.Client
+	kadm  *kadm.Client
+	admin *admin.Client
 }
 
 // bootstrapAddresses returns the seed brokers from the first of these sources that is set:
@@ -99,7 +101,7 @@ func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
 		kgo.SeedBrokers(addresses...),
 		kgo.ClientID("moldau-cli"),
 		kgo.SoftwareNameAndVersion("moldau", c.softwareVersion()),
-		kgo.Dialer(dialBroker),
+		kgo.Dialer(admin.Dial),
 		kgo.DialTimeout(probeTimeout),
 		kgo.RetryTimeout(c.timeout),
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
@@ -112,7 +114,7 @@ func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
 	if err != nil {
 		return nil, &usageError{err}
 	}
-	return &client{cl, kadm.NewClient(cl)}, nil
+	return &client{cl, kadm.NewClient(cl), admin.NewClient(cl)}, nil
 }
 
 // retryBackoff is the delay between retries. It is short because a user is waiting.
@@ -133,16 +135,6 @@ func (c *cli) probeAny(ctx context.Context, addresses []string) error {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
-}
-
-// dialBroker opens a connection. On failure it returns a dialError that names the address.
-func dialBroker(ctx context.Context, network, address string) (net.Conn, error) {
-	d := net.Dialer{KeepAlive: 30 * time.Second}
-	conn, err := d.DialContext(ctx, network, address)
-	if err != nil {
-		return nil, &dialError{address: address, err: err}
-	}
-	return conn, nil
 }
 
 // connectWarner is a kgo hook that prints one warning when a broker becomes unreachable and one
@@ -173,39 +165,8 @@ func (h *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration
 	}
 	label := fmt.Sprintf("broker %d, advertised as %s", meta.NodeID, net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))))
 	if err != nil {
-		fmt.Fprintf(h.w, "moldau: %s: %v; retrying\n", label, translateNetError(err))
+		fmt.Fprintf(h.w, "moldau: %s: %v; retrying\n", label, admin.TranslateError(err, "", ""))
 		return
 	}
 	fmt.Fprintf(h.w, "moldau: %s: reconnected\n", label)
-}
-
-// topicDetails returns the metadata of the named topics. Per-topic errors are joined and returned
-// along with the metadata.
-func (cl *client) topicDetails(ctx context.Context, names ...string) (kadm.TopicDetails, error) {
-	details, err := cl.admin.ListTopicsWithInternal(ctx, names...)
-	if err != nil {
-		return nil, translateError(err, "", "")
-	}
-	var errs []error
-	for _, name := range names {
-		d, ok := details[name]
-		if !ok {
-			return nil, fmt.Errorf("topic %s is missing from the Metadata response", name)
-		}
-		if d.Err != nil {
-			errs = append(errs, translateError(d.Err, name, ""))
-		}
-	}
-	return details, errors.Join(errs...)
-}
-
-// retryingBroker sends requests to one broker and retries them if the connection fails, which
-// kgo.Broker.Request does not. Connections also fail on a healthy broker: the client closes one
-// when it cancels a request on it, such as the pending fetch of a partition that is no longer
-// consumed.
-type retryingBroker struct{ broker *kgo.Broker }
-
-// Request implements kmsg.Requestor.
-func (b retryingBroker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	return b.broker.RetriableRequest(ctx, req)
 }

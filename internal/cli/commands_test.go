@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
 )
@@ -88,7 +89,7 @@ func TestTopicLifecycle(t *testing.T) {
 	s.mustRun("a:1\nb:2\nc:3\n", "produce", topic, "-K", ":", "-p", "1")
 	s.mustRun("", "topic", "alter", topic, "-p", "3", "-c", "max.message.bytes=2000000", "--delete-config", "retention.ms")
 
-	var described []describedTopic
+	var described []admin.TopicDescription
 	if err := json.Unmarshal([]byte(s.mustRun("", "topic", "describe", topic, "-o", "json")), &described); err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
@@ -66,7 +67,7 @@ func keyCompletion(scope config.Scope, suffix string) completionFunc {
 func completeResourceKeys(suffix string) completionFunc {
 	return func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
-			if scope, ok := configScopes[resourceTypes[args[0]]]; ok {
+			if scope, ok := admin.ConfigScopes[resourceTypes[args[0]]]; ok {
 				return keyCompletion(scope, suffix)(cmd, args, word)
 			}
 		}

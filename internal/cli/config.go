@@ -6,14 +6,12 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // resourceTypes maps the TYPE argument to a config resource type.
@@ -26,27 +24,6 @@ var resourceTypes = map[string]kmsg.ConfigResourceType{
 }
 
 const resourceTopic = kmsg.ConfigResourceTypeTopic
-
-// sourceNames maps a config source to its name in the SOURCE column.
-var sourceNames = map[kmsg.ConfigSource]string{
-	kmsg.ConfigSourceDynamicTopicConfig:         "topic",
-	kmsg.ConfigSourceDynamicBrokerConfig:        "broker",
-	kmsg.ConfigSourceDynamicDefaultBrokerConfig: "cluster",
-	kmsg.ConfigSourceStaticBrokerConfig:         "static",
-	kmsg.ConfigSourceDefaultConfig:              "default",
-	kmsg.ConfigSourceDynamicBrokerLoggerConfig:  "logger",
-	kmsg.ConfigSourceClientMetricsConfig:        "client-metrics",
-	kmsg.ConfigSourceGroupConfig:                "group",
-}
-
-// describedConfig is one config entry of a resource such as a topic or a broker.
-type describedConfig struct {
-	Key       string  `json:"key"`
-	Value     *string `json:"value"`
-	Source    string  `json:"source"`
-	ReadOnly  bool    `json:"readOnly"`
-	Sensitive bool    `json:"sensitive"`
-}
 
 // configOp is an IncrementalAlterConfigs operation (KIP-339).
 type configOp = kmsg.IncrementalAlterConfigOp
@@ -156,7 +133,7 @@ is its ID; omit it to show the cluster-wide dynamic defaults.`,
 				return err
 			}
 			defer cl.Close()
-			configs, err := cl.describeConfigs(cmd.Context(), kind, name, keys, all || len(keys) > 0)
+			configs, err := cl.admin.DescribeConfigs(cmd.Context(), kind, name, keys, all || len(keys) > 0)
 			if err != nil {
 				return err
 			}
@@ -229,61 +206,6 @@ is its ID; omit it to change all brokers.`,
 	return cmd
 }
 
-// describeConfigs returns the configs of one resource, sorted by key. A nil keys selects every key.
-// Configs that have their default value are omitted unless all is set.
-func (cl *client) describeConfigs(ctx context.Context, kind kmsg.ConfigResourceType, name string, keys []string, all bool) ([]describedConfig, error) {
-	req := kmsg.NewPtrDescribeConfigsRequest()
-	resource := kmsg.NewDescribeConfigsRequestResource()
-	resource.ResourceType, resource.ResourceName, resource.ConfigNames = kind, name, keys
-	req.Resources = append(req.Resources, resource)
-	resp, err := req.RequestWith(ctx, cl.Client)
-	if err != nil {
-		return nil, translateError(err, name, "")
-	}
-	configs := []describedConfig{}
-	for _, r := range resp.Resources {
-		if err := translateConfigError(r.ErrorCode, r.ErrorMessage, kind, name); err != nil {
-			return nil, err
-		}
-		for _, entry := range r.Configs {
-			if entry.Source == kmsg.ConfigSourceDefaultConfig && !all {
-				continue
-			}
-			source, ok := sourceNames[entry.Source]
-			if !ok {
-				source = strconv.Itoa(int(entry.Source))
-			}
-			configs = append(configs, describedConfig{entry.Name, entry.Value, source, entry.ReadOnly, entry.IsSensitive})
-		}
-	}
-	slices.SortFunc(configs, func(a, b describedConfig) int { return strings.Compare(a.Key, b.Key) })
-	for _, key := range keys {
-		if !slices.ContainsFunc(configs, func(c describedConfig) bool { return c.Key == key }) {
-			return nil, &userError{message: fmt.Sprintf("unknown config key %q for this resource type", key), hint: unknownKeyHint(kind, key)}
-		}
-	}
-	return configs, nil
-}
-
-// configScopes maps a resource type to the scope under which Moldau documents its keys.
-var configScopes = map[kmsg.ConfigResourceType]config.Scope{
-	kmsg.ConfigResourceTypeTopic:         config.ScopeTopic,
-	kmsg.ConfigResourceTypeBroker:        config.ScopeBroker,
-	kmsg.ConfigResourceTypeClientMetrics: config.ScopeClientMetrics,
-	kmsg.ConfigResourceTypeGroupConfig:   config.ScopeGroup,
-}
-
-// unknownKeyHint returns the hint for an unknown config key, suggesting a similar key if there is
-// one.
-func unknownKeyHint(kind kmsg.ConfigResourceType, key string) string {
-	if scope, ok := configScopes[kind]; ok {
-		if near := config.Nearest(scope, key); near != "" && near != key {
-			return "did you mean " + near + "? List all keys with: moldau config docs"
-		}
-	}
-	return "list all keys with: moldau config docs"
-}
-
 // alterConfigs applies the same changes to each named resource.
 func (cl *client) alterConfigs(ctx context.Context, kind kmsg.ConfigResourceType, names []string, changes []configChange) error {
 	if err := cl.validateDeletedKeys(ctx, kind, names[0], changes); err != nil {
@@ -305,11 +227,11 @@ func (cl *client) alterConfigs(ctx context.Context, kind kmsg.ConfigResourceType
 	}
 	resp, err := req.RequestWith(ctx, cl.Client)
 	if err != nil {
-		return translateError(err, names[0], "")
+		return admin.TranslateError(err, names[0], "")
 	}
 	var errs []error
 	for _, r := range resp.Resources {
-		errs = append(errs, translateConfigError(r.ErrorCode, r.ErrorMessage, kind, r.ResourceName))
+		errs = append(errs, admin.TranslateConfigError(r.ErrorCode, r.ErrorMessage, kind, r.ResourceName))
 	}
 	return errors.Join(errs...)
 }
@@ -327,32 +249,11 @@ func (cl *client) validateDeletedKeys(ctx context.Context, kind kmsg.ConfigResou
 	if kind != resourceTopic || deleted == nil {
 		return nil
 	}
-	_, err := cl.describeConfigs(ctx, kind, name, deleted, true)
+	_, err := cl.admin.DescribeConfigs(ctx, kind, name, deleted, true)
 	return err
 }
 
-// translateConfigError converts the error code of one resource into a userError. The messages in
-// errorTexts are worded for topics, so other resource types use the broker's message.
-func translateConfigError(code int16, message *string, kind kmsg.ConfigResourceType, name string) error {
-	err := kerr.ErrorForCode(code)
-	brokerMessage := ""
-	if message != nil {
-		brokerMessage = *message
-	}
-	if err == nil || kind == resourceTopic {
-		return translateError(err, name, brokerMessage)
-	}
-	if brokerMessage == "" {
-		brokerMessage = kerr.TypedErrorForCode(code).Description
-	}
-	return &userError{
-		message: fmt.Sprintf("%s (%s)", strings.TrimSuffix(brokerMessage, "."), kerr.TypedErrorForCode(code).Message),
-		hint:    "list brokers with 'moldau cluster info' and config keys with 'moldau config docs'",
-		err:     err,
-	}
-}
-
-func writeConfigs(w io.Writer, configs []describedConfig) {
+func writeConfigs(w io.Writer, configs []admin.ConfigEntry) {
 	var rows [][]string
 	for _, c := range configs {
 		value := ""

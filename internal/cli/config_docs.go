@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
@@ -110,10 +111,10 @@ func keysContaining(word string) (keys []documentedKey) {
 }
 
 func unknownKey(name string) error {
-	f := &userError{message: fmt.Sprintf("unknown config key %q", name), hint: "list all keys with: moldau config docs"}
+	f := &admin.Error{Message: fmt.Sprintf("unknown config key %q", name), Hint: "list all keys with: moldau config docs"}
 	for _, scope := range documentedScopes {
 		if near := config.Nearest(scope, name); near != "" {
-			f.hint = "moldau config docs " + near
+			f.Hint = "moldau config docs " + near
 			break
 		}
 	}

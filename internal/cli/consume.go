@@ -13,6 +13,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // consumeOptions are the flags of `consume`.
@@ -113,10 +115,10 @@ func parsePartitions(list []string) ([]int32, error) {
 
 // parseUntil parses --until. It returns nil if the flag is empty, which means to consume
 // indefinitely.
-func parseUntil(s string, now time.Time) (until *position, err error) {
+func parseUntil(s string, now time.Time) (until *admin.Position, err error) {
 	if s != "" {
-		until = new(position)
-		if *until, err = parsePosition(s, now); err != nil {
+		until = new(admin.Position)
+		if *until, err = admin.ParsePosition(s, now); err != nil {
 			return nil, usagef("--until: %v", err)
 		}
 	}
@@ -131,8 +133,8 @@ type directConsumer struct {
 	isolation int8
 	max       int64 // 0 for no limit
 	printed   int64
-	next      offsets            // next offset to consume in each partition
-	until     offsets            // exclusive stop offset of each unfinished partition; nil without --until
+	next      admin.Offsets      // next offset to consume in each partition
+	until     admin.Offsets      // exclusive stop offset of each unfinished partition; nil without --until
 	toEnd     map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
 	out       *bufio.Writer
 	write     func(dst []byte, r *kgo.Record) ([]byte, error)
@@ -140,7 +142,7 @@ type directConsumer struct {
 }
 
 func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) error {
-	from, err := parsePosition(o.from, c.now())
+	from, err := admin.ParsePosition(o.from, c.now())
 	if err != nil {
 		return usagef("--from: %v", err)
 	}
@@ -157,11 +159,11 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 		return err
 	}
 	co := &directConsumer{
-		topics: topics, selected: selected, max: o.max, isolation: readUncommitted, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write,
+		topics: topics, selected: selected, max: o.max, isolation: admin.ReadUncommitted, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write,
 	}
 	level := kgo.ReadUncommitted()
 	if o.isolation == "read_committed" {
-		co.isolation, level = readCommitted, kgo.ReadCommitted()
+		co.isolation, level = admin.ReadCommitted, kgo.ReadCommitted()
 	}
 	// Keep control records because they advance the position: a partition may end with one.
 	co.client, err = c.connect(ctx, kgo.FetchIsolationLevel(level), kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
@@ -197,35 +199,35 @@ func ignoreIfInterrupted(ctx context.Context, err error) error {
 }
 
 // start resolves the start and stop offsets and starts fetching.
-func (co *directConsumer) start(ctx context.Context, from position, until *position) error {
+func (co *directConsumer) start(ctx context.Context, from admin.Position, until *admin.Position) error {
 	partitions, err := co.listPartitions(ctx)
 	if err != nil {
 		return err
 	}
-	b, err := co.client.fetchOffsetBounds(ctx, partitions, co.isolation)
+	b, err := co.client.admin.FetchOffsetBounds(ctx, partitions, co.isolation)
 	if err != nil {
 		return err
 	}
-	if co.next, err = co.client.resolvePosition(ctx, from, partitions, b); err != nil {
+	if co.next, err = co.client.admin.ResolvePosition(ctx, from, partitions, b); err != nil {
 		return err
 	}
-	if err := b.checkInRange(co.next, "select a partition with --partition, or use --from start"); err != nil {
+	if err := b.CheckInRange(co.next, "select a partition with --partition, or use --from start"); err != nil {
 		return err
 	}
-	if from.kind == positionEnd && from.n > 0 {
-		if err := co.seekToLastRecords(ctx, from.n, b); err != nil {
+	if from.Kind == admin.PositionEnd && from.N > 0 {
+		if err := co.seekToLastRecords(ctx, from.N, b); err != nil {
 			return err
 		}
 	}
 	if until != nil {
-		if co.until, err = co.client.resolvePosition(ctx, *until, partitions, b); err != nil {
+		if co.until, err = co.client.admin.ResolvePosition(ctx, *until, partitions, b); err != nil {
 			return err
 		}
-		if until.kind != positionOffset {
-			co.toEnd = b.partitionsAtEnd(co.until)
+		if until.Kind != admin.PositionOffset {
+			co.toEnd = b.PartitionsAtEnd(co.until)
 		}
 	}
-	co.client.AddConsumePartitions(co.next.toConsumeOffsets())
+	co.client.AddConsumePartitions(co.next.ToConsumeOffsets())
 	for topic, partitions := range co.next {
 		for p, at := range partitions {
 			co.advance(topic, p, at)
@@ -237,13 +239,13 @@ func (co *directConsumer) start(ctx context.Context, from position, until *posit
 // seekToLastRecords moves the start offset of each partition back until n records remain before the
 // end. Subtracting n is not enough: transaction markers, aborted records and compaction leave
 // offsets without a visible record, and a transactional topic always ends with a marker.
-func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, b offsetBounds) error {
+func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, b admin.OffsetBounds) error {
 	for topic, partitions := range co.next {
 		for p, from := range partitions {
-			start, end := b.start[topic][p], b.end[topic][p]
+			start, end := b.Start[topic][p], b.End[topic][p]
 			for span := end - from; from > start; span *= 4 {
 				from = max(end-span, start)
-				visible, err := co.client.visibleOffsets(ctx, topic, p, from, end, co.isolation)
+				visible, err := co.client.admin.VisibleOffsets(ctx, topic, p, from, end, co.isolation)
 				if err != nil {
 					return err
 				}
@@ -260,7 +262,7 @@ func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, b offs
 
 // listPartitions returns the partitions to consume for each topic, based on current metadata.
 func (co *directConsumer) listPartitions(ctx context.Context) (map[string][]int32, error) {
-	details, err := co.client.topicDetails(ctx, co.topics...)
+	details, err := co.client.admin.TopicDetails(ctx, co.topics...)
 	if err != nil {
 		return nil, err
 	}
@@ -269,9 +271,9 @@ func (co *directConsumer) listPartitions(ctx context.Context) (map[string][]int3
 		n := len(details[topic].Partitions)
 		for _, p := range co.selected {
 			if int(p) >= n {
-				return nil, &userError{
-					message: fmt.Sprintf("partition %d does not exist: %s has %s", p, topic, plural(int64(n), "partition")),
-					hint:    "moldau topic describe " + topic,
+				return nil, &admin.Error{
+					Message: fmt.Sprintf("partition %d does not exist: %s has %s", p, topic, plural(int64(n), "partition")),
+					Hint:    "moldau topic describe " + topic,
 				}
 			}
 		}
@@ -324,7 +326,7 @@ func (co *directConsumer) run(ctx context.Context) error {
 	if co.max > 0 && co.printed >= co.max {
 		return nil
 	}
-	return co.client.checkEnds(ctx, co.toEnd)
+	return co.client.admin.CheckEnds(ctx, co.toEnd)
 }
 
 // finished reports whether --max or every stop offset has been reached.
@@ -367,12 +369,12 @@ func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 	return firstErr
 }
 
-// fetchError converts a fetch error into a userError. An error that comes from neither the broker
-// nor the network means that the fetched data is corrupt; skipWith then tells the user how to skip
-// it. offset is negative if it is unknown.
+// fetchError converts a fetch error into an admin.Error. An error that comes from neither the
+// broker nor the network means that the fetched data is corrupt; skipWith then tells the user how
+// to skip it. offset is negative if it is unknown.
 func fetchError(topic string, partition int32, offset int64, err error, skipWith string) error {
-	err = translateError(err, topic, fmt.Sprintf("partition %d", partition))
-	var known *userError
+	err = admin.TranslateError(err, topic, fmt.Sprintf("partition %d", partition))
+	var known *admin.Error
 	if errors.As(err, &known) {
 		return err
 	}
@@ -380,16 +382,16 @@ func fetchError(topic string, partition int32, offset int64, err error, skipWith
 	if offset >= 0 {
 		where = fmt.Sprintf(" at offset %d", offset)
 	}
-	return &userError{
-		message: fmt.Sprintf("partition %d of %s cannot be read%s: %v", partition, topic, where, err),
-		hint:    "skip the corrupt data with " + skipWith + "; to inspect it, stop the broker and run: moldau log verify DIR",
-		err:     err,
+	return &admin.Error{
+		Message: fmt.Sprintf("partition %d of %s cannot be read%s: %v", partition, topic, where, err),
+		Hint:    "skip the corrupt data with " + skipWith + "; to inspect it, stop the broker and run: moldau log verify DIR",
+		Err:     err,
 	}
 }
 
 // advance sets the position of a partition and stops fetching it once it reaches its stop offset.
 func (co *directConsumer) advance(topic string, partition int32, offset int64) {
-	co.next.set(topic, partition, offset)
+	co.next.Set(topic, partition, offset)
 	end, bounded := co.until[topic][partition]
 	if !bounded || offset < end {
 		return
@@ -411,17 +413,17 @@ func (co *directConsumer) addNewPartitions(ctx context.Context) error {
 	if err != nil {
 		return nil //nolint:nilerr // the client keeps trying, and says so
 	}
-	added := make(offsets)
+	added := make(admin.Offsets)
 	for topic, numbers := range partitions {
 		for _, p := range numbers {
 			if _, known := co.next[topic][p]; !known {
-				added.set(topic, p, 0)
-				co.next.set(topic, p, 0)
+				added.Set(topic, p, 0)
+				co.next.Set(topic, p, 0)
 			}
 		}
 	}
 	if len(added) > 0 {
-		co.client.AddConsumePartitions(added.toConsumeOffsets())
+		co.client.AddConsumePartitions(added.ToConsumeOffsets())
 	}
 	return nil
 }
@@ -432,7 +434,7 @@ func (co *directConsumer) addNewPartitions(ctx context.Context) error {
 func (co *directConsumer) finishExhaustedPartitions(ctx context.Context) error {
 	for topic, partitions := range co.until {
 		for p, end := range partitions {
-			next, err := co.client.nextRecordOffset(ctx, topic, p, co.next[topic][p], co.isolation)
+			next, err := co.client.admin.NextRecordOffset(ctx, topic, p, co.next[topic][p], co.isolation)
 			if err != nil {
 				return err
 			}

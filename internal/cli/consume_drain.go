@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // drainPollTimeout is how long a group member with --until waits for records before it checks
@@ -22,30 +24,30 @@ type drain struct {
 	timeout    time.Duration // limits the initial wait for the coordinator
 	reset      kgo.Offset    // --from as the client's reset offset
 	partitions map[string][]int32
-	from       offsets            // start offsets for partitions without a commit; immutable after joining
-	until      offsets            // exclusive stop offsets that have not been reached
+	from       admin.Offsets      // start offsets for partitions without a commit; immutable after joining
+	until      admin.Offsets      // exclusive stop offsets that have not been reached
 	toEnd      map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
 }
 
 // start resolves the start and stop offsets of all partitions, since any of them may be assigned to
 // this member.
-func (d *drain) start(ctx context.Context, cl *client, topics kadm.TopicDetails, from, until position) error {
+func (d *drain) start(ctx context.Context, cl *client, topics kadm.TopicDetails, from, until admin.Position) error {
 	d.partitions = make(map[string][]int32)
 	for name, t := range topics {
 		d.partitions[name] = t.Partitions.Numbers()
 	}
-	b, err := cl.fetchOffsetBounds(ctx, d.partitions, d.isolation)
+	b, err := cl.admin.FetchOffsetBounds(ctx, d.partitions, d.isolation)
 	if err != nil {
 		return err
 	}
-	if d.from, err = cl.resolvePosition(ctx, from, d.partitions, b); err != nil {
+	if d.from, err = cl.admin.ResolvePosition(ctx, from, d.partitions, b); err != nil {
 		return err
 	}
-	if d.until, err = cl.resolvePosition(ctx, until, d.partitions, b); err != nil {
+	if d.until, err = cl.admin.ResolvePosition(ctx, until, d.partitions, b); err != nil {
 		return err
 	}
-	if until.kind != positionOffset {
-		d.toEnd = b.partitionsAtEnd(d.until)
+	if until.Kind != admin.PositionOffset {
+		d.toEnd = b.PartitionsAtEnd(d.until)
 	}
 	for begun := time.Now(); ; time.Sleep(retryBackoff) { // a new cluster must first create its group coordinator
 		if err := d.checkProgress(ctx, cl); !kerr.IsRetriable(err) || time.Since(begun) > d.timeout {
@@ -98,14 +100,14 @@ func (d *drain) markFinished(topic string, partition int32) {
 // are empty, already consumed, or end with markers or gaps. If only partitions of other members
 // remain, the drain is complete. The caller must have committed all printed records.
 func (d *drain) checkProgress(ctx context.Context, cl *client) error {
-	committed, err := cl.admin.FetchOffsets(ctx, d.group)
+	committed, err := cl.kadm.FetchOffsets(ctx, d.group)
 	if err == nil {
 		err = committed.Error()
 	}
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return groupError(d.group, err)
+		return admin.GroupError(d.group, err)
 	}
-	starts, err := cl.listOffsets(ctx, d.partitions, timestampEarliest, d.isolation)
+	starts, err := cl.admin.ListOffsets(ctx, d.partitions, admin.TimestampEarliest, d.isolation)
 	if err != nil {
 		return err
 	}
@@ -124,7 +126,7 @@ func (d *drain) checkProgress(ctx context.Context, cl *client) error {
 				at = c.At
 			}
 			for at < end {
-				next, err := cl.nextRecordOffset(ctx, topic, p, at, d.isolation)
+				next, err := cl.admin.NextRecordOffset(ctx, topic, p, at, d.isolation)
 				if err != nil || next <= at {
 					return err // a record is available or still to come
 				}
@@ -140,13 +142,13 @@ func (d *drain) checkProgress(ctx context.Context, cl *client) error {
 // stableAssignments returns the group's assignments if the group is stable and contains member me.
 // Otherwise the result is empty. The member's own assignment is not sufficient: in a cooperative
 // rebalance it is empty at first, while its future partitions are unassigned.
-func (d *drain) stableAssignments(ctx context.Context, cl *client, me string) (assignments, error) {
+func (d *drain) stableAssignments(ctx context.Context, cl *client, me string) (admin.Assignments, error) {
 	if me == "" {
-		return assignments{}, nil
+		return admin.Assignments{}, nil
 	}
-	g, assigned, err := cl.describeMembers(ctx, d.group)
-	if g.State != "Stable" || !slices.ContainsFunc(g.Members, func(m describedMember) bool { return m.ID == me }) {
-		return assignments{}, err
+	g, assigned, err := cl.admin.DescribeMembers(ctx, d.group)
+	if g.State != "Stable" || !slices.ContainsFunc(g.Members, func(m admin.GroupMember) bool { return m.ID == me }) {
+		return admin.Assignments{}, err
 	}
 	return assigned, err
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // leaveTimeout limits an offset commit or a LeaveGroup request, which must run even after an
@@ -22,11 +24,11 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	if len(o.partitions) > 0 {
 		return usagef("--group and --partition are mutually exclusive")
 	}
-	from, err := parsePosition(o.from, c.now())
+	from, err := admin.ParsePosition(o.from, c.now())
 	if err != nil {
 		return usagef("--from: %v", err)
 	}
-	reset, err := from.resetOffset()
+	reset, err := resetOffset(from)
 	if err != nil {
 		return usagef("--from: %v", err)
 	}
@@ -38,9 +40,9 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	if err != nil {
 		return err
 	}
-	level, isolation := readUncommitted, kgo.ReadUncommitted()
+	level, isolation := admin.ReadUncommitted, kgo.ReadUncommitted()
 	if o.isolation == "read_committed" {
-		level, isolation = readCommitted, kgo.ReadCommitted()
+		level, isolation = admin.ReadCommitted, kgo.ReadCommitted()
 	}
 	// Catch SIGPIPE so that a write to a closed pipe fails with EPIPE. A member killed by the
 	// signal would keep its partitions until its session timed out.
@@ -63,7 +65,7 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 		return ignoreIfInterrupted(ctx, err)
 	}
 	defer m.client.leaveGroupAndClose()
-	details, err := m.client.topicDetails(ctx, topics...)
+	details, err := m.client.admin.TopicDetails(ctx, topics...)
 	if err == nil && m.drain != nil {
 		err = m.drain.start(ctx, m.client, details, from, *until)
 	}
@@ -87,14 +89,14 @@ func (cl *client) leaveGroupAndClose() {
 }
 
 // resetOffset converts p to the reset offset for partitions without a committed offset.
-func (p position) resetOffset() (kgo.Offset, error) {
-	switch p.kind {
-	case positionStart:
-		return kgo.NewOffset().AtStart().Relative(p.n), nil
-	case positionEnd:
-		return kgo.NewOffset().AtEnd().Relative(-p.n), nil
-	case positionTime:
-		return kgo.NewOffset().AfterMilli(p.n), nil
+func resetOffset(p admin.Position) (kgo.Offset, error) {
+	switch p.Kind {
+	case admin.PositionStart:
+		return kgo.NewOffset().AtStart().Relative(p.N), nil
+	case admin.PositionEnd:
+		return kgo.NewOffset().AtEnd().Relative(-p.N), nil
+	case admin.PositionTime:
+		return kgo.NewOffset().AfterMilli(p.N), nil
 	default:
 		return kgo.NewOffset(), errors.New("an absolute offset cannot be used with --group; use start, end or a time")
 	}
@@ -115,7 +117,7 @@ type groupConsumer struct {
 func (m *groupConsumer) run(ctx context.Context) error {
 	for m.max == 0 || m.printed < m.max {
 		if m.drained() {
-			return m.client.checkEnds(ctx, m.drain.toEnd)
+			return m.client.admin.CheckEnds(ctx, m.drain.toEnd)
 		}
 		records, fetchErr := m.poll(ctx)
 		if ctx.Err() != nil {
@@ -176,13 +178,13 @@ func (m *groupConsumer) print(records []*kgo.Record) error {
 	return m.out.Flush()
 }
 
-// firstFetchError returns the first error in fetches as a userError, or nil.
+// firstFetchError returns the first error in fetches as an admin.Error, or nil.
 func (m *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 	fetches.EachError(func(topic string, partition int32, err error) {
 		switch {
 		case firstErr != nil:
 		case topic == "":
-			firstErr = groupError(m.group, err)
+			firstErr = admin.GroupError(m.group, err)
 		default:
 			at := m.position(topic, partition)
 			firstErr = fetchError(topic, partition, at, err, fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition, m.group))
@@ -210,7 +212,7 @@ func (m *groupConsumer) commit(ctx context.Context, printed []*kgo.Record) error
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if err := m.client.CommitRecords(ctx, printed...); err != nil {
-		return fmt.Errorf("records were printed, but committing their offsets failed: %w", translateError(err, "", ""))
+		return fmt.Errorf("records were printed, but committing their offsets failed: %w", admin.TranslateError(err, "", ""))
 	}
 	return nil
 }

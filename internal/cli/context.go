@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // contextFile is the content of contexts.json. The file is in MOLDAU_CONFIG_DIR if that is set, and
@@ -27,9 +29,9 @@ type namedContext struct {
 }
 
 func unknownContext(name string) error {
-	return &userError{
-		message: fmt.Sprintf("context %q does not exist", name),
-		hint:    "list contexts with 'moldau context list', or create it with: moldau context set " + name + " --bootstrap-server host:port",
+	return &admin.Error{
+		Message: fmt.Sprintf("context %q does not exist", name),
+		Hint:    "list contexts with 'moldau context list', or create it with: moldau context set " + name + " --bootstrap-server host:port",
 	}
 }
 
@@ -61,7 +63,7 @@ func (c *cli) readContexts() (contextFile, error) {
 	}
 	file := empty
 	if err := json.Unmarshal(data, &file); err != nil {
-		return empty, &userError{message: fmt.Sprintf("cannot parse contexts file %s: %v", path, err), hint: "repair or remove the file", err: err}
+		return empty, &admin.Error{Message: fmt.Sprintf("cannot parse contexts file %s: %v", path, err), Hint: "repair or remove the file", Err: err}
 	}
 	return file, nil
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // interruptedConn closes itself after sending a request with the given key, once per test.
@@ -28,7 +30,7 @@ func (c interruptedConn) Write(request []byte) (int, error) {
 }
 
 // TestDirectFetchSurvivesClosedConnection covers the last step of `consume --until end`. The client
-// closes its fetch connection when a finished partition is removed, and checkEnds uses that
+// closes its fetch connection when a finished partition is removed, and CheckEnds uses that
 // connection next.
 func TestDirectFetchSurvivesClosedConnection(t *testing.T) {
 	s, topic := brokerShell(t)
@@ -38,7 +40,7 @@ func TestDirectFetchSurvivesClosedConnection(t *testing.T) {
 	var interrupted atomic.Bool
 	c := &cli{bootstrap: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")}, timeout: time.Minute, stderr: t.Output()}
 	cl, err := c.connect(t.Context(), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := dialBroker(ctx, network, address)
+		conn, err := admin.Dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
@@ -48,7 +50,7 @@ func TestDirectFetchSurvivesClosedConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	if err := cl.checkEnds(t.Context(), map[string][]int32{topic: {0}}); err != nil {
+	if err := cl.admin.CheckEnds(t.Context(), map[string][]int32{topic: {0}}); err != nil {
 		t.Error(err)
 	}
 	if !interrupted.Load() {

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
@@ -86,7 +87,7 @@ connections.`,
 				return fmt.Errorf("cannot decode the rebalance journal: %w", err)
 			}
 			if len(j.Rebalances) == 0 { // the journal is also empty for an unknown group
-				if _, err := cl.describeGroup(cmd.Context(), args[0], c.now()); errors.Is(err, kerr.GroupIDNotFound) {
+				if _, err := cl.admin.DescribeGroup(cmd.Context(), args[0], c.now()); errors.Is(err, kerr.GroupIDNotFound) {
 					return err
 				}
 			}
@@ -100,10 +101,10 @@ connections.`,
 // fetchGroupJournal returns a group's journal from its coordinator. address is the coordinator's
 // HTTP listener; if it is empty, it is read from the broker's config.
 func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) (json.RawMessage, error) {
-	coordinators := cl.admin.FindGroupCoordinators(ctx, group)
+	coordinators := cl.kadm.FindGroupCoordinators(ctx, group)
 	coordinator := coordinators[group]
 	if coordinator.Err != nil {
-		return nil, groupError(group, coordinator.Err)
+		return nil, admin.GroupError(group, coordinator.Err)
 	}
 	if address == "" {
 		var err error
@@ -112,10 +113,10 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 		}
 	}
 	unreachable := func(err error) error {
-		return &userError{
-			message: fmt.Sprintf("cannot fetch the journal from broker %d at http://%s: %v", coordinator.NodeID, address, translateNetError(err)),
-			hint:    "run this command on the broker's host, or specify a reachable address with --http host:port",
-			err:     err,
+		return &admin.Error{
+			Message: fmt.Sprintf("cannot fetch the journal from broker %d at http://%s: %v", coordinator.NodeID, address, admin.TranslateError(err, "", "")),
+			Hint:    "run this command on the broker's host, or specify a reachable address with --http host:port",
+			Err:     err,
 		}
 	}
 	raw, err := fetchJournal(ctx, address, group)
@@ -123,9 +124,9 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 		return nil, unreachable(err)
 	}
 	var journal groupJournal
-	meta, err := cl.admin.BrokerMetadata(ctx)
+	meta, err := cl.kadm.BrokerMetadata(ctx)
 	if err != nil {
-		return nil, translateError(err, "", "")
+		return nil, admin.TranslateError(err, "", "")
 	}
 	if json.Unmarshal(raw, &journal) != nil || journal.Cluster != meta.Cluster {
 		return nil, unreachable(errors.New("the server at this address does not belong to this cluster"))
@@ -137,7 +138,7 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 // wildcard address.
 func (cl *client) httpListenerAddress(ctx context.Context, node int32, host string) (string, error) {
 	const key = "moldau.http.listener"
-	configs, err := cl.describeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(node)), nil, true)
+	configs, err := cl.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(node)), nil, true)
 	if err != nil {
 		return "", err
 	}
@@ -147,14 +148,14 @@ func (cl *client) httpListenerAddress(ctx context.Context, node int32, host stri
 		}
 		listenHost, port, err := net.SplitHostPort(*c.Value)
 		if err != nil {
-			return "", &userError{message: fmt.Sprintf("broker %d has no HTTP listener to serve the journal", node), hint: "enable it with: --set " + key + "=127.0.0.1:9644"}
+			return "", &admin.Error{Message: fmt.Sprintf("broker %d has no HTTP listener to serve the journal", node), Hint: "enable it with: --set " + key + "=127.0.0.1:9644"}
 		}
 		if ip := net.ParseIP(listenHost); listenHost == "" || ip != nil && ip.IsUnspecified() {
 			listenHost = host
 		}
 		return net.JoinHostPort(listenHost, port), nil
 	}
-	return "", &userError{message: fmt.Sprintf("broker %d has no rebalance journal: it is not a Moldau broker", node), hint: "moldau group describe"}
+	return "", &admin.Error{Message: fmt.Sprintf("broker %d has no rebalance journal: it is not a Moldau broker", node), Hint: "moldau group describe"}
 }
 
 // maxJournalBytes limits how much of the HTTP response is read.

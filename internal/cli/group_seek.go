@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // seekOptions are the flags of `group seek`.
@@ -19,14 +21,6 @@ type seekOptions struct {
 	file   string
 	topics []string
 	dryRun bool
-}
-
-// offsetChange is the committed offset of one partition before and after a seek.
-type offsetChange struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Before    *int64 `json:"before"` // nil if no offset was committed
-	After     int64  `json:"after"`
 }
 
 func newGroupSeek(c *cli) *cobra.Command {
@@ -66,39 +60,23 @@ default, to all topics for which the group has committed offsets.
 }
 
 func (c *cli) seek(ctx context.Context, group string, o seekOptions) error {
-	var to position
+	seek := admin.SeekOptions{Topics: o.topics, Source: o.file, DryRun: o.dryRun}
 	var err error
-	if o.to != "" {
-		if to, err = parsePosition(o.to, c.now()); err != nil {
-			return usagef("--to: %v", err)
+	if o.file != "" {
+		if seek.Offsets, err = c.readOffsets(o.file); err != nil {
+			return err
 		}
+	} else if seek.To, err = admin.ParsePosition(o.to, c.now()); err != nil {
+		return usagef("--to: %v", err)
 	}
 	cl, err := c.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	before, err := cl.fetchCommittedOffsets(ctx, group)
-	if err != nil && o.file == "" && len(o.topics) == 0 {
-		return err
-	}
-	var after offsets
-	if o.file != "" {
-		after, err = cl.loadSeekOffsets(ctx, c, o.file)
-	} else {
-		after, err = cl.resolveSeekOffsets(ctx, to, o.topics, before)
-	}
+	list, err := cl.admin.SeekGroup(ctx, group, seek)
 	if err != nil {
 		return err
-	}
-	list := []offsetChange{}
-	for _, at := range after.toSortedList(group) {
-		list = append(list, offsetChange{at.Topic, at.Partition, before.lookup(at.Topic, at.Partition), at.Offset})
-	}
-	if !o.dryRun {
-		if err := cl.commitOffsets(ctx, group, after); err != nil {
-			return err
-		}
 	}
 	return c.print(list, func(w io.Writer) {
 		var rows [][]string
@@ -112,77 +90,8 @@ func (c *cli) seek(ctx context.Context, group string, o seekOptions) error {
 	})
 }
 
-// commitOffsets commits offsets for a group that has no active members.
-func (cl *client) commitOffsets(ctx context.Context, group string, at offsets) error {
-	responses, err := cl.admin.CommitOffsets(ctx, group, at.toCommitOffsets())
-	if err == nil {
-		err = responses.Error()
-	}
-	if err != nil {
-		return groupError(group, err)
-	}
-	return nil
-}
-
-// resolveSeekOffsets resolves to in every partition of topics or, if topics is empty, of the topics
-// in before. It returns an error if an offset is out of range.
-func (cl *client) resolveSeekOffsets(ctx context.Context, to position, topics []string, before offsets) (offsets, error) {
-	partitions := make(map[string][]int32)
-	if len(topics) == 0 {
-		topics = sortedKeys(before)
-	}
-	details, err := cl.topicDetails(ctx, topics...)
-	if err != nil {
-		return nil, err
-	}
-	for _, topic := range topics {
-		partitions[topic] = details[topic].Partitions.Numbers()
-	}
-	b, err := cl.fetchOffsetBounds(ctx, partitions, readUncommitted)
-	if err != nil {
-		return nil, err
-	}
-	after, err := cl.resolvePosition(ctx, to, partitions, b)
-	if err != nil {
-		return nil, err
-	}
-	return after, b.checkInRange(after, "specify an offset that is valid in all partitions, or set offsets per partition with --file")
-}
-
-// loadSeekOffsets reads offsets from a file and validates them against the cluster. An offset below
-// the log start offset is raised to it.
-func (cl *client) loadSeekOffsets(ctx context.Context, c *cli, file string) (offsets, error) {
-	saved, err := c.readOffsets(file)
-	if err != nil {
-		return nil, err
-	}
-	partitions := make(map[string][]int32)
-	details, err := cl.topicDetails(ctx, sortedKeys(saved)...)
-	if err != nil {
-		return nil, err
-	}
-	for topic := range saved {
-		partitions[topic] = sortedKeys(saved[topic])
-		for _, p := range partitions[topic] {
-			if _, ok := details[topic].Partitions[p]; !ok {
-				return nil, &userError{message: fmt.Sprintf("%s: topic %s has no partition %d", file, topic, p), hint: "moldau topic describe " + topic}
-			}
-		}
-	}
-	b, err := cl.fetchOffsetBounds(ctx, partitions, readUncommitted)
-	if err != nil {
-		return nil, err
-	}
-	for topic := range saved {
-		for p, at := range saved[topic] {
-			saved.set(topic, p, max(at, b.start[topic][p]))
-		}
-	}
-	return saved, b.checkInRange(saved, "correct the line in "+file)
-}
-
 // readOffsets reads lines of topic,partition,offset.
-func (c *cli) readOffsets(name string) (offsets, error) {
+func (c *cli) readOffsets(name string) (admin.Offsets, error) {
 	in := c.stdin
 	if name != "-" {
 		f, err := os.Open(name)
@@ -192,7 +101,7 @@ func (c *cli) readOffsets(name string) (offsets, error) {
 		defer f.Close()
 		in = f
 	}
-	found := make(offsets)
+	found := make(admin.Offsets)
 	lines := bufio.NewScanner(in)
 	for n := 1; lines.Scan(); n++ {
 		line := strings.TrimSpace(lines.Text())
@@ -208,7 +117,7 @@ func (c *cli) readOffsets(name string) (offsets, error) {
 		if err := errors.Join(badPartition, badOffset); err != nil || p < 0 || at < 0 {
 			return nil, fmt.Errorf("%s, line %d: expected topic,partition,offset but got %q", name, n, line)
 		}
-		found.set(f[0], int32(p), at)
+		found.Set(f[0], int32(p), at)
 	}
 	if err := lines.Err(); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // TestGroupLifecycle consumes in a group, then describes, seeks and deletes the group.
@@ -101,9 +103,9 @@ func TestInterruptedGroupConsumeLeavesGroup(t *testing.T) {
 	}
 }
 
-func (s shell) describeGroup(name string) describedGroup {
+func (s shell) describeGroup(name string) admin.GroupDescription {
 	s.t.Helper()
-	var groups []describedGroup
+	var groups []admin.GroupDescription
 	if err := json.Unmarshal([]byte(s.mustRun("", "group", "describe", name, "-o", "json")), &groups); err != nil {
 		s.t.Fatal(err)
 	}
@@ -141,14 +143,14 @@ func TestDescribeConsumerProtocolGroup(t *testing.T) {
 // A partition without a committed offset has an unknown lag, not a lag of 0.
 func TestFormatLagWithUncommittedPartitions(t *testing.T) {
 	three := int64(3)
-	known, unknown := groupPartition{Lag: &three}, groupPartition{}
-	for want, g := range map[string]describedGroup{
+	known, unknown := admin.GroupPartition{Lag: &three}, admin.GroupPartition{}
+	for want, g := range map[string]admin.GroupDescription{
 		"0 records": {},
-		"3 records": {LagRecords: 3, Partitions: []groupPartition{known}},
-		"3 records, not counting 1 partition without a committed offset or a known end": {LagRecords: 3, Partitions: []groupPartition{known, unknown}},
-		"unknown (no committed offsets or end offsets)":                                 {Partitions: []groupPartition{unknown, unknown}},
+		"3 records": {LagRecords: 3, Partitions: []admin.GroupPartition{known}},
+		"3 records, not counting 1 partition without a committed offset or a known end": {LagRecords: 3, Partitions: []admin.GroupPartition{known, unknown}},
+		"unknown (no committed offsets or end offsets)":                                 {Partitions: []admin.GroupPartition{unknown, unknown}},
 	} {
-		if got := g.formatLag(); got != want {
+		if got := formatLag(g); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

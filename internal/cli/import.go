@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/tools/importer"
 )
@@ -79,7 +80,7 @@ func (c *cli) importPlan(cmd *cobra.Command, plan *importer.Plan, o importer.Opt
 	report, err := plan.Run(cmd.Context(), o)
 	status.clear()
 	if err != nil {
-		return &userError{message: err.Error(), hint: "run the command again: " + o.To + " is marked as incomplete, and the source is unchanged", err: err}
+		return &admin.Error{Message: err.Error(), Hint: "run the command again: " + o.To + " is marked as incomplete, and the source is unchanged", Err: err}
 	}
 	return c.print(importResult{Plan: plan, Report: &report}, func(w io.Writer) {
 		writePlan(w, plan)
@@ -100,7 +101,7 @@ func withImportHint(err error) error {
 		hint = "specify all log directories of a node that is in sync for every partition, or skip these " +
 			"topics with --partial"
 	}
-	return &userError{message: err.Error(), hint: hint, err: err}
+	return &admin.Error{Message: err.Error(), Hint: hint, Err: err}
 }
 
 func writePlan(w io.Writer, p *importer.Plan) {

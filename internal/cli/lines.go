@@ -10,6 +10,8 @@ import (
 	"os"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // anyPartition, as a record's partition, lets the partitioner choose.
@@ -77,7 +79,7 @@ func readFileLines(ctx context.Context, stdin io.Reader, name string, to chan<- 
 	} else {
 		f, err := os.Open(name)
 		if err != nil {
-			return &userError{message: err.Error(), err: err}
+			return &admin.Error{Message: err.Error(), Err: err}
 		}
 		defer f.Close()
 		in = f

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
@@ -39,9 +40,9 @@ func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
 	p, err := logtool.Open(fsys, resolveIntoLogDir(fsys, path), env.Real().BootID())
 	switch {
 	case errors.Is(err, env.ErrLocked):
-		return nil, &userError{message: err.Error(), hint: "stop the broker, or run the command on a copy of the directory", err: err}
+		return nil, &admin.Error{Message: err.Error(), Hint: "stop the broker, or run the command on a copy of the directory", Err: err}
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, &userError{message: err.Error(), hint: "specify a directory from log.dirs (default: moldau-data)", err: err}
+		return nil, &admin.Error{Message: err.Error(), Hint: "specify a directory from log.dirs (default: moldau-data)", Err: err}
 	}
 	return p, err
 }

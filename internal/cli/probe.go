@@ -8,13 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"os"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // probeCorrelationID is the correlation ID of the probe request. A server that echoes it speaks the
@@ -34,37 +33,36 @@ func probe(ctx context.Context, address string, timeout time.Duration) error {
 	if err == nil {
 		return checkProbeResponse(address, response)
 	}
-	if len(response) == 0 && !isDialError(err) && speaksTLS(ctx, address, timeout) {
+	if len(response) == 0 && !admin.IsDialError(err) && speaksTLS(ctx, address, timeout) {
 		return tlsRequiredError(address, err)
 	}
 	if len(response) > 0 {
 		return checkProbeResponse(address, response)
 	}
-	if isTimeout(err) && !isDialError(err) {
-		return &userError{
-			message: fmt.Sprintf("%s accepted the connection but did not respond within %v", address, timeout),
-			hint:    "check that this port belongs to a broker; if the broker is busy, increase --timeout",
-			err:     err,
+	if admin.IsTimeout(err) && !admin.IsDialError(err) {
+		return &admin.Error{
+			Message: fmt.Sprintf("%s accepted the connection but did not respond within %v", address, timeout),
+			Hint:    "check that this port belongs to a broker; if the broker is busy, increase --timeout",
+			Err:     err,
 		}
 	}
 	if isClosed(err) {
-		return &userError{
-			message: fmt.Sprintf("%s closed the connection after a Kafka request: it is not a Kafka broker, or it requires "+
+		return &admin.Error{
+			Message: fmt.Sprintf("%s closed the connection after a Kafka request: it is not a Kafka broker, or it requires "+
 				"a different handshake", address),
-			hint: "check the port against the broker's listeners (the default is 9092)",
-			err:  err,
+			Hint: "check the port against the broker's listeners (the default is 9092)",
+			Err:  err,
 		}
 	}
-	return translateNetError(err)
+	return admin.TranslateError(err, "", "")
 }
 
 // sendProbe sends ApiVersions to address. It returns the whole response frame if the correlation ID
 // matches, and otherwise the first bytes received.
 func sendProbe(ctx context.Context, address string) ([]byte, error) {
-	var d net.Dialer
-	conn, err := d.DialContext(ctx, "tcp", address)
+	conn, err := admin.Dial(ctx, "tcp", address)
 	if err != nil {
-		return nil, &dialError{address: address, err: err}
+		return nil, err
 	}
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
@@ -105,15 +103,15 @@ func checkProbeResponse(address string, response []byte) error {
 	}
 	for _, known := range protocolSignatures {
 		if bytes.HasPrefix(response[min(known.offset, len(response)):], []byte(known.bytes)) {
-			return &userError{
-				message: fmt.Sprintf("%s is %s, not a Kafka broker", address, known.server),
-				hint:    "specify the broker's address with --bootstrap-server host:port (the default port is 9092)",
+			return &admin.Error{
+				Message: fmt.Sprintf("%s is %s, not a Kafka broker", address, known.server),
+				Hint:    "specify the broker's address with --bootstrap-server host:port (the default port is 9092)",
 			}
 		}
 	}
-	return &userError{
-		message: fmt.Sprintf("%s is not a Kafka broker: it responded with %q", address, response[:min(len(response), 32)]),
-		hint:    "specify the broker's address with --bootstrap-server host:port (the default port is 9092)",
+	return &admin.Error{
+		Message: fmt.Sprintf("%s is not a Kafka broker: it responded with %q", address, response[:min(len(response), 32)]),
+		Hint:    "specify the broker's address with --bootstrap-server host:port (the default port is 9092)",
 	}
 }
 
@@ -140,24 +138,24 @@ var protocolSignatures = []struct {
 func checkAPIKeys(address string, body []byte) error {
 	resp := kmsg.NewPtrApiVersionsResponse()
 	if err := resp.ReadFrom(body); err != nil {
-		return &userError{message: fmt.Sprintf("%s sent a malformed ApiVersions response: %v", address, err), err: err}
+		return &admin.Error{Message: fmt.Sprintf("%s sent a malformed ApiVersions response: %v", address, err), Err: err}
 	}
 	for _, key := range resp.ApiKeys {
 		if key.ApiKey == kmsg.Metadata.Int16() {
 			return nil
 		}
 	}
-	return &userError{
-		message: fmt.Sprintf("%s is a controller listener, which clients cannot use", address),
-		hint:    "use a broker listener; see listeners and controller.listener.names in the broker's config",
+	return &admin.Error{
+		Message: fmt.Sprintf("%s is a controller listener, which clients cannot use", address),
+		Hint:    "use a broker listener; see listeners and controller.listener.names in the broker's config",
 	}
 }
 
 func tlsRequiredError(address string, cause error) error {
-	return &userError{
-		message: fmt.Sprintf("%s requires TLS, but the connection is plaintext", address),
-		hint:    "specify a PLAINTEXT listener with --bootstrap-server",
-		err:     cause,
+	return &admin.Error{
+		Message: fmt.Sprintf("%s requires TLS, but the connection is plaintext", address),
+		Hint:    "specify a PLAINTEXT listener with --bootstrap-server",
+		Err:     cause,
 	}
 }
 
@@ -176,67 +174,6 @@ func speaksTLS(ctx context.Context, address string, timeout time.Duration) bool 
 	return errors.As(err, &alert)
 }
 
-// dialError is a failed connection attempt and its address.
-type dialError struct {
-	address string
-	err     error
-}
-
-func (e *dialError) Error() string { return fmt.Sprintf("connect to %s: %v", e.address, e.err) }
-func (e *dialError) Unwrap() error { return e.err }
-
-func isDialError(err error) bool {
-	var d *dialError
-	return errors.As(err, &d)
-}
-
-func isTimeout(err error) bool {
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
-}
-
 func isClosed(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-}
-
-// translateNetError converts dial errors and timeouts into a userError and returns other errors
-// unchanged.
-func translateNetError(err error) error {
-	var dial *dialError
-	if !errors.As(err, &dial) {
-		if isTimeout(err) {
-			return &userError{message: "timed out waiting for the brokers", hint: "increase --timeout, or check the cluster with: moldau cluster info", err: err}
-		}
-		return err
-	}
-	host, _, _ := net.SplitHostPort(dial.address)
-	var dns *net.DNSError
-	var opErr *net.OpError
-	switch {
-	case errors.As(err, &dns):
-		return &userError{
-			message: fmt.Sprintf("cannot resolve host %s (in %s)", host, dial.address),
-			hint: "check the spelling; if the broker advertises this name, set advertised.listeners to a " +
-				"name that clients can resolve",
-			err: err,
-		}
-	case errors.Is(err, syscall.ECONNREFUSED):
-		return &userError{
-			message: fmt.Sprintf("cannot connect to %s: connection refused", dial.address),
-			hint:    "start a broker with 'moldau serve', or specify another with --bootstrap-server",
-			err:     err,
-		}
-	case isTimeout(err) || errors.As(err, &opErr) && opErr.Timeout():
-		return &userError{
-			message: fmt.Sprintf("cannot connect to %s: connection timed out", dial.address),
-			hint:    "check the host, the port and any firewalls",
-			err:     err,
-		}
-	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
-		return &userError{
-			message: fmt.Sprintf("cannot connect to %s: no route to host", dial.address),
-			hint:    "check the address and the network",
-			err:     err,
-		}
-	}
-	return &userError{message: strings.TrimSpace(dial.Error()), hint: "specify the address as host:port", err: err}
 }

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // fakeServer listens on a free port, passes each connection to handle and returns the address. It
@@ -128,15 +130,15 @@ func TestProbe(t *testing.T) {
 				}
 				return
 			}
-			if name == "unresolvable host" && isTimeout(err) {
+			if name == "unresolvable host" && admin.IsTimeout(err) {
 				t.Skip("the DNS resolver timed out")
 			}
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Fatalf("error %v, want %q in it", err, c.want)
 			}
 			host, _, _ := strings.Cut(c.address, ":")
-			var f *userError
-			if !strings.Contains(err.Error(), host) || !errors.As(err, &f) || name != "half a frame" && f.hint == "" {
+			var f *admin.Error
+			if !strings.Contains(err.Error(), host) || !errors.As(err, &f) || name != "half a frame" && f.Hint == "" {
 				t.Errorf("the error is missing the address or a hint: %v", err)
 			}
 		})

@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // produceOptions are the flags of `produce`.
@@ -153,7 +155,7 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 	p := &lineProducer{
 		client: cl.Client, topic: topic, maxBatchBytes: o.maxBatchBytes, parse: parse, started: time.Now(), progress: newProgress(c.stderr),
 	}
-	details, err := cl.topicDetails(cmd.Context(), topic)
+	details, err := cl.admin.TopicDetails(cmd.Context(), topic)
 	if err != nil && !(o.autoCreate && errors.Is(err, kerr.UnknownTopicOrPartition)) {
 		return withCreateTopicHint(err, topic)
 	}
@@ -173,9 +175,9 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 
 // withCreateTopicHint replaces the hint of an unknown-topic error with how to create the topic.
 func withCreateTopicHint(err error, topic string) error {
-	var f *userError
+	var f *admin.Error
 	if errors.As(err, &f) && errors.Is(err, kerr.UnknownTopicOrPartition) {
-		f.hint = "create it with: moldau topic create " + topic + ", or use --auto-create"
+		f.Hint = "create it with: moldau topic create " + topic + ", or use --auto-create"
 	}
 	return err
 }

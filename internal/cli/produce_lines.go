@@ -10,6 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // lineProducer produces one record per input line and counts the outcomes.
@@ -123,9 +125,9 @@ func (p *lineProducer) monitor(ctx, sendCtx context.Context, cancelSend context.
 		case now := <-tick.C:
 			p.progress.show(p.summary().progressLine())
 			if p.stalledFor(now) > timeout {
-				cancelSend(&userError{
-					message: fmt.Sprintf("no acknowledgement from the broker for %v", timeout),
-					hint:    "check the partition leaders with: moldau topic describe " + p.topic,
+				cancelSend(&admin.Error{
+					Message: fmt.Sprintf("no acknowledgement from the broker for %v", timeout),
+					Hint:    "check the partition leaders with: moldau topic describe " + p.topic,
 				})
 			}
 		}
@@ -165,15 +167,15 @@ func (p *lineProducer) produceLine(ctx context.Context, l line) error {
 		return fmt.Errorf("%s: %w", l.location(), err)
 	}
 	if p.partitions > 0 && r.Partition >= p.partitions {
-		return &userError{
-			message: fmt.Sprintf("%s: partition %d does not exist: %s has %s", l.location(), r.Partition, p.topic, plural(int64(p.partitions), "partition")),
-			hint:    fmt.Sprintf("use 0 to %d, or add partitions with: moldau topic alter %s --partitions %d", p.partitions-1, p.topic, r.Partition+1),
+		return &admin.Error{
+			Message: fmt.Sprintf("%s: partition %d does not exist: %s has %s", l.location(), r.Partition, p.topic, plural(int64(p.partitions), "partition")),
+			Hint:    fmt.Sprintf("use 0 to %d, or add partitions with: moldau topic alter %s --partitions %d", p.partitions-1, p.topic, r.Partition+1),
 		}
 	}
 	if size := recordSize(r); size > int(p.maxBatchBytes) {
-		return &userError{
-			message: fmt.Sprintf("%s: record size of %s bytes exceeds --max-message-bytes %d", l.location(), formatCount(int64(size)), p.maxBatchBytes),
-			hint:    "increase --max-message-bytes, up to the topic's max.message.bytes",
+		return &admin.Error{
+			Message: fmt.Sprintf("%s: record size of %s bytes exceeds --max-message-bytes %d", l.location(), formatCount(int64(size)), p.maxBatchBytes),
+			Hint:    "increase --max-message-bytes, up to the topic's max.message.bytes",
 		}
 	}
 	p.mu.Lock()
@@ -219,10 +221,10 @@ func (p *lineProducer) onDelivery(ctx context.Context, l line, r *kgo.Record, er
 		p.mu.failed++
 	}
 	if p.mu.err == nil {
-		err = translateError(err, p.topic, "")
-		var f *userError
+		err = admin.TranslateError(err, p.topic, "")
+		var f *admin.Error
 		if errors.As(err, &f) && errors.Is(err, kerr.InvalidRecord) && r.Key == nil {
-			f.hint = keyRequiredHint // kgo does not expose the broker's error message
+			f.Hint = admin.KeyRequiredHint // kgo does not expose the broker's error message
 		}
 		p.mu.err = withLocation(l.location(), err)
 	}

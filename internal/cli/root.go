@@ -1,5 +1,5 @@
-// Package cli implements the moldau command line: it parses arguments, calls other packages and
-// formats their results.
+// Package cli implements the moldau command line: it parses arguments, calls packages such as admin
+// and formats their results.
 //
 // Each command is built by a constructor such as newTopic, and newRoot assembles the command tree.
 // The constructors share one cli value, which holds the standard streams, the environment and the

@@ -13,6 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // shell runs command lines in process with an isolated environment.
@@ -287,41 +289,11 @@ func TestInterruptedConsumeExitsWithZero(t *testing.T) {
 	}
 }
 
-func TestTranslateError(t *testing.T) {
-	for _, c := range []struct {
-		err        error
-		message    string
-		want, hint string
-	}{
-		{kerr.UnknownTopicOrPartition, "", "topic orders does not exist (UNKNOWN_TOPIC_OR_PARTITION)", "list topics with: moldau topic list"},
-		{kerr.InvalidTopicException, "", "invalid topic name orders (INVALID_TOPIC_EXCEPTION)", "use 1 to 249 characters from a-z A-Z 0-9 . _ -"},
-		{kerr.InvalidTopicException, "Topic 'a_c' collides with existing topics: a.c", "invalid topic name orders: Topic 'a_c' collides with existing topics: a.c (INVALID_TOPIC_EXCEPTION)", "choose a name that differs from existing topics by more than '.' and '_'"},
-		{kerr.InvalidRecord, "bad offset", "topic orders rejected the record: bad offset (INVALID_RECORD)", ""},
-		{kerr.InvalidRecord, "a Key is missing", "topic orders rejected the record: a Key is missing (INVALID_RECORD)", keyRequiredHint},
-		{kerr.InvalidConfig, "Unknown topic config name: foo", "invalid config for topic orders: Unknown topic config name: foo (INVALID_CONFIG)",
-			"list valid keys and values with: moldau config docs"},
-		{kerr.UnknownServerError, "it broke.", "topic orders: The server experienced an unexpected error when processing the request: it broke (UNKNOWN_SERVER_ERROR)", ""},
-		{errors.New("plain"), "", "plain", ""},
-	} {
-		err := translateError(c.err, "orders", c.message)
-		var f *userError
-		if errors.As(err, &f) && f.hint != c.hint || err.Error() != c.want || !errors.Is(err, c.err) {
-			t.Errorf("%v: %q (%+v), want %q, hint %q", c.err, err, f, c.want, c.hint)
-		}
-		if again := translateError(err, "other", ""); again.Error() != c.want {
-			t.Errorf("translated twice: %q", again)
-		}
-	}
-	if translateError(nil, "t", "") != nil {
-		t.Error("nil was translated to an error")
-	}
-}
-
 // kgo's error for a CRC mismatch does not include the partition or the offset.
 func TestFetchErrorIncludesLocation(t *testing.T) {
 	err := fetchError("orders", 3, 42, errors.New("encoded crc 1 does not match calculated crc 2"), "--from")
-	var f *userError
-	if !errors.As(err, &f) || !strings.Contains(f.message, "partition 3 of orders cannot be read at offset 42: encoded crc") || !strings.Contains(f.hint, "log verify") {
+	var f *admin.Error
+	if !errors.As(err, &f) || !strings.Contains(f.Message, "partition 3 of orders cannot be read at offset 42: encoded crc") || !strings.Contains(f.Hint, "log verify") {
 		t.Errorf("%v", err)
 	}
 	if err := fetchError("orders", 3, -1, errors.New("a bad byte"), "--from"); !strings.Contains(err.Error(), "partition 3 of orders cannot be read: a bad byte") {
@@ -332,17 +304,9 @@ func TestFetchErrorIncludesLocation(t *testing.T) {
 	}
 }
 
-func TestErrorTextsHaveAtMostOnePlaceholder(t *testing.T) {
-	for code, s := range errorTexts {
-		if strings.Count(s.message, "%") > 1 || strings.Count(s.message, "%s") != strings.Count(s.message, "%") || kerr.TypedErrorForCode(int16(code)) == nil {
-			t.Errorf("%v: %q", code, s.message)
-		}
-	}
-}
-
 func TestPrintErrorPrintsHintPerJoinedError(t *testing.T) {
 	var b strings.Builder
-	printError(&b, errors.Join(&userError{message: "one", hint: "this"}, errors.New("two"), errors.Join(&userError{message: "three"})))
+	printError(&b, errors.Join(&admin.Error{Message: "one", Hint: "this"}, errors.New("two"), errors.Join(&admin.Error{Message: "three"})))
 	if got, want := b.String(), "moldau: one\n  hint: this\nmoldau: two\nmoldau: three\n"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}

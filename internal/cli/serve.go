@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -112,7 +113,7 @@ func withPortInUseHint(err error) error {
 	if isHTTPListenerError(err) {
 		hint = "use another port with --set moldau.http.listener=127.0.0.1:19644"
 	}
-	return &userError{message: err.Error(), hint: hint, err: err}
+	return &admin.Error{Message: err.Error(), Hint: hint, Err: err}
 }
 
 // isHTTPListenerError reports whether a listen error concerns the HTTP listener for metrics and

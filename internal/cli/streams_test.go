@@ -3,11 +3,9 @@ package cli
 import (
 	"bytes"
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,8 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -51,7 +48,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	runErr := make(chan error)
 	go func() { runErr <- app.Run(ctx) }()
-	lag := func() (l streamsLag) {
+	lag := func() (l admin.StreamsLag) {
 		if r := s.run("", "streams", "lag", name, "-o", "json"); r.code == exitOK {
 			if err := json.Unmarshal([]byte(r.stdout), &l); err != nil {
 				t.Fatal(err)
@@ -59,7 +56,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 		}
 		return l
 	}
-	changelogRecords := func(l streamsLag) (n int64) {
+	changelogRecords := func(l admin.StreamsLag) (n int64) {
 		for _, c := range l.Changelogs {
 			n += *c.End - *c.Start
 		}
@@ -78,7 +75,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 			t.Errorf("the lag of %s-%d is not known", p.Topic, p.Partition)
 		}
 	}
-	var d describedApplication
+	var d admin.ApplicationDescription
 	if err := json.Unmarshal([]byte(s.mustRun("", "streams", "describe", name, "-o", "json")), &d); err != nil {
 		t.Fatal(err)
 	}
@@ -205,7 +202,7 @@ func TestLagWithoutCommittedOffsets(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.mustRun("", "group", "seek", name, "--file", offsets)
-	var l streamsLag
+	var l admin.StreamsLag
 	if err := json.Unmarshal([]byte(s.mustRun("", "streams", "lag", name, "-o", "json")), &l); err != nil {
 		t.Fatal(err)
 	}
@@ -223,32 +220,4 @@ func TestLagWithoutCommittedOffsets(t *testing.T) {
 		t.Errorf("described:\n%s", got)
 	}
 	s.mustRun("", "group", "delete", name)
-}
-
-// TestDecodeKafkaStreamsAssignment decodes an assignment captured from Kafka Streams 4.3.1: a word
-// count with two partitions.
-func TestDecodeKafkaStreamsAssignment(t *testing.T) {
-	assigned, err := hex.DecodeString("0000000b0000000b00000004" + // versions, tasks
-		"000000010000000000000000" + "000000000000000000000000" + "000000010000000100000000" + "000000000000000100000000" +
-		"0000000000000000000000007fffffffffffffff")
-	if err != nil {
-		t.Fatal(err)
-	}
-	m := &kmsg.ConsumerMemberAssignment{UserData: assigned, Topics: []kmsg.ConsumerMemberAssignmentTopic{
-		{Topic: "lines", Partitions: []int32{0, 1}}, {Topic: "app-counts-repartition", Partitions: []int32{1, 0}},
-	}}
-	a := &application{tasks: make(map[string]int)}
-	a.decodeAssignment(m)
-	if want := map[string]int{"lines": 0, "app-counts-repartition": 1}; !maps.Equal(a.tasks, want) {
-		t.Errorf("the tasks are %v, want %v", a.tasks, want)
-	}
-	var out strings.Builder
-	a.topology.write(&out)
-	if want := "sub-topology 0\n  reads  lines\nsub-topology 1\n  reads  app-counts-repartition\n"; out.String() != want {
-		t.Errorf("the topology:\n%s", out.String())
-	}
-	for n := range assigned { // truncated input must not cause a panic
-		m.UserData = assigned[:n]
-		a.decodeAssignment(m)
-	}
 }

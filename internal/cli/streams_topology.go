@@ -1,37 +1,15 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
 )
-
-// topology is the summary that members publish in their subscription, and the output of `streams
-// topology`.
-type topology struct {
-	Subtopologies []subtopology `json:"subtopologies"`
-	GlobalTables  []storeInfo   `json:"globalTables,omitempty"`
-}
-
-// subtopology is a connected part of the topology. It runs as one task per partition.
-type subtopology struct {
-	ID          int         `json:"id"`
-	Reads       []string    `json:"reads"`
-	Stores      []storeInfo `json:"stores,omitempty"`
-	Writes      []string    `json:"writes,omitempty"`
-	DynamicSink bool        `json:"chooses,omitempty"` // also writes to topics chosen per record
-}
-
-// storeInfo is a state store and its changelog, or a global table and its source topic.
-type storeInfo struct {
-	Store string `json:"store"`
-	Topic string `json:"topic,omitempty"`
-}
 
 func newStreamsTopology(c *cli) *cobra.Command {
 	var dot, mermaid bool
@@ -51,18 +29,18 @@ Use --dot or --mermaid to print a Graphviz or Mermaid diagram.`,
   moldau streams topology wordcount -o json`,
 		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
-		RunE: c.withApplication(func(_ context.Context, _ *client, a *application) error {
-			switch t := a.topology; {
+		RunE: c.withApplication(func(_ context.Context, _ *client, a *admin.Application) error {
+			switch t := a.Topology; {
 			case len(t.Subtopologies) > 0 && dot:
-				return c.print(t, func(w io.Writer) { t.writeDiagram(w, &dotSyntax) })
+				return c.print(t, func(w io.Writer) { writeDiagram(w, t, &dotSyntax) })
 			case len(t.Subtopologies) > 0 && mermaid:
-				return c.print(t, func(w io.Writer) { t.writeDiagram(w, &mermaidSyntax) })
+				return c.print(t, func(w io.Writer) { writeDiagram(w, t, &mermaidSyntax) })
 			case len(t.Subtopologies) > 0:
-				return c.print(t, t.write)
-			case len(a.group.Members) == 0:
-				return &userError{message: fmt.Sprintf("application %s is not running, so its topology is unavailable", a.group.Name), hint: "start an instance, or inspect its offsets and topics with: moldau streams describe " + a.group.Name}
+				return c.print(t, func(w io.Writer) { writeTopology(w, t) })
+			case len(a.Group.Members) == 0:
+				return &admin.Error{Message: fmt.Sprintf("application %s is not running, so its topology is unavailable", a.Group.Name), Hint: "start an instance, or inspect its offsets and topics with: moldau streams describe " + a.Group.Name}
 			}
-			return &userError{message: fmt.Sprintf("the topology of %s is unavailable during a rebalance (state %s)", a.group.Name, a.group.State), hint: "retry in a moment"}
+			return &admin.Error{Message: fmt.Sprintf("the topology of %s is unavailable during a rebalance (state %s)", a.Group.Name, a.Group.State), Hint: "retry in a moment"}
 		}),
 	}
 	cmd.Flags().BoolVar(&dot, "dot", false, "print a Graphviz diagram")
@@ -71,16 +49,7 @@ Use --dot or --mermaid to print a Graphviz or Mermaid diagram.`,
 	return cmd
 }
 
-// addSourceTopic adds a source topic to a sub-topology, creating the sub-topology if needed.
-func (t *topology) addSourceTopic(id int, topic string) {
-	at, known := slices.BinarySearchFunc(t.Subtopologies, id, func(s subtopology, id int) int { return cmp.Compare(s.ID, id) })
-	if !known {
-		t.Subtopologies = slices.Insert(t.Subtopologies, at, subtopology{ID: id})
-	}
-	t.Subtopologies[at].Reads = append(t.Subtopologies[at].Reads, topic)
-}
-
-func (t topology) write(w io.Writer) {
+func writeTopology(w io.Writer, t admin.Topology) {
 	for _, sub := range t.Subtopologies {
 		fmt.Fprintln(w, "sub-topology", sub.ID)
 		for _, topic := range sub.Reads {
@@ -103,13 +72,6 @@ func (t topology) write(w io.Writer) {
 
 // dynamicSinkLabel is shown in place of sink topics that are chosen per record.
 const dynamicSinkLabel = "a topic chosen for each record"
-
-func (s storeInfo) String() string {
-	if s.Topic == "" {
-		return s.Store
-	}
-	return s.Store + " (" + s.Topic + ")"
-}
 
 // diagramSyntax holds the format strings of a diagram language. Node formats take an ID and a
 // label, and edge formats take two IDs.
@@ -144,7 +106,7 @@ var (
 )
 
 // writeDiagram writes t as a diagram. Each node is declared before its first edge.
-func (t topology) writeDiagram(w io.Writer, syntax *diagramSyntax) {
+func writeDiagram(w io.Writer, t admin.Topology, syntax *diagramSyntax) {
 	ids := make(map[string]string)
 	node := func(format, name string) string {
 		id, known := ids[format+name]

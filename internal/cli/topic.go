@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/admin"
 )
 
 func newTopic(c *cli) *cobra.Command {
@@ -53,7 +54,7 @@ func newTopicCreate(c *cli) *cobra.Command {
 			}
 			for _, name := range args {
 				if err := moldau.CheckTopicName(name); err != nil {
-					return &userError{message: err.Error(), err: err}
+					return &admin.Error{Message: err.Error(), Err: err}
 				}
 			}
 			return c.createTopics(cmd.Context(), args, partitions, replication, settings, ifNotExists)
@@ -95,9 +96,9 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 		return err
 	}
 	defer cl.Close()
-	responses, err := cl.admin.CreateTopics(ctx, partitions, replication, configs, names...)
+	responses, err := cl.kadm.CreateTopics(ctx, partitions, replication, configs, names...)
 	if err != nil {
-		return translateError(err, names[0], "")
+		return admin.TranslateError(err, names[0], "")
 	}
 	created := []createdTopic{}
 	var errs []error
@@ -108,7 +109,7 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 			if existed {
 				message = "" // it only repeats the error code
 			}
-			errs = append(errs, translateError(r.Err, r.Topic, message))
+			errs = append(errs, admin.TranslateError(r.Err, r.Topic, message))
 			continue
 		}
 		t := createdTopic{Name: r.Topic, Partitions: r.NumPartitions, Replication: r.ReplicationFactor, Existed: existed}
@@ -141,7 +142,7 @@ func (cl *client) awaitTopic(ctx context.Context, name string, timeout time.Dura
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
-		details, err := cl.topicDetails(ctx, name)
+		details, err := cl.admin.TopicDetails(ctx, name)
 		if d := details[name]; err == nil && allHaveLeaders(d.Partitions) {
 			return d, nil
 		}
@@ -165,17 +166,6 @@ func allHaveLeaders(partitions kadm.PartitionDetails) bool {
 	return len(partitions) > 0
 }
 
-// listedTopic is one row of `topic list`.
-type listedTopic struct {
-	Name            string `json:"name"`
-	ID              string `json:"id"`
-	Partitions      int    `json:"partitions"`
-	Replication     int    `json:"replicationFactor"`
-	Internal        bool   `json:"internal"`
-	UnderReplicated int    `json:"underReplicatedPartitions"`
-	Offline         int    `json:"offlinePartitions"`
-}
-
 func newTopicList(c *cli) *cobra.Command {
 	var internal, underReplicated, offline bool
 	cmd := &cobra.Command{
@@ -191,13 +181,13 @@ func newTopicList(c *cli) *cobra.Command {
 				return err
 			}
 			defer cl.Close()
-			details, err := cl.admin.ListTopicsWithInternal(cmd.Context())
+			details, err := cl.kadm.ListTopicsWithInternal(cmd.Context())
 			if err != nil {
-				return translateError(err, "", "")
+				return admin.TranslateError(err, "", "")
 			}
-			topics := []listedTopic{}
+			topics := []admin.TopicSummary{}
 			for _, d := range details.Sorted() {
-				t := summarizeTopic(d)
+				t := admin.SummarizeTopic(d)
 				if t.Internal && !internal || underReplicated && t.UnderReplicated == 0 || offline && t.Offline == 0 {
 					continue
 				}
@@ -210,7 +200,7 @@ func newTopicList(c *cli) *cobra.Command {
 				}
 				var rows [][]string
 				for _, t := range topics {
-					rows = append(rows, []string{t.Name, strconv.Itoa(t.Partitions), strconv.Itoa(t.Replication), t.health()})
+					rows = append(rows, []string{t.Name, strconv.Itoa(t.Partitions), strconv.Itoa(t.Replication), topicHealth(t)})
 				}
 				writeTable(w, []string{"TOPIC", "PARTITIONS", "REPLICATION", "HEALTH"}, rows)
 			})
@@ -222,26 +212,7 @@ func newTopicList(c *cli) *cobra.Command {
 	return cmd
 }
 
-func summarizeTopic(d kadm.TopicDetail) listedTopic {
-	t := listedTopic{
-		Name:        d.Topic,
-		ID:          moldau.TopicID(d.ID).String(),
-		Partitions:  len(d.Partitions),
-		Replication: d.Partitions.NumReplicas(),
-		Internal:    d.IsInternal,
-	}
-	for _, p := range d.Partitions {
-		if p.Leader < 0 {
-			t.Offline++
-		}
-		if len(p.ISR) < len(p.Replicas) {
-			t.UnderReplicated++
-		}
-	}
-	return t
-}
-
-func (t listedTopic) health() string {
+func topicHealth(t admin.TopicSummary) string {
 	switch {
 	case t.Offline > 0:
 		return fmt.Sprintf("%d offline", t.Offline)
@@ -306,13 +277,13 @@ same key may be written to a different partition than before.`,
 }
 
 func (cl *client) setPartitions(ctx context.Context, n int, topics []string) error {
-	responses, err := cl.admin.UpdatePartitions(ctx, n, topics...)
+	responses, err := cl.kadm.UpdatePartitions(ctx, n, topics...)
 	if err != nil {
-		return translateError(err, topics[0], "")
+		return admin.TranslateError(err, topics[0], "")
 	}
 	var errs []error
 	for _, r := range responses.Sorted() {
-		errs = append(errs, translateError(r.Err, r.Topic, r.ErrMessage))
+		errs = append(errs, admin.TranslateError(r.Err, r.Topic, r.ErrMessage))
 	}
 	return errors.Join(errs...)
 }
@@ -328,9 +299,9 @@ func newTopicDelete(c *cli) *cobra.Command {
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if i := slices.IndexFunc(args, moldau.IsInternalTopic); i >= 0 && !internal {
-				return &userError{
-					message: fmt.Sprintf("no topics were deleted: %s is an internal topic that stores the state of all groups or transactions", args[i]),
-					hint:    "use --internal to delete it anyway; that state will be lost",
+				return &admin.Error{
+					Message: fmt.Sprintf("no topics were deleted: %s is an internal topic that stores the state of all groups or transactions", args[i]),
+					Hint:    "use --internal to delete it anyway; that state will be lost",
 				}
 			}
 			cl, err := c.connect(cmd.Context())
@@ -338,9 +309,9 @@ func newTopicDelete(c *cli) *cobra.Command {
 				return err
 			}
 			defer cl.Close()
-			responses, err := cl.admin.DeleteTopics(cmd.Context(), args...)
+			responses, err := cl.kadm.DeleteTopics(cmd.Context(), args...)
 			if err != nil {
-				return translateError(err, args[0], "")
+				return admin.TranslateError(err, args[0], "")
 			}
 			deleted := []string{}
 			var errs []error
@@ -350,13 +321,13 @@ func newTopicDelete(c *cli) *cobra.Command {
 					deleted = append(deleted, r.Topic)
 				case ifExists && errors.Is(r.Err, kerr.UnknownTopicOrPartition):
 				case errors.Is(r.Err, kerr.UnknownTopicOrPartition):
-					errs = append(errs, &userError{
-						message: fmt.Sprintf("topic %s does not exist (%s)", r.Topic, kerr.UnknownTopicOrPartition.Message),
-						hint:    "list topics with: moldau topic list (use --if-exists to ignore this error)",
-						err:     r.Err,
+					errs = append(errs, &admin.Error{
+						Message: fmt.Sprintf("topic %s does not exist (%s)", r.Topic, kerr.UnknownTopicOrPartition.Message),
+						Hint:    "list topics with: moldau topic list (use --if-exists to ignore this error)",
+						Err:     r.Err,
 					})
 				default:
-					errs = append(errs, translateError(r.Err, r.Topic, r.ErrMessage))
+					errs = append(errs, admin.TranslateError(r.Err, r.Topic, r.ErrMessage))
 				}
 			}
 			err = c.print(map[string][]string{"deleted": deleted}, func(w io.Writer) {
@@ -381,7 +352,7 @@ func (c *cli) completeTopics(cmd *cobra.Command, args []string, _ string) ([]str
 		return nil, cobra.ShellCompDirectiveError
 	}
 	defer cl.Close()
-	details, err := cl.admin.ListTopics(ctx)
+	details, err := cl.kadm.ListTopics(ctx)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}

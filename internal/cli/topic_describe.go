@@ -1,40 +1,15 @@
 package cli
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"strconv"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/admin"
 )
-
-// describedTopic is the output of `topic describe` for one topic.
-type describedTopic struct {
-	Name        string               `json:"name"`
-	ID          string               `json:"id"`
-	Internal    bool                 `json:"internal"`
-	Replication int                  `json:"replicationFactor"`
-	Partitions  []describedPartition `json:"partitions"`
-	Configs     []describedConfig    `json:"configs"`
-}
-
-// describedPartition is one partition of a describedTopic. Start and End are nil if the partition
-// has no leader. Bytes is nil if the broker did not report the size.
-type describedPartition struct {
-	Partition   int32   `json:"partition"`
-	Leader      int32   `json:"leader"`
-	LeaderEpoch int32   `json:"leaderEpoch"`
-	Replicas    []int32 `json:"replicas"`
-	ISR         []int32 `json:"isr"`
-	Start       *int64  `json:"startOffset"`
-	End         *int64  `json:"endOffset"`
-	Bytes       *int64  `json:"bytes"`
-}
 
 func newTopicDescribe(c *cli) *cobra.Command {
 	var all bool
@@ -56,11 +31,11 @@ that differ from the defaults are shown, unless --all-configs is set.`,
 				return err
 			}
 			defer cl.Close()
-			details, errs := cl.topicDetails(cmd.Context(), args...)
-			topics := []describedTopic{}
+			details, errs := cl.admin.TopicDetails(cmd.Context(), args...)
+			topics := []admin.TopicDescription{}
 			for _, name := range args {
 				if d, ok := details[name]; ok && d.Err == nil {
-					t, err := cl.describeTopic(cmd.Context(), d, all)
+					t, err := cl.admin.DescribeTopic(cmd.Context(), d, all)
 					if err != nil {
 						return err
 					}
@@ -72,7 +47,7 @@ that differ from the defaults are shown, unless --all-configs is set.`,
 					if i > 0 {
 						fmt.Fprintln(w)
 					}
-					t.write(w)
+					writeTopic(w, t)
 				}
 			})
 			return errors.Join(errs, err)
@@ -82,62 +57,7 @@ that differ from the defaults are shown, unless --all-configs is set.`,
 	return cmd
 }
 
-// describeTopic adds offsets, log sizes and configs to a topic's metadata.
-func (cl *client) describeTopic(ctx context.Context, d kadm.TopicDetail, allConfigs bool) (describedTopic, error) {
-	t := describedTopic{
-		Name:        d.Topic,
-		ID:          moldau.TopicID(d.ID).String(),
-		Internal:    d.IsInternal,
-		Replication: d.Partitions.NumReplicas(),
-	}
-	withLeader := make(map[string][]int32, 1)
-	for _, p := range d.Partitions.Sorted() {
-		if p.Leader >= 0 {
-			withLeader[d.Topic] = append(withLeader[d.Topic], p.Partition)
-		}
-	}
-	starts, err := cl.listOffsets(ctx, withLeader, timestampEarliest, readUncommitted)
-	if err != nil {
-		return t, err
-	}
-	ends, err := cl.listOffsets(ctx, withLeader, timestampLatest, readUncommitted)
-	if err != nil {
-		return t, err
-	}
-	sizes := cl.logSizes(ctx, d)
-	for _, p := range d.Partitions.Sorted() {
-		described := describedPartition{
-			Partition: p.Partition, Leader: p.Leader, LeaderEpoch: p.LeaderEpoch, Replicas: p.Replicas, ISR: p.ISR,
-			Start: starts.lookup(d.Topic, p.Partition), End: ends.lookup(d.Topic, p.Partition),
-		}
-		if size, ok := sizes[p.Partition]; ok {
-			described.Bytes = &size
-		}
-		t.Partitions = append(t.Partitions, described)
-	}
-	t.Configs, err = cl.describeConfigs(ctx, resourceTopic, d.Topic, nil, allConfigs)
-	return t, err
-}
-
-// logSizes returns the size in bytes of each partition's log on its leader. It omits partitions
-// whose size is unavailable instead of failing, because sizes are optional and DescribeLogDirs
-// requires a separate permission.
-func (cl *client) logSizes(ctx context.Context, d kadm.TopicDetail) map[int32]int64 {
-	sizes := make(map[int32]int64)
-	var topic kadm.TopicsSet
-	topic.Add(d.Topic, d.Partitions.Numbers()...)
-	brokers, _ := cl.admin.DescribeAllLogDirs(ctx, topic) // partial results are acceptable
-	for _, dir := range brokers.Sorted() {
-		for _, p := range dir.Topics[d.Topic] {
-			if !p.IsFuture && d.Partitions[p.Partition].Leader == p.Broker {
-				sizes[p.Partition] = p.Size
-			}
-		}
-	}
-	return sizes
-}
-
-func (t describedTopic) write(w io.Writer) {
+func writeTopic(w io.Writer, t admin.TopicDescription) {
 	writeFields(w,
 		"topic", t.Name,
 		"id", t.ID,

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"strconv"
@@ -9,7 +8,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 func newTransaction(c *cli) *cobra.Command {
@@ -43,9 +43,9 @@ func newTxnList(c *cli) *cobra.Command {
 				return err
 			}
 			defer cl.Close()
-			listed, err := cl.admin.ListTransactions(cmd.Context(), nil, states)
+			listed, err := cl.kadm.ListTransactions(cmd.Context(), nil, states)
 			if err != nil {
-				return translateError(err, "", "")
+				return admin.TranslateError(err, "", "")
 			}
 			txns := []listedTxn{}
 			for _, t := range listed.Sorted() {
@@ -73,22 +73,6 @@ func newTxnList(c *cli) *cobra.Command {
 	return cmd
 }
 
-// describedTxn is the output of `txn describe` for one transactional ID.
-type describedTxn struct {
-	ID             string         `json:"id"`
-	State          string         `json:"state"`
-	Producer       int64          `json:"producer"`
-	Epoch          int16          `json:"epoch"`
-	TimeoutSeconds float64        `json:"timeoutSeconds"`
-	Started        *time.Time     `json:"started"` // nil if no transaction is open
-	Partitions     []txnPartition `json:"partitions"`
-}
-
-type txnPartition struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-}
-
 func newTxnDescribe(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "describe ID...",
@@ -102,7 +86,7 @@ func newTxnDescribe(c *cli) *cobra.Command {
 				return err
 			}
 			defer cl.Close()
-			described, err := cl.describeTxns(cmd.Context(), args)
+			described, err := cl.admin.DescribeTxns(cmd.Context(), args)
 			if err != nil {
 				return err
 			}
@@ -111,45 +95,14 @@ func newTxnDescribe(c *cli) *cobra.Command {
 					if i > 0 {
 						fmt.Fprintln(w)
 					}
-					d.write(w, c.now())
+					writeTxn(w, d, c.now())
 				}
 			})
 		},
 	}
 }
 
-func (cl *client) describeTxns(ctx context.Context, ids []string) ([]describedTxn, error) {
-	if len(ids) == 0 {
-		return nil, nil // kadm treats an empty list as all IDs
-	}
-	described, err := cl.admin.DescribeTransactions(ctx, ids...)
-	if err != nil {
-		return nil, translateError(err, "", "")
-	}
-	var list []describedTxn
-	for _, d := range described.Sorted() {
-		if d.Err != nil {
-			return nil, translateError(d.Err, d.TxnID, "")
-		}
-		t := describedTxn{
-			ID: d.TxnID, State: d.State, Producer: d.ProducerID, Epoch: d.ProducerEpoch, TimeoutSeconds: float64(d.TimeoutMillis) / 1000,
-			Partitions: []txnPartition{},
-		}
-		if d.StartTimestamp > 0 && (d.State == "Ongoing" || len(d.Topics) > 0) {
-			at := time.UnixMilli(d.StartTimestamp)
-			t.Started = &at
-		}
-		for _, topic := range d.Topics.Sorted() {
-			for _, p := range topic.Partitions {
-				t.Partitions = append(t.Partitions, txnPartition{topic.Topic, p})
-			}
-		}
-		list = append(list, t)
-	}
-	return list, nil
-}
-
-func (d describedTxn) write(w io.Writer, now time.Time) {
+func writeTxn(w io.Writer, d admin.TxnDescription, now time.Time) {
 	fmt.Fprintf(w, "%s  %s, producer %d at epoch %d, timeout %v", d.ID, d.State, d.Producer, d.Epoch, time.Duration(d.TimeoutSeconds*float64(time.Second)))
 	if d.Started != nil {
 		fmt.Fprintf(w, ", open for %v", now.Sub(*d.Started).Round(time.Second))
@@ -158,37 +111,4 @@ func (d describedTxn) write(w io.Writer, now time.Time) {
 	for _, p := range d.Partitions {
 		fmt.Fprintf(w, "  %s/%d\n", p.Topic, p.Partition)
 	}
-}
-
-// openTxn is a transaction that is open in a partition.
-type openTxn struct {
-	Topic            string    `json:"topic"`
-	Partition        int32     `json:"partition"`
-	Producer         int64     `json:"producer"`
-	Epoch            int16     `json:"epoch"`
-	CoordinatorEpoch int32     `json:"coordinatorEpoch"`
-	Start            int64     `json:"startOffset"`
-	LastWrite        time.Time `json:"lastWrite"`
-}
-
-// listOpenTxns returns the transactions that are open in the given topics or partitions, according
-// to DescribeProducers.
-func (cl *client) listOpenTxns(ctx context.Context, topics kadm.TopicsSet) ([]openTxn, error) {
-	described, err := cl.admin.DescribeProducers(ctx, topics)
-	if err != nil {
-		return nil, translateError(err, "", "")
-	}
-	var open []openTxn
-	for _, p := range described.SortedPartitions() {
-		if p.Err != nil {
-			return nil, translateError(p.Err, p.Topic, p.ErrMessage)
-		}
-		for _, d := range p.ActiveProducers.Sorted() {
-			if d.CurrentTxnStartOffset >= 0 {
-				open = append(open, openTxn{d.Topic, d.Partition, d.ProducerID, d.ProducerEpoch, d.CoordinatorEpoch, d.CurrentTxnStartOffset,
-					time.UnixMilli(d.LastTimestamp)})
-			}
-		}
-	}
-	return open, nil
 }

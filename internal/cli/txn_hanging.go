@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 func newTxnFindHanging(c *cli) *cobra.Command {
@@ -33,7 +33,7 @@ Apache Kafka never aborts it. Use 'moldau txn abort' to abort it immediately.`,
 				return err
 			}
 			defer cl.Close()
-			hanging, err := cl.findHangingTxns(cmd.Context(), args, c.now().Add(-olderThan))
+			hanging, err := cl.admin.FindHangingTxns(cmd.Context(), args, c.now().Add(-olderThan))
 			if err != nil {
 				return err
 			}
@@ -53,50 +53,6 @@ Apache Kafka never aborts it. Use 'moldau txn abort' to abort it immediately.`,
 	}
 	cmd.Flags().DurationVar(&olderThan, "older-than", time.Minute, "report only transactions whose last write is at least this old")
 	return cmd
-}
-
-// findHangingTxns returns the open transactions that no coordinator tracks and whose last write is
-// not after before. It searches all topics if topics is empty.
-func (cl *client) findHangingTxns(ctx context.Context, topics []string, before time.Time) ([]openTxn, error) {
-	details, err := cl.admin.ListTopicsWithInternal(ctx, topics...)
-	if err != nil {
-		return nil, translateError(err, "", "")
-	}
-	for _, d := range details.Sorted() {
-		if d.Err != nil {
-			return nil, translateError(d.Err, d.Topic, "")
-		}
-	}
-	open, err := cl.listOpenTxns(ctx, details.TopicsSet())
-	if err != nil {
-		return nil, err
-	}
-	open = slices.DeleteFunc(open, func(o openTxn) bool { return o.LastWrite.After(before) })
-	if len(open) == 0 {
-		return []openTxn{}, nil
-	}
-	known, err := cl.describeProducerTxns(ctx, open...)
-	if err != nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(open, func(o openTxn) bool { return slices.ContainsFunc(known, o.isPartOf) }), nil
-}
-
-// describeProducerTxns returns the coordinators' state for the producers of the given transactions.
-func (cl *client) describeProducerTxns(ctx context.Context, open ...openTxn) ([]describedTxn, error) {
-	var producers []int64
-	for _, o := range open {
-		producers = append(producers, o.Producer)
-	}
-	listed, err := cl.admin.ListTransactions(ctx, producers, nil)
-	if err != nil {
-		return nil, translateError(err, "", "")
-	}
-	return cl.describeTxns(ctx, listed.TransactionalIDs())
-}
-
-func (o openTxn) isPartOf(d describedTxn) bool {
-	return d.Producer == o.Producer && slices.Contains(d.Partitions, txnPartition{o.Topic, o.Partition})
 }
 
 func newTxnAbort(c *cli) *cobra.Command {
@@ -138,7 +94,10 @@ commit without its records in this partition.`,
 				return err
 			}
 			defer cl.Close()
-			o, err := cl.abortInPartition(cmd.Context(), args[0], int32(partition), producer, force)
+			o, err := cl.admin.AbortInPartition(cmd.Context(), args[0], int32(partition), producer, force)
+			if errors.Is(err, admin.ErrAmbiguousTxn) {
+				return &usageError{err}
+			}
 			if err != nil {
 				return err
 			}
@@ -152,70 +111,21 @@ commit without its records in this partition.`,
 	return cmd
 }
 
-// abortInPartition writes an abort marker for the only open transaction in a partition or, if
-// producer is not negative, for that producer's. Unless force is set, the transaction must be
-// hanging.
-func (cl *client) abortInPartition(ctx context.Context, topic string, partition int32, producer int64, force bool) (openTxn, error) {
-	details, err := cl.topicDetails(ctx, topic)
+// abortByID makes the coordinator abort the open transaction of a transactional ID.
+func (c *cli) abortByID(ctx context.Context, id string) error {
+	if id == "" {
+		return usagef("the transactional ID must not be empty")
+	}
+	cl, err := c.connect(ctx)
 	if err != nil {
-		return openTxn{}, err
+		return err
 	}
-	if _, ok := details[topic].Partitions[partition]; !ok {
-		return openTxn{}, &userError{message: fmt.Sprintf("topic %s has no partition %d", topic, partition), hint: "moldau topic describe " + topic}
-	}
-	set := kadm.TopicsSet{}
-	set.Add(topic, partition)
-	open, err := cl.listOpenTxns(ctx, set)
+	defer cl.Close()
+	aborted, err := cl.admin.AbortTxn(ctx, id, c.timeout)
 	if err != nil {
-		return openTxn{}, err
+		return err
 	}
-	open = slices.DeleteFunc(open, func(o openTxn) bool { return producer >= 0 && o.Producer != producer })
-	switch {
-	case len(open) == 0:
-		return openTxn{}, &userError{message: fmt.Sprintf("no matching transaction is open in %s/%d", topic, partition), hint: "list hanging transactions with: moldau txn find-hanging"}
-	case len(open) > 1:
-		return openTxn{}, usagef("%d transactions are open in %s/%d: select one with --producer (the first belongs to producer %d)", len(open), topic, partition, open[0].Producer)
-	}
-	o := open[0]
-	if !force {
-		if err := cl.checkHanging(ctx, o); err != nil {
-			return openTxn{}, err
-		}
-	}
-	responses, err := cl.admin.WriteTxnMarkers(ctx, kadm.TxnMarkers{
-		ProducerID: o.Producer, ProducerEpoch: o.Epoch, CoordinatorEpoch: max(o.CoordinatorEpoch, 0), Topics: set,
+	return c.print(aborted, func(w io.Writer) {
+		fmt.Fprintf(w, "aborted the transaction of %s in %s and fenced producer %d\n", id, plural(int64(len(aborted.Partitions)), "partition"), aborted.Producer)
 	})
-	if err != nil {
-		return openTxn{}, translateError(err, topic, "")
-	}
-	errs := []error{}
-	responses.EachPartition(func(p kadm.TxnMarkersPartitionResponse) { errs = append(errs, translateError(p.Err, topic, "")) })
-	return o, errors.Join(errs...)
-}
-
-// checkHanging returns an error unless o is a hanging transaction.
-func (cl *client) checkHanging(ctx context.Context, o openTxn) error {
-	known, err := cl.describeProducerTxns(ctx, o)
-	if err != nil {
-		return &userError{message: fmt.Sprintf("cannot determine whether the transaction is hanging: %v", err), hint: "retry, or skip this check with --force, which may break atomicity", err: err}
-	}
-	notHanging := fmt.Sprintf("the transaction of producer %d in %s/%d is not hanging", o.Producer, o.Topic, o.Partition)
-	if i := slices.IndexFunc(known, o.isPartOf); i >= 0 {
-		d := known[i]
-		return &userError{
-			message: fmt.Sprintf("%s: its coordinator tracks it as %s (%s) and could commit it without this partition", notHanging, d.ID, d.State),
-			hint: fmt.Sprintf("abort the whole transaction with 'moldau txn abort %s', or wait for its timeout of %s; "+
-				"--force breaks atomicity", d.ID, formatSecondsAsDuration(d.TimeoutSeconds)),
-		}
-	}
-	// Check that the transaction is still open, to avoid this race:
-	//  1. This command sees the transaction open.
-	//  2. The producer commits it.
-	//  3. This command finds that no coordinator tracks it.
-	//  4. The producer begins its next transaction, which the marker would partially abort.
-	open, err := cl.listOpenTxns(ctx, kadm.TopicsSet{o.Topic: {o.Partition: {}}})
-	if err == nil && !slices.ContainsFunc(open, func(still openTxn) bool { return still.Start == o.Start }) {
-		return &userError{message: notHanging + ": it has just completed", hint: "list hanging transactions with: moldau txn find-hanging"}
-	}
-	return err
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // TestTransactionLifecycle lists and describes an open transaction, and force-aborts another in one
@@ -36,7 +38,7 @@ func TestTransactionLifecycle(t *testing.T) {
 		t.Errorf("listed:\n%s", got)
 	}
 	d := s.describeTxn(id)
-	if d.State != "Ongoing" || d.Started == nil || len(d.Partitions) != 1 || d.Partitions[0] != (txnPartition{topic, 1}) {
+	if d.State != "Ongoing" || d.Started == nil || len(d.Partitions) != 1 || d.Partitions[0] != (admin.TxnPartition{Topic: topic, Partition: 1}) {
 		t.Errorf("described as %+v", d)
 	}
 	if got := s.mustRun("", "txn", "describe", id); !strings.Contains(got, topic+"/1") || !strings.Contains(got, "open for") {
@@ -72,9 +74,9 @@ func TestTransactionLifecycle(t *testing.T) {
 	}
 }
 
-func (s shell) describeTxn(id string) describedTxn {
+func (s shell) describeTxn(id string) admin.TxnDescription {
 	s.t.Helper()
-	var txns []describedTxn
+	var txns []admin.TxnDescription
 	if err := json.Unmarshal([]byte(s.mustRun("", "txn", "describe", id, "-o", "json")), &txns); err != nil {
 		s.t.Fatal(err)
 	}
@@ -184,7 +186,7 @@ func TestAbortByTransactionalID(t *testing.T) {
 		t.Errorf("--force with a transactional ID: %d %s", r.code, r.stderr)
 	}
 	before := s.describeTxn(name)
-	var aborted abortedTxn
+	var aborted admin.AbortedTxn
 	if err := json.Unmarshal([]byte(s.mustRun("", "txn", "abort", name, "-o", "json")), &aborted); err != nil || len(aborted.Partitions) != 2 {
 		t.Errorf("aborted %+v, %v", aborted, err)
 	}

@@ -1,4 +1,4 @@
-package cli
+package admin
 
 import (
 	"context"
@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// nextRecordOffset returns the first offset >= at that has a record visible at the isolation level.
+// NextRecordOffset returns the first offset >= at that has a record visible at the isolation level.
 // If one Fetch response contains no such record, it returns the offset after the fetched data.
-func (cl *client) nextRecordOffset(ctx context.Context, topic string, partition int32, at int64, level int8) (int64, error) {
+func (cl *Client) NextRecordOffset(ctx context.Context, topic string, partition int32, at int64, level int8) (int64, error) {
 	record, next, err := cl.firstRecord(ctx, topic, partition, at, level)
 	if record != nil {
 		next = record.Offset
@@ -22,7 +22,7 @@ func (cl *client) nextRecordOffset(ctx context.Context, topic string, partition 
 
 // firstRecord returns the first record with offset >= at that is visible at the isolation level, or
 // nil if one Fetch response contains none. It also returns the offset after the fetched data.
-func (cl *client) firstRecord(ctx context.Context, topic string, partition int32, at int64, level int8) (*kgo.Record, int64, error) {
+func (cl *Client) firstRecord(ctx context.Context, topic string, partition int32, at int64, level int8) (*kgo.Record, int64, error) {
 	records, next, err := cl.fetchRecords(ctx, topic, partition, at, level)
 	if len(records) > 0 {
 		return records[0], next, err
@@ -30,9 +30,9 @@ func (cl *client) firstRecord(ctx context.Context, topic string, partition int32
 	return nil, next, err
 }
 
-// visibleOffsets returns the offsets in [at, end) that have a record visible at the isolation
+// VisibleOffsets returns the offsets in [at, end) that have a record visible at the isolation
 // level.
-func (cl *client) visibleOffsets(ctx context.Context, topic string, partition int32, at, end int64, level int8) ([]int64, error) {
+func (cl *Client) VisibleOffsets(ctx context.Context, topic string, partition int32, at, end int64, level int8) ([]int64, error) {
 	var visible []int64
 	for at < end {
 		records, next, err := cl.fetchRecords(ctx, topic, partition, at, level)
@@ -52,8 +52,8 @@ func (cl *client) visibleOffsets(ctx context.Context, topic string, partition in
 // fetchRecords sends one Fetch request to the leader, bypassing the client's consumer. It returns
 // the records with offset >= at that are visible at the isolation level, and the offset after the
 // fetched data.
-func (cl *client) fetchRecords(ctx context.Context, topic string, partition int32, at int64, level int8) ([]*kgo.Record, int64, error) {
-	details, err := cl.topicDetails(ctx, topic)
+func (cl *Client) fetchRecords(ctx context.Context, topic string, partition int32, at int64, level int8) ([]*kgo.Record, int64, error) {
+	details, err := cl.TopicDetails(ctx, topic)
 	if err != nil {
 		return nil, at, err
 	}
@@ -69,12 +69,12 @@ func (cl *client) fetchRecords(ctx context.Context, topic string, partition int3
 	p.Partition, p.FetchOffset, p.PartitionMaxBytes = partition, at, 1<<20
 	t.Partitions = append(t.Partitions, p)
 	req.Topics = append(req.Topics, t)
-	resp, err := req.RequestWith(ctx, retryingBroker{cl.Broker(int(leader))})
+	resp, err := req.RequestWith(ctx, retryingBroker{cl.kafka.Broker(int(leader))})
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err != nil {
-		return nil, at, translateError(err, topic, "")
+		return nil, at, TranslateError(err, topic, "")
 	}
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
@@ -88,37 +88,37 @@ func (cl *client) fetchRecords(ctx context.Context, topic string, partition int3
 // its data.
 func decodeFetchedPartition(rp *kmsg.FetchResponseTopicPartition, topic string, at int64, level int8) ([]*kgo.Record, int64, error) {
 	isolation := kgo.ReadUncommitted()
-	if level == readCommitted {
+	if level == ReadCommitted {
 		isolation = kgo.ReadCommitted()
 	}
 	opts := kgo.ProcessFetchPartitionOpts{Offset: at, IsolationLevel: isolation, Topic: topic, Partition: rp.Partition}
 	fetched, next := kgo.ProcessFetchPartition(opts, rp, kgo.DefaultDecompressor(), nil)
 	if errors.Is(fetched.Err, kerr.KafkaStorageError) { // retriable in the protocol, but corruption needs an operator
-		return nil, at, &userError{
-			message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: the log is corrupt or the disk has failed "+
+		return nil, at, &Error{
+			Message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: the log is corrupt or the disk has failed "+
 				"(KAFKA_STORAGE_ERROR)", rp.Partition, topic, at),
-			hint: "check the broker logs; to inspect the log, stop the broker and run: moldau log verify DIR",
-			err:  fetched.Err,
+			Hint: "check the broker logs; to inspect the log, stop the broker and run: moldau log verify DIR",
+			Err:  fetched.Err,
 		}
 	}
 	if kerr.IsRetriable(fetched.Err) {
 		return nil, at, nil
 	}
 	if fetched.Err != nil {
-		return nil, at, translateError(fetched.Err, topic, "")
+		return nil, at, TranslateError(fetched.Err, topic, "")
 	}
 	return fetched.Records, next, nil
 }
 
-// checkEnds returns an error for each partition whose reported end offset is really the start of a
+// CheckEnds returns an error for each partition whose reported end offset is really the start of a
 // corrupt range. ListOffsets cannot distinguish the two, but a Fetch at that offset fails with a
 // storage error. See ADR 0006.
-func (cl *client) checkEnds(ctx context.Context, partitions map[string][]int32) error {
-	ends, err := cl.listOffsets(ctx, partitions, timestampLatest, readUncommitted) // a transaction's marker may come after the corruption
+func (cl *Client) CheckEnds(ctx context.Context, partitions map[string][]int32) error {
+	ends, err := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted) // a transaction's marker may come after the corruption
 	errs := []error{err}
 	for _, topic := range sortedKeys(ends) {
 		for _, p := range sortedKeys(ends[topic]) {
-			_, _, err := cl.fetchRecords(ctx, topic, p, ends[topic][p], readUncommitted)
+			_, _, err := cl.fetchRecords(ctx, topic, p, ends[topic][p], ReadUncommitted)
 			errs = append(errs, err)
 			if err != nil && !errors.Is(err, kerr.KafkaStorageError) {
 				return errors.Join(errs...) // do not wait for an unreachable broker once per partition
@@ -126,4 +126,15 @@ func (cl *client) checkEnds(ctx context.Context, partitions map[string][]int32) 
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// retryingBroker sends requests to one broker and retries them if the connection fails, which
+// kgo.Broker.Request does not. Connections also fail on a healthy broker: the client closes one
+// when it cancels a request on it, such as the pending fetch of a partition that is no longer
+// consumed.
+type retryingBroker struct{ broker *kgo.Broker }
+
+// Request implements kmsg.Requestor.
+func (b retryingBroker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	return b.broker.RetriableRequest(ctx, req)
 }

@@ -1,0 +1,37 @@
+// Package admin implements administrative operations for any Kafka-compatible cluster: describing
+// topics, groups and streams applications, moving committed offsets, and finding and aborting
+// transactions.
+//
+// An operation combines the requests that it needs and returns a value. It never prints and does
+// not read flags or the environment, so the command line and other front ends can share it. The
+// JSON encoding of the result types is the output of `moldau -o json` and must stay compatible.
+//
+// A failure with a known cause is an *Error, which has a message for the user and a hint, and wraps
+// the underlying Kafka or network error. The package uses only the Kafka protocol and imports no
+// broker code.
+package admin
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Client runs operations against one cluster. It is safe for concurrent use.
+type Client struct {
+	kafka *kgo.Client
+	kadm  *kadm.Client
+}
+
+// NewClient returns a Client that sends its requests through kafka, which the caller must close.
+// Connection errors have the most useful messages if kafka uses Dial.
+func NewClient(kafka *kgo.Client) *Client { return &Client{kafka, kadm.NewClient(kafka)} }
+
+// retryBackoff is the delay between retries. It is short because a user is waiting.
+const retryBackoff = 250 * time.Millisecond
+
+func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }

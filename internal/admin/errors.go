@@ -1,0 +1,153 @@
+package admin
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau"
+)
+
+// Error is an error worded for the user, with an optional hint on how to fix it.
+type Error struct {
+	Message string
+	Hint    string // empty if there is no known remedy
+	Err     error  // the cause, for errors.Is and As; may be nil
+}
+
+func (e *Error) Error() string { return e.Message }
+
+func (e *Error) Unwrap() error { return e.Err }
+
+// TranslateError converts a Kafka or network error into an Error. topic names the affected
+// topic, and message is the error message from the broker's response; either may be empty. Nil,
+// unrecognized errors and errors that already wrap an Error are returned unchanged.
+func TranslateError(err error, topic, message string) error {
+	if err == nil {
+		return nil
+	}
+	var f *Error
+	if errors.As(err, &f) {
+		return err
+	}
+	if err.Error() == unknownBroker {
+		return &Error{Message: "the broker ID does not exist in the cluster", Hint: "list brokers with: moldau cluster info", Err: err}
+	}
+	if strings.HasPrefix(err.Error(), connectionDied) {
+		return &Error{Message: "the connection closed before the broker responded", Hint: "check the broker with: moldau cluster info", Err: err}
+	}
+	var ke *kerr.Error
+	if !errors.As(err, &ke) {
+		return translateNetError(err)
+	}
+	s, known := errorTexts[moldau.Code(ke.Code)]
+	text := ""
+	switch {
+	case known && strings.Contains(s.message, "%s"):
+		text = fmt.Sprintf(s.message, topic)
+	case known:
+		text = s.message
+	default:
+		text = topicPrefix(topic) + strings.TrimSuffix(ke.Description, ".")
+	}
+	if message = strings.TrimSuffix(message, "."); message != "" && message != strings.TrimSuffix(ke.Description, ".") {
+		text += ": " + message
+	}
+	return &Error{
+		Message: fmt.Sprintf("%s (%s)", text, ke.Message),
+		Hint:    strings.ReplaceAll(hintFor(moldau.Code(ke.Code), message), "%s", topic),
+		Err:     err,
+	}
+}
+
+// errorText is the message and the hint for a Kafka error code. In both, %s stands for the topic or
+// other resource name.
+type errorText struct{ message, hint string }
+
+var errorTexts = map[moldau.Code]errorText{
+	moldau.UnknownTopicOrPartition:    {"topic %s does not exist", "list topics with: moldau topic list"},
+	moldau.TopicAlreadyExists:         {"topic %s already exists", "inspect it with: moldau topic describe %s (use --if-not-exists to ignore this error)"},
+	moldau.InvalidTopicException:      {"invalid topic name %s", "use 1 to 249 characters from a-z A-Z 0-9 . _ -"},
+	moldau.InvalidPartitions:          {"invalid partition count for topic %s", "a topic needs at least 1 partition, and the count can only be increased"},
+	moldau.InvalidReplicationFactor:   {"invalid replication factor for topic %s", "it cannot exceed the number of brokers; see: moldau cluster info"},
+	moldau.InvalidConfig:              {"invalid config for topic %s", "list valid keys and values with: moldau config docs"},
+	moldau.InvalidReplicaAssignment:   {"invalid replica assignment for topic %s", "list brokers with: moldau cluster info"},
+	moldau.PolicyViolation:            {"the request for topic %s violates a cluster policy", ""},
+	moldau.TopicDeletionDisabled:      {"cannot delete topic %s: topic deletion is disabled", "set delete.topic.enable=true on the brokers"},
+	moldau.TopicAuthorizationFailed:   {"not authorized to access topic %s", "request the permission, or use different credentials"},
+	moldau.ClusterAuthorizationFailed: {"not authorized to perform this cluster operation", "request the permission, or use different credentials"},
+	moldau.MessageTooLarge:            {"record exceeds the maximum message size of topic %s", "raise the limit with: moldau topic alter %s -c max.message.bytes=…"},
+	moldau.RecordListTooLarge:         {"batch exceeds the segment size of topic %s", "send smaller batches, or raise segment.bytes of %s"},
+	moldau.NotEnoughReplicas:          {"topic %s has fewer in-sync replicas than min.insync.replicas", "check the ISR with: moldau topic describe %s"},
+	moldau.NotEnoughReplicasAfterAppend: {
+		"the record was written, but topic %s has fewer in-sync replicas than min.insync.replicas", "check the ISR with: moldau topic describe %s"},
+	moldau.LeaderNotAvailable:         {"a partition of topic %s has no leader", "check the leaders with: moldau topic describe %s"},
+	moldau.OffsetOutOfRange:           {"offset is out of range for topic %s", "show the valid range with: moldau topic describe %s"},
+	moldau.UnsupportedVersion:         {"the broker does not support this request version", "check its version with: moldau cluster info"},
+	moldau.UnsupportedCompressionType: {"topic %s does not support this compression type", "choose another codec with --compression"},
+	moldau.InvalidTimestamp:           {"record timestamp is out of range for topic %s", "check message.timestamp.before.max.ms and message.timestamp.after.max.ms of %s"},
+	moldau.InvalidRecord:              {"topic %s rejected the record", ""},
+	moldau.CorruptMessage:             {"the broker received a corrupt batch for topic %s", "retry; if the error persists, check the network path to the broker for data corruption"},
+	moldau.KafkaStorageError:          {"broker storage error on topic %s", "check the broker logs"},
+	moldau.RequestTimedOut:            {"request for topic %s timed out; the outcome is unknown", "check the result with: moldau topic describe %s"},
+	moldau.GroupIDNotFound:            {"the group does not exist", "list groups with: moldau group list"},
+	moldau.NonEmptyGroup:              {"the group has active members", "stop its consumers first; list them with: moldau group describe"},
+	moldau.UnknownMemberID:            {"cannot set offsets while the group has active members", "stop its consumers first; list them with: moldau group describe"},
+	moldau.GroupSubscribedToTopic:     {"the group is still subscribed to topic %s", "stop its consumers first; list them with: moldau group describe"},
+	moldau.GroupAuthorizationFailed:   {"not authorized to access the group", "request the permission, or use different credentials"},
+	moldau.InvalidGroupID:             {"the group ID must not be empty", ""},
+	moldau.TransactionalIDNotFound:    {"transactional ID %s does not exist", "list transactional IDs with: moldau txn list"},
+	moldau.CoordinatorNotAvailable:    {"the group coordinator is not available", "retry later; if the error persists, check the broker logs and /healthz"},
+	moldau.NotCoordinator:             {"the broker is not currently the group's coordinator", "retry later; if the error persists, check the broker logs and /healthz"},
+	moldau.ThrottlingQuotaExceeded:    {"request quota exceeded for topic %s", "retry later"},
+}
+
+// unknownBroker is the text of kgo's unexported error for a broker ID that is not in the metadata.
+const unknownBroker = "unknown broker"
+
+// connectionDied starts an unexported error of the client. Its text promises a retry, but a caller
+// only sees it after the last retry.
+const connectionDied = "the broker connection has died"
+
+// hintFor returns the hint for an error code. For codes with several causes, the broker's message
+// selects the hint.
+func hintFor(code moldau.Code, message string) string {
+	switch {
+	case code == moldau.InvalidTopicException && (strings.Contains(message, "collide") || strings.Contains(message, "'.' and '_'")):
+		return "choose a name that differs from existing topics by more than '.' and '_'"
+	case code == moldau.InvalidRecord && strings.Contains(strings.ToLower(message), "key"):
+		return KeyRequiredHint
+	}
+	return errorTexts[code].hint
+}
+
+// KeyRequiredHint is the hint for a record that was rejected because it has no key.
+const KeyRequiredHint = "compacted topics require a key; use --key or --key-separator"
+
+func topicPrefix(topic string) string {
+	if topic == "" {
+		return ""
+	}
+	return "topic " + topic + ": "
+}
+
+// GroupError translates err and prefixes it with the group name, preserving the hint.
+func GroupError(name string, err error) error {
+	err = TranslateError(err, "", "")
+	f := &Error{Message: fmt.Sprintf("group %s: %v", name, err), Err: err}
+	var inner *Error
+	if errors.As(err, &inner) {
+		f.Hint = inner.Hint
+	}
+	return f
+}
+
+// plural formats a count and its noun: "1 member", "2 members".
+func plural(n int64, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprintf("%d %s", n, noun)
+}

@@ -1,0 +1,276 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// GroupDescription holds the members, offsets and lag of a group.
+type GroupDescription struct {
+	Name         string           `json:"name"`
+	State        string           `json:"state"`
+	Type         string           `json:"type"` // "classic" or "consumer" (KIP-848)
+	ProtocolType string           `json:"protocolType"`
+	Protocol     string           `json:"protocol"`
+	Coordinator  int32            `json:"coordinator"`
+	Members      []GroupMember    `json:"members"`
+	Partitions   []GroupPartition `json:"partitions"`
+	LagRecords   int64            `json:"lagRecords"` // sum over the partitions with a known lag
+}
+
+// GroupMember is a member of a group and the number of partitions assigned to it.
+type GroupMember struct {
+	ID         string `json:"id"`
+	Instance   string `json:"instanceId,omitempty"`
+	ClientID   string `json:"clientId"`
+	Host       string `json:"host"`
+	Partitions int    `json:"partitions"`
+}
+
+// GroupPartition is a group's progress in one partition. Unknown values are nil.
+type GroupPartition struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    *int64 `json:"offset"` // committed
+	End       *int64 `json:"endOffset"`
+	Lag       *int64 `json:"lagRecords"`
+	// LagSeconds is the age, by its timestamp, of the next record that the group will consume.
+	LagSeconds *float64 `json:"lagSeconds"`
+	Member     string   `json:"member,omitempty"`
+}
+
+// IsBeyondEnd reports whether the committed offset exceeds the end offset, which means that the log
+// has lost records.
+func (p GroupPartition) IsBeyondEnd() bool {
+	return p.Offset != nil && p.End != nil && *p.Offset > *p.End
+}
+
+// DescribeGroup returns the members of a group and its lag in every partition of the topics that it
+// consumes. Record ages are relative to now. If the group does not exist, the error wraps
+// kerr.GroupIDNotFound.
+func (cl *Client) DescribeGroup(ctx context.Context, name string, now time.Time) (GroupDescription, error) {
+	g, err := cl.describeConsumed(ctx, name, now)
+	if err == nil {
+		err = cl.addUnconsumedPartitions(ctx, &g)
+	}
+	return g, err
+}
+
+// describeConsumed is like DescribeGroup but omits partitions without a member or committed offset.
+func (cl *Client) describeConsumed(ctx context.Context, name string, now time.Time) (GroupDescription, error) {
+	g, assigned, err := cl.DescribeMembers(ctx, name)
+	if err == nil {
+		err = cl.measureLag(ctx, &g, assigned, now)
+	}
+	return g, err
+}
+
+// DescribeMembers returns a group's description, without lag, and its partition assignments.
+func (cl *Client) DescribeMembers(ctx context.Context, name string) (GroupDescription, Assignments, error) {
+	described, err := cl.kadm.DescribeGroups(ctx, name)
+	d := described[name]
+	if err == nil && (d.State == "Dead" || errors.Is(d.Err, kerr.GroupIDNotFound)) {
+		return cl.describeConsumerProtocolGroup(ctx, name)
+	}
+	if err = cmp.Or(err, d.Err); err != nil {
+		return GroupDescription{}, nil, GroupError(name, err)
+	}
+	g := GroupDescription{
+		Name: name, State: d.State, Type: "classic", ProtocolType: d.ProtocolType, Protocol: d.Protocol, Coordinator: d.Coordinator.NodeID,
+		Members: []GroupMember{},
+	}
+	assigned := make(Assignments)
+	for _, m := range d.Members {
+		member := GroupMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}
+		if m.InstanceID != nil {
+			member.Instance = *m.InstanceID
+		}
+		if a, ok := m.Assigned.AsConsumer(); ok {
+			for _, t := range a.Topics {
+				for _, p := range t.Partitions {
+					assigned.add(t.Topic, p, m.MemberID)
+					member.Partitions++
+				}
+			}
+		}
+		g.Members = append(g.Members, member)
+	}
+	return g, assigned, nil
+}
+
+// describeConsumerProtocolGroup is DescribeMembers for a group that uses the consumer protocol
+// (KIP-848). Older brokers have no such groups.
+func (cl *Client) describeConsumerProtocolGroup(ctx context.Context, name string) (GroupDescription, Assignments, error) {
+	described, err := cl.kadm.DescribeConsumerGroups(ctx, name)
+	d, known := described[name]
+	if !known || errors.Is(d.Err, kerr.GroupIDNotFound) {
+		return GroupDescription{}, nil, &Error{Message: fmt.Sprintf("group %s does not exist", name), Hint: "list groups with: moldau group list", Err: kerr.GroupIDNotFound}
+	}
+	if err = cmp.Or(err, d.Err); err != nil {
+		return GroupDescription{}, nil, GroupError(name, err)
+	}
+	g := GroupDescription{
+		Name: name, State: d.State, Type: "consumer", ProtocolType: "consumer", Protocol: d.AssignorName, Coordinator: d.Coordinator.NodeID,
+		Members: []GroupMember{},
+	}
+	assigned := make(Assignments)
+	for _, m := range d.Members {
+		member := GroupMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}
+		if m.InstanceID != nil {
+			member.Instance = *m.InstanceID
+		}
+		for topic, partitions := range m.Assignment {
+			for p := range partitions {
+				assigned.add(topic, p, m.MemberID)
+				member.Partitions++
+			}
+		}
+		g.Members = append(g.Members, member)
+	}
+	return g, assigned, nil
+}
+
+// Assignments maps topic and partition to the ID of the assigned member.
+type Assignments map[string]map[int32]string
+
+func (a Assignments) add(topic string, partition int32, member string) {
+	if a[topic] == nil {
+		a[topic] = make(map[int32]string)
+	}
+	a[topic][partition] = member
+}
+
+// measureLag fills in the offsets and lag of every partition that has a committed offset or an
+// assigned member.
+func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned Assignments, now time.Time) error {
+	responses, err := cl.kadm.FetchOffsets(ctx, g.Name)
+	if err != nil {
+		return GroupError(g.Name, err)
+	}
+	partitions := make(map[string][]int32)
+	for _, topic := range slices.Sorted(maps.Keys(union(responses, assigned))) {
+		both := union(responses[topic], assigned[topic])
+		partitions[topic] = slices.Sorted(maps.Keys(both))
+	}
+	ends, err := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
+	if err != nil && len(ends) == 0 {
+		return err
+	}
+	g.Partitions = []GroupPartition{}
+	for _, topic := range sortedKeys(partitions) {
+		for _, p := range partitions[topic] {
+			at := GroupPartition{Topic: topic, Partition: p, End: ends.Lookup(topic, p), Member: assigned[topic][p]}
+			if r, ok := responses.Lookup(topic, p); ok && r.Err == nil && r.At >= 0 {
+				at.Offset = &r.At
+			}
+			if at.Offset != nil && at.End != nil && !at.IsBeyondEnd() {
+				lag := *at.End - *at.Offset
+				at.Lag = &lag
+				g.LagRecords += lag
+				at.LagSeconds = cl.lagSeconds(ctx, at, *at.Offset, now)
+			}
+			g.Partitions = append(g.Partitions, at)
+		}
+	}
+	return nil
+}
+
+// addUnconsumedPartitions adds the partitions of the group's topics that have neither a committed
+// offset nor a member. Without them, the reported lag would wrongly appear complete.
+func (cl *Client) addUnconsumedPartitions(ctx context.Context, g *GroupDescription) error {
+	var listed kadm.TopicsSet
+	for _, p := range g.Partitions {
+		listed.Add(p.Topic, p.Partition)
+	}
+	if len(listed) == 0 {
+		return nil // kadm treats an empty list as all topics
+	}
+	details, err := cl.kadm.ListTopicsWithInternal(ctx, listed.Topics()...)
+	if err != nil {
+		return GroupError(g.Name, err)
+	}
+	unconsumed := make(map[string][]int32)
+	details.EachPartition(func(p kadm.PartitionDetail) {
+		if !listed.Lookup(p.Topic, p.Partition) {
+			unconsumed[p.Topic] = append(unconsumed[p.Topic], p.Partition)
+		}
+	})
+	ends, _ := cl.ListOffsets(ctx, unconsumed, TimestampLatest, ReadUncommitted) // a missing end offset is shown as unknown
+	for topic, partitions := range unconsumed {
+		for _, p := range partitions {
+			g.Partitions = append(g.Partitions, GroupPartition{Topic: topic, Partition: p, End: ends.Lookup(topic, p)})
+		}
+	}
+	slices.SortFunc(g.Partitions, func(a, b GroupPartition) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	return nil
+}
+
+// union returns the set of keys that are in a or b.
+func union[K comparable, A, B any](a map[K]A, b map[K]B) map[K]bool {
+	both := make(map[K]bool, len(a)+len(b))
+	for k := range a {
+		both[k] = true
+	}
+	for k := range b {
+		both[k] = true
+	}
+	return both
+}
+
+// lagSeconds returns the age in seconds of the first record at or after offset next, or nil if it
+// cannot be determined.
+func (cl *Client) lagSeconds(ctx context.Context, at GroupPartition, next int64, now time.Time) *float64 {
+	seconds := 0.0
+	if *at.Lag == 0 {
+		return &seconds
+	}
+	record, _, err := cl.firstRecord(ctx, at.Topic, at.Partition, next, ReadUncommitted)
+	if err != nil || record == nil {
+		return nil // the record was deleted or there is no leader
+	}
+	seconds = max(now.Sub(record.Timestamp).Seconds(), 0)
+	return &seconds
+}
+
+// GroupSummary is a group as listed by its coordinator.
+type GroupSummary struct {
+	Name         string `json:"name"`
+	State        string `json:"state"`
+	Type         string `json:"type"` // "classic" or "consumer" (KIP-848)
+	ProtocolType string `json:"protocolType"`
+	Coordinator  int32  `json:"coordinator"`
+}
+
+// ListGroups returns the groups of all coordinators, sorted by name. It sends ListGroups directly
+// because kadm does not expose the group type.
+func (cl *Client) ListGroups(ctx context.Context, states, types []string) ([]GroupSummary, error) {
+	req := kmsg.NewPtrListGroupsRequest()
+	req.StatesFilter, req.TypesFilter = states, types
+	groups := []GroupSummary{}
+	for _, shard := range cl.kafka.RequestSharded(ctx, req) {
+		if shard.Err != nil {
+			return nil, shard.Err
+		}
+		resp := shard.Resp.(*kmsg.ListGroupsResponse)
+		if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
+			return nil, err
+		}
+		for _, g := range resp.Groups {
+			groups = append(groups, GroupSummary{g.Group, g.GroupState, strings.ToLower(g.GroupType), g.ProtocolType, shard.Meta.NodeID})
+		}
+	}
+	slices.SortFunc(groups, func(a, b GroupSummary) int { return cmp.Compare(a.Name, b.Name) })
+	return groups, nil
+}

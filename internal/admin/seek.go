@@ -1,0 +1,170 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+// SeekOptions selects the new offsets of a group: either To in Topics, or Offsets.
+type SeekOptions struct {
+	To     Position
+	Topics []string // if empty, all topics for which the group has committed offsets
+
+	Offsets Offsets // if not empty, To and Topics are ignored
+	Source  string  // the origin of Offsets, such as a file name, for error messages
+
+	DryRun bool // compute the changes without committing them
+}
+
+// SeekGroup sets the committed offsets of a group that has no active members. It returns the
+// changes, sorted by topic and partition.
+func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([]OffsetChange, error) {
+	before, err := cl.FetchCommittedOffsets(ctx, group)
+	if err != nil && len(o.Offsets) == 0 && len(o.Topics) == 0 {
+		return nil, err
+	}
+	var after Offsets
+	if len(o.Offsets) > 0 {
+		after, err = cl.validateSeekOffsets(ctx, o.Offsets, o.Source)
+	} else {
+		after, err = cl.resolveSeekOffsets(ctx, o.To, o.Topics, before)
+	}
+	if err != nil {
+		return nil, err
+	}
+	changes := []OffsetChange{}
+	for _, at := range after.ToSortedList(group) {
+		changes = append(changes, OffsetChange{at.Topic, at.Partition, before.Lookup(at.Topic, at.Partition), at.Offset})
+	}
+	if o.DryRun {
+		return changes, nil
+	}
+	return changes, cl.commitOffsets(ctx, group, after)
+}
+
+// OffsetChange is the committed offset of one partition before and after a seek.
+type OffsetChange struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Before    *int64 `json:"before"` // nil if no offset was committed
+	After     int64  `json:"after"`
+}
+
+// commitOffsets commits offsets for a group that has no active members.
+func (cl *Client) commitOffsets(ctx context.Context, group string, at Offsets) error {
+	responses, err := cl.kadm.CommitOffsets(ctx, group, at.toCommitOffsets())
+	if err == nil {
+		err = responses.Error()
+	}
+	if err != nil {
+		return GroupError(group, err)
+	}
+	return nil
+}
+
+// resolveSeekOffsets resolves to in every partition of topics or, if topics is empty, of the topics
+// in before. It returns an error if an offset is out of range.
+func (cl *Client) resolveSeekOffsets(ctx context.Context, to Position, topics []string, before Offsets) (Offsets, error) {
+	partitions := make(map[string][]int32)
+	if len(topics) == 0 {
+		topics = sortedKeys(before)
+	}
+	details, err := cl.TopicDetails(ctx, topics...)
+	if err != nil {
+		return nil, err
+	}
+	for _, topic := range topics {
+		partitions[topic] = details[topic].Partitions.Numbers()
+	}
+	b, err := cl.FetchOffsetBounds(ctx, partitions, ReadUncommitted)
+	if err != nil {
+		return nil, err
+	}
+	after, err := cl.ResolvePosition(ctx, to, partitions, b)
+	if err != nil {
+		return nil, err
+	}
+	return after, b.CheckInRange(after, "specify an offset that is valid in all partitions, or set offsets per partition with --file")
+}
+
+// validateSeekOffsets checks offsets from source against the cluster and returns a copy in which
+// any offset below the log start offset is raised to it.
+func (cl *Client) validateSeekOffsets(ctx context.Context, saved Offsets, source string) (Offsets, error) {
+	partitions := make(map[string][]int32)
+	details, err := cl.TopicDetails(ctx, sortedKeys(saved)...)
+	if err != nil {
+		return nil, err
+	}
+	for topic := range saved {
+		partitions[topic] = sortedKeys(saved[topic])
+		for _, p := range partitions[topic] {
+			if _, ok := details[topic].Partitions[p]; !ok {
+				return nil, &Error{Message: fmt.Sprintf("%s: topic %s has no partition %d", source, topic, p), Hint: "moldau topic describe " + topic}
+			}
+		}
+	}
+	b, err := cl.FetchOffsetBounds(ctx, partitions, ReadUncommitted)
+	if err != nil {
+		return nil, err
+	}
+	after := make(Offsets)
+	for topic := range saved {
+		for p, at := range saved[topic] {
+			after.Set(topic, p, max(at, b.Start[topic][p]))
+		}
+	}
+	return after, b.CheckInRange(after, "correct the line in "+source)
+}
+
+// FetchCommittedOffsets returns a group's committed offsets. It returns an error if there are none.
+func (cl *Client) FetchCommittedOffsets(ctx context.Context, name string) (Offsets, error) {
+	responses, err := cl.kadm.FetchOffsets(ctx, name)
+	if err != nil {
+		return nil, GroupError(name, err)
+	}
+	found := make(Offsets)
+	for topic, partitions := range responses {
+		for p, r := range partitions {
+			if r.Err != nil {
+				return nil, GroupError(name, TranslateError(r.Err, topic, ""))
+			}
+			found.Set(topic, p, r.At)
+		}
+	}
+	if len(found) == 0 {
+		return nil, &Error{Message: fmt.Sprintf("group %s has committed no offsets", name), Hint: "list groups with: moldau group list"}
+	}
+	return found, nil
+}
+
+// GroupOffset is an offset that a group has committed.
+type GroupOffset struct {
+	Group     string `json:"group"`
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+}
+
+// ToSortedList returns the offsets sorted by topic and partition.
+func (o Offsets) ToSortedList(group string) []GroupOffset {
+	list := []GroupOffset{}
+	for _, topic := range sortedKeys(o) {
+		for _, p := range sortedKeys(o[topic]) {
+			list = append(list, GroupOffset{group, topic, p, o[topic][p]})
+		}
+	}
+	return list
+}
+
+// toCommitOffsets converts o to the type that kadm accepts for commits.
+func (o Offsets) toCommitOffsets() kadm.Offsets {
+	var out kadm.Offsets
+	for topic, partitions := range o {
+		for p, at := range partitions {
+			out.AddOffset(topic, p, at, -1)
+		}
+	}
+	return out
+}

@@ -1,0 +1,100 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// Application is a Moldau streams or Kafka Streams application as seen from the cluster: a group,
+// and the internal topics whose names start with its ID.
+type Application struct {
+	Group    GroupDescription
+	topics   kadm.TopicDetails // internal topics: repartition topics and changelogs
+	Topology Topology          // as reported by the members; may be partial or empty
+	tasks    map[string]int    // topic to ID of the sub-topology that reads it or uses it as a changelog
+}
+
+// Assignor names that identify the library of an application.
+const (
+	protocolMoldau = "moldau-streams"
+	protocolKafka  = "stream"
+)
+
+// internalTopicSuffix matches the part of an internal topic's name after the application ID.
+var internalTopicSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|subscription-registration-topic|subscription-response-topic)$`)
+
+// topicKind classifies a topic as "input", "repartition" or "changelog" for the application name.
+func topicKind(name, topic string) string {
+	rest, hasPrefix := strings.CutPrefix(topic, name)
+	switch found := internalTopicSuffix.FindStringSubmatch(rest); {
+	case !hasPrefix || found == nil:
+		return "input"
+	case found[1] == "changelog":
+		return "changelog"
+	}
+	return "repartition"
+}
+
+// LoadApplication returns the group, internal topics and topology of an application. It fails if
+// the group is a plain consumer group. A missing group is not an error as long as internal topics
+// exist.
+func (cl *Client) LoadApplication(ctx context.Context, name string, now time.Time) (*Application, error) {
+	topics, err := cl.listInternalTopics(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	a := &Application{topics: topics, tasks: make(map[string]int)}
+	if a.Group, err = cl.describeConsumed(ctx, name, now); err != nil {
+		if len(topics) == 0 || !errors.Is(err, kerr.GroupIDNotFound) {
+			return nil, err
+		}
+		a.Group = GroupDescription{Name: name, State: "Dead"}
+	}
+	if p := a.Group.Protocol; p != "" && p != protocolMoldau && p != protocolKafka {
+		return nil, &Error{Message: fmt.Sprintf("%s is a plain consumer group (assignor %s), not a streams application", name, p), Hint: "moldau group describe " + name}
+	}
+	if err := cl.measureUncommittedLag(ctx, a, now); err != nil {
+		return nil, err
+	}
+	return a, cl.loadTopology(ctx, a)
+}
+
+// listInternalTopics returns an application's internal topics. It excludes those of other
+// applications whose ID starts with name and a dash.
+func (cl *Client) listInternalTopics(ctx context.Context, name string) (kadm.TopicDetails, error) {
+	all, err := cl.kadm.ListTopics(ctx)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	groups, err := cl.ListGroups(ctx, nil, nil)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	internal := make(kadm.TopicDetails)
+	for topic, d := range all {
+		ownedByOther := slices.ContainsFunc(groups, func(g GroupSummary) bool {
+			return strings.HasPrefix(g.Name, name+"-") && topicKind(g.Name, topic) != "input"
+		})
+		if topicKind(name, topic) != "input" && !ownedByOther {
+			internal[topic] = d
+		}
+	}
+	return internal, nil
+}
+
+// taskID returns the ID of the task that owns a partition, such as "1_0", or "" if it is unknown.
+func (a *Application) taskID(topic string, partition int32) string {
+	sub, ok := a.tasks[topic]
+	if !ok {
+		return ""
+	}
+	return fmt.Sprintf("%d_%d", sub, partition)
+}

@@ -1,0 +1,63 @@
+package admin
+
+import (
+	"context"
+	"slices"
+)
+
+// ApplicationDescription holds the members, tasks and internal topics of an application.
+type ApplicationDescription struct {
+	Name       string          `json:"name"`
+	State      string          `json:"state"`
+	Library    string          `json:"library,omitempty"` // "moldau" or "kafka"; empty if the application is not running
+	Members    []StreamsMember `json:"members"`
+	Inputs     []string        `json:"inputs"`
+	Topics     []InternalTopic `json:"internalTopics"`
+	LagRecords int64           `json:"lagRecords"`
+}
+
+// StreamsMember is one group member: a Moldau streams instance or a Kafka Streams thread.
+type StreamsMember struct {
+	GroupMember
+	Tasks []string `json:"tasks"`
+}
+
+// InternalTopic describes a repartition topic or a changelog.
+type InternalTopic struct {
+	Name       string `json:"name"`
+	Kind       string `json:"kind"` // repartition or changelog
+	Partitions int    `json:"partitions"`
+	Bytes      int64  `json:"bytes"`
+}
+
+// DescribeApplication lists the tasks of each member and the sizes of the internal topics.
+func (cl *Client) DescribeApplication(ctx context.Context, a *Application) ApplicationDescription {
+	d := ApplicationDescription{Name: a.Group.Name, State: a.Group.State, Members: []StreamsMember{}, Inputs: []string{}, Topics: []InternalTopic{}, LagRecords: a.Group.LagRecords}
+	switch a.Group.Protocol {
+	case protocolMoldau:
+		d.Library = "moldau"
+	case protocolKafka:
+		d.Library = "kafka"
+	}
+	tasks := make(map[string][]string) // by member
+	for _, p := range a.Group.Partitions {
+		if t := a.taskID(p.Topic, p.Partition); p.Member != "" && t != "" && !slices.Contains(tasks[p.Member], t) {
+			tasks[p.Member] = append(tasks[p.Member], t)
+		}
+		if topicKind(a.Group.Name, p.Topic) == "input" && !slices.Contains(d.Inputs, p.Topic) {
+			d.Inputs = append(d.Inputs, p.Topic)
+		}
+	}
+	for _, m := range a.Group.Members {
+		slices.Sort(tasks[m.ID])
+		d.Members = append(d.Members, StreamsMember{m, append([]string{}, tasks[m.ID]...)})
+	}
+	for _, name := range sortedKeys(a.topics) {
+		t := InternalTopic{Name: name, Kind: topicKind(a.Group.Name, name), Partitions: len(a.topics[name].Partitions)}
+		for _, size := range cl.logSizes(ctx, a.topics[name]) {
+			t.Bytes += size
+		}
+		d.Topics = append(d.Topics, t)
+	}
+	return d
+}

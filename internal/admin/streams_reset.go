@@ -1,0 +1,135 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// ResetOptions configures ResetApplication.
+type ResetOptions struct {
+	To     Position // the new position in the input topics
+	Inputs []string // if empty, all input topics with committed offsets
+	Keep   []string // topics to keep although their names match the internal topics
+	DryRun bool     // compute the result without changing anything
+	Force  bool     // remove the group's members instead of failing if it has any
+}
+
+// ResetResult lists what a reset changed, or would change in a dry run.
+type ResetResult struct {
+	Members []string       `json:"removedMembers,omitempty"`
+	Offsets []OffsetChange `json:"offsets"` // input topics only
+	Topics  []string       `json:"deletedTopics"`
+}
+
+// ResetApplication commits the new input offsets and then deletes the internal topics. With
+// this order, a retry after an interruption finds the same input topics.
+func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetOptions) (ResetResult, error) {
+	name := a.Group.Name
+	result := ResetResult{Offsets: []OffsetChange{}, Topics: append([]string{}, sortedKeys(a.topics)...)}
+	result.Topics = slices.DeleteFunc(result.Topics, func(t string) bool { return slices.Contains(o.Keep, t) })
+	for _, m := range a.Group.Members {
+		result.Members = append(result.Members, m.ID)
+	}
+	if n := len(a.Group.Members); n > 0 && !o.Force {
+		return result, &Error{
+			Message: fmt.Sprintf("cannot reset: application %s is running (%s)", name, plural(int64(n), "member")),
+			Hint: "stop all instances, and use --force to remove killed ones before their sessions time out; " +
+				"list members with: moldau streams describe " + name,
+		}
+	} else if n > 0 && !o.DryRun {
+		if err := cl.removeMembers(ctx, a.Group); err != nil {
+			return result, err
+		}
+	}
+	before, inputs := make(Offsets), o.Inputs
+	for _, p := range a.Group.Partitions {
+		if p.Offset == nil || topicKind(name, p.Topic) != "input" {
+			continue
+		}
+		if before[p.Topic] == nil && len(o.Inputs) == 0 {
+			inputs = append(inputs, p.Topic)
+		}
+		before.Set(p.Topic, p.Partition, *p.Offset)
+	}
+	if len(inputs) > 0 {
+		after, err := cl.resolveSeekOffsets(ctx, o.To, inputs, before)
+		if err != nil {
+			return result, err
+		}
+		for _, at := range after.ToSortedList(name) {
+			result.Offsets = append(result.Offsets, OffsetChange{at.Topic, at.Partition, before.Lookup(at.Topic, at.Partition), at.Offset})
+		}
+		if !o.DryRun {
+			if err := cl.commitOffsets(ctx, name, after); err != nil {
+				return result, err
+			}
+		}
+	}
+	if o.DryRun || len(result.Topics) == 0 {
+		return result, nil
+	}
+	responses, err := cl.kadm.DeleteTopics(ctx, result.Topics...)
+	if err != nil {
+		return result, TranslateError(err, "", "")
+	}
+	for _, r := range responses.Sorted() {
+		if r.Err != nil {
+			return result, TranslateError(r.Err, r.Topic, r.ErrMessage)
+		}
+	}
+	return result, nil
+}
+
+// rejoinWait is how long a live member may take to notice its removal and rejoin. It is slightly
+// longer than the heartbeat interval of Kafka clients.
+const rejoinWait = 4 * time.Second
+
+// removeMembers removes all members from a group. It fails if one rejoins within rejoinWait.
+func (cl *Client) removeMembers(ctx context.Context, g GroupDescription) error {
+	req := kmsg.NewPtrLeaveGroupRequest()
+	req.Group = g.Name
+	for _, m := range g.Members {
+		member := kmsg.NewLeaveGroupRequestMember()
+		if member.MemberID = m.ID; m.Instance != "" { // a static member is identified by its instance ID alone (KIP-345)
+			member.MemberID, member.InstanceID = "", &m.Instance
+		}
+		member.Reason = kmsg.StringPtr("moldau streams reset --force")
+		req.Members = append(req.Members, member)
+	}
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return GroupError(g.Name, err)
+	}
+	for _, m := range resp.Members {
+		if err := kerr.ErrorForCode(m.ErrorCode); err != nil && !errors.Is(err, kerr.UnknownMemberID) { // the member has already left
+			return GroupError(g.Name, err)
+		}
+	}
+	for begun := time.Now(); time.Since(begun) < rejoinWait; {
+		current, err := cl.describeConsumed(ctx, g.Name, begun)
+		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // an empty group without offsets may be deleted
+			return err
+		}
+		if n := len(current.Members); n > 0 {
+			return &Error{
+				Message: fmt.Sprintf("cannot reset: %s of application %s rejoined, so it is still running", plural(int64(n), "member"), g.Name),
+				Hint:    "stop all instances first",
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(rejoinWait / 20):
+		}
+	}
+	return nil
+}

@@ -1,0 +1,141 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+)
+
+// TopicDescription holds the partitions and configs of a topic.
+type TopicDescription struct {
+	Name        string                 `json:"name"`
+	ID          string                 `json:"id"`
+	Internal    bool                   `json:"internal"`
+	Replication int                    `json:"replicationFactor"`
+	Partitions  []PartitionDescription `json:"partitions"`
+	Configs     []ConfigEntry          `json:"configs"`
+}
+
+// PartitionDescription is one partition of a TopicDescription. Start and End are nil if the
+// partition has no leader. Bytes is nil if the broker did not report the size.
+type PartitionDescription struct {
+	Partition   int32   `json:"partition"`
+	Leader      int32   `json:"leader"`
+	LeaderEpoch int32   `json:"leaderEpoch"`
+	Replicas    []int32 `json:"replicas"`
+	ISR         []int32 `json:"isr"`
+	Start       *int64  `json:"startOffset"`
+	End         *int64  `json:"endOffset"`
+	Bytes       *int64  `json:"bytes"`
+}
+
+// DescribeTopic adds offsets, log sizes and configs to a topic's metadata.
+func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConfigs bool) (TopicDescription, error) {
+	t := TopicDescription{
+		Name:        d.Topic,
+		ID:          moldau.TopicID(d.ID).String(),
+		Internal:    d.IsInternal,
+		Replication: d.Partitions.NumReplicas(),
+	}
+	withLeader := make(map[string][]int32, 1)
+	for _, p := range d.Partitions.Sorted() {
+		if p.Leader >= 0 {
+			withLeader[d.Topic] = append(withLeader[d.Topic], p.Partition)
+		}
+	}
+	starts, err := cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted)
+	if err != nil {
+		return t, err
+	}
+	ends, err := cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
+	if err != nil {
+		return t, err
+	}
+	sizes := cl.logSizes(ctx, d)
+	for _, p := range d.Partitions.Sorted() {
+		described := PartitionDescription{
+			Partition: p.Partition, Leader: p.Leader, LeaderEpoch: p.LeaderEpoch, Replicas: p.Replicas, ISR: p.ISR,
+			Start: starts.Lookup(d.Topic, p.Partition), End: ends.Lookup(d.Topic, p.Partition),
+		}
+		if size, ok := sizes[p.Partition]; ok {
+			described.Bytes = &size
+		}
+		t.Partitions = append(t.Partitions, described)
+	}
+	t.Configs, err = cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, d.Topic, nil, allConfigs)
+	return t, err
+}
+
+// logSizes returns the size in bytes of each partition's log on its leader. It omits partitions
+// whose size is unavailable instead of failing, because sizes are optional and DescribeLogDirs
+// requires a separate permission.
+func (cl *Client) logSizes(ctx context.Context, d kadm.TopicDetail) map[int32]int64 {
+	sizes := make(map[int32]int64)
+	var topic kadm.TopicsSet
+	topic.Add(d.Topic, d.Partitions.Numbers()...)
+	brokers, _ := cl.kadm.DescribeAllLogDirs(ctx, topic) // partial results are acceptable
+	for _, dir := range brokers.Sorted() {
+		for _, p := range dir.Topics[d.Topic] {
+			if !p.IsFuture && d.Partitions[p.Partition].Leader == p.Broker {
+				sizes[p.Partition] = p.Size
+			}
+		}
+	}
+	return sizes
+}
+
+// TopicDetails returns the metadata of the named topics. Per-topic errors are joined and returned
+// along with the metadata.
+func (cl *Client) TopicDetails(ctx context.Context, names ...string) (kadm.TopicDetails, error) {
+	details, err := cl.kadm.ListTopicsWithInternal(ctx, names...)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	var errs []error
+	for _, name := range names {
+		d, ok := details[name]
+		if !ok {
+			return nil, fmt.Errorf("topic %s is missing from the Metadata response", name)
+		}
+		if d.Err != nil {
+			errs = append(errs, TranslateError(d.Err, name, ""))
+		}
+	}
+	return details, errors.Join(errs...)
+}
+
+// TopicSummary holds the partition counts and health of a topic.
+type TopicSummary struct {
+	Name            string `json:"name"`
+	ID              string `json:"id"`
+	Partitions      int    `json:"partitions"`
+	Replication     int    `json:"replicationFactor"`
+	Internal        bool   `json:"internal"`
+	UnderReplicated int    `json:"underReplicatedPartitions"`
+	Offline         int    `json:"offlinePartitions"`
+}
+
+// SummarizeTopic counts the partitions in a topic's metadata.
+func SummarizeTopic(d kadm.TopicDetail) TopicSummary {
+	t := TopicSummary{
+		Name:        d.Topic,
+		ID:          moldau.TopicID(d.ID).String(),
+		Partitions:  len(d.Partitions),
+		Replication: d.Partitions.NumReplicas(),
+		Internal:    d.IsInternal,
+	}
+	for _, p := range d.Partitions {
+		if p.Leader < 0 {
+			t.Offline++
+		}
+		if len(p.ISR) < len(p.Replicas) {
+			t.UnderReplicated++
+		}
+	}
+	return t
+}

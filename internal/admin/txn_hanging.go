@@ -1,0 +1,165 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau/internal/kit/saturate"
+)
+
+// OpenTxn is a transaction that is open in a partition.
+type OpenTxn struct {
+	Topic            string    `json:"topic"`
+	Partition        int32     `json:"partition"`
+	Producer         int64     `json:"producer"`
+	Epoch            int16     `json:"epoch"`
+	CoordinatorEpoch int32     `json:"coordinatorEpoch"`
+	Start            int64     `json:"startOffset"`
+	LastWrite        time.Time `json:"lastWrite"`
+}
+
+// listOpenTxns returns the transactions that are open in the given topics or partitions, according
+// to DescribeProducers.
+func (cl *Client) listOpenTxns(ctx context.Context, topics kadm.TopicsSet) ([]OpenTxn, error) {
+	described, err := cl.kadm.DescribeProducers(ctx, topics)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	var open []OpenTxn
+	for _, p := range described.SortedPartitions() {
+		if p.Err != nil {
+			return nil, TranslateError(p.Err, p.Topic, p.ErrMessage)
+		}
+		for _, d := range p.ActiveProducers.Sorted() {
+			if d.CurrentTxnStartOffset >= 0 {
+				open = append(open, OpenTxn{d.Topic, d.Partition, d.ProducerID, d.ProducerEpoch, d.CoordinatorEpoch, d.CurrentTxnStartOffset,
+					time.UnixMilli(d.LastTimestamp)})
+			}
+		}
+	}
+	return open, nil
+}
+
+// FindHangingTxns returns the open transactions that no coordinator tracks and whose last write is
+// not after before. It searches all topics if topics is empty.
+func (cl *Client) FindHangingTxns(ctx context.Context, topics []string, before time.Time) ([]OpenTxn, error) {
+	details, err := cl.kadm.ListTopicsWithInternal(ctx, topics...)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	for _, d := range details.Sorted() {
+		if d.Err != nil {
+			return nil, TranslateError(d.Err, d.Topic, "")
+		}
+	}
+	open, err := cl.listOpenTxns(ctx, details.TopicsSet())
+	if err != nil {
+		return nil, err
+	}
+	open = slices.DeleteFunc(open, func(o OpenTxn) bool { return o.LastWrite.After(before) })
+	if len(open) == 0 {
+		return []OpenTxn{}, nil
+	}
+	known, err := cl.describeProducerTxns(ctx, open...)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(open, func(o OpenTxn) bool { return slices.ContainsFunc(known, o.isPartOf) }), nil
+}
+
+// describeProducerTxns returns the coordinators' state for the producers of the given transactions.
+func (cl *Client) describeProducerTxns(ctx context.Context, open ...OpenTxn) ([]TxnDescription, error) {
+	var producers []int64
+	for _, o := range open {
+		producers = append(producers, o.Producer)
+	}
+	listed, err := cl.kadm.ListTransactions(ctx, producers, nil)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	return cl.DescribeTxns(ctx, listed.TransactionalIDs())
+}
+
+func (o OpenTxn) isPartOf(d TxnDescription) bool {
+	return d.Producer == o.Producer && slices.Contains(d.Partitions, TxnPartition{o.Topic, o.Partition})
+}
+
+// ErrAmbiguousTxn means that several transactions are open in a partition and no producer was
+// given.
+var ErrAmbiguousTxn = errors.New("several transactions are open")
+
+// AbortInPartition writes an abort marker for the only open transaction in a partition or, if
+// producer is not negative, for that producer's. Unless force is set, the transaction must be
+// hanging.
+func (cl *Client) AbortInPartition(ctx context.Context, topic string, partition int32, producer int64, force bool) (OpenTxn, error) {
+	details, err := cl.TopicDetails(ctx, topic)
+	if err != nil {
+		return OpenTxn{}, err
+	}
+	if _, ok := details[topic].Partitions[partition]; !ok {
+		return OpenTxn{}, &Error{Message: fmt.Sprintf("topic %s has no partition %d", topic, partition), Hint: "moldau topic describe " + topic}
+	}
+	set := kadm.TopicsSet{}
+	set.Add(topic, partition)
+	open, err := cl.listOpenTxns(ctx, set)
+	if err != nil {
+		return OpenTxn{}, err
+	}
+	open = slices.DeleteFunc(open, func(o OpenTxn) bool { return producer >= 0 && o.Producer != producer })
+	switch {
+	case len(open) == 0:
+		return OpenTxn{}, &Error{Message: fmt.Sprintf("no matching transaction is open in %s/%d", topic, partition), Hint: "list hanging transactions with: moldau txn find-hanging"}
+	case len(open) > 1:
+		return OpenTxn{}, &Error{
+			Message: fmt.Sprintf("%d transactions are open in %s/%d: select one with --producer (the first belongs to producer %d)", len(open), topic, partition, open[0].Producer),
+			Err:     ErrAmbiguousTxn,
+		}
+	}
+	o := open[0]
+	if !force {
+		if err := cl.checkHanging(ctx, o); err != nil {
+			return OpenTxn{}, err
+		}
+	}
+	responses, err := cl.kadm.WriteTxnMarkers(ctx, kadm.TxnMarkers{
+		ProducerID: o.Producer, ProducerEpoch: o.Epoch, CoordinatorEpoch: max(o.CoordinatorEpoch, 0), Topics: set,
+	})
+	if err != nil {
+		return OpenTxn{}, TranslateError(err, topic, "")
+	}
+	errs := []error{}
+	responses.EachPartition(func(p kadm.TxnMarkersPartitionResponse) { errs = append(errs, TranslateError(p.Err, topic, "")) })
+	return o, errors.Join(errs...)
+}
+
+// checkHanging returns an error unless o is a hanging transaction.
+func (cl *Client) checkHanging(ctx context.Context, o OpenTxn) error {
+	known, err := cl.describeProducerTxns(ctx, o)
+	if err != nil {
+		return &Error{Message: fmt.Sprintf("cannot determine whether the transaction is hanging: %v", err), Hint: "retry, or skip this check with --force, which may break atomicity", Err: err}
+	}
+	notHanging := fmt.Sprintf("the transaction of producer %d in %s/%d is not hanging", o.Producer, o.Topic, o.Partition)
+	if i := slices.IndexFunc(known, o.isPartOf); i >= 0 {
+		d := known[i]
+		return &Error{
+			Message: fmt.Sprintf("%s: its coordinator tracks it as %s (%s) and could commit it without this partition", notHanging, d.ID, d.State),
+			Hint: fmt.Sprintf("abort the whole transaction with 'moldau txn abort %s', or wait for its timeout of %s; "+
+				"--force breaks atomicity", d.ID, saturate.Seconds(d.TimeoutSeconds).Round(time.Millisecond)),
+		}
+	}
+	// Check that the transaction is still open, to avoid this race:
+	//  1. The caller sees the transaction open.
+	//  2. The producer commits it.
+	//  3. The check above finds that no coordinator tracks it.
+	//  4. The producer begins its next transaction, which the marker would partially abort.
+	open, err := cl.listOpenTxns(ctx, kadm.TopicsSet{o.Topic: {o.Partition: {}}})
+	if err == nil && !slices.ContainsFunc(open, func(still OpenTxn) bool { return still.Start == o.Start }) {
+		return &Error{Message: notHanging + ": it has just completed", Hint: "list hanging transactions with: moldau txn find-hanging"}
+	}
+	return err
+}
