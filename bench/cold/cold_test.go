@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau/bench/load"
 	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // TestMain runs the reader subcommands when measure starts the test binary as the reader process.
@@ -26,7 +26,7 @@ func TestVerdicts(t *testing.T) {
 	r := newResult(&options{Flags: &subject.Flags{Only: "moldau,kafka", Reps: 3}})
 	tail := func(how, subject string, p99s ...time.Duration) {
 		for _, d := range p99s {
-			var report load.Report
+			var report loadgen.Report
 			report.Latency.Add(d)
 			r.addTail(how, subject, &report)
 		}

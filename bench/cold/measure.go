@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/moldau/moldau/bench/load"
 	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 const (
@@ -82,12 +82,12 @@ func (b *bench) prepare(ctx context.Context, s *subject.Subject) error {
 		}
 	}
 	b.logf("writing %g GiB to %s", b.gib, s.Name)
-	batch, err := load.NewBatch(0, 1024, 64<<10, "none", bytes.Repeat([]byte("moldau "), 10_000))
+	batch, err := loadgen.NewBatch(0, 1024, 64<<10, "none", bytes.Repeat([]byte("moldau "), 10_000))
 	if err != nil {
 		return err
 	}
 	requests := max(int64(b.gib*(1<<30))/int64(batch.UncompressedBytes), 1)
-	if _, err := s.Cluster.Produce(ctx, load.ProduceSpec{Topic: coldTopic, Batch: batch, InFlight: 5, Acks: -1, Requests: requests}); err != nil {
+	if _, err := s.Cluster.Produce(ctx, loadgen.ProduceSpec{Topic: coldTopic, Batch: batch, InFlight: 5, Acks: -1, Requests: requests}); err != nil {
 		return err
 	}
 	if err := b.warmUp(ctx, s); err != nil {
@@ -231,10 +231,10 @@ func (b *bench) recordCacheUsage(s *subject.Subject, w readMode, files []string)
 
 // tail produces records at a fixed rate and consumes them, for d or until concurrent returns.
 // concurrent, if not nil, starts when the measurement does.
-func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, concurrent func(ctx context.Context) error) (*load.Report, error) {
+func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, concurrent func(ctx context.Context) error) (*loadgen.Report, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var meter load.Meter
+	var meter loadgen.Meter
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() { // exits when concurrent returns or ctx is done
 		defer close(done)
@@ -253,7 +253,7 @@ func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, c
 			cancel(err)
 		}
 	}()
-	report, err := s.Cluster.EndToEnd(ctx, load.EndToEndSpec{
+	report, err := s.Cluster.EndToEnd(ctx, loadgen.EndToEndSpec{
 		Topic: tailTopic, Rate: b.rate, Duration: d + tailWarmup, Ignore: tailWarmup, Stop: stop, Meter: &meter,
 	})
 	failed := context.Cause(ctx)
@@ -268,7 +268,7 @@ func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, c
 	return report, err
 }
 
-func formatLatencies(r *load.Report) string {
+func formatLatencies(r *loadgen.Report) string {
 	return fmt.Sprintf("p50 %v, p99 %v, longest %v", r.Latency.Quantile(0.5).Round(time.Microsecond),
 		r.Latency.Quantile(0.99).Round(time.Microsecond), r.Latency.Max().Round(time.Microsecond))
 }

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/moldau/moldau/bench/load"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // coldTopic holds the cold data and tailTopic the live traffic. Each has one partition.
@@ -47,8 +47,8 @@ func runReader(ctx context.Context, args []string, stdout io.Writer) error {
 	var n int64
 	switch args[0] {
 	case consume:
-		var r *load.Report
-		r, err = load.Cluster{Address: args[2]}.Consume(ctx, load.ConsumeSpec{Topic: coldTopic, Rate: rate})
+		var r *loadgen.Report
+		r, err = loadgen.Cluster{Address: args[2]}.Consume(ctx, loadgen.ConsumeSpec{Topic: coldTopic, Rate: rate})
 		n = r.Bytes
 	case plain:
 		n, err = readFiles(ctx, args[2:], rate)

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/moldau/moldau/bench/load"
 	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // moldauName is the subject to which the targets apply.
@@ -61,7 +61,7 @@ func newResult(o *options) *result {
 }
 
 // addTail adds the latencies of a run of the tail.
-func (r *result) addTail(how, subject string, run *load.Report) {
+func (r *result) addTail(how, subject string, run *loadgen.Report) {
 	r.add("p50 "+how, "ms", subject, run.Latency.Quantile(0.5).Seconds()*1e3)
 	r.add("p99 "+how, "ms", subject, run.Latency.Quantile(0.99).Seconds()*1e3)
 }

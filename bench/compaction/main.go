@@ -20,8 +20,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/bench/load"
 	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 const usage = `compaction measures Moldau's compaction throughput and its effect on produce latency.
@@ -251,16 +251,16 @@ const latencyRunKeys = 800_000
 
 // measureProduceLatency measures a producer's p99, alternately without and during a compaction.
 func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) error {
-	c := load.Cluster{Address: r.b.Address}
+	c := loadgen.Cluster{Address: r.b.Address}
 	if err := c.CreateTopic(ctx, "beside", 1, nil); err != nil {
 		return err
 	}
-	batch, err := load.NewBatch(10, 1024, 1<<16, "none", bytes.Repeat([]byte("moldau "), 2000))
+	batch, err := loadgen.NewBatch(10, 1024, 1<<16, "none", bytes.Repeat([]byte("moldau "), 2000))
 	if err != nil {
 		return err
 	}
 	produce := func(d time.Duration, stop <-chan struct{}) (float64, error) {
-		report, err := c.Produce(ctx, load.ProduceSpec{Topic: "beside", Batch: batch, InFlight: 5, Acks: -1, Duration: d, Stop: stop, Rate: float64(r.o.rate)})
+		report, err := c.Produce(ctx, loadgen.ProduceSpec{Topic: "beside", Batch: batch, InFlight: 5, Acks: -1, Duration: d, Stop: stop, Rate: float64(r.o.rate)})
 		return float64(report.Latency.Quantile(0.99)) / float64(time.Millisecond), err
 	}
 	var alone, during []float64

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau/bench/load"
 	"github.com/moldau/moldau/bench/subject"
 	"github.com/moldau/moldau/examples/pageviews"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // workload is a benchmark that runs against every subject that supports it.
@@ -85,7 +85,7 @@ var workloads = []workload{
 
 // measurement is the load report of one run and the broker's CPU time during it.
 type measurement struct {
-	load.Report
+	loadgen.Report
 	cpu time.Duration
 }
 
@@ -199,11 +199,11 @@ func (w workload) synced() bool {
 
 // prepare sets up the workload and returns a function that runs it for d, or for the configured
 // size or duration if d is 0.
-func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, topic string) (func(d time.Duration) (*load.Report, error), error) {
+func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, topic string) (func(d time.Duration) (*loadgen.Report, error), error) {
 	switch l := w.spec.(type) {
 	case produceLoad:
 		batch, err := newTextBatch(l.codec)
-		return func(d time.Duration) (*load.Report, error) {
+		return func(d time.Duration) (*loadgen.Report, error) {
 			return s.Cluster.Produce(ctx, l.produceSpec(o, topic, batch, d))
 		}, err
 	case fetchLoad:
@@ -214,33 +214,33 @@ func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, t
 		if _, err := s.Cluster.Produce(ctx, produceLoad{1, 1, "none", false}.produceSpec(o, topic, batch, 0)); err != nil {
 			return nil, err
 		}
-		return func(d time.Duration) (*load.Report, error) {
-			c := load.ConsumeSpec{Topic: topic, Passes: 2, Duration: d}
+		return func(d time.Duration) (*loadgen.Report, error) {
+			c := loadgen.ConsumeSpec{Topic: topic, Passes: 2, Duration: d}
 			if d > 0 {
 				c.Passes = 0
 			}
 			return s.Cluster.Consume(ctx, c)
 		}, nil
 	case acksLoad:
-		batch, err := load.NewBatch(1, 100, 0, "none", sampleText())
-		return func(d time.Duration) (*load.Report, error) {
-			p := load.ProduceSpec{Topic: topic, Batch: batch, Clients: l.clients, PartitionsPerRequest: 1, Acks: -1, Duration: d}
+		batch, err := loadgen.NewBatch(1, 100, 0, "none", sampleText())
+		return func(d time.Duration) (*loadgen.Report, error) {
+			p := loadgen.ProduceSpec{Topic: topic, Batch: batch, Clients: l.clients, PartitionsPerRequest: 1, Acks: -1, Duration: d}
 			if d == 0 {
 				p.Duration = time.Duration(o.seconds) * time.Second
 			}
 			return s.Cluster.Produce(ctx, p)
 		}, err
 	case endToEndLoad:
-		return func(d time.Duration) (*load.Report, error) {
-			e := load.EndToEndSpec{Topic: topic, Rate: l.rate, Duration: d, Ignore: time.Second}
+		return func(d time.Duration) (*loadgen.Report, error) {
+			e := loadgen.EndToEndSpec{Topic: topic, Rate: l.rate, Duration: d, Ignore: time.Second}
 			if d == 0 {
 				e.Duration = time.Duration(o.seconds) * time.Second
 			}
 			return s.Cluster.EndToEnd(ctx, e)
 		}, nil
 	case transactionLoad:
-		return func(d time.Duration) (*load.Report, error) {
-			t := load.TransactionSpec{Topic: topic, Clients: l.clients, Value: sampleText()[:100], Duration: d}
+		return func(d time.Duration) (*loadgen.Report, error) {
+			t := loadgen.TransactionSpec{Topic: topic, Clients: l.clients, Value: sampleText()[:100], Duration: d}
 			if d == 0 {
 				t.Duration = time.Duration(o.seconds) * time.Second
 			}
@@ -251,8 +251,8 @@ func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, t
 }
 
 // produceSpec returns a spec that writes for d, or -mib of data if d is 0.
-func (l produceLoad) produceSpec(o *options, topic string, b load.Batch, d time.Duration) load.ProduceSpec {
-	p := load.ProduceSpec{Topic: topic, Batch: b, Clients: l.clients, InFlight: 5, Acks: -1, Duration: d}
+func (l produceLoad) produceSpec(o *options, topic string, b loadgen.Batch, d time.Duration) loadgen.ProduceSpec {
+	p := loadgen.ProduceSpec{Topic: topic, Batch: b, Clients: l.clients, InFlight: 5, Acks: -1, Duration: d}
 	if d == 0 {
 		p.Requests = int64(o.mib) << 20 / int64(b.UncompressedBytes*l.partitions)
 	}
@@ -260,8 +260,8 @@ func (l produceLoad) produceSpec(o *options, topic string, b load.Batch, d time.
 }
 
 // newTextBatch returns a 64 KiB batch of 1 KiB records taken from a web access log.
-func newTextBatch(codec string) (load.Batch, error) {
-	return load.NewBatch(0, 1024, 64<<10, codec, sampleText())
+func newTextBatch(codec string) (loadgen.Batch, error) {
+	return loadgen.NewBatch(0, 1024, 64<<10, codec, sampleText())
 }
 
 // sampleText returns a generated web access log, which compresses like real text.

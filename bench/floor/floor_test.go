@@ -10,11 +10,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/bench/load"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // startFloor runs the baseline server on a free port until the test ends.
-func startFloor(t *testing.T) load.Cluster {
+func startFloor(t *testing.T) loadgen.Cluster {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -30,12 +30,12 @@ func startFloor(t *testing.T) load.Cluster {
 		_ = l.Close()
 		<-done
 	})
-	return load.Cluster{Address: l.Addr().String()}
+	return loadgen.Cluster{Address: l.Addr().String()}
 }
 
-func batch(t *testing.T, records, valueLen, plainMax int, codec string) load.Batch {
+func batch(t *testing.T, records, valueLen, plainMax int, codec string) loadgen.Batch {
 	t.Helper()
-	b, err := load.NewBatch(records, valueLen, plainMax, codec, []byte("the quick brown fox "))
+	b, err := loadgen.NewBatch(records, valueLen, plainMax, codec, []byte("the quick brown fox "))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,19 +52,19 @@ func TestLoadAgainstFloor(t *testing.T) {
 	for _, run := range []struct {
 		name       string
 		partitions int
-		spec       load.ProduceSpec
+		spec       loadgen.ProduceSpec
 		requests   int64
 	}{
-		{"one", 1, load.ProduceSpec{InFlight: 5, Batch: batch(t, 0, 1024, 65536, "none")}, 200},
-		{"turns", 1, load.ProduceSpec{Clients: 10, Batch: batch(t, 1, 100, 0, "none")}, 1000},
-		{"several", 6, load.ProduceSpec{Clients: 2, InFlight: 3, Idempotent: true, Batch: batch(t, 0, 1024, 65536, "lz4")}, 50},
-		{"paced", 4, load.ProduceSpec{Clients: 2, InFlight: 5, PartitionsPerRequest: 1, Rate: 5000, Batch: batch(t, 10, 100, 0, "zstd")}, 100},
+		{"one", 1, loadgen.ProduceSpec{InFlight: 5, Batch: batch(t, 0, 1024, 65536, "none")}, 200},
+		{"turns", 1, loadgen.ProduceSpec{Clients: 10, Batch: batch(t, 1, 100, 0, "none")}, 1000},
+		{"several", 6, loadgen.ProduceSpec{Clients: 2, InFlight: 3, Idempotent: true, Batch: batch(t, 0, 1024, 65536, "lz4")}, 50},
+		{"paced", 4, loadgen.ProduceSpec{Clients: 2, InFlight: 5, PartitionsPerRequest: 1, Rate: 5000, Batch: batch(t, 10, 100, 0, "zstd")}, 100},
 	} {
 		t.Run(run.name, func(t *testing.T) {
 			if err := c.CreateTopic(ctx, run.name, run.partitions, nil); err != nil {
 				t.Fatal(err)
 			}
-			var meter load.Meter
+			var meter loadgen.Meter
 			run.spec.Topic, run.spec.Requests, run.spec.Acks, run.spec.Meter = run.name, run.requests, -1, &meter
 			p, err := c.Produce(ctx, run.spec)
 			if err != nil {
@@ -79,7 +79,7 @@ func TestLoadAgainstFloor(t *testing.T) {
 				t.Errorf("%d requests, %d records, %d on the meter, %d latencies; want %d and %d",
 					p.Requests, p.Records, meter.Records(), p.Latency.Count(), run.requests, want)
 			}
-			f, err := c.Consume(ctx, load.ConsumeSpec{Topic: run.name, Clients: 3, Passes: 2})
+			f, err := c.Consume(ctx, loadgen.ConsumeSpec{Topic: run.name, Clients: 3, Passes: 2})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -99,7 +99,7 @@ func TestGoClientReadsTheFloor(t *testing.T) {
 	c := startFloor(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	spec := load.ProduceSpec{Topic: "t", Requests: 20, Acks: -1, Batch: batch(t, 0, 1024, 65536, "lz4")}
+	spec := loadgen.ProduceSpec{Topic: "t", Requests: 20, Acks: -1, Batch: batch(t, 0, 1024, 65536, "lz4")}
 	if _, err := c.Produce(ctx, spec); err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +133,7 @@ func TestEndToEnd(t *testing.T) {
 	c := startFloor(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	r, err := c.EndToEnd(ctx, load.EndToEndSpec{Topic: "t", Rate: 5000, Duration: 200 * time.Millisecond, Ignore: 100 * time.Millisecond})
+	r, err := c.EndToEnd(ctx, loadgen.EndToEndSpec{Topic: "t", Rate: 5000, Duration: 200 * time.Millisecond, Ignore: 100 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,14 +148,14 @@ func TestEndToEndIsStopped(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	const enough = 300
-	stop, meter := make(chan struct{}), &load.Meter{}
+	stop, meter := make(chan struct{}), &loadgen.Meter{}
 	go func() { // ends with enough records, or with ctx
 		defer close(stop)
 		for meter.Records() < enough && ctx.Err() == nil {
 			time.Sleep(time.Millisecond)
 		}
 	}()
-	r, err := c.EndToEnd(ctx, load.EndToEndSpec{Topic: "t", Rate: 5000, Duration: time.Hour, Stop: stop, Meter: meter})
+	r, err := c.EndToEnd(ctx, loadgen.EndToEndSpec{Topic: "t", Rate: 5000, Duration: time.Hour, Stop: stop, Meter: meter})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -167,12 +167,12 @@ func TestEndToEndIsStopped(t *testing.T) {
 // A rate-limited consumer reads all data and respects the rate.
 func TestConsumeAtARate(t *testing.T) {
 	c := startFloor(t)
-	spec := load.ProduceSpec{Topic: "t", Requests: 32, Acks: -1, Batch: batch(t, 0, 1024, 65536, "none")}
+	spec := loadgen.ProduceSpec{Topic: "t", Requests: 32, Acks: -1, Batch: batch(t, 0, 1024, 65536, "none")}
 	if _, err := c.Produce(t.Context(), spec); err != nil {
 		t.Fatal(err)
 	}
 	want := int64(32 * spec.Batch.UncompressedBytes)
-	r, err := c.Consume(t.Context(), load.ConsumeSpec{Topic: "t", PartitionBytes: 1 << 17, Rate: float64(10 * want)})
+	r, err := c.Consume(t.Context(), loadgen.ConsumeSpec{Topic: "t", PartitionBytes: 1 << 17, Rate: float64(10 * want)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +185,7 @@ func TestFloorRejectsCorruptBatch(t *testing.T) {
 	c := startFloor(t)
 	b := batch(t, 3, 10, 0, "none")
 	b.Bytes[len(b.Bytes)-1] ^= 1
-	if _, err := c.Produce(t.Context(), load.ProduceSpec{Topic: "t", Requests: 1, Acks: -1, Batch: b}); err == nil {
+	if _, err := c.Produce(t.Context(), loadgen.ProduceSpec{Topic: "t", Requests: 1, Acks: -1, Batch: b}); err == nil {
 		t.Error("a batch with a wrong CRC was accepted")
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/bench/load"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // joinTimeout limits the duration of one rebalance.
@@ -16,7 +16,7 @@ const joinTimeout = 3 * time.Minute
 
 // join starts all members of a new group at once and returns the time until each is assigned
 // exactly one partition. consumer selects the KIP-848 protocol.
-func join(ctx context.Context, c load.Cluster, name string, members int, consumer bool) (time.Duration, error) {
+func join(ctx context.Context, c loadgen.Cluster, name string, members int, consumer bool) (time.Duration, error) {
 	if consumer {
 		name += "-consumer"
 	}

@@ -16,8 +16,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/moldau/moldau/bench/load"
 	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 const usage = `groups measures rebalances and commits of consumer groups, on Moldau and on Apache Kafka.
@@ -144,12 +144,12 @@ func warmUpCommits(ctx context.Context, s *subject.Subject, o *options, warmups 
 }
 
 // commit runs the commit load for d and returns its report and the broker's CPU time.
-func commit(ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration) (*load.Report, time.Duration, error) {
+func commit(ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration) (*loadgen.Report, time.Duration, error) {
 	before, err := s.CPUTime()
 	if err != nil {
 		return nil, 0, err
 	}
-	r, err := s.Cluster.Commit(ctx, load.CommitSpec{Topic: topic, Groups: o.groups, Partitions: 10, Clients: 16, Rate: o.rate, Duration: d})
+	r, err := s.Cluster.Commit(ctx, loadgen.CommitSpec{Topic: topic, Groups: o.groups, Partitions: 10, Clients: 16, Rate: o.rate, Duration: d})
 	if err != nil {
 		return nil, 0, err
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/bench/load"
 	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 const usage = `start measures Moldau's startup time, recovery time after kill -9 with large logs or many partitions,
@@ -122,7 +122,7 @@ func measureRecovery(ctx context.Context, o *options, dir string, f *subject.Met
 		return err
 	}
 	fmt.Fprintf(os.Stderr, "writing %g GiB to %d partitions\n", o.gib, o.partitions)
-	err = fill(ctx, o, load.Cluster{Address: b.Address})
+	err = fill(ctx, o, loadgen.Cluster{Address: b.Address})
 	b.Kill()
 	if err != nil {
 		return err
@@ -159,7 +159,7 @@ func measureIdlePartitions(ctx context.Context, o *options, dir string, f *subje
 	start := time.Now()
 	const perTopic = 5000 // below the partition limit of one request
 	for remaining, i := o.idle, 0; remaining > 0 && err == nil; remaining, i = remaining-perTopic, i+1 {
-		err = load.Cluster{Address: b.Address}.CreateTopic(ctx, "idle-"+strconv.Itoa(i), min(remaining, perTopic), nil)
+		err = loadgen.Cluster{Address: b.Address}.CreateTopic(ctx, "idle-"+strconv.Itoa(i), min(remaining, perTopic), nil)
 	}
 	createTime := time.Since(start)
 	b.Kill()
@@ -215,17 +215,17 @@ func measureListTopics(ctx context.Context, address string, o *options) (float64
 }
 
 // fill spreads batches over the partitions.
-func fill(ctx context.Context, o *options, c load.Cluster) error {
+func fill(ctx context.Context, o *options, c loadgen.Cluster) error {
 	if err := c.CreateTopic(ctx, "full", o.partitions, nil); err != nil {
 		return err
 	}
-	batch, err := load.NewBatch(o.records, 1024, 1<<16, "none", bytes.Repeat([]byte("moldau "), 10_000))
+	batch, err := loadgen.NewBatch(o.records, 1024, 1<<16, "none", bytes.Repeat([]byte("moldau "), 10_000))
 	if err != nil {
 		return err
 	}
 	const perRequest = 8
 	requests := int64(o.gib * (1 << 30) / float64(o.records*1024*perRequest))
-	_, err = c.Produce(ctx, load.ProduceSpec{
+	_, err = c.Produce(ctx, loadgen.ProduceSpec{
 		Topic: "full", Batch: batch, Clients: 1, InFlight: 4, PartitionsPerRequest: perRequest, Acks: -1, Requests: requests,
 	})
 	return err

@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/bench/load"
 	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // Names of the libraries under test.
@@ -46,7 +46,7 @@ type programs struct {
 	goBinary string   // path of the compiled app
 	javaArgs []string // JVM arguments, ending with the class name
 	dir      string
-	cluster  load.Cluster
+	cluster  loadgen.Cluster
 	broker   *subject.Subject
 	admin    *kadm.Client
 }

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/moldau/moldau/bench/load"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // soak runs a windowed count and a join for a long time and checks that memory does not grow. Join
@@ -37,9 +37,9 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 
 	started, records := time.Now(), 0
 	words, from := zipf(100_000), started.Add(-soakSpeedup*length)
-	f := generator(func(r *rand.Rand, n int) (int, load.Record) {
+	f := generator(func(r *rand.Rand, n int) (int, loadgen.Record) {
 		at := from.Add(time.Duration(n) * time.Second * soakSpeedup / soakRate)
-		return n % partitions, load.Record{Key: numbered("key-", n), Value: numbered("word-", words(r, n)), Time: at}
+		return n % partitions, loadgen.Record{Key: numbered("key-", n), Value: numbered("word-", words(r, n)), Time: at}
 	})
 	var peaks [4]int64 // of each quarter
 	tick := time.NewTicker(soakTick)

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/bench/load"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // restore measures changelog restoration, as the difference in startup time between a full and an
@@ -54,9 +54,9 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 	}
 	count := binary.BigEndian.AppendUint64(nil, 1)
 	partitioner := kgo.StickyKeyPartitioner(nil).ForTopic(changelog) // the clients' default partitioner, so keys match their tasks
-	counted := generator(func(_ *rand.Rand, n int) (int, load.Record) {
+	counted := generator(func(_ *rand.Rand, n int) (int, loadgen.Record) {
 		key := numbered("word-", n)
-		return partitioner.Partition(&kgo.Record{Key: key}, partitions), load.Record{Key: key, Value: count, Time: baseTime}
+		return partitioner.Partition(&kgo.Record{Key: key}, partitions), loadgen.Record{Key: key, Value: count, Time: baseTime}
 	})
 	if err := counted.fill(ctx, t, changelog, rows); err != nil {
 		return r, err

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/moldau/moldau/bench/load"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // workload is a benchmark that runs with each library.
@@ -34,7 +34,7 @@ type trial struct {
 }
 
 // generator returns record n of a topic and its partition.
-type generator func(r *rand.Rand, n int) (partition int, record load.Record)
+type generator func(r *rand.Rand, n int) (partition int, record loadgen.Record)
 
 // tableRows is the size of the table in the table-join workload.
 const tableRows = 100_000
@@ -86,17 +86,17 @@ func zipf(keys int) keyChooser {
 
 // lines generates records whose value is one word.
 func lines(words keyChooser) generator {
-	return withTimestamps(func(r *rand.Rand, n int) (int, load.Record) {
-		return n % partitions, load.Record{Value: numbered("word-", words(r, n))}
+	return withTimestamps(func(r *rand.Rand, n int) (int, loadgen.Record) {
+		return n % partitions, loadgen.Record{Value: numbered("word-", words(r, n))}
 	}, 20_000)
 }
 
 // keyed generates records that are partitioned by key. Their timestamps precede those that
 // withTimestamps assigns.
 func keyed(keys keyChooser, value string) generator {
-	return func(r *rand.Rand, n int) (int, load.Record) {
+	return func(r *rand.Rand, n int) (int, loadgen.Record) {
 		key := keys(r, n)
-		return key % partitions, load.Record{Key: numbered("key-", key), Value: []byte(value), Time: baseTime.Add(-time.Hour)}
+		return key % partitions, loadgen.Record{Key: numbered("key-", key), Value: []byte(value), Time: baseTime.Add(-time.Hour)}
 	}
 }
 
@@ -107,7 +107,7 @@ var baseTime = time.Now().Truncate(time.Hour)
 
 // withTimestamps assigns evenly spaced timestamps, with perSecond records per second.
 func withTimestamps(f generator, perSecond int) generator {
-	return func(r *rand.Rand, n int) (int, load.Record) {
+	return func(r *rand.Rand, n int) (int, loadgen.Record) {
 		partition, record := f(r, n)
 		record.Time = baseTime.Add(time.Duration(n) * time.Second / time.Duration(perSecond))
 		return partition, record
@@ -118,8 +118,8 @@ func withTimestamps(f generator, perSecond int) generator {
 const batchRecords = 1000
 
 // records yields the partition and record for each number in [from, end). It is deterministic.
-func (f generator) records(from, end int) iter.Seq2[int, load.Record] {
-	return func(yield func(int, load.Record) bool) {
+func (f generator) records(from, end int) iter.Seq2[int, loadgen.Record] {
+	return func(yield func(int, loadgen.Record) bool) {
 		r := rand.New(rand.NewPCG(1, uint64(from)))
 		for n := from; n < end && yield(f(r, n)); n++ {
 		}
@@ -127,18 +127,18 @@ func (f generator) records(from, end int) iter.Seq2[int, load.Record] {
 }
 
 // batches returns the records in [from, end), encoded as batches and grouped by partition.
-func (f generator) batches(from, end int) [][]load.Batch {
-	var waiting [partitions][]load.Record
-	all := make([][]load.Batch, partitions)
+func (f generator) batches(from, end int) [][]loadgen.Batch {
+	var waiting [partitions][]loadgen.Record
+	all := make([][]loadgen.Batch, partitions)
 	for p, record := range f.records(from, end) {
 		if waiting[p] = append(waiting[p], record); len(waiting[p]) == batchRecords {
-			all[p] = append(all[p], load.Encode(waiting[p]))
+			all[p] = append(all[p], loadgen.Encode(waiting[p]))
 			waiting[p] = waiting[p][:0]
 		}
 	}
 	for p, rest := range waiting {
 		if len(rest) > 0 {
-			all[p] = append(all[p], load.Encode(rest))
+			all[p] = append(all[p], loadgen.Encode(rest))
 		}
 	}
 	return all

@@ -17,14 +17,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau/bench/load"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // Subject is a running broker under test.
 type Subject struct {
 	Process
 	Name    string
-	Cluster load.Cluster
+	Cluster loadgen.Cluster
 	Dir     string // parent of the data directory
 }
 
@@ -48,7 +48,7 @@ func Start(ctx context.Context, name string, o Options, dir string) (*Subject, e
 		return nil, err
 	}
 	address := "127.0.0.1:" + port
-	s := &Subject{Name: name, Cluster: load.Cluster{Address: address}, Dir: dir}
+	s := &Subject{Name: name, Cluster: loadgen.Cluster{Address: address}, Dir: dir}
 	switch name {
 	case "moldau":
 		if o.Moldau == "" {

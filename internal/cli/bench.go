@@ -5,15 +5,16 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"math"
+	"net"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // benchOptions holds the flags of all benchmarks. Each command registers the ones it uses.
@@ -22,24 +23,24 @@ type benchOptions struct {
 	partitions  int32
 	replication int16
 	configs     []string
+	fill        bool // produce records first if the topic has too few
 
 	records  int64         // 0 for no limit
-	duration time.Duration // used where records is 0
+	duration time.Duration // used if records is 0
 	warmup   time.Duration // excluded from the results
 	rate     float64       // records per second across all clients; 0 for no limit
 	clients  int
-	inflight int // unacknowledged records per client; 0 for no limit
+	inflight int // unacknowledged records per connection; 0 for five full batches
 
 	size        int
 	payload     string
 	batchBytes  int32
-	linger      time.Duration
 	acks        string
 	compression string
 }
 
 func newBench(c *cli) *cobra.Command {
-	return newParentCommand("bench", "Benchmark a Kafka-compatible broker", `  moldau bench produce --records 1000000 --size 1024
+	return newParentCommand("bench", "Benchmark a Kafka-compatible cluster", `  moldau bench produce --records 1000000 --size 1024
   moldau bench consume --records 1000000
   moldau bench e2e --rate 20000 --duration 30s
   moldau bench txn --clients 20`,
@@ -47,25 +48,32 @@ func newBench(c *cli) *cobra.Command {
 }
 
 // addTopicFlags registers the flags that select or create the benchmark topic.
-func (o *benchOptions) addTopicFlags(cmd *cobra.Command) {
+func (o *benchOptions) addTopicFlags(cmd *cobra.Command, partitions int32) {
 	f := cmd.Flags()
 	f.SortFlags = false
 	f.StringVar(&o.topic, "topic", "", "topic to use, created if needed and kept afterwards (default: a temporary topic)")
-	f.Int32VarP(&o.partitions, "partitions", "p", 6, "number of partitions, if the topic is created")
+	f.Int32VarP(&o.partitions, "partitions", "p", partitions, "number of partitions, if the topic is created")
 	f.Int16VarP(&o.replication, "replication-factor", "r", -1, "replication factor, if the topic is created; -1 uses the broker default")
 	f.StringArrayVarP(&o.configs, "config", "c", nil, "topic config as key=value, if the topic is created (repeatable)")
-	f.IntVar(&o.clients, "clients", 1, "number of clients, each with its own connections")
 }
 
 // addRecordFlags registers the flags for record contents and producer settings.
 func (o *benchOptions) addRecordFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
+	f.IntVar(&o.clients, "clients", 1, "number of connections; every partition leader gets at least one")
 	f.IntVar(&o.size, "size", 1024, "record value size in bytes")
 	f.Var(newEnumFlag(&o.payload, "random", "random", "text", "zero"), "payload", "value contents: incompressible, log-like text, or zero bytes")
-	f.Int32Var(&o.batchBytes, "batch-bytes", 64<<10, "maximum batch size in bytes")
-	f.DurationVar(&o.linger, "linger", 0, "time to wait for more records before sending a batch")
-	f.Var(newEnumFlag(&o.acks, "all", "all", "1", "0"), "acks", "required acknowledgements")
+	f.Int32Var(&o.batchBytes, "batch-bytes", 64<<10, "maximum batch size in bytes, before compression")
+	f.Var(newEnumFlag(&o.acks, "all", "all", "1"), "acks", "required acknowledgements")
 	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression codec")
+}
+
+// addLimitFlags registers the flags that set the length of a run. unit names what --records counts.
+func (o *benchOptions) addLimitFlags(cmd *cobra.Command, unit string) {
+	f := cmd.Flags()
+	f.Int64VarP(&o.records, "records", "n", 0, "stop after this many "+unit+"; 0 to use --duration")
+	f.DurationVar(&o.duration, "duration", 10*time.Second, "how long to measure, unless --records is set")
+	f.DurationVar(&o.warmup, "warmup", time.Second, "how long to run before measuring")
 }
 
 // validate checks the flag values and their combination.
@@ -77,27 +85,14 @@ func (o *benchOptions) validate() error {
 		return usagef("numeric flags must not be negative")
 	case o.records == 0 && o.duration == 0:
 		return usagef("specify --records or --duration")
-	case math.IsNaN(o.rate) || math.IsInf(o.rate, 0):
-		return usagef("--rate must be a finite number of records per second")
+	case math.IsNaN(o.rate) || o.rate > 1e9 || o.rate != 0 && o.rate < 0.001:
+		return usagef("--rate must be between 0.001 and 1e9 records per second")
+	case o.batchBytes < 1 || o.batchBytes > 64<<20:
+		return usagef("--batch-bytes must be between 1 and 64 MiB")
 	case o.size < 0 || int64(o.size) > int64(o.batchBytes):
 		return usagef("--size must be between 0 and --batch-bytes (%d)", o.batchBytes)
 	}
 	return nil
-}
-
-func (o *benchOptions) producerOptions(topic string) []kgo.Opt {
-	opts := append(acksOptions(o.acks),
-		kgo.DefaultProduceTopic(topic),
-		kgo.ProducerBatchMaxBytes(o.batchBytes),
-		kgo.ProducerLinger(o.linger),
-		kgo.ProducerBatchCompression(codecs[o.compression]()),
-		kgo.MaxBufferedRecords(1<<20),
-		kgo.MaxBufferedBytes(32<<20),
-	)
-	if o.inflight > 0 {
-		opts = append(opts, kgo.MaxBufferedRecords(o.inflight))
-	}
-	return opts
 }
 
 // ensureBenchTopic creates the benchmark topic if needed. discard, which is never nil, deletes the
@@ -131,13 +126,23 @@ func (c *cli) ensureBenchTopic(ctx context.Context, cl *client, o *benchOptions)
 			return admin.TranslateError(err, name, deleted.ErrMessage)
 		}
 	}
-	_, err = cl.awaitTopic(ctx, name, c.timeout)
-	return name, discard, err
+	return name, discard, nil
 }
 
-// runBench sets up the topic, runs work, prints the report and deletes a temporary topic. An
-// interrupt ends the run early, and the partial results are reported.
-func (c *cli) runBench(ctx context.Context, o *benchOptions, work func(ctx context.Context, topic string) (benchReport, error)) (err error) {
+// benchmark is one run of a bench command against a topic that is ready.
+type benchmark struct {
+	benchOptions // topic is always set
+	cluster      loadgen.Cluster
+	missing      int64 // records to produce first, if fill is set
+	meter        *loadgen.Meter
+}
+
+// workload generates one kind of load. On error, the report covers the work done so far.
+type workload func(context.Context, benchmark) (benchReport, error)
+
+// runBench sets up the topic, runs the workload, prints the report and deletes a temporary topic.
+// An interrupt ends the run early, and the partial results are reported.
+func (c *cli) runBench(ctx context.Context, o *benchOptions, measure workload) (err error) {
 	if err := o.validate(); err != nil {
 		return err
 	}
@@ -151,79 +156,72 @@ func (c *cli) runBench(ctx context.Context, o *benchOptions, work func(ctx conte
 	if err != nil {
 		return err
 	}
-	report, err := work(ctx, topic)
+	b, err := c.newBenchmark(ctx, cl, *o, topic)
 	if err != nil {
 		return err
+	}
+	if b.missing > 0 {
+		fmt.Fprintf(c.stderr, "filling %s with %s\n", topic, plural(b.missing, "record"))
+	}
+	report, err := b.run(ctx, newProgress(c.stderr), measure)
+	switch {
+	case err != nil && ctx.Err() == nil:
+		return admin.TranslateError(err, topic, "")
+	case report.Records == 0:
+		return errors.New("the benchmark ended before any record was measured")
 	}
 	return c.print(report, report.write)
 }
 
-// benchReport is the result of a benchmark.
-type benchReport struct {
-	Bench         string  `json:"bench"`
-	Seconds       float64 `json:"seconds"`
-	Records       int64   `json:"records"`
-	Bytes         int64   `json:"bytes"`
-	RecordsPerSec float64 `json:"recordsPerSecond"`
-	MiBPerSec     float64 `json:"mibPerSecond"`
-	Failed        int64   `json:"failed"`
-	TargetRate    float64 `json:"targetRate,omitempty"`
-	// Batches and BatchBytes count the produced batches and their compressed size, including
-	// warm-up.
-	Batches    int64 `json:"batches,omitempty"`
-	BatchBytes int64 `json:"batchBytes,omitempty"`
-	// Ack is the time until a record is acknowledged. It is measured from the scheduled send time
-	// if a rate is set, and otherwise from the call to Produce.
-	Ack *latencies `json:"ackLatency,omitempty"`
-	// EndToEnd is the time from a record's scheduled send time until a consumer receives it.
-	EndToEnd *latencies `json:"endToEndLatency,omitempty"`
-	// Commit is the time from the start of a single-record transaction until its commit is
-	// acknowledged.
-	Commit *latencies `json:"commitLatency,omitempty"`
-	// ScheduleLag is how late the benchmark itself sent records. This part of the latencies is not
-	// caused by the broker.
-	ScheduleLag *latencies `json:"scheduleLag,omitempty"`
-}
-
-func newReport(bench string, m *meter, elapsed time.Duration) benchReport {
-	secs := elapsed.Seconds()
-	return benchReport{
-		Bench: bench, Seconds: secs, Records: m.records, Bytes: m.bytes, Failed: m.failed,
-		RecordsPerSec: float64(m.records) / secs, MiBPerSec: float64(m.bytes) / secs / (1 << 20),
+// newBenchmark waits until the leaders of all partitions of the topic serve requests.
+func (c *cli) newBenchmark(ctx context.Context, cl *client, o benchOptions, topic string) (benchmark, error) {
+	o.topic = topic
+	b := benchmark{benchOptions: o, meter: new(loadgen.Meter)}
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	detail, err := cl.awaitTopic(ctx, topic, c.timeout)
+	if err != nil {
+		return b, err
 	}
-}
-
-func (r benchReport) write(w io.Writer) {
-	unit := "records"
-	if r.Commit != nil {
-		unit = "transactions" // one record each
+	// Bootstrap from a leader, because some of the configured addresses may be unreachable.
+	brokers, err := cl.kadm.ListBrokers(ctx)
+	if err != nil {
+		return b, admin.TranslateError(err, topic, "")
 	}
-	pairs := []string{
-		unit, formatCount(r.Records),
-		"time", formatSeconds(time.Duration(r.Seconds * float64(time.Second))),
-		"throughput", fmt.Sprintf("%s %s/s, %.2f MiB/s", formatCount(int64(r.RecordsPerSec)), unit, r.MiBPerSec),
-	}
-	if r.Batches > 0 {
-		pairs = append(pairs, "batches", fmt.Sprintf("%s of %s on average, warm-up included", formatCount(r.Batches), formatBytes(float64(r.BatchBytes)/float64(r.Batches))))
-	}
-	if r.Failed > 0 {
-		pairs = append(pairs, "failed", formatCount(r.Failed))
-	}
-	writeFields(w, pairs...)
-	var rows [][]string
-	row := func(name string, l *latencies) {
-		if l != nil && l.Count > 0 {
-			rows = append(rows, []string{name, formatMicrosAsMillis(l.Mean), formatMicrosAsMillis(l.P50), formatMicrosAsMillis(l.P90), formatMicrosAsMillis(l.P99), formatMicrosAsMillis(l.P999), formatMicrosAsMillis(l.P9999), formatMicrosAsMillis(l.Max)})
+	for _, broker := range brokers {
+		if b.cluster.Address == "" || broker.NodeID == detail.Partitions[0].Leader {
+			b.cluster.Address = net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port)))
 		}
 	}
-	row("end to end", r.EndToEnd)
-	row("acknowledged", r.Ack)
-	row("begin to commit", r.Commit)
-	row("schedule lag", r.ScheduleLag)
-	if len(rows) > 0 {
-		fmt.Fprintln(w)
-		writeTable(w, []string{"LATENCY (ms)", "MEAN", "P50", "P90", "P99", "P99.9", "P99.99", "MAX"}, rows)
+	if err := b.cluster.AwaitLeaders(ctx, topic, len(detail.Partitions)); err != nil || !o.fill {
+		return b, err
 	}
+	bounds, err := cl.admin.FetchOffsetBounds(ctx, map[string][]int32{topic: detail.Partitions.Numbers()}, admin.ReadUncommitted)
+	b.missing = o.records
+	for p, end := range bounds.End[topic] {
+		b.missing -= end - bounds.Start[topic][p]
+	}
+	return b, err
 }
 
-func formatMicrosAsMillis(us float64) string { return strconv.FormatFloat(us/1000, 'f', 3, 64) }
+// run runs the workload and shows its progress. The warm-up is a separate run of the workload whose
+// results are discarded.
+func (b benchmark) run(ctx context.Context, p *progress, measure workload) (benchReport, error) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	meter := b.meter
+	wg.Go(func() { showThroughput(ctx, p, meter) }) // exits when ctx is cancelled above
+	if b.warmup > 0 {
+		warmup := b
+		warmup.records, warmup.duration = 0, b.warmup
+		if _, err := measure(ctx, warmup); err != nil {
+			return benchReport{}, err
+		}
+	}
+	if b.records > 0 {
+		b.duration = 0
+	}
+	return measure(ctx, b)
+}

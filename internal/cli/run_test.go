@@ -114,7 +114,7 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"bench produce --clients 0", exitUsage, "--clients must be at least 1"},
 		{"bench produce --duration 0", exitUsage, "specify --records or --duration"},
 		{"bench e2e --rate 0", exitUsage, "--rate must be more than 0"},
-		{"bench e2e --size 4", exitUsage, "--size must be at least 8"},
+		{"bench e2e --size 4", exitUsage, "--size must be at least 24"},
 		{"backup create", exitUsage, "expected REPO"},
 		{"backup create x --limit -1", exitUsage, "--limit must be at least 0"},
 		{"backup create x", exitFailed, "cannot connect to " + deadAddress},

@@ -1,10 +1,11 @@
-package load
+package loadgen
 
 import (
 	"bytes"
 	"context"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -18,7 +19,7 @@ type ProduceSpec struct {
 	Topic string
 	Batch Batch
 	// Clients is the number of connections, and InFlight the number of outstanding requests on
-	// each. Both default to 1.
+	// each. Both default to 1. Every leader gets at least one connection.
 	Clients, InFlight int
 	// PartitionsPerRequest is the number of batches in a request, each for a different partition.
 	// Zero means all partitions of the leader. A client cycles through the partitions.
@@ -106,18 +107,28 @@ func newProducer(conn *Conn, s ProduceSpec, partitions []int32, firstFrame int) 
 		p.frames = append(p.frames, p.encode(version, partitions[from:min(from+p.perRequest, len(partitions))]))
 	}
 	if s.Idempotent {
-		r := kmsg.NewPtrInitProducerIDRequest()
-		resp, err := conn.Do(r)
-		if err != nil {
-			return nil, err
-		}
-		a := resp.(*kmsg.InitProducerIDResponse)
-		if err := kerr.ErrorForCode(a.ErrorCode); err != nil {
-			return nil, fmt.Errorf("InitProducerId: %w", err)
-		}
-		p.id, p.epoch = a.ProducerID, a.ProducerEpoch
+		return p, p.initProducerID()
 	}
 	return p, nil
+}
+
+// initProducerID obtains a producer ID. It retries for ten seconds, because a new broker rejects
+// the request until it has received a block of IDs from the controller.
+func (p *producer) initProducerID() error {
+	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+		resp, err := p.conn.Do(kmsg.NewPtrInitProducerIDRequest())
+		if err != nil {
+			return err
+		}
+		r := resp.(*kmsg.InitProducerIDResponse)
+		if err = kerr.ErrorForCode(r.ErrorCode); err == nil {
+			p.id, p.epoch = r.ProducerID, r.ProducerEpoch
+			return nil
+		}
+		if !kerr.IsRetriable(err) || time.Since(start) > 10*time.Second {
+			return fmt.Errorf("InitProducerId: %w", err)
+		}
+	}
 }
 
 func (p *producer) encode(version int16, partitions []int32) frame {
@@ -168,7 +179,7 @@ func (p *producer) send() error {
 		for i, at := range f.batchAt {
 			n := f.partitions[i]
 			stampProducer(f.bytes[at:at+len(p.spec.Batch.Bytes)], p.id, p.epoch, p.sequences[n])
-			p.sequences[n] += int32(p.spec.Batch.Records)
+			p.sequences[n] = (p.sequences[n] + int32(p.spec.Batch.Records)) & math.MaxInt32 // wraps to 0
 		}
 	}
 	if _, err := p.conn.Write(f.bytes); err != nil {

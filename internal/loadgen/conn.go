@@ -1,4 +1,4 @@
-package load
+package loadgen
 
 import (
 	"context"
@@ -215,6 +215,12 @@ func (c Cluster) CreateTopic(ctx context.Context, name string, partitions int, c
 			return fmt.Errorf("create topic %s: %w", name, err)
 		}
 	}
+	return c.AwaitLeaders(ctx, name, partitions)
+}
+
+// AwaitLeaders waits until the topic has the given number of partitions and all their leaders serve
+// requests, or until ctx is done.
+func (c Cluster) AwaitLeaders(ctx context.Context, name string, partitions int) error {
 	for {
 		err := c.checkLeadersReady(ctx, name, partitions)
 		if err == nil {

@@ -1,6 +1,7 @@
-package load
+package loadgen
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -20,7 +21,7 @@ type EndToEndSpec struct {
 	Rate float64
 	// Tick is the interval between batches. The default is 1 ms.
 	Tick     time.Duration
-	ValueLen int // in bytes; the minimum and default is 100
+	ValueLen int // in bytes; at least MinValueLen, and 100 by default
 	Duration time.Duration
 	// Ignore is the initial period that is excluded from the latencies.
 	Ignore time.Duration
@@ -32,8 +33,9 @@ type EndToEndSpec struct {
 // Each value starts with the run ID, the record's sequence number, and its scheduled time in
 // nanoseconds since the start of the run.
 const (
-	runIDLen       = 8
-	valueHeaderLen = runIDLen + 8 + 8
+	runIDLen = 8
+	// MinValueLen is the length of these fields, and so the smallest value that EndToEnd can send.
+	MinValueLen = runIDLen + 8 + 8
 )
 
 // endToEnd is the state that sender and consumer of one run share.
@@ -58,7 +60,7 @@ func (c Cluster) EndToEnd(ctx context.Context, s EndToEndSpec) (*Report, error) 
 	}
 	recordsPerBatch := max(int(s.Rate*s.Tick.Seconds()+0.5), 1)
 	s.Tick = time.Duration(float64(recordsPerBatch) / s.Rate * float64(time.Second))
-	s.ValueLen = max(s.ValueLen, 100)
+	s.ValueLen = max(cmp.Or(s.ValueLen, 100), MinValueLen)
 	leaders, err := c.Leaders(ctx, s.Topic)
 	if err != nil {
 		return &Report{}, err
@@ -91,6 +93,7 @@ func (c Cluster) EndToEnd(ctx context.Context, s EndToEndSpec) (*Report, error) 
 	sent := make(chan error, 1)
 	go func() { sent <- e.send(ctx, sender) }() // ends after the batches, or when the connection is closed
 	report, err := e.consume(newFetcher(consumer, s.Topic, from, nil, 1<<20), sent)
+	report.Elapsed = time.Since(e.start)
 	if err != nil {
 		return report, fmt.Errorf("end to end through %s: %w", s.Topic, err)
 	}
@@ -214,7 +217,7 @@ func (e *endToEnd) consume(f *fetcher, sent <-chan error) (*Report, error) {
 			now := time.Since(e.start)
 			var orderErr error
 			err := eachValue(batch, func(v []byte) {
-				if len(v) < valueHeaderLen || [runIDLen]byte(v[:runIDLen]) != e.runID {
+				if len(v) < MinValueLen || [runIDLen]byte(v[:runIDLen]) != e.runID {
 					return // not from this run
 				}
 				if n := binary.BigEndian.Uint64(v[runIDLen:]); n != next && orderErr == nil {
@@ -246,6 +249,5 @@ func (e *endToEnd) consume(f *fetcher, sent <-chan error) (*Report, error) {
 			return report, err
 		}
 	}
-	report.Elapsed = time.Since(e.start)
 	return report, nil
 }

@@ -1,4 +1,4 @@
-package load
+package loadgen
 
 import (
 	"context"
@@ -13,13 +13,15 @@ import (
 // up to the end offsets at the beginning of that pass.
 type ConsumeSpec struct {
 	Topic string
-	// Clients is the number of connections (default 1). Each leader's partitions are divided among
-	// its clients.
+	// Clients is the number of connections (at least one per leader). Each leader's partitions are
+	// divided among its clients.
 	Clients int
 	// Passes is how often the log is read (default 1).
 	Passes int
 	// Duration, if set, limits the run. If Passes is 0, it is the only limit.
 	Duration time.Duration
+	// Records, if set, ends the run once all clients together have read at least this many.
+	Records int64
 	// Rate limits each client to this many bytes per second. Zero is unlimited.
 	Rate float64
 	// PartitionBytes is max.partition.fetch.bytes. The default is 1 MiB, as in the Java client.
@@ -44,11 +46,17 @@ func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 	if err != nil {
 		return &Report{}, err
 	}
+	if s.Meter == nil {
+		s.Meter = new(Meter)
+	}
+	before := s.Meter.Records()
 	all := assignPartitions(spreadClients(s.Clients, leaders))
 	r, err := c.run(ctx, all, func(_ context.Context, i int, conn *Conn) (*Report, error) {
 		report := &Report{}
 		start := time.Now()
-		expired := func() bool { return s.Duration > 0 && time.Since(start) >= s.Duration }
+		expired := func() bool {
+			return s.Duration > 0 && time.Since(start) >= s.Duration || s.Records > 0 && s.Meter.Records()-before >= s.Records
+		}
 		for pass := 0; (s.Passes == 0 || pass < s.Passes) && !expired(); pass++ {
 			if err := consumeOnce(conn, s, all[i].partitions, report, expired); err != nil {
 				return report, err

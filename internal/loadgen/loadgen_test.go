@@ -1,58 +1,16 @@
-package load
+package loadgen
 
 import (
 	"context"
 	"encoding/binary"
 	"io"
 	"net"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-func TestHistogramQuantiles(t *testing.T) {
-	var h, other Histogram
-	if h.Quantile(0.5) != 0 {
-		t.Error("an empty histogram has a median")
-	}
-	for i := 1; i <= 1000; i++ {
-		if i%2 == 0 {
-			h.Add(time.Duration(i) * time.Millisecond)
-		} else {
-			other.Add(time.Duration(i) * time.Millisecond)
-		}
-	}
-	h.Merge(&other)
-	if h.Count() != 1000 || h.Max() != time.Second {
-		t.Errorf("%d durations up to %v", h.Count(), h.Max())
-	}
-	for _, c := range []struct {
-		q    float64
-		want time.Duration
-	}{{0, time.Millisecond}, {0.5, 501 * time.Millisecond}, {0.99, 991 * time.Millisecond}, {1, time.Second}} {
-		if got := h.Quantile(c.q); got < c.want || float64(got) > float64(c.want)*1.016 {
-			t.Errorf("quantile %g is %v, want %v to 1.6 %%", c.q, got, c.want)
-		}
-	}
-}
-
-func TestHistogramBucketsAreContiguous(t *testing.T) {
-	last := -1
-	for v := uint64(0); v < 1<<20; v++ {
-		i := bucket(v)
-		if i != last && i != last+1 {
-			t.Fatalf("%d is in bucket %d, the one before in %d", v, i, last)
-		}
-		if v > upper(i) || i > 0 && v <= upper(i-1) {
-			t.Fatalf("%d is in bucket %d, which ends at %d", v, i, upper(i))
-		}
-		last = i
-	}
-	if i := bucket(1<<63 - 1); i >= len(Histogram{}.counts) {
-		t.Errorf("the longest duration is in bucket %d", i)
-	}
-}
 
 func TestNewBatchEncodesV2(t *testing.T) {
 	for codec, attributes := range map[string]int16{"none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4} {
@@ -202,6 +160,24 @@ func serveStubConn(c net.Conn, host string, port int32, produced func()) {
 		binary.BigEndian.PutUint32(out, uint32(len(out)-4))
 		if _, err := c.Write(out); err != nil && err != io.EOF {
 			return
+		}
+	}
+}
+
+func TestEveryLeaderGetsAClient(t *testing.T) {
+	leaders := []string{"a", "b", "c", "a", "b", "c"}
+	for clients := range 8 {
+		var covered []int32
+		for _, c := range assignPartitions(spreadClients(clients, leaders)) {
+			for _, p := range c.partitions {
+				if leaders[p] != c.address {
+					t.Errorf("%d clients: partition %d is assigned to %s", clients, p, c.address)
+				}
+			}
+			covered = append(covered, c.partitions...)
+		}
+		if slices.Sort(covered); !slices.Equal(covered, []int32{0, 1, 2, 3, 4, 5}) {
+			t.Errorf("%d clients cover the partitions %v", clients, covered)
 		}
 	}
 }

@@ -1,15 +1,17 @@
-// Package load generates load against a Kafka-compatible broker and measures it. It uses as little
-// CPU as possible, so that it can share a machine with the broker.
+// Package loadgen generates load against a Kafka-compatible cluster and measures it, for
+// `moldau bench` and the programs in bench/. It uses as little CPU as possible, so that it can
+// share a machine with the broker, and it imports no broker code.
 //
 // Batches are encoded once and written as complete frames over plain connections. Responses are
-// checked only for offsets and error codes.
+// checked only for offsets and error codes. Requests go to the partition leaders at the start of
+// the run and are not retried, so a leader change ends the run with an error.
 //
 // Produce runs either a closed loop, in which each client keeps a fixed number of requests in
 // flight, or an open loop, in which requests are sent on a schedule at Rate. In the open loop and
 // in EndToEnd, latency is measured from the scheduled time instead of the actual send time. This
 // avoids coordinated omission: a stall counts against every request that would have been sent
 // during it.
-package load
+package loadgen
 
 import (
 	"context"
@@ -23,7 +25,7 @@ import (
 type Report struct {
 	Requests int64
 	Records  int64
-	Bytes    int64 // uncompressed batch bytes
+	Bytes    int64 // batch bytes: uncompressed for Produce, as fetched for Consume
 	Elapsed  time.Duration
 	// Latency is per request for Produce and Consume, and per record for EndToEnd.
 	Latency Histogram
@@ -65,7 +67,7 @@ type client struct {
 }
 
 // spreadClients distributes n clients round-robin over a topic's leaders. Each gets all partitions
-// of its leader.
+// of its leader. If there are more leaders than n, there is one client per leader.
 func spreadClients(n int, leaders []string) []client {
 	var addresses []string
 	at := map[string][]int32{}
@@ -75,7 +77,7 @@ func spreadClients(n int, leaders []string) []client {
 		}
 		at[a] = append(at[a], int32(p))
 	}
-	all := make([]client, max(n, 1))
+	all := make([]client, max(n, len(addresses)))
 	for i := range all {
 		a := addresses[i%len(addresses)]
 		all[i] = client{address: a, partitions: at[a]}
