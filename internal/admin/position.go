@@ -118,7 +118,7 @@ func (cl *Client) ResolvePosition(ctx context.Context, pos Position, partitions 
 			offset := pos.N
 			switch pos.Kind {
 			case PositionStart:
-				offset = min(start+pos.N, end)
+				offset = start + min(pos.N, end-start) // start+pos.N could overflow
 			case PositionEnd:
 				offset = max(end-pos.N, start)
 			case PositionTime:

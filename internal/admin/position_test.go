@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"math"
 	"testing"
 	"time"
 )
@@ -50,6 +51,22 @@ func TestBoundsCheck(t *testing.T) {
 	for offset, inside := range map[int64]bool{9: false, 10: true, 20: true, 21: false} {
 		if err := b.CheckInRange(Offsets{"t": {0: offset}}, ""); (err == nil) != inside {
 			t.Errorf("offset %d of 10 to 20: %v", offset, err)
+		}
+	}
+}
+
+func TestResolvePositionClampsDistances(t *testing.T) {
+	b := OffsetBounds{Start: Offsets{"t": {0: 10}}, End: Offsets{"t": {0: 20}}}
+	for pos, want := range map[Position]int64{
+		{PositionStart, 3}:             13,
+		{PositionStart, 11}:            20,
+		{PositionStart, math.MaxInt64}: 20,
+		{PositionEnd, 3}:               17,
+		{PositionEnd, math.MaxInt64}:   10,
+	} {
+		got, err := new(Client).ResolvePosition(t.Context(), pos, map[string][]int32{"t": {0}}, b)
+		if err != nil || got["t"][0] != want {
+			t.Errorf("%+v: %v, %v, want %d", pos, got, err, want)
 		}
 	}
 }
