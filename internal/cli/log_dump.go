@@ -110,10 +110,11 @@ func formatBatch(b logtool.BatchItem) string {
 	if b.ProducerID >= 0 {
 		line += fmt.Sprintf("  producer %d epoch %d sequence %d", b.ProducerID, b.ProducerEpoch, b.BaseSequence)
 	}
-	for label, set := range map[string]bool{"  transactional": b.Transactional, "  control": b.Control} {
-		if set {
-			line += label
-		}
+	if b.Transactional {
+		line += "  transactional"
+	}
+	if b.Control {
+		line += "  control"
 	}
 	return line
 }
