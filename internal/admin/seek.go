@@ -2,9 +2,11 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // SeekOptions selects the new offsets of a group: either To in Topics, or Offsets.
@@ -22,7 +24,9 @@ type SeekOptions struct {
 // changes, sorted by topic and partition.
 func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([]OffsetChange, error) {
 	before, err := cl.FetchCommittedOffsets(ctx, group)
-	if err != nil && len(o.Offsets) == 0 && len(o.Topics) == 0 {
+	hasNoOffsets := errors.Is(err, errNoOffsets) || errors.Is(err, kerr.GroupIDNotFound)
+	needsOffsets := len(o.Offsets) == 0 && len(o.Topics) == 0
+	if err != nil && (needsOffsets || !hasNoOffsets) {
 		return nil, err
 	}
 	var after Offsets
@@ -118,6 +122,9 @@ func (cl *Client) validateSeekOffsets(ctx context.Context, saved Offsets, source
 	return after, b.CheckInRange(after, "correct the line in "+source)
 }
 
+// errNoOffsets means that a group has no committed offsets.
+var errNoOffsets = errors.New("no committed offsets")
+
 // FetchCommittedOffsets returns a group's committed offsets. It returns an error if there are none.
 func (cl *Client) FetchCommittedOffsets(ctx context.Context, name string) (Offsets, error) {
 	responses, err := cl.kadm.FetchOffsets(ctx, name)
@@ -134,7 +141,7 @@ func (cl *Client) FetchCommittedOffsets(ctx context.Context, name string) (Offse
 		}
 	}
 	if len(found) == 0 {
-		return nil, &Error{Message: fmt.Sprintf("group %s has committed no offsets", name), Hint: "list groups with: moldau group list"}
+		return nil, &Error{Message: fmt.Sprintf("group %s has committed no offsets", name), Hint: "list groups with: moldau group list", Err: errNoOffsets}
 	}
 	return found, nil
 }
