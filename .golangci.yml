@@ -306,21 +306,17 @@ linters:
           deny:
             - pkg: github.com/moldau/moldau
               desc: the CLI acts as a client, starts a whole broker or runs an offline tool
+        demo:
+          files: ["${base-path}/internal/cli/**", "!${base-path}/internal/cli/demo/**"]
+          list-mode: lax
+          deny:
+            - pkg: github.com/moldau/moldau/examples
+              desc: the demo is the only part of the binary that imports an example
         cmd:
           files: ["${base-path}/cmd/**"]
           list-mode: lax
           allow:
             - github.com/moldau/moldau/internal/cli
-            - github.com/moldau/moldau/examples/pageviews # old layout
-            - github.com/moldau/moldau/internal/admin # old layout
-            - github.com/moldau/moldau/internal/kit # old layout
-            - github.com/moldau/moldau/internal/loadgen # old layout
-            - github.com/moldau/moldau/internal/node # old layout
-            - github.com/moldau/moldau/internal/proto # old layout
-            - github.com/moldau/moldau/internal/store # old layout
-            - github.com/moldau/moldau/internal/tools # old layout
-            - github.com/moldau/moldau/streams # old layout
-            - github.com/moldau/moldau$ # old layout
           deny:
             - pkg: github.com/moldau/moldau
               desc: main only calls internal/cli
@@ -455,7 +451,6 @@ linters:
             - "!${base-path}/internal/cli/**"
             - "!${base-path}/internal/loadgen/**"
             - "!${base-path}/bench/**"
-            - "!${base-path}/cmd/**" # old layout
             - "!${base-path}/test/**"
             - "!$test"
           list-mode: lax
@@ -470,7 +465,6 @@ linters:
             - "!${base-path}/internal/cli/**"
             - "!${base-path}/internal/loadgen/**"
             - "!${base-path}/bench/**"
-            - "!${base-path}/cmd/**" # old layout
             - "!${base-path}/test/**"
             - "!$test"
           list-mode: lax
@@ -508,7 +502,6 @@ linters:
           files:
             - $all
             - "!${base-path}/internal/cli/**"
-            - "!${base-path}/cmd/**" # old layout
             - "!$test"
           list-mode: lax
           deny:
@@ -523,7 +516,6 @@ linters:
             - "!${base-path}/internal/cli/**"
             - "!${base-path}/internal/loadgen/**"
             - "!${base-path}/bench/**"
-            - "!${base-path}/cmd/**" # old layout
             - "!${base-path}/test/**"
             - "!$test"
           list-mode: lax

@@ -67,7 +67,7 @@ var contracts = []struct{ path, in string }{
 	{"docs/streams/contract.md", "streams"},
 	{"docs/streams/contract.md", "docs/streams"},
 	{"docs/streams/contract.md", "test/streams"},
-	{"docs/streams/contract.md", "cmd/moldau/streams_test.go"},
+	{"docs/streams/contract.md", "internal/cli/streams_test.go"},
 	{"docs/streams/contract.md", "internal/cli"},
 }
 
