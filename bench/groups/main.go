@@ -88,11 +88,12 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		}
 	}
 	newJoinRow := func(protocol string) *row {
-		return &row{Metric: fmt.Sprintf("%d members join, %s protocol", o.members, protocol), Unit: "s", Target: targetRatio}
+		return &row{Metric: fmt.Sprintf("%d members join, %s protocol", o.members, protocol), Unit: "s"}
 	}
 	classic, consumer := newJoinRow("classic"), newJoinRow("consumer")
+	consumer.Target = targetRatio
 	rate := &row{Metric: "commits per second", Unit: "1/s"}
-	cpu := &row{Metric: "broker CPU for 1,000 commits of 10 offsets", Unit: "ms", Target: targetRatio}
+	cpu := &row{Metric: "broker CPU for 1,000 commits of 10 offsets", Unit: "ms"}
 	latency := &row{Metric: "commit, p99", Unit: "ms"}
 	for rep := range o.Reps + 1 { // the first repetition warms up the JVM
 		for _, s := range subjects {
@@ -157,7 +158,7 @@ func commit(ctx context.Context, s *subject.Subject, o *options, topic string, d
 	return r, after - before, err
 }
 
-// targetRatio is the target for Moldau's time and CPU cost, relative to Kafka's.
+// targetRatio is the target for Moldau's join time with the consumer protocol, relative to Kafka's.
 const targetRatio = 0.5
 
 // row is one metric.

@@ -24,7 +24,6 @@ type Groups struct {
 	byID            map[string]*group
 	txnGroups       map[moldau.ProducerID][]string // groups with pending offsets, by producer
 	timers          rsm.DeadlineQueue[*group]
-	lookups         lookups
 	nextExpiryCheck time.Time       // when to scan for expired offsets
 	cluster         *metadata.Image // latest metadata image; empty after a load
 }
@@ -134,7 +133,7 @@ func (s *Groups) Tick(now time.Time) Output {
 // runOp runs fn on g. It then updates the rebalance journal, and registers and reschedules the
 // group, or removes it if it has no state left.
 func (s *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
-	t := &groupOp{cfg: &s.cfg, lookupConfig: s.lookupConfig, cluster: s.cluster, lookups: &s.lookups, group: g, now: now, out: Output{After: g.lastRecord}}
+	t := &groupOp{cfg: &s.cfg, lookupConfig: s.lookupConfig, cluster: s.cluster, group: g, now: now, out: Output{After: g.lastRecord}}
 	fn(t)
 	t.updateConsumerJournal()
 	if g.exists() {
@@ -167,7 +166,6 @@ type groupOp struct {
 	cfg          *config.Groups
 	lookupConfig ConfigLookup
 	cluster      *metadata.Image
-	lookups      *lookups
 	now          time.Time
 	out          Output
 	// Input for the rebalance journal of a consumer group. updated is the group's state after this

@@ -80,7 +80,6 @@ func (j *joinOp) run(idSuffix string) moldau.Code {
 	if j.req.MemberID != "" {
 		return j.joinWithMemberID()
 	}
-	j.lookups.arrive(j.now, j.id)
 	prefix := j.client.ID
 	if j.req.InstanceID != nil {
 		prefix = *j.req.InstanceID

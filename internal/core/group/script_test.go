@@ -234,9 +234,6 @@ func (s *harness) request(w commandArgs, to rsm.Ticket) Output {
 			req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: m, MemberAssignment: w.assignment(a)})
 		}
 		return s.m.Sync(s.now, to, req)
-	case "lookup":
-		s.m.LookedUp(s.now, to, group)
-		return Output{After: noOffset}
 	case "heartbeat":
 		req := kmsg.NewPtrHeartbeatRequest()
 		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.positional[2], int32(w.number(w.positional[3])), w.instance()

@@ -63,14 +63,14 @@ func (t classicOp) markSynced(m *member) {
 // assignmentDelayMax is how long an assignment is withheld for clients that are about to join.
 const assignmentDelayMax = 100 * time.Millisecond
 
-// assignOrDelay applies the leader's assignment, or delays it by up to assignmentDelayMax if
-// another client is about to join, such as one that was just issued a member ID (KIP-394).
+// assignOrDelay applies the leader's assignment, or delays it by up to assignmentDelayMax if a
+// client was just issued a member ID and is therefore about to join (KIP-394).
 //
 // Members that already had their assignment would learn of the next rebalance only from a
 // heartbeat, seconds later, and the whole group would wait for them. Members that are still blocked
 // in SyncGroup can be told to rejoin immediately.
 func (t classicOp) assignOrDelay(list []kmsg.SyncGroupRequestGroupAssignment) {
-	if !t.awaitsPendingMember() && t.lookups.find(t.now, t.id) < 0 {
+	if !t.awaitsPendingMember() {
 		t.applyAssignment(list)
 		return
 	}

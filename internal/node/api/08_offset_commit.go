@@ -14,54 +14,43 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/kit/saturate"
-	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
-	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-func (b *Broker) offsetCommit(c *server.Call) server.Pending {
-	req, err := wire.DecodeOffsetCommit(c.Version, c.Body, decodeBudget(len(c.Body)))
-	if err != nil {
-		return server.CloseConnection(err)
-	}
-	k := &offsetCommitOp{req: req, im: b.Metadata.Image(), commit: commitOf(&req)}
-	groupCode := b.authorizeGroup(c, access.Read, req.Group)
+func offsetCommit(b *Broker, c *server.Call, req *kmsg.OffsetCommitRequest) server.Pending {
+	op := &offsetCommitOp{commit: commitOf(req), resp: kmsg.NewPtrOffsetCommitResponse()}
+	im, groupCode := b.Metadata.Image(), b.authorizeGroup(c, access.Read, req.Group)
 	for _, t := range req.Topics {
-		topic, code := b.resolveCommitTopic(c, k.im, t.Name, t.ID, c.Version >= 10)
-		k.addTopic(topic, t, cmp.Or(groupCode, code))
+		topic, code := b.resolveCommitTopic(c, im, t.Topic, t.TopicID, c.Version >= 10)
+		op.addTopic(topic, t, cmp.Or(groupCode, code))
 	}
-	if len(k.commit.Offsets) == 0 {
-		return server.Now(k.write)
+	if len(op.commit.Offsets) == 0 {
+		return respondNow(op.resp, c.Version)
 	}
 	if c.Version == 0 {
 		b.ensureOffsetsTopic(c)
 	}
-	index, code := b.coordinatorPartition(moldau.OffsetsTopic, req.Group)
-	if code != moldau.None {
-		k.reject(code)
-		return server.Now(k.write)
-	}
-	k.ready = make(chan struct{})
-	cancel := b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{Execute: k.decide, Done: k.done, Inline: true})
-	select {
-	case <-k.ready:
-		return server.Now(k.write)
-	default:
-		return server.Later(k.ready, k.write, cancel)
-	}
+	return startFanOut(1, func(_ int, done func()) func() {
+		return submitGroupCommand(b, req.Group, op.execute, func(codes []moldau.Code, code moldau.Code) {
+			op.setResult(codes, code)
+			done()
+		})
+	}).respond(c, func() kmsg.Response { return op.resp })
 }
 
 // commitOf converts all fields of the request except its offsets.
-func commitOf(req *wire.OffsetCommitRequest) group.Commit {
-	commit := group.Commit{Group: req.Group, Member: req.Member, Instance: req.Instance, Generation: req.Generation, Version: req.Version, Retention: -1}
-	if req.RetentionMs >= 0 {
-		commit.Retention = saturate.Millis(req.RetentionMs)
+func commitOf(req *kmsg.OffsetCommitRequest) group.Commit {
+	commit := group.Commit{Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation, Version: req.Version, Retention: -1}
+	if req.RetentionTimeMillis >= 0 {
+		commit.Retention = saturate.Millis(req.RetentionTimeMillis)
 	}
 	return commit
 }
@@ -87,64 +76,58 @@ func (b *Broker) resolveCommitTopic(c *server.Call, im *metadata.Image, name str
 
 // offsetCommitOp is the state of one OffsetCommit request.
 type offsetCommitOp struct {
-	req    wire.OffsetCommitRequest // partitions without an error match commit.Offsets, in order
-	im     *metadata.Image
 	commit group.Commit
-	ready  chan struct{} // closed when the coordinator has responded
+	resp   *kmsg.OffsetCommitResponse // partitions without an error match commit.Offsets, in order
 }
 
 // addTopic adds one topic's offsets to the commit. If topicCode is an error, all its partitions get
 // that error instead.
-func (k *offsetCommitOp) addTopic(topic *metadata.Topic, t wire.OffsetCommitTopic, topicCode moldau.Code) {
-	k.commit.Offsets = slices.Grow(k.commit.Offsets, len(t.Partitions))
-	for i, p := range t.Partitions {
+func (op *offsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.OffsetCommitRequestTopic, topicCode moldau.Code) {
+	out := kmsg.NewOffsetCommitResponseTopic()
+	out.Topic, out.TopicID = t.Topic, t.TopicID
+	out.Partitions = slices.Grow(out.Partitions, len(t.Partitions))
+	op.commit.Offsets = slices.Grow(op.commit.Offsets, len(t.Partitions))
+	for _, p := range t.Partitions {
+		rp := kmsg.NewOffsetCommitResponseTopicPartition()
+		rp.Partition, rp.ErrorCode = p.Partition, int16(topicCode)
 		switch {
 		case topicCode != moldau.None:
-			t.Partitions[i].Code = topicCode
-		case p.Index < 0 || int(p.Index) >= len(topic.Partitions):
-			t.Partitions[i].Code = moldau.UnknownTopicOrPartition
+		case p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
+			rp.ErrorCode = int16(moldau.UnknownTopicOrPartition)
 		default:
-			k.commit.Offsets = append(k.commit.Offsets, group.CommitOffset{
-				Partition: moldau.TopicPartition{Topic: topic.Name, Partition: p.Index}, Topic: topic.ID,
-				Next: p.Next, Epoch: p.Epoch, Metadata: p.Metadata, Timestamp: p.Timestamp,
-			})
+			o := group.CommitOffset{
+				Partition: moldau.TopicPartition{Topic: topic.Name, Partition: p.Partition}, Topic: topic.ID,
+				Next: moldau.Offset(p.Offset), Epoch: moldau.LeaderEpoch(p.LeaderEpoch), Timestamp: moldau.Timestamp(p.Timestamp),
+			}
+			if p.Metadata != nil {
+				o.Metadata = *p.Metadata
+			}
+			op.commit.Offsets = append(op.commit.Offsets, o)
 		}
+		out.Partitions = append(out.Partitions, rp)
 	}
+	op.resp.Topics = append(op.resp.Topics, out)
 }
 
-func (k *offsetCommitOp) decide(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-	g.OnMetadataUpdate(now, k.im)
-	return g.CommitOffsets(now, to, &k.commit)
+func (op *offsetCommitOp) execute(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+	return g.CommitOffsets(now, to, &op.commit)
 }
 
-// done stores the coordinator's result.
-func (k *offsetCommitOp) done(response any, err error) {
-	defer close(k.ready)
-	if err != nil {
-		k.reject(coordinator.ErrorCode(err))
-		return
+// setResult stores the coordinator's result in the response: either one code for each offset, or
+// commandCode for all of them if the command failed.
+func (op *offsetCommitOp) setResult(codes []moldau.Code, commandCode moldau.Code) {
+	if commandCode == moldau.UnknownServerError {
+		commandCode = moldau.InvalidCommitOffsetSize // the offsets exceed the batch size limit
 	}
-	codes := response.([]moldau.Code)
-	for p := range k.req.Partitions() {
-		if p.Code == moldau.None {
-			p.Code, codes = codes[0], codes[1:]
+	for _, t := range op.resp.Topics {
+		for i := range t.Partitions {
+			switch p := &t.Partitions[i]; {
+			case moldau.Code(p.ErrorCode) != moldau.None:
+			case commandCode != moldau.None:
+				p.ErrorCode = int16(commandCode)
+			default:
+				p.ErrorCode, codes = int16(codes[0]), codes[1:]
+			}
 		}
-	}
-}
-
-// reject sets code on every partition that has no error yet.
-func (k *offsetCommitOp) reject(code moldau.Code) {
-	if code == moldau.UnknownServerError {
-		code = moldau.InvalidCommitOffsetSize // here it means that the offsets exceed the batch size limit
-	}
-	for p := range k.req.Partitions() {
-		p.Code = cmp.Or(p.Code, code)
-	}
-}
-
-func (k *offsetCommitOp) write(r *server.Reply) {
-	r.Buf = k.req.AppendResponse(r.Buf, 0)
-	for p := range k.req.Partitions() {
-		r.Outcome(p.Code)
 	}
 }

@@ -23,9 +23,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
-	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -44,9 +42,6 @@ func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest
 	resp := kmsg.NewPtrFindCoordinatorResponse()
 	name := b.coordinatorTopic(c, req)
 	if name == "" || b.Metadata.Image().Topic(name) != nil {
-		if name == moldau.OffsetsTopic && len(req.CoordinatorKeys) == 1 { // who asks for many is a tool
-			b.expectMember(req.CoordinatorKeys[0])
-		}
 		b.fillCoordinators(c, req, resp)
 		return respondNow(resp, c.Version)
 	}
@@ -72,12 +67,6 @@ func (b *Broker) ensureOffsetsTopic(c *server.Call) {
 	if b.changeMetadataSync(closed, create) == nil {
 		b.awaitLogsLoaded([]string{moldau.OffsetsTopic}, c.Arrived.Add(maxNewLogWait), closed)
 	}
-}
-
-// expectMember tells the coordinator of a group, if that is here, that a client may be about to
-// join. It does not wait.
-func (b *Broker) expectMember(id string) {
-	submitGroupCommand(b, id, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output { return g.LookedUp(now, to, id) }, func(struct{}, moldau.Code) {})
 }
 
 // coordinatorTopic returns the internal topic for the request's key type. It returns "" if the type

@@ -36,7 +36,7 @@ var routes = [...]Route{
 	{wire.Fetch, wire.Range{Min: 4, Max: 18}, 4, onBroker, true, (*Broker).fetch},
 	{wire.ListOffsets, wire.Range{Min: 0, Max: 11}, 0, onBroker, false, asyncHandler(listOffsets)},
 	{wire.Metadata, wire.Range{Min: 0, Max: 13}, 0, onBroker, false, asyncHandler(describeMetadata)},
-	{wire.OffsetCommit, wire.Range{Min: 0, Max: 10}, 0, onBroker, false, (*Broker).offsetCommit},
+	{wire.OffsetCommit, wire.Range{Min: 0, Max: 10}, 0, onBroker, false, asyncHandler(offsetCommit)},
 	{wire.OffsetFetch, wire.Range{Min: 0, Max: 10}, 0, onBroker, false, asyncHandler(offsetFetch)},
 	{wire.FindCoordinator, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, asyncHandler(findCoordinator)},
 	{wire.JoinGroup, wire.Range{Min: 0, Max: 9}, 0, onBroker, false, asyncHandler(joinGroup)},

@@ -180,9 +180,6 @@ type Command[M rsm.Machine[R], R rsm.Record] struct {
 	// Internal marks a command from the broker itself, which is exempt from the limits that cause
 	// ErrBusy.
 	Internal bool
-	// Inline: where the loop is idle, Do itself decides and appends, and wakes no other goroutine
-	// (ADR 0022). It is for a caller that holds no lock, and would do nothing but wait.
-	Inline bool
 }
 
 // AppendError reports why records were rejected. A rejected transactional batch or marker is not
@@ -200,9 +197,6 @@ func (r *AppendError) Unwrap() error { return r.Err }
 // has not started; the command may still take effect.
 func (c *Coordinator[M, R]) Do(partition int32, cmd Command[M, R]) (cancel func()) {
 	l, w := c.loopOf(partition), &waiter{done: cmd.Done}
-	if cmd.Inline && l.runHere(partition, w, &cmd) {
-		return w.cancel
-	}
 	job := func(l *loop[M, R]) { l.execute(partition, w, &cmd) }
 	var err error
 	if !cmd.Internal {

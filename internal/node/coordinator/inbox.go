@@ -10,15 +10,13 @@ import (
 // inboxMax is the queue length at which a loop rejects client commands.
 const inboxMax = 10_000
 
-// inbox is the job queue of a loop. It allows one round at a time: beginRound starts a round and
-// endRound ends it.
+// inbox is the job queue of a loop. Any goroutine may add jobs; only the loop removes them.
 type inbox[M rsm.Machine[R], R rsm.Record] struct {
 	wake chan struct{} // one slot
 
 	mu struct {
 		sync.Mutex
 		jobs   []func(*loop[M, R])
-		busy   bool // a round is in progress
 		closed bool
 	}
 }
@@ -52,9 +50,9 @@ func (in *inbox[M, R]) putInternal(job func(*loop[M, R])) bool {
 	return !in.mu.closed
 }
 
-// beginRound blocks until there are jobs or the inbox is closed, and returns all queued jobs.
+// drain blocks until there are jobs or the inbox is closed, and returns all queued jobs.
 // previous is the slice from the last call, whose memory is reused.
-func (in *inbox[M, R]) beginRound(previous []func(*loop[M, R])) (jobs []func(*loop[M, R]), closed bool) {
+func (in *inbox[M, R]) drain(previous []func(*loop[M, R])) (jobs []func(*loop[M, R]), closed bool) {
 	clear(previous)
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -63,26 +61,8 @@ func (in *inbox[M, R]) beginRound(previous []func(*loop[M, R])) (jobs []func(*lo
 		<-in.wake
 		in.mu.Lock()
 	}
-	jobs, in.mu.jobs, in.mu.busy = in.mu.jobs, previous[:0], true
+	jobs, in.mu.jobs = in.mu.jobs, previous[:0]
 	return jobs, in.mu.closed
-}
-
-// enter begins a round on another goroutine than the loop's; false where that would have to wait,
-// or would overtake something.
-func (in *inbox[M, R]) enter() bool {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	if in.mu.busy || in.hasWorkLocked() {
-		return false
-	}
-	in.mu.busy = true
-	return true
-}
-
-func (in *inbox[M, R]) endRound() {
-	in.mu.Lock()
-	defer in.unlockAndWake()
-	in.mu.busy = false
 }
 
 func (in *inbox[M, R]) close() {
@@ -99,7 +79,7 @@ func (in *inbox[M, R]) queueLength() int {
 
 // hasWorkLocked reports whether the loop's goroutine should begin a round.
 func (in *inbox[M, R]) hasWorkLocked() bool {
-	return !in.mu.busy && (len(in.mu.jobs) > 0 || in.mu.closed)
+	return len(in.mu.jobs) > 0 || in.mu.closed
 }
 
 // unlockAndWake releases mu and wakes the loop's goroutine if it has work.

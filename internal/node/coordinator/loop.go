@@ -17,8 +17,8 @@ import (
 )
 
 // loop is an event loop that owns several shards. Each round runs the queued jobs and then appends
-// one batch for each shard that produced records. All fields except inbox are accessed only during
-// a round.
+// one batch for each shard that produced records. All fields except inbox are accessed only by the
+// loop's goroutine.
 type loop[M rsm.Machine[R], R rsm.Record] struct {
 	c        *Coordinator[M, R]
 	inbox    *inbox[M, R]
@@ -46,13 +46,12 @@ func (l *loop[M, R]) now() time.Time { return l.c.opt.Env.Clock.Now() }
 
 // run executes rounds until the inbox is closed, and then fails all remaining commands.
 func (l *loop[M, R]) run() {
-	jobs, closed := l.inbox.beginRound(nil)
-	for ; !closed; jobs, closed = l.inbox.beginRound(jobs) {
+	jobs, closed := l.inbox.drain(nil)
+	for ; !closed; jobs, closed = l.inbox.drain(jobs) {
 		for _, job := range jobs {
 			job(l)
 		}
 		l.flush()
-		l.inbox.endRound()
 	}
 	clear(l.shards)
 	l.tickets.failAll(ErrNotCoordinator)
@@ -63,18 +62,6 @@ func (l *loop[M, R]) run() {
 		job(l) // with no shards left, a command fails with ErrNotCoordinator
 	}
 	l.alarm.stop()
-}
-
-// runHere is a round of one command on the goroutine of who gives it; false where the loop has
-// other things to do.
-func (l *loop[M, R]) runHere(partition int32, w *waiter, cmd *Command[M, R]) bool {
-	if !l.inbox.enter() {
-		return false
-	}
-	defer l.inbox.endRound()
-	l.execute(partition, w, cmd)
-	l.flush()
-	return true
 }
 
 // sortedShards returns the shards ordered by partition index.

@@ -301,9 +301,6 @@ func FuzzRequest(f *testing.F) {
 		if Key(key) == Produce && ProduceVersions.Contains(version) {
 			checkProduce(t, version, body)
 		}
-		if Key(key) == OffsetCommit && OffsetCommitVersions.Contains(version) {
-			checkOffsetCommit(t, version, body)
-		}
 		if Key(key) == Fetch && FetchVersions.Contains(version) {
 			checkFetch(t, version, body)
 		}
