@@ -132,7 +132,6 @@ linters:
             - github.com/moldau/moldau/internal/kit/must
             - github.com/moldau/moldau/internal/kit/saturate
             - github.com/moldau/moldau/internal/proto
-            - github.com/moldau/moldau/internal/kit/plant # old layout
           deny:
             - pkg: github.com/moldau/moldau
               desc: core and proto use no files, clocks or metrics

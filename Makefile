@@ -17,7 +17,7 @@ GOLANGCI         := $(GOLANGCI_DIR)/golangci-lint
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak powerloss plant docs cross clean
+.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak powerloss mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -75,8 +75,8 @@ soak: ## run each property test on SOAK_CHECKS random cases
 powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss
 
-plant: ## builds one planted bug after another (docs/verification.md) and sees the tests catch it
-	cd test && $(GO) run ./plant
+mutate: ## check that the tests catch each deliberate bug in test/mutant
+	cd test && $(GO) run ./mutant
 
 docs: ## regenerate docs/ref from the code
 	$(GO) test -count=1 -run 'Reference$$' ./internal/lint -rewrite

@@ -158,7 +158,7 @@ func mayBeZero(gen *ast.GenDecl, v *ast.ValueSpec) bool {
 			continue
 		}
 		for _, c := range doc.List {
-			if strings.HasPrefix(c.Text, "//go:embed ") || strings.Contains(c.Text, "-X main.") || strings.Contains(c.Text, "/plant.planted=") || strings.Contains(c.Text, "on first use") {
+			if strings.HasPrefix(c.Text, "//go:embed ") || strings.Contains(c.Text, "-X main.") || strings.Contains(c.Text, "on first use") {
 				return true
 			}
 		}

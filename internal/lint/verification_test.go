@@ -2,7 +2,6 @@ package lint
 
 import (
 	"go/ast"
-	"go/token"
 	"os"
 	"regexp"
 	"strings"
@@ -10,8 +9,7 @@ import (
 )
 
 // TestVerification holds docs/verification.md to the code: the tests that it names are there and
-// cite what they are named for, and its planted bugs are those of internal/kit/plant, each of them
-// planted somewhere.
+// cite what they are named for.
 func TestVerification(t *testing.T) {
 	t.Parallel()
 	const page = "docs/verification.md"
@@ -19,19 +17,13 @@ func TestVerification(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tests, planted := readTests(t), readPlants(t)
+	tests := readTests(t)
 	for n, line := range strings.Split(string(text), "\n") {
 		names := testName.FindAllString(line, -1)
 		for _, name := range names {
 			if _, ok := tests[name]; !ok {
 				t.Errorf("%s:%d names %s, which is not there", page, n+1, name)
 			}
-		}
-		if m := plantedRow.FindStringSubmatch(line); m != nil {
-			if !planted[m[1]] {
-				t.Errorf("%s:%d: no code asks for the bug %s", page, n+1, m[1])
-			}
-			delete(planted, m[1])
 		}
 		if m := catalogueRow.FindStringSubmatch(line); m != nil && len(names) > 0 {
 			for _, id := range strings.Split(m[1], ", ") {
@@ -41,14 +33,10 @@ func TestVerification(t *testing.T) {
 			}
 		}
 	}
-	for name, used := range planted {
-		t.Errorf("the bug %s (asked for: %t) is not in the table of %s", name, used, page)
-	}
 }
 
 var (
 	testName     = regexp.MustCompile(`\bTest[A-Z]\w+`)
-	plantedRow   = regexp.MustCompile("^\\| `([a-z-]+)` \\|")
 	catalogueRow = regexp.MustCompile(`^\| \*\*([^*]+)\*\* \|`)
 )
 
@@ -78,30 +66,4 @@ func cites(tests map[string]string, names []string, id string) bool {
 		}
 	}
 	return false
-}
-
-// readPlants are the bugs that can be planted, and whether some code asks for them.
-func readPlants(t *testing.T) map[string]bool {
-	const dir, pkg = "internal/kit/plant", module + "/internal/kit/plant"
-	asked := make(map[string]bool) // by constant
-	names := make(map[string]string)
-	for _, s := range sources(t) {
-		if s.dir != dir {
-			s.uses(pkg, func(_ token.Pos, name string) { asked[name] = true })
-			continue
-		}
-		ast.Inspect(s.file, func(n ast.Node) bool {
-			if v, ok := n.(*ast.ValueSpec); ok && len(v.Values) == 1 {
-				if lit, ok := v.Values[0].(*ast.BasicLit); ok {
-					names[v.Names[0].Name] = unquote(lit)
-				}
-			}
-			return true
-		})
-	}
-	bugs := make(map[string]bool)
-	for constant, name := range names {
-		bugs[name] = asked[constant]
-	}
-	return bugs
 }

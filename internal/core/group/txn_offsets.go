@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/plant"
 )
 
 // Transactional offset commits (T-10, T-11, KIP-98, KIP-447) are written to the log immediately,
@@ -36,7 +35,7 @@ func (s *Groups) replayTxnMarker(at moldau.Offset, e *TxnMarker) {
 		for p, o := range g.offsets.pending[e.Producer.ID] { // order does not matter: partitions are independent
 			// Transactions may end in a different order than they wrote their offsets. The offset
 			// whose record is later in the log wins.
-			if before, ok := g.offsets.byPartition[p]; (e.Commit || plant.Has(plant.AbortedOffsetsCount)) && (!ok || before.recordOffset < o.recordOffset) {
+			if before, ok := g.offsets.byPartition[p]; e.Commit && (!ok || before.recordOffset < o.recordOffset) {
 				g.offsets.set(p, o)
 			}
 		}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
-	"github.com/moldau/moldau/internal/kit/plant"
 )
 
 // Markers is an effect that asks the caller to write the markers that end a transaction. The caller
@@ -56,7 +55,7 @@ func (t *txnOp) complete() {
 func (s *Transactions) OnMarkersWritten(now time.Time, to rsm.Ticket, m *Markers, written []moldau.TopicPartition) Output {
 	return s.step(s.find(m.ID), now, func(t *txnOp) {
 		t.reply(to, moldau.None)
-		if !t.isPreparing() || t.lastOffset != m.At && !plant.Has(plant.LateMarkersCount) {
+		if !t.isPreparing() || t.lastOffset != m.At {
 			return // stale result; a later transaction may have the same producer and partitions
 		}
 		done := make(map[moldau.TopicPartition]struct{}, len(written))

@@ -153,16 +153,16 @@ func TestRepliesWaitForTheCommit(t *testing.T) {
 	written, _ := h.start(set("a", "1"))
 	read, _ := h.start(get("a"))
 	other, _ := h.start(func(r *register, now time.Time, to rsm.Ticket) rsm.Output[pair] {
-		return rsm.Output[pair]{After: -1, Replies: []rsm.Reply{{To: to, Response: "builds upon nothing"}}}
+		return rsm.Output[pair]{After: -1, Replies: []rsm.Reply{{To: to, Response: "depends on no record"}}}
 	})
 	if o := <-other; o.err != nil {
 		t.Fatal(o.err)
 	}
 	select {
 	case o := <-written:
-		t.Errorf("write acknowledged before the sync: %v", o)
+		t.Fatalf("write acknowledged before the sync: %v", o)
 	case o := <-read:
-		t.Errorf("read before the sync: %v", o)
+		t.Fatalf("read before the sync: %v", o)
 	default:
 	}
 	if err := h.p.Flush(); err != nil {

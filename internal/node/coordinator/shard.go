@@ -7,7 +7,6 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/kit/must"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/record"
 )
@@ -168,7 +167,7 @@ func (s *shard[M, R]) releaseCommitted(deliver func(pendingOutput)) {
 	hw := s.p.HighWatermark()
 	kept := s.uncommitted[:0]
 	for _, h := range s.uncommitted {
-		if h.end <= hw || plant.Has(plant.CoordinatorTellsEarly) {
+		if h.end <= hw {
 			deliver(h)
 		} else {
 			kept = append(kept, h)

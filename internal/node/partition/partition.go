@@ -24,7 +24,6 @@ import (
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/must"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -177,7 +176,7 @@ func (p *Partition) reconfigureLocked(cfg replica.Config) notifications {
 // cfg.
 func (p *Partition) applyConfigLocked(cfg *replica.Config) {
 	s := p.settings.Load()
-	cfg.MinInSync, cfg.Durable = s.MinInSync, s.durable() && !plant.Has(plant.AckBeforeSync)
+	cfg.MinInSync, cfg.Durable = s.MinInSync, s.durable()
 	if cfg.Durable {
 		p.flusher.enqueue(p) // earlier appends may be unsynced
 	}

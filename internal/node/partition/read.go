@@ -4,7 +4,6 @@ import (
 	"errors"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -82,9 +81,6 @@ func (p *Partition) readFrom(log *commitlog.Log, r ReadRequest) (ReadResult, err
 	upTo := res.HighWatermark
 	if r.Committed {
 		upTo = res.LastStableOffset
-	}
-	if plant.Has(plant.ReadsUncommitted) {
-		upTo = log.End()
 	}
 	if r.Offset < res.LogStartOffset || r.Offset > log.End() {
 		return ErrorResult(moldau.OffsetOutOfRange), nil

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -137,7 +136,7 @@ func (p *Partition) findVerificationLocked(id moldau.ProducerID, epoch moldau.Pr
 // awaiting verification, so that entry is kept.
 func (p *Partition) clearVerificationsLocked(opts AppendOptions, b record.Batch) {
 	id, epoch := b.ProducerID(), b.ProducerEpoch()
-	if !b.IsTransactional() || p.mu.verifications[id] == nil || plant.Has(plant.LeaveOutlivesMarker) {
+	if !b.IsTransactional() || p.mu.verifications[id] == nil {
 		return
 	}
 	remaining := slices.DeleteFunc(p.mu.verifications[id], func(e verification) bool {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -49,7 +48,7 @@ func (c batchValidator) check(sc *scanner, crcFrom moldau.Offset) (record.Batch,
 		return h, err
 	}
 	b, err := sc.readBatch(h)
-	if err == nil && !b.CRCValid() && !plant.Has(plant.CRCUnchecked) {
+	if err == nil && !b.CRCValid() {
 		err = invalidBatchError{fmt.Sprintf("CRC mismatch in the batch at offset %d", b.BaseOffset())}
 	}
 	return b, err

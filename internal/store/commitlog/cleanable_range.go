@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -83,9 +82,7 @@ func (l *Log) cleanableRangeOf(v *view, now time.Time, limit moldau.Offset) (Cle
 	d := CleanableRange{From: l.dirtyFrom(v), Oldest: moldau.NoTimestamp}
 	d.To = d.From
 	cfg := l.cfg.Load()
-	if !plant.Has(plant.MarkersUnsettled) {
-		limit = min(limit, moldau.Offset(l.durableTxnEnd.Load()))
-	}
+	limit = min(limit, moldau.Offset(l.durableTxnEnd.Load()))
 	cleanable := true
 	for i, s := range v.segs[:len(v.segs)-1] {
 		if s.next <= d.From {

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
@@ -315,9 +314,6 @@ func (w *cleanedSegment) swapFiles() error {
 func (w *cleanedSegment) rename(from, to string) error {
 	if err := w.l.fsys.Rename(w.seg.path+from, w.seg.path+to); err != nil {
 		return WrapTransient(err)
-	}
-	if plant.Has(plant.SwapUnsynced) {
-		return nil
 	}
 	return wrapNoFiles(w.l.fsys.SyncDir(w.l.dir))
 }

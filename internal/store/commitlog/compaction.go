@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/proto/record"
 )
@@ -587,7 +586,7 @@ func (c *Compaction) classifyBatch(b record.Batch) (discard, emptyTxnMarker bool
 	if !b.IsControl() {
 		return c.txns.onDataBatch(b), false
 	}
-	if !c.txns.onControlBatch(b) && !plant.Has(plant.MarkerEarly) {
+	if !c.txns.onControlBatch(b) {
 		return false, false
 	}
 	discard = b.HasDeleteHorizon() && c.horizonPassed(b) && b.LastOffset() < c.prevFirstDirty
@@ -612,7 +611,7 @@ func (c *Compaction) shouldRetainRecord(b record.Batch, it record.KeyInfo) bool 
 // horizonPassed reports whether the delete horizon of b, which is stored in its base timestamp, has
 // passed.
 func (c *Compaction) horizonPassed(b record.Batch) bool {
-	return int64(b.BaseTimestamp()) <= c.o.Now.UnixMilli() || plant.Has(plant.TombstoneEarly)
+	return int64(b.BaseTimestamp()) <= c.o.Now.UnixMilli()
 }
 
 // deleteHorizon returns the delete horizon for tombstones and markers that have none yet.
@@ -630,7 +629,7 @@ func (c *Compaction) mustRetainBatch(b record.Batch) bool {
 	}
 	last, live := c.lastBatches[b.ProducerID()]
 	switch {
-	case !live || !b.HasProducer() || plant.Has(plant.ProducerForgotten):
+	case !live || !b.HasProducer():
 		return false
 	case last.data != noOffset:
 		return !b.IsControl() && b.LastOffset() == last.data

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
@@ -195,9 +194,6 @@ func (l *Log) renameFiles(s *segment) error {
 	for _, ext := range [...]string{logExt, indexExt, timeExt, txnExt} {
 		g.renameCount++
 		to := fmt.Sprintf("%s%s.%d%s", s.path, ext, g.renameCount, deletedExt)
-		if plant.Has(plant.DeletedByOldName) {
-			to = s.path + ext
-		}
 		err := l.fsys.Rename(s.path+ext, to)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue

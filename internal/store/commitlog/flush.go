@@ -7,7 +7,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/kit/plant"
 )
 
 // Flush makes all records appended before the call durable and returns the new recovery point
@@ -32,9 +31,6 @@ func (l *Log) Flush() (moldau.Offset, error) {
 }
 
 func (l *Log) handleFlushError(err error) error {
-	if plant.Has(plant.FailedSyncForgotten) {
-		return err
-	}
 	return l.poisonUnlessTransient(fmt.Errorf("flush log %v: %w", l.partition, err))
 }
 
@@ -110,7 +106,7 @@ func (l *Log) flushLocked() (err error) {
 	if err := l.saveEpochs(); err != nil {
 		return WrapTransient(err)
 	}
-	if f.dirDirty && !plant.Has(plant.DirectoryUnsynced) {
+	if f.dirDirty {
 		if err := l.fsys.SyncDir(l.dir); err != nil {
 			return wrapNoFiles(err)
 		}
@@ -137,9 +133,6 @@ func (l *Log) abandonFlush(f pendingFlush) {
 // endFlush records that the state captured in f is durable.
 func (l *Log) endFlush(f pendingFlush) {
 	l.bytesSynced.Store(f.bytesAppended)
-	if plant.Has(plant.RecoveryPointTooFar) {
-		f.end = l.End()
-	}
 	if int64(f.end) > l.recoveryPoint.Load() {
 		l.recoveryPoint.Store(int64(f.end))
 	}
@@ -205,7 +198,7 @@ func wrapNoFiles(err error) error {
 // caller must hold flushMu.
 func (l *Log) saveEpochs() error {
 	t := l.epochs.Load()
-	if t == l.epochsSaved || l.epochsSaved != nil && plant.Has(plant.EpochsUnsaved) {
+	if t == l.epochsSaved {
 		return nil
 	}
 	var saved epochTable

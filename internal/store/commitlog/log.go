@@ -10,7 +10,6 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/must"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
@@ -150,9 +149,6 @@ func (l *Log) append(b record.Batch, end boundary) (AppendInfo, error) {
 	}
 
 	s := v.active()
-	if plant.Has(plant.ProducersBeforeWrite) && b.HasProducer() {
-		l.producers.apply(b, now)
-	}
 	if err := l.writeBatch(s, b, end.pos); err != nil {
 		return AppendInfo{}, l.poisonUnlessTransient(fmt.Errorf("append to log %v at offset %d: %w", l.partition, end.next, err))
 	}

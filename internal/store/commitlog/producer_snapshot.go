@@ -13,7 +13,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/kit/plant"
 )
 
 // A snapshot file holds the producer state at the offset in its name: a version, a CRC-32C of the
@@ -107,9 +106,6 @@ func (l *Log) syncSnapshot(at moldau.Offset) error {
 
 // syncSnapshotFile syncs the snapshot file for offset at, if it exists, but not the directory.
 func (l *Log) syncSnapshotFile(at moldau.Offset) error {
-	if plant.Has(plant.SnapshotUnsynced) {
-		return nil
-	}
 	f, err := l.fsys.Open(l.snapshotPath(at))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -12,7 +12,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/kit/plant"
 )
 
 // A ResumePoint is a checkpoint of the state that recovery would derive by scanning the active
@@ -185,9 +184,6 @@ func hasPrefix[E comparable](c *entryList[E], entries []E) bool {
 // removeResumePoints removes the resume file. The next flush makes the removal durable before it
 // advances the recovery point, so stale resume points are never applied to different records.
 func (l *Log) removeResumePoints() error {
-	if plant.Has(plant.ResumePointsKept) {
-		return nil
-	}
 	l.resumeExtent.Store(nil)
 	err := l.fsys.Remove(filepath.Join(l.dir, resumeName))
 	if errors.Is(err, fs.ErrNotExist) {

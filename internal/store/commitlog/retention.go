@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/plant"
 )
 
 // AdvanceStart raises the log start offset to the given offset; it never lowers it (L-54). The
@@ -78,7 +77,7 @@ func (l *Log) deleteOldSegments(now time.Time, highWatermark moldau.Offset) (res
 walk:
 	for ; n < len(v.segs); n++ {
 		end := v.bounds(n)
-		if end.next > highWatermark && !plant.Has(plant.RetentionAboveCommitted) || end.pos == 0 && n == len(v.segs)-1 {
+		if end.next > highWatermark || end.pos == 0 && n == len(v.segs)-1 {
 			break
 		}
 		expired, err := cfg.isExpired(v.segs[n], now)

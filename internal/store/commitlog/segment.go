@@ -11,7 +11,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
@@ -212,9 +211,6 @@ func (s *segment) indexBatch(b record.Batch, pos, interval int64) {
 		s.maxTimestamp.Store(int64(ts))
 	}
 	if s.bytesSinceIndex > interval {
-		if plant.Has(plant.IndexOffByOne) {
-			pos += int64(b.Size())
-		}
 		s.offsets.mem.Load().add(offsetEntry{rel, int32(pos)})
 		s.maybeAddTimeEntry()
 		s.bytesSinceIndex = 0

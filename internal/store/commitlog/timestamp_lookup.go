@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -147,7 +146,7 @@ func (l *Log) searchSegment(v *view, i int, ts moldau.Timestamp, upTo moldau.Off
 	defer l.pools.readBuffers.put(pg)
 	end := v.bounds(i)
 	// Skip the batches up to the last time index entry below ts, which are all older.
-	e, older, err := s.times.search(s.fsys, pg.index[:], 0.5, func(e timeEntry) bool { return e.ts < ts || plant.Has(plant.TimestampOffByOne) && e.ts == ts })
+	e, older, err := s.times.search(s.fsys, pg.index[:], 0.5, func(e timeEntry) bool { return e.ts < ts })
 	if err != nil {
 		return st, false, err
 	}

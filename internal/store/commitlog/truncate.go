@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
@@ -67,7 +66,7 @@ func (l *Log) lowerRecoveryPoint(to moldau.Offset, checkpoint func() error) erro
 		return nil
 	}
 	l.recoveryPoint.Store(int64(to))
-	if checkpoint == nil || plant.Has(plant.CutBeforePoint) {
+	if checkpoint == nil {
 		return nil
 	}
 	err := checkpoint()
@@ -207,9 +206,6 @@ func (l *Log) truncateDerivedState(s *segment) error {
 	}
 	l.setEpochs(l.epochs.Load().truncateTo(s.next))
 	segs := l.view.Load().segs
-	if plant.Has(plant.TruncationKeepsProducers) {
-		return l.syncTruncation(s.next)
-	}
 	if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil, func(string, ...any) {}); err != nil {
 		return err
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -31,7 +30,7 @@ const (
 // error that names it.
 func (d *Directory) ReadCheckpoint(c Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
 	m, err := ReadOffsets(d.fsys, d.path, c)
-	if errors.Is(err, fs.ErrNotExist) || plant.Has(plant.UnreadableIsAbsent) {
+	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
 	return m, err

@@ -10,7 +10,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/kit/plant"
 )
 
 // File names in a log directory, as in Kafka.
@@ -208,9 +207,6 @@ func (d *Directory) TakeCleanMarker() (epoch moldau.BrokerEpoch, clean bool, err
 	}
 	if err != nil {
 		return -1, false, fmt.Errorf("read %s: %w", path, err)
-	}
-	if plant.Has(plant.CleanMarkerKept) {
-		return -1, true, nil
 	}
 	if err = d.fsys.Remove(path); err == nil {
 		err = d.fsys.SyncDir(d.path)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/plant"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/state"
 )
@@ -80,9 +79,6 @@ func (w *Worker) commit() error {
 	}
 	if err := w.flush(); err != nil {
 		return err
-	}
-	if plant.Has(plant.StoreBeforeCommit) {
-		_ = w.instance.config.Engine.Apply(&w.batch) // mutant: applies before the commit point
 	}
 	if err := w.producer.commit(w.committingMember, offsets); err != nil {
 		return err
