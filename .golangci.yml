@@ -46,7 +46,6 @@ linters:
       # kit/env wraps the real environment, and status reports on the real process.
       - path: ^internal/(kit/env/|node/status/process(_linux)?\.go$)
         linters: [forbidigo]
-      - {path: ^internal/kit/script/, linters: [forbidigo]} # old layout
       # Types, constants, errors and seeded generators have no side effects.
       - text: use of `os\.(File|FileInfo|FileMode|DirEntry|PathSeparator|Err\w+)`
         linters: [forbidigo]

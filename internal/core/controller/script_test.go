@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"flag"
 	"fmt"
 	"reflect"
 	"slices"
@@ -9,21 +8,21 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/datadriven"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/kit/script"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-var rewrite = flag.Bool("rewrite", false, "update the expected output in testdata")
-
-// TestScripts runs the data-driven tests in testdata. The commands are:
+// TestScripts runs the data-driven tests in testdata; -rewrite updates their expected output. A
+// literal {…} goes on the line after its command. The commands are:
 //
 //	set KEY=VALUE        set a static broker config
 //	Bootstrap            apply the bootstrap records
-//	RegisterBroker {…}   register a broker; may be prefixed with "fenced" or "former-live"
+//	RegisterBroker {…}   register a broker; the flags are "fenced" and "previous-session-active"
 //	UnfenceBroker ID, AllocateProducerIDs ID EPOCH, AutoTopic NAME
 //	record TYPE {…}      apply a record directly
 //	steps ID             print the broker's steps for the last records
@@ -33,9 +32,15 @@ var rewrite = flag.Bool("rewrite", false, "update the expected output in testdat
 // A request prints its response, one element per line, and then each record prefixed with "+". For
 // CreateTopics, only non-default configs and the total number of configs are printed.
 func TestScripts(t *testing.T) {
-	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
+	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := newScriptState(t)
-		return func(commands []string) string { return s.run(strings.Join(commands, "\n")) }
+		datadriven.RunTest(t, path, func(_ *testing.T, d *datadriven.TestData) string {
+			words := []string{d.Cmd}
+			for _, arg := range d.CmdArgs {
+				words = append(words, arg.String())
+			}
+			return s.run(strings.TrimSpace(strings.Join(append(words, d.Input), " ")))
+		})
 	})
 }
 
@@ -137,7 +142,7 @@ func (s *scriptState) register(args string) string {
 		word, rest, _ := strings.Cut(args, " ")
 		if word == "fenced" {
 			regState.Fenced = true
-		} else if word == "former-live" {
+		} else if word == "previous-session-active" {
 			regState.PreviousSessionActive = true
 		} else {
 			break
@@ -269,7 +274,7 @@ func formatCreateTopicsResponse(resp *kmsg.CreateTopicsResponse) string {
 		t.Configs = slices.DeleteFunc(slices.Clone(t.Configs), func(c kmsg.CreateTopicsResponseTopicConfig) bool { return c.Source == int8(config.SourceDefault) })
 		out.WriteString(formatLiteral(reflect.ValueOf(t)))
 		if n > 0 {
-			fmt.Fprintf(&out, " of %d keys", n)
+			fmt.Fprintf(&out, " (%d configs in total)", n)
 		}
 		out.WriteString("\n")
 	}

@@ -55,16 +55,16 @@ func (s *harness) consumerHeartbeat(w commandArgs, to rsm.Ticket) Output {
 		}
 		return nil
 	}
-	req.SubscribedTopicRegex, req.ServerAssignor = text("like"), text("assignor")
+	req.SubscribedTopicRegex, req.ServerAssignor = text("regex"), text("assignor")
 	if topics := text("topics"); topics != nil {
 		req.SubscribedTopicNames = strings.FieldsFunc(*topics, func(c rune) bool { return c == ',' })
 		if req.SubscribedTopicNames == nil {
 			req.SubscribedTopicNames = []string{}
 		}
 	}
-	if has := text("has"); has != nil || req.MemberEpoch == 0 {
+	if owned := text("owned"); owned != nil || req.MemberEpoch == 0 {
 		req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
-		for _, word := range strings.FieldsFunc(deref(has), func(c rune) bool { return c == ',' }) {
+		for _, word := range strings.FieldsFunc(deref(owned), func(c rune) bool { return c == ',' }) {
 			at := w.partition(word)
 			req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: s.topicID(at.Topic), Partitions: []int32{at.Partition}})
 		}
@@ -73,7 +73,7 @@ func (s *harness) consumerHeartbeat(w commandArgs, to rsm.Ticket) Output {
 		req.RebalanceTimeoutMillis = w.millis("rebalance", time.Minute)
 	}
 	s.ids++
-	b := &Heartbeat{Request: req, Client: Client{"c", "/host"}, CanDescribe: canDescribe, NewMemberID: "made-" + strconv.Itoa(s.ids)}
+	b := &Heartbeat{Request: req, Client: Client{"c", "/host"}, CanDescribe: canDescribe, NewMemberID: "generated-" + strconv.Itoa(s.ids)}
 	if expression := deref(req.SubscribedTopicRegex); expression != "" && w.keys["slow"] == "" {
 		b.Regex = s.resolveRegex(expression)
 	}
@@ -105,10 +105,10 @@ func (w commandArgs) subscription(text string) []byte {
 	if !consumer {
 		return []byte(text)
 	}
-	topics, has, _ := strings.Cut(list, "/")
+	topics, owned, _ := strings.Cut(list, "/")
 	m := kmsg.NewConsumerMemberMetadata()
 	m.Version, m.Topics = 1, strings.Split(topics, "+")
-	for _, word := range strings.FieldsFunc(has, func(c rune) bool { return c == '+' }) {
+	for _, word := range strings.FieldsFunc(owned, func(c rune) bool { return c == '+' }) {
 		at := w.partition(word)
 		m.OwnedPartitions = append(m.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: at.Topic, Partitions: []int32{at.Partition}})
 	}
@@ -130,12 +130,12 @@ func (w commandArgs) assignment(text string) []byte {
 	return a.AppendTo(nil)
 }
 
-// topicName returns the name of a topic, or "gone" if it was deleted.
+// topicName returns the name of a topic, or "deleted" if it was deleted.
 func (s *harness) topicName(id moldau.TopicID) string {
 	if t := s.cluster.TopicByID(id); t != nil {
 		return t.Name
 	}
-	return "gone"
+	return "deleted"
 }
 
 func (s *harness) formatAssignment(a assignment) string {
@@ -146,7 +146,7 @@ func (s *harness) formatAssignment(a assignment) string {
 		}
 	}
 	if len(out) == 0 {
-		return "nothing"
+		return "none"
 	}
 	return strings.Join(out, ",")
 }
@@ -159,30 +159,35 @@ func (s *harness) formatOwned(list []schema.OwnedPartitions) string {
 		}
 	}
 	if len(out) == 0 {
-		return "nothing"
+		return "none"
 	}
 	return strings.Join(out, ",")
+}
+
+// recordKindNames names the consumer group records by their key version.
+var recordKindNames = map[int]string{
+	3: "group metadata", 5: "member metadata", 6: "target assignment epoch", 7: "target assignment", 8: "current assignment", 16: "regex",
 }
 
 func (s *harness) formatConsumerRecord(r *ConsumerGroupRecord) string {
 	switch v := r.Value.(type) {
 	case nil:
-		return fmt.Sprintf("%s kind %d %s forgotten", r.ID, r.Kind, r.Name)
+		return fmt.Sprintf("%s %s deleted", r.ID, strings.TrimSpace(r.Name+" "+recordKindNames[int(r.Kind)]))
 	case *schema.ConsumerGroup:
 		return fmt.Sprintf("%s epoch %d", r.ID, v.Epoch)
 	case *schema.ConsumerMember:
 		return fmt.Sprintf("%s %s subscribes to %v %q", r.ID, r.Name, v.Topics, deref(v.Expression))
 	case *schema.TargetEpoch:
-		return fmt.Sprintf("%s assigned for epoch %d", r.ID, v.Epoch)
+		return fmt.Sprintf("%s target assignment epoch %d", r.ID, v.Epoch)
 	case *schema.TargetAssignment:
-		return fmt.Sprintf("%s %s to have %s", r.ID, r.Name, s.formatAssignment(assignmentOf(v)))
+		return fmt.Sprintf("%s %s target %s", r.ID, r.Name, s.formatAssignment(assignmentOf(v)))
 	case *schema.CurrentAssignment:
-		out := fmt.Sprintf("%s %s in epoch %d has %s", r.ID, r.Name, v.Epoch, s.formatOwned(v.Assigned))
+		out := fmt.Sprintf("%s %s epoch %d assigned %s", r.ID, r.Name, v.Epoch, s.formatOwned(v.Assigned))
 		switch v.State {
 		case schema.MemberRevoking:
-			out += " gives up " + s.formatOwned(v.Revoking)
+			out += " revoking " + s.formatOwned(v.Revoking)
 		case schema.MemberAwaiting:
-			out += " awaits more"
+			out += " awaiting release"
 		}
 		return out
 	case *schema.RegularExpression:
@@ -197,14 +202,14 @@ func (s *harness) formatHeartbeatResponse(r *kmsg.ConsumerGroupHeartbeatResponse
 	}
 	out := fmt.Sprintf("%s epoch %d", deref(r.MemberID), r.MemberEpoch)
 	if r.HeartbeatIntervalMillis > 0 {
-		out += fmt.Sprint(" again in ", millis(r.HeartbeatIntervalMillis))
+		out += fmt.Sprint(" interval ", millis(r.HeartbeatIntervalMillis))
 	}
 	if r.Assignment != nil {
 		a := assignment{}
 		for _, t := range r.Assignment.Topics {
 			a[t.TopicID] = t.Partitions
 		}
-		out += " has " + s.formatAssignment(a)
+		out += " assigned " + s.formatAssignment(a)
 	}
 	return out
 }
@@ -213,7 +218,7 @@ func (s *harness) formatConsumerDescribe(r kmsg.ConsumerGroupDescribeResponseGro
 	if r.ErrorCode != 0 {
 		return moldau.Code(r.ErrorCode).String()
 	}
-	out := fmt.Sprintf("%s epoch %d assigned %d by %s", r.State, r.Epoch, r.AssignmentEpoch, r.AssignorName)
+	out := fmt.Sprintf("%s epoch %d assignment epoch %d assignor %s", r.State, r.Epoch, r.AssignmentEpoch, r.AssignorName)
 	format := func(a kmsg.Assignment) string {
 		list := assignment{}
 		for _, t := range a.TopicPartitions {
@@ -222,7 +227,7 @@ func (s *harness) formatConsumerDescribe(r kmsg.ConsumerGroupDescribeResponseGro
 		return s.formatAssignment(list)
 	}
 	for _, m := range r.Members {
-		out += fmt.Sprintf("\n    %s type %d epoch %d has %s to have %s", m.MemberID, m.MemberType, m.MemberEpoch, format(m.Assignment), format(m.TargetAssignment))
+		out += fmt.Sprintf("\n    %s type %d epoch %d assigned %s target %s", m.MemberID, m.MemberType, m.MemberEpoch, format(m.Assignment), format(m.TargetAssignment))
 	}
 	return out
 }
@@ -248,13 +253,13 @@ func formatClassicAssignment(bytes []byte) string {
 func (s *harness) formatConsumerGroup(c *consumerGroup) string {
 	out := fmt.Sprintf("epoch %d hash %d target %+v outdated %t stored %t\n", c.epoch, c.topicsHash, c.target, c.hasLegacyTopics, c.persisted)
 	for _, m := range c.sortedMembers() {
-		out += fmt.Sprintf("%s %x wants %v has %v gives %v epoch %d after %d state %d\n", m.id, schema.AppendGroupValue(nil, m.ConsumerMember), m.target, m.assigned, m.revoking, m.epoch, m.previousEpoch, m.state)
+		out += fmt.Sprintf("%s %x target %v assigned %v revoking %v epoch %d previous %d state %d\n", m.id, schema.AppendGroupValue(nil, m.ConsumerMember), m.target, m.assigned, m.revoking, m.epoch, m.previousEpoch, m.state)
 	}
 	for _, expression := range slices.Sorted(maps.Keys(c.regexes)) {
 		out += fmt.Sprintf("%s %+v\n", expression, *c.regexes[expression])
 	}
 	for _, topic := range sortedTopics(c.owners) {
-		out += fmt.Sprintf("%v held by %v\n", topic, c.owners[topic])
+		out += fmt.Sprintf("%v owned by %v\n", topic, c.owners[topic])
 	}
 	return out
 }

@@ -24,7 +24,7 @@ func expectScriptOutput(t *testing.T, want string, commands ...string) {
 }
 
 func TestZeroRebalanceTimeoutDoesNotBusyLoop(t *testing.T) {
-	expectScriptOutput(t, "g Empty", "join g - as=x rebalance=0s range:a", "sync g x-1 1", "join g - v=3 rebalance=0s range:b", "leave g c-2", "wait 1m", "list")
+	expectScriptOutput(t, "g Empty", "join g - instance=x rebalance=0s range:a", "sync g x-1 1", "join g - v=3 rebalance=0s range:b", "leave g c-2", "wait 1m", "list")
 }
 
 // G-3
@@ -34,30 +34,30 @@ func TestDuplicateProtocolCountsOnce(t *testing.T) {
 }
 
 func TestStaticMemberExpiresAfterRejectedReplacement(t *testing.T) {
-	expectScriptOutput(t, "g Empty", "beat g a 0 as=x topics=t", "beat g a -2 as=x", "beat g b 0 as=x like=(", "wait 1m", "list")
-	expectScriptOutput(t, "g Empty", "beat g a 0 as=x topics=t", "join g - as=x range:junk", "wait 1m", "list")
+	expectScriptOutput(t, "g Empty", "consumer-heartbeat g a 0 instance=x topics=t", "consumer-heartbeat g a -2 instance=x", "consumer-heartbeat g b 0 instance=x regex=(", "wait 1m", "list")
+	expectScriptOutput(t, "g Empty", "consumer-heartbeat g a 0 instance=x topics=t", "join g - instance=x range:junk", "wait 1m", "list")
 }
 
 func TestTakingOverInstanceIDDeletesOldRegex(t *testing.T) {
-	expectScriptOutput(t, "GROUP_ID_NOT_FOUND", "beat g a 0 as=x topics=t", "beat g a -2 as=x", "beat g b 0 like=t", "beat g b 0 as=x topics=t",
-		"beat g b -1", "delete g", "look g")
+	expectScriptOutput(t, "GROUP_ID_NOT_FOUND", "consumer-heartbeat g a 0 instance=x topics=t", "consumer-heartbeat g a -2 instance=x", "consumer-heartbeat g b 0 regex=t", "consumer-heartbeat g b 0 instance=x topics=t",
+		"consumer-heartbeat g b -1", "delete g", "consumer-describe g")
 }
 
 func TestTakingOverInstanceIDReassignsOldPartitions(t *testing.T) {
-	expectScriptOutput(t, "has t-0", "beat g b 0 topics=t", "beat g a 0 as=x topics=t", "beat g a -2 as=x", "beat g b 0 as=x topics=t")
+	expectScriptOutput(t, "assigned t-0", "consumer-heartbeat g b 0 topics=t", "consumer-heartbeat g a 0 instance=x topics=t", "consumer-heartbeat g a -2 instance=x", "consumer-heartbeat g b 0 instance=x topics=t")
 }
 
 // G-26
 func TestStaticMemberGetsTopicCreatedDuringAbsence(t *testing.T) {
-	expectScriptOutput(t, "has new-0", "beat g a 0 as=x like=new", "beat g b 0 topics=t", "beat g a -2 as=x", "topic new 1", "beat g b 3", "beat g c 0 as=x like=new")
+	expectScriptOutput(t, "assigned new-0", "consumer-heartbeat g a 0 instance=x regex=new", "consumer-heartbeat g b 0 topics=t", "consumer-heartbeat g a -2 instance=x", "topic new 1", "consumer-heartbeat g b 3", "consumer-heartbeat g c 0 instance=x regex=new")
 }
 
 func TestPendingMemberCannotDuplicateInstanceID(t *testing.T) {
-	expectScriptOutput(t, "FENCED_INSTANCE_ID", "join g - as=x range:a", "join g - range:b", "join g c-2 as=x range:b")
+	expectScriptOutput(t, "FENCED_INSTANCE_ID", "join g - instance=x range:a", "join g - range:b", "join g c-2 instance=x range:b")
 }
 
 func TestDuplicatePartitionInOffsetDelete(t *testing.T) {
-	expectScriptOutput(t, "2 forget\n+ g t-0 forgotten\n2 ← NONE [NONE NONE]", "commit g - -1 t-0=1", "forget g t-0 t-0")
+	expectScriptOutput(t, "2 delete-offsets\n+ g t-0 deleted\n2 ← NONE [NONE NONE]", "commit g - -1 t-0=1", "delete-offsets g t-0 t-0")
 }
 
 func TestCommitTimestampOfTheClient(t *testing.T) {
@@ -83,6 +83,6 @@ func TestCommitWithExcessiveNameBytesIsRejected(t *testing.T) {
 
 // G-29
 func TestUpgradeDuringInitialDelayDeletesClassicGroup(t *testing.T) {
-	expectScriptOutput(t, "GROUP_ID_NOT_FOUND", "set delay=3s", "commit g - -1 t-0=1", "join g - as=x range:a", "leave g - as=x", "beat g a 0 topics=t",
+	expectScriptOutput(t, "GROUP_ID_NOT_FOUND", "set delay=3s", "commit g - -1 t-0=1", "join g - instance=x range:a", "leave g - instance=x", "consumer-heartbeat g a 0 topics=t",
 		"wait 1m", "delete g", "describe g")
 }

@@ -13,7 +13,7 @@ func (s *harness) formatJournal(group string) string {
 			continue
 		}
 		if r.Ended.IsZero() {
-			fmt.Fprintf(&out, "begins: %s %s\n", r.Triggers[0].Member.name(), r.Triggers[0].Cause)
+			fmt.Fprintf(&out, "rebalance started: %s %s\n", r.Triggers[0].Member.name(), r.Triggers[0].Cause)
 			continue
 		}
 		fmt.Fprintf(&out, "generation %d with %d members after %v\n", r.Generation, r.Members, r.Ended.Sub(r.Began))
@@ -27,7 +27,7 @@ func (s *harness) formatJournal(group string) string {
 		}
 		out.WriteString("\n")
 		for _, stop := range r.Pauses {
-			fmt.Fprintf(&out, "  %s stopped with %d for %v\n", stop.Member.name(), stop.Partitions, stop.Duration)
+			fmt.Fprintf(&out, "  %s paused %d partitions for %v\n", stop.Member.name(), stop.Partitions, stop.Duration)
 		}
 	}
 	s.journal = nil

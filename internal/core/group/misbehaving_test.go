@@ -37,7 +37,7 @@ func (u *requestFuzzer) runSeed(seed uint64) {
 		}
 	}()
 	u.compareEvery = 1 << 30 // checking compacted logs at every step is too slow
-	u.runCommand("set delay=" + u.pick("0s", "0s", "1s") + " pause=" + u.pick("0s", "1s"))
+	u.runCommand("set delay=" + u.pick("0s", "0s", "1s") + " assignment-interval=" + u.pick("0s", "1s"))
 	u.runCommand("topic t 3")
 	u.runCommand("topic u 2")
 	classic := u.rng.IntN(5) // classic requests out of 4; some runs use one protocol
@@ -86,9 +86,9 @@ func (u *requestFuzzer) randomSender() (id string, epoch int32, as string) {
 	}
 	w := all[u.rng.IntN(len(all))]
 	if w.instance != nil && u.rng.IntN(3) > 0 {
-		return w.id, w.epoch, "as=" + *w.instance
+		return w.id, w.epoch, "instance=" + *w.instance
 	}
-	return w.id, w.epoch, u.pick("", "", "as=x", "as=x", "as=y")
+	return w.id, w.epoch, u.pick("", "", "instance=x", "instance=x", "instance=y")
 }
 
 func (u *requestFuzzer) timeout() string { return u.pick("", "rebalance=0s", "rebalance=-5s") }
@@ -110,23 +110,23 @@ func (u *requestFuzzer) classicRequest() string {
 
 func (u *requestFuzzer) consumerRequest() string {
 	id, epoch, as := u.randomSender()
-	subscription := u.pick("topics=t", "topics=t,u", "topics=", "like=.*", `like=\Qt`, "like=(", "like=", "like=.* slow=1")
+	subscription := u.pick("topics=t", "topics=t,u", "topics=", "regex=.*", `regex=\Qt`, "regex=(", "regex=", "regex=.* slow=1")
 	switch n := u.rng.IntN(8); {
 	case n < 3:
-		return fmt.Sprintf("beat g %s 0 %s %s %s %s", id, as, subscription, u.timeout(), u.pick("", "assignor=range"))
+		return fmt.Sprintf("consumer-heartbeat g %s 0 %s %s %s %s", id, as, subscription, u.timeout(), u.pick("", "assignor=range"))
 	case n < 5 && as != "":
-		return fmt.Sprintf("beat g %s -2 %s", id, as)
+		return fmt.Sprintf("consumer-heartbeat g %s -2 %s", id, as)
 	case n == 5:
-		return fmt.Sprintf("beat g %s -1 %s", id, as)
+		return fmt.Sprintf("consumer-heartbeat g %s -1 %s", id, as)
 	}
-	return fmt.Sprintf("beat g %s %d %s %s", id, epoch, as, u.pick("", "has=", "has=t-0,t-9", subscription))
+	return fmt.Sprintf("consumer-heartbeat g %s %d %s %s", id, epoch, as, u.pick("", "owned=", "owned=t-0,t-9", subscription))
 }
 
 // otherCommand returns a random command that belongs to neither membership protocol.
 func (u *requestFuzzer) otherCommand() string {
 	id, epoch, _ := u.randomSender()
-	return u.pick("wait 200ms", "wait 2s", "wait 7s", "wait 40s", "topic t 0", "topic t 5", "delete g", "look g", "describe g", "forget g t-0",
-		"resolved g .*", `resolved g \Qt`,
+	return u.pick("wait 200ms", "wait 2s", "wait 7s", "wait 40s", "topic t 0", "topic t 5", "delete g", "consumer-describe g", "describe g", "delete-offsets g t-0",
+		"resolve-regex g .*", `resolve-regex g \Qt`,
 		fmt.Sprintf("commit g %s %d t-0=1", id, epoch))
 }
 
@@ -172,6 +172,6 @@ func (u *requestFuzzer) checkCleanup() {
 // G-24
 func TestStaticMemberRejoiningWithSameIDTimesOut(t *testing.T) {
 	for wait, want := range map[string]string{"wait 44s": "g Stable", "wait 45s": "g Empty"} {
-		expectScriptOutput(t, want, "beat g a 0 as=x topics=t", "beat g a -2 as=x", "wait 30s", "beat g a 0 as=x topics=t", wait, "list")
+		expectScriptOutput(t, want, "consumer-heartbeat g a 0 instance=x topics=t", "consumer-heartbeat g a -2 instance=x", "wait 30s", "consumer-heartbeat g a 0 instance=x topics=t", wait, "list")
 	}
 }

@@ -2,51 +2,56 @@ package group
 
 import (
 	"bytes"
-	"flag"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/datadriven"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"pgregory.net/rapid"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
-	"github.com/moldau/moldau/internal/kit/script"
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-var rewrite = flag.Bool("rewrite", false, "overwrite the expected output of the scripts in testdata")
-
-// TestScripts runs the data-driven scripts in testdata. The commands are:
+// TestScripts runs the data-driven tests in testdata; -rewrite updates their expected output. The
+// input of a "run" directive is a list of these commands, in which MEMBER "-" is an empty ID:
 //
-//	set KEY=VALUE…                                config: delay, size, retention, check, pause, policy
+//	set KEY=VALUE…
+//	    Change the config: delay, max-size, retention, retention-check, assignment-interval, policy.
 //	join GROUP MEMBER [KEY=VALUE…] PROTOCOL:METADATA…
-//	                                              JoinGroup; MEMBER "-" is an empty ID; keys: as (instance ID),
-//	                                              client, v, session, rebalance, type. A consumer's METADATA is
-//	                                              @TOPIC+TOPIC/TOPIC-PARTITION…: subscription/owned partitions
-//	sync GROUP MEMBER GENERATION [as=INSTANCE] [MEMBER=ASSIGNMENT…]
-//	                                              SyncGroup; a consumer's ASSIGNMENT is @TOPIC-PARTITION+…
-//	heartbeat, leave GROUP MEMBER [GENERATION] [as=INSTANCE]
-//	commit GROUP MEMBER GENERATION [v=, keep=] TOPIC-PARTITION=OFFSET…
-//	commit … by=PRODUCER                          TxnOffsetCommit
-//	end PRODUCER commit|abort                     write a transaction marker
-//	fetch GROUP [stable=yes, member=, epoch=] [TOPIC-PARTITION…]
-//	forget GROUP TOPIC-PARTITION…                 OffsetDelete
-//	drop TOPIC [ago=]                             report a topic deletion
-//	describe GROUP, list [STATE…], delete GROUP
-//	topic NAME PARTITIONS                         create or expand a topic; 0 deletes it
-//	beat GROUP MEMBER EPOCH [KEY=VALUE…]          ConsumerGroupHeartbeat; keys: topics, like (regex), has (owned
-//	                                              partitions), as, client, assignor, rebalance
-//	resolved GROUP EXPRESSION                     finish the background regex resolution that slow=1 in beat causes
-//	look GROUP                                    ConsumerGroupDescribe
-//	journal GROUP                                 print the rebalances since the last journal command
-//	wait DURATION                                 advance the clock and process timeouts
-//	reload                                        discard the state machine and load it from the log
+//	    JoinGroup. Keys: instance, client, v, session, rebalance, type. A consumer's METADATA is
+//	    @TOPIC+…/TOPIC-PARTITION+…, its subscription and its owned partitions.
+//	sync GROUP MEMBER GENERATION [instance=] [MEMBER=ASSIGNMENT…]
+//	    SyncGroup. A consumer's ASSIGNMENT is @TOPIC-PARTITION+….
+//	heartbeat GROUP MEMBER GENERATION [instance=]
+//	leave GROUP MEMBER [instance=]
+//	consumer-heartbeat GROUP MEMBER EPOCH [KEY=VALUE…]
+//	    ConsumerGroupHeartbeat. Keys: topics, regex, owned, instance, assignor, rebalance, slow.
+//	resolve-regex GROUP EXPRESSION [as-of=OFFSET topics=]
+//	    Finish the background resolution that a heartbeat with slow=1 requested.
+//	commit GROUP MEMBER GENERATION [v=] [retention=] [producer=] TOPIC-PARTITION=OFFSET…
+//	    OffsetCommit, or TxnOffsetCommit if a producer is given.
+//	write-marker PRODUCER commit|abort
+//	fetch GROUP [stable=yes] [member= epoch=] [TOPIC-PARTITION…]
+//	delete-offsets GROUP TOPIC-PARTITION…
+//	describe GROUP, consumer-describe GROUP, list [STATE…], delete GROUP
+//	topic NAME PARTITIONS
+//	    Create or expand a topic, or delete it if PARTITIONS is 0.
+//	topic-deleted TOPIC [ago=]
+//	    Notify the coordinator of a topic deletion.
+//	journal GROUP
+//	    Print the rebalances since the last journal command.
+//	wait DURATION
+//	    Advance the clock and process timeouts.
+//	reload
+//	    Discard the state machine and load it from the log.
 //
 // A request prints its ticket number N. Replies follow "N ←" and records follow "+". After each
 // command, the state machine is compared with one loaded from the log (O4, KAFKA-20254).
@@ -56,17 +61,26 @@ var rewrite = flag.Bool("rewrite", false, "overwrite the expected output of the 
 // KAFKA-13636, and versions.txt KAFKA-14422. In consumer_static.txt a fenced static member rejoins
 // (KAFKA-19233).
 func TestScripts(t *testing.T) {
-	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
-		s := newHarness(t)
-		t.Cleanup(s.checkResponsesUnchanged)
-		return func(commands []string) string {
-			var out strings.Builder
-			for _, c := range commands {
-				out.WriteString(s.run(c))
-			}
-			return out.String()
-		}
-	})
+	files, err := filepath.Glob("testdata/*.txt")
+	if err != nil || len(files) == 0 {
+		t.Fatal("found no scripts", err)
+	}
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			s := newHarness(t)
+			t.Cleanup(s.checkResponsesUnchanged)
+			datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string {
+				if d.Cmd != "run" {
+					d.Fatalf(t, "unknown directive %q", d.Cmd)
+				}
+				var out strings.Builder
+				for command := range strings.SplitSeq(d.Input, "\n") {
+					out.WriteString(s.run(command))
+				}
+				return out.String()
+			})
+		})
+	}
 }
 
 // harness drives a state machine with an in-memory log and a fake clock.
@@ -151,8 +165,8 @@ func (w commandArgs) millis(key string, fallback time.Duration) int32 {
 }
 
 func (w commandArgs) instance() *string {
-	if as, ok := w.keys["as"]; ok {
-		return &as
+	if id, ok := w.keys["instance"]; ok {
+		return &id
 	}
 	return nil
 }
@@ -173,7 +187,7 @@ func (w commandArgs) partition(text string) moldau.TopicPartition {
 }
 
 func (s *harness) run(command string) string {
-	w := s.parse(command, "topics", "like", "has", "assignor", "pause", "policy", "as", "client", "v", "session", "rebalance", "type", "keep", "delay", "size", "retention", "check", "by", "stable", "member", "epoch", "ago", "slow", "asof")
+	w := s.parse(command, "topics", "regex", "owned", "assignor", "assignment-interval", "policy", "instance", "client", "v", "session", "rebalance", "type", "delay", "max-size", "retention", "retention-check", "producer", "stable", "member", "epoch", "ago", "slow", "as-of")
 	name := w.positional[0]
 	switch name {
 	case "set":
@@ -189,14 +203,14 @@ func (s *harness) run(command string) string {
 	case "topic":
 		s.setTopic(w.positional[1], int(w.number(w.positional[2])))
 		return ""
-	case "end":
+	case "write-marker":
 		e := &TxnMarker{Producer: rsm.Producer{ID: moldau.ProducerID(w.number(w.positional[1]))}, Commit: w.positional[2] == "commit"}
 		s.replay(e, e)
 		s.checkReload()
 		return ""
 	}
-	if s.txnProducer = nil; w.keys["by"] != "" {
-		s.txnProducer = &rsm.Producer{ID: moldau.ProducerID(w.int("by", 0))}
+	if s.txnProducer = nil; w.keys["producer"] != "" {
+		s.txnProducer = &rsm.Producer{ID: moldau.ProducerID(w.int("producer", 0))}
 	}
 	s.tickets++
 	return fmt.Sprintf("%d %s\n", s.tickets, name) + s.applyOutput(s.request(w, s.tickets))
@@ -206,12 +220,12 @@ func (s *harness) set(w commandArgs) {
 	duration := func(key string, into *time.Duration) { *into = time.Duration(w.millis(key, *into)) * time.Millisecond }
 	duration("delay", &s.cfg.InitialDelay)
 	duration("retention", &s.cfg.OffsetRetention)
-	duration("check", &s.cfg.OffsetRetentionCheck)
-	duration("pause", &s.groupConfig.AssignmentInterval)
+	duration("retention-check", &s.cfg.OffsetRetentionCheck)
+	duration("assignment-interval", &s.groupConfig.AssignmentInterval)
 	if policy, ok := w.keys["policy"]; ok {
 		s.cfg.Consumers.Upgrade, s.cfg.Consumers.Downgrade = policy == "both", policy == "both"
 	}
-	s.cfg.MembersMax = int(w.int("size", int64(s.cfg.MembersMax)))
+	s.cfg.MembersMax = int(w.int("max-size", int64(s.cfg.MembersMax)))
 	s.m = s.loadAll()
 }
 
@@ -220,9 +234,9 @@ func (s *harness) request(w commandArgs, to rsm.Ticket) Output {
 	switch group := w.positional[min(1, len(w.positional)-1)]; w.positional[0] {
 	case "join":
 		return s.join(w, to)
-	case "resolved":
+	case "resolve-regex":
 		r := s.resolveRegex(w.positional[2])
-		if asOf := w.keys["asof"]; asOf != "" { // the result of another metadata image
+		if asOf := w.keys["as-of"]; asOf != "" { // the result of another metadata image
 			r.AsOf, r.Topics = moldau.Offset(w.number(asOf)), strings.Split(w.keys["topics"], ",")
 		}
 		return s.m.UpdateRegex(s.now, to, group, r)
@@ -254,13 +268,13 @@ func (s *harness) request(w commandArgs, to rsm.Ticket) Output {
 			f.Partitions = append(f.Partitions, w.partition(word))
 		}
 		return s.m.FetchOffsets(s.now, to, f)
-	case "forget":
+	case "delete-offsets":
 		var list []moldau.TopicPartition
 		for _, word := range w.positional[2:] {
 			list = append(list, w.partition(word))
 		}
 		return s.m.DeleteOffsets(s.now, to, group, list)
-	case "drop":
+	case "topic-deleted":
 		return s.m.OnTopicDeleted(s.now, to, group, s.now.Add(-time.Duration(w.millis("ago", 0))*time.Millisecond))
 	case "describe":
 		return s.m.Describe(s.now, to, group, int16(w.int("v", 6)))
@@ -268,9 +282,9 @@ func (s *harness) request(w commandArgs, to rsm.Ticket) Output {
 		return s.m.List(to, Filter{States: w.positional[1:]})
 	case "delete":
 		return s.m.Delete(s.now, to, group)
-	case "beat":
+	case "consumer-heartbeat":
 		return s.consumerHeartbeat(w, to)
-	case "look":
+	case "consumer-describe":
 		return s.m.DescribeConsumerGroup(s.now, to, group)
 	}
 	s.t.Fatalf("no command %q", w.positional)
@@ -303,8 +317,8 @@ func (s *harness) commit(w commandArgs, to rsm.Ticket) Output {
 		version = 5 // of TxnOffsetCommit
 	}
 	c := &Commit{Group: w.positional[1], Member: memberID(w.positional[2]), Generation: int32(w.number(w.positional[3])), Version: int16(w.int("v", version)), Retention: -1, Transactional: s.txnProducer != nil}
-	if _, ok := w.keys["keep"]; ok {
-		c.Retention = time.Duration(w.millis("keep", 0)) * time.Millisecond
+	if _, ok := w.keys["retention"]; ok {
+		c.Retention = time.Duration(w.millis("retention", 0)) * time.Millisecond
 	}
 	for _, word := range w.positional[4:] {
 		at, position, _ := strings.Cut(word, "=")
@@ -517,15 +531,15 @@ func (s *harness) formatRecord(r Record) string {
 		return s.formatConsumerRecord(r)
 	case *OffsetCommitRecord:
 		if r.Value == nil {
-			return fmt.Sprintf("%s %v forgotten", r.ID, r.Partition)
+			return fmt.Sprintf("%s %v deleted", r.ID, r.Partition)
 		}
 		if r.TxnProducer != nil {
-			return fmt.Sprintf("%s %v=%d within %d", r.ID, r.Partition, r.Value.Offset, r.TxnProducer.ID)
+			return fmt.Sprintf("%s %v=%d pending for producer %d", r.ID, r.Partition, r.Value.Offset, r.TxnProducer.ID)
 		}
 		return fmt.Sprintf("%s %v=%d v%d", r.ID, r.Partition, r.Value.Offset, r.Value.Version)
 	case *GroupMetadataRecord:
 		if r.Value == nil {
-			return r.ID + " ended"
+			return r.ID + " classic metadata deleted"
 		}
 		out := fmt.Sprintf("%s generation %d protocol %q leader %q", r.ID, r.Value.Generation, deref(r.Value.Protocol), deref(r.Value.Leader))
 		for _, m := range r.Value.Members {
@@ -592,7 +606,7 @@ func formatJoinResponse(r *kmsg.JoinGroupResponse) string {
 	}
 	out := fmt.Sprintf("generation %d %s as %s, led by %s", r.Generation, deref(r.Protocol), r.MemberID, r.LeaderID)
 	if r.SkipAssignment {
-		out += ", assignment stands"
+		out += ", skip assignment"
 	}
 	for _, m := range r.Members {
 		out += fmt.Sprintf(" %s:%s", m.MemberID, formatClassicAssignment(m.ProtocolMetadata))

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"flag"
 	"fmt"
 	"slices"
 	"strconv"
@@ -9,34 +8,37 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/datadriven"
+
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/script"
 )
 
-var rewrite = flag.Bool("rewrite", false, "update the expected output in testdata")
-
-// TestScripts runs the data-driven tests in testdata. The commands are:
+// TestScripts runs the data-driven tests in testdata; -rewrite updates their expected output. The
+// input of a "run" directive is a list of these commands:
 //
-//	lead KEY=VALUE…         become leader: epoch, replicas, isr, min, durable, end, synced, hw
-//	append END, flush END   append to or flush the leader's log
-//	fetch BROKER OFFSET     record a follower fetch
-//	reconfigure KEY=VALUE…  update replicas, isr, min or durable within the epoch
-//	wait DURATION           advance the clock
-//	lagging DURATION        print the followers that have lagged for that long
-//	enough                  print whether an acks=all append is allowed
+//	become-leader KEY=VALUE…  keys: epoch, replicas, isr, min, durable, end, synced, hw
+//	append END, flush END     append to or flush the leader's log
+//	fetch BROKER OFFSET       record a follower fetch
+//	reconfigure KEY=VALUE…    update replicas, isr, min or durable within the epoch
+//	wait DURATION             advance the clock
+//	lagging DURATION          print the followers that have lagged for that long
+//	enough-in-sync            print whether an acks=all append is allowed
 //
 // Each block prints the high watermark, followed by "+" if the last command advanced it.
 func TestScripts(t *testing.T) {
-	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
+	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := scriptState{now: time.Unix(1000, 0)}
-		return func(commands []string) string {
+		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+			if d.Cmd != "run" {
+				d.Fatalf(t, "unknown directive %q", d.Cmd)
+			}
 			var out strings.Builder
-			for _, command := range commands {
+			for command := range strings.SplitSeq(d.Input, "\n") {
 				out.WriteString(s.run(t, command))
 			}
 			fmt.Fprintf(&out, "high watermark %d%s\n", s.leader.HighWatermark(), map[bool]string{true: " +"}[s.out.Advanced])
 			return out.String()
-		}
+		})
 	})
 }
 
@@ -67,7 +69,7 @@ func (s *scriptState) run(t *testing.T, command string) string {
 	}
 	s.out = Output{}
 	switch words[0] {
-	case "lead":
+	case "become-leader":
 		s.cfg = Config{Self: 1, Epoch: 1, MinInSync: 1, Began: s.now}
 		at := s.configure(t, words[1:])
 		s.leader = NewLeader(s.cfg, at["end"], at["synced"], at["hw"])
@@ -84,7 +86,7 @@ func (s *scriptState) run(t *testing.T, command string) string {
 		s.now = s.now.Add(duration())
 	case "lagging":
 		return fmt.Sprintf("lagging %v\n", s.leader.Lagging(s.now.Add(-duration())))
-	case "enough":
+	case "enough-in-sync":
 		return fmt.Sprintf("enough in sync: %v\n", s.leader.EnoughInSync())
 	default:
 		t.Fatalf("unknown command %q", command)

@@ -16,14 +16,14 @@ func TestKAFKA16352StaleMarkerResultIsIgnored(t *testing.T) {
 		s.run(c)
 	}
 	late := s.lastMarkers["x"]
-	for _, c := range []string{"marked x", "add x 100/0 v=0 t-0", "commit x 100/0 v=0"} {
+	for _, c := range []string{"markers-written x", "add x 100/0 v=0 t-0", "commit x 100/0 v=0"} {
 		s.run(c)
 	}
 	s.apply(s.m.OnMarkersWritten(s.now, rsm.NoTicket, late, late.Partitions))
 	if state := s.m.byID["x"].state; state != PrepareCommit {
 		t.Fatalf("the transaction is in %v, and none of its markers is known to be written", state)
 	}
-	s.run("marked x")
+	s.run("markers-written x")
 	if state := s.m.byID["x"].state; state != CompleteCommit {
 		t.Fatalf("the transaction is in %v", state)
 	}

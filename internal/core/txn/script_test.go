@@ -1,7 +1,6 @@
 package txn
 
 import (
-	"flag"
 	"fmt"
 	"slices"
 	"strconv"
@@ -9,46 +8,48 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/datadriven"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"pgregory.net/rapid"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
-	"github.com/moldau/moldau/internal/kit/script"
 )
-
-var rewrite = flag.Bool("rewrite", false, "update the expected output of the scripts in testdata")
 
 // TestScripts runs the data-driven tests in testdata. Among them, exhausted.txt covers epoch
 // exhaustion (KAFKA-9666, KAFKA-18660, KAFKA-19367), late.txt covers clients that return after
 // their ID has expired (KAFKA-18019), and ends.txt covers the commit of an empty transaction
-// (librdkafka 3575). The commands are:
+// (librdkafka 3575). -rewrite updates the expected output. The input of a "run" directive is a list
+// of these commands:
 //
-//	init ID [as=PRODUCER/EPOCH] [timeout=]     as: the client's current producer ID and epoch
-//	add ID PRODUCER/EPOCH [v=] PARTITION…      v: the client's transaction version, 2 by default
+//	init ID [current=PRODUCER/EPOCH] [timeout=]  InitProducerId
+//	add ID PRODUCER/EPOCH [v=] PARTITION…        v: the client's transaction version, 2 by default
 //	verify ID PRODUCER/EPOCH PARTITION…
 //	commit, abort ID PRODUCER/EPOCH [v=]
-//	marked ID [PARTITION…]                     report the last requested markers as written
-//	describe ID, list [longer=] [STATE…]
-//	known PRODUCER PARTITION…                  call CheckParticipants
-//	wait DURATION                              advance time and handle deadlines
-//	reload                                     rebuild the state machine from its log
-//	outage [intact=1] [restored=1] [LOST…]     reload after a machine crash; see parseDataLoss
-//	exhaust ID                                 set the epoch to maxClientEpoch
+//	markers-written ID [PARTITION…]              report the last requested markers as written
+//	describe ID, list [min-duration=] [STATE…]
+//	check-participants PRODUCER PARTITION…
+//	wait DURATION                                advance time and handle deadlines
+//	reload                                       rebuild the state machine from its log
+//	crash [intact=1] [restored=1] [LOST…]        reload after a machine crash; see parseDataLoss
+//	exhaust-epoch ID                             set the epoch to maxClientEpoch
 //
 // Each request prints its ticket number. Replies follow "N ←", records follow "+" and effects
 // follow "!". New producer IDs are allocated from 100. After each command, the harness handles due
 // deadlines and compares the state machine with one rebuilt from the records (O4).
 func TestScripts(t *testing.T) {
-	script.Play(t, *rewrite, func(t *testing.T) func([]string) string {
+	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := newHarness(t)
-		return func(commands []string) string {
+		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+			if d.Cmd != "run" {
+				d.Fatalf(t, "unknown directive %q", d.Cmd)
+			}
 			var out strings.Builder
-			for _, c := range commands {
-				out.WriteString(s.run(c))
+			for command := range strings.SplitSeq(d.Input, "\n") {
+				out.WriteString(s.run(command))
 			}
 			return out.String()
-		}
+		})
 	})
 }
 
@@ -87,13 +88,13 @@ func (s *harness) run(command string) string {
 	switch words[0] {
 	case "wait":
 		return s.wait(duration(s.t, words[1]))
-	case "outage":
+	case "crash":
 		s.m = s.reload()
 		return s.apply(s.m.Recover(s.now, s.parseDataLoss(words[1:], keys))) + s.wait(0)
 	case "reload":
 		s.m = s.reload()
 		return s.wait(0)
-	case "exhaust":
+	case "exhaust-epoch":
 		v := *s.log[s.m.byID[words[1]].lastOffset].Value
 		v.ProducerEpoch = int16(maxClientEpoch)
 		return s.apply(Output{Records: []Record{{words[1], &v}}, After: noOffset})
@@ -130,7 +131,7 @@ func (s *harness) request(words []string, keys map[string]string, to rsm.Ticket)
 		if text, ok := keys["timeout"]; ok {
 			q.Timeout = duration(s.t, text)
 		}
-		if text, ok := keys["as"]; ok {
+		if text, ok := keys["current"]; ok {
 			q.Expected = producer(s.t, text)
 		}
 		return s.m.InitProducer(s.now, to, q)
@@ -140,7 +141,7 @@ func (s *harness) request(words []string, keys map[string]string, to rsm.Ticket)
 		})
 	case "commit", "abort":
 		return s.m.EndTransaction(s.now, to, &End{ID: id, Producer: producer(s.t, words[2]), Commit: words[0] == "commit", Version: version, NewProducerID: fresh})
-	case "marked":
+	case "markers-written":
 		m := s.lastMarkers[id]
 		written := m.Partitions
 		if len(words) > 2 {
@@ -149,7 +150,7 @@ func (s *harness) request(words []string, keys map[string]string, to rsm.Ticket)
 		return s.m.OnMarkersWritten(s.now, to, m, written)
 	case "describe":
 		return s.m.Describe(s.now, to, id)
-	case "known":
+	case "check-participants":
 		var open []Participant
 		for _, at := range partitions(s.t, words[2:]) {
 			open = append(open, Participant{moldau.ProducerID(number(s.t, id)), at})
@@ -157,7 +158,7 @@ func (s *harness) request(words []string, keys map[string]string, to rsm.Ticket)
 		return s.m.CheckParticipants(s.now, to, open)
 	case "list":
 		f := &Filter{States: words[1:], MinDuration: -1}
-		if text, ok := keys["longer"]; ok {
+		if text, ok := keys["min-duration"]; ok {
 			f.MinDuration = duration(s.t, text)
 		}
 		return s.m.List(s.now, to, f)
@@ -335,7 +336,7 @@ func persistentState(m *Transactions) string {
 
 func formatRecord(r Record) string {
 	if r.Value == nil {
-		return r.ID + " forgotten"
+		return r.ID + " deleted"
 	}
 	v := r.Value
 	out := fmt.Sprintf("%s %d/%d %s", r.ID, v.ProducerID, v.ProducerEpoch, v.State)
@@ -357,7 +358,7 @@ func formatReply(response any) string {
 			return r.Code.String()
 		}
 		if r.NeedsProducerID {
-			return "with a fresh id"
+			return "needs a new producer ID"
 		}
 		return fmt.Sprintf("%d/%d", r.Producer.ID, r.Producer.Epoch)
 	case kmsg.DescribeTransactionsResponseTransactionState:
