@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/moldau/moldau"
 )
@@ -260,6 +261,17 @@ func (in timestampBounds) contains(at moldau.Timestamp) bool {
 	return at >= in.first && at <= in.last || at == moldau.NoTimestamp
 }
 
+// describeViolation explains why at, which is outside the bounds, is rejected.
+func (in timestampBounds) describeViolation(at moldau.Timestamp) string {
+	side, limit, key := "later", in.last, "message.timestamp.after.max.ms"
+	if at < in.first {
+		side, limit, key = "earlier", in.first, "message.timestamp.before.max.ms"
+	}
+	date := func(t moldau.Timestamp) string { return time.UnixMilli(int64(t)).UTC().Format(time.RFC3339Nano) }
+	return fmt.Sprintf("timestamp %d (%s) is out of range: it is %s than %s, the limit that the topic's %s sets",
+		at, date(at), side, date(limit), key)
+}
+
 // recordValidator holds the state of one validation pass over the records of a batch.
 type recordValidator struct {
 	bounds     timestampBounds
@@ -309,7 +321,7 @@ func (w *recordValidator) addFailure(i int32, at moldau.Timestamp, key []byte) {
 	}
 	message := "the topic is compacted: a record needs a key"
 	if !keyless {
-		message = fmt.Sprintf("timestamp %d is out of range: the topic accepts %d to %d", at, w.bounds.first, w.bounds.last)
+		message = w.bounds.describeViolation(at)
 	}
 	w.failures = append(w.failures, RecordError{Index: i, Message: message})
 }

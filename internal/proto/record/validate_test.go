@@ -86,9 +86,16 @@ func TestValidateFailingRecords(t *testing.T) {
 	p.Compacted = false
 	p.TimestampAfterMaxMs = -1
 	_, rejection = Validate(batch, testNow, 9, p)
-	want := "timestamp 1700000000000 is out of range: the topic accepts -9223370336854775807 to 1699999999999"
+	want := "timestamp 1700000000000 (2023-11-14T22:13:20Z) is out of range: it is later than 2023-11-14T22:13:19.999Z, " +
+		"the limit that the topic's message.timestamp.after.max.ms sets"
 	if rejection == nil || rejection.Code != moldau.InvalidTimestamp || rejection.Records[0].Message != want {
 		t.Errorf("%v: %s", rejection, rejection.Records[0].Message)
+	}
+	p.TimestampBeforeMaxMs, p.TimestampAfterMaxMs = 1000, 0
+	_, rejection = Validate(batch, testNow+60_000, 9, p)
+	want = "earlier than 2023-11-14T22:14:19Z, the limit that the topic's message.timestamp.before.max.ms sets"
+	if rejection == nil || !strings.HasSuffix(rejection.Records[0].Message, want) {
+		t.Errorf("a timestamp in the past: %+v", rejection)
 	}
 }
 
