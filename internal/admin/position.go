@@ -31,12 +31,13 @@ const (
 const positionSyntax = "start, end, an offset (42), a distance from the end (-10) or from the start (+10), a time " +
 	"(@2026-01-01, @2026-01-01T15:04:05Z, @1767225600000) or a relative time (@-1h, @-7d)"
 
-// ParsePosition parses a position. A time without a zone is in the location of now.
+// ParsePosition parses a position. A time without a zone is in the location of now. It also
+// accepts the names that Kafka's tools, rpk and kcat use for start and end.
 func ParsePosition(s string, now time.Time) (Position, error) {
 	switch {
-	case s == "start":
+	case s == "start", s == "earliest", s == "oldest", s == "beginning":
 		return Position{Kind: PositionStart}, nil
-	case s == "end":
+	case s == "end", s == "latest", s == "newest":
 		return Position{Kind: PositionEnd}, nil
 	case strings.HasPrefix(s, "@"):
 		t, err := parseTime(s[1:], now)

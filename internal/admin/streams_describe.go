@@ -33,12 +33,7 @@ type InternalTopic struct {
 // DescribeApplication lists the tasks of each member and the sizes of the internal topics.
 func (cl *Client) DescribeApplication(ctx context.Context, a *Application) ApplicationDescription {
 	d := ApplicationDescription{Name: a.Group.Name, State: a.Group.State, Members: []StreamsMember{}, Inputs: []string{}, Topics: []InternalTopic{}, LagRecords: a.Group.LagRecords}
-	switch a.Group.Protocol {
-	case protocolMoldau:
-		d.Library = "moldau"
-	case protocolKafka:
-		d.Library = "kafka"
-	}
+	d.Library = libraryOf(a.Group.Protocol)
 	tasks := make(map[string][]string) // by member
 	for _, p := range a.Group.Partitions {
 		if t := a.taskID(p.Topic, p.Partition); p.Member != "" && t != "" && !slices.Contains(tasks[p.Member], t) {

@@ -109,6 +109,32 @@ func (cl *Client) TopicDetails(ctx context.Context, names ...string) (kadm.Topic
 	return details, errors.Join(errs...)
 }
 
+// SelectPartitions returns the selected partitions of each topic, or all of its partitions if
+// selected is nil. It fails if a topic or a selected partition does not exist.
+func (cl *Client) SelectPartitions(ctx context.Context, topics []string, selected []int32) (map[string][]int32, error) {
+	details, err := cl.TopicDetails(ctx, topics...)
+	if err != nil {
+		return nil, err
+	}
+	list := make(map[string][]int32)
+	for _, topic := range topics {
+		n := len(details[topic].Partitions)
+		for _, p := range selected {
+			if int(p) >= n {
+				return nil, &Error{
+					Message: fmt.Sprintf("partition %d does not exist: %s has %s", p, topic, plural(int64(n), "partition")),
+					Hint:    "moldau topic describe " + topic,
+				}
+			}
+		}
+		list[topic] = selected
+		if selected == nil {
+			list[topic] = details[topic].Partitions.Numbers()
+		}
+	}
+	return list, nil
+}
+
 // TopicSummary holds the partition counts and health of a topic.
 type TopicSummary struct {
 	Name            string `json:"name"`

@@ -66,6 +66,9 @@ if they are never read, so limit the output with --max rather than head.
 			if c.output == "json" && cmd.Flags().Changed("format") {
 				return usagef("--format and -o json are mutually exclusive")
 			}
+			if o.format == "json" {
+				return usagef("--format is a template and would print the word json for each record; use -o json")
+			}
 			if o.max < 0 {
 				return usagef("--max must be at least 0 (0 means no limit)")
 			}
@@ -200,7 +203,7 @@ func ignoreIfInterrupted(ctx context.Context, err error) error {
 
 // start resolves the start and stop offsets and starts fetching.
 func (co *directConsumer) start(ctx context.Context, from admin.Position, until *admin.Position) error {
-	partitions, err := co.listPartitions(ctx)
+	partitions, err := co.client.admin.SelectPartitions(ctx, co.topics, co.selected)
 	if err != nil {
 		return err
 	}
@@ -258,31 +261,6 @@ func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, b admi
 		}
 	}
 	return nil
-}
-
-// listPartitions returns the partitions to consume for each topic, based on current metadata.
-func (co *directConsumer) listPartitions(ctx context.Context) (map[string][]int32, error) {
-	details, err := co.client.admin.TopicDetails(ctx, co.topics...)
-	if err != nil {
-		return nil, err
-	}
-	list := make(map[string][]int32)
-	for _, topic := range co.topics {
-		n := len(details[topic].Partitions)
-		for _, p := range co.selected {
-			if int(p) >= n {
-				return nil, &admin.Error{
-					Message: fmt.Sprintf("partition %d does not exist: %s has %s", p, topic, plural(int64(n), "partition")),
-					Hint:    "moldau topic describe " + topic,
-				}
-			}
-		}
-		list[topic] = co.selected
-		if co.selected == nil {
-			list[topic] = details[topic].Partitions.Numbers()
-		}
-	}
-	return list, nil
 }
 
 // run prints records until it reaches --until or --max, an error occurs, or ctx is done.
@@ -406,7 +384,7 @@ func (co *directConsumer) advance(topic string, partition int32, offset int64) {
 // addNewPartitions starts consuming partitions that were added to the topics after the command
 // started.
 func (co *directConsumer) addNewPartitions(ctx context.Context) error {
-	partitions, err := co.listPartitions(ctx)
+	partitions, err := co.client.admin.SelectPartitions(ctx, co.topics, co.selected)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
 		return err // the topic was deleted
 	}

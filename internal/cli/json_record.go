@@ -11,6 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // jsonRecord is the JSON form of a record, written by `consume -o json` and read by `produce
@@ -93,7 +95,11 @@ func parseJSONRecord(line []byte) (*kgo.Record, error) {
 	dec := json.NewDecoder(bytes.NewReader(line))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&j); err != nil {
-		return nil, fmt.Errorf("not a JSON record: %w", err)
+		return nil, &admin.Error{
+			Message: fmt.Sprintf("not a JSON record: %v", err),
+			Hint:    `to produce each line as a value, even a JSON value, leave out --json; with --json, a line is {"key": …, "value": …}`,
+			Err:     err,
+		}
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return nil, errors.New("not a JSON record: unexpected data after the object")

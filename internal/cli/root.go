@@ -80,7 +80,11 @@ func Run(ctx context.Context, version string, args, env []string, stdin io.Reade
 	}
 	var usage *usageError
 	if !*started || errors.As(err, &usage) {
-		fmt.Fprintf(stderr, "%s: %v\nRun '%s --help' for usage.\n", cmd.CommandPath(), err, cmd.CommandPath())
+		fmt.Fprintf(stderr, "%s: %v\n", cmd.CommandPath(), err)
+		for _, line := range hintsFor(cmd, args) {
+			fmt.Fprintln(stderr, " ", line)
+		}
+		fmt.Fprintf(stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
 		return exitUsage
 	}
 	printError(stderr, err)

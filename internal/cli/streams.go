@@ -3,9 +3,10 @@ package cli
 import "github.com/spf13/cobra"
 
 func newStreams(c *cli) *cobra.Command {
-	return newParentCommand("streams", "Inspect and reset stream processing applications", `  moldau streams describe wordcount
+	return newParentCommand("streams", "Inspect and reset stream processing applications", `  moldau streams list
+  moldau streams describe wordcount
   moldau streams topology wordcount
   moldau streams lag wordcount
   moldau streams reset wordcount --dry-run`,
-		newStreamsDescribe(c), newStreamsTopology(c), newStreamsLag(c), newStreamsReset(c))
+		newStreamsList(c), newStreamsDescribe(c), newStreamsTopology(c), newStreamsLag(c), newStreamsReset(c))
 }

@@ -82,6 +82,11 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	if d.Library != "moldau" || len(d.Members) != 1 || len(d.Members[0].Tasks) != 4 || len(d.Topics) != 3 || d.Inputs[0] != topic {
 		t.Errorf("described: %+v", d)
 	}
+	var listed []admin.ApplicationSummary
+	if err := json.Unmarshal([]byte(s.mustRun("", "streams", "list", "-o", "json")), &listed); err != nil ||
+		!slices.Contains(listed, admin.ApplicationSummary{Name: name, State: "Stable", Library: "moldau", InternalTopics: 3}) {
+		t.Errorf("listed: %+v, %v", listed, err)
+	}
 	var metrics strings.Builder
 	if err := app.WriteMetrics(&metrics); err != nil || !strings.Contains(metrics.String(), fmt.Sprintf("\nmoldau_streams_tasks{application=%q} 4\n", name)) {
 		t.Errorf("unexpected metrics: %v\n%s", err, metrics.String())

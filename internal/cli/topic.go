@@ -18,10 +18,10 @@ import (
 )
 
 func newTopic(c *cli) *cobra.Command {
-	return newParentCommand("topic", "Create, list, describe, alter and delete topics", `  moldau topic create orders -p 6 -c retention.ms=86400000
+	return newParentCommand("topic", "Create, list, describe, alter, trim and delete topics", `  moldau topic create orders -p 6 -c retention.ms=86400000
   moldau topic list
   moldau topic describe orders`,
-		newTopicCreate(c), newTopicList(c), newTopicDescribe(c), newTopicAlter(c), newTopicDelete(c))
+		newTopicCreate(c), newTopicList(c), newTopicDescribe(c), newTopicAlter(c), newTopicTrimPrefix(c), newTopicDelete(c))
 }
 
 // createdTopic is the output of `topic create` for one topic.

@@ -1,0 +1,95 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// ApplicationSummary holds the state of a streams application and its internal topic count.
+type ApplicationSummary struct {
+	Name           string `json:"name"`
+	State          string `json:"state"`
+	Library        string `json:"library,omitempty"` // moldau or kafka; known only while the group is stable
+	InternalTopics int    `json:"internalTopics"`
+}
+
+// ListApplications returns the streams applications, sorted by name. It recognizes a running
+// application by its assignor, and a stopped or rebalancing one by its internal topics.
+func (cl *Client) ListApplications(ctx context.Context) ([]ApplicationSummary, error) {
+	groups, err := cl.ListGroups(ctx, nil, nil)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	topics, err := cl.kadm.ListTopics(ctx)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	var active []string // only classic groups with members have an assignor to describe
+	for _, g := range groups {
+		if (g.Type == "classic" || g.Type == "") && g.State != "Empty" {
+			active = append(active, g.Name)
+		}
+	}
+	var described kadm.DescribedGroups
+	if len(active) > 0 {
+		if described, err = cl.kadm.DescribeGroups(ctx, active...); err != nil {
+			return nil, TranslateError(err, "", "")
+		}
+	}
+	for name, d := range described {
+		if d.Err != nil && !errors.Is(d.Err, kerr.GroupIDNotFound) {
+			return nil, GroupError(name, d.Err)
+		}
+	}
+	return selectApplications(groups, described, topics.Names()), nil
+}
+
+// selectApplications returns the groups that are stream processing applications.
+func selectApplications(groups []GroupSummary, described kadm.DescribedGroups, topics []string) []ApplicationSummary {
+	internalTopics := countInternalTopics(groups, topics)
+	apps := []ApplicationSummary{}
+	for _, g := range groups {
+		protocol := described[g.Name].Protocol
+		if g.Type == "streams" { // KIP-1071
+			protocol = protocolKafka
+		}
+		mayBeApplication := protocol == "" && g.Type != "consumer" && g.Type != "share"
+		if library := libraryOf(protocol); library != "" || mayBeApplication && internalTopics[g.Name] > 0 {
+			apps = append(apps, ApplicationSummary{g.Name, g.State, library, internalTopics[g.Name]})
+		}
+	}
+	return apps
+}
+
+// countInternalTopics counts changelog and repartition topics by group. As in
+// listInternalTopics, a topic belongs to the group with the longest matching name.
+func countInternalTopics(groups []GroupSummary, topics []string) map[string]int {
+	counts := make(map[string]int, len(groups))
+	for _, g := range groups {
+		counts[g.Name] = 0
+	}
+	for _, topic := range topics {
+		for end := strings.LastIndex(topic, "-"); end > 0; end = strings.LastIndex(topic[:end], "-") {
+			if _, isGroup := counts[topic[:end]]; isGroup && topicKind(topic[:end], topic) != "input" {
+				counts[topic[:end]]++
+				break
+			}
+		}
+	}
+	return counts
+}
+
+// libraryOf returns the stream processing library that uses an assignor, or "" if none does.
+func libraryOf(protocol string) string {
+	switch protocol {
+	case protocolMoldau:
+		return "moldau"
+	case protocolKafka:
+		return "kafka"
+	}
+	return ""
+}

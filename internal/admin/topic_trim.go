@@ -1,0 +1,77 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau"
+)
+
+// TrimmedPartition holds the log start offset of a partition before and after a trim.
+type TrimmedPartition struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	OldStart  int64  `json:"oldStartOffset"`
+	NewStart  int64  `json:"newStartOffset"`
+}
+
+// PlanTrim returns the new start offset of the selected partitions, or of all if selected is nil.
+// It deletes nothing, and fails if before is beyond the end of any of these partitions.
+func (cl *Client) PlanTrim(ctx context.Context, topic string, selected []int32, before Position) ([]TrimmedPartition, error) {
+	if moldau.IsInternalTopic(topic) {
+		return nil, fmt.Errorf("cannot trim %s: it holds the state of groups or transactions", topic)
+	}
+	partitions, err := cl.SelectPartitions(ctx, []string{topic}, selected)
+	if err != nil {
+		return nil, err
+	}
+	b, err := cl.FetchOffsetBounds(ctx, partitions, ReadUncommitted)
+	if err != nil {
+		return nil, err
+	}
+	starts, err := cl.ResolvePosition(ctx, before, partitions, b)
+	if err != nil {
+		return nil, err
+	}
+	var plan []TrimmedPartition
+	for _, p := range sortedKeys(starts[topic]) {
+		// An offset whose records are already deleted is no error, so the command can be repeated.
+		starts.Set(topic, p, max(starts[topic][p], b.Start[topic][p]))
+		plan = append(plan, TrimmedPartition{topic, p, b.Start[topic][p], starts[topic][p]})
+	}
+	return plan, b.CheckInRange(starts, "select partitions with --partition, or use --before end")
+}
+
+// DeleteRecords carries out a plan from PlanTrim. It returns the partitions that were trimmed, and
+// the errors of the others.
+func (cl *Client) DeleteRecords(ctx context.Context, plan []TrimmedPartition) ([]TrimmedPartition, error) {
+	var starts kadm.Offsets
+	for _, t := range plan {
+		starts.AddOffset(t.Topic, t.Partition, t.NewStart, -1)
+	}
+	responses, err := cl.kadm.DeleteRecords(ctx, starts)
+	errs := []error{TranslateError(err, "", "")}
+	var trimmed []TrimmedPartition
+	for _, t := range plan {
+		switch r, ok := responses.Lookup(t.Topic, t.Partition); {
+		case !ok:
+			errs = append(errs, fmt.Errorf("no response for partition %d of %s: its records may or may not be deleted", t.Partition, t.Topic))
+		case errors.Is(r.Err, kerr.PolicyViolation):
+			errs = append(errs, &Error{
+				Message: fmt.Sprintf("cannot trim partition %d of %s: its cleanup.policy does not include delete", t.Partition, t.Topic),
+				Hint:    fmt.Sprintf("moldau topic alter %s -c cleanup.policy+=delete -c retention.ms=-1 -c retention.bytes=-1", t.Topic),
+				Err:     r.Err,
+			})
+		case r.Err != nil:
+			errs = append(errs, TranslateError(r.Err, t.Topic, fmt.Sprintf("partition %d", t.Partition)))
+		default:
+			t.NewStart = r.LowWatermark
+			trimmed = append(trimmed, t)
+		}
+	}
+	return trimmed, errors.Join(errs...)
+}

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+
+	"github.com/spf13/cobra"
+)
+
+func newStreamsList(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List stream processing applications",
+		Long: `List the applications of Moldau's streams library and of Kafka Streams.
+
+A running application is recognized by the assignor of its consumer group. One that is stopped
+or rebalancing is recognized by its changelog and repartition topics. If it has none, it looks
+like any other consumer group and appears only in 'moldau group list'.`,
+		Example: `  moldau streams list
+  moldau streams list -o json`,
+		Args: argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			apps, err := cl.admin.ListApplications(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return c.print(apps, func(w io.Writer) {
+				if len(apps) == 0 {
+					fmt.Fprintln(w, "no applications")
+					return
+				}
+				var rows [][]string
+				for _, a := range apps {
+					rows = append(rows, []string{a.Name, a.State, orDash(a.Library), strconv.Itoa(a.InternalTopics)})
+				}
+				writeTable(w, []string{"APPLICATION", "STATE", "LIBRARY", "INTERNAL TOPICS"}, rows)
+			})
+		},
+	}
+}

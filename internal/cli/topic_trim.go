@@ -1,0 +1,90 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+// trimOptions are the flags of `topic trim-prefix`.
+type trimOptions struct {
+	before     string
+	partitions []string
+	dryRun     bool
+}
+
+func newTopicTrimPrefix(c *cli) *cobra.Command {
+	var o trimOptions
+	cmd := &cobra.Command{
+		Use:   "trim-prefix NAME --before POSITION",
+		Short: "Delete the oldest records of a topic",
+		Long: `Delete the records before a position in each partition, without asking for confirmation.
+The position becomes the partition's log start offset. Deleted records cannot be restored.
+
+--before is an offset (42), end (delete all records), -10 (keep the last ten offsets),
++10 (delete the first ten offsets), or the first record at or after a time (@2026-01-01, @-7d).
+If an offset is beyond the end of any selected partition, nothing is deleted.
+
+The topic's cleanup.policy must include delete.`,
+		Example: `  moldau topic trim-prefix orders --before @-7d --dry-run
+  moldau topic trim-prefix orders --before 1200 --partition 0
+  moldau topic trim-prefix orders --before end -o json`,
+		Args:              argsBetween(1, 1),
+		ValidArgsFunction: c.completeTopics,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("partition") && len(o.partitions) == 0 {
+				return usagef("--partition is empty; leave it out to trim all partitions")
+			}
+			return c.trimPrefix(cmd.Context(), args[0], o)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.before, "before", "", "the position of the first record to keep")
+	f.StringSliceVarP(&o.partitions, "partition", "p", nil, "trim only these partitions, such as 0,2-4")
+	f.BoolVar(&o.dryRun, "dry-run", false, "show the new start offsets and delete nothing")
+	return cmd
+}
+
+func (c *cli) trimPrefix(ctx context.Context, topic string, o trimOptions) error {
+	if o.before == "" {
+		return usagef("--before is required")
+	}
+	before, err := admin.ParsePosition(o.before, c.now())
+	if err != nil {
+		return usagef("--before: %v", err)
+	}
+	selected, err := parsePartitions(o.partitions)
+	if err != nil {
+		return usagef("--partition: %v", err)
+	}
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	trimmed, err := cl.admin.PlanTrim(ctx, topic, selected, before)
+	if err != nil {
+		return err
+	}
+	if !o.dryRun {
+		if trimmed, err = cl.admin.DeleteRecords(ctx, trimmed); len(trimmed) == 0 {
+			return err
+		}
+	}
+	return errors.Join(err, c.print(trimmed, func(w io.Writer) {
+		var rows [][]string
+		for _, t := range trimmed {
+			rows = append(rows, []string{t.Topic, strconv.Itoa(int(t.Partition)), formatOptional(&t.OldStart), formatOptional(&t.NewStart)})
+		}
+		writeTable(w, []string{"TOPIC", "PARTITION", "OLD START", "NEW START"}, rows)
+		if o.dryRun {
+			fmt.Fprintln(w, "\ndry run: no records were deleted")
+		}
+	}))
+}
