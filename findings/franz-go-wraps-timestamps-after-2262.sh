@@ -4,7 +4,7 @@
 # A record timestamp is an int64 of milliseconds, and time.Time can hold all of them. The consumer
 # converts it to int64 nanoseconds first, which wraps without an error. Such records exist where a
 # producer wrote microseconds by mistake, and the wrapped value hides that mistake.
-# `moldau consume` uses this client and prints the wrapped value; `moldau log dump` does not.
+# `moldau consume` uses this client and undoes the overflow for timestamps below 2^57 ms.
 #
 # Steps: build a batch with one record and parse it with kgo.ProcessFetchPartition. Observed:
 #

@@ -52,6 +52,9 @@ committed offset, --until applies only to the partitions assigned to this member
 and --partition is not allowed. Records written to a pipe count as printed even
 if they are never read, so limit the output with --max rather than head.
 
+Timestamps of 2^57 ms (4.5 million years) or more, such as nanoseconds written by
+mistake, are printed incorrectly. 'moldau log dump' shows the stored value.
+
 --format accepts these verbs:
 ` + formatHelp,
 		Example: `  moldau consume orders
@@ -186,10 +189,26 @@ func (c *cli) recordWriter(form string) (func(dst []byte, r *kgo.Record) ([]byte
 	if err != nil {
 		return nil, usagef("--format: %v", err)
 	}
-	if c.output == "json" {
-		return appendJSONRecord, nil
+	return func(dst []byte, r *kgo.Record) ([]byte, error) {
+		r.Timestamp = recoverTimestamp(r.Timestamp)
+		if c.output == "json" {
+			return appendJSONRecord(dst, r)
+		}
+		return format.append(dst, r), nil
+	}, nil
+}
+
+// recoverTimestamp undoes an overflow in franz-go, which converts a record's timestamp from
+// milliseconds to int64 nanoseconds and so wraps after the year 2262.
+//
+// The conversion multiplies by 2^6 * 5^6 modulo 2^64. The odd factor is invertible, so only the top
+// six bits are lost, and the result is exact for timestamps within 2^57 ms of 1970.
+func recoverTimestamp(t time.Time) time.Time {
+	if t.Nanosecond()%1e6 == 0 {
+		return t // a wrapped timestamp in that range is never a whole number of milliseconds
 	}
-	return func(dst []byte, r *kgo.Record) ([]byte, error) { return format.append(dst, r), nil }, nil
+	const inverse = 0x790fb65668c26139 // of 5^6, modulo 2^64
+	return time.UnixMilli(int64(uint64(t.UnixNano())*inverse) >> 6)
 }
 
 // ignoreIfInterrupted returns nil if ctx is done, and err otherwise. An interrupt is the normal way
