@@ -153,7 +153,6 @@ var intended = []difference{
 	{kmsg.Fetch, "", `.*\.AbortedTransactions`, `\[\]`, unset, "the list is always null unless the fetch is read_committed; Kafka returns an empty list with some errors"},
 	{kmsg.Fetch, "fetch: (bytes for one batch and a half|several with bytes for two batches|waiting for more bytes than may be)", `.*\.RecordBatches\[\d+\]`, "it Truncated=true", "nothing",
 		"Moldau returns only complete batches (L-10)"},
-	{kmsg.Fetch, "fetch: one partition twice", "", "", "", reasonDeduplication},
 	{kmsg.Fetch, "fetch: absent ones", `Topics\[(f|id\(f\))(#2)?\](\.Partitions\[(-1|9)\])?`, "", "", "Moldau keeps the request's partition order; Kafka lists unknown partitions separately"},
 	{kmsg.Fetch, "fetch: as replica 99", `Brokers\[1\]`, "nothing", "", "Moldau returns the endpoint of every leader that it names; Kafka omits it for followers"},
 	{kmsg.Fetch, "sessions: begin with nothing", "SessionID", "<positive>", unset, "Moldau does not create a session without partitions"},

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"hash/crc32"
 	"slices"
 	"sync"
 	"time"
@@ -53,7 +54,7 @@ func (e *cachedPartition) recordSent(res *partition.ReadResult) {
 // partitions that may have something new to return.
 type fetchPartitions struct {
 	ready    partition.ReadyList
-	byKey    map[fetchPartitionKey]*cachedPartition // nil for a sessionless fetch
+	byKey    map[fetchPartitionKey]*cachedPartition // nil for most sessionless fetches
 	order    []*cachedPartition
 	watching bool // the watches are registered with the partitions
 }
@@ -71,6 +72,42 @@ func (s *fetchPartitions) add(t wire.FetchTopic, p wire.FetchPartition) *cachedP
 	e.watch = partition.NewWatch(&s.ready, e)
 	s.order = append(s.order, e)
 	return e
+}
+
+// mayHaveDuplicates returns false only if all partitions are distinct. It spares sessionless
+// fetches the cost of buildIndex, and does not allocate for up to 128 partitions.
+func (s *fetchPartitions) mayHaveDuplicates() bool {
+	if len(s.order) < 2 {
+		return false
+	}
+	hashes := make([]uint64, 0, 128)
+	var topic uint32
+	for i, e := range s.order {
+		if i == 0 || !e.sameTopic(s.order[i-1]) {
+			topic = crc32.ChecksumIEEE(e.name) ^ crc32.ChecksumIEEE(e.id[:])
+		}
+		hashes = append(hashes, uint64(topic)<<32|uint64(uint32(e.Index)))
+	}
+	slices.Sort(hashes)
+	return len(slices.Compact(hashes)) < len(s.order)
+}
+
+// buildIndex fills byKey and merges duplicates. As in Kafka, a repeated partition keeps its first
+// position and takes the parameters of its last occurrence.
+func (s *fetchPartitions) buildIndex() {
+	s.byKey = make(map[fetchPartitionKey]*cachedPartition, len(s.order))
+	kept := s.order[:0]
+	for _, e := range s.order {
+		k := fetchPartitionKey{string(e.name), e.id, e.Index}
+		if first := s.byKey[k]; first != nil {
+			first.FetchPartition = e.FetchPartition
+			continue
+		}
+		s.byKey[k] = e
+		kept = append(kept, e)
+	}
+	clear(s.order[len(kept):])
+	s.order = kept
 }
 
 // watch registers with every resolved partition, so that later changes add it to the ready list.
@@ -225,6 +262,9 @@ func (f *fetchOp) attachSession(req wire.FetchRequest) moldau.Code {
 			f.partitions.add(t, p)
 		}
 	}
+	if f.partitions.mayHaveDuplicates() {
+		f.partitions.buildIndex()
+	}
 	if req.SessionEpoch == -1 || f.version < 7 || len(f.partitions.order) == 0 {
 		f.resolveAll()
 		return moldau.None
@@ -235,16 +275,7 @@ func (f *fetchOp) attachSession(req wire.FetchRequest) moldau.Code {
 		return moldau.None
 	}
 	f.partitions.watching = true
-	f.partitions.byKey = make(map[fetchPartitionKey]*cachedPartition, len(f.partitions.order))
-	kept := f.partitions.order[:0]
-	for _, e := range f.partitions.order {
-		k := fetchPartitionKey{string(e.name), e.id, e.Index}
-		if f.partitions.byKey[k] == nil {
-			f.partitions.byKey[k] = e
-			kept = append(kept, e)
-		}
-	}
-	f.partitions.order = kept
+	f.partitions.buildIndex()
 	f.resolveAll()
 	return moldau.None
 }

@@ -111,3 +111,30 @@ func TestLongTopicNameIsNotRepeatedForEachPartition(t *testing.T) {
 		}
 	}
 }
+
+// A repeated partition keeps its first position and takes the parameters of its last occurrence.
+func TestFetchMergesRepeatedPartitions(t *testing.T) {
+	h := newHarness(t)
+	id := h.createTopic("t", 2)
+	h.produce("t", 0, "a", "b")
+	h.produce("t", 0, "c")
+	h.produce("t", 1, "d", "e")
+	for _, version := range []int16{4, 12, 13} {
+		for _, epoch := range []int32{-1, 0} { // without and with a session
+			req := fetchRequest(id, 0, epoch, map[int32]moldau.Offset{0: 0, 1: 0})
+			req.Topics = append(slices.Repeat(req.Topics, 100), fetchRequest(id, 0, epoch, map[int32]moldau.Offset{0: 2}).Topics...)
+			for i := range req.Topics {
+				req.Topics[i].Topic = "t"
+			}
+			var got []string
+			for _, topic := range call[*kmsg.FetchResponse](h, req, version).Topics {
+				for _, p := range topic.Partitions {
+					got = append(got, fmt.Sprintf("%d: %d records", p.Partition, countRecords(p.RecordBatches)))
+				}
+			}
+			if want := []string{"0: 1 records", "1: 2 records"}; !slices.Equal(got, want) {
+				t.Errorf("v%d, session epoch %d: got %q, want %q", version, epoch, got, want)
+			}
+		}
+	}
+}
