@@ -13,7 +13,6 @@ import (
 // with the same name is renamed synchronously.
 func (m *Manager) Reconcile(delta *metadata.Delta) {
 	c := reconciler{m: m, im: delta.New, settings: make(map[string]*partition.Settings), logs: m.logs.BeginUpdate()}
-	defer c.logs.Commit()
 	synced := len(m.flushingTopics) > 0
 	for _, step := range delta.Steps(m.self) {
 		switch s := step.(type) {
@@ -36,6 +35,7 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 	if len(m.flushingTopics) > 0 != synced {
 		c.reconfigureInternal()
 	}
+	c.logs.Commit() // not deferred: after a panic it would persist a partial update
 }
 
 // reconciler holds the state needed while one metadata delta is applied.
