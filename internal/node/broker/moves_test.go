@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // requestMove sends AlterReplicaLogDirs for partition 0 of a topic and returns the partition's
@@ -279,6 +280,7 @@ func TestMoveRequestedDuringPromotion(t *testing.T) {
 			t.Fatal(err)
 		}
 		await(t, "the second move was requested", requested.Load)
+		_ = p.WithLog(func(*commitlog.Log) error { return nil }) // waits for the promotion, which holds the lock
 		await(t, "no move is left", func() bool { return !isMoving(b) })
 		awaitMove(t, b, p, last)
 		if !p.Online() {
